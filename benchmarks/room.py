@@ -86,7 +86,7 @@ def right() -> Right:
             machine.handle(
                 events.GangSubmitted(gangs.Gang(name, asked.roles, constraint=asked.constraint)), machine.now
             )
-            if name not in machine.held:
+            if name not in machine.placed_gangs:
                 break
             started += 1
         counted += answer == started
@@ -123,9 +123,9 @@ def _full_run(machine: decision_machine.Machine) -> list[float]:
 
     Before each question one gang ends and its like comes: no answer is that of an earlier question.
     """
-    machine.read_holdings, spent = holding_tables.Memory(), []
+    machine.placed_gang_table_cache, spent = holding_tables.TableCache(), []
     for number, asked in enumerate(REPLICAS * FULL_ROUNDS):
-        [ended, *_] = machine.held
+        [ended, *_] = machine.placed_gangs
         machine.handle(events.GangFinished(ended.gang.name), machine.now + 1)
         machine.handle(events.GangSubmitted(replace(ended.gang, name=f"next-{number}")), machine.now)
         began = time.thread_time()

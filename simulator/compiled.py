@@ -314,18 +314,18 @@ class Compiled:
 
         `examples` has one gang for each class of jobs.
         """
-        models = one_model.fastest_first(self.scored) if queue.waits_for_better else []
+        models = one_model.model_indexes_fastest_first(self.scored) if queue.may_wait_for_faster_placement else []
         rules = states.new_rules(queue, examples, [0] * len(examples))._replace(
             models=np.array(models if len(models) > 1 else [], dtype=np.int64),
             states_speeds=bool(self.scored.policy.spec.run_time.speeds),
         )
         waiting = queues.new_queue(self.jobs.urgency, len(examples))
-        usable = list(map(machine_state.MachineState(self.scored, queue).usable, examples))
+        usable = list(map(machine_state.MachineState(self.scored, queue).usable_capacity_for, examples))
         for kind, gang in enumerate(examples):
             self._note_best(rules, kind)
-            waiting.large[kind] = 2 * quotas.least_milli(gang) >= usable[kind].gpus * quotas.WHOLE > 0
+            waiting.large[kind] = 2 * quotas.minimum_size_cost_milli(gang) >= usable[kind].gpus * quotas.WHOLE > 0
         templates = self.trace.job_templates()
-        least_milli = np.array(list(map(quotas.least_milli, examples)), dtype=np.int64)
+        least_milli = np.array(list(map(quotas.minimum_size_cost_milli, examples)), dtype=np.int64)
         round_milli = np.array([each.gpus * quotas.WHOLE for each in usable], dtype=np.int64)
         return QuickParts(
             rules,

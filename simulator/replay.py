@@ -212,7 +212,7 @@ class Replay:
     _interval_s: float = 0.0
     _repairs: int = 0
     _broken: Counter[events.Event] = field(default_factory=Counter)
-    _hopeless: dict[queues.ShapeKey, bool] = field(default_factory=dict)
+    _hopeless: dict[queues.RequestGroupKey, bool] = field(default_factory=dict)
     _cut: bool = False
     _signals: faults.Signals = field(default_factory=faults.Signals, init=False)
     _wakes_s: float = math.inf
@@ -291,12 +291,12 @@ class Replay:
         now, jobs, refusals = self._clock.now, self.jobs.copy(), dict(self._refusals)
         jobs.wait_s[:] = self.waits_so_far()
         for row in np.flatnonzero(jobs.state == outcomes.State.PENDING).tolist():
-            why = self.machine.why(str(self.trace.names[row]))
+            why = self.machine.wait_reason(str(self.trace.names[row]))
             if why is not None:
                 refusals[row] = why
         running = []
         for row in np.flatnonzero(jobs.state == outcomes.State.RUNNING).tolist():
-            running.append((self.machine.held[str(self.trace.names[row])].placement, self._started_s[row]))
+            running.append((self.machine.placed_gangs[str(self.trace.names[row])].placement, self._started_s[row]))
             ran = now - self._started_s[row]
             jobs.run_s[row] += ran
             jobs.lost_s[row] += min(ran, self._again_s(row))
@@ -365,7 +365,7 @@ class Replay:
             self._withdraw(item.job)
         elif isinstance(item, Wake):
             # Each start may bring a time limit forward, and a wake-up that was superseded must not schedule another.
-            if self._wakes_s <= time or self.machine.next_deadline() == math.inf:
+            if self._wakes_s <= time or self.machine.next_eviction_check_at() == math.inf:
                 self._wakes_s = math.inf
                 self._handle(events.Tick())
         elif isinstance(item, Aging):
@@ -376,18 +376,20 @@ class Replay:
 
     def _alive(self) -> bool:
         """Return whether any job is running, or is waiting for a deadline or for a repair that can help it."""
-        if len(self.machine.held) or (self.machine.queue.waiting and self.machine.next_deadline() < math.inf):
+        if len(self.machine.placed_gangs) or (
+            self.machine.queue.waiting and self.machine.next_eviction_check_at() < math.inf
+        ):
             return True
         return self._repairs > 0 and any(map(self._may_start, self.machine.queue.waiting.values()))
 
-    def _may_start(self, entry: queues.Waiting) -> bool:
+    def _may_start(self, entry: queues.QueueEntry) -> bool:
         """Return whether a waiting gang could start on the empty, fully repaired cluster.
 
         This is asked when nothing is running.
         """
-        if self.machine.ledger.refusal(entry.gang) is not None:
+        if self.machine.ledger.find_quota_rejection(entry.gang) is not None:
             return False
-        key = entry.shape.key
+        key = entry.request_group.key
         if key not in self._hopeless:
             empty = snapshots.empty(self.scored.topology)
             answer = engine.place(empty, entry.gang, self.scored, self.tiers)
@@ -408,7 +410,7 @@ class Replay:
         if gang.name in self.withdrawn_s:
             self._clock.add(max(self.withdrawn_s[gang.name], self._clock.now), clock.Rank.TICK, Withdrawal(row))
         # As in a live scheduler, runs that end later do not change the deadline of an evicted job.
-        self._handle(events.GangSubmitted(gang, lasts_s=self.machine.runs.own_s(gang)))
+        self._handle(events.GangSubmitted(gang, lasts_s=self.machine.run_time_history.run_time_for_queue_order_s(gang)))
         counts = self.learns and gang.name not in self.unmanaged
         if counts and (mix := self._learner.observe(gang, self.scored.topology)):
             self._decide(events.PodMixChanged(mix))
@@ -434,7 +436,7 @@ class Replay:
         if row in self._elastic and self._clock.now < self._elastic[row].end_s:
             return
         name = str(self.trace.names[row])
-        placement, started = self.machine.held[name].placement, self._started_s.pop(row)
+        placement, started = self.machine.placed_gangs[name].placement, self._started_s.pop(row)
         self._meter.use(placement, started, self._clock.now)
         self.jobs.run_s[row] += self._clock.now - started
         self.jobs.lost_s[row] += self._again_s(row)
@@ -447,7 +449,11 @@ class Replay:
 
     def _end(self, name: str) -> None:
         """Tell the decision machine that a job has finished, but keep occupied what its terminating pods still use."""
-        held, nodes, remains = self.machine.held[name].placement, self.scored.topology.nodes, self.remains.get(name, ())
+        held, nodes, remains = (
+            self.machine.placed_gangs[name].placement,
+            self.scored.topology.nodes,
+            self.remains.get(name, ()),
+        )
         for kept in remains:
             grant = held.grants[kept.rank]
             if kept.devices:
@@ -550,9 +556,11 @@ class Replay:
             self._usage.refresh_rates_of_changed_nodes(now)
         # A search for moves of jobs that do not resume is not worth waking for: it is repeated when something happens.
         waits_for_time = (
-            self.queue.least_bandwidth or self.machine.held.resumable or (self.queue.preempt and self.queue.tenants)
+            self.queue.least_bandwidth
+            or self.machine.placed_gangs.resumable
+            or (self.queue.preempt and self.queue.tenants)
         )
-        due = self.machine.next_tick() if waits_for_time else self.machine.next_deadline()
+        due = self.machine.next_timer_at() if waits_for_time else self.machine.next_eviction_check_at()
         if due < self._wakes_s:
             self._clock.add(max(due, now), clock.Rank.TICK, Wake())
             self._wakes_s = due
@@ -563,7 +571,7 @@ class Replay:
         """Return the nodes that an event may take out of service, or bring back."""
         match event:
             case events.GangFinished(name):
-                return self.machine.held[name].placement.nodes
+                return self.machine.placed_gangs[name].placement.nodes
             case events.NodeCordoned(node) | events.NodeFailed(node) | events.DeviceFailed(node):
                 return (self.scored.topology.row[node],)
             case events.NodeUncordoned(node) | events.NodeRepaired(node) | events.DeviceRepaired(node):
@@ -576,7 +584,7 @@ class Replay:
 
         A cordoned node stays in service until its last job has ended.
         """
-        snapshot, held = self.machine.snapshot, self.machine.held
+        snapshot, held = self.machine.snapshot, self.machine.placed_gangs
         for node in nodes:
             usable = int(self.scored.topology.gpus[node]) - int(snapshot.failed_gpus[node]).bit_count()
             serves = snapshot.up[node] or held.on_node(node)

@@ -120,7 +120,7 @@ class Run:
     busiest_s: float
     waited: dict[str, Waited] = field(default_factory=dict)
     reasoned: bool = True
-    holds: tuple[holdings.Holding, ...] = ()
+    holds: tuple[holdings.PlacedGang, ...] = ()
     reservations: list[calendar_states.State] = field(default_factory=list)
 
 
@@ -131,7 +131,7 @@ class Busiest:
     snapshot: snapshots.Snapshot
     time_s: float = 0.0
     free: int | None = None
-    holds: tuple[holdings.Holding, ...] = ()
+    holds: tuple[holdings.PlacedGang, ...] = ()
 
 
 def run(
@@ -159,7 +159,7 @@ def run(
         if busiest.free is None or free < busiest.free:
             busiest.free, busiest.snapshot = free, snapshot.copy()
             busiest.time_s = running.series.time_s[-1] if running.series.time_s else 0.0
-            busiest.holds = tuple(running.machine.held)
+            busiest.holds = tuple(running.machine.placed_gangs)
 
     cut = pieces.drive(running, max(1, 2 * len(made.trace) // CHUNKS), progress, stopped, look)
     outcome = running.outcome(_partial(running, cut))

@@ -38,17 +38,17 @@ class Run:
     def growth(self, machine: decision_machine.Machine) -> events.GangChanged | None:
         """Return the request for one more pod or segment that fits now, or None."""
         whole = self.full.gang
-        if not self.is_shrunk or whole.name not in machine.held:
+        if not self.is_shrunk or whole.name not in machine.placed_gangs:
             return None
-        holding = machine.held[whole.name]
-        had = {(role.name, index): rank for rank, role, index in holding.counted().ranks()}
+        holding = machine.placed_gangs[whole.name]
+        had = {(role.name, index): rank for rank, role, index in holding.gang_with_allocated_pods_only().ranks()}
         old = [had.get((role.name, index), -1) for _, role, index in whole.ranks()]
         for role in whole.roles:
             lost = [rank for rank, other, _ in self.full.members() if other is role and old[rank] < 0]
             new = lost[: role.segment.size if role.segment else 1]
             ranks = [rank for rank, was in enumerate(old) if was >= 0 or rank in new]
             gang, stays = gangs.subset(whole, ranks), tuple(old[rank] for rank in ranks)
-            has_quota = new and exclusions.beyond_quota(machine, gang) is None
-            if has_quota and repairs.fits(machine, demands.of_running(machine, gang, stays)):
+            has_quota = new and exclusions.find_quota_rejection_for_growth(machine, gang) is None
+            if has_quota and repairs.do_new_pods_fit(machine, demands.build_for_running_gang(machine, gang, stays)):
                 return events.GangChanged(gang, stays)
         return None

@@ -98,8 +98,10 @@ class Cluster:
         self._fill(size, teams, busy)
         # A pass for each submission would take minutes. Gangs of higher priority leave no backlog, since they preempt.
         for waited_s in sorted((self.dice.uniform(0, 12 * HOUR) for _ in range(size.waiting)), reverse=True):
-            self.machine.admit(
-                self.draw(self.dice.choice(busy), 0), self.machine.records.take_number(0), START - waited_s
+            self.machine.enqueue_or_reject(
+                self.draw(self.dice.choice(busy), 0),
+                self.machine.gang_history.assign_submission_number(0),
+                START - waited_s,
             )
         self.follow(self.machine.handle(events.QueueAged(), START))
         self._plan_fault(START)
@@ -113,17 +115,17 @@ class Cluster:
     def next_event(self) -> tuple[events.Event, float]:
         """Take the next event, with its time."""
         machine = self.machine
-        tick, ages = machine.next_tick(), max(self._aged_at + AGING_S, machine.ages_at(self._aged_at))
+        tick, ages = machine.next_timer_at(), max(self._aged_at + AGING_S, machine.next_queue_aging_time(self._aged_at))
         while self._planned[0][0] <= min(tick, ages):
             now, _, event = heapq.heappop(self._planned)
             match event:
-                case events.GangFinished(name) if self._ends.get(name) != now or name not in machine.held:
+                case events.GangFinished(name) if self._ends.get(name) != now or name not in machine.placed_gangs:
                     continue
                 case events.GangChanged(gang) if gang.name not in machine.queue.waiting:
                     continue
                 case events.GangFinished(name):
                     del self._ends[name], self._run_s[name]
-                    following = self.draw(machine.held[name].gang.tenant)
+                    following = self.draw(machine.placed_gangs[name].gang.tenant)
                     self.plan(now + self.dice.expovariate(1 / 300), events.GangSubmitted(following))
                 case events.NodeFailed():
                     self._plan_fault(now)
@@ -195,7 +197,7 @@ class Cluster:
             closed = (outside, ()) if gang.tenant == booked.tenant else (booked.nodes,)
             answers = (engine.place(machine.snapshot, gangs.closed_to(gang, each), machine.scoring) for each in closed)
             answer = next((each for each in answers if isinstance(each, placements.Placement)), None)
-            if answer is not None and machine.ledger.allows(gang):
+            if answer is not None and machine.ledger.has_quota_for(gang):
                 ran_s = self.dice.random() * self._run_s[gang.name]
                 machine.handle(events.Adopted(gang, answer.grants, ran_s=ran_s), START)
                 self._plan_end(gang.name, START - ran_s)

@@ -49,12 +49,12 @@ class Run:
         """Make up a past, which would take minutes to play: the gangs that started in the last hour arrived then."""
         cluster, past = clusters.Cluster(size, seed), past_gangs.GangHistory(clusters.START - clusters.HOUR)
         machine = cluster.machine
-        for each in sorted(machine.held, key=lambda each: -each.ran_s(machine.now)):
-            if 0 < (ran_s := each.ran_s(machine.now)) < clusters.HOUR:
+        for each in sorted(machine.placed_gangs, key=lambda each: -each.elapsed_run_time_s(machine.now)):
+            if 0 < (ran_s := each.elapsed_run_time_s(machine.now)) < clusters.HOUR:
                 past.record_decision(events.GangSubmitted(cluster.draw(each.gang.tenant)), (), machine.now - ran_s)
-        for gang in map(cluster.draw, LEARNED * sorted({each.gang.tenant for each in machine.held})):
-            machine.runs.learn(gang, cluster._run_s[gang.name])
-        past.record_already_running_gangs(machine.held, machine.now)
+        for gang in map(cluster.draw, LEARNED * sorted({each.gang.tenant for each in machine.placed_gangs})):
+            machine.run_time_history.record_run_time(gang, cluster._run_s[gang.name])
+        past.record_already_running_gangs(machine.placed_gangs, machine.now)
         return cls(cluster, past)
 
     def handle(self, event: events.Event, now: float) -> list[effects.Effect]:
@@ -79,7 +79,7 @@ class Run:
         first_s = all_s = spent_s = count = 0.0
         while now < end:
             now = max(now, min(at, search.due(machine)))
-            first = [entry.gang.name for entry in itertools.islice(machine.queue.in_order(), FIRST)]
+            first = [entry.gang.name for entry in itertools.islice(machine.queue.entries_in_order(), FIRST)]
             first_s = max(first_s, now - min(outdated.get(name, now) for name in first))
             all_s = max(all_s, now - min(outdated.values(), default=now))
             began, version = time.process_time(), machine.snapshot.version
@@ -110,7 +110,7 @@ class Run:
 
 def message(machine: decision_machine.Machine, cache: caches.ClusterCache, name: str) -> str:
     """Compose the status message of a waiting gang."""
-    refusal, (namespace, _, short) = diagnoses.why(machine, name), name.partition("/")
+    refusal, (namespace, _, short) = diagnoses.diagnose_why_gang_waits(machine, name), name.partition("/")
     assert refusal is not None
     identity, owner = observed_gangs.Identity(namespace, short, "Job"), pods.Owner("batch/v1", "Job", short, name)
     wait = waits.Wait(

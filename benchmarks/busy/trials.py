@@ -30,7 +30,7 @@ def day(package: str, seed: int) -> dict[str, float]:
     while machine.now < begin + DAY_S:
         event, now = cluster.next_event()
         for team in BACKLOGGED:
-            held[team] += machine.ledger.use.of(team) * max(0, now - max(begin, machine.now))
+            held[team] += machine.ledger.use.used_milli(team) * max(0, now - max(begin, machine.now))
         decided = machine.handle(event, now)
         cluster.follow(decided)
         finished += now >= begin and isinstance(event, events.GangFinished)

@@ -67,7 +67,7 @@ class Run:
             for name, expected in self.loop.expected.items():
                 self.said.setdefault(name, expected)
             now = self.loop.clock()
-            for holding in list(self.loop.machine.held):
+            for holding in list(self.loop.machine.placed_gangs):
                 name = holding.gang.name
                 if name not in self._met:
                     self._met.add(name)

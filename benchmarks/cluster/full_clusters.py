@@ -93,7 +93,7 @@ async def _take(cluster: still.Cluster) -> tuple[float, ...]:
             await starts.at_rest()
             gauging.cancel()
             loop = scheduler.loop
-            assert loop is not None and loop.machine.queue.waiting and len(loop.machine.held)
+            assert loop is not None and loop.machine.queue.waiting and len(loop.machine.placed_gangs)
             ended_s = _turn_s(loop, "pods", ending)
     return takeover_s, start_s, gauges.step_s, alone_mib, gauges.mib, ended_s
 

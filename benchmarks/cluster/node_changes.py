@@ -88,7 +88,7 @@ async def _changes(cluster: still.Cluster) -> dict[str, list[float]]:
         async with starts.term(scheduler, 1):
             await starts.at_rest()
             loop = scheduler.loop
-            assert loop is not None and loop.machine.queue.waiting and len(loop.machine.held)
+            assert loop is not None and loop.machine.queue.waiting and len(loop.machine.placed_gangs)
             for number in range(NEW_NODES):
                 for what, changes in steps(cluster, f"a-new-node-{number}"):
                     times.setdefault(what, []).append(turn_s(loop, changes))

@@ -126,7 +126,7 @@ class OwnQueue(_Installation):
         return self._handle(events.GangFinished(pod.name), now)
 
     def wakes_at(self) -> float:
-        return self._machine.next_tick()
+        return self._machine.next_timer_at()
 
     def wake(self, now: float) -> Iterator[tuple[Pod, Given]]:
         return self._handle(events.Tick(), now)

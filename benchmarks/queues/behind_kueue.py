@@ -55,7 +55,7 @@ class BehindKueue(replay.Replay):
             self._reserve_quota([replace(event, gang=replace(event.gang, admitted_by=ADMISSION))])
         elif isinstance(event, events.GangFinished):
             del self._first[event.name]
-            self._free_quota(self.machine.held[event.name].gang, event)
+            self._free_quota(self.machine.placed_gangs[event.name].gang, event)
         else:
             replay.Replay._handle(self, event)
         self._yield_overdue()
@@ -80,7 +80,9 @@ class BehindKueue(replay.Replay):
                 self._pending.append(each)
                 continue
             self._reserved_gpus += each.gang.gpus
-            lasts_s = self.machine.runs.own_s(each.gang) if each.gang.template else None
+            lasts_s = (
+                self.machine.run_time_history.run_time_for_queue_order_s(each.gang) if each.gang.template else None
+            )
             since, first = self._first.setdefault(name, (now, replace(each, lasts_s=lasts_s)))
             replay.Replay._handle(self, replace(first, waited_s=now - since))
             if name in self.machine.queue.waiting:
@@ -105,4 +107,4 @@ class BehindKueue(replay.Replay):
                 self._free_quota(waiting[name].gang, events.GangCancelled(name))
 
     def _has_nodes(self, name: str) -> bool:
-        return name in self.machine.reservations.of(Purpose.STARVING)
+        return name in self.machine.reservations.with_purpose(Purpose.STARVING)

@@ -106,10 +106,13 @@ class Muster:
     def placed(self, now: float) -> Mapping[Work, list[str]]:
         self._handle(events.QueueAged(), now)
         machine = self._machine
-        return {self._work[each.gang.name]: machine.capacity.nodes_of(each.placement.grants) for each in machine.held}
+        return {
+            self._work[each.gang.name]: machine.capacity.node_names_of(each.placement.grants)
+            for each in machine.placed_gangs
+        }
 
     def removal_order(self, newest_first: list[Work]) -> list[Work]:
-        held, candidates = self._machine.held, []
+        held, candidates = self._machine.placed_gangs, []
         for work in newest_first:
             [node] = held[work.name].placement.nodes
             alone = all(self._work[each.gang.name].service == work.service for each in held.on_node(node))

@@ -91,7 +91,7 @@ class _Ledger:
     first_release: bool
     tenants: tuple[tenant_specs.Tenant, ...] = ()
     bounded_models: tuple[str, ...] | None = None
-    _tree: tenant_trees.Tree | None = None
+    _tree: tenant_trees.TenantTree | None = None
     accounts: dict[str, _Account] = field(default_factory=dict)
     hidden: set[str] = field(default_factory=set)
     uses: defaultdict[str, dict[str, list[_Use]]] = field(default_factory=lambda: defaultdict(dict))
@@ -148,7 +148,7 @@ class _Ledger:
             case events.TopologyChanged(scoring):
                 self.fleet, self._tree = scoring.topology, None
             case events.NodeSupplyChanged(supply):
-                self.bounded_models, self._tree = supply.bounded_models, None
+                self.bounded_models, self._tree = supply.gpu_models_that_cannot_grow, None
             case events.QuotasChanged(limits):
                 self.limits, self._tree = limits, None
             case events.TenantsChanged(tenants):
@@ -201,7 +201,7 @@ class _Ledger:
                 yield "S1", f"gang {name} gets a node or a device that the fleet does not have"
         account = self.accounts[name]
         account.placed, account.nodes = versions, tuple(held)
-        account.milli = min(quotas.requested_milli(gangs.first(gang, max(1, len(grants)))) for gang in versions)
+        account.milli = min(quotas.requested_gpu_milli(gangs.first(gang, max(1, len(grants)))) for gang in versions)
         if held:
             self.used[versions[0].tenant] += account.milli
         for host, uses in held.items():
@@ -221,11 +221,11 @@ class _Ledger:
 
     def _beyond_tree(self, name: str, tenant: str) -> _Broken:
         """Yield a violation for the tenant and each ancestor whose GPU usage, over all models, exceeds its limit."""
-        tree = self._tree = self._tree or tenant_trees.resolve(
-            self.limits, self.tenants, cluster_models.of(self.fleet), self.bounded_models
+        tree = self._tree = self._tree or tenant_trees.build_tenant_tree(
+            self.limits, self.tenants, cluster_models.count_cluster_gpu_models(self.fleet), self.bounded_models
         )
-        for node in (node for node in tree[tenant].path if node != tenant_trees.FILE):
-            most = tree[node].limit().ceiling
+        for node in (node for node in tree[tenant].path if node != tenant_trees.QUOTA_FILE_PARENT):
+            most = tree[node].quota_limit().ceiling
             if most < tenant_trees.UNLIMITED:
                 used = sum(milli for other, milli in self.used.items() if node in tree[other].path)
                 if used > most:

@@ -100,7 +100,7 @@ def before(driven: replay.Replay, job: str) -> snapshots.Snapshot:
     preemption for the job are gone already, as they were when its devices were chosen.
     """
     snapshot = driven.machine.snapshot.copy()
-    held = {gang.gang.name: gang for gang in driven.machine.held}
+    held = {gang.gang.name: gang for gang in driven.machine.placed_gangs}
     if job in held:
         for gang in held.values():
             if gang.decision >= held[job].decision:

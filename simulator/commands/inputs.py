@@ -523,7 +523,9 @@ def read_tenants(
     """Read the file of ``--quota``, and say what the statuses of its Tenant objects would report."""
     quotas, tenants = settings.tenants(path) if path else ((), ())
     if tenants:
-        tree = tenant_trees.resolve(quotas, tenants, cluster_models.of(topologies.compile_topology(fleet)))
+        tree = tenant_trees.build_tenant_tree(
+            quotas, tenants, cluster_models.count_cluster_gpu_models(topologies.compile_topology(fleet))
+        )
         console.note([f"Tenant {name}: {tenant_messages.describe(own)}." for name, own in tree.problems.items()])
     return quotas, tenants
 

@@ -56,7 +56,7 @@ def new_backfill(config: queue_config.QueueConfig, examples: Sequence[Gang], dec
         reserves_for_all=config.mode == "backfill",
         depth=config.easy_depth,
         overdue_s=timetables.OVERDUE_S,
-        milli=np.array([timetables.gpu_milli(gang) for gang in examples], dtype=np.int64),
+        milli=np.array([timetables.requested_gpu_milli(gang) for gang in examples], dtype=np.int64),
         verdict=np.zeros(len(examples), dtype=np.int64),
         lasts=np.where(declared > 0, declared, np.inf),
         ends=np.zeros(jobs),

@@ -22,7 +22,9 @@ def of_quotas(search: mixes.Search, bought: mixes.Purchase | None) -> Iterator[s
         return
     ready = cases.Ready(free.case(best))
     if (result := ready.run(0, search.runner.stopped)) is not None:
-        tree = tenant_trees.resolve(queue.quotas, queue.tenants, cluster_models.of(ready.scored.topology))
+        tree = tenant_trees.build_tenant_tree(
+            queue.quotas, queue.tenants, cluster_models.count_cluster_gpu_models(ready.scored.topology)
+        )
         exceeded = units.listing(list(_exceeded(tree, result))) or "the tenants' guarantees and lending limits"
         yield f"The quotas were held fixed, and limit this answer: {exceeded}. If they grow, the goal needs {words(best)}."
 
@@ -60,7 +62,7 @@ def words(bought: mixes.Purchase | None) -> str:
     return " and ".join(f"{count} more {kind}" for kind, count in bought.items()) or "no more machines"
 
 
-def _exceeded(tree: tenant_trees.Tree, result: cases.Result) -> Iterator[str]:
+def _exceeded(tree: tenant_trees.TenantTree, result: cases.Result) -> Iterator[str]:
     """Yield the ceilings that are below their tenant's peak use in a replay without quotas."""
     trace = result.trace
     for name, node in sorted(tree.nodes.items(), key=lambda each: (each[1].has_children, each[0])):
@@ -70,6 +72,6 @@ def _exceeded(tree: tenant_trees.Tree, result: cases.Result) -> Iterator[str]:
         order = np.argsort(np.concatenate([result.end_s[own], result.start_s[own]]), kind="stable")
         peak = round(float(np.cumsum(steps[order]).max(initial=0)), 3)
         for model in node.bounded:
-            if (ceiling := node.limit(model).ceiling / 1000) < peak:
-                who = "all tenants together" if name == tenant_trees.FILE else f"tenant {name}"
+            if (ceiling := node.quota_limit(model).ceiling / 1000) < peak:
+                who = "all tenants together" if name == tenant_trees.QUOTA_FILE_PARENT else f"tenant {name}"
                 yield f"{who} may use {ceiling:g} {model or 'GPUs'} and would use {peak:g}"

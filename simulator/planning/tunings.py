@@ -49,7 +49,9 @@ class Setting:
     @property
     def patience_s(self) -> float:
         """Return for how long a gang may be overtaken, 0 for ever; the queue ``quick`` has a bound of its own."""
-        return deadlines.bounds_of(self.queue).longest_s if self.queue.mode == "quick" else self.queue.patience_s
+        return (
+            deadlines.overtaking_limits(self.queue).longest_s if self.queue.mode == "quick" else self.queue.patience_s
+        )
 
     def changes(self, base: Setting) -> str:
         """Write what differs from another setting, "" for nothing."""

@@ -39,7 +39,7 @@ class Holder:
     gpus: tuple[tuple[int, int], ...]
 
 
-def holders(several: Iterable[holdings.Holding]) -> list[Holder]:
+def holders(several: Iterable[holdings.PlacedGang]) -> list[Holder]:
     """Return who holds which GPU."""
     return [
         Holder(

@@ -86,7 +86,9 @@ def test_the_machine_decides_as_one_that_takes_everything_again(steps):
         quick.check_invariants()
         snapshots.compare(quick.snapshot, thorough.snapshot)
         for row in range(len(quick.snapshot.up)):
-            assert len({tuple(each.gang.name for each in one.held.on_node(row)) for one in (quick, thorough)}) == 1
+            assert (
+                len({tuple(each.gang.name for each in one.placed_gangs.on_node(row)) for one in (quick, thorough)}) == 1
+            )
 
 
 def test_a_grant_on_another_row_is_a_frozen_grant_with_every_field():

@@ -45,7 +45,7 @@ def test_a_run_goes_on_under_the_next_leader(tmp_path: Path) -> None:
     gang = small_core.gang("ml/train", 1, 4)
     first = log(tmp_path, "20261222T220000.000000")
     feed(first, events.GangSubmitted(gang), events.Bound(gang.name))
-    grants = first.machine.held[gang.name].placement.grants
+    grants = first.machine.placed_gangs[gang.name].placement.grants
     feed(log(tmp_path, "20261223T030000.000000"), events.Adopted(gang, grants), events.GangFinished(gang.name), since=7)
     record = gang_records.find(tmp_path, "ml", ["train"], LONG_S)
     assert record is not None

@@ -77,7 +77,7 @@ def test_any_log_replays(tmp_path: Path, seed: int) -> None:
     replayed = replays.replay(tmp_path)
     assert replayed.difference is None
     assert (replayed.events, replayed.starts > 0) == (120, True)
-    assert written.machine.decisions >= replayed.starts
+    assert written.machine.decision_count >= replayed.starts
     assert not list(ledger.check(logs.open_log(tmp_path)))
 
 

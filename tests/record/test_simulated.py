@@ -45,7 +45,7 @@ async def live_run(home: live.Cluster, gangs: int, pause_s: float) -> None:
     async def empty() -> bool:
         assert home.scheduler and home.scheduler.loop
         loop = home.scheduler.loop
-        return not await home.claims() and not loop.tracked and not any(loop.machine.foreign.grants())
+        return not await home.claims() and not loop.tracked and not any(loop.machine.foreign.all_charged_grants())
 
     await home.until(empty, 120)
 
@@ -74,8 +74,8 @@ async def test_it_does_so_too_where_the_time_alone_had_the_queue_served(tmp_path
     log = await logged(tmp_path, 22, pause_s=120)
     machine, changed = decision_machine.Machine(log.machine.scoring, log.machine.config), []
     for entry in log.entries:
-        before = machine.reservations.starving
+        before = machine.reservations.of_starving_gangs
         machine.handle(entry.event, entry.now)
-        changed += [entry.event] * (machine.reservations.starving != before)
+        changed += [entry.event] * (machine.reservations.of_starving_gangs != before)
     assert events.QueueAged() in changed, "the timer reserved nothing"
     assert arrivals.simulated(log, log.machine.scoring) == log.decided()

@@ -58,8 +58,8 @@ def use_former_devices(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def use_former_backfill(monkeypatch: pytest.MonkeyPatch) -> None:
     """Only resumable jobs ran on a starving gang's nodes until it evicted them, and none preempted there."""
-    monkeypatch.setattr(evictable_backfill, "is_eligible", resumable_gangs.is_resumable)
-    monkeypatch.setattr(evictable_backfill, "hosts_within_quota", lambda *_: [])
+    monkeypatch.setattr(evictable_backfill, "is_evictable_as_backfiller", resumable_gangs.is_resumable)
+    monkeypatch.setattr(evictable_backfill, "find_own_tenant_hosts", lambda *_: [])
 
 
 def use_former_ties(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -69,7 +69,7 @@ def use_former_ties(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def use_former_preemptors(monkeypatch: pytest.MonkeyPatch) -> None:
     """A preemptor took the nodes that the search for victims had found, even one that had just been repaired."""
-    monkeypatch.setattr(drafts, "_placed_again", lambda *_: None)
+    monkeypatch.setattr(drafts, "_try_preferred_placements", lambda *_: None)
 
 
 def use_former_overrides(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -85,7 +85,7 @@ def use_former_overrides(monkeypatch: pytest.MonkeyPatch) -> None:
         return init
 
     monkeypatch.setattr(gangs.Gang, "cover_priority", property(own_priority))
-    for kind in (rights.Rights, standings.Standing):
+    for kind in (rights.PreemptionRights, standings.QuotaEntitlement):
         monkeypatch.setattr(kind, "__init__", unraised(kind.__init__))
 
 
@@ -93,16 +93,16 @@ def use_former_queue(monkeypatch: pytest.MonkeyPatch) -> None:
     """Gangs were queued by the median of their template alone, for up to a week, and took devices as pods ended."""
 
     def own_s(runs, gang):
-        return (runs.expected_s(gang) or 1.0) if runs.knows_itself(gang) else 0.0
+        return (runs.estimate_total_run_time_s(gang) or 1.0) if runs.has_declared_time_or_own_history(gang) else 0.0
 
-    monkeypatch.setattr(run_times.RunTimes, "own_s", own_s)
+    monkeypatch.setattr(run_times.RunTimes, "run_time_for_queue_order_s", own_s)
     monkeypatch.setattr(deadlines, "BOUNDS", dataclasses.replace(deadlines.BOUNDS, longest_s=168 * 3600.0))
-    monkeypatch.setattr(ending_pods.Prospect, "__init__", lambda soon, _: setattr(soon, "gangs", {}))
-    monkeypatch.setattr(ending_pods.Prospect, "__bool__", lambda _: False)
+    monkeypatch.setattr(ending_pods.ClusterAfterTermination, "__init__", lambda soon, _: setattr(soon, "gangs", {}))
+    monkeypatch.setattr(ending_pods.ClusterAfterTermination, "__bool__", lambda _: False)
     monkeypatch.setattr(machine_demand, "blocked_by_one_gpu", lambda fleet, _: np.zeros_like(fleet.gpus))
 
 
 def with_running_followers(gang: gangs.Gang, _: object) -> gangs.Gang:
     """Return a Job's leaders as if their followers were charged already."""
     leads = not gang.serves and any(role.followers and role.followers.level for role in gang.roles)
-    return followed_gangs._with_running(gang, True) if leads else gang
+    return followed_gangs._with_followers_running_flag(gang, True) if leads else gang

@@ -57,10 +57,12 @@ async def test_the_leader_expects_the_run_times_that_were_learned(release: Path,
         await home.api.create("/api/v1/namespaces", {"metadata": {"name": "muster-system"}})
         await home.api.create(collection, {"metadata": {"name": name}, "data": written["data"]})
         await home.start()
-        runs: run_times.RunTimes = home.scheduler.loop.machine.runs
-        assert list(stored.differences(runs.known(), json.loads(written["data"]["runs.json"]))) == []
+        runs: run_times.RunTimes = home.scheduler.loop.machine.run_time_history
+        assert list(stored.differences(runs.export_history(), json.loads(written["data"]["runs.json"]))) == []
         workers = gangs.Role("worker", 2, requests.PodRequest(gpus=8))
-        assert runs.expected_s(gangs.Gang("next", (workers,), tenant="red", template="Job/nightly")) == 900
+        assert (
+            runs.estimate_total_run_time_s(gangs.Gang("next", (workers,), tenant="red", template="Job/nightly")) == 900
+        )
 
 
 async def phase(home: live.Cluster, name: str) -> Any:

@@ -46,7 +46,9 @@ def test_the_configuration_stays_in_force(release: Path, tmp_path: Path, monkeyp
             devices = await home.claims()
             await home.start(**was["settings"] | files)
             loop, learned = home.scheduler.loop, data["muster-run-times"]
-            assert not list(stored.differences(loop.machine.runs.known(), json.loads(learned["runs.json"])))
+            assert not list(
+                stored.differences(loop.machine.run_time_history.export_history(), json.loads(learned["runs.json"]))
+            )
             assert not list(stored.differences(loop.past_use, json.loads(learned["past-use.json"])))
             await asyncio.sleep(15)
             for plural in CONFIGURATION:

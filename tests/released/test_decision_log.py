@@ -144,17 +144,17 @@ def use_former_rules(monkeypatch: pytest.MonkeyPatch, folder: Path) -> None:
         return
     former_rules.use_former_overrides(monkeypatch)
     # Nobody backfilled once a starving gang's predicted start had passed (g72 in events-calendar).
-    monkeypatch.setattr(overdue_starts, "backfill_limit", lambda _, reserved: reserved.predicted_at)
+    monkeypatch.setattr(overdue_starts, "backfill_deadline", lambda _, reserved: reserved.predicted_at)
     # All gangs of a tenant that borrows counted as reclaimable when nodes were chosen for an owner (events-quotas7).
-    monkeypatch.setattr(nearest_nodes, "_has_borrowed_pods", lambda *_: True)
+    monkeypatch.setattr(nearest_nodes, "_has_pods_outside_nominal_quota", lambda *_: True)
     # The followers of a Job's leader needed no quota at its start, as if they were running already (events-fifo5).
-    monkeypatch.setattr(followed_gangs, "with_survivors", former_rules.with_running_followers)
+    monkeypatch.setattr(followed_gangs, "mark_whether_followers_run", former_rules.with_running_followers)
     if folder == SEVENTH:
         return
     # A gang whose workload had overrun kept its equals from preempting (g51 in events-idle).
-    monkeypatch.setattr(queue_walks, "bars", lambda *_: queue_walks.NO_TRAITS)
+    monkeypatch.setattr(queue_walks, "find_preemption_traits", lambda *_: queue_walks.NO_TRAITS)
     # With `--queue skip`, a reservation did not yield to a starving gang of higher priority (events-preemption3).
-    monkeypatch.setattr(reserved_nodes, "_yields", lambda *_: False)
+    monkeypatch.setattr(reserved_nodes, "_has_higher_priority_starving_rival", lambda *_: False)
     former_rules.use_former_queue(monkeypatch)
     if folder == SIXTH:
         return
@@ -164,10 +164,10 @@ def use_former_rules(monkeypatch: pytest.MonkeyPatch, folder: Path) -> None:
     monkeypatch.setattr(several_roles, "_has_prices", lambda _: False)
     if folder == FIFTH:
         # All node pools shared one reservation, so g26 in events-bandwidth4 had none.
-        monkeypatch.setattr(node_pools, "usable", lambda *_: node_pools.ALL)
+        monkeypatch.setattr(node_pools, "usable_node_mask", lambda *_: node_pools.ALL_NODES)
     else:
         # A role did not wait for one GPU model (g31 in events-bandwidth4).
-        monkeypatch.setattr(one_model, "is_wanted", lambda *_: False)
+        monkeypatch.setattr(one_model, "prefers_one_model", lambda *_: False)
         # Pods with several GPUs got some in MIG mode.
         monkeypatch.setattr(mig_modes, "is_excluded_for", lambda _: False)
 

@@ -54,9 +54,9 @@ def test_a_moved_job_keeps_its_first_start(release: Path) -> None:
 
     async def story(site: sites.Site) -> None:
         await site.wait(30)
-        held = {each.gang.name: each for each in site.cluster.home.scheduler.loop.machine.held}
+        held = {each.gang.name: each for each in site.cluster.home.scheduler.loop.machine.placed_gangs}
         small, fixed = held["default/job-small"], held["default/job-fixed"]
-        assert small.covered_from < fixed.covered_from < small.started_at
+        assert small.start_time_for_quota_order < fixed.start_time_for_quota_order < small.started_at
 
     take_over(stored.load("cluster/moved.json", release), story)
 

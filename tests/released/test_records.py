@@ -39,7 +39,7 @@ def test_the_records_are_taken_over_whole(release: Path, tmp_path: Path, monkeyp
             loop = home.scheduler.loop
             await asyncio.sleep(90)
             now = {
-                "runs.json": loop.machine.runs.known(),
+                "runs.json": loop.machine.run_time_history.export_history(),
                 "pod-mix.json": loop.core.mixes.record(),
                 "node-faults.json": loop.health.monitor.records(loop.machine.faults, loop.clock()),
                 "idle-evictions.json": await pauses.restore(home.api, SPACE, loop),

@@ -195,7 +195,7 @@ def with_owners(trace: Trace, seed: int) -> Trace:
 @pytest.fixture
 def one_pool(monkeypatch) -> None:
     """Let all jobs compete for one reservation, so that the other rules can be compared on overloaded mixed fleets."""
-    monkeypatch.setattr(node_pools, "usable", lambda *_: node_pools.ALL)
+    monkeypatch.setattr(node_pools, "usable_node_mask", lambda *_: node_pools.ALL_NODES)
     monkeypatch.setattr(compiled.Compiled, "_refuse_several_pools", lambda *_: None)
 
 
@@ -531,7 +531,7 @@ def test_jobs_that_can_preempt_nothing_are_compiled_under_the_defaults(name: str
         shapes = tuple(replace(each, gang=replace(each.gang, movable=False)) for each in trace.shapes)
         trace = replace(trace, shapes=shapes)
     log, fast = same_replay(trace, scored, queue, 50), compiled.Compiled(trace, scored, queue).finish()
-    with mock.patch.object(shortcuts, "_outranks_any", return_value=True):
+    with mock.patch.object(shortcuts, "_does_waiting_gang_outrank_any", return_value=True):
         searching = replay.Replay(trace, scored, queue).run()
     for column in COLUMNS:
         np.testing.assert_array_equal(getattr(fast.jobs, column), getattr(searching.jobs, column), column)

@@ -136,7 +136,7 @@ def test_a_failed_gpu_takes_its_jobs_and_no_others() -> None:
     driven.advance(3)
     driven._handle(events.DeviceFailed("n00", 0))
     assert driven.jobs.starts.tolist() == [2, 2, 1]
-    assert {holder.gang.name: holder.placement.grants[0].gpus for holder in driven.machine.held} == {
+    assert {holder.gang.name: holder.placement.grants[0].gpus for holder in driven.machine.placed_gangs} == {
         "j2": (1,),
         "j0": (2,),
         "j1": (2,),

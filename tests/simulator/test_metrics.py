@@ -155,7 +155,10 @@ def test_gpu_time_is_the_sum_over_all_events(seed: int, together: bool) -> None:
     steps: list[tuple[float, float, float]] = []
 
     def count(event: events.Event, follows: Sequence[effects.Effect], now: float) -> None:
-        snapshot, grants = driven.machine.snapshot, [g for each in driven.machine.held for g in each.placement.grants]
+        snapshot, grants = (
+            driven.machine.snapshot,
+            [g for each in driven.machine.placed_gangs for g in each.placement.grants],
+        )
         busy = {grant.node for grant in grants}
         there = [n for n in range(5) if snapshot.up[n] or n in busy]
         failed = sum(int(snapshot.failed_gpus[n]).bit_count() for n in there)

@@ -103,7 +103,9 @@ def test_every_job_and_every_second_is_accounted_for(mode: Any, broken: faults.F
     integral, now = 0.0, 0.0
     while True:
         held = sum(
-            grant.milli * grant.mask.bit_count() for holder in driven.machine.held for grant in holder.placement.grants
+            grant.milli * grant.mask.bit_count()
+            for holder in driven.machine.placed_gangs
+            for grant in holder.placement.grants
         )
         more = driven.advance(1)
         integral += held * (driven._clock.now - now)
@@ -159,12 +161,16 @@ def test_easy_keeps_every_promise_to_the_head(seed: int, exact: bool) -> None:
     promised: dict[str, float] = {}
     overtaken = False
     while driven.advance(1):
-        head = driven.machine.queue.head()
+        head = driven.machine.queue.first_entry()
         if head is not None:
-            ends = ((holder.expected_end, holder.placement.grants) for holder in driven.machine.held)
-            reserved = backfill.shadow(driven.machine.snapshot, head.gang, ends, driven.scored, driven.tiers)
+            ends = ((holder.declared_end_time, holder.placement.grants) for holder in driven.machine.placed_gangs)
+            reserved = backfill.compute_head_reservation(
+                driven.machine.snapshot, head.gang, ends, driven.scored, driven.tiers
+            )
             promised[head.gang.name] = min(reserved.time, promised.get(head.gang.name, np.inf))
-            overtaken |= any(int(holder.gang.name[1:]) > int(head.gang.name[1:]) for holder in driven.machine.held)
+            overtaken |= any(
+                int(holder.gang.name[1:]) > int(head.gang.name[1:]) for holder in driven.machine.placed_gangs
+            )
     rows = {str(name): row for row, name in enumerate(jobs.names)}
     assert len(promised) > 20 and overtaken
     for name, time in promised.items():

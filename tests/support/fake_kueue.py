@@ -172,14 +172,14 @@ async def forgotten(home: live.Cluster, name: str) -> None:
     key = f"default/job-{name}"
 
     async def ask() -> bool:
-        return key not in shell(home).tracked and not shell(home).machine.knows(key)
+        return key not in shell(home).tracked and not shell(home).machine.is_tracking_gang(key)
 
     await home.until(ask)
 
 
 def placed(home: live.Cluster, name: str) -> list[str]:
     """Return the nodes that are kept for a gang, by rank."""
-    placement = shell(home).machine.held[f"default/job-{name}"].placement
+    placement = shell(home).machine.placed_gangs[f"default/job-{name}"].placement
     return [shell(home).compiled.topology.nodes[grant.node].name for grant in placement.grants]
 
 

@@ -30,16 +30,20 @@ def reports(machine: decision_machine.Machine) -> Iterator[events.Event]:
 
     The pods of every start are bound, those of an evicted gang are recreated, and a job can restart anywhere.
     """
-    for holding in machine.held:
+    for holding in machine.placed_gangs:
         if holding.expires < math.inf:
             yield events.Bound(holding.gang.name)
     for entry in machine.queue.waiting.values():
-        if entry.absent:
+        if entry.awaits_new_pods:
             yield events.GangChanged(entry.gang)
-    for each in (*machine.held, *machine.queue.waiting.values()) if machine.config.awaits_pods else ():
-        record, is_waiting = machine.records.of(each.gang.name), each.gang.name not in machine.held
+    for each in (*machine.placed_gangs, *machine.queue.waiting.values()) if machine.config.awaits_pods else ():
+        record, is_waiting = machine.gang_history.history_of(each.gang.name), each.gang.name not in machine.placed_gangs
         may_be_asked = is_waiting or record.hosts or each.resumable
-        if may_be_asked and record.restarts_on is None and evictable_backfill.is_eligible(machine, each.gang):
+        if (
+            may_be_asked
+            and record.restarts_on is None
+            and evictable_backfill.is_evictable_as_backfiller(machine, each.gang)
+        ):
             yield events.RestartChecked(each.gang.name)
 
 

@@ -41,7 +41,7 @@ async def scheduler(folder: Path) -> list[metrics_core.Metric]:
         await home.create(*(live.pod(f"w-{i}", "g", 3) for i in range(3)))
         await home.bound("w-0", "w-1", "w-2")
         assert home.scheduler is not None and home.scheduler.loop is not None
-        [running] = home.scheduler.loop.machine.held
+        [running] = home.scheduler.loop.machine.placed_gangs
         home.scheduler.loop.send(events.ActivityChanged(running.gang.name, activities.Activity.IDLE))
         await home.create(*(live.pod(f"s-{i}", "separate", 2, "one") for i in range(2)))
         await home.bound("s-0", "s-1")

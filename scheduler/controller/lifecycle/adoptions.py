@@ -39,7 +39,7 @@ def adopt(ctx: Context, gang: TrackedGang, now: float) -> Step[bool]:
             yield from _wait_for(ctx, gang, node, now)
             return True
         gang.hidden = False
-        if gang.key in ctx.machine.records.hidden:
+        if gang.key in ctx.machine.gang_history.hidden_gangs:
             yield Decide(events.GangCancelled(gang.key))
         running = running_parts.remaining(view, _without_problem(running), compiled) or running
         grants = held_devices.grants(view.cache, running, compiled) if running is not gang.workload else None
@@ -82,8 +82,10 @@ def _take_over(
     lasts_s = transitions.expected_s(ctx, running, now)
     place = ctx.places.take(workload, now), lasts_s
     times = _ran_s(ctx, running, now), ctx.waited_s(gang.key, now)
-    if gang.key not in ctx.machine.held:  # The log then has the indices that the machine gives a device plugin's GPUs.
-        grants = ctx.machine.capacity.on_free_gpus(grants)
+    if (
+        gang.key not in ctx.machine.placed_gangs
+    ):  # The log then has the indices that the machine gives a device plugin's GPUs.
+        grants = ctx.machine.capacity.remap_grants_to_free_gpus(grants)
     lacks = running.gang.movable and retry_limits.against_move(ctx, gang) is not None
     written = {name for pod in gang.pods for name in pod.annotations.get(names.BACKFILLS_FOR, "").split()}
     hosts = tuple(sorted(set(map(ctx.seal.open, written))))
@@ -174,7 +176,7 @@ def withdraw_if_bound(ctx: Context, gang: TrackedGang, now: float) -> Step[None]
     if gang.plan is not None or gang.reserver or gang.has_old_pods or workload.evicted:
         return
     staying = {pod.uid for pod in bound if not (pod.gone or pod.deleting)}
-    if not (staying and gang.settled and ctx.machine.knows(gang.key)):
+    if not (staying and gang.settled and ctx.machine.is_tracking_gang(gang.key)):
         return
     running = running_parts.remaining(ctx.view, workload, ctx.compiled)
     if running is not None and any(member.pod.uid in staying for member in running.members):
@@ -255,7 +257,10 @@ def _wait_for(ctx: Context, gang: TrackedGang, node: str, now: float) -> Step[No
         machine, pods = ctx.machine, [member.pod for member in running.members]
         own = (claim for pod in pods for claim in held_devices.claims_of(ctx.cache, pod).values())
         held_as = foreign_usage.holders(pods, own)
-        if machine.records.hidden_gang(gang.key) != running.gang or machine.records.hidden[gang.key].holders != held_as:
+        if (
+            machine.gang_history.find_hidden_gang(gang.key) != running.gang
+            or machine.gang_history.hidden_gangs[gang.key].holders != held_as
+        ):
             yield Decide(events.GangHidden(running.gang, held_as, _ran_s(ctx, running, now)))
     gang.hidden = True
     yield Report(gang, Topic.DEVICES_UNPUBLISHED, detail=node)

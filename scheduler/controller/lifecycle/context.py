@@ -144,12 +144,12 @@ class Context:
 
     def charged(self, workload: observed_gangs.ObservedGang) -> observed_gangs.ObservedGang:
         """Return a workload whose gang costs as much quota as it does in the decision machine."""
-        gang = workload.gang and self.machine.charged(workload.gang)
+        gang = workload.gang and self.machine.with_current_quota_charge(workload.gang)
         return workload if gang is workload.gang else replace(workload, gang=gang)
 
-    def holding(self, gang: TrackedGang) -> holdings.Holding | None:
+    def holding(self, gang: TrackedGang) -> holdings.PlacedGang | None:
         """Return the gang's current allocation in the decision machine, or None."""
-        held = self.machine.held
+        held = self.machine.placed_gangs
         return held[gang.key] if gang.key in held else None
 
     def running(self, gang: TrackedGang) -> set[str]:
@@ -196,7 +196,7 @@ class Context:
         return pod.uid in self.cache.plans.holders
 
     def submitted(self) -> Iterator[observed_gangs.ObservedGang]:
-        return (gang.workload for key, gang in self.registry.gangs.items() if self.machine.knows(key))
+        return (gang.workload for key, gang in self.registry.gangs.items() if self.machine.is_tracking_gang(key))
 
     def awaits_labels(self, nodes: node_constraints.NodeConstraints) -> bool:
         return self.cache.awaits_labels(nodes)

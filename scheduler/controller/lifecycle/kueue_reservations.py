@@ -10,7 +10,7 @@ from scheduler.controller.lifecycle.tracked_gangs import TrackedGang
 from scheduler.core.gang import events
 from scheduler.core.gang.queries import demands, exclusions
 from scheduler.core.gang.ways import free_capacity, repairs
-from scheduler.core.gang.ways.proposals import Way
+from scheduler.core.gang.ways.proposals import Strategy
 from scheduler.core.model import causes, gangs, reasons
 from scheduler.core.placement import placements
 from scheduler.core.placement.packing import assigned_domains
@@ -64,7 +64,7 @@ def _moves(ctx: Context, gang: TrackedGang, workload: ObservedGang) -> bool:
     holding = ctx.holding(gang)
     if holding is None or any(ctx.cache.live.node(pod.node) is None for pod in gang.plan.pods):
         return True
-    return not _suits(holding.placement, workload.gang, ctx.machine.capacity.open_to(workload.gang))
+    return not _suits(holding.placement, workload.gang, ctx.machine.capacity.free_capacity_for(workload.gang))
 
 
 def count_growth(ctx: Context, gang: TrackedGang, workload: ObservedGang) -> int:
@@ -79,14 +79,14 @@ def refusal_to_grow(ctx: Context, gang: TrackedGang, workload: ObservedGang) -> 
     """Return why a running gang can't grow to the size of `workload`, or None if it can. Nothing is reserved."""
     machine, asked = ctx.machine, workload.gang
     assert asked is not None
-    beyond = exclusions.beyond_quota(machine, asked)
+    beyond = exclusions.find_quota_rejection_for_growth(machine, asked)
     if beyond is not None:
         return beyond
-    demand = demands.of_running(machine, asked, range(len(machine.held[gang.key].placement.grants)))
-    answer = free_capacity.propose_or_refuse(machine, Way.REPAIR, demand)
+    demand = demands.build_for_running_gang(machine, asked, range(len(machine.placed_gangs[gang.key].placement.grants)))
+    answer = free_capacity.propose_placement_or_reject(machine, Strategy.REPAIR, demand)
     if not isinstance(answer, reasons.Rejection):
         return None
-    if machine.foreign.ending and repairs.is_possible_soon(machine, demand):
+    if machine.foreign.terminating and repairs.fits_after_pods_terminate(machine, demand):
         return answer.followed_by(causes.PODS_TERMINATING)
     return answer
 
@@ -100,7 +100,7 @@ def release(ctx: Context, gang: TrackedGang, now: float, keep_record: bool = Fal
     if gang.plan is None and all(member.pod.gone for member in gang.workload.members):
         yield from gang_ends.end(ctx, gang, now, keep_record)
         return
-    if gang.plan is None and not gang.workload.complete and ctx.machine.knows(gang.key):
+    if gang.plan is None and not gang.workload.complete and ctx.machine.is_tracking_gang(gang.key):
         gang.reopen()
         yield Decide(events.GangCancelled(gang.key))
     yield Requeue(gang)

@@ -42,21 +42,25 @@ class Allotments:
         requests = [
             (gang.scale_up, gang.scale_up.timeouts, gang.lacks_nodes_since, gang.workload.gang) for gang in limited
         ]
-        quotas_now = machine.ledger.tree, dict(machine.ledger.used), set(machine.reservations.of(Purpose.QUOTA))
-        before, self._inputs = self._inputs, (machine.decisions, quotas_now, requests)
+        quotas_now = (
+            machine.ledger.tree,
+            dict(machine.ledger.used),
+            set(machine.reservations.with_purpose(Purpose.QUOTA)),
+        )
+        before, self._inputs = self._inputs, (machine.decision_count, quotas_now, requests)
         return changed if before == self._inputs else changed + list(_share_out(ctx, limited, now))
 
 
 def _share_out(ctx: Context, limited: list[TrackedGang], now: float) -> Iterator[TrackedGang]:
-    ledger, refused = ctx.machine.ledger.trial(), set[queues.Equals]()
+    ledger, refused = ctx.machine.ledger.what_if_copy(), set[queues.EquivalenceClass]()
     for gang in _in_turn(ctx, ledger, limited):
         entry = ctx.machine.queue.waiting.get(gang.key)
-        has_turn = entry is None or entry.equals not in refused
+        has_turn = entry is None or entry.equivalence_class not in refused
         if has_turn and gang.lacks_nodes_since is None:
             _reconsider(ctx, gang, now)
         pods = request_quotas.charge(ctx, ledger, gang) if has_turn and gang.lacks_nodes_since is not None else 0
         if entry is not None and not pods:
-            refused.add(entry.equals)
+            refused.add(entry.equivalence_class)
         if gang.lacks_nodes_since is not None and gang.scale_up.allot(pods, now):
             yield gang
 
@@ -68,7 +72,7 @@ def _waits_for_quota(ctx: Context, gang: TrackedGang) -> bool:
 
 def _reconsider(ctx: Context, gang: TrackedGang, now: float) -> None:
     """Let a gang request nodes if it has got quota. Of equal gangs, a scheduling pass reports that only for the first."""
-    if refusal := ctx.machine.why(gang.key):
+    if refusal := ctx.machine.wait_reason(gang.key):
         node_shortages.note_refusal(ctx, gang, refusal, now)
 
 
@@ -85,7 +89,7 @@ def _in_turn(ctx: Context, ledger: quotas.Ledger, limited: list[TrackedGang]) ->
         later, borrowing = [], set[str]()
         for gang in peers:
             asked = _asked(gang)
-            if _misses_pods(gang) or (asked.tenant not in borrowing and ledger.is_within_unused(asked)):
+            if _misses_pods(gang) or (asked.tenant not in borrowing and ledger.can_start_without_borrowing(asked)):
                 yield gang
             else:
                 later.append(gang)

@@ -126,7 +126,7 @@ class NodeLimits:
             may_grow &= ~(_members(topology, group) & self._counted)
         shapes = (topology.shapes[shape] for shape in np.unique(topology.shape[may_grow]).tolist())
         growing = self._elastic & _models_of(gpu for shape in shapes for gpu in shape.machine.gpus)
-        present = cluster_models.of(topology).gpus
+        present = cluster_models.count_cluster_gpu_models(topology).gpus
         fixed = tuple(model for model in present if model not in growing)
         return (ANY, *fixed) if present and not growing else fixed
 
@@ -139,10 +139,10 @@ class NodeLimits:
 
 
 def _models_of(gpus: Iterable[Gpu]) -> frozenset[str]:
-    return frozenset(cluster_models.product(gpu.model.name) for gpu in gpus)
+    return frozenset(cluster_models.strip_resource_prefix(gpu.model.name) for gpu in gpus)
 
 
 def _members(topology: topologies.Topology, group: NodeGroup) -> NDArray[np.bool_]:
-    has_gpus = (any(group.accepts(gpu.model.name) for gpu in shape.machine.gpus) for shape in topology.shapes)
+    has_gpus = (any(group.accepts_gpu_model(gpu.model.name) for gpu in shape.machine.gpus) for shape in topology.shapes)
     suits = [each or bool(group.accelerators) for each in has_gpus]
     return node_masks.admitted(topology, group.nodes).lasting & np.array(suits, dtype=np.bool_)[topology.shape]

@@ -50,7 +50,7 @@ def note_refusal(ctx: Context, gang: TrackedGang, rejection: reasons.Rejection, 
 
 def _is_within_quota(ctx: Context, gang: TrackedGang) -> bool:
     asked = gang.workload.gang
-    return asked is None or ctx.machine.ledger.is_within_limits(gangs.first(asked, asked.minimum))
+    return asked is None or ctx.machine.ledger.is_within_tenant_limits(gangs.first(asked, asked.minimum))
 
 
 def _expects_nodes(ctx: Context, gang: TrackedGang) -> bool:
@@ -115,14 +115,16 @@ def _delay_s(ctx: Context, gang: TrackedGang, now: float) -> float:
     machine, asked = ctx.machine, gang.workload.gang
     if asked is not None and asked.serves:
         return 0.0
-    if not ctx.cache.admission.autoscaler or (asked is not None and not added_nodes.are_possible(machine, asked)):
+    if not ctx.cache.admission.autoscaler or (
+        asked is not None and not added_nodes.can_autoscaler_add_nodes(machine, asked)
+    ):
         return SHOW_S
     if asked is None or gang.state is State.REJECTED:
         return 0.0
     ranked = set(gang.ranked if gang.placement is not None else ())
     ranks = {rank for rank, uid in enumerate(gang.uids[: asked.size]) if uid not in ranked}
     ends = ctx.once(node_demand.freed_within, now, lambda: node_demand.freed_within(machine, SHOW_S, now))
-    ends = [ctx.machine.held[each.gang.name] for each in ends if each.gang.name in machine.held]
+    ends = [ctx.machine.placed_gangs[each.gang.name] for each in ends if each.gang.name in machine.placed_gangs]
     return SHOW_S if not ranks or node_demand.may_fit_after(machine, gangs.subset(asked, ranks), ends) else 0.0
 
 

@@ -35,7 +35,7 @@ from scheduler.inputs.workloads import interfaces, plans, replacements
 
 def apply_effects(ctx: Context, decided: Sequence[effects.Effect], now: float) -> Step[None]:
     """Carry out, in order, the scheduling decisions (start, wait, evict and others) that resulted from one event."""
-    last_decision, has_started = ctx.machine.decisions, any(isinstance(each, effects.Start) for each in decided)
+    last_decision, has_started = ctx.machine.decision_count, any(isinstance(each, effects.Start) for each in decided)
     for turn, effect in enumerate(_with_victims(decided)):
         if isinstance(effect, effects.EvictPods) and effect.reason.rule.untracked:
             yield EvictUntracked(
@@ -67,7 +67,7 @@ def _depends_on_other_pods(ctx: Context, gang: TrackedGang, rejection: reasons.R
 
     For example, a pod needs no disk of its own once another pod with the same volume has been placed.
     """
-    is_queued = gang.plan is None and not gang.reserver and gang.key not in ctx.machine.held
+    is_queued = gang.plan is None and not gang.reserver and gang.key not in ctx.machine.placed_gangs
     return is_queued and rejection.reason is reasons.Reason.CLOSED and gang.key in ctx.cache.gangs.subscriptions
 
 
@@ -119,7 +119,7 @@ def may_stay(ctx: Context, gang: TrackedGang, by: effects.Claimant | None = None
     """
     machine, asked = ctx.machine, gang.workload.gang
     nodes = frozenset(pod.node for pod in plan_members.evicted_with(ctx.cache, gang.workload))
-    if asked is None or not nodes.isdisjoint(machine.foreign.short):
+    if asked is None or not nodes.isdisjoint(machine.foreign.overcommitted_nodes):
         return False
     keys = {*machine.queue.waiting, *ctx.registry.short} - {gang.key}
     lacking = (each.workload.gang for key, each in ctx.registry.gangs.items() if key in keys)
@@ -127,13 +127,19 @@ def may_stay(ctx: Context, gang: TrackedGang, by: effects.Claimant | None = None
         other
         for other in filter(None, lacking)
         if (by is not None and by.gang == other.name)
-        or rights.may_take_unused(other, asked)
-        or (other.tenant != asked.tenant and preemptible_gangs.rights_of(machine, other).may_reclaim(asked))
+        or rights.may_take_unused_devices(other, asked)
+        or (
+            other.tenant != asked.tenant
+            and preemptible_gangs.eventual_preemption_rights(machine, other).may_reclaim_from_borrower(asked)
+        )
     )
-    rivals = (other for other in rivals if preemptible_gangs.selects_any(machine, other, nodes))
-    if any(other.name in machine.held or preemptible_gangs.gains(machine, other, asked) for other in rivals):
+    rivals = (other for other in rivals if preemptible_gangs.can_use_any_of_nodes(machine, other, nodes))
+    if any(
+        other.name in machine.placed_gangs or preemptible_gangs.could_start_by_preempting(machine, other, asked)
+        for other in rivals
+    ):
         return False
-    return gang.key in machine.held or machine.ledger.allows(asked)
+    return gang.key in machine.placed_gangs or machine.ledger.has_quota_for(asked)
 
 
 def _apply(ctx: Context, gang: TrackedGang, effect: effects.Effect, now: float) -> Step[None]:
@@ -150,7 +156,7 @@ def _apply(ctx: Context, gang: TrackedGang, effect: effects.Effect, now: float) 
             yield from _evict_nodeless_pods(ctx, gang)
         case effects.Wait(_, rejection):
             node_shortages.note_refusal(ctx, gang, rejection, now)
-            if gang.key not in ctx.machine.held:  # else it keeps what it has, and waits for more
+            if gang.key not in ctx.machine.placed_gangs:  # else it keeps what it has, and waits for more
                 gang.waits()
             yield Requeue(gang) if gang.status.is_reason_due else Report(gang, Topic.WAITING, rejection=rejection)
         case effects.Reject(_, rejection):
@@ -258,7 +264,10 @@ def _evict(ctx: Context, gang: TrackedGang, effect: effects.Evict, now: float) -
         yield EvictGang(gang, effect)
         return
     # The capacity of a member without devices may have been given away with that of its gang.
-    displaced = any(ctx.machine.foreign.is_overfull(pod.node) for pod in ctx.view.companions(gang.workload))
+    displaced = any(
+        ctx.machine.foreign.are_non_device_resources_overcommitted(pod.node)
+        for pod in ctx.view.companions(gang.workload)
+    )
     if gang.plan is None and not displaced:
         gang.waits()  # its pods have nothing yet, and go on waiting
         yield Requeue(gang)

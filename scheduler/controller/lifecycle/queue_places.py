@@ -47,7 +47,7 @@ class _Kept:
     was_withheld : bool
         Whether a hold or a stop has taken the gang out of the queue. While that lasts, `until` is infinite.
     deadline_percent : int or None
-        See `MachineState.deadline_percent`. None if the gang has never been in the queue.
+        See `MachineState.deadline_delay_percent`. None if the gang has never been in the queue.
     """
 
     queued_us: int
@@ -143,7 +143,7 @@ class QueuePlaces:
         return self._percents.setdefault(key, percent)
 
     def deadline_percent(self, key: str) -> int:
-        """Return the `MachineState.deadline_percent` that belongs to a gang's position."""
+        """Return the `MachineState.deadline_delay_percent` that belongs to a gang's position."""
         percent = self._percents.get(key, self._kept[key].deadline_percent if key in self._kept else None)
         return sweeps.USUAL_PERCENT if percent is None else percent
 

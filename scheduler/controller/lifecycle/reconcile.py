@@ -68,8 +68,8 @@ def phase_of(ctx: Context, gang: TrackedGang, terminating: bool) -> type[gang_ph
         return gang_phases.Invalid
     if not gang.workload.complete:
         return gang_phases.Incomplete
-    if gang.key not in ctx.machine.held:
-        return gang_phases.Queued if ctx.machine.knows(gang.key) else gang_phases.New
+    if gang.key not in ctx.machine.placed_gangs:
+        return gang_phases.Queued if ctx.machine.is_tracking_gang(gang.key) else gang_phases.New
     if not gang.settled:
         return gang_phases.Writing
     return gang_phases.Reserved if gang.plan is None else gang_phases.Running
@@ -169,7 +169,7 @@ def _sync_admission(ctx: Context, workload: ObservedGang) -> Step[None]:
     if not workload.members:
         return
     key, admission = workload.identity.key, ctx.priorities.follow_admission(workload)
-    entry = ctx.machine.held[key] if key in ctx.machine.held else ctx.machine.queue.waiting.get(key)
+    entry = ctx.machine.placed_gangs[key] if key in ctx.machine.placed_gangs else ctx.machine.queue.waiting.get(key)
     if entry is not None and entry.gang.admitted_by != admission:
         yield Decide(events.AdmissionChanged(key, admission))
 

@@ -75,7 +75,7 @@ def _keep_position(ctx: Context, workload: ObservedGang, now: float) -> bool:
         return False
     identify(ctx, workload.identity, workload)
     own.forget_at = math.inf
-    if own.queued_s < math.inf and not ctx.machine.knows(key):
+    if own.queued_s < math.inf and not ctx.machine.is_tracking_gang(key):
         ctx.places.keep_or_backdate(key, own.queued_s, now, now + patience.OWNER_S)
     own.queued_s = min(own.queued_s, ctx.places.since_s(key))
     return True
@@ -96,7 +96,7 @@ def works(ctx: Context, gang: TrackedGang) -> bool:
 def _on_silent_nodes(ctx: Context) -> Iterator[tuple[TrackedGang, str]]:
     rows = ctx.machine.scoring.topology.row
     for node in sorted(ctx.lost.silent & rows.keys()) if ctx.lost.silent else ():
-        for holding in ctx.machine.held.on_node(rows[node]):
+        for holding in ctx.machine.placed_gangs.on_node(rows[node]):
             gang = ctx.registry.gangs.get(holding.gang.name)
             if gang is not None and gang.plan is not None:
                 yield gang, node

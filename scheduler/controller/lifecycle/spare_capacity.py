@@ -42,14 +42,14 @@ class SpareCapacity:
             return False
         if key in self._promises or not (ranks := self._lost_ranks(key)):
             return True
-        holding = ctx.machine.held[key]
+        holding = ctx.machine.placed_gangs[key]
         if gang.workload.gang and gang.workload.gang.size == holding.gang.size == len(gang.pods):
             # A volume may tie a replacement to the silent node.
             holding = replace(
                 holding, gang=stale_gangs.as_recreated(gang.workload, holding.gang, ctx.cache) or holding.gang
             )
         promised = (grant for each in self._promises.values() for grant in each.grants)
-        grants = repairs.grants_after_loss(ctx.machine, holding, ranks, promised)
+        grants = repairs.find_grants_after_pod_loss(ctx.machine, holding, ranks, promised)
         if grants and claims:
             self._promises[key] = _Promise(topology, grants, now + PROMISE_S)
         return bool(grants)
@@ -57,7 +57,7 @@ class SpareCapacity:
     def _lost_ranks(self, key: str) -> list[int]:
         machine = self.ctx.machine
         grants, nodes = (
-            machine.held[key].placement.grants if key in machine.held else (),
+            machine.placed_gangs[key].placement.grants if key in machine.placed_gangs else (),
             machine.scoring.topology.nodes,
         )
         return [rank for rank, grant in enumerate(grants) if nodes[grant.node].name in self.ctx.lost.silent]

@@ -42,7 +42,7 @@ def of_workloads(ctx: Context, recorded: Iterable[gang_histories.Recorded], now:
         if identity.kind not in operators.registry().workloads or identity != identities.base(identity):
             continue
         alive = [pod for pod in ctx.members(identity.key) if not pod.gone]
-        if ctx.machine.knows(identity.key) or any(pod.place or not had_plan for pod in alive):
+        if ctx.machine.is_tracking_gang(identity.key) or any(pod.place or not had_plan for pod in alive):
             continue
         if replacements.is_wanted(identity, ctx.objects) and (workload := expected_gangs.of_owner(ctx, identity)):
             ctx.places.discard_if_stale(workload, now)
@@ -61,7 +61,7 @@ def of_service(ctx: Context, service: services.Service, now: float) -> Iterable[
     if spec.in_order:
         lacking = int(all(each.ready for each in service.placed(planned)))
     keys = (identity.key for identity in map(ctx.gang_of, service.terminating) if identity)
-    old = next(filter(None, (vacant_devices.gang_of(ctx.machine, key) for key in keys)), None)
+    old = next(filter(None, (vacant_devices.find_gang_by_name(ctx.machine, key) for key in keys)), None)
     for number in range(len(service.terminating), MOST_REPLICAS):
         pod = expected_gangs.replica_pod(ctx, service, number)
         workload = expected_gangs.of_replica(ctx, pod) if pod else None
@@ -69,7 +69,9 @@ def of_service(ctx: Context, service: services.Service, now: float) -> Iterable[
             return
         # While a resize waits for the last old pods, what the others have left has their size.
         gang = replace(workload.gang, roles=(old or workload.gang).roles, preempts=False, notice_s=0.0)
-        if number * (quotas.requested_milli(gang) or 1) >= lacking * (quotas.requested_milli(workload.gang) or 1):
+        if number * (quotas.requested_gpu_milli(gang) or 1) >= lacking * (
+            quotas.requested_gpu_milli(workload.gang) or 1
+        ):
             return
         position = spec.created + number / 1e6, frozenset[str](), None
         ctx.places.restore({gang.name: position}, now + patience.OWNER_S)
@@ -107,7 +109,7 @@ def has_yielded(ctx: Context, identity: Identity) -> bool:
 
 def queue(ctx: Context, absent: Absent, now: float) -> Step[None]:
     """Queue a gang as if it had just been evicted. It gets free devices, but preempts nobody until it has pods."""
-    if ctx.machine.knows(absent.workload.identity.key):
+    if ctx.machine.is_tracking_gang(absent.workload.identity.key):
         return
     gang = yield from transitions.track(ctx, absent.workload)
     gang.see(absent.workload)

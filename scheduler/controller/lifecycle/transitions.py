@@ -57,11 +57,11 @@ def submit(ctx: Context, workload: ObservedGang, now: float, instead_of: str = "
     queued_us = ctx.places.take(workload, now)
     created = pods.newest_created(member.pod for member in workload.members)
     predates_leader = bool(created) and created < ctx.places.began
-    if ctx.machine.config.rules.by_deadline or was_withheld:
+    if ctx.machine.config.mode_rules.by_deadline or was_withheld:
         waited_s = ctx.waited_s(key, now) if resumes or predates_leader else 0.0
     else:
         waited_s = max(0.0, -ctx.seconds_until(created)) if predates_leader else 0.0
-    percent = ctx.places.fix_deadline_percent(key, ctx.machine.deadline_percent(workload.gang))
+    percent = ctx.places.fix_deadline_percent(key, ctx.machine.deadline_delay_percent(workload.gang))
     submitted = events.GangSubmitted(workload.gang, waited_s, queued_us, lasts_s, instead_of, absent)
     yield Decide(replace(submitted, deadline_percent=percent, evictions=ctx.places.evictions(key)))
     if is_recovering or (waited_s and _lacks_its_nodes(ctx, key)):  # Only a scheduling pass reserves nodes.
@@ -70,11 +70,11 @@ def submit(ctx: Context, workload: ObservedGang, now: float, instead_of: str = "
 
 def expected_s(ctx: Context, workload: ObservedGang, now: float) -> float | None:
     """Return the expected run time that determines a gang's queue deadline, or None unless the queue mode is `quick`."""
-    if not ctx.machine.config.rules.by_deadline or workload.gang is None:
+    if not ctx.machine.config.mode_rules.by_deadline or workload.gang is None:
         return None
     ctx.places.discard_if_stale(workload, now)
     recorded_s = ctx.places.lasts_s(workload.identity.key)
-    return ctx.machine.runs.own_s(workload.gang) if recorded_s is None else recorded_s
+    return ctx.machine.run_time_history.run_time_for_queue_order_s(workload.gang) if recorded_s is None else recorded_s
 
 
 def _lacks_its_nodes(ctx: Context, key: str) -> bool:
@@ -83,14 +83,20 @@ def _lacks_its_nodes(ctx: Context, key: str) -> bool:
     Nodes are reserved only in the scheduling pass after a refusal.
     """
     machine, entry = ctx.machine, ctx.machine.queue.waiting.get(key)
-    if entry is None or machine.config.rules.is_strict or not reserved_quotas.is_past_deadline(machine, entry):
+    if (
+        entry is None
+        or machine.config.mode_rules.forbids_overtaking
+        or not reserved_quotas.is_past_starvation_deadline(machine, entry)
+    ):
         return False
-    return not node_pools.reservations_in(machine, entry) and reserved_nodes.lacks_capacity(machine, entry)
+    return not node_pools.starving_reservations_on_usable_nodes(
+        machine, entry
+    ) and reserved_nodes.has_quota_but_lacks_capacity(machine, entry)
 
 
 def is_withdrawable(ctx: Context, gang: TrackedGang) -> bool:
     """Return whether the gang is queued or placed, but has neither a plan nor a Kueue reservation."""
-    return gang.plan is None and not gang.reserver and ctx.machine.knows(gang.key)
+    return gang.plan is None and not gang.reserver and ctx.machine.is_tracking_gang(gang.key)
 
 
 def withdraw(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
@@ -116,17 +122,22 @@ def write(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
         gang.write_failed(gang.plan, now)
         yield from after_failed_write(ctx, gang, str(problem), now)
         return
-    plan = ctx.pins.loosened(plan, gang.workload, ctx.machine.foreign.short)
+    plan = ctx.pins.loosened(plan, gang.workload, ctx.machine.foreign.overcommitted_nodes)
     if (holding := ctx.holding(gang)) is not None:
-        own, keys = f"{plan.identity.namespace}/", ctx.machine.records.of(gang.key).hosts
-        hosts = " ".join(key if key.startswith(own) else ctx.seal.close(evictable_backfill.alias(key)) for key in keys)
+        own, keys = f"{plan.identity.namespace}/", ctx.machine.gang_history.history_of(gang.key).hosts
+        hosts = " ".join(
+            key if key.startswith(own) else ctx.seal.close(evictable_backfill.hash_gang_name(key)) for key in keys
+        )
         start, first = (
-            timestamps.micro_timestamp(ctx.epoch_s + at) for at in (holding.started_at, holding.covered_from)
+            timestamps.micro_timestamp(ctx.epoch_s + at)
+            for at in (holding.started_at, holding.start_time_for_quota_order)
         )
         plan = plan.started(
             start, hosts, first if first != start else "", link_records.annotation(ctx.compiled.topology, gang)
         )
-        if victims := unplanned_victims.in_the_way(ctx.machine, holding.gang, (pod.node for pod in plan.pods)):
+        if victims := unplanned_victims.find_pods_blocking_placed_gang(
+            ctx.machine, holding.gang, (pod.node for pod in plan.pods)
+        ):
             plan = replace(plan, displaces=frozenset(holder.removeprefix("pod/") for holder in victims))
     before = gang.plan
     if changed := write_checks.unwritten(plan, before):

@@ -64,7 +64,9 @@ class UnschedulableNodes:
         bound.
         """
         unbegun, before, self._crowded = self.ctx.writes.unbegun, self._crowded, {}
-        for gang in list(self.ctx.registry.gangs.values()) if unbegun and self.ctx.machine.foreign.short else ():
+        for gang in (
+            list(self.ctx.registry.gangs.values()) if unbegun and self.ctx.machine.foreign.overcommitted_nodes else ()
+        ):
             if gang.task in unbegun and (others := self._crowding(gang)):
                 self._crowded[gang.key] = others
                 if others != before.get(gang.key):  # else the machine has chosen the node in spite of them
@@ -76,10 +78,13 @@ class UnschedulableNodes:
         if holding is None:
             return frozenset()
         nodes, rows = {pod.node for pod in self._fresh(gang)}, machine.snapshot.topology.nodes
-        if not any(map(machine.foreign.ends_on, nodes)):
+        if not any(map(machine.foreign.has_terminating_pods_on, nodes)):
             return frozenset()
         grants = (grant for grant in holding.placement.grants if rows[grant.node].name in nodes)
-        each = (machine.foreign.crowding(machine.snapshot, holding.gang, grant, self._is_other) for grant in grants)
+        each = (
+            machine.foreign.pods_crowding_out_grant(machine.snapshot, holding.gang, grant, self._is_other)
+            for grant in grants
+        )
         return frozenset().union(*each)
 
     def _is_other(self, holder: str) -> bool:
@@ -116,7 +121,7 @@ class UnschedulableNodes:
 
     def _lost(self, gang: TrackedGang) -> str:
         """Return an unschedulable node on which the gang has reserved devices, or ""."""
-        compiled, held = self.ctx.compiled, self.ctx.machine.held
+        compiled, held = self.ctx.compiled, self.ctx.machine.placed_gangs
         if gang.key not in held:
             return ""
         asked = held[gang.key].gang.ranks()
@@ -144,7 +149,9 @@ class UnschedulableNodes:
             return True
         planned = {(row.pool, row.device) for pod in fresh for claim in pod.claims for row in claim.rows}
         tainted = planned & {(node, device) for node, device, _ in self.ctx.compiled.tainted}
-        tolerated = node_constraints.NodeConstraints(tolerations=cluster_capacity.tolerated_by_all(holding.gang))
+        tolerated = node_constraints.NodeConstraints(
+            tolerations=cluster_capacity.common_device_tolerations(holding.gang)
+        )
         taints = (self.ctx.cache.live.device_taints(*device) for device in tainted)
         # A device without listed taints is unusable for every pod.
         return not all(several and tolerated.tolerates(several) for several in taints)

@@ -27,7 +27,9 @@ def cause(ctx: Context, gang: TrackedGang, workload: ObservedGang) -> Cause | No
     if gang.plan is not None:
         if set(gang.ranked).issuperset(each.pod.uid for each in workload.members):
             return None
-    elif gang.key in ctx.machine.held:  # It is starting or being moved, and others may have been evicted for it.
+    elif (
+        gang.key in ctx.machine.placed_gangs
+    ):  # It is starting or being moved, and others may have been evicted for it.
         return None
     held = next((each for each in control_targets.of_gang(ctx.cache, workload.identity) if each.hold == "true"), None)
     stops = _stops(ctx, workload)
@@ -47,7 +49,7 @@ def _stops(ctx: Context, workload: ObservedGang) -> list[QueueStop]:
     if not (stops := ctx.cache.admission.stops):
         return []
     try:
-        lineage = ctx.machine.lineage(workload.gang.tenant if workload.gang else ctx.view.tenant(workload))
+        lineage = ctx.machine.tenant_and_ancestors(workload.gang.tenant if workload.gang else ctx.view.tenant(workload))
     except ValueError:  # The gang is invalid, and reports that.
         lineage = ()
     return [each for each in stops if each.applies_to(lineage)]
@@ -56,7 +58,7 @@ def _stops(ctx: Context, workload: ObservedGang) -> list[QueueStop]:
 def _has_started(ctx: Context, gang: TrackedGang) -> bool:
     """Return whether a part of the workload has devices, which would be idle without this gang."""
     staying = (pod for pod in ctx.all_stages(gang) if not (pod.gone or pod.deleting or pod.evicted))
-    return any(key in ctx.machine.held for key in identities.parents(gang.workload.identity)) or any(
+    return any(key in ctx.machine.placed_gangs for key in identities.parents(gang.workload.identity)) or any(
         pod.has_devices and pod.place and pod.uid not in ctx.victims for pod in staying
     )
 
@@ -99,8 +101,8 @@ def observe(ctx: Context, gang: TrackedGang, workload: ObservedGang, now: float)
 
 def withdraw(ctx: Context, gangs: Iterable[TrackedGang], now: float) -> Step[None]:
     """Take the withheld ones among some gangs out of the queue, at once, or one would get what another has reserved."""
-    waiting = [each for each in gangs if each.withheld and each.key not in ctx.machine.held]
-    if queued := [each for each in waiting if ctx.machine.knows(each.key)]:
+    waiting = [each for each in gangs if each.withheld and each.key not in ctx.machine.placed_gangs]
+    if queued := [each for each in waiting if ctx.machine.is_tracking_gang(each.key)]:
         for gang in queued:
             yield from wait(ctx, gang, now)
         yield Decide(events.GangsWithheld(tuple(each.key for each in queued)))
@@ -110,7 +112,7 @@ def withdraw(ctx: Context, gangs: Iterable[TrackedGang], now: float) -> Step[Non
 def wait(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
     """Keep the position of a withheld gang, end its request for nodes, and report why it waits."""
     assert gang.withheld is not None
-    lasts_s = ctx.machine.records.of(gang.key).lasts_s
+    lasts_s = ctx.machine.gang_history.history_of(gang.key).lasts_s
     ctx.places.withhold(gang.workload, now, lasts_s, is_hold=gang.withheld.reason == HELD)
     gang.waits()
     gang.refused(False, now)

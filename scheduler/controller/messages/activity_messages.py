@@ -19,7 +19,7 @@ wording.define(
 
 
 def idle(ctx: Context, report: Report) -> str:
-    limit_s = ctx.machine.held[report.gang.key].idle_limit_s
+    limit_s = ctx.machine.placed_gangs[report.gang.key].idle_limit_s
     if limit_s == math.inf:
         return "all its GPUs are idle; stop the workload if it no longer needs them"
     limit = time_limits.duration(limit_s)
@@ -36,5 +36,5 @@ def hung(_ctx: Context, _report: Report) -> str:
 @waits.when()
 def paused(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     """Yield a cause if the gang may not preempt, because its workload was evicted as idle."""
-    if preemptor := run_limits.paused_for(gang, wait.machine.disruptions.paused):
+    if preemptor := run_limits.find_preemptor_of_paused_workload(gang, wait.machine.disruptions.paused):
         yield Cause.of("EvictedAsIdle", preemptor=preemptor)

@@ -44,7 +44,9 @@ class Audience:
         namespace = workload.identity.namespace
         own = [tenant for tenant, spaces in cache.admission.tenant_namespaces.items() if namespace in spaces]
         own.append(workload.gang.tenant if workload.gang else cache.tenant(namespace))
-        return cls(namespace, {above for tenant in own for above in (tenant, *state.lineage(tenant))}, lookup)
+        return cls(
+            namespace, {above for tenant in own for above in (tenant, *state.tenant_and_ancestors(tenant))}, lookup
+        )
 
     def may_read(self, name: str) -> bool:
         """Return whether an object may be named. `name` is its key, its name in this namespace, or "Kind key"."""
@@ -53,7 +55,7 @@ class Audience:
 
     def tenant(self, name: str) -> str:
         """Return the name of a tenant for `wording.tenant`."""
-        return name if not name or name in self.tenants or name == tenant_trees.FILE else ANOTHER_TENANT
+        return name if not name or name in self.tenants or name == tenant_trees.QUOTA_FILE_PARENT else ANOTHER_TENANT
 
     def gang(self, key: str, whole: bool = False) -> str:
         """Return the name of a gang for `wording.gang`. With `whole`, a replica or a pod stands for its parent."""

@@ -13,7 +13,7 @@ PROTECTIONS = {
     "MinRuntime": "within its minimum runtime",
     "Terminating": "its pods are stuck terminating",
 }
-"""Descriptions of why a gang cannot be evicted from reserved nodes, by `calendars.protection` code."""
+"""Descriptions of why a gang cannot be evicted from reserved nodes, by `calendars.reason_gang_cannot_be_evicted` code."""
 
 
 def moment(at_s: float) -> str:

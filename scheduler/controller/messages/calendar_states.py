@@ -54,7 +54,7 @@ class State:
 
 def of(
     state: state_views.StateView,
-    entry: reserved_capacity.Entry,
+    entry: reserved_capacity.CalendarEntry,
     now: float,
     epoch_s: float | None = None,
     name_of: Callable[[str], str] = str,
@@ -65,11 +65,14 @@ def of(
     `name_of` returns what the reader may see of a gang's key.
     """
     epoch_s = state.calendar.epoch_s if epoch_s is None else epoch_s
-    problems = (*calendars.problems(state, entry, epoch_s), *booked_quotas.problems(state, entry))
+    problems = (
+        *calendars.find_occupant_problems_of_booking(state, entry, epoch_s),
+        *booked_quotas.find_quota_problems_of_booking(state, entry),
+    )
     name, booking, today = entry.wanted.name, entry.booking, now + epoch_s
     terms, fleet, nodes = booking or entry.wanted, state.scoring.topology, booking.nodes if booking else ()
-    reserved = state.reservations.of(reserved_capacity.Purpose.CALENDAR).get(name)
-    staying = tuple(calendars.staying(state, reserved, now)) if reserved else ()
+    reserved = state.reservations.with_purpose(reserved_capacity.Purpose.CALENDAR).get(name)
+    staying = tuple(calendars.unevictable_gangs_with_reasons(state, reserved, now)) if reserved else ()
     phase: Phase
     if terms.end <= today:
         phase = "Ended"

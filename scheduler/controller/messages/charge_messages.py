@@ -39,11 +39,15 @@ def describe(state: state_views.StateView, gang: gangs.Gang) -> str:
 
 
 def _causes(state: state_views.StateView, gang: gangs.Gang) -> Iterator[Cause]:
-    for role in state.charged(gang).roles:
+    for role in state.with_current_quota_charge(gang).roles:
         pod = max((role.request, *role.request.alternatives), key=lambda each: each.blocked_milli)
         is_charged = pod.blocked_milli > quotas.requested_pods_milli(1, role.request)
-        if is_charged and (found := blocked_gpus.of(pod, state.scoring.topology, earlier_charges.of(state, gang.name))):
-            by_cpu, own = found.resource == "cpu", quotas.devices_milli(1, pod)
+        if is_charged and (
+            found := blocked_gpus.gpus_blocked_by_pod(
+                pod, state.scoring.topology, earlier_charges.find_former_charging_rule(state, gang.name)
+            )
+        ):
+            by_cpu, own = found.resource == "cpu", quotas.requested_device_milli(1, pod)
             allocatable = found.node.cpu_milli if by_cpu else found.node.memory_mib
             yield Cause.of(
                 "ChargedForBlocked",
@@ -59,7 +63,7 @@ def _causes(state: state_views.StateView, gang: gangs.Gang) -> Iterator[Cause]:
 @waits.when()
 def of_gang(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     """Yield why a gang costs more quota than its GPUs, unless it is within its tenant's quota all the same."""
-    if wait.refusal.reason is reasons.Reason.QUOTA or not wait.machine.ledger.is_within_unused(gang):
+    if wait.refusal.reason is reasons.Reason.QUOTA or not wait.machine.ledger.can_start_without_borrowing(gang):
         yield from _causes(wait.machine, gang)
 
 
@@ -67,5 +71,5 @@ def of_gang(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
 def of_tenant(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     """Yield a cause if a gang is beyond a quota of which its tenant's running pods use a part only by blocking GPUs."""
     ledger = wait.machine.ledger
-    if (milli := ledger.use.blocked.get((gang.tenant, ANY), 0)) and not ledger.is_within_unused(gang):
+    if (milli := ledger.use.blocked.get((gang.tenant, ANY), 0)) and not ledger.can_start_without_borrowing(gang):
         yield Cause.of("QuotaOfBlocked", tenant=gang.tenant, milli=milli)

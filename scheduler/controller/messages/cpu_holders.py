@@ -38,8 +38,10 @@ def beside_free_gpus(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     amounts = {pod.key: pod.cpu_milli if lacks_cpu else pod.memory_mib for pod in holders.values()}
     if not any(amounts.values()):
         return
-    held = machine.held[gang.name].placement.grants if gang.name in machine.held else ()
-    if placing.fits(machine, machine.foreign.without(machine.snapshot, holders, held), gang):
+    held = machine.placed_gangs[gang.name].placement.grants if gang.name in machine.placed_gangs else ()
+    if placing.fits_under_hard_constraints(
+        machine, machine.foreign.snapshot_without_holders(machine.snapshot, holders, held), gang
+    ):
         largest = sorted(filter(amounts.get, amounts), key=lambda key: (-amounts[key], key))
         yield Cause.of("HeldByPodsWithoutGPUs", resource="CPUs" if lacks_cpu else "memory", pods=tuple(largest))
 

@@ -121,7 +121,7 @@ def never_enough(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     """
     machine, asked = wait.machine, [role.request for role in gang.roles]
     selects = any(pod.nodes.closed or pod.gpu_parts for pod in asked)
-    if not selects or wait.avoids_nodes or alternatives.exist(gang) or gang.name in machine.held:
+    if not selects or wait.avoids_nodes or alternatives.exist(gang) or gang.name in machine.placed_gangs:
         return
     lasting = (replace(pod, nodes=replace(pod.nodes.lasting, closed=pod.nodes.closed)) for pod in asked)
     empty = node_capacity.empty_fleet(machine.scoring.topology)
@@ -162,11 +162,13 @@ def reserved(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     machine, until = wait.machine, wait.reserved_until
     if wait.refusal.ends_soon:
         return
-    for_kueue = {key: machine.held[key].placement.grants for _, key in sorted((at, key) for key, at in until.items())}
+    for_kueue = {
+        key: machine.placed_gangs[key].placement.grants for _, key in sorted((at, key) for key, at in until.items())
+    }
     yield from itertools.islice(_holding(machine, gang, for_kueue, until), FEW)
     yield from itertools.islice(_holding(machine, gang, _idle(wait), {}), FEW)
     # The admission check's message outlasts the terminating pods.
-    ending = map(machine.foreign.taken, machine.foreign.ending) if wait.for_kueue else ()
+    ending = map(machine.foreign.grant_charged_to, machine.foreign.terminating) if wait.for_kueue else ()
     if grants := [grant for grant in ending if grant and grant.mask]:
         suiting = _suiting(machine, gang) * node_masks.of_any_pod(machine.scoring.topology, gang).lasting
         if any(grant.mask & int(suiting[grant.node]) for grant in grants):
@@ -203,7 +205,7 @@ def own_pods(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
 
 def _idle(wait: waits.Wait) -> dict[str, Grants]:
     """Return, by gang, what is reserved for missing pods on schedulable nodes."""
-    held, up = wait.machine.held, wait.machine.snapshot.up
+    held, up = wait.machine.placed_gangs, wait.machine.snapshot.up
     # The grants may be older than the last change of the topology.
     return {
         key: [grant for grant in wait.idle[key] if grant.node < len(up) and up[grant.node]]
@@ -243,7 +245,7 @@ def _unreleased(cache: caches.ClusterCache, claim: claims.Claim) -> Cause | None
 
 def _retained(wait: waits.Wait, claim: claims.Claim, gang: gangs.Gang) -> Cause | None:
     """Return a cause if a claim stays allocated without pods, or is shared by gangs that cannot all be preempted."""
-    cache, held = wait.cache, wait.machine.held
+    cache, held = wait.cache, wait.machine.placed_gangs
     users = [pod for pod in map(cache.pod, cache.gangs.users(claim)) if pod is not None and not pod.gone]
     if not users:
         stays = not claim.reserved or any("/" in user for user in claim.reserved)

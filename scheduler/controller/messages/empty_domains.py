@@ -93,7 +93,7 @@ def emptiest(
             continue
         above = fleet.tree.ancestor[fleet.tree.levels.index(rule.level)]
         own = Counter(int(above[fleet.row[node]]) for node in _own_nodes(cache, machine, gang, rule))
-        counts = domain_counts.counter(gang, rule, machine.held, fleet).plus(own).pods
+        counts = domain_counts.count_matching_pods_by_domain(gang, rule, machine.placed_gangs, fleet).plus(own).pods
         skewed = topology_spread.SpreadCounter(counts, rule.skew)  # the emptiest domains don't set the other limits
         if refusal.reason is not reasons.Reason.SPREAD and not node_masks.may_use(fleet, gang, skewed.full()):
             continue
@@ -120,7 +120,7 @@ def _too_few(cache: caches.ClusterCache, machine: decision_machine.MachineView, 
     for rule in (rule for rule in gang.balances if rule.skew and not rule.soft):
         wanted = of_nodes.get(rule.group, 0) if rule.most else rule.wanted
         if wanted and fleet.tree.level_index(rule.level) is not None:
-            there = len(domain_counts.counter(gang, rule, machine.held, fleet).pods)
+            there = len(domain_counts.count_matching_pods_by_domain(gang, rule, machine.placed_gangs, fleet).pods)
             if there < wanted:
                 return Cause.of("TooFewDomains", wanted=wanted, count=there, level=rule.level, skew=rule.skew)
     return None
@@ -142,7 +142,7 @@ def _own_nodes(
     cache: caches.ClusterCache, machine: decision_machine.MachineView, gang: gangs.Gang, rule: gangs.Balance
 ) -> list[str]:
     """Return the node of each of the gang's running device pods, or nothing if `rule` covers only some roles."""
-    members = cache.gangs.members(gang.name) if gang.name in machine.held and not rule.for_roles else ()
+    members = cache.gangs.members(gang.name) if gang.name in machine.placed_gangs and not rule.for_roles else ()
     running = (pod for pod in members if pod.has_devices and not (pod.gone or pod.deleting))
     return [pod.node for pod in running if pod.node in machine.snapshot.topology.row]
 
@@ -154,7 +154,9 @@ def pinned(machine: decision_machine.MachineView, gang: gangs.Gang) -> Cause | N
     domain.
     """
     for rule in (rule for rule in gang.balances if rule.skew and rule.most):
-        counts = domain_counts.counter(gang, rule, machine.held, machine.snapshot.topology).pods
+        counts = domain_counts.count_matching_pods_by_domain(
+            gang, rule, machine.placed_gangs, machine.snapshot.topology
+        ).pods
         needed = 1 if rule.for_roles else gang.minimum
         if counts and sum(max(0, rule.most - pods) for pods in counts.values()) < needed:
             return Cause.of("PinnedSpread", Source.TOPOLOGY_SPREAD, most=rule.most)
@@ -169,7 +171,7 @@ def _full(machine: decision_machine.MachineView, gang: gangs.Gang, counts: Mappi
 
 def _fitting(machine: decision_machine.MachineView, gang: gangs.Gang) -> NDArray[np.int64]:
     """Return by node how many pods of each role and alternative would fit, summed."""
-    snapshot = machine.capacity.open_to(gang)
+    snapshot = machine.capacity.free_capacity_for(gang)
     asked = (each for role in gang.roles for each in (role.request, *role.request.alternatives))
     return np.asarray(
         sum(node_capacity.pods_that_fit(snapshot, machine.scoring.demand(each)).astype(np.int64) for each in asked)
@@ -178,7 +180,7 @@ def _fitting(machine: decision_machine.MachineView, gang: gangs.Gang) -> NDArray
 
 def _obstacles(machine: decision_machine.MachineView, gang: gangs.Gang, row: int) -> Iterator[str]:
     """Yield phrases on why the gang's pods cannot use a node: unmet node requirements, or else missing resources."""
-    fleet, snapshot = machine.snapshot.topology, machine.capacity.open_to(gang)
+    fleet, snapshot = machine.snapshot.topology, machine.capacity.free_capacity_for(gang)
     node = fleet.nodes[row]
     labels = dict(node.labels)
 

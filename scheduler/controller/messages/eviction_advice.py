@@ -70,7 +70,7 @@ wording.define(
     ),
     Overtaken=lambda wait_s: (
         "lower-priority workloads that fit may start before it; Muster can reserve nodes for it once it has waited "
-        f"for {run_times.span(wait_s)}"
+        f"for {run_times.format_duration(wait_s)}"
     ),
     PreemptionFutile=lambda domain, missing, unit: (
         f"preemption would not help: {domain} would still lack {reasons.amount(missing, unit)}, which other pods are "
@@ -98,7 +98,7 @@ def not_preempted(wait: waits.Wait, gang: gangs.Gang) -> Iterable[Cause]:
     """Return the causes why preemption does not start a gang: the victims are protected, or it would not help."""
     notices = wait.machine.notices
     if (postponed := notices.postponed.get(gang.name)) is not None:
-        noticed = {each.gang.name for each in postponed.victims} or set(notices.victims())
+        noticed = {each.gang.name for each in postponed.victims} or set(notices.victims_of_postponed_preemptions())
         ends = tuple(
             (name, round(wait.epoch_s + notices.given[name].until)) for name in sorted(noticed & set(notices.given))
         )
@@ -113,7 +113,7 @@ def not_preempted(wait: waits.Wait, gang: gangs.Gang) -> Iterable[Cause]:
 @waits.when()
 def protected(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     """Yield a cause if the whole gang would fit after a restart, but a PodDisruptionBudget forbids restarting it."""
-    if wait.budgets and repairs.fits_without(wait.machine, gang, (), (gang.name,)):
+    if wait.budgets and repairs.fits_after_evicting_gangs(wait.machine, gang, (), (gang.name,)):
         yield Cause.of("RestartForbidden", budget=wait.budgets[0])
 
 
@@ -123,14 +123,16 @@ def _by_pod_priority(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     if refusal.reason not in (Reason.CPU, Reason.MEMORY) or not gang.preempts or refusal.permanent:
         return
     if (
-        gang.priority <= max(gang.kube_preempts_below, machine.foreign.least)
+        gang.priority <= max(gang.kube_preempts_below, machine.foreign.lowest_preemptible_priority)
         or wait.refusal.ends_soon
-        or gang.name in machine.held
+        or gang.name in machine.placed_gangs
     ):
         return
     nodes = (node.name for node in machine.scoring.topology.nodes)
-    free = machine.foreign.without(machine.snapshot, machine.foreign.preemptible(nodes, gang.priority))
-    if placing.fits(machine, free, gang):
+    free = machine.foreign.snapshot_without_holders(
+        machine.snapshot, machine.foreign.preemptible_pods_on(nodes, gang.priority)
+    )
+    if placing.fits_under_hard_constraints(machine, free, gang):
         yield Cause("OnlyGangsPreempted") if gang.binds_directly else Cause("PodPriorityTooLow")
 
 
@@ -141,13 +143,18 @@ def _overtaken(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     """
     machine = wait.machine
     entry, config = machine.queue.waiting.get(gang.name), machine.config
-    if entry is None or not config.rules.by_deadline or (config.preempt and gang.preempts):
+    if entry is None or not config.mode_rules.by_deadline or (config.preempt and gang.preempts):
         return
-    deadline, lower = entry.first_deadline, (each for each in machine.held if each.gang.priority < gang.priority)
+    deadline, lower = (
+        entry.earliest_starvation_deadline,
+        (each for each in machine.placed_gangs if each.gang.priority < gang.priority),
+    )
     if machine.ledger.quotas:  # Borrowers do not overtake a gang that waits within its nominal quota.
-        lower = (each for each in lower if not machine.ledger.lends_to(gang, each.gang))
+        lower = (each for each in lower if not machine.ledger.needs_quota_other_would_borrow(gang, each.gang))
     if wait.refusal.reason in LACKS_CAPACITY and machine.now < deadline and _on_its_nodes(machine, gang, lower):
-        yield Cause.of("Overtaken", wait_s=deadline - machine.records.submitted(gang.name, entry.since))
+        yield Cause.of(
+            "Overtaken", wait_s=deadline - machine.gang_history.first_submission_time(gang.name, entry.since)
+        )
 
 
 def _futile(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
@@ -155,9 +162,13 @@ def _futile(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     machine = wait.machine
     if wait.refusal.reason is not Reason.GPUS or not (machine.config.preempt and gang.preempts):
         return
-    if gang.name in machine.held or _has_cpus_and_memory(machine, gang) or not preemptible_gangs.names(machine, gang):
+    if (
+        gang.name in machine.placed_gangs
+        or _has_cpus_and_memory(machine, gang)
+        or not preemptible_gangs.names_of_possible_victims(machine, gang)
+    ):
         return
-    free = preemptible_gangs.snapshot_without(machine, gang, gang.kube_preempts_below)
+    free = preemptible_gangs.capacity_after_all_preemptions(machine, gang, gang.kube_preempts_below)
     left = refusals.refuse(free, gang, [machine.scoring.demand(role.request) for role in gang.roles])
     if left.reason in (Reason.CPU, Reason.MEMORY) and left.missing:
         yield Cause.of("PreemptionFutile", domain=left.nearest, missing=left.missing, unit=left.resource)
@@ -169,10 +180,10 @@ def _contested(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     if entry is None or not (machine.config.preempt and gang.preempts and _lacks_capacity_or_quota(wait, gang)):
         return
     # Without such a reservation, a rival is too unlikely to be worth a search for victims.
-    reserved = (*machine.reservations.starving, *machine.reservations.of(Purpose.NOMINAL).values())
+    reserved = (*machine.reservations.of_starving_gangs, *machine.reservations.with_purpose(Purpose.NOMINAL).values())
     if any(each.owner.name != gang.name for each in reserved):
-        proposal = victims.VictimSearch(machine, demands.of_waiting(entry)).propose()
-        if taker := contested_starts.next_taker(machine, proposal):
+        proposal = victims.VictimSearch(machine, demands.build_for_waiting_gang(entry)).propose_cheapest_victims()
+        if taker := contested_starts.find_immediate_preemptor(machine, proposal):
             yield Cause.of("PreemptionContested", gang=taker)
 
 
@@ -187,15 +198,15 @@ def _has_cpus_and_memory(machine: decision_machine.MachineView, gang: gangs.Gang
 def _above_minimum(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     """Yield causes why a running elastic gang cannot grow. The rejection itself covers all pending pods together."""
     machine, members, lacks_quota = wait.machine, wait.workload.members, wait.refusal.reason is Reason.QUOTA
-    if gang.name not in machine.held or not (lacks_quota or wait.refusal.reason in LACKS_CAPACITY):
+    if gang.name not in machine.placed_gangs or not (lacks_quota or wait.refusal.reason in LACKS_CAPACITY):
         return
-    runs = len(machine.held[gang.name].placement.grants)
+    runs = len(machine.placed_gangs[gang.name].placement.grants)
     if not gang.minimum <= runs < gang.size:
         return
     larger = gangs.first(gang, runs + 1)
     if lacks_quota:
-        more = machine.ledger.need(larger) - machine.ledger.need(gangs.first(gang, runs))
-        if any(role.segment for role in gang.roles) or not machine.ledger.allows_more(gang.tenant, more):
+        more = machine.ledger.full_cost_milli(larger) - machine.ledger.full_cost_milli(gangs.first(gang, runs))
+        if any(role.segment for role in gang.roles) or not machine.ledger.has_quota_for_more_milli(gang.tenant, more):
             return
         yield Cause("NextPodHasQuota")
     elif machine.permanent_rejection(replace(gang, min_member=0)) is not None:
@@ -204,7 +215,7 @@ def _above_minimum(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     would_evict = machine.config.preempt and any(each.pod.place for each in members)
     larger = replace(larger, min_member=0)
     if would_evict and batch_pod_groups.preempts_only_to_minimum((each.pod for each in members[:1]), wait.objects):
-        weaker = preemptible_gangs.names(machine, larger)
+        weaker = preemptible_gangs.names_of_possible_victims(machine, larger)
         if weaker and _fits_without(machine, larger, weaker):
             yield Cause("NoPreemptionAboveMinimum")
 
@@ -218,15 +229,15 @@ def _lower_priority(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     never = by_pods or not batch_pod_groups.preempts(members, wait.objects)
     evicts_from = batch_pod_groups.evicts_from(members, wait.objects)
     delayed = evicts_from > time.time()
-    own = preemptible_gangs.rights_of(machine, gang)
+    own = preemptible_gangs.eventual_preemption_rights(machine, gang)
 
-    def has_lower_priority(each: holdings.Holding) -> bool:
-        right = own.over(rights.without_protection(each))
-        return right is not None and right.ground is rights.Ground.PRIORITY and not each.ending
+    def has_lower_priority(each: holdings.PlacedGang) -> bool:
+        right = own.find_right_to_preempt(rights.copy_without_any_protection(each))
+        return right is not None and right.ground is rights.PreemptionGround.PRIORITY and not each.is_terminating
 
-    exempt = (each for each in machine.held if never or delayed or not each.gang.preemptible)
+    exempt = (each for each in machine.placed_gangs if never or delayed or not each.gang.preemptible)
     staying = _in_its_way(wait, gang, filter(has_lower_priority, exempt))
-    if staying and preemptible_gangs.if_unprotected(machine, gang):
+    if staying and preemptible_gangs.victims_if_nothing_were_protected(machine, gang):
         until = evicts_from if delayed and any(each.preemptible for each in staying) else None
         names, partly = tuple(sorted(each.name for each in staying)), any(each.protected_pods for each in staying)
         yield Cause.of("LowerPriorityStays", gangs=names, never=never, by_pods=by_pods, until=until, partly=partly)
@@ -237,17 +248,19 @@ def _protected(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     machine = wait.machine
     if not (machine.config.preempt and gang.preempts and _lacks_capacity_or_quota(wait, gang)):
         return
-    exempt = _in_its_way(wait, gang, (each for each in machine.held if not (each.may_leave or each.ending)))
-    names = preemptible_gangs.if_unprotected(machine, gang) if exempt else set()
-    staying = [machine.held[name] for name in sorted(names.intersection(each.name for each in exempt))]
+    exempt = _in_its_way(
+        wait, gang, (each for each in machine.placed_gangs if not (each.may_be_preempted or each.is_terminating))
+    )
+    names = preemptible_gangs.victims_if_nothing_were_protected(machine, gang) if exempt else set()
+    staying = [machine.placed_gangs[name] for name in sorted(names.intersection(each.name for each in exempt))]
     if not staying:
         return
-    cover = preemptible_gangs.rights_of(machine, gang).cover
+    cover = preemptible_gangs.eventual_preemption_rights(machine, gang).cover
     by_users = [
         each.gang
         for each in staying
-        if each.user_protected
-        and (not machine.ledger.quotas or each.gang.tenant == gang.tenant or cover.pods(each.gang))
+        if each.is_protected_by_user
+        and (not machine.ledger.quotas or each.gang.tenant == gang.tenant or cover.count_covered_pods(each.gang))
     ]
     of_others = tuple(each.name for each in by_users if each.tenant != gang.tenant and not each.preemptible)
     if of_others and machine.ledger.quotas:
@@ -255,14 +268,17 @@ def _protected(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     if ends := tuple((each.name, at) for each in by_users if (at := wait.cooldown_end(each.name)) > time.time()):
         yield Cause.of("Cooldown", ends=ends)
     if until := tuple(
-        (each.gang.name, wait.epoch_s + each.started_at + gang_times.limits(machine, each.gang).min_runtime_s)
+        (
+            each.gang.name,
+            wait.epoch_s + each.started_at + gang_times.effective_time_limits(machine, each.gang).min_runtime_s,
+        )
         for each in staying
         if each.protected
     ):
         yield Cause.of("MinRuntime", ends=until)
 
 
-def _in_its_way(wait: waits.Wait, gang: gangs.Gang, others: Iterable[holdings.Holding]) -> list[gangs.Gang]:
+def _in_its_way(wait: waits.Wait, gang: gangs.Gang, others: Iterable[holdings.PlacedGang]) -> list[gangs.Gang]:
     """Return the gangs in `others` that hold what `gang` lacks. Quota is held on any node."""
     if wait.refusal.reason is Reason.QUOTA:
         return [each.gang for each in others]
@@ -271,11 +287,11 @@ def _in_its_way(wait: waits.Wait, gang: gangs.Gang, others: Iterable[holdings.Ho
 
 def _lacks_capacity_or_quota(wait: waits.Wait, gang: gangs.Gang) -> bool:
     lacks_quota = wait.refusal.reason is Reason.QUOTA and not wait.refusal.permanent
-    return (lacks_quota and gang.name not in wait.machine.held) or _lacks_capacity(wait, gang)
+    return (lacks_quota and gang.name not in wait.machine.placed_gangs) or _lacks_capacity(wait, gang)
 
 
 def _on_its_nodes(
-    machine: decision_machine.MachineView, gang: gangs.Gang, others: Iterable[holdings.Holding], up: bool = False
+    machine: decision_machine.MachineView, gang: gangs.Gang, others: Iterable[holdings.PlacedGang], up: bool = False
 ) -> list[gangs.Gang]:
     """Return the gangs in `others` with a pod on a node that `gang` may use. With `up`, only schedulable nodes count."""
     if not (others := list(others)):
@@ -286,8 +302,8 @@ def _on_its_nodes(
 
 def _lacks_capacity(wait: waits.Wait, gang: gangs.Gang) -> bool:
     """Return whether a gang was refused for lack of capacity and has not been fully placed since, as by preemption."""
-    held = wait.machine.held
-    own = held[gang.name] if gang.name in held and not wait.machine.lacks_pods(gang.name) else None
+    held = wait.machine.placed_gangs
+    own = held[gang.name] if gang.name in held and not wait.machine.is_waiting_for_missing_pods(gang.name) else None
     return wait.refusal.reason in LACKS_CAPACITY and not (
         own and own.gang == gang and len(own.placement.grants) == gang.size
     )
@@ -295,6 +311,6 @@ def _lacks_capacity(wait: waits.Wait, gang: gangs.Gang) -> bool:
 
 def _fits_without(machine: decision_machine.MachineView, gang: gangs.Gang, names: Set[str]) -> bool:
     """Return whether a gang would fit if its own allocations and those of the gangs in `names` were freed."""
-    gone = (machine.held[name] for name in sorted({*names, gang.name}) if name in machine.held)
-    free = machine.capacity.open_to(gang, [grant for each in gone for grant in each.placement.grants])
-    return placing.fits(machine, free, gang, gone=names)
+    gone = (machine.placed_gangs[name] for name in sorted({*names, gang.name}) if name in machine.placed_gangs)
+    free = machine.capacity.free_capacity_for(gang, [grant for each in gone for grant in each.placement.grants])
+    return placing.fits_under_hard_constraints(machine, free, gang, evicted_gangs=names)

@@ -18,9 +18,9 @@ def founded(state: state_views.StateView, waiting: Iterable[str], ending: Mappin
     """
     fleet = state.scoring.topology
     lead = np.zeros(len(fleet.nodes), dtype=np.int64)
-    for holding in state.held:
+    for holding in state.placed_gangs:
         if ending.get(holding.gang.name) != math.inf:
-            known = holding.gang.name in ending or state.runs.can_estimate(holding.gang)
+            known = holding.gang.name in ending or state.run_time_history.has_reliable_estimate(holding.gang)
             np.add.at(lead, [grant.node for grant in holding.placement.grants], 1 if known else -1)
     judged: dict[frozenset[node_constraints.NodeConstraints], bool] = {}
 

@@ -254,17 +254,19 @@ def _served(placement: placements.Placement) -> str:
     return f"; {kind} of {replica.family}{f': {placement.wish}' if placement.wish else ''}"
 
 
-def offered(offer: eviction_offers.Offer, named: Callable[[str], str] = str) -> str:
+def offered(offer: eviction_offers.EvictionOffer, named: Callable[[str], str] = str) -> str:
     """Describe a proposed preemption or defragmentation that would let a gang start, and the flag that enables it."""
     place = f"{OFFERED} {offer.placement.where} if"
-    if offer.way == "defragment":
+    if offer.strategy == "defragment":
         moves = [f"{named(entry.running.gang.name)} to {entry.placement.where}" for entry in offer.moves]
         return (
             f"{place} other workloads were moved: {reasons.some(moves, VICTIMS)}; an administrator can allow that "
             "with --defragment execute"
         )
     victims = []
-    for entry, lost, keeps in zip(offer.gone, offer.lost_gpu_s, offer.keeps or (0,) * len(offer.gone), strict=True):
+    for entry, lost, keeps in zip(
+        offer.evicted_gangs, offer.lost_gpu_s, offer.keeps or (0,) * len(offer.evicted_gangs), strict=True
+    ):
         name, pods = f"{named(entry.gang.name)} (priority {entry.gang.priority})", len(entry.placement.grants)
         victims.append(f"{pods - keeps} of the {pods} pods of {name}" if keeps else f"{name} at a loss of {work(lost)}")
     return (

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from scheduler.common.apiserver import timestamps
 from scheduler.controller.messages import eviction_advice, waits, wording
 from scheduler.core.gang.queries import longer_jobs, placing
-from scheduler.core.gang.queries.trials import Trial
+from scheduler.core.gang.queries.trials import TrialState
 from scheduler.core.model import gangs, reasons
 from scheduler.core.model.causes import Cause
 
@@ -21,14 +21,22 @@ wording.define(
 def undisturbed_time(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     """Yield a cause if a gang would fit without the jobs that yield to it after their undisturbed time."""
     machine = wait.machine
-    if not (machine.config.preempt and machine.held.resumable) or wait.refusal.permanent or wait.refusal.ends_soon:
+    if (
+        not (machine.config.preempt and machine.placed_gangs.resumable)
+        or wait.refusal.permanent
+        or wait.refusal.ends_soon
+    ):
         return
     if wait.is_far_back or gang.name in machine.notices.postponed:
         return
-    if not (times := longer_jobs.yielding_times(machine, gang)):
+    if not (times := longer_jobs.find_preemptible_times_by_job(machine, gang)):
         return
     if later := sorted((at, name) for name, at in times.items() if at > machine.now):
-        context = machine.eviction_context(machine.now)
-        after = Trial(machine, [context.running(machine.held[name].gang) for name in times]).view
-        if after.ledger.allows(gang) and placing.fits(after, after.capacity.open_to(gang), gang):
+        context = machine.build_eviction_context(machine.now)
+        after = TrialState(
+            machine, [context.build_candidate(machine.placed_gangs[name].gang) for name in times]
+        ).simulated_state
+        if after.ledger.has_quota_for(gang) and placing.fits_under_hard_constraints(
+            after, after.capacity.free_capacity_for(gang), gang
+        ):
             yield Cause.of("LongerJobsYield", ends=tuple((name, round(wait.epoch_s + at)) for at, name in later))

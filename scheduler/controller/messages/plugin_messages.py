@@ -44,7 +44,9 @@ def unserved(wait: waits.Wait, _: gangs.Gang) -> Iterator[Cause]:
 @waits.when(deciding_causes.OF_CAPACITY)
 def bypassed(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     """Name the workloads whose pods wait in kube-scheduler's queue for the gang's nodes."""
-    if workloads := tuple(dict.fromkeys(each.workload for each, _ in competing_pods.of(wait.machine, gang))):
+    if workloads := tuple(
+        dict.fromkeys(each.workload for each, _ in competing_pods.find_competitors_and_nodes(wait.machine, gang))
+    ):
         yield Cause.of("QueueBypassed", workloads=workloads)
 
 

@@ -33,10 +33,14 @@ def forbidden(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
         return
     if wait.is_far_back:
         return
-    names = preemptible_gangs.if_unprotected(machine, replace(gang, admitted_by=None))
-    able = (each.gang for each in machine.held if each.gang.name in names and each.may_leave and not each.ending)
-    staying = [other for other in able if not kueue_policies.allows(gang, other)]
-    if staying and not preemptible_gangs.if_unprotected(machine, gang):
+    names = preemptible_gangs.victims_if_nothing_were_protected(machine, replace(gang, admitted_by=None))
+    able = (
+        each.gang
+        for each in machine.placed_gangs
+        if each.gang.name in names and each.may_be_preempted and not each.is_terminating
+    )
+    staying = [other for other in able if not kueue_policies.allows_preemption(gang, other)]
+    if staying and not preemptible_gangs.victims_if_nothing_were_protected(machine, gang):
         yield Cause.of(
             "QueuePolicyForbids",
             queue=own.queue,

@@ -30,7 +30,7 @@ def unknown_tenant(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     """Yield a cause if a `--quotas` file is used, and neither it nor a Tenant object defines the gang's tenant."""
     ledger = wait.machine.ledger
     if gang.tenant not in ledger.quotas and (
-        not ledger.tree.has_tenant_objects or tenant_trees.FILE in ledger.tree.nodes
+        not ledger.tree.has_tenant_objects or tenant_trees.QUOTA_FILE_PARENT in ledger.tree.nodes
     ):
         yield Cause.of("UnknownTenant", tenant=gang.tenant)
 
@@ -51,24 +51,32 @@ def ignored_label(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
 def over_share(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     """Report if a pending gang must borrow quota, and fair sharing puts another tenant first for the same GPU models."""
     machine, ledger = wait.machine, wait.machine.ledger
-    if not ledger.tree.has_tenant_objects or gang.name not in machine.queue.waiting or ledger.entitled(gang):
+    if (
+        not ledger.tree.has_tenant_objects
+        or gang.name not in machine.queue.waiting
+        or ledger.is_entitled_to_nominal_quota(gang)
+    ):
         return
     if causes.TOO_FEW_NODES in wait.refusal.causes:  # Its turn would not help it.
         return
-    if not ledger.allows(gang) and ledger.scope(gang).node == gang.tenant:
+    if not ledger.has_quota_for(gang) and ledger.where_victims_must_free_quota(gang).node == gang.tenant:
         return
     if _is_behind_own_tenant(machine, machine.queue.waiting[gang.name]):
         return
-    heads = (entry.gang for shape in machine.queue.shapes.values() if (entry := shape.head()) is not None)
-    models = ledger.usable(gang)
+    heads = (
+        entry.gang for shape in machine.queue.request_groups.values() if (entry := shape.first_entry()) is not None
+    )
+    models = ledger.usable_gpu_models(gang)
     rivals = (each for each in heads if each.priority == gang.priority and each.tenant != gang.tenant)
-    for other in (each for each in rivals if not ledger.entitled(each)):
-        ahead = ledger.goes_before(other, gang, machine.now) and not (
-            models and models.isdisjoint(ledger.usable(other))
+    for other in (each for each in rivals if not ledger.is_entitled_to_nominal_quota(each)):
+        ahead = ledger.is_ahead_by_fair_share(other, gang, machine.now) and not (
+            models and models.isdisjoint(ledger.usable_gpu_models(other))
         )
-        if ahead and (ledger.allows(other) or ledger.scope(other).node != other.tenant):
-            own, rival = (side[-1] for side in ledger.tree.sides(gang.tenant, other.tenant))
-            own_share, rival_share = (ledger.shares.share(ledger.use, each, machine.now) for each in (own, rival))
+        if ahead and (ledger.has_quota_for(other) or ledger.where_victims_must_free_quota(other).node != other.tenant):
+            own, rival = (side[-1] for side in ledger.tree.paths_below_common_ancestor(gang.tenant, other.tenant))
+            own_share, rival_share = (
+                ledger.shares.current_share(ledger.use, each, machine.now) for each in (own, rival)
+            )
             if own_share > rival_share:
                 weight, rival_weight = ledger.tree[own].weight, ledger.tree[rival].weight
                 yield Cause.of("OverFairShare", tenant=own, rival=rival, weight=weight, rival_weight=rival_weight)
@@ -77,8 +85,8 @@ def over_share(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
             return
 
 
-def _is_behind_own_tenant(state: state_views.StateView, entry: queues.Waiting) -> bool:
+def _is_behind_own_tenant(state: state_views.StateView, entry: queues.QueueEntry) -> bool:
     """Return whether a gang is kept from nodes or quota that are reserved for a starving gang of its own tenant."""
-    nodes = exclusions.against(state, entry.gang, entry.key).of(Purpose.STARVING)
-    quota = exclusions.starving_quota_against(state, entry)
+    nodes = exclusions.find_exclusions(state, entry.gang, entry.key).reservations_with_purpose(Purpose.STARVING)
+    quota = exclusions.find_blocking_starving_quota_reservation(state, entry)
     return any(each.owner.tenant == entry.gang.tenant for each in (*nodes, quota) if each)

@@ -231,7 +231,10 @@ wording.define(
     ),
     DifferentNodes=lambda counts: (
         "the waiting pods need different nodes: "
-        + some([f"{count} with {str(nodes) or 'any labels'}" for nodes, count in counts], reserved_capacity.NAMED)
+        + some(
+            [f"{count} with {str(nodes) or 'any labels'}" for nodes, count in counts],
+            reserved_capacity.MAX_NODES_IN_MESSAGE,
+        )
     ),
     CapacityElsewhere=lambda missing, unit: (
         f"nodes that it may not use have capacity, but the others lack {_lack(missing, unit)}"
@@ -298,28 +301,30 @@ wording.define(
         f"behind {wording.gang(gang)}, for which the quota of {wording.tenant(tenant)} is reserved"
     ),
     NodesReserved=lambda nodes: (
-        f"nodes are reserved for it as they become free: {some(nodes, reserved_capacity.NAMED)}"
+        f"nodes are reserved for it as they become free: {some(nodes, reserved_capacity.MAX_NODES_IN_MESSAGE)}"
     ),
     OneModel=lambda wait_s, models: (
-        f"it will wait up to {run_times.span(wait_s)} until one model has capacity for all its pods; "
+        f"it will wait up to {run_times.format_duration(wait_s)} until one model has capacity for all its pods; "
         f"only a mix of {' and '.join(models)} is free now, "
         f'which you can accept with {names.MIXED_MODELS}: "true"'
     ),
     FasterPlacement=lambda wait_s, percent, crosses: (
-        f"it would run {percent} % longer, so it will wait up to {run_times.span(wait_s)} "
+        f"it would run {percent} % longer, so it will wait up to {run_times.format_duration(wait_s)} "
         f"for {'a more compact placement' if crosses else 'faster GPUs'}"
     ),
-    CloserNic=lambda wait_s: f"it will wait up to {run_times.span(wait_s)} for GPUs and a NIC on the same socket",
+    CloserNic=lambda wait_s: (
+        f"it will wait up to {run_times.format_duration(wait_s)} for GPUs and a NIC on the same socket"
+    ),
     EndingPods=lambda wait_s: (
-        f"it will wait up to {run_times.span(wait_s)} for pods that are ending, so that it or a larger workload gets "
+        f"it will wait up to {run_times.format_duration(wait_s)} for pods that are ending, so that it or a larger workload gets "
         "a better placement"
     ),
     FasterLinks=lambda wait_s, wanted_mb_s, free_mb_s: (
-        f"it will wait up to {run_times.span(wait_s)} for {wanted_mb_s / 1000:.0f} GB/s between its GPUs; it would "
+        f"it will wait up to {run_times.format_duration(wait_s)} for {wanted_mb_s / 1000:.0f} GB/s between its GPUs; it would "
         f"get {free_mb_s / 1000:.0f} GB/s now"
     ),
     FasterAssumedLinks=lambda wait_s, wanted_mb_s, free_mb_s: (
-        f"it will wait up to {run_times.span(wait_s)} for {wanted_mb_s / 1000:.0f} GB/s between its GPUs; it would "
+        f"it will wait up to {run_times.format_duration(wait_s)} for {wanted_mb_s / 1000:.0f} GB/s between its GPUs; it would "
         f"get {free_mb_s / 1000:.0f} GB/s now (link speeds are assumed)"
     ),
     QuotaUsed=lambda used, nominal, borrow, need, minimum: (

@@ -65,8 +65,8 @@ def quota_exceeded(excess: inherited_claims.Excess) -> str:
 
 def borrows_without_restart(ctx: Context, report: Report) -> str:
     """Format the warning for a running gang that cannot restart, and that no quota covers."""
-    gang = ctx.machine.held[report.gang.key].gang
-    is_too_large = ctx.machine.ledger.exceeds_own(gang)
+    gang = ctx.machine.placed_gangs[report.gang.key].gang
+    is_too_large = ctx.machine.ledger.is_larger_than_nominal_quota(gang)
     why = "has no quota that could hold it" if is_too_large else "has used up its quota"
     return (
         f"this workload is borrowing GPUs, because tenant {gang.tenant} {why}. It cannot restart, so a reclaim would "
@@ -76,7 +76,7 @@ def borrows_without_restart(ctx: Context, report: Report) -> str:
 
 def backfills(ctx: Context, report: Report) -> str:
     """Format the warning for a job that has started on reserved nodes. The other gang may be another team's."""
-    notice_s = gang_times.notice_s(ctx.machine, ctx.machine.held[report.gang.key].gang)
+    notice_s = gang_times.eviction_notice_s(ctx.machine, ctx.machine.placed_gangs[report.gang.key].gang)
     notice = f", after a notice of {time_limits.duration(notice_s)}" if notice_s else ""
     return (
         "this job has started on nodes that are reserved for a workload that has been waiting for a long time. Muster "
@@ -160,9 +160,9 @@ def stalled(_: Context, report: Report) -> str:
 
 
 def followers_reserved(ctx: Context, report: Report) -> str:
-    kept = ctx.machine.reservations.of(Purpose.FOLLOWERS)[report.gang.key]
+    kept = ctx.machine.reservations.with_purpose(Purpose.FOLLOWERS)[report.gang.key]
     follow = reasons.counted(kept.pods, "more pod will follow", "more pods will follow")
-    nodes = reasons.some(sorted(kept.nodes), reserved_capacity.NAMED)
+    nodes = reasons.some(sorted(kept.nodes), reserved_capacity.MAX_NODES_IN_MESSAGE)
     until = timestamps.timestamp(ctx.wall_clock() + report.seconds)
     return f"the gang is running, and {follow}; capacity is reserved on {nodes} until {until}"
 

@@ -34,26 +34,27 @@ def is_waiting_futile(wait: waits.Wait, found: Sequence[Cause]) -> bool:
         return False
     endless = endless_gangs.EndlessGangs(machine)
     # Reserved nodes become available again, and unmanaged pods may end at any time.
-    if not endless.staying(entry.gang) or unavailable_nodes.reserved_against(wait):
+    if not endless.non_preemptible_endless_gangs(entry.gang) or unavailable_nodes.reserved_against(wait):
         return False
-    return any(name in machine.held for name in endless.blockers(entry))
+    return any(name in machine.placed_gangs for name in endless.find_endless_blockers(entry))
 
 
 def not_reserved(wait: waits.Wait) -> Iterator[Cause]:
     """Yield the gangs without an end that block a waiting gang, or the debt that postpones its reservation."""
     machine, entry = wait.machine, wait.machine.queue.waiting.get(wait.refusal.gang)
-    if entry is None or endless_gangs.was_idle(machine, entry.gang):
+    if entry is None or endless_gangs.was_evicted_as_idle(machine, entry.gang):
         return
-    if blockers := endless_gangs.EndlessGangs(machine).blockers_of_reservation(entry):
+    if blockers := endless_gangs.EndlessGangs(machine).find_blockers_preventing_reservation(entry):
         yield Cause.of("NoProspect", gangs=blockers)
-    elif entry.deadline <= machine.now < (until := idle_budget.postponed_until(machine, entry)):
+    elif entry.deadline <= machine.now < (until := idle_budget.reservation_postponed_until(machine, entry)):
         # While another reservation lasts, its debt is not known yet.
-        if machine.ledger.is_within_limits(entry.gang):
+        if machine.ledger.is_within_tenant_limits(entry.gang):
             grows = any(
-                machine.drains.has_begun(each.submission_number) for each in node_pools.reservations_in(machine, entry)
+                machine.reservation_debts.has_active_reservation(each.submission_number)
+                for each in node_pools.starving_reservations_on_usable_nodes(machine, entry)
             )
         else:
-            grows = any(tenant == entry.gang.tenant for _, tenant in idle_budget.idle_gpus(machine))
+            grows = any(tenant == entry.gang.tenant for _, tenant in idle_budget.idle_gpus_by_reservation(machine))
         if not grows:
             minute = 60 * math.ceil((wait.epoch_s + until) / 60)
             yield Cause.of("ReservationDebt", until=minute, percent=machine.config.reservation_idle_percent)

@@ -25,7 +25,7 @@ def not_moved(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     """Yield causes if a gang below its minimum would fit after a restart that its job has no retries for."""
     if wait.retry_limit is None:
         return
-    if repairs.fits_without(wait.machine, inter_pod_affinity.without_affinity(gang), (), (gang.name,)):
+    if repairs.fits_after_evicting_gangs(wait.machine, inter_pod_affinity.without_affinity(gang), (), (gang.name,)):
         yield from (Cause("NotMoved"), wait.retry_limit)
 
 

@@ -35,7 +35,7 @@ def waiting(scale_up: ScaleUp, rejection: reasons.Rejection, autoscaler: str) ->
 def before_reclaim(autoscaler: str, wait_s: float) -> str:
     return (
         f"it is waiting for {autoscaler} to add nodes, and will preempt workloads that borrow its tenant's quota if "
-        f"no node comes within {run_times.span(wait_s)}; no action is needed"
+        f"no node comes within {run_times.format_duration(wait_s)}; no action is needed"
     )
 
 

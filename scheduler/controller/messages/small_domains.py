@@ -39,11 +39,11 @@ def too_small(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
 def _of_workload(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     machine = wait.machine
     shares_domain = gang.later_roles or any(each.node for each in wait.workload.within)
-    others = machine.held if shares_domain else ()
+    others = machine.placed_gangs if shares_domain else ()
     stages = [each for each in others if each.gang.follows(gang.name) or gang.follows(each.gang.name)]
     beside = [role for each in stages for role in each.gang.roles] or gang.later_roles
     roles = [*gangs.first(gang, gang.minimum).roles, *beside]
-    placed = stages or ([machine.held[gang.name]] if gang.name in machine.held else [])
+    placed = stages or ([machine.placed_gangs[gang.name]] if gang.name in machine.placed_gangs else [])
     return _of_roles(wait, roles, gang.constraint.required, placed[0].placement.grants[0].node if placed else None)
 
 

@@ -14,14 +14,22 @@ wording.define(BehindLaterJob="{gang} goes first, because this job is one of man
 def behind_later_job(wait: waits.Wait) -> Iterator[Cause]:
     """Name the job that a gang is waiting behind, if that job has an early deadline because of the gang's own sweep."""
     machine, entry = wait.machine, wait.machine.queue.waiting.get(wait.refusal.gang)
-    if entry is None or not machine.queue.sweeps.is_waiting_sweep(entry.gang):
+    if entry is None or not machine.queue.sweeps.is_part_of_large_sweep(entry.gang):
         return
-    own, reserved = entry.gang, exclusions.against(machine, entry.gang, entry.key).of(Purpose.STARVING)
+    own, reserved = (
+        entry.gang,
+        exclusions.find_exclusions(machine, entry.gang, entry.key).reservations_with_purpose(Purpose.STARVING),
+    )
     behind = wait.refusal.fact("Behind", "gang"), wait.refusal.fact("BehindQuota", "gang")
     for other in filter(None, map(machine.queue.waiting.get, (*behind, *(each.owner.name for each in reserved)))):
         gang = other.gang
         competes = gang.priority == own.priority and (gang.tenant == own.tenant or not machine.ledger.quotas)
-        is_early = machine.deadline_percent(gang) < sweeps.USUAL_PERCENT
-        if competes and is_early and other.number > entry.number and gang.template != own.template:
+        is_early = machine.deadline_delay_percent(gang) < sweeps.USUAL_PERCENT
+        if (
+            competes
+            and is_early
+            and other.submission_number > entry.submission_number
+            and gang.template != own.template
+        ):
             yield Cause.of("BehindLaterJob", gang=gang.name)
             return

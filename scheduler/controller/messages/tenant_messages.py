@@ -23,7 +23,9 @@ def _gpus(model: str) -> str:
 
 
 def _who(tenant: str) -> str:
-    return "the group of the tenants in --quotas" if tenant == tenant_trees.FILE else wording.tenant(tenant)
+    return (
+        "the group of the tenants in --quotas" if tenant == tenant_trees.QUOTA_FILE_PARENT else wording.tenant(tenant)
+    )
 
 
 def _borrows_first(rival: str) -> str:

@@ -48,9 +48,9 @@ def _would_reclaim(ctx: Context, gang: TrackedGang, wait: waits.Wait) -> bool:
     asked, is_lent = wait.gang, any(cause.reason == "QuotaLent" for cause in wait.further)
     if asked is None or not (is_lent and asked.preempts and ctx.machine.config.preempt):
         return False
-    return gang.lacks_nodes_since is not None and added_nodes.are_awaited(ctx.machine, asked)
+    return gang.lacks_nodes_since is not None and added_nodes.should_wait_for_new_nodes(ctx.machine, asked)
 
 
-def offered(offer: eviction_offers.Offer, audience: audiences.Audience) -> Cause:
+def offered(offer: eviction_offers.EvictionOffer, audience: audiences.Audience) -> Cause:
     """Return the cause that names the gangs whose preemption or move would let a gang start."""
     return Cause.of("Offer", text=gang_messages.offered(offer, audience.gang))

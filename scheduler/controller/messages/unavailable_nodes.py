@@ -38,10 +38,10 @@ wording.define(
     ),
     ReservedForPreemptor="capacity is reserved for {gang}, which is waiting for the workloads that it preempts to stop",
     ReservedForMissingPods=lambda gangs: (
-        f"capacity is reserved for the missing pods of {reasons.some(gangs, reserved_capacity.NAMED)}"
+        f"capacity is reserved for the missing pods of {reasons.some(gangs, reserved_capacity.MAX_NODES_IN_MESSAGE)}"
     ),
     ReservedForFollowers=lambda gangs: (
-        f"capacity is reserved for the remaining pods of {reasons.some(gangs, reserved_capacity.NAMED)}"
+        f"capacity is reserved for the remaining pods of {reasons.some(gangs, reserved_capacity.MAX_NODES_IN_MESSAGE)}"
     ),
 )
 
@@ -51,14 +51,14 @@ def reserved(wait: waits.Wait) -> Iterator[Cause]:
     machine, refusal = wait.machine, wait.refusal
     if refusal.reason in NOT_FOR_CAPACITY:
         return
-    starving, entry = machine.reservations.starving, machine.queue.waiting.get(refusal.gang)
+    starving, entry = machine.reservations.of_starving_gangs, machine.queue.waiting.get(refusal.gang)
     if entry is None:
         found = list(starving) if refusal.reason is reasons.Reason.CLOSED else []
     else:
-        against = exclusions.against(machine, entry.gang, entry.key).reservations
-        found = [each for each in against if preemptible_gangs.selects_any(machine, entry.gang, each.nodes)]
+        against = exclusions.find_exclusions(machine, entry.gang, entry.key).reservations
+        found = [each for each in against if preemptible_gangs.can_use_any_of_nodes(machine, entry.gang, each.nodes)]
         # Another pool's nodes can only matter to pods without GPUs, and the rejection shows if they do.
-        in_pool = [each for each in node_pools.reservations_in(machine, entry) if each in found]
+        in_pool = [each for each in node_pools.starving_reservations_on_usable_nodes(machine, entry) if each in found]
         if in_pool or refusal.reason is not reasons.Reason.CLOSED:
             found = [*in_pool, *(each for each in found if each.purpose is not Purpose.STARVING)]
     for purpose, policy in reserved_capacity.POLICIES.items():
@@ -70,8 +70,10 @@ def booked(wait: waits.Wait) -> Iterator[Cause]:
     """Name the advance reservations that would still block a gang after it gets its quota or its turn."""
     machine, entry = wait.machine, wait.machine.queue.waiting.get(wait.refusal.gang)
     if entry is not None and wait.refusal.reason in NOT_FOR_CAPACITY:
-        causes = tuple(wait_reasons.calendar_causes(machine, entry.gang))
-        if causes and isinstance(placing.place(machine, demands.of_waiting(entry)), reasons.Rejection):
+        causes = tuple(wait_reasons.advance_reservation_causes(machine, entry.gang))
+        if causes and isinstance(
+            placing.place_demand(machine, demands.build_for_waiting_gang(entry)), reasons.Rejection
+        ):
             yield from causes
 
 
@@ -84,7 +86,7 @@ def stuck_pods(wait: waits.Wait) -> Iterator[Cause]:
 def reserved_against(wait: waits.Wait) -> frozenset[str]:
     """Return the nodes that are reserved against a gang in the queue."""
     entry = wait.machine.queue.waiting.get(wait.refusal.gang)
-    return exclusions.against(wait.machine, entry.gang, entry.key).nodes if entry else frozenset()
+    return exclusions.find_exclusions(wait.machine, entry.gang, entry.key).nodes if entry else frozenset()
 
 
 def without_incidental(wait: waits.Wait, found: Sequence[Cause]) -> Sequence[Cause]:
@@ -102,11 +104,12 @@ def _needs_reserved_nodes(wait: waits.Wait, is_booked: bool) -> bool:
     is_short = reason in reasons.SHORTAGES and not is_booked
     if entry is None or reason in NOT_FOR_CAPACITY or (is_short and not wait.loans):
         return reason is reasons.Reason.CLOSED
-    probe, nodes = probes.Probe(wait.machine, entry.gang, entry), reserved_against(wait)
+    probe, nodes = probes.PlacementProbe(wait.machine, entry.gang, entry), reserved_against(wait)
     relaxed = gangs.with_nodes(
-        probe.asked, lambda own: replace(own, closed=tuple(name for name in own.closed if name not in nodes))
+        probe.effective_request,
+        lambda own: replace(own, closed=tuple(name for name in own.closed if name not in nodes)),
     )
-    if not is_short and not probe.may_fit_when_idle(probe.asked) and probe.may_fit_when_idle(relaxed):
+    if not is_short and not probe.may_fit_when_idle(probe.effective_request) and probe.may_fit_when_idle(relaxed):
         return True
     machine = wait.machine
-    return placing.has_capacity(machine, machine.capacity.open_to(entry.gang, wait.loans), relaxed)
+    return placing.has_capacity(machine, machine.capacity.free_capacity_for(entry.gang, wait.loans), relaxed)

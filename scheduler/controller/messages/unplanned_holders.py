@@ -43,16 +43,18 @@ def not_preempted(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     machine = wait.machine
     if wait.refusal.permanent or wait.refusal.ends_soon or not (lower := dict(_lower_priority(wait, gang))):
         return
-    own = machine.held[gang.name].placement.grants if gang.name in machine.held else ()
-    gone = {*lower, *(f"pod/{pod.uid}" for pod in lower.values()), *machine.foreign.ending}
-    free = machine.capacity.open_without(gang, gone, own)
-    if not placing.fits(machine, free, gang):
+    own = machine.placed_gangs[gang.name].placement.grants if gang.name in machine.placed_gangs else ()
+    gone = {*lower, *(f"pod/{pod.uid}" for pod in lower.values()), *machine.foreign.terminating}
+    free = machine.capacity.free_capacity_without_pods(gang, gone, own)
+    if not placing.fits_under_hard_constraints(machine, free, gang):
         return
-    able = unplanned_victims.candidates(machine, gang).keys()
-    if placing.fits(machine, machine.capacity.open_without(gang, able | machine.foreign.ending, own), gang):
+    able = unplanned_victims.find_candidate_pods(machine, gang).keys()
+    if placing.fits_under_hard_constraints(
+        machine, machine.capacity.free_capacity_without_pods(gang, able | machine.foreign.terminating, own), gang
+    ):
         return  # Something else keeps it waiting.
-    answer = refilling.fill(machine, free, gang, {})
-    nodes = () if isinstance(answer, reasons.Rejection) else machine.capacity.nodes_of(answer.grants)
+    answer = refilling.place_missing_pods(machine, free, gang, {})
+    nodes = () if isinstance(answer, reasons.Rejection) else machine.capacity.node_names_of(answer.grants)
     if staying := {holder: pod for holder, pod in lower.items() if pod.node in nodes and holder not in able}:
         named = tuple(sorted({pod.key for pod in staying.values()}))
         yield Cause.of("HeldByUnplannedPods", pods=named, obstacle=_obstacle(wait, gang, staying))
@@ -62,15 +64,15 @@ def not_preempted(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
 def hold_quota(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     """Yield a cause naming such pods of the gang's own tenant, as many as must go for the quota to allow it."""
     machine, least = wait.machine, gangs.first(gang, gang.minimum)
-    own = [each for each in machine.records.hidden.values() if each.gang.tenant == gang.tenant]
-    if not own or gang.name in machine.held or machine.ledger.allows(least):
+    own = [each for each in machine.gang_history.hidden_gangs.values() if each.gang.tenant == gang.tenant]
+    if not own or gang.name in machine.placed_gangs or machine.ledger.has_quota_for(least):
         return
-    lower, trial, named = dict(_lower_priority(wait, gang)), machine.ledger.trial(), set[str]()
+    lower, trial, named = dict(_lower_priority(wait, gang)), machine.ledger.what_if_copy(), set[str]()
     for each in sorted(own, key=lambda each: (each.gang.priority, each.gang.name)):
         if keys := {lower[holder].key for holder in each.holders if holder in lower}:
             named |= keys
-            trial.charge(each.gang, -1)
-            if trial.allows(least):
+            trial.adjust_usage_by_gang(each.gang, -1)
+            if trial.has_quota_for(least):
                 yield Cause.of("QuotaOfUnplannedPods", pods=tuple(sorted(named)))
                 return
 
@@ -78,10 +80,14 @@ def hold_quota(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
 def _lower_priority(wait: waits.Wait, gang: gangs.Gang) -> Iterator[tuple[str, pods.Pod]]:
     """Yield the holders of devices, each with its running pod."""
     foreign, cache, below = wait.machine.foreign, wait.cache, max(gang.priority, gang.kube_priority)
-    users = {each: each.removeprefix("pod/") for each in foreign.on_plugins} if foreign.least_on_plugins < below else {}
+    users = (
+        {each: each.removeprefix("pod/") for each in foreign.on_plugins}
+        if foreign.lowest_priority_with_plugin_devices < below
+        else {}
+    )
     claims = ((pool, claim) for pool, there in cache.claim_index.on_pool.items() for claim in there.values())
     unplanned = (each for each in claims if each[1].uid not in cache.plans.holders and len(each[1].reserved) == 1)
-    for pool, claim in itertools.islice(unplanned, gang.gpus + SPARE_CLAIMS) if foreign.has_gpus else ():
+    for pool, claim in itertools.islice(unplanned, gang.gpus + SPARE_CLAIMS) if foreign.has_gpu_users else ():
         users[f"claim/{claim.uid}/{pool}"] = claim.reserved[0]
     for holder, uid in users.items():
         if (pod := cache.pod_of(uid)) and pod.priority < below and not (pod.ungated or cache.plans.is_leaving(pod)):
@@ -95,7 +101,7 @@ def _obstacle(wait: waits.Wait, gang: gangs.Gang, staying: Mapping[str, pods.Pod
         "policy": not gang.preempts,
         "binder": gang.binds_directly,
         "priority": any(pod.priority >= gang.kube_priority for pod in staying.values()),
-        "tenant": not unplanned_victims.of_other_tenants(machine, gang).isdisjoint(staying),
+        "tenant": not unplanned_victims.find_quota_protected_pods(machine, gang).isdisjoint(staying),
         "setting": not machine.config.preempt,
     }
     return next(filter(applies.get, applies), "neighbours")

@@ -208,9 +208,9 @@ def _usable(wait: waits.Wait, gang: gangs.Gang, nodes: Sequence[str]) -> list[st
     """Return the nodes that could hold a pod of the gang if they were schedulable and empty."""
     if not nodes:
         return []
-    probe = probes.Probe(wait.machine, gang)
+    probe = probes.PlacementProbe(wait.machine, gang)
     asked = (each for role in gang.roles for each in (role.request, *role.request.alternatives))
-    pods = probe.when_empty(*(each.with_nodes(lambda own: own.lasting) for each in asked))
+    pods = probe.pod_capacity_of_empty_nodes(*(each.with_nodes(lambda own: own.lasting) for each in asked))
     return [node for node in nodes if node in probe.fleet.row and pods[probe.fleet.row[node]]]
 
 
@@ -222,11 +222,11 @@ def _fits_with(wait: waits.Wait, gang: gangs.Gang, nodes: Sequence[str]) -> bool
     too_few = refusal.resource == "GPUs" and refusal.missing > topology.gpus[rows].sum()
     if entry is not None and too_few and not wait.loans:
         return False
-    free = machine.capacity.open_to(gang, wait.loans).copy()
+    free = machine.capacity.free_capacity_for(gang, wait.loans).copy()
     for row in rows:
         free.set_up(row, True)
     if entry is not None:
-        return placing.has_capacity(machine, free, probes.Probe(machine, entry.gang, entry).asked)
+        return placing.has_capacity(machine, free, probes.PlacementProbe(machine, entry.gang, entry).effective_request)
     # The running pods may tie the gang to the domain that its rejection names.
     domain = node_masks.rows_of(topology, refusal.nearest) or slice(None)
     within = np.intersect1d(rows, np.arange(len(topology.nodes))[domain])

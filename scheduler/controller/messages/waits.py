@@ -84,9 +84,9 @@ class Wait:
         what keeps that part of the queue from preempting.
         """
         queue = self.machine.queue
-        if len(self.machine.held) <= FEW_RUNNING or (entry := queue.waiting.get(self.refusal.gang)) is None:
+        if len(self.machine.placed_gangs) <= FEW_RUNNING or (entry := queue.waiting.get(self.refusal.gang)) is None:
             return False
-        return entry not in itertools.islice(queue.of_line(entry.gang), FIRST)
+        return entry not in itertools.islice(queue.entries_with_same_tenant_and_priority(entry.gang), FIRST)
 
 
 Finder = Callable[[Wait], Iterable[Cause]]
@@ -103,7 +103,11 @@ def when(among: Collection[reasons.Reason] = frozenset(reasons.Reason)) -> Calla
         @functools.wraps(find)
         def finder(wait: Wait) -> Iterable[Cause]:
             gang = wait.workload.gang
-            return find(wait, wait.machine.charged(gang)) if gang is not None and wait.refusal.reason in among else ()
+            return (
+                find(wait, wait.machine.with_current_quota_charge(gang))
+                if gang is not None and wait.refusal.reason in among
+                else ()
+            )
 
         return finder
 

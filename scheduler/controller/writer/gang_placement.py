@@ -207,11 +207,11 @@ def start_stamps(expected: start_times.StartForecast, offset_s: float) -> dict[s
     return {name: timestamps.timestamp(at + offset_s) if at < math.inf else None for name, at in times.items()}
 
 
-def offer(offered: eviction_offers.Offer) -> JsonDict:
+def offer(offered: eviction_offers.EvictionOffer) -> JsonDict:
     """Build `status.offer`: where the gang could start, which gangs would be preempted or moved, and where to."""
     moves = {holding.running.gang.name: holding.placement for holding in offered.moves}
     gone: list[JsonDict] = []
-    for turn, holding in enumerate(offered.gone[:VICTIMS]):
+    for turn, holding in enumerate(offered.evicted_gangs[:VICTIMS]):
         victim: JsonDict = {
             "gang": holding.gang.name,
             "priority": holding.gang.priority,
@@ -222,7 +222,12 @@ def offer(offered: eviction_offers.Offer) -> JsonDict:
         if offered.keeps and offered.keeps[turn]:
             victim["keepsPods"] = offered.keeps[turn]
         gone.append(victim)
-    return {"way": offered.way, "level": offered.placement.level, "domain": offered.placement.domain, "gangs": gone}
+    return {
+        "way": offered.strategy,
+        "level": offered.placement.level,
+        "domain": offered.placement.domain,
+        "gangs": gone,
+    }
 
 
 def _condition(before: Mapping[str, Any] | None, name: str, true: bool, reason: str, now: str) -> JsonDict:

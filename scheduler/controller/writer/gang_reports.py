@@ -257,7 +257,11 @@ class GangReports:
                 self._record_seldom(gang, reason, word, text)
 
     def report_offered(
-        self, gang: tracked_gangs.TrackedGang, summary: Summary, offer: eviction_offers.Offer, quiet: bool = False
+        self,
+        gang: tracked_gangs.TrackedGang,
+        summary: Summary,
+        offer: eviction_offers.EvictionOffer,
+        quiet: bool = False,
     ) -> None:
         """Report that a waiting gang could start if the gangs in `offer` were preempted or moved.
 

@@ -44,11 +44,11 @@ PRECEDENCE = {State.USED: 0, State.IDLE: 0, State.UNAVAILABLE: 1, State.RESERVED
 class PodStatusSource:
     """Supplies the facts about pods that the decision machine does not know. The defaults suit the simulator."""
 
-    def running_ranks(self, placed: holdings.Holding) -> Container[int]:
+    def running_ranks(self, placed: holdings.PlacedGang) -> Container[int]:
         """Return the ranks whose pods are bound and have not finished."""
         return range(len(placed.placement.grants))
 
-    def idle_gpu_count_by_rank(self, placed: holdings.Holding) -> Mapping[int, int]:
+    def idle_gpu_count_by_rank(self, placed: holdings.PlacedGang) -> Mapping[int, int]:
         """Return the number of idle GPUs of each rank's pod, regardless of whether the rest of the gang is active."""
         return {}
 
@@ -124,8 +124,10 @@ class Meter:
         """
         if isinstance(event, events.CheckpointWritten) and event.name in self._unsaved_since:
             self._unsaved_since[event.name] = max(self._unsaved_since[event.name], now - event.ago_s)
-        elif isinstance(event, events.ActivityChanged) and event.name in self.machine.held:
-            self._stale.update(self.machine.capacity.nodes_of(self.machine.held[event.name].placement.grants))
+        elif isinstance(event, events.ActivityChanged) and event.name in self.machine.placed_gangs:
+            self._stale.update(
+                self.machine.capacity.node_names_of(self.machine.placed_gangs[event.name].placement.grants)
+            )
         for effect in resulting_effects:
             if isinstance(effect, effects.Evict) and effect.reason.rule.requeues:
                 self._record_work_lost_since_checkpoint(effect.gang, lost_work_state_for_eviction(effect.reason), now)
@@ -146,8 +148,8 @@ class Meter:
 
     def record_pod_loss(self, name: str, cause: State, now: float) -> None:
         """Record that a gang has lost a pod. It goes back to its last checkpoint, unless it can run without the pod."""
-        if name in self.machine.held:
-            placed = self.machine.held[name]
+        if name in self.machine.placed_gangs:
+            placed = self.machine.placed_gangs[name]
             if len(placed.placement.grants) <= placed.gang.working_minimum:
                 self._record_work_lost_since_checkpoint(placed.gang, cause, now)
 
@@ -163,16 +165,18 @@ class Meter:
             for key, milli in self._rates.pop(node, {}).items():
                 change[key] -= milli
             for name in self._gangs.pop(node, ()):
-                if name not in self.machine.held:
+                if name not in self.machine.placed_gangs:
                     self._unsaved_since.pop(name, None)
                     self._work.pop(name, None)
                     self._measured.discard(name)
             self._refresh_accelerator_kinds_of_node(node)
             if node not in rows or not self._snapshot.topology.gpus[rows[node]]:
                 continue
-            names = self._gangs[node] = [placed.gang.name for placed in self.machine.held.on_node(rows[node])]
+            names = self._gangs[node] = [placed.gang.name for placed in self.machine.placed_gangs.on_node(rows[node])]
             shares |= {
-                name: self._refresh_gang_and_get_shares(self.machine.held[name]) for name in names if name not in shares
+                name: self._refresh_gang_and_get_shares(self.machine.placed_gangs[name])
+                for name in names
+                if name not in shares
             }
             self._rates[node] = self._compute_rates_of_node(
                 rows[node], [each for name in names for each in shares[name][rows[node]]]
@@ -215,7 +219,7 @@ class Meter:
             for each in self.machine.reservations
             if each.nodes and each.purpose is not Purpose.CALENDAR and not each.services_only
         ]
-        for each in self.machine.reservations.of(Purpose.CALENDAR).values():
+        for each in self.machine.reservations.with_purpose(Purpose.CALENDAR).values():
             if each.needed_at <= now:
                 tenant = each.owner.tenant
                 withheld.append((each.nodes, Use(tenant, "", State.RESERVED) if tenant else UNAVAILABLE))
@@ -236,7 +240,7 @@ class Meter:
             self._kinds[node] = {each.kind for each in others}
             self._nodes_of_kind.update(self._kinds[node])
 
-    def _refresh_gang_and_get_shares(self, placed: holdings.Holding) -> dict[int, list[Share]]:
+    def _refresh_gang_and_get_shares(self, placed: holdings.PlacedGang) -> dict[int, list[Share]]:
         """Return, by node, which GPUs a placed gang has and whether they are used, idle or reserved.
 
         This also stores the gang's last checkpoint and its work at risk, which the machine forgets at an eviction.
@@ -271,7 +275,7 @@ class Meter:
 
     def _gpu_shares_of_foreign_pods(self, node: str) -> Iterator[Share]:
         """Yield the GPUs that pods and claims outside Muster's gangs use or block on a node, and who is charged."""
-        for holder, pod in self.machine.foreign.with_gpus(node):
+        for holder, pod in self.machine.foreign.gpu_holders_on(node):
             owner = self.pods.tenant_and_workload_of_holder(holder)
             if owner is not None:
                 yield Share(Use(*owner, State.USED if pod.waits is None else State.RESERVED), pod.wanted)

@@ -79,13 +79,13 @@ def forecast_capacity_for_copies(machine: decision_machine.Machine, gang: gangs.
     name = _numbered_copy_of_gang(gang, counted.now).name
     if name not in trial.queue.waiting:
         return counted
-    offer = trial.offer(name, machine.now) if machine.config.offers else None
-    without = tuple(placed.gang.name for placed in offer.gone) if offer else ()
+    offer = trial.propose_eviction_offer(name, machine.now) if machine.config.offers else None
+    without = tuple(placed.gang.name for placed in offer.evicted_gangs) if offer else ()
     start = _simulate_until_gang_starts(trial, name)
     if start is None:
         return replace(counted, without=without)
     time, nodes = start
-    users = (placed.gang.name for node in nodes for placed in machine.held.on_node(node))
+    users = (placed.gang.name for node in nodes for placed in machine.placed_gangs.on_node(node))
     return replace(counted, after=tuple(dict.fromkeys(users)), wait_s=time - machine.now, without=without)
 
 
@@ -100,8 +100,11 @@ def max_copies_in_empty_cluster(
     def exceeds(number: int) -> bool:
         return engine.permanent_rejection(_merge_copies_into_relaxed_gang(wanted, number), machine.scoring) is not None
 
-    idle = machine.ledger.idle()
-    allowed = min((idle.allowed(machine.charged(gang), max_copies) for gang in wanted), default=max_copies)
+    idle = machine.ledger.copy_without_usage()
+    allowed = min(
+        (idle.count_copies_within_quota(machine.with_current_quota_charge(gang), max_copies) for gang in wanted),
+        default=max_copies,
+    )
     return bisect.bisect_left(range(1, allowed + 1), True, key=exceeds)
 
 
@@ -126,7 +129,12 @@ def _forecast_without_simulation(
     That is the case if other gangs may interfere, or for MIG, where the remaining capacity depends on the placement.
     """
     parted = copies.number and gang.roles[0].request.mig
-    if parted or machine.reservations.starving or machine.foreign.ending or machine.foreign.short:
+    if (
+        parted
+        or machine.reservations.of_starving_gangs
+        or machine.foreign.terminating
+        or machine.foreign.overcommitted_nodes
+    ):
         return None
     following, pod = _numbered_copy_of_gang(gang, copies.number), machine.scoring.demand(copies.asked.roles[0].request)
     block = refusals.role_block(copies.free, pod, copies.pod_capacity.bounds, gang.size, before=copies.pods)
@@ -134,15 +142,15 @@ def _forecast_without_simulation(
         return None
     refused = block.of(following)
     alone = copy.copy(machine)
-    alone.held, alone.queue = holdings.Holdings(), queues.Queue()
-    alone.queue.add(following, 0, machine.now).shape.block(refused, machine.snapshot.version)
-    counted = Capacity(copies.number, replace(alone.why(following.name) or refused, gang=gang.name))
+    alone.placed_gangs, alone.queue = holdings.PlacedGangs(), queues.Queue()
+    alone.queue.add(following, 0, machine.now).request_group.block_with_rejection(refused, machine.snapshot.version)
+    counted = Capacity(copies.number, replace(alone.wait_reason(following.name) or refused, gang=gang.name))
     later = next_capacity.find_when_next_copy_fits(machine, copies)
     if later is None:
         return counted
-    if min(alone.next_tick(), machine.next_deadline()) <= later.time or next_capacity.could_waiting_gang_take_capacity(
-        machine, later
-    ):
+    if min(
+        alone.next_timer_at(), machine.next_eviction_check_at()
+    ) <= later.time or next_capacity.could_waiting_gang_take_capacity(machine, later):
         return None
     return replace(
         counted, after=next_capacity.gangs_on_forecast_nodes(machine, later), wait_s=later.time - machine.now
@@ -157,11 +165,11 @@ def _simulate_copies_as_one_gang(
     Returns the result and that scheduler state, or None if they do not all start or one more starts too.
     """
     trial, joined = machine.copy(), equal_gangs.merge_copies_into_one_gang(_numbered_copy_of_gang(gang, 0), number)
-    trial.skip_notices()
+    trial.preempt_without_notice()
     trial.handle(events.GangSubmitted(joined), machine.now)
     following = _numbered_copy_of_gang(gang, number)
     answer = trial.handle(events.GangSubmitted(following), machine.now)
-    if joined.name not in trial.held or following.name in trial.held:
+    if joined.name not in trial.placed_gangs or following.name in trial.placed_gangs:
         return None
     return Capacity(number, _extract_rejection_of_copy(answer, gang, following)), trial
 
@@ -183,15 +191,15 @@ def _simulate_submitting_copies(
 ) -> tuple[Capacity, decision_machine.Machine]:
     """Simulate submitting up to `max_copies` of a gang until one waits; return the result and the simulated state."""
     trial = machine.copy()
-    trial.skip_notices()
+    trial.preempt_without_notice()
     evicted: dict[str, None] = {}
     for number in range(max_copies):
         copied = _numbered_copy_of_gang(gang, number)
         answer = trial.handle(events.GangSubmitted(copied), machine.now)
         victims = (effect.gang.name for effect in answer if _evicts_or_shrinks_gang(effect))
         # Omit the copies, which may be moved for each other.
-        evicted |= dict.fromkeys(name for name in victims if name in machine.held)
-        if copied.name not in trial.held:
+        evicted |= dict.fromkeys(name for name in victims if name in machine.placed_gangs)
+        if copied.name not in trial.placed_gangs:
             return Capacity(number, _extract_rejection_of_copy(answer, gang, copied), evicted=tuple(evicted)), trial
     return Capacity(max_copies, evicted=tuple(evicted)), trial
 
@@ -215,20 +223,27 @@ def count_replicas_after_jobs_finish(
     allows.
     """
     trial = machine.copy()
-    running = [(each.gang, each.started_at) for each in trial.held]
-    running += [(each.gang, each.started_at) for each in trial.records.hidden.values()]
+    running = [(each.gang, each.started_at) for each in trial.placed_gangs]
+    running += [(each.gang, each.started_at) for each in trial.gang_history.hidden_gangs.values()]
     jobs = [
-        own.name for own, at in running if not own.serves and gang_times.left_s(trial, own, trial.now - at) < math.inf
+        own.name
+        for own, at in running
+        if not own.serves and gang_times.estimate_remaining_run_time_s(trial, own, trial.now - at) < math.inf
     ]
-    holders = [holder for name in jobs if name in trial.records.hidden for holder in trial.records.hidden[name].holders]
-    for name in (*trial.queue.names(), *trial.records.back_offs, *jobs):
-        gang_events.forget(trial, name)
-    trial.capacity.vacate([*holders, *sorted(trial.foreign.ending)])
+    holders = [
+        holder
+        for name in jobs
+        if name in trial.gang_history.hidden_gangs
+        for holder in trial.gang_history.hidden_gangs[name].holders
+    ]
+    for name in (*trial.queue.gang_names_in_order(), *trial.gang_history.gangs_in_back_off, *jobs):
+        gang_events.remove_gang(trial, name)
+    trial.capacity.remove_foreign_usage([*holders, *sorted(trial.foreign.terminating)])
     trial.handle(events.QueueAged(), trial.now)
-    whole = followed_gangs.with_followers(gang, trial.scoring.topology)
+    whole = followed_gangs.add_all_future_followers(gang, trial.scoring.topology)
     whole = replace(whole, roles=tuple(replace(role, followers=None) for role in whole.roles))
     return (
-        trial.ledger.allowed(trial.charged(whole), max_copies)
+        trial.ledger.count_copies_within_quota(trial.with_current_quota_charge(whole), max_copies)
         if can_add_nodes
         else count_copies_startable_now(trial, whole, max_copies)
     )
@@ -241,13 +256,13 @@ def can_all_copies_start_now(machine: decision_machine.Machine, wanted: Sequence
         machine.copy(),
         [_numbered_copy_of_gang(gang, copied, leaders) for gang in wanted for copied in range(number)],
     )
-    trial.skip_notices()
+    trial.preempt_without_notice()
     for copied in copies:
         trial.handle(events.GangSubmitted(copied), machine.now)
-        if copied.name not in trial.held:
+        if copied.name not in trial.placed_gangs:
             return False
     # A higher-priority copy may have preempted an earlier one.
-    return all(copied.name in trial.held for copied in copies)
+    return all(copied.name in trial.placed_gangs for copied in copies)
 
 
 def _numbered_copy_of_gang(gang: gangs.Gang, number: int, leaders: Sequence[str] = ()) -> gangs.Gang:
@@ -264,15 +279,17 @@ def _simulate_until_gang_starts(trial: decision_machine.Machine, name: str) -> S
 
     def lasts(gang: gangs.Gang, ran_s: float) -> float | None:
         return (
-            math.inf if COPY_SEPARATOR in gang.name or gang.serves else trial.runs.expected_s(gang, ran_s)
+            math.inf
+            if COPY_SEPARATOR in gang.name or gang.serves
+            else trial.run_time_history.estimate_total_run_time_s(gang, ran_s)
         )  # The copies never finish.
 
-    placed_gangs = list(trial.held)
+    placed_gangs = list(trial.placed_gangs)
     ends = expected_ends.iterate_ends_earliest_first(
         expected_ends.estimate_end_times(trial, placed_gangs), placed_gangs
     )
     future = futures.QueueSimulation(trial, lasts, running=(end for end in ends if COPY_SEPARATOR not in end.name))
     for time, started in itertools.islice(future.simulate_gang_starts(), MAX_SIMULATED_STARTS):
         if started == name:
-            return time, trial.held[name].placement.nodes
+            return time, trial.placed_gangs[name].placement.nodes
     return None

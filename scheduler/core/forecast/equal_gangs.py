@@ -42,10 +42,14 @@ def limit_copies_by_quota(machine: decision_machine.MachineView, copies: Fitting
     number = min(max_copies, copies.number)
     if not machine.ledger.quotas:
         return number
-    asked = machine.charged(copies.asked)
-    number = machine.ledger.allowed(asked, number)
-    differ = machine.reservations.starving and number > 1
-    return None if differ and not machine.ledger.entitled(merge_copies_into_one_gang(asked, number)) else number
+    asked = machine.with_current_quota_charge(copies.asked)
+    number = machine.ledger.count_copies_within_quota(asked, number)
+    differ = machine.reservations.of_starving_gangs and number > 1
+    return (
+        None
+        if differ and not machine.ledger.is_entitled_to_nominal_quota(merge_copies_into_one_gang(asked, number))
+        else number
+    )
 
 
 def find_fitting_copies(machine: decision_machine.MachineView, gang: gangs.Gang) -> FittingCopies | None:
@@ -53,7 +57,7 @@ def find_fitting_copies(machine: decision_machine.MachineView, gang: gangs.Gang)
 
     The gang must be able to fit in an empty cluster.
     """
-    config, expected_s = machine.config, machine.runs.expected_s(gang)
+    config, expected_s = machine.config, machine.run_time_history.estimate_total_run_time_s(gang)
     patient = config.least_bandwidth and gang.gpus > 1 and expected_s is not None
     if (
         patient
@@ -62,16 +66,22 @@ def find_fitting_copies(machine: decision_machine.MachineView, gang: gangs.Gang)
         or not _would_next_pass_change_nothing(machine)
     ):
         return None
-    if any(each.concerns(gang) for each in machine.reservations.of(Purpose.QUOTA).values()):
+    if any(each.competes_for_quota_with(gang) for each in machine.reservations.with_purpose(Purpose.QUOTA).values()):
         return None
-    if machine.queue.starves_above(machine.now, gang.priority):
+    if machine.queue.has_starving_gang_above_priority(machine.now, gang.priority):
         return None  # Submitting the gang could trigger a reservation.
-    deadline, lasts_s = machine.deadline(gang, machine.now)
+    deadline, lasts_s = machine.deadline_and_run_time(gang, machine.now)
     key = -gang.priority, deadline, sys.maxsize
-    ahead = any(queue_order.standing(machine, gang, key) < each.key for each in machine.reservations.starving)
-    if ahead or (config.rules.by_deadline and deadline <= machine.now):
+    ahead = any(
+        queue_order.effective_queue_key(machine, gang, key) < each.key
+        for each in machine.reservations.of_starving_gangs
+    )
+    if ahead or (config.mode_rules.by_deadline and deadline <= machine.now):
         return None
-    asked, refused = placing.restricted_request(machine, gang, key, lasts_s), machine.queue.alike(gang, lasts_s)
+    asked, refused = (
+        placing.build_restricted_request(machine, gang, key, lasts_s),
+        machine.queue.find_request_group(gang, lasts_s),
+    )
     return _count_fitting_copies(
         machine, asked, is_known_not_to_fit=refused is not None and refused.is_still_refused(machine.snapshot.free_gpus)
     )
@@ -126,7 +136,7 @@ def _count_fitting_copies(
     machine: decision_machine.MachineView, asked: gangs.Gang, is_known_not_to_fit: bool
 ) -> FittingCopies:
     """Count the copies of a gang that fit in the capacity available to it, or report zero if `is_known_not_to_fit`."""
-    [role], tree, free = asked.roles, machine.scoring.topology.tree, machine.capacity.open_to(asked)
+    [role], tree, free = asked.roles, machine.scoring.topology.tree, machine.capacity.free_capacity_for(asked)
     pod_capacity = pod_capacity_by_domain(free, asked, machine.scoring)
     domain = tree.ancestor[pod_capacity.bounds.required]
     filled = pod_capacity.whole // role.count * role.count + pod_capacity.before[tree.first_node]
@@ -155,14 +165,23 @@ def pod_capacity_by_domain(
 def _would_next_pass_change_nothing(machine: decision_machine.MachineView) -> bool:
     """Return whether the scheduler is settled: another scheduling pass would start, evict and reserve nothing."""
     config, queue, now = machine.config, machine.queue, machine.now
-    if config.rules.head_blocks or config.preempt or config.defragment or machine.held.resumable:
+    if (
+        config.mode_rules.head_restricts_later_gangs
+        or config.preempt
+        or config.defragment
+        or machine.placed_gangs.resumable
+    ):
         return False
-    if machine.held.past_soft_or_idle_limit or any(map(machine.reservations.of, (Purpose.CALENDAR, Purpose.NOMINAL))):
+    if machine.placed_gangs.past_soft_or_idle_limit or any(
+        map(machine.reservations.with_purpose, (Purpose.CALENDAR, Purpose.NOMINAL))
+    ):
         return False
-    if any(each.owner.name in machine.held for each in machine.reservations) or machine.next_tick() <= now:
+    if any(each.owner.name in machine.placed_gangs for each in machine.reservations) or machine.next_timer_at() <= now:
         return False
-    quota = machine.reservations.of(Purpose.QUOTA)
-    if not reserved_nodes.is_current(machine, now) or quota != reserved_quotas.needed(machine):
+    quota = machine.reservations.with_purpose(Purpose.QUOTA)
+    if not reserved_nodes.are_reservations_up_to_date(
+        machine, now
+    ) or quota != reserved_quotas.compute_needed_reservations(machine):
         return False
-    open_ = (group.head() for _, _, group in queue.heads(machine.snapshot.free_gpus))
-    return not any(entry is not None and exclusions.quota_allows(machine, entry) for entry in open_)
+    open_ = (group.first_entry() for _, _, group in queue.heads_of_groups_that_may_fit(machine.snapshot.free_gpus))
+    return not any(entry is not None and exclusions.has_unreserved_quota(machine, entry) for entry in open_)

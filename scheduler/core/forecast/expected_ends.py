@@ -1,4 +1,4 @@
-"""Estimates the end times of thousands of running gangs at once, like `gang_times.expected_end` without time limits."""
+"""Estimates the end times of thousands of running gangs at once, like `gang_times.estimate_end_time` without time limits."""
 
 import itertools
 from collections.abc import Iterator, Sequence
@@ -14,9 +14,9 @@ from scheduler.core.gang.queries import gang_times
 Floats = NDArray[np.float64]
 
 
-def estimate_end_times(state: state_views.StateView, placed_gangs: Sequence[holdings.Holding]) -> Floats:
+def estimate_end_times(state: state_views.StateView, placed_gangs: Sequence[holdings.PlacedGang]) -> Floats:
     """Return the expected end time of each placed gang, from the run times of similar gangs."""
-    return gang_times.ends_without_limits(state, placed_gangs)
+    return gang_times.estimate_end_times_ignoring_limits(state, placed_gangs)
 
 
 def indices_of_earliest_ends(ends: Floats, limit: int) -> list[int]:
@@ -31,7 +31,7 @@ def indices_of_earliest_ends(ends: Floats, limit: int) -> list[int]:
     return [int(row) for row in rows[np.argsort(ends[rows], kind="stable")][:limit]]
 
 
-def iterate_ends_earliest_first(ends: Floats, placed_gangs: Sequence[holdings.Holding]) -> Iterator[futures.End]:
+def iterate_ends_earliest_first(ends: Floats, placed_gangs: Sequence[holdings.PlacedGang]) -> Iterator[futures.End]:
     """Lazily yield the end of each placed gang whose time in `ends` is finite, earliest first."""
     for end, same in itertools.groupby(np.argsort(ends)[: np.isfinite(ends).sum()], ends.__getitem__):
         yield from sorted(

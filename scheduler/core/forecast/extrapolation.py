@@ -104,12 +104,17 @@ def extrapolate_start_times(future: futures.QueueSimulation, overtaking: float) 
 
     def queued(gang: gangs.Gang, key: queues.Key, name: str) -> QueuedGang:
         return QueuedGang(
-            key, name, quotas.gpu_milli(gang), deadlines.left_s(future.estimate_run_time_s(gang, 0.0), 0.0)
+            key,
+            name,
+            quotas.gang_cost_milli(gang),
+            deadlines.expected_remaining_s(future.estimate_run_time_s(gang, 0.0), 0.0),
         )
 
     for name, time in ends.items():
-        gang = machine.held[name].counted()
-        lines.setdefault(_queue_key_of_gang(machine, gang), GpuCountQueue()).ends.append((time, quotas.gpu_milli(gang)))
+        gang = machine.placed_gangs[name].gang_with_allocated_pods_only()
+        lines.setdefault(_queue_key_of_gang(machine, gang), GpuCountQueue()).ends.append(
+            (time, quotas.gang_cost_milli(gang))
+        )
     for entry in _entries_fitting_after_gangs_end(machine, ends):
         if line := lines.get(_queue_key_of_gang(machine, entry.gang)):
             line.add(queued(entry.gang, entry.key, entry.gang.name))
@@ -117,9 +122,13 @@ def extrapolate_start_times(future: futures.QueueSimulation, overtaking: float) 
     for time, gang in itertools.islice(future.arrivals, past_gangs.MAX_REPLAYED_SUBMISSIONS):
         period_s = max(period_s, time - future.now)
         if line := lines.get(_queue_key_of_gang(machine, gang)):
-            line.arrivals.append((time, queued(gang, (-gang.priority, machine.deadline(gang, time)[0], 0), "")))
+            line.arrivals.append(
+                (time, queued(gang, (-gang.priority, machine.deadline_and_run_time(gang, time)[0], 0), ""))
+            )
     for line in lines.values():
-        yield from line.simulate_start_times(period_s, 0.0 if machine.config.rules.is_strict else overtaking)
+        yield from line.simulate_start_times(
+            period_s, 0.0 if machine.config.mode_rules.forbids_overtaking else overtaking
+        )
 
 
 def _queue_key_of_gang(machine: decision_machine.MachineView, gang: gangs.Gang) -> Hashable:
@@ -131,18 +140,18 @@ def _queue_key_of_gang(machine: decision_machine.MachineView, gang: gangs.Gang) 
 
 def _entries_fitting_after_gangs_end(
     machine: decision_machine.MachineView, finished_gangs: Iterable[str]
-) -> Iterator[queues.Waiting]:
+) -> Iterator[queues.QueueEntry]:
     """Yield, in queue order, the waiting GPU gangs that would have nodes and quota after `finished_gangs` end."""
-    ledger, grants = machine.ledger.trial(), list[snapshots.Grant]()
+    ledger, grants = machine.ledger.what_if_copy(), list[snapshots.Grant]()
     for name in finished_gangs:
-        ledger.charge(machine.held[name].counted(), -1)
-        grants += machine.held[name].placement.grants
-    free, fits, able = dict[object, snapshots.Snapshot](), dict[object, bool](), set[queues.Shape]()
-    for entry in filter(None, (group.head() for group in machine.queue.shapes.values())):
-        if (request := entry.shape.key.request) not in fits:
-            if (access := machine.capacity.access(entry.gang)) not in free:
-                free[access] = machine.capacity.open_to(entry.gang, grants)
+        ledger.adjust_usage_by_gang(machine.placed_gangs[name].gang_with_allocated_pods_only(), -1)
+        grants += machine.placed_gangs[name].placement.grants
+    free, fits, able = dict[object, snapshots.Snapshot](), dict[object, bool](), set[queues.RequestGroup]()
+    for entry in filter(None, (group.first_entry() for group in machine.queue.request_groups.values())):
+        if (request := entry.request_group.key.request) not in fits:
+            if (access := machine.capacity.usable_capacity_cache_key(entry.gang)) not in free:
+                free[access] = machine.capacity.free_capacity_for(entry.gang, grants)
             fits[request] = engine.fits(free[access], entry.gang, machine.scoring, machine.tiers)
-        if fits[request] and quotas.gpu_milli(entry.gang) and ledger.allows(entry.gang):
-            able.add(entry.shape)
-    return (entry for entry in machine.queue.in_order() if entry.shape in able)
+        if fits[request] and quotas.gang_cost_milli(entry.gang) and ledger.has_quota_for(entry.gang):
+            able.add(entry.request_group)
+    return (entry for entry in machine.queue.entries_in_order() if entry.request_group in able)

@@ -42,7 +42,7 @@ class QueueSimulation:
     machine : Machine
         It is modified, so pass a copy.
     estimate_run_time_s : callable
-        The run time estimator, usually `RunTimes.expected_s`.
+        The run time estimator, usually `RunTimes.estimate_total_run_time_s`.
     arrivals : iterator of Arrival
         The future submissions, in time order.
     running : iterator of End, optional
@@ -61,12 +61,14 @@ class QueueSimulation:
 
     def __post_init__(self) -> None:
         self.now = self.machine.now
-        self.machine.notices.assume_idleness(self.now)
-        for placed in self.machine.held.expired(math.inf):
-            self.machine.held.confirm(placed.gang.name)  # Otherwise plans still being written would expire.
+        self.machine.notices.assume_idle_gangs_stay_idle(self.now)
+        for placed in self.machine.placed_gangs.expired_allocations(math.inf):
+            self.machine.placed_gangs.confirm_allocation(
+                placed.gang.name
+            )  # Otherwise plans still being written would expire.
         if self.running is None:
-            for placed in self.machine.held:
-                self._schedule_gang_end(placed.gang, placed.decision, placed.ran_s(self.now))
+            for placed in self.machine.placed_gangs:
+                self._schedule_gang_end(placed.gang, placed.decision, placed.elapsed_run_time_s(self.now))
         for holder, left_s in self.terminating_holders.items():
             heapq.heappush(self._ends, End(self.now + left_s, NO_GANG, holder))
         self._schedule_next_running_gang_end()
@@ -79,13 +81,13 @@ class QueueSimulation:
     def simulate_events(self) -> Iterator[tuple[float, list[str]]]:
         """Run the simulation until no gang is left to finish, yielding each event's time and the gangs that it starts."""
         arrives, arriving = next(self.arrivals, (math.inf, None))
-        while self._ends or self.machine.next_deadline() < math.inf:
-            tick = self.machine.next_tick()
+        while self._ends or self.machine.next_eviction_check_at() < math.inf:
+            tick = self.machine.next_timer_at()
             ends = self._ends[0].time if self._ends else math.inf
             # The debt counts from the moment at which a reservation begins.
-            reserved = self.machine.reservations.starving
-            may_begin = not reserved or node_pools.shapes_outside(self.machine, reserved)
-            ages = self.machine.ages_at(self.now) if may_begin else math.inf
+            reserved = self.machine.reservations.of_starving_gangs
+            may_begin = not reserved or node_pools.request_groups_unaffected_by(self.machine, reserved)
+            ages = self.machine.next_queue_aging_time(self.now) if may_begin else math.inf
             if ages < min(tick, arrives, ends):
                 yield self._simulate_event(events.QueueAged(), ages)
             elif tick < min(arrives, ends):
@@ -99,13 +101,13 @@ class QueueSimulation:
                 if decision == NO_GANG:
                     yield self._simulate_event(events.Vacated(name), time)
                 # Skip gangs that were evicted meanwhile.
-                elif name in self.machine.held and self.machine.held[name].decision == decision:
+                elif name in self.machine.placed_gangs and self.machine.placed_gangs[name].decision == decision:
                     # Cancel it, because `GangFinished` would add the simulated run to the run time history.
                     yield self._simulate_event(events.GangCancelled(name), time)
 
     def end_times_of_running_gangs(self) -> dict[str, float]:
         """Return the simulated end of each running gang that has one."""
-        placed_gangs = self.machine.held
+        placed_gangs = self.machine.placed_gangs
         return {
             name: time
             for time, decision, name in self._ends
@@ -133,6 +135,6 @@ class QueueSimulation:
 
     def _schedule_gang_end(self, gang: gangs.Gang, decision: int, ran_s: float) -> None:
         """Estimate when a running gang will finish, and add that end to the simulation unless it never finishes."""
-        left_s = deadlines.left_s(self.estimate_run_time_s(gang, ran_s), ran_s)
+        left_s = deadlines.expected_remaining_s(self.estimate_run_time_s(gang, ran_s), ran_s)
         if left_s < math.inf:
             heapq.heappush(self._ends, End(self.now + left_s, decision, gang.name))

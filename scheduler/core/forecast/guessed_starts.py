@@ -1,4 +1,4 @@
-"""Finds the waiting gangs whose start depends on run times that are only guessed; see `RunTimes.is_guess`.
+"""Finds the waiting gangs whose start depends on run times that are only guessed; see `RunTimes.is_estimate_a_guess`.
 
 One notebook can decide a wait among a hundred jobs with declared run times, so counting the guesses says little. Two
 simulations with median run times show what they decide: in the second, the guessed gangs run much longer.
@@ -13,7 +13,7 @@ from scheduler.core.gang.parts import deadlines
 from scheduler.core.model import gangs
 
 RUN_TIME_FACTOR = 4.0
-"""How many times as long the guessed gangs run on in the second simulation, and at least `deadlines.UNKNOWN_S`."""
+"""How many times as long the guessed gangs run on in the second simulation, and at least `deadlines.DEFAULT_RUN_TIME_S`."""
 
 WAIT_FACTOR_THRESHOLD = 2.0
 """A start depends on the guesses if that multiplies its wait by more than this. They then make up a third of it."""
@@ -26,14 +26,22 @@ def find_starts_depending_on_guesses(
 
     `start_timer` is called as each simulation begins, and returns a function that says whether its time is up.
     """
-    present = (each.gang for each in (*machine.held, *machine.queue.waiting.values()))
-    guessed = {gang.name for gang in present if gang.name not in past.terminating_gangs and machine.runs.is_guess(gang)}
+    present = (each.gang for each in (*machine.placed_gangs, *machine.queue.waiting.values()))
+    guessed = {
+        gang.name
+        for gang in present
+        if gang.name not in past.terminating_gangs and machine.run_time_history.is_estimate_a_guess(gang)
+    }
     if not guessed:
         return set()
 
     def lasts(longer: set[str], gang: gangs.Gang, ran_s: float) -> float:
         total_s = start_times.run_time_at_quantile_s(machine, past, gang, ran_s, 0.5)
-        return ran_s + max(RUN_TIME_FACTOR * (total_s - ran_s), deadlines.UNKNOWN_S) if gang.name in longer else total_s
+        return (
+            ran_s + max(RUN_TIME_FACTOR * (total_s - ran_s), deadlines.DEFAULT_RUN_TIME_S)
+            if gang.name in longer
+            else total_s
+        )
 
     def waits_s(longer: set[str]) -> dict[str, float]:
         future = futures.QueueSimulation(

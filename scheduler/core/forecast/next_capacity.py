@@ -47,7 +47,7 @@ def find_when_next_copy_fits(
     machine: decision_machine.MachineView, copies: equal_gangs.FittingCopies
 ) -> NextFit | None:
     """Find the earliest time at which finishing gangs free enough capacity for one more copy, or return None."""
-    placed_gangs, asked, scoring = list(machine.held), copies.asked, machine.scoring
+    placed_gangs, asked, scoring = list(machine.placed_gangs), copies.asked, machine.scoring
     if not placed_gangs:
         return None
     [role] = asked.roles
@@ -68,8 +68,8 @@ def find_when_next_copy_fits(
     while len(order) < len(placed_gangs) or least < len(order):
         order = expected_ends.indices_of_earliest_ends(ends, SEARCH_GROWTH_FACTOR * len(order))
         further = [(float(ends[row]), placed_gangs[row].placement.grants) for row in order[least:]]
-        ahead = backfill.shadow(later, asked, further, scoring, machine.tiers)
-        later, least = ahead.at_start, len(order)
+        ahead = backfill.compute_head_reservation(later, asked, further, scoring, machine.tiers)
+        later, least = ahead.free_at_start, len(order)
         if ahead.time < math.inf:
             bulk.release_all(later, grants)
             return NextFit(copies, ahead.time, later, copies.remaining_pod_capacity(later))
@@ -79,8 +79,12 @@ def find_when_next_copy_fits(
 def could_waiting_gang_take_capacity(machine: decision_machine.MachineView, opening: NextFit) -> bool:
     """Return whether a waiting gang could take the forecast capacity first, by fitting or by getting nodes reserved."""
     waiting = machine.queue.waiting.values()
-    starving = any(entry.first_deadline <= opening.time for entry in waiting)
-    able = {id(entry.shape): entry.gang for entry in waiting if entry.shape.whole_gpus <= opening.free.free_gpus}
+    starving = any(entry.earliest_starvation_deadline <= opening.time for entry in waiting)
+    able = {
+        id(entry.request_group): entry.gang
+        for entry in waiting
+        if entry.request_group.whole_gpus <= opening.free.free_gpus
+    }
     if starving or not able:
         return starving
     left = opening.free_snapshot_after_copies()
@@ -89,9 +93,9 @@ def could_waiting_gang_take_capacity(machine: decision_machine.MachineView, open
 
 def _could_gang_fit(machine: decision_machine.MachineView, free: snapshots.Snapshot, gang: gangs.Gang) -> bool:
     """Return whether a waiting gang may fit in `free`. Always True if it can use capacity that other gangs cannot."""
-    if machine.capacity.open_to(gang) is not machine.snapshot:
+    if machine.capacity.free_capacity_for(gang) is not machine.snapshot:
         return True
-    return engine.fits(free, placing.restricted_request(machine, gang), machine.scoring, machine.tiers)
+    return engine.fits(free, placing.build_restricted_request(machine, gang), machine.scoring, machine.tiers)
 
 
 def gangs_on_forecast_nodes(machine: decision_machine.MachineView, opening: NextFit) -> tuple[str, ...]:
@@ -108,7 +112,7 @@ def gangs_on_forecast_nodes(machine: decision_machine.MachineView, opening: Next
         for domain in able.tolist()
         for node in np.flatnonzero(pods[tree.first_node[domain] : tree.last_node[domain]])
     ]
-    names = {node: [placed.gang.name for placed in machine.held.on_node(node)] for node in nodes}
+    names = {node: [placed.gang.name for placed in machine.placed_gangs.on_node(node)] for node in nodes}
     there: dict[str, int] = {}
     for node in nodes:
         for name in names[node]:

@@ -61,10 +61,10 @@ class GangHistory:
         copies = (memory.copy() for memory in (*memories, dict(self.terminating_holders)))
         return GangHistory(self.since, *copies)  # type: ignore[arg-type]
 
-    def record_already_running_gangs(self, placed_gangs: holdings.Holdings, now: float) -> None:
+    def record_already_running_gangs(self, placed_gangs: holdings.PlacedGangs, now: float) -> None:
         """Record the start times of the gangs that are already running."""
         for placed in placed_gangs:
-            self._running[placed.gang.name] = placed.gang, now - placed.ran_s(now)
+            self._running[placed.gang.name] = placed.gang, now - placed.elapsed_run_time_s(now)
 
     def record_decision(self, event: events.Event, resulting_effects: Sequence[effects.Effect], now: float) -> None:
         """Update the history from one event and the resulting decisions: submissions, starts, evictions and finishes."""
@@ -100,7 +100,7 @@ class GangHistory:
         batch, ran_s = self.batch_id(gang.name), max(1.0, ran_s)
         self._batches.record_run_time(gang, ran_s)
         batches.store_in_bounded_history(self._ran_s, batch, tuple(sorted((*self._ran_s.pop(batch, ()), ran_s))))
-        for kind in (*run_times.own_kinds(gang), *run_times.other_kinds(gang)):
+        for kind in (*run_times.same_template_categories(gang), *run_times.fallback_categories(gang)):
             others = (other for other in self._kinds.pop(kind, ()) if other != batch)
             batches.store_in_bounded_history(self._kinds, kind, (*others, batch)[-MAX_BATCHES_PER_KIND:])
 
@@ -116,13 +116,13 @@ class GangHistory:
         """
         of_batch = self._ran_s.get(self.batch_id(gang.name), ())
         own = [seconds for seconds in of_batch if seconds > ran_s]
-        if own and run_times.prevails(of_batch, gang):
+        if own and run_times.history_overrides_declared_time(of_batch, gang):
             return own
-        for kind in run_times.kinds(gang):
+        for kind in run_times.history_categories(gang):
             known = self._kinds.get(kind, ())
             if len(known) >= MIN_BATCHES_PER_KIND:
                 runs = [_median_of_sorted(self._ran_s[batch]) for batch in known if batch in self._ran_s]
-                if not run_times.prevails(runs, gang):
+                if not run_times.history_overrides_declared_time(runs, gang):
                     break
                 return sorted(seconds for seconds in runs if seconds > ran_s) or [2 * ran_s]
         return []

@@ -157,12 +157,12 @@ class PolicySimulation:
         match event:
             case events.GangSubmitted(gang):
                 # An earlier gang of this name started late here, and would have been replaced by now.
-                if self.machine.knows(gang.name):
+                if self.machine.is_tracking_gang(gang.name):
                     self._simulate_event(events.GangCancelled(gang.name), step.now)
                 self._latest[gang.name] = _Submission(len(self.submitted), step.run)
                 self.submitted.append((gang, step.now - event.waited_s))
-            case events.GangChanged(gang) if gang.name in self.machine.held:
-                event = _adapt_change_to_pod_count(event, len(self.machine.held[gang.name].placement.grants))
+            case events.GangChanged(gang) if gang.name in self.machine.placed_gangs:
+                event = _adapt_change_to_pod_count(event, len(self.machine.placed_gangs[gang.name].placement.grants))
             case events.PoliciesChanged(assignment):
                 event = events.PoliciesChanged(self.change(assignment))
             case events.TopologyChanged(scoring, cordoned):
@@ -173,7 +173,7 @@ class PolicySimulation:
         """Process the gang completions and scheduler timers that come before `now`."""
         ticked = -math.inf
         while True:
-            tick = self.machine.next_tick()
+            tick = self.machine.next_timer_at()
             end_time, end_order = (self._ends[0].time, self._ends[0].order) if self._ends else (math.inf, 0)
             if ticked < tick < min(now, end_time):
                 ticked = tick
@@ -192,7 +192,7 @@ class PolicySimulation:
         time, _, decision, name = heapq.heappop(self._ends)
         run = self._latest[name].run
         # Skip gangs that were evicted meanwhile.
-        if run and name in self.machine.held and self.machine.held[name].decision == decision:
+        if run and name in self.machine.placed_gangs and self.machine.placed_gangs[name].decision == decision:
             self._simulate_event(run.ending, time)
 
     def _simulate_event(self, event: events.Event, now: float) -> None:
@@ -362,22 +362,22 @@ def compare_policies_on_current_workload(
     """
     now, placed_gangs = (
         machine.now,
-        sorted(machine.held, key=lambda placed: (-placed.ran_s(machine.now), placed.decision)),
+        sorted(machine.placed_gangs, key=lambda placed: (-placed.elapsed_run_time_s(machine.now), placed.decision)),
     )
-    waiting = [entry.gang for entry in machine.queue.in_order()]
-    asking = [(placed.gang, placed.ran_s(now)) for placed in placed_gangs[-MAX_REPLAYED_GANGS:]]
+    waiting = [entry.gang for entry in machine.queue.entries_in_order()]
+    asking = [(placed.gang, placed.elapsed_run_time_s(now)) for placed in placed_gangs[-MAX_REPLAYED_GANGS:]]
     asking += [(gang, 0.0) for gang in waiting[:MAX_REPLAYED_GANGS]]
     for gang in waiting:
         machine.queue.remove(gang.name)
     for placed in placed_gangs:
-        machine.held.confirm(placed.gang.name)
+        machine.placed_gangs.confirm_allocation(placed.gang.name)
     for gang, _ in asking:
         before_event()
         machine.handle(events.GangCancelled(gang.name), now)
     trial = PolicyTrial.from_machine_copies(machine, change, count_pods_by_request(gang for gang, _ in asking))
     trial.before.before_event = trial.after.before_event = before_event
     for gang, ran_s in asking:
-        left_s = deadlines.left_s(machine.runs.expected_s(gang, ran_s), ran_s)
+        left_s = deadlines.expected_remaining_s(machine.run_time_history.estimate_total_run_time_s(gang, ran_s), ran_s)
         run = Run(now, now + left_s, events.GangCancelled(gang.name)) if left_s < math.inf else None
         trial.replay_step_on_both_sides(Step(now, 0, events.GangSubmitted(gang), run))
     trial.advance_and_sample_stranded_gpus(now)

@@ -77,7 +77,10 @@ class StartForecast:
         """
         if self.latest <= now:
             return "was expected to start by now"
-        early, late = run_times.span(max(0.0, self.earliest - now)), run_times.span(self.latest - now)
+        early, late = (
+            run_times.format_duration(max(0.0, self.earliest - now)),
+            run_times.format_duration(self.latest - now),
+        )
         open_end = f"probably not within {early}, and possibly much later"
         until = f"80 % chance that it starts in {early} to {late}" if self.latest < math.inf else open_end
         if self.median - now < RESOLUTION_S and self.latest - now > SOON_S:
@@ -85,7 +88,7 @@ class StartForecast:
             return f"may start within a minute, or take {limit}: it depends on when the running jobs finish"
         if self.median - now < RESOLUTION_S:  # Hedge, since the forecast may come from a few short runs.
             return f"starts within a minute if the running jobs finish as expected ({until})"
-        return f"starts in about {run_times.span(max(0.0, self.median - now))} ({until})"
+        return f"starts in about {run_times.format_duration(max(0.0, self.median - now))} ({until})"
 
 
 def simulate_start_times_once(
@@ -117,12 +120,16 @@ def run_time_at_quantile_s(
     """Estimate a quantile of the total run time, in seconds, of a gang that has already run for `ran_s`."""
     if ran_s and gang.name in past.terminating_gangs:
         return ran_s + past.terminating_gangs[gang.name]
-    if ran_s >= gang_times.endless_after_s(gang):
+    if ran_s >= gang_times.run_time_considered_endless_s(gang):
         return math.inf
     if runs := past.sample_run_times_s(gang, ran_s):
-        return run_times.quantile(runs, ran_s, quantile)
-    drawn_s = machine.runs.drawn_s(gang, ran_s, quantile)
-    return run_times.quantile([ran_s + deadlines.UNKNOWN_S], ran_s, quantile) if drawn_s is None else drawn_s
+        return run_times.estimate_quantile(runs, ran_s, quantile)
+    drawn_s = machine.run_time_history.run_time_at_quantile_s(gang, ran_s, quantile)
+    return (
+        run_times.estimate_quantile([ran_s + deadlines.DEFAULT_RUN_TIME_S], ran_s, quantile)
+        if drawn_s is None
+        else drawn_s
+    )
 
 
 def run_until_waiting_gangs_start(

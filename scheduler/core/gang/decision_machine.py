@@ -33,7 +33,7 @@ from scheduler.core.gang.reservations import calendars, idle_budget, nominal_quo
 from scheduler.core.gang.ways import moves, preemptions, victims
 from scheduler.core.model import reasons
 
-BACKLOG_STEP = 100
+BACKLOG_BATCH_SIZE = 100
 """How many gangs of a backlog one event starts, or explains. The live scheduler answers its probes in between."""
 
 
@@ -54,17 +54,17 @@ class MachineView(state_views.StateView, Protocol):
 
     def copy(self, now: float = 0.0) -> Machine: ...
 
-    def why(self, name: str) -> reasons.Rejection | None: ...
+    def wait_reason(self, name: str) -> reasons.Rejection | None: ...
 
-    def next_tick(self) -> float: ...
+    def next_timer_at(self) -> float: ...
 
-    def next_deadline(self) -> float: ...
+    def next_eviction_check_at(self) -> float: ...
 
-    def ages_at(self, after: float) -> float: ...
+    def next_queue_aging_time(self, after: float) -> float: ...
 
-    def lacks_pods(self, name: str) -> bool: ...
+    def is_waiting_for_missing_pods(self, name: str) -> bool: ...
 
-    def offer(self, name: str, now: float) -> eviction_offers.Offer | None: ...
+    def propose_eviction_offer(self, name: str, now: float) -> eviction_offers.EvictionOffer | None: ...
 
 
 @dataclass(slots=True, eq=False, repr=False)
@@ -74,9 +74,9 @@ class Machine(machine_state.MachineState):
     A scheduling pass (`scheduling_pass`) follows every event that frees capacity or queues a gang.
     """
 
-    _search_at: float = field(default=math.inf, init=False)
-    _move_at: float = field(default=math.inf, init=False)
-    _served_version: int = field(default=-1, init=False)
+    _next_victim_search_at: float = field(default=math.inf, init=False)
+    _next_move_search_at: float = field(default=math.inf, init=False)
+    _snapshot_version_of_last_pass: int = field(default=-1, init=False)
 
     def handle(self, event: events.Event, now: float) -> list[effects.Effect]:
         """Apply an event, run a scheduling pass if needed, and return the effects to carry out, in order.
@@ -87,16 +87,18 @@ class Machine(machine_state.MachineState):
         self.now = now
         if isinstance(event, events.WithGang):
             started_at = now - event.ran_s if isinstance(event, events.GangHidden) else None
-            if (gang := self.charged(event.gang, started_at)) is not event.gang:
+            if (gang := self.with_current_quota_charge(event.gang, started_at)) is not event.gang:
                 event = replace(event, gang=gang)
-        idle_budget.charge(self, now)
-        free_gpus = calendars.before_event(self)
-        freed = gang_events.expire(self, now) | replica_handovers.end_if_due(self, event, now)
-        freed |= self._note(event, now)
-        calendars.after_event(self, event, free_gpus)
+        idle_budget.add_idle_time_to_debts(self, now)
+        free_gpus = calendars.free_gpus_before_event(self)
+        freed = gang_events.expire_starts_and_reservations(self, now) | replica_handovers.end_handover_if_due(
+            self, event, now
+        )
+        freed |= self._apply_event(event, now)
+        calendars.update_bookings_after_event(self, event, free_gpus)
         if freed:
-            self.queue.unblock(self.snapshot.free_gpus)
-        if replica_handovers.defer_pass(self):
+            self.queue.unblock_groups_that_may_fit(self.snapshot.free_gpus)
+        if replica_handovers.defer_pass_if_handover_open(self):
             return self.outbox.emitted
         if self.backlog is not None:
             self.backlog += self.outbox.queued
@@ -104,93 +106,124 @@ class Machine(machine_state.MachineState):
             if not isinstance(event, events.BacklogServed):
                 return self.outbox.emitted
         if freed or self.outbox.queued:
-            changed = freed or self.snapshot.version != self._served_version or nominal_quotas.depend_on_queued(self)
+            changed = (
+                freed
+                or self.snapshot.version != self._snapshot_version_of_last_pass
+                or nominal_quotas.may_queued_gangs_change_reservations(self)
+            )
             current_pass = scheduling_pass.SchedulingPass(self, now, owners_changed=changed)
-            if not current_pass.run(math.inf if self.backlog is None else BACKLOG_STEP):
+            if not current_pass.run(math.inf if self.backlog is None else BACKLOG_BATCH_SIZE):
                 assert self.backlog is not None
                 self.backlog += self.outbox.queued
                 return self.outbox.emitted
-            self._served_version = self.snapshot.version
-            self._move_at = min(current_pass.mover.again_at, longer_jobs.next_review(self))
-            self._search_at = min(self._search_at, current_pass.search_again_at)
-            if self._search_at > now + self.config.fair_share_after_s / share_claims.REVIEWS:
-                self._search_at = min(self._search_at, share_claims.next_review(self))
-            if notice_periods.may_block_preemptors(self):
-                notice_periods.postpone_next(self, self.copy().skip_notices())
-        notice_periods.after_event(self)
+            self._snapshot_version_of_last_pass = self.snapshot.version
+            self._next_move_search_at = min(current_pass.mover.retry_at, longer_jobs.next_review_time(self))
+            self._next_victim_search_at = min(self._next_victim_search_at, current_pass.search_again_at)
+            if self._next_victim_search_at > now + self.config.fair_share_after_s / share_claims.REVIEWS_PER_PERIOD:
+                self._next_victim_search_at = min(self._next_victim_search_at, share_claims.next_review_time(self))
+            if notice_periods.may_need_further_notices(self):
+                notice_periods.give_notice_for_subsequent_preemptions(self, self.copy().preempt_without_notice())
+        notice_periods.update_notices_after_event(self)
         if self.backlog is not None:
-            self.outbox.queued += self.backlog[:BACKLOG_STEP]
-            self.backlog = self.backlog[BACKLOG_STEP:] or None
+            self.outbox.queued += self.backlog[:BACKLOG_BATCH_SIZE]
+            self.backlog = self.backlog[BACKLOG_BATCH_SIZE:] or None
         for name in self.outbox.queued:
-            self.report_why(name)
+            self.report_wait_reason(name)
         return self.outbox.emitted
 
-    def skip_notices(self) -> list[effects.Effect]:
+    def preempt_without_notice(self) -> list[effects.Effect]:
         """Turn off notices of eviction, carry out the postponed preemptions at once, and return the effects.
 
         Call this only on a copy of the machine, to find out what can start rather than when.
         """
         self.config = replace(self.config, max_notice_s=0.0)
-        self.notices.assume_idleness(self.now)
+        self.notices.assume_idle_gangs_stay_idle(self.now)
         return self.handle(events.QueueAged(), self.now) if self.notices.postponed else []
 
-    def next_tick(self) -> float:
+    def next_timer_at(self) -> float:
         """Return the time of the next timer that needs a `Tick`, such as an expiry or the end of a back-off, or infinity."""
         reserved = min([each.until for each in self.reservations], default=math.inf) if self.reservations else math.inf
-        search_at = min(self._search_at, self._move_at)
-        return min(self.records.next_retry(), reserved, self.held.next_expiry(), search_at, self.next_deadline())
+        search_at = min(self._next_victim_search_at, self._next_move_search_at)
+        return min(
+            self.gang_history.next_back_off_end(),
+            reserved,
+            self.placed_gangs.next_allocation_expiry(),
+            search_at,
+            self.next_eviction_check_at(),
+        )
 
-    def next_deadline(self) -> float:
+    def next_eviction_check_at(self) -> float:
         """Return the next time at which a time limit, a notice or an advance reservation must be checked, or infinity."""
-        return min(self.held.next_check(), calendars.next_check(self), self.notices.check_at, self.notices.pass_at)
+        return min(
+            self.placed_gangs.next_time_limit_check_at(),
+            calendars.next_check_time(self),
+            self.notices.check_at,
+            self.notices.pass_at,
+        )
 
-    def ages_at(self, after: float) -> float:
+    def next_queue_aging_time(self, after: float) -> float:
         """Return the first time after `after` at which waiting alone changes how a gang is scheduled, or infinity.
 
         This is when a gang may no longer be overtaken, the idle time of a reservation is paid off, or a reservation is
         to be reviewed. At that time a scheduling pass may start other gangs, or reserve other nodes and quota.
         """
-        heads = filter(None, (shape.head() for shape in self.queue.shapes.values()))
+        heads = filter(None, (group.first_entry() for group in self.queue.request_groups.values()))
         times = [time for each in self.reservations for time in (each.needed_at, each.review_at)]
         for entry in heads:
-            times += entry.deadline, self.queue.deadline_of(entry)
+            times += entry.deadline, self.queue.effective_starvation_deadline(entry)
             if self.disruptions.competitors:
-                times.append(entry.since + competing_pods.PATIENCE_S)
+                times.append(entry.since + competing_pods.COMPETITOR_TIMEOUT_S)
             if entry.deadline <= self.now:
-                times.append(idle_budget.postponed_until(self, entry))
+                times.append(idle_budget.reservation_postponed_until(self, entry))
         return min((time for time in times if time > after), default=math.inf)
 
-    def offer(self, name: str, now: float) -> eviction_offers.Offer | None:
+    def propose_eviction_offer(self, name: str, now: float) -> eviction_offers.EvictionOffer | None:
         """Propose a preemption or defragmentation that would let a waiting gang start, without applying it.
 
         The methods in `config.offers` are tried in order. Returns None if none works.
         """
         entry = None if name in self.notices.postponed else self.queue.waiting.get(name)
-        if entry is None or not entry.gang.preempts or exclusions.quota_against(self, entry) is not None:
+        if (
+            entry is None
+            or not entry.gang.preempts
+            or exclusions.find_blocking_quota_reservation(self, entry) is not None
+        ):
             return None
         allowed = copy.copy(self)
         allowed.config, allowed.now = replace(self.config, preempt=True), now
-        search = victims.VictimSearch(allowed, demands.of_waiting(entry))
+        search = victims.VictimSearch(allowed, demands.build_for_waiting_gang(entry))
         for kind in self.config.offers:
-            found = preemptions.propose(search) if kind == "preempt" else moves.propose(allowed, entry)
+            found = (
+                preemptions.propose_preemption(search)
+                if kind == "preempt"
+                else moves.propose_cheapest_moves(allowed, entry)
+            )
             # An offer names gangs. It needs none for other pods, nor for the backfillers that it evicts by itself.
-            if found and any(each.gang.name not in search.context.backfillers for each in found.evicted):
-                placement = followed_gangs.leaders(entry.gang, found.placement, self.scoring, self.tiers)
-                return eviction_offers.of(search.context, found.evicted, found.moves, placement)
+            if found and any(
+                each.gang.name not in search.context.backfillers for each in found.victims_and_moved_gangs
+            ):
+                placement = followed_gangs.remove_followers_from_placement(
+                    entry.gang, found.placement, self.scoring, self.tiers
+                )
+                return eviction_offers.build_offer(
+                    search.context, found.victims_and_moved_gangs, found.moves, placement
+                )
         return None
 
-    def _note(self, event: events.Event, now: float) -> bool:
+    def _apply_event(self, event: events.Event, now: float) -> bool:
         """Apply an event to the state, and return whether a scheduling pass is needed."""
         if isinstance(event, events.Tick):
-            return self._tick(now)
+            return self._fire_due_timers(now)
         return isinstance(event, events.QueueAged) or event_dispatch.apply_event(self, event, now)
 
-    def _tick(self, now: float) -> bool:
+    def _fire_due_timers(self, now: float) -> bool:
         """Fire the timers that are due, and return whether a scheduling pass is needed."""
-        freed = gang_events.check_limits(self, now) | gang_events.end_back_offs(self, now)
-        search = self._search_at <= now
+        freed = gang_events.enforce_time_limits_and_reservations(self, now) | gang_events.requeue_gangs_after_back_off(
+            self, now
+        )
+        search = self._next_victim_search_at <= now
         if search:
-            self._search_at = math.inf
-        if self._move_at <= now:
-            self._move_at, search = math.inf, True
+            self._next_victim_search_at = math.inf
+        if self._next_move_search_at <= now:
+            self._next_move_search_at, search = math.inf, True
         return freed or search or self.notices.pass_at <= now

@@ -433,12 +433,12 @@ class Eviction(Enum):
         can finish.
     """
 
-    def between(self, victim: gangs.Gang, successor: gangs.Gang) -> Eviction:
+    def as_preemption_if_same_tenant(self, victim: gangs.Gang, successor: gangs.Gang) -> Eviction:
         """Return `PREEMPTED` if both gangs belong to one tenant, which cannot reclaim from itself, and otherwise this reason."""
         return Eviction.PREEMPTED if victim.tenant == successor.tenant else self
 
 
-CHOSEN = tuple(reason for reason in Eviction if reason.rule.chosen)
+REASONS_WITH_CHOSEN_VICTIM = tuple(reason for reason in Eviction if reason.rule.chosen)
 """The eviction reasons for which the victim is selected among several candidates, by least cost."""
 
 
@@ -486,7 +486,7 @@ class Claimant:
     in_exchange: bool = field(default=False, compare=False)
 
     @classmethod
-    def of(cls, gang: gangs.Gang) -> Claimant:
+    def from_gang(cls, gang: gangs.Gang) -> Claimant:
         return cls(gang.name, gang.tenant)
 
 

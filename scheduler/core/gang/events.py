@@ -32,7 +32,7 @@ class GangSubmitted:
     was_evicted : bool
         Logs of 0.7.0 have this instead of `evictions`. It counts as one.
     deadline_percent : int or None
-        The `MachineState.deadline_percent` from when it was first queued. With None, that is now.
+        The `MachineState.deadline_delay_percent` from when it was first queued. With None, that is now.
     evictions : int
         How often Muster has evicted it since it got its queue position, perhaps under an earlier leader.
     """
@@ -797,8 +797,8 @@ def describe(event: Event) -> str:
             return f"budget {budget} changed"
         case EndsExpected():
             return "a service is being scaled down"
-        case GangEnding(name, ending):
-            return f"{name} is being deleted" if ending else f"{name} stays"
+        case GangEnding(name, is_terminating):
+            return f"{name} is being deleted" if is_terminating else f"{name} stays"
         case GangHangs(name, hangs):
             return f"pods of {name} don't end" if hangs else f"{name} may be preempted again"
         case GangLacksRetries(name):

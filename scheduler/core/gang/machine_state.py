@@ -61,7 +61,7 @@ from scheduler.core.placement import (
 from scheduler.core.placement.feasibility import node_capacity, role_pools
 from scheduler.core.snapshot import snapshots
 
-KNOWN = 1000
+MAX_CACHE_ENTRIES = 1000
 """The maximum number of entries in the caches of `best_possible_pace` and `usable_capacity_for`."""
 
 
@@ -97,36 +97,36 @@ class MachineState:
     config: queue_config.QueueConfig = queue_config.QueueConfig()
     tiers: bandwidths.Tiers = bandwidths.DEFAULT
     queue: queues.Queue = field(default_factory=queues.Queue)
-    held: holdings.Holdings = field(default_factory=holdings.Holdings)
+    placed_gangs: holdings.PlacedGangs = field(default_factory=holdings.PlacedGangs)
     _: KW_ONLY
     capacity: cluster_capacity.ClusterCapacity = field(init=False)
     ledger: quotas.Ledger = field(init=False)
-    records: gang_memory.GangMemory = field(default_factory=gang_memory.GangMemory)
+    gang_history: gang_memory.SchedulingHistories = field(default_factory=gang_memory.SchedulingHistories)
     reservations: reserved_capacity.Reservations = field(default_factory=reserved_capacity.Reservations)
     calendar: reserved_capacity.Calendar = field(default_factory=reserved_capacity.Calendar)
     disruptions: disruption_limits.DisruptionLimits = field(default_factory=disruption_limits.DisruptionLimits)
-    drains: drain_debts.DrainDebts = field(default_factory=drain_debts.DrainDebts)
-    endings: gang_endings.GangEndings = field(default_factory=gang_endings.GangEndings)
+    reservation_debts: drain_debts.DrainDebts = field(default_factory=drain_debts.DrainDebts)
+    endings: gang_endings.ExpectedTerminations = field(default_factory=gang_endings.ExpectedTerminations)
     faults: node_faults.NodeFaults = field(default_factory=node_faults.NodeFaults)
-    supply: node_supplies.NodeSupply = node_supplies.NodeSupply()
+    node_supply: node_supplies.NodeSupply = node_supplies.NodeSupply()
     notices: eviction_notices.Notices = field(default_factory=eviction_notices.Notices)
-    runs: run_times.RunTimes = field(default_factory=run_times.RunTimes)
+    run_time_history: run_times.RunTimes = field(default_factory=run_times.RunTimes)
     past_replicas: pool_replicas.PastReplicas = field(default_factory=pool_replicas.PastReplicas)
     recoveries: dict[str, events.RecoveryChanged] = field(default_factory=dict)
     handover: handovers.Handover | None = None
     backlog: list[str] | None = None
     outbox: outboxes.Outbox = field(default_factory=outboxes.Outbox)
-    read_holdings: holding_tables.Memory = field(default_factory=holding_tables.Memory)
-    decisions: int = 0
+    placed_gang_table_cache: holding_tables.TableCache = field(default_factory=holding_tables.TableCache)
+    decision_count: int = 0
     now: float = 0.0
     best_pace_cache: dict[object, paces.Pace] = field(default_factory=dict)
-    _usable: dict[object, drain_debts.Usable] = field(default_factory=dict)
+    _usable_capacity_cache: dict[object, drain_debts.UsableCapacity] = field(default_factory=dict)
 
     def __post_init__(self) -> None:
         self.capacity = cluster_capacity.ClusterCapacity(snapshots.empty(self.scoring.topology))
         self.ledger = quotas.Ledger({})
         if self.config.quotas or self.config.tenants:
-            self.count_tenants()
+            self.rebuild_quota_ledger()
 
     def copy(self, now: float = 0.0) -> Self:
         """Return an independent copy of the scheduling state, with its own caches, that can be used in another thread.
@@ -161,24 +161,24 @@ class MachineState:
         self.capacity = replace(self.capacity, foreign=pods)
 
     @property
-    def search(self) -> searches.Search:
+    def placement_search_inputs(self) -> searches.Search:
         """The inputs of a placement search: the current free capacity, the scoring policy and the network bandwidths."""
         return searches.Search(self.capacity.snapshot, self.scoring, self.tiers, thorough=True)
 
-    def knows(self, name: str) -> bool:
+    def is_tracking_gang(self, name: str) -> bool:
         """Return whether the named gang is queued, in back-off, or placed."""
-        return name in self.held or name in self.queue.waiting or name in self.records.back_offs
+        return name in self.placed_gangs or name in self.queue.waiting or name in self.gang_history.gangs_in_back_off
 
-    def lacks_pods(self, name: str) -> bool:
+    def is_waiting_for_missing_pods(self, name: str) -> bool:
         """Return whether a running gang is below its minimum size and waits for capacity for its missing pods."""
-        reserved = self.reservations.of(Purpose.MISSING_PODS).get(name)
-        return reserved is not None and not reserved.absent
+        reserved = self.reservations.with_purpose(Purpose.MISSING_PODS).get(name)
+        return reserved is not None and not reserved.awaits_new_pods
 
-    def lineage(self, tenant: str) -> tuple[str, ...]:
+    def tenant_and_ancestors(self, tenant: str) -> tuple[str, ...]:
         """Return a tenant and its ancestors, nearest first."""
         if not self.config.tenants:
             return (tenant,)
-        return tuple(name for name in self.ledger.tree[tenant].path if name != tenant_trees.FILE)
+        return tuple(name for name in self.ledger.tree[tenant].path if name != tenant_trees.QUOTA_FILE_PARENT)
 
     def permanent_rejection(self, gang: gangs.Gang) -> reasons.Rejection | None:
         """Return a permanent rejection if the gang provably cannot fit even in an empty cluster, otherwise None."""
@@ -188,90 +188,113 @@ class MachineState:
         # For a request with alternatives, the engine only reports the shortage of the first.
         fleet = self.scoring.topology
         refused = (
-            role_pools.permanent_rejection(fleet, gang) or refused or followed_gangs.permanent_rejection(gang, fleet)
+            role_pools.permanent_rejection(fleet, gang)
+            or refused
+            or followed_gangs.find_permanent_rejection(gang, fleet)
         )
-        return refused or separate_roles.permanent_rejection(self.search, gang)
+        return refused or separate_roles.find_permanent_rejection(self.placement_search_inputs, gang)
 
-    def best_pace(self, gang: gangs.Gang) -> paces.Pace:
+    def best_possible_pace(self, gang: gangs.Gang) -> paces.Pace:
         """Return how fast a gang would run on its best possible placement. This caches `paces.best`."""
         asks = gang.roles, gang.constraint, gang.min_member, gang.within, self.scoring.for_gang(gang)
         if asks not in self.best_pace_cache:
-            if len(self.best_pace_cache) >= KNOWN:
+            if len(self.best_pace_cache) >= MAX_CACHE_ENTRIES:
                 self.best_pace_cache.clear()
             self.best_pace_cache[asks] = paces.best(gang, self.scoring, self.tiers)
         return self.best_pace_cache[asks]
 
-    def charged(self, gang: gangs.Gang, started_at: float | None = None) -> gangs.Gang:
+    def with_current_quota_charge(self, gang: gangs.Gang, started_at: float | None = None) -> gangs.Gang:
         """Return a gang with its current quota charge, including the GPUs that its CPU and memory requests block.
 
         Call this before asking the ledger about a gang that the machine does not track. `started_at` is when a running
         gang first started, if the machine does not know that yet.
         """
-        config, gang = self.config, followed_gangs.with_survivors(gang, (each.gang for each in self.held))
+        config, gang = (
+            self.config,
+            followed_gangs.mark_whether_followers_run(gang, (each.gang for each in self.placed_gangs)),
+        )
         if not config.charge_blocked_gpus:
             return gang
         if not (config.quotas or config.tenants):
-            return blocked_gpus.charged(gang, None)
-        return blocked_gpus.charged(gang, self.scoring.topology, earlier_charges.of(self, gang.name, started_at))
-
-    def usable(self, gang: gangs.Gang) -> drain_debts.Usable:
-        """Return the nodes on which a gang's pods could run in an empty cluster, and their number of GPUs."""
-        pods = tuple(role.request for role in list(filter(quotas.role_milli, gang.roles)) or gang.roles)
-        if pods not in self._usable:
-            if len(self._usable) >= KNOWN:
-                self._usable.clear()
-            fleet, idle = self.scoring.topology, node_capacity.empty_fleet(self.scoring.topology)
-            fits = np.any([node_capacity.pods_at_most(idle, pod, self.scoring.demand) for pod in pods], axis=0)
-            self._usable[pods] = drain_debts.Usable(fits, int(fleet.gpus[fits].sum()))
-        return self._usable[pods]
-
-    def is_large(self, gang: gangs.Gang) -> bool:
-        """Return whether a gang is tried first, because it needs at least half of the GPUs that it can use."""
-        if not self.config.rules.by_deadline or gang.keeps_order:
-            return False
-        return 2 * quotas.requested_milli(quotas.minimum(gang)) >= self.usable(gang).gpus * quotas.WHOLE > 0
-
-    def eviction_context(self, now: float, waits: gangs.Gang | None = None) -> eviction_contexts.EvictionContext:
-        """Build the input for a preemption or defragmentation search on behalf of `waiting_gang`."""
-        before = now - self.config.move_after_s
-        quota_blocked = waits if waits is not None and not self.ledger.allows(waits) else None
-        is_starving = waits is not None and waits.name in self.reservations.of(Purpose.STARVING)
-        return eviction_contexts.EvictionContext(
-            self.held,
-            self.ledger,
-            before,
-            self.records.broken_budgets,
-            now=now,
-            shared=shared_budgets.SharedBudgets(self.disruptions.allowed, self.records.covers),
-            quota_blocked=quota_blocked,
-            hidden=self.records.hidden,
-            is_oversubscribed=partial(usable_gpus.are_oversubscribed, self),
-            paused=self.disruptions.paused,
-            overran=self.disruptions.overran,
-            claimed_share=self.records.claimed_share,
-            out_of_reach=partial(exclusions.out_of_reach, self),
-            notices=self.notices.given,
-            node_gpus=self.scoring.topology.gpus.item,
-            has_waited=share_claims.has_waited(self, waits, now),
-            was_evicted=waits is not None and self.records.of(waits.name).evictions > 0,
-            backfillers=evictable_backfill.backfillers(self, waits.name) if waits and is_starving else frozenset(),
-            is_longer=partial(longer_jobs.LongerJobs(self).yields_to, waits) if waits else lambda _: False,
+            return blocked_gpus.with_blocked_gpu_charges(gang, None)
+        return blocked_gpus.with_blocked_gpu_charges(
+            gang, self.scoring.topology, earlier_charges.find_former_charging_rule(self, gang.name, started_at)
         )
 
-    def why(self, name: str) -> reasons.Rejection | None:
+    def usable_capacity_for(self, gang: gangs.Gang) -> drain_debts.UsableCapacity:
+        """Return the nodes on which a gang's pods could run in an empty cluster, and their number of GPUs."""
+        pods = tuple(role.request for role in list(filter(quotas.role_cost_milli, gang.roles)) or gang.roles)
+        if pods not in self._usable_capacity_cache:
+            if len(self._usable_capacity_cache) >= MAX_CACHE_ENTRIES:
+                self._usable_capacity_cache.clear()
+            fleet, idle = self.scoring.topology, node_capacity.empty_fleet(self.scoring.topology)
+            fits = np.any([node_capacity.pods_at_most(idle, pod, self.scoring.demand) for pod in pods], axis=0)
+            self._usable_capacity_cache[pods] = drain_debts.UsableCapacity(fits, int(fleet.gpus[fits].sum()))
+        return self._usable_capacity_cache[pods]
+
+    def is_large_enough_to_go_first(self, gang: gangs.Gang) -> bool:
+        """Return whether a gang is tried first, because it needs at least half of the GPUs that it can use."""
+        if not self.config.mode_rules.by_deadline or gang.keeps_order:
+            return False
+        return (
+            2 * quotas.requested_gpu_milli(quotas.smallest_startable_gang(gang))
+            >= self.usable_capacity_for(gang).gpus * quotas.WHOLE
+            > 0
+        )
+
+    def build_eviction_context(
+        self, now: float, waiting_gang: gangs.Gang | None = None
+    ) -> eviction_contexts.EvictionContext:
+        """Build the input for a preemption or defragmentation search on behalf of `waiting_gang`."""
+        before = now - self.config.move_after_s
+        quota_blocked = (
+            waiting_gang if waiting_gang is not None and not self.ledger.has_quota_for(waiting_gang) else None
+        )
+        is_starving = waiting_gang is not None and waiting_gang.name in self.reservations.with_purpose(Purpose.STARVING)
+        return eviction_contexts.EvictionContext(
+            self.placed_gangs,
+            self.ledger,
+            before,
+            self.gang_history.violated_budget_counts,
+            now=now,
+            shared=shared_budgets.SharedBudgets(self.disruptions.allowed, self.gang_history.disruption_budgets_by_gang),
+            quota_blocked=quota_blocked,
+            hidden=self.gang_history.hidden_gangs,
+            is_oversubscribed=partial(usable_gpus.do_quotas_exceed_usable_gpus, self),
+            paused=self.disruptions.paused,
+            overran=self.disruptions.overran,
+            claimed_share=self.gang_history.fair_share_preemptors,
+            find_unreachable_gangs=partial(exclusions.find_gangs_on_excluded_bookings, self),
+            notices=self.notices.given,
+            node_gpus=self.scoring.topology.gpus.item,
+            has_waited=share_claims.has_waited_for_fair_share(self, waiting_gang, now),
+            was_evicted=waiting_gang is not None and self.gang_history.history_of(waiting_gang.name).evictions > 0,
+            backfillers=evictable_backfill.find_evictable_backfillers(self, waiting_gang.name)
+            if waiting_gang and is_starving
+            else frozenset(),
+            is_much_longer_job=partial(longer_jobs.LongerJobs(self).is_preemptible_by_shorter_gang, waiting_gang)
+            if waiting_gang
+            else lambda _: False,
+        )
+
+    def wait_reason(self, name: str) -> reasons.Rejection | None:
         """Return why the named gang is waiting, or None if it is not queued."""
         entry = self.queue.waiting.get(name)
         if entry is None:
             return None
-        return wait_reasons.detailed(self, entry, wait_reasons.basic(self, entry, asks=True))
+        return wait_reasons.add_gang_specific_causes(
+            self, entry, wait_reasons.find_basic_reason(self, entry, is_external_query=True)
+        )
 
     # Changes of settings.
 
-    def assign(self, assignment: scoring_policies.Assignment) -> None:
+    def set_scoring_policies(self, assignment: scoring_policies.Assignment) -> None:
         """Switch to other scoring policies and drop cached placement results, without running a scheduling pass."""
         in_tree = self.config.tenants if assignment.tenants else ()
-        self.scoring = self.scoring.assigned(assignment, {each.name: self.lineage(each.name) for each in in_tree})
-        self.queue.forget()
+        self.scoring = self.scoring.assigned(
+            assignment, {each.name: self.tenant_and_ancestors(each.name) for each in in_tree}
+        )
+        self.queue.clear_cached_rejections()
         self.best_pace_cache.clear()
 
     def set_topology(self, compiled: scorings.Scoring) -> None:
@@ -279,199 +302,237 @@ class MachineState:
         if self.scoring.learned:
             compiled = compiled.with_mix(self.scoring.target)
         self.scoring = compiled.assigned(self.scoring.assignment, self.scoring.ancestors)
-        self.queue.forget()
+        self.queue.clear_cached_rejections()
         self.best_pace_cache.clear()
-        self._usable.clear()
+        self._usable_capacity_cache.clear()
         for entry in self.queue.waiting.values():
-            self.queue.move(entry, entry.at_front, self.is_large(entry.gang))
+            self.queue.reposition_entry(
+                entry, entry.is_at_front_of_priority, self.is_large_enough_to_go_first(entry.gang)
+            )
         if self.config.tenants:  # The tree is rebuilt only if GPU counts or weights have changed.
-            models, use = cluster_models.of(self.scoring.topology), self.ledger.use
+            models, use = cluster_models.count_cluster_gpu_models(self.scoring.topology), self.ledger.use
             had = use.tree.models
             if (models.gpus, models.cards, models.weights) == (had.gpus, had.cards, had.weights):
                 use.tree = replace(use.tree, models=models)
             else:
-                self.count_tenants()
+                self.rebuild_quota_ledger()
 
-    def count_tenants(self) -> None:
+    def rebuild_quota_ledger(self) -> None:
         """Rebuild the tenant tree and the quota ledger from the configuration, the cluster and the running gangs."""
         config, before = self.config, self.ledger
-        models = cluster_models.of(self.scoring.topology) if config.tenants else None
-        tree = tenant_trees.resolve(config.quotas, config.tenants, models, self.supply.bounded_models)
+        models = cluster_models.count_cluster_gpu_models(self.scoring.topology) if config.tenants else None
+        tree = tenant_trees.build_tenant_tree(
+            config.quotas, config.tenants, models, self.node_supply.gpu_models_that_cannot_grow
+        )
         shares = replace(before.shares, recent_s=config.fair_share_after_s)
-        self.ledger = quotas.Ledger(tree.quotas(), use=accounts.Accounts(tree), shares=shares, reclaims=config.preempt)
-        self.reservations.reset(Purpose.NOMINAL)  # They refer to the former tree.
+        self.ledger = quotas.Ledger(
+            tree.total_quota_by_tenant(), use=accounts.Accounts(tree), shares=shares, reclaims=config.preempt
+        )
+        self.reservations.replace_all_with_purpose(Purpose.NOMINAL)  # They refer to the former tree.
         # Reuse the recorded GPU models, because node indexes are stale during a topology change.
-        for holding in self.held:
-            self._book(holding, before.on_models.get(holding.gang.name))
-        for hidden in self.records.hidden.values():
-            self.book_hidden(hidden.gang, before.on_models.get(hidden.gang.name))
-        shares.update_all(self.ledger.use, self.now)
-        self.queue.forget_prospects()
-        self.queue.regroup(bool(self.ledger.quotas))
+        for placed in self.placed_gangs:
+            self._charge_quota(placed, before.on_models.get(placed.gang.name))
+        for hidden in self.gang_history.hidden_gangs.values():
+            self.charge_quota_for_hidden_gang(hidden.gang, before.on_models.get(hidden.gang.name))
+        shares.refresh_all_tenants(self.ledger.use, self.now)
+        self.queue.clear_cached_predictions()
+        self.queue.set_grouping_by_tenant(bool(self.ledger.quotas))
 
     # Adding gangs to the queue and removing them.
 
-    def admit(self, gang: gangs.Gang, number: int, now: float) -> None:
+    def enqueue_or_reject(self, gang: gangs.Gang, number: int, now: float) -> None:
         """Queue a gang, or emit `Reject` at once if it can never fit in the cluster or in its quota."""
-        gang = self.charged(gang)  # The nodes may have changed during a back-off.
-        refused = self.ledger.refusal(gang)
+        gang = self.with_current_quota_charge(gang)  # The nodes may have changed during a back-off.
+        refused = self.ledger.find_quota_rejection(gang)
         never = refused if refused and refused.permanent else None
         if never is None or never.reason is not reasons.Reason.QUOTA:
             never = self.permanent_rejection(gang) or never
         if never is None:
             self.enqueue(gang, number, now)
         else:
-            self.records.set_estimate(gang.name, None)
-            self.records.set_deadline_percent(gang.name, None)
+            self.gang_history.set_run_time_estimate(gang.name, None)
+            self.gang_history.set_deadline_delay_percent(gang.name, None)
             self.outbox.emit(effects.Reject(gang, never, self.outbox.because))
 
     def enqueue(self, gang: gangs.Gang, number: int, now: float) -> None:
         """Add a gang to the queue. If it does not start, its wait reason is emitted at the end of the current event."""
         if self.config.earlier_charge:  # A gang that has lost its devices has lost its former charge too.
-            gang = self.charged(gang)
-        percent = self.deadline_percent(gang)
-        if self.config.rules.by_deadline:
-            self.records.set_deadline_percent(gang.name, percent)
-        (due, lasts_s), is_recovering = self.deadline(gang, now), gang.name in self.recoveries
+            gang = self.with_current_quota_charge(gang)
+        percent = self.deadline_delay_percent(gang)
+        if self.config.mode_rules.by_deadline:
+            self.gang_history.set_deadline_delay_percent(gang.name, percent)
+        (due, lasts_s), is_recovering = self.deadline_and_run_time(gang, now), gang.name in self.recoveries
         due = queues.RECOVERING if is_recovering else due
-        entry = self.queue.add(gang, number, now, due, lasts_s, self.is_large(gang))
+        entry = self.queue.add(gang, number, now, due, lasts_s, self.is_large_enough_to_go_first(gang))
         entry.declined_at = now if now < self.now else math.inf
-        submitted, own_s = self.records.submitted(gang.name, now), self._estimate_s(gang)
-        starves_at = deadlines.starves_at(submitted, gang, own_s, self.config, percent)
+        submitted, own_s = self.gang_history.first_submission_time(gang.name, now), self._queueing_run_time_s(gang)
+        starves_at = deadlines.starvation_deadline_in_mode(submitted, gang, own_s, self.config, percent)
         entry.deadline = submitted if is_recovering else starves_at
-        if self.config.rules.by_deadline or resumable_gangs.is_resumable(self, gang):
-            self.records.set_submitted(gang.name, submitted)
-        if self.config.rules.by_deadline:
-            self.queue.set_priority_deadline(entry, deadlines.priority_deadline(submitted, gang, self.config, own_s))
-            self.queue.move(entry, self.drains.has_begun(number), entry.is_large)
-        if self.foreign.waiting or self.reservations.may_favour(entry.key):
-            entry.shape.blocked = False  # Identical gangs may have been rejected only because of their queue position.
-        self.outbox.add_queued(gang.name)
+        if self.config.mode_rules.by_deadline or resumable_gangs.is_resumable(self, gang):
+            self.gang_history.set_first_submission_time(gang.name, submitted)
+        if self.config.mode_rules.by_deadline:
+            self.queue.set_priority_deadline(
+                entry, deadlines.deadline_against_lower_priorities(submitted, gang, self.config, own_s)
+            )
+            self.queue.reposition_entry(entry, self.reservation_debts.has_active_reservation(number), entry.is_large)
+        if self.foreign.nominated or self.reservations.may_unblock_gang_at_position(entry.key):
+            entry.request_group.blocked = (
+                False  # Identical gangs may have been rejected only because of their queue position.
+            )
+        self.outbox.record_queued_gang(gang.name)
 
-    def deadline(self, gang: gangs.Gang, now: float) -> tuple[float, int]:
+    def deadline_and_run_time(self, gang: gangs.Gang, now: float) -> tuple[float, int]:
         """Return the time after which a gang may no longer be overtaken, and its rounded expected run time.
 
         Both are 0 unless the queue mode is ``quick``, in which short gangs go first.
         """
-        if not self.config.rules.by_deadline:
+        if not self.config.mode_rules.by_deadline:
             return 0.0, 0
-        own_s, submitted = self._estimate_s(gang), self.records.submitted(gang.name, now)
-        lasts_s = gang_times.backfill_s(self, gang, own_s)
-        return deadlines.deadline(submitted, gang, own_s, self.config, self.deadline_percent(gang)), lasts_s
+        own_s, submitted = self._queueing_run_time_s(gang), self.gang_history.first_submission_time(gang.name, now)
+        lasts_s = gang_times.run_time_for_backfill_s(self, gang, own_s)
+        return deadlines.starvation_deadline(
+            submitted, gang, own_s, self.config, self.deadline_delay_percent(gang)
+        ), lasts_s
 
-    def deadline_percent(self, gang: gangs.Gang) -> int:
+    def deadline_delay_percent(self, gang: gangs.Gang) -> int:
         """Return the delay until a gang's starvation deadline, in percent of the usual delay.
 
         It depends on how many jobs of one template were waiting when the gang was first submitted; see `sweeps`.
         """
-        if not self.config.rules.by_deadline:
+        if not self.config.mode_rules.by_deadline:
             return sweeps.USUAL_PERCENT
-        if (recorded := self.records.of(gang.name).deadline_percent) is not None:
+        if (recorded := self.gang_history.history_of(gang.name).deadline_percent) is not None:
             return recorded
         has_quotas = bool(self.ledger.quotas)
-        nominal = self.ledger.tree[gang.tenant].limit().nominal if has_quotas else 0
-        cluster = self.usable(gang).gpus * quotas.WHOLE
-        return self.queue.sweeps.deadline_percent(gang, min(nominal or cluster, cluster), has_quotas)
+        nominal = self.ledger.tree[gang.tenant].quota_limit().nominal if has_quotas else 0
+        cluster = self.usable_capacity_for(gang).gpus * quotas.WHOLE
+        return self.queue.sweeps.deadline_delay_percent(gang, min(nominal or cluster, cluster), has_quotas)
 
-    def _estimate_s(self, gang: gangs.Gang) -> float:
+    def _queueing_run_time_s(self, gang: gangs.Gang) -> float:
         """Return the gang's own run time estimate, which determines its starvation deadline, or 0 if it has none."""
-        lasts_s = self.records.of(gang.name).lasts_s
-        return self.runs.own_s(gang) if lasts_s is None else lasts_s
+        lasts_s = self.gang_history.history_of(gang.name).lasts_s
+        return self.run_time_history.run_time_for_queue_order_s(gang) if lasts_s is None else lasts_s
 
-    def drop(self, entry: queues.Waiting, never: reasons.Rejection) -> None:
+    def dequeue_and_reject(self, entry: queues.QueueEntry, rejection: reasons.Rejection) -> None:
         """Remove a waiting gang from the queue and emit `Reject`."""
-        self.records.set_submitted(entry.gang.name, None)
-        self.records.set_estimate(entry.gang.name, None)
-        self.records.set_deadline_percent(entry.gang.name, None)
+        self.gang_history.set_first_submission_time(entry.gang.name, None)
+        self.gang_history.set_run_time_estimate(entry.gang.name, None)
+        self.gang_history.set_deadline_delay_percent(entry.gang.name, None)
         self.queue.remove(entry.gang.name)
         self.reservations.remove(Purpose.ABSENT, entry.gang.name)
-        self.outbox.emit(effects.Reject(entry.gang, wait_reasons.confined(entry.gang, never), self.outbox.because))
+        self.outbox.emit(
+            effects.Reject(
+                entry.gang, wait_reasons.flag_rejection_if_confined(entry.gang, rejection), self.outbox.because
+            )
+        )
 
-    def report_refusal(self, entry: queues.Waiting, refused: reasons.Rejection) -> None:
+    def report_rejection_if_changed(self, entry: queues.QueueEntry, refused: reasons.Rejection) -> None:
         """Emit a `Wait` effect for a gang, if the reason has changed significantly since the last one."""
-        if refusal_changes.is_news(entry.reported_reason, entry.furthest, refused.reason):
+        if refusal_changes.is_worth_reporting(entry.reported_reason, entry.furthest_reported_stage, refused.reason):
             entry.reported_reason = refused.reason
-            entry.furthest = max(entry.furthest, refusal_changes.STAGE.get(refused.reason, -1))
-            self.outbox.emit(effects.Wait(entry.gang, wait_reasons.detailed(self, entry, refused), self.outbox.because))
+            entry.furthest_reported_stage = max(
+                entry.furthest_reported_stage, refusal_changes.STAGE.get(refused.reason, -1)
+            )
+            self.outbox.emit(
+                effects.Wait(
+                    entry.gang, wait_reasons.add_gang_specific_causes(self, entry, refused), self.outbox.because
+                )
+            )
 
-    def report_why(self, name: str) -> None:
+    def report_wait_reason(self, name: str) -> None:
         """Emit the wait reason of a newly queued gang, unless it was already reported or the gang has started."""
         entry = self.queue.waiting.get(name)
         if entry is not None:
-            self.report_refusal(entry, wait_reasons.basic(self, entry))
+            self.report_rejection_if_changed(entry, wait_reasons.find_basic_reason(self, entry))
 
     # Allocating and freeing devices.
 
-    def count_decision(self) -> None:
+    def increment_decision_count(self) -> None:
         """Count one allocation decision. The new `decision_count` is the sequence number of that decision."""
-        self.decisions += 1
+        self.decision_count += 1
 
-    def keep(self, holding: holdings.Holding, confirmed: bool) -> None:
+    def register_placed_gang(self, placed: holdings.PlacedGang, confirmed: bool) -> None:
         """Register a gang whose devices are already allocated, charge its quota and start its timers.
 
         An unconfirmed allocation expires after `config.reservation_s`.
         """
         if not confirmed and self.config.reservation_s:
-            holding = replace(holding, expires=holding.since + self.config.reservation_s)
-        if holding.expires == math.inf:
-            self.drains.end(holding.number, holding.gang.tenant)
-        if (first_start := self.records.of(holding.gang.name).first_start) != holding.first_start:
-            holding = replace(holding, first_start=first_start)
-        if (gang := self.charged(holding.gang, holding.covered_from)) is not holding.gang:
-            holding = replace(holding, gang=gang)
-        self._book(holding)
-        if holding.gang.notice_s:
-            self.notices.check(holding.gang.name)
-        self.held.add(self.under_settings(holding))
+            placed = replace(placed, expires=placed.since + self.config.reservation_s)
+        if placed.expires == math.inf:
+            self.reservation_debts.end_reservations_of_gang(placed.submission_number, placed.gang.tenant)
+        if (first_start := self.gang_history.history_of(placed.gang.name).first_start) != placed.first_start:
+            placed = replace(placed, first_start=first_start)
+        if (gang := self.with_current_quota_charge(placed.gang, placed.start_time_for_quota_order)) is not placed.gang:
+            placed = replace(placed, gang=gang)
+        self._charge_quota(placed)
+        if placed.gang.notice_s:
+            self.notices.schedule_check_of_gang(placed.gang.name)
+        self.placed_gangs.add(self.with_current_tenant_settings(placed))
 
-    def under_settings(self, holding: holdings.Holding) -> holdings.Holding:
+    def with_current_tenant_settings(self, placed: holdings.PlacedGang) -> holdings.PlacedGang:
         """Return a placed gang with its time limits and its `resumable` flag updated from the current settings."""
-        if holding.resumable != resumable_gangs.is_resumable(self, holding.gang):
-            holding = replace(holding, resumable=not holding.resumable)
-        return run_limits.timed(holding, gang_times.limits(self, holding.gang), self.now)
+        if placed.resumable != resumable_gangs.is_resumable(self, placed.gang):
+            placed = replace(placed, resumable=not placed.resumable)
+        return run_limits.with_time_limit_state_updated(
+            placed, gang_times.effective_time_limits(self, placed.gang), self.now
+        )
 
-    def _book(self, holding: holdings.Holding, held: cluster_models.Held | None = None) -> None:
+    def _charge_quota(
+        self, placed: holdings.PlacedGang, use_by_model: cluster_models.MilliByModel | None = None
+    ) -> None:
         """Charge a placed gang to its tenant's quota. `use_by_model` defaults to the GPU models of its grants."""
         if self.ledger.tree.has_tenant_objects:
-            held = cluster_models.held(self.scoring.topology, holding.placement.grants) if held is None else held
-            self.ledger.record_devices(holding.counted(), held, holding.placement.grants)
-        self.ledger.book(holding.counted(), +1, self.now, self.ledger.on_models.get(holding.gang.name, ()))
+            use_by_model = (
+                cluster_models.allocated_milli_by_model(self.scoring.topology, placed.placement.grants)
+                if use_by_model is None
+                else use_by_model
+            )
+            self.ledger.record_devices(placed.gang_with_allocated_pods_only(), use_by_model, placed.placement.grants)
+        self.ledger.record_start_or_end(
+            placed.gang_with_allocated_pods_only(), +1, self.now, self.ledger.on_models.get(placed.gang.name, ())
+        )
 
-    def book_hidden(self, gang: gangs.Gang, held: cluster_models.Held | None = None) -> None:
+    def charge_quota_for_hidden_gang(
+        self, gang: gangs.Gang, use_by_model: cluster_models.MilliByModel | None = None
+    ) -> None:
         """Charge quota for a running gang whose devices cannot be tracked, by GPU model as far as that is known."""
         if self.ledger.tree.has_tenant_objects:
-            grants = tuple(self.foreign.taken_by(self.records.hidden_holders(gang.name)))
-            held = cluster_models.held(self.scoring.topology, grants) if held is None else held
-            self.ledger.record_devices(gang, held, grants)
-        self.ledger.book(gang, +1, self.now, self.ledger.on_models.get(gang.name, ()))
+            grants = tuple(self.foreign.grants_charged_to(self.gang_history.pods_and_claims_of_hidden_gang(gang.name)))
+            use_by_model = (
+                cluster_models.allocated_milli_by_model(self.scoring.topology, grants)
+                if use_by_model is None
+                else use_by_model
+            )
+            self.ledger.record_devices(gang, use_by_model, grants)
+        self.ledger.record_start_or_end(gang, +1, self.now, self.ledger.on_models.get(gang.name, ()))
 
-    def forget_hidden(self, name: str) -> bool:
+    def remove_hidden_gang(self, name: str) -> bool:
         """Stop charging quota for a running gang whose devices could not be tracked; return whether there was one."""
-        gang = self.records.hidden_gang(name)
+        gang = self.gang_history.find_hidden_gang(name)
         if gang is not None:
-            self.records.set_hidden(name, None)
-            self.ledger.release(gang, self.now)
+            self.gang_history.set_hidden_gang(name, None)
+            self.ledger.record_gang_end(gang, self.now)
         return gang is not None
 
-    def release(self, name: str) -> holdings.Holding:
+    def free_devices_and_quota(self, name: str) -> holdings.PlacedGang:
         """Free a gang's devices and quota, and return its former allocation."""
-        holding = self.forget_holding(name)
-        self.notices.forget(name)
-        self.past_replicas.add(holding, self.scoring.topology, self.now)
-        self.capacity.give_back(holding.placement.grants)
-        return holding
+        placed = self.unregister_placed_gang(name)
+        self.notices.discard_notice(name)
+        self.past_replicas.record_stopped_replica(placed, self.scoring.topology, self.now)
+        self.capacity.release_grants(placed.placement.grants)
+        return placed
 
-    def forget_holding(self, name: str) -> holdings.Holding:
+    def unregister_placed_gang(self, name: str) -> holdings.PlacedGang:
         """Unregister a running gang with its quota usage and reservations, but leave its devices marked as in use."""
-        holding = self.held.remove(name)
+        placed = self.placed_gangs.remove(name)
         self.reservations.remove(Purpose.MISSING_PODS, name)
         self.reservations.remove(Purpose.FOLLOWERS, name)
-        self.ledger.release(holding.counted(), self.now)
-        return holding
+        self.ledger.record_gang_end(placed.gang_with_allocated_pods_only(), self.now)
+        return placed
 
-    def evict(
+    def evict_and_requeue(
         self,
-        holding: holdings.Holding,
+        placed: holdings.PlacedGang,
         why: effects.Eviction,
         now: float,
         spared: str = "",
@@ -479,18 +540,22 @@ class MachineState:
         by: effects.Claimant | None = None,
     ) -> None:
         """Free a gang's devices, requeue it at its former position, and emit `Evict`."""
-        lost_gpu_s = self.eviction_context(now).lost_gpu_s(holding.gang.name) if why in effects.CHOSEN else 0
-        self.release(holding.gang.name)
-        self._queue_again(holding, now)
+        lost_gpu_s = (
+            self.build_eviction_context(now).unsaved_work_gpu_s(placed.gang.name)
+            if why in effects.REASONS_WITH_CHOSEN_VICTIM
+            else 0
+        )
+        self.free_devices_and_quota(placed.gang.name)
+        self._record_eviction_and_enqueue(placed, now)
         if why is effects.Eviction.MOVED:
-            self.records.set_first_start(holding.gang.name, holding.covered_from)
-        evicted = effects.Evict(holding.gang, holding.placement, why, self.outbox.because, detail=detail, by=by)
+            self.gang_history.set_start_time_before_moves(placed.gang.name, placed.start_time_for_quota_order)
+        evicted = effects.Evict(placed.gang, placed.placement, why, self.outbox.because, detail=detail, by=by)
         self.outbox.emit(replace(evicted, lost_gpu_s=lost_gpu_s, spared=spared) if lost_gpu_s else evicted)
 
-    def preempt(
+    def preempt_or_shrink(
         self,
-        holding: holdings.Holding,
-        keeps: tuple[int, ...],
+        placed: holdings.PlacedGang,
+        kept_ranks: tuple[int, ...],
         why: effects.Eviction,
         now: float,
         spared: str = "",
@@ -501,72 +566,74 @@ class MachineState:
         If the gang is past its idle or soft time limit, that becomes the reported reason and is recorded for its
         workload.
         """
-        if holding.past_idle_limit and not holding.ending:
+        if placed.past_idle_limit and not placed.is_terminating:
             why = effects.Eviction.IDLE
-            self.disruptions.set_paused(run_limits.workload(holding.gang), by.gang if by else "")
-        elif holding.past_soft_or_idle_limit and not holding.ending:
+            self.disruptions.set_preemption_pause(run_limits.stable_workload_key(placed.gang), by.gang if by else "")
+        elif placed.past_soft_or_idle_limit and not placed.is_terminating:
             why = effects.Eviction.SOFT_LIMIT
-            self.disruptions.add_overrun(holding.gang)
-        if keeps:
-            self.keep_only(holding, keeps, why, by)
+            self.disruptions.record_soft_limit_overrun(placed.gang)
+        if kept_ranks:
+            self.shrink_to_ranks(placed, kept_ranks, why, by)
             return
-        self.evict(holding, why, now, spared, by=by)
+        self.evict_and_requeue(placed, why, now, spared, by=by)
 
-    def keep_only(
+    def shrink_to_ranks(
         self,
-        holding: holdings.Holding,
-        keeps: tuple[int, ...],
+        placed: holdings.PlacedGang,
+        kept_ranks: tuple[int, ...],
         why: effects.Eviction,
         by: effects.Claimant | None = None,
     ) -> None:
         """Shrink a running gang to `kept_ranks`, free the devices of its other pods, and emit the decision."""
-        gang, before, kept = gangs.shrunk(holding.gang, keeps), holding.placement, set(keeps)
-        grants = tuple(before.grants[rank] for rank in keeps)
-        rest = replacements.located(self.snapshot.topology, gang, grants, self.scoring, self.tiers)
-        rest = replace(rest, choices=before.choices and tuple(before.choices[rank] for rank in keeps))
-        self.forget_holding(gang.name)
-        self.capacity.give_back([grant for rank, grant in enumerate(before.grants) if rank not in kept])
-        self.count_decision()
-        self.keep(replace(holding, gang=gang, placement=rest), confirmed=True)
-        self.outbox.emit(effects.Refill(gang, rest, (), self.decisions, self.outbox.because, keeps, why, by))
+        gang, before, kept = gangs.shrunk(placed.gang, kept_ranks), placed.placement, set(kept_ranks)
+        grants = tuple(before.grants[rank] for rank in kept_ranks)
+        rest = replacements.build_placement_from_grants(self.snapshot.topology, gang, grants, self.scoring, self.tiers)
+        rest = replace(rest, choices=before.choices and tuple(before.choices[rank] for rank in kept_ranks))
+        self.unregister_placed_gang(gang.name)
+        self.capacity.release_grants([grant for rank, grant in enumerate(before.grants) if rank not in kept])
+        self.increment_decision_count()
+        self.register_placed_gang(replace(placed, gang=gang, placement=rest), confirmed=True)
+        self.outbox.emit(effects.Refill(gang, rest, (), self.decision_count, self.outbox.because, kept_ranks, why, by))
 
-    def requeue(
-        self, holding: holdings.Holding, why: effects.Eviction, now: float, lost_gpu_s: int = 0, spared: str = ""
+    def requeue_and_emit_eviction(
+        self, placed: holdings.PlacedGang, why: effects.Eviction, now: float, lost_gpu_s: int = 0, spared: str = ""
     ) -> None:
         """Requeue a gang whose devices are already freed at its former position, and emit `Evict`."""
-        self.notices.forget(holding.gang.name)
-        self._queue_again(holding, now)
-        self.outbox.emit(effects.Evict(holding.gang, holding.placement, why, self.outbox.because, lost_gpu_s, spared))
+        self.notices.discard_notice(placed.gang.name)
+        self._record_eviction_and_enqueue(placed, now)
+        self.outbox.emit(effects.Evict(placed.gang, placed.placement, why, self.outbox.because, lost_gpu_s, spared))
 
-    def _queue_again(self, holding: holdings.Holding, now: float) -> None:
+    def _record_eviction_and_enqueue(self, placed: holdings.PlacedGang, now: float) -> None:
         """Add an eviction to a gang's history, and put the gang back in the queue at its former position."""
-        self.records.set_first_start(holding.gang.name, math.inf)
-        self.records.count_eviction(holding.gang.name)
-        if holding.resumable:
-            self.records.add_run(holding.gang.name, holding.ran_s(now))
-        self.enqueue(holding.gang, holding.number, now)
-        self.queue.waiting[holding.gang.name].absent = self.config.awaits_pods
+        self.gang_history.set_start_time_before_moves(placed.gang.name, math.inf)
+        self.gang_history.increment_eviction_count(placed.gang.name)
+        if placed.resumable:
+            self.gang_history.add_run_time_before_eviction(placed.gang.name, placed.elapsed_run_time_s(now))
+        self.enqueue(placed.gang, placed.submission_number, now)
+        self.queue.waiting[placed.gang.name].awaits_new_pods = self.config.awaits_pods
 
     def check_invariants(self) -> None:
         """Raise `InvariantError` if free capacity, quota usage or the queue is inconsistent with the gangs' allocations."""
         fresh = snapshots.empty(self.scoring.topology)
-        for holding in self.held:
-            if not holding.gang.minimum <= len(holding.placement.grants) <= holding.gang.size:
-                raise snapshots.InvariantError(f"gang {holding.gang.name} holds part of itself")
-            for grant in holding.placement.grants:
+        for placed in self.placed_gangs:
+            if not placed.gang.minimum <= len(placed.placement.grants) <= placed.gang.size:
+                raise snapshots.InvariantError(f"gang {placed.gang.name} holds part of itself")
+            for grant in placed.placement.grants:
                 fresh.hold(grant)
-        self.capacity.health.take_down(fresh)
-        for grant in self.foreign.grants():
+        self.capacity.health.apply_outages_to_snapshot(fresh)
+        for grant in self.foreign.all_charged_grants():
             fresh.hold(grant)
         snapshots.compare(self.snapshot, fresh)
         used: dict[str, int] = {}
-        hidden = (each.gang for each in self.records.hidden.values())
-        for counted in (*(holding.counted() for holding in self.held), *hidden):
-            used[counted.tenant] = used.get(counted.tenant, 0) + self.ledger.need(self.charged(counted))
+        hidden = (each.gang for each in self.gang_history.hidden_gangs.values())
+        for counted in (*(placed.gang_with_allocated_pods_only() for placed in self.placed_gangs), *hidden):
+            used[counted.tenant] = used.get(counted.tenant, 0) + self.ledger.full_cost_milli(
+                self.with_current_quota_charge(counted)
+            )
         if used != {tenant: milli for tenant, milli in self.ledger.used.items() if milli or tenant in used}:
             raise snapshots.InvariantError(f"the ledger says {self.ledger.used}, the gangs hold {used}")
-        if not self.queue.waiting.keys().isdisjoint(holding.gang.name for holding in self.held):
+        if not self.queue.waiting.keys().isdisjoint(placed.gang.name for placed in self.placed_gangs):
             raise snapshots.InvariantError("a gang waits and holds devices at the same time")
-        reserved = [node for each in self.reservations.starving for node in each.nodes]
+        reserved = [node for each in self.reservations.of_starving_gangs for node in each.nodes]
         if len(set(reserved)) < len(reserved):
             raise snapshots.InvariantError("a node is reserved for two starving gangs")

@@ -28,7 +28,7 @@ class Overtaking(enum.Enum):
     UNLESS_ANY_DELAYED = enum.auto()
 
 
-class Rules(NamedTuple):
+class QueueModeRules(NamedTuple):
     """What a queue mode means.
 
     With `by_deadline`, run times give each gang its own starvation deadline, which orders the queue, and decide who may
@@ -39,22 +39,22 @@ class Rules(NamedTuple):
     by_deadline: bool = False
 
     @property
-    def is_strict(self) -> bool:
+    def forbids_overtaking(self) -> bool:
         """Whether no gang overtakes another, so that quota is reserved without a deadline."""
         return self.overtaking is Overtaking.NONE
 
     @property
-    def head_blocks(self) -> bool:
+    def head_restricts_later_gangs(self) -> bool:
         """Whether the first gang that does not fit restricts those behind it."""
         return self.overtaking is not Overtaking.ANY
 
 
-MODES: dict[Mode, Rules] = {
-    "fifo": Rules(Overtaking.NONE),
-    "skip": Rules(Overtaking.ANY),
-    "easy": Rules(Overtaking.UNLESS_HEAD_DELAYED),
-    "quick": Rules(Overtaking.ANY, by_deadline=True),
-    "backfill": Rules(Overtaking.UNLESS_ANY_DELAYED),
+MODES: dict[Mode, QueueModeRules] = {
+    "fifo": QueueModeRules(Overtaking.NONE),
+    "skip": QueueModeRules(Overtaking.ANY),
+    "easy": QueueModeRules(Overtaking.UNLESS_HEAD_DELAYED),
+    "quick": QueueModeRules(Overtaking.ANY, by_deadline=True),
+    "backfill": QueueModeRules(Overtaking.UNLESS_ANY_DELAYED),
 }
 
 EarlierCharge = Literal["requested", "most-generous"]
@@ -102,7 +102,7 @@ class QueueConfig:
     defragment : bool
         Gangs of equal or lower priority may be moved to free capacity.
     offers : tuple of str
-        The methods that `Machine.offer` may propose without applying them: ``preempt``, ``defragment``.
+        The methods that `Machine.propose_eviction_offer` may propose without applying them: ``preempt``, ``defragment``.
     move_after_s : float
         How long a gang must have run before it may be moved.
     reservation_s : float
@@ -176,14 +176,14 @@ class QueueConfig:
             raise ValueError("a tenant has two quotas")
 
     @property
-    def rules(self) -> Rules:
+    def mode_rules(self) -> QueueModeRules:
         return MODES[self.mode]
 
     @property
-    def waits_for_better(self) -> bool:
+    def may_wait_for_faster_placement(self) -> bool:
         """Whether a gang may decline a placement with slow links, and wait for a faster one.
 
         This is never so in the modes in which the head of the queue restricts later gangs, since all would wait with
         it.
         """
-        return bool(self.least_bandwidth) and not self.rules.head_blocks
+        return bool(self.least_bandwidth) and not self.mode_rules.head_restricts_later_gangs

@@ -16,13 +16,13 @@ class Amount:
     value: float
     percent: bool = False
 
-    def gpus(self, in_cluster: int) -> int:
+    def to_gpu_count(self, cluster_gpus: int) -> int:
         """Return the amount in whole GPUs, rounded down. A percentage refers to `cluster_gpus`.
 
         >>> Amount(25, percent=True).gpus(30), Amount(8).gpus(30)
         (7, 8)
         """
-        return math.floor(round(self.value * in_cluster / 100, 6) if self.percent else self.value)
+        return math.floor(round(self.value * cluster_gpus / 100, 6) if self.percent else self.value)
 
 
 @dataclass(frozen=True, slots=True)

@@ -383,7 +383,7 @@ class Gang:
         A domain to which another program has confined all pods, or "".
     movable : bool
         Whether a controller recreates deleted pods, so that the gang can be restarted elsewhere. For a running gang,
-        `Holding.restarts` also considers its job's failure policy and retries.
+        `Holding.survives_eviction` also considers its job's failure policy and retries.
     apart : Apart or None
         Anti-affinity to other gangs.
     waits_in_place : bool
@@ -451,7 +451,7 @@ class Gang:
     own_priority : int or None
         The workload's own priority, if an administrator has overridden it with `priority`.
     avoids_borrowing : bool
-        Whether an eviction would end its work, and its user has not said whether it may borrow. See `Ledger.confines`.
+        Whether an eviction would end its work, and its user has not said whether it may borrow. See `Ledger.must_stay_within_nominal_quota`.
 
     Raises
     ------

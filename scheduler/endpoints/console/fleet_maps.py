@@ -93,7 +93,7 @@ class FleetMap:
     def _update(self, explainer: explain_gangs.Explain, origin: Origin) -> None:
         """Rebuild the map of GPU owners and record which nodes changed, unless it is current or was just rebuilt."""
         now, loop = self.clock(), explainer.loop
-        seen = id(loop.compiled), loop.machine.snapshot.version, len(loop.machine.foreign.ending)
+        seen = id(loop.compiled), loop.machine.snapshot.version, len(loop.machine.foreign.terminating)
         rest_s = REST_S if loop.leads else REST_STANDBY_S
         if origin == self._origin and (seen == self._seen or now < self._looked_at + rest_s):
             return
@@ -119,9 +119,12 @@ class FleetMap:
         # Tainted GPUs are also recorded as foreign allocations, although no pod uses them.
         foreign, tainted = loop.machine.foreign, unavailable.every
         others = owners(
-            [(grant.node, grant.mask & ~int(tainted[grant.node]), OTHERS) for grant in foreign.grants()], *size
+            [(grant.node, grant.mask & ~int(tainted[grant.node]), OTHERS) for grant in foreign.all_charged_grants()],
+            *size,
         )
-        leaving = owners([(grant.node, grant.mask, TERMINATING) for grant in foreign.taken_by(foreign.ending)], *size)
+        leaving = owners(
+            [(grant.node, grant.mask, TERMINATING) for grant in foreign.grants_charged_to(foreign.terminating)], *size
+        )
         others[(others == OTHERS) & (leaving == TERMINATING)] = TERMINATING
         numbered = ((self._gangs[placement.gang.name][0], placement.grants) for placement in held)
         own = owners([(grant.node, grant.mask, number) for number, grants in numbered for grant in grants], *size)
@@ -149,7 +152,7 @@ class FleetMap:
 def current_placements(explainer: explain_gangs.Explain) -> list[placements.Placement]:
     """Return the placements of all gangs. The leader has them in memory; a standby derives them from cached API objects."""
     if explainer.loop.leads:
-        return [holding.placement for holding in explainer.loop.machine.held]
+        return [holding.placement for holding in explainer.loop.machine.placed_gangs]
     return [tracked.placement for tracked in explainer.seen() if tracked.placement is not None]
 
 

@@ -35,11 +35,11 @@ def find_capacity(
     asked, refusal = entry.gang if entry else gang, explainer.refusal(tracked)
 
     def job() -> console_types.Room:
-        found = explain_whatif.as_victims(state, blockers.behind(state, asked, refusal))
+        found = explain_whatif.as_victims(state, blockers.find_blockers_for_rejection(state, asked, refusal))
         clearing = explain_whatif.clearing(found, asked, explainer, evicts=False) if found else None
         if clearing is not None:
             text = f"it would fit without: {', '.join(victim.gang for victim in clearing.gangs)}"
-        elif blockers.Check(state, asked).without(()):
+        elif blockers.FitCheck(state, asked).try_fit_without(()):
             text = "no running gang has to end for it"
         else:
             text = "the end of running gangs would not help; it needs more nodes, or different ones"

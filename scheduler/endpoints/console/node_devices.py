@@ -54,7 +54,9 @@ def node(
                 free_milli=int(snapshot.gpu_free[row, gpu.index]),
                 failed=gpu.name in failed,
                 taints=taints.get(gpu.name, []),
-                gangs=explainer.caller.keys(holding.gang.name for holding in machine.held.on_gpu(row, gpu.index)),
+                gangs=explainer.caller.keys(
+                    holding.gang.name for holding in machine.placed_gangs.on_gpu(row, gpu.index)
+                ),
                 memory_used_mib=used_mib.get(gpu.uuid),
                 held="" if gpu.name in failed else held.get(gpu.name, ""),
             )

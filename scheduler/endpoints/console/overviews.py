@@ -23,7 +23,9 @@ def overview(
     """
     loop, top = explainer.loop, explain_fleet.top(explainer, 0)
     waiting = [tracked for tracked in explainer.listed() if tracked.plan is None]
-    first = {name: place for place, name in enumerate(dict.fromkeys((*front, *loop.machine.queue.names())))}
+    first = {
+        name: place for place, name in enumerate(dict.fromkeys((*front, *loop.machine.queue.gang_names_in_order())))
+    }
     waiting.sort(key=lambda tracked: (first.get(tracked.key, len(first)), tracked.key))
     groups = _equal_replicas(waiting)[:most]
     lines = [explainer.line(group[0]) for group in groups]
@@ -71,7 +73,7 @@ def overview(
 
 def _is_stopped(explainer: explain_gangs.Explain, tenant: str) -> bool:
     stops = explainer.loop.cache.admission.stops
-    return any(each.applies_to(explainer.loop.machine.lineage(tenant)) for each in stops)
+    return any(each.applies_to(explainer.loop.machine.tenant_and_ancestors(tenant)) for each in stops)
 
 
 def _equal_replicas(waiting: Sequence[TrackedGang]) -> list[list[TrackedGang]]:

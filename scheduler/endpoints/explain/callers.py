@@ -58,5 +58,5 @@ def of(readable: readable_namespaces.ReadableNamespaces, loop: loop_views.LoopVi
     own |= {
         each.workload.gang.tenant for key, each in loop.tracked.items() if each.workload.gang and readable.shows(key)
     }
-    known = {above for tenant in own for above in (tenant, *loop.machine.lineage(tenant))}
+    known = {above for tenant in own for above in (tenant, *loop.machine.tenant_and_ancestors(tenant))}
     return Caller(tenants=known, readable=readable)

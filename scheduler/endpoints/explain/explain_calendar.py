@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 
 from scheduler.controller.messages import calendar_states, wording
-from scheduler.core.gang.parts.reserved_capacity import Entry
+from scheduler.core.gang.parts.reserved_capacity import CalendarEntry
 from scheduler.core.model.causes import Cause
 from scheduler.endpoints.explain import answer_types, callers, explain_gangs
 
@@ -33,7 +33,7 @@ def calendar(explainer: explain_gangs.Explain) -> answer_types.Calendar:
     return answer_types.Calendar(by=explainer.by(), reservations=reservations)
 
 
-def _for_caller(refusal: Cause, entries: Mapping[str, Entry], caller: callers.Caller) -> Cause:
+def _for_caller(refusal: Cause, entries: Mapping[str, CalendarEntry], caller: callers.Caller) -> Cause:
     """Hide the Reservations of other tenants in a refusal, since administrators name them after the team or its job."""
     facts = dict(caller.cause(refusal).facts)
     known = (

@@ -105,7 +105,7 @@ def with_maintenance(explainer: explain_gangs.Explain, counted: GpuUse) -> GpuUs
     """Count the free GPUs of nodes in an active maintenance window separately."""
     machine, now = explainer.loop.machine, explainer.loop.clock()
     rows, idle = machine.snapshot.topology.row, np.zeros_like(counted.free)
-    for each in machine.reservations.of(Purpose.CALENDAR).values():
+    for each in machine.reservations.with_purpose(Purpose.CALENDAR).values():
         if not each.owner.tenant and each.needed_at <= now:
             booked = [rows[node] for node in each.nodes if node in rows]
             idle[booked] = counted.free[booked]
@@ -230,7 +230,7 @@ def _devices(counted: GpuUse, others: int) -> answer_types.Devices:
 def _others(explainer: explain_gangs.Explain, unavailable: Masks) -> int:
     """Count the GPUs fully or partly allocated to pods outside any gang, excluding those in `unavailable`."""
     held: dict[int, int] = {}
-    for grant in explainer.loop.machine.foreign.grants():
+    for grant in explainer.loop.machine.foreign.all_charged_grants():
         held[grant.node] = held.get(grant.node, 0) | grant.mask
     return sum((mask & ~int(unavailable[row])).bit_count() for row, mask in held.items())
 
@@ -258,16 +258,16 @@ def _tenants(explainer: explain_gangs.Explain) -> Iterator[answer_types.Tenant]:
             placed = len(tracked.placement.grants)
         elif tracked.plan:
             placed = len(tracked.plan.pods)
-        for tenant in {gang.tenant, *loop.machine.lineage(gang.tenant)}:
+        for tenant in {gang.tenant, *loop.machine.tenant_and_ancestors(gang.tenant)}:
             if placed:
-                milli[tenant] += quotas.gpu_milli(gangs.first(gang, placed))
+                milli[tenant] += quotas.gang_cost_milli(gangs.first(gang, placed))
                 running[tenant] += 1
             else:
                 waiting[tenant] += 1
     for tenant in sorted({*running, *waiting}):
         if shown is not None and tenant not in shown:
             continue
-        own = summaries.of(loop.machine, tenant, loop.clock()) if loop.machine.ledger.quotas else None
+        own = summaries.summarize_tenant(loop.machine, tenant, loop.clock()) if loop.machine.ledger.quotas else None
         yield answer_types.Tenant(
             tenant=tenant,
             gpu_milli=milli[tenant],
@@ -309,7 +309,7 @@ def node_use(explainer: explain_gangs.Explain, counted: GpuUse, row: int) -> ans
         cpu_free_milli=int(snapshot.cpu_free[row]),
         memory_mib=int(topology.memory_mib[row]),
         memory_free_mib=int(snapshot.memory_free[row]),
-        gangs=explainer.caller.keys(gang.gang.name for gang in core.held.on_node(row)),
+        gangs=explainer.caller.keys(gang.gang.name for gang in core.placed_gangs.on_node(row)),
         held_by_plugin=int(counted.held_by_plugin[row]),
         held_by_driver=int(counted.held_by_driver[row]),
         in_maintenance=int(counted.in_maintenance[row]),

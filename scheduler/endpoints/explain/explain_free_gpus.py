@@ -9,7 +9,7 @@ from scheduler.common.apiserver.timestamps import timestamp
 from scheduler.controller.messages import unschedulable_nodes, wording
 from scheduler.core.gang.parts.reserved_capacity import Purpose, Reservation
 from scheduler.core.gang.queries import free_gpus
-from scheduler.core.gang.queries.free_gpus import Part, Why
+from scheduler.core.gang.queries.free_gpus import IdleGpuGroup, IdleReason
 from scheduler.core.model import reasons
 from scheduler.endpoints.explain import answer_types, explain_gangs, loop_views
 from scheduler.inputs.cluster import fleet
@@ -18,11 +18,11 @@ NAMED = 2
 """The maximum number of workloads listed in a sentence."""
 
 OF_WAITING = {
-    Why.QUOTA: "a quota does not allow {gangs} to use them",
-    Why.SCATTERED: "too scattered across nodes or topology domains for {gangs}",
-    Why.TOO_FEW: "not enough to start {gangs}",
-    Why.OTHER: "suitable for {gangs}, but something other than GPUs prevents the start",
-    Why.UNWANTED: "not needed by any waiting gang",
+    IdleReason.QUOTA: "a quota does not allow {gangs} to use them",
+    IdleReason.SCATTERED: "too scattered across nodes or topology domains for {gangs}",
+    IdleReason.TOO_FEW: "not enough to start {gangs}",
+    IdleReason.OTHER: "suitable for {gangs}, but something other than GPUs prevents the start",
+    IdleReason.UNWANTED: "not needed by any waiting gang",
 }
 
 OF_RESERVATIONS = {
@@ -58,16 +58,18 @@ def by_cause(explainer: explain_gangs.Explain, free: free_gpus.Counts) -> list[a
     unqueued = [
         (gang, reason) for each in outside if (reason := each.status.about.reason) and (gang := each.workload.gang)
     ]
-    parts, rows = free_gpus.split(loop.machine, free, unqueued), list[answer_types.FreeGpus]()
-    for why in Why:
+    parts, rows = free_gpus.split_by_idle_reason(loop.machine, free, unqueued), list[answer_types.FreeGpus]()
+    for why in IdleReason:
         own = [part for part in parts if part.why is why]
         rows += [_of_reservation(explainer, part, part.reservation) for part in own if part.reservation]
         if others := [part for part in own if not part.reservation]:
-            rows += _on_excluded(loop, others[0]) if why is Why.EXCLUDED else [_of_waiting(explainer, why, others)]
+            rows += (
+                _on_excluded(loop, others[0]) if why is IdleReason.EXCLUDED else [_of_waiting(explainer, why, others)]
+            )
     return rows
 
 
-def _on_excluded(loop: loop_views.LoopView, part: Part) -> Iterator[answer_types.FreeGpus]:
+def _on_excluded(loop: loop_views.LoopView, part: IdleGpuGroup) -> Iterator[answer_types.FreeGpus]:
     row, closed = loop.machine.snapshot.topology.row, loop.compiled.closed
     for why, nodes in unschedulable_nodes.by_reason(
         (node, closed.get(node, "has failed")) for node in _nodes(loop, part)
@@ -80,25 +82,29 @@ def _on_excluded(loop: loop_views.LoopView, part: Part) -> Iterator[answer_types
         yield answer_types.FreeGpus(cause=part.why.value, gpus=gpus, text=text, nodes=list(nodes))
 
 
-def _of_waiting(explainer: explain_gangs.Explain, why: Why, parts: Sequence[Part]) -> answer_types.FreeGpus:
+def _of_waiting(
+    explainer: explain_gangs.Explain, why: IdleReason, parts: Sequence[IdleGpuGroup]
+) -> answer_types.FreeGpus:
     """Name the gangs that want some GPUs. If GPUs are not what the first lacks, add its own cause and remedy."""
     loop = explainer.loop
     named = list(dict.fromkeys(_name(explainer, part.gang.name) for part in parts if part.gang))
     text = OF_WAITING[why].format(gangs=reasons.some(named, NAMED))
     shown = [(part.gang.name, part) for part in parts if part.gang and explainer.readable.shows(part.gang.name)]
-    if why is Why.TOO_FEW and len(shown) == len(parts):
+    if why is IdleReason.TOO_FEW and len(shown) == len(parts):
         least = reasons.counted(math.ceil(min(part.needed for part in parts)), "free GPU")
         text += f", {'each of which' if named[1:] else 'which'} needs at least {least}"
     facts = ((key, loop.tracked[key].status.about) for key, _ in shown if key in loop.tracked)
     key, first = next(((key, about) for key, about in facts if about.cause), ("", None))
-    if first and why in (Why.QUOTA, Why.OTHER):
+    if first and why in (IdleReason.QUOTA, IdleReason.OTHER):
         text += f" ({'; '.join(filter(None, (first.cause, first.remedy)))})"
     elif first and first.reason is reasons.Reason.QUOTA:
         text += f"; {_name(explainer, key)} also lacks quota"
     return answer_types.FreeGpus(cause=why.value, gpus=sum(int(part.gpus.sum()) for part in parts), text=text)
 
 
-def _of_reservation(explainer: explain_gangs.Explain, part: Part, reserved: Reservation) -> answer_types.FreeGpus:
+def _of_reservation(
+    explainer: explain_gangs.Explain, part: IdleGpuGroup, reserved: Reservation
+) -> answer_types.FreeGpus:
     loop, owner = explainer.loop, reserved.owner
     if reserved.purpose is Purpose.CALENDAR:
         epoch_s = loop.machine.calendar.epoch_s
@@ -123,6 +129,6 @@ def _name(explainer: explain_gangs.Explain, key: str) -> str:
     return explainer.workload_name(key) or wording.gang(explainer.caller.gang(key))
 
 
-def _nodes(loop: loop_views.LoopView, part: Part) -> list[str]:
+def _nodes(loop: loop_views.LoopView, part: IdleGpuGroup) -> list[str]:
     nodes = loop.machine.snapshot.topology.nodes
     return [nodes[row].name for row in np.flatnonzero(part.gpus).tolist()]

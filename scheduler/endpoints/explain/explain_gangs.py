@@ -141,7 +141,7 @@ class Explain:
                 self.loop, self.readable, explain_links.drawn_nodes(available.topology, gang.placement), gang.key
             ),
         )
-        held = self.loop.machine.held
+        held = self.loop.machine.placed_gangs
         holding = held[gang.key] if gang.key in held and engine.lone(held[gang.key].gang) else None
         alone = (holding.gang, holding.placement.grants[0]) if holding else None
         position = grounds.position(self.loop.machine, gang.key, self.loop.clock())
@@ -152,8 +152,8 @@ class Explain:
             passed.sort(key=lambda each: each.level == available.topology.tree.levels[-1])  # single nodes come last
             why = explanation.decision if explanation and isinstance(explanation.decision, reasons.Rejection) else None
             blocks = bare.refusal or (refused(self.caller.rejection(why)) if why else None)
-            found = blockers.behind(state, queued.gang, refusal) if state and queued else None
-            keys = list(found.names) if found else []
+            found = blockers.find_blockers_for_rejection(state, queued.gang, refusal) if state and queued else None
+            keys = list(found.gang_names) if found else []
             return msgspec.structs.replace(
                 bare,
                 passed_over=passed,
@@ -338,9 +338,9 @@ class Explain:
     def run_time(self, tracked: tracked_gangs.TrackedGang) -> answer_types.RunTime | None:
         """Return a gang's assumed run time, or None if its request is unknown. Only the leader has the history."""
         machine, gang = self.loop.machine, tracked.workload.gang
-        if tracked.key in machine.held:
-            holding = machine.held[tracked.key]
-            return grounds.run_time(machine, holding.gang, holding.ran_s(self.loop.clock()))
+        if tracked.key in machine.placed_gangs:
+            holding = machine.placed_gangs[tracked.key]
+            return grounds.run_time(machine, holding.gang, holding.elapsed_run_time_s(self.loop.clock()))
         return grounds.run_time(machine, gang) if gang and self.loop.leads else None
 
     def _policy(self, tracked: tracked_gangs.TrackedGang) -> str:
@@ -403,7 +403,7 @@ class Explain:
         if refusal is None:
             return gang.status.about.refusal if gang.state is tracked_gangs.State.REJECTED else None
         machine = self.loop.machine
-        return verdicts.check(machine, machine.queue.waiting[gang.key].gang, refusal).refusal
+        return verdicts.explain_rejection_with_remedies(machine, machine.queue.waiting[gang.key].gang, refusal).refusal
 
     def _since(self, tracked: tracked_gangs.TrackedGang) -> str:
         """Return the timestamp at which a gang was queued or placed, or "" if it is neither.
@@ -413,8 +413,8 @@ class Explain:
         core, members = self.loop.machine, tracked.workload.members
         if entry := core.queue.waiting.get(tracked.key):
             since, earlier = entry.since, max((member.pod.created for member in members), default="")
-        elif tracked.key in core.held:
-            since = core.held[tracked.key].since
+        elif tracked.key in core.placed_gangs:
+            since = core.placed_gangs[tracked.key].since
             earlier = min((member.pod.started for member in members if member.pod.started), default="")
         else:
             return ""
@@ -482,7 +482,9 @@ def recognised(workload: observed_gangs.ObservedGang, loop: loop_views.LoopView)
     elif grants is not None and workload.gang is not None:
         core = loop.machine
         gated = any(member.pod.gates for member in workload.members)
-        placement = replacements.located(loop.compiled.topology, workload.gang, grants, core.scoring, core.tiers)
+        placement = replacements.build_placement_from_grants(
+            loop.compiled.topology, workload.gang, grants, core.scoring, core.tiers
+        )
         gang.recognised(held_devices.standing(loop.view.cache, workload, loop.compiled), placement, gated)
     elif workload.complete:
         gang.waits()
@@ -505,13 +507,13 @@ def reserved_nodes(
     `offset_s` converts the loop's clock to Unix time.
     """
     machine, now = loop.machine, loop.clock()
-    reserved, rows = machine.reservations.of(Purpose.STARVING).get(key), machine.scoring.topology.row
+    reserved, rows = machine.reservations.with_purpose(Purpose.STARVING).get(key), machine.scoring.topology.row
     if reserved is None:
         return []
     nodes = []
     for node in sorted(reserved.nodes & rows.keys()):
-        users = machine.held.on_node(rows[node])
-        ends = (gang_times.expected_end(machine, holding, now) for holding in users)
+        users = machine.placed_gangs.on_node(rows[node])
+        ends = (gang_times.estimate_end_time(machine, holding, now) for holding in users)
         free_at = max(filter(math.isfinite, ends), default=now)  # The gang does not wait for those without an end.
         names = caller.keys(holding.gang.name for holding in users)
         nodes.append(answer_types.KeptNode(node=node, free_at=timestamp(free_at + offset_s), used_by=names))

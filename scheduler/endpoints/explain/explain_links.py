@@ -152,7 +152,7 @@ def _holders(loop: loop_views.LoopView, row: int) -> Held:
     held = [*_of_claims(loop, machine), *_of_plugin(loop, machine)] if machine else []
     yield from held
     present = {holder.gang for _, holder in held}
-    for holding in loop.machine.held.on_node(row):
+    for holding in loop.machine.placed_gangs.on_node(row):
         if (key := holding.gang.name) not in present:
             name = str(workload_names.of(loop.tracked[key].workload, whole=True)) if key in loop.tracked else ""
             holder = node_trees.DeviceHolder(namespace=key.partition("/")[0], gang=key, workload=name)

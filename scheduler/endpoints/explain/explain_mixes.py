@@ -50,7 +50,7 @@ def _kinds(pods: targets.TargetWorkload) -> list[PodKind]:
             gpu_milli=item.pod.gpu_milli,
             mig=item.pod.mig,
             cpu_milli=item.pod.cpu_milli,
-            gpu_models=sorted(set(map(cluster_models.product, item.pod.gpu_models))),
+            gpu_models=sorted(set(map(cluster_models.strip_resource_prefix, item.pod.gpu_models))),
         )
         for item in sorted(pods.items, key=lambda item: -item.count)
     ]

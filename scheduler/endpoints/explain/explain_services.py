@@ -27,7 +27,7 @@ def service(explainer: explain_gangs.Explain, namespace: str, kind: str, name: s
     loop = explainer.loop
     own, planned = loop.cache.services[services.named(namespace, kind, name)], loop.cache.plans.planned
     placed = {each.name for each in own.placed(planned)}
-    last_pods = [gang.last_pod for key, gang in loop.tracked.items() if key in loop.machine.held]
+    last_pods = [gang.last_pod for key, gang in loop.tracked.items() if key in loop.machine.placed_gangs]
     last_pods += (pod for members in loop.core.services.bypassing.values() for pod in members.values())
     holding = (services.membership(pod) for pod in last_pods if pod and pod.namespace == namespace)
     reserved = {each.replica for each in holding if each and each.service == own.name} - placed

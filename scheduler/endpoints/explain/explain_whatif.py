@@ -27,7 +27,7 @@ from scheduler.core.gang.preemption import eviction_contexts
 from scheduler.core.gang.queries import demands, placing
 from scheduler.core.gang.reservations import reserved_nodes
 from scheduler.core.gang.ways import free_capacity, preemptions, victims
-from scheduler.core.gang.ways.proposals import Proposal, Way
+from scheduler.core.gang.ways.proposals import Proposal, Strategy
 from scheduler.core.model import gangs, node_constraints, reasons
 from scheduler.core.placement import explanations, placements, scorings
 from scheduler.core.placement.evictions import preemption, victim_search
@@ -63,7 +63,7 @@ class Search:
     story: explanations.Explanation
     clearing: preemption.Preemption | None = None
     evicts: bool = False
-    better: better_placements.Better | None = None
+    better: better_placements.FasterPlacementWait | None = None
 
 
 @dataclass(slots=True, eq=False)
@@ -101,9 +101,13 @@ class Trial:
 
     def __post_init__(self) -> None:
         core, self.compiled = self.explainer.loop.machine, self.explainer.loop.compiled
-        self.context = replace(core.eviction_context(self.explainer.loop.clock()), held=core.held.copy())
-        self.running = [self.context.running(each.gang) for each in self.running]
-        self._allowed = [core.ledger.trimmed_to_quota(core.charged(gang_of(asked))) for asked in self.wanted]
+        self.context = replace(
+            core.build_eviction_context(self.explainer.loop.clock()), placed_gangs=core.placed_gangs.copy()
+        )
+        self.running = [self.context.build_candidate(each.gang) for each in self.running]
+        self._allowed = [
+            core.ledger.trimmed_to_quota(core.with_current_quota_charge(gang_of(asked))) for asked in self.wanted
+        ]
         if self.machine is None:
             alone = self.machine = core.copy(self.explainer.loop.clock())
             alone.capacity, alone.scoring = replace(alone.capacity, snapshot=self.snapshot), self.score
@@ -123,18 +127,24 @@ class Trial:
         """
         machine, end = self.machine, time.monotonic() + SEARCH_S
         assert machine is not None
-        again = any(machine.knows(gang_of(asked).name) for asked in self.wanted)
-        self.refusals, running = [], {*(each.gang.name for each in self.running), *machine.records.hidden}
+        again = any(machine.is_tracking_gang(gang_of(asked).name) for asked in self.wanted)
+        self.refusals, running = [], {*(each.gang.name for each in self.running), *machine.gang_history.hidden_gangs}
         budget = time_budgets.for_searching()
         for asked in self.wanted:
             budget.check()
             gang, without_leader = self._beside_leader(asked)
-            gang = machine.charged(gang)
+            gang = machine.with_current_quota_charge(gang)
             if again:
                 name, *parents = (each.replace("/", AGAIN, 1) for each in (gang.name, *gang.parents))
                 gang = replace(gang, name=name, parents=tuple(parents))
-            by_quota = None if machine.ledger.is_within_limits(gang) else machine.ledger.refusal(gang)
-            refused = verdicts.check(machine, gang, by_quota).refusal if by_quota else without_leader
+            by_quota = (
+                None if machine.ledger.is_within_tenant_limits(gang) else machine.ledger.find_quota_rejection(gang)
+            )
+            refused = (
+                verdicts.explain_rejection_with_remedies(machine, gang, by_quota).refusal
+                if by_quota
+                else without_leader
+            )
             self.refusals.append(refused)
             tried = _tried(machine, gang, starts=refused is None)
             story = tried.story
@@ -244,7 +254,9 @@ def _is_temporary(decision: placements.Placement | reasons.Rejection) -> bool:
 
 
 def _outcome_text(
-    placement: placements.Placement | None, rejection: reasons.Rejection | None, better: better_placements.Better | None
+    placement: placements.Placement | None,
+    rejection: reasons.Rejection | None,
+    better: better_placements.FasterPlacementWait | None,
 ) -> str:
     if placement:
         return gang_messages.placed(placement) + (
@@ -257,15 +269,15 @@ def in_the_way(
     machine: decision_machine.MachineView, gang: gangs.Gang, among: Collection[str] | None = None
 ) -> preemption.Preemption | None:
     """Return a gang's blockers, with the work that they would lose if they were stopped."""
-    return as_victims(machine, blockers.find(machine, gang, among))
+    return as_victims(machine, blockers.find_gangs_that_must_end(machine, gang, among))
 
 
 def as_victims(machine: decision_machine.MachineView, found: blockers.Blockers | None) -> preemption.Preemption | None:
     if found is None:
         return None
-    context = machine.eviction_context(machine.now)
-    lost_gpu_s = sum(context.work_gpu_s(name) for name in found.names if name in machine.held)
-    victims = tuple(victim_search.Running(each.gang, each.grants) for each in found.holders)
+    context = machine.build_eviction_context(machine.now)
+    lost_gpu_s = sum(context.work_since_start_gpu_s(name) for name in found.gang_names if name in machine.placed_gangs)
+    victims = tuple(victim_search.Running(each.gang, each.grants) for each in found.running_gangs)
     return preemption.Preemption(victims, found.placement, lost_gpu_s)
 
 
@@ -273,24 +285,24 @@ def _evicted(machine: decision_machine.Machine, gang: gangs.Gang) -> preemption.
     """Simulate submitting a gang on a copy of the scheduler's state, and return the preemption that starts it, or None."""
     if not machine.config.preempt:
         return None
-    after, context = machine.copy(), machine.eviction_context(machine.now)
-    after.skip_notices()
+    after, context = machine.copy(), machine.build_eviction_context(machine.now)
+    after.preempt_without_notice()
     kept = {
         effect.gang.name: effect.placement.grants if isinstance(effect, effects.Refill) else ()
         for effect in after.handle(events.GangSubmitted(gang), machine.now)
         if isinstance(effect, effects.Evict) or (isinstance(effect, effects.Refill) and effect.shrunk)
     }
-    victims = tuple(_victim(context, name, grants) for name, grants in kept.items() if name in machine.held)
-    if not victims or gang.name not in after.held:
+    victims = tuple(_victim(context, name, grants) for name, grants in kept.items() if name in machine.placed_gangs)
+    if not victims or gang.name not in after.placed_gangs:
         return None
-    return preemption.Preemption(victims, after.held[gang.name].placement, sum(each.price for each in victims))
+    return preemption.Preemption(victims, after.placed_gangs[gang.name].placement, sum(each.price for each in victims))
 
 
 def _victim(
     context: eviction_contexts.EvictionContext, name: str, kept: Sequence[snapshots.Grant]
 ) -> victim_search.Running:
     """Describe a running gang that loses all its grants but `kept`."""
-    whole, left, keeps, lost = context.running(context.held[name].gang), Counter(kept), [], []
+    whole, left, keeps, lost = context.build_candidate(context.placed_gangs[name].gang), Counter(kept), [], []
     for rank, grant in enumerate(whole.grants):
         left[grant] -= 1
         if left[grant] < 0:
@@ -298,7 +310,7 @@ def _victim(
         else:
             keeps.append(rank)
     part = replace(whole, grants=tuple(lost), keeps=tuple(keeps))
-    return replace(part, cost=context.share_of(part, context.work_gpu_s(name)))
+    return replace(part, cost=context.prorate_lost_work(part, context.work_since_start_gpu_s(name)))
 
 
 def _lost_gpus(victim: victim_search.Running) -> int:
@@ -311,17 +323,26 @@ def _tried(machine: decision_machine.Machine, gang: gangs.Gang, starts: bool) ->
 
     If `starts` is true and the gang fits, its devices stay allocated in `machine`.
     """
-    entry = machine.queue.add(gang, sys.maxsize, machine.now, *machine.deadline(gang, machine.now))
-    if machine.queue.starves_above(machine.now, gang.priority):
-        reserved_nodes.update(machine, machine.now)  # as its submission would
-    demand = demands.of_waiting(entry)
-    found = machine.permanent_rejection(gang) or free_capacity.propose_or_refuse(machine, Way.START, demand)
+    entry = machine.queue.add(gang, sys.maxsize, machine.now, *machine.deadline_and_run_time(gang, machine.now))
+    if machine.queue.has_starving_gang_above_priority(machine.now, gang.priority):
+        reserved_nodes.refresh_starving_gang_reservations(machine, machine.now)  # as its submission would
+    demand = demands.build_for_waiting_gang(entry)
+    found = machine.permanent_rejection(gang) or free_capacity.propose_placement_or_reject(
+        machine, Strategy.START, demand
+    )
     if isinstance(found, reasons.Rejection) and not found.permanent:
-        found = preemptions.of_unplanned_pods(victims.VictimSearch(machine, demand)) or found
+        found = preemptions.propose_preempting_unplanned_pods(victims.VictimSearch(machine, demand)) or found
     decision = found.placement if isinstance(found, Proposal) else found
-    better = better_placements.wait_for(machine, entry, found.placement) if isinstance(found, Proposal) else None
+    better = (
+        better_placements.find_wait_for_faster_placement(machine, entry, found.placement)
+        if isinstance(found, Proposal)
+        else None
+    )
     story = explanations.explain(
-        machine.capacity.open_to(gang), placing.request_of_waiting(machine, entry), machine.scoring, machine.tiers
+        machine.capacity.free_capacity_for(gang),
+        placing.build_request_for_waiting_gang(machine, entry),
+        machine.scoring,
+        machine.tiers,
     )
     engines, own = (
         each.nodes if isinstance(each, placements.Placement) else None for each in (story.decision, decision)
@@ -329,7 +350,7 @@ def _tried(machine: decision_machine.Machine, gang: gangs.Gang, starts: bool) ->
     if engines != own:  # constraints outside the engine changed the result
         story = replace(story, compared=(), passed_over=())
     if starts and isinstance(found, Proposal):
-        commits.commit(machine, found)
+        commits.try_commit_proposal(machine, found)
     else:
         machine.queue.remove(gang.name)
     return Search(replace(story, decision=decision), better=better)
@@ -365,7 +386,7 @@ def trial(explainer: explain_gangs.Explain, asked: manifest.Manifest, priority: 
     machine = core.copy(loop.clock())
     if asked.policies:
         proposed_policies = explain_policies.proposal(asked.policies, machine)
-        machine.assign(proposed_policies.over(machine.scoring.assignment))
+        machine.set_scoring_policies(proposed_policies.over(machine.scoring.assignment))
     return Trial(
         explainer,
         wanted,
@@ -373,7 +394,7 @@ def trial(explainer: explain_gangs.Explain, asked: manifest.Manifest, priority: 
         [],
         machine.snapshot,
         machine.scoring,
-        [victim_search.Running(gang.gang, gang.placement.grants) for gang in core.held],
+        [victim_search.Running(gang.gang, gang.placement.grants) for gang in core.placed_gangs],
         [gang.gang.priority for gang in core.queue.waiting.values()],
         machine=machine,
     )
@@ -462,7 +483,11 @@ def clearing(
     """
     machine = explainer.loop.machine
     if evicts is None:
-        able = preemptible_gangs.names(machine, gang) if machine.config.preempt and gang.preempts else set()
+        able = (
+            preemptible_gangs.names_of_possible_victims(machine, gang)
+            if machine.config.preempt and gang.preempts
+            else set()
+        )
         evicts = bool(able) and able.issuperset(victim.gang.name for victim in clearing.victims)
     keys = explainer.caller.keys(victim.gang.name for victim in clearing.victims)
     return answer_types.Clearing(

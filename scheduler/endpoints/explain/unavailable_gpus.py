@@ -67,7 +67,10 @@ def of(
         node for node, why in compiled.closed_gpus_at if why == fleet.UNALLOCATABLE and node in topology.row
     )
     for node, count in counts.items():
-        row, taken = topology.row[node], foreign.taken(foreign_usage.unallocatable(node)) if foreign else None
+        row, taken = (
+            topology.row[node],
+            foreign.grant_charged_to(foreign_usage.unallocatable(node)) if foreign else None,
+        )
         idle = taken.gpus if taken else ()
         in_use = (gpu for gpu in reversed(range(int(topology.gpus[row]))) if gpu not in idle)
         failed[row] |= sum(1 << gpu for gpu in (*idle, *in_use)[:count])

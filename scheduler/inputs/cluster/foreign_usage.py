@@ -421,7 +421,7 @@ def holders(running: Iterable[pods.Pod], own: Iterable[claims.Claim]) -> tuple[s
 
 
 def _stand_in(node: str, pod: pods.Pod) -> str:
-    return f"{foreign_pods.COMING}/{node}/{pod.owner.uid}"
+    return f"{foreign_pods.EXPECTED_DAEMON}/{node}/{pod.owner.uid}"
 
 
 def _awaiting(pod: pods.Pod) -> str:

@@ -165,7 +165,7 @@ def _other_pods(
     if not counts:
         return ()
     cache.follow_terms(pod)
-    able, there = domain_counts.eligible_nodes(compiled.topology, soft, pod.nodes), Counter[str]()
+    able, there = domain_counts.mask_nodes_counted_for_spread(compiled.topology, soft, pod.nodes), Counter[str]()
     for row, count in counts:
         if (vertex := int(tree.ancestor[level][row])) >= 0 and (able[row] or term.apart):
             there[tree.names[vertex]] += count
@@ -200,7 +200,7 @@ def by_value(
     own: Container[str],
 ) -> dict[str, int]:
     """Count the pods matching `term` by their node's value of the rule's label, including planned pods but not `own` UIDs."""
-    able = domain_counts.eligible_nodes(compiled.topology, rule, _nodes(pod, rule, cache))
+    able = domain_counts.mask_nodes_counted_for_spread(compiled.topology, rule, _nodes(pod, rule, cache))
     machines = (compiled.topology.nodes[row] for row in np.flatnonzero(able))
     if rule.level == levels.HOSTNAME:
         values = {node.name: node.name for node in machines}
@@ -252,13 +252,13 @@ def _by_domain(
     """Count matching pods per eligible domain: all if `every`, else only those the decision machine does not track."""
     tree, rows = compiled.topology.tree, compiled.topology.row
     above = tree.ancestor[tree.levels.index(rule.level)]
-    able = domain_counts.eligible_nodes(compiled.topology, rule, _nodes(pod, rule, cache))
+    able = domain_counts.mask_nodes_counted_for_spread(compiled.topology, rule, _nodes(pod, rule, cache))
     pods_in = Counter[int]()
     by_node = cache.cached(COUNTED_PODS, (term, every), lambda: _by_node(term, cache, every))
     for node, count in by_node.items():
         if node in rows and able[rows[node]]:
             pods_in[int(above[rows[node]])] += count
-    return domain_counts.empty(tree, rule, able).plus(pods_in)
+    return domain_counts.build_empty_spread_counter(tree, rule, able).plus(pods_in)
 
 
 def _nodes(pod: pods.Pod, rule: gangs.Balance, cache: caches.ClusterCache) -> node_constraints.NodeConstraints:

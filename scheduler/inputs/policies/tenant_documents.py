@@ -138,7 +138,7 @@ def checked(source: document.Document) -> tenant_specs.Tenant:
         raise source.fault(
             ("spec", "parent"), "a tenant can't be its own parent", name, "choose another parent, or remove spec.parent"
         )
-    models = [cluster_models.canonical(quota.gpu_model) for quota in spec.quotas]
+    models = [cluster_models.canonical_model_name(quota.gpu_model) for quota in spec.quotas]
     for row, model in enumerate(models):
         if model in models[:row]:
             problem = f"two quotas for {spec.quotas[row].gpu_model or 'all models together'}"

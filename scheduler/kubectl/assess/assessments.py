@@ -88,7 +88,7 @@ def _held(cluster: clusters.Cluster, job: jobs.Job) -> int:
 
 def _taken(cluster: clusters.Cluster, holders: Iterable[str]) -> int:
     """Sum the milli-GPUs occupied by `holders`, the keys of pods, claims or tainted devices. No GPU is counted twice."""
-    return sum(grant.gpu_milli for grant in filter(None, map(cluster.usage.machine.foreign.taken, holders)))
+    return sum(grant.gpu_milli for grant in filter(None, map(cluster.usage.machine.foreign.grant_charged_to, holders)))
 
 
 def _unavailable(cluster: clusters.Cluster) -> int:
@@ -115,7 +115,7 @@ def _pending(asked: starts.Submission, answer: placements.Placement | reasons.Re
     return report_types.Pending(
         *_name(job),
         pods=gang.size if gang else len(job.pending),
-        gpus=gpus(quotas.gpu_milli(gang)) if gang else 0,
+        gpus=gpus(quotas.gang_cost_milli(gang)) if gang else 0,
         priority=starts.priority(job),
         since=job.created,
         waits_for="Kueue" if job.in_kueue else next((pod.scheduler for pod in (*job.pending, *job.bound)), ""),

@@ -29,17 +29,19 @@ def find(cluster: clusters.Cluster) -> Iterator[SpreadJob]:
     """
     machine, tree = cluster.usage.machine, cluster.compiled.topology.tree
     snapshot, when_empty = machine.snapshot, dict[Hashable, bool]()
-    empty = machine.search.on(node_capacity.empty_fleet(cluster.compiled.topology))
+    empty = machine.placement_search_inputs.on(node_capacity.empty_fleet(cluster.compiled.topology))
     for spread, gang in sorted(_candidates(cluster), key=lambda pair: (-pair[1].gpus, pair[1].name)):
         shape = gang.roles, gang.constraint, gang.balances, gang.roles_apart, gang.label_rules, gang.alike
         if shape not in when_empty:
             is_possible = machine.permanent_rejection(gang) is None
-            when_empty[shape] = is_possible and isinstance(separate_roles.place(empty, gang, ()), placements.Placement)
+            when_empty[shape] = is_possible and isinstance(
+                separate_roles.place_under_all_hard_rules(empty, gang, ()), placements.Placement
+            )
         if not when_empty[shape]:
             continue
-        free = machine.foreign.without(snapshot, cluster.usage.holders(spread.job.bound))
+        free = machine.foreign.snapshot_without_holders(snapshot, cluster.usage.holders(spread.job.bound))
         if free is not snapshot and engine.fits(free, gang, machine.scoring):
-            answer = separate_roles.place(machine.search.on(free), gang, ())
+            answer = separate_roles.place_under_all_hard_rules(machine.placement_search_inputs.on(free), gang, ())
             if isinstance(answer, placements.Placement):
                 bulk.take_all(free, answer.grants)
                 domain = tree.ancestor[tree.levels.index(spread.level)][answer.grants[0].node]

@@ -57,7 +57,7 @@ def submissions(cluster: clusters.Cluster, restart: bool) -> list[Submission]:
         job, gang = each.job, each.gang
         time_s, is_large = _created_s(job), False
         if gang is not None and not job.in_kueue:
-            time_s, is_large = queue.deadline(gang, time_s)[0], queue.is_large(gang)
+            time_s, is_large = queue.deadline_and_run_time(gang, time_s)[0], queue.is_large_enough_to_go_first(gang)
         return job.in_kueue, -priority(job), not is_large, time_s, job.key
 
     return sorted(asked, key=position)
@@ -114,14 +114,14 @@ def _submit(gang: gangs.Gang, outcome: Outcome) -> None:
         if isinstance(effect, effects.Start):
             outcome.answers[effect.gang.name] = effect.placement
         elif isinstance(effect, effects.Reject):
-            diagnosed = diagnoses.of_effect(outcome.machine, effect)
+            diagnosed = diagnoses.refine_rejection_in_effect(outcome.machine, effect)
             assert isinstance(diagnosed, effects.Reject)
             outcome.answers[effect.gang.name] = diagnosed.rejection
 
 
 def _refusals(machine: decision_machine.Machine, waiting: Mapping[str, str]) -> Iterator[tuple[str, reasons.Rejection]]:
     """Yield (gang name, rejection) for waiting gangs. `waiting` maps each to the equivalent gang that was queued."""
-    diagnosed = {name: diagnoses.why(machine, name) for name in dict.fromkeys(waiting.values())}
+    diagnosed = {name: diagnoses.diagnose_why_gang_waits(machine, name) for name in dict.fromkeys(waiting.values())}
     for name, first in waiting.items():
         if (refusal := diagnosed[first]) is not None:
             yield name, replace(refusal, gang=name)

@@ -300,7 +300,7 @@ class Explainer:
             grouped=bool(numbers["grouped"]),
             sweeps=bool(numbers["sweeps"]),
         )
-        positions = queue_positions.of(explainer.loop.machine, explainer.loop.clock())
+        positions = queue_positions.compute_queue_positions(explainer.loop.machine, explainer.loop.clock())
         return await listing.answer(await self._slow.run(lambda: {each.name: each.number for each in positions}))
 
     async def _gang(self, asked: explain_routes.ExplainRequest) -> msgspec.Struct:

@@ -43,12 +43,12 @@ class HoldersByPod(Mapping[str, answers.Holder]):
         return sum(1 for _ in self)
 
     def _gang(self, key: str) -> answers.Holder:
-        held = self.loop.machine.held
+        held = self.loop.machine.placed_gangs
         if (
             key not in held
             or held[key].protected
             or not held[key].gang.preemptible
-            or pool_replicas.is_warm(held[key], held)
+            or pool_replicas.is_exempt_from_preemption(held[key], held)
         ):
             raise KeyError(key)
         workload = self.loop.tracked[key].workload
@@ -71,7 +71,8 @@ class HoldersByPod(Mapping[str, answers.Holder]):
                 starts = (timestamps.seconds(each.started) for each in alive if each.started)
                 if (
                     time.time()
-                    < min(starts, default=0.0) + gang_times.limits(self.loop.machine, workload.gang).min_runtime_s
+                    < min(starts, default=0.0)
+                    + gang_times.effective_time_limits(self.loop.machine, workload.gang).min_runtime_s
                 ):
                     raise KeyError(pod.uid)
                 grants = tuple(grant for entry in alive for grant in self._grants(entry))
@@ -89,7 +90,7 @@ class HoldersByPod(Mapping[str, answers.Holder]):
             claim = cache.claim(pod.namespace, ref.claim) if ref.claim else None
             if claim is not None and cache.gangs.users(claim) == [(pod.namespace, pod.name)]:
                 holders += [f"claim/{claim.uid}/{pool}" for pool in sorted(self.loop.foreign.pools.get(claim.uid, ()))]
-        grants = (books.taken(holder) for holder in holders)
+        grants = (books.grant_charged_to(holder) for holder in holders)
         yield from (grant for grant in grants if grant is not None)
 
 

@@ -36,7 +36,7 @@ class Drains(NamedTuple):
     touched: NDArray[np.bool_]
 
 
-def new_drains(usable: Sequence[drain_debts.Usable], order: Ints, urgencies: int, percent: float) -> Drains:
+def new_drains(usable: Sequence[drain_debts.UsableCapacity], order: Ints, urgencies: int, percent: float) -> Drains:
     """Allocate empty records for classes that can use these nodes. `order` has the node of each row."""
     rows = np.array([each.nodes[order] for each in usable], dtype=np.bool_).reshape(len(usable), len(order))
     pools, firsts, pool = np.unique(rows, axis=0, return_index=True, return_inverse=True)

@@ -54,13 +54,15 @@ def new_run_times(
 ) -> RunTimes:
     """Number the kinds of jobs, each of which is like the example in its `row` but for its template; none has ended."""
     kinds: dict[run_times.Kind, int] = {}
-    others = [[kinds.setdefault(kind, len(kinds)) for kind in run_times.other_kinds(gang)] for gang in examples]
+    others = [[kinds.setdefault(kind, len(kinds)) for kind in run_times.fallback_categories(gang)] for gang in examples]
     likes = np.array([[NO_KIND] * OWN + each for each in others or [[]]], dtype=np.int64)
     fallback_s: Floats = np.zeros(len(likes))
     if templates is not None and (named := templates != "").any():
         likes = likes[row]
         likes[named, :OWN] = len(kinds) + _own_kinds(examples, row[named], templates[named])
-        fallback_s = np.where(np.strings.startswith(templates, run_limits.OF_POD), float(deadlines.NO_END_S), 0.0)
+        fallback_s = np.where(
+            np.strings.startswith(templates, run_limits.STANDALONE_POD_PREFIX), float(deadlines.SERVICE_RUN_TIME_S), 0.0
+        )
         row = np.arange(len(row))
     count = int(likes.max()) + 1
     tenants: dict[str, int] = {}
@@ -70,9 +72,9 @@ def new_run_times(
         declared=declared,
         row=row,
         likes=likes,
-        runs=np.zeros((count, run_times.LATEST)),
+        runs=np.zeros((count, run_times.RUNS_PER_CATEGORY)),
         learned=np.zeros(count, dtype=np.int64),
-        unknown_s=deadlines.UNKNOWN_S,
+        unknown_s=deadlines.DEFAULT_RUN_TIME_S,
         most=run_times.KINDS,
         latest=np.zeros(count + 1, dtype=np.int64),  # the last entry counts all uses
         endless_s=gang_times.ENDLESS_S,

@@ -114,19 +114,21 @@ class State(NamedTuple):
 
 def new_rules(config: queue_config.QueueConfig, examples: Sequence[Gang], best: Sequence[int]) -> Rules:
     """Flatten the settings for classes of jobs, by an example and the best bandwidth of each."""
-    bounds = deadlines.bounds_of(config)
+    bounds = deadlines.overtaking_limits(config)
     return Rules(
         stretch=bounds.stretch,
         longest_s=float(bounds.longest_s),
         least_bandwidth=config.least_bandwidth,
         communication=paces.COMMUNICATION,
-        rest_s=reserved_nodes.REST_S,
+        rest_s=reserved_nodes.RETRY_DELAY_S,
         earlier=np.zeros(0),
         best=np.array(best, dtype=np.int64),
         best_crossing=np.zeros(len(best), dtype=np.int64),
         best_speed=np.zeros(len(best), dtype=np.int64),
-        equivalent_s=np.array(list(map(deadlines.equivalent_s, examples)), dtype=np.float64),
-        undeclared_s=np.array([deadlines.deadline(0.0, gang, None, config) for gang in examples], dtype=np.float64),
+        equivalent_s=np.array(list(map(deadlines.default_run_time_for_size_s, examples)), dtype=np.float64),
+        undeclared_s=np.array(
+            [deadlines.starvation_deadline(0.0, gang, None, config) for gang in examples], dtype=np.float64
+        ),
     )
 
 

@@ -94,7 +94,9 @@ async def test_small_workloads_do_not_take_the_nodes_of_an_earlier_large_one(
     await come(home, await submit(home, "first", 1), 1)
     await home.bound("first-0")
     if stage == "known run times":
-        monkeypatch.setattr(run_times.RunTimes, "own_s", lambda _, gang: 5.0 if "small" in gang.name else 0.0)
+        monkeypatch.setattr(
+            run_times.RunTimes, "run_time_for_queue_order_s", lambda _, gang: 5.0 if "small" in gang.name else 0.0
+        )
     large = await submit(home, "large", 4)
     if stage != "no pods yet":
         await come(home, large, 4)
@@ -108,7 +110,7 @@ async def test_small_workloads_do_not_take_the_nodes_of_an_earlier_large_one(
         await home.stop()
         await home.start()
         await asyncio.sleep(10)
-    assert [each.gang.name for each in shell(home).machine.held] == ["default/job-first"]
+    assert [each.gang.name for each in shell(home).machine.placed_gangs] == ["default/job-first"]
     await home.api.delete(paths.of("batch/v1", "jobs", "default", "first"), propagation="Background")
     if stage == "no pods yet":
         await says(home, "large", "4 pods on 4 nodes")
@@ -195,4 +197,4 @@ async def test_nothing_is_reserved_for_a_job_that_got_the_check_after_its_admiss
     await mark_admitted(home, "early")
     await home.start()
     assert await says(home, "early", "without this check") == "Ready"
-    assert not len(shell(home).machine.held)
+    assert not len(shell(home).machine.placed_gangs)

@@ -36,4 +36,4 @@ async def test_an_owner_gets_its_quota_whatever_the_check_does_without_capacity(
         assert "deletionTimestamp" not in present.pop("loan")["metadata"]
         assert all(pods.read(pod).unbound for pod in present.values())
     await asyncio.sleep(40)
-    assert "loan" not in await home.pods() and "default/job-owner" in fake_kueue.shell(home).machine.held
+    assert "loan" not in await home.pods() and "default/job-owner" in fake_kueue.shell(home).machine.placed_gangs

@@ -112,7 +112,7 @@ async def claim(home: live.Cluster, owner: dict[str, Any]) -> None:
 
 
 def holders(home: live.Cluster) -> set[str]:
-    return {holding.gang.name.removeprefix("default/") for holding in shell(home).machine.held}
+    return {holding.gang.name.removeprefix("default/") for holding in shell(home).machine.placed_gangs}
 
 
 @pytest.mark.usefixtures("check_time")

@@ -64,7 +64,7 @@ async def test_a_jobset_needs_no_capacity_for_pods_that_have_succeeded(home: liv
     await home.start()
     await admit(home, "ring", 4, dict.fromkeys(hosts, 1))
     await state(home, "ring", "Ready")
-    [holding] = shell(home).machine.held
+    [holding] = shell(home).machine.placed_gangs
     assert holding.gang.size == 2
     assert [place.domain for place in holding.gang.roles[0].places] == hosts[2:]
 
@@ -191,6 +191,6 @@ async def test_a_job_needs_no_capacity_for_indices_that_have_failed_for_good(hom
     await home.start()
     await admit(home, "ring", 4, dict.fromkeys(hosts, 1))
     await state(home, "ring", "Ready")
-    [holding] = shell(home).machine.held
+    [holding] = shell(home).machine.placed_gangs
     assert holding.gang.size == 2
     assert [place.domain for place in holding.gang.roles[0].places] == hosts[2:]

@@ -35,7 +35,7 @@ async def ask(home: live.Cluster, count: int, *templates: dict[str, Any], owners
 async def kept(home: live.Cluster) -> list[int]:
     """Return the number of the node that is kept for each pod."""
     await state(home, "ring", "Ready")
-    [holding], every = shell(home).machine.held, await nodes(home)
+    [holding], every = shell(home).machine.placed_gangs, await nodes(home)
     return sorted(
         every.index(shell(home).compiled.topology.nodes[grant.node].name) for grant in holding.placement.grants
     )
@@ -103,7 +103,7 @@ async def test_others_leave_only_if_the_priority_class_allows_it(
     pod["spec"]["priorityClassName"] = "high"
     await ask(home, 1, *[pod] * sets, preempt="execute")
     await state(home, "ring", answer)
-    assert sum(holding.gang.priority == 0 for holding in shell(home).machine.held) == 3 + (policy == "Never")
+    assert sum(holding.gang.priority == 0 for holding in shell(home).machine.placed_gangs) == 3 + (policy == "Never")
 
 
 async def test_the_templates_of_any_kind_name_tenant_protection_and_topology(home: live.Cluster) -> None:
@@ -118,5 +118,5 @@ async def test_the_templates_of_any_kind_name_tenant_protection_and_topology(hom
     worker["metadata"]["annotations"] = {names.SPREAD_LEVEL: "node", names.SPREAD_MAX: "1"}
     await ask(home, 4, master, worker)
     assert len(set(await kept(home))) == 4
-    [gang] = (holding.gang for holding in shell(home).machine.held)
+    [gang] = (holding.gang for holding in shell(home).machine.placed_gangs)
     assert (gang.tenant, gang.preemptible, gang.roles[0].segment.size) == ("research", False, 2)

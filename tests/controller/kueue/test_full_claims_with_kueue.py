@@ -31,7 +31,7 @@ async def test_a_workload_waits_until_the_claim_has_capacity_for_all_its_pods(ho
     await share(home, 254)
     await ask(home, "ring", 3)
     assert await says(home, "ring", "this one is for 254 already and for 3 more") == "Retry"
-    assert not shell(home).machine.held
+    assert not shell(home).machine.placed_gangs
     await reserve(home, 253)
     await until(lambda: len(shell(home).cache.claim("default", "channel").reserved) == 253)
     await admit(home, "ring", 3)

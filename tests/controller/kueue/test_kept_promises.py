@@ -127,7 +127,7 @@ async def test_a_workload_is_not_ready_any_more_if_its_pods_would_not_fit(home: 
         path = paths.of(paths.RESOURCE, "deviceclasses", "", live.GPU_CLASS)
         await home.api.patch(path, live.device_class(kind="none"), client.MERGE)
     await state(home, "ring", "Retry")
-    await until(lambda: not list(shell(home).machine.held))
+    await until(lambda: not list(shell(home).machine.placed_gangs))
 
 
 @pytest.mark.usefixtures("check_time")
@@ -136,13 +136,13 @@ async def test_changes_that_do_not_concern_its_pods_keep_devices_no_longer(home:
     await asyncio.sleep(reservation_answer.HOLD_S - 10)
     await home.create(live.template("three", 3))
     await asyncio.sleep(15)
-    assert not list(shell(home).machine.held)
+    assert not list(shell(home).machine.placed_gangs)
 
 
 async def test_what_is_kept_follows_the_priority(home: live.Cluster) -> None:
     await kept(home, 1)
     await home.api.patch(workload_path("ring"), {"spec": {"priority": 7}}, client.MERGE)
-    await until(lambda: [holding.gang.priority for holding in shell(home).machine.held] == [7])
+    await until(lambda: [holding.gang.priority for holding in shell(home).machine.placed_gangs] == [7])
 
 
 async def test_pods_that_go_elsewhere_report_it_as_their_check_does(home: live.Cluster) -> None:
@@ -173,10 +173,10 @@ async def test_the_time_for_which_devices_were_kept_is_no_run_time(home: live.Cl
     await kept(home, 1)
     await home.api.patch(JOB, {"spec": {"suspend": False}}, client.MERGE)
     await until(lambda: not shell(home).view.objects.get("Job", "default", "ring")["spec"]["suspend"])
-    [holding] = shell(home).machine.held
+    [holding] = shell(home).machine.placed_gangs
     await evict(home, "ring")
     await forgotten(home, "ring")
-    assert shell(home).machine.runs.expected_s(holding.gang) is None
+    assert shell(home).machine.run_time_history.estimate_total_run_time_s(holding.gang) is None
 
 
 async def test_ready_does_not_outlast_the_quota(home: live.Cluster) -> None:
@@ -232,7 +232,7 @@ async def test_what_another_check_writes_into_the_pods_counts(home: live.Cluster
     await home.api.patch(workload_path("ring", "status"), {"status": {"admissionChecks": checks}}, client.MERGE)
     if not late:
         await home.start()
-    await until(lambda: "default/job-ring" in shell(home).machine.held and placed(home, "ring") == [host])
+    await until(lambda: "default/job-ring" in shell(home).machine.placed_gangs and placed(home, "ring") == [host])
 
 
 async def test_an_eviction_is_reported_although_a_pod_has_succeeded(
@@ -351,7 +351,9 @@ async def test_devices_go_back_at_the_time_that_others_were_told(
     if what == "node":
         closed = placed(home, "ring")[0]
         await home.api.patch(paths.of("v1", "nodes", "", closed), {"spec": {"unschedulable": True}})
-        await until(lambda: "default/job-ring" in shell(home).machine.held and closed not in placed(home, "ring"))
+        await until(
+            lambda: "default/job-ring" in shell(home).machine.placed_gangs and closed not in placed(home, "ring")
+        )
     else:
         await scale(home, 2)
         await says(home, "ring", "2 pods")
@@ -361,7 +363,7 @@ async def test_devices_go_back_at_the_time_that_others_were_told(
     await asyncio.sleep(timestamps.seconds(message.partition(words)[2][:20]) - time.time() - 3)
     assert await says(home, "ring", "pods") == "Ready"
     await asyncio.sleep(6)
-    assert "default/job-ring" not in shell(home).machine.held
+    assert "default/job-ring" not in shell(home).machine.placed_gangs
 
 
 async def test_a_reservation_says_at_once_where_it_is(home: live.Cluster) -> None:

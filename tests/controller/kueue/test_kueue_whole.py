@@ -45,17 +45,17 @@ async def test_a_workload_is_kept_what_its_pods_then_get(home: live.Cluster) -> 
     await admit(home, "ring", 2)
     entry = await state(home, "ring", "Ready")
     kept = placed(home, "ring")
-    held = shell(home).machine.held["default/job-ring"]
+    held = shell(home).machine.placed_gangs["default/job-ring"]
     assert held.expires == math.inf, "it is kept until the pods come or the quota goes, not for a time"
     [update] = entry["podSetUpdates"]
     assert update["labels"] == {names.GANG: "job-ring"} and "nodeSelector" not in update
     assert update["annotations"][names.DECISION] == held.gang.decision_id != ""
     assert update["annotations"][names.DOMAIN] == f"{held.placement.level} {held.placement.domain}"
-    decisions = shell(home).machine.decisions
+    decisions = shell(home).machine.decision_count
     await come(home, owner, 2)
     where = await home.bound("ring-0", "ring-1")
     assert [where[f"ring-{rank}"] for rank in range(2)] == kept
-    assert shell(home).machine.decisions == decisions, "the reservation was theirs as it was"
+    assert shell(home).machine.decision_count == decisions, "the reservation was theirs as it was"
 
 
 async def test_pods_that_have_to_run_beside_each_other_are_kept_devices_in_one_domain(home: live.Cluster) -> None:
@@ -91,7 +91,7 @@ async def test_the_pods_of_a_training_job_start_together(home: live.Cluster) -> 
         pod["metadata"]["ownerReferences"] = [owner]
         await home.create(pod)
     await home.bound("small-master-0", "small-worker-0")
-    assert shell(home).machine.held["default/gang-pytorchjob-small"].gang.size == 2
+    assert shell(home).machine.placed_gangs["default/gang-pytorchjob-small"].gang.size == 2
 
 
 async def test_a_training_job_that_an_earlier_release_has_started_is_kept_nothing(home: live.Cluster) -> None:
@@ -107,7 +107,7 @@ async def test_a_training_job_that_an_earlier_release_has_started_is_kept_nothin
     await home.create(pod)
     await home.start()
     await home.bound("old-master-0")
-    assert [holding.gang.name for holding in shell(home).machine.held] == ["default/pod-old-master-0"]
+    assert [holding.gang.name for holding in shell(home).machine.placed_gangs] == ["default/pod-old-master-0"]
 
 
 async def test_the_next_leader_keeps_what_was_promised_before_anybody_else_gets_it(home: live.Cluster) -> None:
@@ -122,7 +122,7 @@ async def test_the_next_leader_keeps_what_was_promised_before_anybody_else_gets_
     await admit(home, "asks", 4)
     await home.start(preempt="offer")
     await state(home, "asks", "Retry")
-    assert [holding.gang.name for holding in shell(home).machine.held] == ["default/job-ring"]
+    assert [holding.gang.name for holding in shell(home).machine.placed_gangs] == ["default/job-ring"]
 
 
 async def test_a_gang_keeps_the_priority_of_its_workload(home: live.Cluster) -> None:
@@ -137,7 +137,7 @@ async def test_a_gang_keeps_the_priority_of_its_workload(home: live.Cluster) -> 
         if restarted:
             await home.stop()
             await home.start(preempt="execute")
-        assert shell(home).machine.held["default/job-important"].gang.priority == 1000
+        assert shell(home).machine.placed_gangs["default/job-important"].gang.priority == 1000
     await job(home, "minor", 1, priority=10)
     await admit(home, "minor", 1)
     await state(home, "minor", "Retry")
@@ -264,7 +264,7 @@ async def test_devices_are_kept_elsewhere_when_their_node_closes(home: live.Clus
         return
 
     async def moved() -> bool:
-        return "default/job-train" in shell(home).machine.held and lost not in placed(home, "train")
+        return "default/job-train" in shell(home).machine.placed_gangs and lost not in placed(home, "train")
 
     await home.until(moved)
     await come(home, owner, pods)
@@ -282,7 +282,7 @@ async def test_what_kueue_assigned_is_a_constraint_at_the_check_and_for_the_pods
     await admit(home, "ring", 2, {last: 1, third: 1})
     await state(home, "ring", "Ready")
     assert placed(home, "ring") == [last, third], "Kueue gives ranks to hosts in the order of its list"
-    decisions = shell(home).machine.decisions
+    decisions = shell(home).machine.decision_count
     gate = {"schedulingGates": [{"name": names.GATE}, {"name": "kueue.x-k8s.io/topology"}]}
     await come(home, owner, 2, **gate)
     # Kueue's ungater goes by its own order: the later rank is told first, and its selector differs from the other's.
@@ -302,7 +302,7 @@ async def test_what_kueue_assigned_is_a_constraint_at_the_check_and_for_the_pods
 
         await home.until(ungate)
     assert await home.bound("ring-0", "ring-1") == {f"ring-{index}": host for index, host in hosts.items()}
-    assert not ranked or shell(home).machine.decisions == decisions, "the reservation was theirs as it was"
+    assert not ranked or shell(home).machine.decision_count == decisions, "the reservation was theirs as it was"
 
 
 @pytest.mark.parametrize("level", [HOST, "muster.dev/rack"])
@@ -386,10 +386,10 @@ async def test_a_flavour_of_kueue_is_planned_on_its_own_nodes(home: live.Cluster
     await admit(home, "one", 1, flavor="pool")
     await state(home, "one", "Ready")
     assert placed(home, "one") == [last]
-    decisions = shell(home).machine.decisions
+    decisions = shell(home).machine.decision_count
     await come(home, owner, 1, nodeSelector={"pool": "ml"}, tolerations=tolerations)
     assert await home.bound("one-0") == {"one-0": last}
-    assert shell(home).machine.decisions == decisions, "the reservation was theirs as it was"
+    assert shell(home).machine.decision_count == decisions, "the reservation was theirs as it was"
 
 
 @pytest.mark.parametrize("end", ["deleted", "evicted"])
@@ -467,7 +467,7 @@ async def test_a_job_without_devices_is_admitted_and_nothing_is_kept_for_it(home
     await job(home, "prepare", 2, resourceClaims=[])
     await admit(home, "prepare", 2)
     assert "no devices" in (await state(home, "prepare", "Ready"))["message"]
-    assert not shell(home).machine.held
+    assert not shell(home).machine.placed_gangs
 
 
 async def test_devices_are_kept_for_the_stage_that_needs_them(home: live.Cluster) -> None:
@@ -496,7 +496,7 @@ async def test_devices_are_kept_for_the_stage_that_needs_them(home: live.Cluster
     await home.api.patch(workload_path("ring"), change, client.MERGE)
     await admit(home, "ring", 2)
     await state(home, "ring", "Ready")
-    [holding] = shell(home).machine.held
+    [holding] = shell(home).machine.placed_gangs
     assert (holding.gang.name, holding.gang.size) == ("default/jobset-ring.train", 2)
 
 
@@ -623,6 +623,6 @@ async def test_what_the_api_server_adds_to_pods_is_kept_for_them_too(
     await job(home, "kata", 2, containers=containers, runtimeClassName="kata")
     await admit(home, "kata", 2)
     await state(home, "kata", "Ready")
-    request = shell(home).machine.held["default/job-kata"].gang.roles[0].request
+    request = shell(home).machine.placed_gangs["default/job-kata"].gang.roles[0].request
     cpu = int((container.get("requests") or container.get("limits") or {"cpu": "60"})["cpu"])
     assert (request.cpu_milli, request.memory_mib) == ((cpu + 10) * 1000, 3 * 1024)

@@ -213,7 +213,7 @@ async def test_nor_when_its_pods_have_ended_at_once_and_the_next_ones_are_not_th
     if end == "failed before the eviction":
         await home.api.patch(f"{pod}/status", failed)
         await until(lambda: getattr(shell(home).tracked["default/lws-first-0"].phase, "since", None) is not None)
-        assert "default/lws-first-0" in shell(home).machine.held
+        assert "default/lws-first-0" in shell(home).machine.placed_gangs
     evicted = {"conditions": [{"type": "Evicted", "status": "True"}], "admission": None}
     await home.api.patch(workload_path("first", "status"), {"status": evicted})
     await until(lambda: "Evicted" in shell(home).cache.store[kueue.WORKLOADS]["default", "job-first"].true)
@@ -221,7 +221,7 @@ async def test_nor_when_its_pods_have_ended_at_once_and_the_next_ones_are_not_th
         await home.api.patch(f"{pod}/status", failed)
     else:
         await home.api.delete(pod, grace_s=0)
-    await until(lambda: not shell(home).machine.held)
+    await until(lambda: not shell(home).machine.placed_gangs)
     await job(home, "ring", 4)
     await admit(home, "ring", 4)
     await state(home, "ring", "Ready")
@@ -249,7 +249,7 @@ async def test_a_leader_gets_the_node_that_was_kept_for_it(home: live.Cluster) -
         assert entry["message"].endswith("; 1 more pod will follow")
         [update] = entry["podSetUpdates"]
         assert names.DOMAIN not in update["annotations"]  # the workers would get the leader's node as their domain
-    [grant] = shell(home).machine.held["default/lws-first-1"].placement.grants
+    [grant] = shell(home).machine.placed_gangs["default/lws-first-1"].placement.grants
     leader = member(
         "first-1",
         owner,

@@ -53,7 +53,7 @@ async def test_launcher_and_workers_start_together_whoever_comes_last(home: live
         assert await home.claims() == {}
         await make(home, owner, update, name)
     await home.bound("launcher", *WORKERS)
-    gang = shell(home).machine.held["default/gang-mpijob-m"].gang
+    gang = shell(home).machine.placed_gangs["default/gang-mpijob-m"].gang
     assert (gang.size, gang.minimum) == (4, 4), "no pod of it may be given up"
 
 
@@ -131,7 +131,7 @@ async def test_workers_that_name_their_own_gang_do_not_wait_for_what_is_kept_for
     await home.api.patch(workload_path("m"), {"spec": {"podSets": podsets}}, client.MERGE)
     await admit(home, "m", 1)
     _, worker = (await state(home, "m", "Ready"))["podSetUpdates"]
-    assert [holding.gang.name for holding in shell(home).machine.held] == [f"default/{kept}"]
+    assert [holding.gang.name for holding in shell(home).machine.placed_gangs] == [f"default/{kept}"]
     await make(home, owner, worker | {"annotations": worker["annotations"] | own}, *WORKERS)
     await asyncio.sleep(patience.REPORT_S)
     assert set(await home.claims()) == set(WORKERS)
@@ -145,4 +145,4 @@ async def test_nothing_is_kept_for_a_job_of_a_jobset_that_is_queued_by_itself(ho
     await home.api.patch(workload_path("s-w-0"), {"spec": {"podSets": podsets}}, client.MERGE)
     await admit(home, "s-w-0", 2)
     assert "are placed when they are created" in (await state(home, "s-w-0", "Ready"))["message"]
-    assert not len(shell(home).machine.held)
+    assert not len(shell(home).machine.placed_gangs)

@@ -148,7 +148,7 @@ async def test_pods_with_alternatives_start_on_their_assigned_hosts(home: live.C
     await fake_kueue.state(home, "ring", "Ready")
     await come_to(home, owner, hosts, resourceClaims=claims)
     assert await home.bound("ring-0", "ring-1") == {"ring-0": hosts[0], "ring-1": hosts[1]}
-    held = fake_kueue.shell(home).machine.held
+    held = fake_kueue.shell(home).machine.placed_gangs
     assert len(held[RING].gang.roles) == 1
     await ends_slowly(home, 2, "the leader")
     assert len(held[RING].gang.roles) == 1
@@ -164,8 +164,8 @@ async def test_a_pod_that_is_made_with_a_node_waits_for_what_suits_it_there(home
     pod["spec"]["nodeName"] = (await home.bound("other"))["other"]
     await home.create(pod)
     machine, key = fake_kueue.shell(home).machine, "default/pod-fixed"
-    await until(lambda: machine.knows(key))
-    assert key not in machine.held
+    await until(lambda: machine.is_tracking_gang(key))
+    assert key not in machine.placed_gangs
 
 
 async def test_the_flavour_holds_for_each_alternative_of_a_claim(home: live.Cluster) -> None:

@@ -54,8 +54,8 @@ def test_each_field_of_the_policy(preemption, borrows, victim, priority, allowed
     own = gangs.QueueAdmission("a", queue.cohort, queue.policy, borrows)
     theirs = victim and gangs.QueueAdmission(*victim[:2], borrows=victim[2])
     other = gangs.single("victim", pod, priority=priority, admitted_by=theirs)
-    assert kueue_policies.allows(gangs.single("new", pod, priority=5, admitted_by=own), other) is allowed
-    assert kueue_policies.allows(gangs.single("outside", pod, priority=5), other)
+    assert kueue_policies.allows_preemption(gangs.single("new", pod, priority=5, admitted_by=own), other) is allowed
+    assert kueue_policies.allows_preemption(gangs.single("outside", pod, priority=5), other)
 
 
 async def create_queue(home, name, preemption=None, gpus=64):
@@ -181,13 +181,13 @@ async def test_a_running_gang_stops_borrowing_when_earlier_pods_have_succeeded(h
     await admit(home, "earlier", "a", 1)
     await submit(home, "low", "a", 4)
     machine = fake_kueue.shell(home).machine
-    before = machine.held["default/job-low"]
+    before = machine.placed_gangs["default/job-low"]
     assert before.gang.admitted_by.borrows
     done = {"status": {"reclaimablePods": [{"name": "main", "count": 1}]}}
     await home.api.patch(fake_kueue.workload_path("earlier", "status"), done, client.MERGE)
     await submit(home, "high", "b", 4, 1000)
     assert await running(home) == {"low"}
-    assert machine.held["default/job-low"].decision == before.decision
+    assert machine.placed_gangs["default/job-low"].decision == before.decision
 
 
 @pytest.mark.slow

@@ -72,7 +72,7 @@ async def test_a_gang_follows_the_priority_of_its_workload(home: live.Cluster) -
     loop = fake_kueue.shell(home)
     for priority in (5, 1000):  # the first may come with the last change of a pod
         await home.api.patch(fake_kueue.workload_path("ring"), {"spec": {"priority": priority}})
-        await until(lambda priority=priority: loop.machine.held["default/job-ring"].gang.priority == priority)
+        await until(lambda priority=priority: loop.machine.placed_gangs["default/job-ring"].gang.priority == priority)
 
 
 async def test_a_job_that_has_grown_follows_the_priority_of_its_present_workload(home: live.Cluster) -> None:
@@ -84,7 +84,7 @@ async def test_a_job_that_has_grown_follows_the_priority_of_its_present_workload
     ended = {"conditions": [{"type": "Finished", "status": "True"}]}
     await home.api.patch(fake_kueue.workload_path("ring", "status"), {"status": ended})
     await home.api.patch(fake_kueue.workload_path("next"), {"spec": {"priority": 7}})
-    await until(lambda: fake_kueue.shell(home).machine.held["default/job-ring"].gang.priority == 7)
+    await until(lambda: fake_kueue.shell(home).machine.placed_gangs["default/job-ring"].gang.priority == 7)
 
 
 @pytest.mark.parametrize("preempt", ["offer", "execute"])
@@ -144,12 +144,12 @@ async def test_a_run_that_was_suspended_says_nothing_of_later_ones(home: live.Cl
     await home.start()
     await runs(home, "ring", 1)
     machine = fake_kueue.shell(home).machine
-    gang = machine.held["default/job-ring"].gang
+    gang = machine.placed_gangs["default/job-ring"].gang
     await home.api.patch(JOB, {"spec": {"suspend": True}})
     await until(lambda: fake_kueue.shell(home).tracked[gang.name].workload.gang is None)
     await home.api.delete(paths.of("v1", "pods", "default", "ring-0"), grace_s=0)
     await fake_kueue.forgotten(home, "ring")
-    assert machine.runs.expected_s(gang) is None
+    assert machine.run_time_history.estimate_total_run_time_s(gang) is None
 
 
 async def test_the_next_leader_requeues_the_workload_of_a_gang_that_it_evicts(home: live.Cluster) -> None:

@@ -55,7 +55,7 @@ def test_a_new_gang_is_submitted_and_the_step_leaves_the_machine_alone(ctx):
     advice, decide = starting_gangs.step_new(ctx, gang, 5.0)
     assert advice == Report(gang, Topic.UNREAD_ANNOTATIONS)
     assert isinstance(decide.event, events.GangSubmitted) and decide.event.gang == ASKED
-    assert not ctx.machine.knows(gang.key)
+    assert not ctx.machine.is_tracking_gang(gang.key)
 
 
 def test_an_incomplete_gang_is_reported_when_its_timer_runs_out(ctx):

@@ -27,10 +27,17 @@ def full_cluster(cpu, resumable=False):
 def examine_victims(machine):
     """Return the waiting gangs whose explanations look at the running ones."""
     found, cache = [], caches.ClusterCache(mock.Mock())
-    for name in machine.queue.names():
+    for name in machine.queue.gang_names_in_order():
         with (
-            mock.patch.object(rights.Rights, "over", autospec=True, side_effect=rights.Rights.over) as over,
-            mock.patch.object(longer_jobs, "yielding_times", wraps=longer_jobs.yielding_times) as yielding,
+            mock.patch.object(
+                rights.PreemptionRights,
+                "find_right_to_preempt",
+                autospec=True,
+                side_effect=rights.PreemptionRights.find_right_to_preempt,
+            ) as over,
+            mock.patch.object(
+                longer_jobs, "find_preemptible_times_by_job", wraps=longer_jobs.find_preemptible_times_by_job
+            ) as yielding,
         ):
             assert "GPU" in statuses.message(machine, cache, name)
         found += [name] * (over.called or yielding.called)
@@ -41,9 +48,9 @@ def examine_victims(machine):
 @pytest.mark.parametrize("resumable", [False, True])
 def test_victims_are_examined_only_for_the_first_gangs_of_each_tenant(monkeypatch, resumable):
     machine = full_cluster(cpu=int(Teams.of().machine.snapshot.cpu_free.min()) // 4, resumable=resumable)
-    assert examine_victims(machine) == machine.queue.names()
+    assert examine_victims(machine) == machine.queue.gang_names_in_order()
     monkeypatch.setattr(waits, "FEW_RUNNING", 10)
-    assert examine_victims(machine) == machine.queue.names()[: 2 * waits.FIRST]
+    assert examine_victims(machine) == machine.queue.gang_names_in_order()[: 2 * waits.FIRST]
 
 
 @pytest.mark.regression

@@ -120,7 +120,7 @@ async def test_a_mark_that_comes_late_takes_the_whole_gang(home: live.Cluster) -
 
 async def running(home: live.Cluster) -> bool:
     assert home.scheduler and home.scheduler.loop
-    return "default/gang-train" in home.scheduler.loop.machine.held
+    return "default/gang-train" in home.scheduler.loop.machine.placed_gangs
 
 
 async def test_marks_of_others_are_left_alone(home: live.Cluster) -> None:

@@ -26,14 +26,14 @@ def scattered(neighbours_s: float = LASTS_S, **settings: Any) -> decision_machin
     machine = decision_machine.Machine(scoring, config, bandwidths.Tiers((("cluster", 40_000),)))
     for number in range(6):
         machine.handle(events.GangSubmitted(gang(f"s{number}", 1, expected_s=neighbours_s)), 0)
-    racks = {machine.held[f"s{number}"].placement.domain[:2]: f"s{number}" for number in range(6)}
+    racks = {machine.placed_gangs[f"s{number}"].placement.domain[:2]: f"s{number}" for number in range(6)}
     for name in racks.values():
         machine.handle(events.GangFinished(name), 0)
     return machine
 
 
 def neighbour(machine: decision_machine.Machine) -> str:
-    return next(iter(machine.held)).gang.name
+    return next(iter(machine.placed_gangs)).gang.name
 
 
 @pytest.mark.parametrize("mode", ["skip", "quick"])
@@ -58,7 +58,7 @@ def test_it_starts_anywhere_once_it_is_due() -> None:
     machine = scattered(mode="quick", patience_s=4000.0)
     machine.handle(events.GangSubmitted(PAIR), 1)
     due = 4001
-    assert machine.next_tick() == due and not machine.handle(events.Tick(), due - 1)
+    assert machine.next_timer_at() == due and not machine.handle(events.Tick(), due - 1)
     [start] = machine.handle(events.Tick(), due)
     assert isinstance(start, effects.Start) and start.placement.level != "rack"
 
@@ -67,7 +67,7 @@ def test_its_reason_stays_true_when_others_take_what_it_does_not_need() -> None:
     machine = scattered()
     machine.handle(events.GangSubmitted(PAIR), 1)
     [start] = machine.handle(events.GangSubmitted(gang("processors", 1, gpus=0)), 2)
-    why = machine.why("pair")
+    why = machine.wait_reason("pair")
     assert isinstance(start, effects.Start) and why is not None and why.reason is reasons.Reason.SLOW
 
 
@@ -79,7 +79,7 @@ def test_it_starts_at_once_where_no_better_place_should_get_free_until_it_is_due
 @pytest.mark.parametrize(("own_s", "neighbours_s"), [(0.0, LASTS_S), (10 * LASTS_S, 0.0)], ids=["own", "neighbours"])
 def test_it_starts_at_once_where_nothing_tells_how_long_gangs_run(own_s: float, neighbours_s: float) -> None:
     machine = scattered(neighbours_s=neighbours_s)
-    machine.runs = run_times.RunTimes()
+    machine.run_time_history = run_times.RunTimes()
     answer = machine.handle(events.GangSubmitted(gang("pair", 2, expected_s=own_s)), 1)
     assert isinstance(answer[0], effects.Start)
 

@@ -53,11 +53,13 @@ def busy(data: strategies.DataObject, **config: Any) -> decision_machine.Machine
             )
         )
         machine.handle(event, step * 3.0)
-        held = list(machine.held)  # asked in each state: what was read before must not be out of date
+        held = list(machine.placed_gangs)  # asked in each state: what was read before must not be out of date
         assert list(expected_ends.estimate_end_times(machine, held)) == [
-            gang_times.expected_end(machine, each) for each in held
+            gang_times.estimate_end_time(machine, each) for each in held
         ]
-        assert len(machine.read_holdings.table.rows) <= len(held) + len(held) / 8, "gangs that are gone are forgotten"
+        assert len(machine.placed_gang_table_cache.table.rows) <= len(held) + len(held) / 8, (
+            "gangs that are gone are forgotten"
+        )
     return machine
 
 
@@ -68,7 +70,12 @@ def one_by_one(machine: decision_machine.Machine, asked: gangs.Gang, number: int
         answer = trial.handle(events.GangSubmitted(replace(asked, name=f"more-{copy}")), machine.now)
     [refusal] = [each.rejection for each in answer if isinstance(each, effects.Wait | effects.Reject)]
     future = futures.QueueSimulation(
-        trial, lambda gang, ran_s: math.inf if gang.name.startswith("more") else machine.runs.expected_s(gang, ran_s)
+        trial,
+        lambda gang, ran_s: (
+            math.inf
+            if gang.name.startswith("more")
+            else machine.run_time_history.estimate_total_run_time_s(gang, ran_s)
+        ),
     )
     time = next((time for time, name in future.simulate_gang_starts() if name == f"more-{number}"), math.inf)
     return replace(refusal, gang=asked.name), time - machine.now
@@ -80,13 +87,13 @@ def test_as_many_start_as_were_counted_and_not_one_more(data: strategies.DataObj
     machine = busy(data)
     (pods, gpus), level = data.draw(SIZES), data.draw(LEVELS)
     asked = gang("more", pods, gpus, level, expected_s=data.draw(strategies.sampled_from((0.0, 10.0))))
-    held, waiting = [each.gang.name for each in machine.held], list(machine.queue.waiting)
+    held, waiting = [each.gang.name for each in machine.placed_gangs], list(machine.queue.waiting)
     counted = capacities.forecast_capacity_for_copies(machine, asked, 50)
     assert capacities.count_copies_startable_now(machine, asked, 50) == counted.now
     assert capacities.forecast_capacity_for_copies(machine, asked, 1).now == min(1, counted.now)
     assert (counted.refusal, counted.wait_s) == one_by_one(machine, asked, counted.now)
     machine.check_invariants()
-    assert [each.gang.name for each in machine.held] == held and list(machine.queue.waiting) == waiting
+    assert [each.gang.name for each in machine.placed_gangs] == held and list(machine.queue.waiting) == waiting
     for number in range(counted.now):
         assert f"more-{number}" in starts(machine.handle(events.GangSubmitted(replica(number, asked)), machine.now))
     assert not starts(machine.handle(events.GangSubmitted(replica(99, asked)), machine.now))
@@ -106,7 +113,7 @@ def test_those_that_are_reported_to_leave_do_and_without_those_that_could_the_ne
     )
     (pods, gpus), level = data.draw(SIZES), data.draw(LEVELS)
     asked = gang("more", pods, gpus, level, priority=1)
-    before = {holding.gang.name for holding in machine.held}
+    before = {holding.gang.name for holding in machine.placed_gangs}
     counted = capacities.forecast_capacity_for_copies(machine, asked, 50)
     evicted = set()
     for number in range(counted.now):
@@ -115,7 +122,7 @@ def test_those_that_are_reported_to_leave_do_and_without_those_that_could_the_ne
         evicted |= {effect.gang.name for effect in answer if isinstance(effect, effects.Evict)}
     assert evicted & before == set(counted.evicted) and bool(evicted) <= executes
     if counted.without:
-        gone = [victim_search.Running(asked, machine.held[name].placement.grants) for name in counted.without]
+        gone = [victim_search.Running(asked, machine.placed_gangs[name].placement.grants) for name in counted.without]
         fits = engine.fits(victim_search.without(machine.snapshot, gone), asked, machine.scoring)
         assert fits and not executes
         lacks_quota = counted.refusal is not None and counted.refusal.reason is reasons.Reason.QUOTA
@@ -179,4 +186,4 @@ def test_who_would_have_to_leave_is_part_of_the_answer() -> None:
             machine.handle(events.GangSubmitted(gang(name, 3, priority=priority)), 0)
         counted = capacities.forecast_capacity_for_copies(machine, gang("more", 1, priority=5), 9)
         assert (counted.now, counted.evicted, counted.without) == (now, evicted, without)
-        assert "weak" in machine.held, "nothing is done"
+        assert "weak" in machine.placed_gangs, "nothing is done"

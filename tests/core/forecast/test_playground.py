@@ -84,7 +84,7 @@ def test_no_start_is_expected_behind_a_job_of_a_team_without_history():
     playground.handle(events.GangCancelled("notebook"), 60)
     for name, expected_s in (("first", 0.0), ("second", 600.0)):
         playground.handle(events.GangSubmitted(job(name, "notebooks", 1, expected_s)), 60)
-    assert "first" in playground.machine.held and "second" not in playground.expected(75)
+    assert "first" in playground.machine.placed_gangs and "second" not in playground.expected(75)
 
 
 def test_an_expected_start_does_not_jump_with_the_load_of_the_machine(monkeypatch):

@@ -30,7 +30,7 @@ def test_who_ends_soon_goes_first_whatever_came_first():
     several = [gang(f"h{hours}", 6, expected_s=hours * HOUR) for hours in (5, 1, 3)]
     submit(machine, 1, *several, gang("urgent", 6, expected_s=9 * HOUR, priority=1))
     order, now = ["all"], 10.0
-    while order[-1] in machine.held:
+    while order[-1] in machine.placed_gangs:
         order += starts(machine.handle(events.GangFinished(order[-1]), now))
         now += 1
     assert order == ["all", "urgent", "h1", "h3", "h5"]
@@ -53,7 +53,7 @@ def test_nobody_who_comes_after_a_gang_was_due_goes_before_it():
     submit(machine, 0, gang("long", 6, expected_s=2 * HOUR))
     submit(machine, HOUR, gang("soon", 6, expected_s=60.0))
     submit(machine, 48 * HOUR, gang("late", 6, expected_s=60.0))
-    assert [entry.gang.name for entry in machine.queue.in_order()] == ["soon", "long", "late"]
+    assert [entry.gang.name for entry in machine.queue.entries_in_order()] == ["soon", "long", "late"]
 
 
 def test_an_evicted_gang_keeps_its_place():
@@ -61,7 +61,7 @@ def test_an_evicted_gang_keeps_its_place():
     submit(machine, 0, gang("first", 6, expected_s=HOUR))
     submit(machine, HOUR, gang("second", 6, expected_s=HOUR))
     machine.handle(events.NodeFailed("r0n0"), 2 * HOUR)
-    assert [entry.gang.name for entry in machine.queue.in_order()] == ["first", "second"]
+    assert [entry.gang.name for entry in machine.queue.entries_in_order()] == ["first", "second"]
 
 
 def large_gang_starts_after(mode: str) -> float:
@@ -75,7 +75,7 @@ def large_gang_starts_after(mode: str) -> float:
             ends |= dict.fromkeys(starts(machine.handle(events.GangFinished(name), now)), now + 100)
         if step == 20:
             machine.handle(events.GangSubmitted(gang("large", 3, required="rack", expected_s=120.0)), now)
-        if "large" in machine.held:
+        if "large" in machine.placed_gangs:
             return now - 300
         ends |= dict.fromkeys(submit(machine, now, gang(f"s{step}", 1, expected_s=100.0)), now + 100)
         machine.check_invariants()
@@ -84,7 +84,7 @@ def large_gang_starts_after(mode: str) -> float:
 
 def test_a_large_gang_starts_under_an_endless_stream_of_small_ones():
     assert large_gang_starts_after("skip") == float("inf")
-    due = deadlines.deadline(0, gang("large", 3), 120)
+    due = deadlines.starvation_deadline(0, gang("large", 3), 120)
     assert large_gang_starts_after("quick") <= due + 100 + 15, "the last of the small ones has to end"
 
 
@@ -95,9 +95,9 @@ def test_small_gangs_run_on_the_nodes_of_a_large_one_while_they_end_in_time():
     machine.handle(events.GangFinished("s0"), 1000)
     machine.handle(events.GangFinished("s1"), 2000)
     assert (
-        machine.reservations.starving
-        and machine.reservations.starving[0].owner.name == "large"
-        and machine.reservations.starving[0].needed_at == 6000
+        machine.reservations.of_starving_gangs
+        and machine.reservations.of_starving_gangs[0].owner.name == "large"
+        and machine.reservations.of_starving_gangs[0].needed_at == 6000
     )
     assert submit(machine, 2001, gang("long", 1, expected_s=5000.0), gang("short", 1, expected_s=3000.0)) == []
     assert submit(machine, 2001, gang("shorter", 1, expected_s=2000.0)) == ["shorter"]
@@ -116,11 +116,11 @@ def test_who_asks_hears_of_no_nodes_that_are_kept_no_more():
     machine = core(mode="quick")
     submit(machine, 0, gang("runs", 5, expected_s=9 * HOUR), gang("due", 6, 3, expected_s=10.0))
     submit(machine, HOUR, gang("waits", 2, expected_s=90 * HOUR))
-    [free] = set(NAMES) - set(nodes_of(machine.held["runs"].placement, machine))
+    [free] = set(NAMES) - set(nodes_of(machine.placed_gangs["runs"].placement, machine))
     machine.handle(events.DeviceFailed(free, 0), HOUR + 1)
-    before = machine.why("waits")
+    before = machine.wait_reason("waits")
     machine.handle(events.GangCancelled("due"), HOUR + 2)
-    after = machine.why("waits")
+    after = machine.wait_reason("waits")
     assert before is not None and "excluded: " in refusal_messages.detail(before)
     assert after is not None and "excluded: " not in refusal_messages.detail(after)
 
@@ -129,7 +129,7 @@ def test_a_waiting_gang_reports_what_is_kept_for_it():
     machine = core(mode="quick")
     submit(machine, 0, gang("all", 6, expected_s=10 * HOUR), gang("large", 6, expected_s=15 * 60.0))
     submit(machine, 6 * HOUR, gang("next", 1))
-    large, late = machine.why("large"), machine.why("next")
+    large, late = machine.wait_reason("large"), machine.wait_reason("next")
     kept = "reserved for it as they become free: r0n0, r0n1, r0n2, r1n0 and 2 more"
     assert large is not None and refusal_messages.detail(large).endswith(kept)
     assert late is not None and "run" not in refusal_messages.detail(late) + refusal_messages.detail(large), (
@@ -139,18 +139,25 @@ def test_a_waiting_gang_reports_what_is_kept_for_it():
 
 def test_a_gang_is_due_later_the_longer_it_runs_and_within_two_weeks():
     longest = 14 * 24 * HOUR
-    assert deadlines.deadline(100, gang("g", 1, 1), 50) == 1300
-    assert deadlines.deadline(100, gang("g", 4, 4), 50) == 1300
-    assert deadlines.deadline(7, gang("g", 1, 1), 1e9) == deadlines.deadline(7, gang("g", 64, 4), 1e9) == 7 + longest
+    assert deadlines.starvation_deadline(100, gang("g", 1, 1), 50) == 1300
+    assert deadlines.starvation_deadline(100, gang("g", 4, 4), 50) == 1300
+    assert (
+        deadlines.starvation_deadline(7, gang("g", 1, 1), 1e9)
+        == deadlines.starvation_deadline(7, gang("g", 64, 4), 1e9)
+        == 7 + longest
+    )
 
 
 def test_without_a_run_time_of_its_own_the_deadline_grows_with_the_size():
     hours = [
-        deadlines.deadline(0, gang("g", *size), None) / HOUR for size in ((1, 0), (1, 1), (1, 4), (64, 1), (64, 4))
+        deadlines.starvation_deadline(0, gang("g", *size), None) / HOUR
+        for size in ((1, 0), (1, 1), (1, 4), (64, 1), (64, 4))
     ]
     assert hours == [24, 24, 96, 14 * 24, 14 * 24]
-    assert deadlines.deadline(0, gang("replica", 4, 4, serves=True), None) == 24 * HOUR
-    assert deadlines.deadline(0, gang("g", 8), None, queue_config.QueueConfig("quick", patience_s=HOUR)) == HOUR
+    assert deadlines.starvation_deadline(0, gang("replica", 4, 4, serves=True), None) == 24 * HOUR
+    assert (
+        deadlines.starvation_deadline(0, gang("g", 8), None, queue_config.QueueConfig("quick", patience_s=HOUR)) == HOUR
+    )
 
 
 def test_before_anything_is_learned_small_gangs_go_first_and_equal_ones_keep_their_order():
@@ -158,7 +165,7 @@ def test_before_anything_is_learned_small_gangs_go_first_and_equal_ones_keep_the
     submit(machine, 0, *(gang(f"runs-{number}", 1) for number in range(6)))
     submit(machine, 5 * HOUR, gang("large", 2), gang("first", 1))
     submit(machine, machine.now, gang("second", 1), gang("small", 1, 1))
-    assert [entry.gang.name for entry in machine.queue.in_order()] == ["small", "first", "second", "large"]
+    assert [entry.gang.name for entry in machine.queue.entries_in_order()] == ["small", "first", "second", "large"]
 
 
 def test_a_gang_keeps_the_place_that_its_size_gave_it_when_its_template_becomes_known():
@@ -190,11 +197,11 @@ def test_lower_priorities_overtake_an_undeclared_gang_for_hours_and_only_its_equ
 def test_nodes_that_are_reserved_against_lower_priorities_close_to_equals_at_the_later_deadline():
     machine = core(mode="quick", preempt=False)
     submit(machine, 0, gang("runs", 3, expected_s=500 * HOUR), gang("large", 4, priority=1))
-    assert machine.ages_at(0) == 336 * HOUR
+    assert machine.next_queue_aging_time(0) == 336 * HOUR
     submit(machine, 1, gang("low", 6, expected_s=900 * HOUR))
-    assert machine.ages_at(1) == 4 * HOUR
+    assert machine.next_queue_aging_time(1) == 4 * HOUR
     machine.handle(events.QueueAged(), 4 * HOUR)
-    assert machine.reservations.starving[0].owner.name == "large"
+    assert machine.reservations.of_starving_gangs[0].owner.name == "large"
     equal = gang("equal", 3, priority=1, expected_s=900 * HOUR)
     assert submit(machine.copy(), 5 * HOUR, equal) == ["equal"]
     assert submit(machine, 337 * HOUR, equal) == []
@@ -220,7 +227,7 @@ def test_an_elastic_gang_borrows_nothing_while_owners_wait():
     submit(machine, 0, gang("all", 6, tenant="a"))
     submit(machine, 1, gang("elastic", 6, tenant="a", min_member=1, expected_s=60.0), gang("b", 2, tenant="b"))
     assert starts(machine.handle(events.GangFinished("all"), 2)) == ["elastic", "b"]
-    assert len(machine.held["elastic"].placement.grants) == 3
+    assert len(machine.placed_gangs["elastic"].placement.grants) == 3
 
 
 def test_nobody_starts_on_borrowed_devices_only_to_leave_at_once():
@@ -236,10 +243,10 @@ def test_nodes_are_kept_for_an_owner_before_those_who_borrow():
     runs = submit(machine, 0, *(gang(f"a{number}", 1, tenant="a", expected_s=3 * HOUR) for number in range(60)))
     submit(machine, 1, gang("large", 3, tenant="b", expected_s=HOUR, required="rack"))
     now = 0.0
-    while "large" not in machine.held:
+    while "large" not in machine.placed_gangs:
         now += HOUR / 2
         runs += starts(machine.handle(events.GangFinished(runs.pop(0)), now))
-    assert now <= deadlines.deadline(0, gang("large", 3), HOUR) + 3 * HOUR
+    assert now <= deadlines.starvation_deadline(0, gang("large", 3), HOUR) + 3 * HOUR
 
 
 @pytest.mark.parametrize("mode", ["skip", "quick"])
@@ -249,7 +256,7 @@ def test_nodes_are_kept_for_nobody_who_cannot_start_there(mode: str, lost: event
     machine = core(mode=mode, patience_s=10.0)
     submit(machine, 0, gang("runs", 1, expected_s=9 * HOUR), gang("large", 6, expected_s=HOUR))
     assert submit(machine, 20, gang("late", 1, expected_s=90 * HOUR)) == []
-    assert machine.reservations.starving and len(machine.reservations.starving[0].nodes) == 6
+    assert machine.reservations.of_starving_gangs and len(machine.reservations.of_starving_gangs[0].nodes) == 6
     began = starts(machine.handle(lost, 30)) + submit(machine, 40, gang("later", 1, expected_s=90 * HOUR))
     began += starts(machine.handle(events.GangFinished("runs"), 50)) + submit(machine, 60, gang("last", 1))
     assert began == ["late", "later", "last"]
@@ -289,11 +296,11 @@ def test_nobody_uses_up_the_quota_for_which_a_gang_of_its_tenant_is_due(
         for name in started:
             came, own = known[name]
             running = {other: (end, pods) for other, (end, pods) in running.items() if end > time}
-            for earlier, other in [known[entry.gang.name] for entry in machine.queue.in_order()]:
+            for earlier, other in [known[entry.gang.name] for entry in machine.queue.entries_in_order()]:
                 due = earlier + patience_s
                 if mode == "quick":
-                    due = deadlines.deadline(earlier, other, other.expected_s, machine.config)
-                    came = deadlines.deadline(known[name][0], own, own.expected_s, machine.config)
+                    due = deadlines.starvation_deadline(earlier, other, other.expected_s, machine.config)
+                    came = deadlines.starvation_deadline(known[name][0], own, own.expected_s, machine.config)
                 if due > time or (due if mode == "quick" else earlier, int(other.name[1:])) >= (came, int(name[1:])):
                     continue
                 used = sum(pods for _, pods in running.values())
@@ -309,10 +316,10 @@ def test_nobody_uses_up_the_quota_for_which_a_gang_of_its_tenant_is_due(
 
 def first_start(machine: decision_machine.Machine, name: str, small: gangs.Gang) -> int:
     """Let a new small gang come each hour as one ends; return after how many hours a gang starts that waits."""
-    runs = [holding.gang.name for holding in machine.held if holding.gang.tenant == small.tenant]
+    runs = [holding.gang.name for holding in machine.placed_gangs if holding.gang.tenant == small.tenant]
     for hour in range(1, 60):
         runs += starts(machine.handle(events.GangFinished(runs.pop(0)), hour * HOUR)) if runs else []
-        if name in machine.held:
+        if name in machine.placed_gangs:
             return hour
         runs += submit(machine, hour * HOUR + 1, replace(small, name=f"s{hour}"))
         machine.check_invariants()
@@ -344,7 +351,7 @@ def test_other_tenants_use_what_is_kept_and_all_are_told_why_they_wait():
     submit(machine, 0, gang("a1", 1, tenant="ml", expected_s=9 * HOUR), gang("big", 2, tenant="ml", expected_s=HOUR))
     late = gang("late", 1, tenant="ml", expected_s=20 * HOUR)
     assert submit(machine, 20, late, gang("web", 5, tenant="web", expected_s=20 * HOUR)) == ["web"]
-    big, behind = machine.why("big"), machine.why("late")
+    big, behind = machine.wait_reason("big"), machine.wait_reason("late")
     assert (
         big is not None
         and "requests 8 more; quota that becomes free is reserved for this workload" in refusal_messages.detail(big)

@@ -42,11 +42,11 @@ def test_who_waits_starts_when_gangs_like_those_that_run_have_ended() -> None:
         home.ran(gang(f"old-{number}", 6), number * 2 * HOUR, HOUR)
     home.handle(events.GangSubmitted(gang("runs", 6)), 20 * HOUR)
     home.handle(events.GangSubmitted(gang("next", 6)), 20.5 * HOUR)
-    held, waiting = len(home.machine.held), list(home.machine.queue.waiting)
+    held, waiting = len(home.machine.placed_gangs), list(home.machine.queue.waiting)
     start = home.expected()["next"]
     assert 20.5 * HOUR < start.earliest < 21 * HOUR < start.latest and abs(start.median - 21 * HOUR) < 60
     assert start.format_for_users(20.5 * HOUR).startswith("starts in about 30 min (80 % chance that it starts in ")
-    assert (len(home.machine.held), list(home.machine.queue.waiting)) == (held, waiting), "nothing is changed"
+    assert (len(home.machine.placed_gangs), list(home.machine.queue.waiting)) == (held, waiting), "nothing is changed"
     assert home.expected()["next"] == start, "and the same is said again"
 
 

@@ -46,8 +46,8 @@ class Stream(NamedTuple):
 def fits(cluster: Cluster, gang: gangs.Gang, without: Collection[str] = (), ended: Iterable[str] = ()) -> bool:
     """Return whether the engine alone places a gang with its followers, without some nodes, once some gangs have ended."""
     core, free = cluster.core, cluster.core.snapshot.copy()
-    bulk.release_all(free, [grant for name in ended for grant in core.held[name].placement.grants])
-    whole = followed_gangs.with_followers(gangs.closed_to(gang, without), free.topology)
+    bulk.release_all(free, [grant for name in ended for grant in core.placed_gangs[name].placement.grants])
+    whole = followed_gangs.add_all_future_followers(gangs.closed_to(gang, without), free.topology)
     return isinstance(engine.place(free, whole, core.scoring, core.tiers), placements.Placement)
 
 
@@ -56,7 +56,7 @@ def check_explained(cluster: Cluster, gang: gangs.Gang) -> None:
     core, book = cluster.core, cluster.book
     if book.over_quota(gang) or not fits(cluster, gang):
         return
-    why = core.why(gang.name)
+    why = core.wait_reason(gang.name)
     against = [each for each in core.reservations if reservation_model.may_exclude(book, each, gang)]
     if owner := why.fact("BehindQuota", "gang"):
         assert book.has_quotas and owner in {each.owner.name for each in against}, f"S13 quota: {why}"
@@ -118,7 +118,7 @@ def check_start(cluster: Cluster, reserved: Reservation, stream: Stream) -> None
         if where in ("waiting", "resting") and name != owner.name and _may_block_for_ever(future, book.known[name]):
             future.end(name)
     job = _job(cluster, reserved, stream)
-    booked = [each.until for each in future.core.reservations.of(Purpose.CALENDAR).values()]
+    booked = [each.until for each in future.core.reservations.with_purpose(Purpose.CALENDAR).values()]
     bound = max([future.now, reserved.needed_at, *booked]) + (len(book.waiting()) + len(book.pods) + 6) * LONGEST_S
     overtaken, limit = job.priority > owner.priority, math.inf
     for number in range(300):
@@ -130,7 +130,7 @@ def check_start(cluster: Cluster, reserved: Reservation, stream: Stream) -> None
         limit = next((each for each in limits if each <= limit), math.inf)
         if owner.name in book.started_at or (overtaken and limit == math.inf):
             return
-        if not costly and idle_budget.debt_gpu_s(future.core, future.now):
+        if not costly and idle_budget.unpaid_idle_gpu_seconds(future.core, future.now):
             bound += LONGEST_S / 3
         if future.now > bound:
             break
@@ -138,7 +138,7 @@ def check_start(cluster: Cluster, reserved: Reservation, stream: Stream) -> None
             future.submit(replace(job, name=f"job{number}"), LONGEST_S)
         overtaken |= _has_better_claim(book, job, owner)
         future.wait(LONGEST_S / 3, timers=1)
-    raise AssertionError(f"S14 {reserved.purpose} start: {future.core.why(owner.name)}")
+    raise AssertionError(f"S14 {reserved.purpose} start: {future.core.wait_reason(owner.name)}")
 
 
 def _may_block_for_ever(cluster: Cluster, gang: gangs.Gang) -> bool:

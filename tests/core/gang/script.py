@@ -158,14 +158,14 @@ def _state(core: decision_machine.Machine) -> list[str]:
         nodes.append(f"{node.name}={''.join(marks) or '-'}{'' if snapshot.up[row] else '(down)'}")
     held = [
         f"{holder.gang.name}{'' if holder.expires == float('inf') else f'(until {holder.expires:g})'}"
-        for holder in core.held
+        for holder in core.placed_gangs
     ]
     waiting = [
         f"  {entry.gang.name} waits: {refusal_messages.summary(why)}"
-        for entry in core.queue.in_order()
-        if (why := core.why(entry.gang.name))
+        for entry in core.queue.entries_in_order()
+        if (why := core.wait_reason(entry.gang.name))
     ]
-    due = core.next_tick()
+    due = core.next_timer_at()
     lines = ["  " + " ".join(nodes), f"  holds: {' '.join(held) or '-'}", *waiting]
     return [*lines, f"  tick due at {due:g}"] if due < float("inf") else lines
 

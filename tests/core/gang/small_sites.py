@@ -30,16 +30,19 @@ def under_new_leader(core, now, failed=()):
     for node in failed:
         other.handle(events.NodeFailed(node), now)
     other.handle(events.DrainsRestored(tuple(core.drains)), now)
-    for each in core.held:
-        hosts = core.records.of(each.gang.name).hosts
-        times = {"ran_s": each.ran_s(now), "waited_s": now - core.records.submitted(each.gang.name, now)}
-        times["evictions"] = core.records.of(each.gang.name).evictions
-        times["before_moves_s"] = each.started_at - each.covered_from
+    for each in core.placed_gangs:
+        hosts = core.gang_history.history_of(each.gang.name).hosts
+        times = {
+            "ran_s": each.ran_s(now),
+            "waited_s": now - core.gang_history.first_submission_time(each.gang.name, now),
+        }
+        times["evictions"] = core.gang_history.history_of(each.gang.name).evictions
+        times["before_moves_s"] = each.started_at - each.start_time_for_quota_order
         other.handle(events.Adopted(each.gang, each.placement.grants, queued_us=each.number, hosts=hosts, **times), now)
-    for each in core.queue.in_order():
-        record = core.records.of(each.gang.name)
+    for each in core.queue.entries_in_order():
+        record = core.gang_history.history_of(each.gang.name)
         stored = {"evictions": record.evictions, "deadline_percent": record.deadline_percent}
-        waited_s = now - core.records.submitted(each.gang.name, each.since)
+        waited_s = now - core.gang_history.first_submission_time(each.gang.name, each.since)
         other.handle(events.GangSubmitted(each.gang, waited_s, each.number, **stored), now)
     other.handle(events.QueueAged(), now)
     return other

@@ -24,7 +24,7 @@ def binds(there: Counter[str], pods: Counter[str], rule: gangs.Balance) -> bool:
 
 def where(machine: decision_machine.Machine, name: str, level: str) -> Counter[str]:
     nodes = machine.scoring.topology.nodes
-    names = (nodes[grant.node].name for grant in machine.held[name].placement.grants)
+    names = (nodes[grant.node].name for grant in machine.placed_gangs[name].placement.grants)
     return Counter(node[:2] if level == "rack" else node for node in names)
 
 

@@ -136,9 +136,9 @@ def test_a_gang_that_waits_for_a_reservation_lets_no_other_one_starve(mode):
     days.submit(gang("rack", 3, expected_s=9000, within="b0/r1"))
     days.until(100)
     days.send(events.QueueAged())
-    assert days.machine.reservations.starving[0].owner.name == "all"
+    assert days.machine.reservations.of_starving_gangs[0].owner.name == "all"
     days.book(SERVICE)
-    assert days.machine.reservations.starving[0].owner.name == "rack"
+    assert days.machine.reservations.of_starving_gangs[0].owner.name == "rack"
 
 
 def test_the_runs_of_a_template_stand_for_a_declaration():
@@ -170,7 +170,7 @@ def test_a_protected_gang_is_evicted_once_it_may_be():
     days.send(events.BudgetsChanged("all", 1))
     days.book(SERVICE)
     days.until(1050)
-    assert calendars.protection(days.machine, days.machine.held["all"]) == "MinRuntime"
+    assert calendars.reason_gang_cannot_be_evicted(days.machine, days.machine.held["all"]) == "MinRuntime"
     days.until(2500)
     assert days.history() == [("all", 0, 1100, Eviction.RESERVED), ("all", 2000, INF, None)]
 
@@ -308,4 +308,4 @@ def test_a_gang_loses_the_last_node_while_others_are_booked():
     machine.handle(events.GangSubmitted(gang("wide", 3)), 600)
     machine.handle(events.TopologyChanged(compiled(NAMES[:-1])), 601)
     machine.check_invariants()
-    assert set(R1[:-1]) <= set(machine.capacity.nodes_of(machine.held["wide"].placement.grants))
+    assert set(R1[:-1]) <= set(machine.capacity.node_names_of(machine.placed_gangs["wide"].placement.grants))

@@ -23,7 +23,9 @@ def starts(answer: Sequence[effects.Effect]) -> dict[str, str]:
 def racks(machine: decision_machine.Machine) -> dict[str, set[str]]:
     """Return the racks of every gang that runs."""
     nodes = machine.scoring.topology.nodes
-    return {holder.gang.name: {nodes[node].name[:2] for node in holder.placement.nodes} for holder in machine.held}
+    return {
+        holder.gang.name: {nodes[node].name[:2] for node in holder.placement.nodes} for holder in machine.placed_gangs
+    }
 
 
 def test_gangs_that_start_in_one_pass_stay_apart() -> None:
@@ -34,7 +36,7 @@ def test_gangs_that_start_in_one_pass_stay_apart() -> None:
     machine.handle(events.GangSubmitted(gang("other", 1, 1)), 1)
     assert set(starts(machine.handle(events.GangFinished("all"), 2))) == {"a", "b", "other"}
     assert racks(machine)["a"].isdisjoint(racks(machine)["b"])
-    refused = machine.why("c")
+    refused = machine.wait_reason("c")
     assert refused is not None and refused.reason is reasons.Reason.CLOSED and not refused.permanent
     assert set(starts(machine.handle(events.GangFinished("a"), 3))) == {"c"}
 
@@ -53,7 +55,7 @@ def test_gangs_of_one_group_never_share_a_rack(data: strategies.DataObject) -> N
         end = data.draw(strategies.booleans())
         machine.handle(events.GangFinished(name) if end else events.GangSubmitted(asked), step)
         machine.check_invariants()
-        alone = [held for held in machine.held if held.gang.apart]
+        alone = [held for held in machine.placed_gangs if held.gang.apart]
         for held in alone:
             for other in alone:
                 if other is not held:
@@ -85,7 +87,7 @@ def overtaken(patience_s: float, steps: int = 400) -> float:
             ends |= dict.fromkeys(starts(machine.handle(events.GangFinished(name), now)), now + 100)
         if step == 20:
             machine.handle(events.GangSubmitted(gang("large", 3, required="rack")), now)
-        if "large" in machine.held:
+        if "large" in machine.placed_gangs:
             return now - 300
         ends |= dict.fromkeys(starts(machine.handle(events.GangSubmitted(gang(f"s{step}", 1)), now)), now + 100)
         machine.check_invariants()
@@ -108,14 +110,19 @@ def test_one_rack_drains_for_a_gang_that_waits_too_long_and_opens_when_it_starts
     for name in "bcdef":
         began = starts(machine.handle(events.GangFinished(name), 20))
         if "large" in began:
-            assert not machine.reservations.starving or machine.reservations.starving[0].owner.name != "large"
+            assert (
+                not machine.reservations.of_starving_gangs
+                or machine.reservations.of_starving_gangs[0].owner.name != "large"
+            )
             return
-        assert machine.reservations.starving and machine.reservations.starving[0].owner.name == "large"
         assert (
-            len({node[:2] for node in machine.reservations.starving[0].nodes}) == 1
-            and len(machine.reservations.starving[0].nodes) == 3
+            machine.reservations.of_starving_gangs and machine.reservations.of_starving_gangs[0].owner.name == "large"
         )
-        assert machine.reservations.starving[0].nodes.isdisjoint(began.values())
+        assert (
+            len({node[:2] for node in machine.reservations.of_starving_gangs[0].nodes}) == 1
+            and len(machine.reservations.of_starving_gangs[0].nodes) == 3
+        )
+        assert machine.reservations.of_starving_gangs[0].nodes.isdisjoint(began.values())
     assert "large" in starts(machine.handle(events.GangFinished("s0"), 21))
 
 
@@ -124,7 +131,7 @@ def domains_of(machine: decision_machine.Machine, level: str, but: str = "") -> 
     name = {"node": slice(None), "rack": slice(2)}[level]
     counts = Counter(dict.fromkeys({node[name] for node in NAMES}, 0))
     nodes = machine.scoring.topology.nodes
-    for held in machine.held:
+    for held in machine.placed_gangs:
         if held.gang.name != but and any(rule.level == level for rule in held.gang.balances):
             counts.update(nodes[grant.node].name[name] for grant in held.placement.grants)
     return counts
@@ -148,7 +155,7 @@ def test_the_emptiest_domain_counts_as_empty_while_there_are_too_few(wanted: int
     for number in range(4):
         machine.handle(events.GangSubmitted(gang(f"serve-{number}", 1, 1, balances=rule)), 1)
     assert sorted(domains_of(machine, "rack").values()) == counts
-    refusal = machine.why("serve-3")
+    refusal = machine.wait_reason("serve-3")
     assert "it has to be spread over rack" in refusal_messages.detail(refusal) if refusal else wanted == 2
 
 
@@ -167,7 +174,7 @@ def test_no_pod_starts_where_kube_scheduler_would_refuse_it(data: strategies.Dat
         for started, domain in starts(
             machine.handle(events.GangSubmitted(gang(name, 1, 1, balances=(rule,))), step)
         ).items():
-            wanted = machine.held[started].gang.balances[0]
+            wanted = machine.placed_gangs[started].gang.balances[0]
             others = domains_of(machine, wanted.level, but=started)
             pods = others[domain if wanted.level == "node" else domain[:2]]
             assert pods + 1 - min(others.values()) <= wanted.skew if wanted.skew else not pods
@@ -247,7 +254,7 @@ def test_pods_that_join_a_gang_keep_off_its_nodes_if_they_wish_to() -> None:
     machine.handle(events.GangSubmitted(gang("g", 1, 1, balances=rules)), 0)
     for size in (2, 3):
         machine.handle(events.GangChanged(gang("g", size, 1, balances=rules), (*range(size - 1), -1)), size)
-    assert len(set(machine.held["g"].placement.nodes)) == 3
+    assert len(set(machine.placed_gangs["g"].placement.nodes)) == 3
 
 
 @pytest.mark.parametrize("wish", [{"most": 1}, {"skew": 1}])
@@ -256,7 +263,7 @@ def test_pods_that_join_a_gang_together_keep_off_each_other_if_they_wish_to(size
     machine, rules = core(), (gangs.Balance("node", "web", soft=True, **wish),)
     machine.handle(events.GangSubmitted(gang("g", 1, 1, balances=rules)), 0)
     machine.handle(events.GangChanged(gang("g", size, 1, balances=rules), (0, *[-1] * (size - 1))), 1)
-    nodes = [grant.node for grant in machine.held["g"].placement.grants]
+    nodes = [grant.node for grant in machine.placed_gangs["g"].placement.grants]
     assert len(nodes) == size
     assert max(map(nodes.count, nodes)) == -(-size // len(NAMES))
 
@@ -276,7 +283,7 @@ def test_each_role_has_its_own_wishes() -> None:
             for name in ("driver", "worker")
         )
         machine.handle(events.GangSubmitted(gangs.Gang("g", roles)), 1)
-        nodes = [NAMES[grant.node] for grant in machine.held["g"].placement.grants]
+        nodes = [NAMES[grant.node] for grant in machine.placed_gangs["g"].placement.grants]
         for role, node in zip(("driver", "worker"), nodes, strict=True):
             assert wishing not in (role, "both") or node in NAMES[3:5]
 
@@ -295,4 +302,4 @@ def test_one_role_has_its_wish_where_another_can_not() -> None:
         for name, wish in (("driver", SPOT), ("worker", fast))
     ]
     machine.handle(events.GangSubmitted(gangs.Gang("g", tuple(roles))), 2)
-    assert NAMES[machine.held["g"].placement.grants[1].node] == NAMES[1]
+    assert NAMES[machine.placed_gangs["g"].placement.grants[1].node] == NAMES[1]

@@ -32,10 +32,10 @@ def test_the_named_rack_is_the_first_to_become_free(in_a, nodes_of_a, in_b, rack
         site.run(replace(gang(name, len(nodes), 8), **fields), nodes)
     asked = gang("own", 2, 8, required="rack")
     site.submit(asked)
-    refusal = diagnoses.why(site.machine, "own")
+    refusal = diagnoses.diagnose_why_gang_waits(site.machine, "own")
     assert refusal.nearest == f"block/{rack}"
     assert bool(refusal.fact("FreeSooner", "needed")) == lacks_more
-    assert blockers.behind(site.machine, asked, refusal).names == (rack,)
+    assert blockers.find_blockers_for_rejection(site.machine, asked, refusal).gang_names == (rack,)
 
 
 def test_a_rack_with_more_free_gpus_is_not_passed_over_in_silence():
@@ -43,7 +43,7 @@ def test_a_rack_with_more_free_gpus_is_not_passed_over_in_silence():
     for name, nodes, gpus, fields in (("a", A, 7, SERVICE), ("b", B, 8, hours(1)), ("c", C, 8, SERVICE)):
         site.run(replace(gang(name, len(nodes), gpus), **fields), nodes)
     site.submit(gang("own", 2, 8, required="rack"))
-    refusal = diagnoses.why(site.machine, "own")
+    refusal = diagnoses.diagnose_why_gang_waits(site.machine, "own")
     assert refusal.nearest == "block/b"
     assert refusal_messages.message(refusal).endswith(
         "; rack block/b is expected to become free first (0 of the 16 required GPUs are free there now)"

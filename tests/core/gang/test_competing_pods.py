@@ -46,10 +46,10 @@ def full_cluster(dice: random.Random) -> tuple[decision_machine.Machine, dict[st
     while machine.snapshot.free_gpus:
         name, gpus, tenant = f"g{dice.random()}", dice.choice([2, 4, 8, 8]), dice.choice(["lent"] * 3 + ["safe"])
         machine.handle(events.GangSubmitted(gang(name, dice.randint(1, 2), gpus, tenant=tenant, preempts=False)), 0)
-        machine.handle((events.Bound if name in machine.held else events.GangCancelled)(name), 0)
-        if name in machine.held and tenant == "lent":
+        machine.handle((events.Bound if name in machine.placed_gangs else events.GangCancelled)(name), 0)
+        if name in machine.placed_gangs and tenant == "lent":
             lent[name] = Counter(
-                [node for node in nodes_of(machine.held[name].placement, machine) if node != closed] * gpus
+                [node for node in nodes_of(machine.placed_gangs[name].placement, machine) if node != closed] * gpus
             )
     if closed:
         machine.handle(events.NodeCordoned(closed), 0)
@@ -70,7 +70,7 @@ def play(seed: int) -> str:
     def freed_by(event: events.Event, now: float) -> Counter[str]:
         victims = [each.gang.name for each in machine.handle(event, now) if isinstance(each, effects.Evict)]
         machine.check_invariants()
-        assert bool(victims) == ("own" in machine.held), seed
+        assert bool(victims) == ("own" in machine.placed_gangs), seed
         return sum((lent[name] for name in victims), Counter())
 
     competitors = (Competitor("stray", requests.PodRequest(gpus=size), n) for size, n in Counter(pending).items())
@@ -79,7 +79,7 @@ def play(seed: int) -> str:
         assert fits(freed, pending), seed
         return "at once"
     assert min(pending) <= GPUS or not fits(every, ()), seed
-    while (now := machine.ages_at(machine.now)) < 400:
+    while (now := machine.next_queue_aging_time(machine.now)) < 400:
         if freed_by(events.QueueAged(), now):
             assert now > 300 and fits(every, pending), seed
             return "after a wait"

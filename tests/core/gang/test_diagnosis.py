@@ -12,7 +12,7 @@ from scheduler.core.model.reasons import Reason
 from tests.support.small_core import NAMES, core, gang
 
 
-def lower(by: int) -> relaxations.Drop:
+def lower(by: int) -> relaxations.Relaxation:
     return lambda asked: replace(asked, priority=asked.priority - by)
 
 
@@ -24,7 +24,7 @@ def test_the_first_drop_that_suffices_is_found_and_a_true_shortage_costs_one_sea
         tried.append(asked)
         return asked.priority <= fits_from
 
-    answer = relaxations.blocking(replace(gang("g", 1), priority=0), fits, *drops)
+    answer = relaxations.first_relaxation_that_fits(replace(gang("g", 1), priority=0), fits, *drops)
     assert (answer, len(tried)) == (None if found is None else drops[found], searches)
 
 
@@ -42,7 +42,7 @@ def test_the_source_of_a_requirement_decides_the_reason(source: Source, reason: 
     event = events.GangSubmitted(asked)
     [effect] = machine.handle(event, 0)
     assert isinstance(effect, effects.Wait) and effect.rejection.reason is Reason.GPUS
-    diagnosed = diagnoses.of_effect(machine, effect, event).rejection
+    diagnosed = diagnoses.refine_rejection_in_effect(machine, effect, event).rejection
     assert diagnosed.reason is reason and diagnosed.comes_from(source)
     assert diagnosed.fact("CapacityElsewhere", "missing") == (None if reason is Reason.GPUS else 4)
-    assert diagnoses.why(machine, "g") == diagnosed
+    assert diagnoses.diagnose_why_gang_waits(machine, "g") == diagnosed

@@ -35,14 +35,14 @@ def complete(machine, ranks, now, gap_s=0.2):
     for rank in ranks:
         now, stays = now + gap_s, tuple(index for index, each in enumerate(left) if each != rank)
         left.remove(rank)
-        rest = events.GangChanged(gangs.first(machine.held["large"].gang, len(left)), stays) if left else None
+        rest = events.GangChanged(gangs.first(machine.placed_gangs["large"].gang, len(left)), stays) if left else None
         machine.handle(rest or events.GangFinished("large"), now)
         machine.check_invariants()
     return now
 
 
 def terminate(machine, ranks, now):
-    grants = machine.held["large"].placement.grants
+    grants = machine.placed_gangs["large"].placement.grants
     for rank, grant in enumerate(grants):
         machine.handle(events.Occupied(f"pod/{rank}", SCORING.topology.nodes[grant.node].name, grant), now)
         machine.handle(events.Ending(f"pod/{rank}"), now)
@@ -53,7 +53,7 @@ def terminate(machine, ranks, now):
 
 
 def racks(machine):
-    nodes = {each.gang.name: machine.capacity.nodes_of(each.placement.grants) for each in machine.held}
+    nodes = {each.gang.name: machine.capacity.node_names_of(each.placement.grants) for each in machine.placed_gangs}
     return {name: len({node[0] for node in own}) for name, own in nodes.items() if name != "large"}
 
 
@@ -74,9 +74,9 @@ def test_pods_that_keep_ending_delay_a_start_only_once():
     machine = crowded([2])
     now = complete(machine, [0, 4], 100, gap_s=20)
     assert not racks(machine)
-    machine.handle(events.GangChanged(gangs.first(machine.held["large"].gang, 13), tuple(range(13))), now + 20)
-    machine.handle(events.Tick(), machine.next_tick() - 1)
-    assert not racks(machine) and machine.next_tick() <= now + gang_endings.WAIT_S
+    machine.handle(events.GangChanged(gangs.first(machine.placed_gangs["large"].gang, 13), tuple(range(13))), now + 20)
+    machine.handle(events.Tick(), machine.next_timer_at() - 1)
+    assert not racks(machine) and machine.next_timer_at() <= now + gang_endings.WAIT_S
     machine.handle(events.Tick(), now + gang_endings.WAIT_S)
     assert racks(machine) == {"g0": 2}
 
@@ -86,7 +86,9 @@ def test_a_wait_that_has_succeeded_does_not_shorten_the_next():
     now = complete(machine, [0, 4, 8, 12, 1, 2, 3], 100)
     assert racks(machine) == {"g1": 1}
     for left, at in ((8, now + 20), (7, now + 40)):
-        machine.handle(events.GangChanged(gangs.first(machine.held["large"].gang, left), tuple(range(left))), at)
+        machine.handle(
+            events.GangChanged(gangs.first(machine.placed_gangs["large"].gang, left), tuple(range(left))), at
+        )
     assert racks(machine) == {"g1": 1}
 
 
@@ -95,7 +97,7 @@ def test_the_wait_counts_from_when_the_gang_fits():
     complete(machine, [0], 100)
     for left, at in ((14, 125), (13, 126), (12, 127)):
         stays = tuple(each for each in range(left + 1) if each != 3 * (15 - left))
-        machine.handle(events.GangChanged(gangs.first(machine.held["large"].gang, left), stays), at)
+        machine.handle(events.GangChanged(gangs.first(machine.placed_gangs["large"].gang, left), stays), at)
     machine.handle(events.Tick(), 150)
     assert not racks(machine) and machine.snapshot.free_gpus == 32
 
@@ -104,6 +106,6 @@ def test_nobody_is_evicted_while_a_gang_ends():
     machine = crowded([], preempt=True)
     now = complete(machine, [0], 100)
     machine.handle(events.GangSubmitted(gang("urgent", 4, 8, priority=1)), now)
-    assert "large" in machine.held and not racks(machine)
-    machine.handle(events.Tick(), machine.next_tick())
+    assert "large" in machine.placed_gangs and not racks(machine)
+    machine.handle(events.Tick(), machine.next_timer_at())
     assert machine.now <= now + gang_endings.WAIT_S and racks(machine) == {"urgent": 1}

@@ -87,8 +87,8 @@ def test_a_gang_starts_exactly_if_kube_scheduler_can_bind_all_its_pods(wanted: l
         asked = replace(each, name=f"g{number}")
         machine.handle(events.GangSubmitted(asked), number)
         machine.check_invariants()
-        if asked.name not in machine.held:
-            assert not can_start(asked, free, there), str(machine.why(asked.name))
+        if asked.name not in machine.placed_gangs:
+            assert not can_start(asked, free, there), str(machine.wait_reason(asked.name))
             machine.handle(events.GangCancelled(asked.name), number)
             continue
         for rule in asked.balances:
@@ -118,9 +118,9 @@ def test_gangs_leave_only_where_the_next_one_is_even_then(priority: int, starts:
     size = 4 if starts else 6
     machine.handle(events.GangSubmitted(gang("new", size, 3, priority=5, balances=rule)), 1)
     machine.check_invariants()
-    assert ("new" in machine.held) is starts
-    assert where(machine, "new", "rack") == {"r0": 2, "r1": 2} if starts else "low" in machine.held
-    assert "elsewhere" in machine.held
+    assert ("new" in machine.placed_gangs) is starts
+    assert where(machine, "new", "rack") == {"r0": 2, "r1": 2} if starts else "low" in machine.placed_gangs
+    assert "elsewhere" in machine.placed_gangs
 
 
 @pytest.mark.parametrize(("size", "expected"), [(3, {"r1": 3}), (4, {"r1": 4})])

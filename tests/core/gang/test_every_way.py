@@ -11,7 +11,7 @@ import pytest
 from scheduler.core.gang import decision_machine, events
 from scheduler.core.gang.handlers import commits
 from scheduler.core.gang.parts.disruption_limits import Competitor
-from scheduler.core.gang.ways.proposals import Way
+from scheduler.core.gang.ways.proposals import Strategy
 from scheduler.core.model import advance_reservations, devices, gangs, node_constraints
 from scheduler.core.snapshot import snapshots
 from tests.core.gang.three_racks import HIGH, LOW, MID, A, B, C, Site, scoring
@@ -208,18 +208,18 @@ def moved_replica(site, own):
 
 
 SCENES = {
-    Way.START: [start],
-    Way.BACKFILL: [backfill],
-    Way.HANDOVER: [handover],
-    Way.REPAIR: [replacement, growth],
-    Way.TERMINATING: [terminating_pods],
-    Way.UNPLANNED: [unplanned_pods],
-    Way.PREEMPTION: [
+    Strategy.START: [start],
+    Strategy.BACKFILL: [backfill],
+    Strategy.HANDOVER: [handover],
+    Strategy.REPAIR: [replacement, growth],
+    Strategy.TERMINATING: [terminating_pods],
+    Strategy.UNPLANNED: [unplanned_pods],
+    Strategy.PREEMPTION: [
         *(preemption, reclaim, preempting_replacement, preempting_growth, longer_job, offer),
         *(equal_victims, equal_victims_of_growth, equal_pods_of_a_victim),
     ],
-    Way.MOVE: [moved_gang, defragmented_gang, gang_that_moves_others],
-    Way.REPLICA_MOVE: [moved_replica],
+    Strategy.MOVE: [moved_gang, defragmented_gang, gang_that_moves_others],
+    Strategy.REPLICA_MOVE: [moved_replica],
 }
 
 
@@ -229,7 +229,7 @@ def applies(rule, scene):
 
 
 def test_every_way_is_in_the_table():
-    assert all(SCENES.get(way) for way in Way)
+    assert all(SCENES.get(way) for way in Strategy)
 
 
 @pytest.mark.parametrize(
@@ -247,7 +247,7 @@ def test_nodes(way, scene, rule):
         site, own = Site(), gang("own", 2, 3, priority=HIGH)
         site.fill(A + B, 4)
         own = rule(site, own, good, bad) or own
-        with mock.patch.object(commits, "commit", wraps=commits.commit) as commit:
+        with mock.patch.object(commits, "try_commit_proposal", wraps=commits.try_commit_proposal) as commit:
             offered = scene(site, own)
         assert site.nodes(offered) == list(good)
         assert [call.args[1].way for call in commit.call_args_list[:1]] == ([] if offered else [way])
@@ -294,7 +294,7 @@ def test_victims(demand, rule):
     else:
         site.submit(gang("new", 1, 8, priority=HIGH))
     if demand == "offer" and not site.evicted:
-        site.evicted = {each.gang.name for each in site.machine.offer("new", site.now).gone}
+        site.evicted = {each.gang.name for each in site.machine.propose_eviction_offer("new", site.now).evicted_gangs}
     assert site.evicted == {name for name, *_ in VICTIMS[rule] if name.startswith("right")}
 
 
@@ -352,9 +352,9 @@ def test_an_offer_names_the_gangs_that_a_preemption_evicts(pod):
         return site
 
     executed, asked = site_with(), site_with(preempt=False, offers=("preempt",))
-    offered = asked.machine.offer("own", asked.now)
-    assert "own" in executed.machine.held
-    assert {each.gang.name for each in (offered.gone if offered else ())} == executed.evicted
+    offered = asked.machine.propose_eviction_offer("own", asked.now)
+    assert "own" in executed.machine.placed_gangs
+    assert {each.gang.name for each in (offered.evicted_gangs if offered else ())} == executed.evicted
 
 
 def test_a_backfilled_gang_is_placed_itself_although_an_equal_one_was():

@@ -23,7 +23,7 @@ def reserved(large=None, blocker=None, core=None, **settings):
     submit(core, gang("blocker", 1, expected_s=DAY_S, **blocker or {}), 0)
     submit(core, gang("large", 2, **large or {}), 1)
     core.handle(events.QueueAged(), 1500)
-    assert core.reservations.starving
+    assert core.reservations.of_starving_gangs
     return core
 
 
@@ -38,10 +38,10 @@ def test_a_job_runs_until_the_starving_gang_can_start_and_gets_its_notice(settin
     core = reserved(**settings)
     submit(core, guest(notice_s=120.0), 2000)
     core = under_new_leader(core, 2500) if new_leader else core
-    assert "guest" in core.held and not core.notices.given
+    assert "guest" in core.placed_gangs and not core.notices.given
     assert not evicted(core.handle(events.GangFinished("blocker"), 4000))
     assert core.notices.given["guest"].reason is BACKFILL
-    assert evicted(core.handle(events.Tick(), 4120)) == [("guest", BACKFILL)] and "large" in core.held
+    assert evicted(core.handle(events.Tick(), 4120)) == [("guest", BACKFILL)] and "large" in core.placed_gangs
 
 
 @pytest.mark.parametrize(
@@ -58,7 +58,7 @@ def test_a_job_runs_until_the_starving_gang_can_start_and_gets_its_notice(settin
 def test_what_could_not_be_evicted_waits(fields, settings):
     core = reserved(**settings)
     submit(core, guest(**fields), 2000)
-    assert "guest" not in core.held
+    assert "guest" not in core.placed_gangs
 
 
 def test_a_job_starts_only_once_it_is_known_to_outlive_an_eviction():
@@ -66,9 +66,9 @@ def test_a_job_starts_only_once_it_is_known_to_outlive_an_eviction():
     core = reserved(core=decision_machine.Machine(small_core.compiled(small_core.NAMES[:2]), config))
     for name in ("fails", "guest"):
         submit(core, guest(name), 2000)
-    assert len(core.held) == 1
+    assert len(core.placed_gangs) == 1
     core.handle(events.RestartChecked("guest"), 2001)
-    assert "guest" in core.held
+    assert "guest" in core.placed_gangs
 
 
 @pytest.mark.parametrize(
@@ -91,13 +91,15 @@ def test_under_kueue_only_a_resumable_job_is_evicted_against_the_policy_of_its_c
     admitted = gangs.QueueAdmission("team")
     core = reserved({"admitted_by": admitted})
     submit(core, guest(admitted_by=admitted, resumable=resumable), 2000)
-    assert ("guest" in core.held) == resumable
+    assert ("guest" in core.placed_gangs) == resumable
 
 
 def test_a_forecast_expects_the_starving_gang_before_its_backfiller_ends():
     core = reserved()
     submit(core, guest(), 2000)
-    assert next(futures.QueueSimulation(core.copy(), core.runs.expected_s).simulate_gang_starts()) == (DAY_S, "large")
+    assert next(
+        futures.QueueSimulation(core.copy(), core.run_time_history.estimate_total_run_time_s).simulate_gang_starts()
+    ) == (DAY_S, "large")
 
 
 # With quotas.
@@ -114,7 +116,7 @@ def test_a_gang_that_takes_over_a_reservation_inherits_its_backfillers(host_wait
     submit(core, gang("urgent", 2, tenant="urgent", priority=10), 2100)
     core.handle(events.QueueAged(), 3500)
     core = under_new_leader(core, 3600) if new_leader else core
-    assert [each.owner.name for each in core.reservations.starving] == ["urgent"]
+    assert [each.owner.name for each in core.reservations.of_starving_gangs] == ["urgent"]
     assert evicted(core.handle(events.GangFinished("blocker"), 4000)) == [("guest", BACKFILL)] * host_waits
 
 
@@ -123,7 +125,7 @@ def test_a_borrower_is_evicted_for_another_tenant_until_its_quota_covers_it():
         core = reserved(tenants=teams(default=0, web=0, other=8))
         submit(core, guest(tenant="web"), 2000)
         core.handle(events.TenantsChanged(teams(default=0, web=nominal, other=4)), 2500)
-        assert "guest" in core.held and evicted(core.handle(events.GangFinished("blocker"), 3000)) == victims
+        assert "guest" in core.placed_gangs and evicted(core.handle(events.GangFinished("blocker"), 3000)) == victims
 
 
 @pytest.mark.parametrize("nominal", [4, 8], ids=["would borrow", "within its quota"])
@@ -132,7 +134,7 @@ def test_only_a_resumable_job_uses_the_nodes_of_another_tenant_within_its_quota(
     """A borrower would get cover when the blocker ends, and could then delay the other tenant's gang for days."""
     core = reserved(blocker={"tenant": "web"}, tenants=teams(default=8, web=nominal))
     submit(core, guest(tenant="web", resumable=resumable), 2000)
-    assert ("guest" in core.held) == resumable
+    assert ("guest" in core.placed_gangs) == resumable
 
 
 def full_of_borrowers(**fields):
@@ -142,7 +144,7 @@ def full_of_borrowers(**fields):
         run_on(core, node, gang(f"b{node}", 1, tenant="b", expected_s=DAY_S, **fields), now=node)
     submit(core, gang("large", 3, tenant="a"), 10)
     core.handle(events.QueueAged(), 1500)
-    assert len(core.reservations.starving[0].nodes) == 3
+    assert len(core.reservations.of_starving_gangs[0].nodes) == 3
     return core
 
 
@@ -150,11 +152,13 @@ def full_of_borrowers(**fields):
 @pytest.mark.parametrize("new_leader", [False, True])
 def test_a_job_within_its_quota_reclaims_on_the_nodes_of_its_own_tenant(new_leader):
     core = full_of_borrowers()
-    assert submit(core, guest(tenant="a"), 2000) == [("b2", RECLAIMED)] and "guest" in core.held
+    assert submit(core, guest(tenant="a"), 2000) == [("b2", RECLAIMED)] and "guest" in core.placed_gangs
     core = under_new_leader(core, 2500) if new_leader else core
     core.handle(events.GangCancelled("b2"), 3000)
     core.handle(events.GangFinished("b1"), 3000)
-    assert evicted(core.handle(events.GangFinished("b0"), 4000)) == [("guest", BACKFILL)] and "large" in core.held
+    assert (
+        evicted(core.handle(events.GangFinished("b0"), 4000)) == [("guest", BACKFILL)] and "large" in core.placed_gangs
+    )
 
 
 @pytest.mark.parametrize("notice_s", [0.0, 120.0])
@@ -172,4 +176,4 @@ def test_a_job_does_not_reclaim_what_the_starving_gang_would_take_from_it_at_onc
     submit(core, gang("borrower", 2, tenant="b", expected_s=DAY_S), 0)
     submit(core, gang("large", 2, tenant="a"), 10)
     core.handle(events.QueueAged(), 1500)
-    assert core.reservations.starving and not submit(core, guest(tenant="a"), 2000)
+    assert core.reservations.of_starving_gangs and not submit(core, guest(tenant="a"), 2000)

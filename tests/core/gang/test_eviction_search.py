@@ -57,19 +57,19 @@ def test_a_gang_that_a_disruption_budget_protects_does_not_move() -> None:
     ]
     for node in small_core.NAMES:
         core.handle(events.BudgetsChanged(f"s-{node}", 0), 2)
-    answer = core.handle(events.Tick(), core.next_tick())
+    answer = core.handle(events.Tick(), core.next_timer_at())
     assert {effect.reason for effect in answer if isinstance(effect, effects.Evict)} == {effects.Eviction.MOVED}
 
 
 def test_a_gang_that_has_just_started_stays_and_moves_when_it_has_run_for_a_while() -> None:
     core = spread(defragment=True, move_after_s=100.0)
     core.handle(events.GangSubmitted(small_core.gang("big", 2)), 1)
-    assert core.next_tick() == 1 + move_search.SEARCH_REST_S
+    assert core.next_timer_at() == 1 + move_search.SEARCH_RETRY_DELAY_S
     now = 1.0
     while now < 90:
-        now = core.next_tick()
+        now = core.next_timer_at()
         assert not core.handle(events.Tick(), now)
-    answer = core.handle(events.Tick(), core.next_tick())
+    answer = core.handle(events.Tick(), core.next_timer_at())
     assert {effect.reason for effect in answer if isinstance(effect, effects.Evict)} == {effects.Eviction.MOVED}
 
 
@@ -85,14 +85,14 @@ def test_an_offer_names_the_weaker_first_and_changes_nothing() -> None:
     core.handle(events.GangSubmitted(small_core.gang("high", 2, priority=5)), 1)
     core.handle(events.GangSubmitted(small_core.gang("equal", 2)), 1)
     version = core.snapshot.version
-    high, other = core.offer("high", 2), core.offer("equal", 2)
-    assert high is not None and high.way == "preempt" and len(high.gone) == 2 and not high.moves
-    assert other is not None and other.way == "defragment" and len(other.moves) == len(other.gone) == 2
-    assert core.snapshot.version == version and core.offer("nobody", 2) is None
-    assert small_core.core().offer("high", 2) is None
+    high, other = core.propose_eviction_offer("high", 2), core.propose_eviction_offer("equal", 2)
+    assert high is not None and high.strategy == "preempt" and len(high.evicted_gangs) == 2 and not high.moves
+    assert other is not None and other.strategy == "defragment" and len(other.moves) == len(other.evicted_gangs) == 2
+    assert core.snapshot.version == version and core.propose_eviction_offer("nobody", 2) is None
+    assert small_core.core().propose_eviction_offer("high", 2) is None
     none = spread(preempt=False)
     none.handle(events.GangSubmitted(small_core.gang("high", 2, priority=5)), 1)
-    assert none.offer("high", 2) is None
+    assert none.propose_eviction_offer("high", 2) is None
 
 
 @pytest.mark.parametrize(
@@ -105,15 +105,15 @@ def test_settings_that_make_no_sense_are_refused(fields: dict[str, Any], problem
 
 
 def test_a_search_ends_when_it_has_asked_often_enough(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(move_search, "TRIALS", 1)
+    monkeypatch.setattr(move_search, "MAX_FIT_CHECKS", 1)
     core = spread(defragment=True)
     answer = core.handle(events.GangSubmitted(small_core.gang("big", 2)), 1)
     assert [type(effect) for effect in answer] == [effects.Wait]
-    monkeypatch.setattr(move_search, "TRIALS", 400)
-    monkeypatch.setattr(move_search, "MOST_MOVED", 1)
-    assert not core.handle(events.Tick(), core.next_tick()), "two gangs would have to move"
-    monkeypatch.setattr(move_search, "MOST_MOVED", 2)
-    assert core.handle(events.Tick(), core.next_tick())
+    monkeypatch.setattr(move_search, "MAX_FIT_CHECKS", 400)
+    monkeypatch.setattr(move_search, "MAX_MOVED_GANGS", 1)
+    assert not core.handle(events.Tick(), core.next_timer_at()), "two gangs would have to move"
+    monkeypatch.setattr(move_search, "MAX_MOVED_GANGS", 2)
+    assert core.handle(events.Tick(), core.next_timer_at())
 
 
 COMMANDS = strategies.tuples(
@@ -127,9 +127,9 @@ COMMANDS = strategies.tuples(
 )
 
 
-def carry_out(core: decision_machine.Machine, offer: eviction_offers.Offer) -> None:
+def carry_out(core: decision_machine.Machine, offer: eviction_offers.EvictionOffer) -> None:
     """Carry an offer out on a copy; what is not free raises."""
-    gone = [victim_search.Running(holding.gang, holding.placement.grants) for holding in offer.gone]
+    gone = [victim_search.Running(holding.gang, holding.placement.grants) for holding in offer.evicted_gangs]
     work = fleets.take_all(victim_search.without(core.snapshot, gone), offer.placement.grants)
     for move in offer.moves:
         work = fleets.take_all(work, move.placement.grants)
@@ -144,7 +144,7 @@ def carry_out(core: decision_machine.Machine, offer: eviction_offers.Offer) -> N
 def test_whoever_moves_runs_on_and_offers_can_be_carried_out(script: list[Any], preempts: bool) -> None:
     core = small_core.core(defragment=True, preempt=preempts, offers=OFFERS, move_after_s=0.0)
     for turn, (word, pods, gpus, priority, required, free, pick) in enumerate(script):
-        running = sorted(holder.gang.name for holder in core.held)
+        running = sorted(holder.gang.name for holder in core.placed_gangs)
         match word:
             case "submit":
                 fields = {"priority": priority, "preemptible": free or pick % 2 == 0, "movable": free}
@@ -155,7 +155,9 @@ def test_whoever_moves_runs_on_and_offers_can_be_carried_out(script: list[Any], 
                 event = events.Occupied(f"x{pick % 3}", small_core.NAMES[pick % 6], small_core.gpus(1 << pick % 4))
             case _:
                 event = events.Vacated(f"x{pick % 3}")
-        contested = isinstance(event, events.Occupied) or bool(core.foreign.short)  # what victims leave is a stranger's
+        contested = isinstance(event, events.Occupied) or bool(
+            core.foreign.overcommitted_nodes
+        )  # what victims leave is a stranger's
         answer = core.handle(event, float(turn))
         core.check_invariants()
         evicted = [effect for effect in answer if isinstance(effect, effects.Evict)]
@@ -163,16 +165,18 @@ def test_whoever_moves_runs_on_and_offers_can_be_carried_out(script: list[Any], 
         for effect in evicted:
             assert effect.gang.preemptible
             if effect.reason is effects.Eviction.MOVED:
-                assert effect.gang.movable and effect.gang in started and effect.gang.name in core.held
+                assert effect.gang.movable and effect.gang in started and effect.gang.name in core.placed_gangs
                 assert any(other.priority >= effect.gang.priority for other in started if other != effect.gang)
             else:
                 assert contested or any(other.priority > effect.gang.priority for other in started)
         for name in list(core.queue.waiting):
-            offer = core.offer(name, float(turn))
+            offer = core.propose_eviction_offer(name, float(turn))
             if offer is not None:
                 carry_out(core, offer)
-                most = core.queue.waiting[name].gang.priority - (offer.way == "preempt")
-                assert all(holding.gang.preemptible and holding.gang.priority <= most for holding in offer.gone)
+                most = core.queue.waiting[name].gang.priority - (offer.strategy == "preempt")
+                assert all(
+                    holding.gang.preemptible and holding.gang.priority <= most for holding in offer.evicted_gangs
+                )
         core.check_invariants()
 
 

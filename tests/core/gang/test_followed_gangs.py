@@ -33,7 +33,7 @@ def test_a_follower_is_known_by_its_parents_and_not_by_its_name(name, parents, s
     machine = core()
     machine.handle(events.GangSubmitted(replace(led("first", 1), within="b0/r0")), 0)
     machine.handle(events.GangSubmitted(replace(gang(name, 2, 4, within="b0/r0"), parents=parents)), 1)
-    assert (name in machine.held) is starts
+    assert (name in machine.placed_gangs) is starts
 
 
 @pytest.mark.parametrize(("old", "parents"), [(True, ("a.b", "a")), (False, ())])
@@ -51,7 +51,7 @@ def test_a_leader_goes_where_its_followers_fit() -> None:
     machine.handle(events.GangSubmitted(led("first", 1)), 1)
     assert where(machine, "first", "rack") == {"r1": 1}
     machine.handle(events.GangSubmitted(led("second", 1)), 2)
-    assert "second" not in machine.held and "lacks" in refusal_messages.summary(machine.why("second"))
+    assert "second" not in machine.placed_gangs and "lacks" in refusal_messages.summary(machine.wait_reason("second"))
     machine.handle(events.GangFinished("other"), 3)
     assert where(machine, "second", "rack") == {"r0": 1}
     machine.check_invariants()
@@ -63,7 +63,7 @@ def test_others_leave_for_a_leader_only_where_its_followers_fit_then(jobs: int, 
     for number, priority in enumerate((0, 9)):
         machine.handle(events.GangSubmitted(gang(f"g{number}", 1, 1, priority=priority, within=f"b0/r{number}")), 0)
     machine.handle(events.GangSubmitted(led("new", jobs, priority=5)), 1)
-    assert ("new" in machine.held) is starts and ("g0" in machine.held) is not starts
+    assert ("new" in machine.placed_gangs) is starts and ("g0" in machine.placed_gangs) is not starts
     machine.check_invariants()
 
 
@@ -75,13 +75,13 @@ def test_of_two_that_start_in_stages_one_gets_through(later: int, starts: str) -
         first = gang(name, 1, 4)
         role = replace(first.roles[0], followers=gangs.Followers("", later))
         machine.handle(events.GangSubmitted(replace(first, roles=(role,))), 1)
-    assert "".join(held.gang.name for held in machine.held) == starts
+    assert "".join(held.gang.name for held in machine.placed_gangs) == starts
     if later < 6:
         machine.handle(events.GangSubmitted(gang("other", 6 - later, 4)), 2)
         machine.handle(events.GangSubmitted(follower("a.first", later - 1, 4)), 3)
         machine.handle(events.GangSubmitted(follower("a.last", 1, 4)), 4)
-        assert {"a.first", "a.last"} <= {held.gang.name for held in machine.held}
-        assert "a" not in machine.reservations.of(Purpose.FOLLOWERS)
+        assert {"a.first", "a.last"} <= {held.gang.name for held in machine.placed_gangs}
+        assert "a" not in machine.reservations.with_purpose(Purpose.FOLLOWERS)
     machine.check_invariants()
 
 
@@ -111,11 +111,11 @@ def test_a_new_leader_takes_its_place_again_where_its_followers_may_go_anywhere(
     leader = replace(leader, roles=(role,))
     machine.handle(events.GangSubmitted(leader), 0)
     machine.handle(events.GangSubmitted(follower("first.workers", 5, 4)), 1)
-    before = machine.held["first"].placement.grants
+    before = machine.placed_gangs["first"].placement.grants
     machine.handle(events.GangChanged(leader, (-1,)), 2)
-    assert machine.held["first"].placement.grants == before and "first" not in machine.reservations.of(
-        Purpose.FOLLOWERS
-    )
+    assert machine.placed_gangs[
+        "first"
+    ].placement.grants == before and "first" not in machine.reservations.with_purpose(Purpose.FOLLOWERS)
     machine.check_invariants()
 
 
@@ -125,10 +125,10 @@ def test_new_leaders_stay_beside_followers_that_run(new: int) -> None:
     machine.handle(events.GangSubmitted(led("first", 2)), 0)
     for job, rack in enumerate(where(machine, "first", "rack")):
         machine.handle(events.GangSubmitted(follower(f"first.{job}", 2, 4, within=f"b0/{rack}")), 1)
-    before = machine.held["first"].placement.grants
+    before = machine.placed_gangs["first"].placement.grants
     machine.handle(events.GangChanged(led("first", 2), (0, 1)[: 2 - new] + (-1,) * new), 2)
-    assert machine.held["first"].placement.grants == before
-    assert "first" not in machine.reservations.of(Purpose.FOLLOWERS)
+    assert machine.placed_gangs["first"].placement.grants == before
+    assert "first" not in machine.reservations.with_purpose(Purpose.FOLLOWERS)
     machine.check_invariants()
 
 
@@ -139,8 +139,8 @@ def test_nodes_are_kept_for_the_followers_of_a_leader_that_has_waited_too_long(m
         machine.handle(events.GangSubmitted(gang(rack, 1, 1, within=f"b0/{rack}")), 0)
     machine.handle(events.GangSubmitted(led("first", 1)), 1)
     machine.handle(events.GangSubmitted(gang("later", 4)), 10)
-    assert machine.reservations.starving and len(machine.reservations.starving[0].nodes) == 3
-    assert "later" not in machine.held
+    assert machine.reservations.of_starving_gangs and len(machine.reservations.of_starving_gangs[0].nodes) == 3
+    assert "later" not in machine.placed_gangs
 
 
 def test_a_pass_ends_though_nodes_are_kept_in_vain_again_and_again(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -148,7 +148,11 @@ def test_a_pass_ends_though_nodes_are_kept_in_vain_again_and_again(monkeypatch: 
     quotas = queue_config.Quota("ml", 12), queue_config.Quota("web", 21), queue_config.Quota("ops", 2)
     machine = core(patience_s=5, quotas=quotas)
     # Nodes for the leader without its followers are always reserved in vain.
-    monkeypatch.setattr(reserved_nodes, "_whole", lambda state, entry: placing.restricted_request(state, entry.gang))
+    monkeypatch.setattr(
+        reserved_nodes,
+        "_build_request_to_reserve_for",
+        lambda state, entry: placing.build_restricted_request(state, entry.gang),
+    )
     serve, turns = scheduling_pass.SchedulingPass._backfill_on_reserved_nodes, iter(range(50))
 
     def counted(current_pass: scheduling_pass.SchedulingPass) -> None:
@@ -162,7 +166,7 @@ def test_a_pass_ends_though_nodes_are_kept_in_vain_again_and_again(monkeypatch: 
     machine.handle(events.GangSubmitted(gang("large", 5, tenant="web")), 2)
     for number in range(2):
         machine.handle(events.GangSubmitted(gang(f"small-{number}", 1, 1, tenant="web")), 10)
-    assert {"small-0", "small-1"} <= {holding.gang.name for holding in machine.held}
+    assert {"small-0", "small-1"} <= {holding.gang.name for holding in machine.placed_gangs}
     machine.check_invariants()
 
 
@@ -171,7 +175,7 @@ def test_capacity_stays_kept_for_followers_when_their_leader_changes_in_place() 
     machine.handle(events.GangSubmitted(led("first", 1)), 0)
     machine.handle(events.GangChanged(led("first", 1, priority=1), (0,)), 1)
     machine.handle(events.GangSubmitted(gang("later", 4, 4)), 2)
-    assert "later" not in machine.held
+    assert "later" not in machine.placed_gangs
     machine.check_invariants()
 
 
@@ -181,10 +185,10 @@ def test_no_nodes_stay_kept_for_followers_that_have_moved_to_their_new_leader() 
     machine.handle(events.GangSubmitted(leader), 0)
     machine.handle(events.GangSubmitted(follower("first.0", 2, 4, within="b0/r0")), 1)
     machine.handle(events.GangChanged(replace(leader, within="b0/r1"), (-1,)), 2)
-    assert "first" in machine.reservations.of(Purpose.FOLLOWERS)
+    assert "first" in machine.reservations.with_purpose(Purpose.FOLLOWERS)
     machine.handle(events.GangChanged(follower("first.0", 2, 4, within="b0/r1"), (-1, -1)), 3)
     assert where(machine, "first.0", "rack") == {"r1": 2}
-    assert "first" not in machine.reservations.of(Purpose.FOLLOWERS)
+    assert "first" not in machine.reservations.with_purpose(Purpose.FOLLOWERS)
     machine.check_invariants()
 
 
@@ -197,7 +201,8 @@ def test_pods_that_end_are_enough_for_a_leader_only_with_capacity_for_its_follow
         machine.handle(events.Ending(f"claim/r0n{number}"), 1)
     machine.handle(events.GangSubmitted(led("first", 1)), 2)
     assert (
-        "enough capacity for it is still held by terminating pods" in refusal_messages.summary(machine.why("first"))
+        "enough capacity for it is still held by terminating pods"
+        in refusal_messages.summary(machine.wait_reason("first"))
     ) is (ending == 2)
 
 
@@ -210,10 +215,10 @@ def test_pods_that_end_are_still_enough_when_other_capacity_is_taken() -> None:
     machine.handle(events.GangSubmitted(led("first", 1)), 2)
     machine.handle(events.Occupied("claim/r1n1", "r1n1", gpus(0b1, pods=0)), 3)
     assert "enough capacity for it is still held by terminating pods" not in refusal_messages.summary(
-        machine.why("first")
+        machine.wait_reason("first")
     )
     assert "enough capacity for it is still held by terminating pods" in refusal_messages.summary(
-        diagnoses.why(machine, "first")
+        diagnoses.diagnose_why_gang_waits(machine, "first")
     )
 
 
@@ -228,7 +233,8 @@ def test_pods_that_end_are_not_enough_for_roles_that_lack_domains() -> None:
     )
     assert (
         "g" in machine.queue.waiting
-        and "enough capacity for it is still held by terminating pods" not in refusal_messages.summary(machine.why("g"))
+        and "enough capacity for it is still held by terminating pods"
+        not in refusal_messages.summary(machine.wait_reason("g"))
     )
 
 
@@ -254,8 +260,8 @@ def test_an_old_log_says_by_another_name_that_a_restart_is_futile() -> None:
 def test_a_follower_on_the_first_node_of_the_next_rack_counts_for_the_leader_there() -> None:
     fleet, leaders = core().scoring.topology, led("first", 2)
     one, other, following = (snapshots.Grant(fleet.row[node], 0, 0) for node in ("r0n0", "r1n1", "r1n0"))
-    whole = followed_gangs.with_followers(leaders, fleet)
-    by_rank = followed_gangs.existing_grants(leaders, whole, [one, other], [following], fleet)
+    whole = followed_gangs.add_all_future_followers(leaders, fleet)
+    by_rank = followed_gangs.existing_grants_by_rank(leaders, whole, [one, other], [following], fleet)
     assert by_rank == {0: one, 3: other, 4: following}
 
 
@@ -274,7 +280,7 @@ def test_a_later_stage_does_not_wait_behind_a_gang_that_waits_for_the_first(mode
     machine.handle(events.GangSubmitted(gang("large", 6, 4, priority=priority), waited_s=1e6), 1)
     machine.handle(events.GangSubmitted(gang("next", 6, 4)), 20)
     machine.handle(events.GangSubmitted(launcher), 30)
-    assert launcher.name in machine.held
+    assert launcher.name in machine.placed_gangs
     machine.check_invariants()
 
 
@@ -284,7 +290,7 @@ def test_the_quota_of_later_stages_is_needed_and_reserved() -> None:
     small = [gang(name, 1, 4, tenant="ml") for name in ("fits", "waits")]
     for each in (first, second, *small, launcher):
         machine.handle(events.GangSubmitted(each), 0)
-    assert {each.gang.name for each in machine.held} == {"a", "a.0", "fits"}
+    assert {each.gang.name for each in machine.placed_gangs} == {"a", "a.0", "fits"}
     machine.check_invariants()
 
 
@@ -296,7 +302,7 @@ def test_leaders_start_only_with_quota_for_their_followers(quota: int, launcher:
     machine, leaders = core(quotas=(queue_config.Quota("default", quota),)), led("a", 2)
     first = (replace(gang("launcher", 1, 0).roles[0], name="launcher"),) if launcher else ()
     machine.handle(events.GangSubmitted(replace(leaders, roles=(*first, *leaders.roles))), 0)
-    assert ("a" in machine.held) == (quota == 24)
+    assert ("a" in machine.placed_gangs) == (quota == 24)
 
 
 @pytest.mark.parametrize("survive", [True, False])
@@ -309,7 +315,7 @@ def test_followers_that_outlive_their_leader_count_once(survive: bool) -> None:
         machine.handle(events.GangFinished("a.0"), 1)
         machine.handle(events.GangSubmitted(gang("other", 2)), 1)
     machine.handle(events.GangSubmitted(leader), 2)
-    assert ("a" in machine.held) == survive
+    assert ("a" in machine.placed_gangs) == survive
 
 
 @pytest.mark.regression
@@ -332,15 +338,15 @@ def test_the_rack_is_reserved_in_which_an_owner_s_leader_and_followers_will_fit(
         borrower = gang(f"b{node}", 1, tenant="guest", expected_s=left_s)
         machine.handle(events.Adopted(borrower, (snapshots.Grant(node, 0b1111, snapshots.FULL, 1000),)), 0)
     machine.handle(events.GangSubmitted(led("a", 1)), 1)
-    assert machine.reservations.of(Purpose.NOMINAL)["a"].nodes == set(NAMES[3:])
+    assert machine.reservations.with_purpose(Purpose.NOMINAL)["a"].nodes == set(NAMES[3:])
 
 
 def test_the_rest_of_a_reserved_node_is_free_once_the_last_stage_runs() -> None:
     machine, (first, *later) = core(), staged("a", 4, 4, 1)
     for each in (first, gang("other", 1, 2), *later):
-        assert "other" not in machine.held
+        assert "other" not in machine.placed_gangs
         machine.handle(events.GangSubmitted(each), 0)
-    assert len(machine.held) == 4 and not machine.reservations
+    assert len(machine.placed_gangs) == 4 and not machine.reservations
 
 
 def test_later_roles_are_in_the_decision_log() -> None:
@@ -353,4 +359,4 @@ def test_a_borrower_s_later_stage_starts_although_an_owner_waits_for_the_first()
     first, launcher = staged("a", 3, 4, tenant="ml")
     for now, each in enumerate((first, gang("owner", 6, 4, tenant="web"), launcher)):
         machine.handle(events.GangSubmitted(each), now)
-    assert {each.gang.name for each in machine.held} == {"a", "a.0"}
+    assert {each.gang.name for each in machine.placed_gangs} == {"a", "a.0"}

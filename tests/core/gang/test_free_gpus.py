@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 from scheduler.core.gang import events, queue_config
 from scheduler.core.gang.queries import free_gpus
-from scheduler.core.gang.queries.free_gpus import Why
+from scheduler.core.gang.queries.free_gpus import IdleReason
 from tests.support.small_core import FULL, NAMES, core, gang
 
 QUOTAS = queue_config.Quota("a", 8), queue_config.Quota("b", 12, 8), queue_config.Quota("c", 4, 20)
@@ -32,7 +32,7 @@ CHANGES = st.one_of(
 
 def split(machine):
     free = (machine.snapshot.gpu_free == FULL).sum(axis=1)
-    return free, free_gpus.split(machine, free)
+    return free, free_gpus.split_by_idle_reason(machine, free)
 
 
 @given(st.lists(st.tuples(SUBMISSIONS, st.none() | CHANGES), min_size=3, max_size=10), st.sampled_from([(), QUOTAS]))
@@ -45,23 +45,27 @@ def test_every_free_gpu_is_in_one_part(steps, quotas):
         for part in parts:
             nodes = {NAMES[row] for row in np.flatnonzero(part.gpus)}
             assert nodes and part.gpus.min() >= 0
-            assert set(machine.snapshot.up[part.gpus > 0]) == {part.why is not Why.EXCLUDED}
-            assert quotas or part.why is not Why.QUOTA
+            assert set(machine.snapshot.up[part.gpus > 0]) == {part.why is not IdleReason.EXCLUDED}
+            assert quotas or part.why is not IdleReason.QUOTA
             if part.reservation:
                 assert nodes <= part.reservation.nodes
-            elif part.why not in (Why.EXCLUDED, Why.UNWANTED):
+            elif part.why not in (IdleReason.EXCLUDED, IdleReason.UNWANTED):
                 assert part.gang.name in machine.queue.waiting
 
 
 @pytest.mark.parametrize(
     ("settings", "submitted", "expected"),
     [
-        ({}, [gang("runs", 2)], {Why.UNWANTED: 16}),
-        ({}, [gang("runs", 6, 3), gang("waits", 1, 2)], {Why.SCATTERED: 6}),
-        ({}, [gang("runs", 5), gang("waits", 2)], {Why.TOO_FEW: 4}),
-        ({"patience_s": 1.0}, [gang("runs", 1), gang("waits", 6)], {Why.RESERVED: 20}),
-        ({}, [gang("runs", 6, 1, cpu=16_000), gang("waits", 1, 2)], {Why.OTHER: 2, Why.UNWANTED: 16}),
-        ({"quotas": QUOTAS}, [gang(name, 1, tenant="a") for name in "pqrs"], {Why.QUOTA: 8, Why.UNWANTED: 8}),
+        ({}, [gang("runs", 2)], {IdleReason.UNWANTED: 16}),
+        ({}, [gang("runs", 6, 3), gang("waits", 1, 2)], {IdleReason.SCATTERED: 6}),
+        ({}, [gang("runs", 5), gang("waits", 2)], {IdleReason.TOO_FEW: 4}),
+        ({"patience_s": 1.0}, [gang("runs", 1), gang("waits", 6)], {IdleReason.RESERVED: 20}),
+        ({}, [gang("runs", 6, 1, cpu=16_000), gang("waits", 1, 2)], {IdleReason.OTHER: 2, IdleReason.UNWANTED: 16}),
+        (
+            {"quotas": QUOTAS},
+            [gang(name, 1, tenant="a") for name in "pqrs"],
+            {IdleReason.QUOTA: 8, IdleReason.UNWANTED: 8},
+        ),
     ],
 )
 def test_each_cause(settings, submitted, expected):

@@ -4,11 +4,11 @@ from scheduler.core.gang.parts import gang_memory
 
 
 def test_an_unchanged_record_is_kept_and_an_empty_one_is_dropped():
-    memory = gang_memory.GangMemory()
-    memory.set_submitted("train", 0.0)
-    record = memory.of("train")
-    assert record == gang_memory.Record(submitted=0.0)
-    memory.set_submitted("train", memory.submitted("train", 5.0))
-    assert memory.of("train") is record
-    memory.set_submitted("train", None)
+    memory = gang_memory.SchedulingHistories()
+    memory.set_first_submission_time("train", 0.0)
+    record = memory.history_of("train")
+    assert record == gang_memory.SchedulingHistory(submitted=0.0)
+    memory.set_first_submission_time("train", memory.first_submission_time("train", 5.0))
+    assert memory.history_of("train") is record
+    memory.set_first_submission_time("train", None)
     assert not list(memory)

@@ -36,7 +36,7 @@ def fill(dice, scoring, pods):
         answer = engine.place(free, draw(dice, f"running-{number}", pods), scoring)
         if isinstance(answer, placements.Placement):
             bulk.take_all(free, answer.grants)
-            running.append(holdings.Holding(answer.gang, answer, number, number, 0.0))
+            running.append(holdings.PlacedGang(answer.gang, answer, number, number, 0.0))
     return free, running
 
 
@@ -56,10 +56,10 @@ def test_no_set_of_candidates_that_the_counts_rule_out_would_suffice(pods):
         able = [each for each in running if dice.random() < 0.8]
         exchanged = {each.gang.name for each in able if dice.random() < 0.5}
         most_loss = {tenant: dice.choice([999, 1999, 2999]) for tenant in "ab"}
-        counts = gpu_counts.GpuCounts(request, free.copy, scoring, may_open_nodes=False)
-        if counts.may_fit(able, exchanged, most_loss):
+        counts = gpu_counts.GpuCountCheck(request, free.copy, scoring, may_open_nodes=False)
+        if counts.may_fit_after_evictions(able, exchanged, most_loss):
             continue
-        seen["only by a limit" if counts.may_fit(able, (), {}) else "too few"] += 1
+        seen["only by a limit" if counts.may_fit_after_evictions(able, (), {}) else "too few"] += 1
         for victims in (some for size in range(len(able) + 1) for some in itertools.combinations(able, size)):
             bulk.release_all(after := free.copy(), [grant for each in victims for grant in each.placement.grants])
             assert not (is_permitted(victims, exchanged, most_loss) and engine.fits(after, request, scoring))
@@ -74,8 +74,8 @@ def test_no_search_runs_while_each_node_has_a_gang_that_stays(yields):
         for name, mask, priority in ((f"low-{row}", 0b0111, 0), (f"high-{row}", 0b1000, 100)):
             gang = small_core.gang(name, 1, mask.bit_count(), priority=priority)
             machine.handle(events.Adopted(gang, (small_core.gpus(mask, cpu_milli=1000).on(row),)), 0)
-    with mock.patch.object(eviction_search, "preempt", wraps=eviction_search.preempt) as search:
+    with mock.patch.object(eviction_search, "choose_victims", wraps=eviction_search.choose_victims) as search:
         machine.handle(events.GangSubmitted(small_core.gang("whole", 1, priority=50)), 10)
         assert not search.called
         machine.handle(events.GangFinished("high-2"), 20)
-    assert "whole" in machine.held and "low-2" not in machine.held
+    assert "whole" in machine.placed_gangs and "low-2" not in machine.placed_gangs

@@ -25,17 +25,17 @@ def with_terminating_pod(serves):
 @pytest.mark.parametrize("serves", [False, True])
 def test_the_service_is_found_as_the_gang_without_an_end(serves):
     core, entry = with_terminating_pod(serves)
-    assert "service" in endless_gangs.EndlessGangs(core).blockers(entry)
+    assert "service" in endless_gangs.EndlessGangs(core).find_endless_blockers(entry)
 
 
 @pytest.mark.parametrize("serves", [False, True])
 def test_a_pod_that_is_ending_anyway_is_no_blocker(serves):
     core, entry = with_terminating_pod(serves)
-    assert blockers.find(core, entry.gang).names == ("service",)
+    assert blockers.find_gangs_that_must_end(core, entry.gang).gang_names == ("service",)
 
 
 def test_a_gang_can_count_on_the_gpus_of_a_terminating_hidden_gang():
     core, _ = with_terminating_pod(serves=False)
     submit(core, gang("one-node", 1, 4), 2)
-    assert start_prospects.of(core, "one-node") is start_prospects.Prospect.CERTAIN
-    assert start_prospects.of(core, "wide") is start_prospects.Prospect.NONE
+    assert start_prospects.assess_whether_gang_will_start(core, "one-node") is start_prospects.Prospect.CERTAIN
+    assert start_prospects.assess_whether_gang_will_start(core, "wide") is start_prospects.Prospect.NONE

@@ -133,8 +133,8 @@ def test_an_old_reading_evicts_nobody_except_in_a_forecast(teams, then):
     machine.handle(events.ActivityChanged("idle", Activity.IDLE, 2), 0)
     machine.handle(events.GangSubmitted(gang("train", 6, tenant="b")), 0)
     machine.handle(events.Tick(), 100)
-    assert "idle" in machine.held and machine.notices.unconfirmed == {"idle"}
+    assert "idle" in machine.placed_gangs and machine.notices.unconfirmed == {"idle"}
     assert next(futures.QueueSimulation(machine.copy(), lambda *_: 9000).simulate_gang_starts()) == (100, "train")
     machine.handle(events.ActivityChanged("idle", then, 2), 101)
-    assert ("train" in machine.held) == (then is Activity.IDLE)
+    assert ("train" in machine.placed_gangs) == (then is Activity.IDLE)
     assert not (machine.notices.unconfirmed or machine.notices.postponed)

@@ -36,7 +36,7 @@ def running(*jobs, nodes=0, **settings):
 
 def first_eviction(core, until_s=30 * DAY_S):
     """Fire the timers, and return the time of the first evictions with their victims, or None."""
-    while (now := core.next_tick()) < until_s:
+    while (now := core.next_timer_at()) < until_s:
         if victims := evicted(core.handle(events.Tick(), now)):
             return now, victims
     return None
@@ -48,9 +48,9 @@ def test_a_short_job_starts_after_the_notice_instead_of_a_day_later():
     answer = core.handle(events.GangSubmitted(short_job()), HOUR_S)
     [notice] = (each for each in answer if isinstance(each, effects.Notice))
     assert (notice.reason, notice.by.gang, evicted(answer)) == (YIELDED, "short", [])
-    assert first_eviction(core) == (HOUR_S + 120, YIELDS) and "short" in core.held
+    assert first_eviction(core) == (HOUR_S + 120, YIELDS) and "short" in core.placed_gangs
     core.handle(events.GangFinished("short"), 4500)
-    assert "long" in core.held
+    assert "long" in core.placed_gangs
 
 
 @pytest.mark.parametrize("new_leader", [False, True])
@@ -118,13 +118,13 @@ def test_an_evicted_job_displaces_nobody_and_does_not_block_an_equal_new_one(new
     if new_leader:
         core = under_new_leader(core, 20, failed=[core.scoring.topology.nodes[1].name])
     assert first_eviction(core, 2 * HOUR_S) is None
-    assert submit(core, short_job(), 2 * HOUR_S) == YIELDS and "short" in core.held
+    assert submit(core, short_job(), 2 * HOUR_S) == YIELDS and "short" in core.placed_gangs
 
 
 def test_a_job_yields_once_it_has_outlasted_the_short_runs_of_its_name():
     job = long_job(expected_s=0.0, template="Job/train")
     core = running(job)
-    runs = run_times.KnownRuns(run_times.own_kinds(job)[0], (5000, 5000, 5000, 90_000))
+    runs = run_times.KnownRuns(run_times.same_template_categories(job)[0], (5000, 5000, 5000, 90_000))
     core.handle(events.RunTimesRestored((runs,)), 1)
     submit(core, short_job(), 100)
     assert first_eviction(core) == (5001, YIELDS)
@@ -139,10 +139,9 @@ def test_a_job_beyond_its_declared_time_is_expected_to_run_as_long_again():
 def test_a_forecast_expects_the_start_after_the_first_hour_and_the_notice():
     core = running(long_job(notice_s=120.0))
     submit(core, short_job(), 100)
-    assert next(futures.QueueSimulation(core.copy(), core.runs.expected_s).simulate_gang_starts()) == (
-        HOUR_S + 120,
-        "short",
-    )
+    assert next(
+        futures.QueueSimulation(core.copy(), core.run_time_history.estimate_total_run_time_s).simulate_gang_starts()
+    ) == (HOUR_S + 120, "short")
 
 
 def test_a_what_if_names_the_job_that_would_yield():
@@ -154,8 +153,8 @@ def test_a_what_if_names_the_job_that_would_yield():
 def test_without_preemption_the_yield_is_only_offered():
     core = running(long_job(), preempt=False, offers=("preempt",))
     submit(core, short_job(), 100)
-    assert core.next_tick() == math.inf and core.offer("short", 200) is None
-    assert [each.gang.name for each in core.offer("short", HOUR_S).gone] == ["long"]
+    assert core.next_timer_at() == math.inf and core.propose_eviction_offer("short", 200) is None
+    assert [each.gang.name for each in core.propose_eviction_offer("short", HOUR_S).evicted_gangs] == ["long"]
 
 
 def test_the_short_job_waits_for_an_autoscaler_first():
@@ -179,9 +178,12 @@ def test_a_job_that_has_yielded_keeps_its_position_and_reserves_nothing(new_lead
         submit(core, job, at)
     assert submit(core, short_job(gpus=1), 4000) == YIELDS
     core = under_new_leader(core, 4100) if new_leader else core
-    assert not core.reservations.starving and [each.gang.name for each in core.queue.in_order()] == ["long", "later"]
+    assert not core.reservations.of_starving_gangs and [each.gang.name for each in core.queue.entries_in_order()] == [
+        "long",
+        "later",
+    ]
     core.handle(events.GangFinished("short"), 4600)
-    assert [each.gang.name for each in core.held] == ["long"]
+    assert [each.gang.name for each in core.placed_gangs] == ["long"]
 
 
 @pytest.mark.regression
@@ -202,7 +204,7 @@ def test_any_job_uses_the_other_freed_gpus():
     core = running(long_job())
     assert submit(core, short_job(gpus=1, expected_s=3000.0), 4000) == YIELDS
     submit(core, short_job("medium", gpus=1, expected_s=10 * HOUR_S), 4100)
-    assert "medium" in core.held
+    assert "medium" in core.placed_gangs
 
 
 @pytest.mark.regression
@@ -211,8 +213,8 @@ def test_a_job_with_over_eight_times_the_gpus_runs_undisturbed_for_longer(gpus, 
     core = machine(4, patience_s=0.0)
     submit(core, long_job(pods=4, min_member=least), 0)
     submit(core, short_job(gpus=gpus), 100)
-    while "short" not in core.held:
-        core.handle(events.Tick(), core.next_tick())
+    while "short" not in core.placed_gangs:
+        core.handle(events.Tick(), core.next_timer_at())
     assert core.now == hours * HOUR_S
 
 
@@ -240,7 +242,7 @@ OWNER = tenant("owner", quota(4))
 def test_another_tenant_takes_only_a_loan(tenants, short_of, yields):
     core = running(long_job(tenant="a"), tenants=tenants)
     assert submit(core, short_job(tenant=short_of), 2 * HOUR_S) == (YIELDS if yields else [])
-    assert ("short" in core.held) == yields
+    assert ("short" in core.placed_gangs) == yields
 
 
 def test_of_a_tenant_that_borrows_only_the_borrowing_job_yields():
@@ -261,7 +263,7 @@ def test_nobody_yields_if_the_short_job_would_also_need_unlent_gpus(pods, victim
     tenants = tenant("a", quota(0)), tenant("b", quota(0)), OWNER, tenant("notebooks", quota(4, lend=0))
     core = running(long_job(tenant="a"), nodes=2, tenants=tenants)
     assert submit(core, short_job(pods=pods, tenant="b"), 2 * HOUR_S) == victims
-    assert ("short" in core.held) == bool(victims)
+    assert ("short" in core.placed_gangs) == bool(victims)
 
 
 @pytest.mark.regression
@@ -285,4 +287,6 @@ def test_an_elastic_job_yields_only_the_pods_that_are_needed():
     core = machine(2, preempt=True, shrink=True)
     submit(core, replace(gang("long", 2, min_member=1), resumable=True, expected_s=DAY_S), 0)
     answer = core.handle(events.GangSubmitted(short_job()), HOUR_S)
-    assert [each.shrunk for each in answer if isinstance(each, effects.Refill)] == [YIELDED] and "short" in core.held
+    assert [each.shrunk for each in answer if isinstance(each, effects.Refill)] == [
+        YIELDED
+    ] and "short" in core.placed_gangs

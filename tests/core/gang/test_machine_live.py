@@ -42,7 +42,7 @@ def test_a_gang_on_devices_that_are_not_published_counts_until_it_is_adopted_or_
             only(machine.handle(events.GangFinished("hidden"), 2), effects.Start)
         else:
             assert not machine.handle(events.Adopted(hidden, (gpus(0b1111), replace(gpus(0b1111), node=1))), 2)
-        assert machine.ledger.used == {"ours": 4000 if ends else 8000} and not machine.records.hidden
+        assert machine.ledger.used == {"ours": 4000 if ends else 8000} and not machine.gang_history.hidden_gangs
         machine.check_invariants()
 
 
@@ -54,7 +54,9 @@ def test_a_gang_that_is_adopted_anew_holds_all_its_devices_or_none() -> None:
             machine.handle(events.Adopted(gang("other", 1), (second,)), 0)
         follows = machine.handle(events.Adopted(gang("g", 2), (first, second)), 1)
         assert [type(effect) for effect in follows] == [effects.Conflict] * taken
-        assert [holding.placement.grants for holding in machine.held] == [(second,) if taken else (first, second)]
+        assert [holding.placement.grants for holding in machine.placed_gangs] == [
+            (second,) if taken else (first, second)
+        ]
         machine.check_invariants()
 
 
@@ -92,7 +94,7 @@ def test_what_a_stranger_had_passes_on_to_the_gang_that_it_was_and_to_no_other()
     )
     assert machine.handle(adopted, 2) == []
     machine.check_invariants()
-    assert "found" in machine.held and "waits" in machine.queue.waiting
+    assert "found" in machine.placed_gangs and "waits" in machine.queue.waiting
     both = events.Adopted(gang("both", 1), (snapshots.Grant(row, 0b1111, FULL, 1000),), holders=("claim/r0n1",))
     answer = machine.handle(both, 3)
     assert [type(each) for each in answer] == [effects.Conflict, effects.Start], "what it leaves is free for others"
@@ -128,12 +130,12 @@ def test_a_gang_keeps_its_devices_when_another_comes_back_before_them() -> None:
     machine = core()
     machine.handle(changed(replace(node, gpus=rest, nvlinks=())), 0)
     machine.handle(events.GangSubmitted(gang("first", 1, 1)), 1)
-    [before] = machine.held["first"].placement.grants
+    [before] = machine.placed_gangs["first"].placement.grants
     broken = next(gpu for gpu in range(3) if gpu not in before.gpus)
     machine.handle(events.DeviceFailed(node.name, broken), 2)
     machine.handle(changed(node), 3)
     machine.check_invariants()
-    [after] = machine.held["first"].placement.grants
+    [after] = machine.placed_gangs["first"].placement.grants
     assert node.gpus[after.gpus[0]].name == rest[before.gpus[0]].name
     free = [gpu.name for gpu in node.gpus if machine.snapshot.is_free(0, gpu.index)]
     assert len(free) == 2 and rest[broken].name not in free and "gpu-0" in free
@@ -160,7 +162,7 @@ def test_pods_without_devices_keep_no_more_important_gang_off() -> None:
             only(machine.handle(events.GangSubmitted(asked), 1), effects.Start if starts else effects.Wait)
             machine.check_invariants()
             if starts:
-                for name in nodes_of(machine.held["train"].placement, machine):
+                for name in nodes_of(machine.placed_gangs["train"].placement, machine):
                     machine.handle(events.Vacated(f"pod/{name}"), 2)
                 machine.check_invariants()
                 machine.handle(events.GangFinished("train"), 3)
@@ -176,7 +178,7 @@ def test_less_important_gangs_and_pods_leave_for_one_gang() -> None:
         answer = machine.handle(events.GangSubmitted(gangs.Gang("train", (gangs.Role("w", 1, request),))), 2)
         machine.check_invariants()
         assert sum(isinstance(effect, effects.Evict) for effect in answer) == preempt
-        assert ("train" in machine.held) == preempt
+        assert ("train" in machine.placed_gangs) == preempt
 
 
 @pytest.mark.parametrize("evicts", [False, True])
@@ -196,15 +198,15 @@ def test_a_pod_that_waits_for_its_node_keeps_it_from_gangs_that_are_no_more_impo
         machine.check_invariants()
         if effect is not None:
             only(answer, effect)
-    assert ("most" in machine.held) == evicts
+    assert ("most" in machine.placed_gangs) == evicts
     pods = gangs.Gang("named", (gangs.Role("w", 1, request),), priority=9, pod_priority=5)
     only(machine.handle(events.GangSubmitted(pods), 2), effects.Wait)
     machine.handle(events.GangFinished("most" if evicts else "more"), 3)
     machine.check_invariants()
-    assert "same" not in machine.held and "named" not in machine.held
+    assert "same" not in machine.placed_gangs and "named" not in machine.placed_gangs
     machine.handle(events.Vacated("pod/r0n0"), 4)
     machine.check_invariants()
-    assert "named" in machine.held or "most" in machine.held
+    assert "named" in machine.placed_gangs or "most" in machine.placed_gangs
 
 
 def test_strangers_that_hold_the_same_have_what_the_first_leaves_and_then_the_rest() -> None:
@@ -245,7 +247,7 @@ def test_a_gang_that_was_found_is_known_and_not_started_again() -> None:
     asked = gang("g", 1, tenant="ml")
     assert machine.handle(events.Adopted(asked, (snapshots.Grant(row, 0b1111, FULL, 1000),)), 0) == []
     assert machine.handle(events.GangSubmitted(asked), 1) == []
-    assert machine.held["g"].placement.domain == "r1n1"
+    assert machine.placed_gangs["g"].placement.domain == "r1n1"
     machine.handle(events.GangFinished("g"), 2)
     assert machine.snapshot.free_gpus == 24
 
@@ -264,7 +266,7 @@ def test_two_gangs_found_on_one_gpu_are_a_conflict_and_the_first_keeps_it() -> N
     machine.handle(events.Adopted(gang("a", 1), grants), 0)
     conflict = only(machine.handle(events.Adopted(gang("b", 1), grants), 0), effects.Conflict)
     assert conflict.gang.name == "b" and "r0n0" in conflict.detail
-    assert "b" not in machine.held
+    assert "b" not in machine.placed_gangs
     machine.check_invariants()
 
 
@@ -274,7 +276,9 @@ def test_a_lost_pod_is_replaced_inside_the_required_domain() -> None:
     before = nodes_of(started.placement, machine)
     machine.handle(events.NodeCordoned(before[1]), 1)
     refilled = only(
-        machine.handle(events.GangChanged(machine.held["g"].gang, LOST_1[: machine.held["g"].gang.size]), 2),
+        machine.handle(
+            events.GangChanged(machine.placed_gangs["g"].gang, LOST_1[: machine.placed_gangs["g"].gang.size]), 2
+        ),
         effects.Refill,
     )
     after = nodes_of(refilled.placement, machine)
@@ -298,10 +302,12 @@ def test_what_is_left_of_a_gang_is_made_whole_or_leaves() -> None:
         ]
         if free:
             assert isinstance(answer, effects.Refill) and answer.ranks == (1,)
-            assert not machine.held["g"].crippled
+            assert not machine.placed_gangs["g"].crippled
         else:
             assert isinstance(answer, effects.Evict)
-            assert {node[:2] for node in nodes_of(machine.held["g"].placement, machine)} == {"r1"}, "whole, elsewhere"
+            assert {node[:2] for node in nodes_of(machine.placed_gangs["g"].placement, machine)} == {"r1"}, (
+                "whole, elsewhere"
+            )
         machine.check_invariants()
 
 
@@ -310,7 +316,9 @@ def test_a_lost_pod_without_capacity_in_the_domain_takes_the_whole_gang_along() 
     started = only(machine.handle(events.GangSubmitted(gang("g", 3, required="rack")), 0), effects.Start)
     before = nodes_of(started.placement, machine)
     machine.handle(events.NodeCordoned(before[1]), 1)
-    answer = machine.handle(events.GangChanged(machine.held["g"].gang, LOST_1[: machine.held["g"].gang.size]), 2)
+    answer = machine.handle(
+        events.GangChanged(machine.placed_gangs["g"].gang, LOST_1[: machine.placed_gangs["g"].gang.size]), 2
+    )
     assert [type(effect) for effect in answer] == [effects.Evict, effects.Start]
     assert answer[0].reason is effects.Eviction.MEMBER_LOST
     assert {name[:2] for name in nodes_of(answer[1].placement, machine)} != {before[0][:2]}
@@ -432,7 +440,7 @@ def test_devices_that_are_kept_for_pods_to_come_are_kept_no_more_when_these_ask_
     again = only(machine.handle(events.GangChanged(elastic("g", 3, decision_id="x")), 1), effects.Start)
     assert len(again.placement.grants) == 2 and again.gang.decision_id == "x"
     only(machine.handle(events.GangChanged(gang("g", 3, tenant="ml")), 2), effects.Reject)
-    assert not machine.held and machine.ledger.used == {"ml": 0}
+    assert not machine.placed_gangs and machine.ledger.used == {"ml": 0}
     machine.check_invariants()
 
 
@@ -443,7 +451,7 @@ def test_devices_that_are_kept_for_pods_to_come_are_free_when_these_need_more_th
         machine.handle(events.Occupied(name, name, gpus(1)), 0)
     only(machine.handle(events.GangSubmitted(elastic("g", 3)), 0), effects.Start)
     only(machine.handle(events.GangChanged(elastic("g", 3, 3)), 1), effects.Wait)
-    assert not machine.held
+    assert not machine.placed_gangs
     only(machine.handle(events.GangSubmitted(gang("next", 1)), 2), effects.Start)
     machine.check_invariants()
 
@@ -502,7 +510,7 @@ def test_nodes_are_open_again_when_a_gang_that_lacked_pods_ends_asks_for_less_or
     ):
         machine, _ = short_of_a_pod()
         machine.handle(events.NodeUncordoned("r1n2"), 3)
-        due = machine.next_tick()
+        due = machine.next_timer_at()
         assert 3 < due < 100
         assert only(machine.handle(event, due if now is None else now), effects.Start).gang.name == "filler"
         machine.check_invariants()
@@ -531,7 +539,7 @@ def test_pods_that_are_resized_hold_what_they_ask_for_now_also_more_than_their_n
         machine.handle(events.GangChanged(replace(started.gang, roles=roles), (0, 1)), now)
         assert int(machine.snapshot.cpu_free[row]) == free
         machine.check_invariants()
-    assert machine.held["g"].placement.grants[0] == started.placement.grants[0]
+    assert machine.placed_gangs["g"].placement.grants[0] == started.placement.grants[0]
 
 
 def test_growth_without_capacity_leaves_the_gang_as_it_is_and_reports_why() -> None:
@@ -539,7 +547,7 @@ def test_growth_without_capacity_leaves_the_gang_as_it_is_and_reports_why() -> N
     machine.handle(events.GangSubmitted(gang("g", 3, required="rack")), 0)
     waits = only(machine.handle(events.GangChanged(gang("g", 4, required="rack"), (0, 1, 2, -1)), 1), effects.Wait)
     assert (waits.rejection.missing, waits.rejection.resource) == (4, "GPUs")
-    assert machine.held["g"].gang.size == 3
+    assert machine.placed_gangs["g"].gang.size == 3
     machine.check_invariants()
 
 
@@ -556,7 +564,9 @@ def test_segments_are_refilled_beside_their_mates() -> None:
     role = gangs.Role("w", 4, requests.PodRequest(gpus=4), segment=gangs.Segment(2, "rack"))
     started = only(machine.handle(events.GangSubmitted(gangs.Gang("g", (role,))), 0), effects.Start)
     before = nodes_of(started.placement, machine)
-    refilled = only(machine.handle(events.GangChanged(machine.held["g"].gang, (0, 1, 2, -1)), 1), effects.Refill)
+    refilled = only(
+        machine.handle(events.GangChanged(machine.placed_gangs["g"].gang, (0, 1, 2, -1)), 1), effects.Refill
+    )
     assert nodes_of(refilled.placement, machine)[3][:2] == before[2][:2]
 
 
@@ -575,7 +585,7 @@ class Live(RuleBasedStateMachine):
                 assert all(rank < effect.gang.size for rank in effect.ranks)
 
     def name(self, pick: int) -> str:
-        known = sorted({holder.gang.name for holder in self.core.held} | set(self.core.queue.waiting))
+        known = sorted({holder.gang.name for holder in self.core.placed_gangs} | set(self.core.queue.waiting))
         return known[pick % len(known)] if known else "ghost"
 
     @rule(
@@ -601,7 +611,7 @@ class Live(RuleBasedStateMachine):
     def change(self, pick: int, pods: int, stays: list[int], cpu: int) -> None:
         """Grow, shrink, exchange and resize pods, and let others take the ranks of those that are gone."""
         name = self.name(pick)
-        known = self.core.held[name].gang if name in self.core.held else None
+        known = self.core.placed_gangs[name].gang if name in self.core.placed_gangs else None
         each, required = (known.roles[0].request.gpus, known.constraint.required) if known else (2, "")
         self.tell(events.GangChanged(gang(name, pods, each, required, cpu), tuple(stays[:pods])))
 
@@ -666,17 +676,17 @@ TestLive.settings = settings(
 def test_a_tainted_gpu_fails_when_it_is_free_and_nobody_leaves_for_it() -> None:
     machine = core()
     machine.handle(events.GangSubmitted(gang("a", 1, 2)), 0)
-    [held] = machine.held
+    [held] = machine.placed_gangs
     grant = held.placement.grants[0]
     node = machine.scoring.topology.nodes[grant.node].name
     used, idle = grant.gpus[0], next(gpu for gpu in range(4) if gpu not in grant.gpus)
     for gpu in (used, idle):
         assert not machine.handle(events.DeviceFailed(node, gpu, evict=False), 1)
-    assert int(machine.snapshot.failed_gpus[grant.node]) == 1 << idle and "a" in machine.held
+    assert int(machine.snapshot.failed_gpus[grant.node]) == 1 << idle and "a" in machine.placed_gangs
     changed = machine.handle(events.GangChanged(held.gang, (-1,)), 2)
     assert [type(effect) for effect in changed] == [effects.Refill]
-    assert machine.held["a"].placement.grants[0].node != grant.node or not (
-        machine.held["a"].placement.grants[0].mask >> used & 1
+    assert machine.placed_gangs["a"].placement.grants[0].node != grant.node or not (
+        machine.placed_gangs["a"].placement.grants[0].mask >> used & 1
     )
     assert int(machine.snapshot.failed_gpus[grant.node]) == 1 << idle | 1 << used
     machine.check_invariants()
@@ -688,12 +698,12 @@ def test_a_tainted_gpu_fails_when_it_is_free_and_nobody_leaves_for_it() -> None:
 def test_a_replacement_without_capacity_goes_on_with_its_tainted_gpu() -> None:
     machine = core()
     machine.handle(events.GangSubmitted(gang("a", 6)), 0)
-    held = machine.held["a"]
+    held = machine.placed_gangs["a"]
     node = machine.scoring.topology.nodes[held.placement.grants[0].node].name
     machine.handle(events.DeviceFailed(node, 0, evict=False), 1)
     grown = gang("a", 7)
     assert [type(effect) for effect in machine.handle(events.GangChanged(grown, (*range(6), -1)), 2)] == [effects.Wait]
-    assert machine.held["a"].placement.grants == held.placement.grants
+    assert machine.placed_gangs["a"].placement.grants == held.placement.grants
     machine.check_invariants()
     machine.handle(events.GangFinished("a"), 3)
     assert int(machine.snapshot.failed_gpus.sum()) == 1
@@ -703,11 +713,11 @@ def test_a_gang_whose_plan_can_not_be_written_for_days_is_still_tried() -> None:
     machine, now = core(), 0.0
     machine.handle(events.GangSubmitted(gang("g", 1)), now)
     for _ in range(1100):
-        assert "g" in machine.held
+        assert "g" in machine.placed_gangs
         machine.handle(events.BindFailed("g"), now)
         now += gang_memory.RETRY_MAX_S
         machine.handle(events.Tick(), now)
-    assert "g" in machine.held
+    assert "g" in machine.placed_gangs
 
 
 @pytest.mark.parametrize("keeps_order", [False, True])

@@ -22,7 +22,7 @@ def test_nothing_names_a_gang_that_has_ended(steps: int, end) -> None:
     machine = core(mode="quick")
     for event in LIFE[:steps]:
         machine.handle(event, 0)
-    assert NAME.encode() in pickle.dumps(machine.records)
+    assert NAME.encode() in pickle.dumps(machine.gang_history)
     machine.handle(end(NAME), 0)
     machine.handle(events.Tick(), 0)
     assert NAME.encode() not in pickle.dumps(machine.copy())
@@ -33,7 +33,7 @@ def test_events_for_a_copy_leave_the_original_unchanged() -> None:
     machine.handle(events.NodeCordoned(NAMES[0]), 0)
     machine.handle(LIFE[0], 0)
     other = machine.copy()
-    parts = machine.records, machine.capacity.health, machine.disruptions, machine.outbox, machine.queue
+    parts = machine.gang_history, machine.capacity.health, machine.disruptions, machine.outbox, machine.queue
     before = repr(parts)
     for event in (
         *LIFE[1:],

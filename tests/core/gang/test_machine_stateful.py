@@ -472,9 +472,9 @@ class Fleet(RuleBasedStateMachine):
 
     def tell_nothing(self, event: events.Event) -> list[Any]:
         """S9: an event that says nothing new has no effect and changes nothing."""
-        before = fleets.image(self.core.snapshot), sorted(self.core.queue.waiting), self.core.decisions
+        before = fleets.image(self.core.snapshot), sorted(self.core.queue.waiting), self.core.decision_count
         answer = self.tell(event)
-        assert before == (fleets.image(self.core.snapshot), sorted(self.core.queue.waiting), self.core.decisions)
+        assert before == (fleets.image(self.core.snapshot), sorted(self.core.queue.waiting), self.core.decision_count)
         return answer
 
     @invariant()
@@ -499,8 +499,8 @@ class Fleet(RuleBasedStateMachine):
         """S6: waiting, running, resting or gone, and the machine agrees."""
         places = {where: {n for n, at in self.book.state.items() if at == where} for where in ALIVE}
         assert set(self.core.queue.waiting) == places["waiting"]
-        assert {holder.gang.name for holder in self.core.held} == places["running"] == set(self.book.pods)
-        assert set(self.core.records.back_offs) == places["resting"]
+        assert {holder.gang.name for holder in self.core.placed_gangs} == places["running"] == set(self.book.pods)
+        assert set(self.core.gang_history.gangs_in_back_off) == places["resting"]
         self.core.check_invariants()
         used = {tenant: milli for tenant, milli in self.core.ledger.used.items() if milli}
         assert used == {tenant: milli for tenant, milli in self.book.used().items() if milli}
@@ -525,9 +525,9 @@ class Fleet(RuleBasedStateMachine):
     def who_waits_has_to(self) -> None:
         """S7, S11: a reason for everybody, and true: by quota, by the engine and, for whole gangs, by the solver."""
         blocked = False
-        for entry in queue_order.in_turn(self.core, self.core.queue.in_order()):
+        for entry in queue_order.in_scheduling_order(self.core, self.core.queue.entries_in_order()):
             waiting_gang = entry.gang
-            why = self.core.why(waiting_gang.name)
+            why = self.core.wait_reason(waiting_gang.name)
             assert why is not None and why.gang == waiting_gang.name
             if why.reason is reasons.Reason.QUOTA:
                 assert self.book.over_quota(waiting_gang)
@@ -543,7 +543,7 @@ class Fleet(RuleBasedStateMachine):
                 progress_model.check_wait_for_better_place(self.cluster, waiting_gang, why)
                 continue
             kept = self.kept_from(entry)
-            whole = followed_gangs.with_followers(waiting_gang, self.core.snapshot.topology)
+            whole = followed_gangs.add_all_future_followers(waiting_gang, self.core.snapshot.topology)
             answer = engine.place(self.core.snapshot, gangs.closed_to(whole, kept), self.core.scoring, self.core.tiers)
             assert not isinstance(answer, placements.Placement)
             before = engine.place(self.core.snapshot, whole, self.core.scoring, self.core.tiers) if kept else answer
@@ -570,9 +570,9 @@ class Fleet(RuleBasedStateMachine):
         borrows = self.book.guarantor(gang) != gang.tenant
         return self.book.has_quotas and (gang.tenant == earlier.tenant or bool(shares and borrows))
 
-    def kept_from(self, entry: queues.Waiting) -> frozenset[str]:
+    def kept_from(self, entry: queues.QueueEntry) -> frozenset[str]:
         """Return the nodes that the machine keeps from a gang. S13 checks that it may."""
-        return exclusions.against(self.core, entry.gang, entry.key).nodes
+        return exclusions.find_exclusions(self.core, entry.gang, entry.key).nodes
 
     def open_to(self, request: requests.PodRequest, kept: Collection[str]) -> snapshots.Snapshot:
         """Return the snapshot without the nodes that the solver, which reads no labels and taints, must not use."""
@@ -607,10 +607,10 @@ def test_the_reservations_of_two_pools_keep_the_invariants() -> None:
     crowd = [{"pods": {kind: 1}, "expected_s": 60.0} for kind in ("picky", "slice", "node-a", "slices-b")]
     state.start([[4, 4]], {"patience_s": 5.0}, None, ("best-fit", "tas-best-fit"), crowd, stream)
     state.submit([{"pods": {"whole": 1}, "movable": False}], after_s=70)
-    assert len(state.core.reservations.starving) == 2 and len(state.book.waiting()) == 3
+    assert len(state.core.reservations.of_starving_gangs) == 2 and len(state.book.waiting()) == 3
     state.idle_gpus_are_explained()
     state.who_waits_has_to()
-    for reserved in state.core.reservations.starving:
+    for reserved in state.core.reservations.of_starving_gangs:
         progress_model.check_start(state.cluster, reserved, stream)
 
 
@@ -713,7 +713,7 @@ def test_the_invariants_hold_while_gangs_shrink_and_wait_for_better_places(seed:
     each = {"tenant": "ml", "expected_s": 2000.0, "lasts_s": 2000.0}
     crowd = [each | {"pods": {"picky": 6}, "min_member": 1}, each | {"pods": {"whole": 5}}]
     state.start([[4, 4], [4]], {}, quotas, ("best-fit", "tas-best-fit"), crowd, progress_model.Stream(1, 60.0))
-    assert state.core.why("g1").reason is reasons.Reason.SLOW
+    assert state.core.wait_reason("g1").reason is reasons.Reason.SLOW
     state.who_waits_has_to()
     state.submit([each | {"pods": {"node-a": 1}, "priority": 1}], 60)
     assert state.book.shrinks

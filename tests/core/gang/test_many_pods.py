@@ -15,8 +15,14 @@ SMALLER = small_core.compiled(small_core.NAMES[1:])
 def state(machine):
     snapshot, foreign = machine.snapshot, machine.foreign
     free = [array.tolist() for array in (snapshot.cpu_free, snapshot.memory_free, snapshot.pods_free, snapshot.up)]
-    taken = {holder: (foreign.taken(holder), pod.yields) for holder, pod in foreign._by_holder.items()}
-    return free, taken, {node: list(there) for node, there in foreign._by_node.items()}, foreign.short, foreign._yields
+    taken = {holder: (foreign.grant_charged_to(holder), pod.yields) for holder, pod in foreign._by_holder.items()}
+    return (
+        free,
+        taken,
+        {node: list(there) for node, there in foreign._by_node.items()},
+        foreign.overcommitted_nodes,
+        foreign._preemptible_priority_counts,
+    )
 
 
 @settings(max_examples=25)

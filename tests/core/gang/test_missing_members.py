@@ -15,11 +15,11 @@ def test_a_less_important_gang_leaves_for_a_missing_pod(priority: int, leaves: b
     train = gang("train", 3, 4, priority=5)
     machine.handle(events.GangSubmitted(train), 0)
     machine.handle(events.GangSubmitted(gang("other", 3, 4, priority=priority)), 1)
-    node = machine.scoring.topology.nodes[machine.held["train"].placement.grants[0].node].name
+    node = machine.scoring.topology.nodes[machine.placed_gangs["train"].placement.grants[0].node].name
     machine.handle(events.NodeCordoned(node), 2)
     answer = machine.handle(events.GangChanged(train, (-1, 1, 2)), 3)
     assert any(isinstance(effect, effects.Refill) for effect in answer) is leaves
-    assert ("other" in machine.held) is not leaves and "train" in machine.held
+    assert ("other" in machine.placed_gangs) is not leaves and "train" in machine.placed_gangs
     machine.check_invariants()
 
 
@@ -29,7 +29,7 @@ def test_two_gangs_that_lack_pods_do_not_wait_for_each_other(priority: int, leav
     gangs = {"first": gang("first", 3, 4, priority=5), "later": gang("later", 3, 4, priority=priority)}
     for name, made in gangs.items():
         machine.handle(events.GangSubmitted(made), 0)
-    for holding in list(machine.held):
+    for holding in list(machine.placed_gangs):
         node = machine.scoring.topology.nodes[holding.placement.grants[0].node].name
         machine.handle(events.NodeCordoned(node), 1)
     stays = next(name for name in gangs if name != leaves)
@@ -47,11 +47,14 @@ def test_a_gang_that_waits_in_place_leaves_for_no_other_that_lacks_pods(at_start
     first, later = gang("first", 3, 4), gang("later", 3, 4)
     for made in (first, replace(later, waits_in_place=at_start)):
         machine.handle(events.GangSubmitted(made), 0)
-    for holding in list(machine.held):
+    for holding in list(machine.placed_gangs):
         machine.handle(events.NodeCordoned(machine.scoring.topology.nodes[holding.placement.grants[0].node].name), 1)
     for made in (first, replace(later, waits_in_place=True), first):
         machine.handle(events.GangChanged(made, (-1, 1, 2)), 2)
-    assert set(machine.reservations.of(Purpose.MISSING_PODS)) == {"first", "later"} and "later" in machine.held
+    assert (
+        set(machine.reservations.with_purpose(Purpose.MISSING_PODS)) == {"first", "later"}
+        and "later" in machine.placed_gangs
+    )
     machine.handle(events.GangChanged(later, (-1, 1, 2)), 3)
     assert "later" in machine.queue.waiting
     machine.check_invariants()
@@ -63,5 +66,5 @@ def test_a_gang_that_requires_a_level_which_the_fleet_lacks_waits_for_a_lost_pod
     for node in NAMES:
         machine.handle(events.NodeCordoned(node), 0)
     waits = only(machine.handle(events.GangChanged(gang("g", 2, required="row"), (0, -1)), 1), effects.Wait)
-    assert waits.gang.name == "g" and "g" in machine.held
+    assert waits.gang.name == "g" and "g" in machine.placed_gangs
     machine.check_invariants()

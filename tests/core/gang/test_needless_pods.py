@@ -31,10 +31,13 @@ def ratio(seed):
         pods = dice.randint(1, 5)
         asked = gang(name, pods, dice.choice((1, 1, 2, 4)), min_member=dice.randint(1, pods))
         machine.handle(events.GangSubmitted(asked), now)
-        if name not in machine.held:
+        if name not in machine.placed_gangs:
             machine.handle(events.GangCancelled(name), now)
         now += dice.choice((60, 600, 7200))
-    held, (pods, gpus) = list(machine.held), dice.choice([(1, 1), (1, 2), (1, 4), (2, 2), (2, 4), (3, 1), (3, 2)])
+    held, (pods, gpus) = (
+        list(machine.placed_gangs),
+        dice.choice([(1, 1), (1, 2), (1, 4), (2, 2), (2, 4), (3, 1), (3, 2)]),
+    )
     sizes = [each.gang.roles[0].request.gpus for each in held]
 
     def fits(lost):
@@ -59,7 +62,7 @@ def ratio(seed):
         grants = enumerate(each.placement.grants if each.gang.name in keeps else ())
         chosen.append(tuple(sorted(grant.node for rank, grant in grants if rank not in keeps[each.gang.name])))
         assert chosen[-1] in losses(each), "a gang runs on below its minimum"
-    assert "high" in machine.held and fits(chosen)
+    assert "high" in machine.placed_gangs and fits(chosen)
     best = next(filter(fits, sorted(itertools.product(*map(losses, held)), key=cost)))
     return cost(best) / cost(chosen) if keeps else 1.0
 

@@ -22,7 +22,7 @@ def test_a_repaired_node_is_used_last_until_it_is_forgotten():
     repair(machine, first)
     assert first not in start(machine.copy(), gang("a", 1)) | start(machine.copy(), gang("a", 5))
     assert first in start(machine.copy(), gang("a", 6))
-    assert start(machine, gang("a", 1), node_faults.MEMORY_S) == {first}
+    assert start(machine, gang("a", 1), node_faults.REPAIR_MEMORY_S) == {first}
 
 
 @pytest.mark.parametrize("order", [NAMES, NAMES[::-1]])
@@ -52,4 +52,4 @@ def test_a_copy_has_its_own_faults():
     machine = core()
     machine.handle(events.NodeSignalsChanged(NAMES[0], ("xid",)), 0)
     repair(machine.copy(), NAMES[0])
-    assert machine.faults.failing(machine.scoring.topology) == {NAMES[0]} and not machine.faults.repaired_at
+    assert machine.faults.faulty_nodes(machine.scoring.topology) == {NAMES[0]} and not machine.faults.repaired_at

@@ -214,7 +214,7 @@ def test_a_move_has_notice_too():
     for node in range(6):
         machine.handle(events.Adopted(gang(f"g{node}", 1, 1, cpu=0, notice_s=60), (gpus(1).on(node),)), 0)
     *_, notice = machine.handle(events.GangSubmitted(gang("whole", 1)), 100)
-    assert (notice.reason, machine.next_deadline()) == (Eviction.MOVED, 160)
+    assert (notice.reason, machine.next_eviction_check_at()) == (Eviction.MOVED, 160)
     evicted, *started = machine.handle(events.Tick(), 160)
     assert evicted.gang == notice.gang and len(started) == 2 and not machine.notices.given
 

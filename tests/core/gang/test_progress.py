@@ -204,7 +204,7 @@ def test_no_quota_is_reserved_for_a_gang_that_lacks_nodes(closes, opens):
     days.job("small", 1, 2 * DAY, gpus=1)
     assert days.waiting == {"large"}
     days.send(opens)
-    assert "large" in days.machine.reservations.of(Purpose.QUOTA)
+    assert "large" in days.machine.reservations.with_purpose(Purpose.QUOTA)
 
 
 def test_an_owner_that_overtakes_a_starving_borrower_does_not_get_its_priority():

@@ -66,8 +66,8 @@ def test_questions_change_no_decision(settings: queue_config.QueueConfig) -> Non
             now = number * 0.7
             assert asked.handle(event, now) == alone.handle(event, now), f"seed {seed}, event {number}"
             for name in list(asked.queue.waiting):
-                asked.why(name)
-                asked.offer(name, now)
+                asked.wait_reason(name)
+                asked.propose_eviction_offer(name, now)
 
 
 def test_nodes_that_were_kept_for_a_gang_are_no_reason_any_more_once_it_has_started() -> None:
@@ -76,8 +76,8 @@ def test_nodes_that_were_kept_for_a_gang_are_no_reason_any_more_once_it_has_star
     machine.handle(events.GangSubmitted(small_core.gang("all", len(small_core.NAMES))), 0.0)
     machine.handle(events.GangSubmitted(small_core.gang("next", 1)), 0.0)
     machine.handle(events.NodeUncordoned("r0n0"), 5.0)
-    assert "all" in machine.held
-    refusal = machine.why("next")
+    assert "all" in machine.placed_gangs
+    refusal = machine.wait_reason("next")
     assert refusal is not None and refusal.reason is reasons.Reason.GPUS
 
 
@@ -93,5 +93,7 @@ def test_microseconds_decide_nothing() -> None:
         ):
             brief = replace(small_core.gang(name, pods), expected_s=1.0)
             machine.handle(events.GangSubmitted(brief), now)
-        assert machine.reservations.starving and machine.reservations.starving[0].owner.name == "is-due"
-        assert "is-short" in machine.held, f"{later_s} s later"
+        assert (
+            machine.reservations.of_starving_gangs and machine.reservations.of_starving_gangs[0].owner.name == "is-due"
+        )
+        assert "is-short" in machine.placed_gangs, f"{later_s} s later"

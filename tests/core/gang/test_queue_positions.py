@@ -32,7 +32,7 @@ QUOTAS = {
 
 
 def listed(teams):
-    return [each.name for each in queue_positions.of(teams.machine, teams.now)]
+    return [each.name for each in queue_positions.compute_queue_positions(teams.machine, teams.now)]
 
 
 def blocked(*tenants, nodes=NODES, **config):
@@ -107,6 +107,6 @@ def test_a_starving_gang_goes_before_a_large_one_and_that_before_a_short_one():
 def test_a_run_time_names_its_source(fields, ran_s, expected):
     machine = Teams.of(nodes=(1, 0)).machine
     gang = gangs.Gang("train", (gangs.Role("worker", 1, requests.PodRequest(gpus=1)),), "a", template="Job/train")
-    machine.runs.learn(gang, 500)
+    machine.run_time_history.record_run_time(gang, 500)
     answer = grounds.run_time(machine, replace(gang, **fields), ran_s)
     assert (answer.seconds, answer.source) == expected

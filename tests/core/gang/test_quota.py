@@ -21,43 +21,43 @@ def ledger(**used: int) -> quotas.Ledger:
 
 
 def test_what_counts_are_gpus_and_parts_of_them() -> None:
-    assert quotas.gpu_milli(gang("a", "ml", 3, gpus=2)) == 6000
-    assert quotas.gpu_milli(gang("a", "ml", 3, gpu_milli=400)) == 1200
-    assert quotas.gpu_milli(gang("a", "ml", 7, gpus=1, mig="1g.5gb")) == 1000
-    assert quotas.gpu_milli(gang("a", "ml", 2, gpus=0)) == 0
+    assert quotas.gang_cost_milli(gang("a", "ml", 3, gpus=2)) == 6000
+    assert quotas.gang_cost_milli(gang("a", "ml", 3, gpu_milli=400)) == 1200
+    assert quotas.gang_cost_milli(gang("a", "ml", 7, gpus=1, mig="1g.5gb")) == 1000
+    assert quotas.gang_cost_milli(gang("a", "ml", 2, gpus=0)) == 0
 
 
 def test_charges_add_up_and_are_taken_back() -> None:
     quotas = ledger()
-    quotas.charge(gang("a", "ml", 3), +1)
-    quotas.charge(gang("b", "ml", 2), +1)
+    quotas.adjust_usage_by_gang(gang("a", "ml", 3), +1)
+    quotas.adjust_usage_by_gang(gang("b", "ml", 2), +1)
     assert quotas.used == {"ml": 5000}
-    quotas.charge(gang("a", "ml", 3), -1)
+    quotas.adjust_usage_by_gang(gang("a", "ml", 3), -1)
     assert quotas.used == {"ml": 2000}
 
 
 def test_without_quotas_everything_is_allowed() -> None:
-    assert quotas.Ledger({}).allows(gang("a", "nobody", 999))
+    assert quotas.Ledger({}).has_quota_for(gang("a", "nobody", 999))
 
 
 def test_a_tenant_may_use_its_own_and_borrow_what_is_idle() -> None:
-    assert ledger(ml=3).allows(gang("a", "ml"))
-    assert ledger(ml=4).allows(gang("a", "ml", 2))
-    assert not ledger(ml=4).allows(gang("a", "ml", 3))
-    assert ledger(ml=4, web=2).allows(gang("a", "ml", 2))
-    assert not ledger(ml=4, web=3).allows(gang("a", "ml", 2))
-    assert ledger(ml=6, web=2).allows(gang("a", "web", 2)), "the nominal quota is never refused"
-    assert not ledger(web=4).allows(gang("a", "web")), "web borrows nothing"
-    assert not ledger(ml=6).allows(gang("a", "ml", gpu_milli=1)), "not a thousandth of a GPU beyond the limit"
+    assert ledger(ml=3).has_quota_for(gang("a", "ml"))
+    assert ledger(ml=4).has_quota_for(gang("a", "ml", 2))
+    assert not ledger(ml=4).has_quota_for(gang("a", "ml", 3))
+    assert ledger(ml=4, web=2).has_quota_for(gang("a", "ml", 2))
+    assert not ledger(ml=4, web=3).has_quota_for(gang("a", "ml", 2))
+    assert ledger(ml=6, web=2).has_quota_for(gang("a", "web", 2)), "the nominal quota is never refused"
+    assert not ledger(web=4).has_quota_for(gang("a", "web")), "web borrows nothing"
+    assert not ledger(ml=6).has_quota_for(gang("a", "ml", gpu_milli=1)), "not a thousandth of a GPU beyond the limit"
 
 
 def test_a_tenant_without_quota_runs_only_what_needs_no_gpu() -> None:
-    assert ledger().allows(gang("a", "stranger", gpus=0))
-    assert not ledger().allows(gang("a", "stranger"))
+    assert ledger().has_quota_for(gang("a", "stranger", gpus=0))
+    assert not ledger().has_quota_for(gang("a", "stranger"))
 
 
 def test_a_refusal_counts_the_gpus_beyond_the_ceiling_and_reports_whose_it_is() -> None:
-    refused = ledger(ml=5).refusal(gang("a", "ml", 3))
+    refused = ledger(ml=5).find_quota_rejection(gang("a", "ml", 3))
     assert refused is not None
     assert (refused.reason, refused.nearest, refused.missing) == (reasons.Reason.QUOTA, "tenant ml", 2)
     assert not refused.permanent
@@ -65,14 +65,14 @@ def test_a_refusal_counts_the_gpus_beyond_the_ceiling_and_reports_whose_it_is() 
         refusal_messages.detail(refused)
         == "the tenant is using 5 GPUs, has a quota of 4 and may borrow 2; it requests 3 more"
     )
-    shared = ledger(ml=4, web=3).refusal(gang("a", "ml", gpus=2))
+    shared = ledger(ml=4, web=3).find_quota_rejection(gang("a", "ml", gpus=2))
     assert shared is not None
     assert (shared.missing, refusal_messages.detail(shared)) == (
         1,
         "the tenant is using 4 GPUs, has a quota of 4 and may borrow 2; it requests 2 more; other tenants have too "
         "little unused quota",
     )
-    part = ledger(ml=6).refusal(gang("a", "ml", gpu_milli=100))
+    part = ledger(ml=6).find_quota_rejection(gang("a", "ml", gpu_milli=100))
     assert part is not None and part.missing == 1, "a part of a GPU that is missing is told as one"
 
 
@@ -80,27 +80,27 @@ def test_a_tenant_lacks_no_more_than_what_would_make_the_gang_its_own() -> None:
     """All tenants together are above the sum of their quotas where an owner has started beside a borrower."""
     both = quotas.Ledger({"a": queue_config.Quota("a", 0, 32), "b": queue_config.Quota("b", 16, 16)})
     both.used |= {"a": 16_000, "b": 16_000}
-    refused = both.refusal(gang("next", "b", 8))
+    refused = both.find_quota_rejection(gang("next", "b", 8))
     assert refused is not None and refused.missing == 8
 
 
 def test_a_refusal_is_permanent_when_an_idle_fleet_would_not_help() -> None:
-    assert not ledger(ml=1).refusal(gang("a", "ml", 6)).permanent  # type: ignore[union-attr]
-    never = ledger(ml=1).refusal(gang("a", "ml", 7))
+    assert not ledger(ml=1).find_quota_rejection(gang("a", "ml", 6)).permanent  # type: ignore[union-attr]
+    never = ledger(ml=1).find_quota_rejection(gang("a", "ml", 7))
     assert never is not None and never.permanent
     assert never.missing == 1, "what is in use now has nothing to do with it"
     greedy = quotas.Ledger({"ml": queue_config.Quota("ml", 4, 100), "web": WEB})
-    assert not greedy.allows(gang("a", "ml", 9))
-    assert greedy.refusal(gang("a", "ml", 9)).permanent  # type: ignore[union-attr]
-    greedy.charge(gang("b", "ml", 1), +1)
-    assert not greedy.refusal(gang("a", "ml", 8)).permanent  # type: ignore[union-attr]
+    assert not greedy.has_quota_for(gang("a", "ml", 9))
+    assert greedy.find_quota_rejection(gang("a", "ml", 9)).permanent  # type: ignore[union-attr]
+    greedy.adjust_usage_by_gang(gang("b", "ml", 1), +1)
+    assert not greedy.find_quota_rejection(gang("a", "ml", 8)).permanent  # type: ignore[union-attr]
 
 
 def test_who_stays_within_its_own_quota_may_reclaim() -> None:
-    assert ledger(web=2, ml=6).entitled(gang("a", "web", 2))
-    assert not ledger(web=2, ml=6).entitled(gang("a", "web", 3))
-    assert ledger().entitled(gang("a", "web", 4))
-    assert not ledger().entitled(gang("a", "stranger", gpus=0))
+    assert ledger(web=2, ml=6).is_entitled_to_nominal_quota(gang("a", "web", 2))
+    assert not ledger(web=2, ml=6).is_entitled_to_nominal_quota(gang("a", "web", 3))
+    assert ledger().is_entitled_to_nominal_quota(gang("a", "web", 4))
+    assert not ledger().is_entitled_to_nominal_quota(gang("a", "stranger", gpus=0))
 
 
 def test_guaranteed_gangs_together_stay_within_the_nominal_quota() -> None:
@@ -108,21 +108,23 @@ def test_guaranteed_gangs_together_stay_within_the_nominal_quota() -> None:
         return replace(gang("a", "ml", pods), guaranteed=True, min_member=least)
 
     quotas = ledger(ml=2)
-    assert quotas.allows(guaranteed(4)), "the other gangs of the tenant borrow then"
-    never = quotas.refusal(guaranteed(5))
+    assert quotas.has_quota_for(guaranteed(4)), "the other gangs of the tenant borrow then"
+    never = quotas.find_quota_rejection(guaranteed(5))
     assert never and (never.permanent, never.missing) == (True, 1)
     quotas = ledger()
-    quotas.charge(guaranteed(3), +1)
-    waits = quotas.copy().refusal(guaranteed(2))
-    assert waits and (waits.permanent, waits.missing) == (False, 1) and quotas.allows(gang("b", "ml", 3))
+    quotas.adjust_usage_by_gang(guaranteed(3), +1)
+    waits = quotas.copy().find_quota_rejection(guaranteed(2))
+    assert waits and (waits.permanent, waits.missing) == (False, 1) and quotas.has_quota_for(gang("b", "ml", 3))
     assert quotas.trimmed_to_quota(guaranteed(3, least=1)).size == 1
-    assert quotas.allows(guaranteed(4), had=guaranteed(3)) and not quotas.allows(guaranteed(5), had=guaranteed(3))
-    quotas.charge(guaranteed(3), -1)
-    assert quotas.allows(guaranteed(4))
+    assert quotas.has_quota_for(guaranteed(4), already_charged=guaranteed(3)) and not quotas.has_quota_for(
+        guaranteed(5), already_charged=guaranteed(3)
+    )
+    quotas.adjust_usage_by_gang(guaranteed(3), -1)
+    assert quotas.has_quota_for(guaranteed(4))
 
 
 def test_a_tenant_that_only_borrows_is_told_that_nobody_has_anything_to_lend() -> None:
     burst = queue_config.Quota("burst", 0, 1000)
-    refused = quotas.Ledger({"burst": burst}, {}).refusal(gang("a", "burst"))
+    refused = quotas.Ledger({"burst": burst}, {}).find_quota_rejection(gang("a", "burst"))
     assert refused is not None and refusal_messages.detail(refused).endswith("all of them together have 0 nominal GPUs")
-    assert quotas.Ledger({"burst": burst, "web": WEB}, {}).allows(gang("a", "burst"))
+    assert quotas.Ledger({"burst": burst, "web": WEB}, {}).has_quota_for(gang("a", "burst"))

@@ -30,8 +30,8 @@ def decisions(seed, tenants, preempt, raise_priority):
         shape = dice.choice([(1, 1), (1, 2), (1, 4), (2, 4), (4, 4)])
         gang = small_core.gang(f"g{number}", *shape, tenant=dice.choice("ab"), expected_s=dice.choice((0, HOUR)))
         event = events.GangSubmitted(raise_priority(gang) if dice.random() < 0.25 else gang)
-        if machine.held and dice.random() < 0.3:
-            event = events.GangFinished(dice.choice(sorted(each.gang.name for each in machine.held)))
+        if machine.placed_gangs and dice.random() < 0.3:
+            event = events.GangFinished(dice.choice(sorted(each.gang.name for each in machine.placed_gangs)))
         found.append([(type(each).__name__, each.gang.name) for each in machine.handle(event, now)])
     return found
 

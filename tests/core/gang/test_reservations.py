@@ -6,7 +6,7 @@ import pytest
 
 from scheduler.core.gang import queue_config
 from scheduler.core.gang.parts import queues
-from scheduler.core.gang.parts.reserved_capacity import Purpose, Reservation, Reservations, ahead_of_equals
+from scheduler.core.gang.parts.reserved_capacity import Purpose, Reservation, Reservations, key_at_front_of_priority
 from scheduler.core.gang.tenants import quotas
 from tests.support.small_core import gang
 
@@ -22,7 +22,9 @@ def reserved(*each):
 
 
 def excluded(reservations, asking, key, lasts_s=None):
-    return {node for each in reservations.nodes_against(asking, key, lasts_s, 100.0) for node in each.nodes}
+    return {
+        node for each in reservations.node_reservations_excluding(asking, key, lasts_s, 100.0) for node in each.nodes
+    }
 
 
 @pytest.mark.parametrize(
@@ -45,8 +47,8 @@ def test_nodes_are_open_to_the_owner_to_gangs_ahead_and_for_backfill(asking, key
 def test_followers_share_a_node_only_with_those_of_an_equal_leader(priority, nodes):
     leader = replace(OTHER, priority=priority)
     reservations = reserved(
-        Reservation(Purpose.FOLLOWERS, OWNER, ahead_of_equals(OWNER), frozenset("ab")),
-        Reservation(Purpose.FOLLOWERS, leader, ahead_of_equals(leader), frozenset("bc")),
+        Reservation(Purpose.FOLLOWERS, OWNER, key_at_front_of_priority(OWNER), frozenset("ab")),
+        Reservation(Purpose.FOLLOWERS, leader, key_at_front_of_priority(leader), frozenset("bc")),
     )
     assert excluded(reservations, replace(gang("workers", 1), parents=("owner",)), BEHIND) == nodes
 
@@ -55,20 +57,20 @@ def test_followers_share_a_node_only_with_those_of_an_equal_leader(priority, nod
 def test_quota_is_withheld_from_a_gang_that_would_use_it_up(nominal, fifo, waits):
     ledger, entry = quotas.Ledger({"ml": queue_config.Quota("ml", nominal)}), queues.Queue().add(OTHER, 3, 0.0)
     reservations = reserved(Reservation(Purpose.QUOTA, OWNER, PLACE, quota=4000))
-    assert (reservations.quota_against(entry, ledger, fifo, 0.0) is not None) is waits
+    assert (reservations.find_blocking_quota_reservation(entry, ledger, fifo, 0.0) is not None) is waits
 
 
 def test_an_elastic_gang_grows_into_the_nodes_of_a_waiting_one_only_if_it_ends_in_time():
     starving = Reservation(Purpose.STARVING, OWNER, PLACE, frozenset("a"), needed_at=50.0)
-    followers = Reservation(Purpose.FOLLOWERS, OWNER, ahead_of_equals(OWNER), frozenset("b"))
+    followers = Reservation(Purpose.FOLLOWERS, OWNER, key_at_front_of_priority(OWNER), frozenset("b"))
     reservations = reserved(starving, followers)
-    assert reservations.against_growth(OTHER, 51.0) == [starving, followers]
-    assert reservations.against_growth(OTHER, 50.0) == [followers]
-    assert not reservations.against_growth(replace(OTHER, priority=1), 51.0)
+    assert reservations.reservations_blocking_growth(OTHER, 51.0) == [starving, followers]
+    assert reservations.reservations_blocking_growth(OTHER, 50.0) == [followers]
+    assert not reservations.reservations_blocking_growth(replace(OTHER, priority=1), 51.0)
 
 
 def test_a_reservation_expires_in_its_own_collection_only():
     reservations = reserved(Reservation(Purpose.MISSING_PODS, OWNER, PLACE, frozenset("a"), until=30.0))
     copy = reservations.copy()
-    assert not reservations.expire(29.0) and reservations.expire(30.0)
+    assert not reservations.remove_expired(29.0) and reservations.remove_expired(30.0)
     assert not reservations and excluded(copy, OTHER, BEHIND) == {"a"}

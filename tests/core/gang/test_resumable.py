@@ -30,10 +30,10 @@ def scattered(fields=None, **settings):
 @pytest.mark.parametrize("settings", [*SETTINGS, {"mode": "fifo"}, {"mode": "easy"}])
 def test_a_gang_moves_after_its_minimum_time_and_its_notice(settings):
     core = scattered({"notice_s": 120.0}, **settings)
-    assert not submit(core, gang("node", 1), 10) and core.next_tick() == 300
-    assert not evicted(core.handle(events.Tick(), 300)) and core.next_tick() == 420
+    assert not submit(core, gang("node", 1), 10) and core.next_timer_at() == 300
+    assert not evicted(core.handle(events.Tick(), 300)) and core.next_timer_at() == 420
     assert evicted(core.handle(events.Tick(), 420)) == [("small", MOVED)]
-    assert not core.queue.waiting and core.next_tick() == math.inf
+    assert not core.queue.waiting and core.next_timer_at() == math.inf
     core.check_invariants()
 
 
@@ -52,7 +52,7 @@ def test_some_gangs_neither_move_nor_backfill(fields, settings):
     assert not submit(scattered(fields, **settings), gang("node", 1), 400)
     core = reserved(preempt=False, **settings)
     submit(core, guest(**fields), 2000)
-    assert ("guest" in core.held) == ("priority" in fields)
+    assert ("guest" in core.placed_gangs) == ("priority" in fields)
     assert not evicted(core.handle(events.GangFinished("blocker"), 3000))
 
 
@@ -98,7 +98,7 @@ def test_nothing_is_searched_if_too_few_gpus_are_free_or_the_pods_are_no_larger(
     with mock.patch.object(move_search, "find_moves") as search:
         submit(core, gang("too-many", 2), 400)
         submit(core, gang("small-pods", 4, 1, "node"), 400)
-    assert not search.called and len(core.queue.waiting) == 2 and core.next_tick() == math.inf
+    assert not search.called and len(core.queue.waiting) == 2 and core.next_timer_at() == math.inf
 
 
 def test_a_tenant_sets_the_default_for_its_children():
@@ -117,7 +117,7 @@ def test_a_gang_moves_whoever_covers_it(nominal, theirs):
 
 def covered(core):
     cover = covered_gangs.CoveredGangs.from_state(core)
-    return {each.gang.name for each in core.held if cover.pods(each.gang)}
+    return {each.gang.name for each in core.placed_gangs if cover.count_covered_pods(each.gang)}
 
 
 def test_a_moved_gang_keeps_its_cover_until_another_eviction():
@@ -127,7 +127,7 @@ def test_a_moved_gang_keeps_its_cover_until_another_eviction():
     assert covered(core) == covered(under_new_leader(core, 500)) == {"small"}
     core.handle(events.EvictionRequested("small", effects.Eviction.PREEMPTED), 600)
     core.handle(events.Tick(), 700)
-    assert "small" in core.held and covered(core) == {"fixed"}
+    assert "small" in core.placed_gangs and covered(core) == {"fixed"}
 
 
 @pytest.mark.parametrize("mode", ["quick", "skip"])
@@ -137,7 +137,7 @@ def test_the_time_between_moves_doubles(mode, restarts):
     submit(core, gang("small", 1, 1, resumable=True), 0)
     for now in range(300, 5000, 300):
         core = under_new_leader(core, now) if restarts else core
-        run_on(core, 1 - core.held["small"].placement.grants[0].node, gang("fixed", 1, 1), now=now)
+        run_on(core, 1 - core.placed_gangs["small"].placement.grants[0].node, gang("fixed", 1, 1), now=now)
         moved_at += [now] * len(submit(core, gang("node", 1), now))
         for name in ("node", "fixed"):
             core.handle(events.GangCancelled(name), now)
@@ -147,7 +147,7 @@ def test_the_time_between_moves_doubles(mode, restarts):
 def test_the_run_time_that_is_learned_is_that_of_all_runs():
     core = scattered()
     submit(core, gang("node", 1), 400)
-    with mock.patch.object(type(core.runs), "learn") as learn:
+    with mock.patch.object(type(core.run_time_history), "learn") as learn:
         core.handle(events.GangFinished("small"), 1000)
     assert learn.call_args.args[1] == 1000
 
@@ -158,7 +158,7 @@ def reserved(fields=None, blocker=None, **settings):
     submit(core, gang("blocker", 1, expected_s=DAY_S, **blocker or {}), 0)
     submit(core, gang("large", 2, **fields or {}), 1)
     core.handle(events.QueueAged(), 1500)
-    assert core.reservations.starving
+    assert core.reservations.of_starving_gangs
     return core
 
 
@@ -170,15 +170,15 @@ def guest(**fields):
 @pytest.mark.parametrize("restarts", [False, True])
 def test_a_backfiller_is_evicted_when_the_starving_gang_can_start(settings, restarts):
     core = reserved({"resumable": True}, **settings)
-    [before] = core.reservations.starving
+    [before] = core.reservations.of_starving_gangs
     submit(core, guest(notice_s=120.0), 2000)
     core = under_new_leader(core, 2500) if restarts else core
-    assert "guest" in core.held and not core.notices.given
-    assert [each.review_at for each in core.reservations.starving] == [before.review_at]
+    assert "guest" in core.placed_gangs and not core.notices.given
+    assert [each.review_at for each in core.reservations.of_starving_gangs] == [before.review_at]
     assert not evicted(core.handle(events.GangFinished("blocker"), 4000))
     assert core.notices.given["guest"].reason is BACKFILL
     assert evicted(core.handle(events.CheckpointWritten("guest"), 4010)) == [("guest", BACKFILL)]
-    assert "large" in core.held and core.queue.waiting["guest"].deadline == 3000
+    assert "large" in core.placed_gangs and core.queue.waiting["guest"].deadline == 3000
     assert not evicted(core.handle(events.QueueAged(), 9 * DAY_S)), "the two take no turns"
 
 
@@ -191,15 +191,15 @@ def test_a_backfiller_without_an_end_leaves_the_reservation_its_prospect():
 
 def test_a_gang_that_ran_before_the_reservation_is_not_evicted():
     core = reserved(blocker={"resumable": True})
-    assert not evicted(core.handle(events.QueueAged(), 2000)) and "blocker" in core.held
+    assert not evicted(core.handle(events.QueueAged(), 2000)) and "blocker" in core.placed_gangs
 
 
 def test_a_backfiller_stays_if_a_node_of_the_starving_gang_is_lost():
     core = reserved()
     submit(core, guest(), 2000)
-    [node] = small_core.nodes_of(core.held["blocker"].placement, core)
+    [node] = small_core.nodes_of(core.placed_gangs["blocker"].placement, core)
     core.handle(events.NodeFailed(node), 3000)
-    assert "guest" in core.held
+    assert "guest" in core.placed_gangs
 
 
 def test_a_gang_that_fits_elsewhere_leaves_the_reserved_nodes():
@@ -209,14 +209,14 @@ def test_a_gang_that_fits_elsewhere_leaves_the_reserved_nodes():
     submit(core, gang("large", 2), 1)
     core.handle(events.QueueAged(), 1500)
     submit(core, gang("guest", 1, 1, resumable=True, expected_s=5 * DAY_S), 2000)
-    assert small_core.nodes_of(core.held["guest"].placement, core) == ["r0n2"]
+    assert small_core.nodes_of(core.placed_gangs["guest"].placement, core) == ["r0n2"]
 
 
 @pytest.mark.parametrize("fields", [{"preempts": False}, {"keeps_order": True}])
 def test_nobody_backfills_where_the_starving_gang_could_not_evict(fields):
     core = reserved(fields)
     submit(core, guest(), 2000)
-    assert "guest" not in core.held
+    assert "guest" not in core.placed_gangs
 
 
 @pytest.mark.parametrize("nominal", [0, 4])
@@ -224,13 +224,15 @@ def test_another_tenant_evicts_a_backfiller_even_if_that_has_got_cover(nominal):
     core = reserved(tenants=LOANS, preempt=False)
     submit(core, guest(tenant="web"), 2000)
     core.handle(events.TenantsChanged((LOANS[0], teams.tenant("web", teams.quota(nominal)))), 2500)
-    assert "guest" in core.held and evicted(core.handle(events.GangFinished("blocker"), 3000)) == [("guest", BACKFILL)]
+    assert "guest" in core.placed_gangs and evicted(core.handle(events.GangFinished("blocker"), 3000)) == [
+        ("guest", BACKFILL)
+    ]
 
 
 def test_a_borrower_that_could_get_cover_backfills_for_another_tenant():
     core = reserved(blocker={"tenant": "web"}, tenants=(LOANS[0], teams.tenant("web", teams.quota(4))), preempt=False)
     submit(core, guest(tenant="web"), 2000)
-    assert "guest" in core.held
+    assert "guest" in core.placed_gangs
     assert evicted(core.handle(events.GangFinished("blocker"), 3000)) == [("guest", BACKFILL)]
 
 
@@ -238,6 +240,6 @@ def test_a_borrower_that_could_get_cover_backfills_for_another_tenant():
 def test_a_borrower_does_not_evict_a_covered_backfiller_that_would_reclaim_its_gpus():
     core = reserved(blocker={"tenant": "web"}, tenants=(LOANS[0], teams.tenant("web", teams.quota(4))), preempt=True)
     submit(core, guest(tenant="web"), 2000)
-    assert "guest" in core.held and evicted(core.handle(events.GangFinished("blocker"), 3000)) == []
+    assert "guest" in core.placed_gangs and evicted(core.handle(events.GangFinished("blocker"), 3000)) == []
     core.handle(events.GangFinished("guest"), 4000)
-    assert "large" in core.held
+    assert "large" in core.placed_gangs

@@ -67,12 +67,12 @@ def test_a_gang_starts_exactly_if_its_roles_can_be_apart(wanted: list[gangs.Gang
         asked = replace(each, name=f"g{number}")
         machine.handle(events.GangSubmitted(asked), number)
         machine.check_invariants()
-        if asked.name not in machine.held:
-            assert not can_start(asked, free), str(machine.why(asked.name))
+        if asked.name not in machine.placed_gangs:
+            assert not can_start(asked, free), str(machine.wait_reason(asked.name))
             assert machine.permanent_rejection(asked) is None or not can_start(asked, dict.fromkeys(NAMES, GPUS))
             machine.handle(events.GangCancelled(asked.name), number)
             continue
-        grants = machine.held[asked.name].placement.grants
+        grants = machine.placed_gangs[asked.name].placement.grants
         nodes = tuple(machine.scoring.topology.nodes[grant.node].name for grant in grants)
         assert are_apart(asked, nodes), nodes
         for (_, role, _), node in zip(asked.ranks(), nodes, strict=True):
@@ -85,7 +85,7 @@ def test_roles_with_few_nodes_left_come_first() -> None:
     machine.handle(events.GangSubmitted(of("before", {"a": (1, 3), "b": (1, 3)}, ("node", "a", "b"))), 0)
     after = of("after", {"r0": (1, 2), "r1": (1, 3), "r2": (2, 2)}, ("rack", "r0", "r1"), ("rack", "r0", "r2"))
     machine.handle(events.GangSubmitted(after), 1)
-    assert "after" in machine.held
+    assert "after" in machine.placed_gangs
 
 
 def of(name: str, roles: dict[str, tuple[int, int]], *apart: tuple[str, str, str]) -> gangs.Gang:
@@ -102,7 +102,7 @@ def test_a_gang_that_cannot_keep_its_roles_apart_holds_up_none_that_need_not() -
     roles = {"server": (1, 2), "worker": (1, 3)}
     machine.handle(events.GangSubmitted(of("apart", roles, ("rack", "server", "worker"))), 1)
     machine.handle(events.GangSubmitted(of("anywhere", roles)), 2)
-    assert "anywhere" in machine.held and "apart" in machine.queue.waiting
+    assert "anywhere" in machine.placed_gangs and "apart" in machine.queue.waiting
 
 
 def exclusive_beside_others(leaders: int, rest: int = 1) -> gangs.Gang:
@@ -141,11 +141,13 @@ def test_nodes_are_kept_where_the_roles_are_apart(queue: dict[str, Any]) -> None
         machine.handle(events.GangSubmitted(of(name, {"all": (1, 4)})), 0)
     machine.handle(events.GangSubmitted(of("apart", {"a": (1, 2), "b": (1, 2)}, ("rack", "a", "b"))), 1)
     machine.handle(events.GangSubmitted(of("later", {"all": (1, 4)})), 400_000)
-    assert machine.reservations.starving and machine.reservations.starving[0].owner.name == "apart"
-    assert sorted(node[:2] for node in machine.reservations.starving[0].nodes) == ["r0", "r1"]
+    assert machine.reservations.of_starving_gangs and machine.reservations.of_starving_gangs[0].owner.name == "apart"
+    assert sorted(node[:2] for node in machine.reservations.of_starving_gangs[0].nodes) == ["r0", "r1"]
 
 
-@pytest.mark.parametrize("question", [separate_roles.permanent_rejection, separate_roles.place_later])
+@pytest.mark.parametrize(
+    "question", [separate_roles.find_permanent_rejection, separate_roles.place_ignoring_other_gangs]
+)
 def test_roles_that_many_racks_could_hold_together_are_parted_in_few_searches(
     monkeypatch: pytest.MonkeyPatch, question: Callable[..., object]
 ) -> None:
@@ -168,4 +170,6 @@ def test_the_empty_fleet_is_searched_once_for_equal_gangs(monkeypatch: pytest.Mo
 def test_roles_are_rejected_that_lack_one_of_many_racks(jobs: int, rest: int, rejected: bool) -> None:
     score = fleets.compiled(fleets.racks(*[2] * 80))
     search = searches.Search(snapshots.empty(score.topology), score)
-    assert (separate_roles.permanent_rejection(search, exclusive_beside_others(jobs, rest)) is not None) == rejected
+    assert (
+        separate_roles.find_permanent_rejection(search, exclusive_beside_others(jobs, rest)) is not None
+    ) == rejected

@@ -50,7 +50,11 @@ def crowded(machine, expected_s=600.0, **fields):
 
 
 def racks(machine, name="train"):
-    nodes = machine.capacity.nodes_of(machine.held[name].placement.grants) if name in machine.held else ()
+    nodes = (
+        machine.capacity.node_names_of(machine.placed_gangs[name].placement.grants)
+        if name in machine.placed_gangs
+        else ()
+    )
     return "".join(sorted({node[0] for node in nodes}))
 
 
@@ -103,9 +107,9 @@ def test_a_false_declaration_costs_a_gang_at_most_twice_the_split():
     machine = crowded(cluster(LEAVES, crossingPercent={"rack": 10}))
     submit(machine, "train", 2)
     while not racks(machine):
-        machine.handle(events.Tick(), machine.next_tick())
+        machine.handle(events.Tick(), machine.next_timer_at())
     assert 0 < round(machine.now) <= 0.2 * DAY
-    assert "10 % longer" in gang_messages.placed(machine.held["train"].placement)
+    assert "10 % longer" in gang_messages.placed(machine.placed_gangs["train"].placement)
 
 
 @pytest.mark.parametrize("waited_s", [0.0, 0.06 * DAY])
@@ -113,7 +117,7 @@ def test_a_gang_holds_kueues_quota_idle_for_no_longer_than_the_split_would_cost(
     machine = crowded(cluster(LEAVES, crossingPercent={"rack": 10}))
     submit(machine, "train", 2, waited_s=waited_s, admitted_by=gangs.QueueAdmission("q"))
     while not racks(machine):
-        machine.handle(events.Tick(), machine.next_tick())
+        machine.handle(events.Tick(), machine.next_timer_at())
     assert 0 < round(machine.now) <= 0.1 * DAY - waited_s
 
 
@@ -164,8 +168,8 @@ def test_a_starving_gang_reserves_the_model_that_is_free_first():
     submit(machine, "b", 3, within="b", expected_s=3600.0)
     submit(machine, "train", 2, waited_s=5 * 3600.0, expected_s=0.0, priority=1)
     submit(machine, "lower", 4)
-    machine.handle(events.Tick(), machine.next_tick())
-    [reserved] = machine.reservations.starving
+    machine.handle(events.Tick(), machine.next_timer_at())
+    [reserved] = machine.reservations.of_starving_gangs
     assert {node[0] for node in reserved.nodes} == {"b"}
 
 
@@ -197,9 +201,9 @@ def test_jobs_on_every_model_do_not_keep_a_gang_from_its_quota(declared_s, waits
         submit(machine, "borrower", 3, tenant="theirs", communicates=False, priority=-1, expected_s=declared_s)
     submit(machine, "train", 4, tenant="ours", expected_s=1000.0)
     assert racks(machine) == ("" if waits else "ab")
-    while machine.next_tick() <= 4000:
-        machine.handle(events.Tick(), machine.next_tick())
-    assert racks(machine) == "ab" and {each.gang.name for each in machine.held} == {"a", "b", "train"}
+    while machine.next_timer_at() <= 4000:
+        machine.handle(events.Tick(), machine.next_timer_at())
+    assert racks(machine) == "ab" and {each.gang.name for each in machine.placed_gangs} == {"a", "b", "train"}
 
 
 def test_a_mix_is_withheld_for_an_owner_that_will_take_it():
@@ -228,7 +232,7 @@ def test_an_offer_names_victims_whose_end_starts_the_gang(pods):
     submit(machine, "cheap", 1, within="a", priority=-1)
     submit(machine, "b", 3, within="b")
     submit(machine, "train", pods, priority=1)
-    for each in machine.offer("train", 0).gone:
+    for each in machine.propose_eviction_offer("train", 0).evicted_gangs:
         machine.handle(events.GangCancelled(each.gang.name), 1)
     assert len(racks(machine)) == 1
 
@@ -237,7 +241,7 @@ def test_a_resumable_gang_does_not_backfill_on_a_mix():
     machine = crowded(cluster(MODELS))
     submit(machine, "starving", 4, waited_s=15 * DAY)
     machine.handle(events.QueueAged(), 1)
-    assert machine.reservations.starving
+    assert machine.reservations.of_starving_gangs
     submit(machine, "train", 2, resumable=True)
     assert not racks(machine)
     submit(machine, "willing", 2, resumable=True, mixes_models=True)
@@ -256,7 +260,9 @@ def test_replicas_move_for_one_model():
         gang = gangs.Gang(name, (role,), "theirs", within="b", serves=True, replica=gangs.Replica("", service=service))
         machine.handle(events.GangSubmitted(gang), 0)
         machine.handle(events.ServiceChecked(service, ((name, node_constraints.NodeConstraints()),)), 0)
-        machine.handle(events.NodeCordoned(*machine.capacity.nodes_of(machine.held[name].placement.grants)), 0)
+        machine.handle(
+            events.NodeCordoned(*machine.capacity.node_names_of(machine.placed_gangs[name].placement.grants)), 0
+        )
     for node in machine.scoring.topology.row:
         machine.handle(events.NodeUncordoned(node), 1)
     submit(machine, "train", 2, tenant="ours")
@@ -269,7 +275,7 @@ def test_a_gang_waits_though_its_launcher_avoids_the_workers():
     submit(
         machine, "train", 2, companions=gangs.Companions((gangs.Role("launcher", 1, requests.PodRequest()),), (apart,))
     )
-    assert machine.why("train").reason is reasons.Reason.SLOW
+    assert machine.wait_reason("train").reason is reasons.Reason.SLOW
     machine.handle(events.GangFinished("b"), 600)
     assert racks(machine) == "b"
 
@@ -281,9 +287,9 @@ def test_a_wait_for_a_rack_does_not_delay_another_tenants_fair_share():
     )
     submit(machine, "train", 2, tenant="patient", preempts=False)
     submit(machine, "claimant", 2, tenant="poor", within="a")
-    assert machine.why("train").reason is reasons.Reason.SLOW and not racks(machine, "claimant")
-    while machine.next_tick() <= 7200:
-        machine.handle(events.Tick(), machine.next_tick())
+    assert machine.wait_reason("train").reason is reasons.Reason.SLOW and not racks(machine, "claimant")
+    while machine.next_timer_at() <= 7200:
+        machine.handle(events.Tick(), machine.next_timer_at())
     assert racks(machine, "claimant") == "a"
 
 
@@ -292,7 +298,7 @@ def test_jobs_that_never_end_keep_a_gang_from_a_mix_only_for_a_while(expected_s,
     machine = crowded(cluster(MODELS))
     submit(machine, "train", 2, expected_s=expected_s)
     while not racks(machine):
-        machine.handle(events.Tick(), machine.next_tick())
+        machine.handle(events.Tick(), machine.next_timer_at())
     assert 0 < machine.now <= most_s
 
 
@@ -301,9 +307,9 @@ def test_a_new_pod_gets_the_model_of_its_gang():
     submit(machine, "brief", 4, within="a")
     submit(machine, "train", 2)
     machine.handle(events.GangFinished("brief"), 1)
-    gang = machine.held["train"].gang
+    gang = machine.placed_gangs["train"].gang
     machine.handle(events.GangChanged(replace(gang, roles=(replace(gang.roles[0], count=3),)), (0, 1, -1)), 2)
-    assert racks(machine) == "b" and len(machine.held["train"].placement.grants) == 3
+    assert racks(machine) == "b" and len(machine.placed_gangs["train"].placement.grants) == 3
 
 
 @pytest.mark.parametrize("seed", range(12))
@@ -312,8 +318,8 @@ def test_a_gang_mixes_models_exactly_if_it_has_no_prospect_on_one(seed):
     dice, machine, down = random.Random(seed), cluster(MODELS, replace(QUEUE, mode="skip")), set()
 
     def prospect():
-        served = [grant for each in machine.held if each.gang.serves for grant in each.placement.grants]
-        lost = {*down, *machine.capacity.nodes_of(served)}
+        served = [grant for each in machine.placed_gangs if each.gang.serves for grant in each.placement.grants]
+        lost = {*down, *machine.capacity.node_names_of(served)}
         return max(4 - sum(node[0] == rack for node in lost) for rack in "ab")
 
     for step in range(40):
@@ -321,7 +327,7 @@ def test_a_gang_mixes_models_exactly_if_it_has_no_prospect_on_one(seed):
         if kind < 0.1:
             down ^= {node}
             done = machine.handle((events.NodeCordoned if node in down else events.NodeUncordoned)(node), 600 * step)
-        elif kind < 0.55 and (running := list(machine.held)):
+        elif kind < 0.55 and (running := list(machine.placed_gangs)):
             done = machine.handle(events.GangFinished(dice.choice(running).gang.name), 600 * step)
         else:
             size = dice.randint(1, 4)
@@ -331,7 +337,7 @@ def test_a_gang_mixes_models_exactly_if_it_has_no_prospect_on_one(seed):
                 assert start.gang.size > prospect()
         for name, entry in machine.queue.waiting.items():
             if 8 * entry.gang.size <= machine.snapshot.free_gpus:
-                assert entry.gang.size <= prospect() and machine.why(name).reason is reasons.Reason.SLOW
+                assert entry.gang.size <= prospect() and machine.wait_reason(name).reason is reasons.Reason.SLOW
 
 
 @pytest.mark.parametrize("seed", range(20))

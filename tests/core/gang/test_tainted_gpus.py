@@ -12,7 +12,7 @@ def full(**config):
     machine = core(**config)
     for number in range(len(NAMES)):
         machine.handle(events.GangSubmitted(gang(f"g{number}", 1, 4, priority=min(number, 1))), 0)
-    [row] = machine.held["g0"].placement.nodes
+    [row] = machine.placed_gangs["g0"].placement.nodes
     machine.handle(events.DeviceFailed(machine.scoring.topology.nodes[row].name, 0, evict=False), 1)
     return machine
 
@@ -22,7 +22,7 @@ def test_a_victim_is_chosen_by_its_healthy_gpus(gpus, victim_is_tainted):
     machine = full(preempt=True)
     answer = machine.handle(events.GangSubmitted(gang("urgent", 1, gpus, priority=5)), 2)
     victims = [each.gang.name for each in answer if isinstance(each, effects.Evict)]
-    assert "urgent" in machine.held and (victims == ["g0"]) is victim_is_tainted
+    assert "urgent" in machine.placed_gangs and (victims == ["g0"]) is victim_is_tainted
     machine.check_invariants()
 
 

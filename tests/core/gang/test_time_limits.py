@@ -101,7 +101,7 @@ def test_a_gang_past_its_soft_limit_goes_before_one_of_lower_priority():
 def test_the_clock_of_an_adopted_gang_goes_on():
     machine = core(limits=TimeLimits(limit_s=3600))
     assert not machine.handle(events.Adopted(gang("old", 1), (gpus(0b1111),), ran_s=3000), 50.0)
-    assert machine.next_tick() == 650
+    assert machine.next_timer_at() == 650
     [eviction] = machine.handle(events.Tick(), 650.0)
     assert (eviction.reason, eviction.detail) == (Eviction.TIME_LIMIT, "1h")
 

@@ -43,7 +43,7 @@ def occupied(pod: Pod) -> events.Occupied:
 def submit(machine: decision_machine.Machine, name: str, *size: int, **more) -> list[str]:
     machine.handle(events.GangSubmitted(gang(name, *size, **more)), machine.now + 1)
     machine.handle(events.Bound(name), machine.now)
-    return sorted(nodes_of(machine.held[name].placement, machine)) if name in machine.held else []
+    return sorted(nodes_of(machine.placed_gangs[name].placement, machine)) if name in machine.placed_gangs else []
 
 
 def kube_victims(pods: list[Pod], new: Pod) -> list[Pod]:
@@ -78,7 +78,7 @@ def play(seed: int) -> int:
         while due:
             for effect in machine.handle(due.pop(0), step):
                 if isinstance(effect, effects.Evict):
-                    assert effect.by.gang in machine.held, seed
+                    assert effect.by.gang in machine.placed_gangs, seed
                     pods = [pod for pod in pods if pod.name != effect.gang.name]
                 elif isinstance(effect, effects.Start):
                     own = effect.gang
@@ -135,14 +135,14 @@ def test_a_gang_and_unplanned_pods_of_one_node_go_together_or_not_at_all(preempt
     machine = cluster(*full(9, 9), *singles("n2", 6))
     submit(machine, "low", 1, 2, preemptible=preemptible)
     assert submit(machine, "urgent", 1, 4, priority=9) == ["n2"] * preemptible
-    assert ("low" in machine.held) != preemptible
+    assert ("low" in machine.placed_gangs) != preemptible
 
 
 def test_an_elastic_neighbour_loses_only_its_pod_on_that_node():
     machine = cluster(*singles("n0", 6), *singles("n1", 6), *singles("n2", 6), shrink=True)
     submit(machine, "low", 3, 2, min_member=1)
     [node] = submit(machine, "urgent", 1, 4, priority=9)
-    assert set(nodes_of(machine.held["low"].placement, machine)) == {*NODES} - {node}
+    assert set(nodes_of(machine.placed_gangs["low"].placement, machine)) == {*NODES} - {node}
 
 
 @pytest.mark.parametrize("mode", ["quick", "skip"])
@@ -153,7 +153,7 @@ def test_a_starving_gang_reserves_the_nodes_of_pods_that_it_can_preempt(mode):
     machine.handle(events.QueueAged(), 50_000)
     assert not submit(machine, "later", 1, 8)
     machine.handle(events.GangCancelled("first"), machine.now)
-    assert "large" in machine.held
+    assert "large" in machine.placed_gangs
 
 
 def test_a_gang_waits_for_terminating_pods_rather_than_preempt_others():
@@ -167,6 +167,6 @@ def test_the_nodes_that_a_later_stage_will_preempt_on_are_reserved(checks):
     machine, [role] = cluster(*full(*[-1] * checks)), gang("later", 2, GPUS).roles
     staged = gangs.with_later_roles(gang("first", 1, GPUS, priority=5), [replace(role, name="later")])
     machine.handle(events.GangSubmitted(staged), 1)
-    assert "first" in machine.held
+    assert "first" in machine.placed_gangs
     assert submit(machine, "rival", 1, GPUS, priority=5) == []
     machine.check_invariants()

@@ -31,7 +31,7 @@ def test_a_quota_is_taken_back_from_the_least_important(priorities: list[int], o
     machine = core(quotas=QUOTAS, preempt=True)
     for number, priority in enumerate(priorities):
         machine.handle(events.GangSubmitted(gang(f"b{number}", 1, priority=priority, tenant="theirs")), number)
-    assert len(machine.held) == 6
+    assert len(machine.placed_gangs) == 6
     gone = evicted(machine.handle(events.GangSubmitted(gang("back", 2, priority=own, tenant="ours")), 10))
     assert sorted(priorities[int(name[1:])] for name in gone) == sorted(priorities)[:2]
     machine.check_invariants()
@@ -56,7 +56,7 @@ def test_who_leaves_is_told_what_spared_those_that_would_lose_less(why: str) -> 
     machine.handle(events.BudgetsChanged("b5", int(why == "budget")), 600)
     high = gang("high", 1, priority=5)
     if why == "place":
-        high = gangs.closed_to(high, nodes_of(machine.held["b5"].placement, machine))
+        high = gangs.closed_to(high, nodes_of(machine.placed_gangs["b5"].placement, machine))
     [leaves] = [each for each in machine.handle(events.GangSubmitted(high), 700) if isinstance(each, effects.Evict)]
     assert (leaves.gang.name, leaves.spared) == ("b4" if why else "b5", why)
 
@@ -65,7 +65,7 @@ def test_who_leaves_hears_nothing_of_gangs_on_nodes_that_the_other_does_not_sele
     machine = core(preempt=True)
     for number in range(6):
         machine.handle(events.GangSubmitted(gang(f"b{number}", 1)), 100 * number)
-    high, theirs = gang("high", 1, priority=5), tuple(nodes_of(machine.held["b5"].placement, machine))
+    high, theirs = gang("high", 1, priority=5), tuple(nodes_of(machine.placed_gangs["b5"].placement, machine))
     [role] = high.roles
     elsewhere = node_constraints.NodeConstraints(
         (node_constraints.Requirement(node_constraints.NAME, "NotIn", theirs, True),)
@@ -79,7 +79,7 @@ def test_a_resident_that_was_spared_is_named_beside_gangs_in_other_places() -> N
     machine = core(preempt=True)
     for number in range(6):
         machine.handle(events.GangSubmitted(gang(f"b{number}", 1, resident=number == 5)), 100 * number)
-    high = gangs.closed_to(gang("high", 1, priority=5), nodes_of(machine.held["b4"].placement, machine))
+    high = gangs.closed_to(gang("high", 1, priority=5), nodes_of(machine.placed_gangs["b4"].placement, machine))
     [leaves] = [each for each in machine.handle(events.GangSubmitted(high), 700) if isinstance(each, effects.Evict)]
     assert (leaves.gang.name, leaves.spared) == ("b3", "resident")
 
@@ -96,11 +96,11 @@ def test_a_gang_leaves_for_none_that_is_less_important_than_one_of_its_pods() ->
 @pytest.mark.parametrize(
     ("kinds", "pods", "named"),
     [
-        ((foreign_pods.COMING,), 1, foreign_pods.COMING),
+        ((foreign_pods.EXPECTED_DAEMON,), 1, foreign_pods.EXPECTED_DAEMON),
         ((foreign_pods.DETACHING,), 1, foreign_pods.DETACHING),
-        ((foreign_pods.COMING, "pod"), 1, "pod"),
-        ((foreign_pods.COMING, "pod"), 2, foreign_pods.COMING),
-        ((foreign_pods.COMING, foreign_pods.DETACHING), 1, foreign_pods.DETACHING),
+        ((foreign_pods.EXPECTED_DAEMON, "pod"), 1, "pod"),
+        ((foreign_pods.EXPECTED_DAEMON, "pod"), 2, foreign_pods.EXPECTED_DAEMON),
+        ((foreign_pods.EXPECTED_DAEMON, foreign_pods.DETACHING), 1, foreign_pods.DETACHING),
     ],
 )
 def test_a_gang_is_told_of_deleted_pods_only_if_they_leave_enough(
@@ -112,10 +112,10 @@ def test_a_gang_is_told_of_deleted_pods_only_if_they_leave_enough(
         if kind:
             machine.handle(events.Ending(f"{kind}/{node}"), 0)
     [waits] = machine.handle(events.GangSubmitted(gang("late", pods)), 1)
-    report = diagnoses.of_effect(machine, waits)
+    report = diagnoses.refine_rejection_in_effect(machine, waits)
     assert isinstance(report, effects.Wait)
-    for refusal in (report.rejection, diagnoses.why(machine, "late")):
-        assert diagnoses.NO_PODS.get(named, causes.PODS_TERMINATING) in refusal.causes
+    for refusal in (report.rejection, diagnoses.diagnose_why_gang_waits(machine, "late")):
+        assert diagnoses.CAUSE_BY_NON_POD_HOLDER.get(named, causes.PODS_TERMINATING) in refusal.causes
         assert (causes.PODS_TERMINATING in refusal.causes) is (named == "pod")
         assert refusal.ends_soon
 
@@ -151,7 +151,7 @@ def test_a_less_important_gang_does_not_start_on_capacity_that_gets_free_bit_by_
     ]
     follow += [events.Vacated(f"claim/{node}") for node in NAMES[:2]]
     assert [name for event in follow for name in evicted(machine.handle(event, 1))] == []
-    assert [holding.gang.name for holding in machine.held] == ["high"]
+    assert [holding.gang.name for holding in machine.placed_gangs] == ["high"]
     machine.check_invariants()
 
 
@@ -161,14 +161,14 @@ def test_a_gang_that_waits_for_its_victims_gives_their_devices_to_a_more_importa
         machine.handle(events.GangSubmitted(gang(f"b{number}", 1, priority=7 * (number > 0))), 0)
     answer = machine.handle(events.GangSubmitted(gang("middle", 1, priority=5)), 1)
     assert evicted(answer) == ["b0"]
-    [node] = nodes_of(machine.held["middle"].placement, machine)
+    [node] = nodes_of(machine.placed_gangs["middle"].placement, machine)
     machine.handle(events.Occupied("claim/b0", node, small_core.gpus(0b1111, pods=0)), 2)
     machine.handle(events.Ending("claim/b0"), 2)
     answer = machine.handle(events.GangSubmitted(gang("high", 1, priority=9)), 3)
     machine.check_invariants()
     assert evicted(answer) == ["middle"]
     assert evicted(machine.handle(events.Vacated("claim/b0"), 4)) == []
-    assert nodes_of(machine.held["high"].placement, machine) == [node]
+    assert nodes_of(machine.placed_gangs["high"].placement, machine) == [node]
     machine.check_invariants()
 
 
@@ -197,7 +197,7 @@ def test_nobody_leaves_or_moves_for_a_gang_that_does_not_preempt(fields: dict[st
             grant = snapshots.Grant(row, 1, small_core.FULL, 1000)
             machine.handle(events.Adopted(gang(f"s-{node}", 1, 1), (grant,)), 0)
         answer = machine.handle(events.GangSubmitted(gang("high", 1, priority=5, preempts=preempts)), 1)
-        assert bool(evicted(answer) or machine.offer("high", 1)) == preempts
+        assert bool(evicted(answer) or machine.propose_eviction_offer("high", 1)) == preempts
 
 
 @pytest.mark.parametrize("allowed", [0, 1, 2])
@@ -264,17 +264,17 @@ def test_a_quota_that_is_used_up_is_taken_from_less_important_gangs_of_the_tenan
     machine.handle(events.GangSubmitted(gang("theirs", min(others, 24 - nominal) or 1, 1, tenant="theirs")), 0)
     for number, (size, priority) in enumerate(sizes, 1):
         machine.handle(events.GangSubmitted(gang(f"b{number}", size, 1, priority=priority, tenant="ours")), number)
-    before = [holding.gang for holding in machine.held if holding.gang.tenant == "ours"]
-    ran_s = {holding.gang.name: int(10 - holding.since) for holding in machine.held}
+    before = [holding.gang for holding in machine.placed_gangs if holding.gang.tenant == "ours"]
+    ran_s = {holding.gang.name: int(10 - holding.since) for holding in machine.placed_gangs}
     answer = machine.handle(events.GangSubmitted(gang("high", wants, 1, priority=5, tenant="ours")), 10)
     gone = evicted(list(itertools.takewhile(lambda effect: not isinstance(effect, effects.Start), answer)))
     lacks = sum(other.gpus for other in before) + wants - nominal
     if lacks <= 0:
-        assert not gone and "high" in machine.held
+        assert not gone and "high" in machine.placed_gangs
     elif sum(other.gpus for other in before if other.priority < 5) < lacks:
-        assert not gone and "high" not in machine.held
+        assert not gone and "high" not in machine.placed_gangs
     else:
-        assert "high" in machine.held
+        assert "high" in machine.placed_gangs
         assert loss([other for other in before if other.name in gone], ran_s) == least_loss(before, lacks, ran_s)
     machine.check_invariants()
 
@@ -285,11 +285,11 @@ def test_quota_and_devices_get_free_together() -> None:
     machine = core(quotas=quotas, preempt=True)
     for name, tenant, number in (("mine", "ours", 2), ("first", "theirs", 2), ("borrows", "theirs", 2)):
         machine.handle(events.GangSubmitted(gang(name, number, tenant=tenant)), 0)
-    assert len(machine.held) == 3
+    assert len(machine.placed_gangs) == 3
     answer = machine.handle(events.GangSubmitted(gang("high", 4, priority=5, tenant="ours")), 1)
     why = {each.gang.name: each.reason for each in answer if isinstance(each, effects.Evict)}
     assert why.pop("mine") is effects.Eviction.PREEMPTED and list(why.values()) == [effects.Eviction.RECLAIMED]
-    assert "high" in machine.held
+    assert "high" in machine.placed_gangs
     machine.check_invariants()
 
 
@@ -301,10 +301,10 @@ def test_a_gang_stays_that_would_borrow_its_own_devices_at_once() -> None:
         for name, tenant, number in (("mine", "ours", 1), ("first", "theirs", 2), ("borrows", "theirs", 3)):
             machine.handle(events.GangSubmitted(gang(name, number, tenant=tenant)), 0)
         gone = evicted(machine.handle(events.GangSubmitted(gang("high", 3, priority=5, tenant="ours")), 1))
-        offer = machine.offer("high", 1)
-        assert {*gone, *(holding.gang.name for holding in (offer.gone if offer else ()))} == {"borrows"}
+        offer = machine.propose_eviction_offer("high", 1)
+        assert {*gone, *(holding.gang.name for holding in (offer.evicted_gangs if offer else ()))} == {"borrows"}
         machine.check_invariants()
-    assert {holding.gang.name for holding in machine.held} == {"mine", "first", "high"}
+    assert {holding.gang.name for holding in machine.placed_gangs} == {"mine", "first", "high"}
 
 
 def test_who_would_leave_for_quota_is_offered() -> None:
@@ -316,8 +316,8 @@ def test_who_would_leave_for_quota_is_offered() -> None:
     for priority, leaves in ((0, []), (5, ["b0"])):
         name = f"high{priority}"
         machine.handle(events.GangSubmitted(gang(name, 1, tenant="ours", priority=priority)), 1)
-        offer = machine.offer(name, 1)
-        assert [holding.gang.name for holding in (offer.gone if offer else ())] == leaves
+        offer = machine.propose_eviction_offer(name, 1)
+        assert [holding.gang.name for holding in (offer.evicted_gangs if offer else ())] == leaves
 
 
 # Nodes that are closed because of less important gangs open when these leave, as where kube-scheduler preempts.
@@ -365,8 +365,8 @@ def test_nobody_leaves_a_node_that_other_pods_keep_closed() -> None:
 def test_who_would_have_to_leave_is_offered() -> None:
     machine, there = crowded(ALONE, offers=("preempt",), preempt=False)
     only(machine.handle(events.GangSubmitted(kept_off(there)), 1), effects.Wait)
-    offer = machine.offer("high", 1)
-    assert offer is not None and [holding.gang.name for holding in offer.gone] == ["b0"]
+    offer = machine.propose_eviction_offer("high", 1)
+    assert offer is not None and [holding.gang.name for holding in offer.evicted_gangs] == ["b0"]
 
 
 @pytest.mark.parametrize(("pods", "starts"), [(2, "job"), (len(NAMES) + 1, "waits")])
@@ -376,4 +376,4 @@ def test_what_was_kept_for_a_gang_under_another_name_goes_to_it_before_others(po
     machine.handle(events.GangSubmitted(gang("waits", len(NAMES))), 1)
     answer = machine.handle(events.GangSubmitted(gang("job", pods), instead_of="kept"), 2)
     assert [effect.gang.name for effect in answer if isinstance(effect, effects.Start)] == [starts]
-    assert not machine.knows("kept")
+    assert not machine.is_tracking_gang("kept")

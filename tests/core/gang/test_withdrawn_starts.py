@@ -6,7 +6,7 @@ from scheduler.core.gang import decision_machine, effects, events, queue_config
 from scheduler.core.gang.handlers import commits
 from scheduler.core.gang.queries import demands
 from scheduler.core.gang.ways import free_capacity, victims
-from scheduler.core.gang.ways.proposals import Way
+from scheduler.core.gang.ways.proposals import Strategy
 from tests.core.gang.small_sites import evicted, machine, run_on, submit
 from tests.core.gang.tenants.teams import quota, tenant
 from tests.support import installed, small_core
@@ -22,7 +22,7 @@ def with_waiting_owner(covered, **settings):
     core.handle(events.NodeCordoned(small_core.NAMES[3]), 0)
     submit(core, covered, 0)
     submit(core, gang("owner", 2, tenant="b"), 10)
-    assert "covered" in core.held and "owner" not in core.held
+    assert "covered" in core.placed_gangs and "owner" not in core.placed_gangs
     return core
 
 
@@ -34,14 +34,14 @@ def test_a_covered_job_is_not_preempted_for_a_borrower_that_another_tenant_would
     answer = core.handle(events.GangSubmitted(gang("urgent", 3, tenant="a", priority=1)), 20)
     answer += core.handle(events.QueueAged(), 600)
     assert all(isinstance(each, effects.Wait) for each in answer)
-    assert len(core.held["covered"].placement.grants) == 2
+    assert len(core.placed_gangs["covered"].placement.grants) == 2
 
 
 def test_the_borrower_preempts_once_the_other_tenant_no_longer_waits():
     core = with_waiting_owner(gang("covered", 2, tenant="a"), **TENANTS)
     submit(core, gang("urgent", 3, tenant="a", priority=1), 20)
     assert evicted(core.handle(events.GangCancelled("owner"), 30)) == [("covered", effects.Eviction.PREEMPTED)]
-    assert "urgent" in core.held
+    assert "urgent" in core.placed_gangs
 
 
 def test_a_covered_gang_preempts_although_another_tenant_waits():
@@ -61,11 +61,13 @@ def test_only_a_start_without_victims_is_withdrawn(running):
         core.handle(events.GangSubmitted(each), 1)
 
     def search(name):
-        return victims.VictimSearch(core, demands.of_waiting(core.queue.waiting[name]))
+        return victims.VictimSearch(core, demands.build_for_waiting_gang(core.queue.waiting[name]))
 
     wide = search("wide")
-    assert commits.commit(core, wide.propose() or free_capacity.propose(core, Way.START, wide.demand))
-    assert commits.commit(core, search("urgent").propose()) == (not running)
+    assert commits.try_commit_proposal(
+        core, wide.propose_cheapest_victims() or free_capacity.propose_placement(core, Strategy.START, wide.demand)
+    )
+    assert commits.try_commit_proposal(core, search("urgent").propose_cheapest_victims()) == (not running)
     decided = core.outbox.emitted
     assert [each.gang.name for each in decided if isinstance(each, effects.Start)] == ["wide" if running else "urgent"]
     assert [each.by.gang for each in decided if isinstance(each, effects.Evict)] == ["wide"] * len(running)

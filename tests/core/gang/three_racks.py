@@ -49,7 +49,7 @@ class Site:
 
     def run(self, own, nodes):
         self.send(events.Adopted(own, tuple(self.grant(node, own.gpus // own.size) for node in nodes), ran_s=600.0))
-        assert own.name in self.machine.held
+        assert own.name in self.machine.placed_gangs
 
     def fill(self, nodes, gpus):
         """Take GPUs with a gang that never gives way."""
@@ -62,4 +62,6 @@ class Site:
         self.send(events.TenantsChanged(tuple(teams.tenant(name, teams.quota(n)) for name, n in gpus.items())))
 
     def nodes(self, placement=None):
-        return self.machine.capacity.nodes_of((placement or self.machine.held["own"].placement).grants[-2:])
+        return self.machine.capacity.node_names_of(
+            (placement or self.machine.placed_gangs["own"].placement).grants[-2:]
+        )

@@ -102,7 +102,9 @@ class AgingDays(Days):
         return next((run.start for run in self.runs if run.gang.name == name), math.inf)
 
     def reserved_for(self):
-        return " ".join(sorted(each.owner.name for each in self.machine.reservations.starving)) or None
+        return " ".join(sorted(each.owner.name for each in self.machine.reservations.of_starving_gangs)) or None
 
     def blockers(self, name):
-        return endless_gangs.EndlessGangs(self.machine).blockers_of_reservation(self.machine.queue.waiting[name])
+        return endless_gangs.EndlessGangs(self.machine).find_blockers_preventing_reservation(
+            self.machine.queue.waiting[name]
+        )

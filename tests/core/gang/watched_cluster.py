@@ -26,10 +26,10 @@ class Machine(decision_machine.Machine):
     """The gangs whose decisions have followed directly on preemptions for them, by the number of the decision."""
 
     def count_decision(self) -> None:
-        decision_machine.Machine.count_decision(self)
+        decision_machine.Machine.increment_decision_count(self)
         for claimant in filter(None, map(_victim_of, self.outbox.emitted[-1:])):
-            self.preemptors[self.decisions] = claimant.gang
-        self.in_force[self.decisions] = list(self.reservations)
+            self.preemptors[self.decision_count] = claimant.gang
+        self.in_force[self.decision_count] = list(self.reservations)
 
 
 @dataclass
@@ -155,7 +155,7 @@ class Cluster:
         target = self.now + seconds
         while self.now < target:
             ends = {name: self.book.started_at[name] + self.lasts_s[name] for name in self.book.pods}
-            due = min(self.core.next_tick(), self.core.ages_at(self.aged_at))
+            due = min(self.core.next_timer_at(), self.core.next_queue_aging_time(self.aged_at))
             self.now = min(target, max(due, self.now + seconds / timers), *ends.values())
             self.fire_timers()
             for name in ends:
@@ -165,12 +165,12 @@ class Cluster:
 
     def fire_timers(self) -> None:
         for _ in range(10):
-            if self.core.next_tick() <= self.now:
-                for name, back_off in self.core.records.back_offs.items():
+            if self.core.next_timer_at() <= self.now:
+                for name, back_off in self.core.gang_history.gangs_in_back_off.items():
                     if back_off.until <= self.now:
                         self.book.state[name], self.book.queued_again_at[name] = "waiting", self.now
                 self.tell(events.Tick())
-            elif self.core.ages_at(self.aged_at) <= self.now:
+            elif self.core.next_queue_aging_time(self.aged_at) <= self.now:
                 self.aged_at = self.now
                 self.tell(events.QueueAged())
             else:

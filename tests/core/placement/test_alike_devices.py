@@ -83,6 +83,6 @@ def test_gangs_of_single_gpus_get_one_rail_wherever_there_is_one(data: strategie
         assert len(set().union(*(rails(grant.node, grant.mask, grant.nic_mask) for grant in answer.grants))) == 1
         more = replace(gang, roles=(replace(gang.roles[0], count=pods + 1),))
         work = fleets.take_all(snapshot, answer.grants)
-        wider = replacements.fill(work, more, dict(enumerate(answer.grants)), score)
+        wider = replacements.place_missing_pods(work, more, dict(enumerate(answer.grants)), score)
         if isinstance(wider, placements.Placement):
             assert len(set().union(*(rails(grant.node, grant.mask, grant.nic_mask) for grant in wider.grants))) == 1

@@ -509,7 +509,7 @@ def test_lost_pods_return_into_their_segments(
     ranks = data.draw(strategies.sets(strategies.integers(0, gang.size - 1)))
     kept = {rank: grant for rank, grant in enumerate(answer.grants) if rank in ranks}
     work = fleets.take_all(snapshot, list(kept.values()))
-    again = replacements.fill(work, gang, kept, score)
+    again = replacements.place_missing_pods(work, gang, kept, score)
     if isinstance(again, placements.Placement):
         fleets.together(snapshot.topology, gang.roles[0], again.grants)
         assert all(again.grants[rank] == grant for rank, grant in kept.items())
@@ -525,7 +525,7 @@ def test_a_lost_pod_returns_to_the_smallest_segment_that_still_runs() -> None:
         work = fleets.take_all(snapshot, whole[:kept])
         for name in busy:
             work.take(snapshots.Grant(fleet.row[name], 0b1, snapshots.FULL))
-        answer = replacements.fill(work, gang, dict(enumerate(whole[:kept])), score)
+        answer = replacements.place_missing_pods(work, gang, dict(enumerate(whole[:kept])), score)
         return answer if isinstance(answer, reasons.Rejection) else [fleet.nodes[g.node].name for g in answer.grants]
 
     assert refilled(3, "n11") == ["n00", "n01", "n10", "n12"]
@@ -542,7 +542,7 @@ def test_a_lost_pod_returns_to_the_domain_of_its_group_and_a_lost_group_to_any()
         grants = {rank: snapshots.Grant(fleet.row[name], 0b1111, snapshots.FULL) for rank, name in kept.items()}
         work = fleets.take_all(snapshots.empty(fleet), list(grants.values()))
         work.take(snapshots.Grant(fleet.row[busy], 0b1, snapshots.FULL))
-        answer = replacements.fill(work, gang, grants, fleets.compiled(fleet))
+        answer = replacements.place_missing_pods(work, gang, grants, fleets.compiled(fleet))
         return answer if isinstance(answer, reasons.Rejection) else [fleet.nodes[g.node].name for g in answer.grants]
 
     assert refilled({0: "n00", 1: "n10"}, busy="n11") == ["n00", "n10", "n01"]

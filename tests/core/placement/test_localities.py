@@ -241,7 +241,7 @@ def test_a_replacement_gets_the_rails_of_the_running_pods(others, expected):
     snapshot = cluster("hgx-h100", (0x30, 0x30), *others)
     gang = gangs.Gang("g", (role(2, 2, pods=2, caps=ONE_PER_NODE),))
     kept = {0: snapshots.Grant(0, 0x30, snapshots.FULL, nic_mask=0x30)}
-    assert devices(replacements.fill(snapshot, gang, kept, scoring_of(snapshot)))[1] == expected
+    assert devices(replacements.place_missing_pods(snapshot, gang, kept, scoring_of(snapshot)))[1] == expected
 
 
 def beside_a_distant_nic(others_s, **settings):

@@ -42,7 +42,7 @@ spec:
 
 def replayed(folder, preset):
     """Return means over the starts: GB/s of the links of jobs of several GPUs, wholly free nodes, GB/s of standalone pods."""
-    start, speeds, free, replicas = gang_starts.start, [], [], []
+    start, speeds, free, replicas = gang_starts.start_gang, [], [], []
 
     def noted(machine, entry, placement, now):
         start(machine, entry, placement, now)
@@ -57,7 +57,7 @@ def replayed(folder, preset):
     policy = folder / "policy.yaml"
     policy.write_text(json.dumps(scoring_policies.plain(read(spec).policy)))
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(gang_starts, "start", noted)
+        patch.setattr(gang_starts, "start_gang", noted)
         options = ("--fleet", folder / "fleet.yaml", "--target", "none", "--runtime", "none", "--json")
         options += ("--least-bandwidth", "0")  # Waits would give each preset other starts to compare.
         code, _, err = command_line.call("replay", folder / "workload.yaml", *options, "--policy", policy)

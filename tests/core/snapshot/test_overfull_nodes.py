@@ -26,5 +26,5 @@ def test_pods_that_ask_for_gpus_alone_start_on_such_nodes(more: dict[str, Any], 
     role = replace(role, request=requests.PodRequest(gpus=1, **more))
     machine.handle(events.GangChanged(gangs.Gang("full", (role,)), tuple(range(6))), 1)
     machine.handle(events.GangSubmitted(gang("modest", pods, 1, cpu=0)), 2)
-    assert "modest" in machine.held
+    assert "modest" in machine.placed_gangs
     machine.check_invariants()

@@ -30,7 +30,7 @@ def machine(preset: str) -> decision_machine.Machine:
 def start(core: decision_machine.Machine, name: str, nodes: int, gpus: int = 8) -> None:
     """Have a gang run on whole nodes."""
     core.handle(events.GangSubmitted(fleets.workers(nodes, name, gpus=gpus)), core.now + 1)
-    assert name in core.held
+    assert name in core.placed_gangs
 
 
 def explainer(

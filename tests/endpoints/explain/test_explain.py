@@ -327,7 +327,7 @@ async def test_what_if_reports_who_would_have_to_go_and_changes_nothing(
     await home.bound("first-0", "first-1", "first-2")
     assert home.scheduler and home.scheduler.loop
     core = home.scheduler.loop.machine
-    before = core.snapshot.version, core.decisions, core.snapshot.free_mask.tobytes(), len(core.queue.waiting)
+    before = core.snapshot.version, core.decision_count, core.snapshot.free_mask.tobytes(), len(core.queue.waiting)
     body = yaml.safe_dump(job("big", 4)).encode()
     forecast = await asker.ask("/explain/whatif", body)
     [wish] = forecast["gangs"]
@@ -336,7 +336,7 @@ async def test_what_if_reports_who_would_have_to_go_and_changes_nothing(
     assert not wish["needsToGo"]["allowed"]
     huge = await asker.ask("/explain/whatif", yaml.safe_dump(job("huge", 5)).encode())
     assert huge["gangs"][0]["refusal"]["permanent"] and huge["gangs"][0]["needsToGo"] is None
-    after = core.snapshot.version, core.decisions, core.snapshot.free_mask.tobytes(), len(core.queue.waiting)
+    after = core.snapshot.version, core.decision_count, core.snapshot.free_mask.tobytes(), len(core.queue.waiting)
     assert after == before
     core.check_invariants()
 

@@ -101,13 +101,13 @@ async def test_pods_go_where_it_was_said(home: live.Cluster, rule: str, count: i
     cache, machine = home.scheduler.loop.cache, home.scheduler.loop.machine
     said = await tried(asker, *members)
     assert bool(said) == fits and await tried(asker, as_job(pod, count)) == said
-    assert not (cache.gangs.subscriptions or cache.gangs.gang_of(("default", "w-0")) or machine.decisions)
+    assert not (cache.gangs.subscriptions or cache.gangs.gang_of(("default", "w-0")) or machine.decision_count)
     await home.create(*members)
     if fits:
         assert sorted((await home.bound(*(f"w-{i}" for i in range(count)))).values()) == sorted(said)
     else:
         await home.until(lambda: notes(home, "w-0"))
-        assert not machine.decisions
+        assert not machine.decision_count
 
 
 async def test_roles_and_replicas_keep_apart_also_from_those_of_the_same_name(home: live.Cluster) -> None:
@@ -215,10 +215,10 @@ async def test_the_gangs_that_would_have_to_go_suffice_by_its_rules(
     await home.create(*members)
     assert home.scheduler and home.scheduler.loop
     loop = home.scheduler.loop
-    await until(lambda: loop.machine.knows("default/gang-train"))
-    offer = loop.machine.offer("default/gang-train", loop.clock())
+    await until(lambda: loop.machine.is_tracking_gang("default/gang-train"))
+    offer = loop.machine.propose_eviction_offer("default/gang-train", loop.clock())
     named = wish["needsToGo"]["gangs"] if wish["needsToGo"] else ()
-    assert (len(named), len(offer.gone if offer else ())) == (victims, victims)
+    assert (len(named), len(offer.evicted_gangs if offer else ())) == (victims, victims)
 
 
 async def test_a_trial_keeps_the_quotas_of_its_moment(home: live.Cluster) -> None:

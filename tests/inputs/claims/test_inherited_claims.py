@@ -59,8 +59,8 @@ def _allocated(cluster: mock_clusters.MockCluster) -> int:
 
 def _held(cluster: mock_clusters.MockCluster) -> dict[str, int]:
     machine = scenarios.machine(cluster)
-    assert not machine.records.hidden
-    return {each.gang.name: sum(len(grant.gpus) for grant in each.placement.grants) for each in machine.held}
+    assert not machine.gang_history.hidden_gangs
+    return {each.gang.name: sum(len(grant.gpus) for grant in each.placement.grants) for each in machine.placed_gangs}
 
 
 @pytest.fixture(autouse=True)
@@ -161,7 +161,7 @@ def test_a_pod_that_waits_for_a_newer_one_keeps_no_quota(tmp_path: Path, monkeyp
         for name, claims, priority in (("a", "xo", 0), ("b", "o", 0), ("old", "yo", 0), ("new", "yo", 100)):
             _create(cluster, name, claims, priority)
             await asyncio.sleep(5)
-        assert not scenarios.machine(cluster).knows("default/pod-old")
+        assert not scenarios.machine(cluster).is_tracking_gang("default/pod-old")
         cluster.delete("pods", "a")
         await asyncio.sleep(10)
         assert scenarios.running(cluster) == {"b", "old", "new"}
@@ -225,8 +225,8 @@ async def test_a_claim_counts_for_the_tenant_that_its_pods_name_while_it_passes_
         machine = home.scheduler.loop.machine
 
         async def passed_on() -> bool:
-            return "default/pod-b" in machine.held
+            return "default/pod-b" in machine.placed_gangs
 
         await delete(home, "a")
         await home.until(passed_on)
-        assert "default/pod-next" not in machine.held and machine.ledger.used["team"] == 8000
+        assert "default/pod-next" not in machine.placed_gangs and machine.ledger.used["team"] == 8000

@@ -59,7 +59,7 @@ def test_as_many_pods_as_fit_get_their_profiles_on_one_gpu_each(
 def test_the_quota_counts_all_of_them() -> None:
     role = gangs.Role("main", 7, asks(claim(("1g.10gb", "3g.40gb"))))
     alike = replace(role, request=asks(claim(("4g.40gb",))))
-    assert quotas.gpu_milli(gangs.Gang("a", (role,))) == quotas.gpu_milli(gangs.Gang("b", (alike,)))
+    assert quotas.gang_cost_milli(gangs.Gang("a", (role,))) == quotas.gang_cost_milli(gangs.Gang("b", (alike,)))
 
 
 def test_without_the_constraint_the_refusal_names_it() -> None:

@@ -117,7 +117,7 @@ async def test_devices_that_are_published_again_stay_with_their_pods(home: live.
         del item["metadata"]["resourceVersion"]
         await home.api.replace(f"{collection}/{item['metadata']['name']}", item)
     assert home.scheduler and home.scheduler.loop
-    held = home.scheduler.loop.machine.held
+    held = home.scheduler.loop.machine.placed_gangs
 
     async def adopted() -> bool:
         return "default/pod-runs" in held

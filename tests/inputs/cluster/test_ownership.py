@@ -181,7 +181,7 @@ async def test_pods_that_run_on_a_node_stay_untouched_when_it_is_handed_over(hom
     await home.create(theirs("next"))
     assert await allocated(home, "next") == ["nv-1"]
     assert not (await home.pods())["running"]["metadata"].get("annotations") and not await event_counts(home, "running")
-    assert [holding.gang.name for holding in home.scheduler.loop.machine.held] == ["default/pod-next"]
+    assert [holding.gang.name for holding in home.scheduler.loop.machine.placed_gangs] == ["default/pod-next"]
 
 
 @pytest.mark.parametrize("tolerates", [False, True])

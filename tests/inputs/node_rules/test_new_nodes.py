@@ -85,7 +85,7 @@ async def test_capacity_is_left_for_a_pod_that_a_daemon_set_is_about_to_make(
         assert not await home.claims()
         assert home.scheduler and home.scheduler.loop
         assert "DaemonSets may create" in refusal_messages.summary(
-            diagnoses.why(home.scheduler.loop.machine, "default/pod-a")
+            diagnoses.diagnose_why_gang_waits(home.scheduler.loop.machine, "default/pod-a")
         )
         if comes:
             running["metadata"]["name"], running["spec"]["nodeName"] = "next", new

@@ -70,7 +70,7 @@ async def test_the_templates_of_a_workload_say_which_pool_it_serves(home: live.C
     await home.start()
     await fake_kueue.admit(home, "ring", 1)
     await fake_kueue.state(home, "ring", "Ready")
-    [holding] = fake_kueue.shell(home).machine.held
+    [holding] = fake_kueue.shell(home).machine.placed_gangs
     assert holding.gang.replica.pool == "InferenceService default/chat"
 
 

@@ -13,5 +13,5 @@ def test_two_roles_share_a_node_and_the_others_go_anywhere() -> None:
     for level in ("rack", "node", "node", "rack"):  # each of them may ask, and for several levels
         gang = framework.in_one_domain(gang, {"head", "helper"}, level, machine.scoring.topology.tree)
     machine.handle(events.GangSubmitted(gang), 0)
-    head, *_, helper = machine.held["g"].placement.grants
+    head, *_, helper = machine.placed_gangs["g"].placement.grants
     assert head.node == helper.node

@@ -137,5 +137,5 @@ async def test_a_wish_parts_the_pods_of_one_gang(
         places = list((await home.bound(*"abcdef"[:size])).values())
         assert sorted(map(places.count, set(places))) == counts
         assert home.scheduler and home.scheduler.loop
-        held = home.scheduler.loop.machine.held["default/gang-g"]
+        held = home.scheduler.loop.machine.placed_gangs["default/gang-g"]
         assert all(rule.soft for rule in (*held.gang.balances, *held.placement.gang.balances))

@@ -153,7 +153,7 @@ async def test_kueue_is_told_of_capacity_for_each_subgroup_in_its_flavour(
         await home.api.patch(fake_kueue.workload_path("first", "status"), {"status": status})
         await fake_kueue.state(home, "first", "Ready")
         loop = fake_kueue.shell(home)
-        placement = loop.machine.held["default/lws-first-0"].placement
+        placement = loop.machine.placed_gangs["default/lws-first-0"].placement
         kept = [pools[loop.compiled.topology.nodes[grant.node].name] for grant in placement.grants]
         assert kept in (["p1", "p1", "p3", "p3"], ["p3", "p3", "p1", "p1"])
         assert all(role.request.nodes.selector for role in placement.gang.roles)

@@ -175,7 +175,9 @@ async def test_gangs_keep_their_turn_and_their_wait_under_a_new_leader(
     await home.start(queue="fifo")
     loop = home.scheduler.loop
     await home.until(lambda: _true(len(loop.machine.queue.waiting) == 2))
-    waits = [(entry.gang.name, round((loop.clock() - entry.since) / 3600)) for entry in loop.machine.queue.in_order()]
+    waits = [
+        (entry.gang.name, round((loop.clock() - entry.since) / 3600)) for entry in loop.machine.queue.entries_in_order()
+    ]
     assert waits == [("default/gang-z", 3), ("default/gang-a", 2)]
 
 
@@ -387,7 +389,7 @@ async def test_a_leader_that_starts_while_slices_are_gone_adopts_gangs_whole_whe
     await home.start()
     assert home.scheduler and home.scheduler.loop
     shell = home.scheduler.loop
-    assert "default/gang-first" not in shell.machine.held
+    assert "default/gang-first" not in shell.machine.placed_gangs
 
     async def message() -> str:
         placement = await home.placement("gang-first")
@@ -403,7 +405,7 @@ async def test_a_leader_that_starts_while_slices_are_gone_adopts_gangs_whole_whe
     assert not set(second.values()) & set(nodes.values())
     for item in whole:
         await home.api.create(SLICES, {**item, "metadata": {"name": item["metadata"]["name"]}})
-    await home.until(lambda: _true("default/gang-first" in shell.machine.held))
+    await home.until(lambda: _true("default/gang-first" in shell.machine.placed_gangs))
     assert not shell.compiled.rejected
     assert {name: own for name, own in (await home.claims()).items() if name[0] == "a"} == claims
     shell.machine.check_invariants()

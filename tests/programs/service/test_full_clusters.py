@@ -133,17 +133,20 @@ def test_pods_have_in_another_fleet_what_they_would_get_there_one_by_one(seed):
     snapshot = snapshots.empty(some_fleet(chance))
     for step in range(8):
         for holder in chance.sample(list(there), len(there) // 4):
-            moved.drop(snapshot, holder)
+            moved.remove_holder(snapshot, holder)
             del there[holder]
         for holder in (f"{step}-{number}" for number in range(6)):
             there[holder] = chance.choice("abcde"), some_use(chance)
-            moved.put(snapshot, holder, *there[holder])
+            moved.add_or_update_holder(snapshot, holder, *there[holder])
         fleet = some_fleet(chance)
         snapshot, model, anew = snapshots.empty(fleet), snapshots.empty(fleet), foreign_pods.ForeignPods()
-        moved.move(snapshot)
+        moved.charge_usage_after_topology_change(snapshot)
         for holder, use in there.items():
-            anew.put(model, holder, *use)
-        assert list(moved.copy().grants()) == list(anew.grants()) and moved.short == anew.short
+            anew.add_or_update_holder(model, holder, *use)
+        assert (
+            list(moved.copy().all_charged_grants()) == list(anew.all_charged_grants())
+            and moved.overcommitted_nodes == anew.overcommitted_nodes
+        )
         for amounts in ("cpu_free", "pods_free", "free_mask"):
             assert (getattr(snapshot, amounts) == getattr(model, amounts)).all()
         assert (snapshot.resource_free("disk") == model.resource_free("disk")).all()

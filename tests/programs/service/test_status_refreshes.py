@@ -34,7 +34,7 @@ def until_idle(machine, search, now):
 @pytest.mark.regression
 def test_under_constant_change_the_front_is_refreshed_each_minute_and_all_within_five():
     machine, search = queue_of(2000)
-    refreshed_at = dict.fromkeys(machine.queue.names(), 0.0)
+    refreshed_at = dict.fromkeys(machine.queue.gang_names_in_order(), 0.0)
     for now in (step / 2 for step in range(700)):
         search.forget()
         refreshed_at.update((name, now) for name, _ in search.turn(machine, now))
@@ -65,7 +65,7 @@ def test_behind_the_front_one_unchanged_status_confirms_those_that_show_the_same
     machine, search = queue_of(1000)
     machine.queue.add(gang("larger", 2), 2000, 0)
     refreshed = refreshed_after_a_change(machine, search, lambda name: name == "g777")
-    front = machine.queue.names()[: status_refreshes.FRONT]
+    front = machine.queue.gang_names_in_order()[: status_refreshes.FRONT]
     assert {*front, "g777", "larger"} <= set(refreshed) and len(refreshed) < len(front) + 30
 
 

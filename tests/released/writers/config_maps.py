@@ -144,7 +144,7 @@ async def write_run_times(out: Path) -> None:
             workers = gangs.Role("worker", 2, requests.PodRequest(gpus=8))
             gang = gangs.Gang("g", (workers,), tenant="red", template="Job/nightly")
             for seconds in (600, 900, 7200):
-                home.scheduler.loop.machine.runs.learn(gang, seconds)
+                home.scheduler.loop.machine.run_time_history.record_run_time(gang, seconds)
             path = f"{CONFIG_MAPS}/muster-run-times"
             put_json(out / "run_times.json", {"path": path, "data": (await filled(home, path))["data"]})
 

@@ -68,9 +68,9 @@ def random_gang(dice, name):
 def basic_event(dice, machine, step):
     fleet = machine.scoring.topology
     node, new = dice.choice(fleet.nodes).name, random_gang(dice, f"g{step}")
-    if dice.random() < 0.3 or not len(machine.held):
+    if dice.random() < 0.3 or not len(machine.placed_gangs):
         return events.GangSubmitted(new)
-    holding = dice.choice(list(machine.held))
+    holding = dice.choice(list(machine.placed_gangs))
     gang, grants, name = holding.gang, holding.placement.grants, holding.gang.name
     busy, lost = fleet.nodes[grants[0].node].name, dice.randrange(len(grants))
     stays = tuple(-1 if rank == lost or rank >= len(grants) else rank for rank in range(gang.size))
@@ -82,7 +82,12 @@ def basic_event(dice, machine, step):
     foreign = f"pod/x{dice.randrange(3)}"
     choices = (
         (5, events.GangFinished(name)),
-        (2, events.GangCancelled(dice.choice(sorted({*machine.queue.waiting, *machine.records.hidden}) or [name]))),
+        (
+            2,
+            events.GangCancelled(
+                dice.choice(sorted({*machine.queue.waiting, *machine.gang_history.hidden_gangs}) or [name])
+            ),
+        ),
         (6 if machine.config.reservation_s else 1, events.Bound(name)),
         (1, events.BindFailed(name, "the claim is gone")),
         (1, events.Reconsidered(name)),
@@ -111,7 +116,7 @@ def basic_event(dice, machine, step):
             bool(machine.config.quotas),
             events.QuotasChanged((replace(QUOTAS[0], nominal=dice.randint(8, 20)), QUOTAS[1])),
         ),
-        (1, events.RunTimesRestored(machine.runs.known())),
+        (1, events.RunTimesRestored(machine.run_time_history.export_history())),
         (1, events.Tick()),
         (1, events.QueueAged()),
     )
@@ -162,7 +167,7 @@ def tenant_event(dice: random.Random, machine: decision_machine.Machine, step: i
         expected_s=dice.choice((0.0, 20.0, 200.0)),
         policy=dice.choice(("", "", "spread")),
     )
-    running = dice.choice([held.gang.name for held in machine.held] or ["unknown"])
+    running = dice.choice([held.gang.name for held in machine.placed_gangs] or ["unknown"])
     spread, packing = (scoring_policies.plain(policies.load(name)) for name in ("least-allocated", "best-fit"))
     assignment = scoring_policies.Assignment(dice.choice((None, packing)), {"spread": spread}, {"web": "spread"})
     has_tenants = bool(machine.config.tenants)
@@ -185,7 +190,7 @@ def notice_event(dice: random.Random, machine: decision_machine.Machine, step: i
     drawn = tenant_event(dice, machine, step)
     if isinstance(drawn, events.GangSubmitted):
         drawn = replace(drawn, gang=replace(drawn.gang, notice_s=dice.choice((0.0, 30.0, 90.0))))
-    running = dice.choice([held.gang.name for held in machine.held] or ["unknown"])
+    running = dice.choice([held.gang.name for held in machine.placed_gangs] or ["unknown"])
     node = dice.choice(machine.scoring.topology.nodes).name
     mix = targets.from_requests((requests.PodRequest(gpus=gpus), dice.randint(1, 9)) for gpus in (1, 2, 4))
     choices = (
@@ -221,7 +226,7 @@ def service_events(dice: random.Random, machine: decision_machine.Machine, step:
     """Draw the events of one moment: a rollout, a replica, a gang with a launcher, a reading, or any other event."""
     job = stateful.gang(f"g{step}", {"pair": 1}, tenant="ml")
     replica = replace(job, serves=True, replica=replace(CHAT, revision=f"r{step // 40}"))
-    replicas = [held.gang.name for held in machine.held if held.gang.replica and held.gang.replica.service]
+    replicas = [held.gang.name for held in machine.placed_gangs if held.gang.replica and held.gang.replica.service]
     match dice.randrange(12):
         case 0 if replicas:
             yield events.HandoverBegan((old := dice.choice(replicas),))
@@ -250,7 +255,7 @@ COMPETITOR = disruption_limits.Competitor("Job ml/ungated", requests.PodRequest(
 def resumable_events(dice: random.Random, machine: decision_machine.Machine, step: int) -> Iterator[events.Event]:
     """Yield the events of one moment. Resumable, withheld and incomplete gangs take turns with random events."""
     job = stateful.gang(f"g{step}", {"pair": 2}, tenant="ml")
-    running = dice.choice([held.gang for held in machine.held if held.gang.roles == job.roles] or [job])
+    running = dice.choice([held.gang for held in machine.placed_gangs if held.gang.roles == job.roles] or [job])
     match step % 20:
         case 0 | 10:
             yield events.GangSubmitted(replace(job, resumable=True, communicates=False, mixes_models=True))
@@ -268,7 +273,9 @@ def resumable_events(dice: random.Random, machine: decision_machine.Machine, ste
         case 7:
             yield events.LostPodsRestored(running, (0, -1), ("n10",))
         case 9:
-            replicas = [held.gang.name for held in machine.held if held.gang.replica and held.gang.replica.service]
+            replicas = [
+                held.gang.name for held in machine.placed_gangs if held.gang.replica and held.gang.replica.service
+            ]
             anywhere = node_constraints.NodeConstraints()
             yield events.ServiceChecked(CHAT.service, tuple((name, anywhere) for name in replicas))
         case 12:
@@ -284,7 +291,7 @@ def resumable_events(dice: random.Random, machine: decision_machine.Machine, ste
 def autoscaler_events(dice: random.Random, machine: decision_machine.Machine, step: int) -> Iterator[events.Event]:
     """Yield the events of one moment. The supply of nodes, expected ends and backlogs take turns with the others."""
     job = stateful.gang(f"g{step}", {"pair": 2}, tenant="ml")
-    group = node_supplies.NodeGroup.of(job.roles[0].request)
+    group = node_supplies.NodeGroup.from_pod_request(job.roles[0].request)
     match step % 20:
         case 2:
             yield events.NodeSupplyChanged(node_supplies.NodeSupply(True, ("H100",), ("A100",), (group,), (job.name,)))
@@ -295,8 +302,8 @@ def autoscaler_events(dice: random.Random, machine: decision_machine.Machine, st
             yield events.GangSubmitted(job, was_evicted=True, deadline_percent=0)
             yield events.BacklogServed()
         case 8:
-            yield events.EndsExpected(tuple(held.gang.name for held in machine.held if held.gang.replica)[:2])
-        case 11 if held := next((held for held in machine.held if held.gang.roles == job.roles), None):
+            yield events.EndsExpected(tuple(held.gang.name for held in machine.placed_gangs if held.gang.replica)[:2])
+        case 11 if held := next((held for held in machine.placed_gangs if held.gang.roles == job.roles), None):
             yield events.GangFinished(held.gang.name)
             yield events.Adopted(job, held.placement.grants, before_moves_s=600.0)
         case 13:

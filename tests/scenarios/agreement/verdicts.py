@@ -209,7 +209,7 @@ class Site:
                 if (name := item["metadata"]["name"]).startswith(NAME):
                     await self.home.api.delete(f"{path}/{name}", grace_s=0)
         await asyncio.sleep(SETTLED_S)
-        assert not any(NAME in each.gang.name for each in fake_kueue.shell(self.home).machine.held)
+        assert not any(NAME in each.gang.name for each in fake_kueue.shell(self.home).machine.placed_gangs)
 
     def _roles(self, admitted: bool) -> Iterator[tuple[str, int, Item]]:
         for role, (count, template) in self.case.roles.items():

@@ -48,9 +48,9 @@ def test_the_handler_of_each_event(tmp_path, monkeypatch, kind):
     async def play(cluster):
         await sites.submit(cluster, "bad")
         before, node = sites.devices(cluster, "bad"), scenarios.nodes_of(cluster, "bad")[0]
-        about = {"name": BAD, "gang": scenarios.machine(cluster).held[BAD].gang, "node": node, "ran_s": 0.0}
+        about = {"name": BAD, "gang": scenarios.machine(cluster).placed_gangs[BAD].gang, "node": node, "ran_s": 0.0}
         fields = {field.name: about.get(field.name, ()) for field in dataclasses.fields(kind)}
-        sent, note, describe = kind(**fields), decision_machine.Machine._note, events.describe
+        sent, note, describe = kind(**fields), decision_machine.Machine._apply_event, events.describe
 
         def half_done(machine, event, now):
             if event is sent:
@@ -59,7 +59,7 @@ def test_the_handler_of_each_event(tmp_path, monkeypatch, kind):
             return note(machine, event, now)
 
         monkeypatch.setattr(events, "describe", lambda event: "a test" if event is sent else describe(event))
-        monkeypatch.setattr(decision_machine.Machine, "_note", half_done)
+        monkeypatch.setattr(decision_machine.Machine, "_apply_event", half_done)
         cluster.home.scheduler.loop.send(sent)
         await asyncio.sleep(5)
         await sites.assert_others_start(cluster)

@@ -119,7 +119,9 @@ def test_a_node_keeps_its_pods_and_returns_when_it_changes(tmp_path, monkeypatch
         assert sites.quarantined(cluster) == [f"nodes {node}"] and node in scenarios.message(cluster, "job-wide")
         label(cluster, "nodes", node, None)
         await asyncio.sleep(15)
-        assert sites.devices(cluster, "wide") == before and "default/job-wide" in scenarios.machine(cluster).held
+        assert (
+            sites.devices(cluster, "wide") == before and "default/job-wide" in scenarios.machine(cluster).placed_gangs
+        )
 
     inject(monkeypatch, decoders.Decoder, "refresh", is_odd)
     scenarios.run(tmp_path, monkeypatch, play, fleet)
@@ -238,7 +240,8 @@ def test_absurd_quantities_of_nodes_simply_work(tmp_path, monkeypatch):
         await sites.assert_others_start(cluster)
         await cluster.restart()
         assert (
-            len(scenarios.machine(cluster).held) == 3 and "virtual" in scenarios.machine(cluster).scoring.topology.row
+            len(scenarios.machine(cluster).placed_gangs) == 3
+            and "virtual" in scenarios.machine(cluster).scoring.topology.row
         )
         assert sites.failed_terms(cluster) == 0
 

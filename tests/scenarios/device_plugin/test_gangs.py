@@ -126,7 +126,7 @@ def test_fewer_allocatable_gpus_evict_nobody_and_are_not_given_out(
         if restarts:
             await cluster.restart()
         await asyncio.sleep(30)
-        assert invariants.seen(cluster) == before and len(list(machine(cluster).held)) == 2
+        assert invariants.seen(cluster) == before and len(list(machine(cluster).placed_gangs)) == 2
         cluster.end("ends")
         cluster.submit(gang("next", "job", 2, 2))
         await asyncio.sleep(30)

@@ -149,7 +149,7 @@ def test_a_replacement_leaves_the_node_that_could_not_start_its_pod(tmp_path, mo
 
 @pytest.mark.parametrize("by_command", [True, False])
 def test_a_fault_excludes_is_remembered_and_is_forgotten(tmp_path, monkeypatch, by_command):
-    monkeypatch.setattr(node_faults, "MEMORY_S", 300)
+    monkeypatch.setattr(node_faults, "REPAIR_MEMORY_S", 300)
 
     async def play(cluster):
         bad = await next_node(cluster)

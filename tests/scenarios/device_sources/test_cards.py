@@ -112,7 +112,7 @@ def test_a_claim_gets_the_cards_that_it_selects(run, case: str) -> None:
         assert given == sorted((second, name) for name in expected), scenarios.message(cluster, "job-train")
         await cluster.restart()
         await asyncio.sleep(30)
-        assert allocated(cluster) == given and "default/job-train" in scenarios.machine(cluster).held
+        assert allocated(cluster) == given and "default/job-train" in scenarios.machine(cluster).placed_gangs
 
     run(play)
 
@@ -405,7 +405,7 @@ def test_an_elastic_job_is_charged_for_the_fpgas_that_it_has_as_it_shrinks_and_g
         both = define(cluster, 1, request(1, device_class=GPU), request(1))
 
         def state() -> tuple[int, int, int]:
-            used = scenarios.machine(cluster).ledger.use.of("limited", FPGA) // 1000
+            used = scenarios.machine(cluster).ledger.use.used_milli("limited", FPGA) // 1000
             return scenarios.count_running(cluster, "elastic"), scenarios.count_running(cluster, "urgent"), used
 
         await start(cluster, "elastic", both, pods=6, least=1, tenant=tenant)

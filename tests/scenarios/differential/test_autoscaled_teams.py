@@ -32,7 +32,7 @@ def test_all_jobs_finish_in_a_pool_that_is_often_at_its_limit(seed):
 
 
 def test_the_comparison_notices_a_reclaim_before_the_purchase(monkeypatch):
-    monkeypatch.setattr(added_nodes, "are_awaited", lambda *_: False)
+    monkeypatch.setattr(added_nodes, "should_wait_for_new_nodes", lambda *_: False)
     managed = sum((elastic_sites.costs(seed, managed=True) for seed in SEEDS), Costs())
     print(f"Muster without the wait: {managed}")
     assert 100 * managed.evictions > managed.jobs

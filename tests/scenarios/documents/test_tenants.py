@@ -166,7 +166,7 @@ def test_the_first_tenant_ends_invented_names_and_stops_nobody(tmp_path, monkeyp
         assert tenants.admit(loop, "first", first) == [tenant_messages.FIRST_TENANT]
         await create(cluster, first={})
         await submit(cluster, "team", 1)
-        assert [holding.gang.tenant for holding in loop.machine.held] == ["default", "default"]
+        assert [holding.gang.tenant for holding in loop.machine.placed_gangs] == ["default", "default"]
         assert running(cluster) == {"team": 2} and set(cluster.made.values()) == {2}
         assert tenants.admit(loop, "second", tenants.KIND.read_object("second", {})) == []
 

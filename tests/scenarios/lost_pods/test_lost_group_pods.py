@@ -245,7 +245,7 @@ def test_a_successor_takes_gpus_that_are_linked_to_those_of_its_gang(
     async def play(cluster: mock_clusters.MockCluster) -> None:
         def speed() -> int:
             core = scenarios.machine(cluster)
-            grants = core.held["default/sigs-podgroup-group"].placement.grants
+            grants = core.placed_gangs["default/sigs-podgroup-group"].placement.grants
             return role_choice.link_bandwidth(core.scoring.topology, grants, core.scoring, bandwidths.DEFAULT)
 
         names = [node["metadata"]["name"] for node in cluster.of("nodes")]

@@ -34,7 +34,7 @@ async def test_a_node_that_is_back_goes_to_the_gang_that_lacks_a_pod(home: live.
 
     async def seen() -> bool:
         assert home.scheduler and home.scheduler.loop
-        return "default/gang-g" in home.scheduler.loop.machine.reservations.of(Purpose.MISSING_PODS)
+        return "default/gang-g" in home.scheduler.loop.machine.reservations.with_purpose(Purpose.MISSING_PODS)
 
     await home.until(seen)
     if restarts:

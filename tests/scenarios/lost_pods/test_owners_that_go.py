@@ -181,7 +181,7 @@ async def test_a_stage_that_waits_leaves_the_queue_once_the_first_has_lost_its_p
         await home.bound(*(pod["metadata"]["name"] for pod in urgent))
         await home.create(*(jobset_member("workers", index) for index in range(2)))
         loop, later = fake_kueue.shell(home), "default/jobset-train.workers"
-        await until(lambda: loop.machine.knows(later))
+        await until(lambda: loop.machine.is_tracking_gang(later))
         await home.api.delete(f"{PODS}/train-data-0-0", grace_s=0)
         await until(lambda: loop.tracked[later].workload.unbindable)
-        assert not loop.machine.knows(later)
+        assert not loop.machine.is_tracking_gang(later)

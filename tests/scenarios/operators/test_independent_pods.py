@@ -49,10 +49,12 @@ def test_the_pods_have_the_tenant_and_the_annotations_of_their_job(tmp_path, mon
         await submit(cluster, {"parallelism": 3}, labels={names.TENANT: "a"})
         cluster.patch("jobs.batch", "sweep", {"metadata": {"annotations": {names.SOFT_TIME_LIMIT: "1h"}}})
         await asyncio.sleep(5)
-        assert [(each.gang.tenant, each.gang.soft_limit_s) for each in machine(cluster).held] == [("a", 3600)] * 2
+        assert [(each.gang.tenant, each.gang.soft_limit_s) for each in machine(cluster).placed_gangs] == [
+            ("a", 3600)
+        ] * 2
         cluster.delete("jobs.batch", "sweep")
         await asyncio.sleep(10)
-        assert not len(machine(cluster).held) and not invariants.records(cluster)
+        assert not len(machine(cluster).placed_gangs) and not invariants.records(cluster)
 
     scenarios.run(tmp_path, monkeypatch, play, fleet(3), quotas=True)
 
@@ -71,7 +73,7 @@ def test_a_job_that_was_a_gang_loses_no_pod(tmp_path, monkeypatch, parallelism, 
             await cluster.home.start(**cluster.settings)
         await asyncio.sleep(90)
         assert running_names(cluster) == ["sweep-0", "sweep-1"] and len(cluster.pods()) == parallelism
-        assert len(machine(cluster).held) == 2 and not invariants.records(cluster)
+        assert len(machine(cluster).placed_gangs) == 2 and not invariants.records(cluster)
 
     scenarios.run(tmp_path, monkeypatch, play, fleet(2))
 
@@ -84,7 +86,7 @@ async def test_kueue_admits_a_sweep_that_does_not_fit_at_once(home):
     await fake_kueue.state(home, "sweep", "Ready")
     await home.create(owner_objects.indexed("sweep-0", owner, 0))
     await home.bound("sweep-0")
-    [held] = fake_kueue.shell(home).machine.held
+    [held] = fake_kueue.shell(home).machine.placed_gangs
     assert (held.gang.name, held.gang.priority) == (identities.standalone("default", "sweep-0").key, 7)
 
 

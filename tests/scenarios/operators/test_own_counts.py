@@ -226,7 +226,7 @@ async def test_a_job_that_would_fail_is_not_moved(cluster, policy, movable):
     async with cluster(item, 1) as torch:
         torch.replicas("master", [0])
         assert await torch.bound() == {"master": 1}
-        assert [each.gang.movable for each in scenarios.machine(torch.cluster).held] == [movable]
+        assert [each.gang.movable for each in scenarios.machine(torch.cluster).placed_gangs] == [movable]
 
 
 async def test_a_worker_that_has_succeeded_is_not_waited_for(cluster):
@@ -258,7 +258,7 @@ async def test_running_pods_become_a_gang_when_their_kind_is_watched(tmp_path, m
             )
         await mock_cluster.restart()
         assert await torch.bound(200) == {"master": 1, "worker": 1}
-        assert [each.gang.name for each in scenarios.machine(mock_cluster).held] == ["default/pytorchjob-g"]
+        assert [each.gang.name for each in scenarios.machine(mock_cluster).placed_gangs] == ["default/pytorchjob-g"]
 
 
 @pytest.mark.parametrize(

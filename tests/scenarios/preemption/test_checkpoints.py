@@ -27,7 +27,7 @@ async def test_the_younger_gang_leaves_whichever_has_saved(tmp_path: Path, saved
         await home.start(preempt="execute")
         await home.create(live.pod("a", "a", 1))
         await home.bound("a")
-        held = home.scheduler.loop.machine.held  # type: ignore[union-attr]
+        held = home.scheduler.loop.machine.placed_gangs  # type: ignore[union-attr]
 
         async def has_work() -> bool:
             """Return whether all gangs have run long enough to cost more than a new one."""

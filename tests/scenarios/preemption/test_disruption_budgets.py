@@ -57,7 +57,9 @@ async def test_the_gang_that_its_budget_protects_stays(tmp_path: Path, spared: s
         loop = home.scheduler.loop  # type: ignore[union-attr]
 
         async def known() -> bool:
-            return loop is not None and loop.machine.records.broken_budgets == {f"default/gang-{spared}": 1}
+            return loop is not None and loop.machine.gang_history.violated_budget_counts == {
+                f"default/gang-{spared}": 1
+            }
 
         await home.until(known)
         high = live.pod("high")

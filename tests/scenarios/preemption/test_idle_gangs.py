@@ -85,7 +85,7 @@ def test_the_gpus_are_read_again_just_before_an_eviction(tmp_path, monkeypatch, 
         answers = serve(monkeypatch, cluster, notebook=IDLE)
         cluster.submit(gang("notebook", "job", 2))
         await asyncio.sleep(195)
-        assert scenarios.machine(cluster).held["default/job-notebook"].past_idle_limit
+        assert scenarios.machine(cluster).placed_gangs["default/job-notebook"].past_idle_limit
         answers.update(notebook=then) if then else answers.clear()
         cluster.submit(gang("train", "job", 1, 1))
         await asyncio.sleep(15)

@@ -82,7 +82,9 @@ def test_an_owner_is_blocked_by_the_victims_that_have_notice():
         machine = scenarios.machine(teams.cluster)
         [owner] = machine.queue.waiting.values()
         assert (
-            blockers.behind(machine, owner.gang, None).names == tuple(machine.notices.given) == ("default/job-second",)
+            blockers.find_blockers_for_rejection(machine, owner.gang, None).gang_names
+            == tuple(machine.notices.given)
+            == ("default/job-second",)
         )
 
     run(play, nodes=2, speech=0, vision=16)

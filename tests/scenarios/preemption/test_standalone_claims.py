@@ -148,12 +148,12 @@ async def test_a_claim_counts_in_the_quota_until_its_last_pod_is_gone(limited: l
     machine = limited.scheduler.loop.machine
 
     async def holds(name: str) -> bool:
-        return f"default/pod-{name}" in machine.held
+        return f"default/pod-{name}" in machine.placed_gangs
 
     for name, heir in itertools.pairwise(sharers):
         await delete(limited, name)
         await limited.until(functools.partial(holds, heir))
-        assert not await holds("next") and not machine.records.hidden
+        assert not await holds("next") and not machine.gang_history.hidden_gangs
     await delete(limited, sharers[-1])
     await limited.bound("next")
 

@@ -211,7 +211,7 @@ def test_a_preemptor_does_not_exchange_its_devices_for_others_of_the_same_victim
         for name, gpus, priority in (("old-a", 8, 50), ("low-a", 1, 10), ("a", 1, 100)):
             make_owned_pod(cluster, name, 1, gpus, {"priority": priority})
             await asyncio.sleep(5)
-        held = cluster.home.scheduler.loop.machine.held
+        held = cluster.home.scheduler.loop.machine.placed_gangs
         planned = {each.gang.name: each.placement for each in held}
         assert len(planned) == 2
         await asyncio.sleep(15)

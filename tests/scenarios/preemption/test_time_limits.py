@@ -126,7 +126,12 @@ def test_the_job_of_the_manual_has_its_limits(tmp_path, monkeypatch):
         cluster.gangs["limited"] = Gang("limited", "job", 1, 8)
         cluster.control()
         await asyncio.sleep(5)
-        [holding] = scenarios.machine(cluster).held
-        assert gang_times.limits(scenarios.machine(cluster), holding.gang) == (0, 2 * 3600, 8 * 3600, float("inf"))
+        [holding] = scenarios.machine(cluster).placed_gangs
+        assert gang_times.effective_time_limits(scenarios.machine(cluster), holding.gang) == (
+            0,
+            2 * 3600,
+            8 * 3600,
+            float("inf"),
+        )
 
     scenarios.run(tmp_path, monkeypatch, play)

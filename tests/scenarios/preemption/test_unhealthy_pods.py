@@ -29,7 +29,9 @@ async def test_the_gang_that_crashes_leaves(tmp_path: Path, crashing: str) -> No
         healthy = "b" if crashing == "a" else "a"
 
         async def known() -> bool:
-            return loop is not None and loop.machine.records.broken_budgets == {f"default/gang-{healthy}": 1}
+            return loop is not None and loop.machine.gang_history.violated_budget_counts == {
+                f"default/gang-{healthy}": 1
+            }
 
         await home.until(known)
         high = live.pod("high")

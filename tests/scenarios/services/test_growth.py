@@ -54,7 +54,7 @@ def test_the_answer_stays_while_replicas_are_replaced(strategy):
             for _ in range(10):
                 await site.wait(2)
                 assert await count(site, chat.kind) == (3, 0, 0)
-        assert all(each.gang.serves for each in scenarios.machine(site.cluster).held)
+        assert all(each.gang.serves for each in scenarios.machine(site.cluster).placed_gangs)
 
     sites.run(play, "aaa")
 

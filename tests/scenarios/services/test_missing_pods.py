@@ -95,7 +95,7 @@ def test_a_pod_that_never_comes_evicts_nobody_and_loses_its_claim(spare):
         small = await site.train("small", 1, 1)
         await site.wait(int(patience.OWNER_S) + 10)
         assert not low.jobs[0].has_lost_pods and bool(small.running()) == bool(spare)
-        assert not scenarios.machine(site.cluster).reservations.of("missing_pods")
+        assert not scenarios.machine(site.cluster).reservations.with_purpose("missing_pods")
 
     sites.run(play, "aaa" + spare, preempt="execute")
 
@@ -209,7 +209,7 @@ def test_the_start_of_a_gang_outlasts_its_pods_and_its_leader():
     async def play(site):
         def start() -> float:
             core = site.cluster.home.scheduler.loop.core
-            return core.epoch_s + core.machine.held["default/job-gang"].started_at
+            return core.epoch_s + core.machine.placed_gangs["default/job-gang"].started_at
 
         gang = await site.train("gang", 1, 8, ignores_disruptions=True)
         first = start()
@@ -248,4 +248,4 @@ async def test_a_missing_replica_with_a_claim_template_gets_its_devices(tmp_path
             paths.of("apps/v1", "deployments", "default"), {"metadata": {"name": "chat"}, "spec": spec}
         )
         await home.start()
-        assert [each.gang.gpus for each in home.scheduler.loop.machine.held] == [8]
+        assert [each.gang.gpus for each in home.scheduler.loop.machine.placed_gangs] == [8]

@@ -173,7 +173,7 @@ def test_turns_that_yield_keep_the_order_of_the_queue(reconciled, monkeypatch):
         await asyncio.sleep(5)
         await site.restart()
         await site.home.scheduler.loop.taken_in()
-        return sorted(site.bound()), scenarios.machine(site).queue.names()
+        return sorted(site.bound()), scenarios.machine(site).queue.gang_names_in_order()
 
     expected = played(play, 1)
     assert "urgent-0" in expected[0] and len(expected[1]) == 8

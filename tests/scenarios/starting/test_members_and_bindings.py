@@ -59,7 +59,7 @@ async def test_a_driver_without_devices_never_holds_the_workers_up(home: live.Cl
     await home.bound("w-0", "w-1")
     await home.stop()
     await home.start()
-    await home.until(lambda: true("default/gang-train" in home.scheduler.loop.machine.held))  # type: ignore[union-attr]
+    await home.until(lambda: true("default/gang-train" in home.scheduler.loop.machine.placed_gangs))  # type: ignore[union-attr]
     if not first:
         await bind(home, "lead", (await nodes(home))[3])
     await home.create(live.pod("next", "other", 1))

@@ -164,10 +164,10 @@ def test_only_the_pods_that_kube_scheduler_would_evict_leave_capacity(
     snapshot, others = snapshots.empty(told(machine).compile(MUSTER).topology), foreign_pods.ForeignPods()
     grant = snapshots.Grant(0, cpu_milli=machine.cpu_milli * 6 // 10)
     snapshot.hold(grant)
-    others.put(snapshot, "small", "a", grant)
-    others.rank("small", 50)
+    others.add_or_update_holder(snapshot, "small", "a", grant)
+    others.set_preemptible_priority("small", 50)
     gang = gangs.Gang("big", (gangs.Role("all", 1, requests.PodRequest(gpus=8)),), priority=100, **standing)
-    assert others.crowding(snapshot, gang, grant, bool) == ({"small"} if is_crowded else set())
+    assert others.pods_crowding_out_grant(snapshot, gang, grant, bool) == ({"small"} if is_crowded else set())
 
 
 @pytest.mark.parametrize(("cpus", "waits"), [("7", True), ("8", False)])
@@ -371,7 +371,7 @@ async def test_a_preemptor_that_has_nothing_yet_is_not_deleted_for_a_more_import
         monkeypatch.setattr(patience, "REPORT_S", 0.2)
         monkeypatch.setattr(control_loop, "REST_S", 0.01 if later else 0.5)
         assert home.scheduler and home.scheduler.loop
-        held = home.scheduler.loop.machine.held
+        held = home.scheduler.loop.machine.placed_gangs
         for priority, name in ((100, "middle"), (1000, "high")):
             pod = live.pod(name)
             pod["spec"]["priority"] = priority
@@ -451,13 +451,13 @@ async def test_run_times_are_learned_from_jobs_and_not_from_replicas_of_services
             await home.api.delete(f"{PODS}/{kind.lower()}", grace_s=0)
             await home.until(lambda: nothing_runs(home))
             assert home.scheduler is not None and home.scheduler.loop is not None
-            assert home.scheduler.loop.machine.runs.learned == learned
+            assert home.scheduler.loop.machine.run_time_history.learned == learned
 
 
 async def nothing_runs(home: live.Cluster) -> bool:
     """Return whether no gang holds devices."""
     assert home.scheduler is not None and home.scheduler.loop is not None
-    return not len(home.scheduler.loop.machine.held)
+    return not len(home.scheduler.loop.machine.placed_gangs)
 
 
 async def test_a_gang_whose_pods_may_not_be_ungated_keeps_nobody_off_for_good(

@@ -100,7 +100,7 @@ async def test_gpus_that_a_driver_publishes_beside_the_pods_of_a_device_plugin_a
         return machine is not None and len(machine.topology.gpus) == 8 and not loop.cache.pending.wake.is_set()
 
     await home.until(published)
-    assert "default/pod-new" not in loop.machine.held
+    assert "default/pod-new" not in loop.machine.placed_gangs
     await home.api.delete(paths.of("v1", "pods", "default", "plugin"), grace_s=0)
     assert await home.bound("new") == {"new": first}
 
@@ -315,7 +315,7 @@ async def test_a_pod_counts_with_what_it_has_while_it_is_resized(home: live.Clus
 async def counts(home: live.Cluster, pod: str, cpu: int) -> bool:
     """Return whether a pod counts with so much CPU."""
     assert home.scheduler and home.scheduler.loop
-    [grant] = home.scheduler.loop.machine.held[f"default/pod-{pod}"].placement.grants
+    [grant] = home.scheduler.loop.machine.placed_gangs[f"default/pod-{pod}"].placement.grants
     return grant.cpu_milli == 1000 * cpu
 
 

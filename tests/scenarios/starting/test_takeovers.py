@@ -50,7 +50,7 @@ async def plain_pod(home, name, node, cpu="1", **metadata):
 
 
 def queued(machine):
-    return [entry.gang.name for entry in machine.queue.in_order()]
+    return [entry.gang.name for entry in machine.queue.entries_in_order()]
 
 
 def state(loop):
@@ -59,11 +59,15 @@ def state(loop):
     free = snapshot.gpu_free, snapshot.cpu_free, snapshot.memory_free, snapshot.pods_free, snapshot.up
     return {
         "free": [array.tolist() for array in free],
-        "held": {holding.gang.name: (holding.gang, holding.placement.grants) for holding in machine.held},
-        "queue": [(entry.gang, entry.number) for entry in machine.queue.in_order()],
+        "held": {holding.gang.name: (holding.gang, holding.placement.grants) for holding in machine.placed_gangs},
+        "queue": [(entry.gang, entry.number) for entry in machine.queue.entries_in_order()],
         "reported": dict(loop.foreign.reported),
-        "taken": {holder: machine.foreign.taken(holder) for holder in machine.foreign._by_holder},
-        "foreign": (machine.foreign.ending.copy(), dict(machine.foreign.members), machine.foreign.least),
+        "taken": {holder: machine.foreign.grant_charged_to(holder) for holder in machine.foreign._by_holder},
+        "foreign": (
+            machine.foreign.ending.copy(),
+            dict(machine.foreign.members),
+            machine.foreign.lowest_preemptible_priority,
+        ),
         "gangs": {key: (each.state, each.status.message) for key, each in loop.tracked.items()},
         "mirror": {kind: dict(loop.cache.store[kind]) for kind in ("nodes", "pods", "claims", "slices")},
     }
@@ -90,7 +94,7 @@ async def test_a_new_leader_decides_nothing_while_a_watch_lags(home, monkeypatch
         await until(home, lambda: standby.scheduler.leading)
         await asyncio.sleep(2)
         machine = standby.scheduler.loop.machine
-        assert {holding.gang.name for holding in machine.held} == {"default/gang-old", "default/gang-unseen"}
+        assert {holding.gang.name for holding in machine.placed_gangs} == {"default/gang-old", "default/gang-unseen"}
         assert queued(machine) == ["default/gang-late"] and await home.claims() == before
         assert standby.lists().isdisjoint({"pods", "resourceclaims", "nodes", "resourceslices"})
 
@@ -117,7 +121,7 @@ async def test_a_plan_that_was_half_written_is_finished_and_seen_before_the_firs
         assert await home.bound(*members) == {pod["name"]: pod["node"] for pod in plan["pods"]}
         await asyncio.sleep(2)
         assert queued(standby.scheduler.loop.machine) == ["default/gang-rival"]
-        assert standby.scheduler.loop.machine.decisions == 0
+        assert standby.scheduler.loop.machine.decision_count == 0
 
 
 async def test_a_standby_that_begins_to_lead_has_the_state_of_a_cold_start(home, monkeypatch):
@@ -164,7 +168,7 @@ async def test_a_standby_that_begins_to_lead_has_the_state_of_a_cold_start(home,
 
 
 async def test_a_start_serves_the_true_head_first_and_leaves_true_statuses_alone(home, monkeypatch):
-    monkeypatch.setattr(decision_machine, "BACKLOG_STEP", 2)
+    monkeypatch.setattr(decision_machine, "BACKLOG_BATCH_SIZE", 2)
     running = await gang(home, "runs", 4)
     await home.bound(*running)
     queue = [f"default/gang-w{number}" for number in range(12, 0, -1)]  # against the order of lists

@@ -184,7 +184,7 @@ async def test_workers_go_elsewhere_when_their_head_fills_their_node(tmp_path: P
         await home.create(await filling(home, gated_head()), live.pod("w", "ray", 2))
         await asyncio.sleep(0.5)
         loop = home.scheduler.loop
-        [grant] = loop.machine.held["default/gang-ray"].placement.grants
+        [grant] = loop.machine.placed_gangs["default/gang-ray"].placement.grants
         kept = loop.machine.snapshot.topology.nodes[grant.node].name
         term = {"matchFields": [{"key": "metadata.name", "operator": "NotIn", "values": [kept]}]}
         required = {"requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": [term]}}

@@ -138,7 +138,7 @@ async def test_workers_wait_for_a_slow_kube_scheduler_but_do_not_block_their_gpu
         cluster, "gang-fullzone"
     )
     await asyncio.sleep(300)
-    assert not list(cluster.home.scheduler.loop.machine.held)
+    assert not list(cluster.home.scheduler.loop.machine.placed_gangs)
     await cluster.restart()
     await asyncio.sleep(10)
     assert not case.bound(cluster.pods())
@@ -200,7 +200,7 @@ async def test_a_policy_that_denies_one_role_starts_no_pod(cluster, monkeypatch,
         denying.setattr(client.Client, "_send", policy)
         submit(cluster, case, way)
         await asyncio.sleep(45)
-        assert is_untouched(cluster, case) and not list(cluster.home.scheduler.loop.machine.held)
+        assert is_untouched(cluster, case) and not list(cluster.home.scheduler.loop.machine.placed_gangs)
         assert "the label cost is missing" in message(cluster, "gang-g")
     await asyncio.sleep(70)
     assert not is_untouched(cluster, case)
@@ -240,7 +240,9 @@ async def test_a_head_is_not_bound_while_a_competitor_may_take_the_node_of_a_wor
     assert is_untouched(cluster, case)
     machine = cluster.home.scheduler.loop.machine
     bind(
-        cluster, "notebook", machine.snapshot.topology.nodes[machine.held["default/gang-zone"].placement.nodes[0]].name
+        cluster,
+        "notebook",
+        machine.snapshot.topology.nodes[machine.placed_gangs["default/gang-zone"].placement.nodes[0]].name,
     )
     await asyncio.sleep(20)
     assert case.order(case.bound(cluster.pods()))

@@ -60,7 +60,7 @@ def test_a_first_stage_lacks_the_gpus_of_the_later_ones() -> None:
     role = replace(first.roles[0], request=request)
     machine.handle(events.GangSubmitted(replace(first, name="other", roles=(role,))), 0)
     machine.handle(events.GangSubmitted(replace(first, roles=(replace(role, followers=gangs.Followers("", 1)),))), 1)
-    text = refusal_messages.summary(diagnoses.why(machine, "first"))
+    text = refusal_messages.summary(diagnoses.diagnose_why_gang_waits(machine, "first"))
     assert text.startswith("InsufficientGPUs") and "lacks 4 GPUs (including the pods of its later stages" in text
 
 
@@ -71,9 +71,11 @@ def test_a_first_stage_that_fills_its_only_node_names_the_later_ones() -> None:
     role = replace(first.roles[0], request=request, followers=gangs.Followers("", 1, replace(request, cpu_milli=1)))
     first = replace(first, roles=(role,))
     machine.handle(events.GangSubmitted(replace(first, constraint=gangs.TopologyConstraint("rack"))), 0)
-    assert "including the pods of its later stages" in refusal_messages.summary(diagnoses.why(machine, "first"))
+    assert "including the pods of its later stages" in refusal_messages.summary(
+        diagnoses.diagnose_why_gang_waits(machine, "first")
+    )
     machine.handle(events.GangChanged(first), 1)
-    assert "first" in machine.held, "without a required level, stages that never fit together start one by one"
+    assert "first" in machine.placed_gangs, "without a required level, stages that never fit together start one by one"
 
 
 @pytest.mark.parametrize(
@@ -451,7 +453,7 @@ def test_the_nearest_domain_is_one_that_the_gang_may_use() -> None:
     )
     machine.handle(events.GangSubmitted(replace(wide, name="other", roles=(role,))), 0)
     machine.handle(events.GangSubmitted(replace(wide, roles=(role,))), 1)
-    assert "r1, which lacks 8 GPUs" in refusal_messages.summary(diagnoses.why(machine, "wide"))
+    assert "r1, which lacks 8 GPUs" in refusal_messages.summary(diagnoses.diagnose_why_gang_waits(machine, "wide"))
 
 
 def test_so_it_is_for_a_gang_whose_pods_are_all_made_anew() -> None:
@@ -465,7 +467,7 @@ def test_so_it_is_for_a_gang_whose_pods_are_all_made_anew() -> None:
     machine.handle(events.Bound("wide"), 0)
     event = events.GangChanged(replace(wide, roles=(role,)), (-1, -1))
     [effect] = machine.handle(event, 1)
-    reported = diagnoses.of_effect(machine, effect, event)
+    reported = diagnoses.refine_rejection_in_effect(machine, effect, event)
     assert reported != effect and isinstance(reported, effects.Wait)
     assert "r1, which lacks 8 GPUs" in refusal_messages.summary(reported.rejection)
 
@@ -493,7 +495,7 @@ def test_roles_that_fit_one_by_one_are_summed_over_the_nodes_that_they_may_use(
     machine, ray = core(), replace(gang("ray", 1), roles=tuple(roles), min_member=0)
     with pytest.MonkeyPatch.context() as patched:  # it waits, as if its nodes were only in use
         patched.setattr("scheduler.core.placement.feasibility.role_pools.permanent_rejection", lambda *_: None)
-        reported = diagnoses.of_effect(machine, machine.handle(events.GangSubmitted(ray), 0)[-1])
+        reported = diagnoses.refine_rejection_in_effect(machine, machine.handle(events.GangSubmitted(ray), 0)[-1])
     assert isinstance(reported, effects.Wait)
     assert refusal_messages.summary(reported.rejection).startswith(reason) and lacks in refusal_messages.summary(
         reported.rejection
@@ -568,7 +570,7 @@ def test_roles_tolerate_a_device_taint_however_each_reports_it() -> None:
     wide, narrow = node_constraints.Toleration("xid", "Exists"), node_constraints.Toleration("xid", value="79")
     asked = (requests.PodRequest(gpus=1, device_tolerations=(each,)) for each in (wide, narrow))
     both = gangs.Gang("g", tuple(gangs.Role(name, 1, each) for name, each in zip("ab", asked, strict=True)))
-    assert cluster_capacity.tolerated_by_all(both) == (narrow,)
+    assert cluster_capacity.common_device_tolerations(both) == (narrow,)
 
 
 def _either(name: str, count: int, first: gangs.Role, second: gangs.Role) -> gangs.Role:
@@ -581,7 +583,7 @@ def test_pods_with_alternatives_lack_what_all_of_these_lack(counts: tuple[int, .
     machine.handle(events.GangSubmitted(gangs.Gang("busy", (_role("a", 4, slice(busy), count=busy),))), 0)
     roles = tuple(_either(f"r{row}", count, *ways) for row, count in enumerate(counts))
     machine.handle(events.GangSubmitted(gangs.Gang("g", roles)), 0)
-    text = refusal_messages.summary(diagnoses.why(machine, "g"))
+    text = refusal_messages.summary(diagnoses.diagnose_why_gang_waits(machine, "g"))
     assert text.startswith("InsufficientGPUs") and f"lacks {lacks} GPUs" in text
 
 
@@ -650,7 +652,7 @@ def test_new_pods_that_lack_quota_are_notified_if_no_node_could_hold_them(gpus: 
     more = gangs.Role("more", 1, requests.PodRequest(gpus=gpus))
     event = events.GangChanged(replace(small, roles=(*small.roles, more), min_member=1), (0, -1))
     [effect] = machine.handle(event, 1)
-    reported = diagnoses.of_effect(machine, effect, event)
+    reported = diagnoses.refine_rejection_in_effect(machine, effect, event)
     assert isinstance(reported, effects.Wait) and reported.rejection.reason is reasons.Reason.QUOTA
     assert ("one pod requests 32 GPUs" in refusal_messages.summary(reported.rejection)) == in_vain
 
@@ -667,7 +669,7 @@ def test_more_new_pods_than_the_fleet_holds_are_counted_beside_those_that_run(
     count = int(machine.scoring.topology.gpus.sum()) + 5
     grown = replace(small, roles=(replace(small.roles[0], count=count),), min_member=least)
     event = events.GangChanged(grown, (0, *[-1] * (count - 1)))
-    reported = diagnoses.of_effect(machine, machine.handle(event, 1)[0], event)
+    reported = diagnoses.refine_rejection_in_effect(machine, machine.handle(event, 1)[0], event)
     assert isinstance(reported, effects.Wait | effects.Reject)
     refusal = reported.rejection
     assert (refusal.reason, refusal.missing, refusal.permanent) == (reason, 5, not least)
@@ -680,10 +682,12 @@ def test_no_quota_is_promised_to_a_gang_that_no_node_would_take() -> None:
     machine.handle(events.GangSubmitted(gangs.closed_to(replace(runs, name="waits"), NAMES, runs.roles[0].name)), 0)
     machine.handle(events.GangSubmitted(replace(runs, name="late")), 20)
     refusal, late = (
-        verdicts.check(machine, machine.queue.waiting[name].gang, diagnoses.why(machine, name)).refusal
+        verdicts.explain_rejection_with_remedies(
+            machine, machine.queue.waiting[name].gang, diagnoses.diagnose_why_gang_waits(machine, name)
+        ).refusal
         for name in ("waits", "late")
     )
-    assert refusal.reason is reasons.Reason.QUOTA and "waits" not in machine.reservations.of(Purpose.QUOTA)
+    assert refusal.reason is reasons.Reason.QUOTA and "waits" not in machine.reservations.with_purpose(Purpose.QUOTA)
     assert "quota alone would not help" in refusal_messages.detail(
         refusal
     ) and "is reserved" not in refusal_messages.detail(refusal)
@@ -695,10 +699,10 @@ def test_kept_nodes_are_not_promised_before_more_important_gangs() -> None:
     for name in ("runs", "due"):
         machine.handle(events.GangSubmitted(gang(name, 6)), 0)
     machine.handle(events.GangSubmitted(gang("important", 6, priority=5)), 20)
-    refusal = diagnoses.why(machine, "due")
+    refusal = diagnoses.diagnose_why_gang_waits(machine, "due")
     assert refusal and "reserved for it" in refusal_messages.detail(refusal)
     assert (
-        refusal_messages.detail(diagnoses.diagnose(machine, refusal)).count(
+        refusal_messages.detail(diagnoses.refine_waiting_reason(machine, refusal)).count(
             "higher-priority workloads can still go first"
         )
         == 1
@@ -737,7 +741,7 @@ def test_unlike_new_pods_lack_their_gpus_together(level: str) -> None:
         machine.handle(events.Bound(each.name), 0)
     more = tuple(gangs.Role(f"of-{gpus}", 1, requests.PodRequest(gpus=gpus)) for gpus in (3, 4))
     event = events.GangChanged(replace(small, roles=(*small.roles, *more), min_member=1), (0, -1, -1))
-    reported = diagnoses.of_effect(machine, machine.handle(event, 1)[0], event)
+    reported = diagnoses.refine_rejection_in_effect(machine, machine.handle(event, 1)[0], event)
     assert isinstance(reported, effects.Wait)
     assert (reported.rejection.missing, reported.rejection.resource) == (7, "GPUs")
 

@@ -230,7 +230,7 @@ def test_a_lowered_job_is_not_preempted_and_an_override_ends_with_its_job(restar
         assert len(site.events("PriorityChanged", "raised")) == 1
         await end(site, raised)
         await site.train("raised", 1, 8)
-        assert site.cluster.home.scheduler.loop.machine.queue.head().gang.priority == 0
+        assert site.cluster.home.scheduler.loop.machine.queue.first_entry().gang.priority == 0
         await use(site, controls.set_priority, "job/high", 11)
         await site.wait(int(2 * orphaned_overrides.EVERY_S))
         assert [each["spec"]["priority"] for each in site.cluster.of(OVERRIDES)] == [11]
@@ -278,8 +278,8 @@ def test_no_other_tenant_pays_for_a_job_that_a_priority_spares(override):
 def test_a_lowered_priority_does_not_widen_kueues_policy():
     admission = gangs.QueueAdmission("queue", policy=gangs.QueuePolicy(within_queue="LowerPriority"))
     gang = gangs.Gang("job", (gangs.Role("pods", 1, requests.PodRequest()),), admitted_by=admission)
-    assert kueue_policies.allows(gang, replace(gang, priority=-5))
-    assert not kueue_policies.allows(gang, gangs.with_override(gang, -5))
+    assert kueue_policies.allows_preemption(gang, replace(gang, priority=-5))
+    assert not kueue_policies.allows_preemption(gang, gangs.with_override(gang, -5))
 
 
 @pytest.mark.regression
@@ -407,7 +407,7 @@ async def test_kueue_gets_its_quota_back_from_a_held_workload(tmp_path, without_
         await home.start()
         await fake_kueue.admit(home, "train", 2)
         assert await fake_kueue.says(home, "train", "is on hold") == "Retry"
-        assert not home.scheduler.loop.machine.knows("default/job-train")
+        assert not home.scheduler.loop.machine.is_tracking_gang("default/job-train")
         await controls.release(home.api, "default", "job/train")
         await fake_kueue.evict(home, "train")
         await fake_kueue.admit(home, "train", 2)

@@ -164,9 +164,9 @@ def test_gangs_of_an_unknown_scheduler_sleep_until_its_probe_changes(tmp_path, m
             work.clear()
             await asyncio.sleep(300)
             machine = cluster.home.scheduler.loop.machine
-            assert not (work["turns"] or work["scans of pods"] or len(machine.held))
+            assert not (work["turns"] or work["scans of pods"] or len(machine.placed_gangs))
             cluster.delete("pods", "probe", 0)
             await asyncio.sleep(2)
-            assert len(machine.held)
+            assert len(machine.placed_gangs)
 
     clocks.run(live_through(), monkeypatch)

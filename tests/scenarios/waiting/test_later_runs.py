@@ -24,7 +24,7 @@ def test_failed_and_deleted_runs_are_learned_as_in_a_replay(tmp_path: Path, monk
             await asyncio.sleep(10)
             steps.take(cluster, ("end", name))
             await asyncio.sleep(30)
-            assert machine(cluster).runs.learned == learned, (word, ran_s)
+            assert machine(cluster).run_time_history.learned == learned, (word, ran_s)
 
     run(tmp_path, monkeypatch, play)
 

@@ -30,10 +30,10 @@ def test_leaders_lack_domains(leaders: int, followers: int, words: str) -> None:
         machine.handle(events.Occupied(f"pod/{name}", name, gpus(0b1)), 0)
     role = replace(asked.roles[0], followers=gangs.Followers("rack", followers), spread=gangs.Spread("rack", 1))
     [effect] = machine.handle(events.GangSubmitted(replace(asked, roles=(role,))), 1)
-    said = diagnoses.of_effect(machine, effect)
+    said = diagnoses.refine_rejection_in_effect(machine, effect)
     assert isinstance(said, effects.Wait | effects.Reject)
     assert said.rejection.reason is reasons.Reason.DOMAIN and words in refusal_messages.summary(said.rejection)
-    assert diagnoses.why(machine, "g") in (said.rejection, None)
+    assert diagnoses.diagnose_why_gang_waits(machine, "g") in (said.rejection, None)
 
 
 def test_a_spread_that_the_pods_ask_for_stays_their_reason() -> None:
@@ -41,5 +41,5 @@ def test_a_spread_that_the_pods_ask_for_stays_their_reason() -> None:
     request = replace(asked.roles[0].request, caps=(("node", 1),))
     role = replace(asked.roles[0], request=request, followers=gangs.Followers("cluster", len(NAMES)))
     [effect] = machine.handle(events.GangSubmitted(replace(asked, roles=(role,))), 1)
-    said = diagnoses.of_effect(machine, effect)
+    said = diagnoses.refine_rejection_in_effect(machine, effect)
     assert isinstance(said, effects.Reject) and said.rejection.reason is reasons.Reason.SPREAD

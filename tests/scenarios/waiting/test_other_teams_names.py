@@ -193,7 +193,11 @@ async def test_reserved_nodes_and_backfill(home):
     teams.assert_told("birch", "reserved for a workload of another tenant", names.BACKFILLS_FOR)
     guessed = hashlib.sha256(f"{SPACES['cobalt']}/gang-{host}".encode()).hexdigest()[:16]
     assert not any(guessed in text for text in teams.written("birch")), "a guessed name can be confirmed"
-    assert (f"sha256-{guessed}",) in home.scheduler.loop.machine.records.hosts.values(), "the new leader cannot read it"
+    assert (
+        f"sha256-{guessed}",
+    ) in home.scheduler.loop.machine.gang_history.reservation_owners_by_backfiller.values(), (
+        "the new leader cannot read it"
+    )
     await teams.delete("cobalt", first)
     await asyncio.sleep(120)
     assert f"{guest}-0" not in await home.pods("birch"), "the new leader knows for whom it has to give way"

@@ -222,7 +222,7 @@ def test_a_gang_for_which_others_leave_at_once_is_told_of_no_domain_that_it_may_
     )
     machine.handle(events.GangSubmitted(replace(wide, roles=(role,))), 0)
     urgent = events.GangSubmitted(replace(wide, name="urgent", roles=(role,), priority=5))
-    waits = diagnoses.of_effect(machine, machine.handle(urgent, 1)[0], urgent)
+    waits = diagnoses.refine_rejection_in_effect(machine, machine.handle(urgent, 1)[0], urgent)
     assert isinstance(waits, effects.Wait) and "b0/r0" not in refusal_messages.summary(waits.rejection)
 
 

@@ -45,7 +45,7 @@ async def resume(cluster, how):
     ],
 )
 def test_the_team_that_submitted_first_gets_only_its_fair_share(tmp_path, monkeypatch, how, step, weight, gpus):
-    monkeypatch.setattr(decision_machine, "BACKLOG_STEP", step)
+    monkeypatch.setattr(decision_machine, "BACKLOG_BATCH_SIZE", step)
     audit = tmp_path / "audit"
 
     async def play(cluster):

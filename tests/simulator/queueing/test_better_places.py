@@ -28,4 +28,4 @@ def test_a_gang_waits_for_a_better_place_until_it_is_due(
     narrow = bandwidths.Tiers((("block", 400_000),))
     outcome = runs.made(jobs, fleets.racks(2, 2), queue, tiers=narrow).run()
     pair = jobs.gang(4)
-    assert outcome.jobs.start_s[4] == (starts_s or deadlines.deadline(5, pair, 1000))
+    assert outcome.jobs.start_s[4] == (starts_s or deadlines.starvation_deadline(5, pair, 1000))

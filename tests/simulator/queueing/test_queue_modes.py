@@ -64,20 +64,30 @@ def watched(patch: pytest.MonkeyPatch) -> list[tuple[str, float, float]]:
 
     def handle(core: decision_machine.Machine, event: events.Event, now: float) -> list[effects.Effect]:
         answer = plain(core, event, now)
-        head = core.queue.head()
+        head = core.queue.first_entry()
         if head is None:
             return answer
         started = {effect.gang.name for effect in answer if isinstance(effect, effects.Start)}
-        behind = [holder for holder in core.held if holder.gang.name in started and holder.number > head.number]
+        behind = [
+            holder
+            for holder in core.placed_gangs
+            if holder.gang.name in started and holder.submission_number > head.submission_number
+        ]
         without = core.snapshot.copy()
         for holder in behind:
             for grant in holder.placement.grants:
                 without.release(grant)
-        every = [(holder.expected_end, holder.placement.grants) for holder in core.held]
-        others = [(holder.expected_end, holder.placement.grants) for holder in core.held if holder not in behind]
-        clean = backfill.shadow(without, head.gang, others, core.scoring, core.tiers).time
+        every = [(holder.declared_end_time, holder.placement.grants) for holder in core.placed_gangs]
+        others = [
+            (holder.declared_end_time, holder.placement.grants) for holder in core.placed_gangs if holder not in behind
+        ]
+        clean = backfill.compute_head_reservation(without, head.gang, others, core.scoring, core.tiers).time
         promises.append(
-            (head.gang.name, clean, backfill.shadow(core.snapshot, head.gang, every, core.scoring, core.tiers).time)
+            (
+                head.gang.name,
+                clean,
+                backfill.compute_head_reservation(core.snapshot, head.gang, every, core.scoring, core.tiers).time,
+            )
         )
         return answer
 

@@ -138,7 +138,7 @@ def losses(servers: int, room: int, load: float, seed: int) -> tuple[float, floa
         event = future.take()
         waited += (future.now - before) * len(core.queue.waiting)
         before = future.now
-        if isinstance(event, events.GangSubmitted) and len(core.queue.waiting) + len(core.held) >= room:
+        if isinstance(event, events.GangSubmitted) and len(core.queue.waiting) + len(core.placed_gangs) >= room:
             lost += 1
             continue
         for effect in core.handle(event, future.now):

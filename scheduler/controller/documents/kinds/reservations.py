@@ -93,11 +93,11 @@ def admit(loop: interfaces.Loop, _name: str, wanted: AdvanceReservation) -> Sequ
         return [f"the reservation has already ended, at {calendar_messages.moment(wanted.end)}"]
     entry = None  # stays None until the selector's node labels are indexed
     if not (loop.cache.look_for(node_constraints.NodeConstraints(wanted.selector)) or loop.cache.pending.fleet_changed):
-        entry = calendars.try_out(machine, wanted, today - loop.clock())
+        entry = calendars.dry_run_booking(machine, wanted, today - loop.clock())
     before = machine.calendar.entries.get(wanted.name)
     if wanted.start < today - LATE_S and not (before and before.wanted.start <= today < before.wanted.end):
         nodes = entry.booking.nodes if entry and entry.booking else machine.scoring.topology.row
-        if calendars.in_use(machine, nodes):
+        if calendars.filter_nodes_in_use(machine, nodes):
             raise bad_input.BadInput(
                 "is in the past, so gangs would be evicted at once",
                 field="spec.start",
@@ -124,7 +124,11 @@ def status(loop: interfaces.Loop, name: str, _wanted: AdvanceReservation) -> Map
     """Return a Reservation's status fields: its phase, booked nodes, blocking gangs and conditions."""
     state = calendar_states.of(loop.machine, loop.machine.calendar.entries[name], loop.clock())
     reason, words = str(state.phase), state.message
-    if state.phase == "Active" and not state.tenant and (used := calendars.in_use(loop.machine, state.nodes)):
+    if (
+        state.phase == "Active"
+        and not state.tenant
+        and (used := calendars.filter_nodes_in_use(loop.machine, state.nodes))
+    ):
         reason = condition_reasons.Reservation.PODS_REMAIN.value
         words = (
             "terminating pods, or pods that belong to no gang, are still using GPUs of "

@@ -84,8 +84,10 @@ def admit(loop: interfaces.Loop, name: str, tenant: tenant_specs.Tenant) -> list
     """Return admission warnings for a Tenant's problems, except a missing parent, which may be applied next."""
     machine = loop.machine
     tenants = [tenant, *(other for other in machine.config.tenants if other.name != name)]
-    models = cluster_models.of(machine.scoring.topology)
-    tree = tenant_trees.resolve(machine.config.quotas, tenants, models, machine.supply.bounded_models)
+    models = cluster_models.count_cluster_gpu_models(machine.scoring.topology)
+    tree = tenant_trees.build_tenant_tree(
+        machine.config.quotas, tenants, models, machine.node_supply.gpu_models_that_cannot_grow
+    )
     first = [tenant_messages.FIRST_TENANT] if machine.config.preempt and not machine.ledger.quotas else []
     return first + [
         tenant_messages.describe([problem])
@@ -106,10 +108,10 @@ def status(loop: interfaces.Loop, name: str, tenant: tenant_specs.Tenant) -> dic
     node, problems, own = (
         ledger.tree[name],
         (*ledger.tree.problems.get(name, ()), *_without_effect(loop, tenant)),
-        summaries.of(loop.machine, name, loop.clock()),
+        summaries.summarize_tenant(loop.machine, name, loop.clock()),
     )
-    named = sorted({*ledger.tree.models.every, *node.stated} - {tenant_specs.ANY})
-    models = ((model, node.limit(model).nominal // WHOLE, ledger.use.of(name, model)) for model in named)
+    named = sorted({*ledger.tree.models.device_count_by_model, *node.stated} - {tenant_specs.ANY})
+    models = ((model, node.quota_limit(model).nominal // WHOLE, ledger.use.used_milli(name, model)) for model in named)
     return {
         "nominal": own.nominal,
         "used": _number(own.used),

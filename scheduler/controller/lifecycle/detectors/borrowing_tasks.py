@@ -15,14 +15,16 @@ def applies_to(ctx: Context, gang: TrackedGang) -> bool:
     holding, ledger = ctx.holding(gang), ctx.machine.ledger
     if holding is None or not holding.gang.avoids_borrowing or gang.plan is None or gang.status.is_loan_reported:
         return False
-    return ledger.reclaims and bool(ledger.quotas) and ledger.borrows(holding.gang.tenant)
+    return ledger.reclaims and bool(ledger.quotas) and ledger.is_borrowing(holding.gang.tenant)
 
 
 def detect(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
     if not applies_to(ctx, gang):
         return
-    machine, running = ctx.machine, ctx.machine.held[gang.key].gang
+    machine, running = ctx.machine, ctx.machine.placed_gangs[gang.key].gang
     cover = covered_gangs.CoveredGangs.from_state(machine)
-    if machine.ledger.least(running) and (machine.ledger.exceeds_own(running) or not cover.pods(running)):
+    if machine.ledger.minimum_cost_milli(running) and (
+        machine.ledger.is_larger_than_nominal_quota(running) or not cover.count_covered_pods(running)
+    ):
         gang.status.is_loan_reported = True
         yield Report(gang, Topic.BORROWS_WITHOUT_RESTART)

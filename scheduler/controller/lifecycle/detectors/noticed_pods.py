@@ -6,7 +6,7 @@ from scheduler.controller.lifecycle.tracked_gangs import TrackedGang
 from scheduler.core.model import names
 
 GROWTH_POLL_S = 5.0
-"""How often a growing gang repeats its request while its victims have notice; see `notice_periods.GROWTH_S`."""
+"""How often a growing gang repeats its request while its victims have notice; see `notice_periods.GROWTH_REQUEST_TIMEOUT_S`."""
 
 
 def detect(ctx: Context, gang: TrackedGang, now: float) -> actions.Step[None]:

@@ -19,10 +19,10 @@ from scheduler.inputs.workloads import operators, replacements
 def applies_to(ctx: Context, gang: TrackedGang) -> bool:
     """Return whether a gang is resumable, or is a backfiller or could become one. Most running jobs need no check."""
     machine, holding = ctx.machine, ctx.holding(gang)
-    if holding is not None and gang.key not in machine.records.hosts:
+    if holding is not None and gang.key not in machine.gang_history.reservation_owners_by_backfiller:
         return holding.resumable
     known = holding or machine.queue.waiting.get(gang.key)
-    return known is not None and evictable_backfill.is_eligible(machine, known.gang)
+    return known is not None and evictable_backfill.is_evictable_as_backfiller(machine, known.gang)
 
 
 def is_resumable(ctx: Context, gang: TrackedGang) -> bool:
@@ -33,7 +33,7 @@ def is_resumable(ctx: Context, gang: TrackedGang) -> bool:
 
 def detect(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
     nodes = restarts_on(ctx, gang) if applies_to(ctx, gang) and _survives(ctx, gang) else None
-    if nodes != ctx.machine.records.of(gang.key).restarts_on:
+    if nodes != ctx.machine.gang_history.history_of(gang.key).restarts_on:
         yield Do(Task.SYNC_BUDGETS, gang)  # The next event may evict the gang.
         yield Decide(events.RestartChecked(gang.key, nodes))
 

@@ -43,7 +43,7 @@ def _is_waiting_in_vain(ctx: Context, gang: TrackedGang) -> bool:
         pod.deleting for pod in lost
     ):
         return False
-    return bool(lost) or ctx.machine.lacks_pods(gang.key)
+    return bool(lost) or ctx.machine.is_waiting_for_missing_pods(gang.key)
 
 
 def _may_restart(ctx: Context, gang: TrackedGang) -> bool:

@@ -41,7 +41,7 @@ def detect(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
 def _ahead(ctx: Context, gang: TrackedGang) -> list[pods.Pod]:
     """Return the ungated companions that restrict a waiting gang, if all of them can be replaced without a loss."""
     workload = gang.workload
-    if gang.key in ctx.machine.held or workload.gang is None or workload.missing or workload.problem:
+    if gang.key in ctx.machine.placed_gangs or workload.gang is None or workload.missing or workload.problem:
         return []
     ungated = [pod for pod in ctx.view.companions(workload) if not pod.gates]
     if not ungated or workload.gang.parents or any(pod.place for pod in gang.pods):
@@ -80,17 +80,26 @@ def _gains(ctx: Context, gang: TrackedGang, ahead: Sequence[pods.Pod]) -> bool:
     asked = replace(asked, companions=asked.companions and replace(asked.companions, separable=False))
 
     def fits(wanted: gangs.Gang, free: snapshots.Snapshot) -> bool:
-        return isinstance(separate_roles.place(machine.search.on(free), wanted, machine.held), placements.Placement)
+        return isinstance(
+            separate_roles.place_under_all_hard_rules(
+                machine.placement_search_inputs.on(free), wanted, machine.placed_gangs
+            ),
+            placements.Placement,
+        )
 
-    if machine.permanent_rejection(fresh) or fits(asked, machine.capacity.open_soon(asked)):
+    if machine.permanent_rejection(fresh) or fits(asked, machine.capacity.free_capacity_after_terminations(asked)):
         return False
-    idle = machine.capacity.idle_for(asked) or snapshots.empty(machine.snapshot.topology)
+    idle = machine.capacity.empty_cluster_with_outages(asked) or snapshots.empty(machine.snapshot.topology)
     if not fits(asked, idle):
         return fits(fresh, idle)
-    if entry is not None and (why := diagnoses.why(machine, gang.key)) and why.reason is reasons.Reason.QUOTA:
+    if (
+        entry is not None
+        and (why := diagnoses.diagnose_why_gang_waits(machine, gang.key))
+        and why.reason is reasons.Reason.QUOTA
+    ):
         return False
-    free = machine.capacity.open_without(fresh, {f"pod/{pod.uid}" for pod in ahead if pod.node}, ())
-    return fits(placing.restricted_request(machine, fresh, entry.key if entry else None), free)
+    free = machine.capacity.free_capacity_without_pods(fresh, {f"pod/{pod.uid}" for pod in ahead if pod.node}, ())
+    return fits(placing.build_restricted_request(machine, fresh, entry.key if entry else None), free)
 
 
 def _afresh(ctx: Context, gang: TrackedGang, asked: gangs.Gang, ahead: Sequence[pods.Pod]) -> gangs.Gang | None:

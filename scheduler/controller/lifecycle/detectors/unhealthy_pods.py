@@ -68,6 +68,6 @@ def _claim_capacity(ctx: Context, gang: TrackedGang, leaving: Sequence[pods.Pod]
     claims = ctx.replacement_nodes = {node: each for node, each in ctx.replacement_nodes.items() if now < each[1]}
     taken = [node for node, (other, _) in claims.items() if other != workload]
     ranks = [rank for rank, uid in enumerate(gang.ranked) if uid in uids]
-    nodes = repairs.nodes_for_replacements(ctx.machine, holding, ranks, taken)
+    nodes = repairs.find_nodes_for_replacements(ctx.machine, holding, ranks, taken)
     claims.update(dict.fromkeys(nodes, (workload, now + max(pod.grace_s for pod in leaving) + RECREATE_S)))
     return bool(nodes)

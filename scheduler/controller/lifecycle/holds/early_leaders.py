@@ -46,12 +46,16 @@ def _early_request(ctx: Context, gang: TrackedGang, asked: gangs.Gang, now: floa
     counts_on_growth = refusal.permanent or gang.scale_up.has_grown
     wait_s = scale_ups.SETTLE_S if counts_on_growth else ctx.patience.first_node_s
     on_one_node = any(_level(asked, role) == fabrics.NODE_LEVEL for role in asked.roles)
-    if now < since + wait_s or on_one_node or not machine.ledger.allows(machine.charged(asked)):
+    if (
+        now < since + wait_s
+        or on_one_node
+        or not machine.ledger.has_quota_for(machine.with_current_quota_charge(asked))
+    ):
         return None
     alone = replace(asked, roles=tuple(replace(role, followers=None) for role in asked.roles), preempts=False)
     alone = gangs.closed_to(alone, () if counts_on_growth else _small_domains(ctx, asked))
     unreserved = gangs.closed_to(alone, _reserved_for_others(ctx, asked))
-    if not placing.fits(machine, machine.snapshot, unreserved):
+    if not placing.fits_under_hard_constraints(machine, machine.snapshot, unreserved):
         return None
     usable = sum(node_demand.capacity(machine, role.request)[1] for role in asked.roles)
     rivals = (ctx.holding(other) for other in ctx.registry.gangs.values() if _lacks_followers(ctx, other))
@@ -81,18 +85,20 @@ def _small_domains(ctx: Context, gang: gangs.Gang) -> Iterator[str]:
 
 def _reserved_for_others(ctx: Context, gang: gangs.Gang) -> Iterator[str]:
     for purpose in (Purpose.STARVING, Purpose.FOLLOWERS, Purpose.MISSING_PODS):
-        others = (each for each in ctx.machine.reservations.of(purpose).values() if each.owner.name != gang.name)
+        others = (
+            each for each in ctx.machine.reservations.with_purpose(purpose).values() if each.owner.name != gang.name
+        )
         yield from (node for each in others for node in each.nodes)
 
 
 def _lacks_followers(ctx: Context, gang: TrackedGang) -> bool:
     """Return whether a gang is placed, and some of its followers have neither devices nor reserved nodes."""
     asked = gang.workload.gang
-    if ctx.machine.lacks_pods(gang.key):  # the launcher of an MPIJob joins the gang of its workers
+    if ctx.machine.is_waiting_for_missing_pods(gang.key):  # the launcher of an MPIJob joins the gang of its workers
         return True
     if gang.placement is None or asked is None or not (gang.starts_early or _count_followers(asked)):
         return False
-    reserved = ctx.machine.reservations.of(Purpose.FOLLOWERS).get(gang.key)
+    reserved = ctx.machine.reservations.with_purpose(Purpose.FOLLOWERS).get(gang.key)
     if reserved is not None and reserved.nodes:
         return False
     stages = (stage.placement for stage in ctx.registry.stages(identities.base(gang.workload.identity).key))

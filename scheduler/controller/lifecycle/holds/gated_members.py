@@ -37,7 +37,7 @@ def ungate(ctx: Context, identity: observed_gangs.Identity, now: float) -> Step[
     gated = list(filter(is_gated, living))
     if not gated:
         return
-    if identity.key not in ctx.machine.held:
+    if identity.key not in ctx.machine.placed_gangs:
         yield from free_nodes(ctx, identity.key)
     elif any(pod.uid in ctx.cache.plans.set_aside for pod in gated):
         yield WakeAt(identity, now + patience.BEHIND_S)  # a placement can expire without a reconciliation
@@ -54,7 +54,7 @@ def ungate(ctx: Context, identity: observed_gangs.Identity, now: float) -> Step[
         if left_s > 0 and _is_forming(ctx, identity, workload, living):
             yield WakeAt(identity, now + min(left_s, patience.BEHIND_S))
             return
-        if identity.key not in ctx.machine.held and not any(pod.place for pod in living):
+        if identity.key not in ctx.machine.placed_gangs and not any(pod.place for pod in living):
             gated = yield from _not_held(ctx, identity, gated, now)
     for pod in gated:
         expected = ctx.cache.plans.set_aside.get(pod.uid, "")
@@ -136,10 +136,10 @@ def ungate_unless_it_preempts(ctx: Context, key: str, action: Ungate, now: float
 
 def too_full(ctx: Context, key: str, member: pods.Pod) -> tuple[str, ...]:
     """Return the nodes reserved for gang `key` that lack spare CPU or memory for `member` besides the reserved pods."""
-    if key not in ctx.machine.held:
+    if key not in ctx.machine.placed_gangs:
         return ()
     available = ctx.machine.snapshot
-    rows = sorted(set(ctx.machine.held[key].placement.nodes))
+    rows = sorted(set(ctx.machine.placed_gangs[key].placement.nodes))
     full = [
         row
         for row in rows

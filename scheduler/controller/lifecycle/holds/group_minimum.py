@@ -66,7 +66,7 @@ def _is_hopeless(ctx: Context, gang: gangs.Gang) -> bool:
 
     Such a gang is not held, so its status reports the rejection whichever gang is reconciled first.
     """
-    refusal = ctx.machine.ledger.refusal(ctx.machine.charged(gang))
+    refusal = ctx.machine.ledger.find_quota_rejection(ctx.machine.with_current_quota_charge(gang))
     return (refusal is not None and refusal.permanent) or ctx.machine.permanent_rejection(gang) is not None
 
 
@@ -81,12 +81,12 @@ def _too_small(ctx: Context, own: gangs.Gang, others: list[pods.Pod], needed: in
         return None
     least = sorted(asked, key=lambda each: each[0].gpus)[:needed]
     mine = [role.request for _, role, _ in own.ranks()]
-    whole = ctx.machine.charged(_sum(own, [*mine, *(request for request, _ in least)]))
-    refusal = ctx.machine.ledger.refusal(whole)
+    whole = ctx.machine.with_current_quota_charge(_sum(own, [*mine, *(request for request, _ in least)]))
+    refusal = ctx.machine.ledger.find_quota_rejection(whole)
     if refusal is not None and refusal.permanent and all(tenant == own.tenant for _, tenant in asked):
         return (
             Cause("LargerFleet")
-            if ctx.machine.ledger.refusal_for_unlent(whole)
+            if ctx.machine.ledger.reject_if_needs_unlent_gpus(whole)
             else Cause.of("LargerQuota", tenant=own.tenant)
         )
     if needed < len(asked) and len({request for request, _ in asked}) > 1:
@@ -119,11 +119,11 @@ def _evicts_in_vain(ctx: Context, own: gangs.Gang, others: list[pods.Pod], lacks
 def _takes_in_vain(ctx: Context, workload: ObservedGang, others: list[pods.Pod], lacks: int, now: float) -> bool:
     """Return whether the gang would reserve devices only to yield them to a preceding PodGroup, after every pause."""
     own, machine = workload.gang, ctx.machine
-    if own is None or own.name in machine.held or not _is_behind(ctx, workload, others):
+    if own is None or own.name in machine.placed_gangs or not _is_behind(ctx, workload, others):
         return False
     if not (
-        machine.ledger.allows(machine.charged(own))
-        and placing.has_capacity(machine, machine.capacity.open_to(own), own)
+        machine.ledger.has_quota_for(machine.with_current_quota_charge(own))
+        and placing.has_capacity(machine, machine.capacity.free_capacity_for(own), own)
     ):
         return False  # let it queue, so that its status reports what it lacks
     waiting = [pod for pod in others if not _has_capacity(ctx, pod)]
@@ -140,9 +140,9 @@ def _victims(ctx: Context, own: gangs.Gang, waiting: list[pods.Pod], now: float)
     machine = ctx.machine
     if not (machine.config.preempt and own.preempts):
         return set()
-    context = machine.eviction_context(now)
+    context = machine.build_eviction_context(now)
     evicting = [own, *filter(None, _peers(ctx, waiting))]
-    every = (candidates.victim_sets(each, context, shrink=machine.config.shrink) for each in evicting)
+    every = (candidates.generate_candidate_sets(each, context, shrink=machine.config.shrink) for each in evicting)
     return {victim.gang.name for sets in every for _, weaker in sets for victim in weaker}
 
 
@@ -154,8 +154,10 @@ def _lacks_capacity(ctx: Context, own: gangs.Gang, waiting: list[pods.Pod], lack
     if needed <= 0 or own.minimum < own.size or (needed < len(asked) and len(set(asked)) > 1):
         return False  # other pods than the smallest might fit
     whole = _sum(own, [*(role.request for _, role, _ in own.ranks()), *asked[:needed]])
-    available = machine.capacity.open_to(whole).copy()
-    bulk.release_all(available, [grant for key in sorted(victims) for grant in machine.held[key].placement.grants])
+    available = machine.capacity.free_capacity_for(whole).copy()
+    bulk.release_all(
+        available, [grant for key in sorted(victims) for grant in machine.placed_gangs[key].placement.grants]
+    )
     return not placing.has_capacity(machine, available, whole)
 
 
@@ -165,7 +167,7 @@ def _yields(ctx: Context, gang: TrackedGang, workload: ObservedGang, others: lis
     It yields to a peer that reaches the group's minimum alone, or to a group that comes earlier in `GroupOrder`.
     """
     peers = filter(None, (_gang_of(ctx, pod) for pod in others if not _has_capacity(ctx, pod)))
-    if any(each.workload.share is None and ctx.machine.knows(each.key) for each in peers):
+    if any(each.workload.share is None and ctx.machine.is_tracking_gang(each.key) for each in peers):
         return True
     holding = ctx.holding(gang)
     if _is_behind(ctx, workload, others) and holding is not None and now >= holding.since + patience.BEHIND_S:
@@ -175,7 +177,7 @@ def _yields(ctx: Context, gang: TrackedGang, workload: ObservedGang, others: lis
 
 def _is_behind(ctx: Context, workload: ObservedGang, others: list[pods.Pod]) -> bool:
     """Return whether a higher-priority or older PodGroup has devices reserved for only some of its gangs."""
-    partial = ctx.registry.partial_groups(lambda key: key in ctx.machine.held)
+    partial = ctx.registry.partial_groups(lambda key: key in ctx.machine.placed_gangs)
     turn = _turn(workload, others)
     return any(other < turn and other[-1] != turn[-1] for other in partial)
 

@@ -37,7 +37,7 @@ def hold_member(ctx: Context, gang: TrackedGang, asked: gangs.Gang, member: pods
         return None
     exposed = [
         each
-        for each in machine.held
+        for each in machine.placed_gangs
         if each.gang.kube_priority < member.priority and each.gang.priority > asked.priority
     ]
     if not exposed:
@@ -45,7 +45,10 @@ def hold_member(ctx: Context, gang: TrackedGang, asked: gangs.Gang, member: pods
     if ctx.cache.awaits_labels(member.nodes):
         return Held(now + patience.LOOK_S, Cause.of("NodeLabelsPending", pod=member.name))
     own = {gang.key} if gang.plan is None else set()  # kube-scheduler does not see reservations
-    leaving, least = own | preemptible_gangs.names(machine, asked), min(each.gang.kube_priority for each in exposed)
+    leaving, least = (
+        own | preemptible_gangs.names_of_possible_victims(machine, asked),
+        min(each.gang.kube_priority for each in exposed),
+    )
     usable = node_masks.admitted(fleet, member.nodes).both & machine.snapshot.up
     if (usable & _has_capacity(machine, member, leaving, least)).any():
         return None
@@ -71,10 +74,12 @@ def _has_capacity(
     kube-scheduler preempts those pods first.
     """
     foreign = machine.foreign
-    gangs_gone = [each for each in machine.held if each.gang.name in leaving or each.gang.kube_priority < least]
-    gone = foreign.preemptible((node.name for node in machine.scoring.topology.nodes), least) | foreign.ending
+    gangs_gone = [each for each in machine.placed_gangs if each.gang.name in leaving or each.gang.kube_priority < least]
+    gone = (
+        foreign.preemptible_pods_on((node.name for node in machine.scoring.topology.nodes), least) | foreign.terminating
+    )
     gone |= {holder for holder, name in foreign.members.items() if name in leaving}
-    available = foreign.without(
+    available = foreign.snapshot_without_holders(
         machine.snapshot, gone, [grant for each in gangs_gone for grant in each.placement.grants]
     )
     return (available.cpu_free >= member.cpu_milli) & (available.memory_free >= member.memory_mib)

@@ -57,17 +57,19 @@ def restart_if_tied(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
     machine, asked = ctx.machine, gang.workload.gang
     if asked is None or asked.waits_in_place or not gang.settled:
         return
-    if not (machine.lacks_pods(gang.key) or gang.key in machine.queue.waiting):
+    if not (machine.is_waiting_for_missing_pods(gang.key) or gang.key in machine.queue.waiting):
         return
     tying = _tying(ctx, gang, asked)
     if not tying or (asked.restart_is_futile and gang in tying) or retry_limits.against_restart(ctx, *tying):
         return
     yield WakeAt(gang, now + patience.RENEW_S)  # capacity may be freed elsewhere
-    refusal = diagnoses.why(machine, gang.key) if gang.key in machine.queue.waiting else None
+    refusal = diagnoses.diagnose_why_gang_waits(machine, gang.key) if gang.key in machine.queue.waiting else None
     if refusal is not None and refusal.reason in (reasons.Reason.QUOTA, reasons.Reason.QUEUED):
         return
     stays = gang.stays(gang.uids)
-    if repairs.fits_without(machine, inter_pod_affinity.without_affinity(asked), stays, [other.key for other in tying]):
+    if repairs.fits_after_evicting_gangs(
+        machine, inter_pod_affinity.without_affinity(asked), stays, [other.key for other in tying]
+    ):
         for other in tying:
             yield actions.request_eviction(other, effects.Eviction.MEMBER_LOST)
 
@@ -105,7 +107,7 @@ def prefer_capacity_for_peers(ctx: Context, workload: ObservedGang) -> ObservedG
         return workload
     tracked = ctx.registry.gangs.get(gang.name)
     succeeds = tracked is not None and tracked.plan is not None and pod.uid not in tracked.ranked
-    if gang.name in ctx.machine.held and not succeeds:
+    if gang.name in ctx.machine.placed_gangs and not succeeds:
         return workload
     ties, peers = tied
     nodes = _with_most_capacity(ctx, gang, pod, list(itertools.islice(peers, MOST_PEERS - 1)), ties)
@@ -266,7 +268,7 @@ def _requests(
 def _kept_for(ctx: Context, waiting: Iterable[pods.Pod]) -> list[snapshots.Grant]:
     """Return the nodes and devices reserved for the `waiting` standalone pods, such as those of the pods they replace."""
     own = {gang.key for pod in waiting if (gang := ctx.cache.gangs.gang_of((pod.namespace, pod.name))) is not None}
-    held = (ctx.machine.held[key].placement.grants for key in sorted(own) if key in ctx.machine.held)
+    held = (ctx.machine.placed_gangs[key].placement.grants for key in sorted(own) if key in ctx.machine.placed_gangs)
     return [grants[0] for grants in held if len(grants) == 1]
 
 
@@ -275,14 +277,14 @@ def _with_most_capacity(
 ) -> tuple[str, ...]:
     """Return the nodes on which `pod` can be co-located with the most peers, or nothing if no peer fits with it."""
     machine, fleet = ctx.machine, ctx.compiled.topology
-    available = machine.capacity.open_to(gang, _kept_for(ctx, [pod, *peers]))
+    available = machine.capacity.free_capacity_for(gang, _kept_for(ctx, [pod, *peers]))
 
     [first] = gang.roles
 
     def beside(some: list[requests.PodRequest], tie: Tie) -> gangs.Gang:
         counts = enumerate(Counter([first.request, *some]).items())
         roles = tuple(replace(first, name=f"pod-{n}", request=request, count=count) for n, (request, count) in counts)
-        return placing.restricted_request(
+        return placing.build_restricted_request(
             machine, inter_pod_affinity.without_affinity(tie.applied(replace(gang, roles=roles)))
         )
 
@@ -321,6 +323,6 @@ def _with_most_capacity(
         if most < least:
             break
         best = with_most(tie, least) or best
-    answer = refilling.fill(machine, available, best, {}) if best else None
+    answer = refilling.place_missing_pods(machine, available, best, {}) if best else None
     rows = answer.nodes[: best.roles[0].count] if best and isinstance(answer, placements.Placement) else ()
     return tuple(sorted({fleet.nodes[row].name for row in rows}))

@@ -84,9 +84,11 @@ class SubgroupEvictions:
         if not (own := self._spare(gang, rest)):
             return None
         rests = ((tracked[key], each) for key, several in self._due.items() if key in tracked for each in several)
-        idle = [(machine.held[other.key].gang, grant) for other, each in rests for grant in self._spare(other, each)]
-        waiting, _ = wanted_capacity.needed_by(machine, machine.held[gang.key].gang, own, idle)
-        return effects.Claimant.of(waiting) if waiting else None
+        idle = [
+            (machine.placed_gangs[other.key].gang, grant) for other, each in rests for grant in self._spare(other, each)
+        ]
+        waiting, _ = wanted_capacity.needed_by(machine, machine.placed_gangs[gang.key].gang, own, idle)
+        return effects.Claimant.from_gang(waiting) if waiting else None
 
     def _spare(self, gang: TrackedGang, rest: list[pods.Pod]) -> list[snapshots.Grant]:
         """Return the allocations of a subgroup's remaining pods `rest`, or nothing if they may not be evicted."""
@@ -94,8 +96,8 @@ class SubgroupEvictions:
         if (
             holding is None
             or not gang.settled
-            or not holding.may_leave
-            or self.ctx.machine.records.broken_budgets.get(gang.key)
+            or not holding.may_be_preempted
+            or self.ctx.machine.gang_history.violated_budget_counts.get(gang.key)
         ):
             return []
         uids = {pod.uid for pod in rest} if all(pod.replaceable for pod in rest) else set()
@@ -125,14 +127,16 @@ def hold_in_place_if_restart_is_futile(
 ) -> Verdict | None:
     """Prevent the restart of a gang below its minimum if a restart is forbidden, unnecessary or would find no nodes."""
     asked = workload.gang
-    if asked is None or asked.waits_in_place or gang.plan is None or gang.key not in ctx.machine.held:
+    if asked is None or asked.waits_in_place or gang.plan is None or gang.key not in ctx.machine.placed_gangs:
         return None
     if not 0 < gang.count_ranked(workload) < asked.minimum:
         return None
     if yields_soon(ctx, gang, workload) or budgets_against_restart(ctx, gang, workload):
         return Verdict(replace(workload, gang=replace(asked, waits_in_place=True)))
     anew = as_recreated(workload, asked, ctx.cache)
-    if anew is None or repairs.fits_without(ctx.machine, inter_pod_affinity.without_affinity(anew), (), (gang.key,)):
+    if anew is None or repairs.fits_after_evicting_gangs(
+        ctx.machine, inter_pod_affinity.without_affinity(anew), (), (gang.key,)
+    ):
         return None
     return Verdict(replace(workload, gang=replace(asked, restart_is_futile=True)))
 
@@ -205,7 +209,7 @@ def _tied(
 
 def _is_stale(ctx: Context, workload: ObservedGang, minimum: int) -> bool:
     """Return whether a gang is below its minimum size while pods of it, or of another part of its workload, run."""
-    if ctx.machine.lacks_pods(workload.identity.key):
+    if ctx.machine.is_waiting_for_missing_pods(workload.identity.key):
         return True
     everyone = ctx.members(identities.base(workload.identity).key)
     return sum(_runs(member.pod) for member in workload.members) < minimum and any(map(_runs, everyone))

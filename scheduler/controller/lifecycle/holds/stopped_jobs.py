@@ -26,7 +26,7 @@ def note(ctx: Context, gang: TrackedGang, effect: effects.Evict) -> None:
         return
     if owner.uid and owner.kind != "Pod" and not gang.bare:
         timed = effect.reason is effects.Eviction.TIME_LIMIT
-        limit_s = gang_times.limits(ctx.machine, ran).limit_s if timed else math.inf
+        limit_s = gang_times.effective_time_limits(ctx.machine, ran).limit_s if timed else math.inf
         ctx.stopped.add(gang.key, Stop(owner.uid, effect.reason.value, limit_s))
 
 
@@ -34,7 +34,7 @@ def hold_stopped(ctx: Context, gang: TrackedGang, workload: ObservedGang, now: f
     """Keep a stopped gang waiting until its owner is recreated, or the time limit that it reached is raised."""
     if (stop := ctx.stopped.get(gang.key, workload.owner.uid)) is None or workload.gang is None:
         return None
-    if gang_times.limits(ctx.machine, workload.gang).limit_s > stop.limit_s:
+    if gang_times.effective_time_limits(ctx.machine, workload.gang).limit_s > stop.limit_s:
         ctx.stopped.remove(gang.key)
         return None
     return holds.wait(workload, cause(ctx, workload, stop), now + AGAIN_S, release=True)

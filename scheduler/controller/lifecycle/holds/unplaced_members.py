@@ -142,7 +142,7 @@ def hold_until_members_fit(ctx: Context, gang: TrackedGang, workload: ObservedGa
     """Keep a gang waiting if its devices would stand idle because members without devices have no node."""
     assert workload.gang is not None
     unplaced, spare = _needing_nodes(ctx, gang, workload)
-    is_placed = gang.key in ctx.machine.held
+    is_placed = gang.key in ctx.machine.placed_gangs
     may_evict = bool(unplaced) and _may_evict(ctx, workload)
     plans = ctx.cache.plans
     waiting = [pod for pod in unplaced if pod.uid not in plans.assumed and pod.uid not in plans.set_aside]
@@ -195,7 +195,11 @@ def _is_refused(ctx: Context, gang: gangs.Gang, pod: pods.Pod) -> bool:
 
 def _have_capacity(ctx: Context, gang: gangs.Gang) -> bool:
     """Return whether the gang's pending pods without devices fit somewhere without a further preemption."""
-    return gang.companions is None or any(companion_nodes.alone(ctx.machine.capacity.open_soon(gang), gang.companions))
+    return gang.companions is None or any(
+        companion_nodes.iterate_assignments_without_workers(
+            ctx.machine.capacity.free_capacity_after_terminations(gang), gang.companions
+        )
+    )
 
 
 def _living(ctx: Context, gang: TrackedGang) -> list[pods.Pod]:
@@ -219,7 +223,7 @@ def _until_verdict_s(ctx: Context, gang: TrackedGang, pending: list[pods.Pod], n
     if (holding := ctx.holding(gang)) is not None:
         return holding.since + VERDICT_S - now if pending else 0.0
     newest = pods.newest_created(pod for pod in pending if not pod.gates)
-    return ctx.seconds_until(newest, VERDICT_S) if newest and not ctx.machine.knows(gang.key) else 0.0
+    return ctx.seconds_until(newest, VERDICT_S) if newest and not ctx.machine.is_tracking_gang(gang.key) else 0.0
 
 
 def _beyond_evictions(
@@ -266,13 +270,18 @@ def _has_no_node(ctx: Context, gang: gangs.Gang, pod: pods.Pod) -> bool:
     if not admitted.any() or len(rows) > FEW_NODES or not fleet.gpus[rows].all():
         return not admitted.any()
     below = gang.kube_preempts_below if pod.binds_directly else max(gang.kube_preempts_below, pod.priority)
-    available = preemptible_gangs.snapshot_without(machine, gang, below, machine.foreign.waiting)
+    available = preemptible_gangs.capacity_after_all_preemptions(machine, gang, below, machine.foreign.nominated)
     return not able(available)
 
 
 def is_in_the_way(ctx: Context, gang: TrackedGang) -> bool:
     """Return whether a node reserved for the gang is overcommitted and runs one of the gang's members without devices."""
-    taken = set(filter(ctx.machine.foreign.is_overfull, {pod.node for pod in ctx.view.companions(gang.workload)}))
+    taken = set(
+        filter(
+            ctx.machine.foreign.are_non_device_resources_overcommitted,
+            {pod.node for pod in ctx.view.companions(gang.workload)},
+        )
+    )
     grants = gang.placement.grants if taken and gang.placement else ()
     return any(ctx.compiled.topology.nodes[grant.node].name in taken for grant in grants)
 
@@ -280,7 +289,9 @@ def is_in_the_way(ctx: Context, gang: TrackedGang) -> bool:
 def _may_evict(ctx: Context, workload: ObservedGang) -> bool:
     """Return whether preemption is enabled and has candidates, whose CPUs a member may need."""
     assert workload.gang is not None
-    return ctx.machine.config.preempt and bool(preemptible_gangs.names(ctx.machine, workload.gang, partly=True))
+    return ctx.machine.config.preempt and bool(
+        preemptible_gangs.names_of_possible_victims(ctx.machine, workload.gang, partly=True)
+    )
 
 
 def _waits_alone(pod: pods.Pod, cache: caches.ClusterCache) -> bool:

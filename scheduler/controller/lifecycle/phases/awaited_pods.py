@@ -48,22 +48,22 @@ def restore(ctx: Context, gang: TrackedGang, nodes: tuple[str, ...]) -> Step[Non
 
 def withdraw(ctx: Context, gang: TrackedGang) -> Step[None]:
     """End the wait of missing pods that have got no devices."""
-    reserved = ctx.machine.reservations.of(Purpose.MISSING_PODS).get(gang.key)
-    if reserved is not None and reserved.absent:
+    reserved = ctx.machine.reservations.with_purpose(Purpose.MISSING_PODS).get(gang.key)
+    if reserved is not None and reserved.awaits_new_pods:
         yield Decide(events.PodsAwaited(reserved.owner))
 
 
-def _expects_pods(ctx: Context, gang: TrackedGang, holding: holdings.Holding) -> bool:
+def _expects_pods(ctx: Context, gang: TrackedGang, holding: holdings.PlacedGang) -> bool:
     is_written = gang.plan is not None and gang.settled and not gang.unwritten
     if not is_written or len(gang.ranked) != len(holding.placement.grants) or gang.workload.evicted:
         return False
-    ends = holding.ending or gang.renamed or replacements.is_unwanted(gang.workload.identity, ctx.objects)
+    ends = holding.is_terminating or gang.renamed or replacements.is_unwanted(gang.workload.identity, ctx.objects)
     # The workers of a group go wherever their recreated leader does.
     follows = bool(holding.gang.parents) and not gang.runs_in(gang.workload)
     return holding.gang.movable and not (ends or follows)
 
 
-def _is_tied_to_workers(ctx: Context, holding: holdings.Holding) -> bool:
+def _is_tied_to_workers(ctx: Context, holding: holdings.PlacedGang) -> bool:
     """Return whether a leader can leave its domain only by evicting running workers, which waits until it exists."""
     if not any(role.followers and role.followers.level for role in holding.gang.roles):
         return False
@@ -75,7 +75,7 @@ def _is_tied_to_workers(ctx: Context, holding: holdings.Holding) -> bool:
     return any(pod.node and not (pod.deleting or pod.gone) for each in workers for pod in each.pods)
 
 
-def _without_devices(gang: TrackedGang, holding: holdings.Holding) -> events.PodsAwaited | None:
+def _without_devices(gang: TrackedGang, holding: holdings.PlacedGang) -> events.PodsAwaited | None:
     """Return the request of a gang that was placed whole and now holds less than its minimum, as after an adoption."""
     whole = gang.workload.gang
     if whole is None or len(holding.placement.grants) >= whole.minimum:
@@ -86,14 +86,14 @@ def _without_devices(gang: TrackedGang, holding: holdings.Holding) -> events.Pod
     return events.PodsAwaited(whole, tuple(stays.get(rank, -1) for rank in range(whole.size)))
 
 
-def _on_unusable_devices(ctx: Context, gang: TrackedGang, holding: holdings.Holding) -> events.PodsAwaited | None:
+def _on_unusable_devices(ctx: Context, gang: TrackedGang, holding: holdings.PlacedGang) -> events.PodsAwaited | None:
     """Return the request of a gang whose lost or terminating pods were on a drained node or a failed GPU."""
     by_rank = enumerate(map(ctx.cache.pod_of, gang.ranked))
     lost = {
         rank for rank, pod in by_rank if not pod or ((pod.deleting or pod.gone) and not gang_specs.has_succeeded(pod))
     }
-    placed, nodes = holding.counted(), ctx.compiled.topology.nodes
-    unusable = set(refilling.unusable(ctx.machine, holding, lost) if lost else ())
+    placed, nodes = holding.gang_with_allocated_pods_only(), ctx.compiled.topology.nodes
+    unusable = set(refilling.find_ranks_irreplaceable_in_place(ctx.machine, holding, lost) if lost else ())
     for (rank, role, _), grant in zip(placed.ranks(), holding.placement.grants, strict=True):
         if rank in lost and ctx.compiled.closes(nodes[grant.node].name, role.request.nodes):
             unusable.add(rank)

@@ -186,7 +186,10 @@ class _Unbound:
 
         A full node does not count if the pod is nominated to it, because kube-scheduler is then preempting for the pod.
         """
-        nodes, full = {pod.uid: pod.node for pod in self.gang.planned_pods}, self.ctx.machine.foreign.short
+        nodes, full = (
+            {pod.uid: pod.node for pod in self.gang.planned_pods},
+            self.ctx.machine.foreign.overcommitted_nodes,
+        )
         return {
             pod.uid
             for pod in self.waiting
@@ -196,7 +199,7 @@ class _Unbound:
 
     def _behind_victims(self) -> dict[str, str]:
         """Map pod UID to node for the pods that wait for kube-scheduler's preemption victims to terminate."""
-        full = self.ctx.machine.foreign.short
+        full = self.ctx.machine.foreign.overcommitted_nodes
         return {pod.uid: pod.pinned for pod in self.waiting if pod.pinned in full and pod.nominated == pod.pinned}
 
     def _unserved(self) -> dict[str, str]:
@@ -219,12 +222,12 @@ class _Unbound:
             return set()
         grants = enumerate(zip(gang.ranked, holding.placement.grants, strict=False))
         kept = {rank: grant for rank, (uid, grant) in grants if uid not in slow}
-        followers = machine.reservations.of(Purpose.FOLLOWERS).values()
+        followers = machine.reservations.with_purpose(Purpose.FOLLOWERS).values()
         closed = {*slow.values(), *(node for leader in followers for node in leader.nodes)}
-        answer = refilling.fill(
+        answer = refilling.place_missing_pods(
             machine,
-            machine.capacity.open_to(holding.gang),
-            gangs.closed_to(placing.restricted_request(machine, holding.gang), closed),
+            machine.capacity.free_capacity_for(holding.gang),
+            gangs.closed_to(placing.build_restricted_request(machine, holding.gang), closed),
             kept,
         )
         if not isinstance(answer, placements.Placement) or len(answer.grants) < len(holding.placement.grants):
@@ -251,8 +254,12 @@ class _Unbound:
         if not any(wanted_capacity.is_selected(machine, gang.key, pod.place) for pod in self.waiting if pod.uid in own):
             return excluded
         others = ctx.registry.gangs.values()
-        idle = [(machine.held[each.key].gang, grant) for each in others for grant in self._long_refused(each).values()]
-        needed = wanted_capacity.needed_nodes(machine, machine.held[gang.key].gang, list(own.values()), idle)
+        idle = [
+            (machine.placed_gangs[each.key].gang, grant)
+            for each in others
+            for grant in self._long_refused(each).values()
+        ]
+        needed = wanted_capacity.needed_nodes(machine, machine.placed_gangs[gang.key].gang, list(own.values()), idle)
         return excluded + [uid for uid, grant in own.items() if grant.node in needed]
 
     def _long_refused(self, gang: TrackedGang) -> dict[str, snapshots.Grant]:
@@ -266,7 +273,7 @@ class _Unbound:
             for pod in gang.pods
             if is_refused(pod) and not (pod.loose or pod.deleting)
             # A nomination alone does not imply preemption: kube-scheduler also writes one for each slow binding.
-            if pod.nominated not in ctx.machine.foreign.short
+            if pod.nominated not in ctx.machine.foreign.overcommitted_nodes
             # An old refusal stays on the pod while kube-scheduler waits for its volume.
             if late_s >= PROVISION_S or not unbound_pods.unprovisioned(ctx, [pod])
         }

@@ -50,7 +50,7 @@ def start(ctx: Context, gang: TrackedGang, now: float) -> Step[bool]:
 def set_aside(ctx: Context, gang: TrackedGang) -> Step[None]:
     """Count the companions of a gang that was just placed on their nodes, before the next gang is submitted."""
     asked = gang.workload.gang
-    if asked and asked.companions and gang.key in ctx.machine.held and (nodes := _nodes(ctx, gang, asked)):
+    if asked and asked.companions and gang.key in ctx.machine.placed_gangs and (nodes := _nodes(ctx, gang, asked)):
         yield _setting_aside(_ungates(ctx, gang, asked, nodes))
 
 
@@ -60,30 +60,32 @@ def _setting_aside(actions: Iterable[Ungate]) -> SetAside:
 
 def _nodes(ctx: Context, gang: TrackedGang, asked: gangs.Gang) -> _Nodes | None:
     """Find the companions' nodes on free capacity, or else on capacity that is about to be freed. None if there are none."""
-    machine, placement = ctx.machine, ctx.machine.held[gang.key].placement
+    machine, placement = ctx.machine, ctx.machine.placed_gangs[gang.key].placement
     assert asked.companions is not None
 
     own = {f"pod/{each.pod.uid}" for each in gang.workload.companions if each.pod.uid in ctx.cache.plans.set_aside}
 
     def leaving() -> Iterator[set[str]]:
         yield set()
-        yield machine.foreign.ending
-        if asked.preempts and machine.foreign.least < asked.kube_preempts_below:
-            yield machine.foreign.ending | machine.foreign.preemptible(ctx.compiled.topology.row, asked.kube_priority)
+        yield machine.foreign.terminating
+        if asked.preempts and machine.foreign.lowest_preemptible_priority < asked.kube_preempts_below:
+            yield machine.foreign.terminating | machine.foreign.preemptible_pods_on(
+                ctx.compiled.topology.row, asked.kube_priority
+            )
 
     for gone in leaving():
-        free = machine.capacity.open_without(asked, own | gone, placement.grants)
-        if found := mixed_gangs.assign(free, asked, placement):
+        free = machine.capacity.free_capacity_without_pods(asked, own | gone, placement.grants)
+        if found := mixed_gangs.assign_nodes_to_companions(free, asked, placement):
             return _Nodes(found, free)
-    free = machine.capacity.open_without(asked, own, placement.grants)
-    return _Nodes(None, free) if mixed_gangs.left_out(free, asked.companions) else None
+    free = machine.capacity.free_capacity_without_pods(asked, own, placement.grants)
+    return _Nodes(None, free) if mixed_gangs.roles_that_fit_nowhere(free, asked.companions) else None
 
 
 def _place_again(ctx: Context, gang: TrackedGang, asked: gangs.Gang) -> Step[None]:
     """Replace a placement that leaves the companions no nodes, such as one made before they existed, or give it up."""
     yield from gated_members.free_nodes(ctx, gang.key)
     yield Decide(events.GangChanged(asked))
-    if gang.key in ctx.machine.held and _nodes(ctx, gang, asked) is None:
+    if gang.key in ctx.machine.placed_gangs and _nodes(ctx, gang, asked) is None:
         gang.waits()
         yield Decide(events.BindFailed(gang.key), Cause("CompanionsDisplaced"))
     yield Requeue(gang)
@@ -91,15 +93,15 @@ def _place_again(ctx: Context, gang: TrackedGang, asked: gangs.Gang) -> Step[Non
 
 def _ungates(ctx: Context, gang: TrackedGang, asked: gangs.Gang, nodes: _Nodes) -> Iterator[Ungate]:
     """Yield the action for each companion, first for those that go ahead of the pods with devices."""
-    members, placement = list(gang.workload.companions), ctx.machine.held[gang.key].placement
+    members, placement = list(gang.workload.companions), ctx.machine.placed_gangs[gang.key].placement
     assert asked.companions is not None
     if nodes.found is None:
-        roles = mixed_gangs.left_out(nodes.free, asked.companions)
+        roles = mixed_gangs.roles_that_fit_nowhere(nodes.free, asked.companions)
         nodeless = (each.pod for each in members if each.role in roles)
         yield from (Ungate(pod, gated_members.too_full(ctx, gang.key, pod)) for pod in nodeless)
         return
-    every = (*nodes.found.early, *nodes.found.late, *mixed_gangs.pods_of(asked, placement))
-    left = mixed_gangs.without(nodes.free, placement)
+    every = (*nodes.found.early, *nodes.found.late, *mixed_gangs.role_and_node_of_pods(asked, placement))
+    left = mixed_gangs.subtract_non_device_resources(nodes.free, placement)
     for index, (role, node) in enumerate(every[: len(members)]):
         pod = members.pop(next(turn for turn, each in enumerate(members) if each.role == role)).pod
         expected = left.topology.nodes[node].name

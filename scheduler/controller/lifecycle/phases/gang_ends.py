@@ -104,7 +104,7 @@ def keep_place(ctx: Context, gang: TrackedGang, now: float) -> None:
 
 def report_reserved(ctx: Context, gang: TrackedGang, obstacle: Cause, now: float) -> Step[None]:
     """Report, after a delay, the obstacle that keeps a gang's reserved devices from being allocated to its pods."""
-    report_at = ctx.machine.held[gang.key].since + patience.REPORT_S
+    report_at = ctx.machine.placed_gangs[gang.key].since + patience.REPORT_S
     yield Report(gang, Topic.RESERVED, cause=obstacle) if now >= report_at else WakeAt(gang, report_at)
 
 
@@ -161,7 +161,7 @@ def _kept_for_followers_s(ctx: Context, gang: TrackedGang) -> float:
     Replacement leader pods rely on these devices, and the followers are recreated only once the leaders run.
     """
     machine, fleet = ctx.machine, ctx.compiled.topology
-    leaders = next((machine.held[key] for key in _parents(gang) if key in machine.held), None)
+    leaders = next((machine.placed_gangs[key] for key in _parents(gang) if key in machine.placed_gangs), None)
     if leaders is None or gang.placement is None:
         return 0.0 if _leaders_wait(ctx, gang) else _recreation_s(ctx, gang)
     for (_, role, _), leader in zip(leaders.gang.ranks(), leaders.placement.grants, strict=False):
@@ -169,7 +169,7 @@ def _kept_for_followers_s(ctx: Context, gang: TrackedGang) -> float:
             continue
         level = role.followers.level
         if (domain := node_masks.domain_of(fleet, level, leader.node)) is None:
-            elsewhere = machine.reservations.of(Purpose.FOLLOWERS).get(leaders.gang.name)
+            elsewhere = machine.reservations.with_purpose(Purpose.FOLLOWERS).get(leaders.gang.name)
             return 0.0 if elsewhere is not None and elsewhere.nodes else short_gangs.LEADER_S
         if domain == node_masks.domain_of(fleet, level, gang.placement.grants[0].node):
             return short_gangs.LEADER_S

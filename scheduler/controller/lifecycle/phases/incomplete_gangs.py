@@ -26,7 +26,7 @@ def step_incomplete(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
     ):
         # Another gang must first get a shared claim allocated, and this gang could block the capacity for that.
         yield from transitions.withdraw(ctx, gang, now)
-    if not ctx.machine.knows(gang.key) and not gang.workload.evicted:
+    if not ctx.machine.is_tracking_gang(gang.key) and not gang.workload.evicted:
         yield from adoptions.adopt(ctx, gang, now)
     if not gang.hidden and not adoptions.is_in_conflict(ctx, gang.key, now):
         yield from wait_for_rest(ctx, gang, now)
@@ -34,7 +34,7 @@ def step_incomplete(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
 
 def step_invalid(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
     """Reject an invalid gang. Its running pods continue, and new pods that can be planned still join them."""
-    if not (ctx.machine.knows(gang.key) or gang.workload.evicted) and any(pod.ungated for pod in gang.pods):
+    if not (ctx.machine.is_tracking_gang(gang.key) or gang.workload.evicted) and any(pod.ungated for pod in gang.pods):
         yield from adoptions.adopt(ctx, gang, now)
     yield from missing_pods.expire_unusable(ctx, gang, now)
     yield from reject(ctx, gang, gang.workload.problem, now)
@@ -74,8 +74,8 @@ def reject(ctx: Context, gang: TrackedGang, problem: str, now: float) -> Step[No
         if now < deadline:
             yield WakeAt(gang, deadline)
             return
-    if gang.key not in ctx.machine.held:
-        if ctx.machine.knows(gang.key):
+    if gang.key not in ctx.machine.placed_gangs:
+        if ctx.machine.is_tracking_gang(gang.key):
             yield Decide(events.GangCancelled(gang.key))
         gang.rejected(invalid=True)
     # Otherwise kube-scheduler may allocate what Muster can't plan.
@@ -119,7 +119,7 @@ def _has_lacked_too_long(ctx: Context, gang: TrackedGang, since: float, now: flo
 
 def _report_in_time(ctx: Context, gang: TrackedGang, since: float, now: float) -> Step[None]:
     """Report why an unplanned gang is incomplete: quickly if it was complete before, otherwise after `incomplete_s`."""
-    gang.lacks = ctx.machine.knows(gang.key) and gang.complete_at is not None
+    gang.lacks = ctx.machine.is_tracking_gang(gang.key) and gang.complete_at is not None
     if ctx.is_answered(gang):
         return
     soon = gang.lacks or gang.has_old_pods or gang.workload.unbindable or ctx.overdue.any_of(gang.pods)

@@ -59,7 +59,7 @@ class ClaimInheritance:
         self._seen |= self.ctx.cache.pending.unsettled
         counted = {gang.name: gang for gang in self._orphans()}
         for name, gang in counted.items():
-            if self.ctx.machine.records.hidden_gang(name) != gang:
+            if self.ctx.machine.gang_history.find_hidden_gang(name) != gang:
                 yield Decide(events.GangHidden(gang))
         for name in sorted(self._counted - counted.keys()):
             yield Decide(events.GangCancelled(name))
@@ -74,7 +74,7 @@ class ClaimInheritance:
             if (
                 gang
                 and self._runs(gang)
-                and gang.key in self.ctx.machine.held
+                and gang.key in self.ctx.machine.placed_gangs
                 and claim.uid not in cache.plans.receivers
             ):
                 yield _name(claim), gang
@@ -84,8 +84,8 @@ class ClaimInheritance:
 
         This drops the gang's plan, which the caller must rebuild at once.
         """
-        held = self.ctx.machine.held[gang.key].gang
-        both = replace(held, roles=(*held.roles, *self.ctx.machine.records.hidden[name].gang.roles))
+        held = self.ctx.machine.placed_gangs[gang.key].gang
+        both = replace(held, roles=(*held.roles, *self.ctx.machine.gang_history.hidden_gangs[name].gang.roles))
         # This order keeps the tenant's usage the same in every scheduling pass.
         yield Decide(events.GangHidden(replace(both, name=name)))
         yield from transitions.drop_plan(self.ctx, gang)
@@ -118,14 +118,14 @@ class ClaimInheritance:
     def _counted_for(self, claim: claims.Claim) -> tuple[pods.Pod | None, str]:
         """Return the remaining pod and the tenant that a shared claim is charged to, or (None, "")."""
         cache = self.ctx.cache
-        if (orphan := self.ctx.machine.records.hidden_gang(_name(claim))) is not None:
+        if (orphan := self.ctx.machine.gang_history.find_hidden_gang(_name(claim))) is not None:
             return shared_claims.heir(claim, cache), orphan.tenant
         pod, tenant = cache.pod_of(cache.plans.receivers.get(claim.uid, "")), self._planned_for(claim)
         return (pod, tenant) if pod is not None and tenant is not None and shared_claims.stays(pod) else (None, "")
 
     def _planned_for(self, claim: claims.Claim) -> str | None:
         """Return the tenant of the gang whose plan contains the claim, or None."""
-        key, held = self.ctx.cache.plans.holders.get(claim.uid, ""), self.ctx.machine.held
+        key, held = self.ctx.cache.plans.holders.get(claim.uid, ""), self.ctx.machine.placed_gangs
         return held[key].gang.tenant if key in held else None
 
     def _used_gpus(self, tenant: str) -> float:
@@ -135,11 +135,13 @@ class ClaimInheritance:
         """
         machine = self.ctx.machine
         own = (
-            machine.records.hidden_gang(_name(claim))
+            machine.gang_history.find_hidden_gang(_name(claim))
             for claim in self._unsettled()
             if self._planned_for(claim) == tenant
         )
-        twice = sum(machine.ledger.need(orphan) for orphan in own if orphan is not None and orphan.tenant == tenant)
+        twice = sum(
+            machine.ledger.full_cost_milli(orphan) for orphan in own if orphan is not None and orphan.tenant == tenant
+        )
         return (machine.ledger.used.get(tenant, 0) - twice) / devices.WHOLE_GPU_MILLI
 
     def _runs(self, gang: TrackedGang) -> bool:
@@ -163,7 +165,7 @@ class ClaimInheritance:
 
     def _orphans(self) -> Iterator[gangs.Gang]:
         """Yield a one-pod placeholder gang for each shared claim that outlives its first pod and still has users."""
-        cache, held = self.ctx.cache, self.ctx.machine.held
+        cache, held = self.ctx.cache, self.ctx.machine.placed_gangs
         for claim in self._unsettled():
             pod = shared_claims.heir(claim, cache)
             if pod is None:

@@ -105,7 +105,7 @@ def _replace_unbound(ctx: Context, gang: TrackedGang, outrun: list[Pod], bound: 
     assert gang.binding is not None
     if retry_limits.against_replacement(ctx, outrun):
         return  # `bindings` reports them
-    asked, report = ctx.machine.held[gang.key].gang, Report(gang, Topic.DEVICES_TAKEN, outrun)
+    asked, report = ctx.machine.placed_gangs[gang.key].gang, Report(gang, Topic.DEVICES_TAKEN, outrun)
     is_first_start = gang.startup.partial_since < math.inf or not gang.under_way
     is_partial = is_first_start and len(gang.planned) - len(outrun) < asked.minimum
     is_partial = is_partial and not retry_limits.against_restart(ctx, gang)
@@ -128,7 +128,7 @@ def _replace_unbound(ctx: Context, gang: TrackedGang, outrun: list[Pod], bound: 
 def _await_replacements(ctx: Context, gang: TrackedGang, bound: list[Pod], now: float) -> Step[None]:
     """Give up the start if the replacements find no capacity after all, or do not come in time."""
     deadline = gang.startup.partial_since + ctx.patience.bind_s
-    if now < deadline and not ctx.machine.lacks_pods(gang.key):
+    if now < deadline and not ctx.machine.is_waiting_for_missing_pods(gang.key):
         yield WakeAt(gang, deadline)
         return
     gang.startup.partial_since = math.inf
@@ -149,9 +149,9 @@ def _rejected_at_start(gang: TrackedGang, minimum: int, now: float) -> list[Pod]
 
 def _fit_elsewhere(ctx: Context, gang: TrackedGang, lost: list[Pod]) -> bool:
     """Return whether other nodes have capacity now for replacements of some pods."""
-    machine, holding, uids = ctx.machine, ctx.machine.held[gang.key], {pod.uid for pod in lost}
+    machine, holding, uids = ctx.machine, ctx.machine.placed_gangs[gang.key], {pod.uid for pod in lost}
     grants = enumerate(zip(gang.ranked, holding.placement.grants, strict=False))
     kept = {rank: grant for rank, (uid, grant) in grants if uid not in uids}
-    asked = gangs.closed_to(placing.restricted_request(machine, holding.gang), {pod.place for pod in lost})
-    answer = refilling.fill(machine, machine.capacity.open_to(holding.gang), asked, kept)
+    asked = gangs.closed_to(placing.build_restricted_request(machine, holding.gang), {pod.place for pod in lost})
+    answer = refilling.place_missing_pods(machine, machine.capacity.free_capacity_for(holding.gang), asked, kept)
     return isinstance(answer, placements.Placement) and len(answer.grants) >= holding.gang.minimum

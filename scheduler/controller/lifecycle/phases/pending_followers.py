@@ -28,7 +28,7 @@ def reserve_again(ctx: Context, now: float) -> Step[None]:
 
 def renew(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
     """Renew the reservation for a gang's followers at half its timeout, while its pods pull images or load a model."""
-    reserved = ctx.machine.reservations.of(Purpose.FOLLOWERS).get(gang.key)
+    reserved = ctx.machine.reservations.with_purpose(Purpose.FOLLOWERS).get(gang.key)
     if reserved is None or not _is_starting(ctx, gang, now):
         return
     renew_at = reserved.until - short_gangs.LEADER_S / 2
@@ -41,7 +41,7 @@ def renew(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
 def _is_starting(ctx: Context, gang: TrackedGang, now: float) -> bool:
     holding = ctx.holding(gang)
     unready = (not (pod.ready or pod.gone or pod.deleting) for pod in ctx.all_stages(gang))
-    return holding is not None and holding.ran_s(now) < STARTING_S and any(unready)
+    return holding is not None and holding.elapsed_run_time_s(now) < STARTING_S and any(unready)
 
 
 def report(ctx: Context, gang: TrackedGang, now: float) -> Step[bool]:
@@ -53,7 +53,7 @@ def report(ctx: Context, gang: TrackedGang, now: float) -> Step[bool]:
     if holding is None or not _leads(gang) or any(pod.deleting for pod in gang.pods):
         return False
     later = [stage for stage in ctx.registry.stages(identities.base(identity).key) if stage is not gang]
-    kept = ctx.machine.reservations.of(Purpose.FOLLOWERS).get(gang.key)
+    kept = ctx.machine.reservations.with_purpose(Purpose.FOLLOWERS).get(gang.key)
     if kept is not None and now < kept.until:
         report_at = holding.since + patience.REPORT_S
         yield WakeAt(gang, report_at if now < report_at else kept.until)
@@ -61,7 +61,7 @@ def report(ctx: Context, gang: TrackedGang, now: float) -> Step[bool]:
             return False
         yield Report(gang, Topic.FOLLOWERS_RESERVED, seconds=kept.until - now)
         return True
-    if not operators.of(identity).expects_followers or later or holding.ran_s(now) < short_gangs.LEADER_S:
+    if not operators.of(identity).expects_followers or later or holding.elapsed_run_time_s(now) < short_gangs.LEADER_S:
         return False
     yield Report(gang, Topic.FOLLOWERS_MISSING)
     return True

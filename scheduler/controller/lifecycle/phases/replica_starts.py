@@ -57,12 +57,14 @@ def hand_over(ctx: Context, ended: Sequence[str], submit: Step[None], now: float
 def grow(ctx: Context, workload: ObservedGang, ended: Sequence[str], submit: Step[None], now: float) -> Step[None]:
     """Hand the replicas of `absorbed_by` over. If the new one starts on other nodes, the next may need its old devices."""
     machine, key = ctx.machine, workload.identity.key
-    old = machine.held[key]
+    old = machine.placed_gangs[key]
 
     def submit_and_reserve() -> Step[None]:
         yield from submit
-        has_moved = key in machine.held and set(machine.held[key].placement.nodes).isdisjoint(old.placement.nodes)
-        has_quota = machine.handover is not None and machine.handover.milli >= machine.ledger.need(old.gang)
+        has_moved = key in machine.placed_gangs and set(machine.placed_gangs[key].placement.nodes).isdisjoint(
+            old.placement.nodes
+        )
+        has_quota = machine.handover is not None and machine.handover.milli >= machine.ledger.full_cost_milli(old.gang)
         if has_moved and has_quota and replica_sizes.is_whole(old.gang):
             like = workload.members[0].pod
             yield from bypassing_pods.reserve_former_place(ctx, old.gang, old.placement.grants, like, now)
@@ -73,19 +75,19 @@ def grow(ctx: Context, workload: ObservedGang, ended: Sequence[str], submit: Ste
 def absorbed_by(ctx: Context, workload: ObservedGang) -> list[str]:
     """If a replica was recreated under its name with more devices, return it and the ended replicas that it needs."""
     new, key = workload.gang, workload.identity.key
-    if not (ctx.services.vacancies and new and workload.complete and key in ctx.machine.held):
+    if not (ctx.services.vacancies and new and workload.complete and key in ctx.machine.placed_gangs):
         return []
     if replica_sizes.with_workers(new) <= replica_sizes.of_replica(ctx, key):
         return []
     if any(each.pod.place or services.is_leaving(each.pod) or ctx.is_planned(each.pod) for each in workload.members):
         return []
-    own = [key, *(each.gang.name for each in ctx.machine.held if each.gang.follows(key))]
+    own = [key, *(each.gang.name for each in ctx.machine.placed_gangs if each.gang.follows(key))]
     workers = filter(None, (ctx.cache.pod_of(uid) for name in own[1:] for uid in ctx.registry.gangs[name].ranked))
     others = [name for name in vacancies.open_to(ctx, new, any_stage=True) if name not in own]
     if not (others and all(map(services.is_leaving, workers))):
         return []
-    whole = followed_gangs.with_followers(new, ctx.compiled.topology)
-    fitting, needed = vacant_devices.match(ctx.machine, [whole], [*own, *others])
+    whole = followed_gangs.add_all_future_followers(new, ctx.compiled.topology)
+    fitting, needed = vacant_devices.match_replacements_to_ended_replicas(ctx.machine, [whole], [*own, *others])
     if not (fitting or replica_sizes.is_whole(new)):
         return []  # The workers of the other groups are deleted only after their leaders.
     return list(dict.fromkeys([*own, *(needed or others)]))
@@ -105,10 +107,13 @@ def _exchange(ctx: Context, gang: TrackedGang, now: float) -> Exchange | None:
         return None
     if not (ended := vacancies.open_to(ctx, request)):
         return None
-    service, size = ctx.cache.services[ctx.services.vacancies[ended[0]].service], quotas.requested_milli(request)
+    service, size = ctx.cache.services[ctx.services.vacancies[ended[0]].service], quotas.requested_gpu_milli(request)
     is_current = replica_sizes.of_template(ctx, service) in (0, size)
-    old = vacant_devices.gang_of(ctx.machine, ended[0])
-    is_alike = old and (quotas.requested_milli(old), quotas.gpu_milli(old)) == (size, quotas.gpu_milli(request))
+    old = vacant_devices.find_gang_by_name(ctx.machine, ended[0])
+    is_alike = old and (quotas.requested_gpu_milli(old), quotas.gang_cost_milli(old)) == (
+        size,
+        quotas.gang_cost_milli(request),
+    )
     if not replica_sizes.is_whole(request) or (is_current and is_alike):
         return Exchange(ended[:1], [gang])
 
@@ -118,7 +123,9 @@ def _exchange(ctx: Context, gang: TrackedGang, now: float) -> Exchange | None:
     # A Deployment scales its old revision first, and deletes those pods again a moment later.
     if now < due_at and not (is_current and len(new) >= service.lacking(ctx.cache.plans.planned)):
         return Exchange((), new, due_at)
-    fitting, needed = vacant_devices.match(ctx.machine, [each.workload.gang or request for each in new], ended)
+    fitting, needed = vacant_devices.match_replacements_to_ended_replicas(
+        ctx.machine, [each.workload.gang or request for each in new], ended
+    )
     if fitting == len(new):
         return Exchange(needed, new)
     # What no later step of the rollout can complete must be free, or a replacement would preempt more than it needs.
@@ -135,7 +142,7 @@ def _may_replace(ctx: Context, gang: TrackedGang) -> bool:
     """Return whether a gang is queued, or has passed all checks before its submission."""
     if gang.workload.gang is None or gang.has_old_pods or gang.reserver or any(map(services.is_leaving, gang.pods)):
         return False
-    if ctx.machine.knows(gang.key):
+    if ctx.machine.is_tracking_gang(gang.key):
         return gang.key in ctx.machine.queue.waiting and gang.workload.complete
     is_checked = isinstance(gang.phase, gang_phases.New) and gang.complete_at is not None
     return is_checked and not gang.withheld and gang.state is not tracked_gangs.State.REJECTED

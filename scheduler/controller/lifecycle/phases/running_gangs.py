@@ -45,7 +45,7 @@ def monitor(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
 
 def exchange(ctx: Context, gang: TrackedGang, asked: gangs.Gang, now: float) -> Step[None]:
     """Find devices for the new pods of a gang, and give those of its former pods back."""
-    held = ctx.machine.held[gang.key]
+    held = ctx.machine.placed_gangs[gang.key]
     if (yield from missing_pods.reserve_for_group(ctx, gang, now)):
         return
     if _may_stay_short(ctx, gang) or stale_gangs.yields_soon(ctx, gang, gang.workload):
@@ -144,7 +144,7 @@ def sync_terminating(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
         return
     ending = replacements.of_terminating(gang.workload, ctx.objects) is interfaces.Replacement.UNKNOWN
     ending = ending and not ctx.overdue.any_of(gang.pods)
-    if ending != holding.ending:
+    if ending != holding.is_terminating:
         yield Decide(events.GangEnding(gang.key, ending))
     yield from sync_unevictable(ctx, gang, now)
 

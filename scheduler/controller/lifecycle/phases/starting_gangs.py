@@ -43,7 +43,7 @@ def step_queued(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
 def step_reserved(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
     """Write the plan of a gang whose devices were reserved before it could start."""
     ctx.registry.set_short(gang, False)
-    if ctx.machine.held[gang.key].gang != gang.workload.gang:
+    if ctx.machine.placed_gangs[gang.key].gang != gang.workload.gang:
         yield from _exchange_reservation(ctx, gang, now)
     elif obstacle := write_checks.first_obstacle(ctx.view, gang, ctx.compiled):
         yield from gang_ends.report_reserved(ctx, gang, obstacle, now)
@@ -73,8 +73,8 @@ def _exchange_reservation(ctx: Context, gang: TrackedGang, now: float) -> Step[N
 
 def _may_use_reserved_quota(ctx: Context, asked: gangs.Gang) -> bool:
     """Return False if a reservation has borrowed for a gang whose pods show that it cannot restart."""
-    if not asked.avoids_borrowing or asked.name not in ctx.machine.held:
+    if not asked.avoids_borrowing or asked.name not in ctx.machine.placed_gangs:
         return True
-    without = ctx.machine.ledger.trial()
-    without.charge(ctx.machine.held[asked.name].counted(), -1)
-    return not without.confines(asked) or without.is_within_limits(asked)
+    without = ctx.machine.ledger.what_if_copy()
+    without.adjust_usage_by_gang(ctx.machine.placed_gangs[asked.name].gang_with_allocated_pods_only(), -1)
+    return not without.must_stay_within_nominal_quota(asked) or without.is_within_tenant_limits(asked)

@@ -16,7 +16,7 @@ from scheduler.controller.lifecycle.tracked_gangs import TrackedGang
 from scheduler.controller.lifecycle.views.eviction import retry_limits
 from scheduler.core.gang import effects, events
 from scheduler.core.gang.queries import competing_pods, exceeded_limits
-from scheduler.core.gang.queries.exceeded_limits import Part
+from scheduler.core.gang.queries.exceeded_limits import EvictionUnit
 from scheduler.core.gang.tenants import quotas
 from scheduler.core.model import gangs
 from scheduler.inputs.cluster import ownership
@@ -37,20 +37,28 @@ def find(ctx: Context, adopted: Iterable[str]) -> list[Excess]:
 
     Running pods are only considered in the gangs of the pods whose UIDs are in `adopted`.
     """
-    trial, keys = ctx.machine.ledger.trial(), {ctx.cache.plans.holders.get(uid, "") for uid in adopted}
-    held = [ctx.registry.gangs[key] for key in sorted(keys) if key in ctx.machine.held and key in ctx.registry.gangs]
+    trial, keys = ctx.machine.ledger.what_if_copy(), {ctx.cache.plans.holders.get(uid, "") for uid in adopted}
+    held = [
+        ctx.registry.gangs[key] for key in sorted(keys) if key in ctx.machine.placed_gangs and key in ctx.registry.gangs
+    ]
     partial = {gang.key: gang for gang in held if _has_started_partly(ctx, gang)}
     for key in partial:
-        trial.charge(ctx.machine.held[key].counted(), -1)
+        trial.adjust_usage_by_gang(ctx.machine.placed_gangs[key].gang_with_allocated_pods_only(), -1)
     idle = [_of_partial(ctx, gang) for gang in partial.values()]
     if not trial.quotas:
         return idle
     held = [gang for gang in held if gang.key not in partial]
-    held = [gang for gang in held if exceeded_limits.is_beyond_limit(trial, ctx.machine.held[gang.key].counted())]
+    held = [
+        gang
+        for gang in held
+        if exceeded_limits.contributes_to_exceeded_limit(
+            trial, ctx.machine.placed_gangs[gang.key].gang_with_allocated_pods_only()
+        )
+    ]
     bypassed = {gang.key: own for gang in held if (own := _bypassed(ctx, gang))}
-    for holding in ctx.machine.held if bypassed else ():
+    for holding in ctx.machine.placed_gangs if bypassed else ():
         if holding.gang.name not in partial and (ranks := _leaving(ctx, ctx.registry.gangs.get(holding.gang.name))):
-            trial.charge(gangs.subset(holding.counted(), ranks), -1)
+            trial.adjust_usage_by_gang(gangs.subset(holding.gang_with_allocated_pods_only(), ranks), -1)
 
     def turn(key: str) -> tuple[bool, str, str]:
         """A gang that Muster has started goes last: its new pods may only replace lost ones."""
@@ -59,7 +67,7 @@ def find(ctx: Context, adopted: Iterable[str]) -> list[Excess]:
 
     parts = [part for key in sorted(bypassed, key=turn, reverse=True) for part in _parts(ctx, key, bypassed[key])]
     chosen: dict[str, list[str]] = {}
-    for part in exceeded_limits.victims(trial, parts):
+    for part in exceeded_limits.choose_and_uncharge_victims(trial, parts):
         chosen.setdefault(part.gang.name, []).extend(part.pods)
     running = [_of_running(ctx, ctx.registry.gangs[key], uids) for key, uids in chosen.items()]
     return [*_pending(ctx, trial, {each.tenant for each in running}), *idle, *running]
@@ -72,7 +80,7 @@ def _has_started_partly(ctx: Context, gang: TrackedGang) -> bool:
     """
     workload, own, ranked = gang.workload, _bypassed(ctx, gang), set(gang.ranked)
     needed = workload.gang.working_minimum if workload.gang else workload.needed
-    if not 0 < len(own) == len(gang.ranked) < needed or ctx.machine.held[gang.key].crippled:
+    if not 0 < len(own) == len(gang.ranked) < needed or ctx.machine.placed_gangs[gang.key].crippled:
         return False
     if all(pod.node or pod.uid in ranked or _is_leaving(ctx, pod) for pod in gang.pods):
         return False
@@ -85,7 +93,7 @@ def _has_started_partly(ctx: Context, gang: TrackedGang) -> bool:
 
 def _of_partial(ctx: Context, gang: TrackedGang) -> Excess:
     eviction = events.EvictionRequested(gang.key, effects.Eviction.PARTLY_STARTED)
-    return Excess(ctx.machine.held[gang.key].gang.tenant, list(_bypassed(ctx, gang).values()), eviction)
+    return Excess(ctx.machine.placed_gangs[gang.key].gang.tenant, list(_bypassed(ctx, gang).values()), eviction)
 
 
 def _is_leaving(ctx: Context, pod: pods.Pod) -> bool:
@@ -107,18 +115,18 @@ def _bypassed(ctx: Context, gang: TrackedGang) -> dict[int, pods.Pod]:
     return {rank: pod for rank, pod in ranked if ownership.has_bypassed(pod, ctx.cache) and not _is_leaving(ctx, pod)}
 
 
-def _parts(ctx: Context, key: str, bypassed: dict[int, pods.Pod]) -> Iterator[Part]:
+def _parts(ctx: Context, key: str, bypassed: dict[int, pods.Pod]) -> Iterator[EvictionUnit]:
     """Yield the parts of a gang that can be evicted separately, from among its pods that bypassed the queue.
 
     First comes each pod above the gang's minimum, highest rank first, and then all the others as one part.
     """
-    counted, gang = ctx.machine.held[key].counted(), ctx.registry.gangs[key]
+    counted, gang = ctx.machine.placed_gangs[key].gang_with_allocated_pods_only(), ctx.registry.gangs[key]
     ranks = sorted((rank for rank in bypassed if rank < counted.size), reverse=True)
     spare = max(0, counted.size - len(_leaving(ctx, gang)) - counted.working_minimum)
     for rank in ranks[:spare]:
-        yield Part(gangs.subset(counted, [rank]), (bypassed[rank].uid,), optional=True)
+        yield EvictionUnit(gangs.subset(counted, [rank]), (bypassed[rank].uid,), optional=True)
     if rest := ranks[spare:]:
-        yield Part(gangs.subset(counted, rest), tuple(bypassed[rank].uid for rank in rest))
+        yield EvictionUnit(gangs.subset(counted, rest), tuple(bypassed[rank].uid for rank in rest))
 
 
 def _of_running(ctx: Context, gang: TrackedGang, uids: list[str]) -> Excess:
@@ -130,7 +138,7 @@ def _of_running(ctx: Context, gang: TrackedGang, uids: list[str]) -> Excess:
     own = [pod for pod in living if pod.uid in uids]
     is_whole = len(own) == len(living) or retry_limits.against_replacement(ctx, own) is not None
     eviction = events.EvictionRequested(gang.key, effects.Eviction.OVER_LIMIT, pods=None if is_whole else tuple(uids))
-    return Excess(ctx.machine.held[gang.key].gang.tenant, own, eviction)
+    return Excess(ctx.machine.placed_gangs[gang.key].gang.tenant, own, eviction)
 
 
 def _pending(ctx: Context, trial: quotas.Ledger, over_limit: set[str]) -> Iterator[Excess]:
@@ -145,20 +153,23 @@ def _pending(ctx: Context, trial: quotas.Ledger, over_limit: set[str]) -> Iterat
     for pod in sorted(own, key=lambda pod: (pod.created, pod.key)):
         if (gang := bypassing_pods.hidden_gang(ctx, bypassing_pods.gang_name(pod), [pod])) is None:
             continue
-        gang = ctx.machine.charged(gang)
-        borrows = gang.tenant in in_the_way and not trial.is_within_unused(gang)
-        if borrows or (gang.tenant in over_limit and not trial.is_within_limits(gang)):
+        gang = ctx.machine.with_current_quota_charge(gang)
+        borrows = gang.tenant in in_the_way and not trial.can_start_without_borrowing(gang)
+        if borrows or (gang.tenant in over_limit and not trial.is_within_tenant_limits(gang)):
             eviction = events.EvictionRequested(pod.key, effects.Eviction.PENDING_OVER_QUOTA, pods=(pod.uid,))
             yield Excess(gang.tenant, [pod], eviction)
         else:
-            trial.charge(gang, +1)
+            trial.adjust_usage_by_gang(gang, +1)
 
 
 def _keep_owners_waiting(ctx: Context) -> set[str]:
     """Return the tenants whose pending pods would take GPUs for which another tenant is waiting within its quota."""
     machine = ctx.machine
-    heads = (entry.gang for shape in machine.queue.shapes.values() if (entry := shape.head()))
-    owners = (gang for gang in heads if machine.config.preempt and machine.ledger.is_within_unused(gang))
+    heads = (entry.gang for shape in machine.queue.request_groups.values() if (entry := shape.first_entry()))
+    owners = (gang for gang in heads if machine.config.preempt and machine.ledger.can_start_without_borrowing(gang))
     return {
-        each.tenant for gang in owners for each, _ in competing_pods.of(machine, gang) if each.tenant != gang.tenant
+        each.tenant
+        for gang in owners
+        for each, _ in competing_pods.find_competitors_and_nodes(machine, gang)
+        if each.tenant != gang.tenant
     }

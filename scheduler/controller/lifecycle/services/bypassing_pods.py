@@ -49,9 +49,9 @@ def count(ctx: Context, name: str, changed: Sequence[pods.Pod], now: float) -> S
     if gang is None:
         yield from forget(ctx, name)
         return None
-    exceeds = not before and not ctx.machine.ledger.allows(ctx.machine.charged(gang))
+    exceeds = not before and not ctx.machine.ledger.has_quota_for(ctx.machine.with_current_quota_charge(gang))
     claims = (claim for pod in members for claim in held_devices.claims_of(ctx.cache, pod).values())
-    holders, hidden = foreign_usage.holders(members, claims), ctx.machine.records.hidden.get(name)
+    holders, hidden = foreign_usage.holders(members, claims), ctx.machine.gang_history.hidden_gangs.get(name)
     if hidden is None or (hidden.gang, hidden.holders) != (gang, holders):
         ran_s = max([0.0, *(-ctx.seconds_until(pod.started) for pod in members if pod.started)])
         yield Decide(events.GangHidden(gang, holders, ran_s))
@@ -71,7 +71,7 @@ def reserve_former_place(
     yield from forget(ctx, name)
     ended = []
     for number, grant in enumerate(grants):
-        [node] = ctx.machine.capacity.nodes_of([grant])
+        [node] = ctx.machine.capacity.node_names_of([grant])
         ended.append(replace(like, uid=f"former-{number}-{like.uid}", node=node))
         yield from map(Decide, ctx.foreign.retain(ended[-1], grant))
     hidden = replace(old, name=name, preemptible=False, movable=False)
@@ -107,7 +107,7 @@ def _bypasses(ctx: Context, pod: pods.Pod) -> bool:
 
 def hidden_gang(ctx: Context, name: str, members: Sequence[pods.Pod]) -> gangs.Gang | None:
     roles = tuple(gangs.Role(pod.name, 1, _request(ctx, pod)) for pod in members)
-    if not any(map(quotas.role_milli, roles)):
+    if not any(map(quotas.role_cost_milli, roles)):
         return None
     own = services.membership(members[0])
     return gangs.Gang(

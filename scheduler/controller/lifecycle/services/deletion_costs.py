@@ -58,10 +58,10 @@ def _in_order(ctx: Context, service: services.Service, bound: list[pods.Pod]) ->
 def partners(ctx: Context, service: services.Service) -> list[pool_replicas.Peer]:
     """Return the replicas of the other stages of a service's pool."""
     keys = (ctx.cache.plans.holders.get(each.members[0].uid, "") for each in service.replicas)
-    gang = next((ctx.machine.held[key].gang for key in keys if key in ctx.machine.held), None)
+    gang = next((ctx.machine.placed_gangs[key].gang for key in keys if key in ctx.machine.placed_gangs), None)
     if gang is None or (own := gang.replica) is None or not (own.pool and own.stage):
         return []
-    peers = replicas.peers(ctx.machine, gang)
+    peers = replicas.list_peer_replicas(ctx.machine, gang)
     return [each for each in peers if each.replica.stage not in ("", own.stage) and each.replica.unit == own.unit]
 
 
@@ -73,7 +73,7 @@ def _is_steered(ctx: Context, pod: pods.Pod) -> bool:
 
 
 def _gpus(ctx: Context, pod: pods.Pod) -> int:
-    key, held = ctx.cache.plans.holders.get(pod.uid, ""), ctx.machine.held
+    key, held = ctx.cache.plans.holders.get(pod.uid, ""), ctx.machine.placed_gangs
     return held[key].gang.gpus if key in held else sum(count for _, count in pod.plugin_devices)
 
 

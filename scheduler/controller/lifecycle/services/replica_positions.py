@@ -15,9 +15,11 @@ def changes(ctx: Context, service: services.Service) -> Iterator[tuple[pods.Pod,
     """Yield the annotations to write. A placed replica needs none if its age gives its position."""
     machine = ctx.machine
     for key, pod in _standalone(ctx, service):
-        if pod.deleting or not (entry := machine.held[key] if key in machine.held else machine.queue.waiting.get(key)):
+        if pod.deleting or not (
+            entry := machine.placed_gangs[key] if key in machine.placed_gangs else machine.queue.waiting.get(key)
+        ):
             continue
-        at_s = entry.number / queue_places.MICROS
+        at_s = entry.submission_number / queue_places.MICROS
         text, written = timestamps.micro_timestamp(at_s), pod.annotations.get(names.QUEUED_AT)
         is_inherited = bool(pod.created) and at_s < timestamps.seconds(pod.created)
         if text != written and (written or is_inherited or not ctx.is_planned(pod)):

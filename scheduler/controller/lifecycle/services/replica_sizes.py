@@ -13,7 +13,7 @@ def of_template(ctx: Context, service: services.Service) -> int:
     """Return the size of the replicas that a service creates now, or 0 if it is unknown."""
     templates = service.spec.templates if service.spec else ()
     try:
-        return sum(quotas.pods_milli(count, _request(ctx, pod)) for count, pod in templates)
+        return sum(quotas.pods_cost_milli(count, _request(ctx, pod)) for count, pod in templates)
     except ValueError:
         return 0
 
@@ -32,14 +32,14 @@ def is_whole(gang: gangs.Gang) -> bool:
 
 def of_replica(ctx: Context, key: str) -> int:
     """Return the size of the replica that a gang is, or whose leader or workers it has, or 0 if it is unknown."""
-    if (gang := vacant_devices.gang_of(ctx.machine, key)) is None:
+    if (gang := vacant_devices.find_gang_by_name(ctx.machine, key)) is None:
         return 0
-    leaders = (vacant_devices.gang_of(ctx.machine, name) for name in gang.parents)
+    leaders = (vacant_devices.find_gang_by_name(ctx.machine, name) for name in gang.parents)
     return with_workers(next(filter(None, leaders), gang))
 
 
 def with_workers(gang: gangs.Gang) -> int:
-    return max(quotas.requested_milli(gang), quotas.requested_milli(quotas.minimum(gang)))
+    return max(quotas.requested_gpu_milli(gang), quotas.requested_gpu_milli(quotas.smallest_startable_gang(gang)))
 
 
 def awaited(ctx: Context, service: services.Service, key: str) -> int:
@@ -47,7 +47,7 @@ def awaited(ctx: Context, service: services.Service, key: str) -> int:
     size = of_template(ctx, service)
     if not (service.spec and 0 < of_replica(ctx, key) < size):
         return 0
-    updated = sum(with_workers(each) >= size for each in replicas.of_service(ctx.machine, service.name))
+    updated = sum(with_workers(each) >= size for each in replicas.list_gangs_of_service(ctx.machine, service.name))
     return max(0, service.spec.wanted - service.spec.exempt - updated) * size
 
 

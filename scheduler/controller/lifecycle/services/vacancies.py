@@ -16,7 +16,7 @@ def reserve_gang(ctx: Context, gang: TrackedGang, now: float) -> bool:
     identity, machine = gang.workload.identity, ctx.machine
     is_replica = identity.kind == identities.STANDALONE or operators.of(identity).serves
     ran = (gang.plan is not None and gang.settled) or gang.evicted_at is not None
-    if is_replica and ran and gang.last_pod and (gang.key in machine.held or gang.key in machine.queue.waiting):
+    if is_replica and ran and gang.last_pod and (gang.key in machine.placed_gangs or gang.key in machine.queue.waiting):
         return reserve(ctx, gang.key, ctx.all_stages(gang) or [gang.last_pod], now)
     release(ctx, gang.key)
     return False
@@ -113,4 +113,4 @@ def _waits_for(ctx: Context, ended: TrackedGang, other: str) -> bool:
     """Return whether a StatefulSet recreates a replica that has devices only when the `other` is ready."""
     spec = ctx.cache.services.spec(ctx.services.vacancies[ended.key].service)
     is_later = (len(ended.key), ended.key) > (len(other), other)  # They differ only in their ordinals.
-    return spec is not None and spec.in_order and is_later and ended.key in ctx.machine.held
+    return spec is not None and spec.in_order and is_later and ended.key in ctx.machine.placed_gangs

@@ -49,7 +49,7 @@ def report(ctx: Context, gang: TrackedGang, topic: Topic = Topic.UNHEALTHY) -> R
 
 def _fault(ctx: Context, pod: pods.Pod) -> Fault | None:
     faults, node = ctx.machine.faults, ctx.cache.live.node(pod.node)
-    obeyed = faults.obeyed(pod.node, ctx.compiled.topology)
+    obeyed = faults.non_widespread_signals_of(pod.node, ctx.compiled.topology)
     if node is None:
         return None
     if not node.ready:  # Kubernetes evicts the pod, whose status is stale.

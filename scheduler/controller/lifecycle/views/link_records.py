@@ -26,15 +26,15 @@ def compare_now(
     machine: state_views.StateView, key: str, placement: placements.Placement, had_running_pods: bool
 ) -> comparisons.Comparison | None:
     """Compare a placement that has just been chosen, or return None if a later decision has already replaced it."""
-    if key not in machine.held or machine.held[key].placement.grants != placement.grants:
+    if key not in machine.placed_gangs or machine.placed_gangs[key].placement.grants != placement.grants:
         return None
-    gang = machine.held[key].gang
+    gang = machine.placed_gangs[key].gang
     reserved = [
         each.nodes
         for each in machine.reservations
         if not (
-            each.is_for(gang)
-            or (each.purpose is Purpose.CALENDAR and each.owner.tenant in machine.lineage(gang.tenant))
+            each.is_reserved_for(gang)
+            or (each.purpose is Purpose.CALENDAR and each.owner.tenant in machine.tenant_and_ancestors(gang.tenant))
         )
     ]
     moment = comparisons.Moment(machine.snapshot, reserved, had_running_pods)

@@ -10,7 +10,7 @@ from scheduler.core.snapshot import topologies
 
 
 @dataclass(frozen=True, slots=True)
-class Displaced:
+class AllocationsToReapply:
     """The gangs and nodes whose allocations must be applied again after a topology change.
 
     `gangs` are in start order, still have the old node indexes, and are missing from the new snapshot. `nodes` were
@@ -18,29 +18,29 @@ class Displaced:
     snapshot.
     """
 
-    gangs: list[holdings.Holding]
+    gangs: list[holdings.PlacedGang]
     nodes: set[str]
 
 
-def carry_over(
-    capacity: cluster_capacity.ClusterCapacity, held: holdings.Holdings, fleet: topologies.Topology
-) -> Displaced:
+def migrate_allocations_to_new_topology(
+    capacity: cluster_capacity.ClusterCapacity, placed_gangs: holdings.PlacedGangs, fleet: topologies.Topology
+) -> AllocationsToReapply:
     """Rebuild the free-capacity snapshot for a new cluster topology, keeping the allocations on unchanged nodes.
 
     Returns the gangs and nodes that the caller must allocate again.
     """
     before = capacity.snapshot.topology
     source = topologies.unchanged_rows(before, fleet.nodes)
-    source[[fleet.row[node] for node in capacity.foreign.short if node in fleet.row]] = -1
+    source[[fleet.row[node] for node in capacity.foreign.overcommitted_nodes if node in fleet.row]] = -1
     target = np.full(len(before.nodes), -1)
     target[source[source >= 0]] = np.flatnonzero(source >= 0)
     left = np.flatnonzero(target < 0).tolist()
-    names = {holding.gang.name for row in left for holding in held.on_node(row)}
-    displaced = [holding for holding in held if holding.gang.name in names]
-    for holding in displaced:
-        capacity.release([grant for grant in holding.placement.grants if target[grant.node] >= 0])
-    held.renumber(target.tolist(), but=names)
+    names = {placed.gang.name for row in left for placed in placed_gangs.on_node(row)}
+    displaced = [placed for placed in placed_gangs if placed.gang.name in names]
+    for placed in displaced:
+        capacity.release_grants_for_replacement([grant for grant in placed.placement.grants if target[grant.node] >= 0])
+    placed_gangs.translate_node_indexes(target.tolist(), skipped_gangs=names)
     came = (fleet.nodes[row].name for row in np.flatnonzero(source < 0).tolist())
     nodes = {*came, *(before.nodes[row].name for row in left)}
     capacity.begin_topology_change(fleet, source, nodes)
-    return Displaced(displaced, nodes)
+    return AllocationsToReapply(displaced, nodes)

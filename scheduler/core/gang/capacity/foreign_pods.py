@@ -19,14 +19,14 @@ from scheduler.core.snapshot import bulk, plugin_gpus, snapshots
 DETACHING = "detaching"
 """The name prefix of holders that represent attached volumes which no pod on the node uses any more."""
 
-COMING = "daemon"
+EXPECTED_DAEMON = "daemon"
 """The name prefix of holders that represent pods which a DaemonSet is about to create."""
 
 STUCK = "stuck"
 """The name prefix of holders that should have terminated long ago. No gang waits for their resources."""
 
 
-class Preemptible(NamedTuple):
+class PreemptionRank(NamedTuple):
     """A pod's priority and whether a budget protects it, by which kube-scheduler orders its victims."""
 
     priority: int
@@ -38,7 +38,7 @@ class ForeignPod:
     """The resources that one pod, claim or device taint outside Muster's gangs uses on a node.
 
     `taken` is the part of `wanted` that is charged to the snapshot, or None if the node is not in the topology. Its
-    node index may be stale, so use `ForeignPods.taken`. For the other fields, see `events.Occupied`.
+    node index may be stale, so use `ForeignPods.grant_charged_to`. For the other fields, see `events.Occupied`.
     """
 
     node: str
@@ -48,7 +48,7 @@ class ForeignPod:
     waits: int | None = None
     yields: int | None = None
 
-    def having(self, taken: snapshots.Grant | None, yields: int | None) -> ForeignPod:
+    def with_charge_and_priority(self, taken: snapshots.Grant | None, yields: int | None) -> ForeignPod:
         """Return a copy with new charged resources (`taken`) and a new preemption priority (`yields`).
 
         `dataclasses.replace` is too slow to call for every pod in the cluster.
@@ -80,18 +80,18 @@ class ForeignPods:
         The pods that kube-scheduler can preempt for the devices that they have from a device plugin.
     """
 
-    short: set[str] = field(default_factory=set)
+    overcommitted_nodes: set[str] = field(default_factory=set)
     _by_holder: dict[str, ForeignPod] = field(default_factory=dict)
     _by_node: dict[str, dict[str, None]] = field(default_factory=dict)
-    ending: set[str] = field(default_factory=set)
-    waiting: set[str] = field(default_factory=set)
-    _yields: Counter[int] = field(default_factory=Counter)
+    terminating: set[str] = field(default_factory=set)
+    nominated: set[str] = field(default_factory=set)
+    _preemptible_priority_counts: Counter[int] = field(default_factory=Counter)
     profiles: dict[str, str] = field(default_factory=dict)
     _tainted: set[str] = field(default_factory=set)
     _rows: dict[str, int] = field(default_factory=dict)
     members: dict[str, str] = field(default_factory=dict)
     _on_gpus: set[str] = field(default_factory=set)
-    on_plugins: dict[str, Preemptible] = field(default_factory=dict)
+    on_plugins: dict[str, PreemptionRank] = field(default_factory=dict)
     _plugin_priorities: Counter[int] = field(default_factory=Counter)
 
     def __len__(self) -> int:
@@ -99,79 +99,102 @@ class ForeignPods:
 
     def copy(self) -> ForeignPods:
         by_node = {node: dict(holders) for node, holders in self._by_node.items()}
-        marks = set(self.short), dict(self._by_holder), by_node, set(self.ending), set(self.waiting)
-        more = self._yields.copy(), dict(self.profiles), set(self._tainted), self._rows, dict(self.members)
+        marks = (
+            set(self.overcommitted_nodes),
+            dict(self._by_holder),
+            by_node,
+            set(self.terminating),
+            set(self.nominated),
+        )
+        more = (
+            self._preemptible_priority_counts.copy(),
+            dict(self.profiles),
+            set(self._tainted),
+            self._rows,
+            dict(self.members),
+        )
         return ForeignPods(*marks, *more, set(self._on_gpus), dict(self.on_plugins), self._plugin_priorities.copy())
 
     @property
-    def least(self) -> float:
+    def lowest_preemptible_priority(self) -> float:
         """The lowest priority among the pods without devices that kube-scheduler can preempt, or infinity."""
-        return min(self._yields, default=math.inf)
+        return min(self._preemptible_priority_counts, default=math.inf)
 
     @property
-    def least_on_plugins(self) -> float:
+    def lowest_priority_with_plugin_devices(self) -> float:
         """The lowest priority among the preemptible pods that have a device plugin's devices, or infinity."""
         return min(self._plugin_priorities, default=math.inf)
 
     @property
-    def has_gpus(self) -> bool:
+    def has_gpu_users(self) -> bool:
         """Whether any pod or claim outside Muster's gangs uses GPUs. Device taints do not count."""
         return bool(self._on_gpus)
 
-    def put(
+    def add_or_update_holder(
         self,
         snapshot: snapshots.Snapshot,
         holder: str,
         node: str,
         wanted: snapshots.Grant,
         taints: tuple[node_constraints.Taint, ...] = (),
-        waits: int | None = None,
+        nominated_priority: int | None = None,
     ) -> bool:
         """Add or update a non-gang pod, claim or device taint, and subtract its resources from the free capacity.
 
         Returns whether capacity may have been freed.
         """
         before = self._by_holder.get(holder)
-        pod = ForeignPod(node, replace(wanted, node=0) if wanted.node else wanted, None, taints, waits)
+        pod = ForeignPod(node, replace(wanted, node=0) if wanted.node else wanted, None, taints, nominated_priority)
         if before is not None and replace(before, taken=None, yields=None) == pod:
             return False
-        ending = holder in self.ending
-        free = before is not None and self.drop(snapshot, holder)
+        is_terminating = holder in self.terminating
+        free = before is not None and self.remove_holder(snapshot, holder)
         self._by_node.setdefault(node, {})[holder] = None
         self._by_holder[holder] = pod
         if taints:
             self._tainted.add(holder)
         elif wanted.mask:
             self._on_gpus.add(holder)
-        if waits is not None:
-            self.waiting.add(holder)
-        if self.waiting and not self.waiting.isdisjoint(self._by_node[node]):
-            self.leave(snapshot, node)  # Running pods are charged before nominated ones.
-            self.enter(snapshot, node)
+        if nominated_priority is not None:
+            self.nominated.add(holder)
+        if self.nominated and not self.nominated.isdisjoint(self._by_node[node]):
+            self.release_usage_on_node(snapshot, node)  # Running pods are charged before nominated ones.
+            self.charge_usage_on_node(snapshot, node)
         else:
-            self._take(snapshot, holder)
-        if ending:
-            self.ending.add(holder)
+            self._charge_holder(snapshot, holder)
+        if is_terminating:
+            self.terminating.add(holder)
         return free
 
-    def put_running(
-        self, snapshot: snapshots.Snapshot, places: Sequence[tuple[str, str]], use: snapshots.Grant, yields: int | None
+    def add_running_pods_in_bulk(
+        self,
+        snapshot: snapshots.Snapshot,
+        places: Sequence[tuple[str, str]],
+        use: snapshots.Grant,
+        preemptible_priority: int | None,
     ) -> list[tuple[str, str]]:
         """Account for many new non-gang pods with equal requests at once; return the (pod, node) pairs left to add singly.
 
         Only nodes where order does not matter are handled: all the pods fit, and no pod is nominated there.
         """
-        if len(places) < bulk.FEW or not _is_plain(use) or use.node or min(use.cpu_milli, use.memory_mib, use.pods) < 0:
+        if (
+            len(places) < bulk.FEW
+            or not _is_cpu_and_memory_only(use)
+            or use.node
+            or min(use.cpu_milli, use.memory_mib, use.pods) < 0
+        ):
             return list(places)
         holders = {holder for holder, _ in places}
         if len(holders) < len(places) or not self._by_holder.keys().isdisjoint(holders):
             return list(places)
-        rows, busy = snapshot.topology.row, {self._by_holder[holder].node for holder in self.waiting}
+        rows, busy = snapshot.topology.row, {self._by_holder[holder].node for holder in self.nominated}
         self._rows = self._rows or rows
         counts = Counter(node for _, node in places)
         nodes = [node for node in counts if node not in busy and self._rows.get(node, -1) == rows.get(node)]
         fits = bulk.hold_copies(snapshot, use, [rows[node] for node in nodes], [counts[node] for node in nodes])
-        served = {node: ForeignPod(node, use, use, (), None, yields) for node in itertools.compress(nodes, fits)}
+        served = {
+            node: ForeignPod(node, use, use, (), None, preemptible_priority) for node in itertools.compress(nodes, fits)
+        }
         left = []
         for holder, node in places:
             if (pod := served.get(node)) is None:
@@ -179,18 +202,18 @@ class ForeignPods:
             else:
                 self._by_holder[holder] = pod
                 self._by_node.setdefault(node, {})[holder] = None
-        self._count(yields, len(places) - len(left))
+        self._adjust_priority_count(preemptible_priority, len(places) - len(left))
         return left
 
-    def rank(self, holder: str, yields: int | None) -> None:
+    def set_preemptible_priority(self, holder: str, priority: int | None) -> None:
         """Record the priority at which kube-scheduler can preempt a non-gang pod, or None if it cannot."""
         pod = self._by_holder[holder]
-        if pod.yields != yields:
-            self._count(pod.yields, -1)
-            self._count(yields, +1)
-            self._by_holder[holder] = pod.having(pod.taken, yields)
+        if pod.yields != priority:
+            self._adjust_priority_count(pod.yields, -1)
+            self._adjust_priority_count(priority, +1)
+            self._by_holder[holder] = pod.with_charge_and_priority(pod.taken, priority)
 
-    def rank_on_plugin(self, holder: str, pod: Preemptible | None) -> bool:
+    def set_device_plugin_pod_priority(self, holder: str, pod: PreemptionRank | None) -> bool:
         """Record how kube-scheduler ranks a pod with a device plugin's devices as a victim. None clears that.
 
         Returns whether the pod was recorded with other values before.
@@ -202,19 +225,19 @@ class ForeignPods:
             self._plugin_priorities[pod.priority] += 1
         return before not in (None, pod)
 
-    def narrow(self, holder: str, profile: str) -> None:
+    def set_tainted_mig_profile(self, holder: str, profile: str) -> None:
         """Record that a tainted partition blocks only partitions of the given MIG profile. With "", it blocks all."""
         if profile:
             self.profiles[holder] = profile
 
-    def join(self, holder: str, gang: str) -> None:
+    def set_owning_gang(self, holder: str, gang: str) -> None:
         """Record the gang together with which a pod without devices is evicted. An empty name clears it."""
         if gang:
             self.members[holder] = gang
         else:
             self.members.pop(holder, None)
 
-    def of_other_profiles(self, gang: gangs.Gang) -> set[str]:
+    def tainted_partitions_of_other_profiles(self, gang: gangs.Gang) -> set[str]:
         """Return the tainted MIG partitions that a gang can ignore because it requests only other profiles."""
         if not self.profiles:
             return set()
@@ -222,32 +245,36 @@ class ForeignPods:
         own = {profile for pod in asked for profile in pod.mig.split(devices.BESIDE)}
         return {holder for holder, profile in self.profiles.items() if own and profile not in own}
 
-    def _count(self, yields: int | None, change: int) -> None:
+    def _adjust_priority_count(self, priority: int | None, change: int) -> None:
         """Add `change` to the number of preemptible non-gang pods with this `priority`."""
-        if yields is not None:
-            self._yields[yields] += change
-            if not self._yields[yields]:
-                del self._yields[yields]
+        if priority is not None:
+            self._preemptible_priority_counts[priority] += change
+            if not self._preemptible_priority_counts[priority]:
+                del self._preemptible_priority_counts[priority]
 
-    def end(self, holder: str) -> None:
+    def mark_terminating(self, holder: str) -> None:
         """Mark a pod or other resource user outside Muster's gangs as terminating."""
         if holder in self._by_holder:
-            self.ending.add(holder)
+            self.terminating.add(holder)
 
-    def yielding(self, tolerations: Sequence[node_constraints.Toleration], priority: int) -> set[str]:
+    def ignorable_taints_and_nominated_pods(
+        self, tolerations: Sequence[node_constraints.Toleration], priority: int
+    ) -> set[str]:
         """Return the names of the tolerated device taints and lower-priority nominated pods, whose resources a gang may use.
 
         kube-scheduler likewise only counts nominated pods of equal or higher priority. It also nominates the pods that
         it is already binding, so a gang that it does not check again must pass the lowest `priority`.
         """
-        if not (tolerations or self.waiting):
+        if not (tolerations or self.nominated):
             return set()
         wanted = node_constraints.NodeConstraints(tolerations=tuple(tolerations))
         tainted = self._tainted if tolerations else ()
         tolerated = (holder for holder in tainted if wanted.tolerates(self._by_holder[holder].taints))
-        return {*tolerated, *(holder for holder in self.waiting if (self._by_holder[holder].waits or 0) < priority)}
+        return {*tolerated, *(holder for holder in self.nominated if (self._by_holder[holder].waits or 0) < priority)}
 
-    def closed_gpus(self, tolerations: Sequence[node_constraints.Toleration]) -> Iterator[tuple[str, int]]:
+    def gpus_with_untolerated_taints(
+        self, tolerations: Sequence[node_constraints.Toleration]
+    ) -> Iterator[tuple[str, int]]:
         """Yield (node, GPU index) for each whole GPU with a device taint that `tolerations` do not tolerate."""
         wanted = node_constraints.NodeConstraints(tolerations=tuple(tolerations))
         for pod in (self._by_holder[holder] for holder in sorted(self._tainted)):
@@ -255,7 +282,7 @@ class ForeignPods:
                 mask = pod.wanted.mask
                 yield from ((pod.node, gpu) for gpu in range(mask.bit_length()) if mask >> gpu & 1)
 
-    def preemptible(self, nodes: Iterable[str], priority: int) -> set[str]:
+    def preemptible_pods_on(self, nodes: Iterable[str], priority: int) -> set[str]:
         """Return the non-gang pods on `nodes` that kube-scheduler can preempt for a pod of the given priority."""
         there = (holder for node in nodes for holder in self._by_node.get(node, ()))
         yields = ((holder, self._by_holder[holder].yields) for holder in there)
@@ -264,41 +291,49 @@ class ForeignPods:
     def node_of(self, holder: str) -> str:
         return self._by_holder[holder].node
 
-    def running_on(self, node: str) -> Iterator[tuple[str, ForeignPod]]:
+    def running_pods_on(self, node: str) -> Iterator[tuple[str, ForeignPod]]:
         """Yield the pods of a node that are neither terminating nor merely nominated, with their names."""
         there = ((holder, self._by_holder[holder]) for holder in self._by_node.get(node, ()))
         return (
             (holder, pod)
             for holder, pod in there
-            if pod.wanted.pods and pod.waits is None and holder not in self.ending
+            if pod.wanted.pods and pod.waits is None and holder not in self.terminating
         )
 
-    def lacks_devices(self, node: str) -> bool:
+    def are_devices_overcommitted(self, node: str) -> bool:
         """Return whether a node's devices are overcommitted, even without the terminating and nominated pods."""
-        return node in self.short and self._lacks(node, _devices, self.ending | self.waiting)
+        return node in self.overcommitted_nodes and self._is_overcommitted(
+            node, _device_counts, self.terminating | self.nominated
+        )
 
-    def ends_on(self, node: str) -> bool:
+    def has_terminating_pods_on(self, node: str) -> bool:
         """Return whether a pod or other resource user outside Muster's gangs is terminating on the node."""
-        return not self.ending.isdisjoint(self._by_node.get(node, ()))
+        return not self.terminating.isdisjoint(self._by_node.get(node, ()))
 
-    def is_overfull(self, node: str) -> bool:
+    def are_non_device_resources_overcommitted(self, node: str) -> bool:
         """Return whether non-gang pods overcommit the node's non-device resources, even without the terminating pods."""
-        return self._lacks(node, _amounts, self.ending)
+        return self._is_overcommitted(node, _non_device_resources, self.terminating)
 
-    def _lacks(self, node: str, amounts: Callable[[snapshots.Grant], Counter[str]], gone: Collection[str]) -> bool:
+    def _is_overcommitted(
+        self, node: str, amounts: Callable[[snapshots.Grant], Counter[str]], ignored_holders: Collection[str]
+    ) -> bool:
         """Return whether a node's non-gang pods, except `ignored_holders`, need more than the node can give them.
 
         `amounts` selects the resources of a grant that are compared.
         """
         lacking = Counter[str]()
-        for holder in self._by_node.get(node, ()) if node in self.short else ():
+        for holder in self._by_node.get(node, ()) if node in self.overcommitted_nodes else ():
             pod = self._by_holder[holder]
-            lacking.update(() if holder in gone else amounts(pod.wanted))
+            lacking.update(() if holder in ignored_holders else amounts(pod.wanted))
             lacking.subtract(amounts(pod.taken) if pod.taken else ())
         return bool(+lacking)
 
-    def crowding(
-        self, snapshot: snapshots.Snapshot, gang: gangs.Gang, grant: snapshots.Grant, counts: Callable[[str], bool]
+    def pods_crowding_out_grant(
+        self,
+        snapshot: snapshots.Snapshot,
+        gang: gangs.Gang,
+        grant: snapshots.Grant,
+        should_count: Callable[[str], bool],
     ) -> frozenset[str]:
         """Return the non-gang pods that have taken the CPU, memory or other capacity allocated to a gang's pod on its node.
 
@@ -306,130 +341,137 @@ class ForeignPods:
         ignored. The result is empty if the grant fits.
         """
         node = snapshot.topology.nodes[grant.node].name
-        if node not in self.short:
+        if node not in self.overcommitted_nodes:
             return frozenset()
         there = {holder: self._by_holder[holder] for holder in self._by_node.get(node, ())}
-        gone = self.ending | self.yielding((), gang.kube_preempts_below)
-        gone |= self.preemptible((node,), gang.kube_preempts_below) if gang.preempts else set()
-        staying = {holder: pod for holder, pod in there.items() if holder not in gone and counts(holder)}
+        ignored_holders = self.terminating | self.ignorable_taints_and_nominated_pods((), gang.kube_preempts_below)
+        ignored_holders |= self.preemptible_pods_on((node,), gang.kube_preempts_below) if gang.preempts else set()
+        staying = {
+            holder: pod for holder, pod in there.items() if holder not in ignored_holders and should_count(holder)
+        }
         free = {name: snapshot.resource_free(name) for name, _ in grant.resources}
         free |= {"cpu": snapshot.cpu_free, "memory": snapshot.memory_free, "pods": snapshot.pods_free}
         left = Counter({name: max(0, int(amounts[grant.node])) for name, amounts in free.items()})
         for holder, pod in there.items():
-            if pod.taken and (holder in gone or holder in staying):
-                left.update(_amounts(pod.taken))
+            if pod.taken and (holder in ignored_holders or holder in staying):
+                left.update(_non_device_resources(pod.taken))
         for pod in staying.values():
-            left.subtract(_amounts(pod.wanted))
-        return frozenset(staying if any(left[name] < 0 for name in +_amounts(grant)) else ())
+            left.subtract(_non_device_resources(pod.wanted))
+        return frozenset(staying if any(left[name] < 0 for name in +_non_device_resources(grant)) else ())
 
-    def without(
-        self, snapshot: snapshots.Snapshot, gone: Collection[str], given_back: Sequence[snapshots.Grant] = ()
+    def snapshot_without_holders(
+        self,
+        snapshot: snapshots.Snapshot,
+        removed_holders: Collection[str],
+        freed_grants: Sequence[snapshots.Grant] = (),
     ) -> snapshots.Snapshot:
         """Return the snapshot as it would be with the resources of `removed_holders` and the `freed_grants` released.
 
         A holder is a pod, claim or device taint that uses node resources outside Muster's gangs. The input is not
         modified. On overcommitted nodes, the remaining holders get the freed resources first.
         """
-        grants = [*given_back, *self._all_taken(sorted(gone))]
+        grants = [*freed_grants, *self._iterate_charged_grants(sorted(removed_holders))]
         if not grants:
             return snapshot
         free = snapshot.copy()
         bulk.release_all(free, grants)
-        nodes = {snapshot.topology.nodes[grant.node].name for grant in grants} if self.short else set()
-        for node in sorted(self.short & nodes):
-            staying = [holder for holder in self._in_turn(node) if holder not in gone]
-            bulk.release_all(free, list(self._all_taken(staying)))
+        nodes = {snapshot.topology.nodes[grant.node].name for grant in grants} if self.overcommitted_nodes else set()
+        for node in sorted(self.overcommitted_nodes & nodes):
+            staying = [holder for holder in self._holders_in_charging_order(node) if holder not in removed_holders]
+            bulk.release_all(free, list(self._iterate_charged_grants(staying)))
             for holder in staying:
                 wanted = replace(self._by_holder[holder].wanted, node=free.topology.row[node])
-                _take(free, plugin_gpus.on_free(free, wanted))
+                _allocate_free_part(free, plugin_gpus.on_free(free, wanted))
         return free
 
-    def drop(self, snapshot: snapshots.Snapshot, holder: str) -> bool:
+    def remove_holder(self, snapshot: snapshots.Snapshot, holder: str) -> bool:
         """Remove a non-gang pod, claim or device taint and free its resources in the snapshot; return whether it had any."""
-        taken, pod = self.taken(holder), self._by_holder.pop(holder, None)
+        taken, pod = self.grant_charged_to(holder), self._by_holder.pop(holder, None)
         self._on_gpus.discard(holder)
-        self.rank_on_plugin(holder, None)
-        self.ending.discard(holder)
-        self.waiting.discard(holder)
+        self.set_device_plugin_pod_priority(holder, None)
+        self.terminating.discard(holder)
+        self.nominated.discard(holder)
         self.profiles.pop(holder, None)
         self.members.pop(holder, None)
         self._tainted.discard(holder)
         if pod is None:
             return False
-        self._count(pod.yields, -1)
+        self._adjust_priority_count(pod.yields, -1)
         if taken is not None:
             snapshot.release(taken)
         del self._by_node[pod.node][holder]
         if not self._by_node[pod.node]:
             del self._by_node[pod.node]
-        self.settle(snapshot, pod.node)
+        self.recount_usage_if_overcommitted(snapshot, pod.node)
         return taken is not None
 
-    def taken_by(self, holders: Iterable[str]) -> tuple[snapshots.Grant, ...]:
+    def grants_charged_to(self, holders: Iterable[str]) -> tuple[snapshots.Grant, ...]:
         """Return the resources that currently count as used by each of these non-gang pods, claims or device taints."""
-        return tuple(filter(None, map(self.taken, holders)))
+        return tuple(filter(None, map(self.grant_charged_to, holders)))
 
-    def taken(self, holder: str) -> snapshots.Grant | None:
+    def grant_charged_to(self, holder: str) -> snapshots.Grant | None:
         """Return the resources that currently count as used by a non-gang pod, claim or device taint, or None."""
         pod = self._by_holder.get(holder)
         if pod is None or pod.taken is None:
             return None
         if (row := self._rows.get(pod.node, pod.taken.node)) != pod.taken.node:
-            pod = self._by_holder[holder] = pod.having(pod.taken.on(row), pod.yields)
+            pod = self._by_holder[holder] = pod.with_charge_and_priority(pod.taken.on(row), pod.yields)
         return pod.taken
 
-    def gpus_on(self, node: str, in_use: bool = False) -> int:
+    def occupied_gpu_mask(self, node: str, in_use: bool = False) -> int:
         """Return the bitmask of a node's GPUs that are used outside Muster's gangs or, unless `in_use`, are tainted."""
         holders = (each for each in self._by_node.get(node, ()) if not (in_use and each in self._tainted))
-        return functools.reduce(operator.or_, (grant.mask for grant in self._all_taken(holders)), 0)
+        return functools.reduce(operator.or_, (grant.mask for grant in self._iterate_charged_grants(holders)), 0)
 
-    def running_on_gpus(self) -> set[str]:
+    def running_gpu_users(self) -> set[str]:
         """Return the pods and claims that use GPUs, and are neither terminating nor merely nominated."""
-        return {each for each in self._on_gpus - self.ending - self.waiting if not each.startswith(f"{STUCK}/")}
+        return {each for each in self._on_gpus - self.terminating - self.nominated if not each.startswith(f"{STUCK}/")}
 
-    def with_gpus(self, node: str) -> list[tuple[str, ForeignPod]]:
+    def gpu_holders_on(self, node: str) -> list[tuple[str, ForeignPod]]:
         """Return the non-gang pods, claims and device taints that use or block GPUs of a node, with their names."""
         return [(name, pod) for name in self._by_node.get(node, ()) if (pod := self._by_holder[name]).wanted.mask]
 
-    def _all_taken(self, holders: Iterable[str]) -> Iterator[snapshots.Grant]:
+    def _iterate_charged_grants(self, holders: Iterable[str]) -> Iterator[snapshots.Grant]:
         """Yield the resources that count as used by each of these non-gang pods, claims or device taints."""
-        return filter(None, map(self.taken, holders))
+        return filter(None, map(self.grant_charged_to, holders))
 
-    def settle(self, snapshot: snapshots.Snapshot, node: str) -> None:
+    def recount_usage_if_overcommitted(self, snapshot: snapshots.Snapshot, node: str) -> None:
         """Recount the usage of non-gang pods, claims and device taints on an overcommitted node, after resources were freed."""
-        if node in self.short:
-            self.leave(snapshot, node)
-            self.enter(snapshot, node)
+        if node in self.overcommitted_nodes:
+            self.release_usage_on_node(snapshot, node)
+            self.charge_usage_on_node(snapshot, node)
 
-    def leave(self, snapshot: snapshots.Snapshot, node: str) -> None:
+    def release_usage_on_node(self, snapshot: snapshots.Snapshot, node: str) -> None:
         """Temporarily free the resources of a node's non-gang pods, claims and device taints.
 
         `charge_usage_on_node` subtracts them again.
         """
         for holder in self._by_node.get(node, ()):
-            if (taken := self.taken(holder)) is not None:
+            if (taken := self.grant_charged_to(holder)) is not None:
                 snapshot.release(taken)
                 self._by_holder[holder] = replace(self._by_holder[holder], taken=None)
 
-    def enter(self, snapshot: snapshots.Snapshot, node: str) -> None:
+    def charge_usage_on_node(self, snapshot: snapshots.Snapshot, node: str) -> None:
         """Subtract the resources of a node's non-gang pods, claims and device taints from its free capacity, down to zero."""
-        self.short.discard(node)
-        for holder in self._in_turn(node):
-            self._take(snapshot, holder)
+        self.overcommitted_nodes.discard(node)
+        for holder in self._holders_in_charging_order(node):
+            self._charge_holder(snapshot, holder)
 
-    def move(self, snapshot: snapshots.Snapshot, nodes: Collection[str] | None = None) -> None:
+    def charge_usage_after_topology_change(
+        self, snapshot: snapshots.Snapshot, nodes: Collection[str] | None = None
+    ) -> None:
         """After a topology change, count the usage of non-gang pods, claims and device taints in the new snapshot.
 
         `nodes` (by default all) must have no such usage counted yet, and must include all overcommitted nodes.
         """
-        short, self.short, self._rows = self.short, set(), snapshot.topology.row
+        short, self.overcommitted_nodes, self._rows = self.overcommitted_nodes, set(), snapshot.topology.row
         for node in self._by_node if nodes is None else sorted(self._by_node.keys() & nodes):
-            holders = self._in_turn(node)
-            for holder in holders if node in short else self._take_together(snapshot, node, holders):
+            holders = self._holders_in_charging_order(node)
+            for holder in holders if node in short else self._charge_deviceless_pods_as_sum(snapshot, node, holders):
                 self._by_holder[holder] = replace(self._by_holder[holder], taken=None)
-                self._take(snapshot, holder)
+                self._charge_holder(snapshot, holder)
 
-    def _take_together(self, snapshot: snapshots.Snapshot, node: str, holders: list[str]) -> list[str]:
+    def _charge_deviceless_pods_as_sum(self, snapshot: snapshots.Snapshot, node: str, holders: list[str]) -> list[str]:
         """Charge a node's non-gang pods without devices as one sum, if order does not matter; return the uncharged names.
 
         Most pods have no devices. Charging them one by one would take many seconds whenever a node is added or removed.
@@ -441,40 +483,40 @@ class ForeignPods:
                 return holders
             if not (had.mask or had.nic_mask or had.accelerators):
                 plain.append(had)
-            elif +_amounts(had):
+            elif +_non_device_resources(had):
                 return holders
             else:
                 others.append(holder)
-        whole = _sum(self._rows[node], plain)
-        if not plain or _possible(snapshot, whole) != whole:
+        whole = _sum_grants_without_devices(self._rows[node], plain)
+        if not plain or _free_part_of_grant(snapshot, whole) != whole:
             return holders
         snapshot.hold(whole)
         return others
 
-    def grants(self) -> Iterator[snapshots.Grant]:
+    def all_charged_grants(self) -> Iterator[snapshots.Grant]:
         """Yield the resources that count as used by each pod, claim or device taint outside Muster's gangs."""
-        return self._all_taken(self._by_holder)
+        return self._iterate_charged_grants(self._by_holder)
 
-    def awaited_by(self, gang: gangs.Gang, but: Collection[str] = ()) -> list[snapshots.Grant]:
+    def grants_awaited_by(self, gang: gangs.Gang, ignored_holders: Collection[str] = ()) -> list[snapshots.Grant]:
         """Return the resources that a starving gang waits for, although nobody knows when they become free.
 
         These are the resources of terminating pods. A gang that keeps its order also waits for running pods with GPUs.
         """
-        holders = self.ending | self.running_on_gpus() if gang.keeps_order else self.ending
-        return list(self._all_taken(sorted(holders.difference(but))))
+        holders = self.terminating | self.running_gpu_users() if gang.keeps_order else self.terminating
+        return list(self._iterate_charged_grants(sorted(holders.difference(ignored_holders))))
 
-    def _in_turn(self, node: str) -> list[str]:
+    def _holders_in_charging_order(self, node: str) -> list[str]:
         """Return a node's holders in charging order: running ones by arrival, then nominated ones by descending priority.
 
         A holder is a pod, claim or device taint that uses node resources outside Muster's gangs.
         """
         holders = list(self._by_node.get(node, ()))
-        if not self.waiting.isdisjoint(holders):
+        if not self.nominated.isdisjoint(holders):
             waits = {holder: self._by_holder[holder].waits for holder in holders}
             holders.sort(key=lambda holder: -math.inf if waits[holder] is None else -(waits[holder] or 0))
         return holders
 
-    def _take(self, snapshot: snapshots.Snapshot, holder: str) -> None:
+    def _charge_holder(self, snapshot: snapshots.Snapshot, holder: str) -> None:
         """Subtract the resources of one non-gang pod, claim or device taint from the snapshot, as far as they are free.
 
         If some are not, the node is marked as overcommitted.
@@ -483,30 +525,30 @@ class ForeignPods:
         row = snapshot.topology.row.get(pod.node)
         if row is None:
             return
-        wanted = plugin_gpus.on_free(snapshot, _on_row(pod.wanted, row))
-        taken = _take(snapshot, wanted)
-        self._by_holder[holder] = pod.having(taken, pod.yields)
+        wanted = plugin_gpus.on_free(snapshot, _with_node_index(pod.wanted, row))
+        taken = _allocate_free_part(snapshot, wanted)
+        self._by_holder[holder] = pod.with_charge_and_priority(taken, pod.yields)
         if taken is not wanted and taken != wanted:
-            self.short.add(pod.node)
+            self.overcommitted_nodes.add(pod.node)
 
 
-def _on_row(grant: snapshots.Grant, row: int) -> snapshots.Grant:
+def _with_node_index(grant: snapshots.Grant, row: int) -> snapshots.Grant:
     """Return a copy of `grant` with node index `row`. `replace` is too slow to call for every pod in the cluster."""
-    if _is_plain(grant):
+    if _is_cpu_and_memory_only(grant):
         return snapshots.Grant(row, 0, 0, grant.cpu_milli, grant.memory_mib, pods=grant.pods)
     return replace(grant, node=row)
 
 
-def _amounts(grant: snapshots.Grant) -> Counter[str]:
+def _non_device_resources(grant: snapshots.Grant) -> Counter[str]:
     """Return a grant's non-device resources by name: CPU, memory, pod slots and others."""
     return Counter({"cpu": grant.cpu_milli, "memory": grant.memory_mib, "pods": grant.pods, **dict(grant.resources)})
 
 
-def _devices(grant: snapshots.Grant) -> Counter[str]:
+def _device_counts(grant: snapshots.Grant) -> Counter[str]:
     return Counter({"gpus": grant.mask.bit_count(), **dict(grant.accelerators)})
 
 
-def _sum(row: int, grants: Sequence[snapshots.Grant]) -> snapshots.Grant:
+def _sum_grants_without_devices(row: int, grants: Sequence[snapshots.Grant]) -> snapshots.Grant:
     """Sum grants without devices into one grant on node `row`."""
     resources = Counter[str]()
     for name, amount in (each for grant in grants for each in grant.resources):
@@ -520,32 +562,32 @@ def _sum(row: int, grants: Sequence[snapshots.Grant]) -> snapshots.Grant:
     )
 
 
-def _take(snapshot: snapshots.Snapshot, wanted: snapshots.Grant) -> snapshots.Grant:
+def _allocate_free_part(snapshot: snapshots.Snapshot, wanted: snapshots.Grant) -> snapshots.Grant:
     """Allocate the part of `wanted` that is free, even on an unschedulable node, and return that part."""
     row = wanted.node
     up = bool(snapshot.up[row])
     if not up:
         snapshot.set_up(row, True)
-    possible = _possible(snapshot, wanted)
+    possible = _free_part_of_grant(snapshot, wanted)
     snapshot.hold(possible)  # Running gangs may already overcommit the node's CPU.
     if not up:
         snapshot.set_up(row, False)
     return possible
 
 
-def _possible(snapshot: snapshots.Snapshot, wanted: snapshots.Grant) -> snapshots.Grant:
+def _free_part_of_grant(snapshot: snapshots.Snapshot, wanted: snapshots.Grant) -> snapshots.Grant:
     """Return the part of a grant that is free on its node."""
     row = wanted.node
-    if _is_plain(wanted) and (
+    if _is_cpu_and_memory_only(wanted) and (
         0 <= wanted.cpu_milli <= snapshot.cpu_free.item(row)
         and 0 <= wanted.memory_mib <= snapshot.memory_free.item(row)
         and 0 <= wanted.pods <= snapshot.pods_free.item(row)
     ):
         return wanted
-    milli = _share(snapshot, wanted)
-    gpus = tuple(gpu for gpu in wanted.gpus if _free(snapshot, row, gpu, milli)) if milli else ()
-    partitions = _partitions(snapshot, wanted)
-    held = {*gpus, *(gpu for gpu, _ in partitions)}
+    milli = _chargeable_milli_per_gpu(snapshot, wanted)
+    gpus = tuple(gpu for gpu in wanted.gpus if _has_free_gpu_share(snapshot, row, gpu, milli)) if milli else ()
+    partitions = _free_mig_partitions(snapshot, wanted)
+    used_gpus = {*gpus, *(gpu for gpu, _ in partitions)}
     accelerators = (
         (kind, min(count, int(snapshot.accelerators_free[kind][row])))
         for kind, count in wanted.accelerators
@@ -553,7 +595,7 @@ def _possible(snapshot: snapshots.Snapshot, wanted: snapshots.Grant) -> snapshot
     )
     return snapshots.Grant(
         row,
-        mask=sum(1 << gpu for gpu in held),
+        mask=sum(1 << gpu for gpu in used_gpus),
         milli=milli if gpus else 0,
         sharing=wanted.sharing if gpus else "",
         order=gpus if wanted.order and gpus else (),
@@ -571,24 +613,24 @@ def _possible(snapshot: snapshots.Snapshot, wanted: snapshots.Grant) -> snapshot
     )
 
 
-def _is_plain(grant: snapshots.Grant) -> bool:
+def _is_cpu_and_memory_only(grant: snapshots.Grant) -> bool:
     """Return whether a grant is only CPU, memory and a pod slot, as those of most pods are."""
     of_gpus = grant.mask or grant.milli or grant.order or grant.partitions
     return not (of_gpus or grant.nic_mask or grant.accelerators or grant.resources)
 
 
-def _share(snapshot: snapshots.Snapshot, wanted: snapshots.Grant) -> int:
+def _chargeable_milli_per_gpu(snapshot: snapshots.Snapshot, wanted: snapshots.Grant) -> int:
     """Return the thousandths of each GPU to charge for a grant. For a single GPU, this is capped at the free amount."""
     if len(wanted.gpus) != 1 or wanted.partitions or wanted.gpus[0] >= int(snapshot.topology.gpus[wanted.node]):
         return wanted.milli
     return min(wanted.milli, int(snapshot.gpu_free[wanted.node, wanted.gpus[0]]))
 
 
-def _free(snapshot: snapshots.Snapshot, row: int, gpu: int, milli: int) -> bool:
+def _has_free_gpu_share(snapshot: snapshots.Snapshot, row: int, gpu: int, milli: int) -> bool:
     return gpu < int(snapshot.topology.gpus[row]) and int(snapshot.gpu_free[row, gpu]) >= milli
 
 
-def _partitions(snapshot: snapshots.Snapshot, wanted: snapshots.Grant) -> tuple[tuple[int, int], ...]:
+def _free_mig_partitions(snapshot: snapshots.Snapshot, wanted: snapshots.Grant) -> tuple[tuple[int, int], ...]:
     """Return the free MIG slices of the grant's partitions, as (GPU, slice mask) pairs that do not overlap."""
     used: dict[int, int] = {}
     free = []

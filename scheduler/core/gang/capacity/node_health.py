@@ -39,20 +39,20 @@ class NodeHealth:
     def is_down(self, node: str, why: Outage) -> bool:
         return why in self.down.get(node, ())
 
-    def set_down(self, node: str, why: Outage, down: bool) -> None:
+    def set_node_outage(self, node: str, why: Outage, down: bool) -> None:
         """Add or remove one reason for which a node is out of service."""
         before = self.down.pop(node, frozenset())
         if outages := before | {why} if down else before - {why}:
             self.down[node] = outages
 
-    def set_entrance(self, node: str, taints: tuple[node_constraints.Taint, ...]) -> bool:
+    def set_cordon_taints(self, node: str, taints: tuple[node_constraints.Taint, ...]) -> bool:
         """Record which taints a pod must tolerate to use a cordoned node; return whether they have changed."""
         before = self.entrances.pop(node, ())
         if taints:
             self.entrances[node] = taints
         return before != taints
 
-    def tolerated_nodes(self, gang: gangs.Gang) -> list[str]:
+    def cordoned_nodes_tolerated_by(self, gang: gangs.Gang) -> list[str]:
         """Return the cordoned nodes that all the gang's pods may use."""
         return [
             node
@@ -63,28 +63,28 @@ class NodeHealth:
             )
         ]
 
-    def set_failed(self, node: str, gpu: int, failed: bool) -> None:
+    def set_gpu_failed(self, node: str, gpu: int, failed: bool) -> None:
         if failed:
             self.failed_gpus.add((node, gpu))
         else:
             self.failed_gpus.discard((node, gpu))
 
-    def taint(self, node: str, gpu: int) -> None:
+    def taint_gpu(self, node: str, gpu: int) -> None:
         """Record that a GPU is to count as failed as soon as no gang uses it."""
         self.tainted_gpus.add((node, gpu))
 
-    def untaint(self, node: str, gpu: int) -> None:
+    def untaint_gpu(self, node: str, gpu: int) -> None:
         self.tainted_gpus.discard((node, gpu))
 
-    def tainted_in_use(self) -> set[Gpu]:
+    def tainted_gpus_in_use(self) -> set[Gpu]:
         """Return the tainted GPUs that a gang still uses, and that will count as failed once they are freed."""
         return self.tainted_gpus - self.failed_gpus
 
-    def tainted_nodes(self) -> set[str]:
+    def nodes_with_tainted_gpus_in_use(self) -> set[str]:
         """Return the nodes with a tainted GPU that a gang still uses."""
-        return {node for node, _ in self.tainted_in_use()}
+        return {node for node, _ in self.tainted_gpus_in_use()}
 
-    def take_down(self, snapshot: snapshots.Snapshot, nodes: bool = True) -> None:
+    def apply_outages_to_snapshot(self, snapshot: snapshots.Snapshot, nodes: bool = True) -> None:
         """Mark the failed GPUs in `snapshot` and, if `nodes` is true, the cordoned and failed nodes."""
         rows = snapshot.topology.row
         for node, gpu in sorted(self.failed_gpus):
@@ -92,12 +92,14 @@ class NodeHealth:
         for node in sorted(self.down) if nodes else ():
             snapshot.set_up(rows[node], False)
 
-    def carry_over(self, before: topologies.Topology, after: topologies.Topology, changed: Set[str]) -> None:
+    def translate_to_new_topology(
+        self, before: topologies.Topology, after: topologies.Topology, changed: Set[str]
+    ) -> None:
         """Translate the GPU indexes of the `changed` nodes to a new topology, and forget what it no longer has."""
         rows = after.row
         for gpus in (self.failed_gpus, self.tainted_gpus):
             for name in sorted({name for name, _ in gpus if name in changed and name in before.row and name in rows}):
-                place = holdings.positions(before.nodes[before.row[name]], after.nodes[rows[name]])
+                place = holdings.map_old_to_new_gpu_indexes(before.nodes[before.row[name]], after.nodes[rows[name]])
                 own = {gpu for node, gpu in gpus if node == name}
                 gpus -= {(name, gpu) for gpu in own}
                 gpus |= {(name, place.get(gpu, gpu)) for gpu in own}

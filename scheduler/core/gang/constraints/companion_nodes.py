@@ -18,10 +18,10 @@ from scheduler.core.gang.constraints import domain_counts
 from scheduler.core.model import gangs, requests, topology_spread
 from scheduler.core.snapshot import node_masks, snapshots
 
-STEPS = 256
+MAX_SEARCH_STEPS = 256
 """The number of pods that one search may try on a node."""
 
-PER_DOMAIN = 3
+NODES_TRIED_PER_DOMAIN = 3
 """How many nodes are tried among those that no rule distinguishes."""
 
 Pods = tuple[tuple[str, int], ...]
@@ -35,21 +35,25 @@ class Assignment(NamedTuple):
     late: Pods = ()
 
 
-def beside(free: snapshots.Snapshot, companions: gangs.Companions, workers: Pods) -> Assignment | None:
+def assign_nodes_given_workers(
+    free: snapshots.Snapshot, companions: gangs.Companions, workers: Pods
+) -> Assignment | None:
     """Choose a node for each companion (a pod without devices) of a placed gang, or return None if they do not fit.
 
     `workers` has the gang's pods with devices, which are already subtracted from `free`.
     """
-    searches = (_Search(free, companions, late, workers) for late in _late_roles(companions))
-    return next((found for search in searches for found in search.complete(())), None)
+    searches = (
+        _CompanionSearch(free, companions, late, workers) for late in _role_sets_to_bind_after_workers(companions)
+    )
+    return next((found for search in searches for found in search.iterate_complete_assignments(())), None)
 
 
-def alone(free: snapshots.Snapshot, companions: gangs.Companions) -> Iterator[Assignment]:
+def iterate_assignments_without_workers(free: snapshots.Snapshot, companions: gangs.Companions) -> Iterator[Assignment]:
     """Yield possible nodes for the companions (pods without devices) of an unplaced gang, the most promising first."""
     starts = []
-    for late in _late_roles(companions):
-        search = _Search(free, companions, late, ())
-        starts += [search.complete((first,)) for first in search.next_pods(())]
+    for late in _role_sets_to_bind_after_workers(companions):
+        search = _CompanionSearch(free, companions, late, ())
+        starts += [search.iterate_complete_assignments((first,)) for first in search.candidates_for_next_pod(())]
     while starts:  # Take turns, or the last pod would use up the caller's attempts.
         start = starts.pop(0)
         if (found := next(start, None)) is not None:
@@ -57,7 +61,7 @@ def alone(free: snapshots.Snapshot, companions: gangs.Companions) -> Iterator[As
             yield found
 
 
-def _late_roles(companions: gangs.Companions) -> list[frozenset[str]]:
+def _role_sets_to_bind_after_workers(companions: gangs.Companions) -> list[frozenset[str]]:
     """Return the sets of companion roles to try binding after the pods with devices.
 
     The first set has the roles whose affinity requires that. The second adds the roles with a spread constraint.
@@ -75,18 +79,18 @@ def _late_roles(companions: gangs.Companions) -> list[frozenset[str]]:
     return list(dict.fromkeys((with_dependants(set()), with_dependants(spread))))
 
 
-def amounts(request: requests.PodRequest) -> Counter[str]:
+def requested_resource_amounts(request: requests.PodRequest) -> Counter[str]:
     """Return the CPU, memory, pod slot and extended resources that a pod without devices uses, by resource name."""
     return +Counter({"cpu": request.cpu_milli, "memory": request.memory_mib, "pods": 1, **dict(request.resources)})
 
 
-def available(free: snapshots.Snapshot, resource: str) -> NDArray[np.int64]:
+def free_amount_per_node(free: snapshots.Snapshot, resource: str) -> NDArray[np.int64]:
     """Return a copy of each node's free amount of a resource, named as in `requested_resource_amounts`."""
     usual = {"cpu": free.cpu_free, "memory": free.memory_free, "pods": free.pods_free}
     return np.array(usual[resource] if resource in usual else free.resource_free(resource), dtype=np.int64)
 
 
-def values(
+def count_pods_by_label_value(
     free: snapshots.Snapshot, label: str, pods: Iterable[tuple[str, int]], roles: Collection[str]
 ) -> Counter[str]:
     """Count the pods of `roles` by their node's value of `label`."""
@@ -95,36 +99,44 @@ def values(
     return Counter(value for value in found if value is not None)
 
 
-def having(free: snapshots.Snapshot, label: str, some: Collection[str]) -> node_masks.Mask:
+def mask_nodes_with_label_values(
+    free: snapshots.Snapshot, label: str, label_values: Collection[str]
+) -> node_masks.Mask:
     """Return a mask of the nodes with one of these values of `label`."""
     column = node_masks.compared(free.topology, label)
-    return np.array([value in some for value in column.values], dtype=np.bool_)[column.code]
+    return np.array([value in label_values for value in column.values], dtype=np.bool_)[column.code]
 
 
-def counter(free: snapshots.Snapshot, tie: gangs.Tie, pods: Pods) -> topology_spread.SpreadCounter[str]:
+def build_spread_counter(free: snapshots.Snapshot, tie: gangs.Tie, pods: Pods) -> topology_spread.SpreadCounter[str]:
     """Return the counts of a spread constraint once `pods` are bound."""
     rule = tie.spread
     assert rule is not None
-    eligible = domain_counts.eligible_nodes(free.topology, rule, rule.counted[0])
-    counted = values(free, tie.label, ((role, node) for role, node in pods if eligible[node]), tie.others)
+    eligible = domain_counts.mask_nodes_counted_for_spread(free.topology, rule, rule.counted[0])
+    counted = count_pods_by_label_value(
+        free, tie.label, ((role, node) for role, node in pods if eligible[node]), tie.others
+    )
     return topology_spread.SpreadCounter(dict(rule.there), rule.skew, rule.wanted).plus(counted)
 
 
-def allowed(free: snapshots.Snapshot, tie: gangs.Tie, bound: Pods, may_begin: bool = False) -> node_masks.Mask:
+def mask_nodes_allowed_by_rule(
+    free: snapshots.Snapshot, tie: gangs.Tie, bound: Pods, may_begin: bool = False
+) -> node_masks.Mask:
     """Return a mask of the nodes that an affinity, anti-affinity or spread rule allows for the next pod of its role.
 
     `bound` has the pods that already have nodes. With `may_begin`, affinity allows any node while no matching pod is
     bound.
     """
     if tie.kind == "even":
-        return ~having(free, tie.label, set(counter(free, tie, bound).full(tie.role in tie.others)))
-    there = having(free, tie.label, values(free, tie.label, bound, tie.others))
+        return ~mask_nodes_with_label_values(
+            free, tie.label, set(build_spread_counter(free, tie, bound).full(tie.role in tie.others))
+        )
+    there = mask_nodes_with_label_values(free, tie.label, count_pods_by_label_value(free, tie.label, bound, tie.others))
     is_first = (may_begin or tie.role in tie.others) and not any(role in tie.others for role, _ in bound)
     return ~there if tie.kind == "apart" else there | is_first
 
 
 @dataclass(slots=True, eq=False)
-class _Search:
+class _CompanionSearch:
     """A depth-first search that assigns a node to one companion (a pod without devices) at a time.
 
     `workers` has the gang's pods with devices. It is empty if their nodes have not been chosen yet.
@@ -134,94 +146,96 @@ class _Search:
     companions: gangs.Companions
     late: frozenset[str]
     workers: Pods
-    steps: int = STEPS
+    steps: int = MAX_SEARCH_STEPS
     _needs: dict[str, Counter[str]] = field(init=False)
 
     def __post_init__(self) -> None:
-        self._needs = {role.name: amounts(role.request) for role in self.companions.roles}
+        self._needs = {role.name: requested_resource_amounts(role.request) for role in self.companions.roles}
 
-    def complete(self, placed: Pods) -> Iterator[Assignment]:
+    def iterate_complete_assignments(self, placed: Pods) -> Iterator[Assignment]:
         """Yield each assignment of all companions that extends the pods in `placed`, until the step limit is used up."""
         early = sum(role.count for role in self.companions.roles if role.name not in self.late)
-        if len(placed) == early and not self._admit_workers(placed):
+        if len(placed) == early and not self._can_bind_workers_after(placed):
             return
         if len(placed) == self.companions.size:
             yield Assignment(placed[:early], placed[early:])
             return
-        for pod in self.next_pods(placed):
+        for pod in self.candidates_for_next_pod(placed):
             if self.steps <= 0:
                 return
             self.steps -= 1
-            yield from self.complete((*placed, pod))
+            yield from self.iterate_complete_assignments((*placed, pod))
 
-    def next_pods(self, placed: Pods) -> Iterator[tuple[str, int]]:
+    def candidates_for_next_pod(self, placed: Pods) -> Iterator[tuple[str, int]]:
         """Yield (role, node) pairs to try next. Of the roles that can be bound now, use the one with the fewest nodes."""
         done = Counter(role for role, _ in placed)
         left = [role for role in self.companions.roles if done[role.name] < role.count]
         left = [role for role in left if role.name not in self.late] or left
-        usable = [(role.name, mask) for role in left if (mask := self._usable(role, placed)).any()]
+        usable = [(role.name, mask) for role in left if (mask := self._mask_usable_nodes(role, placed)).any()]
         if usable:
             role, mask = min(usable, key=lambda each: int(each[1].sum()))
-            yield from ((role, node) for node in self._in_order(role, mask, placed))
+            yield from ((role, node) for node in self._candidate_nodes_best_first(role, mask, placed))
 
-    def _usable(self, role: gangs.Role, placed: Pods) -> node_masks.Mask:
+    def _mask_usable_nodes(self, role: gangs.Role, placed: Pods) -> node_masks.Mask:
         """Return a mask of the nodes that have capacity for one more pod of a role, and that its rules allow."""
         mask = node_masks.admitted(self.free.topology, role.request.nodes).both & self.free.up
         for resource, amount in self._needs[role.name].items():
-            left = available(self.free, resource)
+            left = free_amount_per_node(self.free, resource)
             for other, node in placed:
                 left[node] -= self._needs[other][resource]
             mask &= left >= amount
         for tie in (tie for tie in self.companions.ties if tie.role == role.name):
             if tie.kind == "apart" or (role.name in self.late and self.workers):
-                mask &= allowed(self.free, tie, (*placed, *self.workers))
+                mask &= mask_nodes_allowed_by_rule(self.free, tie, (*placed, *self.workers))
             elif role.name not in self.late:
-                mask &= allowed(self.free, tie, placed)
+                mask &= mask_nodes_allowed_by_rule(self.free, tie, placed)
         return mask
 
-    def _admit_workers(self, early: Pods) -> bool:
+    def _can_bind_workers_after(self, early: Pods) -> bool:
         """Return whether the rules of the pods with devices hold, given the companions that are bound before them."""
         for tie in self.companions.ties:
             if not (nodes := [node for role, node in self.workers if role == tie.role]):
                 continue
             if tie.kind == "even":
-                own = values(self.free, tie.label, self.workers, (tie.role,))
-                if counter(self.free, tie, (*early, *self.workers)).over_limit(own):
+                own = count_pods_by_label_value(self.free, tie.label, self.workers, (tie.role,))
+                if build_spread_counter(self.free, tie, (*early, *self.workers)).over_limit(own):
                     return False
-            elif not allowed(self.free, tie, early, may_begin=not self._needs.keys() >= {*tie.others})[nodes].all():
+            elif not mask_nodes_allowed_by_rule(
+                self.free, tie, early, may_begin=not self._needs.keys() >= {*tie.others}
+            )[nodes].all():
                 return False
         return True
 
-    def _in_order(self, role: str, mask: node_masks.Mask, placed: Pods) -> list[int]:
+    def _candidate_nodes_best_first(self, role: str, mask: node_masks.Mask, placed: Pods) -> list[int]:
         """Return the nodes in `mask` to try for a role: the best one of every domain, then the second best, and so on."""
         free, gpus = self.free, self.free.gpu_free.sum(axis=1)
         ties = [tie for tie in self.companions.ties if role == tie.role or role in tie.others]
-        costs = (self._cost(tie, placed, gpus) for tie in ties)
+        costs = (self._node_costs_for_rule(tie, placed, gpus) for tie in ties)
         rows = np.lexsort((-free.cpu_free, gpus, free.topology.gpus > 0, *costs))
         codes = [node_masks.compared(free.topology, label).code for label in sorted({tie.label for tie in ties})]
         by_domain: dict[tuple[int, ...], list[int]] = {}
-        for row in rows[mask[rows]][: None if ties else PER_DOMAIN].tolist():
+        for row in rows[mask[rows]][: None if ties else NODES_TRIED_PER_DOMAIN].tolist():
             by_domain.setdefault(tuple(code[row] for code in codes), []).append(row)
-            if len(by_domain) >= STEPS:
+            if len(by_domain) >= MAX_SEARCH_STEPS:
                 break
-        turns = itertools.zip_longest(*(some[:PER_DOMAIN] for some in by_domain.values()))
+        turns = itertools.zip_longest(*(some[:NODES_TRIED_PER_DOMAIN] for some in by_domain.values()))
         return [row for turn in turns for row in turn if row is not None]
 
-    def _cost(self, tie: gangs.Tie, placed: Pods, gpus: NDArray[np.int64]) -> NDArray[np.float64]:
+    def _node_costs_for_rule(self, tie: gangs.Tie, placed: Pods, gpus: NDArray[np.int64]) -> NDArray[np.float64]:
         """Rank the nodes by how likely the pods with devices satisfy a rule if a companion goes there. Lower is better."""
         column = node_masks.compared(self.free.topology, tie.label)
         if not self.workers:
             in_domain = np.bincount(column.code, gpus).astype(np.float64)[column.code]
             return -in_domain if tie.kind == "near" else in_domain
         if tie.kind == "even":
-            counts = counter(self.free, tie, (*placed, *self.workers)).pods
+            counts = build_spread_counter(self.free, tie, (*placed, *self.workers)).pods
             return np.array([counts.get(value or "", 0) for value in column.values], dtype=np.float64)[column.code]
-        wanted = values(self.free, tie.label, self.workers, (tie.role, *tie.others)).keys()
-        wanted_still = wanted - values(self.free, tie.label, placed, tie.others).keys()
-        return -having(self.free, tie.label, wanted_still).astype(np.float64)
+        wanted = count_pods_by_label_value(self.free, tie.label, self.workers, (tie.role, *tie.others)).keys()
+        wanted_still = wanted - count_pods_by_label_value(self.free, tie.label, placed, tie.others).keys()
+        return -mask_nodes_with_label_values(self.free, tie.label, wanted_still).astype(np.float64)
 
 
-def grants(companions: gangs.Companions, pods: Sequence[tuple[str, int]]) -> list[snapshots.Grant]:
+def build_companion_grants(companions: gangs.Companions, pods: Sequence[tuple[str, int]]) -> list[snapshots.Grant]:
     """Return the capacity that companions take on their nodes."""
     by_name = {role.name: role.request for role in companions.roles}
     asked = ((by_name[role], node) for role, node in pods)

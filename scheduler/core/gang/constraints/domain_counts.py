@@ -15,46 +15,48 @@ LevelCounter = topology_spread.SpreadCounter[int]
 """A spread counter whose domains are vertex indexes of the topology tree, in ascending order."""
 
 
-def counter(
-    gang: gangs.Gang, rule: gangs.Balance, held: Iterable[holdings.Holding], fleet: topologies.Topology
+def count_matching_pods_by_domain(
+    gang: gangs.Gang, rule: gangs.Balance, placed_gangs: Iterable[holdings.PlacedGang], fleet: topologies.Topology
 ) -> LevelCounter:
     """Count the existing pods that match `rule` in each eligible domain, except for the gang's own pods."""
     above = fleet.tree.ancestor[fleet.tree.levels.index(rule.level)]
     first = next((role for role in gang.roles if rule.is_for(role.name)), gang.roles[0])
     [wanted] = rule.counted or (replace(first.request.nodes, closed=()),)
-    eligible, pods = eligible_nodes(fleet, rule, wanted), Counter[int]()
+    eligible, pods = mask_nodes_counted_for_spread(fleet, rule, wanted), Counter[int]()
     for name, count in rule.there:
         pods[trees.vertices(fleet.tree).get(name, -1)] += count
-    for holding in held:
-        if holding.gang.name != gang.name and (its := _shared(holding.gang, rule)):
+    for placed in placed_gangs:
+        if placed.gang.name != gang.name and (its := _find_same_spread_rule(placed.gang, rule)):
             # Topology spread ignores pods on ineligible nodes of a domain, but anti-affinity counts them.
-            nodes = matching_nodes(its, holding.gang, holding.placement)
+            nodes = nodes_of_matching_pods(its, placed.gang, placed.placement)
             pods.update(int(above[node]) for node in nodes if eligible[node] or not rule.skew)
-    return empty(fleet.tree, rule, eligible).plus(pods)
+    return build_empty_spread_counter(fleet.tree, rule, eligible).plus(pods)
 
 
-def empty(tree: trees.CompiledTree, rule: gangs.Balance, eligible: node_masks.Mask) -> LevelCounter:
+def build_empty_spread_counter(
+    tree: trees.CompiledTree, rule: gangs.Balance, eligible: node_masks.Mask
+) -> LevelCounter:
     """Return a spread counter with zero pods in each domain that has an eligible node."""
     vertices = np.unique(tree.ancestor[tree.levels.index(rule.level)][eligible])
     pods = dict.fromkeys(vertices[vertices >= 0].tolist(), 0)
     return topology_spread.SpreadCounter(pods, rule.skew, rule.wanted, rule.most)
 
 
-def hard_rules(gang: gangs.Gang) -> list[gangs.Balance]:
+def required_spread_rules(gang: gangs.Gang) -> list[gangs.Balance]:
     """Return the gang's required topology spread and anti-affinity constraints."""
     return [rule for rule in gang.balances if (rule.skew or rule.most) and not rule.soft]
 
 
-def counters(
-    gang: gangs.Gang, held: Sequence[holdings.Holding], fleet: topologies.Topology
+def iterate_required_rules_with_counts(
+    gang: gangs.Gang, placed_gangs: Sequence[holdings.PlacedGang], fleet: topologies.Topology
 ) -> Iterator[tuple[gangs.Balance, int, LevelCounter]]:
     """Yield each hard constraint with its level index and its pod counts by domain, skipping levels the cluster lacks."""
-    for rule in hard_rules(gang):
+    for rule in required_spread_rules(gang):
         if (level := fleet.tree.level_index(rule.level)) is not None:
-            yield rule, level, counter(gang, rule, held, fleet)
+            yield rule, level, count_matching_pods_by_domain(gang, rule, placed_gangs, fleet)
 
 
-def matching_nodes(rule: gangs.Balance, gang: gangs.Gang, answer: placements.Placement) -> list[int]:
+def nodes_of_matching_pods(rule: gangs.Balance, gang: gangs.Gang, answer: placements.Placement) -> list[int]:
     """Return the node index of each pod in the placement whose role `rule` applies to."""
     if not rule.for_roles:
         return [grant.node for grant in answer.grants]
@@ -62,7 +64,7 @@ def matching_nodes(rule: gangs.Balance, gang: gangs.Gang, answer: placements.Pla
     return [grant.node for (_, role, _), grant in placed if rule.is_for(role.name)]
 
 
-def eligible_nodes(
+def mask_nodes_counted_for_spread(
     fleet: topologies.Topology, rule: gangs.Balance, wanted: node_constraints.NodeConstraints
 ) -> node_masks.Mask:
     """Return a mask of the nodes that count for a spread constraint, by node selector and ``nodeTaintsPolicy``."""
@@ -70,6 +72,6 @@ def eligible_nodes(
     return nodes.selected if rule.tainted else nodes.both
 
 
-def _shared(gang: gangs.Gang, rule: gangs.Balance) -> gangs.Balance | None:
+def _find_same_spread_rule(gang: gangs.Gang, rule: gangs.Balance) -> gangs.Balance | None:
     """Return the gang's own spread or anti-affinity rule with the same level and group as `rule`, or None."""
     return next((other for other in gang.balances if (other.level, other.group) == (rule.level, rule.group)), None)

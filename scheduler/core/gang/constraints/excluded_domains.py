@@ -9,44 +9,52 @@ from scheduler.core.model import gangs
 from scheduler.core.snapshot import node_masks, topologies
 
 
-def occupied(gang: gangs.Gang, held: Iterable[holdings.Holding], fleet: topologies.Topology) -> Iterator[str]:
+def domains_with_anti_affine_gangs(
+    gang: gangs.Gang, placed_gangs: Iterable[holdings.PlacedGang], fleet: topologies.Topology
+) -> Iterator[str]:
     """Yield the names of the domains occupied by other gangs of the same anti-affinity group (`Gang.apart`)."""
     if gang.apart is None:
         return
-    for holding in held:
-        other = holding.gang
+    for placed in placed_gangs:
+        other = placed.gang
         if other.apart is None or other.apart.group != gang.apart.group or other.name == gang.name:
             continue
         for level in {gang.apart.level, other.apart.level}:
-            yield from node_masks.around(fleet, level, holding.placement.nodes)
+            yield from node_masks.around(fleet, level, placed.placement.nodes)
 
 
-def overfull(
-    gang: gangs.Gang, held: Iterable[holdings.Holding], fleet: topologies.Topology, soft: bool = False
+def domains_at_spread_limit(
+    gang: gangs.Gang, placed_gangs: Iterable[holdings.PlacedGang], fleet: topologies.Topology, soft: bool = False
 ) -> Iterator[str]:
     """Yield the names of the domains that are full under the gang's hard spread constraints, or its soft ones if `soft`.
 
     A domain is full if it could not take even the gang's last pod, after the others have filled the emptiest domains.
     """
-    return (fleet.tree.names[vertex] for vertex, _ in excess(gang, held, fleet, soft))
+    return (fleet.tree.names[vertex] for vertex, _ in spread_excess_by_domain(gang, placed_gangs, fleet, soft))
 
 
-def exclude_by_role(gang: gangs.Gang, held: Iterable[holdings.Holding], fleet: topologies.Topology) -> gangs.Gang:
+def exclude_roles_from_full_domains(
+    gang: gangs.Gang, placed_gangs: Iterable[holdings.PlacedGang], fleet: topologies.Topology
+) -> gangs.Gang:
     """Apply the spread constraints that cover only some roles: return `gang` with those roles excluded from full domains."""
     for rule in (rule for rule in gang.balances if rule.for_roles and not rule.soft):
         if roles := tuple(gangs.Role(r.name, r.count, r.request) for r in gang.roles if rule.is_for(r.name)):
-            full = set(overfull(gangs.Gang(gang.name, roles, balances=(replace(rule, for_roles=()),)), held, fleet))
+            full = set(
+                domains_at_spread_limit(
+                    gangs.Gang(gang.name, roles, balances=(replace(rule, for_roles=()),)), placed_gangs, fleet
+                )
+            )
             for role in roles:
                 gang = gangs.closed_to(gang, full, role.name)
     return gang
 
 
-def excess(
-    gang: gangs.Gang, held: Iterable[holdings.Holding], fleet: topologies.Topology, soft: bool
+def spread_excess_by_domain(
+    gang: gangs.Gang, placed_gangs: Iterable[holdings.PlacedGang], fleet: topologies.Topology, soft: bool
 ) -> Iterator[tuple[int, int]]:
     """Yield each domain that is full under a spread constraint, and by how much one more pod would exceed the limit."""
     for rule in gang.balances:
         if rule.soft is soft and not rule.for_roles and fleet.tree.level_index(rule.level) is not None:
-            counter = domain_counts.counter(gang, rule, held, fleet)
+            counter = domain_counts.count_matching_pods_by_domain(gang, rule, placed_gangs, fleet)
             limit = counter.filled(gang.size - 1).limit
             yield from ((vertex, pods + 1 - limit) for vertex, pods in counter.pods.items() if pods >= limit)

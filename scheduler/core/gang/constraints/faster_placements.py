@@ -18,21 +18,21 @@ from scheduler.core.placement.feasibility import node_capacity
 from scheduler.core.placement.packing import role_choice
 from scheduler.core.snapshot import shapes, snapshots, subsets
 
-Nodes = Mapping[int, int]
+NodeByRank = Mapping[int, int]
 """The node of each missing pod, by its rank."""
 
-DEALS = 4
+MAX_DISTRIBUTIONS = 4
 """How many alternative distributions of the missing pods are evaluated. Each takes a pass over the whole gang."""
 
-MISSING = 32
+MAX_MISSING_PODS = 32
 """The maximum number of missing pods for which faster placements are tried.
 
 More pods fill whole nodes, which the normal search does well. Pinning 500 pods would take a second.
 """
 
 
-def trials(
-    search: searches.Search, gang: gangs.Gang, kept: replacements.Kept, answer: placements.Placement
+def propose_faster_placements(
+    search: searches.Search, gang: gangs.Gang, kept: replacements.RunningGrants, answer: placements.Placement
 ) -> Iterator[tuple[snapshots.Snapshot, gangs.Gang]]:
     """Yield inputs that place a running gang's missing pods with more predicted bandwidth than `answer`, fastest first.
 
@@ -41,23 +41,30 @@ def trials(
     Nothing is yielded if a role already has assigned domains, or has followers (pods that are created later).
     """
     decided = any(role.places or role.followers for role in gang.roles)
-    if decided or not answer.bandwidth_mb_s or len(answer.grants) - len(kept) > MISSING:
+    if decided or not answer.bandwidth_mb_s or len(answer.grants) - len(kept) > MAX_MISSING_PODS:
         return
     free, present, faster = search.snapshot, _link_bandwidth(search, answer), []
     packed = {rank: grant.node for rank, grant in enumerate(answer.grants) if rank not in kept}
-    turns = range(0 if gang.balances else DEALS)
-    dealt = itertools.takewhile(bool, (_even(search, gang, kept, answer, turn) for turn in turns))
+    turns = range(0 if gang.balances else MAX_DISTRIBUTIONS)
+    dealt = itertools.takewhile(
+        bool, (_distribute_missing_pods_evenly(search, gang, kept, answer, turn) for turn in turns)
+    )
     for nodes in (packed, *(other for other in dealt if other != packed)):
-        masks = _masks(search, gang, kept, answer, nodes)
+        masks = _choose_gpu_masks_by_node(search, gang, kept, answer, nodes)
         grants = [snapshots.Grant(node, mask, snapshots.FULL) for node, mask in masks.items()]
         speed = role_choice.link_bandwidth(free.topology, grants, search.score, search.tiers) if grants else 0
         if speed > present:
             faster.append((speed, nodes, masks))
     for _, nodes, masks in sorted(faster, key=lambda each: -each[0]):
-        yield _only(free, {node: masks[node] for node in nodes.values()}), _bound(free, gang, answer, nodes)
+        yield (
+            _restrict_snapshot_to_gpus(free, {node: masks[node] for node in nodes.values()}),
+            _pin_pods_to_nodes(free, gang, answer, nodes),
+        )
 
 
-def is_faster(search: searches.Search, placement: placements.Placement, other: placements.Placement) -> bool:
+def has_more_link_bandwidth(
+    search: searches.Search, placement: placements.Placement, other: placements.Placement
+) -> bool:
     """Return whether `placement` has more link bandwidth than `other`. First placements are ranked by this too."""
     return _link_bandwidth(search, placement) > _link_bandwidth(search, other)
 
@@ -67,9 +74,9 @@ def _link_bandwidth(search: searches.Search, placement: placements.Placement) ->
     return role_choice.link_bandwidth(fleet, grants, search.score, search.tiers) if grants else 0
 
 
-def _even(
-    search: searches.Search, gang: gangs.Gang, kept: replacements.Kept, answer: placements.Placement, skip: int
-) -> Nodes:
+def _distribute_missing_pods_evenly(
+    search: searches.Search, gang: gangs.Gang, kept: replacements.RunningGrants, answer: placements.Placement, skip: int
+) -> NodeByRank:
     """Assign each missing pod to the node where the gang has the fewest GPUs; return {} if a pod does not fit.
 
     The first pod skips the best `skip` nodes, because on some machines four GPUs are faster than two or six.
@@ -101,8 +108,12 @@ def _even(
     return nodes
 
 
-def _masks(
-    search: searches.Search, gang: gangs.Gang, kept: replacements.Kept, answer: placements.Placement, nodes: Nodes
+def _choose_gpu_masks_by_node(
+    search: searches.Search,
+    gang: gangs.Gang,
+    kept: replacements.RunningGrants,
+    answer: placements.Placement,
+    nodes: NodeByRank,
 ) -> dict[int, int]:
     """Return the gang's GPU bitmask on each node, after choosing the best-connected free GPUs for the missing pods."""
     masks: Counter[int] = Counter()
@@ -118,26 +129,30 @@ def _masks(
     several = len(+masks + more) > 1
     for node, count in more.items():
         shape = available.topology.shapes[available.topology.shape[node]]
-        masks[node] = _best(shape, masks[node], free[node], count, several)
+        masks[node] = _add_best_connected_gpus(shape, masks[node], free[node], count, several)
     return masks
 
 
-def _best(shape: shapes.NodeShape, own: int, free: int, count: int, several: bool) -> int:
+def _add_best_connected_gpus(
+    node_shape: shapes.NodeShape, own_mask: int, free_mask: int, count: int, spans_nodes: bool
+) -> int:
     """Return the GPU bitmask `own_mask` extended by the `count` GPUs of `free_mask` that give the most bandwidth.
 
     On a node too large for lookup tables, the first free GPUs are taken.
     """
 
     def speed(mask: int) -> tuple[int, int]:
-        ring = shape.bandwidth(mask) if mask.bit_count() > 1 else bandwidths.NO_LIMIT
-        return min(ring, bandwidths.outward(shape, mask)) if several else ring, ring
+        ring = node_shape.bandwidth(mask) if mask.bit_count() > 1 else bandwidths.NO_LIMIT
+        return min(ring, bandwidths.outward(node_shape, mask)) if spans_nodes else ring, ring
 
-    bits = [1 << gpu for gpu in range(shape.gpus) if free >> gpu & 1]
-    choices = (own | sum(some) for some in itertools.combinations(bits, count))
-    return max(choices, key=speed, default=own) if shape.gpus <= subsets.DENSE_GPUS else next(choices, own)
+    bits = [1 << gpu for gpu in range(node_shape.gpus) if free_mask >> gpu & 1]
+    choices = (own_mask | sum(some) for some in itertools.combinations(bits, count))
+    return (
+        max(choices, key=speed, default=own_mask) if node_shape.gpus <= subsets.DENSE_GPUS else next(choices, own_mask)
+    )
 
 
-def _only(free: snapshots.Snapshot, masks: Mapping[int, int]) -> snapshots.Snapshot:
+def _restrict_snapshot_to_gpus(free: snapshots.Snapshot, masks: Mapping[int, int]) -> snapshots.Snapshot:
     """Return a copy of the snapshot in which each node in `masks` offers only the GPUs of its mask."""
     free = free.copy()
     for node, mask in masks.items():
@@ -147,7 +162,9 @@ def _only(free: snapshots.Snapshot, masks: Mapping[int, int]) -> snapshots.Snaps
     return free
 
 
-def _bound(free: snapshots.Snapshot, gang: gangs.Gang, answer: placements.Placement, nodes: Nodes) -> gangs.Gang:
+def _pin_pods_to_nodes(
+    free: snapshots.Snapshot, gang: gangs.Gang, answer: placements.Placement, nodes: NodeByRank
+) -> gangs.Gang:
     """Return `gang` with each pod restricted to one node: its entry in `nodes`, or else its node in `answer`."""
     names = (free.topology.nodes[nodes.get(rank, grant.node)].name for rank, grant in enumerate(answer.grants))
     roles = tuple(replace(role, places=gangs.in_runs(itertools.islice(names, role.count))) for role in gang.roles)

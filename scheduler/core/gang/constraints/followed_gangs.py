@@ -17,29 +17,29 @@ from scheduler.core.placement.packing import role_choice
 from scheduler.core.snapshot import node_masks, snapshots, topologies
 
 
-def with_followers(gang: gangs.Gang, fleet: topologies.Topology) -> gangs.Gang:
+def add_all_future_followers(gang: gangs.Gang, fleet: topologies.Topology) -> gangs.Gang:
     """Return `gang` extended by all its future follower pods. An elastic gang is returned unchanged.
 
     Followers are pods that a controller creates only after their leader pod is placed.
     """
-    return gang if gang.minimum < gang.size else _with_later(beside_leaders(gang, fleet), fleet)
+    return gang if gang.minimum < gang.size else _add_later_stage_roles(add_colocated_followers(gang, fleet), fleet)
 
 
-def beside_leaders(gang: gangs.Gang, fleet: topologies.Topology) -> gangs.Gang:
+def add_colocated_followers(gang: gangs.Gang, fleet: topologies.Topology) -> gangs.Gang:
     """Return `gang` extended by only the future follower pods that must share a domain with their leader.
 
     Followers are pods that a controller creates only after their leader pod is placed.
     """
-    if gang.minimum < gang.size or not any(_follows(role, fleet) for role in gang.roles):
+    if gang.minimum < gang.size or not any(_has_colocated_followers(role, fleet) for role in gang.roles):
         return gang
     if any(role.followers and role.followers.asks for role in gang.roles):
-        return _with_unlike(gang, fleet) if gang.size == 1 else gang
-    for role in (role for role in gang.roles if _follows(role, fleet)):
-        gang = _enlarged(gang, role, fleet)
+        return _add_followers_with_different_request(gang, fleet) if gang.size == 1 else gang
+    for role in (role for role in gang.roles if _has_colocated_followers(role, fleet)):
+        gang = _add_followers_of_role(gang, role, fleet)
     return gang
 
 
-def with_survivors(gang: gangs.Gang, running: Iterable[gangs.Gang]) -> gangs.Gang:
+def mark_whether_followers_run(gang: gangs.Gang, running: Iterable[gangs.Gang]) -> gangs.Gang:
     """Return a gang of leader pods, marked with whether its followers are among the `running` gangs.
 
     Running followers are charged to the quota already. The workers of a service end with their leader, but those of a
@@ -48,29 +48,31 @@ def with_survivors(gang: gangs.Gang, running: Iterable[gangs.Gang]) -> gangs.Gan
     for role in () if gang.serves else gang.roles:
         if role.followers and role.followers.level:
             are_running = any(other.follows(gang.name) for other in running)
-            return gang if are_running == role.followers.are_running else _with_running(gang, are_running)
+            return (
+                gang if are_running == role.followers.are_running else _with_followers_running_flag(gang, are_running)
+            )
     return gang
 
 
-def _with_running(gang: gangs.Gang, are_running: bool) -> gangs.Gang:
+def _with_followers_running_flag(gang: gangs.Gang, are_running: bool) -> gangs.Gang:
     every = ((role, role.followers and replace(role.followers, are_running=are_running)) for role in gang.roles)
     return replace(gang, roles=tuple(replace(role, followers=followers) for role, followers in every))
 
 
-def permanent_rejection(gang: gangs.Gang, fleet: topologies.Topology) -> reasons.Rejection | None:
+def find_permanent_rejection(gang: gangs.Gang, fleet: topologies.Topology) -> reasons.Rejection | None:
     """Return a permanent rejection if a gang and its followers can never fit on their nodes, else None.
 
     Followers are pods that a controller creates only after their leader pod is placed.
     """
     if gang.later_roles and gang.constraint.required:
-        refused = refusals.permanent_rejection(fleet, with_followers(gang, fleet))
+        refused = refusals.permanent_rejection(fleet, add_all_future_followers(gang, fleet))
         return refused and refused.preceded_by(Cause("LaterStages"))
-    whole = beside_leaders(gang, fleet) if len(gang.roles) > 1 else gang
+    whole = add_colocated_followers(gang, fleet) if len(gang.roles) > 1 else gang
     refused = None if whole is gang else role_pools.permanent_rejection(fleet, whole)
     return refused and refused.preceded_by(Cause("Followers"))
 
 
-def bound(
+def pin_leaders_to_fitting_domains(
     free: snapshots.Snapshot,
     gang: gangs.Gang,
     kept: Mapping[int, snapshots.Grant],
@@ -86,21 +88,27 @@ def bound(
     """
     fleet = score.topology
     new = [rank for rank in range(gang.size) if rank not in kept]
-    if not new or beside_leaders(gang, fleet) is gang:
+    if not new or add_colocated_followers(gang, fleet) is gang:
         return gang
-    part, search = _part(gang, new, kept, fleet), searches.Search(free, score, tiers)
+    part, search = _build_gang_of_missing_leaders(gang, new, kept, fleet), searches.Search(free, score, tiers)
     grants = [before[rank] for rank in new] if len(before) == gang.size else []
-    again = label_values.place(search, beside_leaders(_bound_to(part, grants, fleet), fleet)) if grants else None
+    again = (
+        label_values.place_under_label_rules(
+            search, add_colocated_followers(_pin_leaders_to_granted_domains(part, grants, fleet), fleet)
+        )
+        if grants
+        else None
+    )
     if not isinstance(again, placements.Placement):
-        answer = label_values.place(search, beside_leaders(part, fleet))
+        answer = label_values.place_under_label_rules(search, add_colocated_followers(part, fleet))
         if isinstance(answer, reasons.Rejection):
             return answer
-        grants = [*leaders(part, answer, score, tiers).grants]
+        grants = [*remove_followers_from_placement(part, answer, score, tiers).grants]
     every = {**kept, **dict(zip(new, grants, strict=True))}
-    return _bound_to(gang, [every[rank] for rank in range(gang.size)], fleet)
+    return _pin_leaders_to_granted_domains(gang, [every[rank] for rank in range(gang.size)], fleet)
 
 
-def _part(
+def _build_gang_of_missing_leaders(
     gang: gangs.Gang, ranks: Sequence[int], others: Mapping[int, snapshots.Grant], fleet: topologies.Topology
 ) -> gangs.Gang:
     """Return a gang of only the leaders in `ranks`, excluded from the domains of the leaders in `others`."""
@@ -117,7 +125,9 @@ def _part(
     return part
 
 
-def _bound_to(gang: gangs.Gang, grants: Sequence[snapshots.Grant], fleet: topologies.Topology) -> gangs.Gang:
+def _pin_leaders_to_granted_domains(
+    gang: gangs.Gang, grants: Sequence[snapshots.Grant], fleet: topologies.Topology
+) -> gangs.Gang:
     """Return `gang` with each leader pod confined to the domain of its allocated node, in which its followers must run.
 
     Followers are pods that a controller creates only after their leader pod is placed.
@@ -126,8 +136,10 @@ def _bound_to(gang: gangs.Gang, grants: Sequence[snapshots.Grant], fleet: topolo
     for role in gang.roles:
         own = grants[first : first + role.count]
         first += role.count
-        domains = tuple(domain for grant in own if (domain := _domain(role, grant, fleet)) is not None)
-        if role.followers and _follows(role, fleet) and len(domains) == role.count and not role.places:
+        domains = tuple(
+            domain for grant in own if (domain := _domain_shared_with_followers(role, grant, fleet)) is not None
+        )
+        if role.followers and _has_colocated_followers(role, fleet) and len(domains) == role.count and not role.places:
             if node_masks.is_label(fleet, role.followers.level):
                 rules.add(gangs.LabelRule(role.followers.level, "segments", (role.name,), values=domains))
             else:
@@ -136,12 +148,12 @@ def _bound_to(gang: gangs.Gang, grants: Sequence[snapshots.Grant], fleet: topolo
     return replace(gang, roles=tuple(roles), label_rules=tuple(sorted(rules)))
 
 
-def _domain(role: gangs.Role, grant: snapshots.Grant, fleet: topologies.Topology) -> str | None:
+def _domain_shared_with_followers(role: gangs.Role, grant: snapshots.Grant, fleet: topologies.Topology) -> str | None:
     """Return a grant's domain at the level that a role's leaders share with their followers, or None if there is none."""
     return node_masks.domain_of(fleet, role.followers.level, grant.node) if role.followers else None
 
 
-def _with_unlike(gang: gangs.Gang, fleet: topologies.Topology) -> gangs.Gang:
+def _add_followers_with_different_request(gang: gangs.Gang, fleet: topologies.Topology) -> gangs.Gang:
     """Extend a single-leader gang by a role for followers whose request differs from the leader's, in the same domain.
 
     Followers are pods that a controller creates only after their leader pod is placed. They are left out if the cluster
@@ -166,7 +178,7 @@ def _with_unlike(gang: gangs.Gang, fleet: topologies.Topology) -> gangs.Gang:
     return gang if refusals.permanent_rejection(fleet, whole) else whole
 
 
-def _with_later(gang: gangs.Gang, fleet: topologies.Topology) -> gangs.Gang:
+def _add_later_stage_roles(gang: gangs.Gang, fleet: topologies.Topology) -> gangs.Gang:
     """Return `gang` extended by the roles of its later stages, whose pods are created after the first stage is placed.
 
     See `gangs.Followers` for a cluster that is too small for all stages together.
@@ -178,20 +190,20 @@ def _with_later(gang: gangs.Gang, fleet: topologies.Topology) -> gangs.Gang:
     )
     if not later or gang.within:  # The domain was assigned to this stage only.
         return gang
-    whole = extended(gangs.with_later_roles(gang, ()), later)
+    whole = add_roles_exempt_from_spread(gangs.with_later_roles(gang, ()), later)
     if gang.constraint.required:
         return whole
     return gang if refusals.permanent_rejection(fleet, whole) or role_pools.permanent_rejection(fleet, whole) else whole
 
 
-def extended(gang: gangs.Gang, later: tuple[gangs.Role, ...]) -> gangs.Gang:
+def add_roles_exempt_from_spread(gang: gangs.Gang, later: tuple[gangs.Role, ...]) -> gangs.Gang:
     """Return `gang` with the `later` roles added. The gang's spread rules do not apply to those roles."""
     own = tuple(role.name for role in gang.roles)
     balances = tuple(replace(rule, for_roles=rule.for_roles or own) for rule in gang.balances)
     return replace(gang, roles=gang.roles + later, min_member=0, balances=balances)
 
 
-def leaders(
+def remove_followers_from_placement(
     gang: gangs.Gang, answer: placements.Placement, score: scorings.Scoring, tiers: bandwidths.Tiers
 ) -> placements.Placement:
     """Remove the follower pods from a placement, leaving the placement of `gang` itself.
@@ -200,7 +212,7 @@ def leaders(
     """
     if len(answer.grants) <= gang.size:
         return answer if answer.gang is gang else replace(answer, gang=gang)
-    ranks = [rank for rank, own in enumerate(stays(gang, answer.gang)) if own >= 0]
+    ranks = [rank for rank, own in enumerate(map_ranks_to_leader_ranks(gang, answer.gang)) if own >= 0]
     grants = [answer.grants[rank] for rank in ranks]
     fleet, nodes = score.topology, [grant.node for grant in grants]
     domain = domain_capacity.common(fleet.tree, min(nodes), max(nodes))
@@ -217,23 +229,23 @@ def leaders(
     )
 
 
-def stays(gang: gangs.Gang, whole: gangs.Gang) -> tuple[int, ...]:
-    """For each pod of the gang `with_followers`, return its rank in `gang`, or -1 if the pod is a follower.
+def map_ranks_to_leader_ranks(gang: gangs.Gang, with_followers: gangs.Gang) -> tuple[int, ...]:
+    """For each pod of the gang `add_all_future_followers`, return its rank in `gang`, or -1 if the pod is a follower.
 
     Followers are pods that a controller creates only after their leader pod is placed.
     """
     ranks: list[int] = []
-    for role, larger in zip(gang.roles, whole.roles, strict=False):
+    for role, larger in zip(gang.roles, with_followers.roles, strict=False):
         first, size = sum(rank >= 0 for rank in ranks), larger.count // role.count
         ranks += [first + index // size if index % size == 0 else -1 for index in range(larger.count)]
-    return (*ranks, *[-1] * (whole.size - len(ranks)))
+    return (*ranks, *[-1] * (with_followers.size - len(ranks)))
 
 
-def existing_grants(
+def existing_grants_by_rank(
     gang: gangs.Gang,
     whole: gangs.Gang,
     grants: Sequence[snapshots.Grant],
-    held: Sequence[snapshots.Grant],
+    follower_grants: Sequence[snapshots.Grant],
     fleet: topologies.Topology,
 ) -> dict[int, snapshots.Grant]:
     """Map the ranks of `whole`, the gang including followers, to the grants that already exist.
@@ -241,14 +253,14 @@ def existing_grants(
     Followers are pods that a controller creates only after their leader pod is placed. Leaders get their `grants`.
     Followers get those of the `follower_grants` that lie in their leader's domain.
     """
-    by_rank, left, role, domain = {}, list(held), gang.roles[0], None
+    by_rank, left, role, domain = {}, list(follower_grants), gang.roles[0], None
     roles = [role for _, role, _ in gang.ranks()]
-    for rank, leader in enumerate(stays(gang, whole)):
+    for rank, leader in enumerate(map_ranks_to_leader_ranks(gang, whole)):
         if leader >= 0:
             by_rank[rank], role = grants[leader], roles[leader]
-            domain = _domain(role, grants[leader], fleet)
+            domain = _domain_shared_with_followers(role, grants[leader], fleet)
             continue
-        beside = (grant for grant in left if _domain(role, grant, fleet) == domain)
+        beside = (grant for grant in left if _domain_shared_with_followers(role, grant, fleet) == domain)
         own = None if domain is None else next(beside, None)
         if own is not None:
             by_rank[rank] = own
@@ -256,20 +268,20 @@ def existing_grants(
     return by_rank
 
 
-def _follows(role: gangs.Role, fleet: topologies.Topology) -> bool:
+def _has_colocated_followers(role: gangs.Role, fleet: topologies.Topology) -> bool:
     """Return whether a role has followers that must share a topology domain or a label value with their leader."""
     if role.followers is None or role.request.alternatives:
         return False
     return fleet.tree.level_index(role.followers.level) is not None or node_masks.is_label(fleet, role.followers.level)
 
 
-def _enlarged(gang: gangs.Gang, role: gangs.Role, fleet: topologies.Topology) -> gangs.Gang:
+def _add_followers_of_role(gang: gangs.Gang, role: gangs.Role, fleet: topologies.Topology) -> gangs.Gang:
     """Return `gang` with one role of leader pods enlarged by their followers.
 
     If the followers' level is a plain node label, label rules replace the enlarged role's segments and spread.
     """
     assert role.followers is not None
-    whole, rules = _whole(role), gang.label_rules
+    whole, rules = _enlarge_role_by_followers(role), gang.label_rules
     label, size, own = role.followers.level, role.followers.count + 1, (role.name,)
     if node_masks.is_label(fleet, label):
         former = [rule for rule in rules if (rule.label, rule.roles) == (label, own)]
@@ -283,7 +295,7 @@ def _enlarged(gang: gangs.Gang, role: gangs.Role, fleet: topologies.Topology) ->
     return replace(gang, roles=tuple(whole if each is role else each for each in gang.roles), label_rules=rules)
 
 
-def _whole(role: gangs.Role) -> gangs.Role:
+def _enlarge_role_by_followers(role: gangs.Role) -> gangs.Role:
     """Return a role of leader pods enlarged by their followers, with each leader's group in a domain of its own.
 
     Followers are pods that a controller creates only after their leader pod is placed.

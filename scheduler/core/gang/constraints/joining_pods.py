@@ -9,7 +9,7 @@ from scheduler.core.model import gangs, reasons
 from scheduler.core.placement import placements
 from scheduler.core.snapshot import bulk, snapshots
 
-MOST = 15
+MAX_PODS_PLACED_SINGLY = 15
 """The maximum number of pods that are placed one by one. Each costs a search for all the remaining pods."""
 
 Fill = Callable[
@@ -19,7 +19,7 @@ Fill = Callable[
 """A callback that places a gang's missing pods, given the grants and chosen request alternatives of its other pods."""
 
 
-def parted(
+def spread_new_pods_one_by_one(
     fill: Fill,
     available: snapshots.Snapshot,
     gang: gangs.Gang,
@@ -35,7 +35,7 @@ def parted(
     if len(joining) < 2 or not any(rule.soft for rule in gang.balances):
         return answer
     available, kept, chosen = available.copy(), dict(kept), dict(chosen)
-    for rank in joining[:-1][:MOST]:
+    for rank in joining[:-1][:MAX_PODS_PLACED_SINGLY]:
         kept[rank], chosen[rank] = answer.grants[rank], answer.choices[rank] if answer.choices else 0
         bulk.take_all(available, (kept[rank],))
         rest = fill(available, gang, kept, chosen)

@@ -15,23 +15,27 @@ from scheduler.core.placement import placements
 from scheduler.core.snapshot import node_masks, topologies
 
 
-def misplaced(fleet: topologies.Topology, rule: gangs.LabelRule, nodes: Sequence[int]) -> list[str]:
+def label_values_of_misplaced_pods(
+    fleet: topologies.Topology, rule: gangs.LabelRule, nodes: Sequence[int]
+) -> list[str]:
     """Return the node label value of each pod that has a different value than its segment.
 
     A segment is a group of consecutive pods that must share one value. `nodes` has each pod's node, in rank order.
     """
-    values = _values(fleet, rule, nodes)
+    values = _label_values_of_nodes(fleet, rule, nodes)
     wanted = rule.values or values[:: rule.size]
     return [value for index, value in enumerate(values) if value != wanted[index // rule.size]]
 
 
-def ordered(fleet: topologies.Topology, gang: gangs.Gang, answer: placements.Placement) -> placements.Placement:
+def order_pods_by_label_value(
+    fleet: topologies.Topology, gang: gangs.Gang, answer: placements.Placement
+) -> placements.Placement:
     """Reorder the pods of each role whose segments must share a node label value, so that equal values are adjacent."""
     for rule in (rule for rule in gang.label_rules if rule.kind == "segments"):
         order = list(range(len(answer.grants)))
         ranks = [rank for rank, role, _ in gang.ranks() if role.name in rule.roles and not role.places]
         ranks = [rank for rank in ranks if rank < len(order)]
-        values = _values(fleet, rule, [answer.grants[rank].node for rank in ranks])
+        values = _label_values_of_nodes(fleet, rule, [answer.grants[rank].node for rank in ranks])
         position = {value: index for index, value in enumerate(dict.fromkeys((*rule.values, *values)))}
         by_value = sorted(zip(map(position.__getitem__, values), ranks, strict=True))
         for rank, (_, former) in zip(ranks, by_value, strict=True):
@@ -41,7 +45,7 @@ def ordered(fleet: topologies.Topology, gang: gangs.Gang, answer: placements.Pla
     return answer
 
 
-def distributions(
+def propose_pod_counts_by_node(
     fleet: topologies.Topology,
     rule: gangs.LabelRule,
     chosen: Sequence[int],
@@ -58,7 +62,11 @@ def distributions(
     free = {value: int(fit[own].sum()) for value, own in rows.items() if value is not None}
     slots = Counter({value: min(pods, limits.get(value, pods)) // rule.size for value, pods in free.items()})
     slots = slots & Counter(rule.values) if rule.values else +slots
-    needed, liked, on_node = len(chosen) // rule.size, Counter(_values(fleet, rule, chosen)), Counter(chosen)
+    needed, liked, on_node = (
+        len(chosen) // rule.size,
+        Counter(_label_values_of_nodes(fleet, rule, chosen)),
+        Counter(chosen),
+    )
     if slots.total() < needed:
         return
     tightest = sorted(slots.elements(), key=lambda value: (free[value], -liked[value], value))
@@ -72,14 +80,14 @@ def distributions(
         yield pods
 
 
-def of_missing(
+def narrow_rule_to_missing_pods(
     fleet: topologies.Topology, rule: gangs.LabelRule, segment: int, missing: int, mates: Sequence[int]
 ) -> gangs.LabelRule:
     """Return the rule for `missing` pods of one segment, whose other pods run on the nodes `mates`."""
-    values = tuple(_values(fleet, rule, mates[:1])) or rule.values[segment : segment + 1]
+    values = tuple(_label_values_of_nodes(fleet, rule, mates[:1])) or rule.values[segment : segment + 1]
     return replace(rule, size=missing, values=values)
 
 
-def _values(fleet: topologies.Topology, rule: gangs.LabelRule, nodes: Sequence[int]) -> list[str]:
+def _label_values_of_nodes(fleet: topologies.Topology, rule: gangs.LabelRule, nodes: Sequence[int]) -> list[str]:
     column = node_masks.compared(fleet, rule.label)
     return [column.values[column.code[node]] or "" for node in nodes]

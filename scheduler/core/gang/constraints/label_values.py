@@ -17,23 +17,25 @@ from scheduler.core.placement import engine, placements, searches
 from scheduler.core.placement.feasibility import node_capacity
 from scheduler.core.snapshot import node_masks, snapshots, topologies
 
-TRIES = 64
+MAX_ENGINE_CALLS = 64
 """The base limit on engine calls for one gang. Each pod of the gang adds one."""
 
-KINDS = ("together", "segments", "apart", "even")
+RULE_KINDS_IN_CHECK_ORDER = ("together", "segments", "apart", "even")
 
 Answer = placements.Placement | reasons.Rejection
-Ask = Callable[[searches.Search, gangs.Gang], Answer]
+PlaceFunction = Callable[[searches.Search, gangs.Gang], Answer]
 
 Pods = Sequence[tuple[str, int]]
 """Role and node of each pod."""
 
 
-def _ask_engine(search: searches.Search, gang: gangs.Gang) -> Answer:
+def _place_with_engine(search: searches.Search, gang: gangs.Gang) -> Answer:
     return engine.place(search.snapshot, gang, search.score, search.tiers, search.within)
 
 
-def place(search: searches.Search, gang: gangs.Gang, ask: Ask = _ask_engine, running: Pods = ()) -> Answer:
+def place_under_label_rules(
+    search: searches.Search, gang: gangs.Gang, ask: PlaceFunction = _place_with_engine, running: Pods = ()
+) -> Answer:
     """Place as many pods of a gang as its affinity and spread rules on node labels allow, or return a rejection.
 
     `ask` places a gang under all its other constraints. `running` has the role and node of the pods that are already
@@ -42,40 +44,44 @@ def place(search: searches.Search, gang: gangs.Gang, ask: Ask = _ask_engine, run
     first = ask(search, gang)
     if not gang.label_rules or isinstance(first, reasons.Rejection):
         return first
-    rules = _Rules(search.snapshot.topology, gang, running)
-    first = label_segments.ordered(rules.fleet, gang, first)
-    broken = rules.broken(first)
+    rules = _LabelRuleChecker(search.snapshot.topology, gang, running)
+    first = label_segments.order_pods_by_label_value(rules.fleet, gang, first)
+    broken = rules.find_violated_rule(first)
     if broken is None:
         return first
-    best = _search(search, rules, ask, first, broken)
+    best = _retry_with_tighter_restrictions(search, rules, ask, first, broken)
     if (
         best is None
         and search.thorough
         and any(rule.kind == "even" and len(rule.roles) > 1 for rule in gang.label_rules)
     ):
-        best = _search(search, replace(rules, by_role=True), ask, first, broken)
+        best = _retry_with_tighter_restrictions(search, replace(rules, by_role=True), ask, first, broken)
     cause = Cause.of("LabelRule", label=broken.label, rule=broken)
     return best or reasons.Rejection(
         gang.name, reasons.Reason.SPREAD, gang.constraint.required, missing=gang.minimum, causes=(cause,)
     )
 
 
-def _search(
-    search: searches.Search, rules: _Rules, ask: Ask, first: placements.Placement, broken: gangs.LabelRule
+def _retry_with_tighter_restrictions(
+    search: searches.Search,
+    rules: _LabelRuleChecker,
+    ask: PlaceFunction,
+    first: placements.Placement,
+    broken: gangs.LabelRule,
 ) -> placements.Placement | None:
     """Retry with tighter restrictions after `first` violated `broken`; return the largest valid placement found, or None."""
     gang = rules.gang
-    best, open_ways = None, [rules.narrower(_Way(gang), first, broken, search)]
-    for _ in range(TRIES + gang.size):
-        way = _next(open_ways)
-        if way is None:
+    best, open_attempts = None, [rules.propose_stricter_attempts(_PlacementAttempt(gang), first, broken, search)]
+    for _ in range(MAX_ENGINE_CALLS + gang.size):
+        attempt = _pop_next_attempt(open_attempts)
+        if attempt is None:
             break
-        answer = way.place(search, ask)
+        answer = attempt.place_within_node_limits(search, ask)
         if isinstance(answer, reasons.Rejection) or (best is not None and len(answer.grants) <= len(best.grants)):
             continue
-        answer = label_segments.ordered(rules.fleet, gang, answer)
-        if (rule := rules.broken(answer)) is not None:
-            open_ways.append(rules.narrower(way, answer, rule, search))
+        answer = label_segments.order_pods_by_label_value(rules.fleet, gang, answer)
+        if (rule := rules.find_violated_rule(answer)) is not None:
+            open_attempts.append(rules.propose_stricter_attempts(attempt, answer, rule, search))
             continue
         best = replace(answer, gang=gang)
         if len(best.grants) == len(first.grants):
@@ -83,33 +89,38 @@ def _search(
     return best
 
 
-def is_broken(fleet: topologies.Topology, gang: gangs.Gang, answer: placements.Placement) -> bool:
+def violates_label_rules(fleet: topologies.Topology, gang: gangs.Gang, answer: placements.Placement) -> bool:
     """Return whether a placement violates a pod (anti-)affinity or spread rule whose key is not a topology level."""
-    return _Rules(fleet, gang).broken(answer) is not None
+    return _LabelRuleChecker(fleet, gang).find_violated_rule(answer) is not None
 
 
-def on_each_value(fleet: topologies.Topology, gang: gangs.Gang) -> list[gangs.Gang]:
+def confine_to_each_label_value(fleet: topologies.Topology, gang: gangs.Gang) -> list[gangs.Gang]:
     """If some of a gang's pods must share a label value, return the gang confined to each value in turn."""
-    rule, rules = next((rule for rule in gang.label_rules if rule.kind == "together"), None), _Rules(fleet, gang)
+    rule, rules = (
+        next((rule for rule in gang.label_rules if rule.kind == "together"), None),
+        _LabelRuleChecker(fleet, gang),
+    )
     if rule is None:
         return []
     column = node_masks.compared(fleet, rule.label)
     usable = (column.values[code] for code in np.unique(column.code[node_masks.of_any_pod(fleet, gang).lasting]))
     values = sorted(value for value in usable if value is not None)
-    return [rules.confined(_Way(gang), rule, value).gang for value in values[:TRIES]]
+    return [
+        rules.confine_to_label_value(_PlacementAttempt(gang), rule, value).gang for value in values[:MAX_ENGINE_CALLS]
+    ]
 
 
-def _next(open_ways: list[Iterator[_Way]]) -> _Way | None:
+def _pop_next_attempt(open_attempts: list[Iterator[_PlacementAttempt]]) -> _PlacementAttempt | None:
     """Take the next attempt from a stack of iterators, depth first, or return None when all are exhausted."""
-    while open_ways:
-        if (way := next(open_ways[-1], None)) is not None:
-            return way
-        open_ways.pop()
+    while open_attempts:
+        if (attempt := next(open_attempts[-1], None)) is not None:
+            return attempt
+        open_attempts.pop()
     return None
 
 
 @dataclass(frozen=True, slots=True)
-class _Way:
+class _PlacementAttempt:
     """One placement attempt: the gang with additional restrictions on nodes.
 
     `capacity` limits, for a group of roles, the number of pods on each node. `settled` names the roles that are already
@@ -120,7 +131,7 @@ class _Way:
     capacity: Mapping[tuple[str, ...], Mapping[int, int]] = field(default_factory=dict)
     settled: frozenset[str] = frozenset()
 
-    def place(self, search: searches.Search, ask: Ask) -> Answer:
+    def place_within_node_limits(self, search: searches.Search, ask: PlaceFunction) -> Answer:
         """Place the restricted gang, enforcing the per-node pod limits through a temporary synthetic resource."""
         if not self.capacity:
             return ask(search, self.gang)
@@ -129,7 +140,10 @@ class _Way:
         for roles, name in names.items():
             for node, pods in self.capacity[roles].items():
                 free.hold(snapshots.Grant(node, pods=0, resources=((name, size - pods),)))
-            parts = (replace(r, request=_needing(r.request, name)) if r.name in roles else r for r in gang.roles)
+            parts = (
+                replace(r, request=_add_resource_to_request(r.request, name)) if r.name in roles else r
+                for r in gang.roles
+            )
             gang = replace(gang, roles=tuple(parts))
         answer = ask(search.on(free), gang)
         if isinstance(answer, reasons.Rejection):
@@ -143,13 +157,13 @@ class _Way:
         return replace(answer, grants=tuple(grants))
 
 
-def _needing(request: requests.PodRequest, resource: str) -> requests.PodRequest:
-    others = tuple(_needing(other, resource) for other in request.alternatives)
+def _add_resource_to_request(request: requests.PodRequest, resource: str) -> requests.PodRequest:
+    others = tuple(_add_resource_to_request(other, resource) for other in request.alternatives)
     return replace(request, resources=tuple(sorted((*request.resources, (resource, 1)))), alternatives=others)
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class _Rules:
+class _LabelRuleChecker:
     """Checks placements against a gang's affinity and spread rules on node labels, and proposes stricter retries.
 
     If a label value has too many pods, the last pods are displaced. With `by_role`, each role is tried in turn.
@@ -160,67 +174,77 @@ class _Rules:
     running: Pods = ()
     by_role: bool = False
 
-    def broken(self, answer: placements.Placement) -> gangs.LabelRule | None:
+    def find_violated_rule(self, answer: placements.Placement) -> gangs.LabelRule | None:
         """Return the first label rule that the placement violates, or None. kube-scheduler would not bind such pods."""
-        new = self._pods(answer)
+        new = self._role_and_node_of_pods(answer)
         # Segments fix a role's nodes, so a shared value has to be chosen before, and they settle the limits too.
         has_segments = any(rule.kind == "segments" for rule in self.gang.label_rules)
-        rules = sorted(self.gang.label_rules, key=lambda rule: has_segments and KINDS.index(rule.kind))
-        return next((rule for rule in rules if self._wrong(rule, new)), None)
+        rules = sorted(
+            self.gang.label_rules, key=lambda rule: has_segments and RULE_KINDS_IN_CHECK_ORDER.index(rule.kind)
+        )
+        return next((rule for rule in rules if self._label_values_violating_rule(rule, new)), None)
 
-    def narrower(
-        self, way: _Way, answer: placements.Placement, rule: gangs.LabelRule, search: searches.Search
-    ) -> Iterator[_Way]:
+    def propose_stricter_attempts(
+        self, attempt: _PlacementAttempt, answer: placements.Placement, rule: gangs.LabelRule, search: searches.Search
+    ) -> Iterator[_PlacementAttempt]:
         """Yield more restricted attempts after a placement has violated `rule`, the most promising first."""
-        new = self._pods(answer)
-        if domains := self._in_or_out(way, new, rule):
+        new = self._role_and_node_of_pods(answer)
+        if domains := self._branch_on_required_domain(attempt, new, rule):
             yield from domains
         elif rule.kind == "together":
-            for value in self._shared_values(rule, new, search.snapshot):
-                yield self.confined(way, rule, value)
+            for value in self._candidate_values_for_affinity(rule, new, search.snapshot):
+                yield self.confine_to_label_value(attempt, rule, value)
         elif rule.kind == "apart" and len(rule.roles) > 1:
-            yield from self._parted(way, new, rule)
-        elif segments := self._segments_of(rule):
-            yield from self._in_segments(way, new, segments, search)
+            yield from self._attempts_separating_roles(attempt, new, rule)
+        elif segments := self._find_matching_segment_rule(rule):
+            yield from self._attempts_with_whole_segments(attempt, new, segments, search)
         elif self.by_role:
-            yield from self._limited_by_role(way, new, rule)
+            yield from self._attempts_limiting_each_role(attempt, new, rule)
         else:
-            yield self._limited(way, new, rule)
+            yield self._limit_pods_on_overfull_values(attempt, new, rule)
 
-    def confined(self, way: _Way, rule: gangs.LabelRule, value: str) -> _Way:
+    def confine_to_label_value(
+        self, attempt: _PlacementAttempt, rule: gangs.LabelRule, value: str
+    ) -> _PlacementAttempt:
         """Return `attempt` with the rule's roles restricted to the nodes whose label has the given `value`."""
-        return self._excluding(way, ~self._having(rule, {value}), rule.roles)
+        return self._exclude_roles_from_nodes(attempt, ~self._mask_nodes_with_label_values(rule, {value}), rule.roles)
 
-    def _pods(self, answer: placements.Placement) -> Pods:
+    def _role_and_node_of_pods(self, answer: placements.Placement) -> Pods:
         ranks = zip(self.gang.ranks(), answer.grants, strict=False)
         return [(role.name, grant.node) for (_, role, _), grant in ranks]
 
-    def _counts(self, rule: gangs.LabelRule, pods: Pods, roles: Collection[str] = ()) -> Counter[str]:
+    def _count_pods_by_label_value(
+        self, rule: gangs.LabelRule, pods: Pods, roles: Collection[str] = ()
+    ) -> Counter[str]:
         """Count the pods of the rule's roles, or of `roles`, by their node's label value. Unlabelled nodes are ignored."""
         column = node_masks.compared(self.fleet, rule.label)
         values = (column.values[column.code[node]] for role, node in pods if role in (roles or rule.roles))
         return Counter(value for value in values if value is not None)
 
-    def _counter(self, rule: gangs.LabelRule, used: Collection[str]) -> topology_spread.SpreadCounter[str]:
+    def _build_spread_counter(self, rule: gangs.LabelRule, used: Collection[str]) -> topology_spread.SpreadCounter[str]:
         """Return the rule's spread counter before the new pods are added. For anti-affinity it covers only `used` values."""
-        before = self._counts(rule, self.running)
+        before = self._count_pods_by_label_value(rule, self.running)
         if rule.kind == "apart":
             return topology_spread.SpreadCounter({value: before[value] for value in used}, max_pods=rule.size)
         return topology_spread.SpreadCounter(dict(rule.there), rule.skew, rule.wanted).plus(before)
 
-    def _wrong(self, rule: gangs.LabelRule, new: Pods) -> list[str]:
+    def _label_values_violating_rule(self, rule: gangs.LabelRule, new: Pods) -> list[str]:
         """Return the label values at which the new pods violate `rule`."""
         if rule.kind == "segments":
-            return label_segments.misplaced(self.fleet, rule, [node for role, node in new if role in rule.roles])
-        added, before = self._counts(rule, new), self._counts(rule, self.running)
+            return label_segments.label_values_of_misplaced_pods(
+                self.fleet, rule, [node for role, node in new if role in rule.roles]
+            )
+        added, before = self._count_pods_by_label_value(rule, new), self._count_pods_by_label_value(rule, self.running)
         if rule.kind == "together":
             return [value for value in added if value not in (before or list(added)[:1])]
         if rule.kind == "even" or len(rule.roles) == 1:
-            return self._counter(rule, added).plus(added).over_limit(added)
-        first, second = (self._counts(rule, (*self.running, *new), (role,)) for role in rule.roles)
+            return self._build_spread_counter(rule, added).plus(added).over_limit(added)
+        first, second = (self._count_pods_by_label_value(rule, (*self.running, *new), (role,)) for role in rule.roles)
         return [value for value in added if first[value] and second[value]]
 
-    def _in_or_out(self, way: _Way, new: Pods, rule: gangs.LabelRule) -> list[_Way]:
+    def _branch_on_required_domain(
+        self, attempt: _PlacementAttempt, new: Pods, rule: gangs.LabelRule
+    ) -> list[_PlacementAttempt]:
         """Split a placement attempt in two: one confined to the required domain that it chose, and one excluded from it.
 
         Capacity in different required domains cannot be combined. Returns [] if no such domain is left to decide.
@@ -230,20 +254,23 @@ class _Rules:
         parts += [(role.constraint.required, [role.name], role.name) for role in self.gang.roles]
         for required, roles, name in parts:
             level = tree.level_index(required) if required else None
-            if level and name not in way.settled and roles[0] in nodes and not set(roles).isdisjoint(rule.roles):
+            if level and name not in attempt.settled and roles[0] in nodes and not set(roles).isdisjoint(rule.roles):
                 inside = tree.ancestor[level] == tree.ancestor[level][nodes[roles[0]]]
-                settled = replace(way, settled=way.settled | {name})
-                return [self._excluding(settled, ~inside, roles), self._excluding(way, inside, roles)]
+                settled = replace(attempt, settled=attempt.settled | {name})
+                return [
+                    self._exclude_roles_from_nodes(settled, ~inside, roles),
+                    self._exclude_roles_from_nodes(attempt, inside, roles),
+                ]
         return []
 
-    def _shared_values(self, rule: gangs.LabelRule, new: Pods, free: snapshots.Snapshot) -> list[str]:
+    def _candidate_values_for_affinity(self, rule: gangs.LabelRule, new: Pods, free: snapshots.Snapshot) -> list[str]:
         """Return the label values to try for pod affinity: those the engine chose, then those with the most free GPUs.
 
         If matching pods already run, only their values are returned.
         """
-        if before := self._counts(rule, self.running):
+        if before := self._count_pods_by_label_value(rule, self.running):
             return list(before)
-        column, liked = node_masks.compared(self.fleet, rule.label), self._counts(rule, new)
+        column, liked = node_masks.compared(self.fleet, rule.label), self._count_pods_by_label_value(rule, new)
         milli = np.bincount(column.code, free.gpu_free.sum(axis=1))
         least = gangs.first(self.gang, self.gang.minimum).roles
         fixed = (role for role in least if role.name in rule.roles and not role.request.alternatives)
@@ -253,73 +280,95 @@ class _Rules:
         )
         return [value for *_, value in sorted((-liked[value], -milli[code], value) for code, value in enough)]
 
-    def _segments_of(self, rule: gangs.LabelRule) -> gangs.LabelRule | None:
+    def _find_matching_segment_rule(self, rule: gangs.LabelRule) -> gangs.LabelRule | None:
         """Return the rule that divides the same role into segments by the same label (maybe `rule`), or None."""
         same = (each for each in self.gang.label_rules if (each.label, each.roles) == (rule.label, rule.roles))
         return next((each for each in same if each.kind == "segments"), None)
 
-    def _in_segments(self, way: _Way, new: Pods, rule: gangs.LabelRule, search: searches.Search) -> Iterator[_Way]:
+    def _attempts_with_whole_segments(
+        self, attempt: _PlacementAttempt, new: Pods, rule: gangs.LabelRule, search: searches.Search
+    ) -> Iterator[_PlacementAttempt]:
         """Yield attempts that fix a role's pod count on each node, so that each of its segments has one label value.
 
         Roles that have anti-affinity to it are excluded from those values.
         """
-        [role] = (role for role in way.gang.roles if role.name in rule.roles)
+        [role] = (role for role in attempt.gang.roles if role.name in rule.roles)
         apart = [
             r for r in self.gang.label_rules if (r.label, r.kind) == (rule.label, "apart") and role.name in r.roles
         ]
         others = {name for each in apart for name in each.roles} - {role.name}
         most = min((each.size for each in apart if each.roles == rule.roles), default=role.count + len(self.running))
-        own, theirs = self._counts(rule, self.running), self._counts(rule, self.running, others) if others else {}
+        own, theirs = (
+            self._count_pods_by_label_value(rule, self.running),
+            self._count_pods_by_label_value(rule, self.running, others) if others else {},
+        )
         values = (value for value in node_masks.compared(self.fleet, rule.label).values if value is not None)
         limits = {value: 0 if value in theirs else most - own[value] for value in values}
         rows, tree = np.arange(len(self.fleet.nodes)), self.fleet.tree
         inside = (tree.first_node[search.within] <= rows) & (rows < tree.last_node[search.within])
         fit = node_capacity.pods_at_most(search.snapshot, role.request, search.score.demand) * inside
         chosen = [node for name, node in new if name == role.name]
-        for pods in label_segments.distributions(self.fleet, rule, chosen, fit, limits):
-            if pods == way.capacity.get(rule.roles):
+        for pods in label_segments.propose_pod_counts_by_node(self.fleet, rule, chosen, fit, limits):
+            if pods == attempt.capacity.get(rule.roles):
                 return
-            taken = self._having(rule, self._counts(rule, [(role.name, node) for node in pods]))
-            fixed = self._excluding(self._excluding(way, taken, others), ~np.isin(rows, list(pods)), rule.roles)
-            yield replace(fixed, capacity={**way.capacity, rule.roles: pods})
+            taken = self._mask_nodes_with_label_values(
+                rule, self._count_pods_by_label_value(rule, [(role.name, node) for node in pods])
+            )
+            fixed = self._exclude_roles_from_nodes(
+                self._exclude_roles_from_nodes(attempt, taken, others), ~np.isin(rows, list(pods)), rule.roles
+            )
+            yield replace(fixed, capacity={**attempt.capacity, rule.roles: pods})
 
-    def _parted(self, way: _Way, new: Pods, rule: gangs.LabelRule) -> Iterator[_Way]:
+    def _attempts_separating_roles(
+        self, attempt: _PlacementAttempt, new: Pods, rule: gangs.LabelRule
+    ) -> Iterator[_PlacementAttempt]:
         """Yield attempts that separate two anti-affine roles: one keeps its label values, or is excluded from a shared one."""
         for stays, leaves in (rule.roles, rule.roles[::-1]):
-            its = self._having(rule, self._counts(rule, (*self.running, *new), (stays,)))
-            labelled = ~self._having(rule, {None})
-            yield self._excluding(self._excluding(way, its, (leaves,)), labelled & ~its, (stays,))
-        shared = self._having(rule, self._wrong(rule, new)[:1])
+            its = self._mask_nodes_with_label_values(
+                rule, self._count_pods_by_label_value(rule, (*self.running, *new), (stays,))
+            )
+            labelled = ~self._mask_nodes_with_label_values(rule, {None})
+            yield self._exclude_roles_from_nodes(
+                self._exclude_roles_from_nodes(attempt, its, (leaves,)), labelled & ~its, (stays,)
+            )
+        shared = self._mask_nodes_with_label_values(rule, self._label_values_violating_rule(rule, new)[:1])
         placed = {role for role, node in new if shared[node]}
-        yield from (self._excluding(way, shared, (role,)) for role in rule.roles if role in placed)
+        yield from (self._exclude_roles_from_nodes(attempt, shared, (role,)) for role in rule.roles if role in placed)
 
-    def _limited(self, way: _Way, new: Pods, rule: gangs.LabelRule) -> _Way:
+    def _limit_pods_on_overfull_values(
+        self, attempt: _PlacementAttempt, new: Pods, rule: gangs.LabelRule
+    ) -> _PlacementAttempt:
         """Return a placement attempt in which each node label value with too many pods keeps only its first pods."""
-        capacity = dict(way.capacity.get(rule.roles, {}))
-        for value, most in self._most(rule, new).items():
-            having = self._having(rule, {value})
+        capacity = dict(attempt.capacity.get(rule.roles, {}))
+        for value, most in self._pod_limits_for_overfull_values(rule, new).items():
+            having = self._mask_nodes_with_label_values(rule, {value})
             staying = Counter([node for role, node in new if role in rule.roles and having[node]][: max(0, most)])
             having[list(staying)] = False
             capacity |= staying
-            way = self._excluding(way, having, rule.roles)
-        return replace(way, capacity={**way.capacity, rule.roles: capacity})
+            attempt = self._exclude_roles_from_nodes(attempt, having, rule.roles)
+        return replace(attempt, capacity={**attempt.capacity, rule.roles: capacity})
 
-    def _limited_by_role(self, way: _Way, new: Pods, rule: gangs.LabelRule) -> Iterator[_Way]:
+    def _attempts_limiting_each_role(
+        self, attempt: _PlacementAttempt, new: Pods, rule: gangs.LabelRule
+    ) -> Iterator[_PlacementAttempt]:
         """Yield placement attempts that each allow one role fewer pods on a node label value that has too many."""
-        value, most = next(iter(self._most(rule, new).items()))
-        having, above = self._having(rule, {value}), self._counts(rule, new)[value] - most
+        value, most = next(iter(self._pod_limits_for_overfull_values(rule, new).items()))
+        having, above = (
+            self._mask_nodes_with_label_values(rule, {value}),
+            self._count_pods_by_label_value(rule, new)[value] - most,
+        )
         for role in rule.roles:
             own = [node for name, node in new if name == role and having[node]]
             for fewer in dict.fromkeys((min(above, len(own)), 1)) if own else ():
                 staying, others = Counter(own[: len(own) - fewer]), having.copy()
                 others[list(staying)] = False
-                capacity = {**way.capacity, (role,): {**way.capacity.get((role,), {}), **staying}}
-                yield replace(self._excluding(way, others, (role,)), capacity=capacity)
+                capacity = {**attempt.capacity, (role,): {**attempt.capacity.get((role,), {}), **staying}}
+                yield replace(self._exclude_roles_from_nodes(attempt, others, (role,)), capacity=capacity)
 
-    def _most(self, rule: gangs.LabelRule, new: Pods) -> dict[str, int]:
+    def _pod_limits_for_overfull_values(self, rule: gangs.LabelRule, new: Pods) -> dict[str, int]:
         """Return, for each node label value with more pods than `rule` allows, how many new pods a retry may put there."""
-        added = self._counts(rule, new)
-        before = self._counter(rule, added)
+        added = self._count_pods_by_label_value(rule, new)
+        before = self._build_spread_counter(rule, added)
         after, limit = before.plus(added), before.filled(added.total()).limit
         if len(new) < self.gang.size:  # The emptiest value has no more capacity.
             limit = min(limit, after.limit)
@@ -328,13 +377,15 @@ class _Rules:
         fullest = max(wrong, key=after.pods.__getitem__)
         return above or {fullest: added[fullest] - 1}
 
-    def _having(self, rule: gangs.LabelRule, values: Collection[str | None]) -> node_masks.Mask:
+    def _mask_nodes_with_label_values(self, rule: gangs.LabelRule, values: Collection[str | None]) -> node_masks.Mask:
         column = node_masks.compared(self.fleet, rule.label)
         return np.array([value in values for value in column.values], dtype=np.bool_)[column.code]
 
-    def _excluding(self, way: _Way, nodes: node_masks.Mask, roles: Collection[str]) -> _Way:
-        gang, machines = way.gang, self.fleet.nodes
+    def _exclude_roles_from_nodes(
+        self, attempt: _PlacementAttempt, nodes: node_masks.Mask, roles: Collection[str]
+    ) -> _PlacementAttempt:
+        gang, machines = attempt.gang, self.fleet.nodes
         names = [machines[row].name for row in np.flatnonzero(nodes)]
         for role in roles:
             gang = gangs.closed_to(gang, names, role)
-        return replace(way, gang=gang)
+        return replace(attempt, gang=gang)

@@ -17,11 +17,13 @@ from scheduler.core.model.causes import Cause
 from scheduler.core.placement import placements, searches
 from scheduler.core.snapshot import node_masks, snapshots
 
-TRIES = 24
+MAX_EXTRA_SEARCHES = 24
 """The maximum number of engine searches after the first."""
 
 
-def place(search: searches.Search, gang: gangs.Gang, ask: label_values.Ask) -> label_values.Answer:
+def place_so_companions_fit(
+    search: searches.Search, gang: gangs.Gang, ask: label_values.PlaceFunction
+) -> label_values.Answer:
     """Place a gang's pods with devices so that its companions (pods without devices) fit too, or return a rejection.
 
     `ask` places a gang under all other constraints.
@@ -29,50 +31,66 @@ def place(search: searches.Search, gang: gangs.Gang, ask: label_values.Ask) -> l
     free, companions, bare = search.snapshot, gang.companions, replace(gang, companions=None)
     assert companions is not None
     first = ask(search, bare)
-    if isinstance(first, reasons.Rejection) or leaves_nodes(free, gang, first):
+    if isinstance(first, reasons.Rejection) or leaves_capacity_for_companions(free, gang, first):
         return first
     best: placements.Placement | None = None
-    ways = (way for found in companion_nodes.alone(free, companions) for way in _around(free, bare, companions, found))
-    for left, way in itertools.islice(ways, TRIES):
-        answer = ask(search.on(left), way)
+    attempts = (
+        restricted_gang
+        for found in companion_nodes.iterate_assignments_without_workers(free, companions)
+        for restricted_gang in _attempts_around_assigned_companions(free, bare, companions, found)
+    )
+    for left, restricted_gang in itertools.islice(attempts, MAX_EXTRA_SEARCHES):
+        answer = ask(search.on(left), restricted_gang)
         if isinstance(answer, reasons.Rejection) or (best and len(answer.grants) <= len(best.grants)):
             continue
-        if leaves_nodes(free, gang, answer):
+        if leaves_capacity_for_companions(free, gang, answer):
             best = replace(answer, gang=gang)
             if len(best.grants) >= len(first.grants):
                 break
-    return best or _refusal(gang, companions)
+    return best or _build_companion_rejection(gang, companions)
 
 
-def leaves_nodes(free: snapshots.Snapshot, gang: gangs.Gang, answer: placements.Placement) -> bool:
+def leaves_capacity_for_companions(free: snapshots.Snapshot, gang: gangs.Gang, answer: placements.Placement) -> bool:
     """Return whether the gang's companions (pods without devices) still fit after the placement `answer` is allocated.
 
     It is also true if a companion role fits nowhere in any case, and so is left to its own scheduler.
     """
     companions = gang.companions
-    return companions is None or assign(free, gang, answer) is not None or bool(left_out(free, companions))
+    return (
+        companions is None
+        or assign_nodes_to_companions(free, gang, answer) is not None
+        or bool(roles_that_fit_nowhere(free, companions))
+    )
 
 
-def left_out(free: snapshots.Snapshot, companions: gangs.Companions) -> set[str]:
+def roles_that_fit_nowhere(free: snapshots.Snapshot, companions: gangs.Companions) -> set[str]:
     """Return the companion roles of which not even one pod fits on any node. They are left to their own scheduler."""
     single = (gangs.Companions((replace(role, count=1),)) for role in companions.roles if companions.separable)
-    return {each.roles[0].name for each in single if not any(companion_nodes.alone(free, each))}
+    return {
+        each.roles[0].name
+        for each in single
+        if not any(companion_nodes.iterate_assignments_without_workers(free, each))
+    }
 
 
-def assign(free: snapshots.Snapshot, gang: gangs.Gang, answer: placements.Placement) -> Assignment | None:
+def assign_nodes_to_companions(
+    free: snapshots.Snapshot, gang: gangs.Gang, answer: placements.Placement
+) -> Assignment | None:
     """Choose nodes for the gang's companions (pods without devices), or return None if they do not fit.
 
     `answer` places the pods with devices, and is not yet subtracted from `free`.
     """
     assert gang.companions is not None
-    return companion_nodes.beside(without(free, answer), gang.companions, pods_of(gang, answer))
+    return companion_nodes.assign_nodes_given_workers(
+        subtract_non_device_resources(free, answer), gang.companions, role_and_node_of_pods(gang, answer)
+    )
 
 
-def pods_of(gang: gangs.Gang, answer: placements.Placement) -> companion_nodes.Pods:
+def role_and_node_of_pods(gang: gangs.Gang, answer: placements.Placement) -> companion_nodes.Pods:
     return tuple((role.name, grant.node) for (_, role, _), grant in zip(gang.ranks(), answer.grants, strict=False))
 
 
-def without(free: snapshots.Snapshot, answer: placements.Placement) -> snapshots.Snapshot:
+def subtract_non_device_resources(free: snapshots.Snapshot, answer: placements.Placement) -> snapshots.Snapshot:
     """Return a copy of `free` in which a placement's CPU, memory and other non-device resources are allocated."""
     left = free.copy()
     for each in answer.grants:
@@ -82,7 +100,7 @@ def without(free: snapshots.Snapshot, answer: placements.Placement) -> snapshots
     return left
 
 
-def with_roles(
+def add_companions_as_pinned_roles(
     free: snapshots.Snapshot, emptied: snapshots.Snapshot, bound: gangs.Gang, answer: placements.Placement
 ) -> gangs.Gang:
     """Add the companions as roles, each on its node, to a gang that is confined to the nodes of `answer`.
@@ -90,7 +108,14 @@ def with_roles(
     A search for victims then frees their capacity too. `emptied` is the capacity without all possible victims. The
     gang's level is dropped, because it does not apply to companions.
     """
-    if bound.companions is None or (found := assign(free, bound, answer) or assign(emptied, bound, answer)) is None:
+    if (
+        bound.companions is None
+        or (
+            found := assign_nodes_to_companions(free, bound, answer)
+            or assign_nodes_to_companions(emptied, bound, answer)
+        )
+        is None
+    ):
         return bound
     names = [(role, free.topology.nodes[node].name) for role, node in sorted((*found.early, *found.late))]
     roles = (
@@ -100,7 +125,7 @@ def with_roles(
     return replace(bound, roles=(*bound.roles, *roles), constraint=gangs.TopologyConstraint(), within="")
 
 
-def _around(
+def _attempts_around_assigned_companions(
     free: snapshots.Snapshot, gang: gangs.Gang, companions: gangs.Companions, found: Assignment
 ) -> Iterator[tuple[snapshots.Snapshot, gangs.Gang]]:
     """Yield (snapshot, gang) pairs for placing the pods with devices after the companions have got the nodes in `found`.
@@ -108,32 +133,38 @@ def _around(
     The snapshot has the capacity that remains, and the gang is restricted to the nodes that the pods' rules then allow.
     """
     left, every, own = free.copy(), (*found.early, *found.late), [role.name for role in gang.roles]
-    for grant in companion_nodes.grants(companions, every):
+    for grant in companion_nodes.build_companion_grants(companions, every):
         left.hold(grant)
     for tie in (tie for tie in companions.ties if tie.role in own):
         if tie.spread is not None and tie.role in tie.others:
-            there = tuple(sorted(companion_nodes.counter(free, tie, found.early).pods.items()))
+            there = tuple(sorted(companion_nodes.build_spread_counter(free, tie, found.early).pods.items()))
             roles = tuple(role for role in own if role in tie.others)
             rule = gangs.LabelRule(tie.label, "even", roles, tie.spread.skew, there, tie.spread.wanted)
             gang = replace(gang, label_rules=tuple(sorted({*gang.label_rules, rule})))
         else:
             bound = every if tie.kind == "apart" else found.early
-            gang = _confined(free, gang, tie.role, companion_nodes.allowed(free, tie, bound, may_begin=True))
+            gang = _confine_role_to_nodes(
+                free, gang, tie.role, companion_nodes.mask_nodes_allowed_by_rule(free, tie, bound, may_begin=True)
+            )
     near = gang
     for tie in companions.ties:  # One worker beside a late companion would do, but only all can be requested.
-        if tie.kind == "near" and (wanted := companion_nodes.values(free, tie.label, found.late, (tie.role,))):
+        if tie.kind == "near" and (
+            wanted := companion_nodes.count_pods_by_label_value(free, tie.label, found.late, (tie.role,))
+        ):
             for role in [role for role in own if role in tie.others][:1]:
-                near = _confined(free, near, role, companion_nodes.having(free, tie.label, wanted))
+                near = _confine_role_to_nodes(
+                    free, near, role, companion_nodes.mask_nodes_with_label_values(free, tie.label, wanted)
+                )
     yield left, near
     if near is not gang:
         yield left, gang
 
 
-def _confined(free: snapshots.Snapshot, gang: gangs.Gang, role: str, nodes: node_masks.Mask) -> gangs.Gang:
+def _confine_role_to_nodes(free: snapshots.Snapshot, gang: gangs.Gang, role: str, nodes: node_masks.Mask) -> gangs.Gang:
     return gangs.closed_to(gang, (free.topology.nodes[row].name for row in np.flatnonzero(~nodes)), role)
 
 
-def _refusal(gang: gangs.Gang, companions: gangs.Companions) -> reasons.Rejection:
+def _build_companion_rejection(gang: gangs.Gang, companions: gangs.Companions) -> reasons.Rejection:
     first = companions.roles[0].request
     cause = Cause.of(
         "Companions",

@@ -17,7 +17,7 @@ from numpy.typing import NDArray
 
 from scheduler.core.gang import queue_config
 from scheduler.core.gang.constraints.label_values import Answer
-from scheduler.core.gang.constraints.replacements import Kept
+from scheduler.core.gang.constraints.replacements import RunningGrants
 from scheduler.core.gang.parts import deadlines, queues, run_times
 from scheduler.core.gang.tenants import cluster_models, quotas
 from scheduler.core.model import gangs, reasons, requests
@@ -28,7 +28,7 @@ from scheduler.core.placement.packing import model_prices
 from scheduler.core.placement.pricing import speed_prices
 from scheduler.core.snapshot import fleet_caches, topologies
 
-WAYS = 16
+MAX_MODEL_COMBINATIONS = 16
 """The maximum number of combinations of models to try."""
 
 
@@ -40,40 +40,51 @@ class View(Protocol):
     @property
     def scoring(self) -> scorings.Scoring: ...
     @property
-    def runs(self) -> run_times.RunTimes: ...
+    def run_time_history(self) -> run_times.RunTimes: ...
     @property
     def ledger(self) -> quotas.Ledger: ...
 
 
-def place(state: View, gang: gangs.Gang, attempt: Callable[[gangs.Gang], Answer]) -> Answer:
+def place_preferring_one_model(state: View, gang: gangs.Gang, attempt: Callable[[gangs.Gang], Answer]) -> Answer:
     """Place a gang by calling `attempt`. If the result mixes GPU models, retry on each single model, fastest first.
 
     The mixed placement is returned if no single model has enough capacity.
     """
     answer = attempt(gang)
-    if isinstance(answer, reasons.Rejection) or not unwanted(state, answer):
+    if isinstance(answer, reasons.Rejection) or not unwanted_model_mix(state, answer):
         return answer
     return next(
-        (each for each in map(attempt, ways(state.scoring, gang)) if isinstance(each, placements.Placement)), answer
+        (
+            each
+            for each in map(attempt, single_model_variants(state.scoring, gang))
+            if isinstance(each, placements.Placement)
+        ),
+        answer,
     )
 
 
-def place_beside(state: View, gang: gangs.Gang, kept: Kept, attempt: Callable[[gangs.Gang], Answer]) -> Answer:
+def place_missing_pods_on_same_model(
+    state: View, gang: gangs.Gang, kept: RunningGrants, attempt: Callable[[gangs.Gang], Answer]
+) -> Answer:
     """Place the missing pods of a running gang with `attempt`, on the model of its `kept` pods if that has capacity."""
-    first, wants_one = attempt(gang), is_wanted(state.config, state.scoring.topology, gang)
-    if wants_one and isinstance(first, placements.Placement) and mixed(state.scoring, first):
-        other = attempt(_beside(state.scoring, gang, kept))
+    first, wants_one = attempt(gang), prefers_one_model(state.config, state.scoring.topology, gang)
+    if wants_one and isinstance(first, placements.Placement) and models_mixed_within_role(state.scoring, first):
+        other = attempt(_restrict_to_running_pods_model(state.scoring, gang, kept))
         if isinstance(other, placements.Placement) and len(other.grants) == len(first.grants):
             return replace(other, gang=first.gang)
     return first
 
 
-def unwanted(state: View, placement: placements.Placement) -> tuple[str, ...]:
+def unwanted_model_mix(state: View, placement: placements.Placement) -> tuple[str, ...]:
     """Return the GPU models that a placement mixes within a role, or () if there is no mix or the gang accepts one."""
-    return mixed(state.scoring, placement) if is_required(state.config, state.scoring.topology, placement.gang) else ()
+    return (
+        models_mixed_within_role(state.scoring, placement)
+        if should_wait_for_one_model(state.config, state.scoring.topology, placement.gang)
+        else ()
+    )
 
 
-def waits_until(state: View, entry: queues.Waiting) -> float:
+def wait_deadline_for_one_model(state: View, entry: queues.QueueEntry) -> float:
     """Return the time until which a waiting gang declines placements that mix GPU models.
 
     The wait is a few times the gang's run time, so that a notebook without an end cannot block it for ever. Learned run
@@ -82,94 +93,108 @@ def waits_until(state: View, entry: queues.Waiting) -> float:
     deadline always ends the wait.
     """
     gang = entry.gang
-    if not is_required(state.config, state.scoring.topology, gang):
+    if not should_wait_for_one_model(state.config, state.scoring.topology, gang):
         return math.inf
     if gang.admitted_by is not None:  # Its Kueue quota would be idle for a gain that nobody knows.
         return entry.since
-    own_s, for_owner_s = state.runs.own_s(gang), deadlines.PRIORITY_STRETCH * deadlines.UNKNOWN_S
-    least_s = 0.0 if gang.expected_s else for_owner_s if state.ledger.entitled(gang) else deadlines.equivalent_s(gang)
+    own_s, for_owner_s = (
+        state.run_time_history.run_time_for_queue_order_s(gang),
+        deadlines.PRIORITY_STRETCH * deadlines.DEFAULT_RUN_TIME_S,
+    )
+    least_s = (
+        0.0
+        if gang.expected_s
+        else for_owner_s
+        if state.ledger.is_entitled_to_nominal_quota(gang)
+        else deadlines.default_run_time_for_size_s(gang)
+    )
     wait_s = max(deadlines.PRIORITY_STRETCH * own_s, least_s)
-    return min(deadlines.deadline(entry.since, gang, own_s, state.config), entry.since + wait_s)
+    return min(deadlines.starvation_deadline(entry.since, gang, own_s, state.config), entry.since + wait_s)
 
 
-def refusal(state: View, entry: queues.Waiting, placement: placements.Placement) -> reasons.Rejection:
+def build_waiting_rejection(
+    state: View, entry: queues.QueueEntry, placement: placements.Placement
+) -> reasons.Rejection:
     """Return the rejection of a gang that waits for one model instead of taking a mixed placement."""
-    models = tuple(map(cluster_models.product, unwanted(state, placement)))
-    cause = Cause.of("OneModel", wait_s=waits_until(state, entry) - entry.since, models=models)
+    models = tuple(map(cluster_models.strip_resource_prefix, unwanted_model_mix(state, placement)))
+    cause = Cause.of("OneModel", wait_s=wait_deadline_for_one_model(state, entry) - entry.since, models=models)
     return reasons.Rejection(entry.gang.name, reasons.Reason.SLOW, placement.level, causes=(cause,))
 
 
-def is_wanted(config: queue_config.QueueConfig, fleet: topologies.Topology, gang: gangs.Gang) -> bool:
+def prefers_one_model(config: queue_config.QueueConfig, fleet: topologies.Topology, gang: gangs.Gang) -> bool:
     """Return whether a gang prefers a single GPU model. A service does not: a quick start matters more than its speed."""
     is_exempt = gang.mixes_models or gang.serves or not gang.communicates
-    return config.waits_for_better and not is_exempt and len(model_prices.names(fleet)) > 1
+    return config.may_wait_for_faster_placement and not is_exempt and len(model_prices.names(fleet)) > 1
 
 
-def is_required(config: queue_config.QueueConfig, fleet: topologies.Topology, gang: gangs.Gang) -> bool:
+def should_wait_for_one_model(config: queue_config.QueueConfig, fleet: topologies.Topology, gang: gangs.Gang) -> bool:
     """Return whether a gang waits for a single GPU model instead of starting on a mix.
 
     An elastic gang, or one whose position in the queue is fixed, takes whatever is free.
     """
-    return gang.minimum == gang.size > 1 and not gang.keeps_order and is_wanted(config, fleet, gang)
+    return gang.minimum == gang.size > 1 and not gang.keeps_order and prefers_one_model(config, fleet, gang)
 
 
-def mixed(score: scorings.Scoring, placement: placements.Placement) -> tuple[str, ...]:
+def models_mixed_within_role(score: scorings.Scoring, placement: placements.Placement) -> tuple[str, ...]:
     """Return the GPU models of the first role that a placement puts on several models, or () if there is no such role."""
-    fleet, model = score.topology, _numbers(score.topology)
+    fleet, model = score.topology, _model_index_of_each_node(score.topology)
     if len({model[grant.node] for grant in placement.grants if grant.mask}) < 2:
         return ()
-    for roles in _groups(score, placement.gang).values():
+    for roles in _group_roles_by_usable_models(score, placement.gang).values():
         own = (fleet.nodes[grant.node] for _, role, grant in placement.members() if role.name in roles)
         if len(used := {node.gpus[0].model.name for node in own}) > 1:
             return tuple(sorted(used))
     return ()
 
 
-def instead_of(
+def variants_if_nodes_mix_models(
     config: queue_config.QueueConfig, score: scorings.Scoring, gang: gangs.Gang, nodes: Iterable[int]
 ) -> list[gangs.Gang]:
     """Return the gang's `single_model_variants` if `nodes` have a mix of GPU models that it would decline, else []."""
     fleet = score.topology
-    declines = is_required(config, fleet, gang) and len({*_numbers(fleet)[list(nodes)].tolist()} - {-1}) > 1
-    return list(ways(score, gang)) if declines else []
+    declines = (
+        should_wait_for_one_model(config, fleet, gang)
+        and len({*_model_index_of_each_node(fleet)[list(nodes)].tolist()} - {-1}) > 1
+    )
+    return list(single_model_variants(score, gang)) if declines else []
 
 
-def ways(score: scorings.Scoring, gang: gangs.Gang) -> Iterator[gangs.Gang]:
+def single_model_variants(score: scorings.Scoring, gang: gangs.Gang) -> Iterator[gangs.Gang]:
     """Yield the gang with each role restricted to one model, the fastest models first."""
-    groups, order = _groups(score, gang), fastest_first(score.for_gang(gang))
+    groups, order = _group_roles_by_usable_models(score, gang), model_indexes_fastest_first(score.for_gang(gang))
     choices = ([model for model in order if model in usable] for usable in groups)
-    for models in itertools.islice(itertools.product(*choices), WAYS):
-        way = gang
+    for models in itertools.islice(itertools.product(*choices), MAX_MODEL_COMBINATIONS):
+        variant = gang
         for model, roles in zip(models, groups.values(), strict=True):
             for role in roles:
-                way = gangs.closed_to(way, _others(score.topology, model), role)
-        yield way
+                variant = gangs.closed_to(variant, _nodes_with_other_models(score.topology, model), role)
+        yield variant
 
 
-def _beside(score: scorings.Scoring, gang: gangs.Gang, kept: Kept) -> gangs.Gang:
+def _restrict_to_running_pods_model(score: scorings.Scoring, gang: gangs.Gang, kept: RunningGrants) -> gangs.Gang:
     """Restrict each role of a running gang to the model of its `kept` pods, if those have only one."""
-    model, way = _numbers(score.topology), gang
-    for roles in _groups(score, gang).values():
+    model, restricted = _model_index_of_each_node(score.topology), gang
+    for roles in _group_roles_by_usable_models(score, gang).values():
         used = {int(model[kept[rank].node]) for rank, role, _ in gang.ranks() if rank in kept and role.name in roles}
         for role in roles if len(used) == 1 else ():
-            way = gangs.closed_to(way, _others(score.topology, *used), role)
-    return way
+            restricted = gangs.closed_to(restricted, _nodes_with_other_models(score.topology, *used), role)
+    return restricted
 
 
-def fastest_first(score: scorings.Scoring) -> list[int]:
+def model_indexes_fastest_first(score: scorings.Scoring) -> list[int]:
     """Return the indexes of the cluster's GPU models, fastest first."""
     speed = gpu_speeds.of_nodes(score.topology, score.policy.spec.run_time.speeds)
-    models, nodes = np.unique(_numbers(score.topology), return_index=True)
+    models, nodes = np.unique(_model_index_of_each_node(score.topology), return_index=True)
     return [model for model in models[np.argsort(-speed[nodes], kind="stable")].tolist() if model >= 0]
 
 
-def _groups(score: scorings.Scoring, gang: gangs.Gang) -> dict[frozenset[int], list[str]]:
+def _group_roles_by_usable_models(score: scorings.Scoring, gang: gangs.Gang) -> dict[frozenset[int], list[str]]:
     """Group a gang's role names by the GPU models that the roles can use.
 
     Roles with alternative requests are left out, because they have asked for a mix. A role with a single pod, such as a
     smaller master, joins the roles that can use only some of its models.
     """
-    empty, model = node_capacity.empty_fleet(score.topology), _numbers(score.topology)
+    empty, model = node_capacity.empty_fleet(score.topology), _model_index_of_each_node(score.topology)
     usable = {
         role: frozenset(model[node_capacity.pods_at_most(empty, role.request, score.demand) > 0].tolist())
         for role in refusals.lasting(gang).roles
@@ -182,14 +207,14 @@ def _groups(score: scorings.Scoring, gang: gangs.Gang) -> dict[frozenset[int], l
     return groups
 
 
-@fleet_caches.per_fleet(WAYS)
-def _others(fleet: topologies.Topology, model: int) -> frozenset[str]:
+@fleet_caches.per_fleet(MAX_MODEL_COMBINATIONS)
+def _nodes_with_other_models(fleet: topologies.Topology, model: int) -> frozenset[str]:
     """Return the names of the nodes whose GPUs are not of the model with the index `model`."""
-    numbers = _numbers(fleet)
+    numbers = _model_index_of_each_node(fleet)
     return frozenset(fleet.nodes[row].name for row in np.flatnonzero((numbers != model) & (numbers >= 0)).tolist())
 
 
 @fleet_caches.per_fleet(1)
-def _numbers(fleet: topologies.Topology) -> NDArray[np.int64]:
+def _model_index_of_each_node(fleet: topologies.Topology) -> NDArray[np.int64]:
     """Return the index of each node's GPU model, or -1 for a node without GPUs."""
     return np.where(fleet.gpus > 0, speed_prices.models(fleet).model_of_node, -1)

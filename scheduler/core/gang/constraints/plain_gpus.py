@@ -11,14 +11,14 @@ from scheduler.core.placement.feasibility import domain_capacity
 from scheduler.core.snapshot import fleet_caches, topologies
 
 
-def kept_to(
+def exclude_mig_gpus_if_used(
     fleet: topologies.Topology, gang: gangs.Gang, answer: placements.Placement, kept: Collection[int] = ()
 ) -> gangs.Gang | None:
     """Return `gang` with MIG-enabled GPUs excluded for its whole-GPU roles.
 
     Returns None if there is nothing to gain, because `answer` gives no such GPU to a pod outside the ranks in `kept`.
     """
-    closed = _in_mig_mode(fleet)
+    closed = _exclusions_for_mig_gpus(fleet)
     if not closed:
         return None
     whole = {role.name for role in gang.roles if role.request.kind is requests.RequestKind.WHOLE}
@@ -30,7 +30,7 @@ def kept_to(
     return gang
 
 
-def is_as_good(
+def is_at_least_as_good(
     other: placements.Placement | reasons.Rejection, answer: placements.Placement, fleet: topologies.Topology
 ) -> TypeGuard[placements.Placement]:
     """Return whether `other` places the same pods on the same GPU models as `answer`, at least as fast and as compactly."""
@@ -42,11 +42,20 @@ def is_as_good(
         {fleet.nodes[grant.node].gpus[gpu].model.name for grant in each.grants for gpu in grant.gpus}
         for each in (other, answer)
     )
-    near = all(map(operator.ge, _levels(fleet, answer.gang, other), _levels(fleet, answer.gang, answer), strict=False))
+    near = all(
+        map(
+            operator.ge,
+            _smallest_enclosing_levels(fleet, answer.gang, other),
+            _smallest_enclosing_levels(fleet, answer.gang, answer),
+            strict=False,
+        )
+    )
     return own == before and near and other.is_as_well_linked(answer)
 
 
-def _levels(fleet: topologies.Topology, gang: gangs.Gang, answer: placements.Placement) -> Iterator[int]:
+def _smallest_enclosing_levels(
+    fleet: topologies.Topology, gang: gangs.Gang, answer: placements.Placement
+) -> Iterator[int]:
     """Yield the level index of the smallest domain that contains the whole gang, then the same for each role."""
     nodes = defaultdict(list)
     for (_, role, _), grant in zip(gang.ranks(), answer.grants, strict=False):
@@ -56,7 +65,7 @@ def _levels(fleet: topologies.Topology, gang: gangs.Gang, answer: placements.Pla
 
 
 @fleet_caches.per_fleet(1)
-def _in_mig_mode(fleet: topologies.Topology) -> frozenset[str]:
+def _exclusions_for_mig_gpus(fleet: topologies.Topology) -> frozenset[str]:
     """Return the MIG-enabled GPUs as per-node exclusion strings; empty unless a GPU model exists with and without MIG."""
     modes = {(gpu.model.name, gpu.mig_enabled) for shape in fleet.shapes for gpu in shape.machine.gpus}
     if len(modes) == len({model for model, _ in modes}):

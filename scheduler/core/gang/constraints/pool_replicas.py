@@ -29,8 +29,8 @@ from scheduler.core.snapshot import snapshots, topologies, trees
 Ints = NDArray[np.int64]
 Placer = Callable[[gangs.Gang], placements.Placement | reasons.Rejection]
 
-PARTS = 3
-"""A domain should get at most 1/`PARTS` of a stage's replicas."""
+MIN_DOMAINS_PER_STAGE = 3
+"""A domain should get at most 1/`MIN_DOMAINS_PER_STAGE` of a stage's replicas."""
 
 ZONE = "zone"
 """The level whose domains are too far apart for cooperating replicas to be split across them."""
@@ -38,10 +38,10 @@ ZONE = "zone"
 DECODE = "decode"
 """The stage that never begins a new pair, because pools usually have more of these replicas than of their partners."""
 
-TRIES = 8
+MAX_NODE_SETS_TRIED = 8
 """The maximum number of node sets that are tried for one replica, best first."""
 
-KEPT_S = 86_400.0
+LOCATION_RETENTION_S = 86_400.0
 """How long the location of a finished replica is remembered."""
 
 RESTART_S = 60.0
@@ -50,10 +50,10 @@ RESTART_S = 60.0
 STARTUP_S = 900.0
 """For this long, a replica that is not ready counts as starting. It may be a replacement after a fault or a move."""
 
-PLACES = 64
+MAX_LOCATIONS_PER_STAGE = 64
 """The maximum number of past locations that are remembered for each stage."""
 
-STAGES = 1000
+MAX_REMEMBERED_STAGES = 1000
 """The maximum number of stages, across all pools, whose past locations are remembered."""
 
 LOADED, CACHED = 2, 1
@@ -61,7 +61,7 @@ LOADED, CACHED = 2, 1
 
 
 @dataclass(frozen=True, slots=True)
-class Place:
+class PastLocation:
     """The node and GPUs on which a replica ran, and the time when it stopped."""
 
     node: str
@@ -73,63 +73,65 @@ class Place:
 class PastReplicas:
     """A bounded history of where finished inference replicas ran, by pool and stage (such as prefill), newest first."""
 
-    _places: dict[tuple[str, str], tuple[Place, ...]] = field(default_factory=dict)
+    _places: dict[tuple[str, str], tuple[PastLocation, ...]] = field(default_factory=dict)
 
     def copy(self) -> PastReplicas:
         return PastReplicas(dict(self._places))
 
-    def add(self, holding: holdings.Holding, fleet: topologies.Topology, now: float) -> None:
+    def record_stopped_replica(self, placed: holdings.PlacedGang, fleet: topologies.Topology, now: float) -> None:
         """Record the nodes and GPUs of a replica that is freeing its devices. Other gangs are ignored."""
-        replica = holding.gang.replica
+        replica = placed.gang.replica
         if replica is None:
             return
-        new = places(holding, fleet, now)
+        new = locations_of_stopping_replica(placed, fleet, now)
         same = {(place.node, place.gpus) for place in new}
         before = self._places.pop((replica.family, replica.stage), ())
         others = (place for place in before if (place.node, place.gpus) not in same)
-        self._places[replica.family, replica.stage] = (*new, *others)[:PLACES]
-        if len(self._places) > STAGES:
+        self._places[replica.family, replica.stage] = (*new, *others)[:MAX_LOCATIONS_PER_STAGE]
+        if len(self._places) > MAX_REMEMBERED_STAGES:
             del self._places[next(iter(self._places))]
 
-    def of(self, replica: gangs.Replica, now: float) -> tuple[Place, ...]:
-        """Return where inference replicas of the same pool and stage (such as prefill) ran in the last `KEPT_S` seconds."""
+    def recent_locations_of(self, replica: gangs.Replica, now: float) -> tuple[PastLocation, ...]:
+        """Return where inference replicas of the same pool and stage (such as prefill) ran in the last `LOCATION_RETENTION_S` seconds."""
         every = self._places.get((replica.family, replica.stage), ())
-        return tuple(place for place in every if now - place.until <= KEPT_S)
+        return tuple(place for place in every if now - place.until <= LOCATION_RETENTION_S)
 
 
-def warm(held: Iterable[holdings.Holding]) -> frozenset[str]:
+def preemption_exempt_replicas(placed_gangs: Iterable[holdings.PlacedGang]) -> frozenset[str]:
     """Return the names of the inference replicas that are exempt from priority preemption.
 
     Each stage of a pool, such as prefill or decode, protects its oldest replicas, up to the number in `Replica.warm`.
     """
-    stages: dict[tuple[str, str], list[holdings.Holding]] = {}
-    every = {holding.gang.name: holding for holding in held if holding.gang.replica and holding.gang.replica.warm}
-    for holding in every.values():
-        if (replica := holding.gang.replica) and every.keys().isdisjoint(holding.gang.parents):
-            stages.setdefault((replica.pool, replica.stage), []).append(holding)
+    stages: dict[tuple[str, str], list[holdings.PlacedGang]] = {}
+    every = {placed.gang.name: placed for placed in placed_gangs if placed.gang.replica and placed.gang.replica.warm}
+    for placed in every.values():
+        if (replica := placed.gang.replica) and every.keys().isdisjoint(placed.gang.parents):
+            stages.setdefault((replica.pool, replica.stage), []).append(placed)
     names = []
     for several in stages.values():
-        several.sort(key=lambda holding: (holding.since - holding.earlier_s, holding.number))
-        most = max(holding.gang.replica.warm for holding in several if holding.gang.replica)
-        names += [holding.gang.name for holding in several[:most]]
+        several.sort(key=lambda placed: (placed.since - placed.earlier_s, placed.submission_number))
+        most = max(placed.gang.replica.warm for placed in several if placed.gang.replica)
+        names += [placed.gang.name for placed in several[:most]]
     leaders = frozenset(names)
-    return leaders.union(name for name, holding in every.items() if not leaders.isdisjoint(holding.gang.parents))
+    return leaders.union(name for name, placed in every.items() if not leaders.isdisjoint(placed.gang.parents))
 
 
-def is_warm(holding: holdings.Holding, held: Iterable[holdings.Holding]) -> bool:
-    """Return whether a gang is one of the replicas that its inference pool protects from preemption; see `warm`."""
-    replica = holding.gang.replica
-    return replica is not None and replica.warm > 0 and holding.gang.name in warm(held)
+def is_exempt_from_preemption(placed: holdings.PlacedGang, placed_gangs: Iterable[holdings.PlacedGang]) -> bool:
+    """Return whether a gang is one of the replicas that its inference pool protects from preemption; see `preemption_exempt_replicas`."""
+    replica = placed.gang.replica
+    return replica is not None and replica.warm > 0 and placed.gang.name in preemption_exempt_replicas(placed_gangs)
 
 
-def places(holding: holdings.Holding, fleet: topologies.Topology, now: float) -> tuple[Place, ...]:
+def locations_of_stopping_replica(
+    placed: holdings.PlacedGang, fleet: topologies.Topology, now: float
+) -> tuple[PastLocation, ...]:
     """Return the nodes and GPUs of a replica that stops now."""
-    return tuple(dict.fromkeys(_place(fleet, grant, now) for grant in holding.placement.grants))
+    return tuple(dict.fromkeys(_location_of_grant(fleet, grant, now) for grant in placed.placement.grants))
 
 
-def _place(fleet: topologies.Topology, grant: snapshots.Grant, now: float) -> Place:
+def _location_of_grant(fleet: topologies.Topology, grant: snapshots.Grant, now: float) -> PastLocation:
     machine = fleet.nodes[grant.node]
-    return Place(machine.name, frozenset(gpu.name for gpu in machine.gpus if grant.mask >> gpu.index & 1), now)
+    return PastLocation(machine.name, frozenset(gpu.name for gpu in machine.gpus if grant.mask >> gpu.index & 1), now)
 
 
 class Peer(NamedTuple):
@@ -139,31 +141,33 @@ class Peer(NamedTuple):
     nodes: Sequence[int]
 
 
-class Known(NamedTuple):
+class ModelLocations(NamedTuple):
     """Where a replica's model runs at the time `now`, and where it ran recently."""
 
     peers: Sequence[Peer]
-    past: Sequence[Place]
+    past: Sequence[PastLocation]
     now: float
 
 
-def improve(
-    search: searches.Search, gang: gangs.Gang, answer: placements.Placement, known: Known, place: Placer
+def improve_replica_placement(
+    search: searches.Search, gang: gangs.Gang, answer: placements.Placement, known: ModelLocations, place: Placer
 ) -> placements.Placement:
     """Return a placement from `place` that meets more of a replica's preferences than `answer`, or else `answer`."""
     if gang.replica is None or not (known.peers or known.past or gang.replica.image_nodes):
         return answer
-    fleet, past, others = search.snapshot.topology, known.past, _others(known.peers, gang.replica)
+    fleet, past, others = search.snapshot.topology, known.past, _group_related_replicas(known.peers, gang.replica)
     free = node_capacity.pods_that_fit(search.snapshot, search.score.demand(gang.roles[0].request)) > 0
-    spread = _spread(search, gang, others, free)
-    whole = spread * (LOADED + 1) + _loaded(search.snapshot, gang, known, _spared(search.snapshot, free, spread))
+    spread = _score_nodes_by_topology(search, gang, others, free)
+    whole = spread * (LOADED + 1) + _score_nodes_by_model_cache(
+        search.snapshot, gang, known, _mask_unneeded_idle_nodes(search.snapshot, free, spread)
+    )
     reached = min(int(whole[grant.node]) for grant in answer.grants)
-    if reached % (LOADED + 1) == LOADED and not _are_loaded(fleet, answer, past):
+    if reached % (LOADED + 1) == LOADED and not _did_all_gpus_run_model(fleet, answer, past):
         reached -= 1
-    for grade in np.unique(whole[free & (whole > reached)])[::-1][:TRIES]:
-        closed = [*_closed(fleet.tree, whole >= grade)]
+    for grade in np.unique(whole[free & (whole > reached)])[::-1][:MAX_NODE_SETS_TRIED]:
+        closed = [*_largest_domains_without_nodes(fleet.tree, whole >= grade)]
         if grade % (LOADED + 1) == LOADED:
-            closed += _other_gpus(fleet, past)
+            closed += _exclusions_for_gpus_without_model(fleet, past)
         better = place(gangs.closed_to(gang, closed))
         if (
             isinstance(better, placements.Placement)
@@ -172,10 +176,10 @@ def improve(
         ):
             answer = better
             break
-    return replace(answer, wish=", ".join(_reasons(fleet, gang.replica, answer, others, past)))
+    return replace(answer, wish=", ".join(_describe_met_preferences(fleet, gang.replica, answer, others, past)))
 
 
-def on_used_node(
+def prefer_partly_used_node(
     search: searches.Search, gang: gangs.Gang, answer: placements.Placement, place: Placer
 ) -> placements.Placement:
     """Move a single pod from an idle node to a partly used node of the same type, if its links are as good there.
@@ -186,8 +190,8 @@ def on_used_node(
     if gang.size > 1 or not 0 < gang.gpus < fleet.gpus[row] or snapshot.free_mask[row] != fleet.all_gpus[row]:
         return answer
     fits = node_capacity.pods_that_fit(snapshot, search.score.demand(gang.roles[0].request)) > 0
-    used = fits & ~_idle(snapshot) & (fleet.shape == fleet.shape[row])
-    other = place(gangs.closed_to(gang, [*_closed(fleet.tree, used)])) if used.any() else None
+    used = fits & ~_mask_idle_nodes(snapshot) & (fleet.shape == fleet.shape[row])
+    other = place(gangs.closed_to(gang, [*_largest_domains_without_nodes(fleet.tree, used)])) if used.any() else None
     if not isinstance(other, placements.Placement) or other.bandwidth_mb_s < answer.bandwidth_mb_s:
         return answer
     # An idle node is worth more to services than one socket for the GPUs, but less than a close NIC.
@@ -196,13 +200,15 @@ def on_used_node(
     return answer if is_farther else other
 
 
-def less_redundant(tree: trees.CompiledTree, nodes: Sequence[int], siblings: Sequence[Peer]) -> list[str]:
+def domains_that_reduce_redundancy(
+    tree: trees.CompiledTree, nodes: Sequence[int], siblings: Sequence[Peer]
+) -> list[str]:
     """Return the domains to which a replica on `nodes` cannot move without making its service less redundant."""
-    levels = _redundant(tree, _stage(siblings))
-    return [*_closed(tree, levels >= levels[list(nodes)].min())]
+    levels = _score_nodes_by_redundancy(tree, _build_replica_group(siblings))
+    return [*_largest_domains_without_nodes(tree, levels >= levels[list(nodes)].min())]
 
 
-def redundancy(tree: trees.CompiledTree, placement: placements.Placement, peers: Sequence[Peer]) -> list[int]:
+def redundancy_scores(tree: trees.CompiledTree, placement: placements.Placement, peers: Sequence[Peer]) -> list[int]:
     """Score a service's redundancy with one more replica at `placement`: after its rollout, and now. Higher is better.
 
     A score is the number of topology levels at which another replica runs outside the new replica's domain. The result
@@ -212,14 +218,14 @@ def redundancy(tree: trees.CompiledTree, placement: placements.Placement, peers:
     if replica is None or not replica.spread:
         return []
     stages = (
-        _others(peers, replica).siblings,
-        _stage([each for each in peers if each.replica.service == replica.service]),
+        _group_related_replicas(peers, replica).siblings,
+        _build_replica_group([each for each in peers if each.replica.service == replica.service]),
     )
-    return [int(_redundant(tree, each)[list(placement.nodes)].min()) for each in stages]
+    return [int(_score_nodes_by_redundancy(tree, each)[list(placement.nodes)].min()) for each in stages]
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class _Stage:
+class _ReplicaGroup:
     """A group of replicas as arrays, for speed. Each pod has one entry, with its replica index and its node."""
 
     peers: Sequence[Peer]
@@ -229,13 +235,13 @@ class _Stage:
     def __len__(self) -> int:
         return len(self.peers)
 
-    def above(self, tree: trees.CompiledTree, level: int) -> Ints:
+    def domain_of_each_pod(self, tree: trees.CompiledTree, level: int) -> Ints:
         """Return each pod's domain at `level`, or -1 if it is in none."""
         return np.asarray(tree.ancestor[level][self.nodes], dtype=np.int64)
 
-    def counts(self, tree: trees.CompiledTree, level: int) -> Ints:
+    def count_replicas_in_each_nodes_domain(self, tree: trees.CompiledTree, level: int) -> Ints:
         """Return, for each node, how many of the replicas have a pod in that node's domain at `level`."""
-        domains, size = self.above(tree, level) + 1, len(tree.names) + 1
+        domains, size = self.domain_of_each_pod(tree, level) + 1, len(tree.names) + 1
         if len(self.nodes) > len(self.peers):
             domains = np.unique(self.replicas * size + domains) % size
         counts = np.bincount(domains, minlength=size)
@@ -243,14 +249,14 @@ class _Stage:
         return np.asarray(counts[tree.ancestor[level] + 1])
 
 
-def _stage(several: Sequence[Peer]) -> _Stage:
-    pods = [(number, node) for number, peer in enumerate(several) for node in peer.nodes]
+def _build_replica_group(peers: Sequence[Peer]) -> _ReplicaGroup:
+    pods = [(number, node) for number, peer in enumerate(peers) for node in peer.nodes]
     replicas, nodes = np.array(pods, dtype=np.int64).reshape(-1, 2).T
-    return _Stage(several, replicas, nodes)
+    return _ReplicaGroup(peers, replicas, nodes)
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class _Others:
+class _RelatedReplicas:
     """The other replicas of an inference pool, relative to a new replica.
 
     A stage is a part of the work, such as prefill or decode, and a unit is a set of replicas that work together. `own`
@@ -258,13 +264,13 @@ class _Others:
     unit but another stage.
     """
 
-    own: _Stage
-    rivals: _Stage
-    siblings: _Stage
-    partners: _Stage
+    own: _ReplicaGroup
+    rivals: _ReplicaGroup
+    siblings: _ReplicaGroup
+    partners: _ReplicaGroup
 
 
-def _others(peers: Iterable[Peer], replica: gangs.Replica) -> _Others:
+def _group_related_replicas(peers: Iterable[Peer], replica: gangs.Replica) -> _RelatedReplicas:
     """Group running replicas by their relation to `replica`, without those that its rollout is about to remove."""
     staying = [
         each for each in peers if each.replica.service != replica.service or each.replica.revision == replica.revision
@@ -273,35 +279,45 @@ def _others(peers: Iterable[Peer], replica: gangs.Replica) -> _Others:
     rivals = [each for each in own if each.replica.unit == replica.unit]
     siblings = [each for each in rivals if each.replica.service == replica.service]
     partners = [each for each in staying if each.replica.stage != replica.stage and each.replica.unit == replica.unit]
-    return _Others(*map(_stage, (own, rivals, siblings, partners)))
+    return _RelatedReplicas(*map(_build_replica_group, (own, rivals, siblings, partners)))
 
 
-def _spread(search: searches.Search, gang: gangs.Gang, others: _Others, free: NDArray[np.bool_]) -> Ints:
+def _score_nodes_by_topology(
+    search: searches.Search, gang: gangs.Gang, others: _RelatedReplicas, free: NDArray[np.bool_]
+) -> Ints:
     """Score each node for a new replica by the topology preferences. Higher is better.
 
     The service's redundancy counts first, then closeness to the replicas that it works with, then an even spread.
     """
     tree, none = search.tree, np.zeros(len(search.snapshot.topology.nodes), dtype=np.int64)
     begins_pair = len(others.rivals) == len(others.partners) and bool(gang.replica and gang.replica.stage != DECODE)
-    near = _near(tree, others.rivals, others.partners, begins_pair) if others.partners else none
+    near = (
+        _score_nodes_by_partner_closeness(tree, others.rivals, others.partners, begins_pair)
+        if others.partners
+        else none
+    )
     if not (others.own and gang.replica and gang.replica.spread):
         return near
     levels = len(tree.levels)
-    first = _redundant(tree, others.siblings) * (int(near.max()) + 1) + near
-    score = (first << levels) + _apart(search, gang, others.own)
-    zone = next((level for level in range(levels) if _is_zone(tree, level)), 0)
-    spared = _spared(search.snapshot, free, score >> (levels - 1 - zone))
-    on_used = score[free & ~_idle(search.snapshot)].max(initial=0)
+    first = _score_nodes_by_redundancy(tree, others.siblings) * (int(near.max()) + 1) + near
+    score = (first << levels) + _score_nodes_by_even_spread(search, gang, others.own)
+    zone = next((level for level in range(levels) if _is_zone_level(tree, level)), 0)
+    spared = _mask_unneeded_idle_nodes(search.snapshot, free, score >> (levels - 1 - zone))
+    on_used = score[free & ~_mask_idle_nodes(search.snapshot)].max(initial=0)
     return np.where(spared, np.minimum(score, on_used), score)
 
 
-def _redundant(tree: trees.CompiledTree, siblings: _Stage) -> Ints:
+def _score_nodes_by_redundancy(tree: trees.CompiledTree, siblings: _ReplicaGroup) -> Ints:
     """Count for each node the levels at which a replica of the service runs outside the node's domain."""
     levels = range(1, len(tree.levels))
-    return np.asarray(np.sum([siblings.counts(tree, level) < len(siblings) for level in levels], axis=0))
+    return np.asarray(
+        np.sum([siblings.count_replicas_in_each_nodes_domain(tree, level) < len(siblings) for level in levels], axis=0)
+    )
 
 
-def _near(tree: trees.CompiledTree, rivals: _Stage, partners: _Stage, begins_pair: bool) -> Ints:
+def _score_nodes_by_partner_closeness(
+    tree: trees.CompiledTree, rivals: _ReplicaGroup, partners: _ReplicaGroup, begins_pair: bool
+) -> Ints:
     """Score each node for a new inference replica by its closeness to the replicas that it works with.
 
     For a decode replica, `partners` are the prefill replicas, and `rivals` the other decode replicas that use them. The
@@ -312,20 +328,23 @@ def _near(tree: trees.CompiledTree, rivals: _Stage, partners: _Stage, begins_pai
     levels = len(tree.levels)
     outnumbered, accompanied = np.zeros((2, tree.ancestor.shape[1]), dtype=np.int64)
     for level in range(1, levels):
-        theirs, ours = partners.counts(tree, level), rivals.counts(tree, level)
+        theirs, ours = (
+            partners.count_replicas_in_each_nodes_domain(tree, level),
+            rivals.count_replicas_in_each_nodes_domain(tree, level),
+        )
         outnumbered[theirs > ours] = level
         if level < levels - 1:
             accompanied[theirs > 0] = level
-    for zone in (level for level in range(1, levels) if begins_pair and _is_zone(tree, level)):
-        accompanied[partners.counts(tree, zone) == 0] = accompanied.max()
+    for zone in (level for level in range(1, levels) if begins_pair and _is_zone_level(tree, level)):
+        accompanied[partners.count_replicas_in_each_nodes_domain(tree, zone) == 0] = accompanied.max()
     return np.asarray(outnumbered * levels + accompanied)
 
 
-def _is_zone(tree: trees.CompiledTree, level: int) -> bool:
+def _is_zone_level(tree: trees.CompiledTree, level: int) -> bool:
     return tree.levels[level].rpartition("/")[2] == ZONE
 
 
-def _apart(search: searches.Search, gang: gangs.Gang, own: _Stage) -> Ints:
+def _score_nodes_by_even_spread(search: searches.Search, gang: gangs.Gang, own: _ReplicaGroup) -> Ints:
     """Score each node for spreading replicas, with one bit for each level at which its domain is below its share.
 
     The coarsest level has the highest bit.
@@ -334,23 +353,25 @@ def _apart(search: searches.Search, gang: gangs.Gang, own: _Stage) -> Ints:
     apart = np.zeros(len(able), dtype=np.int64)
     for level in range(1, len(tree.levels)):
         domains = int((np.bincount(tree.ancestor[level][able] + 1)[1:] > 0).sum())
-        parts = min(PARTS, max(1, domains))
+        parts = min(MIN_DOMAINS_PER_STAGE, max(1, domains))
         most = -(-(len(own) + 1) // parts)
-        apart = apart * 2 + (own.counts(tree, level) < most)
+        apart = apart * 2 + (own.count_replicas_in_each_nodes_domain(tree, level) < most)
     return apart
 
 
-def _idle(snapshot: snapshots.Snapshot) -> NDArray[np.bool_]:
+def _mask_idle_nodes(snapshot: snapshots.Snapshot) -> NDArray[np.bool_]:
     return np.asarray(snapshot.free_mask == snapshot.topology.all_gpus)
 
 
-def _spared(snapshot: snapshots.Snapshot, free: NDArray[np.bool_], spread: Ints) -> NDArray[np.bool_]:
+def _mask_unneeded_idle_nodes(snapshot: snapshots.Snapshot, free: NDArray[np.bool_], spread: Ints) -> NDArray[np.bool_]:
     """Return a mask of the idle nodes that a replica does not need, because a used node has as good a `spread` score."""
-    idle = _idle(snapshot)
+    idle = _mask_idle_nodes(snapshot)
     return np.asarray(idle & (spread <= spread[free & ~idle].max(initial=-1)))
 
 
-def _loaded(snapshot: snapshots.Snapshot, gang: gangs.Gang, known: Known, spared: NDArray[np.bool_]) -> Ints:
+def _score_nodes_by_model_cache(
+    snapshot: snapshots.Snapshot, gang: gangs.Gang, known: ModelLocations, spared: NDArray[np.bool_]
+) -> Ints:
     """Score each node by model caching.
 
     The score is `LOADED` if the GPUs that last ran the model are free and match the request, `CACHED` if the node runs
@@ -374,7 +395,7 @@ def _loaded(snapshot: snapshots.Snapshot, gang: gangs.Gang, known: Known, spared
     return loaded
 
 
-def _other_gpus(fleet: topologies.Topology, past: Iterable[Place]) -> Iterator[str]:
+def _exclusions_for_gpus_without_model(fleet: topologies.Topology, past: Iterable[PastLocation]) -> Iterator[str]:
     """Yield exclusions for the GPUs that did not serve an inference replica's model, on each node that did."""
     gpus: dict[str, frozenset[str]] = {}
     for place in past:
@@ -386,14 +407,16 @@ def _other_gpus(fleet: topologies.Topology, past: Iterable[Place]) -> Iterator[s
             yield node_constraints.gpus_of(node, others)
 
 
-def _are_loaded(fleet: topologies.Topology, answer: placements.Placement, past: Sequence[Place]) -> bool:
+def _did_all_gpus_run_model(
+    fleet: topologies.Topology, answer: placements.Placement, past: Sequence[PastLocation]
+) -> bool:
     """Return whether every GPU of the placement ran the replica's model before."""
     had = {(place.node, gpu) for place in past for gpu in place.gpus}
-    own = [_place(fleet, grant, 0.0) for grant in answer.grants]
+    own = [_location_of_grant(fleet, grant, 0.0) for grant in answer.grants]
     return all((place.node, gpu) in had for place in own for gpu in place.gpus)
 
 
-def _closed(tree: trees.CompiledTree, open_nodes: NDArray[np.bool_]) -> Iterator[str]:
+def _largest_domains_without_nodes(tree: trees.CompiledTree, open_nodes: NDArray[np.bool_]) -> Iterator[str]:
     """Yield the names of the largest domains that contain none of `open_nodes`."""
     before = np.concatenate(([0], np.cumsum(open_nodes)))
     empty = before[tree.last_node] == before[tree.first_node]
@@ -401,36 +424,36 @@ def _closed(tree: trees.CompiledTree, open_nodes: NDArray[np.bool_]) -> Iterator
     yield from (tree.names[vertex] for vertex in np.flatnonzero(largest))
 
 
-def _reasons(
+def _describe_met_preferences(
     fleet: topologies.Topology,
     replica: gangs.Replica,
     answer: placements.Placement,
-    replicas: _Others,
-    past: Sequence[Place],
+    replicas: _RelatedReplicas,
+    past: Sequence[PastLocation],
 ) -> Iterator[str]:
     """Yield phrases for users that describe which of a replica's preferences its placement meets."""
     tree, node = fleet.tree, answer.grants[0].node
     own, partners = replicas.own, replicas.partners
     for level in range(len(tree.levels) - 1, 0, -1) if partners else ():
         domain = int(tree.ancestor[level][node])
-        near = partners.replicas[partners.above(tree, level) == domain] if domain >= 0 else ()
+        near = partners.replicas[partners.domain_of_each_pod(tree, level) == domain] if domain >= 0 else ()
         if len(near):
             others = {partners.peers[number].replica for number in set(near)}
             names = sorted({other.stage or "others" for other in others})
-            yield f"near {' and '.join(names)} in {_domain(tree, level, node)}"
+            yield f"near {' and '.join(names)} in {_describe_domain_of_node(tree, level, node)}"
             break
     if own and replica.spread:
         level = next((at for at in range(1, len(tree.levels)) if len(tree.domains_at(at)) > 1), 0)
-        beside = int(own.counts(tree, level)[node])
-        yield f"{_domain(tree, level, node)} has {beside or 'none'} of the service's other replicas"
+        beside = int(own.count_replicas_in_each_nodes_domain(tree, level)[node])
+        yield f"{_describe_domain_of_node(tree, level, node)} has {beside or 'none'} of the service's other replicas"
     if any(answer.grants[0].mask and place.node == fleet.nodes[node].name for place in past):
-        yield f"its model ran on {'these GPUs' if _are_loaded(fleet, answer, past) else 'this node'} before"
+        yield f"its model ran on {'these GPUs' if _did_all_gpus_run_model(fleet, answer, past) else 'this node'} before"
     elif replica.spread and node in own.nodes:
         yield "its model already runs on this node"
     elif fleet.nodes[node].name in replica.image_nodes:
         yield "this node has its image"
 
 
-def _domain(tree: trees.CompiledTree, level: int, node: int) -> str:
+def _describe_domain_of_node(tree: trees.CompiledTree, level: int, node: int) -> str:
     vertex = int(tree.ancestor[level][node])
     return f"{tree.levels[level]} {tree.names[vertex]}" if vertex >= 0 else "its domain"

@@ -28,14 +28,14 @@ from scheduler.core.placement.feasibility import domain_capacity
 from scheduler.core.placement.packing import assigned_domains, role_choice
 from scheduler.core.snapshot import snapshots, topologies, trees
 
-Kept = Mapping[int, snapshots.Grant]
+RunningGrants = Mapping[int, snapshots.Grant]
 """The grants of a gang's pods that keep running, by rank."""
 
 NO_CHOICES: Mapping[int, int] = MappingProxyType({})
 
 
 @dataclass(frozen=True, slots=True)
-class _Group:
+class _MissingPodGroup:
     """Missing pods of one role or segment that are placed in a single search.
 
     A segment is a group of consecutive pods of a role that must share one domain.
@@ -64,10 +64,10 @@ class _Group:
     whole: tuple[gangs.Role, ...] = ()
 
 
-def fill(
+def place_missing_pods(
     snapshot: snapshots.Snapshot,
     gang: gangs.Gang,
-    kept: Kept,
+    kept: RunningGrants,
     score: scorings.Scoring,
     tiers: bandwidths.Tiers = bandwidths.DEFAULT,
     chosen: Mapping[int, int] = NO_CHOICES,
@@ -75,17 +75,17 @@ def fill(
     """Place a gang's missing pods near its running ones, and return the whole gang's placement or a rejection.
 
     `kept` has the running pods' grants, which must already be allocated in `snapshot`. If it is empty, the gang is
-    placed from scratch. `chosen` has those pods' request alternatives; see `choices`. The snapshot is left unchanged.
+    placed from scratch. `chosen` has those pods' request alternatives; see `alternatives_of_running_pods`. The snapshot is left unchanged.
     """
     score = score.for_gang(gang)  # The partial gangs that are placed below do not name a policy.
     search, policy = searches.Search(snapshot, score, tiers), score.policy.metadata.name
     if not kept:
-        anew = label_values.place(search, gang)
+        anew = label_values.place_under_label_rules(search, gang)
         return replace(anew, policy=policy) if isinstance(anew, placements.Placement) else anew
     trial, grants, picks = transactions.Plan(snapshot), dict(kept), dict(chosen)
     try:
-        for group in _groups(alike_devices.bound(snapshot.topology, gang, kept.values()), kept):
-            answer = _place(search, gang, group, grants)
+        for group in _group_missing_pods(alike_devices.bound(snapshot.topology, gang, kept.values()), kept):
+            answer = _place_group_near_running_pods(search, gang, group, grants)
             if isinstance(answer, reasons.Rejection):
                 return replace(answer, gang=gang.name)
             for turn, (rank, grant) in enumerate(zip(group.ranks, answer.grants, strict=True)):
@@ -94,15 +94,17 @@ def fill(
                 picks[rank] = answer.choices[turn] if answer.choices else 0
     finally:
         trial.rollback()
-    crowded = _crowded(snapshot.topology, gang, grants)
+    crowded = _reject_if_over_spread_limit(snapshot.topology, gang, grants)
     if crowded:
         return crowded
-    placement = located(snapshot.topology, gang, tuple(grants[rank] for rank in sorted(grants)), score, tiers)
+    placement = build_placement_from_grants(
+        snapshot.topology, gang, tuple(grants[rank] for rank in sorted(grants)), score, tiers
+    )
     picked = tuple(picks.get(rank, 0) for rank in sorted(grants)) if any(picks.values()) else ()
     return replace(placement, choices=picked, policy=policy)
 
 
-def missing(fleet: topologies.Topology, gang: gangs.Gang, kept: Kept) -> gangs.Gang:
+def build_gang_of_missing_pods(fleet: topologies.Topology, gang: gangs.Gang, kept: RunningGrants) -> gangs.Gang:
     """Return a running gang's missing pods as a separate gang, restricted to the domains that required levels impose.
 
     All other constraints between them and the running pods are dropped. So the result fits wherever
@@ -111,7 +113,7 @@ def missing(fleet: topologies.Topology, gang: gangs.Gang, kept: Kept) -> gangs.G
     tree, new = fleet.tree, gangs.subset(gang, set(range(gang.size)) - kept.keys())
     roles = tuple(replace(role, segment=None) for role in new.roles)
     new = replace(new, roles=roles, min_member=0, balances=(), roles_apart=(), label_rules=(), companions=None)
-    tied = [(role.name, role.constraint.required, _nodes(gang, role, kept)) for role in gang.roles]
+    tied = [(role.name, role.constraint.required, _nodes_of_role(gang, role, kept)) for role in gang.roles]
     for role, required, nodes in ("", gang.constraint.required, [grant.node for grant in kept.values()]), *tied:
         if nodes and (level := tree.level_index(required)):
             others = (vertex for vertex in tree.domains_at(level) if vertex != tree.ancestor[level][nodes[0]])
@@ -119,7 +121,7 @@ def missing(fleet: topologies.Topology, gang: gangs.Gang, kept: Kept) -> gangs.G
     return new
 
 
-def choices(before: placements.Placement, kept: Kept) -> dict[int, int]:
+def alternatives_of_running_pods(before: placements.Placement, kept: RunningGrants) -> dict[int, int]:
     """Return the index of the request alternative that each pod in `kept` got in `before`, by its new rank."""
     if not before.choices:
         return {}
@@ -127,7 +129,7 @@ def choices(before: placements.Placement, kept: Kept) -> dict[int, int]:
     return {rank: picks[id(grant)] for rank, grant in kept.items() if id(grant) in picks}
 
 
-def located(
+def build_placement_from_grants(
     fleet: topologies.Topology,
     gang: gangs.Gang,
     grants: tuple[snapshots.Grant, ...],
@@ -144,85 +146,95 @@ def located(
     return placements.Placement(gang, grants, name, level, mb_s, links_assumed=assumed, crossing=crossing)
 
 
-def hold_all(snapshot: snapshots.Snapshot, grants: Sequence[snapshots.Grant]) -> str:
+def try_allocating_all_grants(snapshot: snapshots.Snapshot, grants: Sequence[snapshots.Grant]) -> str:
     """Allocate all grants or none, even on unschedulable nodes; return "" on success, otherwise the conflict."""
     taken: list[snapshots.Grant] = []
     for grant in grants:
         try:
             snapshot.hold(grant)
         except snapshots.InvariantError as error:
-            for held in reversed(taken):
-                snapshot.release(held)
+            for allocated in reversed(taken):
+                snapshot.release(allocated)
             return str(error)
         taken.append(grant)
     return ""
 
 
-def _groups(gang: gangs.Gang, kept: Kept) -> Iterator[_Group]:
+def _group_missing_pods(gang: gangs.Gang, kept: RunningGrants) -> Iterator[_MissingPodGroup]:
     """Split a gang's missing pods into search groups: entirely missing co-located roles first, then the rest by rank."""
     first, lost = 0, set[str]()
     for roles in gang.groups:
         own = {role.name for role in roles}
-        missing, mates = _parted([rank for rank, role, _ in gang.ranks() if role.name in own], kept)
+        missing, mates = _split_missing_and_running_ranks(
+            [rank for rank, role, _ in gang.ranks() if role.name in own], kept
+        )
         if not mates and not any(role.places for role in roles):
             lost |= own
-            yield _Group(roles[0], missing, whole=roles)
+            yield _MissingPodGroup(roles[0], missing, whole=roles)
     for role in gang.roles:
         ranks = range(first, first + (0 if role.name in lost else role.count))
         sizes = [rule.size for rule in gang.label_rules if rule.kind == "segments" and role.name in rule.roles]
         segment_of = {rank: [(rank - first) // size for size in sizes] for rank in ranks}
-        for group in _of_role(role, ranks, kept):
+        for group in _group_missing_pods_of_role(role, ranks, kept):
             for _, same in itertools.groupby(group.ranks, segment_of.__getitem__):
                 part = tuple(same)
                 yield replace(group, ranks=part, places=role.places_of(rank - first for rank in part))
         first += role.count
 
 
-def _of_role(role: gangs.Role, ranks: Sequence[int], kept: Kept) -> Iterator[_Group]:
+def _group_missing_pods_of_role(
+    role: gangs.Role, ranks: Sequence[int], kept: RunningGrants
+) -> Iterator[_MissingPodGroup]:
     """Split a role's missing pods into groups that are each placed in one search."""
     if role.segment:
-        yield from _of_segments(_Group(role, tuple(ranks)), role.segment, kept)
+        yield from _group_missing_pods_by_segment(_MissingPodGroup(role, tuple(ranks)), role.segment, kept)
         return
-    missing, mates = _parted(ranks, kept)
+    missing, mates = _split_missing_and_running_ranks(ranks, kept)
     if role.request.caps or (role.spread and mates):
         # These limits count running pods too, so the missing pods are placed one at a time.
         for rank in missing:
-            yield _Group(role, (rank,), mates)
+            yield _MissingPodGroup(role, (rank,), mates)
     elif missing:
-        yield _Group(role, missing, mates)
+        yield _MissingPodGroup(role, missing, mates)
 
 
-def _of_segments(around: _Group, segment: gangs.Segment, kept: Kept) -> Iterator[_Group]:
+def _group_missing_pods_by_segment(
+    around: _MissingPodGroup, segment: gangs.Segment, kept: RunningGrants
+) -> Iterator[_MissingPodGroup]:
     """Yield the missing pods of each segment within `around` as a group to place together, including nested segments.
 
     A segment is a group of consecutive pods of a role that must share one domain.
     """
     for start in range(0, len(around.ranks), segment.size):
         ranks = around.ranks[start : start + segment.size]
-        missing, mates = _parted(ranks, kept)
+        missing, mates = _split_missing_and_running_ranks(ranks, kept)
         beside = replace(around, ranks=ranks, mates=mates, beside=(*around.beside, segment.level))
         if missing and not mates:
             yield replace(around, ranks=ranks, together=segment.level, segment=segment.inner)
         elif missing and segment.inner:
-            yield from _of_segments(beside, segment.inner, kept)
+            yield from _group_missing_pods_by_segment(beside, segment.inner, kept)
         elif missing:
             yield replace(beside, ranks=missing)
 
 
-def _parted(ranks: Sequence[int], kept: Kept) -> tuple[tuple[int, ...], tuple[int, ...]]:
+def _split_missing_and_running_ranks(
+    ranks: Sequence[int], kept: RunningGrants
+) -> tuple[tuple[int, ...], tuple[int, ...]]:
     """Return the ranks that are missing and those that run."""
     return tuple(rank for rank in ranks if rank not in kept), tuple(rank for rank in ranks if rank in kept)
 
 
-def _place(
-    search: searches.Search, gang: gangs.Gang, group: _Group, grants: Kept
+def _place_group_near_running_pods(
+    search: searches.Search, gang: gangs.Gang, group: _MissingPodGroup, grants: RunningGrants
 ) -> placements.Placement | reasons.Rejection:
     """Place a group of missing pods, trying ever larger domains around the running pods.
 
     On failure, return the rejection for the largest allowed domain. A role's or segment's required level ties new pods
     to its running pods. If it has none, the new pods may go to another domain together.
     """
-    alone = gangs.TopologyConstraint(_finest(search.tree, _unbound(gang, group, grants)))
+    alone = gangs.TopologyConstraint(
+        _finest_level(search.tree, _required_levels_without_running_pods(gang, group, grants))
+    )
     role = gangs.Role(
         group.role.name, len(group.ranks), group.role.request, alone, group.segment, group.role.spread, group.places
     )
@@ -230,22 +242,22 @@ def _place(
     if group.whole:
         part = replace(part, roles=group.whole, constraint=gang.constraint)
     else:
-        part = replace(part, label_rules=tuple(_label_rules(search.snapshot.topology, gang, group, grants)))
+        part = replace(part, label_rules=tuple(_label_rules_for_group(search.snapshot.topology, gang, group, grants)))
     for each in group.whole or (group.role,):
-        part = gangs.closed_to(part, _full(search.tree, gang, each, grants), each.name)
+        part = gangs.closed_to(part, _domains_excluded_for_role(search.tree, gang, each, grants), each.name)
     running = (
         [(each.name, grants[rank].node) for rank, each, _ in gang.ranks() if rank in grants] if gang.label_rules else []
     )
     answer: placements.Placement | reasons.Rejection | None = None
-    for within in _climb(search.snapshot.topology, gang, group, grants):
-        answer = label_values.place(search.inside(within), part, running=running)
+    for within in _enclosing_domains_smallest_first(search.snapshot.topology, gang, group, grants):
+        answer = label_values.place_under_label_rules(search.inside(within), part, running=running)
         if isinstance(answer, placements.Placement):
             rails = (grants[rank].nic_mask for rank, each, _ in gang.ranks_of(grants) if each.name == group.role.name)
-            return _on_rails(search.inside(within), answer, reduce(or_, rails, 0), running)
-    return answer or label_values.place(search, part, running=running)
+            return _prefer_nics_of_running_pods(search.inside(within), answer, reduce(or_, rails, 0), running)
+    return answer or label_values.place_under_label_rules(search, part, running=running)
 
 
-def _on_rails(
+def _prefer_nics_of_running_pods(
     search: searches.Search, answer: placements.Placement, rails: int, running: Sequence[tuple[str, int]]
 ) -> placements.Placement:
     """Place new pods again on the NICs that their role's running pods use, and return the better of both placements.
@@ -256,14 +268,14 @@ def _on_rails(
         return answer
     fleet, narrowed = search.snapshot.topology, search.snapshot.copy()
     narrowed.nic_mask &= rails
-    other = label_values.place(search.on(narrowed), answer.gang, running=running)
+    other = label_values.place_under_label_rules(search.on(narrowed), answer.gang, running=running)
     if isinstance(other, reasons.Rejection) or other.choices != answer.choices or not other.is_as_well_linked(answer):
         return answer
     return min(answer, other, key=lambda each: localities.lost_by(fleet, each.grants, rails))
 
 
-def _label_rules(
-    fleet: topologies.Topology, gang: gangs.Gang, group: _Group, grants: Kept
+def _label_rules_for_group(
+    fleet: topologies.Topology, gang: gangs.Gang, group: _MissingPodGroup, grants: RunningGrants
 ) -> Iterator[gangs.LabelRule]:
     """Yield the gang's label rules for a group of missing pods. A segment rule is narrowed to the group's own segment."""
     for rule in gang.label_rules:
@@ -271,13 +283,15 @@ def _label_rules(
             of_rank = {rank: index // rule.size for rank, role, index in gang.ranks() if role.name in rule.roles}
             own = of_rank[group.ranks[0]]
             mates = [grant.node for rank, grant in grants.items() if of_rank.get(rank) == own]
-            rule = label_segments.of_missing(fleet, rule, own, len(group.ranks), mates)
+            rule = label_segments.narrow_rule_to_missing_pods(fleet, rule, own, len(group.ranks), mates)
         yield rule
 
 
-def _full(tree: trees.CompiledTree, gang: gangs.Gang, role: gangs.Role, grants: Kept) -> Iterator[str]:
+def _domains_excluded_for_role(
+    tree: trees.CompiledTree, gang: gangs.Gang, role: gangs.Role, grants: RunningGrants
+) -> Iterator[str]:
     """Yield the domains where a role may not add pods, because its cap is reached or an anti-affine role runs there."""
-    own = _nodes(gang, role, grants)
+    own = _nodes_of_role(gang, role, grants)
     for spread in assigned_domains.spreads(role):
         level = tree.level_index(spread.level)
         above = Counter(int(tree.ancestor[level][node]) for node in own) if level is not None else {}
@@ -286,37 +300,43 @@ def _full(tree: trees.CompiledTree, gang: gangs.Gang, role: gangs.Role, grants: 
         level = tree.level_index(rule.level)
         for other in gang.roles if role.name in rule.roles and level is not None else ():
             if other is not role and other.name in rule.roles:
-                vertices = {int(tree.ancestor[level][node]) for node in _nodes(gang, other, grants)}
+                vertices = {int(tree.ancestor[level][node]) for node in _nodes_of_role(gang, other, grants)}
                 yield from (tree.names[vertex] for vertex in vertices if vertex >= 0)
 
 
-def _climb(fleet: topologies.Topology, gang: gangs.Gang, group: _Group, grants: Kept) -> Iterator[int]:
+def _enclosing_domains_smallest_first(
+    fleet: topologies.Topology, gang: gangs.Gang, group: _MissingPodGroup, grants: RunningGrants
+) -> Iterator[int]:
     """Yield the domains that contain the running pods, from the smallest to the largest that the required levels allow."""
     tree = fleet.tree
     mates = [grants[rank].node for rank in group.mates]
-    beside, shared = _beside(tree, gang, group.role, grants)
-    near = mates or _nodes(gang, group.role, grants) or beside or [grant.node for grant in grants.values()]
-    free = _unbound(gang, group, grants)
+    beside, shared = _colocated_nodes_and_required_level(tree, gang, group.role, grants)
+    near = mates or _nodes_of_role(gang, group.role, grants) or beside or [grant.node for grant in grants.values()]
+    free = _required_levels_without_running_pods(gang, group, grants)
     bound = group.role.constraint.required, *group.beside
     required = {gang.constraint.required, shared, *(level for level in bound if level not in free)}
-    top = tree.level_index(_finest(tree, required)) or 0
+    top = tree.level_index(_finest_level(tree, required)) or 0
     vertex = domain_capacity.common(tree, min(near), max(near))
     while vertex >= 0 and int(tree.level[vertex]) >= top:
         yield vertex
         vertex = int(tree.parent[vertex])
 
 
-def _unbound(gang: gangs.Gang, group: _Group, grants: Kept) -> tuple[str, ...]:
+def _required_levels_without_running_pods(
+    gang: gangs.Gang, group: _MissingPodGroup, grants: RunningGrants
+) -> tuple[str, ...]:
     """Return the levels at which a group's pods must share a domain that no running pod determines yet."""
-    return group.together, *(() if _nodes(gang, group.role, grants) else (group.role.constraint.required,))
+    return group.together, *(() if _nodes_of_role(gang, group.role, grants) else (group.role.constraint.required,))
 
 
-def _nodes(gang: gangs.Gang, role: gangs.Role, grants: Kept) -> list[int]:
+def _nodes_of_role(gang: gangs.Gang, role: gangs.Role, grants: RunningGrants) -> list[int]:
     """Return the node index of each pod of `role` that has a grant."""
     return [grants[rank].node for rank, other, _ in gang.ranks_of(grants) if other is role]
 
 
-def _beside(tree: trees.CompiledTree, gang: gangs.Gang, role: gangs.Role, grants: Kept) -> tuple[list[int], str]:
+def _colocated_nodes_and_required_level(
+    tree: trees.CompiledTree, gang: gangs.Gang, role: gangs.Role, grants: RunningGrants
+) -> tuple[list[int], str]:
     """Return the nodes of the placed pods in a role's co-location group, and the level that the group requires or ""."""
     group = next((roles for roles in gang.groups if role.name in [other.name for other in roles]), ())
     own = {other.name for other in group}
@@ -324,12 +344,14 @@ def _beside(tree: trees.CompiledTree, gang: gangs.Gang, role: gangs.Role, grants
     return nodes, domain_capacity.shared(tree, group).required if nodes else ""
 
 
-def _finest(tree: trees.CompiledTree, levels: Iterable[str]) -> str:
+def _finest_level(tree: trees.CompiledTree, levels: Iterable[str]) -> str:
     """Return the finest of some levels, "" for none."""
     return max((level for level in levels if level), key=lambda level: tree.level_index(level) or 0, default="")
 
 
-def _crowded(fleet: topologies.Topology, gang: gangs.Gang, grants: Kept) -> reasons.Rejection | None:
+def _reject_if_over_spread_limit(
+    fleet: topologies.Topology, gang: gangs.Gang, grants: RunningGrants
+) -> reasons.Rejection | None:
     """Return a rejection if the grants put more pods of a role in one domain than its spread limit allows, else None."""
     rank = 0
     for role in gang.roles:

@@ -16,50 +16,60 @@ from scheduler.core.placement import bandwidths, engine, placements, scorings, s
 from scheduler.core.placement.feasibility import node_capacity, refusals
 from scheduler.core.snapshot import fleet_caches, topologies
 
-TRIES = 64
+MAX_ATTEMPTS = 64
 """The maximum number of placement attempts in one search."""
 
 
-def place(
-    search: searches.Search, gang: gangs.Gang, held: Iterable[holdings.Holding], quick: bool = False
+def place_under_all_hard_rules(
+    search: searches.Search, gang: gangs.Gang, placed_gangs: Iterable[holdings.PlacedGang], quick: bool = False
 ) -> placements.Placement | reasons.Rejection:
     """Place a gang under all its required spread, affinity and anti-affinity rules, so that kube-scheduler can bind it.
 
     If two anti-affine roles share a domain, the search branches by excluding the domain for one role or the other. That
-    misses no valid placement, but can use up `TRIES` when both roles keep moving to the next domain together. A second
+    misses no valid placement, but can use up `MAX_ATTEMPTS` when both roles keep moving to the next domain together. A second
     search therefore fixes the first role in place. `quick` runs the second search first: it needs few attempts when
     much is free, but may find a worse placement.
     """
-    others = list(held)
+    others = list(placed_gangs)
     if gang.companions:
-        return mixed_gangs.place(search, gang, lambda free, way: place(free, way, others, quick))
-    if gang.label_rules:
-        return label_values.place(
-            search, gang, lambda free, way: place(free, replace(way, label_rules=()), others, quick)
+        return mixed_gangs.place_so_companions_fit(
+            search, gang, lambda free, variant: place_under_all_hard_rules(free, variant, others, quick)
         )
-    answer, exhausted = _search(search, gang, others, stays=quick)
+    if gang.label_rules:
+        return label_values.place_under_label_rules(
+            search,
+            gang,
+            lambda free, variant: place_under_all_hard_rules(free, replace(variant, label_rules=()), others, quick),
+        )
+    answer, exhausted = _search_with_roles_apart(search, gang, others, pins_first_role=quick)
     if exhausted:
-        second, _ = _search(search, gang, others, stays=not quick)
+        second, _ = _search_with_roles_apart(search, gang, others, pins_first_role=not quick)
         return second if isinstance(second, placements.Placement) else answer
     return answer
 
 
-def place_later(search: searches.Search, gang: gangs.Gang) -> label_values.Answer:
+def place_ignoring_other_gangs(search: searches.Search, gang: gangs.Gang) -> label_values.Answer:
     """Place a gang for a future start, applying only the rules among its own pods, since other pods will have changed."""
     if not (gang.roles_apart or gang.companions):
-        return label_values.place(search, gang)
-    return place(search, replace(gang, balances=()), (), quick=True)
+        return label_values.place_under_label_rules(search, gang)
+    return place_under_all_hard_rules(search, replace(gang, balances=()), (), quick=True)
 
 
-def parted(search: searches.Search, gang: gangs.Gang, answer: placements.Placement) -> label_values.Answer:
+def place_again_if_roles_collide(
+    search: searches.Search, gang: gangs.Gang, answer: placements.Placement
+) -> label_values.Answer:
     """Return `answer` if it satisfies the anti-affinity between the gang's roles, or else place the gang again.
 
     The second attempt applies only the rules among the gang's own pods.
     """
-    return answer if _shared(search.snapshot.topology, gang, answer) is None else place_later(search, gang)
+    return (
+        answer
+        if _find_role_anti_affinity_violation(search.snapshot.topology, gang, answer) is None
+        else place_ignoring_other_gangs(search, gang)
+    )
 
 
-def permanent_rejection(search: searches.Search, gang: gangs.Gang) -> reasons.Rejection | None:
+def find_permanent_rejection(search: searches.Search, gang: gangs.Gang) -> reasons.Rejection | None:
     """Return a permanent rejection if anti-affinity between the gang's roles provably fails even in an empty cluster.
 
     Otherwise return None. Rules that count other gangs' pods are ignored, because those pods come and go.
@@ -67,45 +77,47 @@ def permanent_rejection(search: searches.Search, gang: gangs.Gang) -> reasons.Re
     if not gang.roles_apart or gang.minimum < gang.size:
         return None
     fleet = search.snapshot.topology
-    whole = refusals.lasting(followed_gangs.beside_leaders(gang, fleet))
+    whole = refusals.lasting(followed_gangs.add_colocated_followers(gang, fleet))
     anonymous = gangs.Gang("", whole.roles, constraint=gang.constraint, within=gang.within, alike=gang.alike)
-    rules = _unkept_rules(fleet, replace(anonymous, roles_apart=gang.roles_apart), search.score, search.tiers)
-    return _refusal(rules).of(gang, permanent=True) if rules else None
+    rules = _find_unsatisfiable_rules(
+        fleet, replace(anonymous, roles_apart=gang.roles_apart), search.score, search.tiers
+    )
+    return _build_anti_affinity_rejection(rules).of(gang, permanent=True) if rules else None
 
 
 @fleet_caches.per_fleet(1024)
-def _unkept_rules(
+def _find_unsatisfiable_rules(
     fleet: topologies.Topology, gang: gangs.Gang, score: scorings.Scoring, tiers: bandwidths.Tiers
 ) -> tuple[gangs.RolesApart, ...]:
     """Return the role anti-affinity rules that together rule out every placement in an empty cluster; () if unproven."""
     empty, broken = searches.Search(node_capacity.empty_fleet(fleet), score, tiers), set[gangs.RolesApart]()
-    if counted := [rule for rule in gang.roles_apart if _lacks_domains(empty, gang, rule)]:
+    if counted := [rule for rule in gang.roles_apart if _has_too_few_domains(empty, gang, rule)]:
         return (counted[0],)
     # In a large cluster the proof would use up its attempts, as both roles move from domain to domain together.
-    quick_answer, _ = _search(empty, gang, [], stays=True)
+    quick_answer, _ = _search_with_roles_apart(empty, gang, [], pins_first_role=True)
     if isinstance(quick_answer, placements.Placement):
         return ()
-    ways = [gang]
-    for _ in range(TRIES):
-        way = ways.pop()
-        answer = engine.place(empty.snapshot, way, score, tiers)
+    variants = [gang]
+    for _ in range(MAX_ATTEMPTS):
+        variant = variants.pop()
+        answer = engine.place(empty.snapshot, variant, score, tiers)
         if isinstance(answer, reasons.Rejection) and answer.reason is reasons.Reason.SEARCH_LIMIT:
-            answer = _one_by_one(empty, way)
+            answer = _place_each_role_independently(empty, variant)
         if isinstance(answer, placements.Placement):
-            shared = _shared(fleet, way, answer)
+            shared = _find_role_anti_affinity_violation(fleet, variant, answer)
             if shared is None:
                 return ()
             rule, domain = shared
             broken.add(rule)
-            ways += [gangs.closed_to(way, (domain,), role) for role in rule.roles]
+            variants += [gangs.closed_to(variant, (domain,), role) for role in rule.roles]
         elif answer.reason is reasons.Reason.SEARCH_LIMIT or not broken:
             return ()
-        if not ways:
+        if not variants:
             return tuple(sorted(broken))
     return ()
 
 
-def _lacks_domains(search: searches.Search, gang: gangs.Gang, rule: gangs.RolesApart) -> bool:
+def _has_too_few_domains(search: searches.Search, gang: gangs.Gang, rule: gangs.RolesApart) -> bool:
     """Return whether two anti-affine roles each fit alone, but together need more domains than are usable."""
     level = search.tree.level_index(rule.level)
     roles = [role for role in gang.roles if role.name in rule.roles]
@@ -125,7 +137,7 @@ def _lacks_domains(search: searches.Search, gang: gangs.Gang, rule: gangs.RolesA
     return needed > len(usable)
 
 
-def _one_by_one(search: searches.Search, gang: gangs.Gang) -> label_values.Answer:
+def _place_each_role_independently(search: searches.Search, gang: gangs.Gang) -> label_values.Answer:
     """Place each role independently, allowing overlap. The engine proves more easily that a single role does not fit."""
     placed = []
     for role in gang.roles:
@@ -137,41 +149,41 @@ def _one_by_one(search: searches.Search, gang: gangs.Gang) -> label_values.Answe
     return replace(placed[0], gang=gang, grants=tuple(grant for each in placed for grant in each.grants))
 
 
-def _refusal(rules: tuple[gangs.RolesApart, ...], level: str = "") -> reasons.Rejection:
+def _build_anti_affinity_rejection(rules: tuple[gangs.RolesApart, ...], level: str = "") -> reasons.Rejection:
     return reasons.Rejection("", reasons.Reason.SPREAD, level, missing=1, causes=(Cause.of("RolesApart", rules=rules),))
 
 
-def _search(
-    search: searches.Search, gang: gangs.Gang, others: list[holdings.Holding], stays: bool
+def _search_with_roles_apart(
+    search: searches.Search, gang: gangs.Gang, others: list[holdings.PlacedGang], pins_first_role: bool
 ) -> tuple[placements.Placement | reasons.Rejection, bool]:
     """Search for a placement that keeps anti-affine roles in different domains.
 
     Returns the placement or the first rejection, and whether the search stopped at its limit with untried variants
     left. With `pins_first_role`, a conflict is first resolved by leaving the rule's first role where it is.
     """
-    ways = [gang]
+    variants = [gang]
     refused: reasons.Rejection | None = None
-    for _ in range(TRIES):
-        way = ways.pop()
-        answer = spread_placement.place(search, way, others)
+    for _ in range(MAX_ATTEMPTS):
+        variant = variants.pop()
+        answer = spread_placement.place_under_spread_rules(search, variant, others)
         if isinstance(answer, reasons.Rejection):
             refused = refused or answer
         else:
-            shared = _shared(search.snapshot.topology, gang, answer)
+            shared = _find_role_anti_affinity_violation(search.snapshot.topology, gang, answer)
             if shared is None:
                 return answer, False
             rule, domain = shared
-            ways += [gangs.closed_to(way, (domain,), role) for role in rule.roles]
-            if stays:
-                ways.append(_staying(search.snapshot.topology, way, answer, rule))
-            refused = refused or _refusal((rule,), rule.level).of(gang)
-        if not ways:
+            variants += [gangs.closed_to(variant, (domain,), role) for role in rule.roles]
+            if pins_first_role:
+                variants.append(_pin_first_role_exclude_second(search.snapshot.topology, variant, answer, rule))
+            refused = refused or _build_anti_affinity_rejection((rule,), rule.level).of(gang)
+        if not variants:
             break
     assert refused is not None
-    return refused, bool(ways)
+    return refused, bool(variants)
 
 
-def _staying(
+def _pin_first_role_exclude_second(
     fleet: topologies.Topology, gang: gangs.Gang, answer: placements.Placement, rule: gangs.RolesApart
 ) -> gangs.Gang:
     """Return `gang` with the rule's first role confined to its domains in `answer`, and the second excluded from them."""
@@ -185,16 +197,22 @@ def _staying(
     return gangs.closed_to(gang, (tree.names[vertex] for vertex in every if vertex in own), second)
 
 
-def is_broken(
-    fleet: topologies.Topology, gang: gangs.Gang, answer: placements.Placement, held: Iterable[holdings.Holding]
+def violates_any_hard_rule(
+    fleet: topologies.Topology,
+    gang: gangs.Gang,
+    answer: placements.Placement,
+    placed_gangs: Iterable[holdings.PlacedGang],
 ) -> bool:
     """Return whether a placement violates a required spread, affinity or anti-affinity rule of the gang."""
-    if label_values.is_broken(fleet, gang, answer):
+    if label_values.violates_label_rules(fleet, gang, answer):
         return True
-    return _shared(fleet, gang, answer) is not None or spread_placement.violated(fleet, gang, answer, held) is not None
+    return (
+        _find_role_anti_affinity_violation(fleet, gang, answer) is not None
+        or spread_placement.find_violated_spread_rule(fleet, gang, answer, placed_gangs) is not None
+    )
 
 
-def _shared(
+def _find_role_anti_affinity_violation(
     fleet: topologies.Topology, gang: gangs.Gang, answer: placements.Placement
 ) -> tuple[gangs.RolesApart, str] | None:
     """Return the first role anti-affinity rule that a placement violates, with the shared domain's name, or None."""

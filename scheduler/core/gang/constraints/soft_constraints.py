@@ -20,29 +20,29 @@ from scheduler.core.placement import placements, searches
 from scheduler.core.placement.feasibility import node_capacity
 from scheduler.core.snapshot import node_masks, snapshots, topologies
 
-MOST_EXCESSES = 8
+MAX_SCORE_TIERS = 8
 """The maximum number of score tiers that nodes are divided into. Each tier can cost a placement search."""
 
 Names = frozenset[str]
 
-Placed = tuple[gangs.Gang, placements.Placement]
+RequestAndPlacement = tuple[gangs.Gang, placements.Placement]
 """A gang whose satisfied preferences have been turned into hard constraints, and its placement."""
 
 
-def preferred(
+def apply_soft_constraints(
     search: searches.Search,
     gang: gangs.Gang,
     preferring: gangs.Gang,
     answer: placements.Placement,
-    held: Iterable[holdings.Holding],
-) -> Placed:
+    placed_gangs: Iterable[holdings.PlacedGang],
+) -> RequestAndPlacement:
     """Improve `answer` to meet as many soft constraints as possible, without placing fewer pods.
 
     The preferences are read from `preferring`.
     """
     fleet, best, missed = search.snapshot.topology, (gang, answer), []
-    for narrower in avoiding(gang, preferring, held, fleet):
-        if better := _as_many(search, narrower, answer, held):
+    for narrower in variants_without_non_preferred_nodes(gang, preferring, placed_gangs, fleet):
+        if better := _place_same_number_of_pods(search, narrower, answer, placed_gangs):
             best = better
             break
         missed.append(narrower)
@@ -50,30 +50,42 @@ def preferred(
         return best
     if not any(rule.soft for rule in gang.balances):
         for narrower in dict.fromkeys(missed[-1:] + missed[:1]):
-            best = _partly(search, narrower, best, held)
+            best = _minimize_non_preferred_nodes(search, narrower, best, placed_gangs)
         return best
     best_gang, best_placement = best
-    spread_gang, spread_out = parted(search, best_gang, best_placement, held)
-    if best_gang == gang or not any(crowding := _crowding(fleet, gang, spread_out, held)):
+    spread_gang, spread_out = apply_soft_spread(search, best_gang, best_placement, placed_gangs)
+    if best_gang == gang or not any(crowding := _count_colocated_pairs_per_rule(fleet, gang, spread_out, placed_gangs)):
         return spread_gang, spread_out
     # There may be too few of the emptiest domains. Adding domains with matching pods then spreads the gang better.
     plain = replace(preferring, balances=())
-    ways = (_as_many(search, narrower, answer, held) for narrower in avoiding(gang, plain, held, fleet))
-    wider_gang, wider = parted(search, *next(filter(None, ways), (gang, answer)), held)
-    return (wider_gang, wider) if _crowding(fleet, gang, wider, held) < crowding else (spread_gang, spread_out)
+    attempts = (
+        _place_same_number_of_pods(search, narrower, answer, placed_gangs)
+        for narrower in variants_without_non_preferred_nodes(gang, plain, placed_gangs, fleet)
+    )
+    wider_gang, wider = apply_soft_spread(search, *next(filter(None, attempts), (gang, answer)), placed_gangs)
+    return (
+        (wider_gang, wider)
+        if _count_colocated_pairs_per_rule(fleet, gang, wider, placed_gangs) < crowding
+        else (spread_gang, spread_out)
+    )
 
 
-def _as_many(
-    search: searches.Search, gang: gangs.Gang, answer: placements.Placement, held: Iterable[holdings.Holding]
-) -> Placed | None:
+def _place_same_number_of_pods(
+    search: searches.Search, gang: gangs.Gang, answer: placements.Placement, placed_gangs: Iterable[holdings.PlacedGang]
+) -> RequestAndPlacement | None:
     """Place `gang` and return it with its placement, or None if that does not have as many pods as `answer`."""
-    trial = separate_roles.place(search, gang, held)
+    trial = separate_roles.place_under_all_hard_rules(search, gang, placed_gangs)
     return (
         (gang, trial) if isinstance(trial, placements.Placement) and len(trial.grants) == len(answer.grants) else None
     )
 
 
-def _partly(search: searches.Search, narrower: gangs.Gang, placed: Placed, held: Iterable[holdings.Holding]) -> Placed:
+def _minimize_non_preferred_nodes(
+    search: searches.Search,
+    narrower: gangs.Gang,
+    placed: RequestAndPlacement,
+    placed_gangs: Iterable[holdings.PlacedGang],
+) -> RequestAndPlacement:
     """Minimize the number of non-preferred nodes in a placement, when the preferred nodes alone are too few.
 
     `narrower` is the gang restricted to preferred nodes. The result is no slower and no less compact than `placed`.
@@ -81,24 +93,33 @@ def _partly(search: searches.Search, narrower: gangs.Gang, placed: Placed, held:
     (gang, answer), fleet = placed, search.snapshot.topology
     closed = {role.name: frozenset(role.request.nodes.closed) for role in narrower.roles}
 
-    def closed_in(place: placements.Placement) -> list[str]:
+    def non_preferred_nodes_in(place: placements.Placement) -> list[str]:
         pods = zip(gang.ranks(), (fleet.nodes[grant.node].name for grant in place.grants), strict=False)
         return list(dict.fromkeys(node for (_, role, _), node in pods if node in closed[role.name]))
 
-    worse = closed_in(answer)
+    worse = non_preferred_nodes_in(answer)
     low, high = 1, len(worse)
-    if low >= high or (around := _emptiest(search, gang, narrower, answer)) is None:
+    if low >= high or (around := _domain_with_most_preferred_capacity(search, gang, narrower, answer)) is None:
         return placed
     if not around[answer.grants[0].node]:
-        _, moved = _as_many(search, gangs.closed_to(gang, _names(fleet, ~around)), answer, held) or placed
-        worse = closed_in(moved)
+        _, moved = (
+            _place_same_number_of_pods(
+                search, gangs.closed_to(gang, _node_names_in_mask(fleet, ~around)), answer, placed_gangs
+            )
+            or placed
+        )
+        worse = non_preferred_nodes_in(moved)
     count = high - 1  # If not even one node can be dropped, the first attempt shows it.
     while low < high:
         narrow = gang
         for name, nodes in closed.items():
             narrow = gangs.closed_to(narrow, nodes.difference(worse[:count]), name)
-        _, trial = _as_many(search, narrow, answer, held) or (narrow, None)
-        if trial is not None and trial.is_as_well_linked(answer) and _level(search, trial) >= _level(search, answer):
+        _, trial = _place_same_number_of_pods(search, narrow, answer, placed_gangs) or (narrow, None)
+        if (
+            trial is not None
+            and trial.is_as_well_linked(answer)
+            and _finest_common_level(search, trial) >= _finest_common_level(search, answer)
+        ):
             placed, high = (narrow, trial), count
         else:
             low = count + 1
@@ -106,20 +127,20 @@ def _partly(search: searches.Search, narrower: gangs.Gang, placed: Placed, held:
     return placed
 
 
-def _level(search: searches.Search, answer: placements.Placement) -> int:
+def _finest_common_level(search: searches.Search, answer: placements.Placement) -> int:
     """Return the finest level at which all pods are in one domain."""
     above = search.tree.ancestor[:, [grant.node for grant in answer.grants]]
     return int(np.flatnonzero(((above == above[:, :1]) & (above >= 0)).all(axis=1))[-1])
 
 
-def _emptiest(
+def _domain_with_most_preferred_capacity(
     search: searches.Search, gang: gangs.Gang, narrower: gangs.Gang, answer: placements.Placement
 ) -> node_masks.Mask | None:
     """Return the node mask of the domain with the most capacity on preferred nodes, or None if those are all full.
 
     Only domains at the finest level that contains `answer` are compared.
     """
-    above = search.tree.ancestor[_level(search, answer)]
+    above = search.tree.ancestor[_finest_common_level(search, answer)]
     capacity = np.zeros(len(above), dtype=np.int64)
     for role in (role for role in narrower.roles if role not in gang.roles):
         capacity += node_capacity.pods_at_most(search.snapshot, role.request, search.score.demand)
@@ -127,38 +148,41 @@ def _emptiest(
     return np.asarray(above == sums.argmax(), dtype=np.bool_) if sums.any() else None
 
 
-def _crowding(
-    fleet: topologies.Topology, gang: gangs.Gang, answer: placements.Placement, held: Iterable[holdings.Holding]
+def _count_colocated_pairs_per_rule(
+    fleet: topologies.Topology,
+    gang: gangs.Gang,
+    answer: placements.Placement,
+    placed_gangs: Iterable[holdings.PlacedGang],
 ) -> list[float]:
     """Return, for each soft spread rule from coarsest to finest, how many pairs of matching pods the placement co-locates."""
     tree, crowding = fleet.tree, []
     for level, preference in sorted((tree.level_index(rule.level) or 0, rule) for rule in gang.balances if rule.soft):
-        there = domain_counts.counter(gang, preference, held, fleet).pods if level else {}
+        there = domain_counts.count_matching_pods_by_domain(gang, preference, placed_gangs, fleet).pods if level else {}
         new = Counter(
-            int(tree.ancestor[level][node]) for node in domain_counts.matching_nodes(preference, gang, answer)
+            int(tree.ancestor[level][node]) for node in domain_counts.nodes_of_matching_pods(preference, gang, answer)
         )
         pairs = sum(pods * there.get(vertex, 0) + math.comb(pods, 2) for vertex, pods in new.items())
         crowding.append(math.inf if preference.skew and -1 in new else pairs)
     return crowding
 
 
-def avoiding(
-    gang: gangs.Gang, preferring: gangs.Gang, held: Iterable[holdings.Holding], fleet: topologies.Topology
+def variants_without_non_preferred_nodes(
+    gang: gangs.Gang, preferring: gangs.Gang, placed_gangs: Iterable[holdings.PlacedGang], fleet: topologies.Topology
 ) -> Iterator[gangs.Gang]:
     """Yield variants of `gang` that exclude non-preferred nodes, from the strictest to the most relaxed.
 
     The preferences are read from the roles of `preferring`.
     """
-    for names in _by_role(preferring, held, fleet):
+    for names in _exclusions_by_role_strictest_first(preferring, placed_gangs, fleet):
         closed = gang
         for role, its_names in names.items():
             closed = gangs.closed_to(closed, its_names, role)
         yield closed
 
 
-def parted(
-    search: searches.Search, gang: gangs.Gang, answer: placements.Placement, held: Iterable[holdings.Holding]
-) -> Placed:
+def apply_soft_spread(
+    search: searches.Search, gang: gangs.Gang, answer: placements.Placement, placed_gangs: Iterable[holdings.PlacedGang]
+) -> RequestAndPlacement:
     """Improve `answer` for soft spread and preferred anti-affinity, without placing fewer pods.
 
     Each preference, the coarsest first, becomes a hard rule with the least slack at which the pods fit. Returns the
@@ -170,14 +194,14 @@ def parted(
     preferences = [rule for rule in gang.balances if rule.soft and rule.level in tree.levels[required + 1 :]]
     if not preferences or len(answer.grants) < 2:
         return gang, answer
-    others = list(held)
+    others = list(placed_gangs)
     for preference in sorted(preferences, key=lambda rule: tree.levels.index(rule.level)):
-        there = domain_counts.counter(gang, preference, others, fleet).pods
+        there = domain_counts.count_matching_pods_by_domain(gang, preference, others, fleet).pods
         slack, low, high, best = 0, 0, len(answer.grants) + max(there.values(), default=0), gang
         while low < high:
             # Distribute pods within one domain of the required level only, since a large cluster has hundreds.
             inside = search.inside(int(tree.ancestor[required][answer.grants[0].node]))
-            if bound := _enforced(inside, gang, preference, slack, answer, others):
+            if bound := _place_with_preference_as_requirement(inside, gang, preference, slack, answer, others):
                 (best, answer), high = bound, slack
             else:
                 low = slack + 1
@@ -186,26 +210,28 @@ def parted(
     return gang, answer
 
 
-def _enforced(
+def _place_with_preference_as_requirement(
     search: searches.Search,
     gang: gangs.Gang,
     preference: gangs.Balance,
     slack: int,
     answer: placements.Placement,
-    held: list[holdings.Holding],
-) -> Placed | None:
+    placed_gangs: list[holdings.PlacedGang],
+) -> RequestAndPlacement | None:
     """Place the gang with `preference` as a hard rule relaxed by `slack` pods, or return None if it does not fit.
 
     A per-domain cap is tried first, because the engine then keeps the pods close together.
     """
-    bound = _bound_by(gang, preference, slack)
-    if spread_placement.violated(search.snapshot.topology, bound, answer, held) is None:
+    bound = _make_preference_required(gang, preference, slack)
+    if spread_placement.find_violated_spread_rule(search.snapshot.topology, bound, answer, placed_gangs) is None:
         return bound, answer
-    capped = _capped(bound, preference, (preference.most or preference.skew) + slack)
-    return _as_many(search, capped, answer, held) or _as_many(search, bound, answer, held)
+    capped = _cap_pods_per_domain(bound, preference, (preference.most or preference.skew) + slack)
+    return _place_same_number_of_pods(search, capped, answer, placed_gangs) or _place_same_number_of_pods(
+        search, bound, answer, placed_gangs
+    )
 
 
-def _capped(gang: gangs.Gang, preference: gangs.Balance, most: int) -> gangs.Gang:
+def _cap_pods_per_domain(gang: gangs.Gang, preference: gangs.Balance, most: int) -> gangs.Gang:
     """Return `gang` with a cap of `most` pods per domain for each role that `preference` covers. Existing caps win."""
 
     def capped(role: gangs.Role) -> gangs.Role:
@@ -215,7 +241,7 @@ def _capped(gang: gangs.Gang, preference: gangs.Balance, most: int) -> gangs.Gan
     return replace(gang, roles=tuple(capped(role) if preference.is_for(role.name) else role for role in gang.roles))
 
 
-def _bound_by(gang: gangs.Gang, preference: gangs.Balance, slack: int) -> gangs.Gang:
+def _make_preference_required(gang: gangs.Gang, preference: gangs.Balance, slack: int) -> gangs.Gang:
     """Return `gang` with `preference` turned into a hard rule that allows `slack` more pods per domain."""
     rule = replace(
         preference,
@@ -226,7 +252,7 @@ def _bound_by(gang: gangs.Gang, preference: gangs.Balance, slack: int) -> gangs.
     return replace(gang, balances=tuple(sorted({*gang.balances, rule} - {preference})))
 
 
-def beside_own(
+def build_missing_pods_with_soft_spread(
     gang: gangs.Gang, kept: Mapping[int, snapshots.Grant], fleet: topologies.Topology, only: Sequence[str] = ()
 ) -> gangs.Gang:
     """Return a gang made of the missing pods, whose soft spread rules count the running pods in `kept`.
@@ -239,7 +265,7 @@ def beside_own(
         role.name for rank, role, _ in gang.ranks() if rank not in kept and (not only or role.name in only)
     )
 
-    def counting(rule: gangs.Balance) -> gangs.Balance:
+    def count_running_pods_in(rule: gangs.Balance) -> gangs.Balance:
         level = fleet.tree.level_index(rule.level)
         apart = {rank for rank, role, _ in gang.ranks() if not rule.is_for(role.name)}
         staying = (grant.node for rank, grant in kept.items() if rank not in apart)
@@ -249,40 +275,47 @@ def beside_own(
 
     roles = (gangs.Role(role.name, lacking[role.name], role.request) for role in gang.roles if role.name in lacking)
     preferences = (rule for rule in gang.balances if rule.soft and all(map(rule.is_for, lacking)))
-    return gangs.Gang(gang.name, tuple(roles), balances=tuple(map(counting, preferences)))
+    return gangs.Gang(gang.name, tuple(roles), balances=tuple(map(count_running_pods_in, preferences)))
 
 
-def _by_role(
+def _exclusions_by_role_strictest_first(
     gang: gangs.Gang,
-    held: Iterable[holdings.Holding],
+    placed_gangs: Iterable[holdings.PlacedGang],
     fleet: topologies.Topology,
 ) -> Iterator[Mapping[str, Names]]:
     """Yield mappings from role to the nodes and domains that it prefers to avoid, from strictest to most relaxed."""
     tiers = {
-        role.name: _avoided(fleet, role.request.nodes.tolerations, _spread_levels(gang, role)) for role in gang.roles
+        role.name: _node_sets_by_penalty_count(
+            fleet, role.request.nodes.tolerations, _soft_spread_levels_of_role(gang, role)
+        )
+        for role in gang.roles
     }
     for tier in range(max(map(len, tiers.values()))):
-        yield from _beside(gang, {name: _step(own, tier) for name, own in tiers.items()}, held, fleet)
+        yield from _add_affinity_and_spread_exclusions(
+            gang, {name: _node_set_at_step(own, tier) for name, own in tiers.items()}, placed_gangs, fleet
+        )
 
 
-def _spread_levels(gang: gangs.Gang, role: gangs.Role) -> tuple[str, ...]:
+def _soft_spread_levels_of_role(gang: gangs.Gang, role: gangs.Role) -> tuple[str, ...]:
     return tuple(rule.level for rule in gang.balances if rule.soft and rule.skew and rule.is_for(role.name))
 
 
-def _beside(
+def _add_affinity_and_spread_exclusions(
     gang: gangs.Gang,
     avoided: dict[str, Names],
-    held: Iterable[holdings.Holding],
+    placed_gangs: Iterable[holdings.PlacedGang],
     fleet: topologies.Topology,
 ) -> Iterator[Mapping[str, Names]]:
     """Yield per-role exclusions for preferred affinity and soft spread, strictest first. Each includes `avoided`."""
-    preferences = {role.name: list(_worse(fleet, role.request)) for role in gang.roles}
+    preferences = {role.name: list(_node_sets_by_affinity_score(fleet, role.request)) for role in gang.roles}
     if not (gang.balances or any(avoided.values()) or any(preferences.values())):
         return
-    excess = list(excluded_domains.excess(gang, held, fleet, soft=True))
+    excess = list(excluded_domains.spread_excess_by_domain(gang, placed_gangs, fleet, soft=True))
     crowded = frozenset(fleet.tree.names[vertex] for vertex, _ in excess)
     steps = range(max(1, *map(len, preferences.values())))
-    graded = [{name: avoided[name] | _step(worse, step) for name, worse in preferences.items()} for step in steps]
+    graded = [
+        {name: avoided[name] | _node_set_at_step(worse, step) for name, worse in preferences.items()} for step in steps
+    ]
     sets = [{name: names | crowded for name, names in each.items()} for each in graded]
     less = list(graded)
     if sum(map(bool, preferences.values())) > 1:  # One role may get its preference even if another cannot.
@@ -290,7 +323,7 @@ def _beside(
     eased = (
         {name: names | fuller for name, names in each.items()}
         for each in (*less, avoided)
-        for fuller in (*_fuller(fleet, excess), frozenset())
+        for fuller in (*_node_sets_by_spread_excess(fleet, excess), frozenset())
     )
     seen: list[Mapping[str, Names]] = []
     for each in itertools.chain(sets, eased):
@@ -299,30 +332,30 @@ def _beside(
             yield each
 
 
-def _fuller(fleet: topologies.Topology, excess: Sequence[tuple[int, int]]) -> Iterator[Names]:
+def _node_sets_by_spread_excess(fleet: topologies.Topology, excess: Sequence[tuple[int, int]]) -> Iterator[Names]:
     """Yield shrinking sets of nodes to avoid, each tolerating a larger violation of the soft spread limits."""
     if not excess:
         return
     pods = np.zeros(len(fleet.nodes), dtype=np.int64)
     for vertex, above in excess:
         pods[fleet.tree.first_node[vertex] : fleet.tree.last_node[vertex]] += above
-    for most in _some(np.unique(pods[pods > 0])[:-1]):
-        yield _names(fleet, pods > most)
+    for most in _sample_geometrically(np.unique(pods[pods > 0])[:-1]):
+        yield _node_names_in_mask(fleet, pods > most)
 
 
-def _some(steps: NDArray[np.int64]) -> NDArray[np.int64]:
-    """Sample at most `MOST_EXCESSES` of `steps` at geometrically growing intervals, including the first and the last."""
-    if len(steps) <= MOST_EXCESSES:
+def _sample_geometrically(steps: NDArray[np.int64]) -> NDArray[np.int64]:
+    """Sample at most `MAX_SCORE_TIERS` of `steps` at geometrically growing intervals, including the first and the last."""
+    if len(steps) <= MAX_SCORE_TIERS:
         return steps
-    return steps[np.geomspace(1, len(steps), MOST_EXCESSES).round().astype(np.int64) - 1]
+    return steps[np.geomspace(1, len(steps), MAX_SCORE_TIERS).round().astype(np.int64) - 1]
 
 
-def _step(worse: Sequence[Names], step: int) -> Names:
+def _node_set_at_step(worse: Sequence[Names], step: int) -> Names:
     """Return the node set at index `step`, the last one if there are fewer, or an empty set if there is none."""
     return worse[min(step, len(worse) - 1)] if worse else frozenset()
 
 
-def _worse(fleet: topologies.Topology, pod: requests.PodRequest) -> Iterator[Names]:
+def _node_sets_by_affinity_score(fleet: topologies.Topology, pod: requests.PodRequest) -> Iterator[Names]:
     """Yield the nodes that score below the best preferred-affinity weight, then below the second best, and so on."""
     if not pod.nodes.preferred:
         return
@@ -332,12 +365,12 @@ def _worse(fleet: topologies.Topology, pod: requests.PodRequest) -> Iterator[Nam
         grades += weight * node_masks.admitted(fleet, fulfilled).selected
     able = node_masks.admitted(fleet, pod.nodes).both
     best = np.unique(grades[able])[:0:-1]
-    for grade in _some(best):
-        yield _names(fleet, grades < grade)
+    for grade in _sample_geometrically(best):
+        yield _node_names_in_mask(fleet, grades < grade)
 
 
 @lru_cache(maxsize=16)
-def _avoided(
+def _node_sets_by_penalty_count(
     fleet: topologies.Topology, tolerations: tuple[node_constraints.Toleration, ...], spread: tuple[str, ...]
 ) -> tuple[Names, ...]:
     """Return shrinking sets of nodes to avoid: those with any penalty, then those with more, and finally none.
@@ -348,8 +381,8 @@ def _avoided(
     counts = node_masks.avoided_taints(fleet, tolerations)
     for level in filter(None, map(fleet.tree.level_index, spread)):
         counts += fleet.tree.ancestor[level] < 0
-    return tuple(_names(fleet, counts > most) for most in _some(np.union1d(counts, [0])))
+    return tuple(_node_names_in_mask(fleet, counts > most) for most in _sample_geometrically(np.union1d(counts, [0])))
 
 
-def _names(fleet: topologies.Topology, nodes: node_masks.Mask) -> Names:
+def _node_names_in_mask(fleet: topologies.Topology, nodes: node_masks.Mask) -> Names:
     return frozenset(fleet.nodes[row].name for row in np.flatnonzero(nodes))

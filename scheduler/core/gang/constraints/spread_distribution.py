@@ -20,25 +20,25 @@ Ints = NDArray[np.int64]
 Spread = tuple[int, domain_counts.LevelCounter]
 """A level index and the pod counter of a spread constraint at that level."""
 
-TRIES = 256
+MAX_MINIMUM_COMBINATIONS = 256
 """The maximum number of combinations of final spread minimums that are tried."""
 
 
 @dataclass(frozen=True, slots=True)
-class Runs:
+class SegmentRule:
     """A rule that each group of `size` consecutive pods (a segment) lies in one domain of `level`."""
 
     level: int
     size: int
 
 
-def _unit(runs: Sequence[Runs], level: int) -> int:
+def _segment_size_at_level(runs: Sequence[SegmentRule], level: int) -> int:
     """Return the size of the pod groups that must stay together in a domain at `level`, or 1."""
     return max((run.size for run in runs if run.level >= level), default=1)
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class _Span:
+class _PodCountRanges:
     """The minimum and maximum number of pods for each domain of a level, in multiples of `unit`."""
 
     domains: Ints
@@ -47,8 +47,8 @@ class _Span:
     unit: int
 
 
-def distribute(
-    tree: trees.CompiledTree, capacity: Ints, size: int, spreads: Sequence[Spread], runs: Sequence[Runs]
+def distribute_pods_over_domains(
+    tree: trees.CompiledTree, capacity: Ints, size: int, spreads: Sequence[Spread], runs: Sequence[SegmentRule]
 ) -> list[tuple[int, int]]:
     """Distribute `size` pods over domains so that all spread constraints hold, or return [] if they do not fit.
 
@@ -56,21 +56,23 @@ def distribute(
     pods that each vertex of the tree can take. Each entry of `runs` nests within the previous one.
     """
     arrays = [np.array(list(counter.pods.items()), dtype=np.int64).reshape(-1, 2).T for _, counter in spreads]
-    for minimums in _minimums([counter for _, counter in spreads], size):
+    for minimums in _candidate_spread_minimums([counter for _, counter in spreads], size):
         allowed = [
             (
                 level,
-                _Span(domains, minimum - pods if counter.max_skew else 0 * pods, counter.limit_at(minimum) - pods, 1),
+                _PodCountRanges(
+                    domains, minimum - pods if counter.max_skew else 0 * pods, counter.limit_at(minimum) - pods, 1
+                ),
             )
             for (level, counter), (domains, pods), minimum in zip(spreads, arrays, minimums, strict=True)
         ]
-        spans = _spans(tree, capacity, allowed, runs)
+        spans = _feasible_pod_ranges_by_level(tree, capacity, allowed, runs)
         if spans and spans[-1].least.sum() <= size <= spans[-1].most.sum() and not size % spans[-1].unit:
-            return _deal(tree, spans, size)
+            return _split_pods_top_down(tree, spans, size)
     return []
 
 
-def _minimums(counters: Sequence[domain_counts.LevelCounter], size: int) -> Iterator[tuple[int, ...]]:
+def _candidate_spread_minimums(counters: Sequence[domain_counts.LevelCounter], size: int) -> Iterator[tuple[int, ...]]:
     """Yield candidates for each spread's minimum pod count after adding `size` pods.
 
     Low values come first, because they use the fewest domains.
@@ -81,23 +83,31 @@ def _minimums(counters: Sequence[domain_counts.LevelCounter], size: int) -> Iter
         else range(1)
         for counter in counters
     ]
-    if math.prod(map(len, ranges)) <= TRIES:
+    if math.prod(map(len, ranges)) <= MAX_MINIMUM_COMBINATIONS:
         yield from itertools.product(*ranges)
     else:
-        yield from itertools.islice(zip(*(itertools.cycle(each) for each in ranges), strict=True), TRIES)
+        yield from itertools.islice(
+            zip(*(itertools.cycle(each) for each in ranges), strict=True), MAX_MINIMUM_COMBINATIONS
+        )
 
 
-def _spans(
-    tree: trees.CompiledTree, capacity: Ints, allowed: Sequence[tuple[int, _Span]], runs: Sequence[Runs]
-) -> list[_Span]:
+def _feasible_pod_ranges_by_level(
+    tree: trees.CompiledTree,
+    capacity: Ints,
+    allowed: Sequence[tuple[int, _PodCountRanges]],
+    runs: Sequence[SegmentRule],
+) -> list[_PodCountRanges]:
     """Compute each domain's feasible range of pod counts, level by level from the finest; [] if any range is empty."""
     levels = {level for level, _ in allowed}
     levels |= {run.level for run in runs if 0 < run.level < max(levels)}
-    spans: list[_Span] = []
+    spans: list[_PodCountRanges] = []
     for level in sorted(levels, reverse=True):
         domains = np.flatnonzero(tree.level == level)
         low, high = (
-            (_sums(tree, domains, spans[-1], spans[-1].least), _sums(tree, domains, spans[-1], spans[-1].most))
+            (
+                _sum_over_subdomains(tree, domains, spans[-1], spans[-1].least),
+                _sum_over_subdomains(tree, domains, spans[-1], spans[-1].most),
+            )
             if spans
             else (np.zeros(len(domains), dtype=np.int64), capacity[domains])
         )
@@ -105,22 +115,24 @@ def _spans(
             at, most = np.searchsorted(domains, span.domains), np.zeros(len(domains), dtype=np.int64)
             low[at], most[at] = np.maximum(low[at], span.least), np.maximum(span.most, 0)
             high = np.minimum(high, most)
-        unit = _unit(runs, level)
+        unit = _segment_size_at_level(runs, level)
         low, high = -(-low // unit) * unit, high // unit * unit
         if (low > high).any():
             return []
-        spans.append(_Span(domains, low, high, unit))
+        spans.append(_PodCountRanges(domains, low, high, unit))
     return spans
 
 
-def _sums(tree: trees.CompiledTree, domains: Ints, below: _Span, values: Ints) -> Ints:
+def _sum_over_subdomains(tree: trees.CompiledTree, domains: Ints, below: _PodCountRanges, values: Ints) -> Ints:
     """For each of `domains`, sum `values` over the domains of `below` that it contains."""
     prefix = np.concatenate(([0], np.cumsum(values)))
     first, last = np.searchsorted(below.domains, domains), np.searchsorted(below.domains, tree.end[domains])
     return np.asarray(prefix[last] - prefix[first], dtype=np.int64)
 
 
-def _deal(tree: trees.CompiledTree, spans: Sequence[_Span], size: int) -> list[tuple[int, int]]:
+def _split_pods_top_down(
+    tree: trees.CompiledTree, spans: Sequence[_PodCountRanges], size: int
+) -> list[tuple[int, int]]:
     """Split `size` pods top-down within the ranges in `spans`; return (domain, pod count) pairs for the finest level."""
     given = [(0, size)]
     for span in reversed(spans):
@@ -128,13 +140,13 @@ def _deal(tree: trees.CompiledTree, spans: Sequence[_Span], size: int) -> list[t
         for vertex, pods in given:
             first, last = np.searchsorted(span.domains, (vertex, int(tree.end[vertex])))
             part = slice(int(first), int(last))
-            chosen = _filled(span.least[part], span.most[part], pods, span.unit)
+            chosen = _split_pods_within_ranges(span.least[part], span.most[part], pods, span.unit)
             finer += [(int(span.domains[part][row]), int(chosen[row])) for row in np.flatnonzero(chosen)]
         given = finer
     return given
 
 
-def _filled(least: Ints, most: Ints, size: int, unit: int) -> Ints:
+def _split_pods_within_ranges(least: Ints, most: Ints, size: int, unit: int) -> Ints:
     """Split `size` pods over domains: each gets its minimum, and the rest go to those with the largest maximum."""
     chosen, rest = least.copy(), size - int(least.sum())
     for row in np.lexsort((np.arange(len(most)), -most)):

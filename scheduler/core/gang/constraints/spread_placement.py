@@ -19,29 +19,31 @@ from scheduler.core.placement.feasibility import domain_capacity, refusals
 from scheduler.core.placement.packing import exact_packs, role_choice, several_roles
 from scheduler.core.snapshot import bulk, node_masks, topologies, trees
 
-Counted = Sequence[tuple[gangs.Balance, int, domain_counts.LevelCounter]]
+RulesWithCounts = Sequence[tuple[gangs.Balance, int, domain_counts.LevelCounter]]
 """Constraints, each with the index of its level and its counter."""
 
 
-def place(
-    search: searches.Search, gang: gangs.Gang, held: Iterable[holdings.Holding]
+def place_under_spread_rules(
+    search: searches.Search, gang: gangs.Gang, placed_gangs: Iterable[holdings.PlacedGang]
 ) -> placements.Placement | reasons.Rejection:
     """Place a gang with the engine; if that violates its spread constraints, retry with the pods pinned to domains."""
-    answer = _packed(search, gang)
-    if not _rules(gang) or (isinstance(answer, reasons.Rejection) and answer.permanent):
+    answer = _place_with_bin_packing_fallback(search, gang)
+    if not _required_rules_of_multi_pod_gang(gang) or (isinstance(answer, reasons.Rejection) and answer.permanent):
         return answer
-    fleet, others = search.snapshot.topology, list(held)
-    rule = violated(fleet, gang, answer, others)
+    fleet, others = search.snapshot.topology, list(placed_gangs)
+    rule = find_violated_spread_rule(fleet, gang, answer, others)
     if rule is None:
         return answer
-    for bound in ways(search, gang, others):
+    for bound in pinned_variants_satisfying_spread(search, gang, others):
         second = engine.place(search.snapshot, bound, search.score, search.tiers)
-        if isinstance(second, placements.Placement) and violated(fleet, gang, second, others) is None:
+        if isinstance(second, placements.Placement) and find_violated_spread_rule(fleet, gang, second, others) is None:
             return second
-    return answer if isinstance(answer, reasons.Rejection) else refusal(gang, rule, gang.minimum)
+    return answer if isinstance(answer, reasons.Rejection) else build_spread_rejection(gang, rule, gang.minimum)
 
 
-def _packed(search: searches.Search, gang: gangs.Gang) -> placements.Placement | reasons.Rejection:
+def _place_with_bin_packing_fallback(
+    search: searches.Search, gang: gangs.Gang
+) -> placements.Placement | reasons.Rejection:
     """Run the engine, and if it hits its search limit, retry with node assignments from exact bin packing."""
     answer = engine.place(search.snapshot, gang, search.score, search.tiers)
     if isinstance(answer, reasons.Rejection) and answer.reason is reasons.Reason.SEARCH_LIMIT:
@@ -52,7 +54,7 @@ def _packed(search: searches.Search, gang: gangs.Gang) -> placements.Placement |
     return answer
 
 
-def refusal(gang: gangs.Gang, rule: gangs.Balance, pods: int) -> reasons.Rejection:
+def build_spread_rejection(gang: gangs.Gang, rule: gangs.Balance, pods: int) -> reasons.Rejection:
     """Build the rejection for a gang with `pods` pods that fit only by violating the spread constraint `rule`."""
     cause = Cause.of("Skew", skew=rule.skew, most=rule.most)
     if rule.source is Source.LOCAL_DISKS:
@@ -60,19 +62,19 @@ def refusal(gang: gangs.Gang, rule: gangs.Balance, pods: int) -> reasons.Rejecti
     return reasons.Rejection(gang.name, reasons.Reason.SPREAD, rule.level, missing=pods, causes=(cause,))
 
 
-def violated(
+def find_violated_spread_rule(
     fleet: topologies.Topology,
     gang: gangs.Gang,
     answer: placements.Placement | reasons.Rejection,
-    held: Iterable[holdings.Holding],
+    placed_gangs: Iterable[holdings.PlacedGang],
 ) -> gangs.Balance | None:
     """Return the first hard spread constraint that `answer` violates, or None. A rejection violates them all."""
-    rules = _rules(gang)
+    rules = _required_rules_of_multi_pod_gang(gang)
     if not rules or isinstance(answer, reasons.Rejection):
         return next(iter(rules), None)
-    for rule, level, counter in domain_counts.counters(gang, list(held), fleet):
+    for rule, level, counter in domain_counts.iterate_required_rules_with_counts(gang, list(placed_gangs), fleet):
         new = Counter(
-            int(fleet.tree.ancestor[level][node]) for node in domain_counts.matching_nodes(rule, gang, answer)
+            int(fleet.tree.ancestor[level][node]) for node in domain_counts.nodes_of_matching_pods(rule, gang, answer)
         )
         # The counter has the first role's domains, and other roles may select different nodes.
         if counter.including(new).plus(new).over_limit(new):
@@ -80,7 +82,9 @@ def violated(
     return None
 
 
-def bound_to(fleet: topologies.Topology, gang: gangs.Gang, answer: placements.Placement) -> gangs.Gang:
+def pin_pods_to_placement_nodes(
+    fleet: topologies.Topology, gang: gangs.Gang, answer: placements.Placement
+) -> gangs.Gang:
     """Return `gang` reduced to the pods that `answer` places, each restricted to its node in `answer`."""
     nodes, roles = [fleet.nodes[grant.node].name for grant in answer.grants], []
     for role in gang.roles:
@@ -91,13 +95,20 @@ def bound_to(fleet: topologies.Topology, gang: gangs.Gang, answer: placements.Pl
     return replace(gang, roles=tuple(roles), min_member=0)
 
 
-def in_turns(fleet: topologies.Topology, gang: gangs.Gang, answer: placements.Placement) -> placements.Placement:
+def order_elastic_pods_round_robin(
+    fleet: topologies.Topology, gang: gangs.Gang, answer: placements.Placement
+) -> placements.Placement:
     """Reorder an elastic gang's placement so that each role's pods go round-robin over its coarsest spread domains.
 
     The last pods are removed first, and the rest must stay spread because volumes can tie a pod to its domain. Other
     gangs are unchanged, since they benefit from neighbouring ranks being close.
     """
-    level = min(filter(None, (fleet.tree.level_index(rule.level) for rule in _rules(gang) if rule.skew)), default=0)
+    level = min(
+        filter(
+            None, (fleet.tree.level_index(rule.level) for rule in _required_rules_of_multi_pod_gang(gang) if rule.skew)
+        ),
+        default=0,
+    )
     if not level or gang.minimum == gang.size:
         return answer
     seen, turns = Counter[tuple[str, int]](), []
@@ -110,52 +121,60 @@ def in_turns(fleet: topologies.Topology, gang: gangs.Gang, answer: placements.Pl
     return replace(answer, grants=tuple(answer.grants[rank] for rank in order), choices=choices)
 
 
-def _rules(gang: gangs.Gang) -> list[gangs.Balance]:
+def _required_rules_of_multi_pod_gang(gang: gangs.Gang) -> list[gangs.Balance]:
     """Return the gang's hard spread constraints, or [] for a single pod, which is already excluded from full domains."""
-    return domain_counts.hard_rules(gang) if gang.size > 1 else []
+    return domain_counts.required_spread_rules(gang) if gang.size > 1 else []
 
 
-def ways(search: searches.Search, gang: gangs.Gang, held: Sequence[holdings.Holding]) -> Iterator[gangs.Gang]:
+def pinned_variants_satisfying_spread(
+    search: searches.Search, gang: gangs.Gang, placed_gangs: Sequence[holdings.PlacedGang]
+) -> Iterator[gangs.Gang]:
     """Yield variants of `gang` with the pods pinned to domains so that its hard spread constraints hold.
 
     If the whole gang cannot be spread, yield the largest part that can, down to the gang's minimum size.
     """
-    counters = domain_counts.counters(gang, held, search.snapshot.topology) if _rules(gang) else ()
+    counters = (
+        domain_counts.iterate_required_rules_with_counts(gang, placed_gangs, search.snapshot.topology)
+        if _required_rules_of_multi_pod_gang(gang)
+        else ()
+    )
     rules = [(rule, level, counter) for rule, level, counter in counters if level]
     if not rules:
         return
     whole = False
-    for bound in _bound_in_each(search, gang, rules, gang.size):
+    for bound in _pin_within_each_required_domain(search, gang, rules, gang.size):
         whole = True
         yield bound
     low, high, best = gang.minimum, gang.size - 1, None
     while not whole and low <= high:  # If more pods can be spread, so can fewer.
         middle = (low + high) // 2
-        part = next(_bound_in_each(search, gang, rules, middle), None)
+        part = next(_pin_within_each_required_domain(search, gang, rules, middle), None)
         low, high, best = (low, middle - 1, best) if part is None else (middle + 1, high, part)
     if best is not None:
         yield best
 
 
-def _bound_in_each(search: searches.Search, gang: gangs.Gang, rules: Counted, size: int) -> Iterator[gangs.Gang]:
+def _pin_within_each_required_domain(
+    search: searches.Search, gang: gangs.Gang, rules: RulesWithCounts, size: int
+) -> Iterator[gangs.Gang]:
     """Yield variants of `gang` whose first `size` pods are assigned to domains that satisfy its spread constraints.
 
     There is one variant for each domain of the gang's required topology level that can hold the pods.
     """
-    for domain in _domains(search, gang.constraint.required):
+    for domain in _required_domains_fullest_first(search, gang.constraint.required):
         inside = search.inside(domain)
         orders = (False, True) if len(gang.roles) > 1 else (False,)
-        ways = (
-            _bound(inside, gang, rules, size, shared, narrowest_first)
+        variants = (
+            _try_pinning_pods_to_domains(inside, gang, rules, size, shared, narrowest_first)
             for narrowest_first in orders
-            for shared in _shared_domains(inside, gang)
+            for shared in _domain_choices_for_colocated_roles(inside, gang)
         )
-        bound = next(filter(None, ways), None)
+        bound = next(filter(None, variants), None)
         if bound is not None:
             yield bound
 
 
-def _domains(search: searches.Search, required: str) -> list[int]:
+def _required_domains_fullest_first(search: searches.Search, required: str) -> list[int]:
     """Return the domains of the `required` level, fewest free GPUs first, or the search's root if none is required."""
     level = search.tree.level_index(required) if required else None
     if not level:
@@ -166,10 +185,10 @@ def _domains(search: searches.Search, required: str) -> list[int]:
     return [int(vertex) for vertex in vertices[order]]
 
 
-def _bound(
+def _try_pinning_pods_to_domains(
     search: searches.Search,
     gang: gangs.Gang,
-    rules: Counted,
+    rules: RulesWithCounts,
     size: int,
     shared: Mapping[str, int],
     narrowest_first: bool,
@@ -187,7 +206,7 @@ def _bound(
     finest, bound = max(level for _, level, _ in rules), dict[str, gangs.Role]()
     before = rules
     if narrowest_first:
-        needed.sort(key=lambda role: _usable_domains(search, role, finest))
+        needed.sort(key=lambda role: _count_usable_domains(search, role, finest))
     for role in needed:
         count = counts[role.name]
         own = [(level, counter) for rule, level, counter in rules if rule.is_for(role.name)]
@@ -197,22 +216,33 @@ def _bound(
         if role.places or role.request.alternatives:
             return None
         if narrowest_first and role is not needed[-1]:
-            own = [(level, c if _usable_domains(search, role, level) != 1 else _without_skew(c)) for level, c in own]
-        part = _uncapped(replace(role, count=count), {search.tree.levels[level] for level, _ in own})
+            own = [
+                (level, c if _count_usable_domains(search, role, level) != 1 else _without_skew(c)) for level, c in own
+            ]
+        part = _without_pod_caps_at_levels(replace(role, count=count), {search.tree.levels[level] for level, _ in own})
         around = work.inside(shared.get(role.name, work.within))
-        each = (_shares(work.inside(domain), part, own) for domain in _domains(around, role.constraint.required))
+        each = (
+            _distribute_role_over_domains(work.inside(domain), part, own)
+            for domain in _required_domains_fullest_first(around, role.constraint.required)
+        )
         shares = next(filter(None, each), None)
         if shares is None:
             return None
         rules = [
-            (rule, level, counter.plus(_summed(search.tree, level, shares)) if rule.is_for(role.name) else counter)
+            (
+                rule,
+                level,
+                counter.plus(_sum_pods_by_ancestor_domain(search.tree, level, shares))
+                if rule.is_for(role.name)
+                else counter,
+            )
             for rule, level, counter in rules
         ]
         places = tuple(gangs.Place(search.tree.names[vertex], pods) for vertex, pods in shares)
         bound[role.name] = replace(part, places=places)
-        if role is not needed[-1] and not _take(work, gang, bound[role.name]):
+        if role is not needed[-1] and not _try_allocating_role(work, gang, bound[role.name]):
             return None
-    if narrowest_first and _exceeds_limit(before, rules):
+    if narrowest_first and _do_new_pods_exceed_limit(before, rules):
         return None
     return replace(gang, roles=tuple(bound[role.name] for role in gang.roles if role.name in bound), min_member=0)
 
@@ -221,7 +251,7 @@ def _without_skew(counter: domain_counts.LevelCounter) -> domain_counts.LevelCou
     return replace(counter, max_skew=0, max_pods=counter.fixed_limit)
 
 
-def _exceeds_limit(before: Counted, after: Counted) -> bool:
+def _do_new_pods_exceed_limit(before: RulesWithCounts, after: RulesWithCounts) -> bool:
     """Return whether a domain that has received pods is above the limit of a constraint."""
     return any(
         new.over_limit(domain for domain, pods in new.pods.items() if pods > old.pods[domain])
@@ -229,13 +259,13 @@ def _exceeds_limit(before: Counted, after: Counted) -> bool:
     )
 
 
-def _usable_domains(search: searches.Search, role: gangs.Role, level: int) -> int:
+def _count_usable_domains(search: searches.Search, role: gangs.Role, level: int) -> int:
     """Return how many domains of a level have a node that the pods of a role may use."""
     usable = node_masks.admitted(search.snapshot.topology, role.request.nodes).both
     return len(np.unique(search.tree.ancestor[level][usable]))
 
 
-def _shared_domains(search: searches.Search, gang: gangs.Gang) -> Iterator[dict[str, int]]:
+def _domain_choices_for_colocated_roles(search: searches.Search, gang: gangs.Gang) -> Iterator[dict[str, int]]:
     """Yield role-to-domain mappings that give each group of co-located roles a domain with enough capacity.
 
     A gang without such groups yields one empty mapping.
@@ -244,13 +274,13 @@ def _shared_domains(search: searches.Search, gang: gangs.Gang) -> Iterator[dict[
     for group in gang.groups:
         wanted = [search.score.demand(role.request) for role in group]
         sums = list(refusals.sums(search.snapshot, wanted, [least[role] for role in group]))
-        domains = _domains(search, domain_capacity.shared(search.tree, group).required)
+        domains = _required_domains_fullest_first(search, domain_capacity.shared(search.tree, group).required)
         several.append([domain for domain in domains if all(free[domain] >= need for _, _, free, need in sums)])
-    for way in itertools.islice(itertools.product(*several), several_roles.TRIES):
-        yield {role.name: domain for group, domain in zip(gang.groups, way, strict=True) for role in group}
+    for choice in itertools.islice(itertools.product(*several), several_roles.TRIES):
+        yield {role.name: domain for group, domain in zip(gang.groups, choice, strict=True) for role in group}
 
 
-def _take(work: searches.Search, gang: gangs.Gang, role: gangs.Role) -> bool:
+def _try_allocating_role(work: searches.Search, gang: gangs.Gang, role: gangs.Role) -> bool:
     """Place a role whose pods have assigned domains, and allocate it in the scratch snapshot; return whether it fit."""
     alone = replace(gang, roles=(role,), min_member=0, constraint=gangs.TopologyConstraint())
     answer = engine.place(work.snapshot, alone, work.score, work.tiers)
@@ -260,12 +290,14 @@ def _take(work: searches.Search, gang: gangs.Gang, role: gangs.Role) -> bool:
     return True
 
 
-def _shares(
+def _distribute_role_over_domains(
     search: searches.Search, role: gangs.Role, spreads: Sequence[spread_distribution.Spread]
 ) -> list[tuple[int, int]]:
     """Return (domain, pod count) pairs that distribute a role within its spread constraints, or [] if none exist."""
     tree, finest = search.tree, max(level for level, _ in spreads)
-    runs = [spread_distribution.Runs(tree.level_index(segment.level) or 0, segment.size) for segment in role.segments]
+    runs = [
+        spread_distribution.SegmentRule(tree.level_index(segment.level) or 0, segment.size) for segment in role.segments
+    ]
     finer = (segment for segment, run in zip(role.segments, runs, strict=True) if run.level > finest)
     inside = gangs.nested((segment.level, segment.size) for segment in finer)
     inner = replace(role, constraint=gangs.TopologyConstraint(), segment=inside)
@@ -274,11 +306,13 @@ def _shares(
     return (
         []
         if free[search.within] < role.count
-        else spread_distribution.distribute(tree, free, role.count, spreads, runs)
+        else spread_distribution.distribute_pods_over_domains(tree, free, role.count, spreads, runs)
     )
 
 
-def _summed(tree: trees.CompiledTree, level: int, shares: Sequence[tuple[int, int]]) -> Counter[int]:
+def _sum_pods_by_ancestor_domain(
+    tree: trees.CompiledTree, level: int, shares: Sequence[tuple[int, int]]
+) -> Counter[int]:
     """Aggregate (domain, pod count) pairs by their ancestor domain at `level`."""
     pods = Counter[int]()
     for vertex, count in shares:
@@ -286,7 +320,7 @@ def _summed(tree: trees.CompiledTree, level: int, shares: Sequence[tuple[int, in
     return pods
 
 
-def _uncapped(role: gangs.Role, levels: Collection[str]) -> gangs.Role:
+def _without_pod_caps_at_levels(role: gangs.Role, levels: Collection[str]) -> gangs.Role:
     """Return `role` without its per-domain pod caps at `levels`, which only approximate the spread constraints."""
     caps = tuple((level, pods) for level, pods in role.request.caps if level not in levels)
     return replace(role, request=replace(role.request, caps=caps))

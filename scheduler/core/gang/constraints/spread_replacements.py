@@ -11,19 +11,19 @@ from scheduler.core.model import gangs, reasons
 from scheduler.core.placement import placements, searches
 from scheduler.core.snapshot import bulk, snapshots, topologies
 
-Fill = Callable[[snapshots.Snapshot, gangs.Gang, replacements.Kept, Mapping[int, int]], label_values.Answer]
+Fill = Callable[[snapshots.Snapshot, gangs.Gang, replacements.RunningGrants, Mapping[int, int]], label_values.Answer]
 """A callback that places a gang's missing pods, given the grants and chosen request alternatives of its other pods."""
 
-MOVES = 16
+MAX_MOVED_PODS = 16
 """The maximum number of pods that are moved. Each costs one more search."""
 
 
-def rebalance(
+def rebalance_new_pods(
     search: searches.Search,
     gang: gangs.Gang,
-    running: replacements.Kept,
+    running: replacements.RunningGrants,
     first: placements.Placement,
-    held: Sequence[holdings.Holding],
+    placed_gangs: Sequence[holdings.PlacedGang],
 ) -> placements.Placement | reasons.Rejection:
     """Correct the replacement pods in `first` to satisfy topology spread, by moving a few or redistributing them all.
 
@@ -31,53 +31,65 @@ def rebalance(
     considers the node that a pod is pinned to. Other rules cause no rejection: kube-scheduler checks them itself, and
     their counts here may be too high.
     """
-    fleet, fill = search.snapshot.topology, filling(search)
-    answer = _move_surplus(search, gang, running, first, held)
+    fleet, fill = search.snapshot.topology, build_missing_pod_placer(search)
+    answer = _move_pods_from_overfull_domains(search, gang, running, first, placed_gangs)
     spread = replace(gang, balances=tuple(rule for rule in gang.balances if rule.skew))
     if spread != gang:
-        answer = _move_surplus(search, spread, running, answer, held)
+        answer = _move_pods_from_overfull_domains(search, spread, running, answer, placed_gangs)
     chosen = {rank: pick for rank, pick in enumerate(first.choices) if rank in running}
-    others = (fill(search.snapshot, way, running, chosen) for way in _redistributed(search, spread, running, held))
-    for other in itertools.chain((answer,), itertools.islice(others, MOVES)):
-        if isinstance(other, placements.Placement) and _surplus(fleet, spread, running, other, held) is None:
+    others = (
+        fill(search.snapshot, variant, running, chosen)
+        for variant in _variants_with_missing_pods_pinned(search, spread, running, placed_gangs)
+    )
+    for other in itertools.chain((answer,), itertools.islice(others, MAX_MOVED_PODS)):
+        if (
+            isinstance(other, placements.Placement)
+            and _find_new_pod_violating_spread(fleet, spread, running, other, placed_gangs) is None
+        ):
             return replace(other, gang=gang)
     broken = (
-        rule for rule in spread.balances if _surplus(fleet, replace(gang, balances=(rule,)), running, answer, held)
+        rule
+        for rule in spread.balances
+        if _find_new_pod_violating_spread(fleet, replace(gang, balances=(rule,)), running, answer, placed_gangs)
     )
-    return spread_placement.refusal(gang, next(broken), len(first.grants) - len(running))
+    return spread_placement.build_spread_rejection(gang, next(broken), len(first.grants) - len(running))
 
 
-def filling(search: searches.Search) -> Fill:
+def build_missing_pod_placer(search: searches.Search) -> Fill:
     """Return a function that places a running gang's missing pods, with the scoring and link bandwidths of `search`."""
 
     def fill(
-        snapshot: snapshots.Snapshot, gang: gangs.Gang, running: replacements.Kept, chosen: Mapping[int, int]
+        snapshot: snapshots.Snapshot, gang: gangs.Gang, running: replacements.RunningGrants, chosen: Mapping[int, int]
     ) -> label_values.Answer:
-        return replacements.fill(snapshot, gang, running, search.score, search.tiers, chosen)
+        return replacements.place_missing_pods(snapshot, gang, running, search.score, search.tiers, chosen)
 
     return fill
 
 
-def _move_surplus(
+def _move_pods_from_overfull_domains(
     search: searches.Search,
     gang: gangs.Gang,
-    running: replacements.Kept,
+    running: replacements.RunningGrants,
     answer: placements.Placement,
-    held: Sequence[holdings.Holding],
+    placed_gangs: Sequence[holdings.PlacedGang],
 ) -> placements.Placement:
     """Move new pods out of overfull domains one at a time, until the constraints hold or a pod cannot be moved.
 
     This keeps them closer to the running pods than a full redistribution.
     """
     snapshot = search.snapshot
-    for _move in range(MOVES):
-        surplus = _surplus(snapshot.topology, gang, running, answer, held)
+    for _move in range(MAX_MOVED_PODS):
+        surplus = _find_new_pod_violating_spread(snapshot.topology, gang, running, answer, placed_gangs)
         if surplus is None:
             break
         rank, role, _ = surplus
-        for moved in _units(gang, running, rank):
-            full = _full(snapshot.topology, gang, role, _without(answer, moved), held)
-            other = _moved(filling(search), snapshot, gangs.closed_to(gang, full, role), running, answer, moved)
+        for moved in _rank_ranges_to_move_with_pod(gang, running, rank):
+            full = _domains_full_for_role(
+                snapshot.topology, gang, role, _grants_without_ranks(answer, moved), placed_gangs
+            )
+            other = _place_ranks_again(
+                build_missing_pod_placer(search), snapshot, gangs.closed_to(gang, full, role), running, answer, moved
+            )
             if isinstance(other, placements.Placement):
                 answer = other
                 break
@@ -86,22 +98,25 @@ def _move_surplus(
     return answer
 
 
-def _redistributed(
-    search: searches.Search, gang: gangs.Gang, running: replacements.Kept, held: Sequence[holdings.Holding]
+def _variants_with_missing_pods_pinned(
+    search: searches.Search,
+    gang: gangs.Gang,
+    running: replacements.RunningGrants,
+    placed_gangs: Sequence[holdings.PlacedGang],
 ) -> Iterator[gangs.Gang]:
     """Yield variants of `gang` with the missing pods pinned to domains that satisfy its spread, counting running pods."""
     fleet, tree = search.snapshot.topology, search.tree
     rules = (
         replace(rule, there=(*rule.there, *((tree.names[vertex], 1) for vertex in own.values())))
-        for rule, _, own in _counts(fleet, gang, running, held)
+        for rule, _, own in _required_rules_counting_own_pods(fleet, gang, running, placed_gangs)
     )
     missing = Counter(role.name for rank, role, _ in gang.ranks() if rank not in running)
     roles = tuple(gangs.Role(role.name, missing[role.name], role.request) for role in gang.roles if missing[role.name])
     new = gangs.Gang(gang.name, roles, balances=tuple(rules))
     level = tree.level_index(gang.constraint.required) or 0
     around = max(searches.ROOT, int(tree.ancestor[level][running[min(running)].node]))
-    for way in spread_placement.ways(search.inside(around), new, held):
-        bound, whole = {role.name: role for role in way.roles if role.places}, []
+    for variant in spread_placement.pinned_variants_satisfying_spread(search.inside(around), new, placed_gangs):
+        bound, whole = {role.name: role for role in variant.roles if role.places}, []
         for role in gang.roles:
             if role.name in bound and not role.places:
                 domains = (place.domain for place in bound[role.name].places for _ in range(place.count))
@@ -112,25 +127,25 @@ def _redistributed(
         yield replace(gang, roles=tuple(whole), min_member=0)
 
 
-def is_no_worse(
+def is_spread_no_worse(
     fleet: topologies.Topology,
-    running: replacements.Kept,
+    running: replacements.RunningGrants,
     other: placements.Placement,
     answer: placements.Placement,
-    held: Iterable[holdings.Holding],
+    placed_gangs: Iterable[holdings.PlacedGang],
 ) -> bool:
     """Return False only if the new pods violate a spread constraint in `other` but none in `answer`."""
     if not (running and answer.gang.balances):
         return True
-    others = list(held)
+    others = list(placed_gangs)
 
     def is_valid(placement: placements.Placement) -> bool:
-        return _surplus(fleet, answer.gang, running, placement, others) is None
+        return _find_new_pod_violating_spread(fleet, answer.gang, running, placement, others) is None
 
     return is_valid(other) or not is_valid(answer)
 
 
-def _units(gang: gangs.Gang, running: replacements.Kept, rank: int) -> Iterator[range]:
+def _rank_ranges_to_move_with_pod(gang: gangs.Gang, running: replacements.RunningGrants, rank: int) -> Iterator[range]:
     """Yield rank ranges to move in order to relocate a pod: the pod alone, then each of its segments with no running pod.
 
     A segment is a group of consecutive pods of a role that must share one domain.
@@ -144,53 +159,64 @@ def _units(gang: gangs.Gang, running: replacements.Kept, rank: int) -> Iterator[
             yield ranks
 
 
-def _without(answer: placements.Placement, moved: Collection[int]) -> replacements.Kept:
+def _grants_without_ranks(answer: placements.Placement, moved: Collection[int]) -> replacements.RunningGrants:
     """Return a placement's grants by rank, without the ranks in `moved`."""
     return {rank: grant for rank, grant in enumerate(answer.grants) if rank not in moved}
 
 
-def _moved(
+def _place_ranks_again(
     fill: Fill,
     snapshot: snapshots.Snapshot,
     gang: gangs.Gang,
-    running: replacements.Kept,
+    running: replacements.RunningGrants,
     answer: placements.Placement,
     moved: Collection[int],
 ) -> label_values.Answer:
     """Place the ranks in `moved` again, while all other pods of `answer` stay fixed."""
-    others, left = _without(answer, moved), snapshot.copy()
+    others, left = _grants_without_ranks(answer, moved), snapshot.copy()
     bulk.take_all(left, [grant for rank, grant in others.items() if rank not in running])
     return fill(left, gang, others, {rank: pick for rank, pick in enumerate(answer.choices) if rank not in moved})
 
 
-def _counts(
-    fleet: topologies.Topology, gang: gangs.Gang, grants: replacements.Kept, held: Sequence[holdings.Holding]
+def _required_rules_counting_own_pods(
+    fleet: topologies.Topology,
+    gang: gangs.Gang,
+    grants: replacements.RunningGrants,
+    placed_gangs: Sequence[holdings.PlacedGang],
 ) -> Iterator[tuple[gangs.Balance, domain_counts.LevelCounter, dict[int, int]]]:
     """Yield each hard constraint, its counter with the gang's own pods, and the domain of each rank that it counts."""
-    for rule, level, counter in domain_counts.counters(gang, held, fleet):
+    for rule, level, counter in domain_counts.iterate_required_rules_with_counts(gang, placed_gangs, fleet):
         ranks = (rank for rank, role, _ in gang.ranks() if rank in grants and rule.is_for(role.name))
         domains = ((rank, int(fleet.tree.ancestor[level][grants[rank].node])) for rank in ranks)
         own = {rank: vertex for rank, vertex in domains if vertex in counter.pods}
         yield rule, counter.plus(Counter(own.values())), own
 
 
-def _full(
-    fleet: topologies.Topology, gang: gangs.Gang, role: str, grants: replacements.Kept, held: Sequence[holdings.Holding]
+def _domains_full_for_role(
+    fleet: topologies.Topology,
+    gang: gangs.Gang,
+    role: str,
+    grants: replacements.RunningGrants,
+    placed_gangs: Sequence[holdings.PlacedGang],
 ) -> set[str]:
     """Return the domains that can't take one more pod of a role."""
-    counters = (counter for rule, counter, _ in _counts(fleet, gang, grants, held) if rule.is_for(role))
+    counters = (
+        counter
+        for rule, counter, _ in _required_rules_counting_own_pods(fleet, gang, grants, placed_gangs)
+        if rule.is_for(role)
+    )
     return {fleet.tree.names[vertex] for counter in counters for vertex in counter.full()}
 
 
-def _surplus(
+def _find_new_pod_violating_spread(
     fleet: topologies.Topology,
     gang: gangs.Gang,
-    running: replacements.Kept,
+    running: replacements.RunningGrants,
     answer: placements.Placement,
-    held: Sequence[holdings.Holding],
+    placed_gangs: Sequence[holdings.PlacedGang],
 ) -> tuple[int, str, str] | None:
     """Return the rank, role and domain of a new pod that violates a hard spread constraint, or None."""
-    for _, counter, own in _counts(fleet, gang, dict(enumerate(answer.grants)), held):
+    for _, counter, own in _required_rules_counting_own_pods(fleet, gang, dict(enumerate(answer.grants)), placed_gangs):
         new = {vertex: rank for rank, vertex in own.items() if rank not in running}
         if over := counter.over_limit(new):
             fullest = max(over, key=counter.pods.__getitem__)

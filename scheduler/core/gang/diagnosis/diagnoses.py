@@ -15,116 +15,132 @@ from scheduler.core.model import causes, gangs
 from scheduler.core.model.causes import Cause, Source
 from scheduler.core.model.reasons import SHORTAGES, Reason, Rejection
 
-type Step[P: probes.Probe] = tuple[Container[Reason], Callable[[P, Rejection], Rejection]]
+type Step[P: probes.PlacementProbe] = tuple[Container[Reason], Callable[[P, Rejection], Rejection]]
 """A set of reasons, and a function that refines a rejection whose current reason is in that set."""
 
-ANY = frozenset(Reason)
+ALL_REASONS = frozenset(Reason)
 
-BY_LEADERS = frozenset({Reason.SEGMENT, Reason.SPREAD})
+LEADER_DOMAIN_REASONS = frozenset({Reason.SEGMENT, Reason.SPREAD})
 """The reasons that the engine gives when a leader pod finds no domain for itself and its followers."""
 
-NO_PODS = {foreign_pods.COMING: causes.DAEMONS_EXPECTED, foreign_pods.DETACHING: causes.VOLUMES_DETACHING}
+CAUSE_BY_NON_POD_HOLDER = {
+    foreign_pods.EXPECTED_DAEMON: causes.DAEMONS_EXPECTED,
+    foreign_pods.DETACHING: causes.VOLUMES_DETACHING,
+}
 """The cause that replaces `causes.PODS_TERMINATING` for each kind of holder that is not a real pod."""
 
 
-def _of_holders(probe: probes.Probe, refusal: Rejection) -> Rejection:
+def _name_daemons_or_volumes_as_cause(probe: probes.PlacementProbe, refusal: Rejection) -> Rejection:
     """Replace the cause "pods are terminating" if the gang really waits for DaemonSet pods or detaching volumes."""
     staying: set[str] = set()
-    for kind, cause in NO_PODS.items() if causes.PODS_TERMINATING in refusal.causes else ():
-        own = {holder for holder in probe.machine.foreign.ending if holder.startswith(f"{kind}/")}
+    for kind, cause in CAUSE_BY_NON_POD_HOLDER.items() if causes.PODS_TERMINATING in refusal.causes else ():
+        own = {holder for holder in probe.machine.foreign.terminating if holder.startswith(f"{kind}/")}
         staying |= own
-        if own and probe.entry and not scheduling_pass.starts_soon(probe.machine, probe.entry, staying):
+        if own and probe.entry and not scheduling_pass.fits_after_pods_terminate(probe.machine, probe.entry, staying):
             return refusal.replacing(causes.PODS_TERMINATING, cause)
     return refusal
 
 
-def _with_own_nodes(probe: probes.Probe, refusal: Rejection) -> Rejection:
+def _add_reserved_nodes_cause(probe: probes.PlacementProbe, refusal: Rejection) -> Rejection:
     """Add to a waiting gang's rejection the nodes that are reserved to keep it from starving.
 
     The scheduling pass does so itself only in the ``quick`` queue mode.
     """
-    own, others_first = probe.machine.reservations.of(Purpose.STARVING).get(refusal.gang), Cause("HigherPriorityFirst")
+    own, others_first = (
+        probe.machine.reservations.with_purpose(Purpose.STARVING).get(refusal.gang),
+        Cause("HigherPriorityFirst"),
+    )
     if own is None or not own.nodes or others_first in refusal.causes:
         return refusal
-    reserved = own.cause
+    reserved = own.nodes_reserved_cause
     refusal = refusal if reserved in refusal.causes else refusal.followed_by(reserved)
     return refusal.replacing(reserved, reserved, others_first)
 
 
-OF_CAPACITY: tuple[Step[probes.Probe], ...] = (
-    (ANY, _with_own_nodes),
-    (ANY, written_rules.of_selectors),
-    ({Reason.SEARCH_LIMIT}, shortfalls.with_later_stages),
-    (ANY, shortfalls.in_usable_domain),
-    ({Reason.GPUS, Reason.SHAPE, Reason.DOMAIN}, closest_domains.with_prospect),
-    ({Reason.DOMAIN}, shortfalls.beside_devices),
-    ({Reason.GPUS}, shortfalls.with_any_alternative),
-    ({Reason.SEARCH_LIMIT}, shortfalls.on_usable_nodes),
-    (SHORTAGES, relaxations.without_idle_rules),
-    (SHORTAGES, relaxations.by_node_rules),
-    ({Reason.CLOSED}, relaxations.by_spread),
-    (SHORTAGES, relaxations.by_unschedulable_nodes),
-    (SHORTAGES, shortfalls.with_other_resources),
-    ({*SHORTAGES, Reason.QUOTA}, shortfalls.naming_later_stages),
+CAPACITY_STEPS: tuple[Step[probes.PlacementProbe], ...] = (
+    (ALL_REASONS, _add_reserved_nodes_cause),
+    (ALL_REASONS, written_rules.blame_selectors_or_taints),
+    ({Reason.SEARCH_LIMIT}, shortfalls.prove_shortage_including_followers),
+    (ALL_REASONS, shortfalls.correct_unusable_closest_domain),
+    ({Reason.GPUS, Reason.SHAPE, Reason.DOMAIN}, closest_domains.name_domain_that_frees_sooner),
+    ({Reason.DOMAIN}, shortfalls.add_non_device_shortages_in_domain),
+    ({Reason.GPUS}, shortfalls.recount_shortage_over_all_alternatives),
+    ({Reason.SEARCH_LIMIT}, shortfalls.prove_shortage_on_usable_nodes),
+    (SHORTAGES, relaxations.remove_irrelevant_spread_causes),
+    (SHORTAGES, relaxations.blame_node_exclusions),
+    ({Reason.CLOSED}, relaxations.blame_topology_spread),
+    (SHORTAGES, relaxations.blame_taints_or_unschedulable_nodes),
+    (SHORTAGES, shortfalls.add_other_lacking_resources),
+    ({*SHORTAGES, Reason.QUOTA}, shortfalls.add_later_stages_cause),
 )
 
-OF_TOPOLOGY: tuple[Step[probes.Probe], ...] = (
-    (ANY, _with_own_nodes),
-    (ANY, shortfalls.in_usable_domain),
-    (ANY, written_rules.of_leaders),
-    ({Reason.SPREAD}, written_rules.of_spread_level),
+TOPOLOGY_STEPS: tuple[Step[probes.PlacementProbe], ...] = (
+    (ALL_REASONS, _add_reserved_nodes_cause),
+    (ALL_REASONS, shortfalls.correct_unusable_closest_domain),
+    (ALL_REASONS, written_rules.restate_as_leader_domain_shortage),
+    ({Reason.SPREAD}, written_rules.move_spread_level_into_cause),
 )
 
-OF_GROWTH: tuple[Step[growth.GrowthProbe], ...] = (
-    (ANY, growth.in_usable_domain),
-    ({Reason.QUOTA}, growth.beside_quota),
-    (SHORTAGES, growth.of_all_new_pods),
-    (SHORTAGES, growth.by_rules),
-    ({Reason.TOO_LARGE}, growth.of_too_many),
-    (SHORTAGES, written_rules.of_segment),
-    (BY_LEADERS, written_rules.of_leaders),
+GROWTH_STEPS: tuple[Step[growth.GrowthProbe], ...] = (
+    (ALL_REASONS, growth.correct_unusable_closest_domain),
+    ({Reason.QUOTA}, growth.add_oversized_pod_cause),
+    (SHORTAGES, growth.recount_shortage_for_all_new_pods),
+    (SHORTAGES, growth.replace_shortage_with_blocking_rule),
+    ({Reason.TOO_LARGE}, growth.restate_too_large_as_shortage),
+    (SHORTAGES, written_rules.add_segment_size_cause),
+    (LEADER_DOMAIN_REASONS, written_rules.restate_as_leader_domain_shortage),
 )
 
-OF_REJECTION: tuple[Step[probes.Probe], ...] = (
-    (ANY, written_rules.of_selectors),
-    (ANY, written_rules.of_skew),
-    (BY_LEADERS, written_rules.of_leaders),
+PERMANENT_REJECTION_STEPS: tuple[Step[probes.PlacementProbe], ...] = (
+    (ALL_REASONS, written_rules.blame_selectors_or_taints),
+    (ALL_REASONS, written_rules.omit_closest_domain_for_spread),
+    (LEADER_DOMAIN_REASONS, written_rules.restate_as_leader_domain_shortage),
 )
 
 
-def diagnose(machine: decision_machine.MachineView, refusal: Rejection) -> Rejection:
+def refine_waiting_reason(machine: decision_machine.MachineView, refusal: Rejection) -> Rejection:
     """Refine a waiting gang's rejection with the precise reason and causes that block it."""
     entry = machine.queue.waiting.get(refusal.gang)
-    steps = OF_TOPOLOGY if refusal.reason in BY_LEADERS else OF_CAPACITY
+    steps = TOPOLOGY_STEPS if refusal.reason in LEADER_DOMAIN_REASONS else CAPACITY_STEPS
     if refusal.fact("Companions", "count"):  # The steps look only at the pods with devices, which fit.
         return refusal
-    if _lacks_disks(refusal):
+    if _is_local_disk_shortage(refusal):
         level = entry.gang.constraint.required if entry else ""
         refusal = replace(refusal, reason=Reason.RESOURCE, level=level)
         steps = ()
     if entry is None:
         return refusal
-    probe = probes.Probe(machine, entry.gang, entry)
-    return _run(probe, refusal, ((ANY, _of_holders), *steps, (ANY, written_rules.of_skew)))
+    probe = probes.PlacementProbe(machine, entry.gang, entry)
+    return _apply_refinement_steps(
+        probe,
+        refusal,
+        (
+            (ALL_REASONS, _name_daemons_or_volumes_as_cause),
+            *steps,
+            (ALL_REASONS, written_rules.omit_closest_domain_for_spread),
+        ),
+    )
 
 
-def why(machine: decision_machine.MachineView, name: str) -> Rejection | None:
+def diagnose_why_gang_waits(machine: decision_machine.MachineView, name: str) -> Rejection | None:
     """Return the diagnosed reason why the named gang is waiting now, or None if it is not waiting."""
-    refusal = machine.why(name)
+    refusal = machine.wait_reason(name)
     if refusal is None:
         return None
     if refusal.reason not in (Reason.QUOTA, Reason.QUEUED, Reason.SLOW) and not refusal.ends_soon:
         # Otherwise this is only computed during a scheduling pass.
-        refusal = scheduling_pass.with_ending_pods(machine, machine.queue.waiting[name], refusal)
-    return diagnose(machine, refusal)
+        refusal = scheduling_pass.add_terminating_pods_cause(machine, machine.queue.waiting[name], refusal)
+    return refine_waiting_reason(machine, refusal)
 
 
-def of_rejection(machine: decision_machine.MachineView, gang: gangs.Gang, refusal: Rejection) -> Rejection:
+def refine_permanent_rejection(
+    machine: decision_machine.MachineView, gang: gangs.Gang, refusal: Rejection
+) -> Rejection:
     """Refine the reason why a gang can never start."""
-    return _run(probes.Probe(machine, gang), refusal, OF_REJECTION)
+    return _apply_refinement_steps(probes.PlacementProbe(machine, gang), refusal, PERMANENT_REJECTION_STEPS)
 
 
-def of_effect(
+def refine_rejection_in_effect(
     machine: decision_machine.MachineView, effect: effects.Effect, event: events.Event | None = None
 ) -> effects.Effect:
     """Refine the reason in a decision that a gang waits or is rejected; return any other decision unchanged.
@@ -135,27 +151,29 @@ def of_effect(
         return effect
     gang, refusal = effect.gang, effect.rejection
     if isinstance(effect, effects.Reject):
-        refusal = of_rejection(machine, gang, refusal)
-    elif isinstance(event, events.GangChanged) and event.gang == gang and gang.name in machine.held:
-        refusal = _run(growth.GrowthProbe(machine, gang, stays=event.stays), refusal, OF_GROWTH)
-        refusal = diagnose(machine, refusal) if _lacks_disks(refusal) else refusal
+        refusal = refine_permanent_rejection(machine, gang, refusal)
+    elif isinstance(event, events.GangChanged) and event.gang == gang and gang.name in machine.placed_gangs:
+        refusal = _apply_refinement_steps(growth.GrowthProbe(machine, gang, stays=event.stays), refusal, GROWTH_STEPS)
+        refusal = refine_waiting_reason(machine, refusal) if _is_local_disk_shortage(refusal) else refusal
     else:
-        refusal = diagnose(machine, refusal)
+        refusal = refine_waiting_reason(machine, refusal)
         # The gang started by preemption in the same decision, so its shortage can no longer be computed.
         if (
-            gang.name in machine.held
-            and shortfalls.in_usable_domain(probes.Probe(machine, gang), refusal) is not refusal
+            gang.name in machine.placed_gangs
+            and shortfalls.correct_unusable_closest_domain(probes.PlacementProbe(machine, gang), refusal) is not refusal
         ):
             refusal = replace(refusal, nearest="")
     return replace(effect, rejection=refusal)
 
 
-def _lacks_disks(refusal: Rejection) -> bool:
+def _is_local_disk_shortage(refusal: Rejection) -> bool:
     """Return whether a spread rejection really means a shortage of local disks, which are modelled as a spread."""
     return refusal.reason is Reason.SPREAD and refusal.comes_from(Source.LOCAL_DISKS)
 
 
-def _run[P: probes.Probe](probe: P, refusal: Rejection, steps: Iterable[Step[P]]) -> Rejection:
+def _apply_refinement_steps[P: probes.PlacementProbe](
+    probe: P, refusal: Rejection, steps: Iterable[Step[P]]
+) -> Rejection:
     if refusal.fact("NotLentBy", "tenants"):  # The steps look at the nodes, where the gang fits.
         return refusal
     for among, step in steps:

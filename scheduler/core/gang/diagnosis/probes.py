@@ -17,7 +17,7 @@ from scheduler.core.snapshot import snapshots, topologies
 
 
 @dataclass
-class Probe:
+class PlacementProbe:
     """Read-only placement queries about a gang that does not fit.
 
     Without a queue `entry`, the gang holds devices and all its pods are being recreated.
@@ -25,50 +25,54 @@ class Probe:
 
     machine: decision_machine.MachineView
     gang: gangs.Gang
-    entry: queues.Waiting | None = None
+    entry: queues.QueueEntry | None = None
 
     @property
     def fleet(self) -> topologies.Topology:
         return self.machine.scoring.topology
 
     @cached_property
-    def asked(self) -> gangs.Gang:
+    def effective_request(self) -> gangs.Gang:
         """The gang as it is placed: with its excluded domains, and with the pods that its controller will create later."""
         if self.entry is None:
-            return followed_gangs.with_followers(placing.restricted_request(self.machine, self.gang), self.fleet)
-        return placing.request_of_waiting(self.machine, self.entry)
+            return followed_gangs.add_all_future_followers(
+                placing.build_restricted_request(self.machine, self.gang), self.fleet
+            )
+        return placing.build_request_for_waiting_gang(self.machine, self.entry)
 
     @cached_property
-    def free(self) -> snapshots.Snapshot:
+    def free_capacity(self) -> snapshots.Snapshot:
         """Return the capacity that the gang may use now."""
-        return self.machine.capacity.open_to(
-            self.gang, () if self.entry else self.machine.held[self.gang.name].placement.grants
+        return self.machine.capacity.free_capacity_for(
+            self.gang, () if self.entry else self.machine.placed_gangs[self.gang.name].placement.grants
         )
 
     @property
-    def idle(self) -> snapshots.Snapshot:
+    def capacity_if_cluster_idle(self) -> snapshots.Snapshot:
         """The capacity that the gang could use if nothing were running."""
-        return self.machine.capacity.idle_for(self.gang) or node_capacity.empty_fleet(self.fleet)
+        return self.machine.capacity.empty_cluster_with_outages(self.gang) or node_capacity.empty_fleet(self.fleet)
 
-    def fits(self, gang: gangs.Gang) -> bool:
+    def fits_now(self, gang: gangs.Gang) -> bool:
         """Return whether `gang`, a variant of the probed gang, fits now."""
-        return engine.fits(self.free, gang, self.machine.scoring, self.machine.tiers)
+        return engine.fits(self.free_capacity, gang, self.machine.scoring, self.machine.tiers)
 
-    def refuse(self, gang: gangs.Gang, free: snapshots.Snapshot | None = None, within: int = 0) -> reasons.Rejection:
+    def find_shortage_by_counting(
+        self, gang: gangs.Gang, free: snapshots.Snapshot | None = None, within: int = 0
+    ) -> reasons.Rejection:
         """Return the shortage that counting resources proves for `gang`, or a `SEARCH_LIMIT` rejection if it proves none."""
         wanted = [self.machine.scoring.demand(role.request) for role in gang.roles]
-        return refusals.refuse(free or self.free, gang, wanted, within)
+        return refusals.refuse(free or self.free_capacity, gang, wanted, within)
 
     def may_fit_when_idle(self, gang: gangs.Gang) -> bool:
         """Return whether counting resources leaves it possible that `gang` fits once nothing else runs."""
-        return self.refuse(gang, self.idle).reason is reasons.Reason.SEARCH_LIMIT
+        return self.find_shortage_by_counting(gang, self.capacity_if_cluster_idle).reason is reasons.Reason.SEARCH_LIMIT
 
-    def short(self, gang: gangs.Gang, within: int = 0) -> reasons.Rejection | None:
+    def find_shortage_on_usable_nodes(self, gang: gangs.Gang, within: int = 0) -> reasons.Rejection | None:
         """Return the combined shortage of the gang's roles on their usable nodes, whichever alternatives they get, or None."""
         wanted = [role_pools.least(role.request, self.machine.scoring.demand) for role in gang.roles]
-        return role_pools.short(self.free, gang, wanted, within)
+        return role_pools.short(self.free_capacity, gang, wanted, within)
 
-    def when_empty(self, *asked: requests.PodRequest) -> NDArray[np.int64]:
+    def pod_capacity_of_empty_nodes(self, *pod_requests: requests.PodRequest) -> NDArray[np.int64]:
         """Return how many pods each node could hold if it were empty, summed over the given requests."""
         empty, demand = node_capacity.empty_fleet(self.fleet), self.machine.scoring.demand
-        return np.asarray(sum(node_capacity.pods_that_fit(empty, demand(pod)).astype(np.int64) for pod in asked))
+        return np.asarray(sum(node_capacity.pods_that_fit(empty, demand(pod)).astype(np.int64) for pod in pod_requests))

@@ -17,11 +17,13 @@ from scheduler.core.placement import alternatives
 from scheduler.core.placement.feasibility import refusals, unsuited_nodes
 from scheduler.core.snapshot import node_masks
 
-Drop = Callable[[gangs.Gang], gangs.Gang]
+Relaxation = Callable[[gangs.Gang], gangs.Gang]
 """Returns a gang without the constraints of one source."""
 
 
-def blocking(gang: gangs.Gang, fits: Callable[[gangs.Gang], bool], *drops: Drop) -> Drop | None:
+def first_relaxation_that_fits(
+    gang: gangs.Gang, fits: Callable[[gangs.Gang], bool], *drops: Relaxation
+) -> Relaxation | None:
     """Apply the relaxations in `drops` cumulatively, and return the first after which the gang fits, or None.
 
     The fully relaxed gang is tried first. Most gangs really lack capacity, and that then costs only one search.
@@ -33,7 +35,7 @@ def blocking(gang: gangs.Gang, fits: Callable[[gangs.Gang], bool], *drops: Drop)
     return next(drop for drop, each in changed if each == variants[-1] or fits(each))
 
 
-def by_node_rules(probe: probes.Probe, refusal: Rejection) -> Rejection:
+def blame_node_exclusions(probe: probes.PlacementProbe, refusal: Rejection) -> Rejection:
     """Replace a shortage with the blocking rule if the gang would fit on nodes that it is excluded from.
 
     Spread is reported only if dropping it is enough while volume and pod affinity constraints still apply.
@@ -46,58 +48,72 @@ def by_node_rules(probe: probes.Probe, refusal: Rejection) -> Rejection:
             gang, lambda nodes: replace(nodes, closed=tuple(filter(own.__contains__, nodes.closed)))
         )
 
-    found = blocking(probe.asked, probe.fits, without_excluded_domains, lambda gang: gangs.with_nodes(gang, _unruled))
+    found = first_relaxation_that_fits(
+        probe.effective_request,
+        probe.fits_now,
+        without_excluded_domains,
+        lambda gang: gangs.with_nodes(gang, _drop_pod_and_volume_requirements),
+    )
     if found is None:
         return refusal
-    return _elsewhere(refusal, _excluding(probe) if found is without_excluded_domains else Reason.CLOSED)
+    return _add_capacity_elsewhere_cause(
+        refusal, _reason_for_domain_exclusion(probe) if found is without_excluded_domains else Reason.CLOSED
+    )
 
 
-def by_own_pods(probe: probes.Probe, refusal: Rejection) -> Rejection:
+def blame_rules_among_own_pods(probe: probes.PlacementProbe, refusal: Rejection) -> Rejection:
     """Replace a shortage with spread or anti-affinity if only the gang's own running pods exclude a new pod."""
-    if not blocking(probe.asked, probe.fits, _without_caps):
+    if not first_relaxation_that_fits(probe.effective_request, probe.fits_now, _without_rules_among_own_pods):
         return refusal
-    spread = any(rule.skew and not rule.soft for rule in probe.asked.balances)
-    return _elsewhere(refusal, Reason.SPREAD if spread else Reason.CLOSED)
+    spread = any(rule.skew and not rule.soft for rule in probe.effective_request.balances)
+    return _add_capacity_elsewhere_cause(refusal, Reason.SPREAD if spread else Reason.CLOSED)
 
 
-def by_spread(probe: probes.Probe, refusal: Rejection) -> Rejection:
+def blame_topology_spread(probe: probes.PlacementProbe, refusal: Rejection) -> Rejection:
     """Change the rejection's reason to `SPREAD` if the gang would fit without its topology spread constraints."""
 
     def fits(gang: gangs.Gang) -> bool:
         assert probe.entry is not None
-        return probe.fits(placing.request_of_waiting(probe.machine, replace(probe.entry, gang=gang)))
+        return probe.fits_now(placing.build_request_for_waiting_gang(probe.machine, replace(probe.entry, gang=gang)))
 
-    return replace(refusal, reason=Reason.SPREAD) if blocking(probe.gang, fits, _without_spread) else refusal
+    return (
+        replace(refusal, reason=Reason.SPREAD)
+        if first_relaxation_that_fits(probe.gang, fits, _without_topology_spread)
+        else refusal
+    )
 
 
-def by_unschedulable_nodes(probe: probes.Probe, refusal: Rejection) -> Rejection:
+def blame_taints_or_unschedulable_nodes(probe: probes.PlacementProbe, refusal: Rejection) -> Rejection:
     """Report taints or unschedulable nodes as the reason if the remaining nodes could not hold the gang even when idle.
 
     Otherwise the reason stays a shortage, because tainted nodes are usually meant for other users.
     """
     gang = probe.gang
     if alternatives.exist(gang) or (
-        probe.machine.capacity.idle_for(gang) is None and not node_masks.tainted(probe.fleet)
+        probe.machine.capacity.empty_cluster_with_outages(gang) is None and not node_masks.tainted(probe.fleet)
     ):
         return refusal
 
     def may_fit(variant: gangs.Gang) -> bool:
-        answer = probe.refuse(variant, probe.idle)
+        answer = probe.find_shortage_by_counting(variant, probe.capacity_if_cluster_idle)
         return answer.permanent or answer.reason is Reason.SEARCH_LIMIT
 
-    tolerating = replace(gang, roles=tuple(map(_with_taints_only, gang.roles)))
+    tolerating = replace(gang, roles=tuple(map(_drop_transient_rules_except_taints, gang.roles)))
     if may_fit(tolerating):
         return refusal
-    reason = Reason.TAINTS if blocking(tolerating, may_fit, refusals.lasting) else Reason.CLOSED
+    reason = Reason.TAINTS if first_relaxation_that_fits(tolerating, may_fit, refusals.lasting) else Reason.CLOSED
     return replace(refusal, reason=reason).preceded_by(causes.TOO_FEW_NODES)
 
 
-def without_idle_rules(probe: probes.Probe, refusal: Rejection) -> Rejection:
+def remove_irrelevant_spread_causes(probe: probes.PlacementProbe, refusal: Rejection) -> Rejection:
     """Remove spread causes from a rejection if they only exclude domains that the gang could not use anyway."""
     if not probe.gang.balances:
         return refusal
-    fleet, asked = probe.fleet, probe.asked
-    full = (vertex for vertex, _ in excluded_domains.excess(asked, probe.machine.held, fleet, soft=False))
+    fleet, asked = probe.fleet, probe.effective_request
+    full = (
+        vertex
+        for vertex, _ in excluded_domains.spread_excess_by_domain(asked, probe.machine.placed_gangs, fleet, soft=False)
+    )
     if node_masks.may_use(fleet, asked, full):
         return refusal
     return refusal.without(
@@ -105,20 +121,24 @@ def without_idle_rules(probe: probes.Probe, refusal: Rejection) -> Rejection:
     )
 
 
-def _elsewhere(refusal: Rejection, reason: reasons.Reason) -> Rejection:
+def _add_capacity_elsewhere_cause(refusal: Rejection, reason: reasons.Reason) -> Rejection:
     cause = Cause.of("CapacityElsewhere", missing=refusal.missing, unit=refusal.resource)
     return replace(refusal, reason=reason, nearest="").preceded_by(cause)
 
 
-def _excluding(probe: probes.Probe) -> reasons.Reason:
+def _reason_for_domain_exclusion(probe: probes.PlacementProbe) -> reasons.Reason:
     """Return why the gang is excluded from the domains where it would fit: spread, local disks or another exclusion."""
-    for rule in (rule for rule in probe.asked.balances if rule.skew or rule.source is Source.LOCAL_DISKS):
-        if any(excluded_domains.overfull(replace(probe.asked, balances=(rule,)), probe.machine.held, probe.fleet)):
+    for rule in (rule for rule in probe.effective_request.balances if rule.skew or rule.source is Source.LOCAL_DISKS):
+        if any(
+            excluded_domains.domains_at_spread_limit(
+                replace(probe.effective_request, balances=(rule,)), probe.machine.placed_gangs, probe.fleet
+            )
+        ):
             return Reason.SPREAD if rule.skew else Reason.RESOURCE
     return Reason.CLOSED
 
 
-def _unruled(nodes: node_constraints.NodeConstraints) -> node_constraints.NodeConstraints:
+def _drop_pod_and_volume_requirements(nodes: node_constraints.NodeConstraints) -> node_constraints.NodeConstraints:
     """Drop the node requirements that come from other pods or from volumes.
 
     Requirements for other drivers' devices stay, because a node without them has no capacity either way.
@@ -131,12 +151,12 @@ def _unruled(nodes: node_constraints.NodeConstraints) -> node_constraints.NodeCo
     return replace(nodes, selector=tuple(selector), terms=() if anywhere else terms)
 
 
-def _without_spread(gang: gangs.Gang) -> gangs.Gang:
+def _without_topology_spread(gang: gangs.Gang) -> gangs.Gang:
     unspread = gangs.with_nodes(gang, lambda nodes: nodes.without_source(Source.TOPOLOGY_SPREAD))
     return replace(unspread, balances=tuple(rule for rule in gang.balances if not rule.skew))
 
 
-def _without_caps(gang: gangs.Gang) -> gangs.Gang:
+def _without_rules_among_own_pods(gang: gangs.Gang) -> gangs.Gang:
     def uncapped(request: requests.PodRequest) -> requests.PodRequest:
         return replace(request, caps=(), alternatives=tuple(map(uncapped, request.alternatives)))
 
@@ -145,7 +165,7 @@ def _without_caps(gang: gangs.Gang) -> gangs.Gang:
     )
 
 
-def _with_taints_only(role: gangs.Role) -> gangs.Role:
+def _drop_transient_rules_except_taints(role: gangs.Role) -> gangs.Role:
     """Return `role` without its transient node constraints, but still subject to taints."""
     own = role.request.nodes.tolerations
     return replace(role, request=role.request.with_nodes(lambda nodes: replace(nodes.lasting, tolerations=own)))

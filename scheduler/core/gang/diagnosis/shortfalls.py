@@ -15,7 +15,7 @@ from scheduler.core.snapshot import trees
 LATER_STAGES = Cause("LaterStages")
 
 
-def in_usable_domain(probe: probes.Probe, refusal: Rejection) -> Rejection:
+def correct_unusable_closest_domain(probe: probes.PlacementProbe, refusal: Rejection) -> Rejection:
     """Correct the domain that a rejection names as closest to fitting, if it has no node that suits the gang.
 
     When no domain has capacity, the engine just names the first.
@@ -24,15 +24,17 @@ def in_usable_domain(probe: probes.Probe, refusal: Rejection) -> Rejection:
     named = trees.vertices(tree).get(refusal.nearest, 0) if refusal.level else 0
     if not named:
         return refusal
-    held = tree.sums(probe.when_empty(*(role.request for role in probe.asked.roles))) * (
-        tree.level == tree.level[named]
-    )
-    if held[named] or not held.any():
+    domain_capacity = tree.sums(
+        probe.pod_capacity_of_empty_nodes(*(role.request for role in probe.effective_request.roles))
+    ) * (tree.level == tree.level[named])
+    if domain_capacity[named] or not domain_capacity.any():
         return refusal
-    return refusal.lacking_as(probe.refuse(probe.asked, within=int(held.argmax())))
+    return refusal.lacking_as(
+        probe.find_shortage_by_counting(probe.effective_request, within=int(domain_capacity.argmax()))
+    )
 
 
-def with_later_stages(probe: probes.Probe, refusal: Rejection) -> Rejection:
+def prove_shortage_including_followers(probe: probes.PlacementProbe, refusal: Rejection) -> Rejection:
     """Try to prove a shortage by summing the requests of the gang's pods and their followers.
 
     Followers are pods that a controller creates only after their leader pod is placed. The placement engine skips such
@@ -40,55 +42,62 @@ def with_later_stages(probe: probes.Probe, refusal: Rejection) -> Rejection:
     """
     if not any(role.followers for role in probe.gang.roles):
         return refusal
-    summed = probe.refuse(
-        replace(probe.asked, roles=tuple(replace(role, followers=None) for role in probe.asked.roles))
+    summed = probe.find_shortage_by_counting(
+        replace(
+            probe.effective_request,
+            roles=tuple(replace(role, followers=None) for role in probe.effective_request.roles),
+        )
     )
     if summed.permanent or summed.reason is Reason.SEARCH_LIMIT:
         return refusal
-    return _proven(refusal, summed.preceded_by(LATER_STAGES))
+    return _replace_with_proven_shortage(refusal, summed.preceded_by(LATER_STAGES))
 
 
-def naming_later_stages(probe: probes.Probe, refusal: Rejection) -> Rejection:
+def add_later_stages_cause(probe: probes.PlacementProbe, refusal: Rejection) -> Rejection:
     """State that a shortage includes the pods of later stages, which the user cannot see yet."""
-    counted = probe.gang.later_roles and probe.asked.size > probe.gang.size
+    counted = probe.gang.later_roles and probe.effective_request.size > probe.gang.size
     return refusal.preceded_by(LATER_STAGES) if counted and LATER_STAGES not in refusal.causes else refusal
 
 
-def on_usable_nodes(probe: probes.Probe, refusal: Rejection) -> Rejection:
+def prove_shortage_on_usable_nodes(probe: probes.PlacementProbe, refusal: Rejection) -> Rejection:
     """Try to prove a shortage by summing capacity over only the nodes that the roles may use. The engine sums all nodes."""
-    summed = probe.short(probe.asked)
-    if summed is None and alternatives.exist(probe.asked):
-        summed = probe.short(next(alternatives.alike(probe.asked)).gang)
+    summed = probe.find_shortage_on_usable_nodes(probe.effective_request)
+    if summed is None and alternatives.exist(probe.effective_request):
+        summed = probe.find_shortage_on_usable_nodes(next(alternatives.alike(probe.effective_request)).gang)
         summed = summed and summed.preceded_by(Cause("FirstAlternatives"))
     if summed is None:
         return refusal
     later = any(role.followers for role in probe.gang.roles)
-    return _proven(refusal, summed.preceded_by(LATER_STAGES) if later else summed).of(probe.gang)
+    return _replace_with_proven_shortage(refusal, summed.preceded_by(LATER_STAGES) if later else summed).of(probe.gang)
 
 
-def with_any_alternative(probe: probes.Probe, refusal: Rejection) -> Rejection:
+def recount_shortage_over_all_alternatives(probe: probes.PlacementProbe, refusal: Rejection) -> Rejection:
     """Recompute the GPU shortage so that it holds for any request alternatives. The engine counts one combination."""
-    summed = probe.short(probe.asked) if probe.gang.size > 1 and alternatives.exist(probe.gang) else None
+    summed = (
+        probe.find_shortage_on_usable_nodes(probe.effective_request)
+        if probe.gang.size > 1 and alternatives.exist(probe.gang)
+        else None
+    )
     alike = summed and (summed.reason, summed.level) == (refusal.reason, refusal.level)
     return refusal.lacking_as(summed) if summed and alike else refusal
 
 
-def beside_devices(probe: probes.Probe, refusal: Rejection) -> Rejection:
+def add_non_device_shortages_in_domain(probe: probes.PlacementProbe, refusal: Rejection) -> Rejection:
     """Add to a rejection the resources, such as CPU, that the domain closest to fitting lacks despite enough devices."""
-    tree, asked = probe.fleet.tree, probe.asked
+    tree, asked = probe.fleet.tree, probe.effective_request
     nearest = trees.vertices(tree).get(refusal.nearest)
     if nearest is None or len(asked.roles) > 1 or not asked.gpus or alternatives.exist(asked):
         return refusal
     part = slice(int(tree.first_node[nearest]), int(tree.last_node[nearest]))
-    devices, *others = node_capacity.limits(probe.free, probe.machine.scoring.demand(asked.roles[0].request))
+    devices, *others = node_capacity.limits(probe.free_capacity, probe.machine.scoring.demand(asked.roles[0].request))
     pods = devices.pods[part]
     short = tuple(each.unit for each in others if np.minimum(each.pods[part], pods).sum() < asked.minimum <= pods.sum())
     return refusal.preceded_by(Cause.of("BesideDevices", units=short)) if short else refusal
 
 
-def with_other_resources(probe: probes.Probe, refusal: Rejection) -> Rejection:
+def add_other_lacking_resources(probe: probes.PlacementProbe, refusal: Rejection) -> Rejection:
     """Add to a rejection every other resource whose shortage alone would block the gang. The engine names only one."""
-    asked, of_gpus = probe.asked, short_resources.DEVICES
+    asked, of_gpus = probe.effective_request, short_resources.DEVICES
     if alternatives.exist(asked) or refusal.level:
         return refusal
     named = (refusal.resource, *(unit for cause in refusal.causes for unit in cause.fact("units", ())))
@@ -96,7 +105,7 @@ def with_other_resources(probe: probes.Probe, refusal: Rejection) -> Rejection:
         requests.canonical(limit.unit)
         for role in asked.roles
         for limit in short_resources.decisive(
-            probe.free, probe.machine.scoring.demand(role.request), min(role.count, asked.minimum)
+            probe.free_capacity, probe.machine.scoring.demand(role.request), min(role.count, asked.minimum)
         )
         if not (limit.reason in of_gpus and refusal.reason in of_gpus)
     )
@@ -104,6 +113,6 @@ def with_other_resources(probe: probes.Probe, refusal: Rejection) -> Rejection:
     return refusal.followed_by(Cause.of("OtherResources", units=others)) if others else refusal
 
 
-def _proven(refusal: Rejection, proof: Rejection) -> Rejection:
+def _replace_with_proven_shortage(refusal: Rejection, proof: Rejection) -> Rejection:
     """Replace an inconclusive rejection with the proven shortage `proof`, keeping its other causes."""
     return replace(proof, causes=refusal.replacing(causes.UNPROVEN, *proof.causes).causes)

@@ -24,13 +24,13 @@ from scheduler.core.model.reasons import Reason, Rejection
 from scheduler.core.placement import alternatives
 from scheduler.core.snapshot import snapshots
 
-FEW = 8
+MAX_NAMED_GANGS = 8
 """A verdict names a tenant's running gangs only up to this number. With more, every end would rewrite all statuses."""
 
-SHARED = 1000
+CACHE_SIZE = 1000
 """The most verdicts that are cached."""
 
-OF_GPUS = frozenset({Reason.GPUS, Reason.SHAPE, Reason.DOMAIN})
+GPU_SHORTAGE_REASONS = frozenset({Reason.GPUS, Reason.SHAPE, Reason.DOMAIN})
 
 WAIT = Cause("WaitForEnds")
 
@@ -55,7 +55,7 @@ class Verdict:
     loans: tuple[snapshots.Grant, ...] = ()
 
 
-def check(
+def explain_rejection_with_remedies(
     machine: decision_machine.MachineView, gang: gangs.Gang, refusal: Rejection, autoscaled: bool = False
 ) -> Verdict:
     """Return the reason and the remedies to show to users for a waiting, rejected or growing gang.
@@ -63,34 +63,36 @@ def check(
     `refusal` is the rejection from `diagnoses`.
     """
     if refusal.fact("NotLentBy", "tenants"):
-        return _Check(machine, gang, refusal, gang.name in machine.held).of_unlent(refusal)
+        return _VerdictBuilder(machine, gang, refusal, gang.name in machine.placed_gangs).explain_unlent_gpu_shortage(
+            refusal
+        )
     if refusal.reason is not Reason.QUOTA:
         waits = machine.ledger.tree.has_tenant_objects and gang.name in machine.queue.waiting
-        return _Check(machine, gang, refusal).of_capacity(refusal) if waits else Verdict(refusal)
-    is_running = gang.name in machine.held
-    new = _new_pods(machine.held[gang.name], gang) if is_running else gang
-    if new is not None and (refusal.permanent or not machine.ledger.is_within_limits(new)):
-        verdict = _Check(machine, new, refusal, is_running).of_quota(autoscaled)
-        told = _with_running_pods(machine, gang, verdict.refusal) if is_running else verdict.refusal
+        return _VerdictBuilder(machine, gang, refusal).explain_gpu_shortage(refusal) if waits else Verdict(refusal)
+    is_running = gang.name in machine.placed_gangs
+    new = _uncharged_pods_as_gang(machine.placed_gangs[gang.name], gang) if is_running else gang
+    if new is not None and (refusal.permanent or not machine.ledger.is_within_tenant_limits(new)):
+        verdict = _VerdictBuilder(machine, new, refusal, is_running).explain_quota_rejection(autoscaled)
+        told = _recount_shortage_with_running_pods(machine, gang, verdict.refusal) if is_running else verdict.refusal
         return replace(verdict, refusal=replace(told, gang=refusal.gang))
     # The same decision went on to preempt, so the state that refused the gang is gone.
     by_parent = (
         refusal.fact("LimitReached", "tenant") not in (None, gang.tenant)
         or refusal.fact("NotLent", "model") is not None
     )
-    if by_parent and not machine.ledger.borrows(gang.tenant):
+    if by_parent and not machine.ledger.is_borrowing(gang.tenant):
         return Verdict(replace(refusal, reason=Reason.GPUS, nearest=machine.scoring.topology.tree.names[0], causes=()))
     return Verdict(refusal)
 
 
 @dataclass(slots=True, eq=False)
-class Verdicts:
+class VerdictCache:
     """Caches the verdicts of equivalent waiting gangs, until capacity or quota usage changes."""
 
     _version: object = None
     _shared: dict[object, Verdict] = field(default_factory=dict)
 
-    def of(
+    def get_or_compute_verdict(
         self, machine: decision_machine.MachineView, gang: gangs.Gang, refusal: Rejection, autoscaled: bool = False
     ) -> Verdict:
         """Return a gang's reason and remedies for users, reusing an equivalent gang's verdict if possible."""
@@ -98,19 +100,19 @@ class Verdicts:
         if (
             entry is None
             or not machine.ledger.quotas
-            or any(each.is_for(gang) for each in machine.reservations.starving)
+            or any(each.is_reserved_for(gang) for each in machine.reservations.of_starving_gangs)
         ):
-            return check(machine, gang, refusal, autoscaled)
-        self.drop_outdated(machine)
-        against = exclusions.against(machine, entry.gang, entry.key)
+            return explain_rejection_with_remedies(machine, gang, refusal, autoscaled)
+        self.clear_if_outdated(machine)
+        against = exclusions.find_exclusions(machine, entry.gang, entry.key)
         reserved = tuple((each.owner.name, each.until, each.needed_at <= machine.now) for each in against.reservations)
-        key = entry.equals, replace(refusal, gang=""), against.nodes, reserved
+        key = entry.equivalence_class, replace(refusal, gang=""), against.nodes, reserved
         if (verdict := self._shared.get(key)) is None:
-            verdict = check(machine, entry.gang, refusal)
+            verdict = explain_rejection_with_remedies(machine, entry.gang, refusal)
             self._shared[key] = replace(verdict, refusal=replace(verdict.refusal, gang=""))
         return replace(verdict, refusal=replace(verdict.refusal, gang=refusal.gang))
 
-    def of_effect(
+    def reword_quota_rejection_in_effect(
         self, machine: decision_machine.MachineView, effect: effects.Effect, autoscaled: bool
     ) -> effects.Effect:
         """Return a wait or reject effect with its quota rejection replaced by the reason that users are shown.
@@ -118,20 +120,29 @@ class Verdicts:
         Any other effect is returned unchanged.
         """
         if isinstance(effect, effects.Wait | effects.Reject) and effect.rejection.reason is Reason.QUOTA:
-            return replace(effect, rejection=self.of(machine, effect.gang, effect.rejection, autoscaled).refusal)
+            return replace(
+                effect,
+                rejection=self.get_or_compute_verdict(machine, effect.gang, effect.rejection, autoscaled).refusal,
+            )
         return effect
 
-    def drop_outdated(self, machine: decision_machine.MachineView) -> None:
+    def clear_if_outdated(self, machine: decision_machine.MachineView) -> None:
         """Clear the cache if capacity or quota usage has changed, if the cache is full, or if no gang is waiting."""
-        use = machine.ledger.tree, machine.ledger.use.of(ROOT), len(machine.records.hidden)
-        version = machine.snapshot.version, machine.decisions, id(machine.scoring), len(machine.foreign.ending), use
-        if version != self._version or len(self._shared) >= SHARED or not machine.queue.waiting:
+        use = machine.ledger.tree, machine.ledger.use.used_milli(ROOT), len(machine.gang_history.hidden_gangs)
+        version = (
+            machine.snapshot.version,
+            machine.decision_count,
+            id(machine.scoring),
+            len(machine.foreign.terminating),
+            use,
+        )
+        if version != self._version or len(self._shared) >= CACHE_SIZE or not machine.queue.waiting:
             self._version = version
             self._shared.clear()
 
 
 @dataclass
-class _Check:
+class _VerdictBuilder:
     """Builds the verdict for one gang, computing facts on demand. If it `grows`, `gang` has only its new pods."""
 
     machine: decision_machine.MachineView
@@ -139,212 +150,272 @@ class _Check:
     refusal: Rejection
     grows: bool = False
 
-    def of_quota(self, autoscaled: bool) -> Verdict:
+    def explain_quota_rejection(self, autoscaled: bool) -> Verdict:
         """Return the reason and the remedies for a gang that was rejected for quota."""
         machine, refusal = self.machine, self.refusal
         stated = next((each for each in refusal.causes if each.reason in ("NotLent", "LimitReached")), None)
-        at_limit = bool(self._limits) or (self.gang.guaranteed and self._excess.node == self.gang.tenant)
-        is_own = stated is None or (at_limit and not self._is_within)
+        at_limit = bool(self._exceeded_limit_causes) or (
+            self.gang.guaranteed and self._quota_excess.node == self.gang.tenant
+        )
+        is_own = stated is None or (at_limit and not self._can_start_without_borrowing)
         # Where nodes come on demand, the tenant's limit is what keeps them away.
         may_grow = autoscaled or not machine.scoring.topology.gpus.any()
         if refusal.permanent and not (is_own and may_grow) and (never := machine.permanent_rejection(self.gang)):
-            return Verdict(diagnoses.of_rejection(machine, self.gang, never), further=self._limits)
+            return Verdict(
+                diagnoses.refine_permanent_rejection(machine, self.gang, never), further=self._exceeded_limit_causes
+            )
         if stated is None or is_own:
-            return self._over_limit(stated)
-        if not refusal.permanent and self._shortage is not None:
-            verdict = self.of_capacity(self._shortage)
-            return replace(verdict, further=verdict.further + self._limits)
-        return self._beside_free_gpus(stated)
+            return self._explain_exceeded_limit(stated)
+        if not refusal.permanent and self._capacity_shortage_ignoring_quota is not None:
+            verdict = self.explain_gpu_shortage(self._capacity_shortage_ignoring_quota)
+            return replace(verdict, further=verdict.further + self._exceeded_limit_causes)
+        return self._explain_shared_limit(stated)
 
-    def of_capacity(self, shortage: Rejection) -> Verdict:
+    def explain_gpu_shortage(self, shortage: Rejection) -> Verdict:
         """Return the verdict for a shortage of GPUs, adding why the tenant's quota does not get the gang those GPUs.
 
         For example, the gang has to borrow, or other tenants are borrowing its quota.
         """
         gang, ledger = self.gang, self.machine.ledger
-        if shortage.reason not in OF_GPUS or shortage.ends_soon or self.grows or gang.tenant not in ledger.quotas:
+        if (
+            shortage.reason not in GPU_SHORTAGE_REASONS
+            or shortage.ends_soon
+            or self.grows
+            or gang.tenant not in ledger.quotas
+        ):
             return Verdict(shortage)
-        if not ledger.entitled(gang):
-            return Verdict(shortage, further=tuple(self._must_borrow()))
-        loans = self._loans()
-        if not (reclaimable := self._enough_to_reclaim(loans)):
+        if not ledger.is_entitled_to_nominal_quota(gang):
+            return Verdict(shortage, further=tuple(self._causes_if_gang_must_borrow()))
+        loans = self._borrowing_gangs_of_other_tenants()
+        if not (reclaimable := self._find_sufficient_gangs_to_reclaim(loans)):
             grants = tuple(grant for each in loans for grant in each.grants)
-            return Verdict(shortage, further=tuple(self._others_in_the_way(loans)), loans=grants)
-        lent = Cause.of("QuotaLent", tenant=gang.tenant, borrowers=_tenants(loans))
-        return Verdict(shortage, (WAIT, *self._reclaim(reclaimable)), (lent,))
+            return Verdict(shortage, further=tuple(self._causes_if_other_tenants_block(loans)), loans=grants)
+        lent = Cause.of("QuotaLent", tenant=gang.tenant, borrowers=_tenant_names_of(loans))
+        return Verdict(shortage, (WAIT, *self._suggest_enabling_preemption(reclaimable)), (lent,))
 
-    def of_unlent(self, refusal: Rejection) -> Verdict:
+    def explain_unlent_gpu_shortage(self, refusal: Rejection) -> Verdict:
         """Add the remedies for a gang that lacks only GPUs which other tenants do not lend."""
         lend = Cause.of("Lend", tenants=refusal.fact("NotLentBy", "tenants"))
         if refusal.permanent:
-            return Verdict(refusal, (*self._request_less(), lend))
-        standing = self.of_capacity(replace(refusal, reason=Reason.GPUS))
+            return Verdict(refusal, (*self._suggest_smaller_request(), lend))
+        standing = self.explain_gpu_shortage(replace(refusal, reason=Reason.GPUS))
         return Verdict(refusal, (*(standing.remedies or (WAIT,)), lend), standing.further)
 
-    def _over_limit(self, stated: Cause | None) -> Verdict:
+    def _explain_exceeded_limit(self, stated: Cause | None) -> Verdict:
         """Return the verdict on a gang that exceeds the limit of its tenant, or of an ancestor."""
-        refusal, further = self.refusal, self._limits
+        refusal, further = self.refusal, self._exceeded_limit_causes
         more = Cause("RaiseQuota")
         if stated is not None and further and not self.gang.guaranteed:
-            refusal, more, further = refusal.replacing(stated, further[0]), _raised(further[0]), further[1:]
+            refusal, more, further = (
+                refusal.replacing(stated, further[0]),
+                _build_raise_limit_remedy(further[0]),
+                further[1:],
+            )
         elif stated is None:
             further = ()
         if refusal.permanent:
-            return Verdict(refusal, (*self._request_less(), more), further)
-        if (too_few := self._too_few_nodes()) is not None:  # No quota is reserved for such a gang.
+            return Verdict(refusal, (*self._suggest_smaller_request(), more), further)
+        if (too_few := self._find_shortage_in_idle_cluster()) is not None:  # No quota is reserved for such a gang.
             refusal = refusal.without(causes.QUOTA_RESERVED).followed_by(Cause("QuotaAndNodes"), *too_few.causes)
-        elif not self.grows and self._shortage is not None:
+        elif not self.grows and self._capacity_shortage_ignoring_quota is not None:
             further += (Cause("QuotaAndCapacity"),)
-        if (wait := self._wait()) == WAIT and self._own_gangs and refusal.fact("OverLimit", "child") == "":
-            limit = self._limits[0]
-            refusal = refusal.replacing(limit, limit, Cause.of("HeldBy", gangs=self._own_gangs))
+        if (
+            (wait := self._build_wait_remedy()) == WAIT
+            and self._running_gangs_of_own_tenant
+            and refusal.fact("OverLimit", "child") == ""
+        ):
+            limit = self._exceeded_limit_causes[0]
+            refusal = refusal.replacing(limit, limit, Cause.of("HeldBy", gangs=self._running_gangs_of_own_tenant))
         borrow = (Cause("AllowBorrowing"),) if refusal.fact("CannotRestart", "tenant") else ()
-        return Verdict(refusal, (wait, *self._less_cpu_or_memory(), *borrow, more), further)
+        return Verdict(refusal, (wait, *self._suggest_less_cpu_or_memory(), *borrow, more), further)
 
-    def _beside_free_gpus(self, stated: Cause) -> Verdict:
+    def _explain_shared_limit(self, stated: Cause) -> Verdict:
         """Return the verdict on a gang that fits on the nodes, but not under a limit that it shares with other tenants."""
-        refusal, tenant, model = self.refusal, self.gang.tenant, self._excess.model
-        if self._is_within:
+        refusal, tenant, model = self.refusal, self.gang.tenant, self._quota_excess.model
+        if self._can_start_without_borrowing:
             reason = Reason.TOO_LARGE if refusal.permanent else Reason.GPUS
             refusal = replace(refusal, reason=reason, nearest=self.machine.scoring.topology.tree.names[0])
-        first = self._request_less() if refusal.permanent else (WAIT, *self._less_cpu_or_memory())
-        if self._limits:
-            limit, *further = self._limits
+        first = self._suggest_smaller_request() if refusal.permanent else (WAIT, *self._suggest_less_cpu_or_memory())
+        if self._exceeded_limit_causes:
+            limit, *further = self._exceeded_limit_causes
             shared = Cause.of("SharedLimit", tenant=tenant, causes=(limit,))
-            return Verdict(refusal.replacing(stated, shared), (*first, _raised(limit)), tuple(further))
-        if not self._lenders:
+            return Verdict(
+                refusal.replacing(stated, shared), (*first, _build_raise_limit_remedy(limit)), tuple(further)
+            )
+        if not self._tenants_withholding_quota:
             return Verdict(refusal)
-        left = max(0, self._need - self._excess.milli)
+        left = max(0, self._minimum_cost_milli - self._quota_excess.milli)
         unlent = Cause.of(
-            "NotLentBy", tenants=self._lenders, model=model, need=self._need, left=left, ever=refusal.permanent
+            "NotLentBy",
+            tenants=self._tenants_withholding_quota,
+            model=model,
+            need=self._minimum_cost_milli,
+            left=left,
+            ever=refusal.permanent,
         )
-        return self.of_unlent(refusal.replacing(stated, unlent))
+        return self.explain_unlent_gpu_shortage(refusal.replacing(stated, unlent))
 
     # Quota.
 
     @cached_property
-    def _ledger(self) -> quotas.Ledger:
-        return self.machine.ledger.idle() if self.refusal.permanent else self.machine.ledger
+    def _ledger_to_check_against(self) -> quotas.Ledger:
+        return self.machine.ledger.copy_without_usage() if self.refusal.permanent else self.machine.ledger
 
     @cached_property
-    def _need(self) -> int:
-        return self._ledger.least(self.gang)
+    def _minimum_cost_milli(self) -> int:
+        return self._ledger_to_check_against.minimum_cost_milli(self.gang)
 
     @cached_property
-    def _excess(self) -> accounts.Excess:
-        return self._ledger.excess(self.gang)
+    def _quota_excess(self) -> accounts.Excess:
+        return self._ledger_to_check_against.find_exceeded_limit(self.gang)
 
     @cached_property
-    def _is_within(self) -> bool:
-        return self._ledger.is_within_unused(self.gang)
+    def _can_start_without_borrowing(self) -> bool:
+        return self._ledger_to_check_against.can_start_without_borrowing(self.gang)
 
     @cached_property
-    def _limits(self) -> tuple[Cause, ...]:
+    def _exceeded_limit_causes(self) -> tuple[Cause, ...]:
         """The limits of Tenant objects that the gang exceeds, the lowest first."""
-        tree, found = self._ledger.tree, list[Cause]()
+        tree, found = self._ledger_to_check_against.tree, list[Cause]()
         for tenant in (name for name in tree[self.gang.tenant].path if tree[name].is_object):
-            for model in dict.fromkeys((self._excess.model, ANY)):
-                used, most = self._ledger.use.of(tenant, model), tree[tenant].limit(model).ceiling
-                if model in tree[tenant].stated and used + self._need > most:
+            for model in dict.fromkeys((self._quota_excess.model, ANY)):
+                used, most = (
+                    self._ledger_to_check_against.use.used_milli(tenant, model),
+                    tree[tenant].quota_limit(model).ceiling,
+                )
+                if model in tree[tenant].stated and used + self._minimum_cost_milli > most:
                     child = "" if tenant == self.gang.tenant else self.gang.tenant
                     found.append(
                         Cause.of(
-                            "OverLimit", tenant=tenant, child=child, model=model, used=used, most=most, need=self._need
+                            "OverLimit",
+                            tenant=tenant,
+                            child=child,
+                            model=model,
+                            used=used,
+                            most=most,
+                            need=self._minimum_cost_milli,
                         )
                     )
         return tuple(found)
 
     @cached_property
-    def _lenders(self) -> tuple[str, ...]:
+    def _tenants_withholding_quota(self) -> tuple[str, ...]:
         """The other tenants whose unlent quota counts against an exceeded limit."""
-        use, tenant = self._ledger.use, self.gang.tenant
-        return use.withholders(tenant, self._excess.model, use.highest_near(tenant, self._need))
+        use, tenant = self._ledger_to_check_against.use, self.gang.tenant
+        return use.tenants_withholding_idle_quota(
+            tenant, self._quota_excess.model, use.highest_ancestor_over_limit(tenant, self._minimum_cost_milli)
+        )
 
     @cached_property
-    def _own_gangs(self) -> tuple[str, ...]:
-        """The tenant's running gangs with GPUs, the largest first, or none if there are more than `FEW`."""
+    def _running_gangs_of_own_tenant(self) -> tuple[str, ...]:
+        """The tenant's running gangs with GPUs, the largest first, or none if there are more than `MAX_NAMED_GANGS`."""
         found = list[tuple[int, str]]()
-        for each in self.machine.held:
-            if each.gang.tenant == self.gang.tenant and (milli := quotas.gpu_milli(each.counted())):
+        for each in self.machine.placed_gangs:
+            if each.gang.tenant == self.gang.tenant and (
+                milli := quotas.gang_cost_milli(each.gang_with_allocated_pods_only())
+            ):
                 found.append((-milli, each.gang.name))
-                if len(found) > FEW:
+                if len(found) > MAX_NAMED_GANGS:
                     return ()
         return tuple(name for _, name in sorted(found))
 
-    def _must_borrow(self) -> Iterator[Cause]:
+    def _causes_if_gang_must_borrow(self) -> Iterator[Cause]:
         """Yield a cause if the gang and its tenant's current usage together exceed the nominal quota."""
-        tenant, ledger = self.gang.tenant, self._ledger
-        used, nominal = ledger.use.of(tenant), ledger.tree[tenant].limit().nominal
-        if used + self._need > nominal:
+        tenant, ledger = self.gang.tenant, self._ledger_to_check_against
+        used, nominal = ledger.use.used_milli(tenant), ledger.tree[tenant].quota_limit().nominal
+        if used + self._minimum_cost_milli > nominal:
             yield Cause.of(
-                "MustBorrow", tenant=tenant, used=used, nominal=nominal, need=self._need, gangs=self._own_gangs
+                "MustBorrow",
+                tenant=tenant,
+                used=used,
+                nominal=nominal,
+                need=self._minimum_cost_milli,
+                gangs=self._running_gangs_of_own_tenant,
             )
 
-    def _loans(self) -> list[blockers.Holder]:
+    def _borrowing_gangs_of_other_tenants(self) -> list[blockers.RunningGang]:
         """Return the running gangs of other tenants that are borrowing.
 
         Neither their own tenant's quota covers them, nor that of an ancestor which this gang's tenant does not share.
         """
-        machine, ledger = self.machine, self._ledger
-        borrowers = {name for name in ledger.used if name != self.gang.tenant and ledger.borrows(name)}
+        machine, ledger = self.machine, self._ledger_to_check_against
+        borrowers = {name for name in ledger.used if name != self.gang.tenant and ledger.is_borrowing(name)}
         if not borrowers:
             return []
-        cover = preemptible_gangs.rights_of(machine, self.gang).cover
-        loans = (each for each in machine.held if each.gang.tenant in borrowers and not cover.pods(each.gang))
+        cover = preemptible_gangs.eventual_preemption_rights(machine, self.gang).cover
+        loans = (
+            each
+            for each in machine.placed_gangs
+            if each.gang.tenant in borrowers and not cover.count_covered_pods(each.gang)
+        )
         return [
-            blockers.Holder(each.counted(), each.placement.grants)
+            blockers.RunningGang(each.gang_with_allocated_pods_only(), each.placement.grants)
             for each in loans
-            if ledger.is_borrowed(each.gang, self.gang.tenant)
+            if ledger.runs_on_borrowed_quota(each.gang, self.gang.tenant)
         ]
 
-    def _enough_to_reclaim(self, loans: Sequence[blockers.Holder]) -> Sequence[blockers.Holder]:
+    def _find_sufficient_gangs_to_reclaim(
+        self, loans: Sequence[blockers.RunningGang]
+    ) -> Sequence[blockers.RunningGang]:
         """Return running gangs whose preemption would let the gang fit, or none.
 
         These are the borrowing gangs in `loans`, and if necessary covered jobs that may be preempted in exchange for
         them.
         """
         machine = self.machine
-        if not loans or blockers.Check(machine, self.gang).without(loans):
+        if not loans or blockers.FitCheck(machine, self.gang).try_fit_without(loans):
             return loans
-        own = preemptible_gangs.rights_of(machine, self.gang)
-        covered = {each.gang.name for each, right in own.every() if right.ground is rights.Ground.EXCHANGE}
+        own = preemptible_gangs.eventual_preemption_rights(machine, self.gang)
+        covered = {
+            each.gang.name
+            for each, right in own.iterate_preemptible_gangs()
+            if right.ground is rights.PreemptionGround.EXCHANGE
+        }
         among = covered.union(each.gang.name for each in loans)
-        if not covered or (found := blockers.find(machine, self.gang, among)) is None:
+        if not covered or (found := blockers.find_gangs_that_must_end(machine, self.gang, among)) is None:
             return ()
-        victims = [own.context.running(each.gang) for each in found.holders]
-        return () if own.exchanges.overdrawn(victims, covered) else found.holders
+        victims = [own.context.build_candidate(each.gang) for each in found.running_gangs]
+        return () if own.exchanges.find_tenant_losing_guarantee(victims, covered) else found.running_gangs
 
-    def _others_in_the_way(self, loans: Iterable[blockers.Holder]) -> Iterator[Cause]:
+    def _causes_if_other_tenants_block(self, loans: Iterable[blockers.RunningGang]) -> Iterator[Cause]:
         """Yield a cause if a gang within its quota would fit without the gangs of other tenants."""
         tenant = self.gang.tenant
         others = [
-            blockers.Holder(each.counted(), each.placement.grants)
-            for each in self.machine.held
+            blockers.RunningGang(each.gang_with_allocated_pods_only(), each.placement.grants)
+            for each in self.machine.placed_gangs
             if each.gang.tenant != tenant
         ]
         if (
             others
-            and self._ledger.is_within_unused(self.gang)
-            and blockers.Check(self.machine, self.gang).without(others)
+            and self._ledger_to_check_against.can_start_without_borrowing(self.gang)
+            and blockers.FitCheck(self.machine, self.gang).try_fit_without(others)
         ):
-            yield self._blocked_by_requests() or Cause.of("CoveredInTheWay", tenant=tenant, borrowers=_tenants(loans))
+            yield self._cause_if_cpu_or_memory_blocks() or Cause.of(
+                "CoveredInTheWay", tenant=tenant, borrowers=_tenant_names_of(loans)
+            )
 
-    def _blocked_by_requests(self) -> Cause | None:
+    def _cause_if_cpu_or_memory_blocks(self) -> Cause | None:
         """Return a cause if the gang needs GPUs that others block with CPU or memory, beyond their quotas."""
         machine, fleet = self.machine, self.machine.scoring.topology
-        uncharged, holders = Counter[str](), dict[str, blockers.Holder]()
+        uncharged, holders = Counter[str](), dict[str, blockers.RunningGang]()
         resources = defaultdict[str, set[str]](set)
-        for each in (each for each in machine.held if each.gang.tenant != self.gang.tenant):
+        for each in (each for each in machine.placed_gangs if each.gang.tenant != self.gang.tenant):
             for (_, role, _), grant in zip(each.gang.ranks(), each.placement.grants, strict=False):
-                found = blocked_gpus.where_it_runs(role.request, fleet, grant.node)
-                if found and (more := found.milli - quotas.pods_milli(1, role.request)) > 0:
+                found = blocked_gpus.gpus_blocked_on_assigned_node(role.request, fleet, grant.node)
+                if found and (more := found.milli - quotas.pods_cost_milli(1, role.request)) > 0:
                     uncharged[each.gang.tenant] += more
                     resources[each.gang.tenant].add(found.resource)
-                    holders[each.gang.name] = blockers.Holder(each.counted(), each.placement.grants)
+                    holders[each.gang.name] = blockers.RunningGang(
+                        each.gang_with_allocated_pods_only(), each.placement.grants
+                    )
         use = machine.ledger.use
-        over = sorted(name for name, more in uncharged.items() if use.of(name) + more > use.tree[name].limit().nominal)
+        over = sorted(
+            name
+            for name, more in uncharged.items()
+            if use.used_milli(name) + more > use.tree[name].quota_limit().nominal
+        )
         theirs = [each for each in holders.values() if each.gang.tenant in over]
-        if not (theirs and blockers.Check(machine, self.gang).without(theirs)):
+        if not (theirs and blockers.FitCheck(machine, self.gang).try_fit_without(theirs)):
             return None
         return Cause.of(
             "BlockedByRequests",
@@ -356,76 +427,90 @@ class _Check:
     # Capacity.
 
     @cached_property
-    def _shortage(self) -> Rejection | None:
+    def _capacity_shortage_ignoring_quota(self) -> Rejection | None:
         """Why the gang does not fit on the nodes now, whatever the quotas."""
         machine, entry = self.machine, self.machine.queue.waiting.get(self.gang.name)
         if entry is None:
-            asked = placing.restricted_request(machine, self.gang)
-            answer = separate_roles.place(placing.search_for(machine, self.gang), asked, machine.held)
+            asked = placing.build_restricted_request(machine, self.gang)
+            answer = separate_roles.place_under_all_hard_rules(
+                placing.build_search_on_free_capacity(machine, self.gang), asked, machine.placed_gangs
+            )
             return replace(answer, permanent=False) if isinstance(answer, Rejection) else None
-        answer = placing.place(machine, demands.of_waiting(entry))
+        answer = placing.place_demand(machine, demands.build_for_waiting_gang(entry))
         if not isinstance(answer, Rejection):
             return None
-        return diagnoses.diagnose(machine, wait_reasons.detailed(machine, entry, answer))
+        return diagnoses.refine_waiting_reason(machine, wait_reasons.add_gang_specific_causes(machine, entry, answer))
 
-    def _too_few_nodes(self) -> Rejection | None:
+    def _find_shortage_in_idle_cluster(self) -> Rejection | None:
         """Return the shortage that remains when the nodes that a waiting gang may use are idle."""
-        probe = probes.Probe(self.machine, self.gang, self.machine.queue.waiting.get(self.gang.name))
-        if probe.entry is None or alternatives.exist(probe.asked):
+        probe = probes.PlacementProbe(self.machine, self.gang, self.machine.queue.waiting.get(self.gang.name))
+        if probe.entry is None or alternatives.exist(probe.effective_request):
             return None
-        answer = probe.refuse(probe.asked, probe.idle)
+        answer = probe.find_shortage_by_counting(probe.effective_request, probe.capacity_if_cluster_idle)
         return None if answer.reason is Reason.SEARCH_LIMIT else answer
 
     # Remedies.
 
-    def _wait(self) -> Cause:
+    def _build_wait_remedy(self) -> Cause:
         """Return the remedy of waiting. If the tenant has few running jobs, name those whose end would suffice."""
-        found = blockers.find(self.machine, self.gang, self._own_gangs) if self._own_gangs and not self.grows else None
-        if found is None or any(each.gang.serves for each in found.holders):
+        found = (
+            blockers.find_gangs_that_must_end(self.machine, self.gang, self._running_gangs_of_own_tenant)
+            if self._running_gangs_of_own_tenant and not self.grows
+            else None
+        )
+        if found is None or any(each.gang.serves for each in found.running_gangs):
             return WAIT
-        return Cause.of("WaitForGangs", gangs=tuple(sorted(found.names)))
+        return Cause.of("WaitForGangs", gangs=tuple(sorted(found.gang_names)))
 
-    def _request_less(self) -> tuple[Cause, ...]:
+    def _suggest_smaller_request(self) -> tuple[Cause, ...]:
         """Return the remedy of requesting less CPU or memory if that helps, or else that of requesting fewer GPUs."""
-        fewer_gpus = (Cause("RequestLess"),) if self._need > self.refusal.missing * WHOLE else ()
-        return self._less_cpu_or_memory() or fewer_gpus
+        fewer_gpus = (Cause("RequestLess"),) if self._minimum_cost_milli > self.refusal.missing * WHOLE else ()
+        return self._suggest_less_cpu_or_memory() or fewer_gpus
 
-    def _less_cpu_or_memory(self) -> tuple[Cause, ...]:
+    def _suggest_less_cpu_or_memory(self) -> tuple[Cause, ...]:
         """Return the remedy of requesting less CPU or memory, if only the GPUs that those block exceed the quota."""
-        fleet, plain = self.machine.scoring.topology, blocked_gpus.charged(self.gang, None)
-        if plain is not self.gang and not self._ledger.allows(self.gang) and self._ledger.allows(plain):
+        fleet, plain = self.machine.scoring.topology, blocked_gpus.with_blocked_gpu_charges(self.gang, None)
+        if (
+            plain is not self.gang
+            and not self._ledger_to_check_against.has_quota_for(self.gang)
+            and self._ledger_to_check_against.has_quota_for(plain)
+        ):
             pods = (pod for role in self.gang.roles for pod in (role.request, *role.request.alternatives))
-            if resources := {found.resource for pod in pods if (found := blocked_gpus.of(pod, fleet))}:
+            if resources := {found.resource for pod in pods if (found := blocked_gpus.gpus_blocked_by_pod(pod, fleet))}:
                 return (Cause.of("RequestLessOf", resources=tuple(sorted(resources))),)
         return ()
 
-    def _reclaim(self, loans: Iterable[blockers.Holder]) -> Iterator[Cause]:
+    def _suggest_enabling_preemption(self, loans: Iterable[blockers.RunningGang]) -> Iterator[Cause]:
         """Yield the remedy of enabling preemption, if it is off and evicting the borrowers would let the gang fit."""
         if self.gang.preempts and not self.machine.config.preempt:
-            able = preemptible_gangs.names(self.machine, self.gang)
-            if blockers.Check(self.machine, self.gang).without([each for each in loans if each.gang.name in able]):
+            able = preemptible_gangs.names_of_possible_victims(self.machine, self.gang)
+            if blockers.FitCheck(self.machine, self.gang).try_fit_without(
+                [each for each in loans if each.gang.name in able]
+            ):
                 yield Cause("EnablePreemption")
 
 
-def _tenants(holders: Iterable[blockers.Holder]) -> tuple[str, ...]:
+def _tenant_names_of(holders: Iterable[blockers.RunningGang]) -> tuple[str, ...]:
     return tuple(sorted({each.gang.tenant for each in holders}))
 
 
-def _raised(limit: Cause) -> Cause:
+def _build_raise_limit_remedy(limit: Cause) -> Cause:
     """Return the remedy of raising the limit that an `OverLimit` cause names, by the number of GPUs that are missing."""
     milli = limit.fact("used") + limit.fact("need") - limit.fact("most")
     return Cause.of("RaiseLimit", tenant=limit.fact("tenant"), model=limit.fact("model"), gpus=-(-milli // WHOLE))
 
 
-def _with_running_pods(machine: decision_machine.MachineView, gang: gangs.Gang, of_new: Rejection) -> Rejection:
+def _recount_shortage_with_running_pods(
+    machine: decision_machine.MachineView, gang: gangs.Gang, of_new: Rejection
+) -> Rejection:
     """Count a growing gang's running pods too, if its new ones alone are too many for the empty cluster."""
     whole = machine.permanent_rejection(replace(gang, min_member=0)) if of_new.reason is Reason.TOO_LARGE else None
     return replace(of_new, missing=whole.missing) if whole and whole.resource == of_new.resource else of_new
 
 
-def _new_pods(holding: holdings.Holding, gang: gangs.Gang) -> gangs.Gang | None:
+def _uncharged_pods_as_gang(placed: holdings.PlacedGang, gang: gangs.Gang) -> gangs.Gang | None:
     """Return the pods of a running gang that are not charged yet, as a gang of their own."""
     counts = Counter({role.name: role.count for role in gang.roles})
-    counts -= Counter({role.name: role.count for role in holding.counted().roles})
+    counts -= Counter({role.name: role.count for role in placed.gang_with_allocated_pods_only().roles})
     roles = tuple(gangs.Role(role.name, counts[role.name], role.request) for role in gang.roles if counts[role.name])
     return gangs.Gang(f"{gang.name}+", roles, gang.tenant, guaranteed=gang.guaranteed) if roles else None

@@ -11,7 +11,7 @@ from scheduler.core.model.reasons import Reason, Rejection
 from scheduler.core.snapshot import node_masks
 
 
-def of_selectors(probe: probes.Probe, refusal: Rejection) -> Rejection:
+def blame_selectors_or_taints(probe: probes.PlacementProbe, refusal: Rejection) -> Rejection:
     """Report node selectors or taints as the reason if they rule out every node of a domain that pods are assigned to."""
     gang, fleet = probe.gang, probe.fleet
     if refusal.reason is Reason.NO_SUCH_NODE and any(role.request.nodes.terms == ((),) for role in gang.roles):
@@ -29,7 +29,7 @@ def of_selectors(probe: probes.Probe, refusal: Rejection) -> Rejection:
     return refusal
 
 
-def of_leaders(probe: probes.Probe, refusal: Rejection) -> Rejection:
+def restate_as_leader_domain_shortage(probe: probes.PlacementProbe, refusal: Rejection) -> Rejection:
     """Reword a rejection to state that too few domains can hold a leader pod together with its followers.
 
     Followers are pods that a controller creates only after their leader pod is placed. The placement engine reports
@@ -47,23 +47,23 @@ def of_leaders(probe: probes.Probe, refusal: Rejection) -> Rejection:
     )
     if gang.size > 1 or gang.within or role.places or role.request.alternatives:
         return refusal
-    [asked] = placing.restricted_request(probe.machine, gang).roles
+    [asked] = placing.build_restricted_request(probe.machine, gang).roles
     group = gangs.Role(role.name, size, replace(asked.request, caps=()))
     whole = gangs.Gang(gang.name, (group,), constraint=gangs.TopologyConstraint(level))
-    own = probe.refuse(whole, probe.machine.capacity.open_to(gang))
+    own = probe.find_shortage_by_counting(whole, probe.machine.capacity.free_capacity_for(gang))
     if own.reason is not Reason.DOMAIN or own.permanent != refusal.permanent:
         return refusal
     return replace(refusal.lacking_as(own), level=level)
 
 
-def of_spread_level(probe: probes.Probe, refusal: Rejection) -> Rejection:
+def move_spread_level_into_cause(probe: probes.PlacementProbe, refusal: Rejection) -> Rejection:
     """Move a spread rejection's level into a cause, so that the message does not imply the gang needs a single domain."""
     if refusal.nearest or refusal.level in ("", probe.gang.constraint.required):
         return refusal
     return replace(refusal, level="").preceded_by(Cause.of("AtLevel", level=refusal.level))
 
 
-def of_segment(probe: probes.Probe, refusal: Rejection) -> Rejection:
+def add_segment_size_cause(probe: probes.PlacementProbe, refusal: Rejection) -> Rejection:
     """Add a cause stating that only one segment, and not the whole gang, has to fit in a domain of the rejection's level.
 
     A segment is a group of consecutive pods of a role that must share one domain.
@@ -76,7 +76,7 @@ def of_segment(probe: probes.Probe, refusal: Rejection) -> Rejection:
     return refusal.preceded_by(Cause.of("Segment", size=min(sizes), level=level))
 
 
-def of_skew(probe: probes.Probe, refusal: Rejection) -> Rejection:
+def omit_closest_domain_for_spread(probe: probes.PlacementProbe, refusal: Rejection) -> Rejection:
     """Omit the domain closest to fitting, and its pod count, from the rejection of a gang with topology spread.
 
     That count would mislead, because the engine assumes equal shares and ignores the allowed skew.
@@ -85,4 +85,8 @@ def of_skew(probe: probes.Probe, refusal: Rejection) -> Rejection:
     rule = next((rule for rule in gang.balances if rule.skew and not (rule.soft or rule.most)), None)
     if rule is None or refusal.resource != "pods" or gang.size < 2:
         return refusal
-    return replace(refusal, nearest="", causes=refusal.causes or spread_placement.refusal(gang, rule, gang.size).causes)
+    return replace(
+        refusal,
+        nearest="",
+        causes=refusal.causes or spread_placement.build_spread_rejection(gang, rule, gang.size).causes,
+    )

@@ -11,66 +11,66 @@ from scheduler.core.placement import scorings
 from scheduler.core.snapshot import snapshots
 
 
-def mark_down(state: machine_state.MachineState, node: str, why: node_health.Outage, now: float) -> bool:
+def handle_node_down(state: machine_state.MachineState, node: str, why: node_health.Outage, now: float) -> bool:
     """Take a cordoned or failed node out of service. The gangs on a failed node are evicted."""
     row = state.scoring.topology.row.get(node)
     if row is None or state.capacity.health.is_down(node, why):
         return False
     if why == "failed":
-        for holding in state.held.on_node(row):
-            state.evict(holding, effects.Eviction.NODE_FAILED, now)
-    state.capacity.set_down(node, why)
-    state.queue.forget_prospects()
-    calendars.on_node_down(state, node)
+        for placed in state.placed_gangs.on_node(row):
+            state.evict_and_requeue(placed, effects.Eviction.NODE_FAILED, now)
+    state.capacity.take_node_out_of_service(node, why)
+    state.queue.clear_cached_predictions()
+    calendars.rebook_after_node_down(state, node)
     return True
 
 
-def mark_up(state: machine_state.MachineState, node: str, why: node_health.Outage) -> bool:
+def handle_node_up(state: machine_state.MachineState, node: str, why: node_health.Outage) -> bool:
     """End one outage of a node, and return whether that has put the node back in service."""
-    back = state.capacity.set_up(node, why)
+    back = state.capacity.end_node_outage(node, why)
     if back:
-        state.queue.forget_prospects()
-        calendars.on_node_up(state)
+        state.queue.clear_cached_predictions()
+        calendars.retry_failed_bookings(state)
     return back
 
 
-def device_failed(state: machine_state.MachineState, node: str, gpu: int, evict: bool, now: float) -> bool:
+def handle_gpu_failure(state: machine_state.MachineState, node: str, gpu: int, evict: bool, now: float) -> bool:
     """Mark a GPU as failed: with `evict` at once, evicting its gangs, and otherwise as soon as it is free."""
     row = state.scoring.topology.row.get(node)
     if row is None or gpu >= int(state.scoring.topology.gpus[row]):
         return False
     if not evict:
-        state.capacity.taint(node, gpu)
+        state.capacity.fail_gpu_once_free(node, gpu)
         return False
-    state.capacity.health.untaint(node, gpu)
+    state.capacity.health.untaint_gpu(node, gpu)
     if (node, gpu) in state.capacity.health.failed_gpus:
         return False
-    for holding in state.held.on_gpu(row, gpu):
-        state.evict(holding, effects.Eviction.DEVICE_FAILED, now)
+    for placed in state.placed_gangs.on_gpu(row, gpu):
+        state.evict_and_requeue(placed, effects.Eviction.DEVICE_FAILED, now)
     state.capacity.set_gpu_failed(node, gpu, True)
-    reserved_nodes.after_loss(state)
+    reserved_nodes.release_reservations_lacking_devices(state)
     return True
 
 
-def device_repaired(state: machine_state.MachineState, node: str, gpu: int) -> bool:
+def handle_gpu_repair(state: machine_state.MachineState, node: str, gpu: int) -> bool:
     """Put a failed or tainted GPU back in service, and return whether it was marked as failed."""
-    state.capacity.health.untaint(node, gpu)
+    state.capacity.health.untaint_gpu(node, gpu)
     if (node, gpu) not in state.capacity.health.failed_gpus:
         return False
     state.capacity.set_gpu_failed(node, gpu, False)
-    state.queue.forget_prospects()
+    state.queue.clear_cached_predictions()
     return True
 
 
-def supply_changed(state: machine_state.MachineState, supply: node_supplies.NodeSupply) -> bool:
+def handle_node_supply_change(state: machine_state.MachineState, supply: node_supplies.NodeSupply) -> bool:
     """Record which nodes an autoscaler can add, and return whether that has changed."""
-    before, state.supply = state.supply, supply
-    if state.config.tenants and before.bounded_models != supply.bounded_models:
-        state.count_tenants()
+    before, state.node_supply = state.node_supply, supply
+    if state.config.tenants and before.gpu_models_that_cannot_grow != supply.gpu_models_that_cannot_grow:
+        state.rebuild_quota_ledger()
     return before != supply
 
 
-def topology_changed(
+def handle_topology_change(
     state: machine_state.MachineState, compiled: scorings.Scoring, now: float, cordoned: tuple[str, ...] = ()
 ) -> bool:
     """Switch to a new cluster topology, carrying allocations over by node name.
@@ -78,33 +78,33 @@ def topology_changed(
     Gangs that lost devices are repaired or evicted, and waiting gangs that can no longer ever fit are rejected.
     """
     before = state.scoring.topology
-    displaced = fleet_changes.carry_over(state.capacity, state.held, compiled.topology)
+    displaced = fleet_changes.migrate_allocations_to_new_topology(state.capacity, state.placed_gangs, compiled.topology)
     state.set_topology(compiled)
-    if quota_charges.update(state):
-        state.count_tenants()
+    if quota_charges.update_all_quota_charges(state):
+        state.rebuild_quota_ledger()
     broken = []
-    for holding in [state.held[each.gang.name] for each in displaced.gangs]:  # Their charges may have changed.
-        left = holdings.left(holding, before, compiled.topology)
-        kept = {} if state.capacity.hold_first(tuple(left.values()), ()) else left
+    for placed in [state.placed_gangs[each.gang.name] for each in displaced.gangs]:  # Their charges may have changed.
+        left = holdings.grants_surviving_topology_change(placed, before, compiled.topology)
+        kept = {} if state.capacity.try_allocate_before_foreign_pods(tuple(left.values()), ()) else left
         if kept:  # Repairs read all running gangs, so none may keep the node indexes of the former topology.
             lost = snapshots.Grant(next(iter(kept.values())).node, pods=0)
-            grants = tuple(kept.get(rank, lost) for rank in range(len(holding.placement.grants)))
-            state.held.replace(holding, replace(holding.placement, grants=grants))
-        if len(kept) < len(holding.placement.grants):
-            broken.append((holding, kept))
+            grants = tuple(kept.get(rank, lost) for rank in range(len(placed.placement.grants)))
+            state.placed_gangs.replace_placement(placed, replace(placed.placement, grants=grants))
+        if len(kept) < len(placed.placement.grants):
+            broken.append((placed, kept))
     state.capacity.finish_topology_change(displaced.nodes)
     for node in cordoned:
-        state.capacity.set_down(node, "cordoned")
-    calendars.on_topology_change(state)
+        state.capacity.take_node_out_of_service(node, "cordoned")
+    calendars.rebook_after_topology_change(state)
     # This comes after all other gangs have their devices again. Those that have lost all go first.
-    for holding, kept in sorted(broken, key=lambda each: bool(each[1])):
-        gang_repairs.mend(state, holding, kept, now)
+    for placed, kept in sorted(broken, key=lambda each: bool(each[1])):
+        gang_repairs.replace_lost_devices_or_evict(state, placed, kept, now)
     possible = set()
-    for entry in state.queue.in_order():
-        if entry.shape not in possible:
+    for entry in state.queue.entries_in_order():
+        if entry.request_group not in possible:
             if (never := state.permanent_rejection(entry.gang)) is None:
-                possible.add(entry.shape)
+                possible.add(entry.request_group)
             else:
-                state.drop(entry, never)
-    reserved_nodes.after_loss(state)
+                state.dequeue_and_reject(entry, never)
+    reserved_nodes.release_reservations_lacking_devices(state)
     return True

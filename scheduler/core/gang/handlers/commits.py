@@ -7,44 +7,51 @@ from scheduler.core.gang.constraints import followed_gangs
 from scheduler.core.gang.handlers import gang_starts, notice_periods
 from scheduler.core.gang.preemption import eviction_search, rights
 from scheduler.core.gang.queries import demands
-from scheduler.core.gang.ways.proposals import Proposal, Way
+from scheduler.core.gang.ways.proposals import Proposal, Strategy
 
 
-def commit(state: machine_state.MachineState, proposal: Proposal) -> bool:
+def try_commit_proposal(state: machine_state.MachineState, proposal: Proposal) -> bool:
     """Carry out a checked proposal. Return False if its evictions have to wait; it is then proposed again later."""
     demand, now = proposal.demand, state.now
-    if proposal.evicted:
-        needed = proposal.needed if demand.entry else ()
-        if notice_periods.postpone(state, demand.gang, proposal.reason, proposal.evicted, needed):
+    if proposal.victims_and_moved_gangs:
+        needed = proposal.needed_grants if demand.entry else ()
+        if notice_periods.give_notice_and_postpone_eviction(
+            state, demand.gang, proposal.reason, proposal.victims_and_moved_gangs, needed
+        ):
             return False
         if _must_wait_for_next_event(state, proposal):
             return False
     if proposal.victims:
-        _preempt(state, proposal)
-    moved = [state.held[each.running.gang.name] for each in proposal.moves]
-    for holding in moved:
-        state.evict(holding, effects.Eviction.MOVED, now, by=effects.Claimant.of(demand.gang))
+        _preempt_victims(state, proposal)
+    moved = [state.placed_gangs[each.running.gang.name] for each in proposal.moves]
+    for placed in moved:
+        state.evict_and_requeue(placed, effects.Eviction.MOVED, now, by=effects.Claimant.from_gang(demand.gang))
     services = [replica.service for each in moved if (replica := each.gang.replica) and replica.service]
-    for service in services if proposal.way is Way.REPLICA_MOVE else ():
-        state.disruptions.set_movable(service, ())
+    for service in services if proposal.strategy is Strategy.REPLICA_MOVE else ():
+        state.disruptions.set_movable_replicas(service, ())
 
-    placement = followed_gangs.leaders(demand.gang, proposal.placement, state.scoring, state.tiers)
+    placement = followed_gangs.remove_followers_from_placement(
+        demand.gang, proposal.placement, state.scoring, state.tiers
+    )
     if demand.entry is None:
-        state.capacity.give_back(demand.vacated)
-        gang_starts.switch_placement(state, state.held[demand.gang.name], placement, demand.kept, now)
+        state.capacity.release_grants(demand.vacated)
+        gang_starts.switch_placement(state, state.placed_gangs[demand.gang.name], placement, demand.kept, now)
     elif proposal.later_moves is None:
-        gang_starts.start(state, demand.entry, placement, now)
+        gang_starts.start_gang(state, demand.entry, placement, now)
     else:
         demand.entry.moved_services, demand.entry.planned_moves = tuple(services), proposal.later_moves
     for each in proposal.moves:
         entry = state.queue.waiting[each.running.gang.name]
-        gang_starts.start(state, entry, replace(each.placement, gang=entry.gang), now)
+        gang_starts.start_gang(state, entry, replace(each.placement, gang=entry.gang), now)
     return True
 
 
 def _must_wait_for_next_event(state: machine_state.MachineState, proposal: Proposal) -> bool:
     """Return whether a proposal shrinks a gang that has got new pods during this event, or evicts a new preemptor."""
-    shrinks_again = any(each.keeps and each.gang.name in state.outbox.refilled() for each in proposal.evicted)
+    shrinks_again = any(
+        each.keeps and each.gang.name in state.outbox.gangs_given_new_pods()
+        for each in proposal.victims_and_moved_gangs
+    )
     return shrinks_again or evicts_new_preemptor(state, proposal)
 
 
@@ -54,34 +61,36 @@ def evicts_new_preemptor(state: machine_state.MachineState, proposal: Proposal) 
     Such a start is never withdrawn, because its victims would then lose their devices to a gang that may have no right
     to preempt them. `contested_starts` avoids most of these starts in the first place.
     """
-    started = {each.gang.name for each in proposal.evicted} & state.outbox.started.keys()
+    started = {each.gang.name for each in proposal.victims_and_moved_gangs} & state.outbox.started.keys()
     evictions = (each for each in state.outbox.emitted if isinstance(each, effects.Evict | effects.Refill))
     return bool(started) and any(each.by and each.by.gang in started for each in evictions)
 
 
-def _preempt(state: machine_state.MachineState, proposal: Proposal) -> None:
+def _preempt_victims(state: machine_state.MachineState, proposal: Proposal) -> None:
     """Evict or shrink a proposal's victims. If this event has started a victim, its `Start` is withdrawn instead."""
-    gang, reason, context = proposal.request, proposal.reason, demands.eviction_context(state, proposal.demand)
+    gang, reason, context = proposal.request, proposal.reason, demands.build_eviction_context(state, proposal.demand)
     left = {each.gang.name: each.keeps for each in proposal.victims}
-    rivals = eviction_search.in_the_way(state.snapshot.topology, gang, proposal.candidates)
+    rivals = eviction_search.select_useful_candidates(state.snapshot.topology, gang, proposal.candidates)
     why = {name: eviction_search.why_cheaper_were_spared(name, left, rivals, context) for name in left}
-    reclaim = rights.Rights(gang, context) if reason is effects.Eviction.RECLAIMED else None
-    displaces = reclaim is not None and reclaim.standing.displaces_higher
+    reclaim = rights.PreemptionRights(gang, context) if reason is effects.Eviction.RECLAIMED else None
+    displaces = reclaim is not None and reclaim.entitlement.displaces_higher_priority
     exchanged = proposal.exchanged_victims(state) if reclaim else set()
     if reason is effects.Eviction.FAIR_SHARE or displaces:
-        state.records.set_claimed_share(gang.name)
+        state.gang_history.mark_as_fair_share_preemptor(gang.name)
     for name, keeps in left.items():
         if name in state.outbox.started:
-            _withdraw_start(state, name)
+            _withdraw_start_and_requeue(state, name)
             continue
-        holding, by = state.held[name], effects.Claimant(gang.name, gang.tenant, in_exchange=name in exchanged)
-        state.preempt(holding, keeps, context.reason_for(holding.gang, gang, reason), state.now, why[name], by)
+        placed, by = state.placed_gangs[name], effects.Claimant(gang.name, gang.tenant, in_exchange=name in exchanged)
+        state.preempt_or_shrink(
+            placed, keeps, context.eviction_reason_for_victim(placed.gang, gang, reason), state.now, why[name], by
+        )
 
 
-def _withdraw_start(state: machine_state.MachineState, name: str) -> None:
+def _withdraw_start_and_requeue(state: machine_state.MachineState, name: str) -> None:
     """Undo a start that this event has made, and put the gang back in the queue as it was before."""
-    holding = state.forget_holding(name)
-    state.capacity.give_back(holding.placement.grants)
+    placed = state.unregister_placed_gang(name)
+    state.capacity.release_grants(placed.placement.grants)
     waited = state.outbox.withdraw_start(name)
-    state.enqueue(holding.gang, holding.number, waited.since)
-    state.queue.waiting[name].absent = waited.absent
+    state.enqueue(placed.gang, placed.submission_number, waited.since)
+    state.queue.waiting[name].awaits_new_pods = waited.awaits_new_pods

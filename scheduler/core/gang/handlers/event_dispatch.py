@@ -48,27 +48,27 @@ def _apply_gang_lifecycle_event(state: MachineState, event: events.GangLifecycle
     """Submit, confirm, adopt, evict or remove a gang."""
     match event:
         case events.GangSubmitted():
-            return gang_events.submit(state, event, now)
+            return gang_events.submit_gang(state, event, now)
         case events.GangFinished(name):
-            gang_events.learn(state, name, now)
-            return gang_events.forget(state, name)
+            gang_events.record_run_time(state, name, now)
+            return gang_events.remove_gang(state, name)
         case events.Bound(name):
-            return gang_events.confirm(state, name)
+            return gang_events.confirm_gang_start(state, name)
         case events.GangCancelled(name):
-            return gang_events.forget(state, name)
+            return gang_events.remove_gang(state, name)
         case events.GangsWithheld(names):
-            return gang_events.withhold(state, names)
+            return gang_events.remove_withheld_gangs(state, names)
         case events.BindFailed(name):
-            return gang_events.back_off(state, name, now)
+            return gang_events.release_and_back_off(state, name, now)
         case events.EvictionRequested():
             return gang_events.evict_on_request(state, event, now)
         case events.Reconsidered(name, yielding):
-            return gang_events.reconsider(state, name, yielding, now)
+            return gang_events.release_and_place_again(state, name, yielding, now)
         case events.Adopted(holders=holders):
-            left = state.capacity.vacate(holders)
-            return gang_events.adopt(state, event, now) or left
+            left = state.capacity.remove_foreign_usage(holders)
+            return gang_events.adopt_running_gang(state, event, now) or left
         case events.GangHidden():
-            return gang_events.hide(state, event, now)
+            return gang_events.charge_quota_for_hidden_gang(state, event, now)
         case _:
             assert_never(event)
 
@@ -77,14 +77,14 @@ def _apply_foreign_pod_event(state: MachineState, event: events.ForeignPodEvent)
     """Update the pods, claims and device taints outside Muster's gangs."""
     match event:
         case events.Occupied():
-            return state.capacity.occupy(event)
+            return state.capacity.record_foreign_usage(event)
         case events.Vacated(holder, also_gone):
-            return state.capacity.vacate((holder, *also_gone))
+            return state.capacity.remove_foreign_usage((holder, *also_gone))
         case events.Ending(holder):
-            state.foreign.end(holder)
+            state.foreign.mark_terminating(holder)
             return False
         case events.CompetitorsChanged(competitors):
-            state.disruptions.set_competitors(competitors)
+            state.disruptions.set_competing_pods(competitors)
             return bool(state.queue.waiting)
         case _:
             assert_never(event)
@@ -94,7 +94,7 @@ def _apply_batch_event(state: MachineState, event: events.BatchEvent, now: float
     """Begin or end a series of submissions that defers scheduling."""
     match event:
         case events.HandoverBegan(names):
-            replica_handovers.begin(state, names, now)
+            replica_handovers.begin_handover(state, names, now)
             return False
         case events.HandoverEnded():
             return False
@@ -111,24 +111,24 @@ def _apply_gang_pods_event(state: MachineState, event: events.GangPodsEvent, now
     """React to pods of a gang that are added, lost, expected or terminating."""
     match event:
         case events.GangChanged():
-            return gang_repairs.change(state, event, now)
+            return gang_repairs.apply_gang_change(state, event, now)
         case events.PodsAwaited():
-            return gang_repairs.await_pods(state, event, now)
+            return gang_repairs.allocate_or_reserve_for_future_pods(state, event, now)
         case events.ReservationUnusable(name, ranks):
-            return gang_repairs.free_lost(state, name, ranks, now)
+            return gang_repairs.free_devices_of_lost_pods(state, name, ranks, now)
         case events.FollowersAwaited(name, starting):
-            gang_starts.await_followers(state, name, now, starting)
+            gang_starts.reserve_for_missing_followers(state, name, now, starting)
             return False
         case events.RecoveryChanged():
-            return gang_events.set_recovery(state, event)
+            return gang_events.update_recovery_state(state, event)
         case events.EndsExpected(names):
             for name in names:
-                state.endings.expect(name, now)
+                state.endings.expect_termination(name, now)
             return False
         case events.GangEnding(name, is_terminating):
-            changes = name in state.held and state.held[name].ending != is_terminating
+            changes = name in state.placed_gangs and state.placed_gangs[name].is_terminating != is_terminating
             if changes:
-                state.held.ends(name, is_terminating)
+                state.placed_gangs.set_terminating(name, is_terminating)
             return changes and not is_terminating  # Gangs that waited for its capacity may preempt now.
         case _:
             assert_never(event)
@@ -138,40 +138,48 @@ def _apply_preemption_terms_event(state: MachineState, event: events.PreemptionT
     """Record whether a gang may preempt, be preempted or be moved."""
     match event:
         case events.BudgetAllows(budget, pods):
-            state.disruptions.allow(budget, pods)
-            return any(resumable_gangs.restarts_for_equals(state, name) for name in state.records.covers)
+            state.disruptions.set_allowed_disruptions(budget, pods)
+            return any(
+                resumable_gangs.is_evictable_by_equal_priority(state, name)
+                for name in state.gang_history.disruption_budgets_by_gang
+            )
         case events.BudgetsChanged(name, broken, cover):
-            known = state.knows(name)
-            state.records.set_budgets(name, broken if known else 0, cover if known else ())
+            known = state.is_tracking_gang(name)
+            state.gang_history.set_disruption_budgets(name, broken if known else 0, cover if known else ())
             is_replica = any(name in each for each in state.disruptions.movable.values())
-            return is_replica or resumable_gangs.restarts_for_equals(state, name)
+            return is_replica or resumable_gangs.is_evictable_by_equal_priority(state, name)
         case events.CheckpointWritten(name, ago_s):
-            if name in state.held:
-                state.held.saved(name, now - ago_s)
-            return name in state.notices.victims()
+            if name in state.placed_gangs:
+                state.placed_gangs.set_checkpoint_time(name, now - ago_s)
+            return name in state.notices.victims_of_postponed_preemptions()
         case events.GangLacksRetries(name, lacks):
-            if name in state.held:
-                state.held.set_lacks_retries(name, lacks, state.lacks_pods(name))
-            return (state.config.defragment or resumable_gangs.restarts_for_equals(state, name)) and not lacks
+            if name in state.placed_gangs:
+                state.placed_gangs.set_lacks_retries(name, lacks, state.is_waiting_for_missing_pods(name))
+            return (
+                state.config.defragment or resumable_gangs.is_evictable_by_equal_priority(state, name)
+            ) and not lacks
         case events.RestartChecked(name, nodes):
-            state.records.set_restarts_on(name, nodes if state.knows(name) else None)
+            state.gang_history.set_restart_node_constraints(name, nodes if state.is_tracking_gang(name) else None)
             if (entry := state.queue.waiting.get(name)) is None:
-                return bool(state.queue.waiting) and resumable_gangs.restarts_for_equals(state, name)
-            return evictable_backfill.may_gain(state, entry)
+                return bool(state.queue.waiting) and resumable_gangs.is_evictable_by_equal_priority(state, name)
+            return evictable_backfill.may_start_on_reserved_nodes(state, entry)
         case events.ServiceChecked(service, replicas, vacated):
-            state.disruptions.set_movable(service, replicas, vacated)
+            state.disruptions.set_movable_replicas(service, replicas, vacated)
             return bool(replicas and state.queue.waiting)
         case events.AdmissionChanged():
-            return gang_events.set_admission(state, event)
+            return gang_events.update_kueue_admission(state, event)
         case events.ActivityChanged():
-            return gang_events.set_activity(state, event, now)
+            return gang_events.update_gpu_activity(state, event, now)
         case events.GangHangs(name, hangs, cooldown):
-            changes = name in state.held and (state.held[name].hangs, state.held[name].cooldown) != (hangs, cooldown)
+            changes = name in state.placed_gangs and (
+                state.placed_gangs[name].hangs,
+                state.placed_gangs[name].cooldown,
+            ) != (hangs, cooldown)
             if changes:
-                state.held.hang(name, hangs, cooldown)
+                state.placed_gangs.set_preemption_exemption(name, hangs, cooldown)
             return changes and (cooldown or not hangs)
         case events.PreemptionPaused(workload, preemptor):
-            return state.disruptions.set_paused(workload, preemptor) or bool(state.reservations)
+            return state.disruptions.set_preemption_pause(workload, preemptor) or bool(state.reservations)
         case _:
             assert_never(event)
 
@@ -180,28 +188,28 @@ def _apply_node_event(state: MachineState, event: events.NodeEvent, now: float) 
     """Apply a change in the cluster's nodes and devices, or in their health."""
     match event:
         case events.NodeCordoned(node, entrance):
-            changed = state.capacity.health.set_entrance(node, entrance)
-            return cluster_events.mark_down(state, node, "cordoned", now) or changed
+            changed = state.capacity.health.set_cordon_taints(node, entrance)
+            return cluster_events.handle_node_down(state, node, "cordoned", now) or changed
         case events.NodeUncordoned(node):
-            return cluster_events.mark_up(state, node, "cordoned")
+            return cluster_events.handle_node_up(state, node, "cordoned")
         case events.NodeFailed(node):
-            return cluster_events.mark_down(state, node, "failed", now)
+            return cluster_events.handle_node_down(state, node, "failed", now)
         case events.NodeRepaired(node):
-            return cluster_events.mark_up(state, node, "failed")
+            return cluster_events.handle_node_up(state, node, "failed")
         case events.NodeSignalsChanged(node, signals, repaired):
-            state.faults.set_signals(node, signals, repaired, state.scoring.topology, now)
+            state.faults.set_health_signals(node, signals, repaired, state.scoring.topology, now)
             return False
         case events.LastRepairChanged(node, ago_s):
-            state.faults.set_repaired(node, None if ago_s is None else now - ago_s)
+            state.faults.set_last_repair_time(node, None if ago_s is None else now - ago_s)
             return False
         case events.DeviceFailed(node, gpu, evict):
-            return cluster_events.device_failed(state, node, gpu, evict, now)
+            return cluster_events.handle_gpu_failure(state, node, gpu, evict, now)
         case events.DeviceRepaired(node, gpu):
-            return cluster_events.device_repaired(state, node, gpu)
+            return cluster_events.handle_gpu_repair(state, node, gpu)
         case events.TopologyChanged(compiled, cordoned):
-            return cluster_events.topology_changed(state, compiled, now, cordoned)
+            return cluster_events.handle_topology_change(state, compiled, now, cordoned)
         case events.NodeSupplyChanged(supply):
-            return cluster_events.supply_changed(state, supply)
+            return cluster_events.handle_node_supply_change(state, supply)
         case _:
             assert_never(event)
 
@@ -211,28 +219,28 @@ def _apply_configuration_event(state: MachineState, event: events.ConfigurationE
     match event:
         case events.QuotasChanged(quotas):
             state.config = replace(state.config, quotas=quotas)
-            quota_charges.update(state)
-            state.count_tenants()
+            quota_charges.update_all_quota_charges(state)
+            state.rebuild_quota_ledger()
             return True
         case events.TenantsChanged(tenants):
             state.config = replace(state.config, tenants=tenants)
-            state.notices.check_all()
-            quota_charges.update(state)
-            state.count_tenants()
+            state.notices.schedule_check_of_all_gangs()
+            quota_charges.update_all_quota_charges(state)
+            state.rebuild_quota_ledger()
             if state.scoring.assignment.tenants:
-                state.assign(state.scoring.assignment)
-            for holding in list(state.held):
-                state.held.retime(state.under_settings(holding))
+                state.set_scoring_policies(state.scoring.assignment)
+            for placed in list(state.placed_gangs):
+                state.placed_gangs.update_and_reschedule_timer(state.with_current_tenant_settings(placed))
             return True
         case events.PoliciesChanged(assignment):
-            state.assign(assignment)
+            state.set_scoring_policies(assignment)
             return True
         case events.PodMixChanged(mix):
             state.scoring = state.scoring.with_mix(mix)
             state.best_pace_cache.clear()
             return False
         case events.CalendarChanged(wanted, epoch_s):
-            calendars.update(state, wanted, epoch_s)
+            calendars.replace_advance_reservations(state, wanted, epoch_s)
             return True
         case _:
             assert_never(event)
@@ -242,27 +250,27 @@ def _apply_restored_state_event(state: MachineState, event: events.RestoredState
     """Restore the state of an earlier leader."""
     match event:
         case events.LostPodsRestored():
-            gang_repairs.restore_lost(state, event)
+            gang_repairs.restore_devices_of_lost_pods(state, event)
             return False
         case events.StartRestored(name, ago_s):
-            gang_events.restore_start(state, name, now - ago_s)
-            if earlier_charges.of(state, name) and quota_charges.update(state):
-                state.count_tenants()
+            gang_events.restore_start_time(state, name, now - ago_s)
+            if earlier_charges.find_former_charging_rule(state, name) and quota_charges.update_all_quota_charges(state):
+                state.rebuild_quota_ledger()
             return False
         case events.NoticeRestored():
-            notice_periods.restore(state, event, now)
+            notice_periods.restore_notice(state, event, now)
             return False
         case events.EvictionRestored():
-            notice_periods.restore_eviction(state)
+            notice_periods.temporarily_allow_terminating_devices(state)
             return False
         case events.PastUseRestored(past):
-            state.ledger.shares.restore(past, now)
+            state.ledger.shares.restore_average_borrowing(past, now)
             return False
         case events.RunTimesRestored(known):
-            state.runs.restore(known)
+            state.run_time_history.restore_history(known)
             return False
         case events.DrainsRestored(drains):
-            state.drains.restore(drains)
+            state.reservation_debts.restore(drains)
             return False
         case _:
             assert_never(event)

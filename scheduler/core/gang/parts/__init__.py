@@ -3,13 +3,13 @@
 The owners of the machine's state, here and in `capacity` and `tenants`. Unless noted, only events change it:
 
 - `Queue`: waiting gangs, and their `Sweeps`. Lifetime: until the gang starts or ends.
-- `Holdings`: placed gangs. Lifetime: until the gang loses its devices.
+- `PlacedGangs`: placed gangs. Lifetime: until the gang loses its devices.
 - `Ledger`: use of quotas. Lifetime: as long as the gang is placed.
 - `Reservations`: nodes and quota set aside. Lifetime: until it is used, withdrawn or expires.
 - `DrainDebts`: reservations that have begun, and their debts. Lifetime: until it is paid and the next reservation
   begins.
-- `GangMemory`: a gang's back-off, estimate and budgets, and for whom it backfills. Lifetime: until the gang ends.
-- `GangEndings`: gangs that are about to end, and the waits for them. Lifetime: 30 seconds; for workers without a
+- `SchedulingHistories`: a gang's back-off, estimate and budgets, and for whom it backfills. Lifetime: until the gang ends.
+- `ExpectedTerminations`: gangs that are about to end, and the waits for them. Lifetime: 30 seconds; for workers without a
   leader, until they end.
 - `ClusterCapacity`: free capacity, pods of other schedulers. Lifetime: as long as the node or pod.
 - `NodeHealth`: cordoned nodes, failed GPUs. Lifetime: until they recover.

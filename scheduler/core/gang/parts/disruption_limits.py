@@ -60,7 +60,7 @@ class DisruptionLimits:
             self.competitors,
         )
 
-    def set_movable(
+    def set_movable_replicas(
         self, service: gangs.ServiceName, replicas: Sequence[tuple[str, NodeConstraints]], vacated: tuple[str, ...] = ()
     ) -> None:
         """Replace the replicas of a service that may be moved, and the nodes that its replicas avoid after a move."""
@@ -71,19 +71,19 @@ class DisruptionLimits:
         if vacated:
             self.vacated[service] = vacated
 
-    def set_competitors(self, competitors: tuple[Competitor, ...]) -> None:
+    def set_competing_pods(self, competitors: tuple[Competitor, ...]) -> None:
         self.competitors = competitors
 
-    def allow(self, budget: str, pods: int) -> None:
+    def set_allowed_disruptions(self, budget: str, pods: int) -> None:
         self.allowed[budget] = pods
 
-    def add_overrun(self, gang: gangs.Gang) -> None:
+    def record_soft_limit_overrun(self, gang: gangs.Gang) -> None:
         """Remember that a gang's workload was preempted past its soft time limit, dropping the oldest entry if full."""
-        self.overran[run_limits.workload(gang)] = None
-        if len(self.overran) > run_limits.REMEMBERED:
+        self.overran[run_limits.stable_workload_key(gang)] = None
+        if len(self.overran) > run_limits.MAX_REMEMBERED_WORKLOADS:
             del self.overran[next(iter(self.overran))]
 
-    def set_paused(self, workload: str, preemptor: str) -> bool:
+    def set_preemption_pause(self, workload: str, preemptor: str) -> bool:
         """Forbid a workload to preempt, because it was evicted as idle for `preemptor`. With "", allow it again.
 
         Returns whether a pause has ended.
@@ -91,9 +91,9 @@ class DisruptionLimits:
         if not preemptor:
             return self.paused.pop(workload, None) is not None
         self.paused[workload] = preemptor
-        if len(self.paused) > run_limits.REMEMBERED:
+        if len(self.paused) > run_limits.MAX_REMEMBERED_WORKLOADS:
             del self.paused[next(iter(self.paused))]
         return False
 
-    def forget_overrun(self, gang: gangs.Gang) -> None:
-        self.overran.pop(run_limits.workload(gang), None)
+    def forget_soft_limit_overrun(self, gang: gangs.Gang) -> None:
+        self.overran.pop(run_limits.stable_workload_key(gang), None)

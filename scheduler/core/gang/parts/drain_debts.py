@@ -17,7 +17,7 @@ Key = tuple[int, str]
 """A gang's submission number, and its tenant for a reservation of quota or "" for one of nodes."""
 
 
-class Usable(NamedTuple):
+class UsableCapacity(NamedTuple):
     """The nodes on which a gang's pods with GPUs could run in an empty cluster, and the GPUs of those nodes."""
 
     nodes: NDArray[np.bool_]
@@ -35,7 +35,7 @@ class Drain:
     nodes : tuple of str
         All nodes that have been reserved, sorted.
     gpus : int
-        The gang's `Usable.gpus`.
+        The gang's `UsableCapacity.gpus`.
     backfill_until : float or None
         The earliest start that was ever predicted. None once the gang has started, or is no longer expected to.
     debt_gpu_s, at : float
@@ -56,19 +56,19 @@ class Drain:
     def key(self) -> Key:
         return self.number, self.tenant
 
-    def settled(self, idle_gpus: int, percent: float, now: float) -> Drain:
+    def with_debt_updated(self, idle_gpus: int, percent: float, now: float) -> Drain:
         """Return a copy with the debt as of `now`, given that `idle_gpus` have been idle since `at`."""
         growth = idle_gpus - percent / 100 * self.gpus
         return replace(self, debt_gpu_s=max(0.0, self.debt_gpu_s + growth * max(0.0, now - self.at)), at=now)
 
-    def paid_at(self, percent: float, gpus: int = 0) -> float:
+    def debt_paid_off_at(self, percent: float, gpus: int = 0) -> float:
         """Return when the debt of idle GPU time is paid off, at a rate of `percent` of the usable GPUs.
 
         That is sooner for a gang that can use more `gpus` than the gang of this reservation.
         """
         return self.at + self.debt_gpu_s / (percent / 100 * max(1, self.gpus, gpus))
 
-    def shifted(self, by_s: float) -> Drain:
+    def with_times_shifted(self, by_s: float) -> Drain:
         """Return a copy with `by_s` seconds added to its times, to convert them to another clock."""
         until = None if self.backfill_until is None else self.backfill_until + by_s
         return replace(self, backfill_until=until, at=self.at + by_s)
@@ -90,56 +90,60 @@ class DrainDebts:
         """Add the records that an earlier leader has saved. Existing records take precedence."""
         self._drains = {each.key: each for each in known} | self._drains
 
-    def has_begun(self, number: int, tenant: str = "") -> bool:
+    def has_active_reservation(self, submission_number: int, tenant: str = "") -> bool:
         """Return whether a gang's reservation of nodes or, with `tenant`, of quota has begun and not ended."""
-        drain = self._drains.get((number, tenant))
+        drain = self._drains.get((submission_number, tenant))
         return drain is not None and drain.backfill_until is not None
 
-    def turn(self, number: int) -> int:
+    def count_earlier_reservations(self, submission_number: int) -> int:
         """Return how many recorded reservations began before a gang's node reservation, or all if the gang has none."""
-        return next((turn for turn, key in enumerate(self._drains) if key == (number, "")), len(self._drains))
-
-    def quota_paid_at(self, tenant: str, percent: float) -> float:
-        """Return when the idle time of a tenant's quota reservations is paid off, so that another one may begin."""
-        return max(
-            (each.paid_at(percent) for each in self if each.debt_gpu_s and each.tenant == tenant), default=-math.inf
+        return next(
+            (turn for turn, key in enumerate(self._drains) if key == (submission_number, "")), len(self._drains)
         )
 
-    def paid_at(self, usable: Usable, row: Mapping[str, int], percent: float) -> float:
+    def quota_debt_paid_off_at(self, tenant: str, percent: float) -> float:
+        """Return when the idle time of a tenant's quota reservations is paid off, so that another one may begin."""
+        return max(
+            (each.debt_paid_off_at(percent) for each in self if each.debt_gpu_s and each.tenant == tenant),
+            default=-math.inf,
+        )
+
+    def node_debt_paid_off_at(self, usable: UsableCapacity, node_indexes: Mapping[str, int], percent: float) -> float:
         """Return when the idle time of the reservations on the `usable` nodes is paid off, and another may begin."""
         owed = (
             each
             for each in self
-            if each.debt_gpu_s and any(usable.nodes[row[node]] for node in each.nodes if node in row)
+            if each.debt_gpu_s and any(usable.nodes[node_indexes[node]] for node in each.nodes if node in node_indexes)
         )
-        return max((each.paid_at(percent, usable.gpus) for each in owed), default=-math.inf)
+        return max((each.debt_paid_off_at(percent, usable.gpus) for each in owed), default=-math.inf)
 
-    def reserve(self, new: Drain, percent: float) -> float:
+    def begin_or_extend_reservation(self, new: Drain, percent: float) -> float:
         """Begin a reservation, or continue it with more nodes and a new predicted start.
 
         Returns the time by which backfilling gangs must end, which is the earliest start that was ever predicted.
         """
-        before = self._drains.get(new.key, new).settled(0, percent, new.at)
+        before = self._drains.get(new.key, new).with_debt_updated(0, percent, new.at)
         until = min(time for time in (before.backfill_until, new.backfill_until) if time is not None)
         nodes = tuple(sorted({*before.nodes, *new.nodes}))
-        if not self.has_begun(*new.key):
+        if not self.has_active_reservation(*new.key):
             self._drains.pop(new.key, None)
         self._drains[new.key] = replace(new, nodes=nodes, backfill_until=until, debt_gpu_s=before.debt_gpu_s)
         return until
 
-    def charge(self, key: Key, idle_gpus: int, percent: float, now: float) -> None:
+    def add_idle_gpu_time(self, key: Key, idle_gpus: int, percent: float, now: float) -> None:
         """Update a reservation's debt to `now`, given that `idle_gpus` have been idle since the last update."""
-        self._drains[key] = self._drains[key].settled(idle_gpus, percent, now)
+        self._drains[key] = self._drains[key].with_debt_updated(idle_gpus, percent, now)
 
-    def end(self, number: int, tenant: str) -> None:
+    def end_reservations_of_gang(self, submission_number: int, tenant: str) -> None:
         """End a gang's reservations, if it has any. The debts stay."""
-        for key in self._drains.keys() & {(number, ""), (number, tenant)}:
+        for key in self._drains.keys() & {(submission_number, ""), (submission_number, tenant)}:
             self._drains[key] = replace(self._drains[key], backfill_until=None)
 
-    def forget_paid(self, waiting: Container[int], percent: float, now: float) -> None:
+    def drop_paid_off_debts(self, waiting: Container[int], percent: float, now: float) -> None:
         """Drop the records without debt, except the active reservations of the `waiting` submission numbers."""
         self._drains = {
             each.key: each
             for each in self
-            if (each.number in waiting and self.has_begun(*each.key)) or each.paid_at(percent) > now
+            if (each.number in waiting and self.has_active_reservation(*each.key))
+            or each.debt_paid_off_at(percent) > now
         }

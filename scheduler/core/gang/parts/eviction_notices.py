@@ -20,13 +20,13 @@ class Notice:
     until: float
     by: effects.Claimant | None = None
 
-    def is_over(self, saved_at: float, now: float) -> bool:
+    def has_expired_or_checkpointed(self, last_checkpoint_at: float, now: float) -> bool:
         """Return whether the notice period is over, or the gang has written a checkpoint since it began."""
-        return now >= self.until or saved_at > self.since - PRECISION_S
+        return now >= self.until or last_checkpoint_at > self.since - PRECISION_S
 
 
 @dataclass(frozen=True, slots=True)
-class Postponed:
+class PostponedPreemption:
     """A preemption or move that waits for notices to end.
 
     Attributes
@@ -75,16 +75,16 @@ class Notices:
 
     given: dict[str, Notice] = field(default_factory=dict)
     announced: dict[str, Notice] = field(default_factory=dict)
-    postponed: dict[str, Postponed] = field(default_factory=dict)
-    earlier: dict[str, Postponed] = field(default_factory=dict)
-    growing: dict[str, Postponed] = field(default_factory=dict)
+    postponed: dict[str, PostponedPreemption] = field(default_factory=dict)
+    from_earlier_passes: dict[str, PostponedPreemption] = field(default_factory=dict)
+    growing: dict[str, PostponedPreemption] = field(default_factory=dict)
     restored: dict[str, float] = field(default_factory=dict)
     unchecked: set[str] = field(default_factory=set)
     check_at: float = math.inf
     pass_at: float = math.inf
     unconfirmed: set[str] = field(default_factory=set)
     gets_readings: bool = True
-    takes_ending_until: float = -math.inf
+    may_use_terminating_until: float = -math.inf
 
     def copy(self) -> Notices:
         return replace(
@@ -92,38 +92,38 @@ class Notices:
             given=dict(self.given),
             announced=dict(self.announced),
             postponed=dict(self.postponed),
-            earlier=dict(self.earlier),
+            from_earlier_passes=dict(self.from_earlier_passes),
             growing=dict(self.growing),
             restored=dict(self.restored),
             unchecked=set(self.unchecked),
             unconfirmed=set(self.unconfirmed),
         )
 
-    def victims(self) -> dict[str, victim_search.Running]:
+    def victims_of_postponed_preemptions(self) -> dict[str, victim_search.Running]:
         """Return, by name, the running gangs that queued gangs will preempt once the notice periods are over."""
         return {victim.gang.name: victim for each in self.postponed.values() for victim in each.victims}
 
-    def take_reading(self, name: str) -> bool:
+    def record_activity_reading(self, name: str) -> bool:
         """Record that a gang's GPU activity was measured again, and return whether an eviction was waiting for that."""
         was_awaited = name in self.unconfirmed
         self.unconfirmed.discard(name)
         return was_awaited
 
-    def assume_idleness(self, now: float) -> None:
+    def assume_idle_gangs_stay_idle(self, now: float) -> None:
         """Stop waiting for fresh measurements before idle gangs are evicted. This is for copies that make forecasts."""
         self.gets_readings = False
         if self.unconfirmed:
             self.unconfirmed, self.pass_at = set(), now
 
-    def check(self, name: str) -> None:
+    def schedule_check_of_gang(self, name: str) -> None:
         """Request a check, at the end of this event, of whether a running gang needs a notice of eviction."""
         self.unchecked.add(name)
 
-    def check_all(self) -> None:
+    def schedule_check_of_all_gangs(self) -> None:
         """Request that check for all running gangs, because time limits or advance reservations have changed."""
         self.check_at = -math.inf
 
-    def forget(self, name: str) -> None:
+    def discard_notice(self, name: str) -> None:
         """Drop the notice of a gang that has lost its devices, without announcing a withdrawal."""
         self.given.pop(name, None)
         self.announced.pop(name, None)

@@ -13,7 +13,7 @@ WAIT_S = 35.0
 
 
 @dataclass(slots=True, eq=False)
-class GangEndings:
+class ExpectedTerminations:
     """Tracks the running gangs that are expected to end within seconds, and the queued gangs that wait for them.
 
     A new leader starts without this state, since a change of leader takes about as long as `WAIT_S`.
@@ -28,50 +28,54 @@ class GangEndings:
     """
 
     _expected: dict[str, float] = field(default_factory=dict)
-    _waits: dict[tuple[queues.ShapeKey, bool], float] = field(default_factory=dict)
+    _waits: dict[tuple[queues.RequestGroupKey, bool], float] = field(default_factory=dict)
 
-    def copy(self) -> GangEndings:
-        return GangEndings(dict(self._expected), dict(self._waits))
+    def copy(self) -> ExpectedTerminations:
+        return ExpectedTerminations(dict(self._expected), dict(self._waits))
 
-    def expect(self, name: str, now: float) -> None:
+    def expect_termination(self, name: str, now: float) -> None:
         """Expect the end of a running gang, because some of its pods or its peers have ended without replacements."""
         self._expected[name] = max(now + EXPECTED_S, self._expected.get(name, now))
 
-    def note_ended_gang(self, ended: holdings.Holding, held: holdings.Holdings) -> None:
+    def record_ended_gang(self, ended: holdings.PlacedGang, placed_gangs: holdings.PlacedGangs) -> None:
         """Record that a gang has ended. If it led a service's replica, its workers are expected to end next."""
         self._expected.pop(ended.gang.name, None)
         if ended.gang.serves:
-            self._expected |= {each.gang.name: math.inf for each in held if ended.gang.name in each.gang.parents}
+            self._expected |= {
+                each.gang.name: math.inf for each in placed_gangs if ended.gang.name in each.gang.parents
+            }
 
-    def expected(self, held: holdings.Holdings, now: float) -> list[holdings.Holding]:
+    def gangs_about_to_end(self, placed_gangs: holdings.PlacedGangs, now: float) -> list[holdings.PlacedGang]:
         """Return the running gangs that are expected to end within moments."""
-        return [held[name] for name in self._expected if self._is_expected(name, held, now)]
+        return [placed_gangs[name] for name in self._expected if self._is_about_to_end(name, placed_gangs, now)]
 
-    def _is_expected(self, name: str, held: holdings.Holdings, now: float) -> bool:
+    def _is_about_to_end(self, name: str, placed_gangs: holdings.PlacedGangs, now: float) -> bool:
         """Return whether a gang is still placed and expected to end. Workers with a placed leader are not."""
         until = self._expected[name]
-        if name not in held or until <= now:
+        if name not in placed_gangs or until <= now:
             return False
-        return until < math.inf or not any(parent in held for parent in held[name].gang.parents)
+        return until < math.inf or not any(parent in placed_gangs for parent in placed_gangs[name].gang.parents)
 
-    def wait_until(self, shape: queues.Shape, fits: bool, now: float) -> float:
+    def begin_or_continue_wait(self, group: queues.RequestGroup, fits: bool, now: float) -> float:
         """Let a request group wait for the gangs that are about to end, and return when its wait ends."""
-        return self._waits.setdefault((shape.key, fits), now + WAIT_S)
+        return self._waits.setdefault((group.key, fits), now + WAIT_S)
 
-    def end_wait(self, shape: queues.Shape, fits: bool) -> None:
+    def end_wait_of_group(self, group: queues.RequestGroup, fits: bool) -> None:
         """End a request group's wait after it has succeeded, so that the next wait gets its full time."""
         if self._waits:
-            self._waits.pop((shape.key, fits), None)
-            self._waits.pop((shape.key, False), None)
+            self._waits.pop((group.key, fits), None)
+            self._waits.pop((group.key, False), None)
 
-    def next_change(self) -> float:
+    def next_wait_expiry(self) -> float:
         """Return when a wait or an expected termination next times out, or infinity if no gang is waiting."""
         return min([*self._waits.values(), *self._expected.values()]) if self._waits else math.inf
 
-    def expire(self, held: holdings.Holdings, now: float) -> None:
+    def drop_expired_entries(self, placed_gangs: holdings.PlacedGangs, now: float) -> None:
         """Drop the waits and expected terminations that have timed out.
 
         Call this after a scheduling pass, so that the gangs whose wait has ended are tried first.
         """
         self._waits = {key: until for key, until in self._waits.items() if until > now}
-        self._expected = {name: until for name, until in self._expected.items() if self._is_expected(name, held, now)}
+        self._expected = {
+            name: until for name, until in self._expected.items() if self._is_about_to_end(name, placed_gangs, now)
+        }

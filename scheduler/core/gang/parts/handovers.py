@@ -35,7 +35,7 @@ class Handover:
     queued: tuple[str, ...] = ()
     was_moved: bool = False
 
-    def is_for(self, gang: gangs.Gang) -> bool:
+    def is_for_service_of(self, gang: gangs.Gang) -> bool:
         """Return whether `gang` is a replica of the service to which all the ended replicas belong."""
         service = gang.replica.service if gang.replica else None
         return service is not None and all(each.replica and each.replica.service == service for each in self.ended)

@@ -13,12 +13,12 @@ from scheduler.core.model import activities, devices, divisions, gangs, nodes, p
 from scheduler.core.placement import placements
 from scheduler.core.snapshot import snapshots, topologies
 
-BELOW_ALL = 1 << 33
+PRIORITY_RANGE = 1 << 33
 """An offset larger than the difference between any two priorities."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class Holding:
+class PlacedGang:
     """A placed gang: a gang and the devices allocated to it. It is running, or about to start.
 
     Attributes
@@ -50,21 +50,21 @@ class Holding:
     resumable : bool
         See `resumable_gangs.is_resumable`.
     first_start : float
-        See `gang_memory.Record`.
+        See `gang_memory.SchedulingHistory`.
     is_unchecked : bool
         See `events.Adopted`.
     """
 
     gang: gangs.Gang
     placement: placements.Placement
-    number: int
+    submission_number: int
     decision: int
     since: float
     expires: float = math.inf
     crippled: bool = False
     earlier_s: float = 0.0
     saved_at: float = -math.inf
-    ending: bool = False
+    is_terminating: bool = False
     hangs: bool = False
     protected: bool = False
     past_soft_or_idle_limit: bool = False
@@ -88,79 +88,79 @@ class Holding:
         return self.since - self.earlier_s
 
     @property
-    def covered_from(self) -> float:
+    def start_time_for_quota_order(self) -> float:
         """The start time that decides in which order its tenant's nominal quota covers the gang. A move keeps it."""
         return min(self.started_at, self.first_start)
 
     @property
-    def reclaimable(self) -> bool:
+    def is_reclaimable(self) -> bool:
         """Whether a quota, a soft time limit or a reservation can evict the gang now. No user's setting changes this."""
-        return (self.cooldown or not self.hangs) and (self.ending or not self.protected)
+        return (self.cooldown or not self.hangs) and (self.is_terminating or not self.protected)
 
     @property
-    def user_protected(self) -> bool:
+    def is_protected_by_user(self) -> bool:
         """Whether its user has exempted the gang from preemption. Other tenants may still reclaim what it borrows."""
         return (self.cooldown or not self.gang.preemptible) and not self.past_soft_or_idle_limit
 
     @property
-    def may_leave(self) -> bool:
+    def may_be_preempted(self) -> bool:
         """Whether nothing protects the gang from preemption now."""
-        return self.reclaimable and not self.user_protected
+        return self.is_reclaimable and not self.is_protected_by_user
 
     @property
-    def restarts(self) -> bool:
+    def survives_eviction(self) -> bool:
         """Whether an eviction only delays the gang's work: its pods are recreated, and its job does not fail."""
         return self.gang.movable and not self.lacks_retries
 
     @property
-    def may_move(self) -> bool:
+    def may_be_moved(self) -> bool:
         """Whether the gang can currently be restarted elsewhere for the sake of another gang."""
-        return self.may_leave and self.restarts
+        return self.may_be_preempted and self.survives_eviction
 
     @property
-    def spares_retries(self) -> bool:
+    def must_minimize_lost_pods(self) -> bool:
         """Whether a preemption takes no more pods than it needs, even if the others then wait for their return."""
         return self.lacks_retries and self.gang.division.is_guess
 
     @property
-    def min_pods(self) -> int:
+    def min_pods_after_shrinking(self) -> int:
         """The number of pods below which a preemption takes the remaining ones too."""
-        return 1 if self.spares_retries else self.gang.working_minimum
+        return 1 if self.must_minimize_lost_pods else self.gang.working_minimum
 
     @property
     def can_shrink(self) -> bool:
         """Whether the gang has started, and has more pods than its minimum. Leaders stay with their followers."""
         pods = len(self.placement.grants)
-        if pods == 1 or pods <= self.min_pods or self.ending or self.expires < math.inf:
+        if pods == 1 or pods <= self.min_pods_after_shrinking or self.is_terminating or self.expires < math.inf:
             return False
         return not any(role.followers and role.followers.level for role in self.gang.roles)
 
     @property
-    def importance(self) -> float:
+    def victim_sort_key(self) -> float:
         """The sort key for choosing preemption victims, lowest first.
 
         Terminating gangs come first, then gangs past their idle and then their soft time limit, then the rest by
         priority. Within a priority, a gang that an eviction would end for good comes after those that restart, and one
         that cannot start elsewhere comes last.
         """
-        if self.ending:
+        if self.is_terminating:
             return -math.inf
         return (
             self.gang.priority
             + self.gang.resident / 2
-            + (not self.restarts) / 4
-            - BELOW_ALL * (self.past_soft_or_idle_limit + self.past_idle_limit)
+            + (not self.survives_eviction) / 4
+            - PRIORITY_RANGE * (self.past_soft_or_idle_limit + self.past_idle_limit)
         )
 
-    def ran_s(self, now: float) -> float:
+    def elapsed_run_time_s(self, now: float) -> float:
         """Return how long the gang has run, including `earlier_s`."""
         return self.earlier_s + now - self.since
 
-    def unsaved_gpu_s(self, now: float) -> int:
+    def gpu_seconds_since_checkpoint(self, now: float) -> int:
         """Return the GPU-seconds that an eviction would lose, counted from the last checkpoint or else from the start."""
-        return self.gpu_s(min(self.ran_s(now), max(0.0, now - self.saved_at)))
+        return self.gpu_seconds_used_in(min(self.elapsed_run_time_s(now), max(0.0, now - self.saved_at)))
 
-    def gpu_s(self, seconds: float) -> int:
+    def gpu_seconds_used_in(self, seconds: float) -> int:
         """Return the GPU-seconds that the gang uses in `seconds`.
 
         One second is added, so that the smaller of two newly started gangs has less to lose.
@@ -168,7 +168,7 @@ class Holding:
         milli = sum(grant.gpu_milli for grant in self.placement.grants)
         return math.ceil(milli * (seconds + 1) / devices.WHOLE_GPU_MILLI)
 
-    def counted(self) -> gangs.Gang:
+    def gang_with_allocated_pods_only(self) -> gangs.Gang:
         """Return the gang reduced to its allocated pods, which is the part that counts against quota."""
         if (counted := self._counted) is None:
             pods = len(self.placement.grants)
@@ -176,22 +176,26 @@ class Holding:
             object.__setattr__(self, "_counted", counted)
         return counted
 
-    def least_loss_milli(self) -> int:
+    def min_preempted_gpu_milli(self) -> int:
         """Return the fewest milli-GPUs that a preemption takes: those of one pod if the gang can spare any, or all."""
         if (milli := self._least_loss) is None:
-            pods = (quotas.pods_milli(1, role.request) for role in self.gang.roles)
-            milli = min(pods) if len(self.placement.grants) > self.min_pods else quotas.gpu_milli(self.counted())
+            pods = (quotas.pods_cost_milli(1, role.request) for role in self.gang.roles)
+            milli = (
+                min(pods)
+                if len(self.placement.grants) > self.min_pods_after_shrinking
+                else quotas.gang_cost_milli(self.gang_with_allocated_pods_only())
+            )
             object.__setattr__(self, "_least_loss", milli)
         return milli
 
     @property
-    def expected_end(self) -> float:
+    def declared_end_time(self) -> float:
         """The end time according to the gang's declared run time, or infinity if it declares none."""
         return self.since + self.gang.expected_s if self.gang.expected_s > 0 else math.inf
 
 
 @dataclass(frozen=True, slots=True)
-class Preemptible:
+class PreemptibleSummary:
     """A summary of one tenant's placed gangs, which tells quickly whether any of them could be preempted.
 
     Attributes
@@ -211,23 +215,26 @@ class Preemptible:
     last_rank: quota_cover.Rank
 
 
-def _summarize(held: Collection[Holding], on_models: Mapping[str, cluster_models.Held]) -> Preemptible:
+def _summarize_preemptible_gangs(
+    placed_gangs: Collection[PlacedGang], on_models: Mapping[str, cluster_models.MilliByModel]
+) -> PreemptibleSummary:
     """Summarize one tenant's placed gangs: their lowest priorities, and the fewest GPUs that each can lose."""
     losses: dict[str, list[tuple[int, str]]] = {}
-    for each in (each for each in held if each.reclaimable):
+    for each in (each for each in placed_gangs if each.is_reclaimable):
         models = on_models.get(each.gang.name, ())
-        model, milli = (models[0][0], each.least_loss_milli()) if len(models) == 1 else (ANY, 0)
+        model, milli = (models[0][0], each.min_preempted_gpu_milli()) if len(models) == 1 else (ANY, 0)
         bisect.insort(losses.setdefault(model, []), (milli, each.gang.name))
-    return Preemptible(
+    return PreemptibleSummary(
         min(
-            (each.gang.victim_priority for each in held if each.may_leave or each.gang.protected_pods), default=math.inf
+            (each.gang.victim_priority for each in placed_gangs if each.may_be_preempted or each.gang.protected_pods),
+            default=math.inf,
         ),
         min(
-            (each.gang.priority for each in held if each.gang.min_member or each.gang.division.min_pods),
+            (each.gang.priority for each in placed_gangs if each.gang.min_member or each.gang.division.min_pods),
             default=math.inf,
         ),
         losses,
-        max(quota_cover.rank(each.gang) for each in held),
+        max(quota_cover.cover_order_key(each.gang) for each in placed_gangs),
     )
 
 
@@ -235,30 +242,30 @@ class CachedCover(NamedTuple):
     """Which of a tenant's gangs its nominal quota covers, and the inputs from which that was computed."""
 
     inputs: object
-    assignment: quota_cover.Assignment
+    assignment: quota_cover.CoverAssignment
 
 
 @dataclass(slots=True, eq=False)
-class Holdings:
+class PlacedGangs:
     """All placed gangs, in start order, with indexes by node, by tenant and by timer.
 
     The per-node entries are replaced and never mutated, so that copies can share them. `removal_count` counts the calls of
     `remove`. `resumable` has the milli-GPUs of the largest pod of each resumable gang.
     """
 
-    _by_name: dict[str, Holding] = field(default_factory=dict)
+    _by_name: dict[str, PlacedGang] = field(default_factory=dict)
     _by_node: dict[int, dict[str, None]] = field(default_factory=dict)
     _expiring: set[str] = field(default_factory=set)
     _checks: list[tuple[float, str]] = field(default_factory=list)
     past_soft_or_idle_limit: set[str] = field(default_factory=set)
     removal_count: int = 0
-    _by_tenant: dict[str, dict[str, Holding]] = field(default_factory=dict)
-    _preemptible: dict[str, Preemptible] = field(default_factory=dict)
+    _by_tenant: dict[str, dict[str, PlacedGang]] = field(default_factory=dict)
+    _preemptible: dict[str, PreemptibleSummary] = field(default_factory=dict)
     _covers: dict[str, CachedCover] = field(default_factory=dict)
     resumable: dict[str, int] = field(default_factory=dict)
     _priorities: dict[str, int] = field(default_factory=dict)
 
-    def __iter__(self) -> Iterator[Holding]:
+    def __iter__(self) -> Iterator[PlacedGang]:
         return iter(self._by_name.values())
 
     def __len__(self) -> int:
@@ -267,13 +274,13 @@ class Holdings:
     def __contains__(self, name: str) -> bool:
         return name in self._by_name
 
-    def __getitem__(self, name: str) -> Holding:
+    def __getitem__(self, name: str) -> PlacedGang:
         return self._by_name[name]
 
-    def copy(self) -> Holdings:
+    def copy(self) -> PlacedGangs:
         timers = set(self._expiring), list(self._checks), set(self.past_soft_or_idle_limit)
         tenants = {tenant: dict(own) for tenant, own in self._by_tenant.items()}, dict(self._preemptible)
-        return Holdings(
+        return PlacedGangs(
             dict(self._by_name),
             dict(self._by_node),
             *timers,
@@ -292,19 +299,21 @@ class Holdings:
         """Return the tenants that have placed gangs."""
         return self._by_tenant.keys()
 
-    def of_tenant(self, tenant: str) -> Collection[Holding]:
+    def of_tenant(self, tenant: str) -> Collection[PlacedGang]:
         """Return a tenant's own gangs, in start order."""
         return self._by_tenant.get(tenant, {}).values()
 
-    def preemptible(self, tenant: str, on_models: Mapping[str, cluster_models.Held]) -> Preemptible:
+    def preemptible_summary(
+        self, tenant: str, on_models: Mapping[str, cluster_models.MilliByModel]
+    ) -> PreemptibleSummary:
         """Summarize what can be preempted of a tenant that has placed gangs. It is cached until one changes."""
         if tenant not in self._preemptible:
-            self._preemptible[tenant] = _summarize(self.of_tenant(tenant), on_models)
+            self._preemptible[tenant] = _summarize_preemptible_gangs(self.of_tenant(tenant), on_models)
         return self._preemptible[tenant]
 
-    def cover(
-        self, tenant: str, inputs: object, assign: Callable[[], quota_cover.Assignment]
-    ) -> quota_cover.Assignment:
+    def cached_quota_cover(
+        self, tenant: str, inputs: object, assign: Callable[[], quota_cover.CoverAssignment]
+    ) -> quota_cover.CoverAssignment:
         """Return which of a tenant's gangs its nominal quota covers, as computed by `assign`.
 
         The result is cached until a gang of the tenant or the other `inputs` change.
@@ -315,29 +324,29 @@ class Holdings:
             self._covers[tenant] = CachedCover(inputs, assign())
         return self._covers[tenant].assignment
 
-    def _put(self, holding: Holding) -> None:
+    def _store_and_invalidate_caches(self, placed: PlacedGang) -> None:
         """Store a placed gang by name and tenant, and drop that tenant's caches. Other indexes are unchanged."""
-        gang = holding.gang
-        self._by_name[gang.name] = self._by_tenant.setdefault(gang.tenant, {})[gang.name] = holding
+        gang = placed.gang
+        self._by_name[gang.name] = self._by_tenant.setdefault(gang.tenant, {})[gang.name] = placed
         self._preemptible.pop(gang.tenant, None)
         self._covers.pop(gang.tenant, None)
         self._priorities[gang.name] = gang.priority
-        if holding.resumable:
-            self.resumable[gang.name] = quotas.largest_requested_milli(gang)
+        if placed.resumable:
+            self.resumable[gang.name] = quotas.largest_pod_request_milli(gang)
         else:
             self.resumable.pop(gang.name, None)
 
-    def add(self, holding: Holding) -> None:
-        name = holding.gang.name
-        self._put(holding)
-        self._enter(name, holding.placement)
-        if holding.expires < math.inf:
+    def add(self, placed: PlacedGang) -> None:
+        name = placed.gang.name
+        self._store_and_invalidate_caches(placed)
+        self._add_to_node_index(name, placed.placement)
+        if placed.expires < math.inf:
             self._expiring.add(name)
-        self._set_timer(holding)
+        self._set_timer(placed)
 
-    def remove(self, name: str) -> Holding:
-        holding = self._by_name.pop(name)
-        tenant = holding.gang.tenant
+    def remove(self, name: str) -> PlacedGang:
+        placed = self._by_name.pop(name)
+        tenant = placed.gang.tenant
         self.removal_count += 1
         self.resumable.pop(name, None)
         del self._by_tenant[tenant][name], self._priorities[name]
@@ -345,66 +354,66 @@ class Holdings:
             del self._by_tenant[tenant]
         self._preemptible.pop(tenant, None)
         self._covers.pop(tenant, None)
-        self._leave(name, holding.placement)
+        self._remove_from_node_index(name, placed.placement)
         self._expiring.discard(name)
-        self._clear_timer(holding)
-        return holding
+        self._clear_timer(placed)
+        return placed
 
-    def retime(self, holding: Holding) -> None:
+    def update_and_reschedule_timer(self, placed: PlacedGang) -> None:
         """Store a running gang's allocation after its time-limit fields have changed, and reschedule its timer."""
-        self._clear_timer(self._by_name[holding.gang.name])
-        self._put(holding)
-        self._set_timer(holding)
+        self._clear_timer(self._by_name[placed.gang.name])
+        self._store_and_invalidate_caches(placed)
+        self._set_timer(placed)
 
-    def next_check(self) -> float:
+    def next_time_limit_check_at(self) -> float:
         """Return when the next running gang reaches its minimum runtime or a time limit, or infinity."""
         return self._checks[0][0] if self._checks else math.inf
 
-    def to_check(self, now: float) -> list[Holding]:
+    def due_for_time_limit_check(self, now: float) -> list[PlacedGang]:
         """Return the running gangs that have reached their minimum runtime or a time limit by `now`, earliest first."""
         count = bisect.bisect(self._checks, now, key=lambda check: check[0])
         return [self._by_name[name] for _, name in self._checks[:count]]
 
-    def _set_timer(self, holding: Holding) -> None:
+    def _set_timer(self, placed: PlacedGang) -> None:
         """Schedule a gang's next time limit check, and list the gang if it is past its soft or idle time limit."""
-        if holding.check_at < math.inf:
-            bisect.insort(self._checks, (holding.check_at, holding.gang.name))
-        if holding.past_soft_or_idle_limit:
-            self.past_soft_or_idle_limit.add(holding.gang.name)
+        if placed.check_at < math.inf:
+            bisect.insort(self._checks, (placed.check_at, placed.gang.name))
+        if placed.past_soft_or_idle_limit:
+            self.past_soft_or_idle_limit.add(placed.gang.name)
 
-    def _clear_timer(self, holding: Holding) -> None:
-        if holding.check_at < math.inf:
-            del self._checks[bisect.bisect_left(self._checks, (holding.check_at, holding.gang.name))]
-        self.past_soft_or_idle_limit.discard(holding.gang.name)
+    def _clear_timer(self, placed: PlacedGang) -> None:
+        if placed.check_at < math.inf:
+            del self._checks[bisect.bisect_left(self._checks, (placed.check_at, placed.gang.name))]
+        self.past_soft_or_idle_limit.discard(placed.gang.name)
 
-    def confirm(self, name: str) -> None:
+    def confirm_allocation(self, name: str) -> None:
         """Confirm a gang's allocation, so that it no longer expires."""
         if name in self._expiring:
             self._expiring.discard(name)
-            self._put(replace(self._by_name[name], expires=math.inf))
+            self._store_and_invalidate_caches(replace(self._by_name[name], expires=math.inf))
 
-    def saved(self, name: str, at: float) -> None:
+    def set_checkpoint_time(self, name: str, at: float) -> None:
         """Record the time of a gang's last checkpoint."""
-        self._put(replace(self._by_name[name], saved_at=at))
+        self._store_and_invalidate_caches(replace(self._by_name[name], saved_at=at))
 
-    def set_division(self, name: str, division: divisions.Division) -> None:
+    def set_gang_division(self, name: str, division: divisions.Division) -> None:
         """Record which of its pods a gang can lose without failing. Its placement does not depend on that."""
         before = self._by_name[name]
         if before.gang.division != division:
-            self._put(replace(before, gang=replace(before.gang, division=division)))
+            self._store_and_invalidate_caches(replace(before, gang=replace(before.gang, division=division)))
 
-    def ends(self, name: str, ending: bool) -> None:
+    def set_terminating(self, name: str, is_terminating: bool) -> None:
         """Record whether all pods of a gang are terminating."""
-        self._put(replace(self._by_name[name], ending=ending))
+        self._store_and_invalidate_caches(replace(self._by_name[name], is_terminating=is_terminating))
 
-    def hang(self, name: str, hangs: bool, cooldown: bool = False) -> None:
+    def set_preemption_exemption(self, name: str, hangs: bool, cooldown: bool = False) -> None:
         """Record whether a gang is temporarily exempt from preemption; see `events.GangHangs`."""
-        self._put(replace(self._by_name[name], hangs=hangs, cooldown=cooldown))
+        self._store_and_invalidate_caches(replace(self._by_name[name], hangs=hangs, cooldown=cooldown))
 
-    def set_admission(self, name: str, admitted_by: gangs.QueueAdmission | None) -> None:
+    def set_kueue_admission(self, name: str, admitted_by: gangs.QueueAdmission | None) -> None:
         """Record the terms on which Kueue has admitted a gang."""
         before = self._by_name[name]
-        self._put(replace(before, gang=replace(before.gang, admitted_by=admitted_by)))
+        self._store_and_invalidate_caches(replace(before, gang=replace(before.gang, admitted_by=admitted_by)))
 
     def set_lacks_retries(self, name: str, lacks: bool, lacks_pods: bool) -> None:
         """Record whether a restart would endanger a gang's job; see `events.GangLacksRetries`.
@@ -413,104 +422,112 @@ class Holdings:
         """
         before = self._by_name[name]
         crippled = before.crippled or (lacks_pods and before.lacks_retries and not lacks)
-        self._put(replace(before, lacks_retries=lacks, crippled=crippled))
+        self._store_and_invalidate_caches(replace(before, lacks_retries=lacks, crippled=crippled))
 
-    def unconfirmed(self) -> list[Holding]:
+    def unconfirmed_allocations(self) -> list[PlacedGang]:
         """Return the gangs whose pods have not started on their devices yet, by name."""
         return [self._by_name[name] for name in sorted(self._expiring)]
 
-    def expired(self, now: float) -> list[Holding]:
+    def expired_allocations(self, now: float) -> list[PlacedGang]:
         """Return the unconfirmed allocations that have expired by `now`, oldest first."""
         expired = [self._by_name[name] for name in self._expiring if self._by_name[name].expires <= now]
-        return sorted(expired, key=lambda holding: holding.decision)
+        return sorted(expired, key=lambda placed: placed.decision)
 
-    def next_expiry(self) -> float:
+    def next_allocation_expiry(self) -> float:
         """Return when the next unconfirmed allocation expires, or infinity."""
         return min((self._by_name[name].expires for name in self._expiring), default=math.inf)
 
-    def on_node(self, node: int) -> list[Holding]:
+    def on_node(self, node: int) -> list[PlacedGang]:
         """Return the gangs with a pod on a node, oldest start first."""
-        return sorted(
-            (self._by_name[name] for name in self._by_node.get(node, ())), key=lambda holding: holding.decision
-        )
+        return sorted((self._by_name[name] for name in self._by_node.get(node, ())), key=lambda placed: placed.decision)
 
-    def on_gpu(self, node: int, gpu: int) -> list[Holding]:
+    def on_gpu(self, node: int, gpu: int) -> list[PlacedGang]:
         """Return the gangs that hold part of a GPU, oldest start first."""
         return [
-            holding
-            for holding in self.on_node(node)
-            if any(grant.node == node and grant.mask >> gpu & 1 for grant in holding.placement.grants)
+            placed
+            for placed in self.on_node(node)
+            if any(grant.node == node and grant.mask >> gpu & 1 for grant in placed.placement.grants)
         ]
 
-    def replace(self, holding: Holding, moved: placements.Placement) -> None:
+    def replace_placement(self, placed: PlacedGang, moved: placements.Placement) -> None:
         """Replace a running gang's placement with `moved`, and update the node index."""
-        name = holding.gang.name
-        self._leave(name, holding.placement)
-        self._put(replace(holding, placement=moved))
-        self._enter(name, moved)
+        name = placed.gang.name
+        self._remove_from_node_index(name, placed.placement)
+        self._store_and_invalidate_caches(replace(placed, placement=moved))
+        self._add_to_node_index(name, moved)
 
-    def renumber(self, rows: Sequence[int], but: Container[str]) -> None:
+    def translate_node_indexes(self, rows: Sequence[int], skipped_gangs: Container[str]) -> None:
         """Translate the node indexes of all gangs except `skipped_gangs` to a new topology. `rows` maps old to new."""
         by_node = self._by_node = {}
-        for name, holding in self._by_name.items():
-            grants, own = holding.placement.grants, {name: None}
-            if name not in but and any(rows[grant.node] != grant.node for grant in grants):
+        for name, placed in self._by_name.items():
+            grants, own = placed.placement.grants, {name: None}
+            if name not in skipped_gangs and any(rows[grant.node] != grant.node for grant in grants):
                 grants = tuple([grant.on(rows[grant.node]) for grant in grants])
-                self._put(replace(holding, placement=replace(holding.placement, grants=grants)))
+                self._store_and_invalidate_caches(replace(placed, placement=replace(placed.placement, grants=grants)))
             for grant in grants:
                 by_node[grant.node] = by_node[grant.node] | own if grant.node in by_node else own
 
-    def _enter(self, name: str, placement: placements.Placement) -> None:
+    def _add_to_node_index(self, name: str, placement: placements.Placement) -> None:
         for node in placement.nodes:
             self._by_node[node] = self._by_node.get(node, {}) | {name: None}
 
-    def _leave(self, name: str, placement: placements.Placement) -> None:
+    def _remove_from_node_index(self, name: str, placement: placements.Placement) -> None:
         for node in placement.nodes:
             self._by_node[node] = {other: None for other in self._by_node[node] if other != name}
 
 
-def left(holding: Holding, before: topologies.Topology, after: topologies.Topology) -> dict[int, snapshots.Grant]:
+def grants_surviving_topology_change(
+    placed: PlacedGang, before: topologies.Topology, after: topologies.Topology
+) -> dict[int, snapshots.Grant]:
     """Return the gang's grants that survive a topology change, by rank, with the indexes of the new topology.
 
     Devices are matched by name, because their indexes shift when another device reappears.
     """
     left_over = {}
-    for rank, grant in enumerate(holding.placement.grants):
+    for rank, grant in enumerate(placed.placement.grants):
         was = before.nodes[grant.node]
         row = after.row.get(was.name)
         if row is None:
             continue
-        moved = _renumbered(grant, was, after.nodes[row])
+        moved = _translate_device_indexes(grant, was, after.nodes[row])
         if not moved.mask & ~int(after.all_gpus[row]):
             left_over[rank] = replace(moved, node=row)
     return left_over
 
 
-def positions(was: nodes.NodeTopology, now: nodes.NodeTopology) -> dict[int, int]:
+def map_old_to_new_gpu_indexes(old_node: nodes.NodeTopology, new_node: nodes.NodeTopology) -> dict[int, int]:
     """Map a node's old GPU indexes to its new ones by GPU name; return {} if no index changed."""
-    place = {gpu.name: index for index, gpu in enumerate(now.gpus)}
-    moved = {index: place[gpu.name] for index, gpu in enumerate(was.gpus) if gpu.name in place}
+    place = {gpu.name: index for index, gpu in enumerate(new_node.gpus)}
+    moved = {index: place[gpu.name] for index, gpu in enumerate(old_node.gpus) if gpu.name in place}
     return moved if any(before != after for before, after in moved.items()) else {}
 
 
-def _renumbered(grant: snapshots.Grant, was: nodes.NodeTopology, now: nodes.NodeTopology) -> snapshots.Grant:
+def _translate_device_indexes(
+    grant: snapshots.Grant, old_node: nodes.NodeTopology, new_node: nodes.NodeTopology
+) -> snapshots.Grant:
     """Translate a grant's GPU and NIC indexes to a changed node, by name. They stay as they are if a name is missing."""
-    if (was.gpus, was.nics) == (now.gpus, now.nics):
+    if (old_node.gpus, old_node.nics) == (new_node.gpus, new_node.nics):
         return grant
-    resource = plugin_resources.resource_of(was.gpus[0].model.name) if grant.mask and not now.gpus else ""
-    if resource and any(each.kind == resource for each in now.accelerators):  # the plugin now advertises time slices
+    resource = plugin_resources.resource_of(old_node.gpus[0].model.name) if grant.mask and not new_node.gpus else ""
+    if resource and any(
+        each.kind == resource for each in new_node.accelerators
+    ):  # the plugin now advertises time slices
         slices = tuple(sorted((*grant.accelerators, (resource, grant.mask.bit_count()))))
         return replace(grant, mask=0, milli=0, order=(), nic_mask=0, accelerators=slices)
-    counted = {card.device_name: card.kind for card in now.accelerators}
-    if products := [counted[name] for gpu in grant.gpus if (name := was.gpus[gpu].name) in counted]:
+    counted = {card.device_name: card.kind for card in new_node.accelerators}
+    if products := [counted[name] for gpu in grant.gpus if (name := old_node.gpus[gpu].name) in counted]:
         cards = Counter(products) + Counter(dict(grant.accelerators))  # GPUs have appeared beside these cards
         grant = replace(grant, mask=0, milli=0, order=(), accelerators=tuple(sorted(cards.items())))
-    place = positions(was, now)
-    nics = {nic.device_name: 1 << index for index, nic in enumerate(now.nics)}
-    held = [nic.device_name for index, nic in enumerate(was.nics) if grant.nic_mask >> index & 1]
+    place = map_old_to_new_gpu_indexes(old_node, new_node)
+    nics = {nic.device_name: 1 << index for index, nic in enumerate(new_node.nics)}
+    allocated_nics = [nic.device_name for index, nic in enumerate(old_node.nics) if grant.nic_mask >> index & 1]
     if place and place.keys() >= set(grant.gpus):
         gpus = tuple(place[gpu] for gpu in grant.gpus)
         partitions = tuple((place[gpu], slices) for gpu, slices in grant.partitions)
         order = gpus if grant.order else ()
         grant = replace(grant, mask=sum(1 << gpu for gpu in gpus), order=order, partitions=partitions)
-    return replace(grant, nic_mask=sum(nics[name] for name in held)) if nics.keys() >= set(held) else grant
+    return (
+        replace(grant, nic_mask=sum(nics[name] for name in allocated_nics))
+        if nics.keys() >= set(allocated_nics)
+        else grant
+    )

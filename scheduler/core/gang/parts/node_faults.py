@@ -5,18 +5,18 @@ from dataclasses import dataclass, field
 
 from scheduler.core.snapshot import fleet_caches, topologies
 
-MEMORY_S = 30 * 86_400.0
+REPAIR_MEMORY_S = 30 * 86_400.0
 """How long a node is used last after its repair. In the InfiniteHBD trace, 43 % fail again within this time."""
 
 
 @fleet_caches.per_fleet(1)
-def _gpu_nodes(fleet: topologies.Topology) -> int:
+def _count_accelerator_nodes(fleet: topologies.Topology) -> int:
     """Return the number of nodes that have GPUs or other accelerators."""
     return sum(bool(node.gpus or node.accelerators) for node in fleet.nodes)
 
 
 @fleet_caches.per_fleet(1)
-def _pools(fleet: topologies.Topology) -> list[set[str]]:
+def _group_nodes_by_gpu_model(fleet: topologies.Topology) -> list[set[str]]:
     """Return the nodes of each GPU model. An agent that misreads a model does so on all of them."""
     by_model: dict[str, set[str]] = {}
     for node in (node for node in fleet.nodes if node.gpus):
@@ -45,55 +45,59 @@ class NodeFaults:
         firing = {signal: dict(nodes) for signal, nodes in self._firing.items()}
         return NodeFaults(dict(self.signals), dict(self.repaired_at), firing)
 
-    def set_signals(
+    def set_health_signals(
         self, node: str, signals: tuple[str, ...], repaired: Collection[str], fleet: topologies.Topology, now: float
     ) -> None:
         """Replace the signals of a node. `repaired` names those of the ended ones that were failures."""
-        if any(self.blames(signal, node) for signal in repaired):
-            self.repaired_at = self.recent(now) | {node: now}
+        if any(self.is_signal_specific_to_node(signal, node) for signal in repaired):
+            self.repaired_at = self.recent_repair_times(now) | {node: now}
         for signal in set(self.signals.pop(node, ())).difference(signals):
             del self._firing[signal][node]
         if signals:
             self.signals[node] = signals
         for signal in signals:
-            nodes, was_widespread = self._firing.setdefault(signal, {}), self.is_widespread(signal, fleet)
+            nodes, was_widespread = self._firing.setdefault(signal, {}), self.is_signal_widespread(signal, fleet)
             nodes.setdefault(node, was_widespread)
-            if not was_widespread and self.is_widespread(signal, fleet):
+            if not was_widespread and self.is_signal_widespread(signal, fleet):
                 self._firing[signal] = dict.fromkeys(nodes, True)
 
-    def set_repaired(self, node: str, at: float | None) -> None:
+    def set_last_repair_time(self, node: str, at: float | None) -> None:
         """Set the time of a node's last repair, or forget it."""
         if at is None:
             self.repaired_at.pop(node, None)
         else:
             self.repaired_at[node] = at
 
-    def nodes_with(self, signal: str) -> Collection[str]:
+    def nodes_with_signal(self, signal: str) -> Collection[str]:
         return self._firing.get(signal, {}).keys()
 
-    def blames(self, signal: str, node: str) -> bool:
+    def is_signal_specific_to_node(self, signal: str, node: str) -> bool:
         """Return whether a signal fires on a node, and has not been widespread since it began there."""
         return not self._firing.get(signal, {}).get(node, True)
 
-    def is_widespread(self, signal: str, fleet: topologies.Topology) -> bool:
+    def is_signal_widespread(self, signal: str, fleet: topologies.Topology) -> bool:
         """Return whether a signal fires on so many nodes that its source is more likely at fault than they are."""
-        firing, nodes = self._firing.get(signal, {}).keys(), _gpu_nodes(fleet)
+        firing, nodes = self._firing.get(signal, {}).keys(), _count_accelerator_nodes(fleet)
         if len(firing) <= 2:
             return 2 * len(firing) > nodes
-        return 3 * len(firing) > nodes or any(len(pool) > 2 and firing >= pool for pool in _pools(fleet))
+        return 3 * len(firing) > nodes or any(
+            len(pool) > 2 and firing >= pool for pool in _group_nodes_by_gpu_model(fleet)
+        )
 
-    def widespread(self, fleet: topologies.Topology) -> set[str]:
+    def widespread_signals(self, fleet: topologies.Topology) -> set[str]:
         """Return the health signals that fire on so many nodes that they are probably false alarms."""
-        return {signal for signal in self._firing if self.is_widespread(signal, fleet)}
+        return {signal for signal in self._firing if self.is_signal_widespread(signal, fleet)}
 
-    def obeyed(self, node: str, fleet: topologies.Topology) -> list[str]:
+    def non_widespread_signals_of(self, node: str, fleet: topologies.Topology) -> list[str]:
         """Return a node's health signals, except those on so many nodes that they are probably false alarms."""
-        return [signal for signal in self.signals.get(node, ()) if not self.is_widespread(signal, fleet)]
+        return [signal for signal in self.signals.get(node, ()) if not self.is_signal_widespread(signal, fleet)]
 
-    def failing(self, fleet: topologies.Topology) -> set[str]:
+    def faulty_nodes(self, fleet: topologies.Topology) -> set[str]:
         """Return the nodes with a signal that is not widespread."""
-        return {node for signal in self._firing.keys() - self.widespread(fleet) for node in self._firing[signal]}
+        return {
+            node for signal in self._firing.keys() - self.widespread_signals(fleet) for node in self._firing[signal]
+        }
 
-    def recent(self, now: float) -> dict[str, float]:
+    def recent_repair_times(self, now: float) -> dict[str, float]:
         """Return, by node, the times of the repairs within the last `REPAIR_MEMORY_S` seconds."""
-        return {node: at for node, at in self.repaired_at.items() if now < at + MEMORY_S}
+        return {node: at for node, at in self.repaired_at.items() if now < at + REPAIR_MEMORY_S}

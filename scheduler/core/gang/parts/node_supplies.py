@@ -26,17 +26,17 @@ class NodeGroup:
     fits: bool = False
 
     @classmethod
-    def of(cls, pod: requests.PodRequest) -> NodeGroup:
+    def from_pod_request(cls, pod: requests.PodRequest) -> NodeGroup:
         nodes = replace(pod.nodes.written, tolerations=pod.nodes.tolerations)
         resources = tuple(sorted(set(filter(None, map(plugin_resources.resource_of, pod.gpu_models)))))
         return cls(nodes, () if resources else pod.gpu_models, resources, tuple(kind for kind, _ in pod.accelerators))
 
-    def accepts(self, gpu_model: str) -> bool:
+    def accepts_gpu_model(self, gpu_model: str) -> bool:
         if self.resources:
             return plugin_resources.resource_of(gpu_model) in self.resources
         return not self.gpu_models or gpu_model in self.gpu_models
 
-    def includes(self, other: NodeGroup) -> bool:
+    def includes_group(self, other: NodeGroup) -> bool:
         """Return True if every node that could be added to `other` would belong to this group too."""
         own, theirs = self.nodes, other.nodes
         return (
@@ -71,10 +71,10 @@ class NodeSupply:
     unserved: tuple[str, ...] = ()
 
     @property
-    def bounded_models(self) -> tuple[str, ...] | None:
+    def gpu_models_that_cannot_grow(self) -> tuple[str, ...] | None:
         """The GPU models of which the autoscaler will add no nodes (`fixed_models`), or None without an autoscaler."""
         return self.fixed_models if self.autoscaled else None
 
-    def is_full(self, group: NodeGroup) -> bool:
+    def is_group_at_maximum_size(self, group: NodeGroup) -> bool:
         """Return whether a request for more nodes has failed for this group, or for a group that includes it."""
-        return any(each.includes(group) and each.fits <= group.fits for each in self.full)
+        return any(each.includes_group(group) and each.fits <= group.fits for each in self.full)

@@ -21,7 +21,7 @@ from scheduler.core.placement import placements
 from scheduler.core.placement.feasibility import refusals
 
 
-class ShapeKey(NamedTuple):
+class RequestGroupKey(NamedTuple):
     """What must be equal for two gangs to share a request group. The placement engine reads only `request`."""
 
     request: tuple[Hashable, ...]
@@ -49,21 +49,21 @@ RECOVERING = 2 * FRONT
 Rank = tuple[int, bool, float, int]
 """The order in which gangs are tried: a `Key`, with False after the priority for those that are tried first."""
 
-type RankedEntry = tuple[Rank, int, Waiting]
+type RankedEntry = tuple[Rank, int, QueueEntry]
 """An item of the queue's sorted lists and heaps: a rank, the `entry_id` that breaks ties, and the queue entry.
 
 This, `Key` and `Rank` are plain tuples, because a scheduling pass builds many, and named tuples are much slower to
 build.
 """
 
-_entry_of: Callable[[RankedEntry], Waiting] = operator.itemgetter(2)
+_entry_of: Callable[[RankedEntry], QueueEntry] = operator.itemgetter(2)
 _position_of: Callable[[RankedEntry], tuple[Rank, int]] = operator.itemgetter(0, 1)
 
-type Equals = tuple[Shape, int, str]
+type EquivalenceClass = tuple[RequestGroup, int, str]
 """A request group, priority and tenant. Of the gangs that share them, a pass usually tries only the first."""
 
 
-class Outlook(NamedTuple):
+class CachedBlockers(NamedTuple):
     """A cached list of the running gangs that block a request group indefinitely.
 
     `blockers` are among the `staying` gangs, which have no expected end. The answer is reused up to the time `until`.
@@ -75,7 +75,7 @@ class Outlook(NamedTuple):
 
 
 @dataclass(slots=True, eq=False)
-class Waiting:
+class QueueEntry:
     """The queue entry of one waiting gang.
 
     Attributes
@@ -95,7 +95,7 @@ class Waiting:
     priority_deadline : float
         When lower-priority gangs must stop overtaking it. Infinite unless that is before `deadline`.
     deadline : float
-        From when it starves; see `deadlines.starves_at`.
+        From when it starves; see `deadlines.starvation_deadline_in_mode`.
     is_large : bool
         Whether it needs half of the GPUs that it can use, or more, and is therefore tried first.
     backfill_until, quota_backfill_until : float
@@ -116,14 +116,14 @@ class Waiting:
 
     gang: gangs.Gang
     key: Key
-    turn: int
+    entry_id: int
     since: float
-    shape: Shape
+    request_group: RequestGroup
     reported_reason: reasons.Reason | None = None
-    furthest: int = -1
+    furthest_reported_stage: int = -1
     search_after: float = 0.0
-    gone: bool = False
-    absent: bool = False
+    has_left_queue: bool = False
+    awaits_new_pods: bool = False
     priority_deadline: float = math.inf
     deadline: float = math.inf
     is_large: bool = False
@@ -151,7 +151,7 @@ class Waiting:
         return deadline
 
     @property
-    def at_front(self) -> bool:
+    def is_at_front_of_priority(self) -> bool:
         """Whether it goes first within its priority, because its reservation has begun or it is recovering."""
         return self.sort_deadline <= FRONT
 
@@ -161,7 +161,7 @@ class Waiting:
         return self.sort_deadline == RECOVERING
 
     @property
-    def rank(self) -> Rank:
+    def attempt_order_key(self) -> Rank:
         """The sort key for the order in which gangs are tried.
 
         It is `key`, except that large gangs and those at the front go first within their priority.
@@ -170,41 +170,41 @@ class Waiting:
         return negated_priority, not (self.is_large or deadline <= FRONT), deadline, number
 
     @property
-    def equals(self) -> Equals:
+    def equivalence_class(self) -> EquivalenceClass:
         """Its request group, priority and tenant. Gangs that share all three are interchangeable in a pass."""
-        return self.shape, self.gang.priority, self.gang.tenant
+        return self.request_group, self.gang.priority, self.gang.tenant
 
     @property
-    def first_deadline(self) -> float:
+    def earliest_starvation_deadline(self) -> float:
         """The time after which capacity may be reserved for this waiting gang, so that it does not starve.
 
         It is the earlier of its deadlines for being overtaken by gangs of equal priority and of lower priority.
         """
         return min(self.deadline, self.priority_deadline)
 
-    def is_between_deadlines(self, now: float) -> bool:
+    def is_only_past_priority_deadline(self, now: float) -> bool:
         """Return whether lower-priority gangs may no longer overtake this gang, while gangs of equal priority still may."""
         return self.priority_deadline <= now < self.deadline
 
     @property
-    def behind_equals(self) -> Key:
+    def key_at_end_of_priority(self) -> Key:
         """A queue key that sorts after all gangs of this priority, and before all lower priorities."""
         return self.negated_priority, math.inf, sys.maxsize
 
     @property
-    def priority_key(self) -> Rank:
+    def priority_deadline_sort_key(self) -> Rank:
         """The queue sort key that uses the time after which lower-priority gangs may no longer overtake this gang."""
-        return self.negated_priority, False, self.priority_deadline, self.number
+        return self.negated_priority, False, self.priority_deadline, self.submission_number
 
     @property
-    def number(self) -> int:
+    def submission_number(self) -> int:
         """The gang's submission sequence number."""
         _, _, number = self.key
         return number
 
 
 @dataclass(slots=True, eq=False)
-class Shape:
+class RequestGroup:
     """A group of waiting gangs with identical requests, which share one cached rejection.
 
     Attributes
@@ -230,7 +230,7 @@ class Shape:
     excluded_reserved_nodes : frozenset of str
         The reserved nodes that were excluded for `refusal`. They can change without a new snapshot version.
     cached_blockers : CachedBlockers or None
-        The cached answer of `EndlessGangs.blockers`.
+        The cached answer of `EndlessGangs.find_endless_blockers`.
     reserve_after : float
         The earliest time for the next search for nodes to reserve, after one has failed.
     fits_alone : tuple of (bool, float)
@@ -238,25 +238,25 @@ class Shape:
     declined_placement : Placement or None
         The placement that was last free, if the gang chose to wait for faster links instead.
     usable : int
-        The cached answer of `node_pools.usable`, or 0.
+        The cached answer of `node_pools.usable_node_mask`, or 0.
     """
 
-    key: ShapeKey
+    key: RequestGroupKey
     whole_gpus: int
     lasts_s: int = 0
     heap: list[RankedEntry] = field(default_factory=list)
     count: int = 0
     refusal: reasons.Rejection | None = None
-    asked: int = 0
+    refusal_version: int = 0
     last_answer: tuple[int, reasons.Rejection | None] = (-1, None)
     last_question: tuple[object, reasons.Rejection | None] = (-1, None)
     blocked: bool = False
     least_milli: int = -1
-    kept_nodes: frozenset[str] = frozenset()
-    outlook: Outlook | None = None
+    excluded_reserved_nodes: frozenset[str] = frozenset()
+    cached_blockers: CachedBlockers | None = None
     reserve_after: float = -math.inf
     fits_alone: tuple[bool, float] = (True, -math.inf)
-    declined: placements.Placement | None = None
+    declined_placement: placements.Placement | None = None
     usable: int = 0
 
     @property
@@ -264,18 +264,25 @@ class Shape:
         """The tenant of the gangs, or "" unless the queue is grouped `Queue.by_tenant`."""
         return self.key.tenant
 
-    def head(self) -> Waiting | None:
+    def first_entry(self) -> QueueEntry | None:
         """Return the first gang in queue order among this group of gangs with identical requests, or None."""
         while self.heap:
             _, _, entry = self.heap[0]
-            if not entry.gone:
+            if not entry.has_left_queue:
                 return entry
             heapq.heappop(self.heap)
         return None
 
-    def block(self, refused: reasons.Rejection, version: int, kept_nodes: frozenset[str] = frozenset()) -> None:
+    def block_with_rejection(
+        self, refused: reasons.Rejection, version: int, excluded_reserved_nodes: frozenset[str] = frozenset()
+    ) -> None:
         """Cache a rejection for this group of gangs with identical requests, and skip the group until capacity is freed."""
-        self.refusal, self.asked, self.blocked, self.kept_nodes = refused, version, True, kept_nodes
+        self.refusal, self.refusal_version, self.blocked, self.excluded_reserved_nodes = (
+            refused,
+            version,
+            True,
+            excluded_reserved_nodes,
+        )
 
     def is_still_refused(self, free_gpus: int) -> bool:
         """Return whether this group of identical gangs can be skipped, because it was rejected and still cannot fit.
@@ -286,7 +293,7 @@ class Shape:
 
 
 @dataclass(slots=True, eq=False)
-class Line:
+class TenantQueue:
     """A tenant's queue for one priority. Its summary fields let a scheduling pass skip all its gangs at once.
 
     Attributes
@@ -296,7 +303,7 @@ class Line:
     request_groups : dict of RequestGroup to int
         The number of its gangs in each request group.
     least_milli : int
-        The lowest `Shape.least_milli`.
+        The lowest `RequestGroup.least_milli`.
     kube_priority, guaranteed, serves
         The highest `Gang.kube_priority` of the gangs that it has had, whether any avoided borrowing, and any was a service.
     """
@@ -304,33 +311,33 @@ class Line:
     tenant: str
     priority: int
     order: list[RankedEntry] = field(default_factory=list)
-    shapes: dict[Shape, int] = field(default_factory=dict)
+    request_groups: dict[RequestGroup, int] = field(default_factory=dict)
     least_milli: int = sys.maxsize
     kube_priority: int = -sys.maxsize
     guaranteed: bool = False
     serves: bool = False
 
-    def add(self, entry: Waiting) -> None:
-        insort(self.order, (entry.rank, entry.turn, entry))
-        self.shapes[entry.shape] = self.shapes.get(entry.shape, 0) + 1
-        self.least_milli = min(self.least_milli, entry.shape.least_milli)
+    def add(self, entry: QueueEntry) -> None:
+        insort(self.order, (entry.attempt_order_key, entry.entry_id, entry))
+        self.request_groups[entry.request_group] = self.request_groups.get(entry.request_group, 0) + 1
+        self.least_milli = min(self.least_milli, entry.request_group.least_milli)
         self.kube_priority = max(self.kube_priority, entry.gang.kube_priority)
         self.guaranteed |= entry.gang.guaranteed or entry.gang.avoids_borrowing
         self.serves |= entry.gang.serves
 
-    def past_deadline(self, now: float) -> Iterator[Waiting]:
+    def entries_past_deadline(self, now: float) -> Iterator[QueueEntry]:
         """Yield the entries that are past their starvation deadline, earliest deadline first."""
-        return _past(self.order, now, math.inf)
+        return _entries_past_deadline(self.order, now, math.inf)
 
-    def remove(self, entry: Waiting) -> None:
-        del self.order[bisect_left(self.order, (entry.rank, entry.turn))]
-        self.shapes[entry.shape] -= 1
-        if not self.shapes[entry.shape]:
-            del self.shapes[entry.shape]
-            self.least_milli = min((shape.least_milli for shape in self.shapes), default=sys.maxsize)
+    def remove(self, entry: QueueEntry) -> None:
+        del self.order[bisect_left(self.order, (entry.attempt_order_key, entry.entry_id))]
+        self.request_groups[entry.request_group] -= 1
+        if not self.request_groups[entry.request_group]:
+            del self.request_groups[entry.request_group]
+            self.least_milli = min((group.least_milli for group in self.request_groups), default=sys.maxsize)
 
 
-Head = tuple[Rank, int, Shape]
+GroupHead = tuple[Rank, int, RequestGroup]
 """The rank and entry number of a request group's first gang, and the group."""
 
 
@@ -355,27 +362,27 @@ class Queue:
     """
 
     by_tenant: bool = False
-    waiting: dict[str, Waiting] = field(default_factory=dict)
-    shapes: dict[ShapeKey, Shape] = field(default_factory=dict)
+    waiting: dict[str, QueueEntry] = field(default_factory=dict)
+    request_groups: dict[RequestGroupKey, RequestGroup] = field(default_factory=dict)
     added: int = 0
     _order: list[RankedEntry] = field(default_factory=list)
     by_run_time: bool = False
     of_tenant: Counter[str] = field(default_factory=Counter)
     _priority_order: list[RankedEntry] = field(default_factory=list)
-    lines: dict[int, dict[str, Line]] = field(default_factory=dict)
-    equals: dict[Equals, list[RankedEntry]] = field(default_factory=dict, init=False)
+    tenant_queues: dict[int, dict[str, TenantQueue]] = field(default_factory=dict)
+    equivalence_classes: dict[EquivalenceClass, list[RankedEntry]] = field(default_factory=dict, init=False)
     sweeps: Sweeps = field(default_factory=Sweeps, init=False)
 
     def copy(self) -> Queue:
         """Return an independent copy, including the cached rejections."""
         other = Queue(self.by_tenant, added=self.added, by_run_time=self.by_run_time)
         other.sweeps = self.sweeps.copy()
-        other.shapes = {key: replace(shape, heap=[], count=0) for key, shape in self.shapes.items()}
+        other.request_groups = {key: replace(group, heap=[], count=0) for key, group in self.request_groups.items()}
         for rank, turn, entry in self._order:
-            own = replace(entry, shape=other.shapes[entry.shape.key])
+            own = replace(entry, request_group=other.request_groups[entry.request_group.key])
             other.waiting[entry.gang.name] = own
             other._order.append((rank, turn, own))
-            other._join(own)
+            other._add_to_group_and_indexes(own)
         other._priority_order = [
             (rank, turn, other.waiting[each.gang.name]) for rank, turn, each in self._priority_order
         ]
@@ -383,140 +390,144 @@ class Queue:
 
     def add(
         self, gang: gangs.Gang, number: int, now: float, due: float = 0.0, lasts_s: int = 0, is_large: bool = False
-    ) -> Waiting:
+    ) -> QueueEntry:
         """Insert a gang, ordered by priority, then starvation deadline (`due`), then submission `number`."""
-        shape = self._shape(gang, lasts_s)
+        group = self._get_or_create_request_group(gang, lasts_s)
         self.added += 1
-        entry = Waiting(gang, (-gang.priority, due, number), self.added, now, shape, is_large=is_large)
+        entry = QueueEntry(gang, (-gang.priority, due, number), self.added, now, group, is_large=is_large)
         self.waiting[gang.name] = entry
-        self.sweeps.count(gang, +1)
-        insort(self._order, (entry.rank, entry.turn, entry))
-        self._join(entry)
+        self.sweeps.adjust_waiting_count(gang, +1)
+        insort(self._order, (entry.attempt_order_key, entry.entry_id, entry))
+        self._add_to_group_and_indexes(entry)
         return entry
 
-    def move(self, entry: Waiting, at_front: bool, is_large: bool) -> None:
+    def reposition_entry(self, entry: QueueEntry, at_front: bool, is_large: bool) -> None:
         """Change a gang's position within its priority, in a queue that is ordered by deadline."""
-        if entry.is_recovering or (at_front, is_large) == (entry.at_front, entry.is_large):
+        if entry.is_recovering or (at_front, is_large) == (entry.is_at_front_of_priority, entry.is_large):
             return
-        before = entry.rank, entry.turn
-        entry.key = entry.negated_priority, FRONT if at_front else entry.deadline, entry.number
+        before = entry.attempt_order_key, entry.entry_id
+        entry.key = entry.negated_priority, FRONT if at_front else entry.deadline, entry.submission_number
         entry.is_large = is_large
-        entry.shape.heap.sort()  # A sorted list is a heap.
-        lines = [self.lines[entry.gang.priority][entry.gang.tenant].order] if self.by_tenant else []
-        for order in (self._order, entry.shape.heap, self.equals[entry.equals], *lines):
+        entry.request_group.heap.sort()  # A sorted list is a heap.
+        lines = [self.tenant_queues[entry.gang.priority][entry.gang.tenant].order] if self.by_tenant else []
+        for order in (self._order, entry.request_group.heap, self.equivalence_classes[entry.equivalence_class], *lines):
             del order[bisect_left(order, before)]
-            insort(order, (entry.rank, entry.turn, entry))
+            insort(order, (entry.attempt_order_key, entry.entry_id, entry))
 
-    def at_front(self) -> list[Waiting]:
+    def entries_at_front_of_priority(self) -> list[QueueEntry]:
         """Return the gangs whose reservations have begun, in queue order."""
-        return list(_past(self._order, FRONT, math.inf))
+        return list(_entries_past_deadline(self._order, FRONT, math.inf))
 
-    def set_priority_deadline(self, entry: Waiting, deadline: float) -> None:
+    def set_priority_deadline(self, entry: QueueEntry, deadline: float) -> None:
         """Set an earlier time after which lower-priority gangs may no longer overtake a gang that was just queued."""
         if deadline < entry.deadline:
             entry.priority_deadline = deadline
-            insort(self._priority_order, (entry.priority_key, entry.turn, entry))
+            insort(self._priority_order, (entry.priority_deadline_sort_key, entry.entry_id, entry))
 
-    def remove(self, name: str) -> Waiting | None:
+    def remove(self, name: str) -> QueueEntry | None:
         """Remove and return the named gang's entry, or None if it is not queued."""
         entry = self.waiting.pop(name, None)
         if entry is not None:
-            entry.gone = True
-            self.sweeps.count(entry.gang, -1)
-            for order in (self._order, self.equals[entry.equals]):
-                del order[bisect_left(order, (entry.rank, entry.turn))]
-            if not self.equals[entry.equals]:
-                del self.equals[entry.equals]
+            entry.has_left_queue = True
+            self.sweeps.adjust_waiting_count(entry.gang, -1)
+            for order in (self._order, self.equivalence_classes[entry.equivalence_class]):
+                del order[bisect_left(order, (entry.attempt_order_key, entry.entry_id))]
+            if not self.equivalence_classes[entry.equivalence_class]:
+                del self.equivalence_classes[entry.equivalence_class]
             if entry.priority_deadline < math.inf:
-                del self._priority_order[bisect_left(self._priority_order, (entry.priority_key, entry.turn))]
-            entry.shape.count -= 1
+                del self._priority_order[
+                    bisect_left(self._priority_order, (entry.priority_deadline_sort_key, entry.entry_id))
+                ]
+            entry.request_group.count -= 1
             if self.by_tenant:
-                self._leave_tenant(entry)
-            if not entry.shape.count:
-                del self.shapes[entry.shape.key]
+                self._remove_from_tenant_queue(entry)
+            if not entry.request_group.count:
+                del self.request_groups[entry.request_group.key]
         return entry
 
-    def unblock(self, free_gpus: int) -> None:
+    def unblock_groups_that_may_fit(self, free_gpus: int) -> None:
         """After capacity was freed, allow new placement attempts for the gangs that need at most `free_gpus` whole GPUs."""
-        for shape in self.shapes.values():
-            if shape.whole_gpus <= free_gpus:
-                shape.blocked = False
+        for group in self.request_groups.values():
+            if group.whole_gpus <= free_gpus:
+                group.blocked = False
 
-    def forget(self) -> None:
+    def clear_cached_rejections(self) -> None:
         """Drop all cached rejections, so that every waiting gang is tried again."""
-        for shape in self.shapes.values():
-            shape.blocked, shape.refusal, shape.declined, shape.usable = False, None, None, 0
-            shape.last_answer = shape.last_question = -1, None
+        for group in self.request_groups.values():
+            group.blocked, group.refusal, group.declined_placement, group.usable = False, None, None, 0
+            group.last_answer = group.last_question = -1, None
 
-    def forget_prospects(self) -> None:
+    def clear_cached_predictions(self) -> None:
         """Drop the cached predictions of whether waiting gangs can start, after nodes, GPUs or quotas have changed."""
-        for shape in self.shapes.values():
-            shape.outlook, shape.reserve_after, shape.fits_alone = None, -math.inf, (True, -math.inf)
+        for group in self.request_groups.values():
+            group.cached_blockers, group.reserve_after, group.fits_alone = None, -math.inf, (True, -math.inf)
 
-    def regroup(self, by_tenant: bool) -> None:
+    def set_grouping_by_tenant(self, by_tenant: bool) -> None:
         """Set whether gangs with identical requests are grouped separately for each tenant, and regroup if that changed."""
         if by_tenant != self.by_tenant:
             self.by_tenant = by_tenant
-            self._reshape()
+            self._rebuild_request_groups()
 
-    def update_gangs(self, updated: Callable[[gangs.Gang], gangs.Gang]) -> bool:
+    def update_quota_charges(self, updated: Callable[[gangs.Gang], gangs.Gang]) -> bool:
         """Replace each waiting gang with `updated(gang)`, whose quota charge may differ; return whether any did."""
         changed = False
         for entry in self.waiting.values():
             before, entry.gang = entry.gang, updated(entry.gang)
             changed |= entry.gang is not before
         if changed:
-            self._reshape()
+            self._rebuild_request_groups()
         return changed
 
-    def follow_calendar(self, by_run_time: bool) -> None:
+    def reset_after_calendar_change(self, by_run_time: bool) -> None:
         """Let all waiting gangs be tried again after the advance reservations changed.
 
         `by_run_time` is whether gangs with identical requests are grouped separately by tenant and run time. The last
         rejections are preserved, so that a starving gang keeps its reserved nodes.
         """
-        self.forget_prospects()
+        self.clear_cached_predictions()
         if by_run_time != self.by_run_time:
-            self.by_run_time, refused = by_run_time, [entry.shape.refusal for _, _, entry in self._order]
-            self._reshape()
+            self.by_run_time, refused = by_run_time, [entry.request_group.refusal for _, _, entry in self._order]
+            self._rebuild_request_groups()
             for (_, _, entry), refusal in zip(self._order, refused, strict=True):
-                entry.shape.refusal = refusal
-        for shape in self.shapes.values():
-            shape.blocked, shape.asked = False, -1
-            shape.last_answer = shape.last_question = -1, None
+                entry.request_group.refusal = refusal
+        for group in self.request_groups.values():
+            group.blocked, group.refusal_version = False, -1
+            group.last_answer = group.last_question = -1, None
 
-    def _reshape(self) -> None:
+    def _rebuild_request_groups(self) -> None:
         """Assign all entries to request groups again, and rebuild the tenants' queues. Cached rejections are lost."""
-        self.shapes, self.of_tenant, self.lines, self.equals = {}, Counter(), {}, {}
-        found: dict[tuple[object, ...], Shape] = {}  # The former group stands for the requests, which are slow to hash.
+        self.request_groups, self.of_tenant, self.tenant_queues, self.equivalence_classes = {}, Counter(), {}, {}
+        found: dict[
+            tuple[object, ...], RequestGroup
+        ] = {}  # The former group stands for the requests, which are slow to hash.
         for _, _, entry in self._order:
-            gang, former = entry.gang, entry.shape
-            alike = former, _borrowing_terms(gang), _run_time(gang)
+            gang, former = entry.gang, entry.request_group
+            alike = former, _borrowing_key_fields(gang), _run_time_key_fields(gang)
             if alike not in found:
-                found[alike] = self._shape(gang, former.lasts_s)
-            entry.shape = found[alike]
-            self._join(entry)
+                found[alike] = self._get_or_create_request_group(gang, former.lasts_s)
+            entry.request_group = found[alike]
+            self._add_to_group_and_indexes(entry)
 
-    def heads(self, free_gpus: int) -> list[Head]:
+    def heads_of_groups_that_may_fit(self, free_gpus: int) -> list[GroupHead]:
         """Return a heap of the groups of identical gangs that may fit now, ordered by their first gang's queue position."""
         heap = [
-            (first.rank, first.turn, shape)
-            for shape in self.shapes.values()
-            if not shape.is_still_refused(free_gpus) and (first := shape.head()) is not None
+            (first.attempt_order_key, first.entry_id, group)
+            for group in self.request_groups.values()
+            if not group.is_still_refused(free_gpus) and (first := group.first_entry()) is not None
         ]
         heapq.heapify(heap)
         return heap
 
-    def head(self) -> Waiting | None:
+    def first_entry(self) -> QueueEntry | None:
         return _entry_of(self._order[0]) if self._order else None
 
-    def last(self) -> Waiting | None:
+    def last_entry(self) -> QueueEntry | None:
         return _entry_of(self._order[-1]) if self._order else None
 
-    def last_first(self) -> Iterator[Waiting]:
+    def entries_in_reverse_order(self) -> Iterator[QueueEntry]:
         return (entry for _, _, entry in reversed(self._order))
 
-    def in_order(self, without: Container[Equals] = ()) -> Iterator[Waiting]:
+    def entries_in_order(self, skipped_classes: Container[EquivalenceClass] = ()) -> Iterator[QueueEntry]:
         """Yield the entries in queue order, except those of the `skipped_classes`.
 
         The queue and `skipped_classes` may change during the iteration. Entries that are added meanwhile are not
@@ -525,80 +536,97 @@ class Queue:
         latest, place, skipped = self.added, 0, 0
         while place < len(self._order):
             rank, turn, entry = self._order[place]
-            if without and entry.equals in without:
+            if skipped_classes and entry.equivalence_class in skipped_classes:
                 skipped += 1  # A jump costs a search for each equivalence class, so short runs are stepped over.
-                place = place + 1 if skipped % len(self.equals) else self._next_place((rank, turn), without)
+                place = (
+                    place + 1
+                    if skipped % len(self.equivalence_classes)
+                    else self._next_unskipped_index((rank, turn), skipped_classes)
+                )
                 continue
             if turn <= latest:
                 yield entry
             place = bisect_left(self._order, (rank, turn + 1))
 
-    def of_line(self, gang: gangs.Gang) -> Iterator[Waiting]:
+    def entries_with_same_tenant_and_priority(self, gang: gangs.Gang) -> Iterator[QueueEntry]:
         """Yield in order the entries with the priority of a waiting gang and, with `by_tenant`, its tenant."""
-        order = self.lines[gang.priority][gang.tenant].order if self.by_tenant else self._order
+        order = self.tenant_queues[gang.priority][gang.tenant].order if self.by_tenant else self._order
         places = range(bisect_left(order, ((-gang.priority,),)), bisect_left(order, ((1 - gang.priority,),)))
         return (_entry_of(order[place]) for place in places)
 
-    def equals_behind(self, entry: Waiting) -> Iterator[Waiting]:
+    def equivalent_entries_behind(self, entry: QueueEntry) -> Iterator[QueueEntry]:
         """Yield in order the entries behind `entry` that have its request group, priority and tenant."""
-        order = self.equals[entry.equals]
+        order = self.equivalence_classes[entry.equivalence_class]
         return (
-            _entry_of(order[place]) for place in range(bisect_left(order, (entry.rank, entry.turn + 1)), len(order))
+            _entry_of(order[place])
+            for place in range(bisect_left(order, (entry.attempt_order_key, entry.entry_id + 1)), len(order))
         )
 
-    def _next_place(self, start: tuple[Rank, int], without: Container[Equals]) -> int:
+    def _next_unskipped_index(self, start: tuple[Rank, int], skipped_classes: Container[EquivalenceClass]) -> int:
         """Return the queue index of the first entry from `start` on that is in none of the `skipped_classes`."""
-        others = (order for equals, order in self.equals.items() if equals not in without)
+        others = (
+            order
+            for equivalence_class, order in self.equivalence_classes.items()
+            if equivalence_class not in skipped_classes
+        )
         following = [_position_of(order[at]) for order in others if (at := bisect_left(order, start)) < len(order)]
         return bisect_left(self._order, min(following)) if following else len(self._order)
 
-    def names(self) -> list[str]:
+    def gang_names_in_order(self) -> list[str]:
         """Return the names of the gangs that wait, in order."""
         return [entry.gang.name for _, _, entry in self._order]
 
-    def past_deadline(self, now: float) -> Iterator[Waiting]:
+    def entries_past_deadline(self, now: float) -> Iterator[QueueEntry]:
         """Yield the gangs past their starvation deadline, by their keys. The queue must not change during iteration."""
-        return _past(self._order, now, math.inf)
+        return _entries_past_deadline(self._order, now, math.inf)
 
-    def past_priority_deadline(self, now: float, above: float) -> Iterator[Waiting]:
+    def entries_only_past_priority_deadline(self, now: float, above_priority: float) -> Iterator[QueueEntry]:
         """Yield the gangs over `above_priority` that only gangs of equal priority may still overtake."""
-        return (entry for entry in _past(self._priority_order, now, -above) if entry.is_between_deadlines(now))
+        return (
+            entry
+            for entry in _entries_past_deadline(self._priority_order, now, -above_priority)
+            if entry.is_only_past_priority_deadline(now)
+        )
 
-    def has_late_gangs(self, now: float) -> bool:
+    def has_gangs_past_any_deadline(self, now: float) -> bool:
         """Return whether any gang is past its starvation deadline, or past its deadline against lower priorities."""
-        return any(_past(self._order, now, math.inf)) or any(_past(self._priority_order, now, math.inf))
+        return any(_entries_past_deadline(self._order, now, math.inf)) or any(
+            _entries_past_deadline(self._priority_order, now, math.inf)
+        )
 
-    def starves_above(self, now: float, priority: int) -> bool:
+    def has_starving_gang_above_priority(self, now: float, priority: int) -> bool:
         """Return whether a gang of that priority may no longer overtake some gang of a higher one."""
         return any(
-            entry.first_deadline <= now
+            entry.earliest_starvation_deadline <= now
             for order in (self._order, self._priority_order)
-            for entry in _past(order, now, -priority)
+            for entry in _entries_past_deadline(order, now, -priority)
         )
 
     def lowest_priority(self) -> float:
         """Return the lowest priority of a waiting gang; infinite if none waits."""
         return _entry_of(self._order[-1]).gang.priority if self._order else math.inf
 
-    def deadline_of(self, entry: Waiting) -> float:
+    def effective_starvation_deadline(self, entry: QueueEntry) -> float:
         """Return the time from which capacity is reserved for a waiting gang, so that it does not starve.
 
         Its earlier deadline against lower-priority gangs counts only while such gangs wait.
         """
-        return entry.first_deadline if entry.gang.priority > self.lowest_priority() else entry.deadline
+        return entry.earliest_starvation_deadline if entry.gang.priority > self.lowest_priority() else entry.deadline
 
-    def alike(self, gang: gangs.Gang, lasts_s: int = 0) -> Shape | None:
+    def find_request_group(self, gang: gangs.Gang, lasts_s: int = 0) -> RequestGroup | None:
         """Return the existing group of waiting gangs with the same requests as `gang`, or None."""
-        return self.shapes.get(self._key(gang, lasts_s))
+        return self.request_groups.get(self._build_request_group_key(gang, lasts_s))
 
-    def _shape(self, gang: gangs.Gang, lasts_s: int) -> Shape:
+    def _get_or_create_request_group(self, gang: gangs.Gang, lasts_s: int) -> RequestGroup:
         """Return the group of waiting gangs with the same requests as `gang`, creating it if necessary."""
-        key = self._key(gang, lasts_s)
-        if key not in self.shapes:
-            self.shapes[key] = Shape(key, _whole_gpus(gang), lasts_s, least_milli=quotas.least_milli(gang))
-        return self.shapes[key]
+        key = self._build_request_group_key(gang, lasts_s)
+        if key not in self.request_groups:
+            self.request_groups[key] = RequestGroup(
+                key, _min_free_whole_gpus_needed(gang), lasts_s, least_milli=quotas.minimum_size_cost_milli(gang)
+            )
+        return self.request_groups[key]
 
-    def _key(self, gang: gangs.Gang, lasts_s: int) -> ShapeKey:
+    def _build_request_group_key(self, gang: gangs.Gang, lasts_s: int) -> RequestGroupKey:
         """Return the key that groups gangs with identical requests, constraints and settings for preemption."""
         request = (
             gang.roles,
@@ -616,33 +644,40 @@ class Queue:
             (gang.preempts, gang.pod_priority, gang.binds_directly),
             gang.replica and gang.replica.enough and gang.replica.service,
         )
-        terms = self.by_tenant and (quotas.least_milli(gang), quota_cover.service_of(gang), *_borrowing_terms(gang))
-        run_time = (lasts_s, *_run_time(gang)) if self.by_run_time else lasts_s
-        return ShapeKey(request, gang.tenant if self.by_tenant else "", terms, run_time)
+        terms = self.by_tenant and (
+            quotas.minimum_size_cost_milli(gang),
+            quota_cover.service_identity(gang),
+            *_borrowing_key_fields(gang),
+        )
+        run_time = (lasts_s, *_run_time_key_fields(gang)) if self.by_run_time else lasts_s
+        return RequestGroupKey(request, gang.tenant if self.by_tenant else "", terms, run_time)
 
-    def _join(self, entry: Waiting) -> None:
+    def _add_to_group_and_indexes(self, entry: QueueEntry) -> None:
         """Add a queue entry to its group of gangs with identical requests, and update the counts by group and by tenant."""
-        heapq.heappush(entry.shape.heap, (entry.rank, entry.turn, entry))
-        insort(self.equals.setdefault(entry.equals, []), (entry.rank, entry.turn, entry))
-        entry.shape.count += 1
+        heapq.heappush(entry.request_group.heap, (entry.attempt_order_key, entry.entry_id, entry))
+        insort(
+            self.equivalence_classes.setdefault(entry.equivalence_class, []),
+            (entry.attempt_order_key, entry.entry_id, entry),
+        )
+        entry.request_group.count += 1
         if self.by_tenant:
-            tenant, lines = entry.gang.tenant, self.lines.setdefault(entry.gang.priority, {})
+            tenant, tenant_queues = entry.gang.tenant, self.tenant_queues.setdefault(entry.gang.priority, {})
             self.of_tenant[tenant] += 1
-            if tenant not in lines:
-                lines[tenant] = Line(tenant, entry.gang.priority)
-            lines[tenant].add(entry)
+            if tenant not in tenant_queues:
+                tenant_queues[tenant] = TenantQueue(tenant, entry.gang.priority)
+            tenant_queues[tenant].add(entry)
 
-    def _leave_tenant(self, entry: Waiting) -> None:
+    def _remove_from_tenant_queue(self, entry: QueueEntry) -> None:
         """Remove an entry from its tenant's queue and count, and drop that queue if it is now empty."""
-        tenant, lines = entry.gang.tenant, self.lines[entry.gang.priority]
+        tenant, tenant_queues = entry.gang.tenant, self.tenant_queues[entry.gang.priority]
         self.of_tenant[tenant] -= 1
         if not self.of_tenant[tenant]:
             del self.of_tenant[tenant]
-        lines[tenant].remove(entry)
-        if not lines[tenant].order:
-            del lines[tenant]
-        if not lines:
-            del self.lines[entry.gang.priority]
+        tenant_queues[tenant].remove(entry)
+        if not tenant_queues[tenant].order:
+            del tenant_queues[tenant]
+        if not tenant_queues:
+            del self.tenant_queues[entry.gang.priority]
 
 
 def _deadline_and_number(item: RankedEntry) -> tuple[float, int]:
@@ -651,7 +686,7 @@ def _deadline_and_number(item: RankedEntry) -> tuple[float, int]:
     return deadline, number
 
 
-def _past(order: list[RankedEntry], now: float, before: float) -> Iterator[Waiting]:
+def _entries_past_deadline(order: list[RankedEntry], now: float, negated_priority_limit: float) -> Iterator[QueueEntry]:
     """Yield the entries of a sorted list whose deadline has passed, and whose negated priority is below the limit.
 
     They come by priority and then by that deadline, whether or not they are tried first.
@@ -659,7 +694,7 @@ def _past(order: list[RankedEntry], now: float, before: float) -> Iterator[Waiti
     place = 0
     while place < len(order):
         (priority, _, _, _), _, _ = order[place]
-        if priority >= before:
+        if priority >= negated_priority_limit:
             return
         others = bisect_left(order, ((priority, True),), place)
         first = range(place, bisect_left(order, ((priority, False, now, math.inf),), place, others))
@@ -673,34 +708,36 @@ def _past(order: list[RankedEntry], now: float, before: float) -> Iterator[Waiti
         place = bisect_left(order, ((priority + 1,),), others)
 
 
-def _borrowing_terms(gang: gangs.Gang) -> tuple[object, ...]:
+def _borrowing_key_fields(gang: gangs.Gang) -> tuple[object, ...]:
     """Return the fields, other than roles and tenant, that determine what a gang may borrow and reclaim."""
     as_victim = gang.preemptible, gang.notice_s > 0, gang.time_limit_s, gang.serves
     return gang.guaranteed, gang.avoids_borrowing, gang.parents, as_victim, gang.replica and gang.replica.created
 
 
-def _run_time(gang: gangs.Gang) -> tuple[object, ...]:
+def _run_time_key_fields(gang: gangs.Gang) -> tuple[object, ...]:
     """Return the fields, other than roles, that determine whether a gang may use an advance reservation's nodes."""
     return gang.tenant, gang.template, gang.serves, gang.expected_s, gang.time_limit_s
 
 
-def _whole_gpus(gang: gangs.Gang) -> int:
+def _min_free_whole_gpus_needed(gang: gangs.Gang) -> int:
     """Return a lower bound on the free whole GPUs that a gang needs.
 
     It is 0 for gangs that may use tainted GPUs or cordoned nodes, which do not count as free.
     """
-    if any(_reaches_more(role.request) for role in gang.roles):
+    if any(_tolerates_device_or_lifecycle_taints(role.request) for role in gang.roles):
         return 0
     least = zip(gang.roles, refusals.smallest(gang), strict=True)
-    return sum(count * min(map(_gpus, (role.request, *role.request.alternatives))) for role, count in least)
+    return sum(
+        count * min(map(_whole_gpus_of_pod, (role.request, *role.request.alternatives))) for role, count in least
+    )
 
 
-def _reaches_more(pod: requests.PodRequest) -> bool:
+def _tolerates_device_or_lifecycle_taints(pod: requests.PodRequest) -> bool:
     """Return whether a pod tolerates device taints or node lifecycle taints, and so may use otherwise blocked capacity."""
     named = (key.startswith(node_constraints.LIFECYCLE) for key in pod.nodes.tolerated_keys())
     return bool(pod.device_tolerations) or any(named)
 
 
-def _gpus(pod: requests.PodRequest) -> int:
+def _whole_gpus_of_pod(pod: requests.PodRequest) -> int:
     """Return the number of whole GPUs that a pod requests, which is 0 for a share or a MIG partition."""
     return pod.gpus if pod.kind is requests.RequestKind.WHOLE else 0

@@ -1,7 +1,7 @@
 """Decides when a change in a gang's wait reason is worth reporting.
 
 In a busy cluster the reason flaps: a gang lacks GPUs, then GPUs on one node, then a rack. An Event for each change
-would be noise, so only progress to a later check is reported. `Machine.why` always has the current reason.
+would be noise, so only progress to a later check is reported. `Machine.wait_reason` always has the current reason.
 """
 
 from scheduler.core.model import reasons
@@ -36,7 +36,7 @@ Quota has no stage, because it blocks a gang regardless of free capacity.
 """
 
 
-def is_news(reported: Reason | None, furthest: int, reason: Reason) -> bool:
+def is_worth_reporting(reported: Reason | None, furthest_reported_stage: int, reason: Reason) -> bool:
     """Return whether a gang's wait reason should be reported: it now fails a later check, or switches to or from quota.
 
     `reported` is the last reason reported since the gang was queued, and `furthest_reported_stage` the position of the
@@ -45,4 +45,4 @@ def is_news(reported: Reason | None, furthest: int, reason: Reason) -> bool:
     """
     if (reported is Reason.QUOTA) != (reason is Reason.QUOTA):
         return True
-    return reason is not Reason.QUOTA and STAGE[reason] > furthest
+    return reason is not Reason.QUOTA and STAGE[reason] > furthest_reported_stage

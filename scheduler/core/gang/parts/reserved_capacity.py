@@ -5,8 +5,8 @@ A reservation allocates no devices. The modules of `scheduler/core/gang/reservat
 A reservation excludes the gangs behind its place in the queue, except those that are expected to end before it is
 needed. Starving gangs, gangs within their nominal quota, the missing pods of a running gang, the followers of a leader
 and the calendar (`scheduler/core/gang/reservations/calendars.py`) all use it. Another kind is one `Purpose` and one row of
-`POLICIES`; also review `Reservations.has_opened`, `Reservations.may_favour` and the explanations of a wait. Starts,
-growth, moves, backfill, cache keys and explanations all ask `exclusions.against` which nodes a gang may not have.
+`POLICIES`; also review `Reservations.may_unblock_growth_since`, `Reservations.may_unblock_gang_at_position` and the explanations of a wait. Starts,
+growth, moves, backfill, cache keys and explanations all ask `exclusions.find_exclusions` which nodes a gang may not have.
 `scheduler/core/gang/reservations/endless_gangs.py` says whether the owner of a reservation can be expected to start.
 """
 
@@ -23,7 +23,7 @@ from scheduler.core.model import gangs
 from scheduler.core.model.advance_reservations import AdvanceReservation, Booking
 from scheduler.core.model.causes import Cause, Source
 
-NAMED = 4
+MAX_NODES_IN_MESSAGE = 4
 """The maximum number of nodes that a message lists by name."""
 
 AHEAD_OF_ALL: queues.Key = -(1 << 63), -math.inf, 0
@@ -43,7 +43,7 @@ class Purpose(enum.StrEnum):
     NOMINAL = enum.auto()  # nodes and quota that are not lent, for gangs that wait within a nominal quota
 
 
-class Policy(NamedTuple):
+class ReservationRules(NamedTuple):
     """The rules for one kind of reservation.
 
     `is_for(owner, gang)` returns whether `gang` may use it. `stops_growth` is whether it also excludes the additional
@@ -65,37 +65,43 @@ def _shares_tenant(owner: gangs.Gang, gang: gangs.Gang) -> bool:
     return gang.tenant == owner.tenant
 
 
-def _owners(found: Iterable[Reservation]) -> tuple[str, ...]:
+def _sorted_owner_names(found: Iterable[Reservation]) -> tuple[str, ...]:
     return tuple(sorted(each.owner.name for each in found))
 
 
-def _reserved_for_gang(found: Reservation) -> Cause:
+def _build_reserved_for_gang_cause(found: Reservation) -> Cause:
     """Return the cause that tells an excluded gang which nodes are reserved, and for whom."""
     return Cause.of("ReservedForGang", Source.NONE, gang=found.owner.name, nodes=tuple(sorted(found.nodes)))
 
 
 POLICIES = {
-    Purpose.STARVING: Policy(_is_owner, lambda found: _reserved_for_gang(found[0]), stops_growth=True),
-    Purpose.QUOTA: Policy(_is_owner, None, stops_growth=True),
-    Purpose.NOTICE: Policy(
+    Purpose.STARVING: ReservationRules(
+        _is_owner, lambda found: _build_reserved_for_gang_cause(found[0]), stops_growth=True
+    ),
+    Purpose.QUOTA: ReservationRules(_is_owner, None, stops_growth=True),
+    Purpose.NOTICE: ReservationRules(
         _is_owner, lambda found: Cause.of("ReservedForPreemptor", gang=found[0].owner.name), stops_growth=True
     ),
-    Purpose.MISSING_PODS: Policy(
-        _is_owner, lambda found: Cause.of("ReservedForMissingPods", gangs=_owners(found)), stops_growth=False
+    Purpose.MISSING_PODS: ReservationRules(
+        _is_owner,
+        lambda found: Cause.of("ReservedForMissingPods", gangs=_sorted_owner_names(found)),
+        stops_growth=False,
     ),
-    Purpose.ABSENT: Policy(
-        _is_owner, lambda found: Cause.of("ReservedForMissingPods", gangs=_owners(found)), stops_growth=False
+    Purpose.ABSENT: ReservationRules(
+        _is_owner,
+        lambda found: Cause.of("ReservedForMissingPods", gangs=_sorted_owner_names(found)),
+        stops_growth=False,
     ),
-    Purpose.RECOVERY: Policy(
-        _is_owner, lambda found: Cause.of("ReservedForMissingPods", gangs=_owners(found)), stops_growth=True
+    Purpose.RECOVERY: ReservationRules(
+        _is_owner, lambda found: Cause.of("ReservedForMissingPods", gangs=_sorted_owner_names(found)), stops_growth=True
     ),
-    Purpose.FOLLOWERS: Policy(
+    Purpose.FOLLOWERS: ReservationRules(
         lambda owner, gang: gang.follows(owner.name),
-        lambda found: Cause.of("ReservedForFollowers", gangs=_owners(found)),
+        lambda found: Cause.of("ReservedForFollowers", gangs=_sorted_owner_names(found)),
         stops_growth=True,
     ),
-    Purpose.CALENDAR: Policy(_shares_tenant, None, stops_growth=False, by_position=False),
-    Purpose.NOMINAL: Policy(_shares_tenant, None, stops_growth=False, by_position=False),
+    Purpose.CALENDAR: ReservationRules(_shares_tenant, None, stops_growth=False, by_position=False),
+    Purpose.NOMINAL: ReservationRules(_shares_tenant, None, stops_growth=False, by_position=False),
 }
 
 
@@ -126,7 +132,7 @@ class Reservation:
     drain_s : float
         For `CALENDAR`, as in `AdvanceReservation`.
     guarantor : str
-        For `NOMINAL`, the owner's `Ledger.guarantor`.
+        For `NOMINAL`, the owner's `Ledger.lowest_tenant_with_unused_quota`.
     reclaims : bool
         For `NOMINAL`, whether the owner will preempt borrowers once that lets it start.
     load : tuple of ((tenant, model), int)
@@ -141,7 +147,7 @@ class Reservation:
     awaits_new_pods : bool
         For `MISSING_PODS`, whether those pods have yet to be created.
     displaces : bool
-        For `NOMINAL`, see `Ledger.displaces`.
+        For `NOMINAL`, see `Ledger.needs_small_jobs_to_borrow`.
     predicted_at : float
         For `STARVING`, the earliest start that was ever predicted. `overdue_starts` can move `needed_at` beyond it.
     """
@@ -163,7 +169,7 @@ class Reservation:
     review_at: float = math.inf
     beside: frozenset[str] = frozenset()
     services_only: bool = False
-    absent: bool = False
+    awaits_new_pods: bool = False
     displaces: bool = False
     predicted_at: float = -math.inf
 
@@ -180,23 +186,23 @@ class Reservation:
         return number
 
     @property
-    def cause(self) -> Cause:
+    def nodes_reserved_cause(self) -> Cause:
         """The cause that lists the reserved nodes in the owner's wait reason."""
         return Cause.of("NodesReserved", nodes=tuple(sorted(self.nodes)))
 
-    def is_for(self, gang: gangs.Gang) -> bool:
+    def is_reserved_for(self, gang: gangs.Gang) -> bool:
         """Return whether this reservation was made for `gang`, so that the gang may use it."""
         return POLICIES[self.purpose].is_for(self.owner, gang)
 
-    def concerns(self, gang: gangs.Gang) -> bool:
+    def competes_for_quota_with(self, gang: gangs.Gang) -> bool:
         """Return whether `gang` competes for the reserved quota: it has the owner's tenant, or the owner has to borrow."""
         return self.borrows or gang.tenant == self.owner.tenant
 
-    def excludes(self, gang: gangs.Gang, key: queues.Key, lasts_s: int | None, now: float) -> bool:
+    def excludes_gang(self, gang: gangs.Gang, key: queues.Key, lasts_s: int | None, now: float) -> bool:
         """Return whether a waiting gang is denied this reservation: it is further back in the queue and cannot backfill."""
         # Round, so that the microseconds between events do not affect the decision.
         backfills = lasts_s and lasts_s <= round(self.needed_at - now, 3) and not self.owner.keeps_order
-        return key > self.key and not backfills and not self.is_for(gang)
+        return key > self.key and not backfills and not self.is_reserved_for(gang)
 
 
 class QuotaIndex(NamedTuple):
@@ -206,7 +212,7 @@ class QuotaIndex(NamedTuple):
     largest_milli: int
 
 
-class Loan(NamedTuple):
+class BorrowingTerms(NamedTuple):
     """The terms on which a gang would borrow quota.
 
     `ends_at` comes from its hard time limit, because nothing enforces an estimated run time.
@@ -218,7 +224,7 @@ class Loan(NamedTuple):
     ends_at: float
     serves: bool = False
 
-    def yields_to(self, owner: Reservation, tree: tenant_trees.Tree) -> bool:
+    def has_weaker_claim_than(self, owner: Reservation, tree: tenant_trees.TenantTree) -> bool:
         """Return whether the gang for which another tenant's nominal quota is reserved goes before this borrower.
 
         Of two gangs, at most one goes before the other.
@@ -228,7 +234,7 @@ class Loan(NamedTuple):
         return self.guarantor == tenant_trees.ROOT or self.guarantor in tree[owner.guarantor].path
 
 
-class Withheld(NamedTuple):
+class WithheldCapacity(NamedTuple):
     """The `NOMINAL` reservations that exclude a borrower, with the union of their nodes and the sum of their loads."""
 
     reservations: tuple[Reservation, ...] = ()
@@ -237,7 +243,7 @@ class Withheld(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class Entry:
+class CalendarEntry:
     """An advance reservation and its booked nodes. If `refusal` is set, `booking` is the last successful one."""
 
     wanted: AdvanceReservation
@@ -253,12 +259,12 @@ class Calendar:
     may have to be evicted.
     """
 
-    entries: Mapping[str, Entry] = field(default_factory=dict)
+    entries: Mapping[str, CalendarEntry] = field(default_factory=dict)
     epoch_s: float = 0.0
     check_at: float = math.inf
 
 
-def ahead_of_equals(gang: gangs.Gang) -> queues.Key:
+def key_at_front_of_priority(gang: gangs.Gang) -> queues.Key:
     """Return a queue key that sorts before all waiting gangs of this gang's priority."""
     return -gang.priority, -math.inf, 0
 
@@ -269,7 +275,7 @@ class Reservations:
 
     _by_purpose: dict[Purpose, dict[str, Reservation]] = field(default_factory=lambda: {each: {} for each in Purpose})
     _quotas: QuotaIndex | None = field(default=None, compare=False, init=False)
-    _withheld: dict[Loan, Withheld] = field(default_factory=dict, compare=False, init=False)
+    _withheld: dict[BorrowingTerms, WithheldCapacity] = field(default_factory=dict, compare=False, init=False)
 
     def __iter__(self) -> Iterator[Reservation]:
         return iter([each for by_owner in self._by_purpose.values() if by_owner for each in by_owner.values()])
@@ -280,92 +286,94 @@ class Reservations:
     def copy(self) -> Reservations:
         return Reservations({purpose: dict(by_owner) for purpose, by_owner in self._by_purpose.items()})
 
-    def of(self, purpose: Purpose) -> Mapping[str, Reservation]:
+    def with_purpose(self, purpose: Purpose) -> Mapping[str, Reservation]:
         """Return the reservations for a purpose, by the names of their owners."""
         return self._by_purpose[purpose]
 
     @property
-    def starving(self) -> tuple[Reservation, ...]:
+    def of_starving_gangs(self) -> tuple[Reservation, ...]:
         """The node reservations of starving gangs. No two have a node in common."""
         return tuple(self._by_purpose[Purpose.STARVING].values())
 
     def add(self, reservation: Reservation) -> None:
         """Add a reservation, in place of the one that its owner has for the same purpose."""
         self._by_purpose[reservation.purpose][reservation.owner.name] = reservation
-        self._changed(reservation.purpose)
+        self._invalidate_caches(reservation.purpose)
 
     def remove(self, purpose: Purpose, owner: str) -> Reservation | None:
         """Remove a reservation and return it; None if there is none."""
-        self._changed(purpose)
+        self._invalidate_caches(purpose)
         return self._by_purpose[purpose].pop(owner, None)
 
-    def reset(self, purpose: Purpose, by_owner: Mapping[str, Reservation] | None = None) -> None:
+    def replace_all_with_purpose(self, purpose: Purpose, by_owner: Mapping[str, Reservation] | None = None) -> None:
         """Replace all reservations for a purpose, by default with none. Earlier `with_purpose` results stay valid."""
         self._by_purpose[purpose] = dict(by_owner) if by_owner else {}
-        self._changed(purpose)
+        self._invalidate_caches(purpose)
 
-    def _changed(self, purpose: Purpose) -> None:
+    def _invalidate_caches(self, purpose: Purpose) -> None:
         """Drop the cached results that depend on the reservations for this purpose."""
         if purpose is Purpose.QUOTA:
             self._quotas = None
         elif purpose is Purpose.NOMINAL:
             self._withheld = {}
 
-    def _quota_rivals(self, gang: gangs.Gang, ledger: quotas.Ledger) -> Iterable[Reservation]:
+    def _competing_quota_reservations(self, gang: gangs.Gang, ledger: quotas.Ledger) -> Iterable[Reservation]:
         """Return the quota reservations that a gang competes with: its tenant's, and those under a nearly full ancestor."""
         every = self._by_purpose[Purpose.QUOTA].values()
         if not every:
             return ()
-        below, largest = self._quotas_by_node(ledger)
-        node = ledger.use.highest_near(gang.tenant, ledger.need(gang) + largest)
+        below, largest = self._quota_reservations_by_ancestor_tenant(ledger)
+        node = ledger.use.highest_ancestor_over_limit(gang.tenant, ledger.full_cost_milli(gang) + largest)
         return below.get(node, ()) if node else every
 
-    def quota_concerning(self, tenant: str, ledger: quotas.Ledger) -> list[Reservation]:
+    def quota_reservations_affecting_tenant(self, tenant: str, ledger: quotas.Ledger) -> list[Reservation]:
         """Return the quota reservations that could block any gang of a tenant, outside mode ``fifo``."""
         every = self._by_purpose[Purpose.QUOTA].values()
         if not every:
             return []
-        highest = bounds[-1][0] if (bounds := ledger.tree.bounds(tenant)) else tenant
-        near = self._quotas_by_node(ledger).by_ancestor.get(highest, ()) if highest else every
+        highest = bounds[-1][0] if (bounds := ledger.tree.ceilings_that_apply_to(tenant)) else tenant
+        near = self._quota_reservations_by_ancestor_tenant(ledger).by_ancestor.get(highest, ()) if highest else every
         return [each for each in near if each.borrows or each.owner.tenant == tenant]
 
-    def _quotas_by_node(self, ledger: quotas.Ledger) -> QuotaIndex:
+    def _quota_reservations_by_ancestor_tenant(self, ledger: quotas.Ledger) -> QuotaIndex:
         """Return the quota reservations below each node of the tree of tenants, and the largest reserved quota."""
         if self._quotas is None:
             every = self._by_purpose[Purpose.QUOTA].values()
-            self._quotas = QuotaIndex({}, max(each.quota or ledger.least(each.owner) for each in every))
+            self._quotas = QuotaIndex({}, max(each.quota or ledger.minimum_cost_milli(each.owner) for each in every))
             for each in every:
                 for node in ledger.tree[each.owner.tenant].path:
                     self._quotas.by_ancestor.setdefault(node, []).append(each)
         return self._quotas
 
-    def expire(self, now: float) -> bool:
+    def remove_expired(self, now: float) -> bool:
         """Remove the reservations that have expired; return whether there were any."""
         expired = [each for each in self if each.until <= now] if self else ()
         for each in expired:
             self.remove(each.purpose, each.owner.name)
         return bool(expired)
 
-    def has_opened(self, before: Reservations) -> bool:
+    def may_unblock_growth_since(self, before: Reservations) -> bool:
         """Return whether the reservations have changed since `before` in a way that may let a running gang add pods."""
-        short = before.of(Purpose.MISSING_PODS)
+        short = before.with_purpose(Purpose.MISSING_PODS)
         compared = Purpose.CALENDAR, Purpose.NOMINAL, Purpose.NOTICE, Purpose.RECOVERY
-        if any(before.of(each) != self.of(each) for each in compared):
+        if any(before.with_purpose(each) != self.with_purpose(each) for each in compared):
             return True
         if any(
             each.nodes and (name not in short or each.nodes != short[name].nodes)
-            for name, each in self.of(Purpose.MISSING_PODS).items()
+            for name, each in self.with_purpose(Purpose.MISSING_PODS).items()
         ):
             return True
-        if not before.of(Purpose.FOLLOWERS).keys() <= self.of(Purpose.FOLLOWERS).keys():
+        if not before.with_purpose(Purpose.FOLLOWERS).keys() <= self.with_purpose(Purpose.FOLLOWERS).keys():
             return True
-        if any(old.nodes.difference(*(each.nodes for each in self.starving)) for old in before.starving):
+        if any(
+            old.nodes.difference(*(each.nodes for each in self.of_starving_gangs)) for old in before.of_starving_gangs
+        ):
             return True
-        return not before.of(Purpose.QUOTA).keys() <= self.of(Purpose.QUOTA).keys()
+        return not before.with_purpose(Purpose.QUOTA).keys() <= self.with_purpose(Purpose.QUOTA).keys()
 
     # The reservations that exclude a gang.
 
-    def nodes_against(
+    def node_reservations_excluding(
         self,
         gang: gangs.Gang,
         key: queues.Key,
@@ -381,20 +389,26 @@ class Reservations:
 
         def excludes(each: Reservation) -> bool:
             place = beside_starving(each) if beside_starving and each.purpose is Purpose.STARVING else key
-            return each.excludes(gang, place, lasts_s, now)
+            return each.excludes_gang(gang, place, lasts_s, now)
 
         negated_priority, _, _ = key
         found: list[Reservation] = []
         for by_owner in (each for purpose, each in self._by_purpose.items() if each and POLICIES[purpose].by_position):
             others = [each for each in by_owner.values() if each.nodes and excludes(each)]
-            own = {node for each in by_owner.values() if each.is_for(gang) for node in each.nodes} if others else None
+            own = (
+                {node for each in by_owner.values() if each.is_reserved_for(gang) for node in each.nodes}
+                if others
+                else None
+            )
             found += (
                 replace(each, nodes=each.nodes - own) if own and each.negated_priority == negated_priority else each
                 for each in others
             )
         return found
 
-    def calendar_against(self, tenants: Collection[str], run_s: float, left_s: float, now: float) -> list[Reservation]:
+    def advance_reservations_excluding(
+        self, tenants: Collection[str], run_s: float, left_s: float, now: float
+    ) -> list[Reservation]:
         """Return the advance reservations that exclude a gang, regardless of its queue position.
 
         `tenants` are the gang's tenant and its ancestors. `run_s` is its expected remaining run time and `left_s` the
@@ -408,7 +422,7 @@ class Reservations:
 
         return list(filter(excludes, self._by_purpose[Purpose.CALENDAR].values()))
 
-    def nominal_against(self, loan: Loan, tree: tenant_trees.Tree) -> Withheld:
+    def capacity_withheld_from_borrower(self, loan: BorrowingTerms, tree: tenant_trees.TenantTree) -> WithheldCapacity:
         """Return the nodes and quota that a gang may not borrow, because gangs within their quota wait for them."""
         every = self._by_purpose[Purpose.NOMINAL].values()
         if loan.ends_at < math.inf:  # Ends between the same two starts share their answer.
@@ -421,18 +435,18 @@ class Reservations:
                 for each in every
                 if each.guarantor not in path
                 and (loan.serves or not each.services_only)
-                and loan.yields_to(each, tree)
+                and loan.has_weaker_claim_than(each, tree)
                 and not ((loan.reclaimable and each.reclaims) or loan.ends_at <= each.needed_at)
             )
             for key, milli in (part for each in found for part in each.load):
                 load[key] += milli
             nodes = frozenset[str]().union(*(each.nodes for each in found))
-            self._withheld[loan] = Withheld(found, nodes, tuple(load.items()))
+            self._withheld[loan] = WithheldCapacity(found, nodes, tuple(load.items()))
         return self._withheld[loan]
 
-    def quota_against(
+    def find_blocking_quota_reservation(
         self,
-        entry: queues.Waiting,
+        entry: queues.QueueEntry,
         ledger: quotas.Ledger,
         fifo: bool,
         now: float,
@@ -445,31 +459,46 @@ class Reservations:
         them enough quota, or has to free its own. `goes_before` says which owners it may overtake by fair share.
         """
         gang = entry.gang
-        for each in self._quota_rivals(gang, ledger):
-            applies = each.concerns(gang) and each.excludes(gang, entry.key, entry.shape.lasts_s, now)
+        for each in self._competing_quota_reservations(gang, ledger):
+            applies = each.competes_for_quota_with(gang) and each.excludes_gang(
+                gang, entry.key, entry.request_group.lasts_s, now
+            )
             if not applies or goes_before(each.owner):
                 continue
             if each.owner.name in served:
-                competes = ledger.allows(gang) and ledger.uses_up(gang, each.owner)
+                competes = ledger.has_quota_for(gang) and ledger.would_take_quota_needed_by(gang, each.owner)
             else:
-                competes = gang.tenant == each.owner.tenant if fifo else ledger.uses_up(gang, each.owner)
+                competes = (
+                    gang.tenant == each.owner.tenant if fifo else ledger.would_take_quota_needed_by(gang, each.owner)
+                )
             if competes:
                 return each
-        return self._quota_of_followers(entry, ledger, now) if ledger.quotas else None
+        return self._find_blocking_follower_quota_reservation(entry, ledger, now) if ledger.quotas else None
 
-    def _quota_of_followers(self, entry: queues.Waiting, ledger: quotas.Ledger, now: float) -> Reservation | None:
+    def _find_blocking_follower_quota_reservation(
+        self, entry: queues.QueueEntry, ledger: quotas.Ledger, now: float
+    ) -> Reservation | None:
         """Return a reservation for followers of a waiting gang's tenant if the gang would leave them too little quota."""
         gang, followed = entry.gang, self._by_purpose[Purpose.FOLLOWERS].values()
-        own = [each for each in followed if each.concerns(gang) and each.excludes(gang, entry.key, None, now)]
-        expected = sum(ledger.least(each.owner) - ledger.need(each.owner) for each in own)
-        return own[0] if expected > 0 and not ledger.allows_more(gang.tenant, ledger.least(gang) + expected) else None
+        own = [
+            each
+            for each in followed
+            if each.competes_for_quota_with(gang) and each.excludes_gang(gang, entry.key, None, now)
+        ]
+        expected = sum(ledger.minimum_cost_milli(each.owner) - ledger.full_cost_milli(each.owner) for each in own)
+        return (
+            own[0]
+            if expected > 0
+            and not ledger.has_quota_for_more_milli(gang.tenant, ledger.minimum_cost_milli(gang) + expected)
+            else None
+        )
 
-    def may_favour(self, key: queues.Key) -> bool:
+    def may_unblock_gang_at_position(self, key: queues.Key) -> bool:
         """Return whether a gang at queue position `key` might use reserved nodes that identical gangs were denied."""
         by_place = (each for each in self if POLICIES[each.purpose].by_position)
         return any(key < each.key if each.purpose is Purpose.STARVING else each.nodes or each.pods for each in by_place)
 
-    def against_growth(self, gang: gangs.Gang, ends_at: float) -> list[Reservation]:
+    def reservations_blocking_growth(self, gang: gangs.Gang, ends_at: float) -> list[Reservation]:
         """Return the reservations that a running gang, expected to finish at `ends_at`, may not use for optional pods."""
         ahead = (
             each for each in self if POLICIES[each.purpose].stops_growth and each.negated_priority <= -gang.priority

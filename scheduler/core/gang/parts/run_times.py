@@ -17,13 +17,13 @@ from functools import lru_cache
 from scheduler.core.gang.parts import run_limits
 from scheduler.core.model import gangs
 
-LATEST = 15
+RUNS_PER_CATEGORY = 15
 """The number of recent runs stored for each category. It is odd, so that the median is an actual run."""
 
-TELLING_OWN = 3
+MIN_RUNS_OF_TEMPLATE = 3
 """The number of runs of a template needed for a reliable estimate. A single run may have failed or been deleted."""
 
-TELLING = 5
+MIN_RUNS_OF_TENANT = 5
 """The number of runs of a tenant's other templates needed for a reliable estimate for a new template."""
 
 KINDS = 2000
@@ -68,99 +68,104 @@ class RunTimes:
         runs = OrderedDict((kind, runs.copy()) for kind, runs in self._runs.items())
         return RunTimes(self.learned, runs, _tenants=self._tenants.copy())
 
-    def learn(self, gang: gangs.Gang, ran_s: float) -> None:
+    def record_run_time(self, gang: gangs.Gang, ran_s: float) -> None:
         """Record a finished gang's run time in every category that the gang belongs to."""
         self.learned += 1
-        for kind in (*own_kinds(gang), *other_kinds(gang)):
-            self._latest(kind).append(round(ran_s))
+        for kind in (*same_template_categories(gang), *fallback_categories(gang)):
+            self._touch_or_create_category(kind).append(round(ran_s))
 
-    def restore(self, known: Iterable[KnownRuns]) -> None:
+    def restore_history(self, known: Iterable[KnownRuns]) -> None:
         """Import the history saved by an earlier leader, skipping categories that already have runs."""
         for runs in known:
             if runs.kind not in self._runs:
-                self._latest(runs.kind).extend(runs.seconds)
+                self._touch_or_create_category(runs.kind).extend(runs.seconds)
 
-    def known(self) -> tuple[KnownRuns, ...]:
+    def export_history(self) -> tuple[KnownRuns, ...]:
         """Export the whole run time history, the least recently run category first."""
         return tuple(KnownRuns(kind, tuple(seconds)) for kind, seconds in self._runs.items())
 
-    def expected_s(self, gang: gangs.Gang, ran_s: float = 0.0) -> float | None:
+    def estimate_total_run_time_s(self, gang: gangs.Gang, ran_s: float = 0.0) -> float | None:
         """Estimate a gang's total run time as the median of similar runs, or return None without any data.
 
         Runs no longer than `ran_s`, the time already run, are ignored. If none is longer, the estimate is twice
         `ran_s`.
         """
-        if not (runs := self._sample(gang)):
+        if not (runs := self._run_times_for_estimate(gang)):
             return None
         longer = [seconds for seconds in runs if seconds > ran_s]
         return float(statistics.median_high(longer)) if longer else 2 * ran_s
 
-    def own_s(self, gang: gangs.Gang) -> float:
+    def run_time_for_queue_order_s(self, gang: gangs.Gang) -> float:
         """Return the run time by which a gang is queued, or 0 if nothing predicts it.
 
         The runs of other templates tell the tenants with short jobs from those with long ones. With a single tenant
         they are noise, and would give large gangs early deadlines for which the cluster is drained.
         """
         if gang.expected_s:
-            return self.expected_s(gang) or 1.0
-        runs = self._first(own_kinds(gang) if _is_unlike_others(gang) or len(self._tenants) < 2 else kinds(gang))
+            return self.estimate_total_run_time_s(gang) or 1.0
+        runs = self._runs_of_first_known_category(
+            same_template_categories(gang)
+            if _is_resident_or_standalone_pod(gang) or len(self._tenants) < 2
+            else history_categories(gang)
+        )
         return float(max(1, sum(runs) // len(runs))) if runs else 0.0
 
-    def knows_itself(self, gang: gangs.Gang) -> bool:
+    def has_declared_time_or_own_history(self, gang: gangs.Gang) -> bool:
         """Return whether a gang's estimate rests on its declaration or its template, and not on other gangs."""
-        return bool(gang.expected_s or self._first(own_kinds(gang)))
+        return bool(gang.expected_s or self._runs_of_first_known_category(same_template_categories(gang)))
 
-    def is_guess(self, gang: gangs.Gang) -> bool:
+    def is_estimate_a_guess(self, gang: gangs.Gang) -> bool:
         """Return whether a gang is expected to end only because other tenants' or unlike gangs did, or without any data."""
-        if gang.serves or gang.resident or self.knows_itself(gang):
+        if gang.serves or gang.resident or self.has_declared_time_or_own_history(gang):
             return False
-        return _is_unlike_others(gang) or other_kinds(gang)[0] not in self._runs
+        return _is_resident_or_standalone_pod(gang) or fallback_categories(gang)[0] not in self._runs
 
-    def drawn_s(self, gang: gangs.Gang, ran_s: float, share: float) -> float | None:
+    def run_time_at_quantile_s(self, gang: gangs.Gang, ran_s: float, share: float) -> float | None:
         """Return the `share` quantile (0 < share < 1) of the total run time of a gang that has run for `ran_s`, or None."""
-        if not (runs := self._sample(gang)):
+        if not (runs := self._run_times_for_estimate(gang)):
             return None
-        return quantile(sorted(seconds for seconds in runs if seconds > ran_s) or [2 * ran_s], ran_s, share)
+        return estimate_quantile(sorted(seconds for seconds in runs if seconds > ran_s) or [2 * ran_s], ran_s, share)
 
-    def can_estimate(self, gang: gangs.Gang) -> bool:
+    def has_reliable_estimate(self, gang: gangs.Gang) -> bool:
         """Return whether a gang's estimate is reliable: it declares a run time, or its template or tenant has enough runs."""
         if gang.expected_s:
             return True
-        if own := [self._runs[kind] for kind in own_kinds(gang) if kind in self._runs]:
-            return len(own[-1]) >= TELLING_OWN
+        if own := [self._runs[kind] for kind in same_template_categories(gang) if kind in self._runs]:
+            return len(own[-1]) >= MIN_RUNS_OF_TEMPLATE
         return any(
-            kind.tenant == gang.tenant and len(self._runs.get(kind, ())) >= TELLING for kind in other_kinds(gang)
+            kind.tenant == gang.tenant and len(self._runs.get(kind, ())) >= MIN_RUNS_OF_TENANT
+            for kind in fallback_categories(gang)
         )
 
-    def nearest(self, gang: gangs.Gang) -> list[float] | None:
+    def sorted_run_times_of_similar_gangs(self, gang: gangs.Gang) -> list[float] | None:
         """Return the run times of the most similar category of gangs, shortest first, or None without any data."""
-        return sorted(self._sample(gang)) or None
+        return sorted(self._run_times_for_estimate(gang)) or None
 
-    def source(self, gang: gangs.Gang) -> Kind | None:
+    def category_used_for_estimate(self, gang: gangs.Gang) -> Kind | None:
         """Return the category whose runs predict a gang, or None if its declaration does, or nothing."""
-        sample = self._sample(gang)
-        return next((kind for kind in kinds(gang) if self._runs.get(kind) is sample), None)
+        sample = self._run_times_for_estimate(gang)
+        return next((kind for kind in history_categories(gang) if self._runs.get(kind) is sample), None)
 
-    def _sample(self, gang: gangs.Gang) -> Collection[float]:
+    def _run_times_for_estimate(self, gang: gangs.Gang) -> Collection[float]:
         """Return the run times on which every estimate for a gang rests. Its declaration counts as one run."""
-        runs = self._first(kinds(gang))
-        return runs if prevails(runs, gang) else (gang.expected_s,)
+        runs = self._runs_of_first_known_category(history_categories(gang))
+        return runs if history_overrides_declared_time(runs, gang) else (gang.expected_s,)
 
-    def _first(self, among: Iterable[Kind]) -> Collection[int]:
+    def _runs_of_first_known_category(self, among: Iterable[Kind]) -> Collection[int]:
         """Return the run times of the first of these categories that has any."""
         return next(filter(None, map(self._runs.get, among)), ())
 
-    def _latest(self, kind: Kind) -> deque[int]:
+    def _touch_or_create_category(self, kind: Kind) -> deque[int]:
         """Return a category's run buffer, creating it if necessary, and mark the category as most recently used."""
         if kind not in self._runs:
-            self._runs[kind] = deque(maxlen=LATEST)
-            self._count_tenant(kind, +1)
+            self._runs[kind] = deque(maxlen=RUNS_PER_CATEGORY)
+            self._adjust_category_count_of_tenant(kind, +1)
             if len(self._runs) > KINDS:
-                self._count_tenant(self._runs.popitem(last=False)[0], -1)
+                self._adjust_category_count_of_tenant(self._runs.popitem(last=False)[0], -1)
         self._runs.move_to_end(kind)
         return self._runs[kind]
 
-    def _count_tenant(self, kind: Kind, change: int) -> None:
+    def _adjust_category_count_of_tenant(self, kind: Kind, change: int) -> None:
         """Update a tenant's number of categories after one was added or dropped. Those of a template do not count."""
         if kind.tenant and not kind.template:
             self._tenants[kind.tenant] += change
@@ -168,15 +173,15 @@ class RunTimes:
                 del self._tenants[kind.tenant]
 
 
-def _is_unlike_others(gang: gangs.Gang) -> bool:
+def _is_resident_or_standalone_pod(gang: gangs.Gang) -> bool:
     """Return whether a gang is resident or a standalone pod, for which the runs of other templates predict nothing.
 
     A standalone pod may be a notebook, and a resident gang has no end.
     """
-    return gang.resident or gang.template.startswith(run_limits.OF_POD)
+    return gang.resident or gang.template.startswith(run_limits.STANDALONE_POD_PREFIX)
 
 
-def prevails(runs: Collection[float], gang: gangs.Gang) -> bool:
+def history_overrides_declared_time(runs: Collection[float], gang: gangs.Gang) -> bool:
     """Return whether earlier runs replace a gang's declaration: it has none, or their median is longer.
 
     History lengthens a declaration, because understating would pay off forever in a queue that favours short gangs. It
@@ -185,13 +190,13 @@ def prevails(runs: Collection[float], gang: gangs.Gang) -> bool:
     return not gang.expected_s or 2 * sum(seconds > gang.expected_s for seconds in runs) >= len(runs) > 0
 
 
-def quantile(runs: Sequence[float], ran_s: float, share: float) -> float:
+def estimate_quantile(runs: Sequence[float], ran_s: float, share: float) -> float:
     """Estimate the `share` quantile of run times from a few sorted `runs`, all longer than `ran_s`.
 
     A small sample underestimates the extremes, so the tail is extrapolated as a power law, which job run times roughly
     follow.
 
-    >>> quantile([100, 200, 400], 0, 0.5), quantile([100, 200, 400], 0, 0.95)
+    >>> estimate_quantile([100, 200, 400], 0, 0.5), estimate_quantile([100, 200, 400], 0, 0.95)
     (200.0, 2000.0)
     """
     place = share * (len(runs) + 1)
@@ -203,40 +208,44 @@ def quantile(runs: Sequence[float], ran_s: float, share: float) -> float:
     return float(runs[before - 1] * (runs[before] / runs[before - 1]) ** (place - before))
 
 
-def kinds(gang: gangs.Gang) -> tuple[Kind, ...]:
+def history_categories(gang: gangs.Gang) -> tuple[Kind, ...]:
     """Return the categories of run time history that may predict a gang's run time, the best first.
 
     A declaration is a better guide than other templates, and than the same template at another size.
     """
-    return own_kinds(gang)[:1] if gang.expected_s else own_kinds(gang) + other_kinds(gang)
+    return (
+        same_template_categories(gang)[:1]
+        if gang.expected_s
+        else same_template_categories(gang) + fallback_categories(gang)
+    )
 
 
-def own_kinds(gang: gangs.Gang) -> tuple[Kind, ...]:
+def same_template_categories(gang: gangs.Gang) -> tuple[Kind, ...]:
     """Return the keys of the run time history of gangs with the same template: at the same GPU count, then at any size."""
-    return _own_kinds(gang.tenant, gang.gpus, gang.template) if gang.template else ()
+    return _build_template_categories(gang.tenant, gang.gpus, gang.template) if gang.template else ()
 
 
 @lru_cache(maxsize=KINDS)
-def _own_kinds(tenant: str, gpus: int, template: str) -> tuple[Kind, ...]:
+def _build_template_categories(tenant: str, gpus: int, template: str) -> tuple[Kind, ...]:
     """Return a template's categories of run time history: at this GPU count, then at any size."""
     return Kind(tenant, gpus, template), Kind(tenant, ANY, template)
 
 
-def other_kinds(gang: gangs.Gang) -> tuple[Kind, ...]:
+def fallback_categories(gang: gangs.Gang) -> tuple[Kind, ...]:
     """Return the keys of the run time histories by tenant and size, the most specific first. A serving gang has none."""
-    return () if gang.serves else _other_kinds(gang.tenant, gang.gpus.bit_length())
+    return () if gang.serves else _build_fallback_categories(gang.tenant, gang.gpus.bit_length())
 
 
 @lru_cache(maxsize=KINDS)
-def _other_kinds(tenant: str, digits: int) -> tuple[Kind, ...]:
+def _build_fallback_categories(tenant: str, digits: int) -> tuple[Kind, ...]:
     """Return the categories for a GPU count of that many binary `digits`: of the tenant, of all, and of any size."""
     return Kind(tenant, digits), Kind("", digits), Kind("", ANY)
 
 
-def span(seconds: float) -> str:
+def format_duration(seconds: float) -> str:
     """Format a duration in the largest unit in which it is at least 2.
 
-    >>> span(100), span(5400)
+    >>> format_duration(100), format_duration(5400)
     ('100 s', '90 min')
     """
     unit, size = next((unit, size) for unit, size in UNITS if seconds >= 2 * size or size == 1)

@@ -4,7 +4,7 @@ from collections import Counter
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 
-Cover = tuple[tuple[str, int], ...]
+CoveringBudgets = tuple[tuple[str, int], ...]
 """The disruption budgets that cover a gang, each with the number of the gang's pods that it selects."""
 
 
@@ -13,27 +13,27 @@ class SharedBudgets:
     """The disruptions that each PodDisruptionBudget allows (`allowed`), and the budgets of each gang (`covers`)."""
 
     allowed: Mapping[str, int] = field(default_factory=dict)
-    covers: Mapping[str, Cover] = field(default_factory=dict)
+    covers: Mapping[str, CoveringBudgets] = field(default_factory=dict)
 
-    def allowance(self, gang: str) -> int:
+    def allowed_disruptions_of_gang(self, gang: str) -> int:
         """Return how many pods a gang can lose within the strictest of its budgets, or 0 if none is known."""
         return min((self.allowed.get(budget, 0) for budget, _ in self.covers.get(gang, ())), default=0)
 
-    def excess(self, leaving: Iterable[str], lost: Mapping[str, int] | None = None) -> int:
+    def count_pods_over_budget(self, evicted_gangs: Iterable[str], lost: Mapping[str, int] | None = None) -> int:
         """Return by how many pods the eviction of `evicted_gangs` would exceed the disruption budgets, in total.
 
         `lost` has the numbers of pods for the gangs that lose only some.
         """
         going: Counter[str] = Counter()
-        for gang in leaving:
+        for gang in evicted_gangs:
             for budget, pods in self.covers.get(gang, ()):
                 going[budget] += min(pods, lost.get(gang, pods)) if lost else pods
         return sum(max(0, pods - self.allowed.get(budget, pods)) for budget, pods in going.items())
 
-    def breaking(self, leaving: Iterable[str]) -> set[str]:
+    def gangs_over_budget_after(self, evicted_gangs: Iterable[str]) -> set[str]:
         """Spend the budgets on `evicted_gangs`, in order, and return the other gangs that then exceed one."""
         left, going = dict(self.allowed), set()
-        for gang in leaving:
+        for gang in evicted_gangs:
             cover = self.covers.get(gang, ())
             if all(pods <= left.get(budget, pods) for budget, pods in cover):
                 going.add(gang)

@@ -15,7 +15,7 @@ from scheduler.core.gang.tenants import quotas
 from scheduler.core.model import gangs
 
 USUAL_PERCENT = 100
-"""The `Sweeps.deadline_percent` of a gang that no sweep affects."""
+"""The `Sweeps.deadline_delay_percent` of a gang that no sweep affects."""
 
 LEAST_JOBS = 10
 """Fewer jobs of one template are no reason to put others first, however large they are."""
@@ -34,31 +34,31 @@ class Sweeps:
     def copy(self) -> Sweeps:
         return Sweeps(dict(self._waiting), set(self._numerous))
 
-    def count(self, gang: gangs.Gang, change: int) -> None:
+    def adjust_waiting_count(self, gang: gangs.Gang, change: int) -> None:
         """Count a gang that enters the queue (`change` is +1) or leaves it (-1)."""
-        if not gang.template or _is_exempt(gang):
+        if not gang.template or _is_exempt_from_sweeps(gang):
             return
-        key = _key(gang)
+        key = _sweep_key(gang)
         jobs, milli = self._waiting.pop(key, (0, 0))
         if jobs := jobs + change:
-            self._waiting[key] = jobs, milli + change * quotas.least_milli(gang)
+            self._waiting[key] = jobs, milli + change * quotas.minimum_size_cost_milli(gang)
         if jobs >= LEAST_JOBS:
             self._numerous.add(key)
         else:
             self._numerous.discard(key)
 
-    def is_waiting_sweep(self, gang: gangs.Gang) -> bool:
+    def is_part_of_large_sweep(self, gang: gangs.Gang) -> bool:
         """Return whether enough jobs of a gang's template are waiting that jobs with other names go before them."""
-        return _key(gang) in self._numerous
+        return _sweep_key(gang) in self._numerous
 
-    def deadline_percent(self, gang: gangs.Gang, round_milli: int, has_quotas: bool) -> int:
+    def deadline_delay_percent(self, gang: gangs.Gang, round_milli: int, has_quotas: bool) -> int:
         """Return the delay until the starvation deadline of a gang that is submitted now, in percent of the usual delay.
 
         Where there are quotas, they protect a gang from the sweeps of other tenants.
         """
-        if _is_exempt(gang) or not round_milli:
+        if _is_exempt_from_sweeps(gang) or not round_milli:
             return USUAL_PERCENT
-        own = _key(gang)
+        own = _sweep_key(gang)
         _, own_milli = self._waiting.get(own, (0, 0))
         percent = USUAL_PERCENT * own_milli // round_milli
         for tenant, priority, template in self._numerous - {own}:
@@ -69,10 +69,10 @@ class Sweeps:
         return max(USUAL_PERCENT, percent)
 
 
-def _key(gang: gangs.Gang) -> Key:
+def _sweep_key(gang: gangs.Gang) -> Key:
     return gang.tenant, gang.priority, gang.template
 
 
-def _is_exempt(gang: gangs.Gang) -> bool:
+def _is_exempt_from_sweeps(gang: gangs.Gang) -> bool:
     """Return whether sweeps do not affect a gang: it is a service's replica, or Kueue has decided its position."""
     return gang.serves or gang.keeps_order

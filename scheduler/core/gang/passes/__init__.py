@@ -17,5 +17,5 @@ step 3.
 
 `shortcuts.py` skips the attempts and searches that would fail. `tests/core/gang/tenants/test_shortcuts.py` shows that
 a pass decides the same without it. One gang's failure stands for its whole equivalence class, so whatever else limits
-a gang's right to preempt belongs in `Queue._key` or `queue_walks.PreemptionTraits`.
+a gang's right to preempt belongs in `Queue._build_request_group_key` or `queue_walks.PreemptionTraits`.
 """

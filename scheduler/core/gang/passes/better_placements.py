@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from scheduler.core.gang import machine_state
 from scheduler.core.gang.parts import deadlines, queues
 from scheduler.core.gang.queries import added_nodes, demands, gang_times, placing
-from scheduler.core.gang.queries.trials import Trial
+from scheduler.core.gang.queries.trials import TrialState
 from scheduler.core.model import gangs
 from scheduler.core.model.causes import Cause
 from scheduler.core.placement import paces, placements
@@ -24,7 +24,7 @@ RECHECK_S = 600.0
 
 
 @dataclass(frozen=True, slots=True)
-class Better:
+class FasterPlacementWait:
     """A gang's wait for a faster placement.
 
     The wait began at `since` and ends by `until`. `wanted_mb_s` is the predicted bandwidth of the awaited placement and
@@ -56,36 +56,47 @@ class Better:
         return Cause.of("FasterLinks", wait_s=wait_s, wanted_mb_s=self.wanted_mb_s, free_mb_s=self.free_mb_s)
 
 
-def wait_for(
-    state: machine_state.MachineState, entry: queues.Waiting, placement: placements.Placement
-) -> Better | None:
+def find_wait_for_faster_placement(
+    state: machine_state.MachineState, entry: queues.QueueEntry, placement: placements.Placement
+) -> FasterPlacementWait | None:
     """Return the wait for a faster placement if it is worthwhile, or None if the gang should start on `placement` now."""
     config, gang = state.config, entry.gang
     is_exempt = gang.serves or not gang.communicates or (gang.gpus < 2 and not placement.grants[0].nic_mask)
-    if is_exempt or not config.waits_for_better or added_nodes.are_in(state, placement):
+    if is_exempt or not config.may_wait_for_faster_placement or added_nodes.uses_autoscaled_node_type(state, placement):
         return None
     free = paces.of(placement, state.scoring, state.tiers)
-    by_hardware, by_crossing = _losses(state, gang, free, state.best_pace(gang))
-    if max(by_hardware, by_crossing) <= 0 or (expected_s := state.runs.expected_s(gang)) is None:
+    by_hardware, by_crossing = _estimate_slowdowns(state, gang, free, state.best_possible_pace(gang))
+    if (
+        max(by_hardware, by_crossing) <= 0
+        or (expected_s := state.run_time_history.estimate_total_run_time_s(gang)) is None
+    ):
         return None
-    since, own_s = entry.since, state.runs.own_s(gang)
-    deadline = deadlines.deadline(since, gang, own_s, config)
+    since, own_s = entry.since, state.run_time_history.run_time_for_queue_order_s(gang)
+    deadline = deadlines.starvation_deadline(since, gang, own_s, config)
     for_hardware = since + by_hardware * expected_s
-    until = min(deadline, max(for_hardware, since + by_crossing * deadlines.bounds_of(config).longest_s))
-    until = min(until, _limit_of_kueue(entry, max(by_hardware, by_crossing) * expected_s, state.now))
-    horizon = min(until, max(for_hardware, state.now + by_crossing * max(own_s, deadlines.equivalent_s(gang))))
-    if horizon <= state.now or (later := _placement_at(state, entry, horizon)) is None:
+    until = min(deadline, max(for_hardware, since + by_crossing * deadlines.overtaking_limits(config).longest_s))
+    until = min(until, _wait_deadline_under_kueue(entry, max(by_hardware, by_crossing) * expected_s, state.now))
+    horizon = min(
+        until, max(for_hardware, state.now + by_crossing * max(own_s, deadlines.default_run_time_for_size_s(gang)))
+    )
+    if horizon <= state.now or (later := _predict_placement_at_time(state, entry, horizon)) is None:
         return None
     then = paces.of(later, state.scoring, state.tiers)
-    if max(_losses(state, gang, free, then)) <= 0 or free.by_all(then) <= 1:
+    if max(_estimate_slowdowns(state, gang, free, then)) <= 0 or free.by_all(then) <= 1:
         return None
     assumed, crosses = placement.links_assumed or later.links_assumed, free.crossing > then.crossing
-    percent = max(1, round(100 * (free.by_all(then) - 1))) if crosses or not _lacks_links(state, free, then) else 0
-    wanted_mb_s, for_nic = later.bandwidth_mb_s, _has_distant_nic(state, free, then)
-    return Better(since, until, wanted_mb_s, placement.bandwidth_mb_s, assumed, percent, crosses, horizon, for_nic)
+    percent = (
+        max(1, round(100 * (free.by_all(then) - 1)))
+        if crosses or not _has_much_less_bandwidth(state, free, then)
+        else 0
+    )
+    wanted_mb_s, for_nic = later.bandwidth_mb_s, _has_much_slower_nic(state, free, then)
+    return FasterPlacementWait(
+        since, until, wanted_mb_s, placement.bandwidth_mb_s, assumed, percent, crosses, horizon, for_nic
+    )
 
 
-def _limit_of_kueue(entry: queues.Waiting, gain_s: float, now: float) -> float:
+def _wait_deadline_under_kueue(entry: queues.QueueEntry, gain_s: float, now: float) -> float:
     """Return when a gang must stop waiting because it holds Kueue's quota, which is idle meanwhile.
 
     An admitted Workload does not wait at all, since Kueue's timeouts could end its job.
@@ -95,34 +106,40 @@ def _limit_of_kueue(entry: queues.Waiting, gain_s: float, now: float) -> float:
     return entry.since if admission.is_timed else min(entry.declined_at, now) + gain_s
 
 
-def _lacks_links(state: machine_state.MachineState, own: paces.Pace, other: paces.Pace) -> bool:
+def _has_much_less_bandwidth(state: machine_state.MachineState, own: paces.Pace, other: paces.Pace) -> bool:
     """Return whether the bandwidth of `own` is known, and is below the configured percentage of that of `other`."""
     return 0 < own.mb_s * 100 < other.mb_s * state.config.least_bandwidth
 
 
-def _has_distant_nic(state: machine_state.MachineState, own: paces.Pace, other: paces.Pace) -> bool:
+def _has_much_slower_nic(state: machine_state.MachineState, own: paces.Pace, other: paces.Pace) -> bool:
     """Return whether the NIC throughput of `own` is known, and is below the configured percentage of that of `other`."""
     return 0 < own.nic_percent * 100 < other.nic_percent * state.config.least_bandwidth
 
 
-def _losses(
+def _estimate_slowdowns(
     state: machine_state.MachineState, gang: gangs.Gang, own: paces.Pace, other: paces.Pace
 ) -> tuple[float, float]:
     """Return the fractions of run time that `own` adds to the `other` pace: by hardware, and by domain crossings.
 
     Small differences of bandwidth, and speeds from data sheets, are left out, since they are too uncertain to wait for.
     """
-    links = own.by_links(other) if _lacks_links(state, own, other) else 1.0
+    links = own.by_links(other) if _has_much_less_bandwidth(state, own, other) else 1.0
     gpus = own.by_gpus(other) if state.scoring.for_gang(gang).policy.spec.run_time.speeds else 1.0
-    nics = own.by_nics(other) if _has_distant_nic(state, own, other) else 1.0
+    nics = own.by_nics(other) if _has_much_slower_nic(state, own, other) else 1.0
     return links * gpus * nics - 1, own.by_crossing(other) - 1
 
 
-def _placement_at(state: machine_state.MachineState, entry: queues.Waiting, time: float) -> placements.Placement | None:
+def _predict_placement_at_time(
+    state: machine_state.MachineState, entry: queues.QueueEntry, time: float
+) -> placements.Placement | None:
     """Return the placement that a waiting gang would get at `time`, after the gangs expected to finish by then are gone."""
-    soon = (holding for holding in state.held if gang_times.expected_end(state, holding) <= time)
-    ended = {holding.gang.name: holding for holding in soon if state.runs.expected_s(holding.gang) is not None}
-    trial = Trial(state, [victim_search.Running(each.gang, each.placement.grants) for each in ended.values()])
-    request = placing.restricted_request(state, entry.gang, entry.key, gone=ended)
-    answer = placing.place(trial.view, demands.of_waiting(entry), request)
+    soon = (placed for placed in state.placed_gangs if gang_times.estimate_end_time(state, placed) <= time)
+    ended = {
+        placed.gang.name: placed
+        for placed in soon
+        if state.run_time_history.estimate_total_run_time_s(placed.gang) is not None
+    }
+    trial = TrialState(state, [victim_search.Running(each.gang, each.placement.grants) for each in ended.values()])
+    request = placing.build_restricted_request(state, entry.gang, entry.key, evicted_gangs=ended)
+    answer = placing.place_demand(trial.simulated_state, demands.build_for_waiting_gang(entry), request)
     return answer if isinstance(answer, placements.Placement) else None

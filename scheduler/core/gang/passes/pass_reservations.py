@@ -29,55 +29,55 @@ class PassReservations:
 
     state: machine_state.MachineState
     owners_changed: bool
-    left_quota_to: set[str] = field(default_factory=set)
+    blocking_quota_owners: set[str] = field(default_factory=set)
     needs_another_round: bool = False
-    _left_to_owners: bool = False
-    _lends_more: bool = False
-    _decisions: int = -1
-    _seen: set[object] = field(default_factory=set)
+    _has_blocked_borrower: bool = False
+    _has_released_capacity: bool = False
+    _refreshed_at_decision: int = -1
+    _seen_situations: set[object] = field(default_factory=set)
 
-    def update(self, is_first_round: bool) -> None:
+    def refresh_before_round(self, is_first_round: bool) -> None:
         """Reserve for missing pods, starving gangs and gangs whose pods are being recreated, and reopen the notices."""
         state = self.state
-        recovering_gangs.update(state)
+        recovering_gangs.update_node_reservations(state)
         if is_first_round:
             gang_starts.reserve_for_missing_pods(state, state.now)
-            reserved_quotas.give_up_overtaken(state)
-        before, quota = state.reservations.starving, frozenset(state.reservations.of(Purpose.QUOTA))
-        if is_first_round or self._is_new(len(state.queue.waiting), before, quota):
-            self._reserve_for_starving()
-        notice_periods.reopen(state)
-        absent_gangs.update(state)
+            reserved_quotas.abandon_repeatedly_overtaken_reservations(state)
+        before, quota = state.reservations.of_starving_gangs, frozenset(state.reservations.with_purpose(Purpose.QUOTA))
+        if is_first_round or self._record_situation_if_new(len(state.queue.waiting), before, quota):
+            self._reserve_for_starving_gangs()
+        notice_periods.reset_postponed_preemptions(state)
+        absent_gangs.update_node_reservations(state)
 
-    def _reserve_for_starving(self) -> None:
+    def _reserve_for_starving_gangs(self) -> None:
         """Reserve quota and nodes for the starving gangs.
 
         Quota is updated before and after the nodes: a gang gets no nodes if its quota is reserved for another, and
         needs quota once it has nodes.
         """
-        state, before = self.state, self.state.reservations.starving
-        reserved_quotas.update(state)
-        reserved_nodes.update(state, state.now)
-        if state.reservations.starving != before:
-            reserved_quotas.update(state)
+        state, before = self.state, self.state.reservations.of_starving_gangs
+        reserved_quotas.refresh_quota_reservations(state)
+        reserved_nodes.refresh_starving_gang_reservations(state, state.now)
+        if state.reservations.of_starving_gangs != before:
+            reserved_quotas.refresh_quota_reservations(state)
 
-    def _is_new(self, *situation: object) -> bool:
+    def _record_situation_if_new(self, *situation: object) -> bool:
         """Remember a combination of reservations, and return whether this pass sees it for the first time.
 
         Reservations of nodes, quota and nominal quota affect each other. Reacting to each combination once avoids a
         cycle.
         """
-        count = len(self._seen)
-        self._seen.add((self.state.decisions, situation))
-        return len(self._seen) > count
+        count = len(self._seen_situations)
+        self._seen_situations.add((self.state.decision_count, situation))
+        return len(self._seen_situations) > count
 
-    def note_start(self, placement: placements.Placement) -> None:
+    def record_gang_start(self, placement: placements.Placement) -> None:
         """Note which reservations a gang's start ends or makes out of date."""
         # Its start ends that reservation, which unblocks gangs that have had their turn.
         for purpose in (Purpose.ABSENT, Purpose.RECOVERY):
-            self._lends_more |= placement.gang.name in self.state.reservations.of(purpose)
-        if not self.owners_changed and self.state.reservations.of(Purpose.NOMINAL):
-            self.owners_changed = nominal_quotas.are_changed_by(self.state, placement)
+            self._has_released_capacity |= placement.gang.name in self.state.reservations.with_purpose(purpose)
+        if not self.owners_changed and self.state.reservations.with_purpose(Purpose.NOMINAL):
+            self.owners_changed = nominal_quotas.may_start_change_reservations(self.state, placement)
 
     def refresh_after_round(self) -> None:
         """Refresh the reservations after a round, and set `needs_another_round`.
@@ -85,74 +85,82 @@ class PassReservations:
         A round is needed if a reservation has ended, or if a gang got its reserved quota but did not fit. That gang
         needs nodes reserved now, because the next pass may be hours away.
         """
-        state, before = self.state, self.state.reservations.of(Purpose.QUOTA)
-        reserved_quotas.update(state)
-        quota = state.reservations.of(Purpose.QUOTA)
+        state, before = self.state, self.state.reservations.with_purpose(Purpose.QUOTA)
+        reserved_quotas.refresh_quota_reservations(state)
+        quota = state.reservations.with_purpose(Purpose.QUOTA)
         refused = [state.queue.waiting[name] for name in before if name in state.queue.waiting and name not in quota]
-        served = self.left_quota_to.difference(quota)
-        self.left_quota_to -= served
-        self.owners_changed |= quota.keys() != before.keys() and self._is_new(frozenset(quota))
-        self._reserve_for_owners()
-        lends_more, self._lends_more = self._lends_more, False
+        served = self.blocking_quota_owners.difference(quota)
+        self.blocking_quota_owners -= served
+        self.owners_changed |= quota.keys() != before.keys() and self._record_situation_if_new(frozenset(quota))
+        self._refresh_nominal_quota_reservations()
+        lends_more, self._has_released_capacity = self._has_released_capacity, False
         self.needs_another_round = (
-            reserved_nodes.release_ended(state)
+            reserved_nodes.release_obsolete_reservations(state)
             or lends_more
             or bool(served)
-            or not all(node_pools.reservations_in(state, each) for each in refused)
+            or not all(node_pools.starving_reservations_on_usable_nodes(state, each) for each in refused)
         )
 
-    def is_blocked_by_quota(self, entry: queues.Waiting) -> bool:
+    def block_if_lacking_quota(self, entry: queues.QueueEntry) -> bool:
         """Return whether a gang exceeds its tenant's limits or needs reserved quota, and record that.
 
         An exceeded limit is reported only once.
         """
         ledger = self.state.ledger
-        if ledger.is_within_limits(entry.gang):
+        if ledger.is_within_tenant_limits(entry.gang):
             return self.block_if_quota_is_reserved(entry)
-        refused = ledger.refusal(entry.gang) if entry.reported_reason is not reasons.Reason.QUOTA else None
+        refused = ledger.find_quota_rejection(entry.gang) if entry.reported_reason is not reasons.Reason.QUOTA else None
         if refused is not None:
-            self.state.report_refusal(entry, refused)
+            self.state.report_rejection_if_changed(entry, refused)
         return True
 
-    def block_if_quota_is_reserved(self, entry: queues.Waiting) -> bool:
+    def block_if_quota_is_reserved(self, entry: queues.QueueEntry) -> bool:
         """Return whether the quota that a gang needs is reserved for a starving gang or an owner, and record for whom."""
-        self._update_reserved_quota(entry)
-        reserved = exclusions.quota_against(self.state, entry) if self.state.ledger.quotas else None
+        self._refresh_quota_reservations(entry)
+        reserved = exclusions.find_blocking_quota_reservation(self.state, entry) if self.state.ledger.quotas else None
         if reserved is not None and reserved.purpose is Purpose.NOMINAL:
-            self._left_to_owners = True
+            self._has_blocked_borrower = True
         elif reserved is not None and reserved.purpose is Purpose.QUOTA:
-            self.left_quota_to.add(reserved.owner.name)
+            self.blocking_quota_owners.add(reserved.owner.name)
         return reserved is not None
 
-    def unchecked_keys(self, tenant: str) -> list[queues.Key]:
+    def unchecked_reservation_keys(self, tenant: str) -> list[queues.Key]:
         """Return the queue keys of the quota reservations that could block a tenant's gangs, and have blocked none yet."""
         reserved, ledger = self.state.reservations, self.state.ledger
         keys = [
-            each.key for each in reserved.quota_concerning(tenant, ledger) if each.owner.name not in self.left_quota_to
+            each.key
+            for each in reserved.quota_reservations_affecting_tenant(tenant, ledger)
+            if each.owner.name not in self.blocking_quota_owners
         ]
-        for_owners = not self._left_to_owners and any(each.load for each in reserved.of(Purpose.NOMINAL).values())
+        for_owners = not self._has_blocked_borrower and any(
+            each.load for each in reserved.with_purpose(Purpose.NOMINAL).values()
+        )
         return [*keys, AHEAD_OF_ALL] if for_owners else keys
 
-    def are_current(self) -> bool:
+    def are_up_to_date(self) -> bool:
         """Return whether no decision has made the quota reservations out of date; see `_refresh_quota_reservations`."""
-        return not self.state.ledger.quotas or (self._decisions == self.state.decisions and not self.owners_changed)
+        return not self.state.ledger.quotas or (
+            self._refreshed_at_decision == self.state.decision_count and not self.owners_changed
+        )
 
-    def _update_reserved_quota(self, entry: queues.Waiting) -> None:
+    def _refresh_quota_reservations(self, entry: queues.QueueEntry) -> None:
         """Bring up to date the reservations of quota that can concern a gang."""
         state = self.state
         if not state.ledger.quotas:
             return
-        if self._decisions != state.decisions:
-            self._decisions = state.decisions
-            if not state.reservations.of(Purpose.QUOTA).keys() <= state.queue.waiting.keys():
-                reserved_quotas.update(state)
-        if self.owners_changed and lending.may_borrow(state, entry.gang):
-            self._reserve_for_owners()
+        if self._refreshed_at_decision != state.decision_count:
+            self._refreshed_at_decision = state.decision_count
+            if not state.reservations.with_purpose(Purpose.QUOTA).keys() <= state.queue.waiting.keys():
+                reserved_quotas.refresh_quota_reservations(state)
+        if self.owners_changed and lending.may_need_to_borrow(state, entry.gang):
+            self._refresh_nominal_quota_reservations()
 
-    def _reserve_for_owners(self) -> None:
+    def _refresh_nominal_quota_reservations(self) -> None:
         """Update what is withheld from borrowers, and note whether a borrower that was blocked should be tried again."""
-        state, before = self.state, self.state.reservations.of(Purpose.NOMINAL)
+        state, before = self.state, self.state.reservations.with_purpose(Purpose.NOMINAL)
         if self.owners_changed and state.ledger.quotas:
             self.owners_changed = False
-            self._lends_more |= nominal_quotas.update(state)
-            self._lends_more |= self._left_to_owners and before != state.reservations.of(Purpose.NOMINAL)
+            self._has_released_capacity |= nominal_quotas.refresh_reservations(state)
+            self._has_released_capacity |= self._has_blocked_borrower and before != state.reservations.with_purpose(
+                Purpose.NOMINAL
+            )

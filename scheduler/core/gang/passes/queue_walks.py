@@ -35,13 +35,13 @@ NO_TRAITS = PreemptionTraits()
 class _FailureKey(NamedTuple):
     """Gangs with the same key fail alike. `reservation_ahead` is the last unchecked quota reservation ahead of them."""
 
-    equivalence_class: queues.Equals
+    equivalence_class: queues.EquivalenceClass
     reservation_ahead: queues.Key | None
     traits: PreemptionTraits = NO_TRAITS
 
 
 @dataclass(slots=True, eq=False)
-class Walk:
+class QueueWalk:
     """Yields waiting gangs in the order of `queue_order.in_scheduling_order`.
 
     The caller tries each before taking the next.
@@ -60,138 +60,178 @@ class Walk:
 
     state: state_views.StateView
     reservations: pass_reservations.PassReservations
-    may_evict: Callable[[queues.Line, int], bool]
-    _failed: dict[_FailureKey, bool] = field(default_factory=dict)
-    _unfit: set[queues.Equals] = field(default_factory=set)
-    _refused: set[queues.Equals] = field(default_factory=set)
+    may_evict: Callable[[queues.TenantQueue, int], bool]
+    _failures: dict[_FailureKey, bool] = field(default_factory=dict)
+    _classes_lacking_capacity: set[queues.EquivalenceClass] = field(default_factory=set)
+    _classes_lacking_quota: set[queues.EquivalenceClass] = field(default_factory=set)
 
-    def __iter__(self) -> Iterator[queues.Waiting]:
+    def __iter__(self) -> Iterator[queues.QueueEntry]:
         state, latest = self.state, self.state.queue.added
 
-        def entries(line: queues.Line) -> Iterator[queues.Waiting]:
-            return (entry for _, turn, entry in line.order.copy() if turn <= latest)
+        def entries(tenant_queue: queues.TenantQueue) -> Iterator[queues.QueueEntry]:
+            return (entry for _, turn, entry in tenant_queue.order.copy() if turn <= latest)
 
         if state.ledger.tree.has_tenant_objects:
-            in_turn = queue_order.lines_in_turn(state, entries, select=self._select)
+            in_turn = queue_order.merge_tenant_queues_in_order(state, entries, select=self._select_borrowers_to_try)
         else:
-            in_turn = queue_order.in_turn(state, state.queue.in_order(without=self._unfit))
+            in_turn = queue_order.in_scheduling_order(
+                state, state.queue.entries_in_order(skipped_classes=self._classes_lacking_capacity)
+            )
         for entry in in_turn:
-            if (equals := entry.equals) in self._unfit or (equals in self._refused and not _is_unreported(entry)):
+            if (equivalence_class := entry.equivalence_class) in self._classes_lacking_capacity or (
+                equivalence_class in self._classes_lacking_quota and not _is_quota_block_unreported(entry)
+            ):
                 continue
-            same, has_notice = self._group(entry, bars(state, entry)), self._has_given_notice(entry)
-            if has_notice or same not in self._failed or (self._failed[same] and _is_unreported(entry)):
-                before = self._version()
+            same, has_notice = (
+                self._build_failure_key(entry, find_preemption_traits(state, entry)),
+                self._has_given_eviction_notice(entry),
+            )
+            if has_notice or same not in self._failures or (self._failures[same] and _is_quota_block_unreported(entry)):
+                before = self._state_version()
                 yield entry
-                if before != self._version():
-                    for known in (self._failed, self._unfit, self._refused):
+                if before != self._state_version():
+                    for known in (self._failures, self._classes_lacking_capacity, self._classes_lacking_quota):
                         known.clear()
-                elif not (entry.absent or has_notice):
-                    self._failed[same] = not state.ledger.is_within_limits(entry.gang)
-                    self._note_equals(entry)
-                    if len(self._unfit) == len(state.queue.equals):
+                elif not (entry.awaits_new_pods or has_notice):
+                    self._failures[same] = not state.ledger.is_within_tenant_limits(entry.gang)
+                    self._record_equivalence_class_failure(entry)
+                    if len(self._classes_lacking_capacity) == len(state.queue.equivalence_classes):
                         return
 
-    def _note_equals(self, entry: queues.Waiting) -> None:
+    def _record_equivalence_class_failure(self, entry: queues.QueueEntry) -> None:
         """After a gang has failed, record its equivalence class as failed if all gangs of the class would now fail too."""
-        queue, notices, equals = self.state.queue, self.state.notices, entry.equals
-        noticed = filter(None, map(queue.waiting.get, (*notices.earlier, *notices.postponed)))
-        if entry.gone or any(each.equals == equals for each in noticed):
+        queue, notices, equivalence_class = self.state.queue, self.state.notices, entry.equivalence_class
+        noticed = filter(None, map(queue.waiting.get, (*notices.from_earlier_passes, *notices.postponed)))
+        if entry.has_left_queue or any(each.equivalence_class == equivalence_class for each in noticed):
             return
-        (_, _, first), (_, _, last) = queue.equals[equals][0], queue.equals[equals][-1]
-        between = (key for key in self.reservations.unchecked_keys(entry.gang.tenant) if first.key <= key < last.key)
+        (_, _, first), (_, _, last) = (
+            queue.equivalence_classes[equivalence_class][0],
+            queue.equivalence_classes[equivalence_class][-1],
+        )
+        between = (
+            key
+            for key in self.reservations.unchecked_reservation_keys(entry.gang.tenant)
+            if first.key <= key < last.key
+        )
         failed = [
-            self._failed.get(each) for each in (self._group(first), *(_FailureKey(equals, key) for key in between))
+            self._failures.get(each)
+            for each in (self._build_failure_key(first), *(_FailureKey(equivalence_class, key) for key in between))
         ]
         if None not in failed:
-            (self._refused if any(failed) else self._unfit).add(equals)
+            (self._classes_lacking_quota if any(failed) else self._classes_lacking_capacity).add(equivalence_class)
 
-    def _group(self, entry: queues.Waiting, traits: PreemptionTraits = NO_TRAITS) -> _FailureKey:
+    def _build_failure_key(self, entry: queues.QueueEntry, traits: PreemptionTraits = NO_TRAITS) -> _FailureKey:
         """Return the key that a gang shares with all gangs whose attempt would fail if its own does."""
         behind = max(
-            (key for key in self.reservations.unchecked_keys(entry.gang.tenant) if key < entry.key), default=None
+            (key for key in self.reservations.unchecked_reservation_keys(entry.gang.tenant) if key < entry.key),
+            default=None,
         )
-        return _FailureKey(entry.equals, behind, traits)
+        return _FailureKey(entry.equivalence_class, behind, traits)
 
-    def _version(self) -> tuple[int, ...]:
+    def _state_version(self) -> tuple[int, ...]:
         """Return a value that changes with every attempt that can help another gang."""
         state = self.state
         return (
-            state.decisions,
-            state.held.removal_count,
+            state.decision_count,
+            state.placed_gangs.removal_count,
             len(state.queue.waiting),
             len(state.notices.postponed),
-            self.reservations.are_current(),
+            self.reservations.are_up_to_date(),
         )
 
-    def _has_given_notice(self, entry: queues.Waiting) -> bool:
+    def _has_given_eviction_notice(self, entry: queues.QueueEntry) -> bool:
         """Return whether a gang's victims have been given notice of eviction, in this pass or an earlier one."""
-        return entry.gang.name in self.state.notices.earlier or entry.gang.name in self.state.notices.postponed
+        return (
+            entry.gang.name in self.state.notices.from_earlier_passes or entry.gang.name in self.state.notices.postponed
+        )
 
-    def _select(self, line: queues.Line, borrowers: Iterator[queues.Waiting]) -> Iterator[queues.Waiting]:
+    def _select_borrowers_to_try(
+        self, tenant_queue: queues.TenantQueue, borrowers: Iterator[queues.QueueEntry]
+    ) -> Iterator[queues.QueueEntry]:
         """Yield the borrowers in a tenant's queue that may start or evict, or that lack quota and have not reported it."""
         notices = self.state.notices
         version: tuple[tuple[int, ...], list[queues.Key]] = (), []
-        while version != (version := (self._version(), self.reservations.unchecked_keys(line.tenant))):
+        while version != (
+            version := (self._state_version(), self.reservations.unchecked_reservation_keys(tenant_queue.tenant))
+        ):
             _, unchecked = version
-            reserved = [key for key in unchecked if key[0] <= -line.priority]
-            may_skip = self.reservations.are_current() and not reserved
-            hopeful, over_quota = self._sort_shapes(line) if may_skip else (set(line.shapes), set())
-            any_notice = notices.earlier or notices.postponed
+            reserved = [key for key in unchecked if key[0] <= -tenant_queue.priority]
+            may_skip = self.reservations.are_up_to_date() and not reserved
+            hopeful, over_quota = (
+                self._classify_request_groups(tenant_queue) if may_skip else (set(tenant_queue.request_groups), set())
+            )
+            any_notice = notices.from_earlier_passes or notices.postponed
             for entry in borrowers if hopeful or over_quota or any_notice else ():
-                shape = entry.shape
+                group = entry.request_group
                 if (
-                    shape in hopeful
-                    or (shape in over_quota and _is_unreported(entry))
-                    or (any_notice and self._has_given_notice(entry))
+                    group in hopeful
+                    or (group in over_quota and _is_quota_block_unreported(entry))
+                    or (any_notice and self._has_given_eviction_notice(entry))
                 ):
                     yield entry
-                    if version != (self._version(), self.reservations.unchecked_keys(line.tenant)):
+                    if version != (
+                        self._state_version(),
+                        self.reservations.unchecked_reservation_keys(tenant_queue.tenant),
+                    ):
                         break
-                    if all(key < entry.key for key in reserved) and (same := self._group(entry)) in self._failed:
-                        hopeful.discard(shape)
-                        if self._failed[same]:
-                            over_quota.add(shape)
+                    if (
+                        all(key < entry.key for key in reserved)
+                        and (same := self._build_failure_key(entry)) in self._failures
+                    ):
+                        hopeful.discard(group)
+                        if self._failures[same]:
+                            over_quota.add(group)
                         if not (hopeful or over_quota or any_notice):
                             break
 
-    def _sort_shapes(self, line: queues.Line) -> tuple[set[queues.Shape], set[queues.Shape]]:
+    def _classify_request_groups(
+        self, tenant_queue: queues.TenantQueue
+    ) -> tuple[set[queues.RequestGroup], set[queues.RequestGroup]]:
         """Return the request groups of a tenant's queue that may start or evict, and those that quota does not allow."""
-        free_gpus, over_quota = self.state.snapshot.free_gpus, self._over_quota(line)
-        hopeful = {shape for shape in line.shapes if not shape.is_still_refused(free_gpus)} - over_quota
-        if self.may_evict(line, line.least_milli):
-            needs = sorted({shape.least_milli for shape in line.shapes})
-            able = set(itertools.takewhile(functools.partial(self.may_evict, line), needs))
-            hopeful.update(shape for shape in line.shapes if shape.least_milli in able)
+        free_gpus, over_quota = self.state.snapshot.free_gpus, self._request_groups_over_quota(tenant_queue)
+        hopeful = {group for group in tenant_queue.request_groups if not group.is_still_refused(free_gpus)} - over_quota
+        if self.may_evict(tenant_queue, tenant_queue.least_milli):
+            needs = sorted({group.least_milli for group in tenant_queue.request_groups})
+            able = set(itertools.takewhile(functools.partial(self.may_evict, tenant_queue), needs))
+            hopeful.update(group for group in tenant_queue.request_groups if group.least_milli in able)
         return hopeful, over_quota
 
-    def _over_quota(self, line: queues.Line) -> set[queues.Shape]:
+    def _request_groups_over_quota(self, tenant_queue: queues.TenantQueue) -> set[queues.RequestGroup]:
         ledger, tree = self.state.ledger, self.state.ledger.tree
-        if not (line.guaranteed or tree.has_ceiling(line.tenant) or tree[line.tenant].has_children):
+        if not (
+            tenant_queue.guaranteed
+            or tree.has_usage_ceiling(tenant_queue.tenant)
+            or tree[tenant_queue.tenant].has_children
+        ):
             return set()
-        if line.guaranteed or tree.by_model or tree.withheld_models:
+        if tenant_queue.guaranteed or tree.by_model or tree.withheld_models:
             return {
-                shape for shape in line.shapes if (entry := shape.head()) and not ledger.is_within_limits(entry.gang)
+                group
+                for group in tenant_queue.request_groups
+                if (entry := group.first_entry()) and not ledger.is_within_tenant_limits(entry.gang)
             }
-        needs = sorted({shape.least_milli for shape in line.shapes})
-        allowed = set(itertools.takewhile(functools.partial(ledger.allows_more, line.tenant), needs))
-        return {shape for shape in line.shapes if shape.least_milli not in allowed}
+        needs = sorted({group.least_milli for group in tenant_queue.request_groups})
+        allowed = set(
+            itertools.takewhile(functools.partial(ledger.has_quota_for_more_milli, tenant_queue.tenant), needs)
+        )
+        return {group for group in tenant_queue.request_groups if group.least_milli not in allowed}
 
 
-def bars(state: state_views.StateView, entry: queues.Waiting) -> PreemptionTraits:
+def find_preemption_traits(state: state_views.StateView, entry: queues.QueueEntry) -> PreemptionTraits:
     """Return the facts about a gang's right to preempt in which it may differ from equivalent gangs."""
     gang, limits = entry.gang, state.disruptions
-    may_have_longer_jobs = bool(state.held.resumable and entry.shape.lasts_s)
-    has_own_host = any(each.owner.tenant == gang.tenant for each in state.reservations.starving)
+    may_have_longer_jobs = bool(state.placed_gangs.resumable and entry.request_group.lasts_s)
+    has_own_host = any(each.owner.tenant == gang.tenant for each in state.reservations.of_starving_gangs)
     return PreemptionTraits(
-        has_overrun=bool(limits.overran) and run_limits.workload(gang) in limits.overran,
-        is_paused=bool(run_limits.paused_for(gang, limits.paused)),
-        has_claimed_share=gang.name in state.records.claimed_share,
-        has_stopped_waiting_for_nodes=added_nodes.is_exempt(state, gang.name),
-        cannot_preempt_longer_jobs=may_have_longer_jobs and not longer_jobs.may_displace(state, entry),
-        awaits_unlent_swap=state.now < unlent_swaps.allowed_from(state, entry),
+        has_overrun=bool(limits.overran) and run_limits.stable_workload_key(gang) in limits.overran,
+        is_paused=bool(run_limits.find_preemptor_of_paused_workload(gang, limits.paused)),
+        has_claimed_share=gang.name in state.gang_history.fair_share_preemptors,
+        has_stopped_waiting_for_nodes=added_nodes.has_stopped_waiting_for_nodes(state, gang.name),
+        cannot_preempt_longer_jobs=may_have_longer_jobs and not longer_jobs.may_preempt_longer_jobs(state, entry),
+        awaits_unlent_swap=state.now < unlent_swaps.earliest_swap_time(state, entry),
         cannot_backfill_for_own_tenant=has_own_host and not evictable_backfill.can_backfill(state, entry),
     )
 
 
-def _is_unreported(entry: queues.Waiting) -> bool:
+def _is_quota_block_unreported(entry: queues.QueueEntry) -> bool:
     return entry.reported_reason is not reasons.Reason.QUOTA

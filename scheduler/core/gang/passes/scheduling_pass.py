@@ -41,18 +41,18 @@ from scheduler.core.gang.queries import (
 )
 from scheduler.core.gang.state_views import StateView
 from scheduler.core.gang.ways import free_capacity, moves, preemptions, replica_moves, victims
-from scheduler.core.gang.ways.proposals import Proposal, Way
+from scheduler.core.gang.ways.proposals import Proposal, Strategy
 from scheduler.core.model import causes, reasons
 from scheduler.core.placement import placements
 
-PREEMPTORS = 8
+MAX_PREEMPTORS = 8
 """With Tenant objects, the maximum number of gangs that preempt in one pass. A quota change can entitle hundreds."""
 
-ROUNDS = 8
+MAX_ROUNDS = 8
 """The number of rounds after which a pass no longer repeats for the sake of preemptors."""
 
 
-class Outcome(enum.Enum):
+class AttemptOutcome(enum.Enum):
     """The result of an attempt to schedule one gang. Only a gang with `NO_CAPACITY` can block the gangs behind it."""
 
     STARTED = enum.auto()
@@ -78,377 +78,429 @@ class SchedulingPass:
         self.state = state
         self.now = now
         self.search_again_at = math.inf
-        self.mover = moves.Mover(state)
+        self.mover = moves.MoveSearcher(state)
         self.reservations = pass_reservations.PassReservations(state, owners_changed)
-        self.shortcuts = shortcuts.Shortcuts(state, self.reservations, self.mover)
+        self.shortcuts = shortcuts.PassShortcuts(state, self.reservations, self.mover)
         self._preemptor_count = 0  # The gangs that have preempted, or given notice, in this pass.
         self._has_evicted = False  # In this walk over the queue.
         self._decision_limit = math.inf
 
-    def run(self, most: float = math.inf) -> bool:
+    def run(self, max_starts: float = math.inf) -> bool:
         """Start every gang that can start, and return True.
 
         After `max_starts` starts, return False and leave the rest.
         """
         state = self.state
-        self._decision_limit = state.decisions + most
+        self._decision_limit = state.decision_count + max_starts
         for number in itertools.count(1):
-            decisions = state.decisions
+            decisions = state.decision_count
             # 1. Update the reservations of nodes and quota.
-            self.reservations.update(is_first_round=number == 1)
+            self.reservations.refresh_before_round(is_first_round=number == 1)
             # 2. Order the queue, and let each gang try the strategies in turn.
-            if self._walk(may_evict=True):
+            if self._try_waiting_gangs(may_evict=True):
                 # 3. Hand out what victims have freed beyond the need. They may also fit elsewhere themselves.
-                state.queue.unblock(state.snapshot.free_gpus)
-                self._walk(may_evict=False)
-            if state.decisions >= self._decision_limit:
+                state.queue.unblock_groups_that_may_fit(state.snapshot.free_gpus)
+                self._try_waiting_gangs(may_evict=False)
+            if state.decision_count >= self._decision_limit:
                 return False
             # 4. Start jobs that can restart, and fit nowhere else, on the nodes of starving gangs.
             self._backfill_on_reserved_nodes()
             # 5. Repeat if a reservation has ended, or if a waiting gang may preempt one that has just started.
-            has_started = state.decisions != decisions and number < ROUNDS
+            has_started = state.decision_count != decisions and number < MAX_ROUNDS
             self.reservations.refresh_after_round()
-            if not (self.reservations.needs_another_round or (has_started and self._are_starts_contested())):
+            if not (self.reservations.needs_another_round or (has_started and self._may_new_starts_be_preempted())):
                 break
-        state.endings.expire(state.held, self.now)
-        self._retry_at(state.endings.next_change())
+        state.endings.drop_expired_entries(state.placed_gangs, self.now)
+        self._request_pass_at(state.endings.next_wait_expiry())
         return True
 
-    def _walk(self, may_evict: bool) -> bool:
+    def _try_waiting_gangs(self, may_evict: bool) -> bool:
         """Try to schedule the waiting gangs in queue order, and return whether any has evicted others."""
-        state, rules = self.state, self.state.config.rules
+        state, rules = self.state, self.state.config.mode_rules
         self._has_evicted = False
-        in_turn = self.shortcuts.in_turn(lambda: may_evict and not self._has_deferred_preemptors())
+        in_turn = self.shortcuts.iterate_gangs_worth_trying(lambda: may_evict and not self._has_deferred_preemptors())
         for entry in in_turn:
-            if state.decisions >= self._decision_limit:
+            if state.decision_count >= self._decision_limit:
                 break
-            removals = state.held.removal_count
-            outcome = self._take_turn(entry, may_evict)
-            if outcome is Outcome.NO_CAPACITY and rules.head_blocks:
+            removals = state.placed_gangs.removal_count
+            outcome = self._try_scheduling_gang(entry, may_evict)
+            if outcome is AttemptOutcome.NO_CAPACITY and rules.head_restricts_later_gangs:
                 # A borrower at the head does not block the owners, for which it may be waiting itself.
-                for owner in lending.owners_behind(state, entry.gang):
-                    self._take_turn(owner, may_evict)
-                if not (rules.is_strict or self._awaits_ending_pods(entry)):
-                    self._backfill_behind(entry, in_turn)
+                for owner in lending.find_waiting_quota_owners(state, entry.gang):
+                    self._try_scheduling_gang(owner, may_evict)
+                if not (rules.forbids_overtaking or self._try_waiting_for_terminating_pods(entry)):
+                    self._backfill_behind_head(entry, in_turn)
                 break
-            if state.held.removal_count != removals:
+            if state.placed_gangs.removal_count != removals:
                 gang_starts.reserve_for_missing_pods(state, self.now)  # As they would get what an ended gang frees.
         return self._has_evicted
 
-    def _take_turn(self, entry: queues.Waiting, may_evict: bool) -> Outcome:
+    def _try_scheduling_gang(self, entry: queues.QueueEntry, may_evict: bool) -> AttemptOutcome:
         """Try to start a gang, on free capacity or else by evictions."""
-        if entry.gone:
-            return Outcome.ALREADY_LEFT
+        if entry.has_left_queue:
+            return AttemptOutcome.ALREADY_LEFT
         has_given_notice = entry.gang.name in self.state.notices.postponed
         if has_given_notice and may_evict:
-            return Outcome.AWAITS_NOTICE
-        may_evict = may_evict and not self.shortcuts.nobody_evicts()
-        may_free_quota = may_evict and not self.state.ledger.is_within_limits(entry.gang)
+            return AttemptOutcome.AWAITS_NOTICE
+        may_evict = may_evict and not self.shortcuts.are_evictions_impossible()
+        may_free_quota = may_evict and not self.state.ledger.is_within_tenant_limits(entry.gang)
         if may_free_quota and not self.reservations.block_if_quota_is_reserved(entry):
-            outcome = self._evict_for(entry)
-            if outcome is not Outcome.NO_CAPACITY:
+            outcome = self._try_evicting_for_gang(entry)
+            if outcome is not AttemptOutcome.NO_CAPACITY:
                 return outcome
-        if self.reservations.is_blocked_by_quota(entry):
-            return Outcome.BLOCKED_BY_QUOTA
-        if proposal := self._on_free_capacity(entry):
-            self._start(proposal)
-        if entry.gone:
-            return Outcome.STARTED if proposal else Outcome.REJECTED
+        if self.reservations.block_if_lacking_quota(entry):
+            return AttemptOutcome.BLOCKED_BY_QUOTA
+        if proposal := self._propose_start_or_report_rejection(entry):
+            self._commit_start(proposal)
+        if entry.has_left_queue:
+            return AttemptOutcome.STARTED if proposal else AttemptOutcome.REJECTED
         if has_given_notice:
-            return Outcome.AWAITS_NOTICE
-        return self._evict_for(entry) if may_evict else Outcome.NO_CAPACITY
+            return AttemptOutcome.AWAITS_NOTICE
+        return self._try_evicting_for_gang(entry) if may_evict else AttemptOutcome.NO_CAPACITY
 
-    def _evictions(self, entry: queues.Waiting) -> Iterator[Proposal | None]:
+    def _generate_eviction_proposals(self, entry: queues.QueueEntry) -> Iterator[Proposal | None]:
         """Yield the result of each strategy that takes capacity from others, the least harmful first.
 
         The caller commits the first proposal, so later strategies run only if the earlier ones yield None.
         """
-        search = victims.VictimSearch(self.state, demands.of_waiting(entry))
-        may_search_moves = self.mover.may_search(entry)
+        search = victims.VictimSearch(self.state, demands.build_for_waiting_gang(entry))
+        may_search_moves = self.mover.may_search_for_moves(entry)
         may_move = may_search_moves and not (search.has_followers or search.context.quota_blocked)
-        if search.fits_soon:
-            yield preemptions.of_terminating_pods(search)
+        if search.fits_after_pods_terminate:
+            yield preemptions.propose_capacity_of_terminating_pods(search)
             return
-        if may_move and self.mover.candidates(entry) and not search.ending_gangs_suffice:
-            yield self.mover.of_resumable_gangs(entry)  # Nobody has to wait after such a move.
-        preemption = self.shortcuts.preempt(entry, search)
-        is_last_resort = preemption is not None and search.takes_covered_jobs(preemption)
+        if may_move and self.mover.find_movable_gangs(entry) and not search.do_terminating_gangs_suffice:
+            yield self.mover.propose_moving_resumable_gangs(entry)  # Nobody has to wait after such a move.
+        preemption = self.shortcuts.propose_preemption_with_cache(entry, search)
+        is_last_resort = preemption is not None and search.evicts_covered_jobs(preemption)
         yield None if is_last_resort else preemption
-        if any(each.since >= self.now and self._may_only_shrink(each) for each in self.state.held):
+        if any(each.since >= self.now and self._may_be_partly_protected(each) for each in self.state.placed_gangs):
             self._request_pass_soon()
-        if not search.ending_gangs_suffice:
-            yield replica_moves.propose(self.mover, entry, search) if may_search_moves else None
-            yield self.mover.of_any_gangs(entry) if may_move else None
-            yield preemption or preemptions.with_other_pods(search)
+        if not search.do_terminating_gangs_suffice:
+            yield replica_moves.propose_next_moves(self.mover, entry, search) if may_search_moves else None
+            yield self.mover.propose_defragmentation(entry) if may_move else None
+            yield preemption or preemptions.propose_preempting_gangs_and_pods(search)
 
     # Starts on free capacity.
 
-    def _on_free_capacity(self, entry: queues.Waiting) -> Proposal | None:
+    def _propose_start_or_report_rejection(self, entry: queues.QueueEntry) -> Proposal | None:
         """Propose a start on free capacity, or return None.
 
         A rejection is reported and blocks the gang's request group. A permanent one removes the gang from the queue.
         """
         state = self.state
         # A rejection stands until the queue is unblocked, so what victims leave over goes to the first gangs in step 3.
-        if entry.shape.is_still_refused(state.snapshot.free_gpus) or self.shortcuts.cannot_borrow(entry):
+        if entry.request_group.is_still_refused(
+            state.snapshot.free_gpus
+        ) or self.shortcuts.block_if_too_few_borrowable_gpus(entry):
             return None
-        if self._is_next_victim(entry):
+        if self._would_be_evicted_next(entry):
             self._request_pass_soon()
             return None
-        found = free_capacity.propose_or_refuse(state, Way.START, demands.of_waiting(entry), self.shortcuts.place)
+        found = free_capacity.propose_placement_or_reject(
+            state, Strategy.START, demands.build_for_waiting_gang(entry), self.shortcuts.place_with_rejection_cache
+        )
         if isinstance(found, Proposal):
-            slow = self._refusal_for_better_place(entry, found.placement)
-            entry.shape.declined = found.placement if slow else None
+            slow = self._try_waiting_for_better_placement(entry, found.placement)
+            entry.request_group.declined_placement = found.placement if slow else None
             if slow is None:
                 return found
             found = slow
         elif found.reason is reasons.Reason.SLOW:  # It waits for one GPU model.
-            entry.shape.declined = None
-            self._retry_at(min(self.now + better_placements.RECHECK_S, one_model.waits_until(state, entry)))
+            entry.request_group.declined_placement = None
+            self._request_pass_at(
+                min(self.now + better_placements.RECHECK_S, one_model.wait_deadline_for_one_model(state, entry))
+            )
         if found.permanent:
-            state.drop(entry, found)
+            state.dequeue_and_reject(entry, found)
             self.reservations.owners_changed = True
         else:
-            found = with_ending_pods(state, entry, found)
-            entry.shape.block(found, state.snapshot.version, exclusions.against(state, entry.gang, entry.key).nodes)
-            state.report_refusal(entry, found)
+            found = add_terminating_pods_cause(state, entry, found)
+            entry.request_group.block_with_rejection(
+                found, state.snapshot.version, exclusions.find_exclusions(state, entry.gang, entry.key).nodes
+            )
+            state.report_rejection_if_changed(entry, found)
         return None
 
-    def _start(self, proposal: Proposal) -> None:
-        self.reservations.note_start(proposal.placement)
-        commits.commit(self.state, proposal)
+    def _commit_start(self, proposal: Proposal) -> None:
+        self.reservations.record_gang_start(proposal.placement)
+        commits.try_commit_proposal(self.state, proposal)
 
-    def _refusal_for_better_place(
-        self, entry: queues.Waiting, placement: placements.Placement
+    def _try_waiting_for_better_placement(
+        self, entry: queues.QueueEntry, placement: placements.Placement
     ) -> reasons.Rejection | None:
         """Return a rejection, and schedule a retry, if the gang should wait for a faster placement."""
-        better = better_placements.wait_for(self.state, entry, placement)
+        better = better_placements.find_wait_for_faster_placement(self.state, entry, placement)
         if better is not None:
             entry.declined_at = min(entry.declined_at, self.now)
-            self._retry_at(better.check_at)
+            self._request_pass_at(better.check_at)
             cause = better.cause
-        elif self._awaits_ending_pods(entry, placement):
+        elif self._try_waiting_for_terminating_pods(entry, placement):
             cause = causes.Cause.of("EndingPods", wait_s=gang_endings.WAIT_S)
         else:
             return None
         return reasons.Rejection(entry.gang.name, reasons.Reason.SLOW, placement.level, causes=(cause,))
 
-    def _awaits_ending_pods(self, entry: queues.Waiting, placement: placements.Placement | None = None) -> bool:
+    def _try_waiting_for_terminating_pods(
+        self, entry: queues.QueueEntry, placement: placements.Placement | None = None
+    ) -> bool:
         """Begin, continue or end a gang's wait for terminating pods, and return whether it is waiting.
 
         With a `placement`, the gang fits now and waits for a better one. Without one, it waits until it fits.
         """
-        soon = ending_pods.Prospect(self.state)
-        if soon.is_worth_waiting(entry, placement) if placement else soon.fits(entry):
-            return self.now < self.state.endings.wait_until(entry.shape, bool(placement), self.now)
-        self.state.endings.end_wait(entry.shape, bool(placement))
+        soon = ending_pods.ClusterAfterTermination(self.state)
+        if soon.should_delay_start(entry, placement) if placement else soon.has_quota_and_capacity(entry):
+            return self.now < self.state.endings.begin_or_continue_wait(entry.request_group, bool(placement), self.now)
+        self.state.endings.end_wait_of_group(entry.request_group, bool(placement))
         return False
 
-    def _retry_at(self, time: float) -> None:
+    def _request_pass_at(self, time: float) -> None:
         """Request another scheduling pass no later than `time`. A time that is not in the future is ignored."""
         if time > self.now:
             self.search_again_at = min(self.search_again_at, time)
 
     def _request_pass_soon(self) -> None:
-        self._retry_at(self.now + partial_victims.SETTLED_S)
+        self._request_pass_at(self.now + partial_victims.RETRY_DELAY_S)
 
     # Evictions.
 
-    def _evict_for(self, entry: queues.Waiting) -> Outcome:
+    def _try_evicting_for_gang(self, entry: queues.QueueEntry) -> AttemptOutcome:
         """Try to start a gang by evicting or moving others, or give its victims notice of eviction."""
         state, name = self.state, entry.gang.name
-        if entry.absent or self.shortcuts.has_equal_failed(entry):
-            return Outcome.NO_CAPACITY
-        may_have_victims = entry.gang.preempts and not self.shortcuts.cannot_evict(entry)
-        if may_have_victims and not (self._try_postponing_search(entry) or self._shares_victims(entry)):
-            proposal = next(filter(None, self._evictions(entry)), None)
-            self._plan_retries(entry, proposal)
+        if entry.awaits_new_pods or self.shortcuts.has_equivalent_gang_failed(entry):
+            return AttemptOutcome.NO_CAPACITY
+        may_have_victims = entry.gang.preempts and not self.shortcuts.certainly_has_no_victims(entry)
+        if may_have_victims and not (self._try_postponing_search(entry) or self._try_sharing_victims(entry)):
+            proposal = next(filter(None, self._generate_eviction_proposals(entry)), None)
+            self._request_search_retries(entry, proposal)
             if proposal and self._commit_evictions(entry, proposal):
-                return Outcome.TOOK_CAPACITY
+                return AttemptOutcome.TOOK_CAPACITY
         if name not in state.notices.postponed:
-            self.shortcuts.note_failed_turn(entry)
-            return Outcome.NO_CAPACITY
-        if name not in state.notices.earlier:
-            notice_periods.report_again(state, name)
-        return Outcome.AWAITS_NOTICE
+            self.shortcuts.record_failed_eviction_attempt(entry)
+            return AttemptOutcome.NO_CAPACITY
+        if name not in state.notices.from_earlier_passes:
+            notice_periods.force_wait_reason_report(state, name)
+        return AttemptOutcome.AWAITS_NOTICE
 
-    def _commit_evictions(self, entry: queues.Waiting, proposal: Proposal) -> bool:
+    def _commit_evictions(self, entry: queues.QueueEntry, proposal: Proposal) -> bool:
         """Commit a proposal that evicts. Return False if its victims only got notice."""
-        self._preemptor_count += not proposal.moves and entry.gang.name not in self.state.notices.earlier
-        if not commits.commit(self.state, proposal):
+        self._preemptor_count += not proposal.moves and entry.gang.name not in self.state.notices.from_earlier_passes
+        if not commits.try_commit_proposal(self.state, proposal):
             return False
         self._has_evicted = self.reservations.owners_changed = True
-        absent_gangs.update(self.state)
-        if not entry.gone:  # Further moves or preemptions are to follow.
+        absent_gangs.update_node_reservations(self.state)
+        if not entry.has_left_queue:  # Further moves or preemptions are to follow.
             self._request_pass_soon()
         return True
 
-    def _plan_retries(self, entry: queues.Waiting, proposal: Proposal | None) -> None:
+    def _request_search_retries(self, entry: queues.QueueEntry, proposal: Proposal | None) -> None:
         """Request a pass for when time alone may change the result of a gang's search."""
         state = self.state
-        self._retry_at(one_model.waits_until(state, entry))
-        if not proposal and state.ledger.refusal_for_unlent(entry.gang):
-            self._retry_at(unlent_swaps.allowed_from(state, entry))
-        has_refilled = any(each in state.held and state.held[each].can_shrink for each in state.outbox.refilled())
+        self._request_pass_at(one_model.wait_deadline_for_one_model(state, entry))
+        if not proposal and state.ledger.reject_if_needs_unlent_gpus(entry.gang):
+            self._request_pass_at(unlent_swaps.earliest_swap_time(state, entry))
+        has_refilled = any(
+            each in state.placed_gangs and state.placed_gangs[each].can_shrink
+            for each in state.outbox.gangs_given_new_pods()
+        )
         if has_refilled or (proposal and commits.evicts_new_preemptor(state, proposal)):
             self._request_pass_soon()
         if state.config.defragment and not proposal:
-            self._retry_at(entry.search_after)
+            self._request_pass_at(entry.search_after)
 
-    def _try_postponing_search(self, entry: queues.Waiting) -> bool:
+    def _try_postponing_search(self, entry: queues.QueueEntry) -> bool:
         """Let a gang wait instead of searching for victims now, if it has a reason to, and return whether it waits."""
         state = self.state
         # The search itself knows the pods that are terminating already.
-        has_terminating_gangs = state.endings.expected(state.held, self.now)
-        if has_terminating_gangs and entry.gang.name not in state.notices.earlier and self._awaits_ending_pods(entry):
+        has_terminating_gangs = state.endings.gangs_about_to_end(state.placed_gangs, self.now)
+        if (
+            has_terminating_gangs
+            and entry.gang.name not in state.notices.from_earlier_passes
+            and self._try_waiting_for_terminating_pods(entry)
+        ):
             return True
         # While its wait for faster links pays, a gang does not evict those that have taken the placement it declined.
-        if entry.shape.declined and self._refusal_for_better_place(entry, entry.shape.declined):
+        if entry.request_group.declined_placement and self._try_waiting_for_better_placement(
+            entry, entry.request_group.declined_placement
+        ):
             return True
         if self._must_defer_preemption(entry):
             self._request_pass_soon()
             return True
         return False
 
-    def _shares_victims(self, entry: queues.Waiting) -> bool:
+    def _try_sharing_victims(self, entry: queues.QueueEntry) -> bool:
         """Let a gang wait for what other gangs' victims free after their notice, and return whether it does.
 
         With Tenant objects, or without preemption, it must have a right to evict somebody.
         """
         state, gang, config = self.state, entry.gang, self.state.config
         needs_right = state.ledger.tree.has_tenant_objects or not config.preempt
-        if state.notices.postponed and needs_right and gang.name not in state.notices.earlier:
-            context = state.eviction_context(self.now, gang)
-            own = rights.Rights(gang, context, config.shrink).every()
-            able = own if config.preempt else candidates.victim_sets(gang, context, without_preemption=True)
-            may_move = self.mover.candidates(entry) or self.mover.may_defragment(entry.search_after)
-            if not (may_move or any(able) or replica_moves.are_possible(state, gang.tenant, entry.shape.least_milli)):
+        if state.notices.postponed and needs_right and gang.name not in state.notices.from_earlier_passes:
+            context = state.build_eviction_context(self.now, gang)
+            own = rights.PreemptionRights(gang, context, config.shrink).iterate_preemptible_gangs()
+            able = own if config.preempt else candidates.generate_candidate_sets(gang, context, without_preemption=True)
+            may_move = self.mover.find_movable_gangs(entry) or self.mover.may_defragment(entry.search_after)
+            if not (
+                may_move
+                or any(able)
+                or replica_moves.may_tenant_move_replicas(state, gang.tenant, entry.request_group.least_milli)
+            ):
                 return False
-        return notice_periods.share_victims(state, entry)
+        return notice_periods.try_sharing_victims(state, entry)
 
-    def _must_defer_preemption(self, entry: queues.Waiting) -> bool:
+    def _must_defer_preemption(self, entry: queues.QueueEntry) -> bool:
         """Return whether a gang must wait for the next pass, because `MAX_PREEMPTORS` have preempted in this one.
 
         A gang whose victims have notice from an earlier pass never waits, since that would withdraw the notice.
         """
         return (
-            self._preemptor_count >= PREEMPTORS
+            self._preemptor_count >= MAX_PREEMPTORS
             and self.state.ledger.tree.has_tenant_objects
-            and entry.gang.name not in self.state.notices.earlier
+            and entry.gang.name not in self.state.notices.from_earlier_passes
         )
 
     def _has_deferred_preemptors(self) -> bool:
         """Return whether this pass has reached `MAX_PREEMPTORS`, and has already requested the pass for the others."""
-        return self._preemptor_count >= PREEMPTORS and self.search_again_at <= self.now + partial_victims.SETTLED_S
+        return (
+            self._preemptor_count >= MAX_PREEMPTORS and self.search_again_at <= self.now + partial_victims.RETRY_DELAY_S
+        )
 
-    def _is_next_victim(self, entry: queues.Waiting) -> bool:
+    def _would_be_evicted_next(self, entry: queues.QueueEntry) -> bool:
         """Return whether a gang would borrow while preemptors wait for the next pass. They would evict it first."""
         return (
-            self._preemptor_count >= PREEMPTORS
-            and not self.state.ledger.entitled(entry.gang)
+            self._preemptor_count >= MAX_PREEMPTORS
+            and not self.state.ledger.is_entitled_to_nominal_quota(entry.gang)
             and self._must_defer_preemption(entry)
         )
 
-    def _may_only_shrink(self, holding: holdings.Holding) -> bool:
+    def _may_be_partly_protected(self, placed: holdings.PlacedGang) -> bool:
         """Return whether its user's protection, or its tenant's quota, may cover just a part of a running gang."""
-        gang = holding.gang
-        return bool(gang.protected_pods or (gang.min_member and holding.earlier_s and self.state.ledger.quotas))
+        gang = placed.gang
+        return bool(gang.protected_pods or (gang.min_member and placed.earlier_s and self.state.ledger.quotas))
 
-    def _are_starts_contested(self) -> bool:
+    def _may_new_starts_be_preempted(self) -> bool:
         """Return whether a waiting gang might have the right to preempt one that this event has started.
 
         It then gets another turn now, while that start can still be withdrawn.
         """
         state = self.state
-        started = [state.held[name] for name in state.outbox.started if state.config.preempt and name in state.held]
-        if not started or self.shortcuts.nobody_evicts():
+        started = [
+            state.placed_gangs[name]
+            for name in state.outbox.started
+            if state.config.preempt and name in state.placed_gangs
+        ]
+        if not started or self.shortcuts.are_evictions_impossible():
             return False
         every = (
-            rights.Rights(gang, state.eviction_context(self.now, gang), state.config.shrink)
+            rights.PreemptionRights(gang, state.build_eviction_context(self.now, gang), state.config.shrink)
             for gang in self.shortcuts.possible_preemptors()
         )
-        return any(own.over(each) for own in every for each in started)
+        return any(own.find_right_to_preempt(each) for own in every for each in started)
 
     # Backfill.
 
     def _backfill_on_reserved_nodes(self) -> None:
         """Start jobs on the nodes of starving gangs, which can evict them. This comes last, so they fit nowhere else."""
         state, failed = self.state, set[object]()
-        reserved = frozenset[str]().union(*(each.nodes for each in state.reservations.starving))
+        reserved = frozenset[str]().union(*(each.nodes for each in state.reservations.of_starving_gangs))
         rows = [row for node in reserved if (row := state.scoring.topology.row.get(node)) is not None]
         if not (rows and state.snapshot.gpu_free[rows].any()):
             return
-        shapes = (each for each in state.queue.shapes.values() if each.whole_gpus <= state.snapshot.free_gpus)
-        small = (entry for shape in shapes for _, _, entry in shape.heap if not entry.gone)
-        able = (each for each in small if evictable_backfill.is_eligible(state, each.gang))
-        for entry in queue_order.in_turn(state, sorted(able, key=lambda each: (each.rank, each.turn))):
-            if entry.shape.whole_gpus > state.snapshot.free_gpus:
+        groups = (each for each in state.queue.request_groups.values() if each.whole_gpus <= state.snapshot.free_gpus)
+        small = (entry for group in groups for _, _, entry in group.heap if not entry.has_left_queue)
+        able = (each for each in small if evictable_backfill.is_evictable_as_backfiller(state, each.gang))
+        for entry in queue_order.in_scheduling_order(
+            state, sorted(able, key=lambda each: (each.attempt_order_key, each.entry_id))
+        ):
+            if entry.request_group.whole_gpus > state.snapshot.free_gpus:
                 continue
             is_resumable = resumable_gangs.is_resumable(state, entry.gang)  # Such a job can have more hosts.
             same = (
-                entry.shape.key.without_run_time,
+                entry.request_group.key.without_run_time,
                 entry.gang.priority,
-                state.queue.by_run_time and entry.shape,
+                state.queue.by_run_time and entry.request_group,
                 is_resumable,
             )
-            if same in failed or entry.shape.declined or entry.gang.name in state.notices.postponed:
+            if same in failed or entry.request_group.declined_placement or entry.gang.name in state.notices.postponed:
                 continue
-            hosts = evictable_backfill.hosts(state, entry)
-            if not hosts or self.reservations.is_blocked_by_quota(entry):
+            hosts = evictable_backfill.find_backfill_hosts(state, entry)
+            if not hosts or self.reservations.block_if_lacking_quota(entry):
                 continue
-            if self._is_next_victim(entry):
+            if self._would_be_evicted_next(entry):
                 self._request_pass_soon()
                 continue
-            demand = demands.of_waiting(entry, hosts)
-            fits = placing.has_capacity(state, state.capacity.open_to(entry.gang), placing.request_of(state, demand))
-            proposal = free_capacity.propose(state, Way.BACKFILL, demand) if fits else None
-            if proposal and not self._awaits_ending_pods(entry, proposal.placement):
-                self._start(proposal)
+            demand = demands.build_for_waiting_gang(entry, hosts)
+            fits = placing.has_capacity(
+                state, state.capacity.free_capacity_for(entry.gang), placing.build_request(state, demand)
+            )
+            proposal = free_capacity.propose_placement(state, Strategy.BACKFILL, demand) if fits else None
+            if proposal and not self._try_waiting_for_terminating_pods(entry, proposal.placement):
+                self._commit_start(proposal)
             else:
                 failed.add(same)
-                self._retry_at(one_model.waits_until(state, entry) if fits else math.inf)
+                self._request_pass_at(one_model.wait_deadline_for_one_model(state, entry) if fits else math.inf)
 
-    def _backfill_behind(self, head: queues.Waiting, in_turn: Iterator[queues.Waiting]) -> None:
+    def _backfill_behind_head(self, head: queues.QueueEntry, later_entries: Iterator[queues.QueueEntry]) -> None:
         """Backfill: start later gangs that delay neither the blocked `head` nor, in mode ``backfill``, a gang in between.
 
         Start times are only computed once some gang fits, because usually none does.
         """
         state = self.state
-        ahead: backfill.Shadow | None = None
-        known: dict[object, backfill.Candidate] = {}  # Where identical gangs would go, until one starts.
-        queued = (entry for entry in in_turn if not (entry.gone or self.reservations.is_blocked_by_quota(entry)))
-        reserves = state.config.rules.overtaking is queue_config.Overtaking.UNLESS_ANY_DELAYED
-        between = timetables.Conservative(state.snapshot, state.held, self.now) if reserves else timetables.Easy()
+        ahead: backfill.HeadReservation | None = None
+        known: dict[object, backfill.BackfillCandidate] = {}  # Where identical gangs would go, until one starts.
+        queued = (
+            entry
+            for entry in later_entries
+            if not (entry.has_left_queue or self.reservations.block_if_lacking_quota(entry))
+        )
+        reserves = state.config.mode_rules.overtaking is queue_config.Overtaking.UNLESS_ANY_DELAYED
+        between = (
+            timetables.ConservativeBackfillPolicy(state.snapshot, state.placed_gangs, self.now)
+            if reserves
+            else timetables.EasyBackfillPolicy()
+        )
         for entry in itertools.islice(queued, state.config.easy_depth):
             gang, starts = entry.gang, False
-            alike = entry.shape, gang.priority, state.snapshot.version
+            alike = entry.request_group, gang.priority, state.snapshot.version
             # Only a refusal is shared. Identical gangs can differ in their preferences and in what is reserved against them.
             would_delay = (
                 ahead
                 and alike in known
-                and not (between.allows(gang, ahead) and backfill.may_admit(state, gang, known[alike], ahead))
+                and not (
+                    between.allows_overtaking(gang, ahead)
+                    and backfill.can_start_without_delaying_head(state, gang, known[alike], ahead)
+                )
             )
-            if not would_delay and (proposal := self._on_free_capacity(entry)):
-                known[alike] = backfill.Candidate(state.snapshot.version, proposal.placement)
-                ahead = ahead or placing.shadow(state, head)
-                if starts := between.allows(gang, ahead) and backfill.admit(state, gang, known[alike], ahead):
-                    self._start(proposal)
-            between.add(gang, starts)
+            if not would_delay and (proposal := self._propose_start_or_report_rejection(entry)):
+                known[alike] = backfill.BackfillCandidate(state.snapshot.version, proposal.placement)
+                ahead = ahead or placing.estimate_head_reservation(state, head)
+                if starts := between.allows_overtaking(gang, ahead) and backfill.try_admitting_gang(
+                    state, gang, known[alike], ahead
+                ):
+                    self._commit_start(proposal)
+            between.record_considered_gang(gang, starts)
 
 
-def with_ending_pods(state: StateView, entry: queues.Waiting, refusal: reasons.Rejection) -> reasons.Rejection:
+def add_terminating_pods_cause(
+    state: StateView, entry: queues.QueueEntry, refusal: reasons.Rejection
+) -> reasons.Rejection:
     """Add `causes.PODS_TERMINATING` to a rejection if the gang will fit once the terminating pods are gone."""
-    is_soon = refusal.reason is not reasons.Reason.SLOW and starts_soon(state, entry)
+    is_soon = refusal.reason is not reasons.Reason.SLOW and fits_after_pods_terminate(state, entry)
     return refusal.followed_by(causes.PODS_TERMINATING) if is_soon else refusal
 
 
-def starts_soon(state: StateView, entry: queues.Waiting, but: Set[str] = frozenset()) -> bool:
+def fits_after_pods_terminate(state: StateView, entry: queues.QueueEntry, staying_pods: Set[str] = frozenset()) -> bool:
     """Return whether a waiting gang, with the pods that it gets later, will fit once the terminating pods are gone.
 
     The terminating pods named in `staying_pods` are assumed to stay. Returns False if nothing is terminating.
     """
-    if not state.foreign.ending or state.ledger.refusal_for_unlent(entry.gang):
+    if not state.foreign.terminating or state.ledger.reject_if_needs_unlent_gpus(entry.gang):
         return False
-    gang = placing.request_of_waiting(state, entry)
-    gone = (state.foreign.ending | state.capacity.preemptible(gang, state.held)) - but
-    return placing.fits(state, state.capacity.open_without(gang, gone, ()), gang)
+    gang = placing.build_request_for_waiting_gang(state, entry)
+    removed_pods = (
+        state.foreign.terminating | state.capacity.preemptible_foreign_pods(gang, state.placed_gangs)
+    ) - staying_pods
+    return placing.fits_under_hard_constraints(
+        state, state.capacity.free_capacity_without_pods(gang, removed_pods, ()), gang
+    )

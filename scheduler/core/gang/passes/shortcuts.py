@@ -56,7 +56,7 @@ class _AttemptKey(NamedTuple):
     `decision_count` is 0 without Tenant objects, because a start helps other gangs only by changing the fair shares.
     """
 
-    equivalence_class: queues.Equals
+    equivalence_class: queues.EquivalenceClass
     traits: queue_walks.PreemptionTraits
     removal_count: int
     notice_count: int
@@ -74,7 +74,7 @@ class _VictimSearchKey(NamedTuple):
 
 
 @dataclass(slots=True, eq=False)
-class Shortcuts:
+class PassShortcuts:
     """Caches and cheap checks with which one pass skips attempts and searches that would fail.
 
     The checks for evictions may ask `MoveSearcher.find_movable_gangs`, which notes when a move may become possible.
@@ -82,164 +82,208 @@ class Shortcuts:
 
     state: StateView
     reservations: pass_reservations.PassReservations
-    mover: moves.Mover
-    are_on: bool = field(default_factory=rights.are_grounds_bounded)
-    refused: dict[_PlacementKey, reasons.Rejection] = field(default_factory=dict)
+    mover: moves.MoveSearcher
+    are_enabled: bool = field(default_factory=rights.do_shortcuts_know_all_grounds)
+    _cached_rejections: dict[_PlacementKey, reasons.Rejection] = field(default_factory=dict)
     _lent_gpus: dict[tuple[int, frozenset[str]], int] = field(default_factory=dict)
-    _failed_turns: set[_AttemptKey] = field(default_factory=set)
-    _in_vain: set[_VictimSearchKey] = field(default_factory=set)
-    _prospects: _Cached[prospects.Prospects] | None = None
-    _outranks: _Cached[bool] | None = None
-    _longer: _Cached[longer_jobs.LongerJobs] | None = None
+    _failed_attempts: set[_AttemptKey] = field(default_factory=set)
+    _failed_searches: set[_VictimSearchKey] = field(default_factory=set)
+    _cached_precheck: _Cached[prospects.VictimPrecheck] | None = None
+    _cached_has_lower_priority: _Cached[bool] | None = None
+    _cached_longer_jobs: _Cached[longer_jobs.LongerJobs] | None = None
 
     # Gangs that need no turn.
 
-    def in_turn(self, may_evict: Callable[[], bool]) -> Iterator[queues.Waiting]:
+    def iterate_gangs_worth_trying(self, may_evict: Callable[[], bool]) -> Iterator[queues.QueueEntry]:
         """Yield the waiting gangs in scheduling order, except those whose attempt would change nothing."""
-        state, removals = self.state, self.state.held.removal_count
-        self._failed_turns.clear()  # The reservations may have changed.
-        if state.config.rules.head_blocks or not self.are_on:
-            yield from queue_order.in_turn(state, state.queue.in_order())
+        state, removals = self.state, self.state.placed_gangs.removal_count
+        self._failed_attempts.clear()  # The reservations may have changed.
+        if state.config.mode_rules.head_restricts_later_gangs or not self.are_enabled:
+            yield from queue_order.in_scheduling_order(state, state.queue.entries_in_order())
             return
-        blocked = (each for each in state.queue.shapes.values() if each.blocked)
-        if not (self._evicts_any() or state.notices.earlier or self._may_any_evict_resumable(blocked)):
+        blocked = (each for each in state.queue.request_groups.values() if each.blocked)
+        if not (
+            self._may_evict_non_resumable_gangs()
+            or state.notices.from_earlier_passes
+            or self._may_any_evict_resumable_gangs(blocked)
+        ):
             # Until somebody evicts, one rejection stands for all identical gangs, whatever their priorities.
-            for entry in queue_order.heads_in_turn(state):
+            for entry in queue_order.iterate_request_group_heads(state):
                 yield entry
-                if state.held.removal_count != removals or state.notices.postponed or self.mover.searches:
+                if (
+                    state.placed_gangs.removal_count != removals
+                    or state.notices.postponed
+                    or self.mover.failed_search_count
+                ):
                     break
             else:
                 return
-        yield from queue_walks.Walk(state, self.reservations, lambda *line: may_evict() and self._may_any_evict(*line))
+        yield from queue_walks.QueueWalk(
+            state, self.reservations, lambda *line: may_evict() and self._may_tenant_queue_evict(*line)
+        )
 
     def possible_preemptors(self) -> Iterator[gangs.Gang]:
         """Yield the first of each group of identical waiting gangs, unless it certainly has no victims."""
-        if not self.are_on:
-            return (each.gang for each in self.state.queue.in_order() if each.gang.preempts)
+        if not self.are_enabled:
+            return (each.gang for each in self.state.queue.entries_in_order() if each.gang.preempts)
         queue, found = (
             self.state.queue,
-            self._current_prospects() if self.state.ledger.tree.has_tenant_objects else None,
+            self._get_victim_precheck() if self.state.ledger.tree.has_tenant_objects else None,
         )
-        shapes: Iterable[queues.Shape] = queue.shapes.values()
+        groups: Iterable[queues.RequestGroup] = queue.request_groups.values()
         if found is not None:
-            lines = (line for by_tenant in queue.lines.values() for line in by_tenant.values())
-            shapes = (
-                each for line in lines if found.may_any_have_victims(line, line.least_milli) for each in line.shapes
+            tenant_queues = (
+                tenant_queue for by_tenant in queue.tenant_queues.values() for tenant_queue in by_tenant.values()
             )
-        heads = (entry.gang for shape in shapes if (entry := shape.head()) and entry.gang.preempts)
+            groups = (
+                each
+                for tenant_queue in tenant_queues
+                if found.may_tenant_queue_have_victims(tenant_queue, tenant_queue.least_milli)
+                for each in tenant_queue.request_groups
+            )
+        heads = (entry.gang for group in groups if (entry := group.first_entry()) and entry.gang.preempts)
         return filter(found.may_have_victims, heads) if found else heads
 
     # Placements that need no search.
 
-    def cannot_borrow(self, entry: queues.Waiting) -> bool:
+    def block_if_too_few_borrowable_gpus(self, entry: queues.QueueEntry) -> bool:
         """Block a request group that was rejected before, if too few of the free GPUs may be lent to it.
 
         Returns whether the group is blocked. Returns False at once if it was not rejected, or nothing is withheld from
         it.
         """
-        shape, free = entry.shape, self.state.snapshot
-        if not (self.are_on and shape.refusal and (withheld := lending.withheld(self.state, entry.gang).nodes)):
+        group, free = entry.request_group, self.state.snapshot
+        if not (
+            self.are_enabled
+            and group.refusal
+            and (withheld := lending.find_withheld_capacity(self.state, entry.gang).nodes)
+        ):
             return False
         if (key := (free.version, withheld)) not in self._lent_gpus:
             rows = [free.topology.row[node] for node in withheld if node in free.topology.row]
             self._lent_gpus[key] = free.free_gpus - sum(mask.bit_count() for mask in free.free_mask[rows].tolist())
-        if shape.whole_gpus > self._lent_gpus[key]:
-            shape.block(shape.refusal, -1, withheld)
-        return shape.blocked
+        if group.whole_gpus > self._lent_gpus[key]:
+            group.block_with_rejection(group.refusal, -1, withheld)
+        return group.blocked
 
-    def place(self, state: StateView, demand: Demand) -> Answer:
-        """Call `placing.place`, sharing rejections between gangs that differ only in run time or tenant."""
+    def place_with_rejection_cache(self, state: StateView, demand: Demand) -> Answer:
+        """Call `placing.place_demand`, sharing rejections between gangs that differ only in run time or tenant."""
         gang, entry = demand.gang, demand.entry
-        if not (self.are_on and entry and entry.shape.lasts_s):
-            return placing.place(state, demand)
+        if not (self.are_enabled and entry and entry.request_group.lasts_s):
+            return placing.place_demand(state, demand)
         depends_on_tenant = state.ledger.tree.by_model or state.ledger.tree.withheld_models or gang.min_member
-        request = entry.shape.key.without_run_time if depends_on_tenant else entry.shape.key.request
-        excluded_nodes = exclusions.against(state, gang, entry.key).nodes
+        request = entry.request_group.key.without_run_time if depends_on_tenant else entry.request_group.key.request
+        excluded_nodes = exclusions.find_exclusions(state, gang, entry.key).nodes
         key = _PlacementKey(state.snapshot.version, excluded_nodes, gang.priority, request)
-        if key not in self.refused:
-            if isinstance(answer := placing.place(state, demand), placements.Placement):
+        if key not in self._cached_rejections:
+            if isinstance(answer := placing.place_demand(state, demand), placements.Placement):
                 return answer
-            self.refused[key] = answer
-        return replace(self.refused[key], gang=gang.name)
+            self._cached_rejections[key] = answer
+        return replace(self._cached_rejections[key], gang=gang.name)
 
     # Evictions that need no search.
 
-    def nobody_evicts(self) -> bool:
+    def are_evictions_impossible(self) -> bool:
         """Return True if the settings and the running gangs rule out every eviction."""
-        return self.are_on and not (self._evicts_any() or self._has_willing_victims())
-
-    def note_failed_turn(self, entry: queues.Waiting) -> None:
-        """Record that a gang has found no evictions."""
-        self._failed_turns.add(self._turn(entry))
-
-    def has_equal_failed(self, entry: queues.Waiting) -> bool:
-        """Return True if an equivalent gang has found no evictions in this walk, and nothing has helped since."""
-        return (
-            self.are_on
-            and self._turn(entry) in self._failed_turns
-            and entry.gang.name not in self.state.notices.earlier
+        return self.are_enabled and not (
+            self._may_evict_non_resumable_gangs() or self._has_resumable_or_backfill_jobs()
         )
 
-    def _turn(self, entry: queues.Waiting) -> _AttemptKey:
+    def record_failed_eviction_attempt(self, entry: queues.QueueEntry) -> None:
+        """Record that a gang has found no evictions."""
+        self._failed_attempts.add(self._build_attempt_key(entry))
+
+    def has_equivalent_gang_failed(self, entry: queues.QueueEntry) -> bool:
+        """Return True if an equivalent gang has found no evictions in this walk, and nothing has helped since."""
+        return (
+            self.are_enabled
+            and self._build_attempt_key(entry) in self._failed_attempts
+            and entry.gang.name not in self.state.notices.from_earlier_passes
+        )
+
+    def _build_attempt_key(self, entry: queues.QueueEntry) -> _AttemptKey:
         """Return the key under which a gang's failure to find evictions stands for equivalent gangs too."""
         state = self.state
         return _AttemptKey(
-            equivalence_class=entry.equals,
-            traits=queue_walks.bars(state, entry),
-            removal_count=state.held.removal_count,
+            equivalence_class=entry.equivalence_class,
+            traits=queue_walks.find_preemption_traits(state, entry),
+            removal_count=state.placed_gangs.removal_count,
             notice_count=len(state.notices.postponed),
-            decision_count=state.decisions if state.ledger.tree.has_tenant_objects else 0,
+            decision_count=state.decision_count if state.ledger.tree.has_tenant_objects else 0,
         )
 
-    def cannot_evict(self, entry: queues.Waiting) -> bool:
+    def certainly_has_no_victims(self, entry: queues.QueueEntry) -> bool:
         """Return True if a cheap check proves that a gang has no victims, and can move nobody."""
         state, gang = self.state, entry.gang
-        if self.are_on and not self._evicts_any():
-            return not self._may_evict_resumable(entry)
-        if not (self.are_on and state.ledger.tree.has_tenant_objects) or gang.name in state.notices.earlier:
+        if self.are_enabled and not self._may_evict_non_resumable_gangs():
+            return not self._may_evict_resumable_gangs(entry)
+        if (
+            not (self.are_enabled and state.ledger.tree.has_tenant_objects)
+            or gang.name in state.notices.from_earlier_passes
+        ):
             return False
-        if self._has_other_ways(gang, entry.search_after) or self._may_evict_resumable(entry):
+        if self._may_defragment_or_displace_pods(gang, entry.search_after) or self._may_evict_resumable_gangs(entry):
             return False
-        may_move = replica_moves.are_possible(state, gang.tenant, entry.shape.least_milli)
-        return not (may_move or self._current_prospects().may_have_victims(gang))
+        may_move = replica_moves.may_tenant_move_replicas(state, gang.tenant, entry.request_group.least_milli)
+        return not (may_move or self._get_victim_precheck().may_have_victims(gang))
 
-    def preempt(self, entry: queues.Waiting, search: victims.VictimSearch) -> Proposal | None:
-        """Call `preemptions.of_gangs`, unless that has just failed for a gang that differs only in its run time.
+    def propose_preemption_with_cache(self, entry: queues.QueueEntry, search: victims.VictimSearch) -> Proposal | None:
+        """Call `preemptions.propose_preempting_gangs`, unless that has just failed for a gang that differs only in its run time.
 
         If jobs may yield to the gang for their length, its run time matters too.
         """
         state, gang, context = self.state, search.request, search.context
-        by_workload = gang.name if state.held.past_soft_or_idle_limit or context.paused else ""
-        for_share = gang.name in context.claimed_share, context.has_waited, competing_pods.has_waited(state, entry)
-        entitlement = gang.tenant, gang.priority, for_share, by_workload, context.backfillers, search.awaits_nodes
-        against = exclusions.against(state, entry.gang, entry.key).reservations
+        by_workload = gang.name if state.placed_gangs.past_soft_or_idle_limit or context.paused else ""
+        for_share = (
+            gang.name in context.claimed_share,
+            context.has_waited,
+            competing_pods.has_wait_for_competitors_expired(state, entry),
+        )
+        entitlement = (
+            gang.tenant,
+            gang.priority,
+            for_share,
+            by_workload,
+            context.backfillers,
+            search.awaits_autoscaled_nodes,
+        )
+        against = exclusions.find_exclusions(state, entry.gang, entry.key).reservations
         key = _VictimSearchKey(
-            request=(entry.shape.key.without_run_time, gang.roles, gang.policy),
+            request=(entry.request_group.key.without_run_time, gang.roles, gang.policy),
             entitlement=entitlement,
             restrictions=(
                 *((each.purpose, each.owner.name) for each in against),
-                max(state.now, one_model.waits_until(state, entry)),
-                state.now < unlent_swaps.allowed_from(state, entry),
+                max(state.now, one_model.wait_deadline_for_one_model(state, entry)),
+                state.now < unlent_swaps.earliest_swap_time(state, entry),
             ),
-            state_version=(state.decisions, state.held.removal_count, tuple(state.notices.victims())),
-            against_longer_jobs=self._has_longer_jobs(entry) and (entry.shape.lasts_s, queue_walks.bars(state, entry)),
+            state_version=(
+                state.decision_count,
+                state.placed_gangs.removal_count,
+                tuple(state.notices.victims_of_postponed_preemptions()),
+            ),
+            against_longer_jobs=self._may_preempt_longer_jobs(entry)
+            and (entry.request_group.lasts_s, queue_walks.find_preemption_traits(state, entry)),
         )
-        proposal = None if key in self._in_vain else preemptions.of_gangs(search)
-        if proposal is None and self.are_on:
-            self._in_vain.add(key)
+        proposal = None if key in self._failed_searches else preemptions.propose_preempting_gangs(search)
+        if proposal is None and self.are_enabled:
+            self._failed_searches.add(key)
         return proposal
 
-    def _evicts_any(self) -> bool:
+    def _may_evict_non_resumable_gangs(self) -> bool:
         """Return whether gangs other than backfillers and resumable ones may be evicted.
 
         Also True while an eviction that the previous leader began may still be in progress.
         """
         state = self.state
-        if state.now < state.notices.takes_ending_until:
+        if state.now < state.notices.may_use_terminating_until:
             return True
-        return state.config.defragment or bool(state.held.past_soft_or_idle_limit) or self._may_any_preempt()
+        return (
+            state.config.defragment
+            or bool(state.placed_gangs.past_soft_or_idle_limit)
+            or self._is_any_preemption_possible()
+        )
 
-    def _may_any_preempt(self) -> bool:
+    def _is_any_preemption_possible(self) -> bool:
         """Return False if preemption is off, or if it has no ground: no quota, no resumable job and no lower priority.
 
         Without evictions, a pass only moves gangs from the queue to the nodes, so the first answer holds until it ends.
@@ -247,89 +291,117 @@ class Shortcuts:
         state = self.state
         if not state.config.preempt:
             return False
-        if state.ledger.quotas or state.ledger.tree.has_tenant_objects or state.held.resumable:
+        if state.ledger.quotas or state.ledger.tree.has_tenant_objects or state.placed_gangs.resumable:
             return True
-        if self._outranks is None or self._outranks.version != state.held.removal_count:
-            self._outranks = _Cached(state.held.removal_count, _outranks_any(state))
-        return self._outranks.value
+        if (
+            self._cached_has_lower_priority is None
+            or self._cached_has_lower_priority.version != state.placed_gangs.removal_count
+        ):
+            self._cached_has_lower_priority = _Cached(
+                state.placed_gangs.removal_count, _does_waiting_gang_outrank_any(state)
+            )
+        return self._cached_has_lower_priority.value
 
-    def _has_willing_victims(self) -> bool:
+    def _has_resumable_or_backfill_jobs(self) -> bool:
         """Return False if no running job is resumable, or is a backfiller of a starving gang."""
         state = self.state
-        return bool(state.held.resumable or (state.records.hosts and state.reservations.of(Purpose.STARVING)))
+        return bool(
+            state.placed_gangs.resumable
+            or (
+                state.gang_history.reservation_owners_by_backfiller
+                and state.reservations.with_purpose(Purpose.STARVING)
+            )
+        )
 
-    def _may_evict_resumable(self, entry: queues.Waiting) -> bool:
+    def _may_evict_resumable_gangs(self, entry: queues.QueueEntry) -> bool:
         """Return False if counts of GPUs prove that a gang cannot start by evicting backfillers or resumable gangs."""
         state = self.state
-        if entry.gone or not self._has_willing_victims():
+        if entry.has_left_queue or not self._has_resumable_or_backfill_jobs():
             return False
-        if entry.gang.name in state.reservations.of(Purpose.STARVING):
-            gpus = sum(state.held[name].gang.gpus for name in evictable_backfill.backfillers(state, entry.gang.name))
-            if gpus and (self._evicts_any() or entry.shape.whole_gpus <= state.snapshot.free_gpus + gpus):
+        if entry.gang.name in state.reservations.with_purpose(Purpose.STARVING):
+            gpus = sum(
+                state.placed_gangs[name].gang.gpus
+                for name in evictable_backfill.find_evictable_backfillers(state, entry.gang.name)
+            )
+            if gpus and (
+                self._may_evict_non_resumable_gangs()
+                or entry.request_group.whole_gpus <= state.snapshot.free_gpus + gpus
+            ):
                 return True
-        return self._has_longer_jobs(entry) or bool(self.mover.candidates(entry))
+        return self._may_preempt_longer_jobs(entry) or bool(self.mover.find_movable_gangs(entry))
 
-    def _has_longer_jobs(self, entry: queues.Waiting) -> bool:
+    def _may_preempt_longer_jobs(self, entry: queues.QueueEntry) -> bool:
         """Return False if no resumable job may be preempted for its longer run time, by this gang or an equivalent one."""
         state = self.state
-        if not (state.config.preempt and state.held.resumable):
+        if not (state.config.preempt and state.placed_gangs.resumable):
             return False
-        version = state.decisions, state.held.removal_count
-        if self._longer is None or self._longer.version != version:
-            self._longer = _Cached(version, longer_jobs.LongerJobs(state))
-        return self._longer.value.may_yield_to(entry)
+        version = state.decision_count, state.placed_gangs.removal_count
+        if self._cached_longer_jobs is None or self._cached_longer_jobs.version != version:
+            self._cached_longer_jobs = _Cached(version, longer_jobs.LongerJobs(state))
+        return self._cached_longer_jobs.value.may_have_victims_for(entry)
 
-    def _may_any_evict_resumable(self, shapes: Iterable[queues.Shape], tenant: str = "") -> bool:
+    def _may_any_evict_resumable_gangs(self, groups: Iterable[queues.RequestGroup], tenant: str = "") -> bool:
         """Return whether `_may_evict_resumable_gangs` holds for a starving gang, or the head of a request group.
 
         With a `tenant`, only that tenant's starving gangs count.
         """
-        owners = (each.owner for each in self.state.reservations.starving if tenant in ("", each.owner.tenant))
+        owners = (each.owner for each in self.state.reservations.of_starving_gangs if tenant in ("", each.owner.tenant))
         starving = (self.state.queue.waiting.get(each.name) for each in owners)
-        entries = filter(None, itertools.chain(starving, (each.head() for each in shapes)))
-        return self._has_willing_victims() and any(map(self._may_evict_resumable, entries))
+        entries = filter(None, itertools.chain(starving, (each.first_entry() for each in groups)))
+        return self._has_resumable_or_backfill_jobs() and any(map(self._may_evict_resumable_gangs, entries))
 
-    def _may_any_evict(self, line: queues.Line, milli: int) -> bool:
+    def _may_tenant_queue_evict(self, tenant_queue: queues.TenantQueue, milli: int) -> bool:
         """Return False if no gang in a tenant's queue that needs at least `milli` of quota would search for victims."""
-        if self._may_any_evict_resumable(line.shapes, line.tenant):
+        if self._may_any_evict_resumable_gangs(tenant_queue.request_groups, tenant_queue.tenant):
             return True
-        if replica_moves.are_possible(self.state, line.tenant, milli):
+        if replica_moves.may_tenant_move_replicas(self.state, tenant_queue.tenant, milli):
             return True
-        return self._has_other_ways(line) or self._current_prospects().may_any_have_victims(line, milli)
+        return self._may_defragment_or_displace_pods(
+            tenant_queue
+        ) or self._get_victim_precheck().may_tenant_queue_have_victims(tenant_queue, milli)
 
-    def _has_other_ways(self, waits: gangs.Gang | queues.Line, search_after: float = 0.0) -> bool:
+    def _may_defragment_or_displace_pods(
+        self, waiter: gangs.Gang | queues.TenantQueue, search_after: float = 0.0
+    ) -> bool:
         """Return whether capacity might come from a move, or from pods outside the gangs."""
         state = self.state
         if (
             self.mover.may_defragment(search_after)
-            or state.foreign.least < waits.kube_priority
-            or state.now < state.notices.takes_ending_until
+            or state.foreign.lowest_preemptible_priority < waiter.kube_priority
+            or state.now < state.notices.may_use_terminating_until
         ):
             return True
-        if state.foreign.least_on_plugins < waits.kube_priority:
+        if state.foreign.lowest_priority_with_plugin_devices < waiter.kube_priority:
             return True
         # A gang may claim terminating pods' capacity ahead of lower priorities.
         return (
-            bool(state.foreign.ending)
-            and min(self._current_prospects().lowest_elastic, state.queue.lowest_priority()) < waits.priority
+            bool(state.foreign.terminating)
+            and min(self._get_victim_precheck().lowest_elastic, state.queue.lowest_priority()) < waiter.priority
         )
 
-    def _current_prospects(self) -> prospects.Prospects:
+    def _get_victim_precheck(self) -> prospects.VictimPrecheck:
         """Return the `VictimPrecheck` for the current state. It is built again after each decision or removal."""
         state = self.state
-        version = state.decisions, state.held.removal_count
-        if self._prospects is None or self._prospects.version != version:
-            claimed, exempt = state.records.claimed_share, exclusions.out_of_others_reach(state)
-            self._prospects = _Cached(version, prospects.of(state.ledger, state.held, state.now, claimed, exempt))
-        return self._prospects.value
+        version = state.decision_count, state.placed_gangs.removal_count
+        if self._cached_precheck is None or self._cached_precheck.version != version:
+            claimed, exempt = state.gang_history.fair_share_preemptors, exclusions.find_gangs_on_own_booked_nodes(state)
+            self._cached_precheck = _Cached(
+                version, prospects.build_precheck(state.ledger, state.placed_gangs, state.now, claimed, exempt)
+            )
+        return self._cached_precheck.value
 
 
-def _outranks_any(state: StateView) -> bool:
+def _does_waiting_gang_outrank_any(state: StateView) -> bool:
     """Return whether a waiting gang has a higher priority than another gang, or than a pod that could be preempted."""
-    if (first := state.queue.head()) is None:
+    if (first := state.queue.first_entry()) is None:
         return False
-    top, foreign = first.gang.priority, min(state.foreign.least, state.foreign.least_on_plugins)
-    if min(state.queue.lowest_priority(), state.held.lowest_priority()) < top:
+    top, foreign = (
+        first.gang.priority,
+        min(state.foreign.lowest_preemptible_priority, state.foreign.lowest_priority_with_plugin_devices),
+    )
+    if min(state.queue.lowest_priority(), state.placed_gangs.lowest_priority()) < top:
         return True
-    heads = (each.head() for each in state.queue.shapes.values())  # A request group has one `pod_priority`.
+    heads = (
+        each.first_entry() for each in state.queue.request_groups.values()
+    )  # A request group has one `pod_priority`.
     return foreign < math.inf and any(foreign < each.gang.kube_priority for each in heads if each)

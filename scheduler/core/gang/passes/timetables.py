@@ -20,91 +20,96 @@ OVERDUE_S = 1.0
 
 
 @dataclass(slots=True, eq=False)
-class Timetable:
+class FreeGpuTimetable:
     """Free milli-GPUs as a step function of time: `free[i]` applies from `times[i]` on, and the first time is now."""
 
     times: list[float]
     free: list[int]
 
-    def reserve(self, gang: gangs.Gang, earliest: float = -math.inf) -> None:
+    def reserve_earliest_slot(self, gang: gangs.Gang, earliest: float = -math.inf) -> None:
         """Reserve GPUs for a gang that can't start now, at the first time that has them for its whole run."""
         start = max(1, bisect.bisect_left(self.times, earliest))
         while start < len(self.times):
-            short = self.shortage(gang, start)
+            short = self.find_first_shortage(gang, start)
             if short is None:
-                self.take(gang, start)
+                self.subtract_gang_gpus(gang, start)
                 return
             start = short + 1
 
-    def shortage(self, gang: gangs.Gang, start: int = 0) -> int | None:
+    def find_first_shortage(self, gang: gangs.Gang, start_step: int = 0) -> int | None:
         """Return the first time step with too few GPUs for a gang that starts at `start_step`, or None if it fits."""
-        needed, stop = gpu_milli(gang), bisect.bisect_left(self.times, self._end(gang, start))
-        return next((step for step in range(start, stop) if self.free[step] < needed), None)
+        needed, stop = (
+            requested_gpu_milli(gang),
+            bisect.bisect_left(self.times, self._expected_end_time(gang, start_step)),
+        )
+        return next((step for step in range(start_step, stop) if self.free[step] < needed), None)
 
-    def take(self, gang: gangs.Gang, start: int = 0) -> None:
+    def subtract_gang_gpus(self, gang: gangs.Gang, start_step: int = 0) -> None:
         """Subtract a gang's GPUs from `start_step` on, for its declared run time."""
-        needed, end = gpu_milli(gang), self._end(gang, start)
+        needed, end = requested_gpu_milli(gang), self._expected_end_time(gang, start_step)
         stop = bisect.bisect_left(self.times, end)
         if end < math.inf and (stop == len(self.times) or self.times[stop] > end):
             self.times.insert(stop, end)
             self.free.insert(stop, self.free[stop - 1])
-        self.free[start:stop] = [free - needed for free in self.free[start:stop]]
+        self.free[start_step:stop] = [free - needed for free in self.free[start_step:stop]]
 
-    def _end(self, gang: gangs.Gang, start: int) -> float:
-        return self.times[start] + (gang.expected_s or math.inf)
+    def _expected_end_time(self, gang: gangs.Gang, start_step: int) -> float:
+        return self.times[start_step] + (gang.expected_s or math.inf)
 
 
-class Easy:
+class EasyBackfillPolicy:
     """The backfill policy of mode ``easy``, in which only the head of the queue has a reservation."""
 
-    def allows(self, gang: gangs.Gang, ahead: backfill.Shadow) -> bool:
+    def allows_overtaking(self, gang: gangs.Gang, head_reservation: backfill.HeadReservation) -> bool:
         """Return whether a gang may overtake the waiting gangs between it and the head. Here it always may."""
         return True
 
-    def add(self, gang: gangs.Gang, started: bool) -> None:
+    def record_considered_gang(self, gang: gangs.Gang, started: bool) -> None:
         """Record that a gang was considered for backfill. This policy ignores it."""
 
 
 @dataclass(slots=True, eq=False)
-class Conservative(Easy):
+class ConservativeBackfillPolicy(EasyBackfillPolicy):
     """The backfill policy of mode ``backfill``, in which every waiting gang has GPUs reserved in a timetable."""
 
     snapshot: snapshots.Snapshot
-    held: Iterable[holdings.Holding]
+    placed_gangs: Iterable[holdings.PlacedGang]
     now: float
-    _timetable: Timetable | None = None
+    _timetable: FreeGpuTimetable | None = None
     _unreserved: list[gangs.Gang] = field(default_factory=list)
 
-    def allows(self, gang: gangs.Gang, ahead: backfill.Shadow) -> bool:
+    def allows_overtaking(self, gang: gangs.Gang, head_reservation: backfill.HeadReservation) -> bool:
         """Return whether a gang can start now without delaying any waiting gang ahead of it, by GPU count."""
         if self._timetable is None:
-            self._timetable = of_running(self.snapshot, self.held, self.now)
-            self._timetable.reserve(ahead.head, ahead.time)
+            self._timetable = build_timetable(self.snapshot, self.placed_gangs, self.now)
+            self._timetable.reserve_earliest_slot(head_reservation.head, head_reservation.time)
         while self._unreserved:
-            self._timetable.reserve(self._unreserved.pop(0))
-        return self._timetable.shortage(gang) is None
+            self._timetable.reserve_earliest_slot(self._unreserved.pop(0))
+        return self._timetable.find_first_shortage(gang) is None
 
-    def add(self, gang: gangs.Gang, started: bool) -> None:
+    def record_considered_gang(self, gang: gangs.Gang, started: bool) -> None:
         """Subtract a started gang's GPUs from the timetable, or list a skipped gang to get a reservation."""
         if started and self._timetable is not None:
-            self._timetable.take(gang)
+            self._timetable.subtract_gang_gpus(gang)
         else:
             self._unreserved.append(gang)
 
 
-def of_running(snapshot: snapshots.Snapshot, held: Iterable[holdings.Holding], now: float) -> Timetable:
+def build_timetable(
+    snapshot: snapshots.Snapshot, placed_gangs: Iterable[holdings.PlacedGang], now: float
+) -> FreeGpuTimetable:
     """Build the timetable of free GPUs from the running gangs' declared run times. Gangs without one never finish."""
-    made = Timetable([now], [int(snapshot.gpu_free[snapshot.up].sum())])
-    ending = (holding for holding in held if holding.expected_end < math.inf)
-    for holding in sorted(ending, key=lambda holding: holding.expected_end):
-        end = max(holding.expected_end, now + OVERDUE_S)
+    made = FreeGpuTimetable([now], [int(snapshot.gpu_free[snapshot.up].sum())])
+    finishing = (placed for placed in placed_gangs if placed.declared_end_time < math.inf)
+    for placed in sorted(finishing, key=lambda placed: placed.declared_end_time):
+        end = max(placed.declared_end_time, now + OVERDUE_S)
         if end > made.times[-1]:
             made.times.append(end)
             made.free.append(made.free[-1])
-        made.free[-1] += sum(grant.mask.bit_count() * grant.milli for grant in holding.placement.grants)
+        made.free[-1] += sum(grant.mask.bit_count() * grant.milli for grant in placed.placement.grants)
     return made
 
 
-def gpu_milli(gang: gangs.Gang) -> int:
+def requested_gpu_milli(gang: gangs.Gang) -> int:
     """Return the milli-GPUs that a gang requests, not counting MIG partitions."""
     return sum(role.count * role.request.total_gpu_milli for role in gang.roles if not role.request.mig)

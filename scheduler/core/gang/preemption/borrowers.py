@@ -6,7 +6,7 @@ so history can forbid a preemption but never cause one. Tenants without a Tenant
 parent within its nominal quota can reclaim from any tenant.
 
 The imbalance must also be large and have lasted: the gang has waited for `QueueConfig.fair_share_after_s`, and its side
-`Shares.is_far_behind`. A parent's nominal quota is reclaimed at once.
+`Shares.has_borrowed_far_less_than`. A parent's nominal quota is reclaimed at once.
 """
 
 from collections import defaultdict
@@ -20,87 +20,91 @@ from scheduler.core.model import gangs
 
 
 @dataclass(slots=True, eq=False)
-class Claim:
+class FairShareClaim:
     """A simulated fair-share preemption: a scratch ledger in which `gang` has started, and victims are removed in turn."""
 
     ledger: quotas.Ledger
     gang: gangs.Gang
     now: float
     has_waited: bool = True
-    _trial: quotas.Ledger = field(init=False)
+    _scratch_ledger: quotas.Ledger = field(init=False)
     _answers: dict[object, bool] = field(default_factory=dict, init=False)
 
     def __post_init__(self) -> None:
-        self._trial = self.ledger.trial()
-        self._trial.charge(self.gang, +1)
+        self._scratch_ledger = self.ledger.what_if_copy()
+        self._scratch_ledger.adjust_usage_by_gang(self.gang, +1)
 
-    def take(self, victim: gangs.Gang, stays: gangs.Gang | None = None) -> bool:
+    def try_taking_victim(self, victim: gangs.Gang, stays: gangs.Gang | None = None) -> bool:
         """Remove a victim's usage from the simulation if fair sharing allows preempting it; return whether it does.
 
         `stays` is the part of an elastic victim that keeps running.
         """
-        fair = self.may_take(victim, stays)
+        fair = self.may_take_victim(victim, stays)
         if fair:
-            self._count(victim, stays, -1)
+            self._charge_victim_loss(victim, stays, -1)
             self._answers.clear()
         return fair
 
-    def may_take(self, victim: gangs.Gang, stays: gangs.Gang | None = None) -> bool:
+    def may_take_victim(self, victim: gangs.Gang, stays: gangs.Gang | None = None) -> bool:
         """Return whether fair sharing allows preempting a victim, without recording the preemption."""
-        held, milli = self.ledger.on_models.get(victim.name, ()), quotas.gpu_milli(victim)
-        loss = milli - quotas.gpu_milli(stays) if stays else milli
-        if (alike := (victim.tenant, held, milli, loss)) not in self._answers:
-            if len(held) == 1:
-                [(model, _)] = held
-                ahead = self.is_ahead_of(victim.tenant, model, loss)
+        model_usage, milli = self.ledger.on_models.get(victim.name, ()), quotas.gang_cost_milli(victim)
+        loss = milli - quotas.gang_cost_milli(stays) if stays else milli
+        if (alike := (victim.tenant, model_usage, milli, loss)) not in self._answers:
+            if len(model_usage) == 1:
+                [(model, _)] = model_usage
+                ahead = self.has_fair_claim_against(victim.tenant, model, loss)
             else:
-                self._count(victim, stays, -1)
-                ahead = self.is_ahead_of(victim.tenant)
-                self._count(victim, stays, +1)
-            self._answers[alike] = ahead and self._trial.is_borrowed(victim, self.gang.tenant)
+                self._charge_victim_loss(victim, stays, -1)
+                ahead = self.has_fair_claim_against(victim.tenant)
+                self._charge_victim_loss(victim, stays, +1)
+            self._answers[alike] = ahead and self._scratch_ledger.runs_on_borrowed_quota(victim, self.gang.tenant)
         return self._answers[alike]
 
-    def most_gpus(self, held: Mapping[str, int], model: str) -> dict[str, int]:
+    def take_max_fair_gpus(self, gpus_by_tenant: Mapping[str, int], model: str) -> dict[str, int]:
         """Take as many whole GPUs as could be fair from each `compared_subtree`, and return these upper bounds.
 
         This uses up the simulation. Near subtrees come first, since their losses lower the shares of the gang's
         ancestors.
         """
         sides, found = defaultdict[str, list[str]](list), {}
-        for tenant in held:
-            sides[self.side(tenant)].append(tenant)
+        for tenant in gpus_by_tenant:
+            sides[self.compared_subtree(tenant)].append(tenant)
         for side in sorted(sides, key=lambda side: -len(self.ledger.tree[side].path)):
             tenants, gpus = sides[side], 0
-            most = sum(held[each] for each in tenants)
-            while gpus < most and any(self.is_ahead_of(each, model, (gpus + 1) * quotas.WHOLE) for each in tenants):
+            most = sum(gpus_by_tenant[each] for each in tenants)
+            while gpus < most and any(
+                self.has_fair_claim_against(each, model, (gpus + 1) * quotas.WHOLE) for each in tenants
+            ):
                 gpus += 1
             found[side] = gpus
             for each in (ANY, model):
-                self._trial.use.add(tenants[0], each, -gpus * quotas.WHOLE)
+                self._scratch_ledger.use.add_usage(tenants[0], each, -gpus * quotas.WHOLE)
         return found
 
-    def side(self, tenant: str) -> str:
+    def compared_subtree(self, tenant: str) -> str:
         """Return the candidate's tenant, or its ancestor, whose share is compared with the preemptor's subtree."""
-        return self.ledger.tree.sides(self.gang.tenant, tenant).other[-1]
+        return self.ledger.tree.paths_below_common_ancestor(self.gang.tenant, tenant).other[-1]
 
-    def _count(self, victim: gangs.Gang, stays: gangs.Gang | None, sign: int) -> None:
+    def _charge_victim_loss(self, victim: gangs.Gang, stays: gangs.Gang | None, sign: int) -> None:
         """Remove from the simulation the usage that a victim loses if `sign` is -1, or put it back if it is +1."""
-        self._trial.charge(victim, sign)
+        self._scratch_ledger.adjust_usage_by_gang(victim, sign)
         if stays is not None:
-            self._trial.charge(stays, -sign)
+            self._scratch_ledger.adjust_usage_by_gang(stays, -sign)
 
-    def is_ahead_of(self, tenant: str, model: str = ANY, loss: int = 0) -> bool:
+    def has_fair_claim_against(self, tenant: str, model: str = ANY, loss: int = 0) -> bool:
         """Return whether the preemptor's subtree borrows no more, relative to its weight, than the subtree of `tenant`.
 
         That tenant is taken to have lost `loss` milli-GPUs of `model`. The imbalance must also be large and have
         lasted.
         """
         tree = self.ledger.tree
-        own, other = tree.sides(self.gang.tenant, tenant)
+        own, other = tree.paths_below_common_ancestor(self.gang.tenant, tenant)
         if not (own and other):
             return False
-        present, with_past = self.ledger.shares.as_if(self._trial.use, own[-1], self.now)
-        theirs, theirs_with_past = self.ledger.shares.as_if(self._trial.use, other[-1], self.now, model, -loss)
+        present, with_past = self.ledger.shares.hypothetical_shares(self._scratch_ledger.use, own[-1], self.now)
+        theirs, theirs_with_past = self.ledger.shares.hypothetical_shares(
+            self._scratch_ledger.use, other[-1], self.now, model, -loss
+        )
         both = tree[self.gang.tenant].is_object and tree[tenant].is_object
         if not present and own[-1] != self.gang.tenant:
             return True
@@ -108,13 +112,13 @@ class Claim:
         return (
             evens_out
             and self.has_waited
-            and self.ledger.shares.is_far_behind(self.ledger.use, own[-1], other[-1], self.now)
+            and self.ledger.shares.has_borrowed_far_less_than(self.ledger.use, own[-1], other[-1], self.now)
         )
 
 
-def may_claim(ledger: quotas.Ledger, gang: gangs.Gang, claimed_share: Collection[str]) -> bool:
+def may_preempt_for_fair_share(ledger: quotas.Ledger, gang: gangs.Gang, claimed_share: Collection[str]) -> bool:
     """Return whether a gang may preempt for fair sharing: it has a Tenant object, may borrow, and has not done so before."""
-    may_borrow = not (gang.guaranteed or ledger.confines(gang))
+    may_borrow = not (gang.guaranteed or ledger.must_stay_within_nominal_quota(gang))
     return ledger.tree[gang.tenant].is_object and gang.name not in claimed_share and may_borrow
 
 
@@ -125,20 +129,23 @@ class VictimLoss(NamedTuple):
     after: gangs.Gang | None
 
 
-def victim_sets(claim: Claim, offers: Iterable[VictimLoss]) -> Iterator[list[gangs.Gang]]:
+def generate_candidate_sets(claim: FairShareClaim, losses: Iterable[VictimLoss]) -> Iterator[list[gangs.Gang]]:
     """Yield growing sets of fair-share preemption candidates, starting with the tenant that has the highest share.
 
     Each of the `losses` must be fair on its own. The caller must still check that its victims are fair together.
     """
     ledger, gang, now, tree = claim.ledger, claim.gang, claim.now, claim.ledger.tree
-    each = list(offers)
+    each = list(losses)
 
     def rank(tenant: str) -> list[float]:
-        return [ledger.shares.share(ledger.use, name, now) for name in reversed(tree.sides(gang.tenant, tenant).other)]
+        return [
+            ledger.shares.current_share(ledger.use, name, now)
+            for name in reversed(tree.paths_below_common_ancestor(gang.tenant, tenant).other)
+        ]
 
     ranks = {tenant: rank(tenant) for tenant in {other.tenant for other, _ in each}}
     each.sort(key=lambda loss: ranks[loss.before.tenant], reverse=True)
-    together = [loss.before for loss in each if claim.take(*loss)]
+    together = [loss.before for loss in each if claim.try_taking_victim(*loss)]
     highest = [other for other in together if other.tenant == together[0].tenant]
     yield highest
     if len(together) > len(highest):

@@ -33,7 +33,7 @@ class EvictionContext:
     quota_blocked : Gang or None
         The preemptor, if it is blocked by quota. The victims must then free quota as well as capacity.
     scope : Excess
-        Where victims must free quota for `quota_blocked`, and how much; see `Ledger.scope`.
+        Where victims must free quota for `quota_blocked`, and how much; see `Ledger.where_victims_must_free_quota`.
     hidden : Mapping of str to Hidden
         The running gangs that are charged, but whose devices are not tracked.
     is_oversubscribed : callable
@@ -57,7 +57,7 @@ class EvictionContext:
         Returns the number of GPUs of the node in a row.
     """
 
-    held: holdings.Holdings
+    placed_gangs: holdings.PlacedGangs
     ledger: quotas.Ledger
     before: float = math.inf
     broken: Mapping[str, int] = field(default_factory=dict)
@@ -65,190 +65,212 @@ class EvictionContext:
     now: float = 0.0
     shared: shared_budgets.SharedBudgets = field(default_factory=shared_budgets.SharedBudgets)
     quota_blocked: gangs.Gang | None = None
-    hidden: Mapping[str, gang_memory.Hidden] = field(default_factory=dict)
+    hidden: Mapping[str, gang_memory.HiddenGang] = field(default_factory=dict)
     is_oversubscribed: Callable[[gangs.Gang, Iterable[str]], bool] = field(default=lambda *_: False)
     overran: Collection[str] = ()
     paused: Mapping[str, str] = field(default_factory=dict)
     claimed_share: Collection[str] = ()
-    out_of_reach: Callable[[gangs.Gang], Collection[str]] = field(default=lambda _: ())
+    find_unreachable_gangs: Callable[[gangs.Gang], Collection[str]] = field(default=lambda _: ())
     notices: Mapping[str, eviction_notices.Notice] = field(default_factory=dict)
     has_waited: bool = True
     was_evicted: bool = False
     backfillers: frozenset[str] = frozenset()
-    is_longer: Callable[[holdings.Holding], bool] = field(default=lambda _: False)
+    is_much_longer_job: Callable[[holdings.PlacedGang], bool] = field(default=lambda _: False)
     node_gpus: Callable[[int], int] = field(default=lambda _: 0)
-    scope: accounts.Excess = field(init=False, default=accounts.NONE)
-    _pool_lacks: int = field(init=False, default=0)
+    scope: accounts.Excess = field(init=False, default=accounts.NO_EXCESS)
+    _pool_deficit_milli: int = field(init=False, default=0)
     _lacks_cover: bool = field(init=False, default=False)
 
     def __post_init__(self) -> None:
-        scope = accounts.NONE if self.quota_blocked is None else self.ledger.scope(self.quota_blocked)
+        scope = (
+            accounts.NO_EXCESS
+            if self.quota_blocked is None
+            else self.ledger.where_victims_must_free_quota(self.quota_blocked)
+        )
         object.__setattr__(self, "scope", scope)
         if (gang := self.quota_blocked) and (gang.avoids_borrowing or (gang.guaranteed and not scope.model)):
-            beyond = self.ledger.beyond_cover(gang, scope.model, self.ledger.least(gang))
+            beyond = self.ledger.forbidden_borrowing_milli(gang, scope.model, self.ledger.minimum_cost_milli(gang))
             object.__setattr__(self, "_lacks_cover", 0 < beyond == scope.milli)
         object.__setattr__(
-            self, "_pool_lacks", self.ledger.beyond_pool(self.quota_blocked) if self.quota_blocked else 0
+            self,
+            "_pool_deficit_milli",
+            self.ledger.milli_over_quota_file_total(self.quota_blocked) if self.quota_blocked else 0,
         )
 
-    def running(self, gang: gangs.Gang, as_if: gangs.Gang | None = None) -> victim_search.Running:
+    def build_candidate(self, gang: gangs.Gang, as_if: gangs.Gang | None = None) -> victim_search.Running:
         """Describe a running gang as a preemption candidate, with its grants, eviction cost and the quota that it frees.
 
         `as_if` is a copy of the gang with the priority that the search should use instead.
         """
-        broken = 0 if self.held[gang.name].ending else self.broken.get(gang.name, 0)
-        cost = self.cost_gpu_s(gang.name) + broken * BUDGET_GPU_S
-        own = victim_search.Running(gang, self.held[gang.name].placement.grants, cost, broken, self._gives_back(gang))
-        if self.held[gang.name].past_soft_or_idle_limit:
+        broken = 0 if self.placed_gangs[gang.name].is_terminating else self.broken.get(gang.name, 0)
+        cost = self.eviction_cost_gpu_s(gang.name) + broken * BUDGET_GPU_S
+        own = victim_search.Running(
+            gang, self.placed_gangs[gang.name].placement.grants, cost, broken, self._quota_freed_by_eviction(gang)
+        )
+        if self.placed_gangs[gang.name].past_soft_or_idle_limit:
             as_if = replace(as_if or gang, preemptible=True)
         return own if as_if is None else replace(own, gang=as_if, cost=own.price)
 
-    def reason_for(self, victim: gangs.Gang, gang: gangs.Gang, of_set: effects.Eviction) -> effects.Eviction:
-        """Return why `gang` evicts one victim from a set of `candidates.victim_sets`."""
-        if of_set is effects.Eviction.YIELDED and victim.name not in self.backfillers:
-            return of_set if self.is_longer(self.held[victim.name]) else effects.Eviction.PREEMPTED
-        return effects.Eviction.BACKFILL if victim.name in self.backfillers else of_set.between(victim, gang)
+    def eviction_reason_for_victim(
+        self, victim: gangs.Gang, gang: gangs.Gang, set_reason: effects.Eviction
+    ) -> effects.Eviction:
+        """Return why `gang` evicts one victim from a set of `candidates.generate_candidate_sets`."""
+        if set_reason is effects.Eviction.YIELDED and victim.name not in self.backfillers:
+            return set_reason if self.is_much_longer_job(self.placed_gangs[victim.name]) else effects.Eviction.PREEMPTED
+        return (
+            effects.Eviction.BACKFILL
+            if victim.name in self.backfillers
+            else set_reason.as_preemption_if_same_tenant(victim, gang)
+        )
 
-    def is_own_work(self, name: str, gang: gangs.Gang) -> bool:
+    def is_own_quota_protected_work(self, name: str, gang: gangs.Gang) -> bool:
         """Return whether preempting a running gang for `gang` would cost its own tenant work that a quota should protect."""
-        holding = self.held[name]
-        own = bool(self.ledger.quotas) and holding.gang.tenant == gang.tenant
-        if not own or holding.ending or holding.past_soft_or_idle_limit:
+        placed = self.placed_gangs[name]
+        own = bool(self.ledger.quotas) and placed.gang.tenant == gang.tenant
+        if not own or placed.is_terminating or placed.past_soft_or_idle_limit:
             return False
-        return gang.name in self.held or self.ledger.guarantor(gang) != tenant_trees.ROOT
+        return gang.name in self.placed_gangs or self.ledger.lowest_tenant_with_unused_quota(gang) != tenant_trees.ROOT
 
-    def importance(self, name: str, gang: gangs.Gang) -> float:
+    def victim_importance(self, name: str, gang: gangs.Gang) -> float:
         """Return how reluctant `gang` is to preempt the named gang; lower values are preempted first.
 
-        This is `Holding.importance`, raised above all borrowers if `is_own_quota_protected_work` holds.
+        This is `Holding.victim_sort_key`, raised above all borrowers if `is_own_quota_protected_work` holds.
         """
-        return self.held[name].importance + holdings.BELOW_ALL * self.is_own_work(name, gang)
+        return self.placed_gangs[name].victim_sort_key + holdings.PRIORITY_RANGE * self.is_own_quota_protected_work(
+            name, gang
+        )
 
-    def _gives_back(self, gang: gangs.Gang) -> int:
+    def _quota_freed_by_eviction(self, gang: gangs.Gang) -> int:
         """Return how much quota the eviction of `gang` would free for the preemptor."""
         if self.quota_blocked is None:
             return 0
-        if self._lacks_cover and self.ledger.takes_cover_from(self.quota_blocked, gang):
+        if self._lacks_cover and self.ledger.may_turn_into_borrower(self.quota_blocked, gang):
             return 0
-        node = tenant_trees.FILE if self._pool_lacks else self._giving_tenant()
+        node = tenant_trees.QUOTA_FILE_PARENT if self._pool_deficit_milli else self._tenant_that_must_free_quota()
         if node and node not in self.ledger.tree[gang.tenant].path:
             return 0
-        return self._frees(self.held[gang.name].counted())
+        return self._quota_freed_by_pods(self.placed_gangs[gang.name].gang_with_allocated_pods_only())
 
-    def _frees(self, part: gangs.Gang) -> int:
+    def _quota_freed_by_pods(self, part: gangs.Gang) -> int:
         """Return the milli-GPUs that some running pods count for under the limit that blocks the preemptor."""
-        milli = self.ledger.on_model(part, self.scope.model)
-        lacks_devices = self._pool_lacks or (self.scope.milli and self.ledger.use.counts_devices(self.scope.node))
-        return milli - quotas.blocked_part(part, milli) if lacks_devices else milli
+        milli = self.ledger.milli_charged_for_model(part, self.scope.model)
+        lacks_devices = self._pool_deficit_milli or (
+            self.scope.milli and self.ledger.use.is_cluster_capacity_limit(self.scope.node)
+        )
+        return milli - quotas.blocked_part_of_cost(part, milli) if lacks_devices else milli
 
-    def _giving_tenant(self) -> str:
+    def _tenant_that_must_free_quota(self) -> str:
         """Return the tenant whose victims count towards the lacking quota.
 
         If a department's limit is exceeded by more than the tenant uses, its other tenants must free the rest.
-        `candidates.is_fair` checks that the victims satisfy both limits.
+        `candidates.may_preempt_victims_together` checks that the victims satisfy both limits.
         """
         milli, node, model = self.scope
         path = self.ledger.tree[node].path if node else ()
-        return next((name for name in path if self.ledger.use.of(name, model) >= milli), node)
+        return next((name for name in path if self.ledger.use.used_milli(name, model) >= milli), node)
 
-    def least_pods(self, victim: victim_search.Running) -> int:
+    def min_pods_to_keep(self, victim: victim_search.Running) -> int:
         """Return how many pods a candidate must keep, unless it is evicted whole."""
-        holding = self.held[victim.gang.name]
-        return max(holding.min_pods, holding.gang.protected_pods, victim.least_pods)
+        placed = self.placed_gangs[victim.gang.name]
+        return max(placed.min_pods_after_shrinking, placed.gang.protected_pods, victim.least_pods)
 
-    def divisible(self, victim: victim_search.Running) -> spare_pods.Divisible | None:
+    def find_shrink_options(self, victim: victim_search.Running) -> spare_pods.Divisible | None:
         """Return the pods that a candidate can lose while its others keep running, or None if it can only be evicted whole.
 
         A candidate with only some of its gang's grants may lose other pods instead, but never all.
         """
-        holding = self.held[victim.gang.name]
-        if not holding.can_shrink:
+        placed = self.placed_gangs[victim.gang.name]
+        if not placed.can_shrink:
             return None
-        gang, grants = holding.counted(), holding.placement.grants
+        gang, grants = placed.gang_with_allocated_pods_only(), placed.placement.grants
         whole = (
-            replace(self.running(holding.gang), gang=victim.gang, least_pods=victim.least_pods)
-            if self.pods_left(victim)
+            replace(self.build_candidate(placed.gang), gang=victim.gang, least_pods=victim.least_pods)
+            if self.count_remaining_pods(victim)
             else victim
         )
-        division = divisions.DEFAULT if holding.spares_retries else gang.division
+        division = divisions.DEFAULT if placed.must_minimize_lost_pods else gang.division
         # A quota covers the first pods. Others can stand in for them only if they are as large.
         covered = victim.least_pods if len({grant.gpu_milli for grant in grants}) > 1 else 0
         divisible = spare_pods.Divisible(
             whole,
             gang,
             units=tuple(spare_pods.units(gang, max(gang.protected_pods, division.leaders, covered)))[::-1],
-            spare=len(grants) - self.least_pods(victim),
+            spare=len(grants) - self.min_pods_to_keep(victim),
             minimums=division.minimums,
             may_end=whole is victim and not victim.least_pods,
             stalls=len(grants) <= gang.working_minimum,
-            quota_of=self._frees,
+            quota_of=self._quota_freed_by_pods,
         )
         return divisible if divisible.affordable(divisible.units) else None
 
-    def share_of(self, victim: victim_search.Running, gpu_s: int) -> int:
+    def prorate_lost_work(self, victim: victim_search.Running, gpu_s: int) -> int:
         """Return how much of the work `gpu_s` a victim loses: all, or the lost pods' share if the others continue."""
-        holding = self.held[victim.gang.name]
-        if self.pods_left(victim) < holding.gang.working_minimum:
+        placed = self.placed_gangs[victim.gang.name]
+        if self.count_remaining_pods(victim) < placed.gang.working_minimum:
             return gpu_s
-        return spare_pods.share(gpu_s, victim.weight, replace(victim, grants=holding.placement.grants).weight)
+        return spare_pods.share(gpu_s, victim.weight, replace(victim, grants=placed.placement.grants).weight)
 
-    def lacking(self, weaker: Sequence[victim_search.Running]) -> int:
+    def quota_to_free_milli(self, victim_candidates: Sequence[victim_search.Running]) -> int:
         """Return how many milli-GPUs of quota the victims must free, so that no limit blocks the preemptor."""
-        from_pool = self._pool_lacks and any(each.gang.tenant != self.scope.node for each in weaker)
-        return self._pool_lacks if from_pool else self.scope.milli
+        from_pool = self._pool_deficit_milli and any(each.gang.tenant != self.scope.node for each in victim_candidates)
+        return self._pool_deficit_milli if from_pool else self.scope.milli
 
-    def is_others_work(self, victim: victim_search.Running, gang: gangs.Gang) -> bool:
+    def is_other_tenants_work(self, victim: victim_search.Running, gang: gangs.Gang) -> bool:
         """Return whether a victim is another tenant's, and is not idle, a placeholder or a backfiller."""
-        holding = self.held[victim.gang.name]
-        exempt = holding.past_idle_limit or self.ledger.is_placeholder_for(holding.gang, gang)
+        placed = self.placed_gangs[victim.gang.name]
+        exempt = placed.past_idle_limit or self.ledger.is_placeholder_preemptible_by(placed.gang, gang)
         return victim.gang.tenant != gang.tenant and not (exempt or victim.gang.name in self.backfillers)
 
-    def pods_left(self, victim: victim_search.Running) -> int:
+    def count_remaining_pods(self, victim: victim_search.Running) -> int:
         """Return how many pods a victim keeps, or 0 if the whole gang is evicted."""
-        return len(self.held[victim.gang.name].placement.grants) - len(victim.grants)
+        return len(self.placed_gangs[victim.gang.name].placement.grants) - len(victim.grants)
 
-    def parted(self, victim: victim_search.Running) -> borrowers.VictimLoss:
+    def gang_before_and_after_preemption(self, victim: victim_search.Running) -> borrowers.VictimLoss:
         """Return the victim's gang as charged to quota before and after preemption; the latter is None if no pod remains."""
-        holding = self.held[victim.gang.name]
+        placed = self.placed_gangs[victim.gang.name]
         return borrowers.VictimLoss(
-            holding.counted(), gangs.subset(holding.gang, victim.keeps) if victim.keeps else None
+            placed.gang_with_allocated_pods_only(), gangs.subset(placed.gang, victim.keeps) if victim.keeps else None
         )
 
-    def ledger_without(self, victims: Iterable[victim_search.Running]) -> quotas.Ledger:
+    def ledger_after_preempting(self, victims: Iterable[victim_search.Running]) -> quotas.Ledger:
         """Return a scratch copy of the quota ledger as it would be after preempting `victims`."""
-        trial = self.ledger.trial()
-        for before, after in map(self.parted, victims):
-            trial.charge(before, -1)
+        trial = self.ledger.what_if_copy()
+        for before, after in map(self.gang_before_and_after_preemption, victims):
+            trial.adjust_usage_by_gang(before, -1)
             if after is not None:
-                trial.charge(after, +1)
+                trial.adjust_usage_by_gang(after, +1)
         return trial
 
-    def cost_gpu_s(self, name: str) -> int:
+    def eviction_cost_gpu_s(self, name: str) -> int:
         """Return the cost by which victims and moves are compared: the gang's work, and the restarts of its pods."""
-        return self.work_gpu_s(name) + self.restarts_gpu_s(name, len(self.held[name].placement.grants))
+        return self.work_since_start_gpu_s(name) + self.restart_cost_gpu_s(
+            name, len(self.placed_gangs[name].placement.grants)
+        )
 
-    def cost_of(self, victim: victim_search.Running) -> int:
-        """Return `cost_gpu_s` for a victim that may keep some pods."""
+    def partial_eviction_cost_gpu_s(self, victim: victim_search.Running) -> int:
+        """Return `eviction_cost_gpu_s` for a victim that may keep some pods."""
         name = victim.gang.name
-        return self.share_of(victim, self.work_gpu_s(name)) + self.restarts_gpu_s(name, len(victim.grants))
+        return self.prorate_lost_work(victim, self.work_since_start_gpu_s(name)) + self.restart_cost_gpu_s(
+            name, len(victim.grants)
+        )
 
-    def restarts_gpu_s(self, name: str, pods: int) -> int:
+    def restart_cost_gpu_s(self, name: str, pods: int) -> int:
         """Return the cost of restarting some of a gang's pods. There is none before its start, or once it has notice."""
-        holding = self.held[name]
-        has_started = holding.expires == math.inf and holding.ran_s(self.now) > 0
+        placed = self.placed_gangs[name]
+        has_started = placed.expires == math.inf and placed.elapsed_run_time_s(self.now) > 0
         return RESTART_GPU_S * pods if has_started and name not in self.notices else 0
 
-    def work_gpu_s(self, name: str) -> int:
+    def work_since_start_gpu_s(self, name: str) -> int:
         """Return the GPU-seconds since the gang's start.
 
         Checkpoints do not count, or reporting them would make a gang the first victim.
         Once it has notice it is the cheapest, so that the choice does not wander from gang to gang.
         """
-        holding = self.held[name]
+        placed = self.placed_gangs[name]
         if name in self.notices:
-            return 1 if self.notices[name].is_over(holding.saved_at, self.now) else 2
-        return max(1, holding.gpu_s(holding.ran_s(self.now)))
+            return 1 if self.notices[name].has_expired_or_checkpointed(placed.saved_at, self.now) else 2
+        return max(1, placed.gpu_seconds_used_in(placed.elapsed_run_time_s(self.now)))
 
-    def lost_gpu_s(self, name: str) -> int:
+    def unsaved_work_gpu_s(self, name: str) -> int:
         """Return the GPU-seconds of unsaved work that evicting the gang would lose, at least 1."""
-        return max(1, self.held[name].unsaved_gpu_s(self.now))
+        return max(1, self.placed_gangs[name].gpu_seconds_since_checkpoint(self.now))

@@ -11,7 +11,7 @@ from scheduler.core.placement.evictions import defragmentation, victim_search
 
 
 @dataclass(frozen=True, slots=True)
-class Offer:
+class EvictionOffer:
     """A proposed preemption or defragmentation that would let a waiting gang start now. It has not been applied.
 
     Attributes
@@ -28,20 +28,25 @@ class Offer:
         How many pods each of the `evicted_gangs` would keep, 0 for a full eviction. Empty if no gang keeps any.
     """
 
-    way: queue_config.OfferKind
-    gone: tuple[holdings.Holding, ...]
+    strategy: queue_config.OfferKind
+    evicted_gangs: tuple[holdings.PlacedGang, ...]
     moves: tuple[defragmentation.Move, ...]
     placement: placements.Placement
     lost_gpu_s: tuple[int, ...] = ()
     keeps: tuple[int, ...] = ()
 
 
-def of(
+def build_offer(
     context: EvictionContext,
     evicted: Sequence[victim_search.Running],
     moves: Sequence[defragmentation.Move],
     placement: placements.Placement,
-) -> Offer:
-    gone, keeps = tuple(context.held[each.gang.name] for each in evicted), tuple(map(context.pods_left, evicted))
-    lost = tuple(context.share_of(each, context.lost_gpu_s(each.gang.name)) for each in evicted)
-    return Offer("defragment" if moves else "preempt", gone, tuple(moves), placement, lost, keeps if any(keeps) else ())
+) -> EvictionOffer:
+    evicted_gangs, keeps = (
+        tuple(context.placed_gangs[each.gang.name] for each in evicted),
+        tuple(map(context.count_remaining_pods, evicted)),
+    )
+    lost = tuple(context.prorate_lost_work(each, context.unsaved_work_gpu_s(each.gang.name)) for each in evicted)
+    return EvictionOffer(
+        "defragment" if moves else "preempt", evicted_gangs, tuple(moves), placement, lost, keeps if any(keeps) else ()
+    )

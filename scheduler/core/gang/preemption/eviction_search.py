@@ -14,10 +14,10 @@ from scheduler.core.placement import engine, searches
 from scheduler.core.placement.evictions import least_loss, preemption, victim_search
 from scheduler.core.snapshot import node_masks, topologies
 
-IMPORTANT = 1 << 20
+TOP_PRIORITY_COST_FACTOR = 1 << 20
 """Cost multiplier for the highest-priority victims, so that lower-priority gangs are preempted instead if possible."""
 
-BUDGET_TRIES = 3
+MAX_BUDGET_RETRIES = 3
 """How often the victim search is retried when the chosen victims together violate a disruption budget."""
 
 
@@ -34,48 +34,57 @@ class Loss(NamedTuple):
         return self.violates_budget, self.highest_importance
 
 
-def preempt(
-    search: searches.Search, gang: gangs.Gang, weaker: Sequence[victim_search.Running], context: EvictionContext
+def choose_victims(
+    search: searches.Search,
+    gang: gangs.Gang,
+    victim_candidates: Sequence[victim_search.Running],
+    context: EvictionContext,
 ) -> preemption.Preemption | reasons.Rejection:
     """Choose victims among some candidates so that `gang` fits, minimizing first their highest priority, then their cost.
 
     As in kube-scheduler, disruption budgets come before priority: protected gangs are spared if the others suffice.
     """
-    free = [victim for victim in weaker if not victim.broken]
-    if 0 < len(free) < len(weaker):
-        plan = _least_important(search, gang, free, context)
-        if not _excess(plan, context.shared):
+    free = [victim for victim in victim_candidates if not victim.broken]
+    if 0 < len(free) < len(victim_candidates):
+        plan = _choose_lowest_priority_victims(search, gang, free, context)
+        if not _count_pods_over_budgets(plan, context.shared):
             return plan
-    first = plan = _least_important(search, gang, weaker, context)
-    for _ in range(BUDGET_TRIES):  # Victims that are each within a budget can violate it together.
-        if isinstance(plan, reasons.Rejection) or not _excess(plan, context.shared):
+    first = plan = _choose_lowest_priority_victims(search, gang, victim_candidates, context)
+    for _ in range(MAX_BUDGET_RETRIES):  # Victims that are each within a budget can violate it together.
+        if isinstance(plan, reasons.Rejection) or not _count_pods_over_budgets(plan, context.shared):
             break
-        staying = context.shared.breaking(victim.gang.name for victim in plan.victims)
+        staying = context.shared.gangs_over_budget_after(victim.gang.name for victim in plan.victims)
         others = [victim for victim in free if victim.gang.name not in staying]
         if len(others) in (0, len(free)):
             break
-        free, plan = others, _least_important(search, gang, others, context)
-    return first if _excess(plan, context.shared) else plan
+        free, plan = others, _choose_lowest_priority_victims(search, gang, others, context)
+    return first if _count_pods_over_budgets(plan, context.shared) else plan
 
 
-def loss(victims: Sequence[victim_search.Running], gang: gangs.Gang, context: EvictionContext) -> Loss:
+def compute_loss(victims: Sequence[victim_search.Running], gang: gangs.Gang, context: EvictionContext) -> Loss:
     """Return what a preemption loses, for ranking the results of several searches as `choose_victims` does."""
     names = [each.gang.name for each in victims]
     lost = {each.gang.name: len(each.grants) for each in victims if each.keeps}
-    breaks = any(each.broken and not each.keeps for each in victims) or context.shared.excess(names, lost) > 0
-    highest = max((context.importance(name, gang) for name in names), default=0)
+    breaks = (
+        any(each.broken and not each.keeps for each in victims)
+        or context.shared.count_pods_over_budget(names, lost) > 0
+    )
+    highest = max((context.victim_importance(name, gang) for name in names), default=0)
     return Loss(breaks, highest, sum(each.price for each in victims))
 
 
-def _least_important(
-    search: searches.Search, gang: gangs.Gang, weaker: Sequence[victim_search.Running], context: EvictionContext
+def _choose_lowest_priority_victims(
+    search: searches.Search,
+    gang: gangs.Gang,
+    victim_candidates: Sequence[victim_search.Running],
+    context: EvictionContext,
 ) -> preemption.Preemption | reasons.Rejection:
     """Choose victims from the lowest priorities that free enough capacity and quota; disruption budgets break ties."""
-    known = {victim.gang.name: victim for victim in weaker if victim.gang.preemptible}
+    known = {victim.gang.name: victim for victim in victim_candidates if victim.gang.preemptible}
     if not known:
-        return preemption.preempt(search.snapshot, gang, search.score, weaker, search.tiers)
-    priority = {name: context.importance(name, gang) for name in known}
-    steps, quota = sorted(set(priority.values())), context.lacking(weaker)
+        return preemption.preempt(search.snapshot, gang, search.score, victim_candidates, search.tiers)
+    priority = {name: context.victim_importance(name, gang) for name in known}
+    steps, quota = sorted(set(priority.values())), context.quota_to_free_milli(victim_candidates)
     low, high = 0, len(steps) - 1
     while low < high:
         middle = (low + high) // 2
@@ -83,7 +92,7 @@ def _least_important(
         free = victim_search.without(search.snapshot, leaving)
         suffice = victim_search.quota(leaving) >= quota and engine.fits(free, gang, search.score, search.tiers)
         low, high = (low, middle) if suffice else (middle + 1, high)
-    loses_own = any(context.is_own_work(name, gang) for name in known if priority[name] == steps[low])
+    loses_own = any(context.is_own_quota_protected_work(name, gang) for name in known if priority[name] == steps[low])
 
     def choose(protected: Collection[str]) -> preemption.Preemption | reasons.Rejection:
         """Run one victim search, adding the cost of a budget violation to the gangs named in `protected`."""
@@ -93,8 +102,10 @@ def _least_important(
                 price = victim.price + (eviction_contexts.BUDGET_GPU_S if name in protected else 0)
                 if loses_own and victim.gang.tenant != gang.tenant:  # A borrower's cost never outweighs the owner's.
                     price = 1 + price // eviction_contexts.BUDGET_GPU_S * eviction_contexts.BUDGET_GPU_S
-                first = decisive(price, context.restarts_gpu_s(name, len(victim.grants)), steps[low], priority[name])
-                able.append(replace(victim, cost=first * IMPORTANT + price - first))
+                first = primary_cost(
+                    price, context.restart_cost_gpu_s(name, len(victim.grants)), steps[low], priority[name]
+                )
+                able.append(replace(victim, cost=first * TOP_PRIORITY_COST_FACTOR + price - first))
         plan = preemption.preempt(search.snapshot, gang, search.score, able, search.tiers)
         plan = preemption.with_quota(search, gang, able, plan, quota)
         if isinstance(plan, reasons.Rejection) or not plan.victims:
@@ -103,122 +114,149 @@ def _least_important(
         victims = tuple(known[victim.gang.name] for victim in plan.victims)
         return replace(plan, victims=victims, cost=sum(victim.price for victim in victims))
 
-    return _within_budgets(choose, context.shared)
+    return _retry_until_within_budgets(choose, context.shared)
 
 
-def decisive(cost: int, restarts: int, highest: float, importance: float) -> int:
+def primary_cost(cost: int, restart_cost: int, highest_importance: float, importance: float) -> int:
     """Return the part of a victim's `cost` that is compared first, given the importance of the most important victim.
 
     Of a lower priority only the `restart_cost` counts, as kube-scheduler counts the pods of all priorities. Nothing
     counts of gangs that are preempted first for another reason, such as a time limit or borrowed quota.
     """
-    if importance == highest:
+    if importance == highest_importance:
         return cost
-    return restarts if highest - importance < holdings.BELOW_ALL / 2 else 0
+    return restart_cost if highest_importance - importance < holdings.PRIORITY_RANGE / 2 else 0
 
 
-def _within_budgets(
+def _retry_until_within_budgets(
     choose: Callable[[Collection[str]], preemption.Preemption | reasons.Rejection], shared: shared_budgets.SharedBudgets
 ) -> preemption.Preemption | reasons.Rejection:
     """Retry `choose` until its victims violate no shared disruption budget, or return the attempt that violates least."""
     best = latest = choose(())
     protected: set[str] = set()
-    for _ in range(BUDGET_TRIES):
-        if isinstance(latest, reasons.Rejection) or not _excess(latest, shared):
+    for _ in range(MAX_BUDGET_RETRIES):
+        if isinstance(latest, reasons.Rejection) or not _count_pods_over_budgets(latest, shared):
             break
-        protected |= shared.breaking(victim.gang.name for victim in latest.victims)
+        protected |= shared.gangs_over_budget_after(victim.gang.name for victim in latest.victims)
         latest = choose(protected)
-        best = latest if _excess(latest, shared) < _excess(best, shared) else best
+        best = latest if _count_pods_over_budgets(latest, shared) < _count_pods_over_budgets(best, shared) else best
     return best
 
 
-def _excess(plan: preemption.Preemption | reasons.Rejection, shared: shared_budgets.SharedBudgets) -> float:
+def _count_pods_over_budgets(
+    plan: preemption.Preemption | reasons.Rejection, shared: shared_budgets.SharedBudgets
+) -> float:
     """Return by how many pods a preemption exceeds the shared disruption budgets, or infinity for a rejection."""
     if isinstance(plan, reasons.Rejection):
         return math.inf
-    return shared.excess(victim.gang.name for victim in plan.victims)
+    return shared.count_pods_over_budget(victim.gang.name for victim in plan.victims)
 
 
-def in_the_way(
-    fleet: topologies.Topology, gang: gangs.Gang, weaker: Sequence[victim_search.Running]
+def select_useful_candidates(
+    fleet: topologies.Topology, gang: gangs.Gang, victim_candidates: Sequence[victim_search.Running]
 ) -> list[victim_search.Running]:
     """Return the preemption candidates that would free quota for `gang`, or that run on a node its pods can use."""
     usable = node_masks.of_any_pod(fleet, gang).lasting
-    return [other for other in weaker if other.quota or any(usable[grant.node] for grant in other.grants)]
+    return [other for other in victim_candidates if other.quota or any(usable[grant.node] for grant in other.grants)]
 
 
 def why_cheaper_were_spared(
-    victim: str, leaving: Collection[str], weaker: Sequence[victim_search.Running], context: EvictionContext
+    victim: str, leaving: Collection[str], victim_candidates: Sequence[victim_search.Running], context: EvictionContext
 ) -> str:
     """Return a keyword for why `victim` was preempted instead of cheaper gangs; "" if there were none.
 
     Those gangs have a disruption budget (``budget``), cannot start elsewhere (``resident``), would not restart
     (``final``), hold no suitable devices (``place``), or have a higher priority (``priority``).
     """
-    lost, own = context.cost_gpu_s(victim), context.held[victim].gang
+    lost, own = context.eviction_cost_gpu_s(victim), context.placed_gangs[victim].gang
     cheaper = [
-        (context.held[other.gang.name].gang, other.broken)
-        for other in weaker
-        if other.gang.name not in leaving and context.cost_gpu_s(other.gang.name) < lost
+        (context.placed_gangs[other.gang.name].gang, other.broken)
+        for other in victim_candidates
+        if other.gang.name not in leaving and context.eviction_cost_gpu_s(other.gang.name) < lost
     ]
     if any(broken > context.broken.get(victim, 0) and other.priority <= own.priority for other, broken in cheaper):
         return "budget"
     rivals = [other for other, _ in cheaper if other.priority <= own.priority]
-    equals = [other for other in rivals if other.priority == own.priority]
-    if not own.resident and any(other.resident for other in equals):
+    same_priority = [other for other in rivals if other.priority == own.priority]
+    if not own.resident and any(other.resident for other in same_priority):
         return "resident"
-    if context.held[victim].restarts and not all(context.held[other.name].restarts for other in equals):
+    if context.placed_gangs[victim].survives_eviction and not all(
+        context.placed_gangs[other.name].survives_eviction for other in same_priority
+    ):
         return "final"
     if rivals:
         return "place"
     return "priority" if cheaper else ""
 
 
-def is_uneven(
+def violates_inter_pod_constraints(
     search: searches.Search, gang: gangs.Gang, plan: preemption.Preemption | reasons.Rejection, context: EvictionContext
 ) -> bool:
     """Return whether the placement in a preemption plan violates the gang's spread or pod (anti-)affinity constraints."""
     if isinstance(plan, reasons.Rejection) or not (gang.has_pod_rules or gang.companions):
         return False
-    if not mixed_gangs.leaves_nodes(victim_search.without(search.snapshot, plan.victims), gang, plan.placement):
+    if not mixed_gangs.leaves_capacity_for_companions(
+        victim_search.without(search.snapshot, plan.victims), gang, plan.placement
+    ):
         return True
-    return separate_roles.is_broken(search.snapshot.topology, gang, plan.placement, _staying(plan.victims, context))
+    return separate_roles.violates_any_hard_rule(
+        search.snapshot.topology, gang, plan.placement, _list_surviving_gangs(plan.victims, context)
+    )
 
 
-def preempt_evenly(
-    search: searches.Search, gang: gangs.Gang, weaker: Sequence[victim_search.Running], context: EvictionContext
+def choose_victims_under_pod_constraints(
+    search: searches.Search,
+    gang: gangs.Gang,
+    victim_candidates: Sequence[victim_search.Running],
+    context: EvictionContext,
 ) -> preemption.Preemption | reasons.Rejection:
     """Choose victims for a gang with inter-pod constraints, such as topology spread.
 
     The gang is first placed as if all candidates were gone. Victims are then chosen on exactly those nodes. If its
     pods must share a label value, each value is searched instead, which makes use of its free nodes.
     """
-    free, emptied = search.snapshot, victim_search.without(search.snapshot, weaker)
-    answer = separate_roles.place(search.on(emptied), gang, _staying(weaker, context))
+    free, emptied = search.snapshot, victim_search.without(search.snapshot, victim_candidates)
+    answer = separate_roles.place_under_all_hard_rules(
+        search.on(emptied), gang, _list_surviving_gangs(victim_candidates, context)
+    )
     if isinstance(answer, reasons.Rejection):
         return answer
-    if on_one_value := [*_on_each_value(search, gang, weaker, context)]:
-        return min(on_one_value, key=lambda plan: loss(plan.victims, gang, context))
-    bound = spread_placement.bound_to(free.topology, gang, answer)
-    whole = mixed_gangs.with_roles(free, emptied, bound, answer)
-    plan = preemption.preempt(free, whole, search.score, weaker, search.tiers)
-    plan = preemption.with_quota(search, whole, weaker, plan, context.lacking(weaker))
+    if on_one_value := [*_generate_plan_per_label_value(search, gang, victim_candidates, context)]:
+        return min(on_one_value, key=lambda plan: compute_loss(plan.victims, gang, context))
+    bound = spread_placement.pin_pods_to_placement_nodes(free.topology, gang, answer)
+    whole = mixed_gangs.add_companions_as_pinned_roles(free, emptied, bound, answer)
+    plan = preemption.preempt(free, whole, search.score, victim_candidates, search.tiers)
+    plan = preemption.with_quota(search, whole, victim_candidates, plan, context.quota_to_free_milli(victim_candidates))
     if whole is not bound and isinstance(plan, preemption.Preemption):
-        plan = replace(plan, placement=followed_gangs.leaders(bound, plan.placement, search.score, search.tiers))
-    return reasons.Rejection(gang.name, reasons.Reason.SPREAD) if is_uneven(search, gang, plan, context) else plan
+        plan = replace(
+            plan,
+            placement=followed_gangs.remove_followers_from_placement(bound, plan.placement, search.score, search.tiers),
+        )
+    return (
+        reasons.Rejection(gang.name, reasons.Reason.SPREAD)
+        if violates_inter_pod_constraints(search, gang, plan, context)
+        else plan
+    )
 
 
-def _on_each_value(
-    search: searches.Search, gang: gangs.Gang, weaker: Sequence[victim_search.Running], context: EvictionContext
+def _generate_plan_per_label_value(
+    search: searches.Search,
+    gang: gangs.Gang,
+    victim_candidates: Sequence[victim_search.Running],
+    context: EvictionContext,
 ) -> Iterator[preemption.Preemption]:
     """Yield a valid preemption for each value of the node label that the gang's pods must share, where there is one."""
-    for confined in label_values.on_each_value(search.snapshot.topology, gang):
-        plan = preemption.preempt(search.snapshot, confined, search.score, weaker, search.tiers)
-        plan = preemption.with_quota(search, confined, weaker, plan, context.lacking(weaker))
-        if isinstance(plan, preemption.Preemption) and not is_uneven(search, gang, plan, context):
+    for confined in label_values.confine_to_each_label_value(search.snapshot.topology, gang):
+        plan = preemption.preempt(search.snapshot, confined, search.score, victim_candidates, search.tiers)
+        plan = preemption.with_quota(
+            search, confined, victim_candidates, plan, context.quota_to_free_milli(victim_candidates)
+        )
+        if isinstance(plan, preemption.Preemption) and not violates_inter_pod_constraints(search, gang, plan, context):
             yield plan
 
 
-def _staying(leaving: Sequence[victim_search.Running], context: EvictionContext) -> list[holdings.Holding]:
-    names = {victim.gang.name for victim in leaving if not context.pods_left(victim)}
-    return [holding for holding in context.held if holding.gang.name not in names]
+def _list_surviving_gangs(
+    victims: Sequence[victim_search.Running], context: EvictionContext
+) -> list[holdings.PlacedGang]:
+    names = {victim.gang.name for victim in victims if not context.count_remaining_pods(victim)}
+    return [placed for placed in context.placed_gangs if placed.gang.name not in names]

@@ -21,7 +21,7 @@ Victims = Sequence[victim_search.Running]
 
 
 @dataclass(eq=False)
-class Exchanges:
+class CoveredJobExchanges:
     """Decides which small covered jobs `owner` may evict in place of their tenants' borrowers.
 
     `owner` is a gang that its own quota will cover. The answers are valid while the state does not change.
@@ -30,39 +30,48 @@ class Exchanges:
     owner: gangs.Gang
     context: EvictionContext
     cover: covered_gangs.CoveredGangs
-    _successors: dict[str, list[gangs.Gang]] = field(default_factory=dict)
+    _small_borrowers_by_tenant: dict[str, list[gangs.Gang]] = field(default_factory=dict)
     _replaceable: dict[tuple[str, int], int] = field(default_factory=dict)
 
-    def allows(self, victim: holdings.Holding) -> bool:
+    def may_exchange_job(self, victim: holdings.PlacedGang) -> bool:
         """Return whether a covered job of another tenant may be exchanged, if it is the only victim."""
-        job = victim.counted()
-        if not (victim.may_leave and victim.restarts and quota_cover.can_borrow_instead(job)):
+        job = victim.gang_with_allocated_pods_only()
+        if not (victim.may_be_preempted and victim.survives_eviction and quota_cover.can_give_up_cover(job)):
             return False
-        milli = quotas.gpu_milli(job)
+        milli = quotas.gang_cost_milli(job)
         is_part_of_more = job.parents or any(role.followers for role in job.roles)
-        if is_part_of_more or milli >= quotas.least_milli(self.owner) or not self._is_small(victim):
+        if (
+            is_part_of_more
+            or milli >= quotas.minimum_size_cost_milli(self.owner)
+            or not self._is_smaller_than_node(victim)
+        ):
             return False
-        return milli - _unusable_milli([job]) <= self._replaceable_milli(job.tenant, job.cover_priority)
+        return milli - _max_unusable_remainder_milli([job]) <= self._replaceable_covered_milli(
+            job.tenant, job.cover_priority
+        )
 
-    def overdrawn(self, victims: Victims, exchanged: Collection[str]) -> str | None:
+    def find_tenant_losing_guarantee(self, victims: Victims, exchanged: Collection[str]) -> str | None:
         """Return a tenant that would lose a part of its guarantee if all `victims` were evicted, or None.
 
         `exchanged` names the victims that need an exchange. Only their tenants are examined.
         """
         by_tenant = defaultdict[str, list[gangs.Gang]](list)
         for name in sorted(each.gang.name for each in victims if each.gang.name in exchanged):
-            job = self.context.held[name].counted()
+            job = self.context.placed_gangs[name].gang_with_allocated_pods_only()
             by_tenant[job.tenant].append(job)
         for tenant, jobs in sorted(by_tenant.items()):
-            shortfall = max(self._lost_quota(tenant, victims), self._lacking_successors(tenant, victims, exchanged))
-            if shortfall > _unusable_milli(jobs):
+            shortfall = max(
+                self._quota_left_unused_milli(tenant, victims),
+                self._unreplaced_exchanged_milli(tenant, victims, exchanged),
+            )
+            if shortfall > _max_unusable_remainder_milli(jobs):
                 return tenant
         return None
 
-    def most_loss(self, tenant: str) -> int:
+    def max_quota_loss_milli(self, tenant: str) -> int:
         """Return the most milli-GPUs that a tenant can lose and keep its guarantee, if one of its jobs is exchanged."""
         ledger = self.context.ledger
-        return max(0, ledger.use.of(tenant) - ledger.tree[tenant].limit().nominal) + quotas.WHOLE - 1
+        return max(0, ledger.use.used_milli(tenant) - ledger.tree[tenant].quota_limit().nominal) + quotas.WHOLE - 1
 
     def nodes_to_avoid(self, victims: Victims, exchanged: Collection[str], candidates: Victims) -> set[int]:
         """Return the rows of the nodes that the next search should leave out, because a tenant would lose its guarantee.
@@ -70,7 +79,7 @@ class Exchanges:
         The tenant can afford some of the chosen nodes. The next one is too much, and so is any other node on which it
         runs as much.
         """
-        if (tenant := self.overdrawn(victims, exchanged)) is None:
+        if (tenant := self.find_tenant_losing_guarantee(victims, exchanged)) is None:
             return set()
         on_node = defaultdict[int, list[victim_search.Running]](list)
         for each in (each for each in victims if each.gang.tenant == tenant):
@@ -80,61 +89,68 @@ class Exchanges:
             runs[grant.node] += grant.gpu_milli
         affordable: list[int] = []
         for row in sorted(on_node, key=lambda row: (runs[row], row)):
-            if self.overdrawn([each for node in (*affordable, row) for each in on_node[node]], exchanged):
+            if self.find_tenant_losing_guarantee(
+                [each for node in (*affordable, row) for each in on_node[node]], exchanged
+            ):
                 return {node for node, milli in runs.items() if milli >= runs[row]}.difference(affordable)
             affordable.append(row)
         return set(affordable[-1:])  # The losses of several tenants together overdraw their department.
 
-    def _replaceable_milli(self, tenant: str, priority: int) -> int:
+    def _replaceable_covered_milli(self, tenant: str, priority: int) -> int:
         """Return how much of a tenant's covered jobs of one priority its small borrowers could replace."""
         if (tenant, priority) not in self._replaceable:
-            successors = (each for each in self._small_borrowers(tenant) if each.cover_priority >= priority)
-            most = min(sum(map(quotas.gpu_milli, successors)), self.context.ledger.use.borrowed(tenant))
+            successors = (each for each in self._list_small_borrowers(tenant) if each.cover_priority >= priority)
+            most = min(sum(map(quotas.gang_cost_milli, successors)), self.context.ledger.use.borrowed_milli(tenant))
             self._replaceable[tenant, priority] = most
         return self._replaceable[tenant, priority]
 
-    def _is_small(self, holding: holdings.Holding) -> bool:
+    def _is_smaller_than_node(self, placed: holdings.PlacedGang) -> bool:
         """Return whether a gang counts for less than a whole node."""
-        node_milli = self.context.node_gpus(holding.placement.grants[0].node) * quotas.WHOLE
-        return quotas.gpu_milli(holding.counted()) < node_milli
+        node_milli = self.context.node_gpus(placed.placement.grants[0].node) * quotas.WHOLE
+        return quotas.gang_cost_milli(placed.gang_with_allocated_pods_only()) < node_milli
 
-    def _small_borrowers(self, tenant: str) -> list[gangs.Gang]:
+    def _list_small_borrowers(self, tenant: str) -> list[gangs.Gang]:
         """Return a tenant's uncovered gangs that are smaller than a node, and neither terminating nor past a time limit."""
-        if tenant not in self._successors:
-            every = self.context.held.of_tenant(tenant)
-            lasting = (each for each in every if not (each.ending or each.past_soft_or_idle_limit))
-            self._successors[tenant] = [
-                each.counted() for each in lasting if not self.cover.pods(each.gang) and self._is_small(each)
+        if tenant not in self._small_borrowers_by_tenant:
+            every = self.context.placed_gangs.of_tenant(tenant)
+            lasting = (each for each in every if not (each.is_terminating or each.past_soft_or_idle_limit))
+            self._small_borrowers_by_tenant[tenant] = [
+                each.gang_with_allocated_pods_only()
+                for each in lasting
+                if not self.cover.count_covered_pods(each.gang) and self._is_smaller_than_node(each)
             ]
-        return self._successors[tenant]
+        return self._small_borrowers_by_tenant[tenant]
 
-    def _lost_quota(self, tenant: str, victims: Victims) -> int:
+    def _quota_left_unused_milli(self, tenant: str, victims: Victims) -> int:
         """Return the most milli-GPUs of nominal quota that would become unused, of the tenant or of an ancestor."""
-        before, after = self.context.ledger, self.context.ledger_without(victims)
+        before, after = self.context.ledger, self.context.ledger_after_preempting(victims)
         return max(
-            min(before.use.of(name, model), before.tree[name].limit(model).nominal) - after.use.of(name, model)
-            for name in {tenant, *before.tree.sides(self.owner.tenant, tenant).other}
+            min(before.use.used_milli(name, model), before.tree[name].quota_limit(model).nominal)
+            - after.use.used_milli(name, model)
+            for name in {tenant, *before.tree.paths_below_common_ancestor(self.owner.tenant, tenant).other}
             for model in {ANY, *before.tree[name].stated}
         )
 
-    def _lacking_successors(self, tenant: str, victims: Victims, exchanged: Collection[str]) -> int:
+    def _unreplaced_exchanged_milli(self, tenant: str, victims: Victims, exchanged: Collection[str]) -> int:
         """Return how many milli-GPUs of the exchanged jobs no borrower of the same or a higher priority would replace.
 
         Such a job would preempt a lower priority of its tenant, and two jobs would lose their work.
         """
         balance = Counter[int]()
-        for each in self._small_borrowers(tenant):
-            balance[each.cover_priority] += quotas.gpu_milli(each)
-        counted = {*exchanged, *(each.name for each in self._small_borrowers(tenant))}
-        for before, stays in map(self.context.parted, victims):
+        for each in self._list_small_borrowers(tenant):
+            balance[each.cover_priority] += quotas.gang_cost_milli(each)
+        counted = {*exchanged, *(each.name for each in self._list_small_borrowers(tenant))}
+        for before, stays in map(self.context.gang_before_and_after_preemption, victims):
             if before.tenant == tenant and before.name in counted:
-                balance[before.cover_priority] -= quotas.gpu_milli(before) - (quotas.gpu_milli(stays) if stays else 0)
+                balance[before.cover_priority] -= quotas.gang_cost_milli(before) - (
+                    quotas.gang_cost_milli(stays) if stays else 0
+                )
         return max(-sum(balance[each] for each in balance if each >= least) for least in balance)
 
 
-def _unusable_milli(jobs: Iterable[gangs.Gang]) -> int:
+def _max_unusable_remainder_milli(jobs: Iterable[gangs.Gang]) -> int:
     """Return the largest remainder of a quota that is less than a GPU, and too small for each of some jobs.
 
     Charges for blocked GPUs are rounded fractions, so such a remainder exists even if a tenant has all its nodes.
     """
-    return min(quotas.WHOLE, *map(quotas.gpu_milli, jobs)) - 1
+    return min(quotas.WHOLE, *map(quotas.gang_cost_milli, jobs)) - 1

@@ -26,7 +26,7 @@ class _Shortage(NamedTuple):
 
 
 @dataclass(eq=False)
-class GpuCounts:
+class GpuCountCheck:
     """Counts the GPUs that `request` would find in the snapshot `free()` after evictions. Valid for one search.
 
     With `may_open_nodes`, an eviction can lift the request's node constraints, so all nodes count.
@@ -37,17 +37,17 @@ class GpuCounts:
     scoring: scorings.Scoring
     may_open_nodes: bool
 
-    def may_fit(
-        self, candidates: Iterable[holdings.Holding], exchanged: Collection[str], most_loss: Mapping[str, int]
+    def may_fit_after_evictions(
+        self, candidates: Iterable[holdings.PlacedGang], exchanged: Collection[str], most_loss: Mapping[str, int]
     ) -> bool:
         """Return False only if no victims among `candidates` let the request fit.
 
         A tenant of which a gang in `exchanged` is a victim may lose at most its `most_loss`, in milli-GPUs of quota.
         """
-        free, shortages = self._shortages
+        free, shortages = self._free_milli_and_shortages
         if not shortages:
             return True
-        freed = _most_freed(candidates, exchanged, most_loss)
+        freed = _max_freed_milli_by_node(candidates, exchanged, most_loss)
         return all(
             sum((free[node] + more) // milli - free[node] // milli for node, more in freed.items() if is_usable[node])
             >= pods
@@ -55,7 +55,7 @@ class GpuCounts:
         )
 
     @cached_property
-    def _shortages(self) -> tuple[list[int], list[_Shortage]]:
+    def _free_milli_and_shortages(self) -> tuple[list[int], list[_Shortage]]:
         """The free milli-GPUs of each node, and the roles that they cannot hold."""
         snapshot, found = self.free(), []
         free = snapshot.gpu_free.sum(axis=1)
@@ -70,8 +70,8 @@ class GpuCounts:
         return free.tolist(), found
 
 
-def _most_freed(
-    candidates: Iterable[holdings.Holding], exchanged: Collection[str], most_loss: Mapping[str, int]
+def _max_freed_milli_by_node(
+    candidates: Iterable[holdings.PlacedGang], exchanged: Collection[str], most_loss: Mapping[str, int]
 ) -> Mapping[int, int]:
     """Return the most milli-GPUs that victims can free on each node. A gang that shrinks might lose any of its pods."""
     freed = defaultdict[int, int](int)
@@ -79,19 +79,21 @@ def _most_freed(
     for each in candidates:
         tenant, grants = each.gang.tenant, each.placement.grants
         is_limited = tenant in most_loss and not each.can_shrink
-        is_limited = is_limited and sum(map(_milli, grants)) <= quotas.gpu_milli(each.counted())
+        is_limited = is_limited and sum(map(_max_milli_freed_by_grant, grants)) <= quotas.gang_cost_milli(
+            each.gang_with_allocated_pods_only()
+        )
         for grant in grants:
             if not is_limited:
-                freed[grant.node] += _milli(grant)
+                freed[grant.node] += _max_milli_freed_by_grant(grant)
                 continue
-            with_exchanges[grant.node, tenant] += _milli(grant)
+            with_exchanges[grant.node, tenant] += _max_milli_freed_by_grant(grant)
             if each.gang.name not in exchanged:
-                without[grant.node, tenant] += _milli(grant)
+                without[grant.node, tenant] += _max_milli_freed_by_grant(grant)
     for (node, tenant), milli in with_exchanges.items():
         freed[node] += max(min(milli, most_loss[tenant]), without[node, tenant])
     return freed
 
 
-def _milli(grant: snapshots.Grant) -> int:
+def _max_milli_freed_by_grant(grant: snapshots.Grant) -> int:
     """Return the most that the end of a pod frees. The last partition of a GPU frees all of it."""
     return grant.mask.bit_count() * (snapshots.FULL if grant.partitions else grant.milli)

@@ -3,7 +3,7 @@
 from scheduler.core.model import gangs
 
 
-def allows(preemptor: gangs.Gang, victim: gangs.Gang) -> bool:
+def allows_preemption(preemptor: gangs.Gang, victim: gangs.Gang) -> bool:
     """Return whether the preemptor's ClusterQueue permits the preemption. A policy only restricts Muster's own rules.
 
     It says nothing about a gang outside Kueue, or about a victim whose Workload has no quota. Kueue orders the Workloads

@@ -8,16 +8,16 @@ from scheduler.core.model import gangs
 from scheduler.core.placement import searches
 from scheduler.core.placement.evictions import defragmentation, victim_search
 
-MOST_MOVED = 16
+MAX_MOVED_GANGS = 16
 """The maximum number of gangs that are moved for one waiting gang."""
 
-TRIALS = 400
+MAX_FIT_CHECKS = 400
 """The maximum number of fit checks in one search for moves. They take tenths of a second on thousands of nodes."""
 
-SEARCH_REST_S = 30.0
+SEARCH_RETRY_DELAY_S = 30.0
 """The delay before a failed search for moves is repeated for the same gang."""
 
-SEARCHES = 2
+MAX_SEARCHES_PER_PASS = 2
 """The maximum number of searches for moves in one scheduling pass."""
 
 
@@ -33,10 +33,13 @@ def find_moves(
     The search is `among` the given gangs, or else among all that `gang` may move.
     """
     # Counts of GPUs have narrowed the given ones, but say nothing about a restriction.
-    trials = TRIALS if among is None or restrict else victim_search.NO_LIMIT
+    trials = MAX_FIT_CHECKS if among is None or restrict else victim_search.NO_LIMIT
     if among is None:
-        own = rights.Rights(gang, context)
-        able = (each for each in context.held if each.since <= context.before and own.may_move(each))
-        among = [context.running(context.ledger.on_same_models(each.counted())) for each in able]
-    plan = defragmentation.find_moves(search, gang, among, MOST_MOVED, trials, restrict)
+        own = rights.PreemptionRights(gang, context)
+        able = (each for each in context.placed_gangs if each.since <= context.before and own.may_move_gang(each))
+        among = [
+            context.build_candidate(context.ledger.restrict_to_current_models(each.gang_with_allocated_pods_only()))
+            for each in able
+        ]
+    plan = defragmentation.find_moves(search, gang, among, MAX_MOVED_GANGS, trials, restrict)
     return plan if isinstance(plan, defragmentation.Defragmentation) and plan.moves else None

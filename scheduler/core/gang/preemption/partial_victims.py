@@ -19,19 +19,19 @@ from scheduler.core.placement.evictions import least_loss, preemption, spare_pod
 from scheduler.core.placement.evictions.spare_pods import Divisible, Unit
 from scheduler.core.placement.evictions.victim_search import Running
 
-MOST_SHRUNK = 32
+MAX_SHRUNK_GANGS = 32
 """The maximum number of gangs besides the first victims that are divided, lowest priority and cost per GPU first."""
 
-MOST_UNITS = 512
+MAX_UNITS = 512
 """No further gang is divided once there are this many units, since each is a candidate of its own."""
 
-SETTLED_S = 1.0
+RETRY_DELAY_S = 1.0
 """The delay before preemption is retried when a victim's devices have changed in the same event."""
 
-ROUNDS = 3
+MAX_ROUNDS = 3
 """How often a search among pods is tried in each way, if it takes more from a gang than that can afford."""
 
-TIES = 1024
+TIE_BREAK_FACTOR = 1024
 """The factor of lost work in a candidate's cost. What is added breaks ties: fewer pods, higher ranks, no whole gang."""
 
 COST_BITS = 22
@@ -40,11 +40,11 @@ COST_BITS = 22
 Plan = preemption.Preemption
 
 
-def lessened(
+def minimize_pod_losses(
     search: searches.Search,
     gang: gangs.Gang,
     plan: Plan | reasons.Rejection,
-    weaker: Sequence[Running],
+    victim_candidates: Sequence[Running],
     context: EvictionContext,
 ) -> Plan | reasons.Rejection:
     """Return the preemption that loses least if gangs can lose single pods, or `plan` if none is better.
@@ -52,54 +52,65 @@ def lessened(
     A rejection can become a plan too, if a candidate that may lose only some pods has offered the wrong ones.
     """
     victims = plan.victims if isinstance(plan, Plan) else ()
-    if not (victims if isinstance(plan, Plan) else any(each.keeps for each in weaker)):
+    if not (victims if isinstance(plan, Plan) else any(each.keeps for each in victim_candidates)):
         return plan
-    if not any(context.held[each.gang.name].can_shrink for each in weaker):
+    if not any(context.placed_gangs[each.gang.name].can_shrink for each in victim_candidates):
         return plan
-    options = _Revision(search, gang, victims, weaker, context).better_plans()
+    options = _PartialEvictionSearch(search, gang, victims, victim_candidates, context).generate_better_plans()
     if gang.has_pod_rules and isinstance(plan, Plan):  # The engine ignores such rules, but the plan's nodes meet them.
-        bound = spread_placement.bound_to(search.snapshot.topology, gang, plan.placement)
-        options = itertools.chain(options, _Revision(search, bound, victims, weaker, context).better_plans())
-    valid = (each for each in options if not eviction_search.is_uneven(search, gang, each, context))
-    return next((each for each in valid if candidates.is_fair(gang, each.victims, context)), plan)
+        bound = spread_placement.pin_pods_to_placement_nodes(search.snapshot.topology, gang, plan.placement)
+        options = itertools.chain(
+            options, _PartialEvictionSearch(search, bound, victims, victim_candidates, context).generate_better_plans()
+        )
+    valid = (
+        each for each in options if not eviction_search.violates_inter_pod_constraints(search, gang, each, context)
+    )
+    return next((each for each in valid if candidates.may_preempt_victims_together(gang, each.victims, context)), plan)
 
 
 @dataclass(slots=True, eq=False)
-class _Revision:
+class _PartialEvictionSearch:
     """One search for a preemption that loses less than the `first_victims` do, by taking only some pods of a gang."""
 
     search: searches.Search
     gang: gangs.Gang
-    first: Sequence[Running]
-    weaker: Sequence[Running]
+    first_victims: Sequence[Running]
+    victim_candidates: Sequence[Running]
     context: EvictionContext
     _importance: dict[str, float] = field(init=False)
-    _highest: float = field(init=False)
-    _quota: int = field(init=False)
+    _highest_importance: float = field(init=False)
+    _quota_to_free: int = field(init=False)
 
-    def better_plans(self) -> Iterator[Plan]:
+    def generate_better_plans(self) -> Iterator[Plan]:
         """Yield plans that lose no more than the first victims, best first."""
         search, context = self.search, self.context
-        self._importance = {each.gang.name: context.importance(each.gang.name, self.gang) for each in self.weaker}
-        self._highest = max(self._importance[each.gang.name] for each in self.first or self.weaker)
-        self._quota = context.lacking(self.weaker)
-        options = [each for each in (*self._among_pods(), self._trimmed()) if each]
-        for victims in sorted(options, key=self._loss):
-            if self.first and (victims == list(self.first) or self._loss(victims) > self._loss(self.first)):
+        self._importance = {
+            each.gang.name: context.victim_importance(each.gang.name, self.gang) for each in self.victim_candidates
+        }
+        self._highest_importance = max(
+            self._importance[each.gang.name] for each in self.first_victims or self.victim_candidates
+        )
+        self._quota_to_free = context.quota_to_free_milli(self.victim_candidates)
+        options = [each for each in (*self._generate_pod_level_victims(), self._trim_first_victims()) if each]
+        for victims in sorted(options, key=self._loss_sort_key):
+            if self.first_victims and (
+                victims == list(self.first_victims)
+                or self._loss_sort_key(victims) > self._loss_sort_key(self.first_victims)
+            ):
                 return
             answer = engine.place(
                 victim_search.without(search.snapshot, victims), self.gang, search.score, search.tiers
             )
-            if isinstance(answer, placements.Placement) and victim_search.quota(victims) >= self._quota:
+            if isinstance(answer, placements.Placement) and victim_search.quota(victims) >= self._quota_to_free:
                 yield Plan(tuple(victims), answer, sum(each.price for each in victims))
 
-    def _loss(self, victims: Sequence[Running]) -> tuple[int, ...]:
+    def _loss_sort_key(self, victims: Sequence[Running]) -> tuple[int, ...]:
         """Return the sort key of a set of victims: disruption budgets, costs, pods, and whole gangs."""
         context = self.context
-        costs = [(each, context.cost_of(each)) for each in victims]
-        first = sum(self._decisive(each.gang.name, each, cost) for each, cost in costs)
+        costs = [(each, context.partial_eviction_cost_gpu_s(each)) for each in victims]
+        first = sum(self._primary_cost(each.gang.name, each, cost) for each, cost in costs)
         pods = {each.gang.name: len(each.grants) for each in victims if each.keeps}
-        excess = context.shared.excess((each.gang.name for each in victims), pods)
+        excess = context.shared.count_pods_over_budget((each.gang.name for each in victims), pods)
         return (
             excess,
             first,
@@ -108,72 +119,76 @@ class _Revision:
             len(victims) - len(pods),
         )
 
-    def _decisive(self, name: str, part: Running, cost: int) -> int:
+    def _primary_cost(self, name: str, part: Running, cost: int) -> int:
         """Return the part of a `cost` that is compared first; see `eviction_search.primary_cost`."""
-        restarts = self.context.restarts_gpu_s(name, len(part.grants))
-        return eviction_search.decisive(cost, restarts, self._highest, self._importance[name])
+        restarts = self.context.restart_cost_gpu_s(name, len(part.grants))
+        return eviction_search.primary_cost(cost, restarts, self._highest_importance, self._importance[name])
 
-    def _least_decisive(self, victim: Running) -> int:
+    def _min_primary_cost(self, victim: Running) -> int:
         """Return a lower bound of `_primary_cost` for any loss of a candidate.
 
         Most cost more than all first victims.
         """
         context, name = self.context, victim.gang.name
-        if not context.held[name].can_shrink:
-            return self._decisive(name, victim, context.cost_of(victim))
-        grants = context.held[name].placement.grants
+        if not context.placed_gangs[name].can_shrink:
+            return self._primary_cost(name, victim, context.partial_eviction_cost_gpu_s(victim))
+        grants = context.placed_gangs[name].placement.grants
         pod = Running(victim.gang, (min(grants, key=lambda grant: grant.gpu_milli),))
-        work = context.work_gpu_s(name) * pod.weight // Running(victim.gang, grants).weight
-        return self._decisive(name, pod, work + context.restarts_gpu_s(name, 1))
+        work = context.work_since_start_gpu_s(name) * pod.weight // Running(victim.gang, grants).weight
+        return self._primary_cost(name, pod, work + context.restart_cost_gpu_s(name, 1))
 
-    def _trimmed(self) -> list[Running]:
+    def _trim_first_victims(self) -> list[Running]:
         """Return the first victims, each without the pods that need not go. The most important keep theirs first."""
-        victims, search = {each.gang.name: each for each in self.first}, self.search
+        victims, search = {each.gang.name: each for each in self.first_victims}, self.search
 
         def suffices(name: str, part: Running) -> bool:
             leaving = list((victims | {name: part}).values())
             free = victim_search.without(search.snapshot, leaving)
-            return victim_search.quota(leaving) >= self._quota and engine.fits(
+            return victim_search.quota(leaving) >= self._quota_to_free and engine.fits(
                 free, self.gang, search.score, search.tiers
             )
 
-        for victim in sorted(self.first, key=self._cheapest_first, reverse=True):
-            if divisible := self.context.divisible(victim):
+        for victim in sorted(self.first_victims, key=self._cheapest_first_sort_key, reverse=True):
+            if divisible := self.context.find_shrink_options(victim):
                 victims[victim.gang.name] = divisible.least_loss(partial(suffices, victim.gang.name)) or victim
         return list(victims.values())
 
-    def _cheapest_first(self, victim: Running) -> tuple[float, float, str]:
+    def _cheapest_first_sort_key(self, victim: Running) -> tuple[float, float, str]:
         return self._importance[victim.gang.name], victim.price / victim.weight, victim.gang.name
 
-    def _among_pods(self) -> Iterator[list[Running]]:
+    def _generate_pod_level_victims(self) -> Iterator[list[Running]]:
         """Yield lists of victims, chosen among single pods or segments of gangs that can shrink, and among all other gangs.
 
         A failed search yields an empty list. The search knows no minimum sizes. If it takes too much of a gang, that
         gang then either offers fewer pods, or can only be evicted whole.
         """
-        able = [each for each in self.weaker if self._importance[each.gang.name] <= self._highest]
-        excess, most, *_ = self._loss(self.first)
-        if self.first and not excess:
-            able = [each for each in able if self._least_decisive(each) <= most]
-        able = eviction_search.in_the_way(self.search.snapshot.topology, self.gang, able)
-        divided = self._divided([each for each in able if each.gang.preemptible])
+        able = [each for each in self.victim_candidates if self._importance[each.gang.name] <= self._highest_importance]
+        excess, most, *_ = self._loss_sort_key(self.first_victims)
+        if self.first_victims and not excess:
+            able = [each for each in able if self._min_primary_cost(each) <= most]
+        able = eviction_search.select_useful_candidates(self.search.snapshot.topology, self.gang, able)
+        divided = self._select_shrinkable_candidates([each for each in able if each.gang.preemptible])
         whole = [each for each in able if each.gang.name not in divided and not each.broken]
-        for _ in range(ROUNDS if divided else 0):
-            victims, lost = self._choose(whole, divided, {name: list(each.units) for name, each in divided.items()})
+        for _ in range(MAX_ROUNDS if divided else 0):
+            victims, lost = self._choose_cheapest_gangs_and_units(
+                whole, divided, {name: list(each.units) for name, each in divided.items()}
+            )
             overdrawn = [name for name, units in lost.items() if not divided[name].can_lose(units)]
             if not overdrawn:
                 yield victims + [divided[name].losing(units) for name, units in lost.items()]
                 return
-            yield self._within_minimums(whole, divided)
+            yield self._choose_victims_within_minimums(whole, divided)
             whole += [each.whole for each in map(divided.pop, overdrawn) if each.may_end]
             if not divided:
                 return
 
-    def _within_minimums(self, whole: Sequence[Running], divided: Mapping[str, Divisible]) -> list[Running]:
+    def _choose_victims_within_minimums(
+        self, whole: Sequence[Running], divided: Mapping[str, Divisible]
+    ) -> list[Running]:
         """Choose victims so that none of the `divided` gangs loses more than it can afford."""
-        offered = {name: _affordable_by_node(each) for name, each in divided.items()}
-        for _ in range(ROUNDS):
-            victims, lost = self._choose(whole, divided, offered)
+        offered = {name: _losable_units_per_node(each) for name, each in divided.items()}
+        for _ in range(MAX_ROUNDS):
+            victims, lost = self._choose_cheapest_gangs_and_units(whole, divided, offered)
             overdrawn = [name for name, units in lost.items() if not divided[name].can_lose(units)]
             if not overdrawn:
                 return victims + [divided[name].losing(units) for name, units in lost.items()]
@@ -181,49 +196,60 @@ class _Revision:
                 offered[name] = divided[name].affordable(dict.fromkeys((*lost[name], *offered[name])))
         return []
 
-    def _divided(self, able: Sequence[Running]) -> dict[str, Divisible]:
+    def _select_shrinkable_candidates(self, victim_candidates: Sequence[Running]) -> dict[str, Divisible]:
         """Return the candidates that keep working with fewer pods, each limited to what its disruption budgets allow."""
-        chosen, divided = {each.gang.name for each in self.first}, dict[str, Divisible]()
-        for victim in sorted(able, key=self._cheapest_first):
+        chosen, divided = {each.gang.name for each in self.first_victims}, dict[str, Divisible]()
+        for victim in sorted(victim_candidates, key=self._cheapest_first_sort_key):
             name = victim.gang.name
-            is_few = len(divided) < MOST_SHRUNK and sum(len(other.units) for other in divided.values()) < MOST_UNITS
-            each = self.context.divisible(victim) if name in chosen or is_few else None
+            is_few = len(divided) < MAX_SHRUNK_GANGS and sum(len(other.units) for other in divided.values()) < MAX_UNITS
+            each = self.context.find_shrink_options(victim) if name in chosen or is_few else None
             if each is not None and not each.stalls:
-                spare = min(each.spare, self.context.shared.allowance(name))
+                spare = min(each.spare, self.context.shared.allowed_disruptions_of_gang(name))
                 divided[name] = replace(each, spare=spare, may_end=False) if victim.broken else each
         return divided
 
-    def _choose(
+    def _choose_cheapest_gangs_and_units(
         self, whole: Sequence[Running], divided: Mapping[str, Divisible], offered: Mapping[str, list[Unit]]
     ) -> tuple[list[Running], dict[str, list[Unit]]]:
         """Return the cheapest of the `whole` candidates and of the `offered` units with which the gang fits."""
         search, gang, context = self.search, self.gang, self.context
         undivided = {each.gang.name: each for each in whole}
-        shift = max(0, max(map(context.cost_gpu_s, (*undivided, *divided))).bit_length() - COST_BITS)
+        shift = max(0, max(map(context.eviction_cost_gpu_s, (*undivided, *divided))).bit_length() - COST_BITS)
 
         def priced(name: str, part: Running, cost: int, tie: int) -> Running:
-            first = (self._decisive(name, part, cost) >> shift) * TIES + tie * (self._importance[name] == self._highest)
-            return replace(part, cost=first * eviction_search.IMPORTANT + (cost >> shift) * TIES + tie)
+            first = (self._primary_cost(name, part, cost) >> shift) * TIE_BREAK_FACTOR + tie * (
+                self._importance[name] == self._highest_importance
+            )
+            return replace(
+                part, cost=first * eviction_search.TOP_PRIORITY_COST_FACTOR + (cost >> shift) * TIE_BREAK_FACTOR + tie
+            )
 
-        pool = [priced(name, each, context.cost_of(each), TIES - 1) for name, each in undivided.items()]
+        pool = [
+            priced(name, each, context.partial_eviction_cost_gpu_s(each), TIE_BREAK_FACTOR - 1)
+            for name, each in undivided.items()
+        ]
         units: dict[str, tuple[str, Unit]] = {}
         for name, each in divided.items():
-            for unit, part in _as_candidates(each, offered[name], context.work_gpu_s(name)):
-                tie = TIES - 2 - spare_pods.share(TIES // 4, unit.ranks.start, len(each.whole.grants))
+            for unit, part in _build_unit_candidates(each, offered[name], context.work_since_start_gpu_s(name)):
+                tie = (
+                    TIE_BREAK_FACTOR
+                    - 2
+                    - spare_pods.share(TIE_BREAK_FACTOR // 4, unit.ranks.start, len(each.whole.grants))
+                )
                 units[part.gang.name] = name, unit
-                pool.append(priced(name, part, part.cost + context.restarts_gpu_s(name, len(part.grants)), tie))
+                pool.append(priced(name, part, part.cost + context.restart_cost_gpu_s(name, len(part.grants)), tie))
         plan = preemption.preempt(search.snapshot, gang, search.score, pool, search.tiers)
-        plan = preemption.with_quota(search, gang, pool, plan, self._quota)
+        plan = preemption.with_quota(search, gang, pool, plan, self._quota_to_free)
         if not (isinstance(plan, Plan) and plan.victims):
             return [], {}
-        plan = least_loss.least(search, gang, pool, plan, least_loss.TRIALS, self._quota)
+        plan = least_loss.least(search, gang, pool, plan, least_loss.TRIALS, self._quota_to_free)
         chosen, lost = {each.gang.name for each in plan.victims}, defaultdict(list)
         for name, unit in (owned for key, owned in units.items() if key in chosen):
             lost[name].append(unit)
         return [each for name, each in undivided.items() if name in chosen], lost
 
 
-def _affordable_by_node(victim: Divisible) -> list[Unit]:
+def _losable_units_per_node(victim: Divisible) -> list[Unit]:
     """Return the units to offer first: on each node, as many as the gang could lose if it lost no others."""
     on_node = defaultdict(list)
     for unit in victim.units:
@@ -233,7 +259,7 @@ def _affordable_by_node(victim: Divisible) -> list[Unit]:
     return [unit for unit in victim.units if unit in able]
 
 
-def _as_candidates(victim: Divisible, units: Sequence[Unit], cost: int) -> Iterator[tuple[Unit, Running]]:
+def _build_unit_candidates(victim: Divisible, units: Sequence[Unit], cost: int) -> Iterator[tuple[Unit, Running]]:
     """Yield each unit as a candidate with a name of its own, and with its share of the gang's `cost` and quota."""
     whole, weight = victim.whole, victim.whole.weight
     for unit in units:

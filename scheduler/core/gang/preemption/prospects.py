@@ -26,7 +26,7 @@ class _ShareAfterLoss(NamedTuple):
 
 
 @dataclass(slots=True, eq=False)
-class Prospects:
+class VictimPrecheck:
     """A summary of the preemptible gangs, used to skip hopeless victim searches. Valid until a gang starts or finishes.
 
     Attributes
@@ -46,7 +46,7 @@ class Prospects:
     ledger: quotas.Ledger
     now: float
     claimed_share: Collection[str]
-    lowest: dict[str, float] = field(default_factory=dict)
+    lowest_priorities: dict[str, float] = field(default_factory=dict)
     last_ranks: dict[str, quota_cover.Rank] = field(default_factory=dict)
     lowest_elastic: float = math.inf
     lowest_placeholder: float = math.inf
@@ -57,97 +57,116 @@ class Prospects:
     def may_have_victims(self, gang: gangs.Gang) -> bool:
         """Return False only if `gang` certainly has no preemption candidates."""
         ledger = self.ledger
-        if self._has_weaker(gang.tenant, gang.priority):
+        if self._may_preempt_by_priority_or_overrun(gang.tenant, gang.priority):
             return True
         if (
-            ledger.entitled(gang)
-            or ledger.lacks_less_than_a_pod(gang)
-            or self._outranks(gang.tenant, quota_cover.rank(gang, is_first=True))
+            ledger.is_entitled_to_nominal_quota(gang)
+            or ledger.exceeds_nominal_by_under_one_pod(gang)
+            or self._outranks_own_tenants_gang(gang.tenant, quota_cover.cover_order_key(gang, is_first=True))
         ):
-            over_jobs = gang.serves and min(self.lowest.values(), default=math.inf) < gang.priority
+            over_jobs = gang.serves and min(self.lowest_priorities.values(), default=math.inf) < gang.priority
             return bool(self.shares) or ledger.tree.by_model or over_jobs
-        return self._may_claim(gang, later=False)
+        return self._may_claim_fair_share(gang, later=False)
 
-    def may_claim_later(self, gang: gangs.Gang) -> bool:
+    def may_claim_fair_share_later(self, gang: gangs.Gang) -> bool:
         """Return False only if `gang` cannot preempt for its fair share, however long today's imbalance lasts."""
-        return not self.ledger.entitled(gang) and self._may_claim(gang, later=True)
+        return not self.ledger.is_entitled_to_nominal_quota(gang) and self._may_claim_fair_share(gang, later=True)
 
-    def _may_claim(self, gang: gangs.Gang, later: bool) -> bool:
-        return borrowers.may_claim(self.ledger, gang, self.claimed_share) and self.is_below_share(gang, later)
+    def _may_claim_fair_share(self, gang: gangs.Gang, later: bool) -> bool:
+        return borrowers.may_preempt_for_fair_share(self.ledger, gang, self.claimed_share) and self.is_below_fair_share(
+            gang, later
+        )
 
-    def is_below_share(self, gang: gangs.Gang, later: bool) -> bool:
+    def is_below_fair_share(self, gang: gangs.Gang, later: bool) -> bool:
         """Return whether a gang's tenant would stay below its fair share with the gang.
 
         Equivalent gangs get the same answer. With `later`, past usage and the size of the imbalance are ignored,
         because time can change them.
         """
-        least = quotas.minimum(gang)
-        return self._is_below_share(gang.tenant, self.ledger.dearest_model(least), quotas.gpu_milli(least), later)
+        least = quotas.smallest_startable_gang(gang)
+        return self._is_tenant_below_fair_share(
+            gang.tenant, self.ledger.highest_weight_usable_model(least), quotas.gang_cost_milli(least), later
+        )
 
-    def may_any_have_victims(self, line: queues.Line, milli: int) -> bool:
+    def may_tenant_queue_have_victims(self, tenant_queue: queues.TenantQueue, milli: int) -> bool:
         """Return False only if `may_have_victims` does for all gangs in a tenant's queue that need at least `milli`."""
-        tenant, priority = line.tenant, line.priority
-        if self._has_weaker(tenant, priority) or self.ledger.may_be_entitled(tenant, milli):
+        tenant, priority = tenant_queue.tenant, tenant_queue.priority
+        if self._may_preempt_by_priority_or_overrun(tenant, priority) or self.ledger.may_fit_in_nominal_quota(
+            tenant, milli
+        ):
             return True
-        if self._outranks(tenant, quota_cover.Rank(-priority, not line.serves, not line.serves, 0.0)):
+        if self._outranks_own_tenants_gang(
+            tenant, quota_cover.Rank(-priority, not tenant_queue.serves, not tenant_queue.serves, 0.0)
+        ):
             return True
-        return any(self._is_below_share(tenant, model, milli) for model in (ANY, *self.ledger.tree.models.gpus))
+        return any(
+            self._is_tenant_below_fair_share(tenant, model, milli) for model in (ANY, *self.ledger.tree.models.gpus)
+        )
 
-    def _outranks(self, tenant: str, rank: quota_cover.Rank) -> bool:
+    def _outranks_own_tenants_gang(self, tenant: str, rank: quota_cover.Rank) -> bool:
         """Return whether a gang of this `rank` gets quota cover before some preemptible gang of its own tenant."""
         return rank < self.last_ranks.get(tenant, rank)
 
-    def _has_weaker(self, tenant: str, priority: int) -> bool:
+    def _may_preempt_by_priority_or_overrun(self, tenant: str, priority: int) -> bool:
         """Return whether a placeholder or a gang of the tenant has a lower priority, or a gang is past a time limit."""
-        lowest = min(self.lowest.get(tenant, math.inf), self.lowest_placeholder)
+        lowest = min(self.lowest_priorities.get(tenant, math.inf), self.lowest_placeholder)
         return lowest < priority or tenant in self.overrun or ROOT in self.overrun
 
-    def _is_below_share(self, name: str, model: str, milli: int, later: bool = False) -> bool:
+    def _is_tenant_below_fair_share(self, tenant: str, model: str, milli: int, later: bool = False) -> bool:
         """Return whether a tenant or an ancestor could use `milli` more and still have no higher share than a sibling."""
-        ledger, parent = self.ledger, self.ledger.tree[name].parent
-        question = name, ledger.use.borrowed_with(name, model, milli), later  # Many models and sizes weigh the same.
+        ledger, parent = self.ledger, self.ledger.tree[tenant].parent
+        question = (
+            tenant,
+            ledger.use.weighted_borrowing_after_adding(tenant, model, milli),
+            later,
+        )  # Many models and sizes weigh the same.
         if question not in self._answers:
-            present, with_past = ledger.shares.as_if(ledger.use, name, self.now, model, milli)
+            present, with_past = ledger.shares.hypothetical_shares(ledger.use, tenant, self.now, model, milli)
 
             def yields(theirs: float, theirs_with_past: float, sibling: str) -> bool:
-                if sibling == name or not present:
-                    return sibling != name
+                if sibling == tenant or not present:
+                    return sibling != tenant
                 if later or present > theirs:
                     return present <= theirs
-                return with_past <= theirs_with_past and ledger.shares.is_far_behind(
-                    ledger.use, name, sibling, self.now
+                return with_past <= theirs_with_past and ledger.shares.has_borrowed_far_less_than(
+                    ledger.use, tenant, sibling, self.now
                 )
 
             self._answers[question] = any(itertools.starmap(yields, self.shares.get(parent, ())))
-        return self._answers[question] or (parent != ROOT and self._is_below_share(parent, model, milli, later))
+        return self._answers[question] or (
+            parent != ROOT and self._is_tenant_below_fair_share(parent, model, milli, later)
+        )
 
 
-def of(
+def build_precheck(
     ledger: quotas.Ledger,
-    held: holdings.Holdings,
+    placed_gangs: holdings.PlacedGangs,
     now: float,
     claimed_share: Collection[str],
     exempt: Collection[str] = (),
-) -> Prospects:
+) -> VictimPrecheck:
     """Summarize the preemptible gangs of all tenants. The gangs in `exempt` may not be preempted by another tenant."""
-    found, tree, use = Prospects(ledger, now, claimed_share), ledger.tree, ledger.use
-    for each in (held[name] for name in held.past_soft_or_idle_limit):
-        found.overrun.add(ROOT if each.past_idle_limit or ledger.borrows(each.gang.tenant) else each.gang.tenant)
-    if not rights.are_grounds_bounded():
+    found, tree, use = VictimPrecheck(ledger, now, claimed_share), ledger.tree, ledger.use
+    for each in (placed_gangs[name] for name in placed_gangs.past_soft_or_idle_limit):
+        found.overrun.add(ROOT if each.past_idle_limit or ledger.is_borrowing(each.gang.tenant) else each.gang.tenant)
+    if not rights.do_shortcuts_know_all_grounds():
         found.overrun.add(ROOT)
     least: dict[tuple[str, str], int] = {}
-    for tenant in held.tenants():
-        own, node = held.preemptible(tenant, ledger.on_models), tree[tenant]
-        found.lowest[tenant], found.lowest_elastic = own.lowest, min(found.lowest_elastic, own.lowest_elastic)
+    for tenant in placed_gangs.tenants():
+        own, node = placed_gangs.preemptible_summary(tenant, ledger.on_models), tree[tenant]
+        found.lowest_priorities[tenant], found.lowest_elastic = (
+            own.lowest,
+            min(found.lowest_elastic, own.lowest_elastic),
+        )
         found.last_ranks[tenant] = own.last_rank
-        if ledger.has_placeholders(tenant, own.lowest):
+        if ledger.is_placeholder_priority(tenant, own.lowest):
             found.lowest_placeholder = min(found.lowest_placeholder, own.lowest)
-        for model, losses in own.losses.items() if node.has_children or use.borrows(tenant) else ():
+        for model, losses in own.losses.items() if node.has_children or use.is_borrowing(tenant) else ():
             if (milli := next((milli for milli, gang in losses if gang not in exempt), None)) is not None:
                 for name in node.path:
                     least[name, model] = min(milli, least.get((name, model), milli))
     for (name, model), milli in least.items():
         found.shares.setdefault(tree[name].parent, []).append(
-            _ShareAfterLoss(*ledger.shares.as_if(use, name, now, model, -milli), name)
+            _ShareAfterLoss(*ledger.shares.hypothetical_shares(use, name, now, model, -milli), name)
         )
     return found

@@ -18,7 +18,7 @@ NEAR_ENDS = 15
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class Shadow:
+class HeadReservation:
     """The backfill reservation of the gang at the head of the queue.
 
     `time` is its expected start (the "shadow time"), infinite if too few running gangs declare a run time.
@@ -27,16 +27,16 @@ class Shadow:
 
     head: gangs.Gang
     time: float
-    at_start: snapshots.Snapshot
+    free_at_start: snapshots.Snapshot
 
 
-def shadow(
+def compute_head_reservation(
     snapshot: snapshots.Snapshot,
     head: gangs.Gang,
     running: Iterable[tuple[float, Sequence[snapshots.Grant]]],
     scored: scorings.Scoring,
     tiers: bandwidths.Tiers,
-) -> Shadow:
+) -> HeadReservation:
     """Compute the earliest time at which enough running gangs have finished for the head of the queue to fit.
 
     `running` has the expected end time (infinite if undeclared) and the grants of each running gang. A binary search
@@ -48,18 +48,18 @@ def shadow(
     while low < high:
         # In a large cluster one of the first ends usually suffices, and freeing half of all gangs is slow.
         middle = min((low + high) // 2, 4 * low + NEAR_ENDS)
-        trial = _released(before_low, ends[low : middle + 1])
+        trial = _copy_with_grants_released(before_low, ends[low : middle + 1])
         if engine.fits(trial, head, scored, tiers):
             high, with_high = middle, trial
         else:
             low, before_low = middle + 1, trial
     if with_high is None:
-        return Shadow(head, math.inf, before_low)
-    return Shadow(head, ends[high][0], with_high)
+        return HeadReservation(head, math.inf, before_low)
+    return HeadReservation(head, ends[high][0], with_high)
 
 
 @dataclass(slots=True, eq=False)
-class Candidate:
+class BackfillCandidate:
     """A cached backfill placement for gangs with identical requests, valid for one pass and one queue head.
 
     `version` is the version of the snapshot that it was computed on, so any start invalidates it. `leaves_head_on_time`
@@ -68,37 +68,48 @@ class Candidate:
 
     version: int
     placement: placements.Placement
-    harmless: bool | None = None
+    leaves_head_on_time: bool | None = None
 
 
-def admit(state: StateView, gang: gangs.Gang, candidate: Candidate, ahead: Shadow) -> bool:
+def try_admitting_gang(
+    state: StateView, gang: gangs.Gang, candidate: BackfillCandidate, head_reservation: HeadReservation
+) -> bool:
     """Return whether a gang can start without delaying the head of the queue, and if so count it in the reservation."""
-    is_admitted = may_admit(state, gang, candidate, ahead)
-    if is_admitted and not _ends_before(state, gang, ahead):
-        bulk.take_all(ahead.at_start, candidate.placement.grants)
+    is_admitted = can_start_without_delaying_head(state, gang, candidate, head_reservation)
+    if is_admitted and not _ends_before_head_starts(state, gang, head_reservation):
+        bulk.take_all(head_reservation.free_at_start, candidate.placement.grants)
     return is_admitted
 
 
-def may_admit(state: StateView, gang: gangs.Gang, candidate: Candidate, ahead: Shadow) -> bool:
-    if _ends_before(state, gang, ahead):
+def can_start_without_delaying_head(
+    state: StateView, gang: gangs.Gang, candidate: BackfillCandidate, head_reservation: HeadReservation
+) -> bool:
+    if _ends_before_head_starts(state, gang, head_reservation):
         return True
-    if candidate.harmless is None:
-        candidate.harmless = beside(ahead, candidate.placement, state.scoring, state.tiers)
-    return candidate.harmless
+    if candidate.leaves_head_on_time is None:
+        candidate.leaves_head_on_time = does_head_fit_beside_placement(
+            head_reservation, candidate.placement, state.scoring, state.tiers
+        )
+    return candidate.leaves_head_on_time
 
 
-def _ends_before(state: StateView, gang: gangs.Gang, ahead: Shadow) -> bool:
-    return state.now + (gang.expected_s or math.inf) <= ahead.time
+def _ends_before_head_starts(state: StateView, gang: gangs.Gang, head_reservation: HeadReservation) -> bool:
+    return state.now + (gang.expected_s or math.inf) <= head_reservation.time
 
 
-def beside(ahead: Shadow, placement: placements.Placement, scored: scorings.Scoring, tiers: bandwidths.Tiers) -> bool:
+def does_head_fit_beside_placement(
+    head_reservation: HeadReservation,
+    placement: placements.Placement,
+    scored: scorings.Scoring,
+    tiers: bandwidths.Tiers,
+) -> bool:
     """Return whether the head of the queue still fits at its expected start time if `placement` is allocated too."""
-    trial = ahead.at_start.copy()
+    trial = head_reservation.free_at_start.copy()
     bulk.take_all(trial, placement.grants)
-    return engine.fits(trial, ahead.head, scored, tiers)
+    return engine.fits(trial, head_reservation.head, scored, tiers)
 
 
-def _released(
+def _copy_with_grants_released(
     snapshot: snapshots.Snapshot, ends: Sequence[tuple[float, Sequence[snapshots.Grant]]]
 ) -> snapshots.Snapshot:
     """Return a copy of the free-capacity snapshot in which the pod allocations listed in `ends` are freed."""

@@ -21,60 +21,68 @@ from scheduler.core.snapshot import bulk, snapshots
 
 Grants = Sequence[snapshots.Grant]
 
-PATIENCE_S = 300.0
+COMPETITOR_TIMEOUT_S = 300.0
 """How long a gang waits before it reclaims despite competitors. Otherwise one pending pod would void every guarantee."""
 
 SPARE_NODES = 32
 """On how many further nodes such a gang looks for borrowers, in case that competitors take the first ones."""
 
 
-def of(state: state_views.StateView, gang: gangs.Gang) -> Iterator[tuple[Competitor, set[str]]]:
+def find_competitors_and_nodes(state: state_views.StateView, gang: gangs.Gang) -> Iterator[tuple[Competitor, set[str]]]:
     """Yield the competitors of a gang, each with the nodes on which both could run."""
     fleet = state.scoring.topology
-    for each in _ahead_of(state, gang):
-        both = (_slots(state, node_capacity.empty_fleet(fleet), each) > 0) & state.usable(gang).nodes
+    for each in _list_competitors(state, gang):
+        both = (
+            _count_fitting_pods_per_node(state, node_capacity.empty_fleet(fleet), each) > 0
+        ) & state.usable_capacity_for(gang).nodes
         if nodes := {fleet.nodes[row].name for row in np.flatnonzero(both & state.snapshot.up).tolist()}:
             yield each, nodes
 
 
-def has_waited(state: state_views.StateView, entry: queues.Waiting | None) -> bool:
+def has_wait_for_competitors_expired(state: state_views.StateView, entry: queues.QueueEntry | None) -> bool:
     """Return whether there are competitors, and a gang has waited long enough to reclaim its quota despite them."""
-    return bool(state.disruptions.competitors) and entry is not None and entry.since + PATIENCE_S <= state.now
+    return bool(state.disruptions.competitors) and entry is not None and entry.since + COMPETITOR_TIMEOUT_S <= state.now
 
 
-def wanted_nodes(state: state_views.StateView, gang: gangs.Gang) -> set[str]:
+def find_contested_nodes(state: state_views.StateView, gang: gangs.Gang) -> set[str]:
     """Return the nodes on which both the gang and one of its competitors could run."""
-    return {node for _, nodes in of(state, gang) for node in nodes}
+    return {node for _, nodes in find_competitors_and_nodes(state, gang) for node in nodes}
 
 
-def lost_nodes(state: state_views.StateView, gang: gangs.Gang, freed: Grants, needed: Grants) -> set[str]:
+def find_nodes_lost_to_competitors(
+    state: state_views.StateView, gang: gangs.Gang, freed: Grants, needed: Grants
+) -> set[str]:
     """Return the nodes on which competitors would take what a gang has `needed`, once its victims have `freed` it.
 
     There are none if the victims free enough for both, whichever nodes kube-scheduler chooses.
     """
-    if not (freed and (ahead := _ahead_of(state, gang))):
+    if not (freed and (ahead := _list_competitors(state, gang))):
         return set()
-    after, rows = state.capacity.open_soon(gang, freed), {grant.node for grant in needed}
+    after, rows = state.capacity.free_capacity_after_terminations(gang, freed), {grant.node for grant in needed}
     opened, contested, coming = rows.intersection(grant.node for grant in freed), set[int](), []
     for each in ahead:
-        if own := opened.intersection(np.flatnonzero(_slots(state, after, each)).tolist()):
+        if own := opened.intersection(np.flatnonzero(_count_fitting_pods_per_node(state, after, each)).tolist()):
             contested |= own
             coming.append(each)
     if not coming:
         return set()
     pods = sum(each.count for each in coming)
-    if (rest := _with(after, needed)) is not None:
-        beside = np.minimum.reduce([_slots(state, rest, each) for each in coming])
+    if (rest := _copy_with_grants_taken(after, needed)) is not None:
+        beside = np.minimum.reduce([_count_fitting_pods_per_node(state, rest, each) for each in coming])
         contested = {row for row in contested if beside[row] < pods}
-    gpus, usable = np.bitwise_count(after.free_mask), state.usable(gang).nodes & after.up
+    gpus, usable = np.bitwise_count(after.free_mask), state.usable_capacity_for(gang).nodes & after.up
     most = max([1, *(int(gpus[row]) for row in contested)])
     spare = [row for row in {grant.node for grant in freed} - rows if usable[row] and gpus[row] >= most]
     # A pod that is too large for the gang's nodes can still take a spare one.
-    pods += sum(each.count for each in ahead if each not in coming and _slots(state, after, each)[spare].any())
+    pods += sum(
+        each.count
+        for each in ahead
+        if each not in coming and _count_fitting_pods_per_node(state, after, each)[spare].any()
+    )
     return set() if len(spare) >= pods else {after.topology.nodes[row].name for row in contested}
 
 
-def _ahead_of(state: state_views.StateView, gang: gangs.Gang) -> list[Competitor]:
+def _list_competitors(state: state_views.StateView, gang: gangs.Gang) -> list[Competitor]:
     """Return the pending pods that would get freed devices before the gang does.
 
     These are neither its own pods nor those that kube-scheduler would preempt for it, unless a quota may protect them.
@@ -87,11 +95,13 @@ def _ahead_of(state: state_views.StateView, gang: gangs.Gang) -> list[Competitor
     return [each for each in state.disruptions.competitors if each.gang != gang.name and not yields(each)]
 
 
-def _slots(state: state_views.StateView, free: snapshots.Snapshot, competitor: Competitor) -> node_capacity.Counts:
+def _count_fitting_pods_per_node(
+    state: state_views.StateView, free: snapshots.Snapshot, competitor: Competitor
+) -> node_capacity.Counts:
     return node_capacity.pods_at_most(free, competitor.request, state.scoring.demand)
 
 
-def _with(free: snapshots.Snapshot, grants: Grants) -> snapshots.Snapshot | None:
+def _copy_with_grants_taken(free: snapshots.Snapshot, grants: Grants) -> snapshots.Snapshot | None:
     """Return a copy of `free` in which the grants are allocated, or None if they are not all free."""
     rest = free.copy()
     try:

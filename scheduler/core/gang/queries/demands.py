@@ -4,7 +4,7 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from scheduler.core.gang.constraints import replacements
-from scheduler.core.gang.constraints.replacements import Kept
+from scheduler.core.gang.constraints.replacements import RunningGrants
 from scheduler.core.gang.parts import queues
 from scheduler.core.gang.preemption.eviction_contexts import EvictionContext
 from scheduler.core.gang.queries import exclusions, refilling
@@ -30,38 +30,49 @@ class Demand:
     """
 
     gang: gangs.Gang
-    entry: queues.Waiting | None = None
-    kept: Kept = field(default_factory=dict)
+    entry: queues.QueueEntry | None = None
+    kept: RunningGrants = field(default_factory=dict)
     chosen: Mapping[int, int] = field(default_factory=dict)
     vacated: Sequence[snapshots.Grant] = ()
     hosts: Collection[str] = ()
 
     @property
-    def is_stalled(self) -> bool:
+    def has_too_few_running_pods(self) -> bool:
         """Whether the gang runs, but has too few pods to make progress."""
         return self.entry is None and len(self.kept) < self.gang.working_minimum
 
 
-def of_waiting(entry: queues.Waiting, hosts: Collection[str] = ()) -> Demand:
+def build_for_waiting_gang(entry: queues.QueueEntry, hosts: Collection[str] = ()) -> Demand:
     return Demand(entry.gang, entry, hosts=hosts)
 
 
-def of_running(state: StateView, gang: gangs.Gang, stays: Sequence[int]) -> Demand:
+def build_for_running_gang(state: StateView, gang: gangs.Gang, previous_ranks: Sequence[int]) -> Demand:
     """Return the demand of a running gang whose pods have changed. `previous_ranks` has -1 for a new pod."""
-    before, kept, old = state.held[gang.name].placement, refilling.staying(state, gang, stays), set(stays)
+    before, kept, old = (
+        state.placed_gangs[gang.name].placement,
+        refilling.grants_of_kept_pods(state, gang, previous_ranks),
+        set(previous_ranks),
+    )
     vacated = [grant for rank, grant in enumerate(before.grants) if rank not in old]
-    return Demand(gang, None, kept, replacements.choices(before, kept), vacated)
+    return Demand(gang, None, kept, replacements.alternatives_of_running_pods(before, kept), vacated)
 
 
-def eviction_context(state: StateView, demand: Demand) -> EvictionContext:
+def build_eviction_context(state: StateView, demand: Demand) -> EvictionContext:
     """Return the running gangs as possible victims of a demand.
 
     A running gang requests the quota of all its pods anew.
     """
     if demand.entry is not None:
-        context, taken = state.eviction_context(state.now, demand.gang), state.notices.victims()
-        return replace(context, out_of_reach=lambda gang: {*context.out_of_reach(gang), *taken}) if taken else context
+        context, taken = (
+            state.build_eviction_context(state.now, demand.gang),
+            state.notices.victims_of_postponed_preemptions(),
+        )
+        return (
+            replace(context, find_unreachable_gangs=lambda gang: {*context.find_unreachable_gangs(gang), *taken})
+            if taken
+            else context
+        )
     whole, ledger = replace(demand.gang, min_member=0), state.ledger.copy()
-    ledger.charge(state.held[whole.name].counted(), -1)
-    quota_blocked = whole if exclusions.beyond_quota(state, whole) else None
-    return replace(state.eviction_context(state.now), ledger=ledger, quota_blocked=quota_blocked)
+    ledger.adjust_usage_by_gang(state.placed_gangs[whole.name].gang_with_allocated_pods_only(), -1)
+    quota_blocked = whole if exclusions.find_quota_rejection_for_growth(state, whole) else None
+    return replace(state.build_eviction_context(state.now), ledger=ledger, quota_blocked=quota_blocked)

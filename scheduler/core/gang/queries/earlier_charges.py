@@ -5,9 +5,17 @@ import math
 from scheduler.core.gang import queue_config, state_views
 
 
-def of(state: state_views.StateView, name: str, started_at: float | None = None) -> queue_config.EarlierCharge | None:
+def find_former_charging_rule(
+    state: state_views.StateView, name: str, started_at: float | None = None
+) -> queue_config.EarlierCharge | None:
     """Return the former rule that applies to a gang, or None. `started_at` overrides what the state knows of its start."""
     if started_at is None:
-        hidden = state.records.hidden.get(name)
-        started_at = state.held[name].covered_from if name in state.held else hidden.started_at if hidden else math.inf
+        hidden = state.gang_history.hidden_gangs.get(name)
+        started_at = (
+            state.placed_gangs[name].start_time_for_quota_order
+            if name in state.placed_gangs
+            else hidden.started_at
+            if hidden
+            else math.inf
+        )
     return state.config.earlier_charge if started_at < state.config.charged_from else None

@@ -17,59 +17,67 @@ from scheduler.core.gang.tenants import tenant_trees
 from scheduler.core.model import gangs
 
 
-def is_eligible(state: state_views.StateView, gang: gangs.Gang) -> bool:
+def is_evictable_as_backfiller(state: state_views.StateView, gang: gangs.Gang) -> bool:
     """Return whether the settings and a gang's kind allow it to be evicted as a backfiller."""
     if state.config.preempt:
         return resumable_gangs.is_restartable_job(gang)
     return resumable_gangs.is_resumable(state, gang)
 
 
-def can_backfill(state: state_views.StateView, entry: queues.Waiting) -> bool:
+def can_backfill(state: state_views.StateView, entry: queues.QueueEntry) -> bool:
     """Return whether a waiting gang is eligible, has its pods, and is known to outlive an eviction."""
     gang = entry.gang
-    return not entry.absent and is_eligible(state, gang) and resumable_gangs.survives_restart(state, gang.name)
+    return (
+        not entry.awaits_new_pods
+        and is_evictable_as_backfiller(state, gang)
+        and resumable_gangs.survives_restart(state, gang.name)
+    )
 
 
-def hosts(state: state_views.StateView, entry: queues.Waiting, tenant: str = "") -> list[str]:
+def find_backfill_hosts(state: state_views.StateView, entry: queues.QueueEntry, tenant: str = "") -> list[str]:
     """Return the starving gangs, of one or any tenant, on whose nodes a waiting job may start now."""
     gang, waiting = entry.gang, state.queue.waiting
     owners = [
         waiting[name].gang
-        for name, each in state.reservations.of(Purpose.STARVING).items()
+        for name, each in state.reservations.with_purpose(Purpose.STARVING).items()
         if tenant in ("", each.owner.tenant) and name != gang.name and name in waiting
     ]
-    if not (owners and can_backfill(state, entry)) or gang_times.limits(state, gang).min_runtime_s:
+    if not (owners and can_backfill(state, entry)) or gang_times.effective_time_limits(state, gang).min_runtime_s:
         return []
-    able = (each for each in owners if each.name not in state.notices.postponed and could_evict(state, each, gang))
-    return [each.name for each in able if not _would_lose_its_turn(state, each, gang)]
+    able = (
+        each for each in owners if each.name not in state.notices.postponed and could_host_evict_job(state, each, gang)
+    )
+    return [each.name for each in able if not _would_host_lose_reservation(state, each, gang)]
 
 
-def hosts_within_quota(state: state_views.StateView, entry: queues.Waiting) -> list[str]:
+def find_own_tenant_hosts(state: state_views.StateView, entry: queues.QueueEntry) -> list[str]:
     """Return the starving gangs of a job's own tenant on whose nodes it may start, if the job is within its quota.
 
     It may even preempt there. A team could otherwise not reclaim its quota from the borrowers on nodes that are
     reserved for its own large gang.
     """
-    own = hosts(state, entry, entry.gang.tenant) if state.config.preempt and state.ledger.quotas else []
-    return own if own and state.ledger.entitled(entry.gang) else []
+    own = find_backfill_hosts(state, entry, entry.gang.tenant) if state.config.preempt and state.ledger.quotas else []
+    return own if own and state.ledger.is_entitled_to_nominal_quota(entry.gang) else []
 
 
-def may_gain(state: state_views.StateView, entry: queues.Waiting) -> bool:
+def may_start_on_reserved_nodes(state: state_views.StateView, entry: queues.QueueEntry) -> bool:
     """Return False if the nodes of its hosts cannot let a waiting job start now."""
-    is_small = entry.shape.whole_gpus <= state.snapshot.free_gpus
-    return bool(hosts(state, entry) if is_small else hosts_within_quota(state, entry))
+    is_small = entry.request_group.whole_gpus <= state.snapshot.free_gpus
+    return bool(find_backfill_hosts(state, entry) if is_small else find_own_tenant_hosts(state, entry))
 
 
-def could_evict(state: state_views.StateView, host: gangs.Gang, gang: gangs.Gang) -> bool:
+def could_host_evict_job(state: state_views.StateView, host: gangs.Gang, gang: gangs.Gang) -> bool:
     """Return whether a starving gang could evict a waiting job that starts on its nodes, if the job outlives that."""
-    if not (is_eligible(state, gang) and resumable_gangs.gives_way(state, gang, host)):
+    if not (
+        is_evictable_as_backfiller(state, gang) and resumable_gangs.may_evict_without_higher_priority(state, gang, host)
+    ):
         return False
     if resumable_gangs.is_resumable(state, gang):
         return True
-    return kueue_policies.allows(host, gang) and not _may_keep_for_quota(state, gang, host)
+    return kueue_policies.allows_preemption(host, gang) and not _may_quota_protect_job(state, gang, host)
 
 
-def _may_keep_for_quota(state: state_views.StateView, gang: gangs.Gang, host: gangs.Gang) -> bool:
+def _may_quota_protect_job(state: state_views.StateView, gang: gangs.Gang, host: gangs.Gang) -> bool:
     """Return whether a quota could protect a waiting job from a host, so that the job would delay it without a right.
 
     Even a borrower gets cover when other jobs of its tenant end. That matters only to a host within its own quota,
@@ -78,28 +86,34 @@ def _may_keep_for_quota(state: state_views.StateView, gang: gangs.Gang, host: ga
     ledger = state.ledger
     if not ledger.quotas or gang.tenant == host.tenant:
         return False
-    if ledger.entitled(host) or ledger.guarantor(gang) not in (tenant_trees.ROOT, *ledger.tree[host.tenant].path):
+    if ledger.is_entitled_to_nominal_quota(host) or ledger.lowest_tenant_with_unused_quota(gang) not in (
+        tenant_trees.ROOT,
+        *ledger.tree[host.tenant].path,
+    ):
         return True
-    return bool(standings.Standing(gang, state.eviction_context(state.now)).claims)
+    return bool(standings.QuotaEntitlement(gang, state.build_eviction_context(state.now)).reclaimable_models)
 
 
-def _would_lose_its_turn(state: state_views.StateView, host: gangs.Gang, backfiller: gangs.Gang) -> bool:
+def _would_host_lose_reservation(state: state_views.StateView, host: gangs.Gang, backfiller: gangs.Gang) -> bool:
     """Return whether a backfiller would use the quota of a starving gang, whose nodes then go to another tenant's owner.
 
     The starving gang could no longer evict it, and neither could that owner.
     """
-    if backfiller.tenant != host.tenant or not state.ledger.entitled(host):
+    if backfiller.tenant != host.tenant or not state.ledger.is_entitled_to_nominal_quota(host):
         return False
-    nodes, owners = state.reservations.of(Purpose.STARVING)[host.name].nodes, state.reservations.of(Purpose.NOMINAL)
+    nodes, owners = (
+        state.reservations.with_purpose(Purpose.STARVING)[host.name].nodes,
+        state.reservations.with_purpose(Purpose.NOMINAL),
+    )
     if not any(each.owner.tenant != host.tenant and each.nodes & nodes for each in owners.values()):
         return False
-    after = state.ledger.trial()
-    after.charge(backfiller, +1)
-    return not after.is_within_unused(host)
+    after = state.ledger.what_if_copy()
+    after.adjust_usage_by_gang(backfiller, +1)
+    return not after.can_start_without_borrowing(host)
 
 
 @functools.lru_cache(1 << 14)
-def alias(name: str) -> str:
+def hash_gang_name(name: str) -> str:
     """Return the hash that stands for a gang's name on backfilling pods of other namespaces.
 
     A hash is returned unchanged.
@@ -107,38 +121,48 @@ def alias(name: str) -> str:
     return f"sha256-{hashlib.sha256(name.encode()).hexdigest()[:16]}" if "/" in name else name
 
 
-def backfillers(state: state_views.StateView, name: str) -> frozenset[str]:
+def find_evictable_backfillers(state: state_views.StateView, name: str) -> frozenset[str]:
     """Return the backfillers that a starving gang may evict now.
 
     A reservation can pass to a gang that goes first, such as one of a higher priority. That gang inherits the backfillers
     for as long as their hosts wait behind it. Otherwise nobody could evict them, and they would delay both.
     """
-    entry = state.queue.waiting.get(name) if state.records.hosts else None
+    entry = state.queue.waiting.get(name) if state.gang_history.reservation_owners_by_backfiller else None
     if entry is None:
         return frozenset()
-    running = ((state.held[other], own) for other, own in state.records.hosts.items() if other in state.held)
-    there = (each for each, own in running if _is_any_waiting(state, own))
-    able = (each.gang for each in there if is_eligible(state, each.gang) and resumable_gangs.may_restart(state, each))
-    willing = (gang for gang in able if resumable_gangs.gives_way(state, gang, entry.gang))
+    running = (
+        (state.placed_gangs[other], own)
+        for other, own in state.gang_history.reservation_owners_by_backfiller.items()
+        if other in state.placed_gangs
+    )
+    there = (each for each, own in running if _is_any_host_waiting(state, own))
+    able = (
+        each.gang
+        for each in there
+        if is_evictable_as_backfiller(state, each.gang) and resumable_gangs.may_restart_now(state, each)
+    )
+    willing = (gang for gang in able if resumable_gangs.may_evict_without_higher_priority(state, gang, entry.gang))
     cover = covered_gangs.CoveredGangs.from_state(state)
-    return frozenset(gang.name for gang in willing if not _is_protected(state, cover, gang, entry.gang))
+    return frozenset(gang.name for gang in willing if not _is_backfiller_protected(state, cover, gang, entry.gang))
 
 
-def _is_any_waiting(state: state_views.StateView, names: Collection[str]) -> bool:
+def _is_any_host_waiting(state: state_views.StateView, names: Collection[str]) -> bool:
     """Return whether any of the named hosts is still waiting. A new leader knows some only by `hash_gang_name`."""
     waiting, aliases = state.queue.waiting, {name for name in names if "/" not in name}
-    return any(name in waiting for name in names) or (bool(aliases) and not aliases.isdisjoint(map(alias, waiting)))
+    return any(name in waiting for name in names) or (
+        bool(aliases) and not aliases.isdisjoint(map(hash_gang_name, waiting))
+    )
 
 
-def _is_protected(
+def _is_backfiller_protected(
     state: state_views.StateView, cover: covered_gangs.CoveredGangs, gang: gangs.Gang, host: gangs.Gang
 ) -> bool:
     """Return whether a quota or Kueue's policy protects a running backfiller from its host.
 
     A resumable job is spared only if it would take its GPUs back from a borrowing host at once.
     """
-    if not state.held[gang.name].resumable:
-        return not (kueue_policies.allows(host, gang) and cover.is_open_to(host.tenant, gang))
+    if not state.placed_gangs[gang.name].resumable:
+        return not (kueue_policies.allows_preemption(host, gang) and cover.is_own_or_borrowing_job(host.tenant, gang))
     if not (state.config.preempt and state.ledger.quotas and gang.preempts) or gang.tenant == host.tenant:
         return False
-    return bool(cover.pods(gang)) and not state.ledger.entitled(host)
+    return bool(cover.count_covered_pods(gang)) and not state.ledger.is_entitled_to_nominal_quota(host)

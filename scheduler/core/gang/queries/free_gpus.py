@@ -25,7 +25,7 @@ Unqueued = Sequence[tuple[gangs.Gang, Reason]]
 """Gangs that wait outside the queue, and why: those that were rejected, and running ones with pending pods."""
 
 
-class Why(enum.StrEnum):
+class IdleReason(enum.StrEnum):
     """Why a GPU is free. The first that applies counts."""
 
     EXCLUDED = "Excluded"
@@ -37,27 +37,27 @@ class Why(enum.StrEnum):
     UNWANTED = "Unwanted"
 
 
-OF_LAYOUT = frozenset({Reason.SHAPE, Reason.DOMAIN, Reason.SEGMENT, Reason.PARTITION})
+LAYOUT_REASONS = frozenset({Reason.SHAPE, Reason.DOMAIN, Reason.SEGMENT, Reason.PARTITION})
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class Part:
+class IdleGpuGroup:
     """GPUs that are free for one reason. `gpus` counts them by node, and `gang` is the first that waits for them.
 
     If they are too few, `needed` is how many that gang needs.
     """
 
-    why: Why
+    why: IdleReason
     gpus: Counts
     reservation: Reservation | None = None
     gang: gangs.Gang | None = None
     needed: float = 0
 
 
-def split(state: state_views.StateView, free: Counts, unqueued: Unqueued = ()) -> list[Part]:
+def split_by_idle_reason(state: state_views.StateView, free: Counts, unqueued: Unqueued = ()) -> list[IdleGpuGroup]:
     """Divide `free`, the number of wholly free GPUs of each node, into parts that add up to it."""
     left, parts = free.copy(), []
-    for part in _claims(state, left, unqueued):
+    for part in _generate_idle_groups(state, left, unqueued):
         if part.gpus.any():
             left -= part.gpus
             parts.append(part)
@@ -66,109 +66,135 @@ def split(state: state_views.StateView, free: Counts, unqueued: Unqueued = ()) -
     return parts
 
 
-def _claims(state: state_views.StateView, left: Counts, unqueued: Unqueued) -> Iterator[Part]:
+def _generate_idle_groups(
+    state: state_views.StateView, remaining_gpus: Counts, unqueued: Unqueued
+) -> Iterator[IdleGpuGroup]:
     """Yield the groups of idle GPUs in the order of their reasons.
 
     The caller subtracts each from `remaining_gpus` at once.
     """
-    yield Part(Why.EXCLUDED, left * ~state.snapshot.up)
-    heads = sorted(filter(None, (shape.head() for shape in state.queue.shapes.values())), key=lambda entry: entry.key)
-    yield from _reserved(state, left, heads)
+    yield IdleGpuGroup(IdleReason.EXCLUDED, remaining_gpus * ~state.snapshot.up)
+    heads = sorted(
+        filter(None, (group.first_entry() for group in state.queue.request_groups.values())),
+        key=lambda entry: entry.key,
+    )
+    yield from _generate_reserved_groups(state, remaining_gpus, heads)
 
-    refused = (each for each in heads if not state.ledger.allows(each.gang) or exclusions.quota_against(state, each))
-    blocked = [(entry.gang, entry.shape.count) for entry in refused]
+    refused = (
+        each
+        for each in heads
+        if not state.ledger.has_quota_for(each.gang) or exclusions.find_blocking_quota_reservation(state, each)
+    )
+    blocked = [(entry.gang, entry.request_group.count) for entry in refused]
     # GPUs that are not lent are free because of a quota, although the gang that wants them lacks capacity.
-    unqueued = [(gang, Reason.QUOTA if _lacks_unlent(state, gang) else reason) for gang, reason in unqueued]
-    over_quota = (gang for gang, reason in unqueued if reason is Reason.QUOTA and gang.name not in state.held)
+    unqueued = [
+        (gang, Reason.QUOTA if _is_blocked_by_unlent_gpus(state, gang) else reason) for gang, reason in unqueued
+    ]
+    over_quota = (gang for gang, reason in unqueued if reason is Reason.QUOTA and gang.name not in state.placed_gangs)
     only_quota = set()
     for gang, copies in (*blocked, *((each, 1) for each in over_quota)):
-        if (usable := left * _fits_a_pod(state, gang)).sum() >= _least(gang):
+        if (usable := remaining_gpus * _nodes_that_fit_a_pod(state, gang)).sum() >= _minimum_gpus(gang):
             only_quota.add(gang.name)
-            yield Part(Why.QUOTA, _at_most(usable, copies * _gpus(gang)), gang=gang)
+            yield IdleGpuGroup(IdleReason.QUOTA, _take_first_gpus(usable, copies * _requested_gpus(gang)), gang=gang)
     for entry in (entry for entry in heads if entry.gang.name not in only_quota):
-        if (wanted := left * _suits(state, entry.gang)).any():
-            yield _of_waiting(state, entry, wanted)
+        if (wanted := remaining_gpus * _nodes_with_suitable_free_gpu(state, entry.gang)).any():
+            yield _explain_idle_gpus_for_waiting(state, entry, wanted)
     for gang, reason in unqueued:
-        if gang.name in state.held:
-            yield _of_growing(state, gang, reason, left)
+        if gang.name in state.placed_gangs:
+            yield _explain_idle_gpus_for_growing(state, gang, reason, remaining_gpus)
         elif reason is Reason.QUOTA and gang.name not in only_quota:
-            wanted = left * _suits(state, gang)
-            yield Part(
-                Why.TOO_FEW if wanted.sum() < _least(gang) else Why.SCATTERED, wanted, gang=gang, needed=_least(gang)
+            wanted = remaining_gpus * _nodes_with_suitable_free_gpu(state, gang)
+            yield IdleGpuGroup(
+                IdleReason.TOO_FEW if wanted.sum() < _minimum_gpus(gang) else IdleReason.SCATTERED,
+                wanted,
+                gang=gang,
+                needed=_minimum_gpus(gang),
             )
-    yield Part(Why.UNWANTED, left.copy())
+    yield IdleGpuGroup(IdleReason.UNWANTED, remaining_gpus.copy())
 
 
-def _lacks_unlent(state: state_views.StateView, gang: gangs.Gang) -> bool:
+def _is_blocked_by_unlent_gpus(state: state_views.StateView, gang: gangs.Gang) -> bool:
     """Return whether a gang is within its limits, but would need free GPUs that other tenants do not lend."""
-    had = state.held[gang.name].counted() if gang.name in state.held else None
-    return state.ledger.is_within_limits(gang, had) and not state.ledger.allows(gang, had)
+    had = state.placed_gangs[gang.name].gang_with_allocated_pods_only() if gang.name in state.placed_gangs else None
+    return state.ledger.is_within_tenant_limits(gang, had) and not state.ledger.has_quota_for(gang, had)
 
 
-def _reserved(state: state_views.StateView, left: Counts, heads: Sequence[queues.Waiting]) -> Iterator[Part]:
+def _generate_reserved_groups(
+    state: state_views.StateView, remaining_gpus: Counts, heads: Sequence[queues.QueueEntry]
+) -> Iterator[IdleGpuGroup]:
     """Yield the GPUs on reserved nodes. A reservation that is open to most gangs counts only if it excludes one."""
     row = state.scoring.topology.row
     for each in sorted(state.reservations, key=lambda each: (each.purpose is not Purpose.CALENDAR, each.needed_at)):
-        gpus, rows = np.zeros_like(left), [row[node] for node in each.nodes if node in row]
-        gpus[rows] = left[rows]
+        gpus, rows = np.zeros_like(remaining_gpus), [row[node] for node in each.nodes if node in row]
+        gpus[rows] = remaining_gpus[rows]
         is_open = each.services_only or (each.purpose is Purpose.CALENDAR and each.needed_at > state.now)
-        wanting = (entry for entry in heads if gpus[_suits(state, entry.gang)].any())
-        excluded = (each in exclusions.against(state, entry.gang, entry.key).reservations for entry in wanting)
+        wanting = (entry for entry in heads if gpus[_nodes_with_suitable_free_gpu(state, entry.gang)].any())
+        excluded = (each in exclusions.find_exclusions(state, entry.gang, entry.key).reservations for entry in wanting)
         if gpus.any() and (not is_open or any(excluded)):
-            yield Part(Why.QUOTA if each.purpose is Purpose.NOMINAL else Why.RESERVED, gpus, each)
+            yield IdleGpuGroup(IdleReason.QUOTA if each.purpose is Purpose.NOMINAL else IdleReason.RESERVED, gpus, each)
 
 
-def _of_waiting(state: state_views.StateView, entry: queues.Waiting, wanted: Counts) -> Part:
+def _explain_idle_gpus_for_waiting(
+    state: state_views.StateView, entry: queues.QueueEntry, wanted: Counts
+) -> IdleGpuGroup:
     """Return why a gang does not start on free GPUs that suit it."""
     gang = entry.gang
-    if wanted.sum() < _least(gang):
-        return Part(Why.TOO_FEW, wanted, gang=gang, needed=_least(gang))
+    if wanted.sum() < _minimum_gpus(gang):
+        return IdleGpuGroup(IdleReason.TOO_FEW, wanted, gang=gang, needed=_minimum_gpus(gang))
     # A gang that lacks quota gets here only if too few of its pods fit.
-    if wait_reasons.basic(state, entry, asks=True).reason in {*OF_LAYOUT, Reason.QUOTA}:
-        return Part(Why.SCATTERED, wanted, gang=gang)
-    return Part(Why.OTHER, _at_most(wanted, entry.shape.count * _gpus(gang)), gang=gang)
+    if wait_reasons.find_basic_reason(state, entry, is_external_query=True).reason in {*LAYOUT_REASONS, Reason.QUOTA}:
+        return IdleGpuGroup(IdleReason.SCATTERED, wanted, gang=gang)
+    return IdleGpuGroup(
+        IdleReason.OTHER, _take_first_gpus(wanted, entry.request_group.count * _requested_gpus(gang)), gang=gang
+    )
 
 
-def _of_growing(state: state_views.StateView, gang: gangs.Gang, reason: Reason, left: Counts) -> Part:
+def _explain_idle_gpus_for_growing(
+    state: state_views.StateView, gang: gangs.Gang, reason: Reason, remaining_gpus: Counts
+) -> IdleGpuGroup:
     """Return why the pending pods of a running gang do not get free GPUs that suit them."""
-    pending = _gpus(gang) - _gpus(gangs.first(gang, len(state.held[gang.name].placement.grants)))
-    usable = left * _fits_a_pod(state, gang)
+    pending = _requested_gpus(gang) - _requested_gpus(
+        gangs.first(gang, len(state.placed_gangs[gang.name].placement.grants))
+    )
+    usable = remaining_gpus * _nodes_that_fit_a_pod(state, gang)
     if reason is Reason.QUOTA and usable.any():
-        return Part(Why.QUOTA, _at_most(usable, pending), gang=gang)
-    wanted = left * _suits(state, gang)
-    if reason in {*OF_LAYOUT, Reason.GPUS, Reason.QUOTA}:
-        return Part(Why.TOO_FEW if wanted.sum() < pending else Why.SCATTERED, wanted, gang=gang, needed=pending)
-    return Part(Why.OTHER, _at_most(wanted, pending), gang=gang)
+        return IdleGpuGroup(IdleReason.QUOTA, _take_first_gpus(usable, pending), gang=gang)
+    wanted = remaining_gpus * _nodes_with_suitable_free_gpu(state, gang)
+    if reason in {*LAYOUT_REASONS, Reason.GPUS, Reason.QUOTA}:
+        return IdleGpuGroup(
+            IdleReason.TOO_FEW if wanted.sum() < pending else IdleReason.SCATTERED, wanted, gang=gang, needed=pending
+        )
+    return IdleGpuGroup(IdleReason.OTHER, _take_first_gpus(wanted, pending), gang=gang)
 
 
-def _demands(state: state_views.StateView, gang: gangs.Gang) -> Iterator[demands.Demand]:
+def _iterate_gpu_pod_demands(state: state_views.StateView, gang: gangs.Gang) -> Iterator[demands.Demand]:
     asked = (each for role in gang.roles for each in (role.request, *role.request.alternatives))
     return (state.scoring.demand(each) for each in asked if each.gpus)
 
 
-def _suits(state: state_views.StateView, gang: gangs.Gang) -> Mask:
+def _nodes_with_suitable_free_gpu(state: state_views.StateView, gang: gangs.Gang) -> Mask:
     """Return the nodes that a gang may use, and that have a free GPU of a kind that it requests."""
     found = np.zeros_like(state.snapshot.up)
-    for pod in _demands(state, gang):
+    for pod in _iterate_gpu_pod_demands(state, gang):
         found |= (pod.eligible & state.snapshot.free_mask) > 0
     return found
 
 
-def _fits_a_pod(state: state_views.StateView, gang: gangs.Gang) -> Mask:
+def _nodes_that_fit_a_pod(state: state_views.StateView, gang: gangs.Gang) -> Mask:
     found = np.zeros_like(state.snapshot.up)
-    for pod in _demands(state, gang):
+    for pod in _iterate_gpu_pod_demands(state, gang):
         found |= node_capacity.pods_that_fit(state.snapshot, pod) > 0
     return found
 
 
-def _gpus(gang: gangs.Gang) -> float:
-    return quotas.requested_milli(gang) / quotas.WHOLE
+def _requested_gpus(gang: gangs.Gang) -> float:
+    return quotas.requested_gpu_milli(gang) / quotas.WHOLE
 
 
-def _least(gang: gangs.Gang) -> float:
-    return _gpus(gangs.first(gang, gang.minimum))
+def _minimum_gpus(gang: gangs.Gang) -> float:
+    return _requested_gpus(gangs.first(gang, gang.minimum))
 
 
-def _at_most(gpus: Counts, total: float) -> Counts:
+def _take_first_gpus(gpus: Counts, total: float) -> Counts:
     """Return the first `total` of these GPUs, rounded up."""
     return np.diff(np.minimum(np.cumsum(gpus), math.ceil(total)), prepend=0)

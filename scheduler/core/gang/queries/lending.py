@@ -5,7 +5,7 @@ from dataclasses import replace
 
 from scheduler.core.gang import state_views
 from scheduler.core.gang.parts import queues
-from scheduler.core.gang.parts.reserved_capacity import Loan, Purpose, Reservation, Withheld
+from scheduler.core.gang.parts.reserved_capacity import BorrowingTerms, Purpose, Reservation, WithheldCapacity
 from scheduler.core.gang.queries import gang_times
 from scheduler.core.gang.tenants import quotas
 from scheduler.core.gang.tenants.tenant_trees import ROOT
@@ -13,17 +13,17 @@ from scheduler.core.model import gangs, reasons
 from scheduler.core.model.causes import Cause
 from scheduler.core.placement import placements
 
-NOTHING = Withheld()
+NOTHING_WITHHELD = WithheldCapacity()
 
 
-def without_unlent(
+def reject_if_gpus_are_unlent(
     state: state_views.StateView, gang: gangs.Gang, answer: placements.Placement | reasons.Rejection
 ) -> placements.Placement | reasons.Rejection:
     """Return the engine's answer for a waiting gang, or a rejection if it needs free GPUs that other tenants do not lend.
 
     If the engine has rejected the gang already, those GPUs are added to the missing ones.
     """
-    if (refusal := state.ledger.refusal_for_unlent(gang)) is None:
+    if (refusal := state.ledger.reject_if_needs_unlent_gpus(gang)) is None:
         return answer
     if isinstance(answer, placements.Placement) or (refusal.permanent and not answer.permanent):
         return refusal
@@ -34,68 +34,82 @@ def without_unlent(
     return replace(answer, missing=refusal.missing).preceded_by(cause)
 
 
-def may_borrow(state: state_views.StateView, gang: gangs.Gang) -> bool:
+def may_need_to_borrow(state: state_views.StateView, gang: gangs.Gang) -> bool:
     """Return whether a waiting gang could borrow, if only for optional pods, or on another GPU model."""
-    return gang.minimum < gang.size or state.ledger.tree.by_model or not state.ledger.is_within_unused(gang)
+    return gang.minimum < gang.size or state.ledger.tree.by_model or not state.ledger.can_start_without_borrowing(gang)
 
 
-def owners_behind(state: state_views.StateView, head: gangs.Gang) -> Iterator[queues.Waiting]:
+def find_waiting_quota_owners(state: state_views.StateView, head: gangs.Gang) -> Iterator[queues.QueueEntry]:
     """Yield the waiting gangs whose nominal quota `head` would have to borrow, in queue order."""
-    if state.reservations.of(Purpose.NOMINAL) and not state.ledger.is_within_unused(head):
-        yield from (each for each in state.queue.in_order() if state.ledger.lends_to(each.gang, head))
+    if state.reservations.with_purpose(Purpose.NOMINAL) and not state.ledger.can_start_without_borrowing(head):
+        yield from (
+            each
+            for each in state.queue.entries_in_order()
+            if state.ledger.needs_quota_other_would_borrow(each.gang, head)
+        )
 
 
-def withheld(state: state_views.StateView, gang: gangs.Gang) -> Withheld:
+def find_withheld_capacity(state: state_views.StateView, gang: gangs.Gang) -> WithheldCapacity:
     """Return the nodes and quota that a gang may not borrow, because their owners are waiting for them.
 
     A waiting gang counts at its minimum size, and a running one as it grows to `gang`. A workload that has started in
     part may always complete itself, and replace the pods that it has lost.
     """
-    if not state.reservations.of(Purpose.NOMINAL) or any(name in state.held for name in gang.parents):
-        return NOTHING
+    if not state.reservations.with_purpose(Purpose.NOMINAL) or any(name in state.placed_gangs for name in gang.parents):
+        return NOTHING_WITHHELD
     ledger = state.ledger
-    if gang.name in state.held:
-        holding = state.held[gang.name]
-        if ledger.need(gang) <= ledger.need(holding.counted()) or (holding.crippled and gang.minimum == gang.size):
-            return NOTHING
-        ledger, gang = ledger.trial(), replace(gang, min_member=0)
-        ledger.charge(holding.counted(), -1)
-    if ledger.is_within_unused(gang) or not (gang.gpus or ledger.least(gang)):
-        return NOTHING
-    return as_borrower(state, gang, ledger.guarantor(gang))
+    if gang.name in state.placed_gangs:
+        placed = state.placed_gangs[gang.name]
+        if ledger.full_cost_milli(gang) <= ledger.full_cost_milli(placed.gang_with_allocated_pods_only()) or (
+            placed.crippled and gang.minimum == gang.size
+        ):
+            return NOTHING_WITHHELD
+        ledger, gang = ledger.what_if_copy(), replace(gang, min_member=0)
+        ledger.adjust_usage_by_gang(placed.gang_with_allocated_pods_only(), -1)
+    if ledger.can_start_without_borrowing(gang) or not (gang.gpus or ledger.minimum_cost_milli(gang)):
+        return NOTHING_WITHHELD
+    return find_capacity_withheld_if_borrowing(state, gang, ledger.lowest_tenant_with_unused_quota(gang))
 
 
-def as_borrower(state: state_views.StateView, gang: gangs.Gang, guarantor: str = ROOT) -> Withheld:
+def find_capacity_withheld_if_borrowing(
+    state: state_views.StateView, gang: gangs.Gang, guarantor: str = ROOT
+) -> WithheldCapacity:
     """Return what is withheld from a gang if it borrows from the tenants below `guarantor`."""
-    if not state.reservations.of(Purpose.NOMINAL):
-        return NOTHING
-    limits = gang_times.limits(state, gang)
+    if not state.reservations.with_purpose(Purpose.NOMINAL):
+        return NOTHING_WITHHELD
+    limits = gang_times.effective_time_limits(state, gang)
     at_once = (
-        guarantor != gang.tenant and gang.preemptible and not (limits.min_runtime_s or gang_times.notice_s(state, gang))
+        guarantor != gang.tenant
+        and gang.preemptible
+        and not (limits.min_runtime_s or gang_times.eviction_notice_s(state, gang))
     )
-    loan = Loan(gang.tenant, guarantor, at_once, state.now + limits.limit_s, gang.serves)
-    return state.reservations.nominal_against(loan, state.ledger.tree)
+    loan = BorrowingTerms(gang.tenant, guarantor, at_once, state.now + limits.limit_s, gang.serves)
+    return state.reservations.capacity_withheld_from_borrower(loan, state.ledger.tree)
 
 
-def ledger_beside(state: state_views.StateView, gang: gangs.Gang, against: Withheld) -> quotas.Ledger:
-    """Return a ledger in which the `withheld` quota counts as used, under the limits that its owners share with `gang`."""
+def ledger_with_withheld_quota_used(
+    state: state_views.StateView, gang: gangs.Gang, withheld: WithheldCapacity
+) -> quotas.Ledger:
+    """Return a ledger in which the `find_withheld_capacity` quota counts as used, under the limits that its owners share with `gang`."""
     ledger = state.ledger
-    if not against.load:
+    if not withheld.load:
         return ledger
     path = ledger.tree[gang.tenant].path
-    ledger = ledger.trial()
-    for (tenant, model), milli in against.load:
+    ledger = ledger.what_if_copy()
+    for (tenant, model), milli in withheld.load:
         if tenant in path:
-            ledger.use.set_aside((tenant, model), milli)
+            ledger.use.charge_single_limit((tenant, model), milli)
     return ledger
 
 
-def quota_against(state: state_views.StateView, gang: gangs.Gang, had: gangs.Gang | None = None) -> Reservation | None:
+def find_blocking_owner_reservation(
+    state: state_views.StateView, gang: gangs.Gang, had: gangs.Gang | None = None
+) -> Reservation | None:
     """Return the reservation of an owner whose quota a gang would borrow by starting, or by growing from `had`."""
-    if not state.ledger.tree.limited or not (against := withheld(state, gang)).load:
+    if not state.ledger.tree.limited or not (against := find_withheld_capacity(state, gang)).load:
         return None
-    found = ledger_beside(state, gang, against).excess(gang, had)
-    before = 0 if state.ledger.is_within_limits(gang, had) else state.ledger.excess(gang, had).milli
+    found = ledger_with_withheld_quota_used(state, gang, against).find_exceeded_limit(gang, had)
+    before = 0 if state.ledger.is_within_tenant_limits(gang, had) else state.ledger.find_exceeded_limit(gang, had).milli
     if found.node == ROOT or found.milli <= before:
         return None
     return max(against.reservations, key=lambda each: any(node == found.node for (node, _), _ in each.load))

@@ -12,41 +12,55 @@ from scheduler.core.gang.parts import queues
 from scheduler.core.gang.parts.reserved_capacity import Reservation
 from scheduler.core.snapshot import node_masks
 
-ALL = -1
+ALL_NODES = -1
 
 
-def usable(state: state_views.StateView, shape: queues.Shape) -> int:
-    """Return the nodes that identical waiting gangs could use in an empty cluster, or `ALL` if there are none yet."""
-    if not shape.usable and (head := shape.head()):
-        nodes = int.from_bytes(np.packbits(state.usable(head.gang).nodes, bitorder="little").tobytes(), "little")
+def usable_node_mask(state: state_views.StateView, group: queues.RequestGroup) -> int:
+    """Return the nodes that identical waiting gangs could use in an empty cluster, or `ALL_NODES` if there are none yet."""
+    if not group.usable and (head := group.first_entry()):
+        nodes = int.from_bytes(
+            np.packbits(state.usable_capacity_for(head.gang).nodes, bitorder="little").tobytes(), "little"
+        )
         if head.gang.within and (rows := node_masks.rows_of(state.scoring.topology, head.gang.within)):
             nodes &= (1 << int(rows.stop)) - (1 << int(rows.start))
-        shape.usable = nodes or ALL
-    return shape.usable
+        group.usable = nodes or ALL_NODES
+    return group.usable
 
 
-def compete(state: state_views.StateView, entry: queues.Waiting, other: queues.Waiting) -> bool:
+def can_use_same_node(state: state_views.StateView, entry: queues.QueueEntry, other: queues.QueueEntry) -> bool:
     """Return whether two waiting gangs can use the same node."""
-    return bool(usable(state, entry.shape) & usable(state, other.shape))
+    return bool(usable_node_mask(state, entry.request_group) & usable_node_mask(state, other.request_group))
 
 
-def lowest_priority(state: state_views.StateView, nodes: int) -> float:
+def lowest_waiting_priority_on_nodes(state: state_views.StateView, node_mask: int) -> float:
     """Return the lowest priority among the waiting gangs that can use one of `node_mask`. There must be such a gang."""
-    return next(each.gang.priority for each in state.queue.last_first() if usable(state, each.shape) & nodes)
+    return next(
+        each.gang.priority
+        for each in state.queue.entries_in_reverse_order()
+        if usable_node_mask(state, each.request_group) & node_mask
+    )
 
 
-def reservations_in(state: state_views.StateView, entry: queues.Waiting) -> list[Reservation]:
+def starving_reservations_on_usable_nodes(state: state_views.StateView, entry: queues.QueueEntry) -> list[Reservation]:
     """Return the starving gangs' reservations that have a node which a waiting gang can use, including its own."""
-    return [each for each in state.reservations.starving if usable(state, entry.shape) & _nodes(state, [each])]
+    return [
+        each
+        for each in state.reservations.of_starving_gangs
+        if usable_node_mask(state, entry.request_group) & _reserved_node_mask(state, [each])
+    ]
 
 
-def shapes_outside(state: state_views.StateView, reserved: Collection[Reservation]) -> set[queues.Shape]:
+def request_groups_unaffected_by(
+    state: state_views.StateView, reserved: Collection[Reservation]
+) -> set[queues.RequestGroup]:
     """Return the groups of identical waiting gangs that neither own one of some reservations nor can use their nodes."""
-    nodes, queue = _nodes(state, reserved), state.queue
-    found = {shape for shape in queue.shapes.values() if not (shape.usable or usable(state, shape)) & nodes}
-    return found.difference(entry.shape for each in reserved if (entry := queue.waiting.get(each.owner.name)))
+    nodes, queue = _reserved_node_mask(state, reserved), state.queue
+    found = {
+        group for group in queue.request_groups.values() if not (group.usable or usable_node_mask(state, group)) & nodes
+    }
+    return found.difference(entry.request_group for each in reserved if (entry := queue.waiting.get(each.owner.name)))
 
 
-def _nodes(state: state_views.StateView, reserved: Iterable[Reservation]) -> int:
+def _reserved_node_mask(state: state_views.StateView, reserved: Iterable[Reservation]) -> int:
     row = state.scoring.topology.row
     return sum({1 << row[node] for each in reserved for node in each.nodes if node in row})

@@ -17,8 +17,8 @@ from scheduler.core.gang.constraints import (
     spread_placement,
 )
 from scheduler.core.gang.constraints.label_values import Answer
-from scheduler.core.gang.constraints.replacements import Kept
-from scheduler.core.gang.constraints.soft_constraints import Placed
+from scheduler.core.gang.constraints.replacements import RunningGrants
+from scheduler.core.gang.constraints.soft_constraints import RequestAndPlacement
 from scheduler.core.gang.parts import queues
 from scheduler.core.gang.parts.reserved_capacity import Purpose
 from scheduler.core.gang.queries import backfill, exclusions, lending, preferences, queue_order, refilling
@@ -30,95 +30,114 @@ from scheduler.core.placement import engine, placements, searches
 from scheduler.core.snapshot import snapshots
 
 
-def place(state: StateView, demand: Demand, request: gangs.Gang | None = None) -> Answer:
+def place_demand(state: StateView, demand: Demand, request: gangs.Gang | None = None) -> Answer:
     """Place a demand on the free capacity of a state or a trial, under all constraints and preferences.
 
-    A caller that has narrowed `request_of` passes that `request`, and gets its followers in the placement too.
+    A caller that has narrowed `build_request` passes that `request`, and gets its followers in the placement too.
     """
-    choice = preferences.Choice(state, demand, state.capacity.open_to(demand.gang, demand.vacated))
+    choice = preferences.PlacementContext(state, demand, state.capacity.free_capacity_for(demand.gang, demand.vacated))
     if demand.kept:
-        answer = _beside_kept_pods(choice, request or request_of(state, demand))
+        answer = _place_beside_kept_pods(choice, request or build_request(state, demand))
     elif request is None and demand.entry and state.ledger.tree.by_model:
-        answer = _on_models_with_quota(choice, request_of(state, demand))
+        answer = _place_on_models_with_quota(choice, build_request(state, demand))
     else:
-        answer = _all_pods(choice, request or request_of(state, demand))
+        answer = _place_all_pods(choice, request or build_request(state, demand))
     if request is None and demand.entry:
-        answer = lending.without_unlent(state, demand.gang, answer)
+        answer = lending.reject_if_gpus_are_unlent(state, demand.gang, answer)
     if isinstance(answer, reasons.Rejection):
         return answer
-    return followed_gangs.leaders(request or demand.gang, answer, state.scoring, state.tiers)
+    return followed_gangs.remove_followers_from_placement(request or demand.gang, answer, state.scoring, state.tiers)
 
 
-def _all_pods(choice: preferences.Choice, request: gangs.Gang) -> Answer:
-    return one_model.place(choice.state, request, partial(_as_preferred, choice))
+def _place_all_pods(choice: preferences.PlacementContext, request: gangs.Gang) -> Answer:
+    return one_model.place_preferring_one_model(choice.state, request, partial(_place_with_preferences, choice))
 
 
-def _on_models_with_quota(choice: preferences.Choice, request: gangs.Gang) -> Answer:
+def _place_on_models_with_quota(choice: preferences.PlacementContext, request: gangs.Gang) -> Answer:
     """Place a gang on the GPU models of its own quota, and on borrowed models only if those are full."""
     state, gang = choice.state, choice.demand.gang
-    answer = _all_pods(choice, own := state.ledger.restricted(request, own=True))
+    answer = _place_all_pods(choice, own := state.ledger.restrict_to_models_with_quota(request, prefer_nominal=True))
     if isinstance(answer, reasons.Rejection) and own is not request:
-        withheld = lending.as_borrower(state, request)
-        lent = lending.ledger_beside(state, request, withheld).restricted(request)
-        answer = _all_pods(choice, gangs.closed_to(lent, withheld.nodes))
-    if isinstance(answer, placements.Placement) or state.ledger.restricted(gang) is gang:
+        withheld = lending.find_capacity_withheld_if_borrowing(state, request)
+        lent = lending.ledger_with_withheld_quota_used(state, request, withheld).restrict_to_models_with_quota(request)
+        answer = _place_all_pods(choice, gangs.closed_to(lent, withheld.nodes))
+    if isinstance(answer, placements.Placement) or state.ledger.restrict_to_models_with_quota(gang) is gang:
         return answer
-    models = tuple(sorted(state.ledger.models(state.ledger.trimmed_to_quota(gang))))
+    models = tuple(sorted(state.ledger.gpu_models_with_quota(state.ledger.trimmed_to_quota(gang))))
     return replace(answer.followed_by(Cause.of("ModelsWithQuota", tenant=gang.tenant, models=models)), permanent=False)
 
 
-def _beside_kept_pods(choice: preferences.Choice, request: gangs.Gang) -> Answer:
+def _place_beside_kept_pods(choice: preferences.PlacementContext, request: gangs.Gang) -> Answer:
     """Place the new pods of a running gang together, and again one by one if they prefer to be spread."""
     state, demand = choice.state, choice.demand
 
-    def rest(free: snapshots.Snapshot, gang: gangs.Gang, kept: Kept, chosen: Mapping[int, int]) -> Answer:
-        return _as_preferred(preferences.Choice(state, replace(demand, kept=kept, chosen=chosen), free), gang)
+    def rest(free: snapshots.Snapshot, gang: gangs.Gang, kept: RunningGrants, chosen: Mapping[int, int]) -> Answer:
+        return _place_with_preferences(
+            preferences.PlacementContext(state, replace(demand, kept=kept, chosen=chosen), free), gang
+        )
 
-    if isinstance(answer := _as_preferred(choice, request), reasons.Rejection):
+    if isinstance(answer := _place_with_preferences(choice, request), reasons.Rejection):
         return answer
-    parted = joining_pods.parted(rest, choice.free, request, demand.kept, demand.chosen, answer)
-    others = (holding for holding in state.held if holding.gang.name != request.name)
-    is_worse = parted is not answer and spread_placement.violated(state.scoring.topology, demand.gang, parted, others)
+    parted = joining_pods.spread_new_pods_one_by_one(rest, choice.free, request, demand.kept, demand.chosen, answer)
+    others = (placed for placed in state.placed_gangs if placed.gang.name != request.name)
+    is_worse = parted is not answer and spread_placement.find_violated_spread_rule(
+        state.scoring.topology, demand.gang, parted, others
+    )
     return answer if is_worse else parted
 
 
-def _as_preferred(choice: preferences.Choice, request: gangs.Gang) -> Answer:
+def _place_with_preferences(choice: preferences.PlacementContext, request: gangs.Gang) -> Answer:
     """Place a request, on nodes that are reserved for it if possible, and then apply each soft preference in turn."""
-    reserved = None if choice.demand.kept else _on_planned_nodes(choice, request) or _on_booked_nodes(choice, request)
-    request, answer = reserved or (request, choice.fit(request))
+    reserved = (
+        None
+        if choice.demand.kept
+        else _place_on_nodes_leaders_reserved(choice, request) or _place_on_booked_nodes(choice, request)
+    )
+    request, answer = reserved or (request, choice.place_under_hard_constraints(request))
     if isinstance(answer, placements.Placement) and len(answer.grants) > len(choice.demand.kept):
         for preference in preferences.PREFERENCES:
             request, answer = preference(choice, request, answer)
     return answer
 
 
-def _on_planned_nodes(choice: preferences.Choice, request: gangs.Gang) -> Placed | None:
+def _place_on_nodes_leaders_reserved(
+    choice: preferences.PlacementContext, request: gangs.Gang
+) -> RequestAndPlacement | None:
     """Try to place followers on the nodes that their leaders reserved, so that the stages after them still fit there."""
-    reserved, gang = choice.state.reservations.of(Purpose.FOLLOWERS), choice.demand.gang
+    reserved, gang = choice.state.reservations.with_purpose(Purpose.FOLLOWERS), choice.demand.gang
     own = next((reserved[name] for name in gang.parents if name in reserved), None)
     if own is None or not (own.nodes and choice.demand.entry):
         return None
     named = {role.name for role in request.roles}
     rest = tuple(role for role in own.owner.later_roles if role.name not in named)
     if rest and gang.minimum == gang.size:
-        request = followed_gangs.extended(request, rest)
-    return _on_nodes(choice, request, own.nodes)
+        request = followed_gangs.add_roles_exempt_from_spread(request, rest)
+    return _place_only_on_nodes(choice, request, own.nodes)
 
 
-def _on_booked_nodes(choice: preferences.Choice, request: gangs.Gang) -> Placed | None:
+def _place_on_booked_nodes(choice: preferences.PlacementContext, request: gangs.Gang) -> RequestAndPlacement | None:
     """Try to place the whole gang on its tenant's active advance reservations."""
     state = choice.state
-    active = (each for each in state.reservations.of(Purpose.CALENDAR).values() if each.needed_at <= state.now)
-    nodes = {node for each in active if each.owner.tenant in state.lineage(request.tenant) for node in each.nodes}
-    return _on_nodes(choice, request, nodes) if nodes else None
+    active = (
+        each for each in state.reservations.with_purpose(Purpose.CALENDAR).values() if each.needed_at <= state.now
+    )
+    nodes = {
+        node
+        for each in active
+        if each.owner.tenant in state.tenant_and_ancestors(request.tenant)
+        for node in each.nodes
+    }
+    return _place_only_on_nodes(choice, request, nodes) if nodes else None
 
 
-def _on_nodes(choice: preferences.Choice, request: gangs.Gang, nodes: Set[str]) -> Placed | None:
+def _place_only_on_nodes(
+    choice: preferences.PlacementContext, request: gangs.Gang, nodes: Set[str]
+) -> RequestAndPlacement | None:
     """Return the request confined to `nodes` with a placement for all its pods, or None if they do not fit there."""
     confined = gangs.closed_to(request, choice.free.topology.row.keys() - nodes)
     if gangs.is_plain(request) and not has_capacity(choice.state, choice.free, confined):
         return None  # A rejection would take long to explain.
-    answer = choice.fit(confined)
+    answer = choice.place_under_hard_constraints(confined)
     return (
         (confined, answer) if isinstance(answer, placements.Placement) and len(answer.grants) == request.size else None
     )
@@ -129,27 +148,31 @@ def has_capacity(state: StateView, free: snapshots.Snapshot, request: gangs.Gang
     return engine.fits(free, request, state.scoring, state.tiers)
 
 
-def fits(state: StateView, free: snapshots.Snapshot, request: gangs.Gang, gone: Collection[str] = ()) -> bool:
+def fits_under_hard_constraints(
+    state: StateView, free: snapshots.Snapshot, request: gangs.Gang, evicted_gangs: Collection[str] = ()
+) -> bool:
     """Return whether all pods of a request fit in `free` under its hard constraints, ignoring the `evicted_gangs`."""
     may_fit = has_capacity(state, free, request)
     if may_fit and (request.has_pod_rules or request.companions):
-        return isinstance(refilling.fill(state, free, request, {}, gone=gone), placements.Placement)
+        return isinstance(
+            refilling.place_missing_pods(state, free, request, {}, evicted_gangs=evicted_gangs), placements.Placement
+        )
     return may_fit
 
 
-def request_of(state: StateView, demand: Demand, gone: Collection[str] = ()) -> gangs.Gang:
+def build_request(state: StateView, demand: Demand, evicted_gangs: Collection[str] = ()) -> gangs.Gang:
     """Return the gang that the engine should place for a demand, as it is once the `evicted_gangs` are gone."""
     if demand.entry is None:
-        return restricted_request(state, demand.gang, gone=gone)
-    return request_of_waiting(state, demand.entry, gone, demand.hosts)
+        return build_restricted_request(state, demand.gang, evicted_gangs=evicted_gangs)
+    return build_request_for_waiting_gang(state, demand.entry, evicted_gangs, demand.hosts)
 
 
-def restricted_request(
+def build_restricted_request(
     state: StateView,
     gang: gangs.Gang,
     key: queues.Key | None = None,
     lasts_s: int | None = None,
-    gone: Collection[str] = (),
+    evicted_gangs: Collection[str] = (),
     hosts: Collection[str] = (),
 ) -> gangs.Gang:
     """Prepare a gang for the engine by excluding the nodes that anti-affinity, spread or reservations deny it now.
@@ -166,53 +189,61 @@ def restricted_request(
     evicted_gangs : collection of str
         Gangs to treat as evicted, so that they exclude nothing.
     hosts : collection of str
-        See `exclusions.against`.
+        See `exclusions.find_exclusions`.
     """
-    fleet, held = state.scoring.topology, state.held
-    staying = [holding for holding in held if holding.gang.name not in gone] if gone else held
+    fleet, placed_gangs = state.scoring.topology, state.placed_gangs
+    staying = (
+        [placed for placed in placed_gangs if placed.gang.name not in evicted_gangs] if evicted_gangs else placed_gangs
+    )
     closed = {
-        *excluded_domains.occupied(gang, staying, fleet),
-        *excluded_domains.overfull(gang, staying, fleet),
+        *excluded_domains.domains_with_anti_affine_gangs(gang, staying, fleet),
+        *excluded_domains.domains_at_spread_limit(gang, staying, fleet),
     }
-    reserved = exclusions.against(state, gang, key, lasts_s, hosts=hosts)
-    gang = blocking_gangs.opened(gang, gone) if gone else gang
+    reserved = exclusions.find_exclusions(state, gang, key, lasts_s, hosts=hosts)
+    gang = blocking_gangs.drop_exclusions_caused_by(gang, evicted_gangs) if evicted_gangs else gang
     if key is None:  # For a waiting gang, the search enforces these rules itself.
-        gang = excluded_domains.exclude_by_role(gang, staying, fleet)
-        if state.ledger.tree.by_model and gang.name in held:
-            gang = state.ledger.restricted_running(gang, held[gang.name].counted())
+        gang = excluded_domains.exclude_roles_from_full_domains(gang, staying, fleet)
+        if state.ledger.tree.by_model and gang.name in placed_gangs:
+            gang = state.ledger.restrict_growth_to_models_with_quota(
+                gang, placed_gangs[gang.name].gang_with_allocated_pods_only()
+            )
     else:
-        ledger = lending.ledger_beside(state, gang, reserved.withheld)
-        gang = ledger.trimmed_to_quota(gang, own=bool(gone) or queue_order.owners_wait(state, gang))
+        ledger = lending.ledger_with_withheld_quota_used(state, gang, reserved.withheld)
+        gang = ledger.trimmed_to_quota(
+            gang, within_nominal=bool(evicted_gangs) or queue_order.should_optional_pods_avoid_borrowing(state, gang)
+        )
     return gangs.closed_to(gang, closed | reserved.nodes)
 
 
-def request_of_waiting(
-    state: StateView, entry: queues.Waiting, gone: Collection[str] = (), hosts: Collection[str] = ()
+def build_request_for_waiting_gang(
+    state: StateView, entry: queues.QueueEntry, evicted_gangs: Collection[str] = (), hosts: Collection[str] = ()
 ) -> gangs.Gang:
     """Prepare a waiting gang for placement: exclude the nodes that it may not use now, and trim it to its quota.
 
     Unless the gang is elastic, the pods that its controller will create later are added, so that they fit too.
     """
-    gang = restricted_request(state, entry.gang, entry.key, gone=gone, hosts=hosts)
+    gang = build_restricted_request(state, entry.gang, entry.key, evicted_gangs=evicted_gangs, hosts=hosts)
     elastic = entry.gang.minimum < entry.gang.size
-    return gang if elastic else followed_gangs.with_followers(gang, state.scoring.topology)
+    return gang if elastic else followed_gangs.add_all_future_followers(gang, state.scoring.topology)
 
 
-def shadow(state: StateView, head: queues.Waiting) -> backfill.Shadow:
+def estimate_head_reservation(state: StateView, head: queues.QueueEntry) -> backfill.HeadReservation:
     """Estimate from declared run times when the head of the queue starts, on nodes that are not reserved against it then."""
-    ends = [(holding.expected_end, holding.placement.grants) for holding in state.held]
+    ends = [(placed.declared_end_time, placed.placement.grants) for placed in state.placed_gangs]
     at = state.now
     while True:
-        reserved = exclusions.against(state, head.gang, head.key, at=at)
-        gang = followed_gangs.with_followers(gangs.closed_to(head.gang, reserved.nodes), state.scoring.topology)
-        ahead = backfill.shadow(state.snapshot, gang, ends, state.scoring, state.tiers)
+        reserved = exclusions.find_exclusions(state, head.gang, head.key, at=at)
+        gang = followed_gangs.add_all_future_followers(
+            gangs.closed_to(head.gang, reserved.nodes), state.scoring.topology
+        )
+        ahead = backfill.compute_head_reservation(state.snapshot, gang, ends, state.scoring, state.tiers)
         later = min([ahead.time, *(each.until for each in reserved.reservations)])
-        if not at < later < math.inf or exclusions.against(state, head.gang, head.key, at=later) == reserved:
+        if not at < later < math.inf or exclusions.find_exclusions(state, head.gang, head.key, at=later) == reserved:
             return ahead
         at, ended = later, tuple(grant for end, grants in ends if end <= later for grant in grants)
         ends = [(at, ended), *(each for each in ends if each[0] > at)]
 
 
-def search_for(state: StateView, gang: gangs.Gang) -> searches.Search:
+def build_search_on_free_capacity(state: StateView, gang: gangs.Gang) -> searches.Search:
     """Return the inputs of a placement search on the free capacity that this gang may use now."""
-    return state.search.on(state.capacity.open_to(gang))
+    return state.placement_search_inputs.on(state.capacity.free_capacity_for(gang))

@@ -15,11 +15,11 @@ from scheduler.core.gang.parts import queues
 from scheduler.core.gang.queries import queue_order
 from scheduler.core.gang.tenants import quotas
 
-ROUNDS = 8
+MAX_ROUNDS = 8
 """The most rounds in which gangs are deferred. Hardly any queue needs more than two."""
 
 
-class Position(NamedTuple):
+class QueuePosition(NamedTuple):
     """A gang's position, counted from 1, and whether it has to borrow quota when its turn comes.
 
     Of the gangs ahead, `higher` have a higher priority. If it borrows, `owners` of its priority do not, and `fairer`
@@ -35,58 +35,58 @@ class Position(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class _Trial:
+class _SimulatedQuotas:
     ledger: quotas.Ledger
     now: float
 
 
-def of(state: state_views.StateView, now: float) -> Iterator[Position]:
+def compute_queue_positions(state: state_views.StateView, now: float) -> Iterator[QueuePosition]:
     """Return the positions, the first one first. The iterator works on copies, so another thread may read it."""
-    trial, entries = _Trial(state.ledger.copy(), max(now, state.now)), list(state.queue.in_order())
-    in_turn = _in_rounds if state.config.rules.is_strict else queue_order.in_turn
-    return _numbered(trial, in_turn(trial, entries))
+    trial, entries = _SimulatedQuotas(state.ledger.copy(), max(now, state.now)), list(state.queue.entries_in_order())
+    in_turn = _in_fifo_order if state.config.mode_rules.forbids_overtaking else queue_order.in_scheduling_order
+    return _assign_positions(trial, in_turn(trial, entries))
 
 
-def _in_rounds(trial: _Trial, entries: list[queues.Waiting]) -> Iterator[queues.Waiting]:
+def _in_fifo_order(trial: _SimulatedQuotas, entries: list[queues.QueueEntry]) -> Iterator[queues.QueueEntry]:
     """Yield entries in the order of mode ``fifo``.
 
     Quota is reserved for each tenant's first gang, so its later gangs wait for the next round.
     """
-    for _ in range(ROUNDS):
-        lines: dict[str, deque[queues.Waiting]] = {}
+    for _ in range(MAX_ROUNDS):
+        lines: dict[str, deque[queues.QueueEntry]] = {}
         for entry in entries:
             lines.setdefault(entry.gang.tenant, deque()).append(entry)
-        for entry in queue_order.in_turn(trial, entries):
+        for entry in queue_order.in_scheduling_order(trial, entries):
             if entry is lines[entry.gang.tenant][0]:
                 yield lines[entry.gang.tenant].popleft()
         deferred = {entry for line in lines.values() for entry in line}
         entries = [entry for entry in entries if entry in deferred]
-    yield from queue_order.in_turn(trial, entries)
+    yield from queue_order.in_scheduling_order(trial, entries)
 
 
-def _numbered(trial: _Trial, in_turn: Iterator[queues.Waiting]) -> Iterator[Position]:
+def _assign_positions(trial: _SimulatedQuotas, ordered_entries: Iterator[queues.QueueEntry]) -> Iterator[QueuePosition]:
     ahead, owners, borrowers = Counter[int](), Counter[int](), Counter[tuple[int, str]]()
-    for number, entry in enumerate(in_turn, 1):
+    for number, entry in enumerate(ordered_entries, 1):
         gang, key, priority = entry.gang, entry.key, entry.gang.priority
         higher = sum(count for other, count in ahead.items() if other > priority)
-        if queue_order.standing(trial, gang, key) > key:
+        if queue_order.effective_queue_key(trial, gang, key) > key:
             others = ahead[priority] - owners[priority] - borrowers[priority, gang.tenant]
-            yield Position(
+            yield QueuePosition(
                 gang.name, number, True, higher, owners[priority], others if trial.ledger.tree.has_tenant_objects else 0
             )
             borrowers[priority, gang.tenant] += 1
         else:
-            yield Position(gang.name, number, False, higher, 0, 0)
+            yield QueuePosition(gang.name, number, False, higher, 0, 0)
             owners[priority] += 1
         ahead[priority] += 1
-        _assume_start(trial, entry)
+        _charge_assumed_start(trial, entry)
 
 
-def _assume_start(trial: _Trial, entry: queues.Waiting) -> None:
+def _charge_assumed_start(trial: _SimulatedQuotas, entry: queues.QueueEntry) -> None:
     """Charge a gang to the simulated ledger at its minimum size, if it is within its tenant's limits."""
     ledger, gang = trial.ledger, entry.gang
     if not ledger.quotas:
         return
-    if ledger.is_within_limits(gang):
-        model = ledger.dearest_model(gang) if ledger.tree.has_tenant_objects else ""
-        ledger.book(quotas.minimum(gang), +1, trial.now, ((model, 1),) if model else ())
+    if ledger.is_within_tenant_limits(gang):
+        model = ledger.highest_weight_usable_model(gang) if ledger.tree.has_tenant_objects else ""
+        ledger.record_start_or_end(quotas.smallest_startable_gang(gang), +1, trial.now, ((model, 1),) if model else ())

@@ -6,7 +6,7 @@ from scheduler.core.model import gangs, reasons
 from scheduler.core.placement import placements, searches
 
 
-def preferred(
+def improve_replica_placement(
     state: state_views.StateView,
     search: searches.Search,
     gang: gangs.Gang,
@@ -14,28 +14,39 @@ def preferred(
     place: pool_replicas.Placer,
 ) -> placements.Placement:
     """Return a placement that meets more of a replica's or notebook's preferences than `answer`, or else `answer`."""
-    replica, packs = gang.replica, _spares_idle_nodes(state, gang)
+    replica, packs = gang.replica, _should_avoid_idle_nodes(state, gang)
 
     def packed(own: gangs.Gang) -> placements.Placement | reasons.Rejection:
         found = place(own)
         if packs and isinstance(found, placements.Placement):
-            return pool_replicas.on_used_node(search, own, found, place)
+            return pool_replicas.prefer_partly_used_node(search, own, found, place)
         return found
 
     if replica and replica.service and (vacated := state.disruptions.vacated.get(replica.service)):
         away = gangs.closed_to(gang, vacated)
         if isinstance(elsewhere := place(away), placements.Placement):
             gang, answer = away, elsewhere
-    answer = pool_replicas.on_used_node(search, gang, answer, place) if packs else answer
-    if replica is None or not (replica.pool or replica.spread or replica.image_nodes) or follows_leader(state, gang):
+    answer = pool_replicas.prefer_partly_used_node(search, gang, answer, place) if packs else answer
+    if (
+        replica is None
+        or not (replica.pool or replica.spread or replica.image_nodes)
+        or is_follower_of_placed_leader(state, gang)
+    ):
         return answer
-    past = state.past_replicas.of(replica, state.now) if replica.pool or replica.spread else ()
-    if gang.name in state.held:  # Its pods were recreated under the same names.
-        past = (*pool_replicas.places(state.held[gang.name], state.scoring.topology, state.now), *past)
-    return pool_replicas.improve(search, gang, answer, pool_replicas.Known(peers(state, gang), past, state.now), packed)
+    past = state.past_replicas.recent_locations_of(replica, state.now) if replica.pool or replica.spread else ()
+    if gang.name in state.placed_gangs:  # Its pods were recreated under the same names.
+        past = (
+            *pool_replicas.locations_of_stopping_replica(
+                state.placed_gangs[gang.name], state.scoring.topology, state.now
+            ),
+            *past,
+        )
+    return pool_replicas.improve_replica_placement(
+        search, gang, answer, pool_replicas.ModelLocations(list_peer_replicas(state, gang), past, state.now), packed
+    )
 
 
-def _spares_idle_nodes(state: state_views.StateView, gang: gangs.Gang) -> bool:
+def _should_avoid_idle_nodes(state: state_views.StateView, gang: gangs.Gang) -> bool:
     """Return whether a pod should avoid idle nodes, because it may outlast the pod mix on which the default rule relies.
 
     A service does. Where nodes are guaranteed to tenants, so does what may be a notebook, which nobody can move.
@@ -44,48 +55,51 @@ def _spares_idle_nodes(state: state_views.StateView, gang: gangs.Gang) -> bool:
     return bool(stays) and state.scoring.for_gang(gang).policy.spec.pods.rule == "opportunity-cost"
 
 
-def redundancy(state: state_views.StateView, placement: placements.Placement) -> list[int]:
+def score_redundancy(state: state_views.StateView, placement: placements.Placement) -> list[int]:
     """Score which failures a replica's service survives with it at `placement`. Other gangs score the same anywhere."""
-    others = peers(state, placement.gang) if placement.gang.replica else []
-    return pool_replicas.redundancy(state.scoring.topology.tree, placement, others)
+    others = list_peer_replicas(state, placement.gang) if placement.gang.replica else []
+    return pool_replicas.redundancy_scores(state.scoring.topology.tree, placement, others)
 
 
-def rolls_onto_wanted_node(state: state_views.StateView, placement: placements.Placement) -> bool:
+def would_rollout_waste_idle_node(state: state_views.StateView, placement: placements.Placement) -> bool:
     """Return whether a rollout would break up an idle node, or fill one while a larger gang waits."""
     gang, free = placement.gang, state.snapshot
     own = gang.replica
     if own is None or not any(free.free_mask[row] == free.topology.all_gpus[row] for row in placement.nodes):
         return False
-    others = (each.replica for each in peers(state, gang))
+    others = (each.replica for each in list_peer_replicas(state, gang))
     rolls = any(each.service == own.service and each.revision != own.revision for each in others)
     is_small = gang.gpus < int(free.topology.gpus[placement.nodes[0]])
     return rolls and (
-        is_small or any(each.count and each.whole_gpus > gang.gpus for each in state.queue.shapes.values())
+        is_small or any(each.count and each.whole_gpus > gang.gpus for each in state.queue.request_groups.values())
     )
 
 
-def follows_leader(state: state_views.StateView, gang: gangs.Gang) -> bool:
+def is_follower_of_placed_leader(state: state_views.StateView, gang: gangs.Gang) -> bool:
     """Return whether a gang has the later pods of a replica whose leader is placed, and so is no further replica."""
-    return any(name in state.held for name in gang.parents)
+    return any(name in state.placed_gangs for name in gang.parents)
 
 
-def of_service(state: state_views.StateView, service: gangs.ServiceName) -> list[gangs.Gang]:
+def list_gangs_of_service(state: state_views.StateView, service: gangs.ServiceName) -> list[gangs.Gang]:
     """Return a service's gangs that have devices, including those that Muster did not place."""
-    every = (*(each.gang for each in state.held), *(each.gang for each in state.records.hidden.values()))
+    every = (
+        *(each.gang for each in state.placed_gangs),
+        *(each.gang for each in state.gang_history.hidden_gangs.values()),
+    )
     return [each for each in every if each.replica and each.replica.service == service]
 
 
-def peers(state: state_views.StateView, gang: gangs.Gang) -> list[pool_replicas.Peer]:
+def list_peer_replicas(state: state_views.StateView, gang: gangs.Gang) -> list[pool_replicas.Peer]:
     """Return the other replicas of a gang's pool or service, including those that Muster did not place."""
     assert gang.replica is not None
     family = gang.replica.family
 
     def is_peer(other: gangs.Gang) -> bool:
         same = other.replica is not None and other.replica.family == family
-        return same and other.name != gang.name and not follows_leader(state, other)
+        return same and other.name != gang.name and not is_follower_of_placed_leader(state, other)
 
-    found = [(each.gang, each.placement.nodes) for each in state.held if is_peer(each.gang)]
-    for hidden in state.records.hidden.values():
+    found = [(each.gang, each.placement.nodes) for each in state.placed_gangs if is_peer(each.gang)]
+    for hidden in state.gang_history.hidden_gangs.values():
         if is_peer(hidden.gang):
-            found.append((hidden.gang, tuple(grant.node for grant in state.foreign.taken_by(hidden.holders))))
+            found.append((hidden.gang, tuple(grant.node for grant in state.foreign.grants_charged_to(hidden.holders))))
     return [pool_replicas.Peer(other.replica, nodes) for other, nodes in found if other.replica and nodes]

@@ -20,33 +20,39 @@ def is_restartable_job(gang: gangs.Gang) -> bool:
     return not (gang.parents or any(role.followers for role in gang.roles))
 
 
-def restarts_for_equals(state: state_views.StateView, name: str) -> bool:
+def is_evictable_by_equal_priority(state: state_views.StateView, name: str) -> bool:
     """Return whether a running job is resumable or a backfiller, so that gangs of its own priority may restart it."""
-    return name in state.held.resumable or (name in state.records.hosts and name in state.held)
+    return name in state.placed_gangs.resumable or (
+        name in state.gang_history.reservation_owners_by_backfiller and name in state.placed_gangs
+    )
 
 
 def survives_restart(state: state_views.StateView, name: str) -> bool:
     """Return whether a gang's job is known to outlive an eviction; see `events.RestartChecked`."""
-    return not state.config.awaits_pods or state.records.of(name).restarts_on is not None
+    return not state.config.awaits_pods or state.gang_history.history_of(name).restarts_on is not None
 
 
-def may_restart(state: state_views.StateView, holding: holdings.Holding) -> bool:
+def may_restart_now(state: state_views.StateView, placed: holdings.PlacedGang) -> bool:
     """Return whether a running job would outlive an eviction, and nothing protects it now."""
-    name = holding.gang.name
-    return holding.may_move and name not in state.records.broken_budgets and survives_restart(state, name)
+    name = placed.gang.name
+    return (
+        placed.may_be_moved and name not in state.gang_history.violated_budget_counts and survives_restart(state, name)
+    )
 
 
-def movable_at(state: state_views.StateView, holding: holdings.Holding) -> float:
+def earliest_move_time(state: state_views.StateView, placed: holdings.PlacedGang) -> float:
     """Return from when a gang may be moved: once its current run is as long as all its time before.
 
     Its age then doubles from one move to the next, without a count that a new leader would have to know.
     """
-    start = holding.started_at
-    return start + max(state.config.move_after_s, start - state.records.submitted(holding.gang.name, start))
+    start = placed.started_at
+    return start + max(
+        state.config.move_after_s, start - state.gang_history.first_submission_time(placed.gang.name, start)
+    )
 
 
-def gives_way(state: state_views.StateView, gang: gangs.Gang, owner: gangs.Gang) -> bool:
+def may_evict_without_higher_priority(state: state_views.StateView, gang: gangs.Gang, preemptor: gangs.Gang) -> bool:
     """Return whether priorities, budgets and the queue mode let `preemptor` evict `gang`, even at equal priority."""
-    if state.config.rules.head_blocks or owner.keeps_order or not owner.preempts:
+    if state.config.mode_rules.head_restricts_later_gangs or preemptor.keeps_order or not preemptor.preempts:
         return False
-    return gang.victim_priority <= owner.priority and gang.name not in state.records.covers
+    return gang.victim_priority <= preemptor.priority and gang.name not in state.gang_history.disruption_budgets_by_gang

@@ -10,7 +10,7 @@ from scheduler.core.gang.tenants.tenant_trees import WHOLE
 
 
 @dataclass(frozen=True, slots=True)
-class Summary:
+class TenantSummary:
     """A tenant's quota and usage in GPUs, and its number of waiting gangs.
 
     `past` and `share` are in weighted GPUs; see `fair_shares`. `blocked` is a part of `used`; see `blocked_gpus`.
@@ -25,21 +25,21 @@ class Summary:
     blocked: float = 0.0
 
 
-def of(state: state_views.StateView, tenant: str, now: float) -> Summary:
+def summarize_tenant(state: state_views.StateView, tenant: str, now: float) -> TenantSummary:
     """Summarize a tenant's quota, usage and fair share. Call this only if quotas are configured."""
     use, shares = state.ledger.use, state.ledger.shares
-    return Summary(
-        use.tree[tenant].limit().nominal // WHOLE,
-        use.of(tenant) / WHOLE,
-        use.borrowed(tenant) / WHOLE,
-        sum(state.queue.of_tenant[name] for name in _below(use.tree, tenant)),
-        shares.average(use, tenant, now) / WHOLE,
-        shares.share(use, tenant, now) / WHOLE,
+    return TenantSummary(
+        use.tree[tenant].quota_limit().nominal // WHOLE,
+        use.used_milli(tenant) / WHOLE,
+        use.borrowed_milli(tenant) / WHOLE,
+        sum(state.queue.of_tenant[name] for name in _iterate_tenant_and_descendants(use.tree, tenant)),
+        shares.average_past_borrowing(use, tenant, now) / WHOLE,
+        shares.current_share(use, tenant, now) / WHOLE,
         state.ledger.use.blocked.get((tenant, ANY), 0) / WHOLE,
     )
 
 
-def _below(tree: tenant_trees.Tree, tenant: str) -> Iterator[str]:
+def _iterate_tenant_and_descendants(tree: tenant_trees.TenantTree, tenant: str) -> Iterator[str]:
     yield tenant
     for child in tree.children.get(tenant, ()):
-        yield from _below(tree, child)
+        yield from _iterate_tenant_and_descendants(tree, child)

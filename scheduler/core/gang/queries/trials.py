@@ -14,7 +14,7 @@ from scheduler.core.snapshot import snapshots
 
 
 @dataclass(frozen=True, eq=False)
-class Trial:
+class TrialState:
     """A simulated state in which `victims` are evicted, non-gang `removed_pods` are gone, and some grants are `taken`.
 
     It shares all that it does not change, so it is cheap, and valid only while that state stays as it is.
@@ -22,40 +22,42 @@ class Trial:
 
     state: StateView
     victims: Sequence[victim_search.Running] = ()
-    gone_pods: frozenset[str] = frozenset()
+    removed_pods: frozenset[str] = frozenset()
     taken: Sequence[snapshots.Grant] = ()
 
     @cached_property
-    def view(self) -> StateView:
+    def simulated_state(self) -> StateView:
         """The state after these changes, which ordinary queries can read."""
         state = self.state
-        if not (self.victims or self.gone_pods or self.taken):
+        if not (self.victims or self.removed_pods or self.taken):
             return state
-        parts: dict[str, object] = {"capacity": self._capacity()}
+        parts: dict[str, object] = {"capacity": self._build_capacity_after_changes()}
         if self.victims:
-            parts["held"] = self._held()
+            parts["held"] = self._build_placed_gangs_after_evictions()
         if self.victims and state.ledger.quotas:
-            parts["ledger"] = state.eviction_context(state.now).ledger_without(self.victims)
+            parts["ledger"] = state.build_eviction_context(state.now).ledger_after_preempting(self.victims)
         fork = copy.copy(state)
         for name, part in parts.items():
             setattr(fork, name, part)
         return fork
 
-    def _capacity(self) -> cluster_capacity.ClusterCapacity:
-        capacity = replace(self.state.capacity, ignored=self.state.capacity.ignored | self.gone_pods)
+    def _build_capacity_after_changes(self) -> cluster_capacity.ClusterCapacity:
+        capacity = replace(self.state.capacity, ignored=self.state.capacity.ignored | self.removed_pods)
         if self.victims or self.taken:
             # The non-gang pods are slow to copy, and usually get nothing of what is freed.
-            changes_pods = self.taken or capacity.foreign.short or capacity.health.tainted_gpus
+            changes_pods = self.taken or capacity.foreign.overcommitted_nodes or capacity.health.tainted_gpus
             capacity = capacity.copy() if changes_pods else replace(capacity, snapshot=capacity.snapshot.copy())
-            capacity.give_back(victim_search.grants_of(self.victims))
-            capacity.hold_again(self.taken)
+            capacity.release_grants(victim_search.grants_of(self.victims))
+            capacity.reallocate_freed_grants(self.taken)
         return capacity
 
-    def _held(self) -> holdings.Holdings:
-        held = self.state.held.copy()
+    def _build_placed_gangs_after_evictions(self) -> holdings.PlacedGangs:
+        placed_gangs = self.state.placed_gangs.copy()
         for victim in self.victims:
-            before = held.remove(victim.gang.name)
+            before = placed_gangs.remove(victim.gang.name)
             if keeps := victim.keeps:
                 gang, grants = gangs.shrunk(before.gang, keeps), tuple(before.placement.grants[rank] for rank in keeps)
-                held.add(replace(before, gang=gang, placement=replace(before.placement, gang=gang, grants=grants)))
-        return held
+                placed_gangs.add(
+                    replace(before, gang=gang, placement=replace(before.placement, gang=gang, grants=grants))
+                )
+        return placed_gangs

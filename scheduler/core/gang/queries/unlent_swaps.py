@@ -14,7 +14,7 @@ WAIT_S = 300.0
 """How long a job waits before a swap. It still starts within minutes, as its quota promises."""
 
 
-def allowed_from(state: state_views.StateView, entry: queues.Waiting) -> float:
+def earliest_swap_time(state: state_views.StateView, entry: queues.QueueEntry) -> float:
     """Return from when a covered gang may start on unlent GPUs, and evict jobs to replace them.
 
     A service does not wait.

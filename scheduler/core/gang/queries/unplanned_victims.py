@@ -11,74 +11,83 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Set
 
 from scheduler.core.gang.capacity import foreign_pods
 from scheduler.core.gang.preemption import rights
-from scheduler.core.gang.queries.trials import Trial
+from scheduler.core.gang.queries.trials import TrialState
 from scheduler.core.gang.state_views import StateView
 from scheduler.core.model import gangs
 from scheduler.core.placement import placements
 from scheduler.core.snapshot import node_masks, snapshots
 
-TRIALS = 32
+MAX_SINGLE_CHECKS = 32
 """How many of a placement's victims are checked singly for whether the gang needs them."""
 
 
-def are_possible(state: StateView, gang: gangs.Gang) -> bool:
-    return state.config.preempt and gang.preempts and state.foreign.least_on_plugins < gang.kube_preempts_below
+def may_preempt_unplanned_pods(state: StateView, gang: gangs.Gang) -> bool:
+    return (
+        state.config.preempt
+        and gang.preempts
+        and state.foreign.lowest_priority_with_plugin_devices < gang.kube_preempts_below
+    )
 
 
-def candidates(state: StateView, gang: gangs.Gang, evicted: Collection[snapshots.Grant] = ()) -> dict[str, int]:
+def find_candidate_pods(
+    state: StateView, gang: gangs.Gang, evicted: Collection[snapshots.Grant] = ()
+) -> dict[str, int]:
     """Return the possible victims with their priorities, once the planned pods with the grants `evicted` are gone.
 
     Pods without devices on the same nodes are included, because the gang may need their CPUs too.
     """
-    if not are_possible(state, gang):
+    if not may_preempt_unplanned_pods(state, gang):
         return {}
     foreign, fleet, below = state.foreign, state.scoring.topology, gang.kube_preempts_below
     nodes = {foreign.node_of(holder) for holder, pod in foreign.on_plugins.items() if pod.priority < below}
-    usable, covered = node_masks.of_any_pod(fleet, gang).both, of_other_tenants(state, gang)
+    usable, covered = node_masks.of_any_pod(fleet, gang).both, find_quota_protected_pods(state, gang)
     own = (node for node in sorted(nodes) if node in fleet.row and usable[fleet.row[node]])
-    return dict(each for node in own for each in _on_node(state, gang, node, covered, evicted))
+    return dict(each for node in own for each in _find_candidates_on_node(state, gang, node, covered, evicted))
 
 
-def unmanaged(state: StateView, gang: gangs.Gang) -> set[str]:
+def find_candidates_outside_hidden_gangs(state: StateView, gang: gangs.Gang) -> set[str]:
     """Return the possible victims that belong to no hidden gang. A reservation can count on their devices."""
-    able = set(candidates(state, gang))
-    return able and able - state.records.holders_of_all_hidden()
+    able = set(find_candidate_pods(state, gang))
+    return able and able - state.gang_history.pods_and_claims_of_all_hidden_gangs()
 
 
-def of_other_tenants(state: StateView, gang: gangs.Gang) -> set[str]:
+def find_quota_protected_pods(state: StateView, gang: gangs.Gang) -> set[str]:
     """Return the pods and claims that other tenants' quotas protect: all but placeholders and what the gang may reclaim."""
     ledger = state.ledger
-    if not (ledger.quotas and state.records.hidden):
+    if not (ledger.quotas and state.gang_history.hidden_gangs):
         return set()
-    own = rights.Rights(gang, state.eviction_context(state.now))
+    own = rights.PreemptionRights(gang, state.build_eviction_context(state.now))
     return {
-        holder for each in state.records.hidden.values() if not own.over_hidden(each.gang) for holder in each.holders
+        holder
+        for each in state.gang_history.hidden_gangs.values()
+        if not own.may_preempt_hidden_gang(each.gang)
+        for holder in each.holders
     }
 
 
-def _on_node(
+def _find_candidates_on_node(
     state: StateView, gang: gangs.Gang, node: str, covered: Set[str], evicted: Collection[snapshots.Grant]
 ) -> Iterator[tuple[str, int]]:
     """Yield the pods on a node that kube-scheduler would preempt for a gang and not put back, each with its priority."""
     foreign, row = state.foreign, state.scoring.topology.row[node]
     staying = [
         each.gang.kube_priority
-        for each in state.held.on_node(row)
+        for each in state.placed_gangs.on_node(row)
         if each.gang.name != gang.name
         and any(grant.node == row and grant not in evicted for grant in each.placement.grants)
     ]
-    able: list[tuple[str, foreign_pods.Preemptible, int]] = []
-    for holder, pod in foreign.running_on(node):
+    able: list[tuple[str, foreign_pods.PreemptionRank, int]] = []
+    for holder, pod in foreign.running_pods_on(node):
         # The budgets of pods without devices are not tracked.
-        own = foreign.on_plugins.get(holder) if pod.yields is None else foreign_pods.Preemptible(pod.yields, True)
+        own = foreign.on_plugins.get(holder) if pod.yields is None else foreign_pods.PreemptionRank(pod.yields, True)
         if own is None:
             if pod.wanted.mask or pod.wanted.accelerators:
                 return  # It is stuck, or belongs to a gang that is not adopted yet.
-        elif holder in covered or foreign.members.get(holder, "") in state.held:
+        elif holder in covered or foreign.members.get(holder, "") in state.placed_gangs:
             staying.append(own.priority)
         elif own.priority < gang.kube_preempts_below:
             able.append((holder, own, pod.wanted.mask.bit_count()))
-    lowest, beside = min(staying, default=math.inf), int(state.scoring.topology.gpus[row]) - _pod_gpus(gang)
+    lowest, beside = min(staying, default=math.inf), int(state.scoring.topology.gpus[row]) - _min_gpus_per_pod(gang)
     is_safe = lowest >= max(gang.kube_priority, gang.top_priority or gang.kube_priority)
     for holder, own, gpus in able:
         # A pod that cannot share the node with one of the gang is never put back.
@@ -86,12 +95,12 @@ def _on_node(
             yield holder, own.priority
 
 
-def _pod_gpus(gang: gangs.Gang) -> int:
+def _min_gpus_per_pod(gang: gangs.Gang) -> int:
     return min(pod.gpus for role in gang.roles for pod in (role.request, *role.request.alternatives))
 
 
-def fewest(
-    state: StateView, gang: gangs.Gang, attempt: Callable[[StateView], object], below: float = math.inf
+def find_fewest_victim_pods(
+    state: StateView, gang: gangs.Gang, attempt: Callable[[StateView], object], below_priority: float = math.inf
 ) -> frozenset[str]:
     """Return as few pods of as low a priority as possible over which a gang fits, and the terminating pods.
 
@@ -99,48 +108,60 @@ def fewest(
     not needed.
     """
     foreign = state.foreign
-    able = {holder: priority for holder, priority in candidates(state, gang).items() if priority < below}
+    able = {
+        holder: priority for holder, priority in find_candidate_pods(state, gang).items() if priority < below_priority
+    }
 
-    def without(gone: Iterable[str], pods: int) -> placements.Placement | None:
-        answer = attempt(Trial(state, gone_pods=frozenset({*gone, *foreign.ending})).view)
+    def place_without(removed_pods: Iterable[str], pods: int) -> placements.Placement | None:
+        answer = attempt(
+            TrialState(state, removed_pods=frozenset({*removed_pods, *foreign.terminating})).simulated_state
+        )
         return answer if isinstance(answer, placements.Placement) and len(answer.grants) >= pods else None
 
-    if not able or (best := without(able, 1)) is None or without((), pods := len(best.grants)):
+    if not able or (best := place_without(able, 1)) is None or place_without((), pods := len(best.grants)):
         return frozenset()
 
     def needed_of(offered: list[str]) -> list[str]:
-        nodes = set(state.capacity.nodes_of((without(offered, pods) or best).grants))
+        nodes = set(state.capacity.node_names_of((place_without(offered, pods) or best).grants))
         there = [holder for holder in offered if foreign.node_of(holder) in nodes]
-        needed = there if without(there, pods) else offered  # Its followers may need other nodes.
-        for spared in needed[::-1][:TRIALS]:
-            if without(fewer := [holder for holder in needed if holder != spared], pods):
+        needed = there if place_without(there, pods) else offered  # Its followers may need other nodes.
+        for spared in needed[::-1][:MAX_SINGLE_CHECKS]:
+            if place_without(fewer := [holder for holder in needed if holder != spared], pods):
                 needed = fewer
         return needed
 
-    order = list(costs := _cheapest_first(state, gang, able))
-    count = bisect.bisect(range(len(order)), False, lo=1, key=lambda count: bool(without(order[:count], pods)))
+    order = list(costs := _victim_costs_cheapest_first(state, gang, able))
+    count = bisect.bisect(range(len(order)), False, lo=1, key=lambda count: bool(place_without(order[:count], pods)))
     # Among victims of equal cost, the gang's preferences decide.
     with_equals = bisect.bisect(order, costs[order[count - 1]], key=costs.__getitem__)
     choices = (needed_of(order[:end]) for end in dict.fromkeys((with_equals, count)))
-    return frozenset(min(choices, key=lambda some: [costs[holder] for holder in some][::-1])) | foreign.ending
+    return frozenset(min(choices, key=lambda some: [costs[holder] for holder in some][::-1])) | foreign.terminating
 
 
-def _cheapest_first(state: StateView, gang: gangs.Gang, able: dict[str, int]) -> dict[str, tuple[int, int, int]]:
+def _victim_costs_cheapest_first(
+    state: StateView, gang: gangs.Gang, priorities: dict[str, int]
+) -> dict[str, tuple[int, int, int]]:
     """Sort victims by their cost: their priority, then how many pods and GPUs their node loses for one more pod of the gang."""
-    need, free = max(1, _pod_gpus(gang)), state.capacity.open_soon(gang)
+    need, free = max(1, _min_gpus_per_pod(gang)), state.capacity.free_capacity_after_terminations(gang)
     keys: dict[str, tuple[int, int, int, str, int, str]] = {}
-    for node in set(map(state.foreign.node_of, able)):
+    for node in set(map(state.foreign.node_of, priorities)):
         sizes = {
-            holder: pod.wanted.mask.bit_count() for holder, pod in state.foreign.running_on(node) if holder in able
+            holder: pod.wanted.mask.bit_count()
+            for holder, pod in state.foreign.running_pods_on(node)
+            if holder in priorities
         }
         lacking = need - int(free.free_mask[free.topology.row[node]]).bit_count() % need
         largest = max(1, *sizes.values())
         cost = math.ceil(lacking / largest), largest, node
-        keys |= {holder: (able[holder], *cost, -gpus, holder) for holder, gpus in sizes.items()}
+        keys |= {holder: (priorities[holder], *cost, -gpus, holder) for holder, gpus in sizes.items()}
     return {key[-1]: key[:3] for key in sorted(keys.values())}
 
 
-def in_the_way(state: StateView, gang: gangs.Gang, nodes: Iterable[str]) -> set[str]:
+def find_pods_blocking_placed_gang(state: StateView, gang: gangs.Gang, nodes: Iterable[str]) -> set[str]:
     """Return the possible victims on those nodes of a placed gang where kube-scheduler has to preempt for it."""
-    full = set(filter(state.foreign.lacks_devices, nodes))
-    return {holder for holder in candidates(state, gang) if state.foreign.node_of(holder) in full} if full else set()
+    full = set(filter(state.foreign.are_devices_overcommitted, nodes))
+    return (
+        {holder for holder in find_candidate_pods(state, gang) if state.foreign.node_of(holder) in full}
+        if full
+        else set()
+    )

@@ -31,7 +31,7 @@ IDLE = Occupants(is_busy=False)
 
 
 @dataclass(frozen=True, slots=True)
-class Circumstances:
+class NodeChoiceInputs:
     """The inputs, other than the snapshot, for choosing an advance reservation's nodes.
 
     Attributes
@@ -52,10 +52,12 @@ class Circumstances:
     started: bool
 
 
-def choose(wanted: AdvanceReservation, snapshot: snapshots.Snapshot, given: Circumstances) -> tuple[str, ...] | Cause:
+def choose_nodes_to_book(
+    wanted: AdvanceReservation, snapshot: snapshots.Snapshot, given: NodeChoiceInputs
+) -> tuple[str, ...] | Cause:
     """Choose the nodes of an advance reservation; return their sorted names, or the cause why it cannot be booked."""
     fleet = snapshot.topology
-    found = {name: _domains_called(name, fleet) for name in wanted.domains}
+    found = {name: _find_domains_by_name(name, fleet) for name in wanted.domains}
     for name, paths in found.items():
         if len(paths) > 1:
             return Cause.of("DomainAmbiguous", domain=name, paths=paths)
@@ -63,50 +65,54 @@ def choose(wanted: AdvanceReservation, snapshot: snapshots.Snapshot, given: Circ
             return Cause.of("DomainNotFound", domain=name)
     if wanted.level and fleet.tree.level_index(wanted.level) is None:
         return Cause.of("LevelNotFound", level=wanted.level, levels=fleet.tree.levels[1:])
-    gpus = _matching(wanted, fleet, [path for paths in found.values() for path in paths])
+    gpus = _gpu_counts_of_selected_nodes(wanted, fleet, [path for paths in found.values() for path in paths])
     if not gpus:
         return Cause("NoMatchingNodes")
     free = {row: count for row, count in gpus.items() if fleet.nodes[row].name not in given.taken}
     others = tuple(sorted({given.taken[fleet.nodes[row].name] for row in gpus.keys() - free.keys()}))
     if not wanted.gpus:
-        return Cause.of("Overlap", reservations=others) if others else _names(fleet, list(gpus))
+        return Cause.of("Overlap", reservations=others) if others else _sorted_node_names(fleet, list(gpus))
 
     def is_usable(row: int) -> bool:
         if fleet.nodes[row].name in given.own:
             return bool(snapshot.up[row]) or not wanted.tenant  # Maintenance cordons and reboots its own nodes.
         return bool(snapshot.up[row]) and not (given.started and row in given.busy)
 
-    domains = _by_domain(wanted, fleet, {row: count for row, count in free.items() if is_usable(row)})
-    if given.started and (used := [rows for rows in domains if not given.own.isdisjoint(_names(fleet, rows))]):
+    domains = _group_nodes_by_domain(wanted, fleet, {row: count for row, count in free.items() if is_usable(row)})
+    if given.started and (
+        used := [rows for rows in domains if not given.own.isdisjoint(_sorted_node_names(fleet, rows))]
+    ):
         domains = used
 
     def cost(row: int) -> tuple[int, ...]:
         return (*IDLE, 0) if fleet.nodes[row].name in given.own else (*given.busy.get(row, IDLE), 1)
 
-    def total(rows: list[int]) -> int:
+    def count_gpus(rows: list[int]) -> int:
         return sum(gpus[row] for row in rows)
 
     choices = []
-    for rows in (rows for rows in domains if total(rows) >= wanted.gpus):
+    for rows in (rows for rows in domains if count_gpus(rows) >= wanted.gpus):
         ranked = sorted(rows, key=cost)
         chosen = ranked[: int(np.searchsorted(np.cumsum([gpus[row] for row in ranked]), wanted.gpus)) + 1]
         costs = [sum(each) for each in zip(*map(cost, chosen), strict=True)]
-        choices.append((costs, total(rows), chosen))  # At equal cost, the smallest domain wins.
+        choices.append((costs, count_gpus(rows), chosen))  # At equal cost, the smallest domain wins.
     if choices:
-        return _names(fleet, min(choices)[-1])
-    most = max(map(total, domains), default=0)
+        return _sorted_node_names(fleet, min(choices)[-1])
+    most = max(map(count_gpus, domains), default=0)
     if given.started:
         return Cause.of("NoIdleNodes", wanted=wanted.gpus, available=most)
     return Cause.of("TooFewGPUs", wanted=wanted.gpus, available=most, level=wanted.level, reservations=others)
 
 
-def _domains_called(name: str, fleet: topologies.Topology) -> tuple[str, ...]:
+def _find_domains_by_name(name: str, fleet: topologies.Topology) -> tuple[str, ...]:
     """Return the domain with exactly this name, or else all domains whose path ends with it."""
     known = trees.vertices(fleet.tree)
     return (name,) if name in known else tuple(path for path in known if path.endswith(f"/{name}"))
 
 
-def _matching(wanted: AdvanceReservation, fleet: topologies.Topology, domains: list[str]) -> dict[int, int]:
+def _gpu_counts_of_selected_nodes(
+    wanted: AdvanceReservation, fleet: topologies.Topology, domains: list[str]
+) -> dict[int, int]:
     """Map the index of each node that a reservation selects to its number of GPUs of the requested model."""
     mask = node_masks.admitted(fleet, node_constraints.NodeConstraints(wanted.selector)).selected
     if wanted.domains:
@@ -114,10 +120,15 @@ def _matching(wanted: AdvanceReservation, fleet: topologies.Topology, domains: l
         for rows in filter(None, (node_masks.rows_of(fleet, name) for name in domains)):
             inside[rows] = True
         mask &= inside
-    product = cluster_models.of(fleet).named(wanted.gpu_model) if wanted.gpu_model else None
+    product = (
+        cluster_models.count_cluster_gpu_models(fleet).find_model_by_name(wanted.gpu_model)
+        if wanted.gpu_model
+        else None
+    )
     by_shape = [
         sum(
-            cluster_models.product(gpu.model.name) == product or gpu_models.is_called(gpu.model.name, wanted.gpu_model)
+            cluster_models.strip_resource_prefix(gpu.model.name) == product
+            or gpu_models.is_called(gpu.model.name, wanted.gpu_model)
             for gpu in shape.machine.gpus
         )
         for shape in fleet.shapes
@@ -126,7 +137,9 @@ def _matching(wanted: AdvanceReservation, fleet: topologies.Topology, domains: l
     return {row: count for row, count in gpus.items() if count or not (wanted.gpus or wanted.gpu_model)}
 
 
-def _by_domain(wanted: AdvanceReservation, fleet: topologies.Topology, rows: Mapping[int, int]) -> list[list[int]]:
+def _group_nodes_by_domain(
+    wanted: AdvanceReservation, fleet: topologies.Topology, rows: Mapping[int, int]
+) -> list[list[int]]:
     """Group some nodes by the domains of the reservation's level."""
     above = fleet.tree.ancestor[fleet.tree.level_index(wanted.level) or 0]
     domains: dict[int, list[int]] = {}
@@ -136,5 +149,5 @@ def _by_domain(wanted: AdvanceReservation, fleet: topologies.Topology, rows: Map
     return list(domains.values())
 
 
-def _names(fleet: topologies.Topology, rows: list[int]) -> tuple[str, ...]:
+def _sorted_node_names(fleet: topologies.Topology, rows: list[int]) -> tuple[str, ...]:
     return tuple(sorted(fleet.nodes[row].name for row in rows))

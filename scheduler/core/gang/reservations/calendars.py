@@ -10,7 +10,7 @@ from dataclasses import replace
 
 from scheduler.core.gang import effects, events, machine_state, state_views
 from scheduler.core.gang.parts import holdings, reserved_capacity
-from scheduler.core.gang.parts.reserved_capacity import Entry, Purpose, Reservation
+from scheduler.core.gang.parts.reserved_capacity import CalendarEntry, Purpose, Reservation
 from scheduler.core.gang.queries import gang_times
 from scheduler.core.gang.reservations import booked_quotas, calendar_nodes
 from scheduler.core.gang.reservations.calendar_nodes import Occupants
@@ -18,24 +18,27 @@ from scheduler.core.model import gangs, requests
 from scheduler.core.model.advance_reservations import AdvanceReservation, Booking
 from scheduler.core.model.causes import Cause
 
-LIFTS_PROTECTION = events.Adopted | events.GangChanged | events.GangHangs | events.TenantsChanged
+EVENTS_THAT_MAY_ALLOW_EVICTIONS = events.Adopted | events.GangChanged | events.GangHangs | events.TenantsChanged
 """Events after which there may be a gang to evict from the nodes of an advance reservation."""
 
 
-def update(state: machine_state.MachineState, wanted: tuple[AdvanceReservation, ...], epoch_s: float) -> None:
+def replace_advance_reservations(
+    state: machine_state.MachineState, wanted: tuple[AdvanceReservation, ...], epoch_s: float
+) -> None:
     """Replace the calendar's advance reservations with `wanted` and book them, starting from their existing bookings.
 
     `epoch_s` is the Unix time at which the scheduler's own clock reads 0.
     """
     before = state.calendar.entries
     entries = {
-        each.name: Entry(each, before[each.name].booking if each.name in before else each.recorded) for each in wanted
+        each.name: CalendarEntry(each, before[each.name].booking if each.name in before else each.recorded)
+        for each in wanted
     }
     state.calendar = reserved_capacity.Calendar(entries, epoch_s)
-    review(state, restored=entries.keys() - before.keys())
+    rebook_all_reservations(state, restored=entries.keys() - before.keys())
 
 
-def review(state: machine_state.MachineState, restored: Collection[str] = ()) -> None:
+def rebook_all_reservations(state: machine_state.MachineState, restored: Collection[str] = ()) -> None:
     """Choose the nodes of every advance reservation again. One that cannot be booked keeps its previous nodes.
 
     A new leader books the `restored` reservations before it has adopted the running gangs, so no node counts as idle
@@ -44,37 +47,39 @@ def review(state: machine_state.MachineState, restored: Collection[str] = ()) ->
     calendar, entries = state.calendar, dict(state.calendar.entries)
     # Booked reservations go first, because they may free nodes.
     for name in sorted(entries, key=lambda name: entries[name].booking is None):
-        entries |= _with_displaced(state, entries, name, calendar.epoch_s, restored)
+        entries |= _book_and_relocate_conflicts(state, entries, name, calendar.epoch_s, restored)
     state.calendar = replace(calendar, entries=entries, check_at=state.now if entries else math.inf)
-    made = (_reservation(state, entry, entry.booking) for entry in entries.values() if entry.booking)
-    state.reservations.reset(Purpose.CALENDAR, {each.owner.name: each for each in made if each.until > state.now})
-    state.ledger.set_booked(booked_quotas.active(state))
-    state.notices.check_all()
-    state.queue.follow_calendar(bool(state.reservations.of(Purpose.CALENDAR)))
+    made = (_build_reservation_from_booking(state, entry, entry.booking) for entry in entries.values() if entry.booking)
+    state.reservations.replace_all_with_purpose(
+        Purpose.CALENDAR, {each.owner.name: each for each in made if each.until > state.now}
+    )
+    state.ledger.set_advance_reservation_milli(booked_quotas.active_booked_milli_by_tenant(state))
+    state.notices.schedule_check_of_all_gangs()
+    state.queue.reset_after_calendar_change(bool(state.reservations.with_purpose(Purpose.CALENDAR)))
 
 
-def try_out(state: state_views.StateView, wanted: AdvanceReservation, epoch_s: float) -> Entry:
+def dry_run_booking(state: state_views.StateView, wanted: AdvanceReservation, epoch_s: float) -> CalendarEntry:
     """Dry-run the booking of a new or edited advance reservation, and return the resulting calendar entry."""
     before = state.calendar.entries.get(wanted.name)
-    entries = {**state.calendar.entries, wanted.name: Entry(wanted, before.booking if before else None)}
-    return _with_displaced(state, entries, wanted.name, epoch_s)[wanted.name]
+    entries = {**state.calendar.entries, wanted.name: CalendarEntry(wanted, before.booking if before else None)}
+    return _book_and_relocate_conflicts(state, entries, wanted.name, epoch_s)[wanted.name]
 
 
-def _with_displaced(
+def _book_and_relocate_conflicts(
     state: state_views.StateView,
-    entries: Mapping[str, Entry],
+    entries: Mapping[str, CalendarEntry],
     name: str,
     epoch_s: float,
     restored: Collection[str] = (),
-) -> dict[str, Entry]:
+) -> dict[str, CalendarEntry]:
     """Book the advance reservation `name`, and return all calendar entries that change.
 
     A maintenance window may take nodes from tenants that have booked a number of GPUs, if all of them get other nodes.
     """
 
-    def book(own: str, beside: Mapping[str, Entry]) -> Entry:
+    def book(own: str, beside: Mapping[str, CalendarEntry]) -> CalendarEntry:
         others = [each for other, each in beside.items() if other != own]
-        return _booked(state, entries[own], others, epoch_s, restored=own in restored)
+        return _build_booked_entry(state, entries[own], others, epoch_s, restored=own in restored)
 
     entry = book(name, entries)
     if entry.refusal is None or entry.wanted.tenant:
@@ -88,68 +93,87 @@ def _with_displaced(
             other not in fixed
             and overlaps
             and each.booking
-            and _conflicts(entry.wanted, each.booking, state.now + epoch_s)
+            and _do_reservations_conflict(entry.wanted, each.booking, state.now + epoch_s)
         ):
             changed[other] = book(other, {**entries, **changed})
     return {name: entry} if any(each.refusal for each in changed.values()) else changed
 
 
-def _booked(
-    state: state_views.StateView, entry: Entry, others: list[Entry], epoch_s: float, restored: bool = False
-) -> Entry:
+def _build_booked_entry(
+    state: state_views.StateView,
+    entry: CalendarEntry,
+    others: list[CalendarEntry],
+    epoch_s: float,
+    restored: bool = False,
+) -> CalendarEntry:
     """Choose nodes for an advance reservation, and return its calendar entry with the new booking.
 
     If no nodes can be chosen, the entry keeps its previous booking and has the cause.
     """
     wanted, had, today = entry.wanted, entry.booking, state.now + epoch_s
     if wanted.end <= today:
-        return Entry(wanted, had and Booking(wanted.start, wanted.end, wanted.tenant, had.nodes))
+        return CalendarEntry(wanted, had and Booking(wanted.start, wanted.end, wanted.tenant, had.nodes))
     taken = {
         node: other.wanted.name
         for other in others
-        if other.booking and not (wanted.notice or other.wanted.notice) and _conflicts(wanted, other.booking, today)
+        if other.booking
+        and not (wanted.notice or other.wanted.notice)
+        and _do_reservations_conflict(wanted, other.booking, today)
         for node in other.booking.nodes
     }
     started = had is not None and max(had.start, wanted.start) <= today < had.end
-    given = calendar_nodes.Circumstances(taken, frozenset(had.nodes if had else ()), {}, started)
-    nodes = calendar_nodes.choose(wanted, state.snapshot, given)
+    given = calendar_nodes.NodeChoiceInputs(taken, frozenset(had.nodes if had else ()), {}, started)
+    nodes = calendar_nodes.choose_nodes_to_book(wanted, state.snapshot, given)
     # Only scan the running gangs if new nodes are needed.
     if wanted.gpus and not isinstance(nodes, Cause) and not given.own.issuperset(nodes):
         rows = state.scoring.topology.row.values()
-        busy = dict.fromkeys(rows, Occupants()) if restored and had else _busy(state, wanted, epoch_s, rows)
-        nodes = calendar_nodes.choose(wanted, state.snapshot, replace(given, busy=busy))
+        busy = (
+            dict.fromkeys(rows, Occupants())
+            if restored and had
+            else _occupants_at_reservation_start(state, wanted, epoch_s, rows)
+        )
+        nodes = calendar_nodes.choose_nodes_to_book(wanted, state.snapshot, replace(given, busy=busy))
     if isinstance(nodes, Cause):
-        return Entry(wanted, had, nodes)
-    return Entry(wanted, Booking(wanted.start, wanted.end, wanted.tenant, nodes))
+        return CalendarEntry(wanted, had, nodes)
+    return CalendarEntry(wanted, Booking(wanted.start, wanted.end, wanted.tenant, nodes))
 
 
-def _conflicts(wanted: AdvanceReservation, other: Booking, today: float) -> bool:
+def _do_reservations_conflict(wanted: AdvanceReservation, other: Booking, today: float) -> bool:
     """Return whether two reservations overlap in the future and cannot share nodes. Two maintenance windows can."""
     return bool(wanted.tenant or other.tenant) and max(wanted.start, other.start, today) < min(wanted.end, other.end)
 
 
-def _busy(
+def _occupants_at_reservation_start(
     state: state_views.StateView, wanted: AdvanceReservation, epoch_s: float, rows: Iterable[int]
 ) -> dict[int, Occupants]:
     """Return what other tenants will still run on each of the nodes `rows` when an advance reservation starts.
 
     Nodes that will be idle are left out.
     """
-    start, busy, running = wanted.start - epoch_s, {}, state.foreign.running_on_gpus()
+    start, busy, running = wanted.start - epoch_s, {}, state.foreign.running_gpu_users()
     for row in rows:
         node = state.scoring.topology.nodes[row].name
-        others = (each for each in state.held.on_node(row) if wanted.tenant not in state.lineage(each.gang.tenant))
-        victims = [each for each in others if not _ends_by(state, each, start, state.now)]
-        if victims or state.foreign.gpus_on(node, in_use=True):
+        others = (
+            each
+            for each in state.placed_gangs.on_node(row)
+            if wanted.tenant not in state.tenant_and_ancestors(each.gang.tenant)
+        )
+        victims = [each for each in others if not _is_expected_to_end_by(state, each, start, state.now)]
+        if victims or state.foreign.occupied_gpu_mask(node, in_use=True):
             busy[row] = Occupants(
-                any(holder in running for holder, _ in state.foreign.with_gpus(node)),
-                sum(each.user_protected or each.gang.name in state.records.broken_budgets for each in victims),
+                any(holder in running for holder, _ in state.foreign.gpu_holders_on(node)),
+                sum(
+                    each.is_protected_by_user or each.gang.name in state.gang_history.violated_budget_counts
+                    for each in victims
+                ),
                 sum(each.gang.serves for each in victims),
             )
     return busy
 
 
-def problems(state: state_views.StateView, entry: Entry, epoch_s: float) -> Iterator[Cause]:
+def find_occupant_problems_of_booking(
+    state: state_views.StateView, entry: CalendarEntry, epoch_s: float
+) -> Iterator[Cause]:
     """Yield the problems that running pods pose for a tenant's advance reservation, as causes.
 
     One cause lists the nodes with pods that Muster cannot evict. The other lists the nodes on which services or
@@ -159,92 +183,107 @@ def problems(state: state_views.StateView, entry: Entry, epoch_s: float) -> Iter
         return
     fleet, booking = state.scoring.topology, entry.booking
     booked = replace(entry.wanted, start=booking.start, end=booking.end, tenant=booking.tenant)
-    busy = _busy(state, booked, epoch_s, (fleet.row[node] for node in booking.nodes if node in fleet.row))
+    busy = _occupants_at_reservation_start(
+        state, booked, epoch_s, (fleet.row[node] for node in booking.nodes if node in fleet.row)
+    )
     if nodes := tuple(fleet.nodes[row].name for row, each in busy.items() if each.unevictable):
         yield Cause.of("BookingHasOtherPods", nodes=nodes)
     if nodes := tuple(fleet.nodes[row].name for row, each in busy.items() if each.protected or each.replicas):
         yield Cause.of("BookingEvictsServices", nodes=nodes)
 
 
-def _ends_by(state: state_views.StateView, holding: holdings.Holding, time: float, now: float) -> bool:
+def _is_expected_to_end_by(state: state_views.StateView, placed: holdings.PlacedGang, time: float, now: float) -> bool:
     """Return whether a placed gang's known run time or its time limit ends after `now`, and no later than `time`."""
-    ends = (gang_times.known_run_s(state, holding.gang), gang_times.limits(state, holding.gang).limit_s)
-    return any(now < holding.started_at + run_s <= time for run_s in ends)
+    ends = (
+        gang_times.longest_known_run_time_s(state, placed.gang),
+        gang_times.effective_time_limits(state, placed.gang).limit_s,
+    )
+    return any(now < placed.started_at + run_s <= time for run_s in ends)
 
 
-def _reservation(state: state_views.StateView, entry: Entry, booking: Booking) -> Reservation:
+def _build_reservation_from_booking(
+    state: state_views.StateView, entry: CalendarEntry, booking: Booking
+) -> Reservation:
     owner = gangs.single(entry.wanted.name, requests.PodRequest(), tenant=booking.tenant)
     start, end = booking.start - state.calendar.epoch_s, booking.end - state.calendar.epoch_s
     key, nodes = reserved_capacity.AHEAD_OF_ALL, frozenset(booking.nodes)
     return Reservation(Purpose.CALENDAR, owner, key, nodes, needed_at=start, until=end, drain_s=entry.wanted.drain_s)
 
 
-def intruders(state: state_views.StateView, reserved: Reservation) -> Iterator[holdings.Holding]:
+def other_tenants_gangs_on_nodes(state: state_views.StateView, reserved: Reservation) -> Iterator[holdings.PlacedGang]:
     """Yield the gangs that run on a reservation's nodes but do not belong to its tenant, oldest first."""
     if state.calendar.entries[reserved.owner.name].wanted.notice:
         return
     rows = state.scoring.topology.row
-    there = {each for node in reserved.nodes if node in rows for each in state.held.on_node(rows[node])}
-    for holding in sorted(there, key=lambda each: (each.decision, each.gang.name)):
-        if reserved.owner.tenant not in state.lineage(holding.gang.tenant):
-            yield holding
+    there = {each for node in reserved.nodes if node in rows for each in state.placed_gangs.on_node(rows[node])}
+    for placed in sorted(there, key=lambda each: (each.decision, each.gang.name)):
+        if reserved.owner.tenant not in state.tenant_and_ancestors(placed.gang.tenant):
+            yield placed
 
 
-def protection(state: state_views.StateView, holding: holdings.Holding) -> str:
+def reason_gang_cannot_be_evicted(state: state_views.StateView, placed: holdings.PlacedGang) -> str:
     """Return a code for why a gang may not be evicted for an advance reservation, or "" if it may.
 
     Protection that users have set does not count.
     """
-    if holding.reclaimable:
+    if placed.is_reclaimable:
         return ""
-    return "MinRuntime" if holding.protected else "Terminating"
+    return "MinRuntime" if placed.protected else "Terminating"
 
 
-def staying(state: state_views.StateView, reserved: Reservation, now: float) -> Iterator[tuple[str, str]]:
+def unevictable_gangs_with_reasons(
+    state: state_views.StateView, reserved: Reservation, now: float
+) -> Iterator[tuple[str, str]]:
     """Yield each unevictable gang on a reservation's nodes, now or at its start, by name and with a code for the reason."""
-    for holding in intruders(state, reserved):
-        why = protection(state, holding)
-        protected_until = holding.started_at + gang_times.limits(state, holding.gang).min_runtime_s
-        lasts = protected_until > reserved.needed_at and not _ends_by(state, holding, reserved.needed_at, now)
+    for placed in other_tenants_gangs_on_nodes(state, reserved):
+        why = reason_gang_cannot_be_evicted(state, placed)
+        protected_until = placed.started_at + gang_times.effective_time_limits(state, placed.gang).min_runtime_s
+        lasts = protected_until > reserved.needed_at and not _is_expected_to_end_by(
+            state, placed, reserved.needed_at, now
+        )
         if why and (lasts or reserved.needed_at <= now):
-            yield holding.gang.name, why
+            yield placed.gang.name, why
 
 
-def in_use(state: state_views.StateView, nodes: Iterable[str]) -> list[str]:
+def filter_nodes_in_use(state: state_views.StateView, nodes: Iterable[str]) -> list[str]:
     """Return the `nodes` that run a gang, or whose GPUs are used by terminating or non-gang pods."""
     rows = state.scoring.topology.row
     there = (node for node in nodes if node in rows)
-    return [node for node in there if state.held.on_node(rows[node]) or state.foreign.gpus_on(node, in_use=True)]
+    return [
+        node
+        for node in there
+        if state.placed_gangs.on_node(rows[node]) or state.foreign.occupied_gpu_mask(node, in_use=True)
+    ]
 
 
-def _enforce(state: machine_state.MachineState, now: float) -> bool:
+def _evict_from_active_reservations(state: machine_state.MachineState, now: float) -> bool:
     """Evict unprotected gangs of other tenants from active advance reservations; return whether any were evicted."""
-    booked, evicted = state.reservations.of(Purpose.CALENDAR).values(), False
+    booked, evicted = state.reservations.with_purpose(Purpose.CALENDAR).values(), False
     for reserved in (each for each in booked if each.needed_at <= now):
-        for holding in intruders(state, reserved):
-            if not protection(state, holding):
+        for placed in other_tenants_gangs_on_nodes(state, reserved):
+            if not reason_gang_cannot_be_evicted(state, placed):
                 by = effects.Claimant("", reserved.owner.tenant) if reserved.owner.tenant else None
-                state.evict(holding, effects.Eviction.RESERVED, now, detail=reserved.owner.name, by=by)
+                state.evict_and_requeue(placed, effects.Eviction.RESERVED, now, detail=reserved.owner.name, by=by)
                 evicted = True
-    state.ledger.set_booked(booked_quotas.active(state))
+    state.ledger.set_advance_reservation_milli(booked_quotas.active_booked_milli_by_tenant(state))
     starts = (each.needed_at for each in booked if each.needed_at > now)
     state.calendar = replace(state.calendar, check_at=min(starts, default=math.inf))
     return evicted
 
 
-def _check_again(state: machine_state.MachineState) -> None:
+def _schedule_eviction_check(state: machine_state.MachineState) -> None:
     """If an advance reservation is active, make the next tick check its nodes for gangs to evict.
 
     The check is deferred because a new leader learns only after adopting a gang whether its pods are stuck.
     """
-    if any(each.needed_at <= state.now for each in state.reservations.of(Purpose.CALENDAR).values()):
+    if any(each.needed_at <= state.now for each in state.reservations.with_purpose(Purpose.CALENDAR).values()):
         state.calendar = replace(state.calendar, check_at=state.now)
 
 
 # What the machine tells the calendar. It does so whether or not anything is booked.
 
 
-def before_event(state: state_views.StateView) -> float:
+def free_gpus_before_event(state: state_views.StateView) -> float:
     """Return the free GPU count before an event, or infinity if there are no advance reservations.
 
     If the event raises the count, reservations that lack idle nodes are tried again.
@@ -252,34 +291,38 @@ def before_event(state: state_views.StateView) -> float:
     return state.snapshot.free_gpus if state.calendar.entries else math.inf
 
 
-def after_event(state: machine_state.MachineState, event: events.Event, free_gpus: float) -> None:
+def update_bookings_after_event(state: machine_state.MachineState, event: events.Event, free_gpus: float) -> None:
     """Update the advance reservations after an event. `free_gpus` is the result of `free_gpus_before_event`.
 
     This runs before the scheduling pass, so that reservations get newly idle nodes before any gang does.
     """
     if not state.calendar.entries:
         return
-    if isinstance(event, LIFTS_PROTECTION):
-        _check_again(state)
+    if isinstance(event, EVENTS_THAT_MAY_ALLOW_EVICTIONS):
+        _schedule_eviction_check(state)
     short = (each.refusal and each.refusal.reason == "NoIdleNodes" for each in state.calendar.entries.values())
     if state.snapshot.free_gpus > free_gpus and any(short):
-        review(state)
+        rebook_all_reservations(state)
     # A booking can begin before its tick arrives, and new quotas come with a new ledger.
     if state.calendar.check_at <= state.now or isinstance(event, events.QuotasChanged | events.TenantsChanged):
-        state.ledger.set_booked(booked_quotas.active(state))
+        state.ledger.set_advance_reservation_milli(booked_quotas.active_booked_milli_by_tenant(state))
 
 
-def next_check(state: state_views.StateView) -> float:
+def next_check_time(state: state_views.StateView) -> float:
     """Return when gangs may next have to be evicted for an advance reservation, or one ends; infinity if never."""
-    return min([state.calendar.check_at, *(each.until for each in state.reservations.of(Purpose.CALENDAR).values())])
+    return min(
+        [state.calendar.check_at, *(each.until for each in state.reservations.with_purpose(Purpose.CALENDAR).values())]
+    )
 
 
-def on_tick(state: machine_state.MachineState, limits_reached: bool) -> bool:
+def enforce_reservations_if_due(state: machine_state.MachineState, limits_reached: bool) -> bool:
     """Evict other tenants' gangs from the nodes of active advance reservations; return whether any was evicted.
 
     This runs only if a check is scheduled, or if a gang has reached its minimum runtime or a time limit.
     """
-    return (limits_reached or state.calendar.check_at <= state.now) and _enforce(state, state.now)
+    return (limits_reached or state.calendar.check_at <= state.now) and _evict_from_active_reservations(
+        state, state.now
+    )
 
 
 def expire_reservations(state: machine_state.MachineState) -> bool:
@@ -287,26 +330,26 @@ def expire_reservations(state: machine_state.MachineState) -> bool:
 
     If an advance reservation is among them, the nodes of the other advance reservations are chosen again.
     """
-    booked = len(state.reservations.of(Purpose.CALENDAR))
-    expired = state.reservations.expire(state.now)
-    if expired and len(state.reservations.of(Purpose.CALENDAR)) < booked:
-        review(state)
+    booked = len(state.reservations.with_purpose(Purpose.CALENDAR))
+    expired = state.reservations.remove_expired(state.now)
+    if expired and len(state.reservations.with_purpose(Purpose.CALENDAR)) < booked:
+        rebook_all_reservations(state)
     return expired
 
 
-def on_node_down(state: machine_state.MachineState, node: str) -> None:
+def rebook_after_node_down(state: machine_state.MachineState, node: str) -> None:
     """Choose another node for each advance reservation that requests a GPU count and includes the node that went down."""
     entries = state.calendar.entries.values()
     if any(each.wanted.gpus and each.booking and node in each.booking.nodes for each in entries):
-        review(state)
+        rebook_all_reservations(state)
 
 
-def on_node_up(state: machine_state.MachineState) -> None:
+def retry_failed_bookings(state: machine_state.MachineState) -> None:
     """Retry the reservations that could not be booked."""
     if any(each.refusal for each in state.calendar.entries.values()):
-        review(state)
+        rebook_all_reservations(state)
 
 
-def on_topology_change(state: machine_state.MachineState) -> None:
+def rebook_after_topology_change(state: machine_state.MachineState) -> None:
     if state.calendar.entries:
-        review(state)
+        rebook_all_reservations(state)

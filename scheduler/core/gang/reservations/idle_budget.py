@@ -18,64 +18,77 @@ from scheduler.core.gang.tenants import quotas
 from scheduler.core.model import gangs
 
 
-def applies_to(state: state_views.StateView, gang: gangs.Gang) -> bool:
+def does_reservation_add_debt(state: state_views.StateView, gang: gangs.Gang) -> bool:
     """Return whether the GPU time that a gang's reservation leaves idle counts as debt.
 
     It does not for a gang whose order is set by Kueue, because that order holds at any cost.
     """
-    return state.config.rules.by_deadline and not gang.keeps_order
+    return state.config.mode_rules.by_deadline and not gang.keeps_order
 
 
-def postponed_until(state: state_views.StateView, entry: queues.Waiting) -> float:
+def reservation_postponed_until(state: state_views.StateView, entry: queues.QueueEntry) -> float:
     """Return the time before which a waiting gang gets no reservation, because earlier ones left too many GPUs idle.
 
     The result is -inf if there is no such debt. A service is never postponed, because the debt of one training run
     would keep it down for weeks.
     """
-    gang, drains, percent = entry.gang, state.drains, state.config.reservation_idle_percent
-    if not any(drains) or gang.serves or not applies_to(state, gang):
+    gang, drains, percent = entry.gang, state.reservation_debts, state.config.reservation_idle_percent
+    if not any(drains) or gang.serves or not does_reservation_add_debt(state, gang):
         return -math.inf
-    if entry.at_front or drains.has_begun(entry.number, gang.tenant):
+    if entry.is_at_front_of_priority or drains.has_active_reservation(entry.submission_number, gang.tenant):
         return -math.inf
-    if not state.ledger.is_within_limits(gang):
-        return drains.quota_paid_at(gang.tenant, percent)
-    return drains.paid_at(state.usable(gang), state.scoring.topology.row, percent)
+    if not state.ledger.is_within_tenant_limits(gang):
+        return drains.quota_debt_paid_off_at(gang.tenant, percent)
+    return drains.node_debt_paid_off_at(state.usable_capacity_for(gang), state.scoring.topology.row, percent)
 
 
-def excludes_equals(state: state_views.StateView, entry: queues.Waiting, now: float) -> bool:
+def reserves_against_equal_priority(state: state_views.StateView, entry: queues.QueueEntry, now: float) -> bool:
     """Return whether a gang's reservation also excludes gangs of the same priority, and not only lower priorities."""
-    return entry.at_front or (entry.deadline <= now and postponed_until(state, entry) <= now)
+    return entry.is_at_front_of_priority or (entry.deadline <= now and reservation_postponed_until(state, entry) <= now)
 
 
-def drain_nodes(state: machine_state.MachineState, entry: queues.Waiting, nodes: frozenset[str], start: float) -> float:
+def start_charging_for_nodes(
+    state: machine_state.MachineState, entry: queues.QueueEntry, nodes: frozenset[str], start: float
+) -> float:
     """Start or continue counting the idle GPU time of the `nodes` reserved for a gang that is expected at time `start`.
 
     Returns the time by which backfilled jobs on those nodes must finish.
     """
-    gpus = state.usable(entry.gang).gpus
-    return _record(state, drain_debts.Drain(entry.number, tuple(nodes), gpus, start, 0.0, state.now))
+    gpus = state.usable_capacity_for(entry.gang).gpus
+    return _record_drain(state, drain_debts.Drain(entry.submission_number, tuple(nodes), gpus, start, 0.0, state.now))
 
 
-def drain_quota(state: machine_state.MachineState, entry: queues.Waiting) -> None:
+def start_charging_for_quota(state: machine_state.MachineState, entry: queues.QueueEntry) -> None:
     """Start or resume counting the idle GPU time of the quota that is reserved for a gang.
 
     For this debt, the GPUs that the tenant may use take the place of the cluster's size.
     """
     tenant = entry.gang.tenant
-    gpus = max(entry.shape.least_milli, state.ledger.use.of(tenant) + _spare_milli(state, entry)) // quotas.WHOLE
-    _record(state, drain_debts.Drain(entry.number, (), gpus, state.now, 0.0, state.now, tenant))
+    gpus = (
+        max(
+            entry.request_group.least_milli,
+            state.ledger.use.used_milli(tenant) + _unused_milli_of_needed_quota(state, entry),
+        )
+        // quotas.WHOLE
+    )
+    _record_drain(state, drain_debts.Drain(entry.submission_number, (), gpus, state.now, 0.0, state.now, tenant))
 
 
-def _record(state: machine_state.MachineState, drain: drain_debts.Drain) -> float:
+def _record_drain(state: machine_state.MachineState, drain: drain_debts.Drain) -> float:
     """Store the idle-time record of a reservation, and return the time by which backfilled jobs must finish."""
     percent = state.config.reservation_idle_percent
-    if not state.drains.has_begun(*drain.key):
-        state.drains.forget_paid({each.number for each in state.queue.waiting.values()}, percent, state.now)
-    return state.drains.reserve(drain, percent)
+    if not state.reservation_debts.has_active_reservation(*drain.key):
+        state.reservation_debts.drop_paid_off_debts(
+            {each.submission_number for each in state.queue.waiting.values()}, percent, state.now
+        )
+    return state.reservation_debts.begin_or_extend_reservation(drain, percent)
 
 
-def note_overtakers(
-    state: machine_state.MachineState, entry: queues.Waiting, holders: Iterable[holdings.Holding], needed_at: float
+def record_overtaking_and_check_repeat(
+    state: machine_state.MachineState,
+    entry: queues.QueueEntry,
+    holders: Iterable[holdings.PlacedGang],
+    needed_at: float,
 ) -> bool:
     """Record it if only jobs that overtook a gang use its reserved capacity; return whether that has recurred.
 
@@ -87,9 +100,13 @@ def note_overtakers(
         return False
 
     def outranks(other: gangs.Gang) -> bool:
-        borrows = ledger.quotas and not ledger.entitled(gang)
-        theirs = set(state.lineage(other.tenant)).difference(state.lineage(gang.tenant)) if borrows else ()
-        return other.priority > gang.priority or any(ledger.tree[name].limit().nominal for name in theirs)
+        borrows = ledger.quotas and not ledger.is_entitled_to_nominal_quota(gang)
+        theirs = (
+            set(state.tenant_and_ancestors(other.tenant)).difference(state.tenant_and_ancestors(gang.tenant))
+            if borrows
+            else ()
+        )
+        return other.priority > gang.priority or any(ledger.tree[name].quota_limit().nominal for name in theirs)
 
     overtook = (each.started_at > since and outranks(each.gang) for each in holders if not each.gang.serves)
     if not (next(overtook, False) and all(overtook)):
@@ -98,48 +115,56 @@ def note_overtakers(
     return before > -math.inf
 
 
-def give_up(state: machine_state.MachineState, entry: queues.Waiting) -> None:
+def abandon_started_reservations(state: machine_state.MachineState, entry: queues.QueueEntry) -> None:
     """End a waiting gang's claim to its started reservations, so that its next one waits until their debt is paid."""
     entry.reserved_since, entry.outranked_at = math.inf, -math.inf
-    state.drains.end(entry.number, entry.gang.tenant)
-    state.queue.move(entry, at_front=False, is_large=entry.is_large)
+    state.reservation_debts.end_reservations_of_gang(entry.submission_number, entry.gang.tenant)
+    state.queue.reposition_entry(entry, at_front=False, is_large=entry.is_large)
 
 
-def charge(state: machine_state.MachineState, now: float) -> None:
+def add_idle_time_to_debts(state: machine_state.MachineState, now: float) -> None:
     """Add the GPU time that reservations have left idle since the last event to their debts.
 
     Call it before an event changes anything.
     """
-    for key, gpus in idle_gpus(state).items():
-        state.drains.charge(key, gpus, state.config.reservation_idle_percent, now)
+    for key, gpus in idle_gpus_by_reservation(state).items():
+        state.reservation_debts.add_idle_gpu_time(key, gpus, state.config.reservation_idle_percent, now)
 
 
-def drains_at(state: state_views.StateView, now: float) -> tuple[drain_debts.Drain, ...]:
+def drain_records_as_of(state: state_views.StateView, now: float) -> tuple[drain_debts.Drain, ...]:
     """Return the idle-time records of all reservations, including the idle time between the last event and `now`."""
-    idle, percent = idle_gpus(state), state.config.reservation_idle_percent
-    return tuple(each.settled(idle[each.key], percent, now) if each.key in idle else each for each in state.drains)
+    idle, percent = idle_gpus_by_reservation(state), state.config.reservation_idle_percent
+    return tuple(
+        each.with_debt_updated(idle[each.key], percent, now) if each.key in idle else each
+        for each in state.reservation_debts
+    )
 
 
-def debt_gpu_s(state: state_views.StateView, now: float) -> float:
+def unpaid_idle_gpu_seconds(state: state_views.StateView, now: float) -> float:
     """Return the idle GPU time of reservations that is not paid for yet."""
-    return sum(each.settled(0, state.config.reservation_idle_percent, now).debt_gpu_s for each in drains_at(state, now))
+    return sum(
+        each.with_debt_updated(0, state.config.reservation_idle_percent, now).debt_gpu_s
+        for each in drain_records_as_of(state, now)
+    )
 
 
-def idle_gpus(state: state_views.StateView) -> dict[drain_debts.Key, int]:
+def idle_gpus_by_reservation(state: state_views.StateView) -> dict[drain_debts.Key, int]:
     """Return the number of idle GPUs of each reservation whose idle time currently counts as debt."""
     free, found = state.snapshot, {}
-    for reserved in state.reservations.starving:
-        if state.drains.has_begun(number := reserved.submission_number):
+    for reserved in state.reservations.of_starving_gangs:
+        if state.reservation_debts.has_active_reservation(number := reserved.submission_number):
             rows = [free.topology.row[node] for node in reserved.nodes if node in free.topology.row]
             idle = int((np.bitwise_count(free.free_mask[rows]) * free.up[rows]).sum())
-            unlent = unlent_nodes.free_but_unlent(state, reserved.owner) // quotas.WHOLE  # They are idle anyway.
+            unlent = (
+                unlent_nodes.count_free_unlent_milli(state, reserved.owner) // quotas.WHOLE
+            )  # They are idle anyway.
             found[number, ""] = max(0, idle - unlent)
-    for entry in filter(None, map(state.queue.waiting.get, state.reservations.of(Purpose.QUOTA))):
-        if state.drains.has_begun(*(key := (entry.number, entry.gang.tenant))):
-            found[key] = min(free.free_gpus, _spare_milli(state, entry) // quotas.WHOLE)
+    for entry in filter(None, map(state.queue.waiting.get, state.reservations.with_purpose(Purpose.QUOTA))):
+        if state.reservation_debts.has_active_reservation(*(key := (entry.submission_number, entry.gang.tenant))):
+            found[key] = min(free.free_gpus, _unused_milli_of_needed_quota(state, entry) // quotas.WHOLE)
     return found
 
 
-def _spare_milli(state: state_views.StateView, entry: queues.Waiting) -> int:
+def _unused_milli_of_needed_quota(state: state_views.StateView, entry: queues.QueueEntry) -> int:
     """Return how much of the quota that a gang needs is unused."""
-    return max(0, entry.shape.least_milli - state.ledger.excess(entry.gang).milli)
+    return max(0, entry.request_group.least_milli - state.ledger.find_exceeded_limit(entry.gang).milli)

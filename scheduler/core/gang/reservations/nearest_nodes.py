@@ -32,25 +32,25 @@ Mask = NDArray[np.bool_]
 
 FREE, RECLAIMABLE, BORROWED, WITHIN_QUOTA = STAGES = range(4)
 
-MOST_WORK = 1 << 24
+MAX_WORK_GPU_S = 1 << 24
 """The cap on the GPU-seconds that are counted for a node."""
 
-STAGE_COST = (0, 1, MOST_WORK, MOST_WORK << 10)
-TAKEN_COST = MOST_WORK << 20
+STAGE_COST = (0, 1, MAX_WORK_GPU_S, MAX_WORK_GPU_S << 10)
+TAKEN_COST = MAX_WORK_GPU_S << 20
 """The cost of a pod in each stage, and on a node that another gang has been given."""
 
 
-class Slots(NamedTuple):
+class PodSlots(NamedTuple):
     """Where the pods of a role can go: the node `rows[i]` takes `pods[i]` more of them at `cost[i]` each."""
 
     rows: Ints
     pods: Ints
     cost: Ints
 
-    def among(self, which: Mask) -> Slots:
-        return Slots(self.rows[which], self.pods[which], self.cost[which])
+    def filter_by_mask(self, which: Mask) -> PodSlots:
+        return PodSlots(self.rows[which], self.pods[which], self.cost[which])
 
-    def cheapest(self, count: int, domains: Ints, taken: Mask) -> Ints:
+    def cheapest_nodes_in_one_domain(self, count: int, domains: Ints, taken: Mask) -> Ints:
         """Return the cheapest nodes for `count` pods in one domain, or none. `domains` has each node's domain, or -1."""
         cost = self.cost + TAKEN_COST * taken[self.rows]
         order = np.lexsort((cost, domains[self.rows]))
@@ -64,7 +64,7 @@ class Slots(NamedTuple):
         return np.asarray(rows[(domain == best) & (used > 0)])
 
 
-class Ranking(NamedTuple):
+class NodeRanking(NamedTuple):
     """The candidate nodes, with their costs, for waiting gangs with identical requests.
 
     Attributes
@@ -80,9 +80,9 @@ class Ranking(NamedTuple):
     """
 
     gang: gangs.Gang
-    slots: list[tuple[gangs.Role, Slots]]
+    slots: list[tuple[gangs.Role, PodSlots]]
     best: Mask
-    is_at_hand: bool
+    fits_on_free_or_reclaimable: bool
     start: float
 
 
@@ -95,35 +95,39 @@ class NearestNodes:
 
     state: state_views.StateView
     _taken: Mask = field(init=False)
-    _rankings: dict[object, Ranking | None] = field(default_factory=dict)
+    _rankings: dict[object, NodeRanking | None] = field(default_factory=dict)
     _free: dict[object, dict[int, snapshots.Snapshot]] = field(default_factory=dict)
 
     def __post_init__(self) -> None:
         self._taken = np.zeros(len(self.state.scoring.topology.nodes), dtype=np.bool_)
 
-    def rank(self, gang: gangs.Gang, staying: frozenset[str]) -> Ranking | None:
+    def rank_nodes_for_gang(self, gang: gangs.Gang, staying: frozenset[str]) -> NodeRanking | None:
         """Rank the nodes by how soon a gang could have them.
 
         Returns None if the gang would not fit even after all running gangs except the `staying` ones have ended.
         """
-        access = self.state.capacity.access(gang), staying
+        access = self.state.capacity.usable_capacity_cache_key(gang), staying
         alike = access, gang.roles, gang.constraint, gang.within, gang.alike, gang.label_rules, gang.roles_apart
         if alike not in self._rankings:
             if access not in self._free:
-                self._free[access] = self._free_by_stage(gang, staying)
-            self._rankings[alike] = self._rank(gang, self._free[access])
+                self._free[access] = self._free_capacity_by_stage(gang, staying)
+            self._rankings[alike] = self._compute_node_ranking(gang, self._free[access])
         return self._rankings[alike]
 
-    def rank_on_one_model(self, entry: queues.Waiting, gang: gangs.Gang, staying: frozenset[str]) -> Ranking | None:
+    def rank_nodes_on_one_gpu_model(
+        self, entry: queues.QueueEntry, gang: gangs.Gang, staying: frozenset[str]
+    ) -> NodeRanking | None:
         """Rank the nodes for a gang. If it would decline a mix of GPU models, use the model that is free soonest."""
-        if (first := self.rank(gang, staying)) is None:
+        if (first := self.rank_nodes_for_gang(gang, staying)) is None:
             return None
-        ways = one_model.instead_of(self.state.config, self.state.scoring, gang, np.flatnonzero(first.best))
-        staying = endless_gangs.outlasting(self.state, entry) if ways else staying
-        others = filter(None, (self.rank(way, staying) for way in ways))
-        return min(others, key=lambda each: (not each.is_at_hand, each.start), default=first)
+        variants = one_model.variants_if_nodes_mix_models(
+            self.state.config, self.state.scoring, gang, np.flatnonzero(first.best)
+        )
+        staying = endless_gangs.gangs_outlasting_gpu_model_wait(self.state, entry) if variants else staying
+        others = filter(None, (self.rank_nodes_for_gang(variant, staying) for variant in variants))
+        return min(others, key=lambda each: (not each.fits_on_free_or_reclaimable, each.start), default=first)
 
-    def take(self, ranking: Ranking, copies: int) -> frozenset[str]:
+    def claim_nodes_for_gangs(self, ranking: NodeRanking, copies: int) -> frozenset[str]:
         """Choose nodes for `copies` identical gangs, mark them as taken for later choices, and return their names.
 
         The result always has the best nodes. Where other gangs have taken those, it has further nodes too.
@@ -131,154 +135,183 @@ class NearestNodes:
         chosen = np.zeros_like(self._taken)
         # Gangs that may spread over the cluster are counted together, so that they share nodes.
         for together in [1] * copies if ranking.gang.constraint.required else [copies]:
-            chosen |= self._choose(ranking.gang, ranking.slots, self._taken | chosen, together)
+            chosen |= self._choose_cheapest_nodes(ranking.gang, ranking.slots, self._taken | chosen, together)
         self._taken |= chosen
-        return self._names(chosen | ranking.best)
+        return self._node_names_in_mask(chosen | ranking.best)
 
-    def take_unlent(self, owners: Sequence[gangs.Gang], model: str, staying: frozenset[str]) -> frozenset[str]:
+    def choose_nodes_for_unlent_gpus(
+        self, owners: Sequence[gangs.Gang], model: str, staying: frozenset[str]
+    ) -> frozenset[str]:
         """Return additional nodes to reserve for the GPUs of a model that the waiting `owners` must leave free.
 
         Those GPUs are idle quota that other tenants do not lend; see `unlent_nodes`.
         """
         state = self.state
-        lacking = max(unlent_nodes.free_but_unlent(state, each, model) for each in owners)
-        able = unlent_nodes.with_model(state, model) & state.snapshot.up & ~self._taken
+        lacking = max(unlent_nodes.count_free_unlent_milli(state, each, model) for each in owners)
+        able = unlent_nodes.mask_nodes_with_gpu_model(state, model) & state.snapshot.up & ~self._taken
         chosen = np.zeros_like(able)
-        for stage, free in self._free_by_stage(owners[0], staying).items():
+        for stage, free in self._free_capacity_by_stage(owners[0], staying).items():
             milli = free.gpu_free.sum(axis=1, dtype=np.int64) * able
-            rows = np.lexsort((-milli, self._work[stage]))
+            rows = np.lexsort((-milli, self._remaining_gpu_seconds_by_stage[stage]))
             rows = rows[(milli[rows] > 0) & ~chosen[rows]]
             before = milli[chosen].sum() + np.cumsum(milli[rows]) - milli[rows]
             chosen[rows[before < lacking]] = True
-        return self._names(chosen)
+        return self._node_names_in_mask(chosen)
 
-    def is_at_hand(self, gang: gangs.Gang, ranking: Ranking) -> bool:
+    def can_start_by_reclaiming(self, gang: gangs.Gang, ranking: NodeRanking) -> bool:
         """Return whether a gang fits on free and reclaimable capacity, without GPUs that others do not lend."""
-        if not (ranking.is_at_hand and self.state.ledger.refusal_for_unlent(gang)):
-            return ranking.is_at_hand
-        trial = self.state.ledger.trial()
-        for each in self._running[RECLAIMABLE]:
-            trial.charge(each.counted(), -1)
-        return trial.allows(gang)
+        if not (ranking.fits_on_free_or_reclaimable and self.state.ledger.reject_if_needs_unlent_gpus(gang)):
+            return ranking.fits_on_free_or_reclaimable
+        trial = self.state.ledger.what_if_copy()
+        for each in self._placed_gangs_by_stage[RECLAIMABLE]:
+            trial.adjust_usage_by_gang(each.gang_with_allocated_pods_only(), -1)
+        return trial.has_quota_for(gang)
 
-    def _rank(self, gang: gangs.Gang, free: dict[int, snapshots.Snapshot]) -> Ranking | None:
+    def _compute_node_ranking(self, gang: gangs.Gang, free: dict[int, snapshots.Snapshot]) -> NodeRanking | None:
         state = self.state
         first = next((stage for stage in free if engine.fits(free[stage], gang, state.scoring, state.tiers)), None)
         if first is None:
             return None
-        roles = sorted(filter(quotas.role_milli, gang.roles), key=quotas.role_milli, reverse=True)
-        slots = [(role, self._slots(role, free)) for role in roles]
-        best = self._choose(gang, slots, np.zeros_like(self._taken))
+        roles = sorted(filter(quotas.role_cost_milli, gang.roles), key=quotas.role_cost_milli, reverse=True)
+        slots = [(role, self._build_pod_slots_for_role(role, free)) for role in roles]
+        best = self._choose_cheapest_nodes(gang, slots, np.zeros_like(self._taken))
         if not gangs.is_plain(gang):  # Counting may have missed one of its rules.
             there = gang
             for role in roles:
-                there = gangs.closed_to(there, self._names(~best), role.name)
+                there = gangs.closed_to(there, self._node_names_in_mask(~best), role.name)
             tries = itertools.product((there, gang), dict.fromkeys((first, max(free))))
-            answers = (separate_roles.place_later(state.search.on(free[stage]), each) for each, stage in tries)
+            answers = (
+                separate_roles.place_ignoring_other_gangs(state.placement_search_inputs.on(free[stage]), each)
+                for each, stage in tries
+            )
             found = next((each for each in answers if isinstance(each, placements.Placement)), None)
             if found is None:
                 return None
             best[[grant.node for grant in found.grants if grant.gpu_milli]] = True
         at_hand = first <= RECLAIMABLE
-        return Ranking(gang, slots, best, at_hand, -math.inf if at_hand else self._start(gang, free[FREE]))
+        return NodeRanking(
+            gang, slots, best, at_hand, -math.inf if at_hand else self._earliest_expected_start(gang, free[FREE])
+        )
 
-    def _slots(self, role: gangs.Role, free: dict[int, snapshots.Snapshot]) -> Slots:
+    def _build_pod_slots_for_role(self, role: gangs.Role, free: dict[int, snapshots.Snapshot]) -> PodSlots:
         """Return how many more pods of a role each node can take in each stage, and at what cost."""
-        ways = [self.state.scoring.demand(pod) for pod in (role.request, *role.request.alternatives)]
+        alternatives = [self.state.scoring.demand(pod) for pod in (role.request, *role.request.alternatives)]
         before, parts = np.zeros(len(self._taken), dtype=np.int64), []
         for stage, snapshot in free.items():
-            pods = np.maximum(before, np.max([node_capacity.pods_that_fit(snapshot, way) for way in ways], axis=0))
+            pods = np.maximum(
+                before,
+                np.max([node_capacity.pods_that_fit(snapshot, alternative) for alternative in alternatives], axis=0),
+            )
             rows = np.flatnonzero(pods > before)
-            parts.append((rows, (pods - before)[rows], STAGE_COST[stage] + self._work[stage][rows]))
+            parts.append(
+                (rows, (pods - before)[rows], STAGE_COST[stage] + self._remaining_gpu_seconds_by_stage[stage][rows])
+            )
             before = pods
-        return Slots(*map(np.concatenate, zip(*parts, strict=True)))
+        return PodSlots(*map(np.concatenate, zip(*parts, strict=True)))
 
-    def _choose(self, gang: gangs.Gang, slots: list[tuple[gangs.Role, Slots]], taken: Mask, copies: int = 1) -> Mask:
+    def _choose_cheapest_nodes(
+        self, gang: gangs.Gang, slots: list[tuple[gangs.Role, PodSlots]], taken: Mask, copies: int = 1
+    ) -> Mask:
         """Choose nodes role by role and segment by segment, in the required domain that suits the largest role best."""
         chosen = np.zeros(len(taken), dtype=np.bool_)
         if gang.constraint.required:
-            (role, own), domains = slots[0], self._domains(gang.constraint.required)
-            inside = domains == domains[own.cheapest(role.count, domains, taken)].max(initial=-2)
-            slots = [(role, own.among(inside[own.rows])) for role, own in slots]
+            (role, own), domains = slots[0], self._domain_of_each_node(gang.constraint.required)
+            inside = domains == domains[own.cheapest_nodes_in_one_domain(role.count, domains, taken)].max(initial=-2)
+            slots = [(role, own.filter_by_mask(inside[own.rows])) for role, own in slots]
         for role, own in slots:
             level = role.segment.level if role.segment else role.constraint.required
             size = role.segment.size if role.segment else role.count if level else role.count * copies
             for _ in range(role.count * copies // size):
-                chosen[own.cheapest(min(size, int(own.pods.sum())), self._domains(level), taken | chosen)] = True
+                chosen[
+                    own.cheapest_nodes_in_one_domain(
+                        min(size, int(own.pods.sum())), self._domain_of_each_node(level), taken | chosen
+                    )
+                ] = True
         return chosen
 
-    def _domains(self, level: str) -> Ints:
+    def _domain_of_each_node(self, level: str) -> Ints:
         tree = self.state.scoring.topology.tree
         return np.asarray(tree.ancestor[tree.level_index(level) or 0], dtype=np.int64)
 
-    def _names(self, mask: Mask) -> frozenset[str]:
+    def _node_names_in_mask(self, mask: Mask) -> frozenset[str]:
         nodes = self.state.scoring.topology.nodes
         return frozenset(nodes[row].name for row in np.flatnonzero(mask).tolist())
 
     # The running gangs.
 
     @cached_property
-    def _running(self) -> list[list[holdings.Holding]]:
+    def _placed_gangs_by_stage(self) -> list[list[holdings.PlacedGang]]:
         """The placed gangs, grouped by how easily their capacity can be had: reclaimable, borrowed, or within quota."""
         state = self.state
-        stages: list[list[holdings.Holding]] = [[] for _ in STAGES]
-        borrowing = set(filter(state.ledger.borrows, state.ledger.used))
+        stages: list[list[holdings.PlacedGang]] = [[] for _ in STAGES]
+        borrowing = set(filter(state.ledger.is_borrowing, state.ledger.used))
         cover = covered_gangs.CoveredGangs.from_state(state)
-        for holding in state.held:
-            borrows = holding.gang.tenant in borrowing
-            may_lose = borrows and state.config.preempt and holding.reclaimable
-            at_hand = holding.ending or (may_lose and _has_borrowed_pods(cover, holding))
-            stages[RECLAIMABLE if at_hand else BORROWED if borrows else WITHIN_QUOTA].append(holding)
+        for placed in state.placed_gangs:
+            borrows = placed.gang.tenant in borrowing
+            may_lose = borrows and state.config.preempt and placed.is_reclaimable
+            at_hand = placed.is_terminating or (may_lose and _has_pods_outside_nominal_quota(cover, placed))
+            stages[RECLAIMABLE if at_hand else BORROWED if borrows else WITHIN_QUOTA].append(placed)
         return stages
 
-    def _free_by_stage(self, gang: gangs.Gang, staying: frozenset[str]) -> dict[int, snapshots.Snapshot]:
+    def _free_capacity_by_stage(self, gang: gangs.Gang, staying: frozenset[str]) -> dict[int, snapshots.Snapshot]:
         """Return, for each stage, the capacity open to a gang once the gangs of that and earlier stages have ended.
 
         The `staying` gangs never end.
         """
         free, grants = {}, list[snapshots.Grant]()
-        for stage, running in enumerate(self._running):
+        for stage, running in enumerate(self._placed_gangs_by_stage):
             grants += (grant for each in running if each.gang.name not in staying for grant in each.placement.grants)
             if running or stage == FREE:
-                free[stage] = self.state.capacity.open_soon(gang, grants)
+                free[stage] = self.state.capacity.free_capacity_after_terminations(gang, grants)
         return free
 
     @cached_property
-    def _work(self) -> Ints:
+    def _remaining_gpu_seconds_by_stage(self) -> Ints:
         """The GPU-seconds of work left on each node, by stage. An undeclared run counts as at most half done."""
         work = [[0.0] * len(self._taken) for _ in STAGES]
-        for on_node, running in zip(work, self._running, strict=True):
-            for holding in running:
-                gang, ran_s = holding.gang, holding.ran_s(self.state.now)
-                left_s = gang.expected_s - ran_s if gang.expected_s > ran_s else max(deadlines.UNKNOWN_S, ran_s)
-                for grant in holding.placement.grants:
-                    on_node[grant.node] += MOST_WORK if gang.serves else left_s * grant.gpu_milli / quotas.WHOLE
-        return np.asarray(np.minimum(work, MOST_WORK), dtype=np.int64)
+        for on_node, running in zip(work, self._placed_gangs_by_stage, strict=True):
+            for placed in running:
+                gang, ran_s = placed.gang, placed.elapsed_run_time_s(self.state.now)
+                left_s = (
+                    gang.expected_s - ran_s if gang.expected_s > ran_s else max(deadlines.DEFAULT_RUN_TIME_S, ran_s)
+                )
+                for grant in placed.placement.grants:
+                    on_node[grant.node] += MAX_WORK_GPU_S if gang.serves else left_s * grant.gpu_milli / quotas.WHOLE
+        return np.asarray(np.minimum(work, MAX_WORK_GPU_S), dtype=np.int64)
 
-    def _start(self, gang: gangs.Gang, free: snapshots.Snapshot) -> float:
+    def _earliest_expected_start(self, gang: gangs.Gang, free: snapshots.Snapshot) -> float:
         """Return when enough running gangs are expected to have ended for a gang to fit, or -inf if that is unknown."""
         state = self.state
-        time = backfill.shadow(free, gang, self._ends, state.scoring, state.tiers).time if self._ends else math.inf
+        time = (
+            backfill.compute_head_reservation(
+                free, gang, self._expected_ends_for_backfill, state.scoring, state.tiers
+            ).time
+            if self._expected_ends_for_backfill
+            else math.inf
+        )
         return time if state.now < time < math.inf else -math.inf
 
     @cached_property
-    def _ends(self) -> list[tuple[float, tuple[snapshots.Grant, ...]]]:
+    def _expected_ends_for_backfill(self) -> list[tuple[float, tuple[snapshots.Grant, ...]]]:
         """The expected end and the grants of each placed gang. Without a reliable estimate, a gang may end at any moment.
 
         The list is empty if no waiting gang's time limit is short enough to backfill before any of these ends.
         """
         state, ends = self.state, []
-        heads = filter(None, (shape.head() for shape in state.queue.shapes.values()))
+        heads = filter(None, (group.first_entry() for group in state.queue.request_groups.values()))
         distinct = {(each.gang.tenant, each.gang.time_limit_s): each.gang for each in heads}
-        shortest_s = min(gang_times.limits(state, gang).limit_s for gang in distinct.values())
-        for stage, running in enumerate(self._running) if shortest_s < math.inf else ():
-            for holding in running:
-                gang, run_s = holding.gang, 0.0
-                if stage != RECLAIMABLE and state.runs.can_estimate(gang):
-                    run_s = min(state.runs.expected_s(gang) or 0.0, gang_times.limits(state, gang).limit_s)
-                ends.append((holding.started_at + run_s, holding.placement.grants))
+        shortest_s = min(gang_times.effective_time_limits(state, gang).limit_s for gang in distinct.values())
+        for stage, running in enumerate(self._placed_gangs_by_stage) if shortest_s < math.inf else ():
+            for placed in running:
+                gang, run_s = placed.gang, 0.0
+                if stage != RECLAIMABLE and state.run_time_history.has_reliable_estimate(gang):
+                    run_s = min(
+                        state.run_time_history.estimate_total_run_time_s(gang) or 0.0,
+                        gang_times.effective_time_limits(state, gang).limit_s,
+                    )
+                ends.append((placed.started_at + run_s, placed.placement.grants))
         return ends if any(end >= state.now + shortest_s for end, _ in ends) else []
 
 
-def _has_borrowed_pods(cover: covered_gangs.CoveredGangs, holding: holdings.Holding) -> bool:
-    return cover.pods(holding.gang) < len(holding.placement.grants)
+def _has_pods_outside_nominal_quota(cover: covered_gangs.CoveredGangs, placed: holdings.PlacedGang) -> bool:
+    return cover.count_covered_pods(placed.gang) < len(placed.placement.grants)

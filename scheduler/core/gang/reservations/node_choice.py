@@ -17,7 +17,7 @@ from scheduler.core.snapshot import bulk, snapshots
 End = tuple[float, Sequence[snapshots.Grant]]
 """A running gang's expected end time and its grants."""
 
-TRIALS = 200
+MAX_FIT_CHECKS = 200
 """The maximum number of fit checks in one search for nodes."""
 
 
@@ -31,23 +31,23 @@ class NodesAndStart(NamedTuple):
     start: float
 
 
-def running(state: state_views.StateView) -> Iterator[tuple[gangs.Gang, tuple[snapshots.Grant, ...]]]:
+def running_gangs_with_grants(state: state_views.StateView) -> Iterator[tuple[gangs.Gang, tuple[snapshots.Grant, ...]]]:
     """Yield each running gang with the resources that its end will free."""
-    yield from ((holding.gang, holding.placement.grants) for holding in state.held)
-    yield from hidden_grants(state)
+    yield from ((placed.gang, placed.placement.grants) for placed in state.placed_gangs)
+    yield from hidden_gangs_with_grants(state)
 
 
-def hidden_grants(state: state_views.StateView) -> Iterator[tuple[gangs.Gang, tuple[snapshots.Grant, ...]]]:
+def hidden_gangs_with_grants(state: state_views.StateView) -> Iterator[tuple[gangs.Gang, tuple[snapshots.Grant, ...]]]:
     """Yield each running gang whose devices cannot be tracked yet, with the resources that its end will free, if any."""
     counted: set[str] = set()
-    for gang, holders, _ in state.records.hidden.values():
-        taken = [state.foreign.taken(holder) for holder in holders if holder not in counted]
+    for gang, holders, _ in state.gang_history.hidden_gangs.values():
+        taken = [state.foreign.grant_charged_to(holder) for holder in holders if holder not in counted]
         counted.update(holders)
         if grants := tuple(grant for grant in taken if grant is not None):
             yield gang, grants
 
 
-def free_later(
+def free_capacity_after_releasing(
     state: state_views.StateView, gang: gangs.Gang, freed: Sequence[snapshots.Grant], pods: Set[str] = frozenset()
 ) -> snapshots.Snapshot:
     """Return the capacity open to a gang without the grants `freed`, the non-gang `pods` and all terminating pods.
@@ -56,26 +56,30 @@ def free_later(
     gangs, so such a pod stays here until its gang's grants are freed, even if it is terminating. Otherwise it would be
     freed twice.
     """
-    gone = (state.foreign.ending | pods) - state.records.holders_of_all_hidden()
-    return state.capacity.open_without(gang, gone, freed)
+    removed_pods = (state.foreign.terminating | pods) - state.gang_history.pods_and_claims_of_all_hidden_gangs()
+    return state.capacity.free_capacity_without_pods(gang, removed_pods, freed)
 
 
-def free_after_gangs_end(
+def free_capacity_after_gangs_end(
     state: state_views.StateView, gang: gangs.Gang, staying: Container[str], pods: Set[str] = frozenset()
 ) -> snapshots.Snapshot:
     """Return the capacity open to a gang once the non-gang `pods` and all running gangs but the `staying` have ended."""
-    freed = [grant for other, grants in running(state) if other.name not in staying for grant in grants]
-    return free_later(state, gang, freed, pods)
+    freed = [
+        grant for other, grants in running_gangs_with_grants(state) if other.name not in staying for grant in grants
+    ]
+    return free_capacity_after_releasing(state, gang, freed, pods)
 
 
-def earliest(search: searches.Search, gang: gangs.Gang, ends: Sequence[End], now: float) -> NodesAndStart:
+def find_nodes_with_earliest_start(
+    search: searches.Search, gang: gangs.Gang, ends: Sequence[End], now: float
+) -> NodesAndStart:
     """Return the nodes on which a gang can start soonest, and that time; or no nodes and infinity."""
     ends = [(now, ()), *ends]  # It may fit already.
 
     def place(time: float) -> label_values.Answer:
         free = search.snapshot.copy()
         bulk.release_all(free, [grant for end, grants in ends if end <= time for grant in grants])
-        return separate_roles.place_later(search.on(free), gang)
+        return separate_roles.place_ignoring_other_gangs(search.on(free), gang)
 
     if gang.label_rules or gang.roles_apart or gang.companions:  # The engine ignores the rules among a gang's pods.
         times = [*sorted({end for end, _ in ends if end < math.inf}), math.inf]
@@ -83,15 +87,15 @@ def earliest(search: searches.Search, gang: gangs.Gang, ends: Sequence[End], now
         time = times[first]
         answer = place(time) if time < math.inf else None
     else:
-        ahead = backfill.shadow(search.snapshot, gang, ends, search.score, search.tiers)
+        ahead = backfill.compute_head_reservation(search.snapshot, gang, ends, search.score, search.tiers)
         time = ahead.time
-        answer = engine.place(ahead.at_start, gang, search.score, search.tiers) if time < math.inf else None
+        answer = engine.place(ahead.free_at_start, gang, search.score, search.tiers) if time < math.inf else None
     if not isinstance(answer, placements.Placement):
         return NodesAndStart(frozenset(), math.inf)
-    return NodesAndStart(_names(search, answer), time)
+    return NodesAndStart(_node_names_of_placement(search, answer), time)
 
 
-def least_used(
+def find_nodes_with_fewest_busy_gpus(
     search: searches.Search, gang: gangs.Gang, running: Iterable[tuple[gangs.Gang, tuple[snapshots.Grant, ...]]]
 ) -> frozenset[str]:
     """Return the nodes on which a gang would fit after the fewest running GPUs are freed.
@@ -103,20 +107,22 @@ def least_used(
         victim_search.Running(replace(other, priority=lower, preemptible=True), grants, max(1, other.gpus))
         for other, grants in running
     ]
-    plan = preemption.preempt(search.snapshot, gang, search.score, victims, search.tiers, TRIALS)
+    plan = preemption.preempt(search.snapshot, gang, search.score, victims, search.tiers, MAX_FIT_CHECKS)
     if isinstance(plan, reasons.Rejection):
         return frozenset()
     answer: label_values.Answer = plan.placement
-    if label_values.is_broken(search.snapshot.topology, gang, plan.placement):
-        answer = label_values.place(search.on(victim_search.without(search.snapshot, victims)), gang)
+    if label_values.violates_label_rules(search.snapshot.topology, gang, plan.placement):
+        answer = label_values.place_under_label_rules(search.on(victim_search.without(search.snapshot, victims)), gang)
     if gang.roles_apart and isinstance(answer, placements.Placement):
-        answer = separate_roles.parted(search.on(victim_search.without(search.snapshot, victims)), gang, answer)
+        answer = separate_roles.place_again_if_roles_collide(
+            search.on(victim_search.without(search.snapshot, victims)), gang, answer
+        )
     if gang.companions and isinstance(answer, placements.Placement):
         emptied = victim_search.without(search.snapshot, victims)
-        if not mixed_gangs.leaves_nodes(emptied, gang, answer):
-            answer = separate_roles.place_later(search.on(emptied), gang)
-    return _names(search, answer) if isinstance(answer, placements.Placement) else frozenset()
+        if not mixed_gangs.leaves_capacity_for_companions(emptied, gang, answer):
+            answer = separate_roles.place_ignoring_other_gangs(search.on(emptied), gang)
+    return _node_names_of_placement(search, answer) if isinstance(answer, placements.Placement) else frozenset()
 
 
-def _names(search: searches.Search, placement: placements.Placement) -> frozenset[str]:
+def _node_names_of_placement(search: searches.Search, placement: placements.Placement) -> frozenset[str]:
     return frozenset(search.snapshot.topology.nodes[node].name for node in placement.nodes)

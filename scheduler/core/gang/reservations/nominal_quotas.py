@@ -1,7 +1,7 @@
 """Reserves nodes and quota for the gangs that are waiting within a nominal quota, so that borrowers cannot take them.
 
 Such a gang is called an owner here, and the tenant whose nominal quota has room for it is its guarantor. The
-reservations are computed from the state alone, so a new leader computes the same ones. `Reservations.nominal_against`
+reservations are computed from the state alone, so a new leader computes the same ones. `Reservations.capacity_withheld_from_borrower`
 says which borrowers they exclude. A reservation only excludes gangs whose guarantor is higher in the tree of tenants
 than its owner's, so no two gangs can wait for each other.
 
@@ -22,7 +22,7 @@ from scheduler.core.gang.queries import exclusions, gang_times, placing
 from scheduler.core.gang.reservations import endless_gangs, nearest_nodes
 from scheduler.core.gang.tenant_specs import ANY
 from scheduler.core.gang.tenants import quotas
-from scheduler.core.gang.tenants.tenant_trees import FILE, ROOT
+from scheduler.core.gang.tenants.tenant_trees import QUOTA_FILE_PARENT, ROOT
 from scheduler.core.model import gangs
 from scheduler.core.placement import placements
 
@@ -31,76 +31,88 @@ class _Owner(NamedTuple):
     """A gang that is waiting within a nominal quota, and the tenant that has this quota."""
 
     guarantor: str
-    entry: queues.Waiting
+    entry: queues.QueueEntry
 
 
-def update(state: machine_state.MachineState) -> bool:
+def refresh_reservations(state: machine_state.MachineState) -> bool:
     """Recompute the reservations for gangs within nominal quota; return whether a rejected gang may be tried again."""
-    before, opened = state.reservations.of(Purpose.NOMINAL), False
-    now = {each.owner.name: each for each in _needed(state)}
+    before, opened = state.reservations.with_purpose(Purpose.NOMINAL), False
+    now = {each.owner.name: each for each in _compute_needed_reservations(state)}
     if now == before:
         return False
-    state.reservations.reset(Purpose.NOMINAL, now)
-    for shape in state.queue.shapes.values():
+    state.reservations.replace_all_with_purpose(Purpose.NOMINAL, now)
+    for group in state.queue.request_groups.values():
         if (
-            shape.blocked
-            and shape.whole_gpus <= state.snapshot.free_gpus
-            and shape.kept_nodes
-            and (entry := shape.head()) is not None
+            group.blocked
+            and group.whole_gpus <= state.snapshot.free_gpus
+            and group.excluded_reserved_nodes
+            and (entry := group.first_entry()) is not None
         ):
-            shape.blocked = shape.kept_nodes <= exclusions.against(state, entry.gang, entry.key).nodes
-            opened |= not shape.blocked
+            group.blocked = (
+                group.excluded_reserved_nodes <= exclusions.find_exclusions(state, entry.gang, entry.key).nodes
+            )
+            opened |= not group.blocked
     return opened
 
 
-def depend_on_queued(state: machine_state.MachineState) -> bool:
+def may_queued_gangs_change_reservations(state: machine_state.MachineState) -> bool:
     """Return whether a gang that the current event has queued can change the reservations for gangs within nominal quota.
 
     It can if it is within a nominal quota itself, or if it has a time limit and so may backfill.
     """
     queued = filter(None, map(state.queue.waiting.get, state.outbox.queued)) if state.ledger.quotas else ()
     return any(
-        _may_be_owner(state, each) or (each.shape.count == 1 and gang_times.limits(state, each.gang).limit_s < math.inf)
+        _may_fit_in_nominal_quota(state, each)
+        or (each.request_group.count == 1 and gang_times.effective_time_limits(state, each.gang).limit_s < math.inf)
         for each in queued
     )
 
 
-def _may_be_owner(state: state_views.StateView, entry: queues.Waiting) -> bool:
+def _may_fit_in_nominal_quota(state: state_views.StateView, entry: queues.QueueEntry) -> bool:
     """Return whether a waiting gang fits in a nominal quota, after what its tenant's earlier gangs have reserved."""
-    gang, ledger = entry.gang, state.ledger.trial()
-    for each in state.reservations.of(Purpose.NOMINAL).values():
+    gang, ledger = entry.gang, state.ledger.what_if_copy()
+    for each in state.reservations.with_purpose(Purpose.NOMINAL).values():
         if each.guarantor == gang.tenant and each.key < entry.key and not (ledger.tree.by_model or each.services_only):
-            ledger.use.add(gang.tenant, ANY, each.quota or 0)
-    return ledger.guarantor(gang) != ROOT
+            ledger.use.add_usage(gang.tenant, ANY, each.quota or 0)
+    return ledger.lowest_tenant_with_unused_quota(gang) != ROOT
 
 
-def are_changed_by(state: state_views.StateView, placement: placements.Placement) -> bool:
+def may_start_change_reservations(state: state_views.StateView, placement: placements.Placement) -> bool:
     """Return whether starting a gang can change the reservations: it uses up nominal quota, or takes a reserved node."""
-    nodes, every = state.capacity.nodes_of(placement.grants), state.reservations.of(Purpose.NOMINAL).values()
-    uses_nominal = state.ledger.use.has_unused_nominal(placement.gang.tenant)
+    nodes, every = (
+        state.capacity.node_names_of(placement.grants),
+        state.reservations.with_purpose(Purpose.NOMINAL).values(),
+    )
+    uses_nominal = state.ledger.use.has_unused_nominal_quota(placement.gang.tenant)
     return uses_nominal or any(not each.nodes.isdisjoint(nodes) for each in every)
 
 
-def _needed(state: state_views.StateView) -> list[Reservation]:
+def _compute_needed_reservations(state: state_views.StateView) -> list[Reservation]:
     """Return the reservations for all gangs that are waiting within a nominal quota.
 
     They include further nodes for the idle GPUs that other tenants do not lend. Otherwise borrowers would fill the rest
     of the cluster, and leave only those unusable GPUs.
     """
-    if not (owners := _owners(state)):
+    if not (owners := _find_gangs_within_nominal_quota(state)):
         return []
-    nearest, endless = nearest_nodes.NearestNodes(state), endless_gangs.EndlessGangs(state, remembers=True)
-    found = {each.owner.name: each for each in _for_owners(state, owners, nearest, endless)}
+    nearest, endless = nearest_nodes.NearestNodes(state), endless_gangs.EndlessGangs(state, caches_results=True)
+    found = {each.owner.name: each for each in _build_reservations_for_owners(state, owners, nearest, endless)}
     for model in state.ledger.tree.withheld_models:
         every = (each.owner for each in found.values())
-        if affected := [each for each in every if model == ANY or model in state.ledger.models(each, own=True)]:
-            nodes = nearest.take_unlent(affected, model, endless.staying(affected[0]))
+        if affected := [
+            each
+            for each in every
+            if model == ANY or model in state.ledger.gpu_models_with_quota(each, prefer_nominal=True)
+        ]:
+            nodes = nearest.choose_nodes_for_unlent_gpus(
+                affected, model, endless.non_preemptible_endless_gangs(affected[0])
+            )
             for own in (found[each.name] for each in affected):
                 found[own.owner.name] = replace(own, nodes=own.nodes | nodes)
     return list(found.values())
 
 
-def _for_owners(
+def _build_reservations_for_owners(
     state: state_views.StateView,
     owners: list[_Owner],
     nearest: nearest_nodes.NearestNodes,
@@ -108,89 +120,109 @@ def _for_owners(
 ) -> Iterator[Reservation]:
     """Yield one reservation for each request group in `owners`, for as many of its gangs as the nominal quota holds."""
     ledger = state.ledger.copy()
-    blocked = {entry for _, entry in owners if endless.blockers(entry)}
+    blocked = {entry for _, entry in owners if endless.find_endless_blockers(entry)}
     for guarantor, entry in sorted(owners, key=lambda each: each.entry in blocked):
-        if ledger.guarantor(entry.gang) != guarantor or not _can_get_quota(state, entry):
-            continue
-        least = ledger.restricted(quotas.minimum(entry.gang), own=True)
-        # Followers need particular nodes, which their roles in the `minimum` do not state.
-        asked = ledger.restricted(entry.gang, own=True) if least.size > entry.gang.size else least
-        whole = followed_gangs.with_followers(placing.restricted_request(state, asked), state.scoring.topology)
-        staying = frozenset() if entry in blocked else endless.staying(entry.gang)
-        if (ranking := nearest.rank_on_one_model(entry, whole, staying)) is None:
-            continue
-        shared = [(name, model) for name, model in ledger.tree.bounds(least.tenant) if name not in (least.tenant, FILE)]
-        before, copies = {key: ledger.use.load_of(key) for key in shared}, 0
-        displaces = ledger.displaces(least)
-        while copies < entry.shape.count and (
-            not copies or (ledger.guarantor(least), ledger.displaces(least)) == (guarantor, displaces)
+        if ledger.lowest_tenant_with_unused_quota(entry.gang) != guarantor or not _has_quota_after_reclaim(
+            state, entry
         ):
-            ledger.charge(least, +1)
+            continue
+        least = ledger.restrict_to_models_with_quota(quotas.smallest_startable_gang(entry.gang), prefer_nominal=True)
+        # Followers need particular nodes, which their roles in the `minimum` do not state.
+        asked = (
+            ledger.restrict_to_models_with_quota(entry.gang, prefer_nominal=True)
+            if least.size > entry.gang.size
+            else least
+        )
+        whole = followed_gangs.add_all_future_followers(
+            placing.build_restricted_request(state, asked), state.scoring.topology
+        )
+        staying = frozenset() if entry in blocked else endless.non_preemptible_endless_gangs(entry.gang)
+        if (ranking := nearest.rank_nodes_on_one_gpu_model(entry, whole, staying)) is None:
+            continue
+        shared = [
+            (name, model)
+            for name, model in ledger.tree.ceilings_that_apply_to(least.tenant)
+            if name not in (least.tenant, QUOTA_FILE_PARENT)
+        ]
+        before, copies = {key: ledger.use.used_plus_unlent_milli(key) for key in shared}, 0
+        displaces = ledger.needs_small_jobs_to_borrow(least)
+        while copies < entry.request_group.count and (
+            not copies
+            or (ledger.lowest_tenant_with_unused_quota(least), ledger.needs_small_jobs_to_borrow(least))
+            == (guarantor, displaces)
+        ):
+            ledger.adjust_usage_by_gang(least, +1)
             copies += 1
         # What it could reclaim at once is not lent first, only to be taken back in the same pass.
         reclaims = state.config.preempt and least.preempts and guarantor == least.tenant
         # Nodes that it may not use are left to the rules of the starving gang's reservation, which allow backfill.
-        barred = exclusions.against(state, entry.gang, entry.key).of(Purpose.STARVING)
+        barred = exclusions.find_exclusions(state, entry.gang, entry.key).reservations_with_purpose(Purpose.STARVING)
         yield Reservation(
             Purpose.NOMINAL,
             entry.gang,
             entry.key,
-            nearest.take(ranking, copies).difference(*(each.nodes for each in barred)),
-            quota=copies * ledger.need(least),
+            nearest.claim_nodes_for_gangs(ranking, copies).difference(*(each.nodes for each in barred)),
+            quota=copies * ledger.full_cost_milli(least),
             needed_at=ranking.start,
             guarantor=guarantor,
-            reclaims=reclaims and not nearest.is_at_hand(least, ranking),
-            review_at=endless.next_at,
+            reclaims=reclaims and not nearest.can_start_by_reclaiming(least, ranking),
+            review_at=endless.next_time_gang_becomes_endless,
             displaces=displaces,
             services_only=entry in blocked,
-            load=tuple((key, more) for key in shared if (more := ledger.use.load_of(key) - before[key])),
+            load=tuple((key, more) for key in shared if (more := ledger.use.used_plus_unlent_milli(key) - before[key])),
         )
 
 
-def _owners(state: state_views.StateView) -> list[_Owner]:
+def _find_gangs_within_nominal_quota(state: state_views.StateView) -> list[_Owner]:
     """Return the first gang of each request group that is waiting within a nominal quota, with the tenant of that quota.
 
     Quotas lower in the tenant tree come first, since a parent's quota includes them.
     """
     ledger, found = state.ledger, []
-    spare = {tenant for tenant in state.queue.of_tenant if ledger.use.has_unused_nominal(tenant)}
+    spare = {tenant for tenant in state.queue.of_tenant if ledger.use.has_unused_nominal_quota(tenant)}
     for entry in (
         filter(
             None,
             (
-                endless_gangs.first_active(state, shape)
-                for shape in state.queue.shapes.values()
-                if shape.tenant in spare
+                endless_gangs.first_entry_not_evicted_as_idle(state, group)
+                for group in state.queue.request_groups.values()
+                if group.tenant in spare
             ),
         )
         if spare
         else ()
     ):
         gang = entry.gang
-        if (guarantor := ledger.guarantor(gang)) != ROOT and ledger.least(gang) and not _has_used_claim(state, gang):
+        if (
+            (guarantor := ledger.lowest_tenant_with_unused_quota(gang)) != ROOT
+            and ledger.minimum_cost_milli(gang)
+            and not _has_used_preemption_claim(state, gang)
+        ):
             found.append(_Owner(guarantor, entry))
     return sorted(
         found,
         key=lambda each: (
             ledger.tree[each.entry.gang.tenant].path.index(each.guarantor),
-            ledger.displaces(each.entry.gang),
+            ledger.needs_small_jobs_to_borrow(each.entry.gang),
             each.entry.key,
         ),
     )
 
 
-def _has_used_claim(state: state_views.StateView, gang: gangs.Gang) -> bool:
+def _has_used_preemption_claim(state: state_views.StateView, gang: gangs.Gang) -> bool:
     """Return whether a gang has used its one chance to displace higher-priority gangs, and so now waits like a borrower.
 
-    See `Standing.displaces_higher`.
+    See `QuotaEntitlement.displaces_higher_priority`.
     """
-    if gang.name not in state.records.claimed_share or not state.ledger.displaces(gang):
+    if gang.name not in state.gang_history.fair_share_preemptors or not state.ledger.needs_small_jobs_to_borrow(gang):
         return False
-    return standings.Standing(gang, state.eviction_context(state.now)).displaces_higher
+    return standings.QuotaEntitlement(gang, state.build_eviction_context(state.now)).displaces_higher_priority
 
 
-def _can_get_quota(state: state_views.StateView, entry: queues.Waiting) -> bool:
+def _has_quota_after_reclaim(state: state_views.StateView, entry: queues.QueueEntry) -> bool:
     """Return whether a gang has quota now or once others stop borrowing, and no starving gang has reserved it."""
     gang, ledger = entry.gang, state.ledger
-    able = ledger.allows(gang) or (ledger.reaches(gang) and ledger.scope(gang).node != gang.tenant)
-    return able and exclusions.starving_quota_against(state, entry) is None
+    able = ledger.has_quota_for(gang) or (
+        ledger.could_fit_after_reclaim(gang) and ledger.where_victims_must_free_quota(gang).node != gang.tenant
+    )
+    return able and exclusions.find_blocking_starving_quota_reservation(state, entry) is None

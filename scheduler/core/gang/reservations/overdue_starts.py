@@ -19,60 +19,71 @@ from scheduler.core.gang.tenants import quotas
 from scheduler.core.model import gangs
 
 
-def extend_backfill(state: machine_state.MachineState, reserved: Reservation) -> Reservation:
+def refresh_backfill_deadline(state: machine_state.MachineState, reserved: Reservation) -> Reservation:
     """Update until when gangs may backfill on a starving gang's nodes, and return its reservation."""
-    if (limit := backfill_limit(state, reserved)) == reserved.needed_at:
+    if (limit := backfill_deadline(state, reserved)) == reserved.needed_at:
         return reserved
-    if _admitted_steps(limit - state.now) > _admitted_steps(reserved.needed_at - state.now):
-        state.queue.unblock(state.snapshot.free_gpus)
+    if _count_run_time_buckets_within(limit - state.now) > _count_run_time_buckets_within(
+        reserved.needed_at - state.now
+    ):
+        state.queue.unblock_groups_that_may_fit(state.snapshot.free_gpus)
     state.reservations.add(extended := replace(reserved, needed_at=limit))
     return extended
 
 
-def backfill_limit(state: state_views.StateView, reserved: Reservation) -> float:
+def backfill_deadline(state: state_views.StateView, reserved: Reservation) -> float:
     """Return the time by which gangs that backfill on a starving gang's nodes must be expected to finish."""
-    if not (-math.inf < reserved.predicted_at <= state.now and gang_times.allows_backfill(state, reserved.owner)):
+    if not (
+        -math.inf < reserved.predicted_at <= state.now
+        and gang_times.allows_backfill_on_its_reservation(state, reserved.owner)
+    ):
         return reserved.predicted_at
-    return max(reserved.predicted_at, _earliest_start(state, reserved))
+    return max(reserved.predicted_at, _time_earlier_jobs_free_enough_gpus(state, reserved))
 
 
-def _admitted_steps(left_s: float) -> int:
+def _count_run_time_buckets_within(left_s: float) -> int:
     """Return how many of the rounded run times (1 s, 2 s, 4 s and so on) are no longer than `left_s`."""
     return int(max(0.0, round(left_s, 3))).bit_length()
 
 
-def _earliest_start(state: state_views.StateView, reserved: Reservation) -> float:
+def _time_earlier_jobs_free_enough_gpus(state: state_views.StateView, reserved: Reservation) -> float:
     """Return when the jobs that a starving gang must wait for are expected to have freed enough of its reserved GPUs.
 
     The result is -inf if they leave enough GPUs already.
     """
     fleet = state.scoring.topology
     rows = {fleet.row[node] for node in reserved.nodes if node in fleet.row}
-    spare = sum(int(fleet.gpus[row]) for row in rows) - state.queue.waiting[reserved.owner.name].shape.whole_gpus
-    for end, gpus in sorted(_earlier_jobs(state, reserved, rows), reverse=True):
+    spare = (
+        sum(int(fleet.gpus[row]) for row in rows) - state.queue.waiting[reserved.owner.name].request_group.whole_gpus
+    )
+    for end, gpus in sorted(_end_and_gpus_of_earlier_jobs(state, reserved, rows), reverse=True):
         if (spare := spare - gpus) < 0:
             return end
     return -math.inf
 
 
-def _earlier_jobs(state: state_views.StateView, reserved: Reservation, rows: set[int]) -> Iterator[tuple[float, int]]:
+def _end_and_gpus_of_earlier_jobs(
+    state: state_views.StateView, reserved: Reservation, rows: set[int]
+) -> Iterator[tuple[float, int]]:
     """Yield the expected end, and the whole GPUs on the reserved nodes, of each job that a starving gang must wait for.
 
     These are the jobs that started before its predicted start, or that may overtake it.
     """
-    backfillers = evictable_backfill.backfillers(state, reserved.owner.name)
-    for job in {each for row in rows for each in state.held.on_node(row)}:
-        is_earlier = job.started_at < reserved.predicted_at or _may_overtake(state, job.gang, reserved.owner)
-        if not is_earlier or job.ending or job.gang.name in backfillers:
+    backfillers = evictable_backfill.find_evictable_backfillers(state, reserved.owner.name)
+    for job in {each for row in rows for each in state.placed_gangs.on_node(row)}:
+        is_earlier = job.started_at < reserved.predicted_at or _may_overtake_starving_gang(
+            state, job.gang, reserved.owner
+        )
+        if not is_earlier or job.is_terminating or job.gang.name in backfillers:
             continue
         whole = (each for each in job.placement.grants if each.milli == quotas.WHOLE and not each.partitions)
         gpus = sum(each.mask.bit_count() for each in whole if each.node in rows)
-        if gpus and (end := gang_times.expected_end(state, job)) < math.inf:
+        if gpus and (end := gang_times.estimate_end_time(state, job)) < math.inf:
             yield end, gpus
 
 
-def _may_overtake(state: state_views.StateView, job: gangs.Gang, starving: gangs.Gang) -> bool:
+def _may_overtake_starving_gang(state: state_views.StateView, job: gangs.Gang, starving: gangs.Gang) -> bool:
     """Return whether another tenant's quota covers a running job, while the starving gang has to borrow."""
-    if not state.ledger.quotas or job.tenant == starving.tenant or state.ledger.entitled(starving):
+    if not state.ledger.quotas or job.tenant == starving.tenant or state.ledger.is_entitled_to_nominal_quota(starving):
         return False
-    return bool(covered_gangs.CoveredGangs.from_state(state).pods(job))
+    return bool(covered_gangs.CoveredGangs.from_state(state).count_covered_pods(job))

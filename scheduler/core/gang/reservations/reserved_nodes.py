@@ -39,165 +39,183 @@ from scheduler.core.model import gangs
 from scheduler.core.placement import engine
 from scheduler.core.placement.feasibility import node_capacity
 
-REST_S = 60.0
+RETRY_DELAY_S = 60.0
 """Pause before the next search for a gang that would not fit even after all others have ended."""
 
 
-def update(state: machine_state.MachineState, now: float) -> None:
+def refresh_starving_gang_reservations(state: machine_state.MachineState, now: float) -> None:
     """Reserve nodes for the starving gangs whose turn it is, keeping the reservations that are still valid."""
-    if state.config.rules.by_deadline and not state.queue.has_late_gangs(now):
-        _release(state, state.reservations.starving)
+    if state.config.mode_rules.by_deadline and not state.queue.has_gangs_past_any_deadline(now):
+        _release_reservations(state, state.reservations.of_starving_gangs)
         return
-    endless = endless_gangs.EndlessGangs(state, remembers=True)
-    for entry in state.queue.at_front():
-        if endless.blockers(entry) or _is_outranked(state, entry, endless):
-            idle_budget.give_up(state, entry)
-    ahead = _uninterruptible(state, now, endless)
-    while reserved := _reserve_next(state, now, endless, ahead):
-        ahead.append(overdue_starts.extend_backfill(state, reserved))
-    _release(state, [each for each in state.reservations.starving if each not in ahead])
+    endless = endless_gangs.EndlessGangs(state, caches_results=True)
+    for entry in state.queue.entries_at_front_of_priority():
+        if endless.find_endless_blockers(entry) or _record_overtaking_and_check_repeat(state, entry, endless):
+            idle_budget.abandon_started_reservations(state, entry)
+    ahead = _reservations_that_keep_their_turn(state, now, endless)
+    while reserved := _reserve_for_next_starving_gang(state, now, endless, ahead):
+        ahead.append(overdue_starts.refresh_backfill_deadline(state, reserved))
+    _release_reservations(state, [each for each in state.reservations.of_starving_gangs if each not in ahead])
 
 
-def _reserve_next(
+def _reserve_for_next_starving_gang(
     state: machine_state.MachineState, now: float, endless: endless_gangs.EndlessGangs, ahead: Sequence[Reservation]
 ) -> Reservation | None:
     """Keep or make the reservation that follows those `ahead`, and return it; None if no gang is left to get one."""
-    for entry in _starving(state, now, endless, ahead):
-        if own := _valid(state, entry, now, endless, ahead):
-            if own not in state.reservations.starving:
-                _release(state, [each for each in state.reservations.starving if each.is_for(entry.gang)])
+    for entry in _starving_gangs_eligible_to_reserve(state, now, endless, ahead):
+        if own := _find_still_valid_reservation(state, entry, now, endless, ahead):
+            if own not in state.reservations.of_starving_gangs:
+                _release_reservations(
+                    state, [each for each in state.reservations.of_starving_gangs if each.is_reserved_for(entry.gang)]
+                )
                 state.reservations.add(own)
             return own
         # Its pods without GPUs, and those that come later, may fit in other pools too.
-        gang = gangs.closed_to(_whole(state, entry), {node for each in ahead for node in each.nodes})
-        nodes, start = _choose_on_one_model(state, gang, endless.staying(entry.gang), now)
+        gang = gangs.closed_to(
+            _build_request_to_reserve_for(state, entry), {node for each in ahead for node in each.nodes}
+        )
+        nodes, start = _choose_nodes_on_one_gpu_model(
+            state, gang, endless.non_preemptible_endless_gangs(entry.gang), now
+        )
         if nodes:
-            nodes, start = unlent_nodes.widened(state, entry.gang, nodes, start, endless.staying(entry.gang))
-            _release(state, [each for each in state.reservations.starving if each.is_for(entry.gang)])
-            return _reserve(state, entry, nodes, start, endless)
-        entry.shape.reserve_after = now + REST_S
+            nodes, start = unlent_nodes.add_nodes_for_unlent_gpus(
+                state, entry.gang, nodes, start, endless.non_preemptible_endless_gangs(entry.gang)
+            )
+            _release_reservations(
+                state, [each for each in state.reservations.of_starving_gangs if each.is_reserved_for(entry.gang)]
+            )
+            return _add_node_reservation(state, entry, nodes, start, endless)
+        entry.request_group.reserve_after = now + RETRY_DELAY_S
     return None
 
 
-def _is_outranked(
-    state: machine_state.MachineState, entry: queues.Waiting, endless: endless_gangs.EndlessGangs
+def _record_overtaking_and_check_repeat(
+    state: machine_state.MachineState, entry: queues.QueueEntry, endless: endless_gangs.EndlessGangs
 ) -> bool:
     """Record it if only jobs that have overtaken a gang run on its reserved nodes; return whether that has recurred."""
-    if (reserved := state.reservations.of(Purpose.STARVING).get(entry.gang.name)) is None:
+    if (reserved := state.reservations.with_purpose(Purpose.STARVING).get(entry.gang.name)) is None:
         return False
-    row, staying = state.scoring.topology.row, endless.staying(entry.gang)
-    there = (each for node in reserved.nodes if node in row for each in state.held.on_node(row[node]))
-    staying |= evictable_backfill.backfillers(state, entry.gang.name)
+    row, staying = state.scoring.topology.row, endless.non_preemptible_endless_gangs(entry.gang)
+    there = (each for node in reserved.nodes if node in row for each in state.placed_gangs.on_node(row[node]))
+    staying |= evictable_backfill.find_evictable_backfillers(state, entry.gang.name)
     holders = (each for each in there if each.gang.name not in staying)
-    return idle_budget.note_overtakers(state, entry, holders, reserved.predicted_at)
+    return idle_budget.record_overtaking_and_check_repeat(state, entry, holders, reserved.predicted_at)
 
 
-def after_loss(state: machine_state.MachineState) -> None:
+def release_reservations_lacking_devices(state: machine_state.MachineState) -> None:
     """After devices were lost, release each starving gang's reservation whose nodes can no longer hold the gang."""
-    state.queue.forget_prospects()
-    for reserved in state.reservations.starving:
+    state.queue.clear_cached_predictions()
+    for reserved in state.reservations.of_starving_gangs:
         if entry := state.queue.waiting.get(reserved.owner.name):
-            there = gangs.closed_to(_whole(state, entry), state.scoring.topology.row.keys() - reserved.nodes)
-            if not _choose(state, there, endless_gangs.EndlessGangs(state).staying(entry.gang), state.now).nodes:
-                _release(state, [reserved])
+            there = gangs.closed_to(
+                _build_request_to_reserve_for(state, entry), state.scoring.topology.row.keys() - reserved.nodes
+            )
+            if not _choose_nodes_to_reserve(
+                state, there, endless_gangs.EndlessGangs(state).non_preemptible_endless_gangs(entry.gang), state.now
+            ).nodes:
+                _release_reservations(state, [reserved])
 
 
-def _reserve(
+def _add_node_reservation(
     state: machine_state.MachineState,
-    entry: queues.Waiting,
+    entry: queues.QueueEntry,
     nodes: frozenset[str],
     start: float,
     endless: endless_gangs.EndlessGangs,
 ) -> Reservation:
     """Reserve nodes on which a gang is expected to start at the time `start`."""
     gang, now = entry.gang, state.now
-    until = start if gang_times.allows_backfill(state, gang) else now
-    against_equals = idle_budget.excludes_equals(state, entry, now)
+    until = start if gang_times.allows_backfill_on_its_reservation(state, gang) else now
+    against_equals = idle_budget.reserves_against_equal_priority(state, entry, now)
     if against_equals:
         entry.reserved_since = min(entry.reserved_since, now)
-    if against_equals and idle_budget.applies_to(state, gang):
-        state.queue.move(entry, at_front=True, is_large=entry.is_large)
-        limit = idle_budget.drain_nodes(state, entry, nodes, until)
+    if against_equals and idle_budget.does_reservation_add_debt(state, gang):
+        state.queue.reposition_entry(entry, at_front=True, is_large=entry.is_large)
+        limit = idle_budget.start_charging_for_nodes(state, entry, nodes, until)
     else:
         limit = entry.backfill_until = min(entry.backfill_until, until)
-    key = queue_order.standing(state, gang, entry.key) if against_equals else entry.behind_equals
-    review_at = min(max(start, now + (now - limit)) if start >= now else math.inf, endless.next_at)
-    beside = _staying_on(state, nodes, endless.staying(gang))
+    key = queue_order.effective_queue_key(state, gang, entry.key) if against_equals else entry.key_at_end_of_priority
+    review_at = min(
+        max(start, now + (now - limit)) if start >= now else math.inf, endless.next_time_gang_becomes_endless
+    )
+    beside = _endless_gangs_on_nodes(state, nodes, endless.non_preemptible_endless_gangs(gang))
     reserved = Reservation(
         Purpose.STARVING, gang, key, nodes, needed_at=limit, review_at=review_at, beside=beside, predicted_at=limit
     )
     state.reservations.add(reserved)
-    if entry.shape.count > 1:
-        entry.shape.blocked = False  # The rejection may have been that of an identical gang, with fewer rights.
+    if entry.request_group.count > 1:
+        entry.request_group.blocked = False  # The rejection may have been that of an identical gang, with fewer rights.
     return reserved
 
 
-def release_ended(state: machine_state.MachineState) -> bool:
+def release_obsolete_reservations(state: machine_state.MachineState) -> bool:
     """Release the reservations of starving gangs that no longer wait, or whose nodes or quota endless gangs have taken.
 
     Returns whether there were any.
     """
     endless = endless_gangs.EndlessGangs(state)
 
-    def has_ended(reserved: Reservation) -> bool:
+    def is_obsolete(reserved: Reservation) -> bool:
         if (entry := state.queue.waiting.get(reserved.owner.name)) is None:
             return True
-        lacks_quota = not state.ledger.allows(entry.gang) and bool(endless.blockers(entry))
-        return lacks_quota or _is_taken_for_good(state, reserved, endless)
+        lacks_quota = not state.ledger.has_quota_for(entry.gang) and bool(endless.find_endless_blockers(entry))
+        return lacks_quota or _are_reserved_nodes_taken_indefinitely(state, reserved, endless)
 
-    ended = list(filter(has_ended, state.reservations.starving))
-    _release(state, ended)
+    ended = list(filter(is_obsolete, state.reservations.of_starving_gangs))
+    _release_reservations(state, ended)
     return bool(ended)
 
 
-def _release(state: machine_state.MachineState, ended: Iterable[Reservation]) -> None:
+def _release_reservations(state: machine_state.MachineState, ended: Iterable[Reservation]) -> None:
     for each in ended:
         state.reservations.remove(Purpose.STARVING, each.owner.name)
-        state.queue.unblock(state.snapshot.free_gpus)  # Gangs may have been rejected only because of it.
+        state.queue.unblock_groups_that_may_fit(
+            state.snapshot.free_gpus
+        )  # Gangs may have been rejected only because of it.
 
 
-def is_current(state: state_views.StateView, now: float) -> bool:
+def are_reservations_up_to_date(state: state_views.StateView, now: float) -> bool:
     """Return whether the right starving gangs have node reservations, and all of those are still valid."""
     endless = endless_gangs.EndlessGangs(state)
-    ahead = _uninterruptible(state, now, endless)
-    while entry := next(_starving(state, now, endless, ahead), None):
-        own = _valid(state, entry, now, endless, ahead)
-        if own is None or own not in state.reservations.starving:
+    ahead = _reservations_that_keep_their_turn(state, now, endless)
+    while entry := next(_starving_gangs_eligible_to_reserve(state, now, endless, ahead), None):
+        own = _find_still_valid_reservation(state, entry, now, endless, ahead)
+        if own is None or own not in state.reservations.of_starving_gangs:
             return False
-        if own.needed_at != overdue_starts.backfill_limit(state, own):
+        if own.needed_at != overdue_starts.backfill_deadline(state, own):
             return False
         ahead.append(own)
-    return len(ahead) == len(state.reservations.starving)
+    return len(ahead) == len(state.reservations.of_starving_gangs)
 
 
-def _uninterruptible(
+def _reservations_that_keep_their_turn(
     state: state_views.StateView, now: float, endless: endless_gangs.EndlessGangs
 ) -> list[Reservation]:
     """Return the existing reservations that stay ahead of all new ones: valid ones that no higher priority competes for.
 
     In mode ``quick`` there are none.
     """
-    owners = () if state.config.rules.by_deadline else state.reservations.of(Purpose.STARVING)
+    owners = () if state.config.mode_rules.by_deadline else state.reservations.with_purpose(Purpose.STARVING)
     entries = filter(None, map(state.queue.waiting.get, owners))
-    kept = (entry for entry in entries if not _yields(state, entry, now, endless))
-    return [own for entry in kept if (own := _valid(state, entry, now, endless))]
+    kept = (entry for entry in entries if not _has_higher_priority_starving_rival(state, entry, now, endless))
+    return [own for entry in kept if (own := _find_still_valid_reservation(state, entry, now, endless))]
 
 
-def _yields(
-    state: state_views.StateView, entry: queues.Waiting, now: float, endless: endless_gangs.EndlessGangs
+def _has_higher_priority_starving_rival(
+    state: state_views.StateView, entry: queues.QueueEntry, now: float, endless: endless_gangs.EndlessGangs
 ) -> bool:
     """Return whether a starving gang of higher priority competes for the nodes of a gang that has a reservation.
 
     Higher priorities may overtake the reservation for ever, so none of them can wait for its end.
     """
-    starving = _starving(state, now, endless, ())
+    starving = _starving_gangs_eligible_to_reserve(state, now, endless, ())
     higher = itertools.takewhile(lambda each: each.gang.priority > entry.gang.priority, starving)
-    return any(node_pools.compete(state, each, entry) for each in higher)
+    return any(node_pools.can_use_same_node(state, each, entry) for each in higher)
 
 
-def _valid(
+def _find_still_valid_reservation(
     state: state_views.StateView,
-    entry: queues.Waiting,
+    entry: queues.QueueEntry,
     now: float,
     endless: endless_gangs.EndlessGangs,
     ahead: Sequence[Reservation] = (),
@@ -207,78 +225,101 @@ def _valid(
     A gang that begins or ceases to borrow keeps its nodes, under a new key. In a tenant that is at its quota, any job
     that ends or starts can change that, and a new choice would give up the GPUs that are free by then.
     """
-    own = state.reservations.of(Purpose.STARVING).get(entry.gang.name)
+    own = state.reservations.with_purpose(Purpose.STARVING).get(entry.gang.name)
     if own is None or now >= own.review_at or any(own.nodes & each.nodes for each in ahead):
         return None
-    if is_in_vain(state, own) or _is_taken_for_good(state, own, endless):
+    if is_reservation_useless(state, own) or _are_reserved_nodes_taken_indefinitely(state, own, endless):
         return None
-    against_equals = idle_budget.excludes_equals(state, entry, now)
-    key = queue_order.standing(state, entry.gang, entry.key) if against_equals else entry.behind_equals
-    if own.key == key or not state.config.rules.by_deadline:
+    against_equals = idle_budget.reserves_against_equal_priority(state, entry, now)
+    key = (
+        queue_order.effective_queue_key(state, entry.gang, entry.key)
+        if against_equals
+        else entry.key_at_end_of_priority
+    )
+    if own.key == key or not state.config.mode_rules.by_deadline:
         return own
     return (
         replace(own, key=key)
-        if against_equals and own.key in (entry.key, queue_order.after_owners(entry.key))
+        if against_equals and own.key in (entry.key, queue_order.borrower_queue_key(entry.key))
         else None
     )
 
 
-def _is_taken_for_good(
+def _are_reserved_nodes_taken_indefinitely(
     state: state_views.StateView, reserved: Reservation, endless: endless_gangs.EndlessGangs
 ) -> bool:
     """Return whether an endless gang has started on the reserved nodes, or they are withheld indefinitely."""
-    staying = _staying_on(state, reserved.nodes, endless.staying(reserved.owner))
-    return not (staying <= reserved.beside and reserved.nodes.isdisjoint(_never_lent(state, reserved.owner)))
+    staying = _endless_gangs_on_nodes(state, reserved.nodes, endless.non_preemptible_endless_gangs(reserved.owner))
+    return not (
+        staying <= reserved.beside and reserved.nodes.isdisjoint(_nodes_withheld_from_service(state, reserved.owner))
+    )
 
 
-def _staying_on(state: state_views.StateView, nodes: frozenset[str], staying: frozenset[str]) -> frozenset[str]:
+def _endless_gangs_on_nodes(
+    state: state_views.StateView, nodes: frozenset[str], staying: frozenset[str]
+) -> frozenset[str]:
     row = state.scoring.topology.row
     rows = [row[node] for node in nodes if node in row] if staying else []
-    return staying.intersection(each.gang.name for node in rows for each in state.held.on_node(node))
+    return staying.intersection(each.gang.name for node in rows for each in state.placed_gangs.on_node(node))
 
 
-def _never_lent(state: state_views.StateView, gang: gangs.Gang) -> set[str]:
+def _nodes_withheld_from_service(state: state_views.StateView, gang: gangs.Gang) -> set[str]:
     """Return the nodes that a service may not use, because they are reserved for gangs within a nominal quota.
 
     Only the reservations of gangs that may wait for ever count. The result is empty if `gang` is not a service.
     """
-    against = exclusions.against(state, gang, AHEAD_OF_ALL) if gang.serves else exclusions.NOTHING
+    against = exclusions.find_exclusions(state, gang, AHEAD_OF_ALL) if gang.serves else exclusions.NO_EXCLUSIONS
     return {node for each in against.reservations if each.services_only for node in each.nodes}
 
 
-def _starving(
+def _starving_gangs_eligible_to_reserve(
     state: state_views.StateView, now: float, endless: endless_gangs.EndlessGangs, ahead: Sequence[Reservation]
-) -> Iterator[queues.Waiting]:
+) -> Iterator[queues.QueueEntry]:
     """Yield the starving gangs that may reserve nodes in addition to the reservations `ahead`, in order.
 
     Only the first of identical gangs is yielded. A reservation that has begun gives way to higher priorities and to
     other tenants' gangs within nominal quota, but not to a change of fair shares.
     """
-    shapes = node_pools.shapes_outside(state, ahead)
-    if not shapes:
+    groups = node_pools.request_groups_unaffected_by(state, ahead)
+    if not groups:
         return
-    lowest, seen = dict[int, float](), set[tuple[queues.Shape, int]]()
+    lowest, seen = dict[int, float](), set[tuple[queues.RequestGroup, int]]()
 
-    def has_lower_rival(entry: queues.Waiting) -> bool:
-        if (nodes := node_pools.usable(state, entry.shape)) not in lowest:
-            lowest[nodes] = node_pools.lowest_priority(state, nodes)
+    def has_lower_rival(entry: queues.QueueEntry) -> bool:
+        if (nodes := node_pools.usable_node_mask(state, entry.request_group)) not in lowest:
+            lowest[nodes] = node_pools.lowest_waiting_priority_on_nodes(state, nodes)
         return entry.gang.priority > lowest[nodes]
 
-    def is_able(entry: queues.Waiting) -> bool:
-        gang, same = entry.gang, (entry.shape, entry.negated_priority)
-        if same in seen or endless_gangs.was_idle(state, gang):
+    def visit_and_check_eligibility(entry: queues.QueueEntry) -> bool:
+        gang, same = entry.gang, (entry.request_group, entry.negated_priority)
+        if same in seen or endless_gangs.was_evicted_as_idle(state, gang):
             return False
         seen.add(same)
-        applies = has_lower_rival(entry) or idle_budget.excludes_equals(state, entry, now)
-        return applies and _would_gain(state, entry, now, endless)
+        applies = has_lower_rival(entry) or idle_budget.reserves_against_equal_priority(state, entry, now)
+        return applies and _would_reservation_help(state, entry, now, endless)
 
-    def standing(entry: queues.Waiting) -> queues.Key:
-        return queue_order.standing(state, entry.gang, (entry.negated_priority, 0, 0))
+    def standing(entry: queues.QueueEntry) -> queues.Key:
+        return queue_order.effective_queue_key(state, entry.gang, (entry.negated_priority, 0, 0))
 
-    front = (each for each in state.queue.at_front() if each.shape in shapes)
-    begun = list(filter(is_able, sorted(front, key=lambda each: (standing(each), state.drains.turn(each.number)))))
-    for entry in heapq.merge(begun, _in_turn(state, now, shapes), key=standing):
-        rivals = (each for each in begun if now >= each.shape.reserve_after and node_pools.compete(state, each, entry))
+    front = (each for each in state.queue.entries_at_front_of_priority() if each.request_group in groups)
+    begun = list(
+        filter(
+            visit_and_check_eligibility,
+            sorted(
+                front,
+                key=lambda each: (
+                    standing(each),
+                    state.reservation_debts.count_earlier_reservations(each.submission_number),
+                ),
+            ),
+        )
+    )
+    for entry in heapq.merge(begun, _overdue_gangs_in_reservation_order(state, now, groups), key=standing):
+        rivals = (
+            each
+            for each in begun
+            if now >= each.request_group.reserve_after and node_pools.can_use_same_node(state, each, entry)
+        )
         own = next(
             (
                 each
@@ -287,22 +328,26 @@ def _starving(
             ),
             None,
         )
-        if own is entry or (own is None and is_able(entry) and not _overtakes_again(state, entry, now, endless, ahead)):
+        if own is entry or (
+            own is None
+            and visit_and_check_eligibility(entry)
+            and not _would_overtake_earlier_gang_again(state, entry, now, endless, ahead)
+        ):
             yield entry
 
 
-def _would_gain(
-    state: state_views.StateView, entry: queues.Waiting, now: float, endless: endless_gangs.EndlessGangs
+def _would_reservation_help(
+    state: state_views.StateView, entry: queues.QueueEntry, now: float, endless: endless_gangs.EndlessGangs
 ) -> bool:
     """Return whether reserved nodes would let a waiting gang start."""
-    if now < entry.shape.reserve_after or not lacks_capacity(state, entry):
+    if now < entry.request_group.reserve_after or not has_quota_but_lacks_capacity(state, entry):
         return False
-    return not (_waits_for_calendar(state, entry.gang) or endless.blockers(entry))
+    return not (_is_blocked_by_advance_reservations(state, entry.gang) or endless.find_endless_blockers(entry))
 
 
-def _overtakes_again(
+def _would_overtake_earlier_gang_again(
     state: state_views.StateView,
-    entry: queues.Waiting,
+    entry: queues.QueueEntry,
     now: float,
     endless: endless_gangs.EndlessGangs,
     ahead: Sequence[Reservation],
@@ -312,71 +357,90 @@ def _overtakes_again(
     Otherwise two node pools might never be unreserved at the same time, and a gang that needs both would never get a
     reservation.
     """
-    if not ahead or entry.gang.name in state.reservations.of(Purpose.STARVING):
+    if not ahead or entry.gang.name in state.reservations.with_purpose(Purpose.STARVING):
         return False
 
-    def position(each: queues.Waiting) -> queues.Key:
-        return queue_order.standing(state, each.gang, (each.negated_priority, each.deadline, each.number))
+    def position(each: queues.QueueEntry) -> queues.Key:
+        return queue_order.effective_queue_key(
+            state, each.gang, (each.negated_priority, each.deadline, each.submission_number)
+        )
 
-    def was_overtaken(other: queues.Waiting) -> bool:
-        found = (each for each in node_pools.reservations_in(state, other) if each in ahead)
+    def was_overtaken(other: queues.QueueEntry) -> bool:
+        found = (each for each in node_pools.starving_reservations_on_usable_nodes(state, other) if each in ahead)
         owners = [position(state.queue.waiting[each.owner.name]) for each in found]
         return bool(owners) and position(other) < min(position(entry), *owners)
 
-    heads = filter(None, (endless_gangs.first_active(state, shape) for shape in state.queue.shapes.values()))
-    late = (each for each in heads if each.deadline <= now and node_pools.compete(state, each, entry))
-    return any(was_overtaken(each) and _would_gain(state, each, now, endless) for each in late)
+    heads = filter(
+        None,
+        (endless_gangs.first_entry_not_evicted_as_idle(state, group) for group in state.queue.request_groups.values()),
+    )
+    late = (each for each in heads if each.deadline <= now and node_pools.can_use_same_node(state, each, entry))
+    return any(was_overtaken(each) and _would_reservation_help(state, each, now, endless) for each in late)
 
 
-def _in_turn(state: state_views.StateView, now: float, shapes: Container[queues.Shape]) -> Iterator[queues.Waiting]:
+def _overdue_gangs_in_reservation_order(
+    state: state_views.StateView, now: float, groups: Container[queues.RequestGroup]
+) -> Iterator[queues.QueueEntry]:
     """Return the gangs of some request groups that may no longer be overtaken, in their order for reservations.
 
     Within a priority, the gangs that are protected only against lower priorities come last.
     """
     queue, lowest = state.queue, state.queue.lowest_priority()
 
-    def wanted(entries: Iterable[queues.Waiting]) -> Iterator[queues.Waiting]:
-        return (entry for entry in entries if entry.shape in shapes)
+    def filter_by_request_group(entries: Iterable[queues.QueueEntry]) -> Iterator[queues.QueueEntry]:
+        return (entry for entry in entries if entry.request_group in groups)
 
-    if not state.config.rules.by_deadline:
-        every = queue.in_order() if state.config.patience_s else ()
-        return queue_order.in_turn(state, (entry for entry in wanted(every) if entry.deadline <= now))
+    if not state.config.mode_rules.by_deadline:
+        every = queue.entries_in_order() if state.config.patience_s else ()
+        return queue_order.in_scheduling_order(
+            state, (entry for entry in filter_by_request_group(every) if entry.deadline <= now)
+        )
     if not state.ledger.tree.has_tenant_objects:
-        both = queue.past_deadline(now), queue.past_priority_deadline(now, lowest)
-        return queue_order.in_turn(state, wanted(heapq.merge(*both, key=lambda entry: entry.negated_priority)))
+        both = queue.entries_past_deadline(now), queue.entries_only_past_priority_deadline(now, lowest)
+        return queue_order.in_scheduling_order(
+            state, filter_by_request_group(heapq.merge(*both, key=lambda entry: entry.negated_priority))
+        )
 
-    def position(entry: queues.Waiting) -> tuple[float, ...]:
-        return (1, *entry.priority_key, entry.turn) if entry.is_between_deadlines(now) else (0, *entry.key, entry.turn)
+    def position(entry: queues.QueueEntry) -> tuple[float, ...]:
+        return (
+            (1, *entry.priority_deadline_sort_key, entry.entry_id)
+            if entry.is_only_past_priority_deadline(now)
+            else (0, *entry.key, entry.entry_id)
+        )
 
-    def late(line: queues.Line) -> Iterator[queues.Waiting]:
-        yield from line.past_deadline(now)
-        if line.priority > lowest:
-            yield from sorted((entry for _, _, entry in line.order if entry.is_between_deadlines(now)), key=position)
+    def overdue_entries(tenant_queue: queues.TenantQueue) -> Iterator[queues.QueueEntry]:
+        yield from tenant_queue.entries_past_deadline(now)
+        if tenant_queue.priority > lowest:
+            yield from sorted(
+                (entry for _, _, entry in tenant_queue.order if entry.is_only_past_priority_deadline(now)), key=position
+            )
 
-    return queue_order.lines_in_turn(state, lambda line: wanted(late(line)), position)
+    return queue_order.merge_tenant_queues_in_order(
+        state, lambda tenant_queue: filter_by_request_group(overdue_entries(tenant_queue)), position
+    )
 
 
-def _waits_for_calendar(state: state_views.StateView, gang: gangs.Gang) -> bool:
+def _is_blocked_by_advance_reservations(state: state_views.StateView, gang: gangs.Gang) -> bool:
     """Return whether advance reservations leave too few nodes for a gang, even in an otherwise empty cluster.
 
     Such a gang gets no nodes reserved, so that others do not starve behind it.
     """
-    nodes = exclusions.against(state, gang).nodes
-    own = state.reservations.of(Purpose.STARVING).get(gang.name)
+    nodes = exclusions.find_exclusions(state, gang).nodes
+    own = state.reservations.with_purpose(Purpose.STARVING).get(gang.name)
     if not nodes or (own is not None and own.owner is gang and own.nodes and own.nodes.isdisjoint(nodes)):
         return False
     idle = node_capacity.empty_fleet(state.scoring.topology)
     return not engine.fits(idle, gangs.closed_to(gang, nodes), state.scoring, state.tiers)
 
 
-def lacks_capacity(state: state_views.StateView, entry: queues.Waiting) -> bool:
+def has_quota_but_lacks_capacity(state: state_views.StateView, entry: queues.QueueEntry) -> bool:
     """Return whether a waiting gang is within quota but failed its last placement attempt."""
     # A change of the cluster clears all rejections, but must not end a reservation.
-    is_reserved = entry.at_front or entry.gang.name in state.reservations.of(Purpose.STARVING)
-    return (is_reserved or entry.shape.refusal is not None) and exclusions.quota_allows(state, entry)
+    is_reserved = entry.is_at_front_of_priority or entry.gang.name in state.reservations.with_purpose(Purpose.STARVING)
+    return (is_reserved or entry.request_group.refusal is not None) and exclusions.has_unreserved_quota(state, entry)
 
 
-def is_in_vain(state: state_views.StateView, reserved: Reservation) -> bool:
+def is_reservation_useless(state: state_views.StateView, reserved: Reservation) -> bool:
     """Return whether a starving gang's reserved nodes can no longer let it start.
 
     Either one of them is down or in an advance reservation, or no job runs on them and it still does not fit, because
@@ -388,42 +452,47 @@ def is_in_vain(state: state_views.StateView, reserved: Reservation) -> bool:
     rows = [fleet.row.get(name, -1) for name in reserved.nodes]
     if any(row < 0 or not state.snapshot.up[row] for row in rows):
         return True
-    if not reserved.nodes.isdisjoint(exclusions.against(state, reserved.owner).nodes):
+    if not reserved.nodes.isdisjoint(exclusions.find_exclusions(state, reserved.owner).nodes):
         return True
     entry = state.queue.waiting.get(reserved.owner.name)
-    awaited = (each for row in rows for each in state.held.on_node(row) if each.gang.name not in reserved.beside)
-    if entry is None or not entry.shape.blocked or any(awaited):
+    awaited = (
+        each for row in rows for each in state.placed_gangs.on_node(row) if each.gang.name not in reserved.beside
+    )
+    if entry is None or not entry.request_group.blocked or any(awaited):
         return False
-    if any(grant.node in rows for grant in state.foreign.awaited_by(reserved.owner)):
+    if any(grant.node in rows for grant in state.foreign.grants_awaited_by(reserved.owner)):
         return False
-    return not any(grant.node in rows for _, grants in node_choice.hidden_grants(state) for grant in grants)
+    return not any(grant.node in rows for _, grants in node_choice.hidden_gangs_with_grants(state) for grant in grants)
 
 
-def _whole(state: state_views.StateView, entry: queues.Waiting) -> gangs.Gang:
+def _build_request_to_reserve_for(state: state_views.StateView, entry: queues.QueueEntry) -> gangs.Gang:
     """Return the gang to reserve nodes for: trimmed to its quota, plus the pods that its controller will create later."""
     asked = gangs.closed_to(
-        placing.restricted_request(state, state.ledger.trimmed_to_quota(entry.gang)), _never_lent(state, entry.gang)
+        placing.build_restricted_request(state, state.ledger.trimmed_to_quota(entry.gang)),
+        _nodes_withheld_from_service(state, entry.gang),
     )
     whole = entry.gang.minimum == entry.gang.size
-    return followed_gangs.with_followers(asked, state.scoring.topology) if whole else asked
+    return followed_gangs.add_all_future_followers(asked, state.scoring.topology) if whole else asked
 
 
-def _choose_on_one_model(
+def _choose_nodes_on_one_gpu_model(
     state: state_views.StateView, gang: gangs.Gang, staying: frozenset[str], now: float
 ) -> node_choice.NodesAndStart:
     """Choose the nodes to reserve for a gang, and return them with its expected start.
 
     If the gang would decline the mix of GPU models on those nodes, use the one model on which it can start soonest.
     """
-    first = _choose(state, gang, staying, now)
+    first = _choose_nodes_to_reserve(state, gang, staying, now)
     rows = (state.scoring.topology.row[node] for node in first.nodes)
-    ways = one_model.instead_of(state.config, state.scoring, gang, rows)
-    staying = endless_gangs.outlasting(state, state.queue.waiting[gang.name]) if ways else staying
-    others = (_choose(state, way, staying, now) for way in ways)
+    variants = one_model.variants_if_nodes_mix_models(state.config, state.scoring, gang, rows)
+    staying = (
+        endless_gangs.gangs_outlasting_gpu_model_wait(state, state.queue.waiting[gang.name]) if variants else staying
+    )
+    others = (_choose_nodes_to_reserve(state, variant, staying, now) for variant in variants)
     return min((each for each in others if each.nodes), key=lambda each: each.start, default=first)
 
 
-def _choose(
+def _choose_nodes_to_reserve(
     state: state_views.StateView, gang: gangs.Gang, staying: frozenset[str], now: float
 ) -> node_choice.NodesAndStart:
     """Choose the nodes to reserve for a gang, and return them with its expected start, or -inf if that is unknown.
@@ -431,35 +500,51 @@ def _choose(
     The `staying` gangs are assumed never to end. The GPUs of the gang's backfillers, and of the unmanaged pods that it
     can preempt, count as free. No nodes are returned if the gang would never fit.
     """
-    backfillers = evictable_backfill.backfillers(state, gang.name)
-    lent = [grant for name in sorted(backfillers) for grant in state.held[name].placement.grants]
+    backfillers = evictable_backfill.find_evictable_backfillers(state, gang.name)
+    lent = [grant for name in sorted(backfillers) for grant in state.placed_gangs[name].placement.grants]
     staying |= backfillers
-    victims = unplanned_victims.unmanaged(state, gang)
-    if not state.config.rules.by_deadline:
+    victims = unplanned_victims.find_candidates_outside_hidden_gangs(state, gang)
+    if not state.config.mode_rules.by_deadline:
         # Nodes with terminating pods become free first, and would go to later gangs.
         search = (
-            state.search.on(node_choice.free_later(state, gang, lent, victims))
-            if state.foreign.ending or lent or victims
-            else state.search
+            state.placement_search_inputs.on(node_choice.free_capacity_after_releasing(state, gang, lent, victims))
+            if state.foreign.terminating or lent or victims
+            else state.placement_search_inputs
         )
-        ending = ((other, grants) for other, grants in node_choice.running(state) if other.name not in staying)
-        if (nodes := node_choice.least_used(search, gang, ending)) or not state.config.rules.by_deadline:
+        finite_gangs = (
+            (other, grants)
+            for other, grants in node_choice.running_gangs_with_grants(state)
+            if other.name not in staying
+        )
+        if (
+            nodes := node_choice.find_nodes_with_fewest_busy_gpus(search, gang, finite_gangs)
+        ) or not state.config.mode_rules.by_deadline:
             return node_choice.NodesAndStart(nodes, -math.inf)
     # A gang that neither has an end nor stays is terminating, or can be preempted.
     of_gangs = [
-        (next(time for time in (end, each.check_at, now + REST_S) if time < math.inf), each.placement.grants)
-        for end, each in zip(gang_times.expected_ends(state), state.held, strict=True)
+        (next(time for time in (end, each.check_at, now + RETRY_DELAY_S) if time < math.inf), each.placement.grants)
+        for end, each in zip(gang_times.estimate_all_end_times(state), state.placed_gangs, strict=True)
         if each.gang.name not in staying
     ]
-    lent += state.foreign.taken_by(sorted(victims))
+    lent += state.foreign.grants_charged_to(sorted(victims))
     of_gangs += [(now, tuple(lent))] if lent else []
     of_hidden = [
-        (now + gang_times.left_s(state, other, now - state.records.hidden[other.name].started_at), grants)
-        for other, grants in node_choice.hidden_grants(state)
+        (
+            now
+            + gang_times.estimate_remaining_run_time_s(
+                state, other, now - state.gang_history.hidden_gangs[other.name].started_at
+            ),
+            grants,
+        )
+        for other, grants in node_choice.hidden_gangs_with_grants(state)
     ]
-    nodes, start = node_choice.earliest(state.search, gang, [*of_gangs, *of_hidden], now)
-    if not nodes and (awaited := state.foreign.awaited_by(gang, but=victims)):
-        last = max([now, *(end for end, _ in of_gangs)]) + REST_S
-        later = node_choice.earliest(state.search, gang, [*of_gangs, (last, awaited)], now)
-        return node_choice.NodesAndStart(later.nodes, now + REST_S)
+    nodes, start = node_choice.find_nodes_with_earliest_start(
+        state.placement_search_inputs, gang, [*of_gangs, *of_hidden], now
+    )
+    if not nodes and (awaited := state.foreign.grants_awaited_by(gang, ignored_holders=victims)):
+        last = max([now, *(end for end, _ in of_gangs)]) + RETRY_DELAY_S
+        later = node_choice.find_nodes_with_earliest_start(
+            state.placement_search_inputs, gang, [*of_gangs, (last, awaited)], now
+        )
+        return node_choice.NodesAndStart(later.nodes, now + RETRY_DELAY_S)
     return node_choice.NodesAndStart(nodes, start)

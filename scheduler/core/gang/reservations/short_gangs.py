@@ -8,7 +8,7 @@ from scheduler.core.model import gangs, reasons
 from scheduler.core.placement import placements, searches, transactions
 from scheduler.core.snapshot import snapshots
 
-Fill = Callable[[snapshots.Snapshot, gangs.Gang, replacements.Kept], placements.Placement | reasons.Rejection]
+Fill = Callable[[snapshots.Snapshot, gangs.Gang, replacements.RunningGrants], placements.Placement | reasons.Rejection]
 
 MISSING_PODS_S = 30.0
 """How long nodes stay reserved for a gang's missing pods if the gang does not request them again."""
@@ -17,18 +17,20 @@ LEADER_S = 600.0
 """How long nodes stay reserved for followers. Some are created only once their leader has loaded a model and is ready."""
 
 
-def nodes_for(
-    search: searches.Search, short: Iterable[tuple[gangs.Gang, dict[int, snapshots.Grant]]], fill: Fill | None = None
+def find_nodes_for_missing_pods(
+    search: searches.Search,
+    incomplete_gangs: Iterable[tuple[gangs.Gang, dict[int, snapshots.Grant]]],
+    fill: Fill | None = None,
 ) -> list[frozenset[str]]:
     """Return, for each gang in turn, the nodes on which its missing pods fit after those of the earlier gangs.
 
-    `short` pairs each gang with the grants of its running pods. `fill` defaults to `replacements.fill`. The snapshot is
+    `incomplete_gangs` pairs each gang with the grants of its running pods. `fill` defaults to `replacements.place_missing_pods`. The snapshot is
     left unchanged.
     """
-    fill = fill or functools.partial(replacements.fill, score=search.score, tiers=search.tiers)
+    fill = fill or functools.partial(replacements.place_missing_pods, score=search.score, tiers=search.tiers)
     trial, names = transactions.Plan(search.snapshot), []
     try:
-        for gang, kept in short:
+        for gang, kept in incomplete_gangs:
             answer = fill(search.snapshot, gang, kept)
             new: list[snapshots.Grant] = []
             if isinstance(answer, placements.Placement):

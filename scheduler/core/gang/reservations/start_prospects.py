@@ -19,31 +19,33 @@ class Prospect(enum.Enum):
     """It fits once the running jobs have ended."""
 
 
-def of(state: state_views.StateView, name: str) -> Prospect:
+def assess_whether_gang_will_start(state: state_views.StateView, name: str) -> Prospect:
     """Return whether the waiting gang `name` is certain, uncertain or unable to start on the present nodes.
 
     A gang that is not in the queue gets `Prospect.NONE`.
     """
     if (entry := state.queue.waiting.get(name)) is None:
         return Prospect.NONE
-    gang, staying = entry.gang, endless_gangs.EndlessGangs(state).staying(entry.gang)
-    if _fits(state, gang, node_choice.free_after_gangs_end(state, gang, staying)):
+    gang, staying = entry.gang, endless_gangs.EndlessGangs(state).non_preemptible_endless_gangs(entry.gang)
+    if _fits_with_followers(state, gang, node_choice.free_capacity_after_gangs_end(state, gang, staying)):
         return Prospect.CERTAIN
-    unmanaged = state.foreign.running_on_gpus()
-    if unmanaged and _fits(state, gang, node_choice.free_after_gangs_end(state, gang, staying, unmanaged)):
+    unmanaged = state.foreign.running_gpu_users()
+    if unmanaged and _fits_with_followers(
+        state, gang, node_choice.free_capacity_after_gangs_end(state, gang, staying, unmanaged)
+    ):
         return Prospect.UNCERTAIN
     return Prospect.NONE
 
 
-def is_held_back(state: state_views.StateView, name: str) -> bool:
+def is_waiting_despite_free_capacity(state: state_views.StateView, name: str) -> bool:
     """Return whether the waiting gang `name` fits on free capacity, so that only the queue's own rules keep it waiting."""
     if (entry := state.queue.waiting.get(name)) is None:
         return False
-    gang = gangs.closed_to(entry.gang, exclusions.against(state, entry.gang).nodes)
-    return _fits(state, gang, state.capacity.open_to(gang))
+    gang = gangs.closed_to(entry.gang, exclusions.find_exclusions(state, entry.gang).nodes)
+    return _fits_with_followers(state, gang, state.capacity.free_capacity_for(gang))
 
 
-def _fits(state: state_views.StateView, gang: gangs.Gang, free: snapshots.Snapshot) -> bool:
+def _fits_with_followers(state: state_views.StateView, gang: gangs.Gang, free: snapshots.Snapshot) -> bool:
     if gang.minimum == gang.size:
-        gang = followed_gangs.with_followers(gang, state.scoring.topology)
-    return bool(node_choice.earliest(state.search.on(free), gang, (), 0.0).nodes)
+        gang = followed_gangs.add_all_future_followers(gang, state.scoring.topology)
+    return bool(node_choice.find_nodes_with_earliest_start(state.placement_search_inputs.on(free), gang, (), 0.0).nodes)

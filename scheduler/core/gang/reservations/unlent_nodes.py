@@ -20,7 +20,7 @@ from scheduler.core.model import gangs
 from scheduler.core.snapshot import node_masks, snapshots
 
 
-def widened(
+def add_nodes_for_unlent_gpus(
     state: state_views.StateView, gang: gangs.Gang, nodes: frozenset[str], start: float, staying: frozenset[str]
 ) -> tuple[frozenset[str], float]:
     """Extend a gang's reserved `nodes` by enough nodes for the idle GPUs that other tenants do not lend.
@@ -30,18 +30,20 @@ def widened(
     if not state.ledger.tree.withheld_models:
         return nodes, start
     fleet, ledger = state.scoring.topology, state.ledger
-    start = max(start, allowed_at(state, gang, staying)) if start > -math.inf else start
-    taken = exclusions.against(state, gang).nodes.union(
-        *(each.nodes for each in state.reservations.starving if not each.is_for(gang))
+    start = max(start, estimate_when_lent_gpus_suffice(state, gang, staying)) if start > -math.inf else start
+    taken = exclusions.find_exclusions(state, gang).nodes.union(
+        *(each.nodes for each in state.reservations.of_starving_gangs if not each.is_reserved_for(gang))
     )
     rows, usable = [fleet.row[node] for node in nodes], node_masks.of_any_pod(fleet, gang).lasting
-    requested = quotas.requested_milli(quotas.minimum(gang))
-    at_once, soon, ever = (_free_milli(state, gang, staying, time) for time in (-math.inf, start, math.inf))
+    requested = quotas.requested_gpu_milli(quotas.smallest_startable_gang(gang))
+    at_once, soon, ever = (
+        _expected_free_milli_by_node(state, gang, staying, time) for time in (-math.inf, start, math.inf)
+    )
     for model in sorted(ledger.tree.withheld_models, reverse=True):  # The nodes for a model count for `ANY` too.
-        suits = with_model(state, model)
+        suits = mask_nodes_with_gpu_model(state, model)
         if not suits[rows].any():
             continue
-        lacking = requested + free_but_unlent(state, gang, model) - int((ever * suits)[rows].sum())
+        lacking = requested + count_free_unlent_milli(state, gang, model) - int((ever * suits)[rows].sum())
         for row in np.lexsort((at_once, ~usable, -ever, -soon)).tolist():
             if lacking <= 0:
                 break
@@ -51,8 +53,8 @@ def widened(
     return frozenset(fleet.nodes[row].name for row in rows), start
 
 
-def for_missing_pods(
-    state: state_views.StateView, gang: gangs.Gang, kept: replacements.Kept, nodes: frozenset[str]
+def extend_reservation_for_missing_pods(
+    state: state_views.StateView, gang: gangs.Gang, kept: replacements.RunningGrants, nodes: frozenset[str]
 ) -> frozenset[str]:
     """Extend the free `nodes` for a running gang's missing pods by nodes for GPUs that other tenants do not lend.
 
@@ -60,36 +62,41 @@ def for_missing_pods(
     """
     if not (nodes and state.ledger.tree.withheld_models):
         return nodes
-    if not state.ledger.allows(gang, state.held[gang.name].counted()):
+    if not state.ledger.has_quota_for(gang, state.placed_gangs[gang.name].gang_with_allocated_pods_only()):
         return frozenset()
-    missing, running = replacements.missing(state.scoring.topology, gang, kept), (each.gang.name for each in state.held)
-    extended, _ = widened(state, missing, nodes, -math.inf, frozenset(running))
+    missing, running = (
+        replacements.build_gang_of_missing_pods(state.scoring.topology, gang, kept),
+        (each.gang.name for each in state.placed_gangs),
+    )
+    extended, _ = add_nodes_for_unlent_gpus(state, missing, nodes, -math.inf, frozenset(running))
     return extended
 
 
-def free_but_unlent(state: state_views.StateView, gang: gangs.Gang, model: str = ANY) -> int:
+def count_free_unlent_milli(state: state_views.StateView, gang: gangs.Gang, model: str = ANY) -> int:
     """Return how many free milli-GPUs a gang must leave unused, because other tenants do not lend them.
 
     Free GPUs on nodes that are down count as those first.
     """
     if model not in state.ledger.tree.withheld_models:
         return 0
-    down = int(state.snapshot.gpu_free[~state.snapshot.up & with_model(state, model)].sum())
-    return max(0, state.ledger.use.unlent(gang.tenant, model, quotas.least_milli(gang)) - down)
+    down = int(state.snapshot.gpu_free[~state.snapshot.up & mask_nodes_with_gpu_model(state, model)].sum())
+    return max(
+        0, state.ledger.use.idle_unlent_milli_after(gang.tenant, model, quotas.minimum_size_cost_milli(gang)) - down
+    )
 
 
-def least_useful(state: state_views.StateView, request: gangs.Gang) -> list[snapshots.Grant]:
+def choose_least_useful_free_gpus(state: state_views.StateView, request: gangs.Gang) -> list[snapshots.Grant]:
     """Choose which free GPUs to set aside as the ones that other tenants do not lend.
 
     GPUs that cannot hold a pod of `request` are chosen first, and then those on the nodes with the fewest free GPUs.
     """
     free, grants = state.snapshot, list[snapshots.Grant]()
     masks, usable = free.free_mask * free.up, node_masks.of_any_pod(free.topology, request).both
-    pod_gpus = max(1, quotas.largest_requested_milli(request) // quotas.WHOLE)
+    pod_gpus = max(1, quotas.largest_pod_request_milli(request) // quotas.WHOLE)
     for model in sorted(state.ledger.tree.withheld_models, reverse=True):  # Those of a model count for `ANY` too.
-        count = free_but_unlent(state, request, model) // quotas.WHOLE - len(grants) * (model == ANY)
+        count = count_free_unlent_milli(state, request, model) // quotas.WHOLE - len(grants) * (model == ANY)
         ranked = []
-        for row in np.flatnonzero(masks * with_model(state, model)).tolist():
+        for row in np.flatnonzero(masks * mask_nodes_with_gpu_model(state, model)).tolist():
             gpus = snapshots.Grant(row, int(masks[row]), snapshots.FULL).gpus
             useless = len(gpus) % pod_gpus if usable[row] else len(gpus)
             ranked += [(turn >= useless, len(gpus), row, gpu) for turn, gpu in enumerate(gpus)]
@@ -99,22 +106,24 @@ def least_useful(state: state_views.StateView, request: gangs.Gang) -> list[snap
     return grants
 
 
-def allowed_at(state: state_views.StateView, gang: gangs.Gang, staying: frozenset[str]) -> float:
+def estimate_when_lent_gpus_suffice(state: state_views.StateView, gang: gangs.Gang, staying: frozenset[str]) -> float:
     """Estimate when enough gangs will have ended for `gang` to start without the GPUs that other tenants do not lend.
 
     Returns the current time if that is unknown.
     """
-    trial, time = state.ledger.trial(), state.now
-    for end, each in sorted(zip(gang_times.expected_ends(state), state.held, strict=True), key=lambda each: each[0]):
-        if end == math.inf or trial.allows(gang):
+    trial, time = state.ledger.what_if_copy(), state.now
+    for end, each in sorted(
+        zip(gang_times.estimate_all_end_times(state), state.placed_gangs, strict=True), key=lambda each: each[0]
+    ):
+        if end == math.inf or trial.has_quota_for(gang):
             break
         if each.gang.name not in staying:
-            trial.charge(each.counted(), -1)
+            trial.adjust_usage_by_gang(each.gang_with_allocated_pods_only(), -1)
             time = end
-    return time if trial.allows(gang) else state.now
+    return time if trial.has_quota_for(gang) else state.now
 
 
-def _free_milli(
+def _expected_free_milli_by_node(
     state: state_views.StateView, gang: gangs.Gang, staying: frozenset[str], at: float
 ) -> NDArray[np.int64]:
     """Return the milli-GPUs that each node is expected to have free at time `at`.
@@ -125,21 +134,24 @@ def _free_milli(
     tree, use = state.ledger.tree, state.ledger.use
     keeping = {
         tenant
-        for tenant in state.held.tenants()
-        if any(use.of(name) <= tree[name].limit().withheld for name in tree.sides(gang.tenant, tenant).other)
+        for tenant in state.placed_gangs.tenants()
+        if any(
+            use.used_milli(name) <= tree[name].quota_limit().withheld
+            for name in tree.paths_below_common_ancestor(gang.tenant, tenant).other
+        )
     }
-    for end, each in zip(gang_times.expected_ends(state), state.held, strict=True):
+    for end, each in zip(gang_times.estimate_all_end_times(state), state.placed_gangs, strict=True):
         if end <= at and each.gang.name not in staying and each.gang.tenant not in keeping:
             for grant in each.placement.grants:
                 free[grant.node] += grant.gpu_milli
     return free * state.snapshot.up
 
 
-def with_model(state: state_views.StateView, model: str) -> NDArray[np.bool_]:
+def mask_nodes_with_gpu_model(state: state_views.StateView, model: str) -> NDArray[np.bool_]:
     """Return the nodes that have GPUs of a model, or of `ANY`."""
     fleet = state.scoring.topology
     has = [
-        any(model in (ANY, cluster_models.product(gpu.model.name)) for gpu in each.machine.gpus)
+        any(model in (ANY, cluster_models.strip_resource_prefix(gpu.model.name)) for gpu in each.machine.gpus)
         for each in fleet.shapes
     ]
     return np.array(has, dtype=np.bool_)[fleet.shape]

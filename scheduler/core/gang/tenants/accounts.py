@@ -7,7 +7,7 @@ from typing import Any, NamedTuple, Self
 
 from scheduler.core.gang.tenant_specs import ANY
 from scheduler.core.gang.tenants import tenant_trees
-from scheduler.core.gang.tenants.tenant_trees import FILE, ROOT
+from scheduler.core.gang.tenants.tenant_trees import QUOTA_FILE_PARENT, ROOT
 
 Table = MutableMapping[tuple[str, str], int]
 """Milli-GPUs by tenant and GPU model."""
@@ -29,7 +29,7 @@ class Excess(NamedTuple):
     model: str = ANY
 
 
-NONE = Excess()
+NO_EXCESS = Excess()
 
 
 @dataclass(slots=True, eq=False)
@@ -50,7 +50,7 @@ class Accounts:
         The part of `used` that is not requested, but only blocked; see `blocked_gpus`.
     """
 
-    tree: tenant_trees.Tree
+    tree: tenant_trees.TenantTree
     used: Table = field(default_factory=dict)
     load: Table = field(default_factory=dict)
     within: Table = field(default_factory=dict)
@@ -61,184 +61,203 @@ class Accounts:
     def copy(self) -> Accounts:
         return Accounts(self.tree, dict(self.used), dict(self.load), dict(self.within), self.booked, dict(self.blocked))
 
-    def trial(self) -> Accounts:
+    def what_if_copy(self) -> Accounts:
         """Return a cheap copy-on-write view for what-if changes. It is valid until these accounts change."""
         tables = Overlay({}, self.used), Overlay({}, self.load), Overlay({}, self.within)
         return Accounts(self.tree, *tables, self.booked, Overlay({}, self.blocked))
 
-    def of(self, node: str, model: str = ANY) -> int:
+    def used_milli(self, node: str, model: str = ANY) -> int:
         """Return the milli-GPUs that a tenant and its descendants use."""
         return self.used.get((node, model), 0)
 
-    def add(self, tenant: str, model: str, milli: int) -> None:
+    def add_usage(self, tenant: str, model: str, milli: int) -> None:
         """Add `milli` milli-GPUs, which may be negative, to the usage of a tenant and its ancestors."""
         tree, leaf, more = self.tree, self.tree[tenant], milli
-        had, nominal = self.of(tenant, model), leaf.limit(model).nominal
+        had, nominal = self.used_milli(tenant, model), leaf.quota_limit(model).nominal
         own = 0 if leaf.has_children else min(had + milli, nominal) - min(had, nominal)
         for name in (*leaf.path, ROOT) if tree.has_tenant_objects else leaf.path:
             key = name, model
             self._borrowed.pop(name, None)
             self.used[key] = self.used.get(key, 0) + milli
             self.within[key] = self.within.get(key, 0) + own
-            before, withheld = self.load_of(key), tree[name].limit(model).withheld
+            before, withheld = self.used_plus_unlent_milli(key), tree[name].quota_limit(model).withheld
             self.load[key] = before + more
             more = max(withheld, before + more) - max(withheld, before)
 
-    def add_blocked(self, tenant: str, model: str, milli: int) -> None:
+    def add_blocked_usage(self, tenant: str, model: str, milli: int) -> None:
         """Record that `milli` of what was added to a tenant's usage are only blocked."""
         path = self.tree[tenant].path
         for name in (*path, ROOT) if self.tree.has_tenant_objects else path:
             self.blocked[name, model] = self.blocked.get((name, model), 0) + milli
 
-    def counts_devices(self, name: str) -> bool:
+    def is_cluster_capacity_limit(self, name: str) -> bool:
         """Return whether the limit of the tree node `name` stands for the cluster's devices rather than a tenant's quota.
 
         Blocked GPUs do not count against such a limit, because smaller pods may still be able to use them.
         """
-        return name == FILE or (name == ROOT and self.tree.has_tenant_objects)
+        return name == QUOTA_FILE_PARENT or (name == ROOT and self.tree.has_tenant_objects)
 
-    def counted_load(self, name: str, model: str) -> int:
+    def milli_counted_against_limit(self, name: str, model: str) -> int:
         """Return the milli-GPUs of a model that count against the limit of the tenant `name`."""
         key = name, model
-        return self.load_of(key) - (self.blocked.get(key, 0) if self.counts_devices(name) else 0)
+        return self.used_plus_unlent_milli(key) - (
+            self.blocked.get(key, 0) if self.is_cluster_capacity_limit(name) else 0
+        )
 
-    def set_aside(self, key: tuple[str, str], milli: int) -> None:
+    def charge_single_limit(self, key: tuple[str, str], milli: int) -> None:
         """Count `milli` against the limit of one (tenant, model) pair only, not its ancestors or descendants."""
-        self.load[key], self.used[key] = self.load_of(key) + milli, self.of(*key) + milli
+        self.load[key], self.used[key] = self.used_plus_unlent_milli(key) + milli, self.used_milli(*key) + milli
         tenant, _ = key
         self._borrowed.pop(tenant, None)
 
-    def load_of(self, key: tuple[str, str]) -> int:
+    def used_plus_unlent_milli(self, key: tuple[str, str]) -> int:
         """Return the milli-GPUs used by a (tenant, model) pair, plus the idle quota that descendants do not lend."""
         load = self.load.get(key)
         return self.tree.idle_load.get(key, 0) if load is None else load
 
-    def excess(self, tenant: str, model: str, milli: int, blocked: int = 0) -> Excess:
+    def find_exceeded_limit(self, tenant: str, model: str, milli: int, blocked: int = 0) -> Excess:
         """Return by how much `milli` more would exceed the limits of a tenant or its ancestors, or `NO_EXCESS`.
 
         `blocked` is the part of `milli` that the pods do not request, but only block with their CPU or memory.
         """
-        tree, leaf, found, more = self.tree, self.tree[tenant], NONE, milli
+        tree, leaf, found, more = self.tree, self.tree[tenant], NO_EXCESS, milli
         if leaf.has_children and milli > 0:
             return Excess(milli, tenant, model)
         for name in (*leaf.path, ROOT) if tree.has_tenant_objects else leaf.path:
             if more <= 0:
                 break
-            limit, before = tree[name].limit(model), self.load_of((name, model))
+            limit, before = tree[name].quota_limit(model), self.used_plus_unlent_milli((name, model))
             over = before + more - limit.ceiling
-            if over > 0 and self.counts_devices(name):
-                over = self.counted_load(name, model) + more - limit.ceiling - (blocked if name == ROOT else 0)
-            if over > 0 and name == FILE:  # Tenants of the quota file always get their nominal quota.
-                over = min(over, self.of(tenant) + milli - leaf.limit().nominal)
-            elif over > 0 and name == ROOT and before + more == self.of(ROOT, model) + milli:
+            if over > 0 and self.is_cluster_capacity_limit(name):
+                over = (
+                    self.milli_counted_against_limit(name, model)
+                    + more
+                    - limit.ceiling
+                    - (blocked if name == ROOT else 0)
+                )
+            if over > 0 and name == QUOTA_FILE_PARENT:  # Tenants of the quota file always get their nominal quota.
+                over = min(over, self.used_milli(tenant) + milli - leaf.quota_limit().nominal)
+            elif over > 0 and name == ROOT and before + more == self.used_milli(ROOT, model) + milli:
                 over = 0  # No idle quota is withheld, so the cluster is just full. The engine explains that better.
-            elif over > 0 and name == ROOT and self.booked and self.is_own(tenant, model, milli):
-                over -= self._borrowed_by_booking(model)  # It cannot be reclaimed, so it must not block an owner.
+            elif over > 0 and name == ROOT and self.booked and self.fits_in_leaf_nominal_quota(tenant, model, milli):
+                over -= self._milli_borrowed_through_bookings(
+                    model
+                )  # It cannot be reclaimed, so it must not block an owner.
             if over > found.milli:
                 found = Excess(over, found.node if found.milli else name, model)
             more = max(limit.withheld, before + more) - max(limit.withheld, before)
         return found
 
-    def unlent(self, tenant: str, model: str, milli: int) -> int:
+    def idle_unlent_milli_after(self, tenant: str, model: str, milli: int) -> int:
         """Return the idle milli-GPUs that lending limits withhold, once a tenant uses `milli` more."""
-        after = self.trial()
-        after.add(tenant, model, milli)
-        return after.load_of((ROOT, model)) - after.of(ROOT, model)
+        after = self.what_if_copy()
+        after.add_usage(tenant, model, milli)
+        return after.used_plus_unlent_milli((ROOT, model)) - after.used_milli(ROOT, model)
 
-    def withholders(self, tenant: str, model: str, top: str = ROOT) -> tuple[str, ...]:
+    def tenants_withholding_idle_quota(self, tenant: str, model: str, top: str = ROOT) -> tuple[str, ...]:
         """Return the tenants below `top` that have idle quota which they do not lend to `tenant`."""
         tree, own = self.tree, self.tree[tenant].path
         below = (name for name, node in tree.nodes.items() if name not in own and top in (*node.path, ROOT))
         return tuple(
             name
             for name in below
-            if any(tree[name].limit(each).withheld > self.of(name, each) for each in {model, ANY})
+            if any(tree[name].quota_limit(each).withheld > self.used_milli(name, each) for each in {model, ANY})
         )
 
-    def _borrowed_by_booking(self, model: str) -> int:
+    def _milli_borrowed_through_bookings(self, model: str) -> int:
         """Return the milli-GPUs that tenants use above their nominal quotas, but within advance reservations."""
-        beyond = {name: self.of(name, model) - self.tree[name].limit(model).nominal for name in self.booked}
+        beyond = {
+            name: self.used_milli(name, model) - self.tree[name].quota_limit(model).nominal for name in self.booked
+        }
         return sum(max(0, min(milli, beyond[name])) for name, milli in self.booked.items())
 
-    def highest_near(self, tenant: str, milli: int) -> str:
+    def highest_ancestor_over_limit(self, tenant: str, milli: int) -> str:
         """Return the highest ancestor with a limit that `milli` more would exceed on any model, or else the tenant itself."""
         found = tenant
-        for name, model in self.tree.bounds(tenant):
-            if self.counted_load(name, model) + milli > self.tree[name].limit(model).ceiling:
+        for name, model in self.tree.ceilings_that_apply_to(tenant):
+            if self.milli_counted_against_limit(name, model) + milli > self.tree[name].quota_limit(model).ceiling:
                 found = name
         return found
 
-    def reaches(self, tenant: str, model: str, milli: int) -> bool:
+    def could_fit_after_reclaim(self, tenant: str, model: str, milli: int) -> bool:
         """Return whether a tenant could use `milli` milli-GPUs if it ran nothing else and no other tenant borrowed."""
         leaf = self.tree[tenant]
-        if Accounts(self.tree).excess(tenant, model, milli).milli:
+        if Accounts(self.tree).find_exceeded_limit(tenant, model, milli).milli:
             return False
         more = milli - self.within.get((tenant, model), 0)
-        fits = (self.within.get((name, model), 0) + more <= self.tree[name].limit(model).ceiling for name in leaf.path)
-        return milli <= leaf.limit(model).nominal or all(fits)
+        fits = (
+            self.within.get((name, model), 0) + more <= self.tree[name].quota_limit(model).ceiling for name in leaf.path
+        )
+        return milli <= leaf.quota_limit(model).nominal or all(fits)
 
-    def is_own(self, tenant: str, model: str, milli: int) -> bool:
+    def fits_in_leaf_nominal_quota(self, tenant: str, model: str, milli: int) -> bool:
         """Return whether `milli` more milli-GPUs of a model fit in a leaf tenant's nominal quota."""
-        return not self.tree[tenant].has_children and self.is_within(tenant, model, milli)
+        return not self.tree[tenant].has_children and self.fits_in_nominal_quota(tenant, model, milli)
 
-    def is_within(self, name: str, model: str, milli: int) -> bool:
+    def fits_in_nominal_quota(self, name: str, model: str, milli: int) -> bool:
         """Return whether `milli` more milli-GPUs of a model fit in the nominal quota of a leaf or a parent."""
         node = self.tree[name]
         if model == ANY:
-            return self.of(name) + milli <= node.limit().nominal
-        if self.tree.models.is_only_counted(model):
-            is_stated = model in node.stated or (node.has_children and node.limit(model).nominal > 0)
-            return not is_stated or self.of(name, model) + milli <= node.limit(model).nominal
-        if milli > 0 and node.limit(model) is tenant_trees.SHUT:
+            return self.used_milli(name) + milli <= node.quota_limit().nominal
+        if self.tree.models.is_non_gpu_card_product(model):
+            is_stated = model in node.stated or (node.has_children and node.quota_limit(model).nominal > 0)
+            return not is_stated or self.used_milli(name, model) + milli <= node.quota_limit(model).nominal
+        if milli > 0 and node.quota_limit(model) is tenant_trees.NO_GPUS:
             return False
         stated = [each for each in (ANY, model) if each in node.stated] or [ANY]
-        return all(self.of(name, each) + milli <= node.limit(each).nominal for each in stated)
+        return all(self.used_milli(name, each) + milli <= node.quota_limit(each).nominal for each in stated)
 
-    def has_unused_nominal(self, tenant: str) -> bool:
+    def has_unused_nominal_quota(self, tenant: str) -> bool:
         """Return whether a tenant or one of its ancestors uses less than one of its nominal quotas."""
-        path = (name for name in self.tree[tenant].path if name != FILE)
-        return any(self.is_within(name, model, 1) for name in path for model in self.tree[name].stated)
+        path = (name for name in self.tree[tenant].path if name != QUOTA_FILE_PARENT)
+        return any(self.fits_in_nominal_quota(name, model, 1) for name in path for model in self.tree[name].stated)
 
-    def is_over(self, name: str, model: str) -> bool:
+    def is_over_nominal_quota(self, name: str, model: str) -> bool:
         """Return whether a tenant uses more of a GPU model than its nominal quota."""
-        return self.of(name, model) > self.tree[name].limit(model).nominal
+        return self.used_milli(name, model) > self.tree[name].quota_limit(model).nominal
 
-    def borrows(self, name: str, models: Iterable[str] | None = None) -> bool:
+    def is_borrowing(self, name: str, models: Iterable[str] | None = None) -> bool:
         """Return whether a tenant exceeds its nominal quota in total or for one of `models`, by default for any model."""
         stated = self.tree[name].stated
         if len(stated) == 1 and ANY in stated:
-            return self.is_over(name, ANY)
+            return self.is_over_nominal_quota(name, ANY)
         among = stated if models is None else stated.intersection((ANY, *models))
-        return any(self.is_over(name, model) for model in among or (ANY,))
+        return any(self.is_over_nominal_quota(name, model) for model in among or (ANY,))
 
-    def borrowed(self, name: str, weighted: bool = False) -> int:
+    def borrowed_milli(self, name: str, weighted: bool = False) -> int:
         """Return the milli-GPUs that a tenant uses above its nominal quota. `weighted` applies the GPU models' weights."""
-        return self.borrowed_with(name, ANY, 0) if weighted else self._beyond_nominal(name, {}, {})
+        return (
+            self.weighted_borrowing_after_adding(name, ANY, 0)
+            if weighted
+            else self._weighted_milli_above_nominal(name, {}, {})
+        )
 
-    def borrowed_with(self, name: str, model: str, milli: int) -> int:
+    def weighted_borrowing_after_adding(self, name: str, model: str, milli: int) -> int:
         """Return a tenant's weighted borrowing if it used `milli` more milli-GPUs of a model, or fewer if negative.
 
         Every pass asks this for all tenants, so the answers are cached until the tenant's usage changes.
         """
         answers = self._borrowed.setdefault(name, {})
         if (model, milli) not in answers:
-            answers[model, milli] = self._beyond_nominal(name, self.tree[name].gpu_weights, {ANY: milli, model: milli})
+            answers[model, milli] = self._weighted_milli_above_nominal(
+                name, self.tree[name].gpu_weights, {ANY: milli, model: milli}
+            )
         return answers[model, milli]
 
-    def _beyond_nominal(self, name: str, weights: Mapping[str, float], more: Mapping[str, int]) -> int:
+    def _weighted_milli_above_nominal(self, name: str, weights: Mapping[str, float], more: Mapping[str, int]) -> int:
         def use(model: str) -> int:
             return self.used.get((name, model), 0) + more.get(model, 0)
 
         node, used = self.tree[name], use(ANY)
         if not used:
             return 0
-        beyond = {model: max(0, use(model) - node.limit(model).nominal) for model in sorted(node.stated)}
+        beyond = {model: max(0, use(model) - node.quota_limit(model).nominal) for model in sorted(node.stated)}
         worth = used + sum(use(model) * (weight - 1) for model, weight in weights.items())
         in_all = beyond.pop(ANY, 0) * worth / used
         return round(max(in_all, sum(milli * weights.get(model, 1) for model, milli in beyond.items())))
 
 
-class ByTenant(MutableMapping[str, int]):
+class UsageByTenant(MutableMapping[str, int]):
     """A mapping from tenant to the milli-GPUs of its own gangs, which also applies each change to its ancestors' usage."""
 
     def __init__(self, use: Accounts, milli: MutableMapping[str, int]) -> None:
@@ -251,11 +270,11 @@ class ByTenant(MutableMapping[str, int]):
         return self._milli.get(tenant, default)
 
     def __setitem__(self, tenant: str, milli: int) -> None:
-        self._use.add(tenant, ANY, milli - self._milli.get(tenant, 0))
+        self._use.add_usage(tenant, ANY, milli - self._milli.get(tenant, 0))
         self._milli[tenant] = milli
 
     def __delitem__(self, tenant: str) -> None:
-        self._use.add(tenant, ANY, -self._milli.pop(tenant))
+        self._use.add_usage(tenant, ANY, -self._milli.pop(tenant))
 
     def __ior__(self, other: Mapping[str, int]) -> Self:
         self.update(other)

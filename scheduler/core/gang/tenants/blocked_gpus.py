@@ -22,7 +22,7 @@ from scheduler.core.gang.tenants import quotas
 from scheduler.core.model import gangs, node_constraints, plugin_resources, requests
 from scheduler.core.snapshot import fleet_caches, node_masks, topologies
 
-REMEMBERED = 4096
+CACHE_SIZE = 4096
 """How many answers are cached for each topology."""
 
 
@@ -34,7 +34,7 @@ class NodeSize(NamedTuple):
     memory_mib: int
 
 
-class Blocked(NamedTuple):
+class BlockedGpus(NamedTuple):
     """The milli-GPUs that a pod blocks on a node, and the resource with which it does so."""
 
     milli: int
@@ -42,10 +42,10 @@ class Blocked(NamedTuple):
     node: NodeSize
 
 
-Rule = Callable[[requests.PodRequest], Blocked | None]
+Rule = Callable[[requests.PodRequest], BlockedGpus | None]
 
 
-def charged(
+def with_blocked_gpu_charges(
     gang: gangs.Gang, fleet: topologies.Topology | None, earlier: queue_config.EarlierCharge | None = None
 ) -> gangs.Gang:
     """Return `gang` with each request's `blocked_milli` set to the GPUs that its CPU and memory block on `fleet`.
@@ -55,65 +55,74 @@ def charged(
     if fleet is None and not any(map(_may_have_charge, gang.roles)):
         return gang
     roles = tuple(
-        _charged_role(role, lambda pod: None if fleet is None else of(pod, fleet, earlier)) for role in gang.roles
+        _role_with_charges(role, lambda pod: None if fleet is None else gpus_blocked_by_pod(pod, fleet, earlier))
+        for role in gang.roles
     )
-    return gang if _are_same(roles, gang.roles) else replace(gang, roles=roles)
+    return gang if _are_identical_objects(roles, gang.roles) else replace(gang, roles=roles)
 
 
 def _may_have_charge(role: gangs.Role) -> bool:
     return bool(role.request.blocked_milli or role.request.alternatives or role.followers)
 
 
-def _are_same(new: tuple[object, ...], old: tuple[object, ...]) -> bool:
+def _are_identical_objects(new: tuple[object, ...], old: tuple[object, ...]) -> bool:
     """Compare by identity, because requests that differ only in their charge are equal."""
     return all(one is other for one, other in zip(new, old, strict=True))
 
 
-def _charged_role(role: gangs.Role, rule: Rule) -> gangs.Role:
-    request, followers = _charged_pod(role.request, rule), role.followers
+def _role_with_charges(role: gangs.Role, rule: Rule) -> gangs.Role:
+    request, followers = _pod_request_with_charge(role.request, rule), role.followers
     if followers is not None:
-        asks = followers.asks and _charged_pod(followers.asks, rule)
-        later = tuple(_charged_role(each, rule) for each in followers.roles)
-        if not _are_same((asks, *later), (followers.asks, *followers.roles)):
+        asks = followers.asks and _pod_request_with_charge(followers.asks, rule)
+        later = tuple(_role_with_charges(each, rule) for each in followers.roles)
+        if not _are_identical_objects((asks, *later), (followers.asks, *followers.roles)):
             followers = replace(followers, asks=asks, roles=later)
     if request is role.request and followers is role.followers:
         return role
     return replace(role, request=request, followers=followers)
 
 
-def _charged_pod(pod: requests.PodRequest, rule: Rule) -> requests.PodRequest:
+def _pod_request_with_charge(pod: requests.PodRequest, rule: Rule) -> requests.PodRequest:
     found = rule(pod)
     milli = found.milli if found else 0
-    alternatives = pod.alternatives and tuple(_charged_pod(each, rule) for each in pod.alternatives)
-    if milli == pod.blocked_milli and (not alternatives or _are_same(alternatives, pod.alternatives)):
+    alternatives = pod.alternatives and tuple(_pod_request_with_charge(each, rule) for each in pod.alternatives)
+    if milli == pod.blocked_milli and (not alternatives or _are_identical_objects(alternatives, pod.alternatives)):
         return pod
     return replace(pod, blocked_milli=milli, alternatives=alternatives)
 
 
-def of(
+def gpus_blocked_by_pod(
     pod: requests.PodRequest, fleet: topologies.Topology, earlier: queue_config.EarlierCharge | None = None
-) -> Blocked | None:
+) -> BlockedGpus | None:
     """Return the GPUs that a pod's CPU or memory request blocks on a typical node, or None if it requests as many GPUs.
 
     `earlier` selects the rule of an earlier release. A pod without GPUs is not charged, and neither is one that fits on
     no node.
     """
-    own = quotas.devices_milli(1, pod)
-    if earlier == "requested" or _is_within_every_share(pod, own, fleet):
+    own = quotas.requested_device_milli(1, pod)
+    if earlier == "requested" or _fits_cpu_and_memory_share_everywhere(pod, own, fleet):
         return None
-    return _among_nodes(fleet, replace(pod, nodes=_as_written(pod.nodes)), earlier == "most-generous")
+    return _median_or_least_blocked_gpus(
+        fleet, replace(pod, nodes=_constraints_from_pod_spec_only(pod.nodes)), earlier == "most-generous"
+    )
 
 
-@fleet_caches.per_fleet(REMEMBERED)
-def _among_nodes(fleet: topologies.Topology, pod: requests.PodRequest, takes_least: bool) -> Blocked | None:
+@fleet_caches.per_fleet(CACHE_SIZE)
+def _median_or_least_blocked_gpus(
+    fleet: topologies.Topology, pod: requests.PodRequest, takes_least: bool
+) -> BlockedGpus | None:
     """Return the median of the GPUs that a pod blocks on its suitable nodes, or with `takes_least` the minimum.
 
     The result is None if that is no more than the pod requests. Each node may have its own size, differing by a few
     MiB.
     """
-    own = quotas.devices_milli(1, pod)
-    sizes = _node_sizes(fleet, pod.gpus > 0, pod.gpu_models, pod.accelerators, pod.nodes)
-    costs = sorted((found, count * size.gpu_milli) for size, count in sizes if (found := _on_node(pod, own, size)))
+    own = quotas.requested_device_milli(1, pod)
+    sizes = _count_suitable_nodes_by_size(fleet, pod.gpus > 0, pod.gpu_models, pod.accelerators, pod.nodes)
+    costs = sorted(
+        (found, count * size.gpu_milli)
+        for size, count in sizes
+        if (found := _gpus_blocked_on_node_size(pod, own, size))
+    )
     rest = 0 if takes_least else sum(milli for _, milli in costs) // 2
     for found, milli in costs:
         if (rest := rest - milli) < 0:  # Of two equal halves, the stricter decides, as it protects other tenants.
@@ -121,39 +130,43 @@ def _among_nodes(fleet: topologies.Topology, pod: requests.PodRequest, takes_lea
     return None
 
 
-def where_it_runs(pod: requests.PodRequest, fleet: topologies.Topology, row: int) -> Blocked | None:
+def gpus_blocked_on_assigned_node(pod: requests.PodRequest, fleet: topologies.Topology, row: int) -> BlockedGpus | None:
     """Return the GPUs that a pod's CPU or memory request blocks on the node `row`, or None if it requests as many GPUs.
 
     The pod's quota charge may be lower.
     """
-    own = quotas.devices_milli(1, pod)
-    if _is_within_every_share(pod, own, fleet):
+    own = quotas.requested_device_milli(1, pod)
+    if _fits_cpu_and_memory_share_everywhere(pod, own, fleet):
         return None
-    node = NodeSize(*(int(each[row]) for each in (_gpu_milli(fleet), fleet.cpu_milli, fleet.memory_mib)))
-    found = _on_node(pod, own, node)
+    node = NodeSize(*(int(each[row]) for each in (_gpu_milli_by_node(fleet), fleet.cpu_milli, fleet.memory_mib)))
+    found = _gpus_blocked_on_node_size(pod, own, node)
     return found if found and found.milli > own else None
 
 
-def _is_within_every_share(pod: requests.PodRequest, own: int, fleet: topologies.Topology) -> bool:
+def _fits_cpu_and_memory_share_everywhere(
+    pod: requests.PodRequest, requested_milli: int, fleet: topologies.Topology
+) -> bool:
     """Return whether a pod requests no more CPU and memory per GPU than every node has, and so blocks no further GPUs."""
-    cpu_share, memory_share = _smallest_shares(fleet)
-    return not own or (pod.cpu_milli <= own * cpu_share and pod.memory_mib <= own * memory_share)
+    cpu_share, memory_share = _least_cpu_and_memory_per_milli(fleet)
+    return not requested_milli or (
+        pod.cpu_milli <= requested_milli * cpu_share and pod.memory_mib <= requested_milli * memory_share
+    )
 
 
-def _on_node(pod: requests.PodRequest, own: int, node: NodeSize) -> Blocked | None:
+def _gpus_blocked_on_node_size(pod: requests.PodRequest, requested_milli: int, node: NodeSize) -> BlockedGpus | None:
     """Return the GPUs that a pod's CPU or memory request blocks on a node of this size; None if it does not fit."""
-    if own > node.gpu_milli or pod.cpu_milli > node.cpu_milli or pod.memory_mib > node.memory_mib:
+    if requested_milli > node.gpu_milli or pod.cpu_milli > node.cpu_milli or pod.memory_mib > node.memory_mib:
         return None
     by_cpu = pod.cpu_milli * node.memory_mib > pod.memory_mib * node.cpu_milli
     requested, allocatable = (pod.cpu_milli, node.cpu_milli) if by_cpu else (pod.memory_mib, node.memory_mib)
     milli = node.gpu_milli * requested // max(1, allocatable)
     # If fewer such pods fit than the GPUs would hold, a node is full with them, and they share the cost of all its GPUs.
-    if milli > own and (pods := allocatable // requested) < node.gpu_milli // own:
+    if milli > requested_milli and (pods := allocatable // requested) < node.gpu_milli // requested_milli:
         milli = node.gpu_milli // pods
-    return Blocked(milli, "cpu" if by_cpu else "memory", node)
+    return BlockedGpus(milli, "cpu" if by_cpu else "memory", node)
 
 
-def _as_written(nodes: node_constraints.NodeConstraints) -> node_constraints.NodeConstraints:
+def _constraints_from_pod_spec_only(nodes: node_constraints.NodeConstraints) -> node_constraints.NodeConstraints:
     """Return the constraints of a pod's own spec. Those of its volumes and of other pods are unknown once it runs."""
 
     def own(required: tuple[node_constraints.Requirement, ...]) -> tuple[node_constraints.Requirement, ...]:
@@ -164,7 +177,7 @@ def _as_written(nodes: node_constraints.NodeConstraints) -> node_constraints.Nod
 
 
 @fleet_caches.per_fleet(1)
-def _gpu_milli(fleet: topologies.Topology) -> NDArray[np.int64]:
+def _gpu_milli_by_node(fleet: topologies.Topology) -> NDArray[np.int64]:
     """Return each node's devices in milli-GPUs, including time slices and the MIG partitions of a device plugin."""
     milli = fleet.gpus.astype(np.int64) * quotas.WHOLE
     for kind, counts in fleet.accelerators.items():
@@ -175,9 +188,9 @@ def _gpu_milli(fleet: topologies.Topology) -> NDArray[np.int64]:
 
 
 @fleet_caches.per_fleet(1)
-def _smallest_shares(fleet: topologies.Topology) -> tuple[float, float]:
+def _least_cpu_and_memory_per_milli(fleet: topologies.Topology) -> tuple[float, float]:
     """Return the least CPU and memory that a node has for a milli-GPU. Most pods are within both."""
-    milli = _gpu_milli(fleet)
+    milli = _gpu_milli_by_node(fleet)
     cpu, memory = (
         float((amounts[milli > 0] / milli[milli > 0]).min(initial=np.inf))
         for amounts in (fleet.cpu_milli, fleet.memory_mib)
@@ -185,8 +198,8 @@ def _smallest_shares(fleet: topologies.Topology) -> tuple[float, float]:
     return cpu, memory
 
 
-@fleet_caches.per_fleet(REMEMBERED)
-def _node_sizes(
+@fleet_caches.per_fleet(CACHE_SIZE)
+def _count_suitable_nodes_by_size(
     fleet: topologies.Topology,
     needs_gpus: bool,
     models: tuple[str, ...],
@@ -201,5 +214,5 @@ def _node_sizes(
         suits &= fleet.accelerators.get(kind, 0) >= count
     if (suits & eligible.tolerated).any():  # Otherwise its nodes were tainted after it had started.
         suits &= eligible.tolerated
-    columns = (each[suits].tolist() for each in (_gpu_milli(fleet), fleet.cpu_milli, fleet.memory_mib))
+    columns = (each[suits].tolist() for each in (_gpu_milli_by_node(fleet), fleet.cpu_milli, fleet.memory_mib))
     return tuple(Counter(map(NodeSize, *columns, strict=False)).items())

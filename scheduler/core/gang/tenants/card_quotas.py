@@ -13,34 +13,36 @@ from scheduler.core.model import gangs
 from scheduler.core.snapshot import snapshots
 
 UNCHARGED = cluster_models.NO_MODEL
-"""Stands for the part of `in_all` that a running gang does not hold as counted cards, or pays for as GPUs."""
+"""Stands for the part of `max_total_card_milli` that a running gang does not hold as counted cards, or pays for as GPUs."""
 
 
-def by_alternative(models: cluster_models.ClusterModels, role: gangs.Role) -> list[dict[str, int]]:
+def card_milli_per_alternative(models: cluster_models.ClusterModels, role: gangs.Role) -> list[dict[str, int]]:
     """Return the milli-cards of each product that all pods of a role need, for each alternative of its request."""
     return [
-        {kind: role.count * count * WHOLE for kind, count in way.accelerators if kind in models.cards}
-        for way in (role.request, *role.request.alternatives)
+        {kind: role.count * count * WHOLE for kind, count in alternative.accelerators if kind in models.cards}
+        for alternative in (role.request, *role.request.alternatives)
     ]
 
 
-def most(models: cluster_models.ClusterModels, roles: Iterable[gangs.Role]) -> Counter[str]:
+def max_card_milli_by_product(models: cluster_models.ClusterModels, roles: Iterable[gangs.Role]) -> Counter[str]:
     """Return the most milli-cards of each product that some roles may need, whichever alternatives they get."""
     total = Counter[str]()
     for role in roles if models.cards else ():
         largest = Counter[str]()
-        for way in by_alternative(models, role):
-            largest |= Counter(way)
+        for needs in card_milli_per_alternative(models, role):
+            largest |= Counter(needs)
         total += largest
     return total
 
 
-def in_all(models: cluster_models.ClusterModels, gang: gangs.Gang) -> int:
+def max_total_card_milli(models: cluster_models.ClusterModels, gang: gangs.Gang) -> int:
     """Return the most milli-cards that a gang may need, summed over all products."""
-    return sum(max(sum(way.values()) for way in by_alternative(models, role)) for role in gang.roles)
+    return sum(max(sum(needs.values()) for needs in card_milli_per_alternative(models, role)) for role in gang.roles)
 
 
-def held(models: cluster_models.ClusterModels, grants: Iterable[snapshots.Grant]) -> cluster_models.Held:
+def allocated_card_milli_by_product(
+    models: cluster_models.ClusterModels, grants: Iterable[snapshots.Grant]
+) -> cluster_models.MilliByModel:
     """Return the milli-cards of the counted cards (accelerators other than the node's GPUs) in `grants`, by product."""
     milli = Counter[str]()
     for grant in grants if models.cards else ():
@@ -48,26 +50,26 @@ def held(models: cluster_models.ClusterModels, grants: Iterable[snapshots.Grant]
     return tuple(sorted(milli.items()))
 
 
-def charged(
-    models: cluster_models.ClusterModels, gang: gangs.Gang, cards: cluster_models.Held, prepaid: Counter[str]
-) -> cluster_models.Held:
+def charge_proportions_by_product(
+    models: cluster_models.ClusterModels, gang: gangs.Gang, cards: cluster_models.MilliByModel, prepaid: Counter[str]
+) -> cluster_models.MilliByModel:
     """Return the proportions in which a running gang's `max_total_card_milli` is charged to the card products.
 
     `cards` has the cards that it holds. `prepaid` is what its charge for GPUs already includes of each product, beyond
     the whole devices that it holds.
     """
-    least = sum(min(sum(way.values()) for way in by_alternative(models, role)) for role in gang.roles)
+    least = sum(min(sum(needs.values()) for needs in card_milli_per_alternative(models, role)) for role in gang.roles)
     total, due = sum(milli for _, milli in cards), Counter(dict(cards)) - prepaid
-    uncharged = max(0, in_all(models, gang) - max(total, least)) + total - due.total()
+    uncharged = max(0, max_total_card_milli(models, gang) - max(total, least)) + total - due.total()
     return (*sorted(due.items()), *([(UNCHARGED, uncharged)] if uncharged else ()))
 
 
-def requirements(tree: tenant_trees.Tree, role: gangs.Role) -> list[frozenset[str]]:
+def model_sets_needing_quota(tree: tenant_trees.TenantTree, role: gangs.Role) -> list[frozenset[str]]:
     """Return sets of GPU models and card products. The role needs quota for one member of each set."""
-    gpus = tree.models.usable(role.request)
-    ways = [frozenset(way) for way in by_alternative(tree.models, role)]
-    always = frozenset.intersection(*ways)
-    others = frozenset.union(*ways) - always
-    are_besides_gpus = all(way - always for way in ways)
+    gpus = tree.models.models_usable_by_pod(role.request)
+    alternatives = [frozenset(alternative) for alternative in card_milli_per_alternative(tree.models, role)]
+    always = frozenset.intersection(*alternatives)
+    others = frozenset.union(*alternatives) - always
+    are_besides_gpus = all(alternative - always for alternative in alternatives)
     choices = [gpus, others] if are_besides_gpus else [gpus | others]
     return [*filter(None, choices), *(frozenset({product}) for product in sorted(always))]

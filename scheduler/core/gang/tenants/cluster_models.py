@@ -15,7 +15,7 @@ from scheduler.core.model import accelerator_cards, gangs, node_constraints, plu
 from scheduler.core.model.machine_models import gpu_models, gpu_products
 from scheduler.core.snapshot import node_masks, snapshots, topologies
 
-Held = tuple[tuple[str, int], ...]
+MilliByModel = tuple[tuple[str, int], ...]
 """Milli-GPUs by GPU model."""
 
 NO_MODEL = "a model with quota"
@@ -24,7 +24,7 @@ NO_MODEL = "a model with quota"
 REFERENCE_MIB = gpu_models.H100_SXM5_80.memory_mib
 """The memory size of a GPU whose default fair-share weight is 1."""
 
-REMEMBERED = 1000
+CACHE_SIZE = 1000
 """The maximum size of the caches in this module."""
 
 
@@ -49,51 +49,57 @@ class ClusterModels:
     cards: dict[str, int] = field(default_factory=dict, kw_only=True)
 
     @property
-    def every(self) -> dict[str, int]:
+    def device_count_by_model(self) -> dict[str, int]:
         """The number of devices of each model or product that a quota can name."""
         return dict(Counter(self.gpus) + Counter(self.cards)) if self.cards else self.gpus
 
-    def is_only_counted(self, model: str) -> bool:
+    def is_non_gpu_card_product(self, model: str) -> bool:
         """Return whether a product occurs only as a counted card, such as an FPGA, and never as a node's GPU."""
         return model in self.cards and model not in self.gpus
 
-    def named(self, name: str) -> str | None:
+    def find_model_by_name(self, name: str) -> str | None:
         """Return the model that a name or a product label stands for, None if the cluster has no such GPU."""
-        for spelled in (folded, canonical):
-            if found := next((model for model in self.every if spelled(model) == spelled(name)), None):
+        for spelled in (normalize_model_spelling, canonical_model_name):
+            if found := next((model for model in self.device_count_by_model if spelled(model) == spelled(name)), None):
                 return found
         return None
 
-    def in_fleet(self, models: Collection[str]) -> set[str]:
+    def topology_names_of_models(self, models: Collection[str]) -> set[str]:
         """Return the names that the topology and requests use for `models`, including device-plugin prefixes."""
-        return {name for name in self._in_fleet if product(name) in models}
+        return {name for name in self._in_fleet if strip_resource_prefix(name) in models}
 
-    def usable(self, pod: requests.PodRequest) -> frozenset[str]:
+    def models_usable_by_pod(self, pod: requests.PodRequest) -> frozenset[str]:
         """Return the models that a pod can get, by its claims, selectors and tolerations."""
-        return frozenset().union(*(self._usable_by(each) for each in (pod, *pod.alternatives) if each.gpus))
+        return frozenset().union(
+            *(self._models_usable_by_alternative(each) for each in (pod, *pod.alternatives) if each.gpus)
+        )
 
-    def _usable_by(self, pod: requests.PodRequest) -> frozenset[str]:
+    def _models_usable_by_alternative(self, pod: requests.PodRequest) -> frozenset[str]:
         nodes = replace(pod.nodes, closed=()) if pod.nodes.closed else pod.nodes
         key = pod.gpu_models, nodes
         found = self._usable.get(key)
         if found is None and self.fleet is not None:
             shapes = np.unique(self.fleet.shape[node_masks.admitted(self.fleet, nodes).lasting]).tolist()
             there = frozenset(gpu.model.name for shape in shapes for gpu in self.fleet.shapes[shape].machine.gpus)
-            if len(self._usable) >= REMEMBERED:
+            if len(self._usable) >= CACHE_SIZE:
                 self._usable.clear()
-            found = self._usable[key] = frozenset(map(product, there.intersection(pod.gpu_models or there)))
+            found = self._usable[key] = frozenset(
+                map(strip_resource_prefix, there.intersection(pod.gpu_models or there))
+            )
         return found or frozenset()
 
 
-def of(fleet: topologies.Topology) -> ClusterModels:
+def count_cluster_gpu_models(fleet: topologies.Topology) -> ClusterModels:
     """Count the GPUs of a topology by model."""
     counts: Counter[str] = Counter()
     memory_mib: dict[str, int] = {}
     for shape, nodes in Counter(fleet.shape.tolist()).items():
         for gpu in fleet.shapes[shape].machine.gpus:
-            counts[product(gpu.model.name)] += nodes
+            counts[strip_resource_prefix(gpu.model.name)] += nodes
             memory_mib[gpu.model.name] = gpu.model.memory_mib
-    weights = {product(name): round(mib / REFERENCE_MIB, 2) or 1.0 for name, mib in sorted(memory_mib.items())}
+    weights = {
+        strip_resource_prefix(name): round(mib / REFERENCE_MIB, 2) or 1.0 for name, mib in sorted(memory_mib.items())
+    }
     with_cards = (
         kind
         for kind, on_node in fleet.accelerators.items()
@@ -104,60 +110,64 @@ def of(fleet: topologies.Topology) -> ClusterModels:
     return ClusterModels(fleet, dict(sorted(counts.items())), weights, frozenset(memory_mib), cards=cards)
 
 
-def product(name: str) -> str:
+def strip_resource_prefix(name: str) -> str:
     """Strip the device-plugin resource prefix from a GPU model name.
 
-    >>> product("nvidia.com/gpu:L40S"), product("L40S")
+    >>> strip_resource_prefix("nvidia.com/gpu:L40S"), strip_resource_prefix("L40S")
     ('L40S', 'L40S')
     """
     return name.partition(":")[2] if plugin_resources.resource_of(name) else name
 
 
-@functools.lru_cache(maxsize=REMEMBERED)
-def canonical(name: str) -> str:
+@functools.lru_cache(maxsize=CACHE_SIZE)
+def canonical_model_name(name: str) -> str:
     """Normalize a GPU model name or product label, so that all aliases of one model compare equal.
 
-    >>> canonical("NVIDIA-H100-80GB-HBM3-SHARED") == canonical("nvidia.com/gpu:H100-SXM5-80GB")
+    >>> canonical_model_name("NVIDIA-H100-80GB-HBM3-SHARED") == canonical_model_name("nvidia.com/gpu:H100-SXM5-80GB")
     True
     """
-    known = gpu_products.model(product(name))
-    return folded(known.name if known else product(name))
+    known = gpu_products.model(strip_resource_prefix(name))
+    return normalize_model_spelling(known.name if known else strip_resource_prefix(name))
 
 
-def folded(name: str) -> str:
+def normalize_model_spelling(name: str) -> str:
     """Lower-case a GPU model name, and strip punctuation, spaces and the NVIDIA prefix.
 
-    >>> folded("NVIDIA-H100-80GB-HBM3") == folded("h100 80GB HBM3")
+    >>> normalize_model_spelling("NVIDIA-H100-80GB-HBM3") == normalize_model_spelling("h100 80GB HBM3")
     True
     """
     return "".join(filter(str.isalnum, name.lower())).removeprefix("nvidia")
 
 
-def held(fleet: topologies.Topology, grants: Iterable[snapshots.Grant]) -> Held:
+def allocated_milli_by_model(fleet: topologies.Topology, grants: Iterable[snapshots.Grant]) -> MilliByModel:
     """Return the milli-GPUs in `grants`, by GPU model."""
     milli: Counter[str] = Counter()
     for grant in grants:
         gpus, own = fleet.nodes[grant.node].gpus, grant.gpus
         for gpu in own:
-            milli[product(gpus[gpu].model.name)] += max(1, grant.gpu_milli // len(own))
+            milli[strip_resource_prefix(gpus[gpu].model.name)] += max(1, grant.gpu_milli // len(own))
     return tuple(sorted(milli.items()))
 
 
-def restricted(gang: gangs.Gang, models: Collection[str], barred_cards: Collection[str] = ()) -> gangs.Gang:
+def restrict_gang_to_models(
+    gang: gangs.Gang, models: Collection[str], barred_cards: Collection[str] = ()
+) -> gangs.Gang:
     """Return `gang` with its requests restricted to the GPU `models`, given by their names in the topology.
 
     A request for one of the products in `barred_cards` fits nowhere afterwards. Request alternatives keep their indexes,
     because placements refer to them.
     """
 
-    def among(accepted: tuple[str, ...]) -> tuple[str, ...]:
+    def accepted_models(accepted: tuple[str, ...]) -> tuple[str, ...]:
         return tuple(sorted(model for model in models if not accepted or model in accepted)) or (NO_MODEL,)
 
-    def narrow(pod: requests.PodRequest) -> requests.PodRequest:
-        parts = tuple(replace(part, models=among(part.models)) for part in pod.gpu_parts)
-        own = among(pod.gpu_models) if pod.gpus else pod.gpu_models
+    def restrict_request(pod: requests.PodRequest) -> requests.PodRequest:
+        parts = tuple(replace(part, models=accepted_models(part.models)) for part in pod.gpu_parts)
+        own = accepted_models(pod.gpu_models) if pod.gpus else pod.gpu_models
         if any(kind in barred_cards for kind, _ in pod.accelerators):
             pod = replace(pod, accelerators=tuple(sorted({**dict(pod.accelerators), NO_MODEL: 1}.items())))
-        return replace(pod, gpu_models=own, gpu_parts=parts, alternatives=tuple(map(narrow, pod.alternatives)))
+        return replace(
+            pod, gpu_models=own, gpu_parts=parts, alternatives=tuple(map(restrict_request, pod.alternatives))
+        )
 
-    return replace(gang, roles=tuple(replace(role, request=narrow(role.request)) for role in gang.roles))
+    return replace(gang, roles=tuple(replace(role, request=restrict_request(role.request)) for role in gang.roles))

@@ -2,39 +2,46 @@
 
 from scheduler.core.gang.tenant_specs import ANY
 from scheduler.core.gang.tenants import accounts
-from scheduler.core.gang.tenants.tenant_trees import FILE, WHOLE
+from scheduler.core.gang.tenants.tenant_trees import QUOTA_FILE_PARENT, WHOLE
 from scheduler.core.model.causes import Cause
 
 
-def of(use: accounts.Accounts, tenant: str, found: accounts.Excess, need: int, minimum: int) -> list[Cause]:
+def explain_exceeded_quota(
+    use: accounts.Accounts, tenant: str, found: accounts.Excess, need: int, minimum: int
+) -> list[Cause]:
     """Return the causes that explain why a tenant cannot get `need` more milli-GPUs, given the exceeded limit `found`.
 
     `minimum` is an elastic gang's minimum pod count, and 0 for other gangs.
     """
     tree, node = use.tree, use.tree[tenant]
-    if node.path[-1] == FILE:
-        return _of_file(use, tenant, need, minimum)
+    if node.path[-1] == QUOTA_FILE_PARENT:
+        return _explain_exceeded_file_quota(use, tenant, need, minimum)
     if node.has_children:
         return [Cause.of("TenantHasChildren", tenant=tenant)]
     if not node.is_object and tenant in tree.problems:
         return [tree.problems[tenant][0]]
-    nominal, ceiling, _ = tree[found.node].limit(found.model)
+    nominal, ceiling, _ = tree[found.node].quota_limit(found.model)
     if not ceiling:
         unknown = [each for each in tree.problems.get(found.node, ()) if each.reason == "UnknownGpuModel"]
         return [Cause.of("NoQuota", tenant=found.node, model=found.model), *unknown]
-    used = use.of(found.node, found.model)
+    used = use.used_milli(found.node, found.model)
     if used + need <= ceiling and found.node != tenant:
         return [Cause.of("NotLent", model=found.model)]
     most = ceiling if used + need > ceiling else nominal  # A guaranteed gang cannot borrow.
     return [Cause.of("LimitReached", tenant=found.node, model=found.model, used=used, most=most // WHOLE, need=need)]
 
 
-def of_unlent(use: accounts.Accounts, tenant: str, found: accounts.Excess, need: int, ever: bool) -> list[Cause]:
+def explain_unlent_gpus(
+    use: accounts.Accounts, tenant: str, found: accounts.Excess, need: int, ever: bool
+) -> list[Cause]:
     """Return the cause that explains a shortage by the idle GPUs that other tenants do not lend, or [] if there are none.
 
     Those GPUs may explain all of the shortage, or only a part of it.
     """
-    tenants, unlent = use.withholders(tenant, found.model), use.unlent(tenant, found.model, need)
+    tenants, unlent = (
+        use.tenants_withholding_idle_quota(tenant, found.model),
+        use.idle_unlent_milli_after(tenant, found.model, need),
+    )
     if not tenants:
         return []
     if found.milli > unlent:
@@ -43,8 +50,12 @@ def of_unlent(use: accounts.Accounts, tenant: str, found: accounts.Excess, need:
     return [Cause.of("NotLentBy", tenants=tenants, model=found.model, need=need, left=left, ever=ever)]
 
 
-def _of_file(use: accounts.Accounts, tenant: str, need: int, minimum: int) -> list[Cause]:
-    (nominal, ceiling, _), pool, used = use.tree[tenant].limit(ANY), use.tree[FILE].limit(ANY).nominal, use.of(tenant)
+def _explain_exceeded_file_quota(use: accounts.Accounts, tenant: str, need: int, minimum: int) -> list[Cause]:
+    (nominal, ceiling, _), pool, used = (
+        use.tree[tenant].quota_limit(ANY),
+        use.tree[QUOTA_FILE_PARENT].quota_limit(ANY).nominal,
+        use.used_milli(tenant),
+    )
     own, borrow = nominal // WHOLE, (ceiling - nominal) // WHOLE
     causes = [Cause.of("QuotaUsed", used=used, nominal=own, borrow=borrow, need=need, minimum=minimum)]
     if used + need <= ceiling:

@@ -29,7 +29,7 @@ class Rank(NamedTuple):
     service_created: float
 
 
-def rank(gang: gangs.Gang, is_first: bool = False) -> Rank:
+def cover_order_key(gang: gangs.Gang, is_first: bool = False) -> Rank:
     """Return the key that orders a tenant's gangs for its nominal quota. The lowest key is covered first.
 
     `is_first` is whether the gang is the first replica of its service. It is ignored for a job.
@@ -39,23 +39,23 @@ def rank(gang: gangs.Gang, is_first: bool = False) -> Rank:
     return Rank(-gang.cover_priority, not gang.serves, not (is_first and gang.serves), created)
 
 
-def service_of(gang: gangs.Gang) -> Hashable:
+def service_identity(gang: gangs.Gang) -> Hashable:
     """Return a key that is equal for replicas that can do each other's work, or None for a job."""
     if not gang.serves:
         return None
     return (gang.replica.service, gang.replica.pool, gang.replica.stage) if gang.replica else gang.template or gang.name
 
 
-def may_claim_from(gang: gangs.Gang, running: gangs.Gang, firsts: Container[str]) -> bool:
+def may_claim_quota_from(gang: gangs.Gang, running: gangs.Gang, firsts: Container[str]) -> bool:
     """Return whether a waiting gang outranks a `running` gang of its tenant, and so may count on that gang's quota.
 
     Lowering the waiting gang's priority ends this claim. Otherwise another tenant's borrower would be evicted instead.
     """
-    own, theirs = (rank(each, each.name in firsts) for each in (gang, running))
+    own, theirs = (cover_order_key(each, each.name in firsts) for each in (gang, running))
     return own._replace(negated_priority=-gang.priority) < theirs
 
 
-def can_borrow_instead(gang: gangs.Gang) -> bool:
+def can_give_up_cover(gang: gangs.Gang) -> bool:
     """Return whether a gang may be turned into a borrower, so that the nominal quota covers a much larger gang instead.
 
     A gang that could not restart after being reclaimed may not.
@@ -63,7 +63,7 @@ def can_borrow_instead(gang: gangs.Gang) -> bool:
     return gang.preemptible and gang.movable and not (gang.serves or gang.guaranteed)
 
 
-class Demand(NamedTuple):
+class QuotaDemand(NamedTuple):
     """The nominal quota that some of a gang's pods need. Demands sort in the order in which they are covered.
 
     A gang has one for its minimum, and one that `is_optional` for each other size at which it works. `start` has the
@@ -84,15 +84,15 @@ class Demand(NamedTuple):
     parents: tuple[str, ...] = ()
 
 
-class Assignment(NamedTuple):
+class CoverAssignment(NamedTuple):
     """The demands of a tenant's running gangs, and the number of covered pods of each gang that has any."""
 
-    demands: Sequence[Demand]
+    demands: Sequence[QuotaDemand]
     pods: Mapping[str, int]
     is_provisional: bool
 
 
-def most_displaced(need: int) -> int:
+def max_displaceable_milli(need: int) -> int:
     """Return how many milli-GPUs of small jobs may become borrowers, so that the quota covers a gang's `need`.
 
     The tenant then gains at least twice the cover that those jobs lose. A closer trade does harm: jobs that have
@@ -102,15 +102,17 @@ def most_displaced(need: int) -> int:
     return need // 3
 
 
-def may_cover(need: int, unused: int) -> bool:
+def may_get_cover(need: int, unused: int) -> bool:
     """Return whether the nominal quota might cover a gang of at least `need` milli-GPUs while `unused` are left.
 
     This is a quick check that allows for displacing small jobs. Only False is certain.
     """
-    return need - most_displaced(need) <= unused
+    return need - max_displaceable_milli(need) <= unused
 
 
-def displaced[T](jobs: Sequence[tuple[T, int, bool]], lacking: int, need: int, pod_milli: int) -> tuple[T, ...]:
+def choose_small_jobs_to_displace[T](
+    jobs: Sequence[tuple[T, int, bool]], lacking: int, need: int, pod_milli: int
+) -> tuple[T, ...]:
     """Choose small jobs to become borrowers, to free the `lacking` part of a gang's `need`; () if none suffice.
 
     No job of the result is unnecessary. `jobs` has each job with its milli-GPUs and whether it outranks the gang,
@@ -118,15 +120,19 @@ def displaced[T](jobs: Sequence[tuple[T, int, bool]], lacking: int, need: int, p
     borrow. So such a job is displaced only if the jobs need less than one of the gang's pods, and can borrow what such
     pods leave over.
 
-    >>> displaced([("new", 1, False), ("large", 30, False), ("old", 4, True)], lacking=3, need=48, pod_milli=8)
+    >>> choose_small_jobs_to_displace([("new", 1, False), ("large", 30, False), ("old", 4, True)], lacking=3, need=48, pod_milli=8)
     ('old',)
     """
-    most = most_displaced(need)
-    equals = _adding_up(((job, milli) for job, milli, outranks in jobs if not outranks), lacking, most)
-    return equals or _adding_up(((job, milli) for job, milli, _ in jobs), lacking, min(most, pod_milli - 1))
+    most = max_displaceable_milli(need)
+    equals = _find_subset_with_sum_between(
+        ((job, milli) for job, milli, outranks in jobs if not outranks), lacking, most
+    )
+    return equals or _find_subset_with_sum_between(
+        ((job, milli) for job, milli, _ in jobs), lacking, min(most, pod_milli - 1)
+    )
 
 
-def _adding_up[T](jobs: Iterable[tuple[T, int]], least: int, most: int) -> tuple[T, ...]:
+def _find_subset_with_sum_between[T](jobs: Iterable[tuple[T, int]], least: int, most: int) -> tuple[T, ...]:
     """Return the set with the least sum between `least` and `most`, from the shortest possible prefix of `jobs`."""
     by_sum: dict[int, tuple[T, ...]] = {0: ()}
     for job, milli in jobs if least <= most else ():
@@ -136,7 +142,7 @@ def _adding_up[T](jobs: Iterable[tuple[T, int]], least: int, most: int) -> tuple
     return ()
 
 
-def first_replicas(demands: Iterable[Demand]) -> set[str]:
+def first_replica_of_each_service(demands: Iterable[QuotaDemand]) -> set[str]:
     """Return the name of the first replica of each service or pool stage, without which it would be down.
 
     The first replica is the one that the quota covers first. A leader's workers are included with it.
@@ -148,49 +154,55 @@ def first_replicas(demands: Iterable[Demand]) -> set[str]:
     return firsts.union(each.name for each in replicas if not firsts.isdisjoint(each.parents))
 
 
-def _as_first(demand: Demand) -> Demand:
+def _ranked_as_first_replica(demand: QuotaDemand) -> QuotaDemand:
     return demand._replace(rank=demand.rank._replace(is_not_first_replica=False))
 
 
-def assign(demands: Iterable[Demand], nominal: Amounts, *, any_gives_way: bool = False) -> dict[str, int]:
+def assign_nominal_quota(
+    demands: Iterable[QuotaDemand], nominal: Amounts, *, may_displace_any_gang: bool = False
+) -> dict[str, int]:
     """Assign a tenant's nominal quota to its gangs, and return the number of covered pods of each gang that has any.
 
     `nominal` has the GPU models that a quota limits. With `may_displace_any_gang`, services and protected gangs are
     displaced like jobs of a higher priority.
     """
-    cover = _Cover(dict(nominal), any_gives_way)
+    cover = _CoverAllocator(dict(nominal), may_displace_any_gang)
     every = list(demands)
-    firsts = first_replicas(every)
-    for demand in sorted(_as_first(each) if each.name in firsts and not each.is_optional else each for each in every):
-        cover.offer(demand)
+    firsts = first_replica_of_each_service(every)
+    for demand in sorted(
+        _ranked_as_first_replica(each) if each.name in firsts and not each.is_optional else each for each in every
+    ):
+        cover.cover_demand_if_possible(demand)
     return {name: demand.pods for name, demand in cover.covered.items()}
 
 
-def without_unearned_cover(demands: Sequence[Demand], unchecked: Container[str], nominal: Amounts) -> list[Demand]:
+def demote_gangs_started_as_borrowers(
+    demands: Sequence[QuotaDemand], unchecked: Container[str], nominal: Amounts
+) -> list[QuotaDemand]:
     """Return `demands` with those `unchecked` gangs that started as borrowers moved from the tier `FIXED` to `ORDINARY`.
 
     A gang started as a borrower if it does not fit in the quota together with the gangs that started earlier. It must
     not take the cover from any other gang.
     """
-    in_turn = _Cover(dict(nominal), any_gives_way=False)
+    in_turn = _CoverAllocator(dict(nominal), may_displace_any_gang=False)
     for demand in sorted((each for each in demands if not each.is_optional), key=lambda each: each.start):
-        in_turn.offer(demand._replace(can_borrow=False))
+        in_turn.cover_demand_if_possible(demand._replace(can_borrow=False))
 
-    def is_unearned(demand: Demand) -> bool:
+    def is_unearned(demand: QuotaDemand) -> bool:
         return demand.tier == FIXED and demand.name in unchecked and demand.name not in in_turn.covered
 
     return [each._replace(tier=ORDINARY) if is_unearned(each) else each for each in demands]
 
 
 @dataclass(slots=True)
-class _Cover:
+class _CoverAllocator:
     """Hands out a tenant's nominal quota to one demand after another. `left` has the remaining milli-GPUs by model."""
 
     left: dict[str, int]
-    any_gives_way: bool
-    covered: dict[str, Demand] = field(default_factory=dict)
+    may_displace_any_gang: bool
+    covered: dict[str, QuotaDemand] = field(default_factory=dict)
 
-    def offer(self, demand: Demand) -> None:
+    def cover_demand_if_possible(self, demand: QuotaDemand) -> None:
         """Cover a demand if the remaining quota suffices, or if small jobs can be displaced for it.
 
         It replaces a smaller covered demand of the same gang.
@@ -203,27 +215,27 @@ class _Cover:
             for model, left in self.left.items()
             if (more := demand.amounts.get(model, 0) - (had.amounts.get(model, 0) if had else 0)) > max(0, left)
         }
-        small = self._displaced_by(demand, lacking) if lacking else ()
+        small = self._find_demands_to_displace(demand, lacking) if lacking else ()
         if lacking and not small:
             return
         for each in (had,) if had else small:
-            self._charge(self.covered.pop(each.name), -1)
-        self._charge(demand, +1)
+            self._charge_remaining_quota(self.covered.pop(each.name), -1)
+        self._charge_remaining_quota(demand, +1)
         self.covered[demand.name] = demand
 
-    def _displaced_by(self, demand: Demand, lacking: Amounts) -> tuple[Demand, ...]:
+    def _find_demands_to_displace(self, demand: QuotaDemand, lacking: Amounts) -> tuple[QuotaDemand, ...]:
         """Return the covered small jobs that would become borrowers to free the `lacking` quota for `demand`, or ()."""
         need, milli = demand.amounts[ANY], max(lacking.values())
-        if demand.is_optional or demand.tier == YIELDING or milli > most_displaced(need):
+        if demand.is_optional or demand.tier == YIELDING or milli > max_displaceable_milli(need):
             return ()
         jobs = [
             (each, each.amounts[ANY], each.rank < demand.rank or not each.can_borrow)
             for each in reversed(self.covered.values())
-            if (each.can_borrow or self.any_gives_way)
+            if (each.can_borrow or self.may_displace_any_gang)
             and all(each.amounts.get(model) == each.amounts[ANY] for model in lacking)
         ]
-        return displaced(jobs, milli, need, demand.pod_milli)
+        return choose_small_jobs_to_displace(jobs, milli, need, demand.pod_milli)
 
-    def _charge(self, demand: Demand, sign: int) -> None:
+    def _charge_remaining_quota(self, demand: QuotaDemand, sign: int) -> None:
         for model in self.left:
             self.left[model] -= sign * demand.amounts.get(model, 0)

@@ -19,12 +19,12 @@ WHOLE = devices.WHOLE_GPU_MILLI
 UNLIMITED = 10**15
 
 ROOT = ""
-FILE = "/quotas"
+QUOTA_FILE_PARENT = "/quotas"
 """The name of the synthetic parent of the quota file's tenants. It is not a valid label value, so it cannot collide."""
 
 HALF_LIFE_S = 86_400.0
 
-DEPTH = 16
+MAX_DEPTH = 16
 """The maximum depth of the tenant tree."""
 
 
@@ -36,8 +36,8 @@ class Limit(NamedTuple):
     withheld: int = 0
 
 
-OPEN = Limit()
-SHUT = Limit(ceiling=0)
+BORROW_ONLY = Limit()
+NO_GPUS = Limit(ceiling=0)
 
 
 class Sides(NamedTuple):
@@ -48,7 +48,7 @@ class Sides(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class Node:
+class TenantNode:
     """A tenant in the resolved quota tree.
 
     Attributes
@@ -56,7 +56,7 @@ class Node:
     path : tuple of str
         Its name, then its ancestors' names, without `ROOT`.
     limits : Mapping of model to Limit
-        A missing model has the limit `OPEN`.
+        A missing model has the limit `BORROW_ONLY`.
     stated : frozenset of str
         The GPU models, or `ANY`, for which usage above the nominal quota counts as borrowing.
     is_object : bool
@@ -85,13 +85,13 @@ class Node:
     def parent(self) -> str:
         return self.path[1] if len(self.path) > 1 else ROOT
 
-    def limit(self, model: str = ANY) -> Limit:
+    def quota_limit(self, model: str = ANY) -> Limit:
         """Return the tenant's nominal quota, ceiling and unlent amount for a GPU model, or for all models together."""
-        return self.limits.get(model, OPEN)
+        return self.limits.get(model, BORROW_ONLY)
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class Tree:
+class TenantTree:
     """The resolved hierarchy of all tenants and their quotas.
 
     Attributes
@@ -105,10 +105,10 @@ class Tree:
     withheld_models : tuple of str
         The GPU models, or `ANY`, for which some nominal quota is not lent, and no nodes can be added.
     limited : bool
-        Whether any tenant has `bounds`.
+        Whether any tenant has `ceilings_that_apply_to`.
     """
 
-    nodes: Mapping[str, Node] = field(default_factory=dict)
+    nodes: Mapping[str, TenantNode] = field(default_factory=dict)
     models: cluster_models.ClusterModels = field(default_factory=cluster_models.ClusterModels)
     has_tenant_objects: bool = False
     by_model: bool = False
@@ -118,7 +118,7 @@ class Tree:
     withheld_models: tuple[str, ...] = ()
     limited: bool = False
 
-    def __getitem__(self, tenant: str) -> Node:
+    def __getitem__(self, tenant: str) -> TenantNode:
         """Return a tenant's entry in the quota tree.
 
         An unlisted tenant gets no GPUs if there is a quota file, and otherwise only borrows.
@@ -126,76 +126,81 @@ class Tree:
         node = self.nodes.get(tenant)
         if node is not None:
             return node
-        if FILE in self.nodes:
-            return Node((tenant, FILE), {ANY: SHUT}, gpu_weights=self.models.weights)
-        return Node((tenant,), gpu_weights=self.models.weights)
+        if QUOTA_FILE_PARENT in self.nodes:
+            return TenantNode((tenant, QUOTA_FILE_PARENT), {ANY: NO_GPUS}, gpu_weights=self.models.weights)
+        return TenantNode((tenant,), gpu_weights=self.models.weights)
 
-    def names(self, tenant: str, model: str) -> bool:
+    def has_quota_naming_model(self, tenant: str, model: str) -> bool:
         """Return whether a quota of a tenant or of one of its ancestors names a model."""
-        return any(model in self[name].stated and self[name].limit(model) is not SHUT for name in self[tenant].path)
+        return any(
+            model in self[name].stated and self[name].quota_limit(model) is not NO_GPUS for name in self[tenant].path
+        )
 
-    def has_ceiling(self, tenant: str) -> bool:
+    def has_usage_ceiling(self, tenant: str) -> bool:
         """Return whether a tenant or one of its ancestors has a limit on its own use."""
         return any(self[name].bounded for name in self[tenant].path)
 
-    def bounds(self, tenant: str) -> list[tuple[str, str]]:
+    def ceilings_that_apply_to(self, tenant: str) -> list[tuple[str, str]]:
         """Return the (tenant or ancestor, GPU model) pairs whose ceilings can block a tenant."""
         return [(name, model) for name in self[tenant].path for model in self[name].bounded]
 
-    def is_same_for(self, tenants: Iterable[str], other: Tree) -> bool:
+    def is_equivalent_for_tenants(self, tenants: Iterable[str], other: TenantTree) -> bool:
         """Return whether two trees of Tenant objects agree on `tenants`, their ancestors, and all with a quota."""
         limited = (
-            name for tree in (self, other) for name, node in tree.nodes.items() if {*node.limits.values()} - {OPEN}
+            name
+            for tree in (self, other)
+            for name, node in tree.nodes.items()
+            if {*node.limits.values()} - {BORROW_ONLY}
         )
         names = {*limited, *(name for tenant in tenants for name in self[tenant].path)}
         return self.has_tenant_objects and other.has_tenant_objects and all(self[name] == other[name] for name in names)
 
-    def sides(self, one: str, other: str) -> Sides:
+    def paths_below_common_ancestor(self, one: str, other: str) -> Sides:
         """Return the paths of two tenants below their lowest common ancestor."""
         left, right = self[one].path, self[other].path
         while left and right and left[-1] == right[-1]:
             left, right = left[:-1], right[:-1]
         return Sides(left, right)
 
-    def quotas(self) -> dict[str, queue_config.Quota]:
+    def total_quota_by_tenant(self) -> dict[str, queue_config.Quota]:
         """Return each tenant's quota across all GPU models. A tenant without a ceiling may borrow the rest of the cluster."""
         found, cluster = {}, sum(self.models.gpus.values())
         for name, node in self.nodes.items():
-            nominal, ceiling, _ = node.limit()
+            nominal, ceiling, _ = node.quota_limit()
             borrow = (ceiling - nominal) // WHOLE if ceiling < UNLIMITED else max(0, cluster - nominal // WHOLE)
-            if name not in (ROOT, FILE):
+            if name not in (ROOT, QUOTA_FILE_PARENT):
                 found[name] = queue_config.Quota(name, nominal // WHOLE, borrow)
         return found
 
 
-def resolve(
+def build_tenant_tree(
     quotas: Iterable[queue_config.Quota],
     tenants: Sequence[tenant_specs.Tenant] = (),
     models: cluster_models.ClusterModels | None = None,
     bounded: Collection[str] | None = None,
-) -> Tree:
+) -> TenantTree:
     """Build the tenant tree from the quota file and the Tenant objects. An object overrides a file entry of its name.
 
     With a node autoscaler, `bounded` has the GPU models, or `ANY`, whose present GPUs are all that the tenants share.
     """
     by_name = {tenant.name: tenant for tenant in tenants}
-    builder = _Builder(models or cluster_models.ClusterModels(), by_name, autoscaled=bounded is not None)
-    builder.add_objects()
-    builder.add_file(list(quotas))
+    builder = _TreeBuilder(models or cluster_models.ClusterModels(), by_name, autoscaled=bounded is not None)
+    builder.add_tenant_objects()
+    builder.add_quota_file_tenants(list(quotas))
     nodes = builder.nodes
     if tenants:
-        counts = {ANY: sum(builder.models.gpus.values()), **builder.models.every}
+        counts = {ANY: sum(builder.models.gpus.values()), **builder.models.device_count_by_model}
         fixed = (model for model in counts if bounded is None or model in bounded)
-        nodes[ROOT] = Node((), {model: Limit(ceiling=counts[model] * WHOLE) for model in fixed})
+        nodes[ROOT] = TenantNode((), {model: Limit(ceiling=counts[model] * WHOLE) for model in fixed})
     by_model = any(quota.model for tenant in tenants for quota in tenant.quotas)
-    idle = _idle_load(nodes)
+    idle = _compute_unlent_quota_when_idle(nodes)
     withheld = tuple(model for name, model in idle if name == ROOT and (bounded is None or model in bounded))
     limited = any(node.bounded for node in nodes.values() if node.path)
     problems, children = builder.problems, builder.children
-    return Tree(nodes, builder.models, bool(tenants), by_model, idle, problems, children, withheld, limited)
+    return TenantTree(nodes, builder.models, bool(tenants), by_model, idle, problems, children, withheld, limited)
 
 
-def lineage(name: str, parents: Mapping[str, str]) -> tuple[str, ...] | Cause:
+def path_to_root(name: str, parents: Mapping[str, str]) -> tuple[str, ...] | Cause:
     """Return a tenant and its ancestors, or a cause if the chain has a cycle, an unknown parent or too many levels."""
     path = [name]
     while parent := parents[path[-1]]:
@@ -203,77 +208,85 @@ def lineage(name: str, parents: Mapping[str, str]) -> tuple[str, ...] | Cause:
             return Cause.of("ParentCycle", names=(*path, parent))
         if parent not in parents:
             return Cause.of("UnknownParent", tenant=path[-1], parent=parent)
-        if len(path) == DEPTH:
-            return Cause.of("TreeTooDeep", levels=DEPTH)
+        if len(path) == MAX_DEPTH:
+            return Cause.of("TreeTooDeep", levels=MAX_DEPTH)
         path.append(parent)
     return tuple(path)
 
 
 @dataclass(slots=True)
-class _Builder:
+class _TreeBuilder:
     models: cluster_models.ClusterModels
     tenants: dict[str, tenant_specs.Tenant]
     autoscaled: bool = False
-    nodes: dict[str, Node] = field(default_factory=dict)
+    nodes: dict[str, TenantNode] = field(default_factory=dict)
     problems: dict[str, tuple[Cause, ...]] = field(default_factory=dict)
     children: dict[str, list[str]] = field(default_factory=dict)
 
-    def add_file(self, quotas: Sequence[queue_config.Quota]) -> None:
+    def add_quota_file_tenants(self, quotas: Sequence[queue_config.Quota]) -> None:
         pool, weights = 0, self.models.weights
         for quota in quotas:
             if quota.tenant in self.tenants:
-                self._report(quota.tenant, Cause("AlsoInQuotasFile"))
+                self._record_problem(quota.tenant, Cause("AlsoInQuotasFile"))
                 continue
             limit = Limit(quota.nominal * WHOLE, (quota.nominal + quota.borrow) * WHOLE)
-            self.nodes[quota.tenant] = Node((quota.tenant, FILE), {ANY: limit}, gpu_weights=weights)
+            self.nodes[quota.tenant] = TenantNode((quota.tenant, QUOTA_FILE_PARENT), {ANY: limit}, gpu_weights=weights)
             pool += limit.nominal
         if quotas:
-            self.nodes[FILE] = Node((FILE,), {ANY: Limit(pool, pool)}, gpu_weights=weights, has_children=True)
+            self.nodes[QUOTA_FILE_PARENT] = TenantNode(
+                (QUOTA_FILE_PARENT,), {ANY: Limit(pool, pool)}, gpu_weights=weights, has_children=True
+            )
 
-    def add_objects(self) -> None:
+    def add_tenant_objects(self) -> None:
         parents, paths = {name: tenant.parent for name, tenant in self.tenants.items()}, []
         for name in sorted(self.tenants):
-            path = lineage(name, parents)
+            path = path_to_root(name, parents)
             if isinstance(path, Cause):
-                self._report(name, path)
-                self.nodes[name] = Node((name,), {ANY: SHUT}, gpu_weights=self.models.weights)
+                self._record_problem(name, path)
+                self.nodes[name] = TenantNode((name,), {ANY: NO_GPUS}, gpu_weights=self.models.weights)
             else:
                 paths.append(path)
                 self.children.setdefault(parents[name], []).append(name)
         paths.sort(key=len)
         for path in paths:
-            self.nodes[path[0]] = self._node(path)
+            self.nodes[path[0]] = self._build_node_without_limits(path)
         for path in reversed(paths):
-            self._add_limits(path[0])
-            self._add_up(path[0])
+            self._set_limits_from_spec(path[0])
+            self._derive_parent_quota_from_children(path[0])
         for path in paths:
-            self._scale_children(path[0])
+            self._scale_down_overcommitted_children(path[0])
 
-    def _report(self, name: str, problem: Cause) -> None:
+    def _record_problem(self, name: str, problem: Cause) -> None:
         self.problems[name] = (*self.problems.get(name, ()), problem)
 
-    def _model(self, tenant: str, name: str) -> str | None:
+    def _resolve_model_or_report(self, tenant: str, name: str) -> str | None:
         """Return the cluster's GPU model of this name. If there is none, return None and record a problem for the tenant.
 
         With an autoscaler, a known product is no problem, because its nodes may be added later.
         """
-        model = self.models.named(name)
+        model = self.models.find_model_by_name(name)
         if model is None and not (self.autoscaled and gpu_products.model(name)):
-            self._report(tenant, Cause.of("UnknownGpuModel", model=name, known=tuple(self.models.every)))
+            self._record_problem(
+                tenant, Cause.of("UnknownGpuModel", model=name, known=tuple(self.models.device_count_by_model))
+            )
         return model
 
-    def _quota_model(self, tenant: str, name: str) -> str | None:
+    def _resolve_quota_model_or_report(self, tenant: str, name: str) -> str | None:
         """Return the model of a quota. Where nodes can be added, a quota counts before its first node exists."""
-        if (model := self._model(tenant, name)) is not None or not self.autoscaled:
+        if (model := self._resolve_model_or_report(tenant, name)) is not None or not self.autoscaled:
             return model
         known = gpu_products.model(name)
         return known.name if known else name
 
-    def _node(self, path: tuple[str, ...]) -> Node:
+    def _build_node_without_limits(self, path: tuple[str, ...]) -> TenantNode:
         tenant = self.tenants[path[0]]
-        above = self.nodes[path[1]] if path[1:] else Node((), gpu_weights=self.models.weights)
-        own = {model: weight for name, weight in tenant.gpu_weights if (model := self._model(tenant.name, name))}
-        return Node(
+        above = self.nodes[path[1]] if path[1:] else TenantNode((), gpu_weights=self.models.weights)
+        own = {
+            model: weight
+            for name, weight in tenant.gpu_weights
+            if (model := self._resolve_model_or_report(tenant.name, name))
+        }
+        return TenantNode(
             path,
             weight=tenant.weight,
             half_life_s=above.half_life_s if tenant.half_life_s is None else tenant.half_life_s,
@@ -284,17 +297,17 @@ class _Builder:
             resumable=above.resumable if tenant.resumable is None else tenant.resumable,
         )
 
-    def _add_limits(self, name: str) -> None:
+    def _set_limits_from_spec(self, name: str) -> None:
         """Set a tenant's limits from its spec. Its children's limits must already be set."""
         tenant = self.tenants[name]
-        limits = dict(self._limits(tenant))
+        limits = dict(self._resolve_limits_by_model(tenant))
         if self.autoscaled and any(map(_is_limited_by_percent, tenant.quotas)):
-            self._report(name, Cause("PercentOfPresentNodes"))
+            self._record_problem(name, Cause("PercentOfPresentNodes"))
         if tenant.quotas and ANY not in limits:  # The tenant may use only the models that it lists.
             # Counted cards are not borrowed from a quota that omits their product, although whole ones are barred.
             stated = frozenset(limits).union(self.models.gpus.keys() - self.models.cards.keys())
-            limits = dict.fromkeys(self.models.gpus, SHUT) | limits
-            of_gpus = [limit for model, limit in limits.items() if not self.models.is_only_counted(model)]
+            limits = dict.fromkeys(self.models.gpus, NO_GPUS) | limits
+            of_gpus = [limit for model, limit in limits.items() if not self.models.is_non_gpu_card_product(model)]
             limits[ANY] = Limit(
                 nominal=sum(each.nominal for each in of_gpus),
                 ceiling=min(sum(each.ceiling for each in of_gpus), UNLIMITED),
@@ -304,46 +317,55 @@ class _Builder:
             stated = frozenset({ANY, *limits})
         self.nodes[name] = replace(self.nodes[name], limits=limits, stated=stated)
 
-    def _limits(self, tenant: tenant_specs.Tenant) -> Iterator[tuple[str, Limit]]:
+    def _resolve_limits_by_model(self, tenant: tenant_specs.Tenant) -> Iterator[tuple[str, Limit]]:
         for quota in tenant.quotas:
-            model = self._quota_model(tenant.name, quota.model) if quota.model else ANY
+            model = self._resolve_quota_model_or_report(tenant.name, quota.model) if quota.model else ANY
             if model is None:
                 continue
-            there = self.models.every.get(model, 0) if model else sum(self.models.gpus.values())
-            nominal = self._promised(tenant.name, model) if quota.nominal is None else quota.nominal.gpus(there) * WHOLE
+            there = self.models.device_count_by_model.get(model, 0) if model else sum(self.models.gpus.values())
+            nominal = (
+                self._sum_child_nominal_quotas(tenant.name, model)
+                if quota.nominal is None
+                else quota.nominal.to_gpu_count(there) * WHOLE
+            )
             borrow, lend = (
-                UNLIMITED if limit is None else limit.gpus(there) * WHOLE
+                UNLIMITED if limit is None else limit.to_gpu_count(there) * WHOLE
                 for limit in (quota.borrowing_limit, quota.lending_limit)
             )
             yield model, Limit(nominal, min(nominal + borrow, UNLIMITED), max(0, nominal - lend))
 
-    def _promised(self, name: str, model: str) -> int:
-        return sum(self.nodes[child].limit(model).nominal for child in self.children.get(name, ()))
+    def _sum_child_nominal_quotas(self, name: str, model: str) -> int:
+        return sum(self.nodes[child].quota_limit(model).nominal for child in self.children.get(name, ()))
 
-    def _add_up(self, name: str) -> None:
+    def _derive_parent_quota_from_children(self, name: str) -> None:
         """For each GPU model that a parent has no limit for, set its nominal quota to the sum of its children's."""
         if name not in self.children:
             return
         node = self.nodes[name]
-        sums = {model: Limit(self._promised(name, model)) for model in (ANY, *self.models.every)}
+        sums = {
+            model: Limit(self._sum_child_nominal_quotas(name, model))
+            for model in (ANY, *self.models.device_count_by_model)
+        }
         by_model = not self.tenants[name].quotas and all(ANY not in self.nodes[c].stated for c in self.children[name])
         of_gpus = (model for model in self.models.gpus if model not in self.models.cards or sums[model].nominal)
         stated = frozenset(of_gpus) if by_model else node.stated
         self.nodes[name] = replace(node, limits={**sums, **node.limits}, stated=stated)
 
-    def _scale_children(self, name: str) -> None:
+    def _scale_down_overcommitted_children(self, name: str) -> None:
         """Scale down the children's nominal quotas, and record a problem, if they add up to more than the parent's."""
-        for model in (*self.models.every, ANY) if name in self.children else ():
-            has, promised = self.nodes[name].limit(model).nominal, self._promised(name, model)
+        for model in (*self.models.device_count_by_model, ANY) if name in self.children else ():
+            has, promised = self.nodes[name].quota_limit(model).nominal, self._sum_child_nominal_quotas(name, model)
             if promised <= has:
                 continue
             problem = Cause.of("OverPromised", parent=name, model=model, has=has // WHOLE, promised=promised // WHOLE)
-            self._report(name, problem)
+            self._record_problem(name, problem)
             for child in self.children[name]:
-                if nominal := self.nodes[child].limit(model).nominal:
+                if nominal := self.nodes[child].quota_limit(model).nominal:
                     lower = nominal * has // promised // WHOLE * WHOLE
-                    self.nodes[child] = _lowered(self.nodes[child], model, lower, self.models.is_only_counted(model))
-                    self._report(child, problem)
+                    self.nodes[child] = _with_lower_nominal_quota(
+                        self.nodes[child], model, lower, self.models.is_non_gpu_card_product(model)
+                    )
+                    self._record_problem(child, problem)
 
 
 def _is_limited_by_percent(quota: tenant_specs.GpuQuota) -> bool:
@@ -352,17 +374,17 @@ def _is_limited_by_percent(quota: tenant_specs.GpuQuota) -> bool:
     )
 
 
-def _lowered(node: Node, model: str, nominal: int, keeps_total: bool) -> Node:
+def _with_lower_nominal_quota(node: TenantNode, model: str, nominal: int, keeps_total: bool) -> TenantNode:
     """Return a tenant with its nominal quota for `model` lowered, and its total too if that is derived from the models."""
-    less = node.limit(model).nominal - nominal
+    less = node.quota_limit(model).nominal - nominal
     limits = dict(node.limits)
     for each in {model} if keeps_total or ANY in node.stated else {model, ANY}:
-        before = node.limit(each)
+        before = node.quota_limit(each)
         limits[each] = Limit(before.nominal - less, before.ceiling, min(before.withheld, before.nominal - less))
     return replace(node, limits=limits, stated=node.stated if model else node.stated | {ANY})
 
 
-def _idle_load(nodes: Mapping[str, Node]) -> dict[tuple[str, str], int]:
+def _compute_unlent_quota_when_idle(nodes: Mapping[str, TenantNode]) -> dict[tuple[str, str], int]:
     """Return the milli-GPUs that each tenant's descendants do not lend even when nothing runs, by (tenant, model)."""
     load: dict[tuple[str, str], int] = {}
     for name, node in sorted(nodes.items(), key=lambda each: -len(each[1].path)):

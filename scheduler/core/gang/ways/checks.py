@@ -12,10 +12,10 @@ from scheduler.core.gang.constraints import followed_gangs, mixed_gangs, one_mod
 from scheduler.core.gang.parts import queues
 from scheduler.core.gang.preemption import candidates, rights
 from scheduler.core.gang.queries import added_nodes, competing_pods, demands, exclusions, placing, preferences
-from scheduler.core.gang.queries.trials import Trial
+from scheduler.core.gang.queries.trials import TrialState
 from scheduler.core.gang.reservations import endless_gangs, node_choice
 from scheduler.core.gang.state_views import StateView
-from scheduler.core.gang.ways.proposals import Proposal, Way
+from scheduler.core.gang.ways.proposals import Proposal, Strategy
 from scheduler.core.model import reasons
 from scheduler.core.placement import placements, slowdowns
 from scheduler.core.placement.evictions import victim_search
@@ -34,97 +34,135 @@ ONE_MODEL, COMPETITORS = "one model", "competitors"
 """The rules to which searches react."""
 
 
-def check(trial: Trial, proposal: Proposal) -> Objection | None:
+def find_objection(trial: TrialState, proposal: Proposal) -> Objection | None:
     """Return why a proposal may not be committed, or None if it may. `trial` is from `Proposal.simulate_evictions`."""
-    rules = _quota, _one_model, _competitors, _capacity, _rules_between_pods, _moved_gangs
+    rules = (
+        _check_quota_and_fairness,
+        _check_single_gpu_model,
+        _check_competing_pods,
+        _check_freed_capacity,
+        _check_inter_pod_constraints,
+        _check_moved_gangs,
+    )
     return next(filter(None, (rule(trial, proposal) for rule in rules)), None)
 
 
-def _quota(trial: Trial, proposal: Proposal) -> Objection | None:
+def _check_quota_and_fairness(trial: TrialState, proposal: Proposal) -> Objection | None:
     """Object unless the gang has quota once its victims are gone, and it may preempt all of them together."""
     state, demand = trial.state, proposal.demand
-    after = Trial(state, proposal.victims).view if proposal.moves else trial.view  # Moved gangs keep their quota.
-    if refusal := after.ledger.refusal(demand.gang) if demand.entry else exclusions.beyond_quota(after, demand.gang):
+    after = (
+        TrialState(state, proposal.victims).simulated_state if proposal.moves else trial.simulated_state
+    )  # Moved gangs keep their quota.
+    if (
+        refusal := after.ledger.find_quota_rejection(demand.gang)
+        if demand.entry
+        else exclusions.find_quota_rejection_for_growth(after, demand.gang)
+    ):
         return Objection("quota", refusal=refusal)
-    if proposal.way is not Way.PREEMPTION:
+    if proposal.strategy is not Strategy.PREEMPTION:
         return None
-    context = demands.eviction_context(state, demand)
+    context = demands.build_eviction_context(state, demand)
     if proposal.reason is not effects.Eviction.YIELDED:  # The victims must be fair for the reason that they are given.
-        context = replace(context, is_longer=lambda _: False)
-    if candidates.is_fair(proposal.request, proposal.victims, context):
+        context = replace(context, is_much_longer_job=lambda _: False)
+    if candidates.may_preempt_victims_together(proposal.request, proposal.victims, context):
         return None
-    own = rights.Rights(proposal.request, context, shrink=True)
+    own = rights.PreemptionRights(proposal.request, context, shrink=True)
     rows = own.exchanges.nodes_to_avoid(proposal.victims, proposal.exchanged_victims(state), proposal.candidates)
     return Objection("quota", {state.scoring.topology.nodes[row].name for row in rows})
 
 
-def _one_model(trial: Trial, proposal: Proposal) -> Objection | None:
+def _check_single_gpu_model(trial: TrialState, proposal: Proposal) -> Objection | None:
     """Object if the gang should wait for a single GPU model, unless it would lose the capacity set aside for it."""
     entry = proposal.demand.entry
-    if entry is None or proposal.way is Way.HANDOVER or not declines_mix(trial.state, entry, proposal.placement):
+    if (
+        entry is None
+        or proposal.strategy is Strategy.HANDOVER
+        or not should_decline_mixed_models(trial.state, entry, proposal.placement)
+    ):
         return None
-    return Objection(ONE_MODEL, refusal=one_model.refusal(trial.state, entry, proposal.placement))
+    return Objection(ONE_MODEL, refusal=one_model.build_waiting_rejection(trial.state, entry, proposal.placement))
 
 
-def declines_mix(state: StateView, entry: queues.Waiting, placement: placements.Placement) -> bool:
+def should_decline_mixed_models(state: StateView, entry: queues.QueueEntry, placement: placements.Placement) -> bool:
     """Return whether a placement mixes GPU models, and its gang fits on one once the gangs that end in time are gone."""
-    if not one_model.unwanted(state, placement) or one_model.waits_until(state, entry) <= state.now:
+    if (
+        not one_model.unwanted_model_mix(state, placement)
+        or one_model.wait_deadline_for_one_model(state, entry) <= state.now
+    ):
         return False
-    if added_nodes.are_in(state, placement):
+    if added_nodes.uses_autoscaled_node_type(state, placement):
         return False
-    staying = endless_gangs.outlasting(state, entry)
-    free = node_choice.free_after_gangs_end(state, entry.gang, staying)
-    later = preferences.Choice(state, demands.of_waiting(entry), free)
-    request = placing.restricted_request(state, state.ledger.trimmed_to_quota(entry.gang))
-    each_model = one_model.ways(state.scoring, followed_gangs.with_followers(request, state.scoring.topology))
-    return any(isinstance(later.fit(each), placements.Placement) for each in each_model)
+    staying = endless_gangs.gangs_outlasting_gpu_model_wait(state, entry)
+    free = node_choice.free_capacity_after_gangs_end(state, entry.gang, staying)
+    later = preferences.PlacementContext(state, demands.build_for_waiting_gang(entry), free)
+    request = placing.build_restricted_request(state, state.ledger.trimmed_to_quota(entry.gang))
+    each_model = one_model.single_model_variants(
+        state.scoring, followed_gangs.add_all_future_followers(request, state.scoring.topology)
+    )
+    return any(isinstance(later.place_under_hard_constraints(each), placements.Placement) for each in each_model)
 
 
-def _competitors(trial: Trial, proposal: Proposal) -> Objection | None:
+def _check_competing_pods(trial: TrialState, proposal: Proposal) -> Objection | None:
     """Object if the devices that the evictions free would go to other pending pods first."""
     state = trial.state
-    if proposal.insists or all(state.held[each.gang.name].ending for each in trial.victims):
+    if proposal.ignores_competitors or all(state.placed_gangs[each.gang.name].is_terminating for each in trial.victims):
         return None
-    before, freed = Trial(state, gone_pods=proposal.gone_pods).view, victim_search.grants_of(trial.victims)
-    lost = competing_pods.lost_nodes(before, proposal.request, freed, proposal.needed)
+    before, freed = (
+        TrialState(state, removed_pods=proposal.removed_pods).simulated_state,
+        victim_search.grants_of(trial.victims),
+    )
+    lost = competing_pods.find_nodes_lost_to_competitors(before, proposal.request, freed, proposal.needed_grants)
     return Objection(COMPETITORS, lost) if lost else None
 
 
-def _capacity(trial: Trial, proposal: Proposal) -> Objection | None:
+def _check_freed_capacity(trial: TrialState, proposal: Proposal) -> Objection | None:
     """Object if what the victims leave will not be free: a tainted GPU, or a node that non-gang pods overcommit."""
     capacity = trial.state.capacity
-    if not (trial.victims or proposal.way is Way.PREEMPTION) or is_free(trial, proposal):
+    if not (trial.victims or proposal.strategy is Strategy.PREEMPTION) or is_needed_capacity_free(trial, proposal):
         return None
-    contested = capacity.foreign.short | capacity.health.tainted_nodes()
-    return Objection("capacity", contested.intersection(capacity.nodes_of(proposal.needed)))
+    contested = capacity.foreign.overcommitted_nodes | capacity.health.nodes_with_tainted_gpus_in_use()
+    return Objection("capacity", contested.intersection(capacity.node_names_of(proposal.needed_grants)))
 
 
-def is_free(trial: Trial, proposal: Proposal) -> bool:
+def is_needed_capacity_free(trial: TrialState, proposal: Proposal) -> bool:
     """Return whether all grants that a proposal needs are free in `trial`, and available to its gang."""
-    return bulk.are_free(trial.view.capacity.open_to(proposal.demand.gang, proposal.demand.vacated), proposal.needed)
+    return bulk.are_free(
+        trial.simulated_state.capacity.free_capacity_for(proposal.demand.gang, proposal.demand.vacated),
+        proposal.needed_grants,
+    )
 
 
-def _rules_between_pods(trial: Trial, proposal: Proposal) -> Objection | None:
+def _check_inter_pod_constraints(trial: TrialState, proposal: Proposal) -> Objection | None:
     """Object if moves break the gang's spread or affinity, or leave no node for its pods without devices.
 
     The search for moves knows neither of these.
     """
     state, gang, own = trial.state, proposal.request, proposal.placement
     if proposal.moves and gang.companions:
-        after = replace(trial, taken=[grant for each in proposal.moves for grant in each.placement.grants]).view
-        if not mixed_gangs.leaves_nodes(after.capacity.open_to(gang), gang, own):
+        after = replace(
+            trial, taken=[grant for each in proposal.moves for grant in each.placement.grants]
+        ).simulated_state
+        if not mixed_gangs.leaves_capacity_for_companions(after.capacity.free_capacity_for(gang), gang, own):
             return Objection("companions")
-    is_broken = proposal.moves and separate_roles.is_broken(state.scoring.topology, gang, own, state.held)
+    is_broken = proposal.moves and separate_roles.violates_any_hard_rule(
+        state.scoring.topology, gang, own, state.placed_gangs
+    )
     return Objection("rules between pods") if is_broken else None
 
 
-def _moved_gangs(trial: Trial, proposal: Proposal) -> Objection | None:
+def _check_moved_gangs(trial: TrialState, proposal: Proposal) -> Objection | None:
     """Object if a moved gang would run slower, or if the moves together violate a shared disruption budget."""
     state = trial.state
     for new in (each.placement for each in proposal.moves):
-        old = state.held[new.gang.name].placement
-        mixes_more = len(one_model.unwanted(state, new)) > len(one_model.unwanted(state, old))
+        old = state.placed_gangs[new.gang.name].placement
+        mixes_more = len(one_model.unwanted_model_mix(state, new)) > len(one_model.unwanted_model_mix(state, old))
         if mixes_more or new.crossing > slowdowns.of_gang(state.scoring, old.gang, old.grants):
             return Objection("speed")
-    shared = state.eviction_context(state.now).shared if proposal.way is Way.MOVE else None  # Replicas take turns.
-    return Objection("budgets") if shared and shared.excess(each.gang.name for each in trial.victims) else None
+    shared = (
+        state.build_eviction_context(state.now).shared if proposal.strategy is Strategy.MOVE else None
+    )  # Replicas take turns.
+    return (
+        Objection("budgets")
+        if shared and shared.count_pods_over_budget(each.gang.name for each in trial.victims)
+        else None
+    )

@@ -18,54 +18,66 @@ from scheduler.core.gang.ways.victims import VictimSearch
 from scheduler.core.model import gangs
 
 
-def next_taker(state: StateView, proposal: Proposal | None) -> str:
+def find_immediate_preemptor(state: StateView, proposal: Proposal | None) -> str:
     """Return the name of a waiting gang that would at once evict the gang which a proposal starts by preemption, or ""."""
     if not (proposal and proposal.victims and proposal.demand.entry):
         return ""
-    if host := _host_that_could_start(state, proposal):
+    if host := _find_starving_gang_that_would_fit(state, proposal):
         return host
-    if proposal.reason is not effects.Eviction.YIELDED and not _would_borrow(state, proposal.demand.gang):
+    if proposal.reason is not effects.Eviction.YIELDED and not _would_borrow_quota(state, proposal.demand.gang):
         return ""  # Only its own tenant could take the devices, and a quota must not wait for that.
-    gang, after = proposal.demand.gang, replace(proposal.trial(state), taken=proposal.needed).view
-    placement = followed_gangs.leaders(gang, proposal.placement, state.scoring, state.tiers)
-    started = holdings.Holding(gang, placement, state.queue.waiting[gang.name].number, state.decisions + 1, state.now)
-    after.held.add(started)  # A trial with victims has its own placed gangs, and its own ledger if there are quotas.
+    gang, after = (
+        proposal.demand.gang,
+        replace(proposal.simulate_evictions(state), taken=proposal.needed_grants).simulated_state,
+    )
+    placement = followed_gangs.remove_followers_from_placement(gang, proposal.placement, state.scoring, state.tiers)
+    started = holdings.PlacedGang(
+        gang, placement, state.queue.waiting[gang.name].submission_number, state.decision_count + 1, state.now
+    )
+    after.placed_gangs.add(
+        started
+    )  # A trial with victims has its own placed gangs, and its own ledger if there are quotas.
     if after.ledger.quotas:
-        after.ledger.charge(started.counted(), +1)
+        after.ledger.adjust_usage_by_gang(started.gang_with_allocated_pods_only(), +1)
 
-    def preempts_it(rival: queues.Waiting) -> bool:
-        if not rights.Rights(rival.gang, after.eviction_context(after.now, rival.gang)).over(started):
+    def preempts_it(rival: queues.QueueEntry) -> bool:
+        if not rights.PreemptionRights(
+            rival.gang, after.build_eviction_context(after.now, rival.gang)
+        ).find_right_to_preempt(started):
             return False
-        found = VictimSearch(after, demands.of_waiting(rival)).propose()
+        found = VictimSearch(after, demands.build_for_waiting_gang(rival)).propose_cheapest_victims()
         return found is not None and any(each.gang.name == gang.name for each in found.victims)
 
-    return next((each.gang.name for each in _rivals(after, started) if preempts_it(each)), "")
+    return next((each.gang.name for each in _find_possible_preemptors(after, started) if preempts_it(each)), "")
 
 
-def _would_borrow(state: StateView, gang: gangs.Gang) -> bool:
-    return bool(state.ledger.quotas) and not standings.Standing(gang, state.eviction_context(state.now)).is_covered
+def _would_borrow_quota(state: StateView, gang: gangs.Gang) -> bool:
+    return (
+        bool(state.ledger.quotas)
+        and not standings.QuotaEntitlement(gang, state.build_eviction_context(state.now)).will_be_covered_by_quota
+    )
 
 
-def _host_that_could_start(state: StateView, proposal: Proposal) -> str:
+def _find_starving_gang_that_would_fit(state: StateView, proposal: Proposal) -> str:
     """Return the name of a starving gang that fits once the victims are gone, and on whose nodes the gang would backfill.
 
     Returns "" if there is none.
     """
     entry = state.queue.waiting[proposal.demand.gang.name]
-    for name in exclusions.hosts_at(state, entry, proposal.placement):
-        if name in evictable_backfill.hosts(state, entry):
-            host, others = state.queue.waiting[name], evictable_backfill.backfillers(state, name)
+    for name in exclusions.find_hosts_of_placement(state, entry, proposal.placement):
+        if name in evictable_backfill.find_backfill_hosts(state, entry):
+            host, others = state.queue.waiting[name], evictable_backfill.find_evictable_backfillers(state, name)
             others -= {each.gang.name for each in proposal.victims}
-            lent = [grant for other in sorted(others) for grant in state.held[other].placement.grants]
-            free = proposal.trial(state).view.capacity.open_to(host.gang, lent)
-            if placing.fits(state, free, placing.request_of_waiting(state, host)):
+            lent = [grant for other in sorted(others) for grant in state.placed_gangs[other].placement.grants]
+            free = proposal.simulate_evictions(state).simulated_state.capacity.free_capacity_for(host.gang, lent)
+            if placing.fits_under_hard_constraints(state, free, placing.build_request_for_waiting_gang(state, host)):
                 return name
     return ""
 
 
-def _rivals(state: StateView, started: holdings.Holding) -> Iterable[queues.Waiting]:
+def _find_possible_preemptors(state: StateView, started: holdings.PlacedGang) -> Iterable[queues.QueueEntry]:
     """Return the first waiting gang of each equivalence class, unless it certainly cannot preempt the `started` gang."""
-    firsts = (entry for order in state.queue.equals.values() for _, _, entry in order[:1])
+    firsts = (entry for order in state.queue.equivalence_classes.values() for _, _, entry in order[:1])
     able = (
         each
         for each in firsts
@@ -75,5 +87,7 @@ def _rivals(state: StateView, started: holdings.Holding) -> Iterable[queues.Wait
     able = (each for each in able if each.gang.priority > priority or (state.ledger.quotas and each.gang.tenant != own))
     if not state.ledger.tree.has_tenant_objects:
         return able
-    found = prospects.of(state.ledger, state.held, state.now, state.records.claimed_share)
+    found = prospects.build_precheck(
+        state.ledger, state.placed_gangs, state.now, state.gang_history.fair_share_preemptors
+    )
     return (each for each in able if found.may_have_victims(each.gang))

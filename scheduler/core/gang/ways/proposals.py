@@ -6,8 +6,8 @@ from dataclasses import dataclass, field
 
 from scheduler.core.gang import effects
 from scheduler.core.gang.preemption import rights
-from scheduler.core.gang.queries.demands import Demand, eviction_context
-from scheduler.core.gang.queries.trials import Trial
+from scheduler.core.gang.queries.demands import Demand, build_eviction_context
+from scheduler.core.gang.queries.trials import TrialState
 from scheduler.core.gang.state_views import StateView
 from scheduler.core.model import gangs
 from scheduler.core.placement import placements
@@ -15,7 +15,7 @@ from scheduler.core.placement.evictions import defragmentation, victim_search
 from scheduler.core.snapshot import snapshots
 
 
-class Way(enum.Enum):
+class Strategy(enum.Enum):
     """How a demand gets its devices.
 
     ``tests/core/gang/test_every_way.py`` fails for a strategy that is not in its table.
@@ -50,26 +50,26 @@ class Proposal:
         Set if only the `moves` happen now, and the gang keeps waiting. It names the replicas that are to follow.
     """
 
-    way: Way
+    strategy: Strategy
     demand: Demand
     request: gangs.Gang
     placement: placements.Placement
-    gone_pods: frozenset[str] = frozenset()
+    removed_pods: frozenset[str] = frozenset()
     victims: Sequence[victim_search.Running] = ()
     reason: effects.Eviction = effects.Eviction.MOVED
     candidates: Sequence[victim_search.Running] = ()
     moves: Sequence[defragmentation.Move] = ()
-    insists: bool = False
+    ignores_competitors: bool = False
     later_moves: tuple[str, ...] | None = None
     _exchanged: set[str] | None = field(default=None, init=False, repr=False)
 
     @property
-    def evicted(self) -> list[victim_search.Running]:
+    def victims_and_moved_gangs(self) -> list[victim_search.Running]:
         """The victims and the moved gangs."""
         return [*self.victims, *(each.running for each in self.moves)]
 
     @property
-    def needed(self) -> list[snapshots.Grant]:
+    def needed_grants(self) -> list[snapshots.Grant]:
         """The grants that the gang's new pods and the moved gangs take."""
         own = (grant for rank, grant in enumerate(self.placement.grants) if rank not in self.demand.kept)
         return [*own, *(grant for each in self.moves for grant in each.placement.grants)]
@@ -77,10 +77,10 @@ class Proposal:
     def exchanged_victims(self, state: StateView) -> set[str]:
         """Return the names of the victims that a quota covers, and that are evicted only in exchange for borrowers."""
         if (names := self._exchanged) is None:
-            own = rights.Rights(self.request, eviction_context(state, self.demand), state.config.shrink)
-            object.__setattr__(self, "_exchanged", names := own.exchanged(self.victims))
+            own = rights.PreemptionRights(self.request, build_eviction_context(state, self.demand), state.config.shrink)
+            object.__setattr__(self, "_exchanged", names := own.victims_needing_exchange(self.victims))
         return names
 
-    def trial(self, state: StateView) -> Trial:
+    def simulate_evictions(self, state: StateView) -> TrialState:
         """Return the cluster after the evictions, before anything is placed."""
-        return Trial(state, self.evicted, self.gone_pods)
+        return TrialState(state, self.victims_and_moved_gangs, self.removed_pods)

@@ -133,7 +133,7 @@ class Listing:
             state = self._state(gang)
             row = functools.partial(self._tracked_row, gang, state)
             if state in STARTED:
-                started = machine.held[gang.key].started_at if gang.key in machine.held else 0.0
+                started = machine.placed_gangs[gang.key].started_at if gang.key in machine.placed_gangs else 0.0
                 running[gang.key] = _item(gang.workload, state, started, row)
             else:
                 position = positions.get(gang.key) if gang.key in machine.queue.waiting else None
@@ -192,11 +192,12 @@ class Listing:
         row = msgspec.structs.replace(
             first.row(), count=len(group), position=first.position, last_position=last.position
         )
-        held = self.explainer.loop.machine.held
+        held = self.explainer.loop.machine.placed_gangs
         holdings = [held[each.order[1]] for each in group if row.state in STARTED and each.order[1] in held]
         return msgspec.structs.replace(
             row,
-            total_gpus=sum(quotas.requested_milli(each.counted()) for each in holdings) / quotas.WHOLE,
+            total_gpus=sum(quotas.requested_gpu_milli(each.gang_with_allocated_pods_only()) for each in holdings)
+            / quotas.WHOLE,
             total_nodes=len({node for each in holdings for node in each.placement.nodes}),
         )
 
@@ -210,7 +211,7 @@ class Listing:
             tenant=gang.tenant if gang else self.explainer.loop.cache.tenant(identity.namespace),
             priority=gang.priority if gang else 0,
             own_priority=gang.own_priority if gang else None,
-            gpus=quotas.requested_milli(gang) / quotas.WHOLE if gang else None,
+            gpus=quotas.requested_gpu_milli(gang) / quotas.WHOLE if gang else None,
             state=state,
             reason=state,
             why=why,
@@ -227,12 +228,16 @@ class Listing:
             starts=line.starts,
             nodes=line.nodes,
         )
-        if state not in STARTED or gang.key not in loop.machine.held:
+        if state not in STARTED or gang.key not in loop.machine.placed_gangs:
             return row
-        holding, ends = loop.machine.held[gang.key], ""
+        holding, ends = loop.machine.placed_gangs[gang.key], ""
         if row.run_time and row.run_time.seconds is not None:
-            ends = timestamp(self.explainer.clock().timestamp() + row.run_time.seconds - holding.ran_s(loop.clock()))
-        return msgspec.structs.replace(row, ends=ends, gpus=quotas.requested_milli(holding.counted()) / quotas.WHOLE)
+            ends = timestamp(
+                self.explainer.clock().timestamp() + row.run_time.seconds - holding.elapsed_run_time_s(loop.clock())
+            )
+        return msgspec.structs.replace(
+            row, ends=ends, gpus=quotas.requested_gpu_milli(holding.gang_with_allocated_pods_only()) / quotas.WHOLE
+        )
 
     def _podless_row(self, podless: podless_gangs.Podless) -> Row:
         row, gang = self._basic_row(podless.workload, podless.state, podless.why, podless.since), podless.workload.gang
@@ -277,7 +282,7 @@ def _item(
     workload: observed_gangs.ObservedGang, state: str, order: float, row: Callable[[], Row], position: int | None = None
 ) -> _Item:
     gang, created = workload.gang, owner(workload)
-    request = gang and (gang.tenant, gang.priority, gang.own_priority, quotas.gpu_milli(gang), gang.expected_s)
+    request = gang and (gang.tenant, gang.priority, gang.own_priority, quotas.gang_cost_milli(gang), gang.expected_s)
     alike = workload.identity.namespace, gang_families.of_name(*created), state, position is None, request
     return _Item((order, workload.identity.key), created, alike, position, row)
 

@@ -107,9 +107,12 @@ class HealthMonitor:
     def records(self, faults: node_faults.NodeFaults, now: float) -> dict[str, Record]:
         """Return what to save for the next leader. `now` is on the machine's clock."""
         today = self.wall_clock()
-        failed_at = {name: at - now + today for name, at in faults.recent(now).items()}
+        failed_at = {name: at - now + today for name, at in faults.recent_repair_times(now).items()}
         for name, signals in self._counts_from.items():
-            if any(since < math.inf and faults.blames(signal, name) for signal, since in signals.items()):
+            if any(
+                since < math.inf and faults.is_signal_specific_to_node(signal, name)
+                for signal, since in signals.items()
+            ):
                 failed_at[name] = today
         rejections = self.cache.kubelets.rejections
         names = sorted({*failed_at, *self.starts.nodes, *self._evidence, *rejections, *self.returning.removed})

@@ -26,7 +26,7 @@ The owners of state in this package:
 - `Intake`, which `GangSync` holds: the rest of a batch. Changed by the loop. Lifetime: until the gang is reconciled.
 - `Executor`: plans being written, deadlines of Kueue reservations. Changed by actions, and its own tasks. Lifetime: as
   long as the write or reservation.
-- `Verdicts`, which `Reporter` holds: verdicts that equal waiting gangs share. Changed by reports. Lifetime: until
+- `VerdictCache`, which `Reporter` holds: verdicts that equal waiting gangs share. Changed by reports. Lifetime: until
   capacity or the use of quotas changes.
 - `Reporter`: refusals for Kueue, idle devices of gangs. Changed by the loop. Lifetime: for one turn of the loop.
 - `StatusRefreshes`: which wait reasons are outdated. Changed by the loop. Lifetime: while the gang waits.

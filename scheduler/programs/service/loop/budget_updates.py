@@ -65,7 +65,7 @@ class BudgetUpdates:
             for gang in list(self.core.registry.gangs.values()):
                 if gang.workload.identity.namespace in moved:
                     self.update_gang(gang, now)
-                    if self.core.machine.lacks_pods(gang.key):  # a budget may have blocked its restart
+                    if self.core.machine.is_waiting_for_missing_pods(gang.key):  # a budget may have blocked its restart
                         self.core.registry.look_at(gang, now + patience.RENEW_S)
                     elif gang.plan is None and resumable_jobs.applies_to(self.core, gang):
                         self.core.registry.look_again(gang)
@@ -80,17 +80,17 @@ class BudgetUpdates:
         machine = self.core.machine
         namespace = gang.workload.identity.namespace
         budgets = self._corrected.get(namespace) or list(self._budgets.get(namespace, {}).values())
-        had = machine.records.covers.get(gang.key, ())
-        if gang.key not in machine.held:
+        had = machine.gang_history.disruption_budgets_by_gang.get(gang.key, ())
+        if gang.key not in machine.placed_gangs:
             return
         members = plan_members.evicted_with(self.core.cache, gang.workload)
         broken = disruption_budgets.broken(budgets, members) + gaps.lacks_budgets(self.core.cache.store, namespace)
-        if not (broken or budgets or had or gang.key in machine.records.broken_budgets):
+        if not (broken or budgets or had or gang.key in machine.gang_history.violated_budget_counts):
             return
         covering = {f"{namespace}/{budget['metadata']['name']}": budget for budget in budgets}
         pods = ((key, disruption_budgets.counted(budget, members)) for key, budget in sorted(covering.items()))
         cover = tuple((key, count) for key, count in pods if count)
-        if broken != machine.records.broken_budgets.get(gang.key, 0) or cover != had:
+        if broken != machine.gang_history.violated_budget_counts.get(gang.key, 0) or cover != had:
             self.decide(events.BudgetsChanged(gang.key, broken, cover), now)
         for key, _ in cover:
             allowed = disruption_budgets.allowed(covering[key])

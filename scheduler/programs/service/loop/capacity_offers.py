@@ -38,14 +38,14 @@ class OfferSearch:
 
     Attributes
     ----------
-    standing : dict of gang to Offer
+    standing : dict of gang to EvictionOffer
         The offer from each gang's latest search.
     _announced_fleet : int
         The `_fleet` hash at the last batch of refreshes.
     """
 
     clock: Callable[[], float] = time.perf_counter
-    standing: dict[str, eviction_offers.Offer] = field(default_factory=dict)
+    standing: dict[str, eviction_offers.EvictionOffer] = field(default_factory=dict)
     _asked: dict[str, tuple[int, float]] = field(default_factory=dict)
     _free_at: float = -math.inf
     _behind: status_refreshes.StatusRefreshes = field(default_factory=status_refreshes.StatusRefreshes)
@@ -60,13 +60,13 @@ class OfferSearch:
 
     def turn(
         self, core: decision_machine.MachineView, now: float
-    ) -> Iterator[tuple[str, eviction_offers.Offer | None]]:
+    ) -> Iterator[tuple[str, eviction_offers.EvictionOffer | None]]:
         """Run at most one rate-limited search for a preemption or move that would start a waiting gang (an offer).
 
         Yield (gang name, offer) for each status to refresh. The offer is None if no preemption or move helps, or if the
         gang is too far back to get a search.
         """
-        first = {entry.gang.name for entry in itertools.islice(core.queue.in_order(), LOOKED)}
+        first = {entry.gang.name for entry in itertools.islice(core.queue.entries_in_order(), LOOKED)}
         for name in self._asked.keys() - first:
             del self._asked[name]
             if self.standing.pop(name, None):
@@ -78,7 +78,7 @@ class OfferSearch:
         self._behind.mark_refreshed(name, now)
         self._asked[name] = _state(core), now
         began = self.clock()
-        offer = core.offer(name, now)
+        offer = core.propose_eviction_offer(name, now)
         self._free_at = now + max(GAP_S, SHARE * (self.clock() - began))
         self.standing.pop(name, None)
         if offer is not None:
@@ -120,7 +120,7 @@ class OfferSearch:
 
     def _waiting(self, core: decision_machine.MachineView) -> Iterator[tuple[str, float]]:
         """Yield the first waiting gangs whose preemption search is outdated, each with the earliest time for the next."""
-        for _, entry in zip(range(LOOKED), core.queue.in_order(), strict=False):
+        for _, entry in zip(range(LOOKED), core.queue.entries_in_order(), strict=False):
             asked, at = self._asked.get(entry.gang.name, (-1, -math.inf))
             if asked != _state(core):
                 yield entry.gang.name, at + AGAIN_S
@@ -136,19 +136,19 @@ class ImmediateSearch:
     clock: Callable[[], float] = time.perf_counter
     _free_at: float = -math.inf
 
-    def offer(self, core: decision_machine.MachineView, name: str, now: float) -> eviction_offers.Offer | None:
+    def offer(self, core: decision_machine.MachineView, name: str, now: float) -> eviction_offers.EvictionOffer | None:
         """Return a preemption or move that would let the gang start, or None if there is none or the time budget is spent."""
         if not core.config.offers or self._free_at > now + AGAIN_S:
             return None
         began = self.clock()
-        offer = core.offer(name, now)
+        offer = core.propose_eviction_offer(name, now)
         self._free_at = max(self._free_at, now) + SHARE * (self.clock() - began)
         return offer
 
 
 def _first(core: decision_machine.MachineView) -> str:
     """Return the name of the gang that blocks the head of the queue, or "" in queue modes that allow overtaking."""
-    head = core.queue.head() if core.config.rules.head_blocks else None
+    head = core.queue.first_entry() if core.config.mode_rules.head_restricts_later_gangs else None
     return head.gang.name if head else ""
 
 
@@ -164,14 +164,17 @@ def _fleet(core: decision_machine.MachineView) -> int:
 
 def _state(core: decision_machine.MachineView) -> int:
     """Hash the inputs of a preemption search: free capacity, reservations, the head of the queue and possible victims."""
-    starving = frozenset((each.owner.name, each.nodes) for each in core.reservations.starving)
-    kept = starving, frozenset(core.reservations.of(Purpose.QUOTA))
-    timed = core.next_deadline() if core.calendar.entries else 0.0, len(core.held.past_soft_or_idle_limit)
+    starving = frozenset((each.owner.name, each.nodes) for each in core.reservations.of_starving_gangs)
+    kept = starving, frozenset(core.reservations.with_purpose(Purpose.QUOTA))
+    timed = (
+        core.next_eviction_check_at() if core.calendar.entries else 0.0,
+        len(core.placed_gangs.past_soft_or_idle_limit),
+    )
     return hash(
         (
             core.snapshot.version,
-            core.decisions,
-            frozenset(core.records.broken_budgets.items()),
+            core.decision_count,
+            frozenset(core.gang_history.violated_budget_counts.items()),
             kept,
             timed,
             _fleet(core),

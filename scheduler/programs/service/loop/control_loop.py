@@ -282,7 +282,7 @@ class ControlLoop:
             self.core.decide(events.RunTimesRestored(runs), now)
         if self.past_use:
             self.core.decide(events.PastUseRestored(self.past_use), now)
-        if drains := tuple(each.shifted(-self.core.epoch_s) for each in self.past_drains):
+        if drains := tuple(each.with_times_shifted(-self.core.epoch_s) for each in self.past_drains):
             self.core.decide(events.DrainsRestored(drains), now)
         if restored := self.core.mixes.restore(self.past_mix, self.core.wall_clock()):
             self.core.decide(restored, now)
@@ -452,7 +452,7 @@ class ControlLoop:
                 and gang.key in self.machine.queue.waiting.keys() - self.core.registry.displaced
             ):
                 raise IllegalState(f"gang {gang.key} is withheld, and in the queue")
-            if (gang.placement is not None) != (gang.key in self.machine.held):
+            if (gang.placement is not None) != (gang.key in self.machine.placed_gangs):
                 has = "a placement" if gang.placement is not None else "no placement"
                 raise IllegalState(f"gang {gang.key} has {has}, and the machine says otherwise")
 
@@ -490,8 +490,8 @@ class ControlLoop:
         self.core.decide(event, now)
         self._name_tenants()
         self.core.registry.fleet_changed()  # gangs that were rejected for good are evaluated again
-        active = *machine.queue.of_tenant, *machine.held.tenants()
-        if isinstance(event, events.TenantsChanged) and machine.ledger.tree.is_same_for(active, before):
+        active = *machine.queue.of_tenant, *machine.placed_gangs.tenants()
+        if isinstance(event, events.TenantsChanged) and machine.ledger.tree.is_equivalent_for_tenants(active, before):
             return
         for gang in self.tracked.values():
             # A changed idle time limit or quota needs a new warning, and a gang that has become resumable needs a check.
@@ -524,7 +524,7 @@ class ControlLoop:
 
     def why(self, key: str) -> reasons.Rejection | None:
         """Return why a gang waits, as of now."""
-        return diagnoses.why(self.machine, key)
+        return diagnoses.diagnose_why_gang_waits(self.machine, key)
 
     def _assemble(self) -> None:
         """Create the decision machine for the current cluster, and wire up the loop's components."""
@@ -612,7 +612,7 @@ class ControlLoop:
         if self.leads and self.cache.pending.gangs:
             self.cache.pending.wake.set()
         search = self.offer_search.due(self.machine) if self.leads else math.inf
-        due = min(self.machine.next_tick(), search, self.core.registry.next_due(), self._usage.next_due)
+        due = min(self.machine.next_timer_at(), search, self.core.registry.next_due(), self._usage.next_due)
         due = min(due, self.core.overdue.next_due, self._podless.next_due, self._ages_at()) if self.leads else due
         due = min(due, self.core.lost.next_due, self.core.recoveries.next_due) if self.leads else due
         due = min(due, self.health.next_due(self.clock()) if self.leads else self._preparation.next_due)
@@ -642,7 +642,7 @@ class ControlLoop:
 
     def _tick(self, now: float) -> None:
         """Notify the decision machine that time has passed, if one of its timeouts or a waiting gang's deadline is reached."""
-        if self.machine.next_tick() <= now:
+        if self.machine.next_timer_at() <= now:
             self.core.decide(events.Tick(), now)
         if self.leads and self._aged_at + AGING_S <= now and self._ages_at() <= now:
             self._aged_at = now
@@ -651,7 +651,7 @@ class ControlLoop:
 
     def _ages_at(self) -> float:
         """Return when time alone requires the next scheduling pass. A quiet cluster may have no events for hours."""
-        return max(self._aged_at + AGING_S, self.machine.ages_at(self._aged_at))
+        return max(self._aged_at + AGING_S, self.machine.next_queue_aging_time(self._aged_at))
 
     def _search_capacity(self, now: float) -> None:
         """Refresh the status of waiting gangs with their current wait reason, and any preemption or move that would help."""

@@ -65,7 +65,7 @@ class Decisions(context.Context):
 
     def lasts_s(self, key: str) -> float | None:
         """Return the expected run time that determines a gang's queue deadline, for storing in its GangPlacement."""
-        lasts_s = self.machine.records.of(key).lasts_s
+        lasts_s = self.machine.gang_history.history_of(key).lasts_s
         return self.places.lasts_s(key) if lasts_s is None else lasts_s
 
     def decide(self, event: events.Event, now: float) -> None:
@@ -77,10 +77,12 @@ class Decisions(context.Context):
         if isinstance(event, events.GangCancelled | events.GangFinished):
             self.places.leave(event.name)
         evicted = (each.gang.name for each in follows if isinstance(each, effects.Evict))
-        self.places.store_evictions({name: self.machine.records.of(name).evictions for name in evicted})
-        follows = [diagnoses.of_effect(self.machine, effect, event) for effect in follows]
+        self.places.store_evictions({name: self.machine.gang_history.history_of(name).evictions for name in evicted})
+        follows = [diagnoses.refine_rejection_in_effect(self.machine, effect, event) for effect in follows]
         self.executor.observer.decided(event, self.reporter.as_reported(follows), took_s)
-        self.capacity_appeared |= isinstance(event, ADDS_CAPACITY) or self.machine.reservations.has_opened(reserved)
+        self.capacity_appeared |= isinstance(
+            event, ADDS_CAPACITY
+        ) or self.machine.reservations.may_unblock_growth_since(reserved)
         self.capacity_appeared |= any(isinstance(effect, FREES_CAPACITY) for effect in follows)
         if isinstance(event, TAKES_CAPACITY) or any(
             isinstance(effect, effects.Start | effects.Refill) for effect in follows

@@ -164,7 +164,7 @@ class GangSync:
         changed = core.cache.pending.take_gangs()
         changed = {key: gang for key, gang in changed.items() if not self.suspended.step(gang, now)}
         self._follow_starts(changed, now)
-        held, since_s = core.machine.held, core.places.since_s
+        held, since_s = core.machine.placed_gangs, core.places.since_s
         turn = {key: Turn(key not in held, *_turn(core.members(key), since_s(key), core.objects)) for key in changed}
         for key, identity in changed.items():
             if (given := control_targets.priority(core.cache, identity)) is not None:
@@ -225,7 +225,7 @@ class GangSync:
         """
         pending, own = self.core.cache.pending, identities.base(workload.identity).key
         self.core.run(self._inherited.count(), now)
-        for key in [key for key in pending.gangs if key == own or key in self.core.machine.held]:
+        for key in [key for key in pending.gangs if key == own or key in self.core.machine.placed_gangs]:
             self._reconcile(pending.take_gang(key), now)
 
     def choose_again(self, now: float) -> None:

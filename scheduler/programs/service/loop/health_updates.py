@@ -69,16 +69,16 @@ class HealthUpdates:
         for event in follows:
             self.core.decide(event, now)
         changed = {event.node for event in follows if isinstance(event, events.NodeSignalsChanged)}
-        before, self._widespread = self._widespread, faults.widespread(fleet)
+        before, self._widespread = self._widespread, faults.widespread_signals(fleet)
         for signal in sorted(before ^ self._widespread):
-            changed.update(firing := faults.nodes_with(signal))
+            changed.update(firing := faults.nodes_with_signal(signal))
             failed = [node for node in firing if self.monitor.has_failed(node, signal)]
             if failed and signal in self._widespread:
                 self._record(min(failed), Reason.HEALTH_SIGNAL_IGNORED, health_messages.widespread(signal, firing))
         for node in sorted(changed):
             self._apply(node)
         for row in (fleet.row[node] for node in sorted(nodes | changed) if node in fleet.row):
-            for holding in self.core.machine.held.on_node(row):
+            for holding in self.core.machine.placed_gangs.on_node(row):
                 if gang := self.core.registry.gangs.get(holding.gang.name):
                     self.core.registry.look_again(gang)
         if follows or nodes or self.monitor.misaligned:
@@ -106,11 +106,11 @@ class HealthUpdates:
             self.core.cache.pending.mark_fleet()
 
     def _evidence(self, node: str) -> list[str]:
-        obeyed = self.core.machine.faults.obeyed(node, self.core.compiled.topology)
+        obeyed = self.core.machine.faults.non_widespread_signals_of(node, self.core.compiled.topology)
         return [signal for signal in obeyed if self.monitor.table[signal] == "exclude"]
 
     def _apply(self, node: str) -> None:
-        obeyed = self.core.machine.faults.obeyed(node, self.core.compiled.topology)
+        obeyed = self.core.machine.faults.non_widespread_signals_of(node, self.core.compiled.topology)
         excluding = self._evidence(node)
         self._exclude(node)
         if failed := excluding or [signal for signal in obeyed if self.monitor.has_failed(node, signal)]:

@@ -191,7 +191,7 @@ class Interpreter:
             bool(self.ctx.stopped.get(gang.key, gang.workload.owner.uid)),
         )
         moved = self.ctx.holding(gang) if reason is effects.Eviction.MOVED else None
-        nodes = self.ctx.machine.capacity.nodes_of(moved.placement.grants) if moved else ()
+        nodes = self.ctx.machine.capacity.node_names_of(moved.placement.grants) if moved else ()
         facts = EvictionFacts(
             gang,
             reason,

@@ -51,20 +51,22 @@ class Reporter:
     epoch_s: float
     answers: dict[str, reservation_answer.Answer] = field(default_factory=dict, init=False)
     idle: dict[str, tuple[snapshots.Grant, ...]] = field(default_factory=dict, init=False)
-    _verdicts: verdicts.Verdicts = field(default_factory=verdicts.Verdicts, init=False)
+    _verdicts: verdicts.VerdictCache = field(default_factory=verdicts.VerdictCache, init=False)
 
     def verdict(self, gang: tracked_gangs.TrackedGang, refusal: reasons.Rejection) -> verdicts.Verdict:
         """Return what users are told about a gang that the decision machine has refused."""
         entry = self.ctx.machine.queue.waiting.get(refusal.gang)
         if (asked := entry.gang if entry else gang.workload.gang) is None:
             return verdicts.Verdict(refusal)
-        return self._verdicts.of(self.ctx.machine, asked, refusal, bool(self.ctx.cache.admission.autoscaler))
+        return self._verdicts.get_or_compute_verdict(
+            self.ctx.machine, asked, refusal, bool(self.ctx.cache.admission.autoscaler)
+        )
 
     def as_reported(self, decisions: Iterable[effects.Effect]) -> list[effects.Effect]:
         """Return the decisions of an event with the reasons that users are told, for history, traces and metrics."""
         machine, autoscaled = self.ctx.machine, bool(self.ctx.cache.admission.autoscaler)
-        self._verdicts.drop_outdated(machine)
-        return [self._verdicts.of_effect(machine, each, autoscaled) for each in decisions]
+        self._verdicts.clear_if_outdated(machine)
+        return [self._verdicts.reword_quota_rejection_in_effect(machine, each, autoscaled) for each in decisions]
 
     def report_ungated(self, gang: tracked_gangs.TrackedGang) -> None:
         """Report that all pods of the gang were ungated. No Event is recorded if the gang has only shrunk."""
@@ -112,12 +114,15 @@ class Reporter:
 
     def report_why(self, gang: tracked_gangs.TrackedGang) -> None:
         """Diagnose and report why a gang waits, if it does."""
-        refusal = diagnoses.why(self.ctx.machine, gang.key)
+        refusal = diagnoses.diagnose_why_gang_waits(self.ctx.machine, gang.key)
         if refusal is not None:
             self.reports.report_waiting(gang, self.summary(gang, refusal))
 
     def summary(
-        self, gang: tracked_gangs.TrackedGang, refusal: reasons.Rejection, offer: eviction_offers.Offer | None = None
+        self,
+        gang: tracked_gangs.TrackedGang,
+        refusal: reasons.Rejection,
+        offer: eviction_offers.EvictionOffer | None = None,
     ) -> wait_summaries.Summary:
         """Find all causes that keep the gang waiting, and summarize them."""
         wait, audience = self._circumstances(gang, refusal), self.audience(gang)
@@ -186,7 +191,7 @@ class Reporter:
     def keeps_for_kueue(self, key: str) -> bool:
         """Return whether the gang holds a Kueue reservation and has no plan yet."""
         gang = self.ctx.registry.gangs.get(key)
-        return gang is not None and bool(gang.reserver) and gang.plan is None and key in self.ctx.machine.held
+        return gang is not None and bool(gang.reserver) and gang.plan is None and key in self.ctx.machine.placed_gangs
 
     def report_rejected(self, gang: tracked_gangs.TrackedGang, rejection: reasons.Rejection) -> None:
         """Report why a gang can't start on the present nodes, in its status and to Kueue's admission check."""
@@ -229,7 +234,7 @@ class Reporter:
         """Queue a refusal for the gang's Kueue admission check, or update the message of a check that has already passed."""
         if gang.reserver:
             self.refuse(gang.key, answer)
-        elif gang.promised and gang.key not in self.ctx.machine.held:
+        elif gang.promised and gang.key not in self.ctx.machine.placed_gangs:
             self.executor.reword(gang.promised, reservation_answer.NOTHING_KEPT)
 
     def refuse(self, key: str, answer: reservation_answer.Answer) -> None:

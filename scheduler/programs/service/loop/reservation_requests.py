@@ -113,7 +113,7 @@ class ReservationRequests:
         answers = self.core.reporter.take_answers()
         for key, answer in answers.items():
             gang = self.core.registry.gangs.get(key)
-            if gang is None or not gang.reserver or key in self.core.machine.held:
+            if gang is None or not gang.reserver or key in self.core.machine.placed_gangs:
                 continue
             match self._course(gang, answer):
                 case Course.QUEUE:
@@ -163,17 +163,20 @@ class ReservationRequests:
         entry = machine.queue.waiting.get(key)
         asked = entry.gang if entry else gang.workload.gang
         if not isinstance(answer, reservation_answer.Wait) or not (
-            asked and machine.ledger.is_within_limits(machine.charged(asked))
+            asked and machine.ledger.is_within_tenant_limits(machine.with_current_quota_charge(asked))
         ):
             return None
         if entry is None and gang.lacks_nodes_since is None:
             return None
         return Shortage(
             is_queued=entry is not None,
-            needs_nodes=lambda: gang.lacks_nodes_since is not None and not start_prospects.is_held_back(machine, key),
-            prospect=lambda: start_prospects.of(machine, key),
+            needs_nodes=lambda: (
+                gang.lacks_nodes_since is not None
+                and not start_prospects.is_waiting_despite_free_capacity(machine, key)
+            ),
+            prospect=lambda: start_prospects.assess_whether_gang_will_start(machine, key),
             may_fit_soon=lambda: entry is not None and self._may_fit_soon(asked),
-            has_turn=asked.keeps_order or key in machine.reservations.of(Purpose.STARVING),
+            has_turn=asked.keeps_order or key in machine.reservations.with_purpose(Purpose.STARVING),
         )
 
     def _may_fit_soon(self, asked: gangs.Gang) -> bool:
@@ -187,11 +190,11 @@ class ReservationRequests:
         if not isinstance(answer, reservation_answer.Wait) or answer.soon:
             return answer
         offer = self._offer_search.offer(self.core.machine, gang.key, now)
-        refusal = diagnoses.why(self.core.machine, gang.key) if offer is not None else None
+        refusal = diagnoses.diagnose_why_gang_waits(self.core.machine, gang.key) if offer is not None else None
         if offer is None or refusal is None:
             return answer
         summary = self.core.reporter.summary(gang, refusal, offer)
-        gist = offer.way, offer.placement.where, *sorted(entry.gang.name for entry in offer.gone)
+        gist = offer.strategy, offer.placement.where, *sorted(entry.gang.name for entry in offer.evicted_gangs)
         self.core.executor.reports.report_offered(gang, summary, offer, quiet=self._offered.get(gang.reserver) == gist)
         self._offered[gang.reserver] = gist
         return replace(answer, message=summary.text)
@@ -299,13 +302,13 @@ class ReservationRequests:
                 return
         self._end_growth(gang.key)
         gang.reserved_by(reserver)
-        refusal = diagnoses.why(self.core.machine, gang.key)
+        refusal = diagnoses.diagnose_why_gang_waits(self.core.machine, gang.key)
         if gang.placement is not None:
             self.core.executor.reserved(gang, more)
         elif refusal is not None:
             text = self.core.reporter.summary(gang, refusal).text
             self.core.reporter.refuse(gang.key, reservation_answer.Wait(text, soon=refusal.ends_soon))
-        elif not self.core.machine.knows(gang.key) and workload.gang is not None:
+        elif not self.core.machine.is_tracking_gang(gang.key) and workload.gang is not None:
             gang.see(workload)
             withheld_gangs.observe(self.core, gang, workload, now)
             if gang.withheld:

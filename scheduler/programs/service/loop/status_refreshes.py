@@ -64,12 +64,16 @@ class StatusRefreshes:
         reservation lies in between, since that would exclude only those behind it. The front is refreshed one by one.
         """
         queue = state.queue
-        entry, first = queue.waiting.get(name), next(itertools.islice(queue.in_order(), FRONT, None), None)
-        if entry is None or first is None or entry.rank < first.rank:
+        entry, first = queue.waiting.get(name), next(itertools.islice(queue.entries_in_order(), FRONT, None), None)
+        if entry is None or first is None or entry.attempt_order_key < first.attempt_order_key:
             return
         owners = filter(None, (queue.waiting.get(each.owner.name) for each in state.reservations))
-        end = min((each.key for each in owners if each.key >= entry.key), default=entry.behind_equals)
-        behind = (each.gang.name for each in itertools.islice(queue.equals_behind(entry), SHARED) if each.key < end)
+        end = min((each.key for each in owners if each.key >= entry.key), default=entry.key_at_end_of_priority)
+        behind = (
+            each.gang.name
+            for each in itertools.islice(queue.equivalent_entries_behind(entry), SHARED)
+            if each.key < end
+        )
         own = shown(name)
         for other in behind:
             if other in self.outdated and shown(other) == own:
@@ -78,7 +82,7 @@ class StatusRefreshes:
 
     def take(self, queue: queues.Queue, searched: Container[str], span_s: float, now: float) -> Iterator[str]:
         """Yield the gangs to refresh in a time of `span_s`. The `searched` ones are refreshed elsewhere, unless late."""
-        front = (entry.gang.name for entry in itertools.islice(queue.in_order(), FRONT))
+        front = (entry.gang.name for entry in itertools.islice(queue.entries_in_order(), FRONT))
         late = [name for name in front if name in self.outdated and self._refreshed_at[name] + FRONT_S <= now]
         for name in sorted(late, key=self._refreshed_at.__getitem__):
             self.mark_refreshed(name, now)

@@ -53,7 +53,7 @@ class SupplyUpdates:
         Call this after the nodes themselves were reported. A gang then takes those that were added for it before their
         group counts as full.
         """
-        core, before, supply = self.core, self.core.machine.supply, NodeSupply()
+        core, before, supply = self.core, self.core.machine.node_supply, NodeSupply()
         if core.cache.admission.autoscaler:
             self._limits.look(self._expects_nodes, now)
             supply = replace(self._limits.supply(), unserved=self._unserved)
@@ -64,7 +64,7 @@ class SupplyUpdates:
             return False
         core.decide(events.NodeSupplyChanged(supply), now)
         core.capacity_appeared = True  # Running gangs may now reclaim for their missing pods.
-        if supply.bounded_models != before.bounded_models:
+        if supply.gpu_models_that_cannot_grow != before.gpu_models_that_cannot_grow:
             core.registry.fleet_changed()
         return True
 
@@ -94,13 +94,13 @@ class SupplyUpdates:
         for gang in requests:
             if (asked := gang.workload.gang) is not None:
                 entry = machine.queue.waiting.get(gang.key)
-                if (alike := entry.shape if entry else gang) not in answers:
-                    answers[alike] = added_nodes.are_possible(machine, asked)
+                if (alike := entry.request_group if entry else gang) not in answers:
+                    answers[alike] = added_nodes.can_autoscaler_add_nodes(machine, asked)
                 yield from [gang] * answers[alike]
 
     def _follow(self, requests: list[TrackedGang], now: float) -> Iterator[str]:
         """Check the requests that may still be met, and yield the gangs that stop waiting for nodes all the same."""
-        core, equals = self.core, Counter[queues.Equals]()
+        core, equals = self.core, Counter[queues.EquivalenceClass]()
         for gang in requests:
             scale_up, entry = gang.scale_up, core.machine.queue.waiting.get(gang.key)
             if now >= scale_up.check_at:
@@ -109,8 +109,8 @@ class SupplyUpdates:
             ends_at = asks_at + core.patience.scale_up_s if self._can_request(gang) else now
             self.next_due = min(self.next_due, scale_up.check_at, ends_at if now < ends_at else math.inf)
             if now >= ends_at and entry is not None:
-                equals[entry.equals] += 1  # More would not preempt in one pass anyway.
-                yield from [gang.key] * (equals[entry.equals] <= scheduling_pass.PREEMPTORS)
+                equals[entry.equivalence_class] += 1  # More would not preempt in one pass anyway.
+                yield from [gang.key] * (equals[entry.equivalence_class] <= scheduling_pass.MAX_PREEMPTORS)
             elif now >= ends_at and gang.placement is not None:
                 yield gang.key
 
@@ -131,7 +131,7 @@ class SupplyUpdates:
         ranks = {rank for rank, pod in enumerate(gang.pods) if pod.unbound and pod.uid not in planned}
         ranks &= set(range(asked.size))
         pending = gangs.subset(asked, ranks) if ranks else asked
-        groups = added_nodes.requested_groups(core.machine, pending) if ranks else {}
+        groups = added_nodes.find_node_groups_to_request(core.machine, pending) if ranks else {}
         is_about_to_ask = not groups and now < gang.scale_up.since + 2 * node_shortages.SHOW_S
         check_at = now + (patience.BEHIND_S if is_about_to_ask else patience.RENEW_S)
         present = {group: scale_ups.Unmet(self._limits.size(group), more, now) for group, more in groups.items()}

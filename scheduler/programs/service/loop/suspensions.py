@@ -74,7 +74,9 @@ class Suspensions:
         if (key := identity.key) in self._resumed:
             self._resumed.remove(key)
             machine, gang = self.core.machine, self.core.registry.gangs.get(key)
-            if key in machine.records.hidden and not (machine.knows(key) or (gang and gang.hidden)):
+            if key in machine.gang_history.hidden_gangs and not (
+                machine.is_tracking_gang(key) or (gang and gang.hidden)
+            ):
                 self.core.decide(events.GangCancelled(key), now)
 
     def __contains__(self, key: object) -> bool:
@@ -104,7 +106,7 @@ class Suspensions:
         if gang := bypassing_pods.hidden_gang(core, identity.key, placed):
             claims = (claim for pod in placed for claim in held_devices.claims_of(core.cache, pod).values())
             core.decide(events.GangHidden(gang, foreign_usage.holders(placed, claims)), now)
-        elif identity.key in core.machine.records.hidden:
+        elif identity.key in core.machine.gang_history.hidden_gangs:
             core.decide(events.GangCancelled(identity.key), now)
 
     def _report(self, identity: observed_gangs.Identity, members: Sequence[pods.Pod], cause: Cause) -> None:

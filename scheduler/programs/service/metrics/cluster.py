@@ -59,7 +59,7 @@ class Cluster(registry.Collector):
         if loop is not None:
             yield from self._gauges(loop)
             yield from usage.families(loop.current_account() if leads else accounts.Account())
-            yield pod_owners.family(loop.machine.held if leads else (), loop.tracked)
+            yield pod_owners.family(loop.machine.placed_gangs if leads else (), loop.tracked)
         yield GaugeMetricFamily(
             "muster_scrape_duration_seconds",
             "Time taken to compute the cluster, queue and tenant gauges for this scrape. The control loop "
@@ -73,7 +73,7 @@ class Cluster(registry.Collector):
             self._models = fleet.models(core.snapshot.topology)
         unavailable = unavailable_gpus.of(loop.compiled, core.snapshot, core.foreign)
         elsewhere = {"held_by_plugin": unavailable.held_by_plugin, "held_by_driver": unavailable.held_by_driver}
-        yield from fleet.families(core.snapshot, self._models, core.held, unavailable.failed, elsewhere)
+        yield from fleet.families(core.snapshot, self._models, core.placed_gangs, unavailable.failed, elsewhere)
         yield from tenants.families(core, loop.tracked.values(), loop.clock())
         yield from reservations.families(core, loop.clock())
         yield from self._waste.families(core)

@@ -59,7 +59,7 @@ def models(fleet: topologies.Topology) -> Models:
 def families(
     snapshot: snapshots.Snapshot,
     kinds: Models,
-    held: Iterable[holdings.Holding],
+    held: Iterable[holdings.PlacedGang],
     failed: Masks | None = None,
     elsewhere: Mapping[str, Masks] | None = None,
 ) -> Iterator[metrics_core.Metric]:
@@ -118,7 +118,7 @@ def by_state(
     return np.bincount(cell, minlength=len(kinds.names) * len(STATES)).reshape(-1, len(STATES))
 
 
-def reserved(kinds: Models, held: Iterable[holdings.Holding]) -> list[int]:
+def reserved(kinds: Models, held: Iterable[holdings.PlacedGang]) -> list[int]:
     """Count the GPUs of reservations by model."""
     counts = [0] * len(kinds.names)
     for gang in held:

@@ -16,7 +16,7 @@ MAX_PODS = 10_000
 """Bounds the time for which a scrape pauses the control loop."""
 
 
-def family(held: Iterable[holdings.Holding], tracked: Mapping[str, TrackedGang]) -> metrics_core.Metric:
+def family(held: Iterable[holdings.PlacedGang], tracked: Mapping[str, TrackedGang]) -> metrics_core.Metric:
     return gauge(
         "muster_pod_info",
         f"1 for each bound pod of a running gang, up to {MAX_PODS:,}. The recording rules join it with the GPU "
@@ -27,7 +27,7 @@ def family(held: Iterable[holdings.Holding], tracked: Mapping[str, TrackedGang])
     )
 
 
-def _rows(held: Iterable[holdings.Holding], tracked: Mapping[str, TrackedGang]) -> Iterator[tuple[str | int, ...]]:
+def _rows(held: Iterable[holdings.PlacedGang], tracked: Mapping[str, TrackedGang]) -> Iterator[tuple[str | int, ...]]:
     for holding in held:
         gang = tracked.get(holding.gang.name)
         if gang and (bound := [pod for pod in gang.pods if pod.node and not pod.gone]):

@@ -20,7 +20,7 @@ def families(machine: state_views.StateView, now: float) -> Iterator[metrics_cor
         "muster_reservation_debt_gpu_seconds",
         "GPU time that reservations for long-waiting gangs have left idle beyond --reservation-idle-percent. No new "
         "reservation begins on those nodes until it is 0.",
-        idle_budget.debt_gpu_s(machine, now),
+        idle_budget.unpaid_idle_gpu_seconds(machine, now),
     )
     yield gauges.gauge(
         "muster_blocked_gang",
@@ -34,11 +34,19 @@ def families(machine: state_views.StateView, now: float) -> Iterator[metrics_cor
 def _blocked(machine: state_views.StateView) -> Iterator[tuple[str, str, str, int]]:
     """Check the gangs that a scheduling pass has found blocked, and then the oldest. All of them would take too long."""
     endless = endless_gangs.EndlessGangs(machine)
-    heads = filter(None, (endless_gangs.first_active(machine, shape) for shape in machine.queue.shapes.values()))
+    heads = filter(
+        None,
+        (
+            endless_gangs.first_entry_not_evicted_as_idle(machine, shape)
+            for shape in machine.queue.request_groups.values()
+        ),
+    )
 
-    def order(entry: queues.Waiting) -> tuple[bool, float]:
-        return not (entry.shape.outlook and entry.shape.outlook.blockers), entry.first_deadline
+    def order(entry: queues.QueueEntry) -> tuple[bool, float]:
+        return not (
+            entry.request_group.cached_blockers and entry.request_group.cached_blockers.blockers
+        ), entry.earliest_starvation_deadline
 
     for entry in heapq.nsmallest(GANGS, heads, key=order):
-        if blockers := endless.blockers_of_reservation(entry):
-            yield entry.gang.tenant, entry.gang.name, reasons.some(blockers, reserved_capacity.NAMED), 1
+        if blockers := endless.find_blockers_preventing_reservation(entry):
+            yield entry.gang.tenant, entry.gang.name, reasons.some(blockers, reserved_capacity.MAX_NODES_IN_MESSAGE), 1

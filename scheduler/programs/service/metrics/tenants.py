@@ -55,15 +55,15 @@ def families(
         ["reason"],
         ((reason, withheld[reason]) for reason in (queue_controls.HELD, queue_controls.STOPPED)),
     )
-    yield from _running(core.held)
+    yield from _running(core.placed_gangs)
     yield from _links(tracked)
-    yield _inactive(core.held, called)
+    yield _inactive(core.placed_gangs, called)
     yield from _shares(core, called)
     yield from _borrowing(core, called, now)
 
 
 def _waiting(
-    entries: Iterable[queues.Waiting],
+    entries: Iterable[queues.QueueEntry],
     reported: Mapping[str, reasons.Reason | None],
     called: Mapping[str, str],
     now: float,
@@ -93,7 +93,7 @@ def _waiting(
     )
 
 
-def _running(held: Iterable[holdings.Holding]) -> Iterator[metrics_core.Metric]:
+def _running(held: Iterable[holdings.PlacedGang]) -> Iterator[metrics_core.Metric]:
     """Yield how many gangs hold devices by the level of their tightest domain, and the bandwidth predicted for them."""
     bandwidths: dict[str, list[int]] = {}
     counts: Counter[str] = Counter()
@@ -137,7 +137,7 @@ def _links(tracked: Iterable[tracked_gangs.TrackedGang]) -> Iterator[metrics_cor
     )
 
 
-def _inactive(held: Iterable[holdings.Holding], called: Mapping[str, str]) -> metrics_core.Metric:
+def _inactive(held: Iterable[holdings.PlacedGang], called: Mapping[str, str]) -> metrics_core.Metric:
     wasteful = (each for each in held if each.activity.is_wasteful)
     counts = Counter((each.activity.value, called.get(each.gang.tenant, OTHER)) for each in wasteful)
     return gauge(
@@ -177,7 +177,7 @@ def _borrowing(
     core: decision_machine.MachineView, called: Mapping[str, str], now: float
 ) -> Iterator[metrics_core.Metric]:
     named = sorted(tenant for tenant, label in called.items() if label != OTHER and core.ledger.quotas)
-    rows = [(tenant, summaries.of(core, tenant, now)) for tenant in named]
+    rows = [(tenant, summaries.summarize_tenant(core, tenant, now)) for tenant in named]
     borrowed = ((tenant, own.borrowed) for tenant, own in rows)
     yield gauge(
         "muster_tenant_borrowed_gpus",

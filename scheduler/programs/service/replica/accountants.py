@@ -43,12 +43,12 @@ class LivePods(gpu_meters.PodStatusSource):
         self._loop = loop
         self.terminating: set[str] = set()
 
-    def running(self, holding: holdings.Holding) -> Container[int]:
+    def running(self, holding: holdings.PlacedGang) -> Container[int]:
         cache, gang = self._loop.cache, self._loop.tracked.get(holding.gang.name)
         ranked = enumerate(gang.ranked if gang else ())
         return {rank for rank, uid in ranked if uid in cache.plans.holders and self._works(cache.pod_of(uid))}
 
-    def idle_gpus(self, holding: holdings.Holding) -> Mapping[int, int]:
+    def idle_gpus(self, holding: holdings.PlacedGang) -> Mapping[int, int]:
         idle, gang = self._loop.gpu_metrics.idle_gpus, self._loop.tracked.get(holding.gang.name)
         return {rank: idle[uid] for rank, uid in enumerate(gang.ranked if gang and idle else ()) if uid in idle}
 

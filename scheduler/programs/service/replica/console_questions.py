@@ -127,7 +127,7 @@ class Console:
         table = asked.words["table"] if asked.words.get("table") in ("running", "finished") else ""
         key = id(explainer.loop), most, table, asked.readable.limits
         if key not in self._overviews:
-            positions = queue_positions.of(explainer.loop.machine, explainer.loop.clock())
+            positions = queue_positions.compute_queue_positions(explainer.loop.machine, explainer.loop.clock())
             numbers = await asyncio.to_thread(lambda: {each.name: each.number for each in positions})
             running, finished_s = table == "running", math.inf if table == "finished" else 0
             listing = listings.Listing(

@@ -27,16 +27,16 @@ async def restore(api: fenced_client.FencedClient, namespace: str) -> Drains:
 
 async def keep(api: fenced_client.FencedClient, namespace: str, loop: control_loop.ControlLoop) -> None:
     """Save the records when they change, until cancelled."""
-    written = tried = tuple(each.shifted(-loop.core.epoch_s) for each in loop.past_drains)
+    written = tried = tuple(each.with_times_shifted(-loop.core.epoch_s) for each in loop.past_drains)
     again_at = 0.0
     while True:
         await asyncio.sleep(CHECK_S)
         now = loop.clock()
-        drains = idle_budget.drains_at(loop.machine, now)
+        drains = idle_budget.drain_records_as_of(loop.machine, now)
         if drains == written or (_limits(drains) == _limits(tried) and now < again_at):
             continue
         tried, again_at = drains, now + run_time_records.REST_S
-        data = msgspec.json.encode([each.shifted(loop.core.epoch_s) for each in drains])
+        data = msgspec.json.encode([each.with_times_shifted(loop.core.epoch_s) for each in drains])
         try:
             await api.patch(run_time_records.path(namespace), {"data": {KEY: data.decode()}})
             written = drains

@@ -71,7 +71,7 @@ class Forecasts(leader_listeners.Listener):
     def __post_init__(self) -> None:
         now = self.loop.clock()
         self.past = past_gangs.GangHistory(now)
-        self.past.record_already_running_gangs(self.loop.machine.held, now)
+        self.past.record_already_running_gangs(self.loop.machine.placed_gangs, now)
 
     def decided(self, event: events.Event, follows: Sequence[effects.Effect], seconds: float) -> None:
         """Record arrivals, run times and forecast accuracy from a decision, and note whether it outdates the forecast."""
@@ -114,12 +114,14 @@ class Forecasts(leader_listeners.Listener):
         if not machine.queue.waiting:
             return ()
         waiting = {
-            name: (entry.gang, entry.absent, self._still_waits(name, entry.number))
+            name: (entry.gang, entry.awaits_new_pods, self._still_waits(name, entry.submission_number))
             for name, entry in machine.queue.waiting.items()
         }
-        leaving = [holder for holder in self._leaving() if (grant := machine.foreign.taken(holder)) and grant.mask]
+        leaving = [
+            holder for holder in self._leaving() if (grant := machine.foreign.grant_charged_to(holder)) and grant.mask
+        ]
         free = int(machine.snapshot.gpu_free.sum())
-        running = [holding.gang for holding in machine.held]
+        running = [holding.gang for holding in machine.placed_gangs]
         return self._news, free, waiting, running, frozenset(self._ending()), frozenset(leaving)
 
     async def renew(self) -> None:
@@ -130,7 +132,10 @@ class Forecasts(leader_listeners.Listener):
             self.loop.expected = {}
             self._write_news()
             return
-        asked_at, numbers = self.loop.clock(), {name: entry.number for name, entry in machine.queue.waiting.items()}
+        asked_at, numbers = (
+            self.loop.clock(),
+            {name: entry.submission_number for name, entry in machine.queue.waiting.items()},
+        )
         self.past.terminating_gangs, self.past.terminating_holders = ending, self._leaving()
         try:
             async with asyncio.timeout(SLOW_S):
@@ -149,7 +154,7 @@ class Forecasts(leader_listeners.Listener):
     def _still_waits(self, name: str, number: int | None) -> bool:
         """Return whether a gang still waits for capacity as queue entry `number`. It may have run since, or lost its nodes."""
         entry, gang = self.loop.machine.queue.waiting.get(name), self.loop.tracked.get(name)
-        if entry is None or entry.number != number:
+        if entry is None or entry.submission_number != number:
             return False
         refusal = gang.status.about.refusal if gang else None
         return not (gang and gang.left) and not (refusal and causes.TOO_FEW_NODES in refusal.causes)
@@ -161,7 +166,7 @@ class Forecasts(leader_listeners.Listener):
         """
         ending = {}
         for name, gang in self.loop.tracked.items():
-            if name not in self.loop.machine.held:
+            if name not in self.loop.machine.placed_gangs:
                 continue
             alive = [member.pod for member in gang.workload.members if not member.pod.gone]
             if any(pod.owner.kind in well_known.SERVICES for pod in alive) and not all(pod.ends for pod in alive):
@@ -184,7 +189,7 @@ class Forecasts(leader_listeners.Listener):
     def _withdraw(self, name: str) -> None:
         """Withdraw the published forecast of a gang that has not started, as when it was dequeued for a missing pod."""
         gang, (recorded, recorded_at) = self.loop.tracked.get(name), self._recorded.get(name, (None, -math.inf))
-        if gang is not None and name not in self.loop.machine.held:
+        if gang is not None and name not in self.loop.machine.placed_gangs:
             self._recorded[name] = None, recorded_at
             self.loop.executor.reports.report_unexpected(gang, quiet=recorded is None)
 

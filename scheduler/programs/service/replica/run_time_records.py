@@ -69,13 +69,16 @@ async def read_entry[Entry](
 async def keep(api: fenced_client.FencedClient, namespace: str, loop: control_loop.ControlLoop) -> None:
     """Periodically save changed run times and tenants' past use to the ConfigMap, until cancelled."""
     machine = loop.machine
-    written = machine.runs.learned, loop.past_use
+    written = machine.run_time_history.learned, loop.past_use
     while True:
         await asyncio.sleep(REST_S)
-        learned, past_use = machine.runs.learned, machine.ledger.shares.known(machine.ledger.use, loop.clock())
+        learned, past_use = (
+            machine.run_time_history.learned,
+            machine.ledger.shares.export_average_borrowing(machine.ledger.use, loop.clock()),
+        )
         data = {}
         if learned != written[0]:
-            data[KEY] = msgspec.json.encode(machine.runs.known()).decode()
+            data[KEY] = msgspec.json.encode(machine.run_time_history.export_history()).decode()
         if past_use != written[1]:
             data[PAST_USE_KEY] = msgspec.json.encode(past_use).decode()
         if not data:

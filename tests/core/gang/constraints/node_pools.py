@@ -21,4 +21,4 @@ def core(**fields: Any) -> decision_machine.Machine:
 
 
 def pools(machine: decision_machine.Machine, name: str) -> str:
-    return "".join(sorted(POOL[node] for node in nodes_of(machine.held[name].placement, machine)))
+    return "".join(sorted(POOL[node] for node in nodes_of(machine.placed_gangs[name].placement, machine)))

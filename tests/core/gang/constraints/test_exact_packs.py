@@ -44,7 +44,7 @@ def test_a_gang_starts_exactly_if_its_pods_can_be_shared_out(seed: int) -> None:
         holds(nodes, way) for nodes in domains for way in itertools.product(range(len(nodes)), repeat=len(sizes))
     )
     core.handle(events.GangSubmitted(gang(sizes, level)), 0)
-    assert ("g" in core.held) == fits
+    assert ("g" in core.placed_gangs) == fits
 
 
 @pytest.mark.parametrize("sizes", [[2, 3, 3, 4, 2, 2], [2, 3, 5, 6], [1, 7, 8]])

@@ -70,7 +70,7 @@ def test_a_gang_starts_with_as_many_pods_as_can_keep_its_rule(asked: gangs.Gang,
         machine.handle(events.Occupied(name, name, gpus((1 << count) - 1)), 0)
     machine.handle(events.GangSubmitted(asked), 0)
     machine.check_invariants()
-    nodes = nodes_of(machine.held["g"].placement, machine) if "g" in machine.held else []
+    nodes = nodes_of(machine.placed_gangs["g"].placement, machine) if "g" in machine.placed_gangs else []
     assert is_kept(asked, nodes)
     assert len(nodes) == most_pods(asked, {name: GPUS - count for name, count in zip(NAMES, taken, strict=True)})
     assert not machine.snapshot.resources_used
@@ -104,7 +104,7 @@ def test_only_nodes_are_kept_on_which_the_rule_can_hold(mode: str, pods: int) ->
     waits = only(machine.handle(events.GangSubmitted(gang("g", pods, 1, label_rules=(APART,))), 1), effects.Wait)
     assert "more values of pool" in refusal_messages.summary(waits.rejection)
     machine.handle(events.GangSubmitted(gang("later", 1, 1)), 10)
-    kept = machine.reservations.starving[0].nodes if machine.reservations.starving else ()
+    kept = machine.reservations.of_starving_gangs[0].nodes if machine.reservations.of_starving_gangs else ()
     assert sorted(POOL[node] for node in kept) == (["a", "b", "c"] if pods == 3 else [])
 
 
@@ -118,7 +118,7 @@ def test_the_capacity_of_a_value_goes_to_the_role_that_has_no_other_place() -> N
     for name, free in zip(NAMES, (2, GPUS, 1, 0, 1, 0), strict=True):
         machine.handle(events.Occupied(name, name, gpus((1 << GPUS - free) - 1)), 0)
     machine.handle(events.GangSubmitted(gangs.Gang("g", roles, label_rules=(rule,))), 0)
-    assert "g" in machine.held
+    assert "g" in machine.placed_gangs
 
 
 def in_segments(size: int, exclusive: bool) -> tuple[gangs.LabelRule, ...]:
@@ -141,10 +141,10 @@ def test_segments_start_if_enough_values_hold_one_and_lost_pods_rejoin_theirs(sh
     asked = gang("g", segments * size, each, label_rules=in_segments(size, exclusive))
     machine.handle(events.GangSubmitted(asked), 0)
     possible = sum(min(pods // size, 1 if exclusive else segments) for pods in free.values())
-    assert ("g" in machine.held) == (possible >= segments)
-    for gone in (set(), lost) if "g" in machine.held else ():
+    assert ("g" in machine.placed_gangs) == (possible >= segments)
+    for gone in (set(), lost) if "g" in machine.placed_gangs else ():
         machine.handle(events.GangChanged(asked, tuple(-1 if rank in gone else rank for rank in range(asked.size))), 1)
-        values = [POOL[node] for node in nodes_of(machine.held["g"].placement, machine)]
+        values = [POOL[node] for node in nodes_of(machine.placed_gangs["g"].placement, machine)]
         assert values == [value for value in values[::size] for _ in range(size)] and len(values) == asked.size
         assert not exclusive or len(set(values)) == segments
         machine.check_invariants()

@@ -30,8 +30,8 @@ def test_roles_change_places_in_a_gang_that_is_placed_anew() -> None:
 def test_a_limit_of_one_role_holds_for_its_new_pod_and_not_for_that_of_another(soft: bool) -> None:
     machine, gang = core(), gangs.Gang("g", (SMALL, replace(SMALL, name="other")))
     machine.handle(events.GangSubmitted(gang), 0)
-    [first] = set(machine.held["g"].placement.nodes)
+    [first] = set(machine.placed_gangs["g"].placement.nodes)
     full = tuple((name, 1) for name in NAMES[:-1])
     rule = gangs.Balance("node", "disks", most=1, soft=soft, there=full, for_roles=("small",))
     machine.handle(events.GangChanged(replace(gang, balances=(rule,)), (0, -1, 2, -1)), 1)
-    assert [grant.node for grant in machine.held["g"].placement.grants] == [first, len(NAMES) - 1, first, first]
+    assert [grant.node for grant in machine.placed_gangs["g"].placement.grants] == [first, len(NAMES) - 1, first, first]

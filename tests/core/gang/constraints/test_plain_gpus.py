@@ -30,7 +30,7 @@ def submit(core: decision_machine.Machine, name: str, count: int, pod: requests.
 
 
 def in_mig_mode(core: decision_machine.Machine, name: str) -> int:
-    nodes, grants = core.scoring.topology.nodes, core.held[name].placement.grants
+    nodes, grants = core.scoring.topology.nodes, core.placed_gangs[name].placement.grants
     return sum(nodes[grant.node].gpus[gpu].mig_enabled for grant in grants for gpu in grant.gpus)
 
 
@@ -49,7 +49,7 @@ def test_whole_gpus_and_their_successors_are_plain_ones(cut: tuple[int, ...], co
 def test_a_gang_takes_gpus_in_mig_mode_rather_than_two_nodes() -> None:
     core = machine(2, 2)
     submit(core, "whole", 8, requests.PodRequest(gpus=1))
-    assert len(core.held["whole"].placement.nodes) == 1
+    assert len(core.placed_gangs["whole"].placement.nodes) == 1
 
 
 def test_the_wish_of_a_pod_goes_first() -> None:
@@ -69,7 +69,7 @@ def test_replicas_of_a_pool_stay_apart() -> None:
     core.handle(events.Occupied("other", "n0", snapshots.Grant(0, 0b1111_0000, snapshots.FULL)), 0)
     for name in "ab":
         core.handle(events.GangSubmitted(gangs.Gang(name, roles, replica=gangs.Replica("pool"))), 0)
-    assert core.held["a"].placement.nodes != core.held["b"].placement.nodes
+    assert core.placed_gangs["a"].placement.nodes != core.placed_gangs["b"].placement.nodes
 
 
 def test_the_spread_of_a_successor_goes_first() -> None:
@@ -78,4 +78,4 @@ def test_the_spread_of_a_successor_goes_first() -> None:
     grants = tuple(snapshots.Grant(node, mask, snapshots.FULL) for node, mask in ((1, 1), (1, 2), (2, 1), (0, 1)))
     core.handle(events.Adopted(gang, grants), 0)
     core.handle(events.GangChanged(gang, (0, 1, 2, -1)), 1)
-    assert core.held["g"].placement.grants[3].node == 0
+    assert core.placed_gangs["g"].placement.grants[3].node == 0

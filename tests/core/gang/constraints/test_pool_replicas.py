@@ -116,22 +116,22 @@ def test_a_replica_goes_back_to_the_gpus_that_have_its_model_while_they_are_free
     first = gangs.single("first", requests.PodRequest(gpus=2), within=home)
     machine.handle(events.GangSubmitted(first), 1)
     machine.handle(events.GangSubmitted(replace(replica("old", 2), within=home)), 2)
-    before = machine.held["old"].placement.grants[0]
+    before = machine.placed_gangs["old"].placement.grants[0]
     for name in ("first", "old"):
         machine.handle(events.GangFinished(name), 3)
     assert start(machine, replica("new", 2), 4) == (home, "its model ran on these GPUs before")
-    assert machine.held["new"].placement.grants[0].mask == before.mask
+    assert machine.placed_gangs["new"].placement.grants[0].mask == before.mask
     assert start(machine, replica("second", 2, spread=False), 5) == (home, "its model ran on this node before")
     assert start(machine, replica("third", 2), 6)[0] != home
     machine.handle(events.GangFinished("new"), 7)
-    assert start(machine, replica("late", 2, spread=False), 7 + pool_replicas.KEPT_S + 1)[1] == ""
+    assert start(machine, replica("late", 2, spread=False), 7 + pool_replicas.LOCATION_RETENTION_S + 1)[1] == ""
 
 
 def test_a_replica_of_several_nodes_is_not_torn_apart_by_a_wish() -> None:
     machine = core()
     start(machine, replica("a", 4, pods=2))
     start(machine, replica("b", 4, pods=2))
-    racks = {name: {NAMES[grant.node][:2] for grant in machine.held[name].placement.grants} for name in "ab"}
+    racks = {name: {NAMES[grant.node][:2] for grant in machine.placed_gangs[name].placement.grants} for name in "ab"}
     assert racks["a"] != racks["b"] and all(len(several) == 1 for several in racks.values())
 
 
@@ -141,7 +141,7 @@ def test_a_wish_keeps_no_replica_waiting_and_gives_it_no_slower_links(data: stra
     machine = zones()
     for step in range(20):
         name = f"g{data.draw(strategies.integers(0, 9))}"
-        if name in machine.held or name in machine.queue.waiting:
+        if name in machine.placed_gangs or name in machine.queue.waiting:
             machine.handle(events.GangFinished(name), step)
             continue
         pods, gpus = data.draw(strategies.sampled_from(((1, 1), (1, 2), (1, 4), (2, 4), (3, 2), (6, 4))))
@@ -151,9 +151,11 @@ def test_a_wish_keeps_no_replica_waiting_and_gives_it_no_slower_links(data: stra
         plain.handle(events.GangSubmitted(replace(gang, replica=None)), step)
         machine.handle(events.GangSubmitted(gang), step)
         machine.check_invariants()
-        assert (name in machine.held) == (name in plain.held)
-        if name in machine.held:
-            assert machine.held[name].placement.bandwidth_mb_s >= plain.held[name].placement.bandwidth_mb_s
+        assert (name in machine.placed_gangs) == (name in plain.placed_gangs)
+        if name in machine.placed_gangs:
+            assert (
+                machine.placed_gangs[name].placement.bandwidth_mb_s >= plain.placed_gangs[name].placement.bandwidth_mb_s
+            )
 
 
 def test_a_gang_that_is_no_replica_is_placed_as_before() -> None:
@@ -176,4 +178,4 @@ def test_as_many_replicas_stay_as_their_pool_keeps_warm() -> None:
     assert [type(effect) for effect in answer] == [effects.Wait]
     answer = machine.handle(events.GangSubmitted(important), 11)
     assert {effect.gang.name for effect in answer if isinstance(effect, effects.Evict)} == {"r2", "r3", "r4", "r5"}
-    assert {"r0", "r1", "important"} == {holding.gang.name for holding in machine.held}
+    assert {"r0", "r1", "important"} == {holding.gang.name for holding in machine.placed_gangs}

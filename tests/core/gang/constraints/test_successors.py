@@ -17,11 +17,11 @@ ONE, TWO, EIGHT = (requests.PodRequest(gpus=gpus) for gpus in (1, 2, 8))
 def adopt(core: decision_machine.Machine, gang: gangs.Gang, *places: tuple[int, int]) -> None:
     grants = tuple(snapshots.Grant(node, mask, snapshots.FULL) for node, mask in places)
     core.handle(events.Adopted(gang, grants), 0)
-    assert core.held[gang.name].placement.grants == grants
+    assert core.placed_gangs[gang.name].placement.grants == grants
 
 
 def nodes(core: decision_machine.Machine) -> list[int]:
-    return [grant.node for grant in core.held["g"].placement.grants]
+    return [grant.node for grant in core.placed_gangs["g"].placement.grants]
 
 
 def test_a_successor_stays_in_the_preferred_rack_of_its_role() -> None:
@@ -69,8 +69,8 @@ def test_gpus_that_are_closed_count_as_those_that_are_taken(shut: tuple[int, ...
             occupy(core, "r0n0", mask)
         adopt(core, gang, (0, 0b11), (0, lost))
         core.handle(events.GangChanged(gang, (0, -1)), 1)
-        assert not core.held["g"].placement.grants[1].mask & mask
-        used = sum(grant.mask for grant in core.held["g"].placement.grants)
+        assert not core.placed_gangs["g"].placement.grants[1].mask & mask
+        used = sum(grant.mask for grant in core.placed_gangs["g"].placement.grants)
         speeds.append(core.scoring.topology.shapes[0].bandwidth(used))
     assert speeds[0] == speeds[1]
 
@@ -111,7 +111,7 @@ def test_a_gang_that_chooses_again_goes_before_one_that_is_due_sooner() -> None:
         gang = gangs.Gang(name, (gangs.Role("w", 1, requests.PodRequest(gpus=gpus)),), expected_s=lasts_s)
         core.handle(events.GangSubmitted(gang), 0)
     core.handle(events.Reconsidered("big"), 10)
-    assert [holding.gang.name for holding in core.held] == ["big"]
+    assert [holding.gang.name for holding in core.placed_gangs] == ["big"]
 
 
 def test_a_successor_passes_several_full_nodes_over() -> None:
@@ -155,7 +155,7 @@ def test_a_gang_that_chooses_again_stays_behind_a_more_important_one() -> None:
     core.handle(events.GangSubmitted(gangs.Gang("high", roles, priority=100)), 1)
     core.handle(events.Vacated("on r0n2"), 2)
     core.handle(events.Reconsidered("low"), 3)
-    assert [holding.gang.name for holding in core.held] == ["high"]
+    assert [holding.gang.name for holding in core.placed_gangs] == ["high"]
 
 
 def test_a_successor_waits_rather_than_break_its_spread() -> None:
@@ -217,7 +217,7 @@ def test_successors_find_places_where_nothing_else_has_changed(seed: int) -> Non
     core.handle(events.GangSubmitted(gang), 0)
     lost = dice.sample(range(gang.size), dice.randint(1, gang.size - 1))
     done = core.handle(events.GangChanged(gang, tuple(-1 if rank in lost else rank for rank in range(gang.size))), 1)
-    assert [type(effect) for effect in done] == [effects.Refill] * ("g" in core.held)
+    assert [type(effect) for effect in done] == [effects.Refill] * ("g" in core.placed_gangs)
 
 
 def test_many_new_pods_are_shared_out_evenly() -> None:

@@ -22,7 +22,7 @@ def nodes_of(gang):
         session.core.handle(events.Occupied(f"pod/{rack}", f"n{rack}0", snapshots.Grant(0, mask=15, milli=1000)), 0)
     session.core.handle(events.GangSubmitted(gang), 0)
     fleet = session.core.snapshot.topology
-    return {fleet.nodes[grant.node].name for grant in session.core.held[gang.name].placement.grants}
+    return {fleet.nodes[grant.node].name for grant in session.core.placed_gangs[gang.name].placement.grants}
 
 
 @pytest.mark.parametrize("level", ["preferred", "required"])
@@ -34,8 +34,10 @@ def test_pods_on_separate_nodes_stay_in_one_rack(level, limit):
 
 
 def test_no_place_is_sought_for_a_wish_that_the_required_level_rules_out(monkeypatch):
-    place, sought = separate_roles.place, []
-    monkeypatch.setattr(separate_roles, "place", lambda *call: sought.append(call[1]) or place(*call))
+    place, sought = separate_roles.place_under_all_hard_rules, []
+    monkeypatch.setattr(
+        separate_roles, "place_under_all_hard_rules", lambda *call: sought.append(call[1]) or place(*call)
+    )
     wish = gangs.Balance("rack", "train", skew=1, soft=True)
     assert nodes_of(replace(TRAIN, balances=(wish,), constraint=gangs.TopologyConstraint(required="rack")))
     assert sought and all(gang.balances == (wish,) for gang in sought)
@@ -50,7 +52,7 @@ def counts(*several):
     session.run("fleet racks=4,4 gpus=4")
     for gang in several:
         session.core.handle(events.GangSubmitted(gang), 0)
-    holding, fleet = session.core.held[gang.name], session.core.snapshot.topology
+    holding, fleet = session.core.placed_gangs[gang.name], session.core.snapshot.topology
     assert holding.gang == gang
     return Counter(fleet.nodes[grant.node].name for grant in holding.placement.grants)
 

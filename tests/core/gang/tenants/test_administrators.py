@@ -161,7 +161,7 @@ def test_a_wait_names_all_that_blocks_it(users, capped, with_minimum, parent_of_
         is_far_back=False,
     )
     finders = eviction_advice.not_preempted, unavailable_nodes.booked
-    verdict = verdicts.check(days.machine, wait.workload.gang, wait.refusal)
+    verdict = verdicts.explain_rejection_with_remedies(days.machine, wait.workload.gang, wait.refusal)
     limits = (each for each in verdict.further if each.reason == "OverLimit")
     facts = repr(
         [

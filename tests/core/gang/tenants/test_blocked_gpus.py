@@ -33,7 +33,7 @@ def pod(gpus=1, gib=1, cpus=1, **more):
 
 
 def cost(request, *nodes):
-    return quotas.gpu_milli(blocked_gpus.charged(gangs.single("a", request), fleet(*nodes)))
+    return quotas.gang_cost_milli(blocked_gpus.with_blocked_gpu_charges(gangs.single("a", request), fleet(*nodes)))
 
 
 FOUR = tuple(node(f"n{number}") for number in range(4))
@@ -51,7 +51,7 @@ def submit(machine, team, count, request, now=0.0):
 
 
 def gpus_of(machine, team):
-    return sum(each.gang.gpus for each in machine.held.of_tenant(team))
+    return sum(each.gang.gpus for each in machine.placed_gangs.of_tenant(team))
 
 
 @pytest.mark.parametrize(
@@ -121,7 +121,12 @@ def test_time_slices_of_a_device_plugin_have_their_own_share():
 
 def test_the_workers_of_a_leader_are_charged_before_they_exist():
     leader = gangs.Role("leader", 1, pod(), followers=gangs.Followers("rack", 2, pod(gib=512)))
-    assert quotas.least_milli(blocked_gpus.charged(gangs.Gang("a", (leader,), serves=True), fleet(*FOUR))) == 5000
+    assert (
+        quotas.minimum_size_cost_milli(
+            blocked_gpus.with_blocked_gpu_charges(gangs.Gang("a", (leader,), serves=True), fleet(*FOUR))
+        )
+        == 5000
+    )
 
 
 @pytest.mark.regression
@@ -163,7 +168,7 @@ def test_running_and_waiting_gangs_follow_the_nodes_that_come_and_go():
     assert (gpus_of(machine, "genomics"), machine.ledger.used["genomics"]) == (12, 12_000)
     machine.handle(events.TopologyChanged(fleets.compiled(fleet(*FOUR, *(node(each.name) for each in pool)))), 200.0)
     assert machine.ledger.used["genomics"] == 2000 * gpus_of(machine, "genomics") > 16_000
-    for name in [*machine.queue.names(), *(each.gang.name for each in machine.held)]:
+    for name in [*machine.queue.gang_names_in_order(), *(each.gang.name for each in machine.placed_gangs)]:
         machine.handle(events.GangFinished(name), 300.0)
     assert not any(machine.ledger.use.used.values())
 
@@ -198,11 +203,11 @@ def test_the_ledger_is_that_of_a_new_leader_after_any_history_and_the_log_replay
         journal.handle(event, 60.0 * step)
         machine.check_invariants()
         successor = decision_machine.Machine(machine.scoring, machine.config)
-        for each in machine.held:
+        for each in machine.placed_gangs:
             gang = gangs.first(submitted[each.gang.name], len(each.placement.grants))
             successor.handle(events.GangHidden(gang, ()), 0.0)
         assert dict(successor.ledger.used) == {team: milli for team, milli in machine.ledger.used.items() if milli}
-        assert all(machine.charged(each.gang) is each.gang for each in machine.queue.waiting.values())
+        assert all(machine.with_current_quota_charge(each.gang) is each.gang for each in machine.queue.waiting.values())
     journal.close()
     assert replays.replay(tmp_path, "term").difference is None
     assert not list(ledger.check(logs.open_log(tmp_path, "term")))
@@ -223,7 +228,7 @@ def test_the_charge_keeps_no_job_off_gpus_that_are_lent(seed):
     for step in range(30):
         request = dice.choice([pod(), pod(), pod(4, cpus=100), pod(2, gib=1100)])
         event = events.GangSubmitted(gangs.single(f"job-{step}", request, tenant=dice.choice(["vision", "speech"])))
-        running = [each.gang.name for each in machine.held]
+        running = [each.gang.name for each in machine.placed_gangs]
         machine.handle(events.GangFinished(dice.choice(running)) if running and dice.random() < 0.3 else event, step)
         machine.check_invariants()
         assert machine.snapshot.free_gpus >= 1
@@ -270,6 +275,6 @@ def test_a_gang_keeps_its_former_charge_until_it_loses_its_devices(earlier, mill
         machine.check_invariants()
         assert dict(machine.ledger.used) == {"genomics": milli, "vision": milli}
     machine.handle(events.GangSubmitted(gangs.Gang("high", (gangs.Role("pod", 6, pod(8)),), "genomics", 5)), 2100.0)
-    assert quotas.gpu_milli(machine.queue.waiting["old"].gang) == 4000
+    assert quotas.gang_cost_milli(machine.queue.waiting["old"].gang) == 4000
     machine.handle(events.GangFinished("high"), 2200.0)
     assert machine.ledger.used["genomics"] == 4000

@@ -46,8 +46,8 @@ def history(seed):
     now = 0.0
     for number in range(60):
         now += dice.choice((1, 60, 1800))
-        if len(machine.held) and dice.random() < 0.1 + len(machine.queue.waiting) / 15:
-            event = events.GangFinished(dice.choice(list(machine.held)).gang.name)
+        if len(machine.placed_gangs) and dice.random() < 0.1 + len(machine.queue.waiting) / 15:
+            event = events.GangFinished(dice.choice(list(machine.placed_gangs)).gang.name)
         else:
             pods, gpus = dice.choice([(1, 1), (1, 2), (1, 4), (1, 4), (2, 4), (3, 4)])
             team, priority = dice.choice("abc"), dice.choice((0, 0, 1, 2))

@@ -16,7 +16,7 @@ from tests.core.gang.tenants.teams import B200, L40S, Teams, cluster, quota, ten
 
 
 def why(teams, name):
-    return refusal_messages.message(teams.rejected.get(name) or diagnoses.why(teams.machine, name))
+    return refusal_messages.message(teams.rejected.get(name) or diagnoses.diagnose_why_gang_waits(teams.machine, name))
 
 
 @pytest.mark.parametrize("mode", ["fifo", "skip", "easy", "quick"])
@@ -88,7 +88,7 @@ def test_each_model_counts_by_its_weight(weights, share):
     teams = Teams.of(tenant("top", gpu_weights=weights), tenant("a", parent="top", weight=2))
     teams.submit("a", models=(L40S,))
     teams.submit("a", models=(B200,))
-    assert summaries.of(teams.machine, "a", teams.now).share == pytest.approx(share / 2, abs=0.01)
+    assert summaries.summarize_tenant(teams.machine, "a", teams.now).share == pytest.approx(share / 2, abs=0.01)
 
 
 def test_a_gang_goes_to_its_own_model_then_borrows_and_is_charged_for_what_it_gets():
@@ -165,7 +165,7 @@ def test_a_refusal_names_the_mistake_or_the_limit(tenants, words):
 def test_children_that_promise_too_much_are_lowered_in_proportion():
     children = tenant("a", quota(16), parent="top"), tenant("b", quota(8), parent="top")
     tree = Teams.of(tenant("top", quota(12)), *children).machine.ledger.tree
-    assert [tree.quotas()[name].nominal for name in "ab"] == [8, 4]
+    assert [tree.total_quota_by_tenant()[name].nominal for name in "ab"] == [8, 4]
     assert "add up to 24 GPUs, but it has only 12" in tenant_messages.describe(tree.problems["a"])
 
 
@@ -184,20 +184,20 @@ def test_a_guaranteed_gang_is_limited_only_by_an_object_of_its_own_tenant():
 
 
 def test_a_new_tree_preempts_in_steps(monkeypatch):
-    monkeypatch.setattr(scheduling_pass, "PREEMPTORS", 2)
+    monkeypatch.setattr(scheduling_pass, "MAX_PREEMPTORS", 2)
     teams = Teams.of(preempt=True)
     teams.submit("a", 6)
     teams.submit("b", 5)
     teams.handle(events.TenantsChanged((tenant("b", quota(20)),)))
     evicted = [len(teams.evictions)]
-    while (due := teams.machine.next_tick()) < teams.now + 10:
+    while (due := teams.machine.next_timer_at()) < teams.now + 10:
         teams.handle(events.Tick(), due - teams.now)
         evicted.append(len(teams.evictions))
     assert evicted == [2, 4, 5] and teams.usage() == {"a": 4, "b": 20}
 
 
 def test_a_gang_whose_notice_ends_after_the_last_preemptor_of_a_pass_starts(monkeypatch):
-    monkeypatch.setattr(scheduling_pass, "PREEMPTORS", 1)
+    monkeypatch.setattr(scheduling_pass, "MAX_PREEMPTORS", 1)
     teams = Teams.of(tenant("a"), preempt=True, nodes=(1, 1))
     teams.submit("a", notice_s=60.0, models=(L40S,))
     other = teams.submit("a", priority=2, models=(B200,))
@@ -220,7 +220,7 @@ def test_an_object_replaces_the_row_of_the_file_and_the_other_rows_keep_their_me
 def test_the_decision_log_repeats_past_use_and_keeps_the_limits(tmp_path):
     before = Teams.of(tenant("a", half_life_s=60), tenant("b"))
     before.submit("a", 6)
-    known = before.machine.ledger.shares.known(before.machine.ledger.use, 600)
+    known = before.machine.ledger.shares.export_average_borrowing(before.machine.ledger.use, 600)
     teams = Teams.of(preempt=True)
     journal = journals.Journal(teams.machine, tmp_path, "term")
     journal.begin()

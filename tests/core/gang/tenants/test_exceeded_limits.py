@@ -20,15 +20,15 @@ def test_victims_restore_the_limits_and_none_is_needless(seed):
     parts = []
     for number in range(dice.randint(1, 8)):
         gang = gangs.single(f"g{number}", requests.PodRequest(gpus=dice.choice([1, 2, 4])), tenant=dice.choice("ab"))
-        ledger.charge(gang, +1)
-        parts.append(exceeded_limits.Part(gang, (gang.name,)))
+        ledger.adjust_usage_by_gang(gang, +1)
+        parts.append(exceeded_limits.EvictionUnit(gang, (gang.name,)))
 
     def offenders(without):
         used = sum((Counter({each.gang.tenant: each.gang.gpus}) for each in parts if each not in without), Counter())
         is_lab_over = used.total() > sum(nominal.values()) + borrow["lab"]
         return {name for name in used if used[name] > nominal[name] + (0 if is_lab_over else borrow[name])}
 
-    victims = exceeded_limits.victims(ledger.trial(), parts)
+    victims = exceeded_limits.choose_and_uncharge_victims(ledger.what_if_copy(), parts)
     assert not offenders(victims)
     for spared in victims:
         assert spared.gang.tenant in offenders([each for each in victims if each != spared])

@@ -23,7 +23,7 @@ def evicted(teams):
 
 
 def why(teams, name):
-    return refusal_messages.message(diagnoses.why(teams.machine, name))
+    return refusal_messages.message(diagnoses.diagnose_why_gang_waits(teams.machine, name))
 
 
 @pytest.mark.parametrize("mode", MODES)
@@ -134,7 +134,7 @@ def test_a_gang_does_not_fall_back_on_the_model_that_its_owner_waits_for():
 @pytest.mark.parametrize(("nominal", "used"), [(0, 4), (8, 8)])
 def test_a_running_gang_does_not_grow_into_what_an_owner_needs(min_member, nominal, used):
     teams = Teams.of(tenant("owner", quota(24)), tenant("guest", quota(nominal)), preempt=False)
-    running = teams.machine.held[teams.submit("guest", min_member=min_member)].gang
+    running = teams.machine.placed_gangs[teams.submit("guest", min_member=min_member)].gang
     teams.submit("owner", pods=6)
     teams.handle(events.GangChanged(replace(running, roles=(replace(running.roles[0], count=2),)), (0, -1)))
     assert teams.used("guest") == used
@@ -144,10 +144,10 @@ def test_a_running_gang_does_not_grow_into_what_an_owner_needs(min_member, nomin
 def test_an_owner_takes_from_a_borrower_before_its_own_gang(sizes):
     teams = Teams.of(tenant("owner", quota(20)), tenant("guest", quota(12)), nodes=(8, 0), preempt=True)
     extra = [teams.submit("guest", pods=pods, priority=100) for pods in sizes][-1]
-    background = teams.machine.held[teams.submit("owner", pods=3, priority=10)].gang
+    background = teams.machine.placed_gangs[teams.submit("owner", pods=3, priority=10)].gang
     teams.submit("owner", pods=2, priority=100)
     assert evicted(teams) == [extra]
-    assert not teams.machine.ledger.is_borrowed(background, "owner")
+    assert not teams.machine.ledger.runs_on_borrowed_quota(background, "owner")
 
 
 def test_an_owner_loses_only_what_the_borrowers_cannot_give():
@@ -247,7 +247,7 @@ def test_nobody_is_evicted_from_booked_nodes_for_quota():
 def test_bookings_that_contradict_the_quotas_are_reported(tenants, problems):
     teams = Teams.of(*tenants)
     teams.handle(events.CalendarChanged(tuple(AdvanceReservation(n, 50, 90, "a", domains=(n,)) for n in ("l0", "l1"))))
-    found = booked_quotas.problems(teams.machine, teams.machine.calendar.entries["l1"])
+    found = booked_quotas.find_quota_problems_of_booking(teams.machine, teams.machine.calendar.entries["l1"])
     assert [each.reason for each in found] == problems
 
 

@@ -53,7 +53,7 @@ def test_small_jobs_do_not_leave_a_starving_gang_only_unlent_gpus(team, model):
         if number == 4:
             days.job("large", 3, 60, tenant="a")
             days.until(HOUR)
-    assert sum(idle_budget.idle_gpus(days.machine).values()) == 0, "unlent GPUs add no debt"
+    assert sum(idle_budget.idle_gpus_by_reservation(days.machine).values()) == 0, "unlent GPUs add no debt"
     days.until(8 * HOUR)
     assert days.start("large") == 7 * HOUR
 
@@ -122,7 +122,7 @@ def test_nobody_is_evicted_while_a_terminating_gang_frees_enough():
 def test_the_missing_pod_of_a_running_gang_goes_before_waiting_gangs():
     site = teams.Teams.of(NOTEBOOKS, nodes=(3, 0))
     short, other, waiting = (site.submit("a") for _ in range(3))
-    gang = site.machine.held[short].gang
+    gang = site.machine.placed_gangs[short].gang
     grows = events.GangChanged(replace(gang, roles=(replace(gang.roles[0], count=2),)), (0, -1))
     site.handle(grows)
     site.finish(other)
@@ -144,7 +144,7 @@ def test_leaving_the_unlent_gpus_free_breaks_no_disruption_budget():
         site.run(job(f"small-{number}", 1, 1, priority=LOW, tenant="ml"), [node])
     site.send(events.BudgetsChanged("guarded", 1))
     site.submit(job("own", 1, 8, priority=HIGH, tenant="ml", serves=True))
-    assert "own" in site.machine.held and "guarded" not in site.evicted
+    assert "own" in site.machine.placed_gangs and "guarded" not in site.evicted
 
 
 @pytest.mark.parametrize("waits_in_place", [True, False])
@@ -173,7 +173,7 @@ def lived(days, seed, gpus=(4,), tenants="ab"):
                 assert sum(run.gang.tenant == "notebooks" for run in days.running.values()) == 4
             else:
                 assert machine.why(name).reason is not Reason.QUOTA
-                assert machine.config.mode == "fifo" or name not in machine.reservations.of(Purpose.QUOTA)
+                assert machine.config.mode == "fifo" or name not in machine.reservations.with_purpose(Purpose.QUOTA)
     days.until(300 * HOUR)
     assert not days.waiting and all(run.end < math.inf for run in days.runs)
     return days.history()
@@ -204,7 +204,7 @@ def test_nothing_is_withheld_for_a_gang_that_has_used_its_one_claim(has_claimed)
     days.job("covered", 3, 9 * HOUR, tenant="b")
     days.job("large", 3, HOUR, tenant="a")
     if has_claimed:
-        days.machine.records.set_claimed_share("large")
+        days.machine.gang_history.mark_as_fair_share_preemptor("large")
         days.send(events.QueueAged())
     days.job("loan", 1, HOUR, tenant="guest", notice_s=60)
     assert ("loan" in days.running) is has_claimed

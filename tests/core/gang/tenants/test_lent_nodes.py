@@ -20,9 +20,9 @@ def test_the_covered_jobs_of_a_tenant_that_borrows_do_not_count_as_reclaimable()
     run_on(core, 2, gang("borrows", 1, 1, tenant="a"), first_gpu=3, now=1)
     assert submit(core, gang("large", 2, tenant="owner"), 10) == []
     submit(core, gang("lent", 1, tenant="guest"), 20)
-    assert "lent" in core.held
+    assert "lent" in core.placed_gangs
     assert evicted(core.handle(events.GangFinished("covered"), 3000)) == [("lent", effects.Eviction.RECLAIMED)]
-    assert "large" in core.held
+    assert "large" in core.placed_gangs
 
 
 @pytest.mark.regression

@@ -187,12 +187,12 @@ def play(seed, shapes=SHAPES):
         asked = gang(new.name, new.pods, new.gpus, tenant=new.tenant, priority=new.priority, serves=new.serves)
         decided = machine.handle(events.GangSubmitted(asked), now)
         victims = [model.running[each.gang.name] for each in decided if isinstance(each, effects.Evict)]
-        seen.update(model.check(new, victims, new.name in machine.held))
-        for each in victims if new.name in machine.held else [new]:
+        seen.update(model.check(new, victims, new.name in machine.placed_gangs))
+        for each in victims if new.name in machine.placed_gangs else [new]:
             model.running.pop(each.name, None)
             machine.handle(events.GangCancelled(each.name), now)
-        if new.name in machine.held:
-            new.nodes, model.running[new.name] = nodes_of(machine.held[new.name].placement, machine), new
+        if new.name in machine.placed_gangs:
+            new.nodes, model.running[new.name] = nodes_of(machine.placed_gangs[new.name].placement, machine), new
     return seen
 
 

@@ -75,14 +75,16 @@ def check_limits(teams, tree, idle):
 
 def check_prospects(machine):
     """The shortcut that spares a search for victims never hides one."""
-    found = prospects.of(machine.ledger, machine.held, machine.now, machine.records.claimed_share)
+    found = prospects.build_precheck(
+        machine.ledger, machine.placed_gangs, machine.now, machine.gang_history.fair_share_preemptors
+    )
     for entry in machine.queue.waiting.values():
         gang, context = (
-            machine.ledger.trimmed_to_quota(entry.gang, own=True),
-            machine.eviction_context(machine.now, entry.gang),
+            machine.ledger.trimmed_to_quota(entry.gang, within_nominal=True),
+            machine.build_eviction_context(machine.now, entry.gang),
         )
         if not found.may_have_victims(entry.gang):
-            assert not list(candidates.victim_sets(gang, context, shrink=True)), gang.name
+            assert not list(candidates.generate_candidate_sets(gang, context, shrink=True)), gang.name
 
 
 @settings(max_examples=40, deadline=None)
@@ -94,7 +96,7 @@ def test_no_limit_is_exceeded_and_evictions_come_to_an_end(tree, steps, mode, ev
         if isinstance(step, dict):
             teams.submit(**step)
         elif teams.holds:
-            holding = teams.machine.held[sorted(teams.holds)[step[1] % len(teams.holds)]]
+            holding = teams.machine.placed_gangs[sorted(teams.holds)[step[1] % len(teams.holds)]]
             pods = len(holding.placement.grants)
             if step[0] == "finish":
                 teams.finish(holding.gang.name)

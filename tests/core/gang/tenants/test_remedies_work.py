@@ -34,13 +34,13 @@ class Case:
             for name, gpus in self.nominal.items()
         ]
         tenants += [tenant("org", quota(sum(map(self.nominal.get, children)), **limits()))] * bool(children)
-        self.teams, shared = Teams.of(*tenants, nodes=(NODES, 0), preempt=dice.random() < 0.5), verdicts.Verdicts()
+        self.teams, shared = Teams.of(*tenants, nodes=(NODES, 0), preempt=dice.random() < 0.5), verdicts.VerdictCache()
         for number in range(dice.randint(4, 12)):
             self._step(dice, f"g{number}")
             for name in self.machine.queue.waiting if diagnosed else ():
-                assert shared.of(self.machine, self.gangs[name], diagnoses.why(self.machine, name)) == self.verdict(
-                    name
-                )
+                assert shared.get_or_compute_verdict(
+                    self.machine, self.gangs[name], diagnoses.diagnose_why_gang_waits(self.machine, name)
+                ) == self.verdict(name)
 
     def _step(self, dice, name):
         if dice.random() < 0.12:
@@ -65,15 +65,15 @@ class Case:
         self.teams.handle(events.GangSubmitted(gang))
 
     def verdict(self, name):
-        refusal = diagnoses.why(self.machine, name) or self.teams.rejected[name]
-        return verdicts.check(self.machine, self.gangs[name], refusal)
+        refusal = diagnoses.diagnose_why_gang_waits(self.machine, name) or self.teams.rejected[name]
+        return verdicts.explain_rejection_with_remedies(self.machine, self.gangs[name], refusal)
 
     def alone(self, name):
         """Return a copy in which no other gang waits, and could take what a remedy frees."""
         other = copy.copy(self)
         other.gangs = dict(self.gangs)
         other.teams = Teams(self.machine.copy(), self.teams.now, dict(self.teams.holds), [], dict(self.teams.rejected))
-        for each in reversed([each.gang.name for each in self.machine.queue.in_order()]):
+        for each in reversed([each.gang.name for each in self.machine.queue.entries_in_order()]):
             if each != name:
                 other.teams.holds.pop(each, None)
                 other.teams.handle(events.GangCancelled(each))
@@ -103,7 +103,7 @@ class Case:
                 self.change(facts["tenants"], lambda own: replace(own, lending_limit=None))
             case "EnablePreemption":
                 self.machine.config = replace(self.machine.config, preempt=True)
-                self.machine.count_tenants()
+                self.machine.rebuild_quota_ledger()
                 self.teams.handle(events.GangCancelled(name))
             case "WaitForGangs":
                 self.end(facts["gangs"])
@@ -122,7 +122,7 @@ class Case:
                     self.teams.handle(events.NodeUncordoned(node))
             case _:
                 raise AssertionError(f"unknown remedy {remedy}")
-        if not self.machine.knows(name):
+        if not self.machine.is_tracking_gang(name):
             self.submit(gang)
 
 
@@ -155,13 +155,13 @@ def check_reason(case, name):
 
 
 def check_blockers(case, name, tried):
-    found, emptied = blockers.find(case.machine, case.gangs[name]), case.alone(name)
-    emptied.end(found.names if found else case.teams.holds)
+    found, emptied = blockers.find_gangs_that_must_end(case.machine, case.gangs[name]), case.alone(name)
+    emptied.end(found.gang_names if found else case.teams.holds)
     assert (name in emptied.teams.holds) == bool(found)
     tried["blockers"] += bool(found)
-    for spared in found.names if found and not case.machine.config.preempt else ():
+    for spared in found.gang_names if found and not case.machine.config.preempt else ():
         fewer = case.alone(name)
-        fewer.end(each for each in found.names if each != spared)
+        fewer.end(each for each in found.gang_names if each != spared)
         assert name not in fewer.teams.holds, f"{spared} need not end"
 
 
@@ -205,4 +205,6 @@ def test_a_diagnosis_changes_no_decision():
     for seed in range(15):
         asked, quiet = Case(seed), Case(seed, diagnosed=False)
         assert asked.teams.evictions == quiet.teams.evictions
-        assert [each.placement for each in asked.machine.held] == [each.placement for each in quiet.machine.held]
+        assert [each.placement for each in asked.machine.placed_gangs] == [
+            each.placement for each in quiet.machine.placed_gangs
+        ]

@@ -33,23 +33,23 @@ SEEDS = [int(each) for each in os.environ.get("MUSTER_SEEDS", "1").split()]
 
 def every_late_gang(state, now, shapes):
     queue = state.queue
-    late = queue.past_deadline(now), queue.past_priority_deadline(now, queue.lowest_priority())
+    late = queue.entries_past_deadline(now), queue.entries_only_past_priority_deadline(now, queue.lowest_priority())
     quick = state.config.mode == "quick"
-    others = (each for each in queue.in_order() if each.deadline <= now)
+    others = (each for each in queue.entries_in_order() if each.deadline <= now)
     every = heapq.merge(*late, key=lambda each: each.key[0]) if quick else others
-    return queue_order.in_turn(state, (each for each in every if each.shape in shapes))
+    return queue_order.in_scheduling_order(state, (each for each in every if each.shape in shapes))
 
 
 @contextlib.contextmanager
 def without_shortcuts():
     with (
-        mock.patch.object(rights, "BOUNDED", set()),  # As after adding a ground for preemption.
-        mock.patch.object(reserved_nodes, "_in_turn", every_late_gang),
+        mock.patch.object(rights, "GROUNDS_KNOWN_TO_SHORTCUTS", set()),  # As after adding a ground for preemption.
+        mock.patch.object(reserved_nodes, "_overdue_gangs_in_reservation_order", every_late_gang),
         mock.patch.object(victim_search.LeastBurden, "reaches", return_value=False),
         mock.patch.object(pod_counts, "need", return_value=None),
-        mock.patch.object(gang_times, "MANY", 10**6),
-        mock.patch.object(gpu_counts.GpuCounts, "may_fit", return_value=True),
-        mock.patch.object(blocking_gangs, "are_possible", return_value=True),
+        mock.patch.object(gang_times, "VECTORIZE_FROM_GANGS", 10**6),
+        mock.patch.object(gpu_counts.GpuCountCheck, "may_fit_after_evictions", return_value=True),
+        mock.patch.object(blocking_gangs, "may_be_excluded_by_other_gangs", return_value=True),
         mock.patch.object(known_costs, "FEW", -1),
     ):
         yield
@@ -95,7 +95,7 @@ class Autoscaled(Varied):
     """Nodes can be added, but not for a changing choice of the waiting gangs."""
 
     def next_event(self):
-        if self.dice.random() < 0.15 or not self.machine.supply.autoscaled:
+        if self.dice.random() < 0.15 or not self.machine.node_supply.autoscaled:
             unserved = tuple(name for name in self.machine.queue.waiting if self.dice.random() < 0.3)
             return events.NodeSupplyChanged(NodeSupply(True, unserved=unserved)), self.machine.now
         return super().next_event()
@@ -133,12 +133,12 @@ class BesideForeignPods(clusters.Cluster):
             return super().next_event()
         row = dice.randrange(SIZE.nodes)
         node, free = machine.scoring.topology.nodes[row].name, int(machine.snapshot.free_mask[row])
-        if machine.foreign.taken(node):
-            return (events.Vacated if node in machine.foreign.ending else events.Ending)(node), machine.now
+        if machine.foreign.grant_charged_to(node):
+            return (events.Vacated if node in machine.foreign.terminating else events.Ending)(node), machine.now
         priority, cpu = dice.choice([-1, -1, 500]), snapshots.Grant(0, cpu_milli=int(machine.snapshot.cpu_free[row]))
         if free:
             return events.Occupied(node, node, small_core.gpus(free), plugin_priority=priority), machine.now
-        member_of = dice.choice(["", *(each.gang.name for each in machine.held.on_node(row))])
+        member_of = dice.choice(["", *(each.gang.name for each in machine.placed_gangs.on_node(row))])
         return events.Occupied(node, node, cpu, yields=priority, member_of=member_of), machine.now
 
 
@@ -190,7 +190,7 @@ def compare(case, seed, count):
         event, now = cluster.next_event()
         with without_shortcuts():
             expected = cluster.machine.copy().handle(event, now)
-        with mock.patch.object(gang_times, "MANY", 1):
+        with mock.patch.object(gang_times, "VECTORIZE_FROM_GANGS", 1):
             decided = cluster.machine.handle(event, now)
         # Where nobody can preempt, only the first of identical gangs reports anew why it waits.
         compared = list if cluster.machine.config.preempt and case != "one priority" else decisions
@@ -220,10 +220,10 @@ def test_shortcuts_change_no_effect_with_any_settings(case, seed):
 @pytest.mark.regression
 def test_a_pass_visits_few_gangs_of_a_long_queue():
     cluster, visits = clusters.Cluster(replace(SIZE, waiting=600)), []
-    is_blocked = pass_reservations.PassReservations.is_blocked_by_quota
+    is_blocked = pass_reservations.PassReservations.block_if_lacking_quota
     for _ in range(20):
         with mock.patch.object(
-            pass_reservations.PassReservations, "is_blocked_by_quota", autospec=True, side_effect=is_blocked
+            pass_reservations.PassReservations, "block_if_lacking_quota", autospec=True, side_effect=is_blocked
         ) as spy:
             cluster.step()
         visits += [spy.call_count] if spy.called else []
@@ -234,21 +234,21 @@ def test_a_pass_visits_few_gangs_of_a_long_queue():
 @pytest.mark.parametrize("team", ["a", "over its quota"])
 def test_a_new_ground_for_preemption_needs_no_change_to_a_shortcut(monkeypatch, preempt, team):
     """The ground holds for one of two identical gangs, as a waiting time would."""
-    grounds = enum.Enum("Ground", [*rights.Ground.__members__, "WHIM"])
+    grounds = enum.Enum("Ground", [*rights.PreemptionGround.__members__, "WHIM"])
     tenants = teams.tenant("a", teams.quota(24)), teams.tenant("over its quota", teams.quota(0, borrow=24))
     site = teams.Teams.of(*tenants, preempt=preempt)
     victim = site.submit(team, 6)
 
     def victim_sets(gang, context, **_):
-        able = (each.gang for each, _ in rights.Rights(gang, context).every())
-        yield effects.Eviction.PREEMPTED, [context.running(each, replace(each, priority=-1)) for each in able]
+        able = (each.gang for each, _ in rights.PreemptionRights(gang, context).iterate_preemptible_gangs())
+        yield effects.Eviction.PREEMPTED, [context.build_candidate(each, replace(each, priority=-1)) for each in able]
 
     def over(own, each):
-        return (own.gang.name, each.gang.name) == ("chosen", victim) and rights.Right(grounds.WHIM)
+        return (own.gang.name, each.gang.name) == ("chosen", victim) and rights.PreemptionRight(grounds.WHIM)
 
-    monkeypatch.setattr(rights, "Ground", grounds)
-    monkeypatch.setattr(rights.Rights, "over", over)
-    monkeypatch.setattr(candidates, "victim_sets", victim_sets)
+    monkeypatch.setattr(rights, "PreemptionGround", grounds)
+    monkeypatch.setattr(rights.PreemptionRights, "find_right_to_preempt", over)
+    monkeypatch.setattr(candidates, "generate_candidate_sets", victim_sets)
     for name in "equal", "chosen":
         decided = site.machine.handle(events.GangSubmitted(small_core.gang(name, 1, tenant=team)), site.now + 1)
     assert [each.gang.name for each in decisions(decided)][:2] == [victim, "chosen"]
@@ -265,7 +265,7 @@ def test_a_gang_with_fewer_rights_does_not_stand_for_its_equal(mode, tenants, la
         first = replace(first, preempts=False)
     elif lacks == "a workload in good standing":
         running = replace(running, priority=1000, soft_limit_s=10.0)
-        machine.disruptions.overran[run_limits.workload(first)] = None
+        machine.disruptions.overran[run_limits.stable_workload_key(first)] = None
     if lacks == "pod priority":
         first = replace(first, pod_priority=0)
         for node in small_core.NAMES:
@@ -274,9 +274,9 @@ def test_a_gang_with_fewer_rights_does_not_stand_for_its_equal(mode, tenants, la
         machine.handle(events.GangSubmitted(running), 0)
     machine.handle(events.Tick(), 100)
     machine.handle(events.GangSubmitted(first), 100)
-    assert "first" not in machine.held
+    assert "first" not in machine.placed_gangs
     machine.handle(events.GangSubmitted(urgent), 101)
-    assert "urgent" in machine.held
+    assert "urgent" in machine.placed_gangs
 
 
 @pytest.mark.regression

@@ -75,10 +75,14 @@ class Case:
             ran_s[gang.name] = NOW - draw.randrange(NOW)
         for name in list(filled.queue.waiting):
             filled.handle(events.GangCancelled(name), 0)
-        for each in filled.held:
+        for each in filled.placed_gangs:
             self.machine.handle(events.Adopted(each.gang, each.placement.grants, ran_s=ran_s[each.gang.name]), NOW)
-        self.held = {holding.gang.name: holding.placement.grants for holding in self.machine.held}
-        self.lost = {each.gang.name: each.unsaved_gpu_s(NOW) for each in self.machine.held if not each.gang.priority}
+        self.held = {holding.gang.name: holding.placement.grants for holding in self.machine.placed_gangs}
+        self.lost = {
+            each.gang.name: each.gpu_seconds_since_checkpoint(NOW)
+            for each in self.machine.placed_gangs
+            if not each.gang.priority
+        }
         self.role = gangs.Role("worker", draw.choice((1, 2, 2, 3)), request(kind, draw, 2))
         self.level = draw.choice(("", "", "rack"))
         self.racks = [int(node.name[1:]) % 2 for node in self.machine.snapshot.topology.nodes]
@@ -109,7 +113,7 @@ def test_victims_lose_no_more_than_the_best_set(kind: str) -> None:
     for seed in range(8):
         case = Case(kind, seed, 3, 8 if kind in ("cpu", "memory") else 2, 11)
         gone = evicted(case.machine, case.high)
-        assert (case.loss(gone) if "high" in case.machine.held else None) == case.least(11), seed
+        assert (case.loss(gone) if "high" in case.machine.placed_gangs else None) == case.least(11), seed
 
 
 @pytest.mark.parametrize("kind", KINDS)
@@ -117,7 +121,7 @@ def test_of_many_gangs_none_leaves_that_could_stay_and_hardly_more_is_lost_than_
     for seed in range(4):
         case = Case(kind, seed, *((5, 8) if kind in ("cpu", "memory") else (2, 4)), 24)
         gone = evicted(case.machine, case.high)
-        assert "high" in case.machine.held or not case.fits(case.lost), seed
+        assert "high" in case.machine.placed_gangs or not case.fits(case.lost), seed
         assert not any(case.fits(set(gone) - {name}) for name in gone), seed
         best = case.least(3)
         assert best is None or case.loss(gone) <= 1.1 * best, seed

@@ -38,7 +38,7 @@ def test_a_gang_keeps_its_checkpoint_when_a_pod_of_it_is_replaced() -> None:
     machine.handle(events.GangSubmitted(gang("g", 3)), 0)
     machine.handle(events.CheckpointWritten("g"), 1000)
     machine.handle(events.GangChanged(gang("g", 3), (0, -1, 2)), 1100)
-    assert machine.held["g"].unsaved_gpu_s(1200) == 12 * 201
+    assert machine.placed_gangs["g"].gpu_seconds_since_checkpoint(1200) == 12 * 201
 
 
 def least(held: dict[str, np.ndarray], lost: dict[str, int], pods: int, gpus: int, together: bool) -> int | None:
@@ -62,11 +62,11 @@ def test_victims_lose_hardly_more_than_the_best_set_of_gangs(data: strategies.Da
             strategies.sampled_from(((1, 1), (1, 1), (1, 2), (1, 4), (2, 1), (2, 2), (2, 4), (3, 4)))
         )
         machine.handle(events.GangSubmitted(gang(f"g{number}", pods, gpus)), now)
-    for name in [holding.gang.name for holding in machine.held]:
+    for name in [holding.gang.name for holding in machine.placed_gangs]:
         if data.draw(strategies.booleans()):
             machine.handle(events.CheckpointWritten(name, data.draw(strategies.integers(0, int(now)))), now)
     held, lost, cost = {}, {}, {}
-    for holding in machine.held:
+    for holding in machine.placed_gangs:
         nodes = [grant.node for grant in holding.placement.grants for _ in grant.gpus]
         held[holding.gang.name] = np.bincount(nodes, minlength=len(RACKS))
         lost[holding.gang.name] = len(nodes) * int(now + 1 - max(holding.since, holding.saved_at))
@@ -77,6 +77,6 @@ def test_victims_lose_hardly_more_than_the_best_set_of_gangs(data: strategies.Da
     best = least(held, cost, pods, gpus, together)
     high = gang("high", pods, gpus, "rack" if together else "", priority=5)
     gone = evicted(machine.handle(events.GangSubmitted(high), now))
-    assert ("high" in machine.held) == (best is not None)
+    assert ("high" in machine.placed_gangs) == (best is not None)
     assert {name: lost[name] for name in gone} == gone
     assert best is None or sum(cost[name] for name in gone) <= 1.05 * best

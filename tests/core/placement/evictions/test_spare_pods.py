@@ -28,7 +28,7 @@ def after(machine: decision_machine.Machine, event: events.Event) -> tuple[dict[
     """Return how many pods each gang has after an event, and why some gave up pods."""
     answer = machine.handle(event, 10)
     machine.check_invariants()
-    pods = {holding.gang.name: len(holding.placement.grants) for holding in machine.held}
+    pods = {holding.gang.name: len(holding.placement.grants) for holding in machine.placed_gangs}
     return pods, [effect.shrunk for effect in answer if isinstance(effect, effects.Refill) and effect.shrunk]
 
 
@@ -38,10 +38,10 @@ def high(pods: int, **fields: Any) -> events.GangSubmitted:
 
 def test_only_as_many_pods_leave_as_are_needed_and_the_others_keep_their_devices() -> None:
     machine = running(gang("low", 6, min_member=2))
-    before = machine.held["low"].placement.grants
+    before = machine.placed_gangs["low"].placement.grants
     assert after(machine, high(2)) == ({"low": 4, "high": 2}, [PREEMPTED])
-    assert machine.held["low"].placement.grants == before[:4]
-    assert machine.held["low"].ran_s(10) == 10
+    assert machine.placed_gangs["low"].placement.grants == before[:4]
+    assert machine.placed_gangs["low"].elapsed_run_time_s(10) == 10
 
 
 def test_a_gang_leaves_whole_where_its_minimum_is_in_the_way() -> None:
@@ -97,7 +97,7 @@ def test_pods_leave_for_those_that_a_gang_lacks() -> None:
 
 
 def on_node_of(machine: decision_machine.Machine, rank: int, **fields: Any) -> events.GangSubmitted:
-    node = nodes_of(machine.held["low"].placement, machine)[rank]
+    node = nodes_of(machine.placed_gangs["low"].placement, machine)[rank]
     return events.GangSubmitted(gangs.closed_to(high(1, **fields).gang, set(NAMES) - {node}))
 
 
@@ -118,7 +118,7 @@ def test_a_preemptor_with_a_spread_rule_takes_single_pods_too() -> None:
     machine = running(gang("low", 6, min_member=1))
     spread = high(2, balances=(gangs.Balance("rack", "high", most=1),))
     assert after(machine, spread) == ({"low": 4, "high": 2}, [PREEMPTED])
-    assert len({node[:2] for node in nodes_of(machine.held["high"].placement, machine)}) == 2
+    assert len({node[:2] for node in nodes_of(machine.placed_gangs["high"].placement, machine)}) == 2
 
 
 def test_one_large_pod_leaves_before_several_small_ones_with_as_much_work() -> None:
@@ -137,7 +137,7 @@ def test_a_new_gang_leaves_before_a_pod_that_has_worked_for_hours() -> None:
     machine = running(gang("elastic", 4, min_member=1))
     machine.handle(events.GangSubmitted(gang("new", 2)), 36_000)
     machine.handle(high(1), 36_010)
-    assert "new" not in machine.held and len(machine.held["elastic"].placement.grants) == 4
+    assert "new" not in machine.placed_gangs and len(machine.placed_gangs["elastic"].placement.grants) == 4
 
 
 def test_a_pod_that_its_gang_would_wait_for_costs_as_much_as_the_gang() -> None:
@@ -159,7 +159,7 @@ def test_one_pod_leaves_when_the_notice_is_over() -> None:
     assert after(machine, on_node_of(machine, 2))[0] == {"low": 6}
     decided = machine.handle(events.Tick(), 70)
     assert [each.keeps for each in decided if isinstance(each, effects.Refill)] == [(0, 1, 3, 4, 5)]
-    assert "high" in machine.held and not machine.notices.given
+    assert "high" in machine.placed_gangs and not machine.notices.given
 
 
 @given(
@@ -178,7 +178,7 @@ def test_a_gang_starts_wherever_it_would_by_whole_evictions_and_no_more_work_is_
     outcomes = []
     for shrink in (False, True):
         machine = running(*several, shrink=shrink)
-        had = {each.gang.name: len(each.placement.grants) for each in machine.held}
+        had = {each.gang.name: len(each.placement.grants) for each in machine.placed_gangs}
         answer, lost = machine.handle(high(pods, required=required), 10), Counter[int]()
         machine.check_invariants()
         restarts = 0
@@ -188,6 +188,6 @@ def test_a_gang_starts_wherever_it_would_by_whole_evictions_and_no_more_work_is_
                 lost[effect.gang.priority] += gone * 11 * effect.gang.roles[0].request.gpus
                 restarts += gone * eviction_contexts.RESTART_GPU_S
         priority, work = max(lost.items(), default=(0, 0))
-        outcomes.append(("high" in machine.held, (priority, work + restarts)))
+        outcomes.append(("high" in machine.placed_gangs, (priority, work + restarts)))
     (started, whole), (starts, less) = outcomes
     assert starts == started and less <= whole

@@ -159,10 +159,10 @@ def test_a_lost_pod_comes_back_to_its_own_place() -> None:
     kept = {0: answer.grants[0], 2: answer.grants[2]}
     for grant in kept.values():
         snapshot.take(grant)
-    again = replacements.fill(snapshot, asked, kept, score)
+    again = replacements.place_missing_pods(snapshot, asked, kept, score)
     assert names(again) == ["n10", "n00", "n11"]
     snapshot.take(answer.grants[1])
-    assert isinstance(replacements.fill(snapshot, asked, kept, score), reasons.Rejection)
+    assert isinstance(replacements.place_missing_pods(snapshot, asked, kept, score), reasons.Rejection)
 
 
 def test_places_have_to_be_for_all_pods() -> None:

@@ -84,7 +84,7 @@ def test_a_pair_waits_for_a_bridge_if_all_machines_have_one():
     machine = scheduler(fleet(PAIRS), mix())
     for name in "abcd":
         started_on(machine, gang(name, 1, 1, expected_s=600))
-    for name in [each.gang.name for each in machine.held if each.placement.grants[0].mask & 0b0101]:
+    for name in [each.gang.name for each in machine.placed_gangs if each.placement.grants[0].mask & 0b0101]:
         machine.handle(events.GangFinished(name), 1)
     only(machine.handle(events.GangSubmitted(gang("pair", 1, 2, expected_s=3600)), 2), effects.Wait)
 

@@ -46,7 +46,7 @@ def test_a_gang_gets_the_whole_rack_although_its_trays_are_the_fastest_and_tight
 def test_a_pod_takes_a_tray_rather_than_wait():
     machine = filled(4)
     machine.handle(events.GangSubmitted(gang("more", 1)), 1)
-    assert nodes_of(machine.held["more"].placement, machine) == [TRAYS[0].name]
+    assert nodes_of(machine.placed_gangs["more"].placement, machine) == [TRAYS[0].name]
 
 
 def test_a_fabric_of_one_node_costs_nothing():

@@ -34,7 +34,7 @@ def samples(families: Iterable[metrics_core.Metric]) -> dict[tuple[str, ...], fl
 
 
 def fleet_of(machine: decision_machine.Machine) -> dict[tuple[str, ...], float]:
-    return samples(fleet.families(machine.snapshot, fleet.models(machine.snapshot.topology), machine.held))
+    return samples(fleet.families(machine.snapshot, fleet.models(machine.snapshot.topology), machine.placed_gangs))
 
 
 def slowly(snapshot: snapshots.Snapshot) -> Counter[tuple[str, str]]:
@@ -130,7 +130,7 @@ def test_the_bandwidth_is_the_engines_by_level() -> None:
     machine.handle(events.GangSubmitted(gang("lone", 1, 1)), 0.0)
     exported = samples(tenants.families(machine, (), 1.0))
     wanted: dict[str, list[int]] = {}
-    for held in machine.held:
+    for held in machine.placed_gangs:
         wanted.setdefault(held.placement.level, []).append(held.placement.bandwidth_mb_s)
     assert sum(exported["placed_gangs", level] for level in wanted) == 3
     for level, values in wanted.items():
@@ -174,7 +174,7 @@ def test_a_scrape_of_5000_nodes_does_not_hold_the_loop_for_long() -> None:
 
     def scrape() -> float:
         began = time.thread_time()  # other programs of the machine do not count
-        list(fleet.families(machine.snapshot, kinds, machine.held))
+        list(fleet.families(machine.snapshot, kinds, machine.placed_gangs))
         list(tenants.families(machine, (), 5000.0))
         list(kept.families(machine))
         return time.thread_time() - began

@@ -73,7 +73,7 @@ async def test_the_fleet_is_told_by_model_state_and_level(home: live.Cluster) ->
     assert value(home, "tenant_gpus", tenant="default") == 24
     assert value(home, "tenant_share_ratio", tenant="default") == 0.75
     assert home.scheduler is not None and home.scheduler.loop is not None
-    predicted = home.scheduler.loop.machine.held["default/gang-g"].placement.bandwidth_mb_s
+    predicted = home.scheduler.loop.machine.placed_gangs["default/gang-g"].placement.bandwidth_mb_s
     assert predicted > 0
     exported = value(home, "predicted_bandwidth_bytes_per_second", level="rack", statistic="min")
     assert exported == predicted * 1e6

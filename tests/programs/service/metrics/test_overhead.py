@@ -36,7 +36,7 @@ async def test_what_the_ears_of_one_gang_take(home: live.Cluster) -> None:
     assert home.scheduler is not None and home.scheduler.loop is not None and home.scheduler.tracing is not None
     loop = home.scheduler.loop
     gang = loop.tracked["default/gang-g"]
-    held = loop.machine.held[gang.key]
+    held = loop.machine.placed_gangs[gang.key]
     start = effects.Start(held.gang, held.placement, 1, "test")
     changes = [
         mirror.Change("pods", ("default", member.pod.name), None, member.pod) for member in gang.workload.members

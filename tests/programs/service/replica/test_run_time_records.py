@@ -32,7 +32,7 @@ async def home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator
 
 def known(home: live.Cluster) -> tuple[run_times.KnownRuns, ...]:
     assert home.scheduler and home.scheduler.loop
-    return home.scheduler.loop.machine.runs.known()
+    return home.scheduler.loop.machine.run_time_history.export_history()
 
 
 def awaited(ask: Callable[[], Any]) -> Callable[[], Any]:

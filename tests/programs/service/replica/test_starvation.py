@@ -82,24 +82,24 @@ async def watched(folder: Path, **settings: object) -> tuple[start_times.StartFo
                 await home.create(*(live.pod(f"{name}-{rank}", name, PODS, **declared) for rank in range(PODS)))
                 return
             await home.create(live.pod(name))
-            while f"default/pod-{name}" not in loop.machine.held:
+            while f"default/pod-{name}" not in loop.machine.placed_gangs:
                 await asyncio.sleep(10)
             await asyncio.sleep(trace.duration_s[row])
             await home.api.delete(f"/api/v1/namespaces/default/pods/{name}", grace_s=0)
 
         tasks, said, end = [asyncio.create_task(job(row)) for row in range(len(trace))], None, loop.clock() + END_S / 2
-        while key not in loop.machine.held and loop.clock() < end:
+        while key not in loop.machine.placed_gangs and loop.clock() < end:
             said = said or loop.expected.get(key)
             await asyncio.sleep(10)
         for task in tasks:
             task.cancel()
             with contextlib.suppress(asyncio.CancelledError):
                 await task
-        if key not in loop.machine.held:
+        if key not in loop.machine.placed_gangs:
             assert key in loop.machine.queue.waiting
             return said, None
         await home.bound(*(f"{LARGE}-{rank}" for rank in range(PODS)))
-        return said, loop.machine.held[key].since
+        return said, loop.machine.placed_gangs[key].since
 
 
 @pytest.mark.slow

@@ -68,17 +68,25 @@ def _gpus_together(gang: gangs.Gang, level: str) -> Iterator[int]:
         yield from (size * role.request.gpus for size in sizes if size > 1)
 
 
-def freed_within(machine: decision_machine.MachineView, seconds: float, now: float) -> list[holdings.Holding]:
+def freed_within(machine: decision_machine.MachineView, seconds: float, now: float) -> list[holdings.PlacedGang]:
     """Return the gangs that are terminating, or expected to end within some `seconds`."""
     return [
-        each for each in machine.held if each.ending or gang_times.expected_end(machine, each, now) <= now + seconds
+        each
+        for each in machine.placed_gangs
+        if each.is_terminating or gang_times.estimate_end_time(machine, each, now) <= now + seconds
     ]
 
 
-def may_fit_after(machine: decision_machine.MachineView, pending: gangs.Gang, ends: Iterable[holdings.Holding]) -> bool:
+def may_fit_after(
+    machine: decision_machine.MachineView, pending: gangs.Gang, ends: Iterable[holdings.PlacedGang]
+) -> bool:
     """Return whether each of some pods would have a node, once the terminating pods and the gangs in `ends` are gone."""
     freed = [grant for each in ends if each.gang.name != pending.name for grant in each.placement.grants]
-    return not any(added_nodes.lacking_pods(machine, machine.capacity.open_soon(pending, freed), pending))
+    return not any(
+        added_nodes.find_requests_lacking_nodes(
+            machine, machine.capacity.free_capacity_after_terminations(pending, freed), pending
+        )
+    )
 
 
 def suits_present_nodes(machine: decision_machine.MachineView, pending: gangs.Gang) -> bool:
@@ -86,7 +94,9 @@ def suits_present_nodes(machine: decision_machine.MachineView, pending: gangs.Ga
 
     Where other schedulers' pods hold GPUs, the daemons' share is unknown, and the whole node counts.
     """
-    idle = machine.capacity.open_soon(pending, [grant for each in machine.held for grant in each.placement.grants])
+    idle = machine.capacity.free_capacity_after_terminations(
+        pending, [grant for each in machine.placed_gangs for grant in each.placement.grants]
+    )
     empty = node_capacity.empty_fleet(idle.topology)
     is_unknown = ~idle.up | (idle.free_mask != empty.free_mask)
 

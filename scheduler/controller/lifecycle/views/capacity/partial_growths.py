@@ -27,7 +27,7 @@ def find(
 
     `seen` is the gang with all pods that could start.
     """
-    if gang.plan is None or not gang.settled or seen.gang is None or gang.key not in machine.held:
+    if gang.plan is None or not gang.settled or seen.gang is None or gang.key not in machine.placed_gangs:
         return None
     if _is_grouped(seen) or any(role.followers for role in seen.gang.roles):
         return None  # their pods come in groups
@@ -54,7 +54,7 @@ def contested(
     if not machine.config.preempt or gang.plan is None or not gang.settled or seen.gang is None:
         return None
     had = frozenset(gang.ranked)
-    if gang.key not in machine.held or had.isdisjoint(member.pod.uid for member in seen.members):
+    if gang.key not in machine.placed_gangs or had.isdisjoint(member.pod.uid for member in seen.members):
         return None
     least = _least(gang, seen)
     most = seen.gang.minimum if modest else len(seen.members)
@@ -62,14 +62,16 @@ def contested(
 
     def growth(part: observed_gangs.ObservedGang) -> Demand:
         assert part.gang is not None
-        return demands.of_running(machine, part.gang, gang.stays(tuple(member.pod.uid for member in part.members)))
+        return demands.build_for_running_gang(
+            machine, part.gang, gang.stays(tuple(member.pod.uid for member in part.members))
+        )
 
     def clears(part: observed_gangs.ObservedGang) -> bool:
-        return len(part.members) <= most and repairs.by_preemption(machine, growth(part)) is not None
+        return len(part.members) <= most and repairs.propose_preemption(machine, growth(part)) is not None
 
     for sizes in choices or [[seen.members]]:
         *larger, smallest = (running_parts.some(seen, members) if choices else seen for members in sizes)
-        if not repairs.is_possible_soon(machine, growth(smallest)) and clears(smallest):
+        if not repairs.fits_after_pods_terminate(machine, growth(smallest)) and clears(smallest):
             return next((part for part in larger if clears(part)), smallest)
     return None
 
@@ -114,10 +116,10 @@ def _fits(
     """Return whether `part` fits the free capacity and the tenant's quota while its running pods stay in place."""
     asked = part.gang
     assert asked is not None
-    if exclusions.beyond_quota(machine, asked) is not None:
+    if exclusions.find_quota_rejection_for_growth(machine, asked) is not None:
         return False
     stays = gang.stays(tuple(member.pod.uid for member in part.members))
-    return repairs.fits(machine, demands.of_running(machine, asked, stays))
+    return repairs.do_new_pods_fit(machine, demands.build_for_running_gang(machine, asked, stays))
 
 
 def _choices(seen: observed_gangs.ObservedGang, had: frozenset[str], least: int) -> Iterator[list[Members]]:

@@ -19,11 +19,14 @@ def count_pods(machine: decision_machine.MachineView, ledger: quotas.Ledger, gan
 
     All do if it matters which pods take that place, or where it is.
     """
-    least = quotas.minimum(gang)
+    least = quotas.smallest_startable_gang(gang)
     if not (victims := _victims(machine, ledger, gang)):
         return 0
-    now, after = (machine.capacity.open_soon(gang, freed) for freed in ((), victim_search.grants_of(victims)))
-    if not any(added_nodes.lacking_pods(machine, after, least)):
+    now, after = (
+        machine.capacity.free_capacity_after_terminations(gang, freed)
+        for freed in ((), victim_search.grants_of(victims))
+    )
+    if not any(added_nodes.find_requests_lacking_nodes(machine, after, least)):
         return 0
     pod, *others = {role.request for role in least.roles if role.request.gpus or role.request.accelerators}
     is_tied = least.constraint.required or any(
@@ -39,23 +42,23 @@ def _victims(
     machine: decision_machine.MachineView, ledger: quotas.Ledger, gang: gangs.Gang
 ) -> Sequence[victim_search.Running]:
     """Return the cheapest gangs that a gang may preempt, and without which it would be within its limits, or none."""
-    if not (machine.config.preempt and gang.preempts) or machine.ledger.is_within_limits(gang):
+    if not (machine.config.preempt and gang.preempts) or machine.ledger.is_within_tenant_limits(gang):
         return ()
-    if machine.ledger.guarantor(gang) == tenant_trees.ROOT and not any(
-        each.gang.victim_priority < gang.priority for each in machine.held
+    if machine.ledger.lowest_tenant_with_unused_quota(gang) == tenant_trees.ROOT and not any(
+        each.gang.victim_priority < gang.priority for each in machine.placed_gangs
     ):
         return ()
-    context = machine.eviction_context(machine.now, gang)
-    for _, able in candidates.victim_sets(gang, context, shrink=machine.config.shrink):
-        trial, victims = ledger.trial(), []
+    context = machine.build_eviction_context(machine.now, gang)
+    for _, able in candidates.generate_candidate_sets(gang, context, shrink=machine.config.shrink):
+        trial, victims = ledger.what_if_copy(), []
         for each in sorted((each for each in able if each.quota), key=lambda each: each.price):
-            before, after = context.parted(each)
-            trial.charge(before, -1)
+            before, after = context.gang_before_and_after_preemption(each)
+            trial.adjust_usage_by_gang(before, -1)
             if after is not None:
-                trial.charge(after, +1)
+                trial.adjust_usage_by_gang(after, +1)
             victims.append(each)
-            if trial.is_within_limits(gang):
-                if candidates.is_fair(gang, victims, context):
+            if trial.is_within_tenant_limits(gang):
+                if candidates.may_preempt_victims_together(gang, victims, context):
                     return victims
                 break
     return ()

@@ -22,7 +22,12 @@ def is_limited(ctx: Context, gang: TrackedGang) -> bool:
     asked, ledger = gang.workload.gang, ctx.machine.ledger
     if asked is None or not (ctx.cache.admission.autoscaler and ledger.quotas):
         return False
-    return asked.guaranteed or ledger.confines(asked) or ledger.tree.by_model or ledger.tree.has_ceiling(asked.tenant)
+    return (
+        asked.guaranteed
+        or ledger.must_stay_within_nominal_quota(asked)
+        or ledger.tree.by_model
+        or ledger.tree.has_usage_ceiling(asked.tenant)
+    )
 
 
 def count_running(gang: TrackedGang) -> int:
@@ -34,36 +39,38 @@ def charge(ctx: Context, ledger: quotas.Ledger, gang: TrackedGang) -> float:
     asked, holding, runs = gang.workload.gang, ctx.holding(gang), count_running(gang)
     assert asked is not None
     if holding is not None:
-        ledger.charge(holding.counted(), -1)
+        ledger.adjust_usage_by_gang(holding.gang_with_allocated_pods_only(), -1)
     sizes = range(min(max(asked.minimum, runs + 1), asked.size), asked.size + 1)
     # The ledger knows the models of a gang only from the nodes that it may use.
-    selected = _selected_model(asked) if ledger.tree.by_model and not ledger.usable(asked) else ""
+    selected = _selected_model(asked) if ledger.tree.by_model and not ledger.usable_gpu_models(asked) else ""
 
     def is_beyond(size: int) -> bool:
         part = _part(asked, size)
-        return not ledger.is_within_limits(part) or bool(
-            selected and _exceeds(ledger, part, selected, ledger.need(part))
+        return not ledger.is_within_tenant_limits(part) or bool(
+            selected and _exceeds(ledger, part, selected, ledger.full_cost_milli(part))
         )
 
     if count := bisect.bisect_left(sizes, True, key=is_beyond):
-        ledger.charge(part := _part(asked, sizes[count - 1]), +1)
+        ledger.adjust_usage_by_gang(part := _part(asked, sizes[count - 1]), +1)
         if selected:
-            ledger.use.add(asked.tenant, selected, ledger.need(part))
+            ledger.use.add_usage(asked.tenant, selected, ledger.full_cost_milli(part))
         return math.inf if count == len(sizes) else sizes[count - 1] - runs
     if holding is not None:
-        ledger.charge(holding.counted(), +1)
+        ledger.adjust_usage_by_gang(holding.gang_with_allocated_pods_only(), +1)
     elif model := _absent_model(ctx, ledger, gang):
         for each in ANY, model:
-            ledger.use.add(asked.tenant, each, ledger.least(asked))
+            ledger.use.add_usage(asked.tenant, each, ledger.minimum_cost_milli(asked))
         return asked.minimum
     elif pods := preempted_quotas.count_pods(ctx.machine, ledger, asked):
-        ledger.charge(quotas.minimum(asked), +1)
+        ledger.adjust_usage_by_gang(quotas.smallest_startable_gang(asked), +1)
         return pods
     return 0
 
 
 def _part(gang: gangs.Gang, size: int) -> gangs.Gang:
-    return quotas.minimum(gang if size == gang.minimum else replace(gangs.first(gang, size), min_member=0))
+    return quotas.smallest_startable_gang(
+        gang if size == gang.minimum else replace(gangs.first(gang, size), min_member=0)
+    )
 
 
 def _selected_model(gang: gangs.Gang) -> str:
@@ -81,11 +88,13 @@ def has_quota_for_some(ctx: Context, gang: TrackedGang, rejection: reasons.Rejec
     asked = gang.workload.gang
     if asked is None or rejection.reason is not reasons.Reason.QUOTA or not ctx.cache.admission.autoscaler:
         return False
-    if gang.key not in ctx.machine.held:
+    if gang.key not in ctx.machine.placed_gangs:
         ledger = ctx.machine.ledger
         return bool(_absent_model(ctx, ledger, gang) or preempted_quotas.count_pods(ctx.machine, ledger, asked))
     size = count_running(gang) + 1
-    return asked.minimum < size < asked.size and not exclusions.beyond_quota(ctx.machine, gangs.first(asked, size))
+    return asked.minimum < size < asked.size and not exclusions.find_quota_rejection_for_growth(
+        ctx.machine, gangs.first(asked, size)
+    )
 
 
 def _absent_model(ctx: Context, ledger: quotas.Ledger, gang: TrackedGang) -> str:
@@ -99,10 +108,16 @@ def _absent_model(ctx: Context, ledger: quotas.Ledger, gang: TrackedGang) -> str
         return ""
     is_free = all(role.request.nodes.written == NodeConstraints() for role in asked.roles)
     is_steered = is_free and ctx.cache.admission.autoscaler == well_known.KARPENTER
-    if not (is_steered or (gang.lacks_nodes_since is not None and not ledger.idle().is_within_limits(asked))):
+    if not (
+        is_steered
+        or (gang.lacks_nodes_since is not None and not ledger.copy_without_usage().is_within_tenant_limits(asked))
+    ):
         return ""
-    need, absent = ledger.least(asked), sorted(tree[asked.tenant].stated - {ANY, *tree.models.every})
-    if ledger.beyond_guarantee(asked) or _selected_model(asked):
+    need, absent = (
+        ledger.minimum_cost_milli(asked),
+        sorted(tree[asked.tenant].stated - {ANY, *tree.models.device_count_by_model}),
+    )
+    if ledger.guaranteed_milli_over_nominal(asked) or _selected_model(asked):
         return ""
     return next(
         (model for model in absent if not any(_exceeds(ledger, asked, each, need) for each in (ANY, model))), ""
@@ -111,15 +126,19 @@ def _absent_model(ctx: Context, ledger: quotas.Ledger, gang: TrackedGang) -> str
 
 def _exceeds(ledger: quotas.Ledger, gang: gangs.Gang, model: str, milli: int) -> bool:
     """Return whether more GPUs of a model exceed a tenant's limit. One that lists only other models may use none."""
-    found, own = ledger.use.excess(gang.tenant, model, milli), ledger.tree[gang.tenant]
+    found, own = ledger.use.find_exceeded_limit(gang.tenant, model, milli), ledger.tree[gang.tenant]
     return (bool(found.milli) and found.node in own.path) or bool(model and own.stated.isdisjoint((ANY, model)))
 
 
 def _models_without_quota(machine: decision_machine.MachineView, gang: gangs.Gang) -> set[str]:
     """Return the cluster's GPU models on which a gang's new pods would exceed a limit. A new node may name none yet."""
     ledger = machine.ledger
-    had = ledger.need(machine.held[gang.name].counted()) if gang.name in machine.held else 0
-    need = max(ledger.least(gang) - had, quotas.largest_pod_milli(gang))
+    had = (
+        ledger.full_cost_milli(machine.placed_gangs[gang.name].gang_with_allocated_pods_only())
+        if gang.name in machine.placed_gangs
+        else 0
+    )
+    need = max(ledger.minimum_cost_milli(gang) - had, quotas.largest_pod_cost_milli(gang))
     models = ledger.tree.models.gpus if ledger.tree.by_model else ()
     return {model for model in models if model != plugin_resources.UNKNOWN and _exceeds(ledger, gang, model, need)}
 
@@ -128,6 +147,6 @@ def types_without_quota(ctx: Context, gang: gangs.Gang) -> Iterator[str]:
     """Yield the instance type of each node whose GPUs the tenant's quota would refuse to a gang."""
     models = _models_without_quota(ctx.machine, gang)
     for each in ctx.machine.scoring.topology.nodes if models else ():
-        if each.gpus and cluster_models.product(each.gpus[0].model.name) in models:
+        if each.gpus and cluster_models.strip_resource_prefix(each.gpus[0].model.name) in models:
             node = ctx.cache.live.node(each.name)
             yield from (value for key, value in (node.labels if node else ()) if key == plugin_resources.INSTANCE_TYPE)

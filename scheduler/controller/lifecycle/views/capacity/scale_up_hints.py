@@ -147,14 +147,21 @@ class _Choice:
         It takes those GPUs for free. Without a request that it can see, nobody would learn that the pool can grow.
         """
         machine, holding = self._ctx.machine, self._ctx.holding(gang)
-        if not machine.ledger.tree.withheld_models or machine.ledger.allows(
-            asked, holding.counted() if holding else None
+        if not machine.ledger.tree.withheld_models or machine.ledger.has_quota_for(
+            asked, holding.gang_with_allocated_pods_only() if holding else None
         ):
             return []
         ranks = {rank for rank, uid in enumerate(gang.uids[: asked.size]) if uid not in self._rows}
-        if not ranks or any(added_nodes.lacking_pods(machine, machine.snapshot, pending := gangs.subset(asked, ranks))):
+        if not ranks or any(
+            added_nodes.find_requests_lacking_nodes(machine, machine.snapshot, pending := gangs.subset(asked, ranks))
+        ):
             return []
-        return sorted({int(self._tree.vertex[grant.node]) for grant in unlent_nodes.least_useful(machine, pending)})
+        return sorted(
+            {
+                int(self._tree.vertex[grant.node])
+                for grant in unlent_nodes.choose_least_useful_free_gpus(machine, pending)
+            }
+        )
 
     def _outside(self, domains: Sequence[int]) -> Iterator[Requirement]:
         values = defaultdict(list)

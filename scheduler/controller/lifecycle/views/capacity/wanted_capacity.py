@@ -24,10 +24,14 @@ def is_selected(machine: decision_machine.MachineView, holder: str, node: str) -
 
 def is_any_selected(machine: decision_machine.MachineView, holder: str, nodes: frozenset[str]) -> bool:
     """Return whether a gang with at least the priority of gang `holder` waits for capacity and may run on any of `nodes`."""
-    if holder not in machine.held:
+    if holder not in machine.placed_gangs:
         return False
-    rivals = (gang for gang, _ in _lacking(machine, holder) if rights.may_take_unused(gang, machine.held[holder].gang))
-    return any(preemptible_gangs.selects_any(machine, gang, nodes) for gang in rivals)
+    rivals = (
+        gang
+        for gang, _ in _lacking(machine, holder)
+        if rights.may_take_unused_devices(gang, machine.placed_gangs[holder].gang)
+    )
+    return any(preemptible_gangs.can_use_any_of_nodes(machine, gang, nodes) for gang in rivals)
 
 
 def needed_nodes(
@@ -51,10 +55,16 @@ def needed_by(
     That gang must be allowed to evict `holder`, and fit only once the `idle` grants are freed.
     """
 
-    def nodes(gang: gangs.Gang, kept: replacements.Kept, freed: Sequence[snapshots.Grant]) -> set[int]:
+    def nodes(gang: gangs.Gang, kept: replacements.RunningGrants, freed: Sequence[snapshots.Grant]) -> set[int]:
         entry = machine.queue.waiting.get(gang.name)
-        asked = placing.request_of_waiting(machine, entry) if entry else placing.restricted_request(machine, gang)
-        answer = refilling.fill(machine, machine.capacity.open_soon(gang, freed), asked, kept)
+        asked = (
+            placing.build_request_for_waiting_gang(machine, entry)
+            if entry
+            else placing.build_restricted_request(machine, gang)
+        )
+        answer = refilling.place_missing_pods(
+            machine, machine.capacity.free_capacity_after_terminations(gang, freed), asked, kept
+        )
         grants = answer.grants if isinstance(answer, placements.Placement) else ()
         return {grant.node for rank, grant in enumerate(grants) if rank not in kept}
 
@@ -63,7 +73,7 @@ def needed_by(
     rivals = (
         (gang, kept)
         for gang, kept in sorted(_lacking(machine, holder.name), key=lambda each: each[0].gpus)
-        if _may_evict(gang, holder) and preemptible_gangs.selects_any(machine, gang, names)
+        if _may_evict(gang, holder) and preemptible_gangs.can_use_any_of_nodes(machine, gang, names)
     )
     for gang, kept in itertools.islice(rivals, TRIED):
         freed = [grant for other, grant in idle if _may_evict(gang, other)]
@@ -73,14 +83,18 @@ def needed_by(
 
 
 def _may_evict(gang: gangs.Gang, holder: gangs.Gang) -> bool:
-    return gang.preempts and rights.may_take_unused(gang, holder)
+    return gang.preempts and rights.may_take_unused_devices(gang, holder)
 
 
-def _lacking(machine: decision_machine.MachineView, holder: str) -> Iterator[tuple[gangs.Gang, replacements.Kept]]:
+def _lacking(
+    machine: decision_machine.MachineView, holder: str
+) -> Iterator[tuple[gangs.Gang, replacements.RunningGrants]]:
     """Yield the other gangs that have quota but wait for capacity, each with the allocations of its running pods."""
     yield from (
-        (entry.gang, {}) for entry in machine.queue.waiting.values() if machine.ledger.is_within_limits(entry.gang)
+        (entry.gang, {})
+        for entry in machine.queue.waiting.values()
+        if machine.ledger.is_within_tenant_limits(entry.gang)
     )
-    for name, short in machine.reservations.of(Purpose.MISSING_PODS).items():
-        if name != holder and name in machine.held:
-            yield short.owner, refilling.staying(machine, short.owner, short.stays)
+    for name, short in machine.reservations.with_purpose(Purpose.MISSING_PODS).items():
+        if name != holder and name in machine.placed_gangs:
+            yield short.owner, refilling.grants_of_kept_pods(machine, short.owner, short.stays)

@@ -45,7 +45,11 @@ def victims(ctx: Context, gang: TrackedGang, reason: effects.Eviction) -> list[P
         return deleted(gang, reason, (pod for pod in gang.pods if not pod.gone))
     if reason.rule.preempts:
         return deleted(
-            gang, reason, plan_members.preempted_with(ctx.cache, gang.workload, ctx.machine.foreign.is_overfull)
+            gang,
+            reason,
+            plan_members.preempted_with(
+                ctx.cache, gang.workload, ctx.machine.foreign.are_non_device_resources_overcommitted
+            ),
         )
     surplus = () if reason.rule.requeues else ctx.cache.gangs.surplus(gang.key)
     return deleted(gang, reason, (*plan_members.evicted_with(ctx.cache, gang.workload), *surplus))

@@ -87,10 +87,10 @@ class VolumeHolders:
         machine, seen = self.machine, self._as_if_gone(gang, holders)
         if seen is None or not seen.complete or seen.gang is None or not seen.gang.preempts:
             return False
-        sets = candidates.victim_sets(seen.gang, machine.eviction_context(now))
+        sets = candidates.generate_candidate_sets(seen.gang, machine.build_eviction_context(now))
         if not leaving <= {victim.gang.name for _, weaker in sets for victim in weaker}:
             return False
-        return repairs.fits_without(machine, seen.gang, (), sorted({*leaving, gang.key}))
+        return repairs.fits_after_evicting_gangs(machine, seen.gang, (), sorted({*leaving, gang.key}))
 
     def _as_if_gone(
         self, gang: tracked_gangs.TrackedGang, holders: Collection[str]

@@ -27,9 +27,13 @@ def of(
     for tie in companions.ties:
         tied = {tie.role, *tie.others}
         if tie.kind == "apart" and tie.role == role:
-            excluded.setdefault(tie.label, set()).update(companion_nodes.values(left, tie.label, others, tie.others))
+            excluded.setdefault(tie.label, set()).update(
+                companion_nodes.count_pods_by_label_value(left, tie.label, others, tie.others)
+            )
         elif tie.kind != "apart" and role in tied and any(other in tied for other, _ in others):
-            wanted[tie.label] = set(companion_nodes.values(left, tie.label, (every[index],), (role,)))
+            wanted[tie.label] = set(
+                companion_nodes.count_pods_by_label_value(left, tie.label, (every[index],), (role,))
+            )
     if levels.HOSTNAME in wanted or len(excluded[levels.HOSTNAME]) > MOST_EXCLUDED:
         wanted, excluded = {levels.HOSTNAME: {left.topology.nodes[node].name}}, {}
     return tuple(
@@ -44,8 +48,8 @@ def _crowded(
     left: snapshots.Snapshot, companions: gangs.Companions, every: companion_nodes.Pods, own: int
 ) -> Iterator[str]:
     """Yield the other nodes of the plan on which a member might no longer fit if further companions went there."""
-    needs = {role.name: companion_nodes.amounts(role.request) for role in companions.roles}
+    needs = {role.name: companion_nodes.requested_resource_amounts(role.request) for role in companions.roles}
     total = sum((needs[role] for role, _ in every if role in needs), Counter[str]())
     for resource, amount in total.items():
-        free = companion_nodes.available(left, resource)
+        free = companion_nodes.free_amount_per_node(left, resource)
         yield from (left.topology.nodes[node].name for _, node in every if node != own and free[node] < amount)

@@ -46,9 +46,9 @@ def find(
     unbegun : Mapping, optional
         See `Executor`. Gangs whose first write has not begun may yield too.
     """
-    if gang.plan is None or gang.key not in machine.held:
+    if gang.plan is None or gang.key not in machine.placed_gangs:
         return None
-    holding = machine.held[gang.key]
+    holding = machine.placed_gangs[gang.key]
     planned = holding.placement
     written = {pod.uid for pod in stands.pods} if stands is not None else set()
     kept = {rank: grant for rank, grant in enumerate(planned.grants) if gang.ranked[rank] in written}
@@ -60,14 +60,18 @@ def find(
     widest = levels.index(planned.level) if gang.stays_near else 0
 
     def fits(yielding: Names) -> bool:
-        yielded = (grant for name in yielding for grant in machine.held[name].placement.grants)
-        available = machine.capacity.open_to(holding.gang, [*own, *yielded]).copy()
-        answer = refilling.fill(machine, available, placing.restricted_request(machine, holding.gang), kept)
+        yielded = (grant for name in yielding for grant in machine.placed_gangs[name].placement.grants)
+        available = machine.capacity.free_capacity_for(holding.gang, [*own, *yielded]).copy()
+        answer = refilling.place_missing_pods(
+            machine, available, placing.build_restricted_request(machine, holding.gang), kept
+        )
         if not isinstance(answer, placements.Placement) or levels.index(answer.level) < widest:
             return False
-        if gang.stays_near and replicas.rolls_onto_wanted_node(machine, answer):
+        if gang.stays_near and replicas.would_rollout_waste_idle_node(machine, answer):
             return False
-        return not gang.stays_spread or replicas.redundancy(machine, answer) >= replicas.redundancy(machine, planned)
+        return not gang.stays_spread or replicas.score_redundancy(machine, answer) >= replicas.score_redundancy(
+            machine, planned
+        )
 
     if stands is not None:
         return () if fits(()) else None
@@ -89,7 +93,9 @@ def _would_start(machine: decision_machine.MachineView, name: str, yielding: Nam
     trial = machine.copy()
     follows = trial.handle(events.Reconsidered(name, yielding), machine.now)
     losses = (each for each in follows if isinstance(each, effects.Evict | effects.Refill))
-    return name in trial.held and all(each.gang.name in yielding for each in losses if each.by and each.by.gang == name)
+    return name in trial.placed_gangs and all(
+        each.gang.name in yielding for each in losses if each.by and each.by.gang == name
+    )
 
 
 def _reservations(
@@ -98,7 +104,9 @@ def _reservations(
     """Yield candidate sets of preemptible `unused` gangs: each alone, lowest priority first, and then all together."""
     if not (machine.config.preempt and unused):
         return
-    for _, weaker in candidates.victim_sets(machine.held[gang.key].gang, machine.eviction_context(machine.now)):
+    for _, weaker in candidates.generate_candidate_sets(
+        machine.placed_gangs[gang.key].gang, machine.build_eviction_context(machine.now)
+    ):
         able = [victim.gang for victim in weaker if victim.gang.name in unused]
         able.sort(key=lambda other: (other.priority, other.name))
         yield from ((other.name,) for other in able)

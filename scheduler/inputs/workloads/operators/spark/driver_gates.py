@@ -69,7 +69,7 @@ def _waiting(cluster: holds.ClusterView, nodes: node_constraints.NodeConstraints
     every = list(_applications(cluster, nodes, usable))
     own = (pod for each in every for pod in (each.driver, *each.executors))
     placed = [pod for pod in own if _is_on(cluster, pod, usable) and not cluster.is_planned(pod)]
-    ending = (each for each in cluster.machine.held if not (each.gang.serves or each.gang.resident))
+    ending = (each for each in cluster.machine.placed_gangs if not (each.gang.serves or each.gang.resident))
     grants = [grant for each in ending for grant in each.placement.grants if usable[grant.node]]
     for resource, free in ((CPU, available.cpu_free), (MEMORY, available.memory_free)):
         limit = int(free[usable].sum()) + sum(map(resource.asked, placed)) + sum(map(resource.asked, grants))

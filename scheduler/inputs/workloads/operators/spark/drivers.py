@@ -32,7 +32,11 @@ def hold_for_earlier_executors(
     Other gangs are ignored, because they finish on their own. Lower-priority applications are ignored too.
     """
     asked, machine = workload.gang, cluster.machine
-    if asked is None or machine.knows(workload.identity.key) or (own := _application(cluster, workload)) is None:
+    if (
+        asked is None
+        or machine.is_tracking_gang(workload.identity.key)
+        or (own := _application(cluster, workload)) is None
+    ):
         return None
     if cluster.awaits_labels(own.nodes):
         return holds.wait(workload, "the labels of its nodes", now)
@@ -41,7 +45,7 @@ def hold_for_earlier_executors(
     of_tenant = [other for other in others if other.gang.tenant == asked.tenant]
 
     def in_quota(milli: int) -> bool:
-        return machine.ledger.idle().allows_more(asked.tenant, milli)
+        return machine.ledger.copy_without_usage().has_quota_for_more_milli(asked.tenant, milli)
 
     def in_fleet(milli: int) -> bool:
         return milli <= int(machine.scoring.topology.gpus.sum()) * quotas.WHOLE
@@ -74,8 +78,10 @@ def _application(cluster: holds.ClusterView, workload: observed_gangs.ObservedGa
     if not whole or workload.gang is None:
         return None
     name = workload.gang.name
-    counted = machine.held[name].counted() if name in machine.held else workload.gang
-    has = quotas.requested_milli(counted)
+    counted = (
+        machine.placed_gangs[name].gang_with_allocated_pods_only() if name in machine.placed_gangs else workload.gang
+    )
+    has = quotas.requested_gpu_milli(counted)
     nodes = next(member.pod.nodes for member in workload.members if applications.is_driver(member.pod))
     elsewhere = any(member.pod.nodes != nodes for member in workload.members)
     return _Application(workload.gang, turns.Share(has, whole - has), nodes, elsewhere) if whole > has else None

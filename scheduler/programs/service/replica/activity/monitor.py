@@ -79,7 +79,7 @@ class ActivityMonitor(leader_listeners.Listener):
 
     def _update(self, found: Mapping[str, readings.Reading], problem: str) -> None:
         loop, workloads = self.loop, defaultdict(list)
-        for holding in loop.machine.held:
+        for holding in loop.machine.placed_gangs:
             if gang := loop.tracked.get(holding.gang.name):
                 workloads[identities.base(gang.workload.identity).key].append(gang)
         before, self._trends = self._trends, {}
@@ -105,7 +105,7 @@ class ActivityMonitor(leader_listeners.Listener):
                 self.recount(pod.node)
 
     def _publish(self, gang: TrackedGang, activity: Activity) -> None:
-        holding, awaited = self.loop.machine.held[gang.key], self.loop.machine.notices.unconfirmed
+        holding, awaited = self.loop.machine.placed_gangs[gang.key], self.loop.machine.notices.unconfirmed
         # The preemptor chooses its victims again, so every candidate needs the reading.
         if activity is not holding.activity or gang.key in awaited or (awaited and holding.past_idle_limit):
             self.loop.send(events.ActivityChanged(gang.key, activity, FRESH_S))
@@ -116,7 +116,7 @@ class ActivityMonitor(leader_listeners.Listener):
     def _pods(self, gang: TrackedGang, found: Mapping[str, readings.Reading]) -> Iterator[trends.PodUse]:
         """Yield an entry for each of a gang's grants with GPUs, also if its pod is missing, unless that has succeeded."""
         machine, uids = self.loop.machine, dict(enumerate(gang.ranked))
-        for rank, grant in enumerate(machine.held[gang.key].placement.grants):
+        for rank, grant in enumerate(machine.placed_gangs[gang.key].placement.grants):
             gpus = (len(grant.partitions) or grant.mask.bit_count()) + sum(count for _, count in grant.accelerators)
             pod = self.loop.cache.pod_of(uids.get(rank, ""))
             if not gpus or (pod and pod.phase == "Succeeded"):

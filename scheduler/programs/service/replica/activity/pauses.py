@@ -64,7 +64,9 @@ def _advance(loop: control_loop.ControlLoop, before: dict[str, Pause], now: floa
         pause = before.get(workload)
         if pause is None or pause.preemptor != preemptor:
             pause = Pause(preemptor, now + activities.PAUSE_S)
-        if now < pause.until and (loop.machine.knows(preemptor) or preemptor in loop.machine.records.hidden):
+        if now < pause.until and (
+            loop.machine.is_tracking_gang(preemptor) or preemptor in loop.machine.gang_history.hidden_gangs
+        ):
             current[workload] = pause
         else:
             loop.send(events.PreemptionPaused(workload, ""))

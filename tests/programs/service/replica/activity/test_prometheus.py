@@ -71,7 +71,10 @@ async def test_only_idle_gangs_are_reclaimed_and_none_in_an_outage(tmp_path, mon
     expected = {f"{exporter}-{case}": verdict for exporter in EXPORTERS for case, verdict in CASES.items()}
 
     def verdicts():
-        return {each.gang.name.removeprefix("default/job-"): each.activity for each in scenarios.machine(cluster).held}
+        return {
+            each.gang.name.removeprefix("default/job-"): each.activity
+            for each in scenarios.machine(cluster).placed_gangs
+        }
 
     async with contextlib.AsyncExitStack() as stack:
         cluster = await stack.enter_async_context(episodes.running_cluster(tmp_path, fleet(4), {"preempt": "offer"}))
