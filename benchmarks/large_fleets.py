@@ -13,9 +13,9 @@ NODES, PER_RACK, RACKS_PER_BLOCK = 5000, 8, 25
 @functools.cache
 def large() -> topologies.Topology:
     """Return the compiled fleet."""
-    nodes = {f"node-{i:04}": catalog.build("hgx-h100", f"node-{i:04}") for i in range(NODES)}
+    nodes = {f"node-{i:04}": catalog.build_node_of_model("hgx-h100", f"node-{i:04}") for i in range(NODES)}
     paths = {name: place(i) for i, name in enumerate(nodes)}
-    return topologies.compile_topology(fabrics.from_paths(nodes, paths, ("block", "rack")))
+    return topologies.compile_topology(fabrics.build_from_domain_paths(nodes, paths, ("block", "rack")))
 
 
 def place(number: int) -> tuple[str, str]:

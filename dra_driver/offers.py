@@ -64,14 +64,16 @@ def occupied(gpu: devices.Gpu, instances: Sequence[mig_instances.Instance]) -> I
     if not instances:
         return
     yield gpu.name
-    parts = list(claims.partitions_of(gpu))
+    parts = list(claims.possible_mig_partitions(gpu))
     placements = {(instance.profile_id, instance.start) for instance in instances}
-    masks = [part.slices for part in parts if (part.profile.profile_id, part.start) in placements]  # with media engines
+    masks = [
+        part.slice_mask for part in parts if (part.profile.profile_id, part.start) in placements
+    ]  # with media engines
     for part in parts:
         end = part.start + part.profile.memory_slices
         overlaps = any(other.start < end and part.start < other.start + other.size for other in instances)
-        if overlaps or any(part.slices & mask for mask in masks):
-            yield part.name
+        if overlaps or any(part.slice_mask & mask for mask in masks):
+            yield part.device_name
 
 
 def without_modes(state: publisher.NodeState, unreachable: Mapping[str, bool]) -> publisher.NodeState:
@@ -99,7 +101,7 @@ def only_existing(
             if (starts := tuple(start for profile_id, start in places if profile_id == profile.profile_id))
         )
         gpus[gpu.index] = replace(gpu, model=replace(gpu.model, mig=table))
-        if not mig_modes.can_be_whole(gpus[gpu.index]):
+        if not mig_modes.can_be_allocated_whole(gpus[gpu.index]):
             taints[gpu.name] = [device_attributes.NO_FULL_INSTANCE]
     return replace(state, machine=replace(state.machine, gpus=tuple(gpus)), own_taints=taints)
 

@@ -139,7 +139,9 @@ class Cause:
         remove = f"remove {'the device plugin' if self.owner == PLUGIN else self.owner} from the node"
         label = OPERATOR_LABELS.get(self.owner)
         return (
-            f"{remove} (with the GPU Operator, label the node {other_owners.handing_over(label)})" if label else remove
+            f"{remove} (with the GPU Operator, label the node {other_owners.label_args_to_disable_component(label)})"
+            if label
+            else remove
         )
 
 

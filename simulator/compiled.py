@@ -134,7 +134,7 @@ def _gang_refusal(gang: Gang, scored: scorings.Scoring, empty: snapshots.Snapsho
         return "it knows no alternative requests, such as Kueue's flavors"
     if gang.mixes_models or not gang.communicates:
         return "it knows no jobs that mix GPU models or do not communicate"
-    if gang.minimum < gang.size or role.segment or role.spread:
+    if gang.min_pods_to_start < gang.size or role.segment or role.spread:
         return "it knows no gangs with a minimum, segments or spread"
     if len(gang.roles) > 1 and not _is_uneven(gang, int(scored.topology.gpus.max())):
         return "it knows several roles only as equal workers and a smaller last pod, each on a node of its own"

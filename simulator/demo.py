@@ -52,7 +52,7 @@ class Demo:
         trace = self.trace(seeds[0])
         inputs = [
             provenance.Input("trace", f"{trace.name}, seed {seeds[0]}", trace.sha256),
-            provenance.text_input("fleet", trace.name, graph_exports.fabric_json(self.fleet)),
+            provenance.text_input("fleet", trace.name, graph_exports.render_fabric_as_json(self.fleet)),
             *(
                 provenance.text_input("policy", p.metadata.name, p.model_dump_json(by_alias=True))
                 for p in self.policies

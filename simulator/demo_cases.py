@@ -45,9 +45,9 @@ def fleet_of(racks: Racks) -> fabrics.Fabric:
     nodes, paths = {}, {}
     for rack, (machine, count) in enumerate(racks):
         for name in (f"r{rack}-n{number:02}" for number in range(count)):
-            node, paths[name] = catalog.build(machine, name), (f"r{rack}",)
+            node, paths[name] = catalog.build_node_of_model(machine, name), (f"r{rack}",)
             nodes[name] = build.in_nvlink_domain(node, f"r{rack}") if machine == "gb200-nvl72" else node
-    return fabrics.from_paths(nodes, paths, ("rack",))
+    return fabrics.build_from_domain_paths(nodes, paths, ("rack",))
 
 
 def large_jobs(fleet: fabrics.Fabric, count: int, seed: int) -> jobs.Trace:

@@ -172,7 +172,7 @@ def _place(
     snapshot: snapshots.Snapshot, model: _Model, used: _Capacity, wanted: gangs.Gang, placed: int
 ) -> dict[int, list[int]]:
     """Add one gang: pods per role and node, bound to the column `placed`. Return the pod columns of every node."""
-    if wanted.minimum != wanted.size:
+    if wanted.min_pods_to_start != wanted.size:
         raise OracleError("gangs with min_member below their size are outside the model")
     pods: dict[int, list[int]] = {}
     of_role: dict[str, dict[int, int]] = {}
@@ -187,7 +187,7 @@ def _place(
         )
         for n, column in on_node.items():
             pods.setdefault(n, []).append(column)
-    for group in wanted.groups:
+    for group in wanted.colocated_role_groups:
         own = {n: [of_role[role.name][n] for role in group if n in of_role[role.name]] for n in pods}
         levels = (role.constraint.required for role in group)
         coarsest = min(levels, key=lambda level: snapshot.topology.tree.levels.index(level) if level else -1)
@@ -212,7 +212,7 @@ def _pods_on(snapshot: snapshots.Snapshot, model: _Model, used: _Capacity, n: in
     for gpu in machine.gpus:
         if pod.gpu_models and gpu.model.name not in pod.gpu_models:
             continue
-        if pod.kind is requests.RequestKind.SHARE and not gpu.divisible:
+        if pod.kind is requests.RequestKind.SHARE and not gpu.can_be_shared:
             continue
         if gpu.stays_in_mig_mode and (pod.gpus > 1 or pod.no_mig_mode):
             continue
@@ -252,7 +252,7 @@ def _same_domain(fleet: topologies.Topology, model: _Model, level: str, pods: di
 
 def _segments(fleet: topologies.Topology, model: _Model, role: gangs.Role, on_node: dict[int, int]) -> None:
     """Make the pods in each domain of a segment's level a multiple of the segment's size."""
-    for segment in role.segments:
+    for segment in role.nested_segments:
         inside: set[int] = set()
         for nodes in _members(fleet, segment.level).values():
             inside.update(nodes)

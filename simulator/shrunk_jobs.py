@@ -41,13 +41,16 @@ class Run:
         if not self.is_shrunk or whole.name not in machine.placed_gangs:
             return None
         holding = machine.placed_gangs[whole.name]
-        had = {(role.name, index): rank for rank, role, index in holding.gang_with_allocated_pods_only().ranks()}
-        old = [had.get((role.name, index), -1) for _, role, index in whole.ranks()]
+        had = {
+            (role.name, index): rank
+            for rank, role, index in holding.gang_with_allocated_pods_only().pods_in_rank_order()
+        }
+        old = [had.get((role.name, index), -1) for _, role, index in whole.pods_in_rank_order()]
         for role in whole.roles:
             lost = [rank for rank, other, _ in self.full.members() if other is role and old[rank] < 0]
             new = lost[: role.segment.size if role.segment else 1]
             ranks = [rank for rank, was in enumerate(old) if was >= 0 or rank in new]
-            gang, stays = gangs.subset(whole, ranks), tuple(old[rank] for rank in ranks)
+            gang, stays = gangs.subset_by_ranks(whole, ranks), tuple(old[rank] for rank in ranks)
             has_quota = new and exclusions.find_quota_rejection_for_growth(machine, gang) is None
             if has_quota and repairs.do_new_pods_fit(machine, demands.build_for_running_gang(machine, gang, stays)):
                 return events.GangChanged(gang, stays)

@@ -51,9 +51,9 @@ class Size:
 
 def topology(size: Size) -> topologies.Topology:
     """Return nodes in racks of 10 and blocks of 100."""
-    nodes = {f"node-{row:03}": catalog.build("hgx-h100", f"node-{row:03}") for row in range(size.nodes)}
+    nodes = {f"node-{row:03}": catalog.build_node_of_model("hgx-h100", f"node-{row:03}") for row in range(size.nodes)}
     paths = {name: (f"block-{row // 100}", f"rack-{row // 10:02}") for row, name in enumerate(nodes)}
-    return topologies.compile_topology(fabrics.from_paths(nodes, paths, ("block", "rack")))
+    return topologies.compile_topology(fabrics.build_from_domain_paths(nodes, paths, ("block", "rack")))
 
 
 def tenants(size: Size) -> Iterator[tenant_specs.Tenant]:
@@ -195,7 +195,10 @@ class Cluster:
         outside = set(machine.scoring.topology.row).difference(booked.nodes)
         for gang in sorted(running, key=lambda gang: -gang.gpus):
             closed = (outside, ()) if gang.tenant == booked.tenant else (booked.nodes,)
-            answers = (engine.place(machine.snapshot, gangs.closed_to(gang, each), machine.scoring) for each in closed)
+            answers = (
+                engine.place(machine.snapshot, gangs.with_excluded_domains(gang, each), machine.scoring)
+                for each in closed
+            )
             answer = next((each for each in answers if isinstance(each, placements.Placement)), None)
             if answer is not None and machine.ledger.has_quota_for(gang):
                 ran_s = self.dice.random() * self._run_s[gang.name]

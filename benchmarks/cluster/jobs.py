@@ -12,7 +12,7 @@ from tests.testbed.controllers import manifests
 MACHINE, NODE_GPUS = "hgx-h100", 8
 PLUGIN_RESOURCE = "nvidia.com/gpu"
 NAME_LABEL = "batch.kubernetes.io/job-name"
-CPU_MILLI = catalog.build(MACHINE, "any").cpu_milli // NODE_GPUS
+CPU_MILLI = catalog.build_node_of_model(MACHINE, "any").cpu_milli // NODE_GPUS
 """For each GPU. Kueue places by CPU and memory and not by claims, so a node must run out of CPUs when it does of GPUs."""
 
 

@@ -78,7 +78,7 @@ def _structured(case: Case) -> _Program:
 
     classes = [device_class(kind, "type") for kind in ("gpu", "nic")]
     classes += [device_class(profile.name, "profile") for profile in machine.gpus[0].model.mig]
-    slices = node_slices.encode(machine, form=node_slices.Layout(consumable=False))
+    slices = node_slices.encode_node_as_slices(machine, features=node_slices.SliceFeatures(consumable=False))
     return _Program(programs()[0], {"slices": slices, "classes": classes})
 
 
@@ -87,7 +87,7 @@ def _device_plugin(case: Case) -> _Program:
     machine = case.machine()
 
     def links(a: int, b: int) -> list[object]:
-        pcie, nvlinks = distances.between(machine.gpus[a], machine.gpus[b]), machine.link_counts()[a][b]
+        pcie, nvlinks = distances.pcie_distance(machine.gpus[a], machine.gpus[b]), machine.nvlink_count_matrix()[a][b]
         return [{"type": PCIE_LINK_TYPES[pcie]}, *[{"type": NO_NVLINK + nvlinks}] * bool(nvlinks)]
 
     gpus = range(len(machine.gpus))

@@ -49,7 +49,7 @@ class Case:
         return self.is_poor is None
 
     def machine(self, name: str = "node") -> nodes.NodeTopology:
-        made = catalog.build(self.machine_model, name)
+        made = catalog.build_node_of_model(self.machine_model, name)
         gpus = tuple(replace(gpu, mig_enabled=self.is_mig, mig_on_demand=self.is_mig) for gpu in made.gpus)
         return replace(made, gpus=gpus)
 
@@ -59,7 +59,7 @@ def fits_socket(machine: nodes.NodeTopology, gpus: int) -> bool:
 
 
 def _lacks_nvlink(machine: nodes.NodeTopology, pod: Pod, given: Given) -> bool | None:
-    return not machine.link_counts()[given.gpus[0]][given.gpus[1]] if pod.gpus == 2 else None
+    return not machine.nvlink_count_matrix()[given.gpus[0]][given.gpus[1]] if pod.gpus == 2 else None
 
 
 def _spans_sockets(machine: nodes.NodeTopology, pod: Pod, given: Given) -> bool | None:

@@ -28,11 +28,13 @@ def published(case: Case, source: str, name: str) -> nodes.NodeTopology:
     """Return a node as Muster reads it from a source. The node has the label that names its machine model."""
     real, labels = case.machine(name), {names.MACHINE_MODEL: case.machine_model}
     if source == OWN_DRIVER:
-        seen = node_slices.decode(node_slices.encode(real))
+        seen = node_slices.decode_node_from_slices(node_slices.encode_node_as_slices(real))
     elif source == NVIDIA_DRIVER:
-        seen = catalog.assume(_from_nvidia_and_dranet(real), labels)
+        seen = catalog.fill_in_assumed_nvlinks(_from_nvidia_and_dranet(real), labels)
     else:
-        seen = catalog.assume(catalog.plain(real.name, len(real.gpus), real.gpus[0].model, 0, 0), labels)
+        seen = catalog.fill_in_assumed_nvlinks(
+            catalog.build_node_without_links(real.name, len(real.gpus), real.gpus[0].model, 0, 0), labels
+        )
     return replace(seen, cpu_milli=real.cpu_milli, memory_mib=real.memory_mib)
 
 
@@ -41,23 +43,25 @@ def _from_nvidia_and_dranet(real: nodes.NodeTopology) -> nodes.NodeTopology:
     entries = vendor_slices.nvidia(real)
     for gpu, entry in zip(real.gpus, entries[:], strict=True):
         entry["attributes"][NUMA] = {"int": gpu.numa}
-        for part in claims.partitions_of(gpu):
+        for part in claims.possible_mig_partitions(gpu):
             own = {"type": "mig", "profile": part.profile.name, "parentUUID": gpu.uuid}
-            partition = vendor_slices.device(part.name, own, memory=f"{part.profile.memory_mib}Mi")
+            partition = vendor_slices.device(part.device_name, own, memory=f"{part.profile.memory_mib}Mi")
             entries.append(partition | {"attributes": entry["attributes"] | partition["attributes"]})
     places = (
         {vendor_slices.BUS: nic.pci_bus_id, vendor_slices.ROOT: nic.pcie_root, NUMA: nic.numa} for nic in real.nics
     )
     nics = [vendor_slices.device(f"pci-{number}", place) for number, place in enumerate(places)]
-    machine = node_slices.decode([vendor_slices.resource_slice(vendor_slices.NVIDIA, real.name, entries)])
+    machine = node_slices.decode_node_from_slices(
+        [vendor_slices.resource_slice(vendor_slices.NVIDIA, real.name, entries)]
+    )
     network = vendor_slices.resource_slice(vendor_slices.DRANET, real.name, nics)
-    return whole_reader.with_nics(machine, fields.devices([network]))
+    return whole_reader.with_network_driver_nics(machine, fields.parse_devices([network]))
 
 
 class _Installation:
     def __init__(self, case: Case, source: str) -> None:
         node_names = [f"node-{number:02}" for number in range(case.node_count)]
-        cluster = fabrics.from_paths({name: published(case, source, name) for name in node_names}, {}, ())
+        cluster = fabrics.build_from_domain_paths({name: published(case, source, name) for name in node_names}, {}, ())
         self._fleet = topologies.compile_topology(cluster)
         self._scoring = scorings.compile_scoring(policies.load(policies.DEFAULT), self._fleet)
         self._kubelets = rivals.DevicePlugin(case) if source == DEVICE_PLUGIN else None

@@ -11,7 +11,7 @@ from scheduler.core.model.machine_models import gpu_models
 
 Claim = dict[str, Any]
 
-PLACES = {profile: tuple(gpu_models.H100_SXM5_80.layouts(profile)) for profile in streams.PROFILES}
+PLACES = {profile: tuple(gpu_models.H100_SXM5_80.possible_mig_layouts(profile)) for profile in streams.PROFILES}
 """The slice masks at which each MIG profile can be created."""
 
 
@@ -64,7 +64,7 @@ class DevicePlugin(Cluster):
 class PlainClaim(Cluster):
     def __init__(self, case: Case) -> None:
         super().__init__(case)
-        self._devices = claims.published(self.machine)
+        self._devices = claims.devices_by_any_published_name(self.machine)
         self._names: dict[Given, list[str]] = {}
 
     def claim(self, pod: Pod) -> Claim:
@@ -91,7 +91,7 @@ class PlainClaim(Cluster):
     def _take(self, node: int, names: list[str]) -> Given:
         devices = [self._devices[name] for name in names]
         if isinstance(partition := devices[0], claims.Partition):
-            given = Given(node, (partition.gpu.index,), slices=partition.slices)
+            given = Given(node, (partition.gpu.index,), slices=partition.slice_mask)
         else:
             gpus = tuple(gpu.index for gpu in self.machine.gpus if gpu in devices)
             given = Given(node, gpus, tuple(nic.index for nic in self.machine.nics if nic in devices))

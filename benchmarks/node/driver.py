@@ -107,7 +107,7 @@ def quantile(values: Sequence[float], share: float) -> float:
 
 async def calls() -> dict[str, Times]:
     """Prepare and unprepare one GPU, eight, and many shares of GPUs in one call and in as many at once."""
-    async with site.serving(catalog.build("dgx-a100", served.NODE)) as here:
+    async with site.serving(catalog.build_node_of_model("dgx-a100", served.NODE)) as here:
         claim = await here.claim("one", "gpu-0")
         eight = await here.claim("eight", *(f"gpu-{i}" for i in range(8)))
         parts = [await here.claim(f"part-{i}", share(i)) for i in range(BATCH)]
@@ -159,7 +159,7 @@ async def timed(here: site.Site, times: Times, made: Sequence[Awaitable[dict]]) 
 
 def cut(name: str) -> nodes.NodeTopology:
     """Return a DGX A100 in MIG mode without NICs: `DEVICES` devices."""
-    built = catalog.build("dgx-a100", name)
+    built = catalog.build_node_of_model("dgx-a100", name)
     return replace(built, gpus=tuple(replace(gpu, mig_enabled=True) for gpu in built.gpus), nics=())
 
 
@@ -205,7 +205,7 @@ def partitions(machine: nodes.NodeTopology) -> list[str]:
 async def publications() -> tuple[list[float], list[float]]:
     """Publish nodes of `DEVICES` devices; return the times of the first and of the second publication of each, s."""
     first, again = [], []
-    async with site.serving(catalog.build("dgx-a100", served.NODE)) as here:
+    async with site.serving(catalog.build_node_of_model("dgx-a100", served.NODE)) as here:
         for number in range(PUBLICATIONS):
             name = f"published-{number}"
             await here.api.create(
@@ -233,8 +233,12 @@ async def lasting(call: Callable[[], Awaitable[None]]) -> float:
 @functools.cache
 def optimal(kind: str, ours: bool) -> tuple[float, str]:
     """Return how often first fit takes the widest ring that is free, %, in our order or by index; mean of three seeds."""
-    topology = catalog.build(kind, "n1")
-    items = node_slices.encode(topology) if ours else first_fit.by_index(node_slices.encode(topology))
+    topology = catalog.build_node_of_model(kind, "n1")
+    items = (
+        node_slices.encode_node_as_slices(topology)
+        if ours
+        else first_fit.by_index(node_slices.encode_node_as_slices(topology))
+    )
     tables = subsets.subsets(wiring.wiring(topology))
     mean = sum(first_fit.share(tables, items, 500, seed) for seed in SEEDS) / len(SEEDS)
     return 100 * mean, "500 fills and drains, three seeds; claims of two GPUs and more"

@@ -148,10 +148,10 @@ def fleet_of(cluster: str) -> fabrics.Fabric:
     machine, racks, size = CLUSTERS[cluster]
     numbers = np.random.default_rng(0).permutation(racks * size)
     paths = {f"n{number:03}": (f"r{index // size}",) for index, number in enumerate(numbers)}
-    nodes = {name: catalog.build(machine, name) for name in paths}
+    nodes = {name: catalog.build_node_of_model(machine, name) for name in paths}
     if cluster == "nvl72":
         nodes = {name: build.in_nvlink_domain(node, *paths[name]) for name, node in nodes.items()}
-    return fabrics.from_paths(nodes, paths, ("rack",))
+    return fabrics.build_from_domain_paths(nodes, paths, ("rack",))
 
 
 @functools.lru_cache(maxsize=4)

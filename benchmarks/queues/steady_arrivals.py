@@ -73,8 +73,12 @@ def cells(percents: Sequence[int], workloads: Sequence[tuple[str, int]] = WORKLO
 @functools.cache
 def fleet(gpus: int) -> topologies.Topology:
     """Return equal nodes in one rack, so that waits depend on the queue and not on the fabric."""
-    nodes = {f"n{number:03}": catalog.build("hgx-h100", f"n{number:03}") for number in range(gpus // NODE_GPUS)}
-    return topologies.compile_topology(fabrics.from_paths(nodes, dict.fromkeys(nodes, ("rack",)), ("rack",)))
+    nodes = {
+        f"n{number:03}": catalog.build_node_of_model("hgx-h100", f"n{number:03}") for number in range(gpus // NODE_GPUS)
+    }
+    return topologies.compile_topology(
+        fabrics.build_from_domain_paths(nodes, dict.fromkeys(nodes, ("rack",)), ("rack",))
+    )
 
 
 @functools.cache

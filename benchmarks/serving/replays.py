@@ -82,9 +82,9 @@ def demand(folder: Path, load: float, seed: int) -> Demand:
 
 class Muster:
     def __init__(self) -> None:
-        nodes = {name: catalog.build("hgx-h100", name) for name in ZONES}
+        nodes = {name: catalog.build_node_of_model("hgx-h100", name) for name in ZONES}
         self._fleet = topologies.compile_topology(
-            fabrics.from_paths(nodes, {name: (ZONES[name],) for name in ZONES}, ("zone",))
+            fabrics.build_from_domain_paths(nodes, {name: (ZONES[name],) for name in ZONES}, ("zone",))
         )
         scoring = scorings.compile_scoring(policies.load(policies.DEFAULT), self._fleet)
         self._machine = decision_machine.Machine(scoring, queue_settings.of(config.Config(preempt="offer")))

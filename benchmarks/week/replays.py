@@ -107,11 +107,11 @@ def _submissions(week: demand.Week) -> list[demand.Job]:
 
 
 def _fleet(cluster: clusters.Cluster) -> fabrics.Fabric:
-    nodes = {name: catalog.build(cluster.machine, name) for name in cluster.rack_of}
+    nodes = {name: catalog.build_node_of_model(cluster.machine, name) for name in cluster.rack_of}
     if cluster.racks == 1:
-        return fabrics.from_paths(nodes, dict.fromkeys(nodes, ()), ())
+        return fabrics.build_from_domain_paths(nodes, dict.fromkeys(nodes, ()), ())
     nodes = {name: build.in_nvlink_domain(node, cluster.rack_of[name]) for name, node in nodes.items()}
-    return fabrics.from_paths(nodes, {name: (rack,) for name, rack in cluster.rack_of.items()}, (LEVEL,))
+    return fabrics.build_from_domain_paths(nodes, {name: (rack,) for name, rack in cluster.rack_of.items()}, (LEVEL,))
 
 
 def _trace(week: demand.Week) -> jobs.Trace:

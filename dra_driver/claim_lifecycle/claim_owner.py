@@ -679,4 +679,4 @@ def _is_completed(checkpoint: prepared_claims.Checkpoint, uid: ClaimUid) -> bool
 
 def _serve_many_users(machine: nodes.NodeTopology, uuids: Collection[str]) -> bool:
     """Return whether MPS can serve different users on these devices at once: GPUs from Volta on can, and so can partitions."""
-    return not any(gpu.model.precedes(devices.VOLTA) for gpu in machine.gpus if gpu.uuid in uuids)
+    return not any(gpu.model.is_older_than(devices.VOLTA) for gpu in machine.gpus if gpu.uuid in uuids)

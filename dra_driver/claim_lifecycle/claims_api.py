@@ -168,7 +168,7 @@ def _peers(gpu_uuid: str, machine: nodes.NodeTopology) -> dict[str, int]:
     """Return the number of NVLinks to each other GPU."""
     mine = next((gpu.index for gpu in machine.gpus if gpu.uuid == gpu_uuid), -1)
     peers = {}
-    for link in mig_modes.with_usable_links(machine).nvlinks:
+    for link in mig_modes.without_nvlinks_of_mig_gpus(machine).nvlinks:
         if mine in (link.a, link.b):
             peers[machine.gpus[link.b if link.a == mine else link.a].name] = link.links
     return peers

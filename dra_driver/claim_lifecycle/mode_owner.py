@@ -61,7 +61,7 @@ class ModeOwner:
         """Give a GPU the mode that a claim needs; raises `DeviceError` or `HardwareError`."""
         checkpoint = self._store.read()
         preparation.refuse_conflicts(entry, checkpoint)
-        if not gpu.mig_on_demand and not (gpu.model.has_volatile_mig_mode and entry.uid in checkpoint.claims):
+        if not gpu.mig_on_demand and not (gpu.model.switches_mig_mode_without_reset and entry.uid in checkpoint.claims):
             raise preparation.DeviceError(
                 f"{gpu.name} is {'no longer' if on else 'now'} in MIG mode; run nvidia-smi -i {gpu.uuid} -mig {on:d}"
             )

@@ -87,7 +87,7 @@ def decide(
         The configuration does not fit, or a device does not exist or is held by another claim.
     """
     decoded = [(config, device_configs.decode(config)) for config in wanted.configs]
-    known = claims.devices(machine)
+    known = claims.devices_by_name(machine)
     devices, settings = [], []
     for result in wanted.results:
         made = _device(result, machine, known)
@@ -122,9 +122,9 @@ def refuse_conflicts(entry: prepared_claims.Claim, checkpoint: prepared_claims.C
 
 def refuse_mig_among_several(entry: prepared_claims.Claim) -> None:
     """Raise `DeviceError` if one of a claim's whole GPUs is in MIG mode, and so could not work with the others."""
-    whole = [held for held in entry.devices if held.gpu_uuid and held.name == devices.whole_name(held.name)]
+    whole = [held for held in entry.devices if held.gpu_uuid and held.name == devices.parent_device_name(held.name)]
     for held in whole:
-        if held.partition is not None and not mig_modes.suits(len(whole)):
+        if held.partition is not None and not mig_modes.is_mig_mode_acceptable(len(whole)):
             raise DeviceError(
                 f"device {held.pool}/{held.name} is in MIG mode, and can't be one of {len(whole)} GPUs; {OTHER_GPUS}"
             )
@@ -237,7 +237,7 @@ def _device(
     )
     match device:
         case devices.Gpu():
-            if made.is_share and not device.divisible:
+            if made.is_share and not device.can_be_shared:
                 raise DeviceError(f"device {result.pool}/{result.device} is in MIG mode and cannot be shared")
             return _gpu(made, device)
         case claims.Partition():
@@ -316,8 +316,8 @@ def _mps(
     return prepared_claims.Mps(
         daemon,
         mps.default_active_thread_percentage or 0,
-        quantities.mib(limit) if limit else 0,
-        tuple(sorted((uuid, quantities.mib(size)) for uuid, size in mps.pinned_device_memory_limits.items())),
+        quantities.parse_as_mib(limit) if limit else 0,
+        tuple(sorted((uuid, quantities.parse_as_mib(size)) for uuid, size in mps.pinned_device_memory_limits.items())),
     )
 
 

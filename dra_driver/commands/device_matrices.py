@@ -26,7 +26,7 @@ def _cell(machine: nodes.NodeTopology, a: Place, b: Place) -> str:
     if a is b:
         return "X"
     if isinstance(a, devices.Gpu) and isinstance(b, devices.Gpu):
-        links = machine.link_counts()[a.index][b.index]
+        links = machine.nvlink_count_matrix()[a.index][b.index]
         if links:
             return f"NV{links}"
-    return distances.between(a, b).name
+    return distances.pcie_distance(a, b).name

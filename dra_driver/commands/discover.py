@@ -71,7 +71,7 @@ def command(form: str | None, root: Path, library: Path | None, accelerators: Pa
     if form == "json":
         click.echo(json.dumps(dataclasses.asdict(node), indent=1))
     elif form == "dot":
-        click.echo(graph_exports.node_dot(node.topology), nl=False)
+        click.echo(graph_exports.render_node_as_dot(node.topology), nl=False)
     elif form == "svg":
         click.echo(picture.svg(node.topology), nl=False)
     elif form == "tree":

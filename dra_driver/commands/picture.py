@@ -83,7 +83,7 @@ def _arcs(machine: nodes.NodeTopology, gpus: Mapping[int, _Box]) -> Iterator[str
         word = f"all GPUs joined by {machine.nvswitches} NVSwitches"
         yield _text(MARGIN, MARGIN + HEAD, word, 13, LINK)
         return
-    counts = machine.link_counts()
+    counts = machine.nvlink_count_matrix()
     for a in machine.gpus:
         for b in machine.gpus[a.index + 1 :]:
             links = counts[a.index][b.index]

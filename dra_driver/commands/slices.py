@@ -59,8 +59,8 @@ def command(dry_run: bool, as_json: bool, driver: str, minor: int, **node: Any) 
         raise click.UsageError("slices are published by `run`; give --dry-run")
     discovered = _discovered(**node)
     discover.report(discovered)
-    form = node_slices.layout(minor, partitionable=True, consumable=minor >= server.SHARES_FROM)
-    items = node_slices.encode(discovered.topology, 1, form, driver)
+    form = node_slices.features_of_kubernetes_version(minor, partitionable=True, consumable=minor >= server.SHARES_FROM)
+    items = node_slices.encode_node_as_slices(discovered.topology, 1, form, driver)
     click.echo(json.dumps(items, indent=1) if as_json else "\n".join(lines(items)))
 
 
@@ -82,7 +82,7 @@ def lines(items: list[dict[str, Any]]) -> list[str]:
         spec = item["spec"]
         devices = spec.get("devices") or []
         counters = len(spec.get("sharedCounters") or [])
-        has = f"{reasons.counted(len(devices), 'device')}, {reasons.counted(counters, 'counter set')}"
+        has = f"{reasons.format_count(len(devices), 'device')}, {reasons.format_count(counters, 'counter set')}"
         rows.append(f"slice {number} of {len(items)}: {has}")
         rows += [f"  {device['name']}: {_facts(device)}" for device in devices]
     return rows

@@ -126,8 +126,8 @@ def _started(findings: Sequence[Finding]) -> int:
 
 def _proved(config: config.Config, findings: Sequence[Finding]) -> str:
     where = "a mock, which says nothing about real GPUs" if recordings.is_mock(config.root) else "this machine"
-    warnings = reasons.counted(sum(finding.verdict is Verdict.WARN for finding in findings), "warning")
+    warnings = reasons.format_count(sum(finding.verdict is Verdict.WARN for finding in findings), "warning")
     started, gpus = _started(findings), sum(finding.what == cuda_starts.WHAT for finding in findings)
     some = f"{started} of " if started < gpus else ""
     uncompared = " The links were not compared." if link_matrices.NOT_COMPARED in findings else ""
-    return f"Proved on {where}: CUDA starts on {some}{reasons.counted(gpus, 'GPU')}, with {warnings}.{uncompared}"
+    return f"Proved on {where}: CUDA starts on {some}{reasons.format_count(gpus, 'GPU')}, with {warnings}.{uncompared}"

@@ -203,8 +203,8 @@ def identity(held: prepared_claims.Device) -> str:
 
 def described(entry: prepared_claims.Claim, machine: nodes.NodeTopology) -> dict[str, device_metadata.Attributes]:
     """Return the attributes of a claim's devices as the ResourceSlices have them, by the key of the device."""
-    known = device_attributes.facts(machine, lists=False, shares=True)
-    devices = claims.devices(machine)
+    known = device_attributes.build_node_context(machine, lists=False, shares=True)
+    devices = claims.devices_by_name(machine)
     attributes = {}
     for held in entry.devices:
         listed = _attributes(known, devices.get(held.name))
@@ -214,16 +214,16 @@ def described(entry: prepared_claims.Claim, machine: nodes.NodeTopology) -> dict
     return attributes
 
 
-def _attributes(known: device_attributes.Facts, device: claims.Device | None) -> device_metadata.Attributes:
+def _attributes(known: device_attributes.NodeContext, device: claims.Device | None) -> device_metadata.Attributes:
     match device:
         case devices.Gpu():
-            entry = device_attributes.gpu_entry(known, device)
+            entry = device_attributes.build_gpu_entry(known, device)
         case claims.Partition():
-            entry = device_attributes.partition_entry(known, device)
+            entry = device_attributes.build_partition_entry(known, device)
         case devices.Nic():
-            entry = device_attributes.nic_entry(known, device)
+            entry = device_attributes.build_nic_entry(known, device)
         case devices.Accelerator():
-            entry = device_attributes.accelerator_entry(known, device)
+            entry = device_attributes.build_accelerator_entry(known, device)
         case None:
             return {}
     attributes_of: device_metadata.Attributes = entry["attributes"]

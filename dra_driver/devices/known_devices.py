@@ -17,7 +17,7 @@ import structlog
 from dra_driver.claims import checkpoints, prepared_claims
 from scheduler.common import files
 from scheduler.core.model import nodes
-from scheduler.core.model.devices import whole_name
+from scheduler.core.model.devices import parent_device_name
 
 log = structlog.get_logger()
 
@@ -119,7 +119,9 @@ def held(store: checkpoints.Store) -> Names:
         claims = store.read().claims.values()
     except checkpoints.CheckpointError, OSError:
         return {}
-    return {_key(device): whole_name(device.name) for entry in claims for device in entry.devices if _key(device)}
+    return {
+        _key(device): parent_device_name(device.name) for entry in claims for device in entry.devices if _key(device)
+    }
 
 
 def _key(device: prepared_claims.Device) -> str:

@@ -36,9 +36,9 @@ def named(machine: nodes.NodeTopology, by_place: Mapping[str, Sequence[Taint]]) 
             by_name[gpu.name] = list(taints)
             continue
         start, size = map(int, part.split("+"))
-        for partition in claims.partitions_of(gpu):
+        for partition in claims.possible_mig_partitions(gpu):
             if partition.start < start + size and start < partition.start + partition.profile.memory_slices:
-                mine = by_name.setdefault(partition.name, [])
+                mine = by_name.setdefault(partition.device_name, [])
                 has = {_kind(taint) for taint in (*by_name.get(gpu.name, ()), *mine)}
                 mine += [taint for taint in taints if _kind(taint) not in has]
     return {name: taints for name, taints in by_name.items() if taints}

@@ -13,6 +13,6 @@ from scheduler.core.model import devices, nodes
 
 def with_peers(machine: nodes.NodeTopology, uuids: Collection[str]) -> frozenset[str]:
     """Return some GPUs and those that have to be reset with them."""
-    groups = [{machine.gpus[index].uuid for index in island} for island in machine.islands()]
-    alone = {gpu.uuid for gpu in machine.gpus if not gpu.model.precedes(devices.AMPERE)}
+    groups = [{machine.gpus[index].uuid for index in island} for island in machine.nvlink_connected_gpu_groups()]
+    alone = {gpu.uuid for gpu in machine.gpus if not gpu.model.is_older_than(devices.AMPERE)}
     return frozenset(uuids).union(*(group for group in groups if group & set(uuids) - alone))

@@ -58,8 +58,8 @@ class Source:
             age_s = self._clock() - read_at[gpu.uuid] if gpu.uuid in read_at else None
             health, seen_s = known.get(gpu.uuid), now_s - int(age_s or 0)
             places = [(gpu.name, health)]
-            for part in claims.partitions_of(gpu):
-                places.append((part.name, health and health.of(part.start, part.profile.memory_slices)))
+            for part in claims.possible_mig_partitions(gpu):
+                places.append((part.device_name, health and health.of(part.start, part.profile.memory_slices)))
             for name, place_health in places:
                 state, message = _state(place_health, age_s)
                 yield health_stream.DeviceHealth(self.pool, name, state, seen_s, message)

@@ -64,7 +64,7 @@ def kind(topology: nodes.NodeTopology) -> str:
     nvlinks = [link for link in topology.nvlinks if not {link.a, link.b} & cut]
     twins = []
     for known in catalog.KINDS:
-        twin = catalog.build(known, topology.name)
+        twin = catalog.build_node_of_model(known, topology.name)
         theirs = [link for link in twin.nvlinks if not {link.a, link.b} & cut]
         if topology.gpus and [gpu.model.name for gpu in twin.gpus] == models and theirs == nvlinks:
             twins.append((abs(len(twin.nics) - len(topology.nics)), known))

@@ -54,7 +54,7 @@ def nics(root: roots.Root, cards: Collection[str]) -> tuple[tuple[devices.Nic, .
     rest = [nic for nic in found if nic not in reasons]
     if any(nic.rdma for nic in rest):  # with or without a link, so that the list does not change when one flaps
         reasons |= {nic: probes.Reason.HOST_NETWORK for nic in rest if not nic.rdma}
-    best = sorted((nic for nic in found if nic not in reasons), key=rails.grade)
+    best = sorted((nic for nic in found if nic not in reasons), key=rails.nic_quality_sort_key)
     reasons |= dict.fromkeys(best[nodes.MAX_NICS :], probes.Reason.TOO_MANY)
     offered = (nic for nic in found if nic not in reasons)
     return (

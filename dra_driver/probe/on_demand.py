@@ -13,7 +13,7 @@ BRANCH = 550
 
 def obstacle(gpu: devices.Gpu, found: probes.Discovered) -> str:
     """Return why a GPU's mode cannot follow its claims, or ""."""
-    if not gpu.model.has_volatile_mig_mode:
+    if not gpu.model.switches_mig_mode_without_reset:
         return "it is older than Hopper"
     if int(found.topology.driver_version.partition(".")[0] or BRANCH) < BRANCH:
         return f"the GPU driver is older than branch {BRANCH}"
@@ -33,5 +33,5 @@ def marked(found: probes.Discovered) -> probes.Discovered:
 
 def lost_modes(before: nodes.NodeTopology, now: nodes.NodeTopology) -> list[str]:
     """Return the names of the GPUs that offer no partitions any more, and whose MIG mode a reboot ends."""
-    had = {gpu.uuid for gpu in before.gpus if gpu.stays_in_mig_mode and gpu.model.has_volatile_mig_mode}
+    had = {gpu.uuid for gpu in before.gpus if gpu.stays_in_mig_mode and gpu.model.switches_mig_mode_without_reset}
     return [gpu.name for gpu in now.gpus if gpu.uuid in had and not gpu.mig_enabled]

@@ -193,14 +193,14 @@ def nics(root: roots.Root) -> tuple[devices.Nic, ...]:
             at, (gbps, layer, down) = place(root, bus_id), ports(folder)
             listed[bus_id] = devices.Nic(
                 len(listed),
-                device_attributes.fitted(name),
+                device_attributes.truncate_attribute_text(name),
                 gbps,
                 bus_id,
                 at.switch,
                 at.root,
                 at.numa,
                 rdma=kind == "infiniband",
-                link_layer=device_attributes.fitted(layer),
+                link_layer=device_attributes.truncate_attribute_text(layer),
                 link_down=down,
             )
     return tuple(listed.values())

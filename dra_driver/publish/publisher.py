@@ -109,7 +109,7 @@ class Publisher:
         self.owned = owned
         self.lists = lists
         self.stats = Stats()
-        self.form: node_slices.Layout | None = None
+        self.form: node_slices.SliceFeatures | None = None
         self.problem = ""
         self._wanted: NodeState | None = None
         self._published: NodeState | None = None
@@ -174,7 +174,7 @@ class Publisher:
         form = self.form
         existing, _ = await self.api.list(server.PATH, fieldSelector=self._selector)
         taints = with_ownership(wanted) if self.owned and form.taints else wanted.taints
-        items = node_slices.encode(wanted.machine, 1, form, self.driver, taints, wanted.own_taints)
+        items = node_slices.encode_node_as_slices(wanted.machine, 1, form, self.driver, taints, wanted.own_taints)
         if self._refused and (self._refused.items, self._refused.versions) == (items, _versions(existing)):
             return False
         self._refused = None

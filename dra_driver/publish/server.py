@@ -42,7 +42,7 @@ class ServerError(RuntimeError):
     """The API server's features cannot be determined."""
 
 
-async def ask(api: client.Client, driver: str, node_name: str, lists: bool = False) -> node_slices.Layout:
+async def ask(api: client.Client, driver: str, node_name: str, lists: bool = False) -> node_slices.SliceFeatures:
     """Return the layout that a server takes; nothing is stored.
 
     Parameters
@@ -51,7 +51,7 @@ async def ask(api: client.Client, driver: str, node_name: str, lists: bool = Fal
         NUMA nodes are to be lists. That is a setting, since all drivers of a cluster must do alike.
     """
     minor = version_minor(await api.get("/version"))
-    form = node_slices.layout(minor, partitionable=True, consumable=minor >= SHARES_FROM)
+    form = node_slices.features_of_kubernetes_version(minor, partitionable=True, consumable=minor >= SHARES_FROM)
     lost: set[str] = set()
     for trial in _trials(driver, node_name, form):
         kept = await api.create(PATH, trial, dryRun="All")
@@ -89,7 +89,7 @@ def dropped(sent: dict[str, Any], kept: dict[str, Any]) -> set[str]:
     return lost or (set() if plan.same(sent, kept) else {"unknown"})
 
 
-def without(form: node_slices.Layout, lost: set[str]) -> node_slices.Layout:
+def without(form: node_slices.SliceFeatures, lost: set[str]) -> node_slices.SliceFeatures:
     """Return a layout without some features; what is unknown cannot be left out."""
     return replace(form, **dict.fromkeys(lost - {"unknown"}, False))
 
@@ -109,7 +109,7 @@ def _missing(sent: Any, kept: Any, name: str) -> Iterator[str]:
             yield from _missing(item, other, name)
 
 
-def _trials(driver: str, node_name: str, form: node_slices.Layout) -> list[dict[str, Any]]:
+def _trials(driver: str, node_name: str, form: node_slices.SliceFeatures) -> list[dict[str, Any]]:
     value = {"value": "1"}
     device: dict[str, Any] = {
         "name": "trial",

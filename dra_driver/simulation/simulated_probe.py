@@ -27,7 +27,7 @@ def machine(model: str, node_name: str, mig_gpus: int = 0) -> nodes.NodeTopology
     ValueError
         The machine model has fewer GPUs that support MIG.
     """
-    built = catalog.build(model, node_name)
+    built = catalog.build_node_of_model(model, node_name)
     capable = sum(bool(gpu.model.mig) for gpu in built.gpus)
     if mig_gpus > capable:
         raise ValueError(f"{model} has {capable} GPUs that support MIG, not {mig_gpus}; lower --simulate-mig-gpus")

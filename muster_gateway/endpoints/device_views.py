@@ -107,7 +107,7 @@ def _pool(item: JsonObject) -> tuple[tuple[str, str], int]:
 def _entries(item: JsonObject) -> Iterator[tuple[fields.PublishedDevice, list[Any]]]:
     """Yield the devices of a slice and their taints."""
     try:
-        published = fields.devices([item])
+        published = fields.parse_devices([item])
     except fields.SliceError:
         return
     for device, entry in zip(published, item["spec"].get("devices") or (), strict=True):
@@ -117,7 +117,7 @@ def _entries(item: JsonObject) -> Iterator[tuple[fields.PublishedDevice, list[An
 def _device(device: fields.PublishedDevice, taints: list[Any]) -> Device:
     kept = tuple(taint for item in taints if (taint := _taint(item)) is not None)
     try:
-        gpu = device.text("parentUUID") or device.text("uuid")
+        gpu = device.string_attribute("parentUUID") or device.string_attribute("uuid")
         return Device(gpu, _milli(device) if gpu else 0, kept)
     except fields.SliceError:
         return Device(taints=kept)
@@ -125,11 +125,11 @@ def _device(device: fields.PublishedDevice, taints: list[Any]) -> Device:
 
 def _milli(device: fields.PublishedDevice) -> int:
     """Return how much of a GPU a device is; a MIG partition counts by its compute slices."""
-    if device.text("type") != "mig":
+    if device.string_attribute("type") != "mig":
         return devices.WHOLE_GPU_MILLI
-    whole = gpu_models.of_product(device.text("productName")).compute_slices or MOST_SLICES
-    first = device.text("profile")[:1]  # of 3g.40gb
-    slices = device.number("computeSlices", 0) or (int(first) if first.isdecimal() else 1)
+    whole = gpu_models.model_by_nvml_product_name(device.string_attribute("productName")).compute_slices or MOST_SLICES
+    first = device.string_attribute("profile")[:1]  # of 3g.40gb
+    slices = device.int_attribute("computeSlices", 0) or (int(first) if first.isdecimal() else 1)
     return min(devices.WHOLE_GPU_MILLI, devices.WHOLE_GPU_MILLI * slices // whole)
 
 

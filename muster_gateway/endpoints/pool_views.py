@@ -324,7 +324,7 @@ def _plugin_milli(pod: JsonObject) -> int:
     for container in (pod.get("spec") or {}).get("containers") or ():
         for name, count in ((container.get("resources") or {}).get("limits") or {}).items():
             slices = name.removeprefix(plugin_resources.MIG)[:1]  # of 3g.40gb
-            if name in plugin_resources.WHOLE and str(count).isdigit():
+            if name in plugin_resources.WHOLE_DEVICE_RESOURCES and str(count).isdigit():
                 milli += devices.WHOLE_GPU_MILLI * int(count)
             elif name.startswith(plugin_resources.MIG) and slices.isdigit() and str(count).isdigit():
                 milli += devices.WHOLE_GPU_MILLI * int(count) * int(slices) // device_views.MOST_SLICES

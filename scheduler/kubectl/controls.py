@@ -23,7 +23,7 @@ async def hold(api: client.Client, namespace: str, workload: str) -> Answer:
         await _annotate(api, each, "true")
     specs = [line[-1].item["spec"] for line in lines]
     if running := sum("nodeName" in each for each in specs):
-        note += f" Its {reasons.counted(running, 'running pod is', 'running pods are')} not affected."
+        note += f" Its {reasons.format_count(running, 'running pod is', 'running pods are')} not affected."
         note += " If the job is evicted, it stays on hold until you release it. A running service ignores the hold."
     elif not specs:
         note += " It has no pods now. The hold will apply to them only if Muster manages them."
@@ -114,7 +114,7 @@ def _targets(top: Object, lines: list[list[Object]]) -> tuple[list[Object], str]
         return [top], ""
     if not (found := highest_read(lines)):
         raise Refused(f"{top} has no pods, and Muster does not support its kind directly; try again when it has pods")
-    some = reasons.some(sorted(map(str, found)), 3)
+    some = reasons.join_names_with_remaining_count(sorted(map(str, found)), 3)
     return found, f" This applies to {some}, but not to objects that the workload creates later."
 
 

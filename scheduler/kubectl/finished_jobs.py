@@ -98,7 +98,7 @@ def console_table(
         (kind, name), ago = owner_of(key), short_times.age(job["ended"], now, with_seconds=False)
         own = {"NAME": ("WORKLOAD", f"{kind.lower()}/{name}"), "ENDED": ("AGO", ago)}
         rows.append({"gang": key, "cells": dict(own.get(head, (head, text)) for head, text in cells(job).items())})
-    note = f"These are the latest of {reasons.counted(answer['total'], 'job')}. kubectl muster history lists more."
+    note = f"These are the latest of {reasons.format_count(answer['total'], 'job')}. kubectl muster history lists more."
     return {"name": "finished", "rows": rows, "note": note if answer["total"] > len(rows) else ""}
 
 
@@ -113,4 +113,4 @@ def table(paper: tables.Paper, answer: scheduler_client.Answer, namespace: str) 
     ]
     paper.table(list(rows[0]), (list(row.values()) for row in rows), last_wraps=False)
     if answer["total"] > len(answer["jobs"]):
-        paper.line(f"These are the latest of {reasons.counted(answer['total'], 'job')}; --limit shows more.")
+        paper.line(f"These are the latest of {reasons.format_count(answer['total'], 'job')}; --limit shows more.")

@@ -163,7 +163,7 @@ async def _fleet(examined: Examined) -> AsyncIterator[Finding]:
         remedy = "correct the node labels or ResourceSlices that this finding names; see docs/reference/topology.md"
         why = f"{left_out[0]['node']}: {left_out[0]['why']}"
         yield Finding(
-            "fleet", "warn", f"{reasons.counted(len(left_out), 'node')} can't be used by Muster; {why}", remedy
+            "fleet", "warn", f"{reasons.format_count(len(left_out), 'node')} can't be used by Muster; {why}", remedy
         )
     if devices["failed"]:
         remedy = "kubectl muster topology shows the nodes; docs/reference/gpu-nodes.md has the remedy for each fault"
@@ -174,7 +174,7 @@ async def _fleet(examined: Examined) -> AsyncIterator[Finding]:
         )
     elif not left_out and not devices["failed"]:
         held = "".join(f", {devices[name]} {words}" for name, words in views.HELD.items() if devices.get(name))
-        yield Finding("fleet", "ok", f"{reasons.counted(devices['gpus'], 'GPU')}, {devices['free']} free{held}")
+        yield Finding("fleet", "ok", f"{reasons.format_count(devices['gpus'], 'GPU')}, {devices['free']} free{held}")
     for each in top.get("excluded", ()):
         if each["kind"] != "Tainted":  # A taint usually sets nodes aside on purpose.
             yield Finding("fleet", "warn", each["text"], each["remedy"])
@@ -207,7 +207,7 @@ async def _gangs(examined: Examined) -> AsyncIterator[Finding]:
         yield Finding(
             "gangs",
             "fail",
-            f"{reasons.counted(len(stuck), 'has devices but is', 'have devices but are')} not starting: "
+            f"{reasons.format_count(len(stuck), 'has devices but is', 'have devices but are')} not starting: "
             f"{findings.some(stuck)}",
             remedy,
         )

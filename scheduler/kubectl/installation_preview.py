@@ -160,7 +160,7 @@ def _findings(cluster: Cluster) -> Iterator[Finding]:
             f"label every namespace that will use them as managed: {node_findings.MANUAL}",
         )
     if plugins := sum(node.has_planned_plugin for node in cluster.nodes.values()):
-        observation = f"gangs would be planned on the device plugins of {reasons.counted(plugins, 'node')}"
+        observation = f"gangs would be planned on the device plugins of {reasons.format_count(plugins, 'node')}"
         yield Finding("device plugins", "ok", observation)
     yield from _driver(cluster) if cluster.driver else _unserved(cluster)
     others = ownership_findings.by_driver(cluster.nodes.values(), cluster.protection.rules)
@@ -202,7 +202,7 @@ def _driver(cluster: Cluster) -> Iterator[Finding]:
         return
     standing_by = [node for node in selected if node.others]
     observation = (
-        f"a privileged pod would run on {reasons.counted(len(selected), 'node')}: it would stand by on {len(standing_by)}, "
+        f"a privileged pod would run on {reasons.format_count(len(selected), 'node')}: it would stand by on {len(standing_by)}, "
         f"and take over the GPUs of {len(selected) - len(standing_by)}"
     )
     yield Finding(

@@ -14,7 +14,7 @@ def trial(paper: tables.Paper, answer: Answer) -> None:
         paper.line("No gangs are running or waiting, so there is nothing to compare. Add -f to try a manifest.")
         return
     paper.line(_verdict(answer["before"], answer["after"]), "bold")
-    gangs = reasons.counted(answer["gangs"], "running or waiting gang", "running or waiting gangs")
+    gangs = reasons.format_count(answer["gangs"], "running or waiting gang", "running or waiting gangs")
     paper.line(
         f"Of {gangs}, {answer['elsewhere']} would get different nodes. Changing the policy never moves running gangs."
     )
@@ -42,7 +42,7 @@ def mix(paper: tables.Paper, answer: Answer) -> None:
         _kinds(paper, answer["expectedPods"])
         paper.line()
     if answer["learned"]:
-        paper.line(f"Learned from {reasons.counted(answer['gangs'], 'gang', 'gangs')}; recent ones count most.")
+        paper.line(f"Learned from {reasons.format_count(answer['gangs'], 'gang', 'gangs')}; recent ones count most.")
         paper.line(
             "The newest gangs may not be included yet. If nodes differ in size, Muster starts by assuming a few "
             "large pods."
@@ -93,7 +93,7 @@ def _start(start: Answer | None) -> str:
     speed = f", {start['bandwidthMbS'] / 1000:.0f} GB/s" if start["bandwidthMbS"] else ""
     wait = f", starts in {_duration(start['waitS'])}" if start["waitS"] else ""
     end = f", ends in {_duration(start['completionS'])}" if start.get("completionS") else ""
-    return f"{reasons.some(start['nodes'], 2)}{speed}{wait}{end}"
+    return f"{reasons.join_names_with_remaining_count(start['nodes'], 2)}{speed}{wait}{end}"
 
 
 def _duration(seconds: float) -> str:

@@ -57,9 +57,9 @@ def names(answer: Answer) -> list[str]:
 def note(answer: Answer) -> str:
     """Return a sentence about what the tables leave out, or ""."""
     if answer["omitted"]:
-        return f"{reasons.counted(answer['omitted'], 'more row is', 'more rows are')} not shown; raise --limit."
+        return f"{reasons.format_count(answer['omitted'], 'more row is', 'more rows are')} not shown; raise --limit."
     others = answer["queued"] - sum(row["count"] for row in answer["waiting"] if row["position"])
-    return f"The cluster's queue has {reasons.counted(others, 'other gang')}." if others > 0 else ""
+    return f"The cluster's queue has {reasons.format_count(others, 'other gang')}." if others > 0 else ""
 
 
 def legend(answer: Answer) -> str:

@@ -53,7 +53,7 @@ def gang_briefly(paper: tables.Paper, answer: Answer) -> None:
         ("state", _state(answer) + (f" ({gang['reason']})" if cause else "")),
         ("placement" if is_placed and not cause else "cause", cause or gang["why"]),
         *(("also", each) for each in further),
-        ("nodes", reasons.some(nodes, 4)),
+        ("nodes", reasons.join_names_with_remaining_count(nodes, 4)),
         *link_views.facts(answer),
         ("run time", (answer.get("runTime") or {}).get("text", "") if is_placed else ""),
         ("quota", answer.get("charge", "") if is_placed else ""),
@@ -168,7 +168,7 @@ def pod(paper: tables.Paper, answer: Answer) -> None:
     if answer["nodes"]:
         paper.line()
         best = f"; the best are {', '.join(answer['best'])}" if answer["best"] else ""
-        paper.line(f"It fits on {answer['feasible']} of {reasons.counted(answer['nodes'], 'node')}{best}.")
+        paper.line(f"It fits on {answer['feasible']} of {reasons.format_count(answer['nodes'], 'node')}{best}.")
     if answer["refused"]:
         rows = [[group["nodes"], ", ".join(group["examples"]), group["reason"]] for group in answer["refused"]]
         paper.table(["NODES", "EXAMPLES", "REASON"], rows)
@@ -224,7 +224,7 @@ def calendar(paper: tables.Paper, answer: Answer) -> None:
             *(each[key] for key in ("name", "phase", "start", "end")),
             each["tenant"] or "(maintenance)",
             each["gpus"],
-            reasons.some(each["nodes"], 2),
+            reasons.join_names_with_remaining_count(each["nodes"], 2),
             each["message"],
         ]
         for each in answer["reservations"]
@@ -255,7 +255,8 @@ def top(paper: tables.Paper, answer: Answer) -> None:
     if free := answer["freeGpus"]:  # A standby does not split them.
         paper.line()
         paper.line(
-            f"Why {reasons.counted(sum(each['gpus'] for each in free), 'GPU is', 'GPUs are')} not allocated:", "bold"
+            f"Why {reasons.format_count(sum(each['gpus'] for each in free), 'GPU is', 'GPUs are')} not allocated:",
+            "bold",
         )
         paper.table(["GPUS", "CAUSE", "DETAIL"], [[each["gpus"], each["cause"], each["text"]] for each in free])
     if answer["tenants"]:
@@ -277,7 +278,7 @@ def top(paper: tables.Paper, answer: Answer) -> None:
         heads = ["NODE", "DOMAIN", "GPUS", "FREE", "WHOLE", "SHARED", "PARTITIONED", "FAILED", "CPU", "MEMORY", "GANGS"]
         paper.table(heads, [_node(node) for node in answer["nodes"]])
     if answer["totalNodes"] > len(answer["nodes"]):
-        others = reasons.counted(
+        others = reasons.format_count(
             answer["totalNodes"] - len(answer["nodes"]), "less busy node is", "less busy nodes are"
         )
         paper.line(f"{others} not shown; raise --limit to see more.")
@@ -298,7 +299,7 @@ def whatif(paper: tables.Paper, answer: Answer) -> None:
             fits = "would not fit now" + " without preemption" * bool((gang["needsToGo"] or {}).get("allowed"))
         style = "bold green" if gang["fits"] else "bold red"
         paper.line(f"{_title(gang)}: {fits}", style)
-        others = reasons.counted(gang["ahead"] or 0, "gang is waiting", "gangs are waiting")
+        others = reasons.format_count(gang["ahead"] or 0, "gang is waiting", "gangs are waiting")
         ahead = f"{others} with the same or a higher priority" if gang["ahead"] else ""
         asks = "; ".join(_role(each) for each in gang["roles"])
         facts = {
@@ -410,15 +411,15 @@ def _facts(paper: tables.Paper, facts: Mapping[str, str]) -> None:
 
 def _role(role: Answer) -> str:
     each = f", {'each ' * (role['count'] > 1)}with {role['asks']}" if role["asks"] else ""
-    return (
-        f"{reasons.counted(role['count'], 'pod')}{f' of role {name}' if (name := role['name']) != 'pods' else ''}{each}"
-    )
+    return f"{reasons.format_count(role['count'], 'pod')}{f' of role {name}' if (name := role['name']) != 'pods' else ''}{each}"
 
 
 def _blockers(keys: Sequence[str]) -> str:
-    named = reasons.some([*dict.fromkeys(key for key in keys if key != readable_namespaces.ANOTHER)], 6)
+    named = reasons.join_names_with_remaining_count(
+        [*dict.fromkeys(key for key in keys if key != readable_namespaces.ANOTHER)], 6
+    )
     count = keys.count(readable_namespaces.ANOTHER)
-    hidden = f"{reasons.counted(count, 'running gang')} in namespaces that you may not read" if count else ""
+    hidden = f"{reasons.format_count(count, 'running gang')} in namespaces that you may not read" if count else ""
     return ", and ".join(filter(None, (named, hidden)))
 
 
@@ -436,7 +437,7 @@ def _clearing(paper: tables.Paper, clearing: Answer | None) -> None:
         return
     who = "Muster would preempt" if clearing["allowed"] else "It would fit if these workloads were stopped"
     listed = (
-        f"{each.get('workload') or each['gang']} ({reasons.counted(each['gpus'], 'GPU')}, priority {each['priority']})"
+        f"{each.get('workload') or each['gang']} ({reasons.format_count(each['gpus'], 'GPU')}, priority {each['priority']})"
         for each in clearing["gangs"]
     )
     loses = f" That would discard {clearing['loses']} of work." if clearing.get("loses") else ""

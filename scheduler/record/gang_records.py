@@ -138,7 +138,8 @@ def node_devices(folder: Path, fleet: str) -> list[tuple[str, tuple[str, ...]]]:
     """
     nodes = msgspec.json.decode(journals.read_fleet(folder, fleet), type=_Fleet).nodes
     named = (
-        (node.name, [gpu for gpu in node.gpus if not plugin_resources.resource_of(gpu.model.name)]) for node in nodes
+        (node.name, [gpu for gpu in node.gpus if not plugin_resources.resource_prefix_of_model(gpu.model.name)])
+        for node in nodes
     )
     return [(name, tuple(gpu.device_name or f"gpu-{gpu.index}" for gpu in gpus)) for name, gpus in named]
 
@@ -233,7 +234,7 @@ def _rejection(content: dict[str, Any]) -> reasons.Rejection:
     """Rebuild from the log why a gang could not be placed. Log format 2 has plain text instead of structured causes."""
     found = _fact(content.get("causes", []))
     if detail := content.get("detail"):
-        found = (causes.Cause.of("Note", text=detail),)
+        found = (causes.Cause.from_facts("Note", text=detail),)
     return dataclasses.replace(msgspec.convert(content | {"causes": ()}, reasons.Rejection), causes=found)
 
 

@@ -162,10 +162,10 @@ class _Ledger:
             yield "S3", f"gang {name} gets devices, but it has ended or was never submitted"
             return
         versions = self._versions(account, decision, event)
-        whole = tuple(gang for gang in versions if gang.minimum <= pods <= gang.size)
+        whole = tuple(gang for gang in versions if gang.min_pods_to_start <= pods <= gang.size)
         if not whole:
-            needs = f"needs at least {versions[0].minimum} and has {versions[0].size}"
-            yield "S3", f"gang {name} gets devices for {reasons.counted(pods, 'pod')}, but {needs}"
+            needs = f"needs at least {versions[0].min_pods_to_start} and has {versions[0].size}"
+            yield "S3", f"gang {name} gets devices for {reasons.format_count(pods, 'pod')}, but {needs}"
         starts = decision.kind is effects.Start
         if starts and account.nodes:
             yield "S3", f"gang {name} starts while it holds devices"
@@ -180,13 +180,13 @@ class _Ledger:
         if decision.kind is effects.Start or not account.placed:
             return tuple(dict.fromkeys((*account.asked, *account.placed)))
         if decision.keeps and decision.eviction is None:  # The gang continues without its pods on a lost node.
-            return tuple(gangs.left(gang, decision.keeps) for gang in account.placed)
+            return tuple(gangs.subset_without_role_layout(gang, decision.keeps) for gang in account.placed)
         if decision.keeps and any(
-            each.division.is_guess or each.working_minimum <= len(decision.keeps)
+            each.division.is_guess or each.min_pods_to_keep_running <= len(decision.keeps)
             for each in (*account.placed, *account.asked)
         ):
             able = (gang for gang in account.placed if max(decision.keeps) < gang.size)
-            return tuple(gangs.shrunk(gang, decision.keeps) for gang in able) or account.placed
+            return tuple(gangs.gang_after_shrinking(gang, decision.keeps) for gang in able) or account.placed
         changed = isinstance(event, events.GangChanged) and event.gang.name == decision.gang
         return account.asked if changed and not decision.keeps else account.placed
 
@@ -201,7 +201,9 @@ class _Ledger:
                 yield "S1", f"gang {name} gets a node or a device that the fleet does not have"
         account = self.accounts[name]
         account.placed, account.nodes = versions, tuple(held)
-        account.milli = min(quotas.requested_gpu_milli(gangs.first(gang, max(1, len(grants)))) for gang in versions)
+        account.milli = min(
+            quotas.requested_gpu_milli(gangs.truncate_to_first_pods(gang, max(1, len(grants)))) for gang in versions
+        )
         if held:
             self.used[versions[0].tenant] += account.milli
         for host, uses in held.items():
@@ -268,7 +270,7 @@ class _Ledger:
 
 def _uses(node: nodes.NodeTopology, grant: snapshots.Grant) -> list[_Use]:
     uses = [_Use(f"GPU {node.gpus[gpu].name}", slices=slices) for gpu, slices in grant.partitions]
-    on_plugin = plugin_resources.is_plugin_node(node)
+    on_plugin = plugin_resources.is_device_plugin_node(node)
     uses += [
         _Use(_PLUGIN_GPU if on_plugin else f"GPU {node.gpus[gpu].name}", grant.milli)
         for gpu in _bits(grant.mask)

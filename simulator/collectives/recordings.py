@@ -42,7 +42,7 @@ def is_wired(machine: nodes.NodeTopology) -> bool:
 
     Examples
     --------
-    >>> is_wired(catalog.build("l40s-8", "a")), is_wired(catalog.plain("b", 8, "G2", 0, 0))
+    >>> is_wired(catalog.build_node_of_model("l40s-8", "a")), is_wired(catalog.build_node_without_links("b", 8, "G2", 0, 0))
     (True, False)
     """
     return len(machine.gpus) < 2 or bool(machine.nvlinks) or any(gpu.pcie_root for gpu in machine.gpus)
@@ -130,10 +130,10 @@ def packed(pods: Sequence[int], gpus: int) -> list[int]:
 
 @functools.cache
 def _shape(kind: str) -> shapes.NodeShape:
-    (shape,), _ = shapes.classify((catalog.build(kind, "recorded"),))
+    (shape,), _ = shapes.classify((catalog.build_node_of_model(kind, "recorded"),))
     return shape
 
 
 @functools.cache
 def _gpu_model(kind: str) -> str:
-    return catalog.build(kind, "recorded").gpus[0].model.name
+    return catalog.build_node_of_model(kind, "recorded").gpus[0].model.name

@@ -64,7 +64,7 @@ def of_policy(stated: scoring_policies.RunTime, *fleets: fabrics.Fabric) -> Spee
     """Return the speeds that a policy states. The usual one is that of the first fleet's most common GPU model."""
     if not stated.gpu_speeds:
         return EQUAL
-    kinds = {kind: catalog.build(kind, kind).gpus[0].model for kind in catalog.KINDS}
+    kinds = {kind: catalog.build_node_of_model(kind, kind).gpus[0].model for kind in catalog.KINDS}
     counts = [Counter(gpu.model for node in fleet.nodes() for gpu in node.gpus) for fleet in fleets]
     by_gpu: dict[str, float] = {}
     for models in (kinds.values(), *reversed(counts)):

@@ -35,7 +35,7 @@ def compare(folder: Path, policy: str, as_json: bool, progress: Progress) -> Non
         console.put_json(about | dataclasses.asdict(found))
         return
     click.echo(f"log {survey.log.term}, {units.duration(span_s)}; tried: {proposal.in_words()}")
-    click.echo(f"{found.elsewhere} of {reasons.counted(found.gangs, 'gang')} would have got other nodes")
+    click.echo(f"{found.elsewhere} of {reasons.format_count(found.gangs, 'gang')} would have got other nodes")
     before, after = _figures(found.before), _figures(found.after)
     rows = [(name, before[name], after[name]) for name in before]
     sheets = [sheet.sheet("Both sides", "<figure|as logged|tried", rows)]
@@ -91,7 +91,7 @@ def replay(folder: Path) -> int:
     if not log.is_of_this_release:
         click.echo(f"release {log.head.release} wrote this log; only that release repeats it to the byte")
         other = len(replayed.differences)
-        click.echo(f"today's rules decide {reasons.counted(other, 'event') if other else 'no event'} otherwise")
+        click.echo(f"today's rules decide {reasons.format_count(other, 'event') if other else 'no event'} otherwise")
     elif replayed.difference is None:
         click.echo("every decision came out as it was written, byte for byte")
     _list([_in_words(difference) for difference in replayed.differences])

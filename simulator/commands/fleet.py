@@ -97,9 +97,9 @@ def export_(fleet: str, rack_nodes: int, form: str, output: Path | None) -> None
     made = read(fleet, rack_nodes)
     match form:
         case "dot":
-            text = graph_exports.fabric_dot(made)
+            text = graph_exports.render_fabric_as_dot(made)
         case "json":
-            text = graph_exports.fabric_json(made) + "\n"
+            text = graph_exports.render_fabric_as_json(made) + "\n"
         case _:
             text = export.document(made, Path(fleet).stem)
     if output:
@@ -129,7 +129,7 @@ def figures(made: fabrics.Fabric) -> dict[str, object]:
     kinds = Counter(machine.machine for machine in machines)
     domains: dict[str, int] = dict.fromkeys(made.levels, 0)
     for vertex in made.graph:
-        domains[made.level(vertex)] += 1
+        domains[made.level_of(vertex)] += 1
     return {
         "nodes": len(machines),
         "gpus": sum(len(machine.gpus) for machine in machines),

@@ -141,7 +141,7 @@ QUEUES = click.Choice(["fifo", "skip", "easy", "quick", "backfill"])
 PERCENT = click.IntRange(0, 100)
 IDLE_PERCENT = click.FloatRange(0.1, 100)
 SECONDS = duration_flags.Duration(31_536_000)
-DURATION: dict[str, Any] = {"type": time_limits.duration_s, "metavar": "DURATION"}
+DURATION: dict[str, Any] = {"type": time_limits.parse_duration_s, "metavar": "DURATION"}
 LIVE = config.Config.model_fields
 LIVE_QUEUES = click.Choice(get_args(LIVE["queue"].annotation))
 LIVE_QUEUE = (
@@ -382,7 +382,9 @@ class Inputs:
         """Return what determines the result."""
         given, trace = self.given, self.trace(seeds[0])
         inputs = [provenance.Input("trace", trace.name, trace.sha256)]
-        inputs.append(provenance.text_input("fleet", Path(given.fleet).name, graph_exports.fabric_json(self.fleet)))
+        inputs.append(
+            provenance.text_input("fleet", Path(given.fleet).name, graph_exports.render_fabric_as_json(self.fleet))
+        )
         inputs += [provenance.text_input("policy", p.metadata.name, p.model_dump_json(by_alias=True)) for p in chosen]
         inputs += [
             provenance.file_input(role, path)

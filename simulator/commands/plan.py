@@ -593,7 +593,7 @@ def _when(lasting: searches.Lasting, answer: searches.Answer) -> str:
 def _window(outage: plan_documents.Outage, fleet: fabrics.Fabric, trace: jobs.Trace) -> faults.Maintenance:
     """Return an outage; a domain that the fleet does not have is refused with those that it has."""
     if outage.domain not in fleet.graph:
-        domains = [domain for domain in fleet.graph if fleet.level(domain) != fabrics.NODE_LEVEL]
+        domains = [domain for domain in fleet.graph if fleet.level_of(domain) != fabrics.NODE_LEVEL]
         listed = ", ".join(domains[:40])
         raise plan_documents.PlanError(
             "no such domain", field="outage", value=outage.domain, remedy=f"there are {listed}"

@@ -127,7 +127,7 @@ def command(given: inputs.Arguments, name: str, seed: int, out: Path | None, bac
 def _booking(state: calendar_states.State) -> str:
     if not state.nodes:
         return f"Reservation {state.name} is refused: {state.refusal or 'it ends before the trace begins'}"
-    nodes = reasons.counted(len(state.nodes), "node")
+    nodes = reasons.format_count(len(state.nodes), "node")
     return "; ".join((f"Reservation {state.name} has {nodes} from {state.start} until {state.end}", *state.warnings))
 
 

@@ -200,7 +200,7 @@ class Builder:
             machine = _own_machine(own[kind], kind, name)
             machine = replace(machine, links=nodes.Links(own[kind].links or machine.links))
         elif kind in catalog.KINDS:
-            machine = catalog.build(kind, name)
+            machine = catalog.build_node_of_model(kind, name)
         else:
             remedy = f"kinds are {', '.join((*own, *catalog.KINDS))}"
             raise self.source.fault((*member.place, "machine"), "unknown machine", kind, remedy)
@@ -244,10 +244,10 @@ def fleet(source: document.Document) -> fabrics.Fabric:
 def _own_machine(made: fleet_documents.Machine, kind: str, name: str) -> nodes.NodeTopology:
     """Return a node of a machine that the document describes; CPU and memory that it leaves out are those of the kind."""
     if not made.like:
-        plain = catalog.plain(name, made.gpus, made.model, made.cpu_milli, made.memory_mib, kind)
-        reported = gpu_products.model_name(made.model) != made.model
+        plain = catalog.build_node_without_links(name, made.gpus, made.model, made.cpu_milli, made.memory_mib, kind)
+        reported = gpu_products.to_catalog_name(made.model) != made.model
         return replace(machines.known(plain), machine=kind) if reported else plain
-    machine = catalog.build(made.like, name)
+    machine = catalog.build_node_of_model(made.like, name)
     cpu, memory = made.cpu_milli or machine.cpu_milli, made.memory_mib or machine.memory_mib
     return replace(machine, machine=kind, cpu_milli=cpu, memory_mib=memory)
 

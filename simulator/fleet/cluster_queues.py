@@ -54,7 +54,7 @@ def notes(sources: Sequence[document.Document]) -> list[str]:
     cohorts = {_cohort(item) for item in items}
     for item in items:
         name, rows = str(item["metadata"]["name"]), _resources(item)
-        gpus = [row for row in rows if row["name"] in plugin_resources.WHOLE]
+        gpus = [row for row in rows if row["name"] in plugin_resources.WHOLE_DEVICE_RESOURCES]
         ignored = [f"the quota for {row['name']}" for row in rows if row not in gpus]
         ignored += ["lendingLimit" for row in gpus if row.get("lendingLimit") is not None]
         ignored += [field for field in ("fairSharing", "stopPolicy") if item["spec"].get(field) not in (None, "None")]
@@ -83,7 +83,7 @@ def _cohort(item: Item) -> str:
 
 def _gpus(item: Item) -> tuple[int | None, int | None]:
     """Return nominal quota and limit for borrowing, None where there is none."""
-    rows = [row for row in _resources(item) if row["name"] in plugin_resources.WHOLE]
+    rows = [row for row in _resources(item) if row["name"] in plugin_resources.WHOLE_DEVICE_RESOURCES]
     if not rows:
         return None, None
     limits = [row.get("borrowingLimit") for row in rows]

@@ -51,14 +51,18 @@ class Sources:
         machine = described[driver] if driver and described[driver].gpus else of_plugin()
         if not machine.gpus:
             counts = {each: len(own) for each, own in whole.items() if each in vendors.ACCELERATORS}
-            if serving := vendors.serving(counts):
-                machine, driver = whole_reader.topology(name, whole[serving]), serving
+            if serving := vendors.choose_gpu_driver(counts):
+                machine, driver = whole_reader.parse_node_topology(name, whole[serving]), serving
             elif driver:
                 machine = described[driver]
         if driver == nvidia_reader.DRIVER or driver in vendors.ACCELERATORS:
-            machine = catalog.assume(machine, labels) if machine.links is nodes.Links.STATED else machine
+            machine = (
+                catalog.fill_in_assumed_nvlinks(machine, labels) if machine.links is nodes.Links.STATED else machine
+            )
         machine = replace(machine, nics=machine.nics or next((own.nics for own in described.values() if own.nics), ()))
-        machine = whole_reader.with_nics(machine, (d for each in vendors.NICS for d in whole.get(each, ())))
+        machine = whole_reader.with_network_driver_nics(
+            machine, (d for each in vendors.NICS for d in whole.get(each, ()))
+        )
         self.left_out.update({each: len(own.gpus) for each, own in described.items() if each != driver})
         self.left_out.update({each: len(own) for each, own in whole.items() if each != driver})
         self.left_out.subtract(nic.driver for nic in machine.nics if nic.driver)
@@ -67,7 +71,7 @@ class Sources:
     def notes(self) -> list[str]:
         """Name each driver whose devices are left out."""
         return [
-            f"left out: {reasons.counted(count, 'device')} of {driver}, as {_why(driver)}"
+            f"left out: {reasons.format_count(count, 'device')} of {driver}, as {_why(driver)}"
             for driver, count in sorted((+self.left_out).items())
         ]
 
@@ -80,14 +84,16 @@ def read(items: Iterable[Item]) -> Sources:
     SliceError
     """
     sources = Sources()
-    for (_, driver), group in node_slices.pools(items).items():
+    for (_, driver), group in node_slices.group_by_pool_and_driver(items).items():
         node = str(group[0]["spec"].get("nodeName") or "")
         is_ours = driver == claims.DRIVER or muster_reader.ANNOTATION in _annotations(group[0])
         if node and (is_ours or driver == nvidia_reader.DRIVER):
-            sources.described.setdefault(node, {})[driver] = accelerator_cards.as_scheduled(node_slices.decode(group))
+            sources.described.setdefault(node, {})[driver] = accelerator_cards.convert_cards_for_scheduling(
+                node_slices.decode_node_from_slices(group)
+            )
         elif node and (driver in vendors.ACCELERATORS or driver in vendors.NICS):
-            published = fields.devices(fields.newest(group))
-            whole = whole_reader.whole(published)
+            published = fields.parse_devices(fields.latest_generation_slices(group))
+            whole = whole_reader.filter_whole_devices(published)
             sources.whole.setdefault(node, {}).setdefault(driver, []).extend(whole)
             sources.left_out[driver] += len(published) - len(whole)
         else:

@@ -12,7 +12,7 @@ from simulator.trace import caveats, content
 from simulator.trace.dumps import gpu_requests
 from simulator.trace.formats import kubernetes
 
-LEVEL_LABELS = levels.merge(())
+LEVEL_LABELS = levels.merge_label_orders(())
 """Labels that the live scheduler takes for levels by itself; data centres may have others for blocks and racks."""
 
 UNOFFERED = "with GPUs that are left out, as they are neither allocatable nor in a ResourceSlice of the dump"
@@ -83,8 +83,12 @@ def _has_more(item: Item, machine: nodes.NodeTopology) -> bool:
         labels.get("nvidia.com/gpu.count"),
         int(any(map(labels.get, plugin_resources.PRODUCT_LABELS))),
     ]
-    counts += [capacity.get(resource) for resource in plugin_resources.WHOLE] if isinstance(capacity, dict) else []
-    offered = [len(machine.gpus), *(allocatable.get(resource) for resource in plugin_resources.WHOLE)]
+    counts += (
+        [capacity.get(resource) for resource in plugin_resources.WHOLE_DEVICE_RESOURCES]
+        if isinstance(capacity, dict)
+        else []
+    )
+    offered = [len(machine.gpus), *(allocatable.get(resource) for resource in plugin_resources.WHOLE_DEVICE_RESOURCES)]
     has, offers = (max(int(str(each)) for each in own if str(each).isdecimal()) for own in (counts, offered))
     return has > offers
 
@@ -97,12 +101,16 @@ def _slice_notes(items: list[Item], by_name: Mapping[str, nodes.NodeTopology]) -
         offered = {
             str(name): str(count) for name, count in allocatable.items() if _is_gpu(str(name)) and str(count) != "0"
         }
-        if offered and offered not in ({name: str(len(machine.gpus))} for name in plugin_resources.WHOLE):
+        if offered and offered not in (
+            {name: str(len(machine.gpus))} for name in plugin_resources.WHOLE_DEVICE_RESOURCES
+        ):
             words = " and ".join(f"{count} {name}" for name, count in offered.items())
             alike.setdefault((words, len(machine.gpus)), []).append(machine.name)
     for (words, gpus), names in alike.items():
         others = f" and {len(names) - 1} more" if len(names) > 1 else ""
-        counted = f"count as {reasons.counted(gpus, 'whole GPU')}" if gpus else "are left out: no label tells the GPUs"
+        counted = (
+            f"count as {reasons.format_count(gpus, 'whole GPU')}" if gpus else "are left out: no label tells the GPUs"
+        )
         yield f"{names[0]}{others}: {words} are slices or parts of devices, and {counted}"
 
 
@@ -118,7 +126,7 @@ def _unknown_resources(items: list[Item], by_name: Mapping[str, nodes.NodeTopolo
 
 
 def _is_gpu(resource: str) -> bool:
-    return plugin_resources.is_accelerator(resource) or "gpu" in resource.rpartition("/")[2].lower()
+    return plugin_resources.is_accelerator_resource(resource) or "gpu" in resource.rpartition("/")[2].lower()
 
 
 def _is_closed(item: Item) -> bool:
@@ -163,8 +171,8 @@ def _node(file: str, index: int, item: Item, devices: device_sources.Sources) ->
         return replace(
             machine,
             name=name,
-            cpu_milli=quantities.milli(allocatable.get("cpu", 0)),
-            memory_mib=quantities.mib(allocatable.get("memory", 0)),
+            cpu_milli=quantities.parse_as_milli(allocatable.get("cpu", 0)),
+            memory_mib=quantities.parse_as_mib(allocatable.get("memory", 0)),
             max_pods=int(quantities.parse(allocatable.get("pods", machine.max_pods))),
             labels=tuple(texts.items()),
         )
@@ -177,10 +185,12 @@ def _extended(file: str, name: str, labels: Mapping[str, str], allocatable: Item
     counts: dict[str, int] = {}
     field = "status.allocatable"
     try:
-        for resource in filter(plugin_resources.is_accelerator, map(str, allocatable)):
+        for resource in filter(plugin_resources.is_accelerator_resource, map(str, allocatable)):
             field = f"status.allocatable.{resource}"
             counts[resource] = int(quantities.parse(allocatable[resource]))
-        return plugin_resources.machine(name, labels, plugin_resources.physical_gpus(labels, counts))
+        return plugin_resources.build_node_from_labels(
+            name, labels, plugin_resources.count_physical_gpus(labels, counts)
+        )
     except ValueError as error:
         raise fleet_documents.FleetError(f"node {name}: {error}", file=file, field=field) from error
 
@@ -189,12 +199,13 @@ def _fabric(file: str, by_name: dict[str, nodes.NodeTopology], level_labels: tup
     """Hang the nodes below the domains that their labels name."""
     labels = {name: dict(machine.labels) for name, machine in by_name.items()}
     known_levels = {
-        key: {name: levels.domain(by_name[name], own, key) for name, own in labels.items()} for key in level_labels
+        key: {name: levels.node_domain_for_label(by_name[name], own, key) for name, own in labels.items()}
+        for key in level_labels
     }
     used = [key for key in level_labels if any(known_levels[key].values())]
     paths = {name: [known_levels[key][name] for key in used] for name in by_name}
     try:
-        return fabrics.from_paths(by_name, paths, list(levels.names(used).values()))
+        return fabrics.build_from_domain_paths(by_name, paths, list(levels.level_names_by_label(used).values()))
     except fabrics.FabricError as error:
         raise fleet_documents.FleetError(str(error), file=file, field="metadata.labels") from error
 

@@ -28,7 +28,7 @@ def document(source: fabrics.Fabric, name: str) -> str:
 def _own_name(source: fabrics.Fabric, vertex: str) -> str:
     """Return a domain's name below its parent, "" when its full name does not begin with the parent's."""
     above = next(iter(source.graph.predecessors(vertex)), "")
-    if above in ("", source.root) or source.level(vertex) == fabrics.NODE_LEVEL:
+    if above in ("", source.root) or source.level_of(vertex) == fabrics.NODE_LEVEL:
         return vertex
     return vertex.removeprefix(f"{above}/") if vertex.startswith(f"{above}/") else ""
 
@@ -37,10 +37,10 @@ def _inside(source: fabrics.Fabric, domain: str, own: dict[str, dict[str, Any]])
     """Return domains with what is inside: names repeat in other parents, as in data centres."""
     domains, nodes = [], []
     for child in source.children(domain):
-        if source.level(child) == fabrics.NODE_LEVEL:
+        if source.level_of(child) == fabrics.NODE_LEVEL:
             nodes.append(_node(source.graph.nodes[child]["topology"], "", own))
         else:
-            named = {"name": _own_name(source, child), "level": source.level(child)}
+            named = {"name": _own_name(source, child), "level": source.level_of(child)}
             domains.append(named | _inside(source, child, own))
     return ({"domains": domains} if domains else {}) | ({"nodes": nodes} if nodes else {})
 
@@ -51,10 +51,10 @@ def _graph(source: fabrics.Fabric, own: dict[str, dict[str, Any]]) -> dict[str, 
     for vertex in source.graph:
         above = next(iter(source.graph.predecessors(vertex)), "")
         parent = "" if above == source.root else above
-        if source.level(vertex) == fabrics.NODE_LEVEL:
+        if source.level_of(vertex) == fabrics.NODE_LEVEL:
             nodes.append(_node(source.graph.nodes[vertex]["topology"], parent, own))
         elif vertex != source.root:
-            domains.append({"name": vertex, "level": source.level(vertex)} | ({"parent": parent} if parent else {}))
+            domains.append({"name": vertex, "level": source.level_of(vertex)} | ({"parent": parent} if parent else {}))
     return {"graph": domains, "nodes": nodes}
 
 
@@ -75,7 +75,7 @@ def _is_built_in(machine: nodes.NodeTopology) -> bool:
     """Return whether the name of its kind says all about a machine."""
     if machine.machine not in catalog.KINDS or machine.links is not nodes.Links.STATED:
         return False
-    kind = catalog.build(machine.machine, "kind")
+    kind = catalog.build_node_of_model(machine.machine, "kind")
     return (kind.cpu_milli, kind.memory_mib) == (machine.cpu_milli, machine.memory_mib)
 
 

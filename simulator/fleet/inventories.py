@@ -123,7 +123,7 @@ def _read(source: tables.Table) -> fabrics.Fabric:
             raise source.error(row, columns.get("count", source.frame.columns[0]), f"more than {MAX_NODES} nodes")
     if left and not made:
         raise fleet_documents.FleetError("no node takes jobs", file=source.file, field=columns["state"])
-    fleet = fabrics.from_paths(made, paths, levels)
+    fleet = fabrics.build_from_domain_paths(made, paths, levels)
     unsaid = [] if "kind" in columns else [fact for fact in ("cpus", "memory") if fact not in columns]
     usual = [f"the list does not say the {' and '.join(unsaid)} of nodes: usual sizes were taken"] if unsaid else []
     nameless = [
@@ -153,7 +153,7 @@ def _doubts(
     if "gres" in cells:
         if cells["gres"] not in ("", "(null)") and not tres.has_partitions(cells["gres"]):
             yield f"counted without GPUs: {cells['gres']} names none"
-    elif "gpus" in cells and gpu_products.model(cells.get("model", "")):
+    elif "gpus" in cells and gpu_products.find_gpu_model(cells.get("model", "")):
         raise source.error(
             row, columns["gpus"], f"empty, but the GPU model is {cells['model']}", "write the number of GPUs"
         )
@@ -251,16 +251,19 @@ def _machine(
     count, cpu_milli, memory_mib = size
     kind = cell("kind").lower()
     if kind in catalog.KINDS:
-        made = catalog.build(kind, name)
+        made = catalog.build_node_of_model(kind, name)
         return machines.of_kind(
-            kind, catalog.plain(name, 0, "", cpu_milli or made.cpu_milli, memory_mib or made.memory_mib)
+            kind,
+            catalog.build_node_without_links(name, 0, "", cpu_milli or made.cpu_milli, memory_mib or made.memory_mib),
         )
     gpus = tres.gpus(cell("gres"))
     count, model = gpus.number if "gres" in columns else count, gpus.model or cell("model")
     if count and not model and "gres" not in columns:  # a Slurm site need not name it
         raise source.error(row, columns["gpus"], "nothing names the GPU model", MODEL)
-    known = machines.known(catalog.plain(name, count, model or plugin_resources.UNKNOWN, cpu_milli, memory_mib))
-    twin = catalog.build(known.machine, name) if known.machine in catalog.KINDS else None
+    known = machines.known(
+        catalog.build_node_without_links(name, count, model or plugin_resources.UNKNOWN, cpu_milli, memory_mib)
+    )
+    twin = catalog.build_node_of_model(known.machine, name) if known.machine in catalog.KINDS else None
     usual = (twin.cpu_milli, twin.memory_mib) if twin else (count * CPU_MILLI, count * MEMORY_MIB)
     return replace(known, cpu_milli=cpu_milli or usual[0], memory_mib=memory_mib or usual[1])
 

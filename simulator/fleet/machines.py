@@ -16,10 +16,10 @@ def known(machine: nodes.NodeTopology) -> nodes.NodeTopology:
 
     Where no machine has these GPUs, or two are wired differently, only the GPU model takes the name that is ours.
     """
-    model = gpu_products.model(machine.gpus[0].model.name) if machine.gpus else None
+    model = gpu_products.find_gpu_model(machine.gpus[0].model.name) if machine.gpus else None
     if model is None:
         return machine
-    kind = gpu_products.machine(model, len(machine.gpus))
+    kind = gpu_products.find_machine_model_name(model, len(machine.gpus))
     if kind:
         return replace(of_kind(kind, machine), links=nodes.Links.ASSUMED)
     gpus = tuple(replace(gpu, model=model) for gpu in machine.gpus)
@@ -31,7 +31,7 @@ def of_kind(kind: str, machine: nodes.NodeTopology) -> nodes.NodeTopology:
 
     Only the label of its NVLink clique says with which other nodes it shares NVLink.
     """
-    made = catalog.build(kind, machine.name)
+    made = catalog.build_node_of_model(kind, machine.name)
     fabric = dict(machine.labels).get(CLIQUE_LABEL, "")
     gpus = tuple(replace(gpu, fabric_id=fabric) for gpu in made.gpus)
     cpu, memory = machine.cpu_milli, machine.memory_mib
@@ -45,7 +45,9 @@ def link_notes(machines: Iterable[nodes.NodeTopology]) -> list[str]:
         nodes.Links.ASSUMED: "The links of {} are assumed: those of the machine model with the same GPUs.",
         nodes.Links.UNKNOWN: "The links of {} are unknown, so no bandwidth is predicted there.",
     }
-    return [text.format(reasons.counted(counts[links], "node")) for links, text in sentences.items() if counts[links]]
+    return [
+        text.format(reasons.format_count(counts[links], "node")) for links, text in sentences.items() if counts[links]
+    ]
 
 
 def kind_of(machine: nodes.NodeTopology) -> str:
@@ -55,4 +57,6 @@ def kind_of(machine: nodes.NodeTopology) -> str:
     gpus = tuple(replace(gpu, mig_enabled=False) for gpu in machine.gpus)
     plain = replace(machine, gpus=gpus, links=nodes.Links.STATED)
     own = wiring.identity(plain)
-    return next((kind for kind in catalog.KINDS if wiring.identity(catalog.build(kind, "kind")) == own), "")
+    return next(
+        (kind for kind in catalog.KINDS if wiring.identity(catalog.build_node_of_model(kind, "kind")) == own), ""
+    )

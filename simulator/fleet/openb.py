@@ -55,11 +55,11 @@ def _read(source: tables.Table, rack_nodes: int) -> fabrics.Fabric:
     if unnamed.any():
         raise source.error(int(unnamed.argmax()), "model", "a node with GPUs needs their model")
     nodes = {
-        name: catalog.plain(name, int(gpus[row]), model[row], int(cpu[row]), int(memory[row]))
+        name: catalog.build_node_without_links(name, int(gpus[row]), model[row], int(cpu[row]), int(memory[row]))
         for row, name in enumerate(names.tolist())
     }
     if not rack_nodes:
-        return fabrics.from_paths(nodes, {}, ())
+        return fabrics.build_from_domain_paths(nodes, {}, ())
     width = len(str((len(nodes) - 1) // rack_nodes))
     paths = {name: (f"rack-{row // rack_nodes:0{width}d}",) for row, name in enumerate(nodes)}
-    return fabrics.from_paths(nodes, paths, ("rack",))
+    return fabrics.build_from_domain_paths(nodes, paths, ("rack",))

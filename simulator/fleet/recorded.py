@@ -75,7 +75,7 @@ def _notes(state: records.State, names: Collection[str]) -> Iterator[str]:
     if not at_saving(state):
         yield (
             "the cluster had no usable GPU nodes when the record was saved, so the replay uses the"
-            f" {reasons.counted(len(names), 'node')} that it had at its largest"
+            f" {reasons.format_count(len(names), 'node')} that it had at its largest"
         )
         return
     began_s, found = state.observed[0][0] if state.observed else 0, caveats.Caveats("node")
@@ -91,6 +91,6 @@ def _notes(state: records.State, names: Collection[str]) -> Iterator[str]:
     at_first = sum(bool(each.in_service) and each.in_service[0][0] <= began_s for each in state.nodes.values())
     if (most := len(at_peak(state))) > len(names):
         yield (
-            f"the replay has the {reasons.counted(len(names), 'node')} that existed when the record was saved. The cluster"
+            f"the replay has the {reasons.format_count(len(names), 'node')} that existed when the record was saved. The cluster"
             f" began with {at_first} and had up to {most}; for another size, use plan --add or --fleet"
         )

@@ -103,7 +103,7 @@ def worse_jobs(history: histories.History, scoring: scorings.Scoring) -> Iterato
     for job in (job for job in history.jobs if job.runs):
         if _has_whole_gpus(job, history) and (never := engine.permanent_rejection(job.gang, scoring)):
             yield job.gang.name, differences.never_starts(never)
-        elif job.gang.minimum > 1 and _ran_in_turn(job):
+        elif job.gang.min_pods_to_start > 1 and _ran_in_turn(job):
             yield job.gang.name, differences.waits_for_all(job.gang)
 
 
@@ -156,7 +156,9 @@ def _fitted_until(
     fits = {}
     for index in last_cell:
         gang = arrivals[index].gang
-        fits[index] = shapes.get(key := (gang.roles, gang.minimum)) or shapes.setdefault(key, _Fit(gang, fleet))
+        fits[index] = shapes.get(key := (gang.roles, gang.min_pods_to_start)) or shapes.setdefault(
+            key, _Fit(gang, fleet)
+        )
     fitted: dict[int, int] = {}
     active: list[int] = []
     for cell, free in enumerate(_least_free(history, fleet)):
@@ -186,7 +188,7 @@ class _Fit:
     def __init__(self, gang: gangs.Gang, fleet: topologies.Topology) -> None:
         models = np.array([node.gpus[0].model.name if node.gpus else "" for node in fleet.nodes])
         self._roles: list[tuple[NDArray[np.intp], int, int]] = []
-        left = gang.minimum
+        left = gang.min_pods_to_start
         for role in gang.roles:
             suits = node_masks.admitted(fleet, role.request.nodes).lasting
             suits = suits & np.isin(models, role.request.gpu_models) if role.request.gpu_models else suits

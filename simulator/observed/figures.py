@@ -73,7 +73,7 @@ def compare(
     in_both = [each.gang.name for each in arrived if each.gang.size > 1 and each.gang.name in recorded]
     in_both = [name for name in in_both if name in replayed]
     level = rack_level(fleet)
-    racks = {node: fleet.ancestor(node, level) or node for node in node_gpus}
+    racks = {node: fleet.ancestor_at_level(node, level) or node for node in node_gpus}
     in_service_s = sum(
         node_gpus[node] * (end - start) for node, own in history.in_service.items() for start, end in own
     )
@@ -120,7 +120,7 @@ def rack_level(fleet: fabrics.Fabric) -> str:
     nodes = [node.name for node in fleet.nodes() if node.gpus]
 
     def rank(level: str) -> tuple[bool, bool, bool]:
-        domains = [domain for node in nodes if (domain := fleet.ancestor(node, level))]
+        domains = [domain for node in nodes if (domain := fleet.ancestor_at_level(node, level))]
         return level.endswith("rack"), len(set(domains)) < len(domains), len(domains) == len(nodes)
 
     return max(reversed(fleet.levels[1:-1]), key=rank, default="")

@@ -142,7 +142,7 @@ def _jobs(file: str, data: bytes, state: records.State) -> Iterator[Job]:
         gang = trace.gang(index[names[row]])
         gang = replace(
             gang,
-            communicates=gang.communicates and (gang.size == 1 or gang.minimum > 1),
+            communicates=gang.communicates and (gang.size == 1 or gang.min_pods_to_start > 1),
             serves=bool(serves[row]),
             expected_s=declared[row],
             keeps_order=gang.name.partition("/")[0] in state.kueue_namespaces,

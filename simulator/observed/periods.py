@@ -149,6 +149,8 @@ def _split(history: histories.History, jobs: Sequence[Runs]) -> tuple[str, int |
     """Return the level of racks, and how many gangs last ran in several."""
     if history.fleet is None or not (level := figures.rack_level(history.fleet)):
         return "", None
-    racks = {node.name: history.fleet.ancestor(node.name, level) or node.name for node in history.fleet.nodes()}
-    together = (runs[-1] for runs in jobs if runs[-1].gang.minimum > 1)
+    racks = {
+        node.name: history.fleet.ancestor_at_level(node.name, level) or node.name for node in history.fleet.nodes()
+    }
+    together = (runs[-1] for runs in jobs if runs[-1].gang.min_pods_to_start > 1)
     return level, sum(len({racks.get(run.node) for run in job.runs}) > 1 for job in together)

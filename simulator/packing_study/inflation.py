@@ -206,7 +206,7 @@ def experiment(
     """
     machines = {node.name: node for node in source.nodes()}
     if len(broken_domains.runs(fleet := topologies.compile_topology(source)).above) > 1:
-        fleet = topologies.compile_topology(fabrics.from_paths(machines, dict.fromkeys(machines, ()), ()))
+        fleet = topologies.compile_topology(fabrics.build_from_domain_paths(machines, dict.fromkeys(machines, ()), ()))
     equal = dict.fromkeys(filter(None, topologies.shape_models(fleet)), 1.0)
     chosen = scoring_policies.stating(chosen, scoring_policies.RunTime(gpu_speeds=equal))
     learns = learns and chosen.spec.pods.rule == "opportunity-cost" and not chosen.spec.expected

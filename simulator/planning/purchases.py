@@ -34,7 +34,7 @@ def unit(kind: str) -> int:
 def sample(kind: str) -> nodes.NodeTopology:
     """Return a machine of a kind."""
     unit(kind)
-    return catalog.build(kind, NEW)
+    return catalog.build_node_of_model(kind, NEW)
 
 
 def gpus(kind: str) -> int:
@@ -70,7 +70,7 @@ def with_machines(fleet: fabrics.Fabric, bought: Mapping[str, int]) -> fabrics.F
         for number in range(count):
             place = _domain(graph, fleet, kind, number // per_rack)
             name = _free(graph, f"{NEW}-{kind}-{number}")
-            machine = catalog.build(kind, name)
+            machine = catalog.build_node_of_model(kind, name)
             if kind == build.NVL72:
                 machine = build.in_nvlink_domain(machine, f"{kind}-{number // catalog.TRAYS_PER_RACK}")
             graph.add_node(name, level=fabrics.NODE_LEVEL, topology=machine)
@@ -81,7 +81,7 @@ def with_machines(fleet: fabrics.Fabric, bought: Mapping[str, int]) -> fabrics.F
 def _rack_size(fleet: fabrics.Fabric) -> int:
     """Return the usual number of nodes in a finest domain."""
     finest = [
-        sum(fleet.level(child) == fabrics.NODE_LEVEL for child in fleet.children(domain)) for domain in fleet.graph
+        sum(fleet.level_of(child) == fabrics.NODE_LEVEL for child in fleet.children(domain)) for domain in fleet.graph
     ]
     return max(1, int(np.median([count for count in finest if count])))
 

@@ -67,7 +67,9 @@ def gangs(outcome: outcomes.Outcome) -> Gangs:
     waiting = several & ~started & ~refused
     explained = np.zeros(len(state), dtype=np.bool_)
     explained[list(outcome.refusals)] = True
-    minimum = np.array([shape.gang.minimum for shape in outcome.trace.shapes], dtype=np.int64)[outcome.trace.shape]
+    minimum = np.array([shape.gang.min_pods_to_start for shape in outcome.trace.shapes], dtype=np.int64)[
+        outcome.trace.shape
+    ]
     whole = started & (outcome.jobs.placed == size)
     reduced = started & ~whole & (outcome.jobs.placed >= minimum)
     fates = [int(rows.sum()) for rows in (whole, reduced, refused & explained, waiting & explained)]

@@ -16,7 +16,7 @@ def note(noun: str, reason: str, names: Iterable[object], examples: int = EXAMPL
     """
     listed = list(names)
     shown = ", ".join(map(str, listed[:examples])) + ", ..." * (len(listed) > examples)
-    return [f"{reasons.counted(len(listed), noun)} {reason} ({shown})"] if listed else []
+    return [f"{reasons.format_count(len(listed), noun)} {reason} ({shown})"] if listed else []
 
 
 def alike(field: str, names: Iterable[str]) -> list[str]:

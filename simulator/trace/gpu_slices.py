@@ -60,7 +60,7 @@ class Slices:
         known = self.by_node.get(str(spec.get("nodeName")), 0)
         if known > 1 or (known and not is_shared):
             return known
-        if (selected := plugin_resources.slices_per_gpu(selector)) > 1:
+        if (selected := plugin_resources.advertised_units_per_gpu(selector)) > 1:
             return selected
         sharing = selector.get("nvidia.com/gpu.sharing-strategy", "none") != "none"
         is_shared |= sharing or selector.get(plugin_resources.NVIDIA_PRODUCT, "").endswith("-SHARED")
@@ -78,5 +78,5 @@ def of_dump(items: Iterable[Item], fleet: Iterable[tuple[str, int]]) -> Slices:
         labels = {str(key): str(value) for key, value in (node["metadata"].get("labels") or {}).items()}
         offered = (node.get("status") or {}).get("allocatable") or {}
         if any(str(offered.get(resource, 0)) != "0" for resource in (plugin_resources.NVIDIA_GPU, SHARED)):
-            by_node[str(node["metadata"]["name"])] = plugin_resources.slices_per_gpu(labels)
+            by_node[str(node["metadata"]["name"])] = plugin_resources.advertised_units_per_gpu(labels)
     return Slices(by_node)

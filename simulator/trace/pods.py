@@ -78,7 +78,7 @@ def of_fleet(machines: Iterable[nodes.NodeTopology], gpus_per_pod: int = 0) -> P
     Examples
     --------
     >>> from scheduler.core.model.machine_models import catalog
-    >>> hgx, tray = catalog.build("hgx-h100", "a"), catalog.build("gb200-nvl72", "b")
+    >>> hgx, tray = catalog.build_node_of_model("hgx-h100", "a"), catalog.build_node_of_model("gb200-nvl72", "b")
     >>> [of_fleet(machines).gpus_per_node for machines in ([hgx], [hgx, tray], [hgx] * 9 + [tray])]
     [8, 4, 8]
     """
@@ -87,7 +87,9 @@ def of_fleet(machines: Iterable[nodes.NodeTopology], gpus_per_pod: int = 0) -> P
         return PodSize(gpus_per_pod or DEFAULT.gpus_per_node)
     reached = np.cumsum([len(machine.gpus) for machine in counted])
     fitting = counted[: int(np.searchsorted(reached, reached[-1] * MOST_GPUS_MILLI / 1000)) + 1]
-    slices = tuple((machine.name, plugin_resources.slices_per_gpu(dict(machine.labels))) for machine in counted)
+    slices = tuple(
+        (machine.name, plugin_resources.advertised_units_per_gpu(dict(machine.labels))) for machine in counted
+    )
     own_models = {machine.gpus[0].model.name for machine in counted} - gpu_models.MODELS.keys()
     return PodSize(
         gpus_per_pod or len(fitting[-1].gpus),

@@ -43,7 +43,7 @@ class Wanted:
 
 def slices(machine: nodes.NodeTopology, minor: int) -> list[dict[str, Any]]:
     """Return what the driver publishes under the default feature gates of a version."""
-    return node_slices.encode(machine, form=node_slices.layout(minor))
+    return node_slices.encode_node_as_slices(machine, features=node_slices.features_of_kubernetes_version(minor))
 
 
 async def by_muster(machine: nodes.NodeTopology, minor: int, wanted: Wanted, number: int = 1) -> dict[str, Any]:

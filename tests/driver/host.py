@@ -79,7 +79,7 @@ def with_files(root: Path, files: dict[str, str]) -> None:
 
 def machine(kind: str = "dgx-a100", *, mig_gpus: Sequence[int] = (), name: str = "node-a") -> nodes.NodeTopology:
     """Return a machine of a kind with some GPUs in MIG mode."""
-    built = catalog.build(kind, name)
+    built = catalog.build_node_of_model(kind, name)
     gpus = tuple(replace(gpu, mig_enabled=gpu.index in mig_gpus) for gpu in built.gpus)
     return replace(built, gpus=gpus)
 

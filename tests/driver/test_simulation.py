@@ -45,11 +45,11 @@ def flags(values):
 
 @pytest.mark.parametrize("model", catalog.KINDS)
 def test_every_machine_model_is_published_with_its_links_and_is_marked(model):
-    simulated, real = simulated_probe.machine(model, "n" * 253), catalog.build(model, "n")
-    form = node_slices.layout(37, partitionable=True, consumable=True)
+    simulated, real = simulated_probe.machine(model, "n" * 253), catalog.build_node_of_model(model, "n")
+    form = node_slices.features_of_kubernetes_version(37, partitionable=True, consumable=True)
     published = [
         device
-        for item in node_slices.encode(simulated, 1, form, host.DRIVER)
+        for item in node_slices.encode_node_as_slices(simulated, 1, form, host.DRIVER)
         for device in item["spec"].get("devices", ())
     ]
     gpus = [device["attributes"] for device in published if device["attributes"]["type"] == {"string": "gpu"}]

@@ -69,7 +69,7 @@ class Server:
 
 def cut() -> nodes.NodeTopology:
     """Return a DGX A100 with one GPU in MIG mode."""
-    built = catalog.build("dgx-a100", NODE)
+    built = catalog.build_node_of_model("dgx-a100", NODE)
     return replace(built, gpus=tuple(replace(gpu, mig_enabled=gpu.index == GPU) for gpu in built.gpus))
 
 

@@ -29,7 +29,7 @@ wanted = functools.partial(extended_requests.from_containers, resource=RESOURCE)
 
 def decided(count: int = 3, kind: str = "a100-pcie-pairs", policy: str = "muster") -> answers.Answers:
     """Return decisions over machines `n-0`, `n-1`, ... with nothing placed."""
-    built = {f"n-{i}": catalog.build(kind, f"n-{i}") for i in range(count)}
+    built = {f"n-{i}": catalog.build_node_of_model(kind, f"n-{i}") for i in range(count)}
     fleet = fleets.fleet(dict.fromkeys(built, ("b", "r")), built)
     score = scorings.compile_scoring(policies.load(policy), fleet)
     return answers.Answers(snapshots.empty(fleet), score, {}, {}, wanted)

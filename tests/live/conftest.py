@@ -82,7 +82,9 @@ def real_site(kubernetes_version: str, tmp_path_factory: pytest.TempPathFactory)
     with clusters.Cluster(clusters.Options(version=kubernetes_version, real_nodes=2)).start() as home:
         drivers = {}
         for name, node in home.nodes.items():
-            drivers[name] = live.Driver(home, node, catalog.build("hgx-h100", name), tmp_path_factory.mktemp(name))
+            drivers[name] = live.Driver(
+                home, node, catalog.build_node_of_model("hgx-h100", name), tmp_path_factory.mktemp(name)
+            )
             drivers[name].start()
             home.kubectl("label", "node", name, f"{work.RACK}=rack-a", "--overwrite")
         site = sites.of(home, presets.Fleet("none", ()))
@@ -109,7 +111,9 @@ def nvidia_site(kubernetes_version: str) -> Iterator[NvidiaSite]:
     for home in fixtures.started(kubernetes_version, real_nodes=2):
         plugins = {}
         for name in home.nodes:
-            plugins[name] = nvidia_plugin.NvidiaPlugin(home, catalog.build("hgx-h100", name), partitions[name])
+            plugins[name] = nvidia_plugin.NvidiaPlugin(
+                home, catalog.build_node_of_model("hgx-h100", name), partitions[name]
+            )
             plugins[name].label()
             plugins[name].start()
         site = sites.of(home, presets.Fleet("none", ()))

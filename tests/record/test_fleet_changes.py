@@ -25,14 +25,16 @@ DISK = "ephemeral-storage"
 
 @functools.cache
 def machine_of(name, gpus, cpus):
-    built = catalog.build("l40s-8", name)
+    built = catalog.build_node_of_model("l40s-8", name)
     return replace(built, gpus=built.gpus[:gpus], cpu_milli=1000 * cpus, resources=((DISK, 10),))
 
 
 def scoring_of(nodes):
     machines = {name: machine_of(name, gpus, cpus) for name, (gpus, cpus, _) in sorted(nodes.items())}
     paths = {name: (rack,) for name, (_, _, rack) in nodes.items()}
-    return scorings.compile_scoring(POLICY, topologies.compile_topology(fabrics.from_paths(machines, paths, ["rack"])))
+    return scorings.compile_scoring(
+        POLICY, topologies.compile_topology(fabrics.build_from_domain_paths(machines, paths, ["rack"]))
+    )
 
 
 def submitted(name, pods, gpus):

@@ -73,7 +73,9 @@ def on_nodes(*required: node_constraints.Requirement) -> gangs.Gang:
     [
         on_nodes(node_constraints.Requirement("pool", "In", ("h200",))),
         on_nodes(
-            node_constraints.Requirement(node_constraints.NAME, "NotIn", tuple(small_core.NAMES), True, "its volume")
+            node_constraints.Requirement(
+                node_constraints.NODE_NAME_FIELD, "NotIn", tuple(small_core.NAMES), True, "its volume"
+            )
         ),
     ],
     ids=["selector", "nested-causes"],
@@ -90,5 +92,5 @@ def test_a_logged_refusal_has_the_causes_and_the_words_that_it_had(tmp_path: Pat
 def test_facts_of_every_type_come_back_from_json() -> None:
     taints = ((("gpu", "", "NoSchedule"), 2),)
     rules = (gangs.RolesApart("rack", ("a", "b")),)
-    cause = causes.Cause.of("Any", taints=taints, rules=rules, rule=gangs.LabelRule("pool", "together", ("a",)))
+    cause = causes.Cause.from_facts("Any", taints=taints, rules=rules, rule=gangs.LabelRule("pool", "together", ("a",)))
     assert gang_records._fact(msgspec.json.decode(msgspec.json.encode(cause))) == cause

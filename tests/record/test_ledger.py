@@ -59,14 +59,14 @@ def test_a_gpu_that_is_allocated_twice(tmp_path: Path, pod: requests.PodRequest,
         machine = decision_machine.Machine(
             fleets.compiled(fleets.fleet({"n": ("b", "r")}, {"n": fleets.mig_node("n", 1)}))
         )
-    write(tmp_path, machine, *(events.GangSubmitted(gangs.single(name, pod)) for name in "ab"))
+    write(tmp_path, machine, *(events.GangSubmitted(gangs.build_single_pod_gang(name, pod)) for name in "ab"))
     [(number, invariant, detail)] = planted(tmp_path, lambda lines: copy_first(lines, *fields))
     assert (number, invariant) == (2, "S1") and detail.startswith(device) and detail.endswith("more than once: a, b")
 
 
 def test_a_nic_that_is_allocated_twice(tmp_path: Path) -> None:
     pod = requests.PodRequest(gpus=1, nics=1)
-    write(tmp_path, core(), *(events.GangSubmitted(gangs.single(name, pod)) for name in "ab"))
+    write(tmp_path, core(), *(events.GangSubmitted(gangs.build_single_pod_gang(name, pod)) for name in "ab"))
     [(_, invariant, detail)] = planted(tmp_path, lambda lines: copy_first(lines, "nic_mask"))
     assert invariant == "S1" and detail.startswith("NIC ")
 

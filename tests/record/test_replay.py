@@ -248,7 +248,7 @@ def test_bad_logs_are_reported(tmp_path: Path) -> None:
 
 
 def test_every_machine_of_the_fixtures_survives_the_trip() -> None:
-    built = {f"n-{kind}": catalog.build(kind, f"n-{kind}") for kind in catalog.KINDS}
+    built = {f"n-{kind}": catalog.build_node_of_model(kind, f"n-{kind}") for kind in catalog.KINDS}
     fleet = fleets.fleet({name: ("b", f"r{i % 3}") for i, name in enumerate(built)}, built)
     data = fleet_files.dump(fleet)
     again = fleet_files.load(data)
@@ -273,7 +273,7 @@ def test_every_event_has_a_kind() -> None:
 def test_another_state_is_found_although_every_decision_is_the_same(
     tmp_path: Path, before: bytes, after: bytes
 ) -> None:
-    use = snapshots.Grant(0, 0b11, 1000, 100, 7, nic_mask=1, resources=((requests.host_port(80), 1),))
+    use = snapshots.Grant(0, 0b11, 1000, 100, 7, nic_mask=1, resources=((requests.host_port_resource_name(80), 1),))
     log = journals.Journal(small_core.core(), tmp_path, "t1")
     log.handle(events.Occupied("x", "r1n2", use), 0.0)
     log.handle(events.GangSubmitted(small_core.gang("a", 1)), 1.0)

@@ -84,7 +84,7 @@ def use_former_overrides(monkeypatch: pytest.MonkeyPatch) -> None:
 
         return init
 
-    monkeypatch.setattr(gangs.Gang, "cover_priority", property(own_priority))
+    monkeypatch.setattr(gangs.Gang, "priority_for_quota_coverage", property(own_priority))
     for kind in (rights.PreemptionRights, standings.QuotaEntitlement):
         monkeypatch.setattr(kind, "__init__", unraised(kind.__init__))
 

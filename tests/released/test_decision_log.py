@@ -169,7 +169,7 @@ def use_former_rules(monkeypatch: pytest.MonkeyPatch, folder: Path) -> None:
         # A role did not wait for one GPU model (g31 in events-bandwidth4).
         monkeypatch.setattr(one_model, "prefers_one_model", lambda *_: False)
         # Pods with several GPUs got some in MIG mode.
-        monkeypatch.setattr(mig_modes, "is_excluded_for", lambda _: False)
+        monkeypatch.setattr(mig_modes, "rules_out_mig_mode_gpus", lambda _: False)
 
 
 def check_decisions(folder: Path, term: str) -> None:

@@ -51,7 +51,7 @@ def test_policies_are_what_they_were_as_files_and_by_name(release: Path) -> None
 
 
 def test_a_fleet_document_has_the_same_nodes_and_links(release: Path) -> None:
-    fleet = json.loads(graph_exports.fabric_json(fleets.read(str(release / "documents/fleet.yaml"))))
+    fleet = json.loads(graph_exports.render_fabric_as_json(fleets.read(str(release / "documents/fleet.yaml"))))
     assert list(stored.differences(fleet, stored.load("documents/fleet.json", release))) == []
 
 

@@ -94,7 +94,7 @@ def test_a_replay_writes_the_same_results(release: Path, tmp_path: Path, monkeyp
         former_rules.use_former_ties(monkeypatch)
         use_former_run_times(monkeypatch)
     if release in stored.RELEASES[:4]:  # Pods with several GPUs got those in MIG mode.
-        monkeypatch.setattr(mig_modes, "is_excluded_for", lambda _: False)
+        monkeypatch.setattr(mig_modes, "rules_out_mig_mode_gpus", lambda _: False)
     if release in stored.RELEASES[:3]:
         options.append("--target=trace")
         use_former_prices(monkeypatch, 0 if release in stored.RELEASES[:2] else 500)

@@ -14,7 +14,7 @@ from scheduler.core.gang.parts import run_times, sweeps
 from scheduler.core.gang.passes import shortcuts
 from scheduler.core.gang.queries import gang_times, node_pools
 from scheduler.core.model import devices, fabrics, requests
-from scheduler.core.model.gangs import Gang, Role, TopologyConstraint, single
+from scheduler.core.model.gangs import Gang, Role, TopologyConstraint, build_single_pod_gang
 from scheduler.core.model.machine_models import catalog
 from scheduler.core.model.nodes import NodeTopology
 from scheduler.core.placement import scoring_policies, scorings
@@ -55,7 +55,7 @@ def mixed_fleet() -> topologies.Topology:
         gpus = tuple(devices.Gpu(i, models["AB"[n % 3 == 0]]) for i in range(size))
         nodes[f"n{n}"] = NodeTopology(f"n{n}", "test", 8_000 * max(size, 2), 64_000 * max(size, 2), gpus)
     paths = {name: (f"b{n // 8}", f"r{n // 3}" if n != 4 else "") for n, name in enumerate(nodes)}
-    return topologies.compile_topology(fabrics.from_paths(nodes, paths, ("block", "rack")))
+    return topologies.compile_topology(fabrics.build_from_domain_paths(nodes, paths, ("block", "rack")))
 
 
 def plain_trace(seed: int, jobs: int) -> Trace:
@@ -69,7 +69,7 @@ def plain_trace(seed: int, jobs: int) -> Trace:
         requests.PodRequest(30_000, 64_000, 4),
         requests.PodRequest(60_000, 128_000, 8),
     ]
-    gangs = [single(f"pod-{i}", pod) for i, pod in enumerate(pods)]
+    gangs = [build_single_pod_gang(f"pod-{i}", pod) for i, pod in enumerate(pods)]
     whole = pods[-1]
     for name, count, level in (("pair", 2, "rack"), ("trio", 3, "block"), ("four", 4, ""), ("huge", 40, "")):
         gangs.append(Gang(name, (Role("w", count, whole),), constraint=TopologyConstraint(required=level)))
@@ -116,19 +116,25 @@ def wired_fleet(seed: int, unknown: int = 0) -> topologies.Topology:
     nodes, paths = {}, {}
     for number, kind in zip(random.permutation(len(kinds)), kinds, strict=True):
         name = f"n{number}"
-        node = catalog.build(kind, name) if kind else catalog.assume(catalog.plain(name, 8, "X", 96_000, 800_000))
+        node = (
+            catalog.build_node_of_model(kind, name)
+            if kind
+            else catalog.fill_in_assumed_nvlinks(catalog.build_node_without_links(name, 8, "X", 96_000, 800_000))
+        )
         if node.gpus[0].fabric_id:
             node = replace(node, gpus=tuple(replace(gpu, fabric_id=f"f{number % 2}") for gpu in node.gpus))
         block, rack = random.integers(4, size=2)
         nodes[node.name] = node
         paths[node.name] = (f"b{block}" if block else "", f"r{block}{rack}" if rack else "")
-    return topologies.compile_topology(fabrics.from_paths(nodes, paths, ("block", "rack")))
+    return topologies.compile_topology(fabrics.build_from_domain_paths(nodes, paths, ("block", "rack")))
 
 
 def talking_trace(seed: int, jobs: int) -> Trace:
     """Gangs of whole machines and of trays with every kind of level, whose run times depend on their places."""
-    trays = requests.PodRequest(gpus=4, gpu_models=(catalog.build("gb200-nvl72", "tray").gpus[0].model.name,))
-    gangs = [single(f"pod-{gpus}", requests.PodRequest(gpus=gpus)) for gpus in (1, 2, 4)]
+    trays = requests.PodRequest(
+        gpus=4, gpu_models=(catalog.build_node_of_model("gb200-nvl72", "tray").gpus[0].model.name,)
+    )
+    gangs = [build_single_pod_gang(f"pod-{gpus}", requests.PodRequest(gpus=gpus)) for gpus in (1, 2, 4)]
     levels = [("", ""), ("", "rack"), ("", "block"), ("rack", ""), ("block", ""), ("block", "rack")]
     for pod, counts in ((requests.PodRequest(gpus=8), (2, 3, 5, 7)), (trays, (2, 3))):
         for count in counts:
@@ -356,9 +362,9 @@ def test_odd_sizes_back_fill_and_speeds_are_the_same_replay(name: str, mode: que
 
 def test_an_odd_job_passes_over_racks_that_have_its_gpus_only_in_sum() -> None:
     """Every rack has a free node for the worker and four more GPUs, but on two nodes."""
-    nodes = {f"n{n:03}": catalog.build("hgx-h100", f"n{n:03}") for n in range(3 * several_roles.TRIES)}
+    nodes = {f"n{n:03}": catalog.build_node_of_model("hgx-h100", f"n{n:03}") for n in range(3 * several_roles.TRIES)}
     paths = {name: (f"r{n // 3:02}",) for n, name in enumerate(nodes)}
-    fleet = topologies.compile_topology(fabrics.from_paths(nodes, paths, ("rack",)))
+    fleet = topologies.compile_topology(fabrics.build_from_domain_paths(nodes, paths, ("rack",)))
     trace = build(
         "racks",
         [pods.training(6), pods.training(11)],
@@ -565,4 +571,4 @@ def test_with_preemption_a_replay_is_the_same_or_is_left_to_the_engine() -> None
 def with_one_pod(gang: Gang, fleet: topologies.Topology) -> Gang:
     """Return a pod that needs no flavor, because compiled code knows none."""
     model = next(gpu.model.name for node in fleet.nodes for gpu in node.gpus)
-    return single(gang.name, replace(gang.roles[0].request, gpu_models=(model,)))
+    return build_single_pod_gang(gang.name, replace(gang.roles[0].request, gpu_models=(model,)))

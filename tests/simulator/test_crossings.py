@@ -26,9 +26,11 @@ H100, A100, TRAY = "hgx-h100", "dgx-a100", "gb200-nvl72"
 def racks(*machines: str, size: int = 2) -> fabrics.Fabric:
     """Return a rack of each machine model, two to a block. In the order of their names, the nodes alternate racks."""
     rack = {f"n{node}{number}": number for number in range(len(machines)) for node in range(size)}
-    nodes = {name: catalog.build(machines[number], name) for name, number in rack.items()}
+    nodes = {name: catalog.build_node_of_model(machines[number], name) for name, number in rack.items()}
     nodes |= {name: build.in_nvlink_domain(own, f"r{rack[name]}") for name, own in nodes.items() if own.machine == TRAY}
-    return fabrics.from_paths(nodes, {name: (f"b{n // 2}", f"r{n}") for name, n in rack.items()}, ("block", "rack"))
+    return fabrics.build_from_domain_paths(
+        nodes, {name: (f"b{n // 2}", f"r{n}") for name, n in rack.items()}, ("block", "rack")
+    )
 
 
 def made(fleet: fabrics.Fabric, *gpus: int, policy: str = "dra-first-fit", **fields) -> scenario.Scenario:
@@ -129,7 +131,7 @@ def test_the_speeds_of_a_plan_reach_the_scoring(fast: str) -> None:
     one = made(racks(A100, H100), 1, policy="muster")
     case = cases.Case("today", one.trace, one.fleet, one.policy, terms=machine_terms.Terms(speeds.Speeds({fast: 4})))
     stated = cases.Ready(case).scored.policy.spec.run_time.gpu_speeds
-    assert stated.pop(catalog.build(fast, "n").gpus[0].model.name) == 4 * stated.popitem()[1]
+    assert stated.pop(catalog.build_node_of_model(fast, "n").gpus[0].model.name) == 4 * stated.popitem()[1]
 
 
 def test_recorded_run_times_are_those_of_the_most_common_model_in_any_unit() -> None:

@@ -12,9 +12,9 @@ from tests.support import installed
 
 def compiled(kinds: list[str]) -> topologies.Topology:
     """Return machines of some kinds, two in each rack."""
-    nodes = {f"n{i}": catalog.build(kind, f"n{i}") for i, kind in enumerate(kinds)}
+    nodes = {f"n{i}": catalog.build_node_of_model(kind, f"n{i}") for i, kind in enumerate(kinds)}
     return topologies.compile_topology(
-        fabrics.from_paths(nodes, {n: (f"r{int(n[1:]) // 2}",) for n in nodes}, ("rack",))
+        fabrics.build_from_domain_paths(nodes, {n: (f"r{int(n[1:]) // 2}",) for n in nodes}, ("rack",))
     )
 
 

@@ -66,7 +66,7 @@ def whole(index: int, share_id: str = "") -> prepared_claims.Device:
 def part(start: int) -> prepared_claims.Device:
     gpu = MACHINE.gpus[1]
     place = prepared_claims.Partition(PROFILE.name, PROFILE.profile_id, start, PROFILE.memory_slices)
-    name = gpu.partition_name(PROFILE, start)
+    name = gpu.partition_device_name(PROFILE, start)
     return prepared_claims.Device(prepared_claims.Kind.MIG, "r", MACHINE.name, name, gpu.uuid, "MIG-1", partition=place)
 
 

@@ -41,9 +41,9 @@ async def publish(home: live.Cluster, name: str, driver: str, cut: bool = False)
     status = fleets.node_object(name)["status"]
     await home.api.create("/api/v1/nodes", {"metadata": {"name": name}})
     await home.api.patch(f"/api/v1/nodes/{name}/status", {"status": status})
-    machine = catalog.build("hgx-h100", name)
+    machine = catalog.build_node_of_model("hgx-h100", name)
     gpus = tuple(replace(gpu, mig_enabled=cut, uuid=f"GPU-{name}-{gpu.index}") for gpu in machine.gpus)
-    for item in node_slices.encode(replace(machine, gpus=gpus), driver=driver):
+    for item in node_slices.encode_node_as_slices(replace(machine, gpus=gpus), driver=driver):
         text = json.dumps(item)
         if driver == NVIDIA:
             text = text.replace("H100-SXM5-80GB", "NVIDIA H100 80GB HBM3")

@@ -35,7 +35,7 @@ def told(*machines: NodeTopology, options: fleet.Options | None = None, **alloca
     made = fleet.Fleet(options or fleet.Options())
     for machine in machines:
         made.update(nodes.read(node_object(machine.name, dict(machine.labels), **allocatable)))
-        for item in node_slices.encode(machine):
+        for item in node_slices.encode_node_as_slices(machine):
             made.update(resource_slices.read(item))
     made.refresh()
     return made

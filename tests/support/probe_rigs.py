@@ -86,6 +86,8 @@ def rig(
 def names(discovered: probes.Discovered) -> set[str]:
     """Return the names of the published GPUs and partitions."""
     listed = [
-        device for item in node_slices.encode(discovered.topology) for device in item["spec"].get("devices") or ()
+        device
+        for item in node_slices.encode_node_as_slices(discovered.topology)
+        for device in item["spec"].get("devices") or ()
     ]
     return {device["name"] for device in listed if device["attributes"]["type"]["string"] in ("gpu", "mig")}

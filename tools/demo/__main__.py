@@ -75,7 +75,7 @@ def _lines(chapter: Chapter) -> Iterator[str]:
 def _whole_devices(panel: Panel) -> str:
     """List the chosen devices. The GPU stands for its MIG partitions, whose names are long."""
     return " ".join(
-        dict.fromkeys(devices.whole_name(name) for state in panel.states for name in state.chosen_devices())
+        dict.fromkeys(devices.parent_device_name(name) for state in panel.states for name in state.chosen_devices())
     )
 
 

@@ -62,7 +62,7 @@ def stage(folder: Path) -> Iterator[sites.Site]:
     with clusters.Cluster(clusters.Options(real_nodes=2), report=lambda words: say(f"  {words}")).start() as home:
         drivers = []
         for name, node in home.nodes.items():
-            drivers.append(Driver(home, node, catalog.build("hgx-h100", name), folder / name))
+            drivers.append(Driver(home, node, catalog.build_node_of_model("hgx-h100", name), folder / name))
             drivers[-1].start()
             home.kubectl("label", "node", name, f"{work.RACK}=rack-a", "--overwrite")
         site = sites.of(home, presets.Fleet("none", ()))

@@ -141,7 +141,7 @@ def _sockets(columns: Sequence[_Column], used: set[str]) -> Iterator[Template]:
 def _holders(state: NodeState, device: str) -> dict[str, str]:
     """Return the pods that have a device or a partition of it, by the name of what they have."""
     pods = {**state.others, **state.chosen}
-    return {name: pod for pod, own in pods.items() for name in own if devices.whole_name(name) == device}
+    return {name: pod for pod, own in pods.items() for name in own if devices.parent_device_name(name) == device}
 
 
 def _use(state: NodeState, pod: str) -> str:
@@ -164,7 +164,7 @@ def _partitions(state: NodeState, holders: dict[str, str], left: float, width: f
     """Draw the memory of a GPU as a bar, with each MIG partition at its place."""
     top, height = GPU_Y + 29, GPU_HEIGHT - 33
     yield t'<g class="memory">{_box(left, top, width, height, radius=3)}</g>'
-    published = claims.published(state.machine)
+    published = claims.devices_by_any_published_name(state.machine)
     for name, pod in holders.items():
         part = published[name]
         assert isinstance(part, claims.Partition)

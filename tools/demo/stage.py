@@ -46,7 +46,7 @@ class Node:
     mig_on_demand: bool = False
 
     def hardware(self) -> nodes.NodeTopology:
-        return catalog.build(self.model, self.name)
+        return catalog.build_node_of_model(self.model, self.name)
 
 
 @dataclass
@@ -164,7 +164,7 @@ async def _publish_without_driver(home: live.Cluster, node: Node) -> None:
     """Publish the node's machine model with the driver's encoder. The mock of NVML needs Linux."""
     hardware, mig = node.hardware(), node.mig_on_demand
     gpus = tuple(dataclasses.replace(gpu, mig_enabled=mig, mig_on_demand=mig) for gpu in hardware.gpus)
-    for item in node_slices.encode(dataclasses.replace(hardware, gpus=gpus)):
+    for item in node_slices.encode_node_as_slices(dataclasses.replace(hardware, gpus=gpus)):
         await home.api.create(driver_processes.SLICES, item)
 
 

@@ -143,7 +143,7 @@ def _gpus(node: stage.Node, count: int) -> DeviceRequest:
 async def _state(scene: stage.Stage, node: stage.Node, chosen: Sequence[str] = ()) -> NodeState:
     held = await workloads.devices_on(scene, node.name)
     others = {pod: own for pod, own in held.items() if pod not in chosen}
-    machine = node_slices.decode(await scene.slices(node.name))
+    machine = node_slices.decode_node_from_slices(await scene.slices(node.name))
     return NodeState(machine, others, {pod: held[pod] for pod in chosen if pod in held})
 
 
@@ -184,14 +184,14 @@ def _links(state: NodeState) -> str:
 
 
 def _whole_gpus_left(state: NodeState) -> str:
-    used = {devices.whole_name(name) for name in itertools.chain(state.chosen_devices(), *state.others.values())}
+    used = {
+        devices.parent_device_name(name) for name in itertools.chain(state.chosen_devices(), *state.others.values())
+    }
     free = [gpu for gpu in state.machine.gpus if gpu.name not in used]
     pairs = len(pod_links.nvlinked_pairs(state.machine, free))
-    links = reasons.counted(pairs, "NVLink pair") if pairs else "no NVLink pair"
+    links = reasons.format_count(pairs, "NVLink pair") if pairs else "no NVLink pair"
     replicas = len(state.others) + len(state.chosen)
-    return (
-        f"{replicas} replicas on {reasons.counted(len(used), 'GPU')}, which leaves {len(free)} whole GPUs and {links}"
-    )
+    return f"{replicas} replicas on {reasons.format_count(len(used), 'GPU')}, which leaves {len(free)} whole GPUs and {links}"
 
 
 def _created_partitions(scene: stage.Stage, node: stage.Node) -> str:
@@ -199,7 +199,7 @@ def _created_partitions(scene: stage.Stage, node: stage.Node) -> str:
     if not scene.drivers:
         return ""
     counts = Counter(gpu for gpu, _ in driver_processes.instances(scene.drivers[node.name]).values())
-    places = (f"{reasons.counted(count, 'partition')} on gpu-{gpu}" for gpu, count in sorted(counts.items()))
+    places = (f"{reasons.format_count(count, 'partition')} on gpu-{gpu}" for gpu, count in sorted(counts.items()))
     return f"For Muster's choice, the driver has created {' and '.join(places)}."
 
 

@@ -33,8 +33,8 @@ WORKING_FOLDER = Path("/proc/self/cwd")
 def hardware(member: presets.Member) -> nodes.NodeTopology:
     """Return the CPUs, memory and devices of a node."""
     if member.kind != AMD:
-        return catalog.build(member.kind, member.name)
-    host = catalog.build("hgx-h100", member.name)
+        return catalog.build_node_of_model(member.kind, member.name)
+    host = catalog.build_node_of_model("hgx-h100", member.name)
     return replace(host, machine=AMD, gpus=(), nvlinks=(), nvswitches=0, accelerators=tuple(_amd_cards(host)))
 
 

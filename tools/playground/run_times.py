@@ -15,7 +15,10 @@ async def declared_s(api: client.Client, pod: JsonDict) -> float:
     item: JsonDict | None = pod
     while item is not None:
         metadata = item["metadata"]
-        run_s, owner = annotations.readable(metadata.get("annotations") or {}).expected_s, pods.controller(metadata)
+        run_s, owner = (
+            annotations.parse_ignoring_errors(metadata.get("annotations") or {}).expected_s,
+            pods.controller(metadata),
+        )
         if run_s or owner.kind not in OWNERS:
             return run_s
         path = paths.of(owner.api_version, OWNERS[owner.kind], metadata["namespace"], owner.name)

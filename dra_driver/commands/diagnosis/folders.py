@@ -69,7 +69,7 @@ def _checkpoint(config: config.Config) -> Finding:
         return Finding("checkpoint", Verdict.OK, "none yet: nothing was ever prepared")
     try:
         return Finding(
-            "checkpoint", Verdict.OK, f"{reasons.counted(len(store.read().claims), 'claim')} in {store.path}"
+            "checkpoint", Verdict.OK, f"{reasons.format_count(len(store.read().claims), 'claim')} in {store.path}"
         )
     except (checkpoints.CheckpointError, OSError) as error:
         return Finding(

@@ -70,7 +70,7 @@ def check(config: config.Config, surveyed: Survey | Finding, publishers: Collect
     machine = discovered.topology
     versions = f", driver {discovered.driver_release}, CUDA {machine.cuda_version}" if machine.gpus else ""
     kinds = {"GPU": machine.gpus, "accelerator": machine.accelerators, "NIC": machine.nics}
-    there = ", ".join(reasons.counted(len(some), kind) for kind, some in kinds.items()) + versions
+    there = ", ".join(reasons.format_count(len(some), kind) for kind, some in kinds.items()) + versions
     yield Finding("hardware", Verdict.OK, f"{machine.machine}: {there}")
     for problem in discovered.problems:
         remedy = discovered.remedies.get(problem, "reset the device, or drain the node and reboot it")
@@ -100,7 +100,9 @@ def _mig_modes(config: config.Config, discovered: probes.Discovered) -> Iterator
     if config.mig_on_demand and (other := next((gpu for gpu in gpus if not gpu.mig_on_demand), None)):
         state = f"not switched on demand on {other.name}: {on_demand.obstacle(other, discovered)}"
         yield Finding("mig mode", Verdict.WARN, state, "set the mode with nvidia-smi where you need partitions")
-    if volatile := ", ".join(gpu.name for gpu in gpus if gpu.stays_in_mig_mode and gpu.model.has_volatile_mig_mode):
+    if volatile := ", ".join(
+        gpu.name for gpu in gpus if gpu.stays_in_mig_mode and gpu.model.switches_mig_mode_without_reset
+    ):
         state = f"a reboot ends it on {volatile}, unless prepared claims need it"
         yield Finding("mig mode", Verdict.WARN, state, "set --mig-on-demand, or enable the mode at each boot")
 

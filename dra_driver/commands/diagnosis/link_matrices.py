@@ -77,8 +77,8 @@ def compare(found: probes.Discovered, text: str) -> Iterator[Finding]:
     nvlinks = [pair for pair in differing if "NV" in (ours[pair][:2], theirs[pair][:2])]
     if shown := nvlinks or differing:
         cells = "; ".join(f"{a} to {b}: {ours[a, b]}, not {theirs[a, b]}" for a, b in shown[:NAMED])
-        state = f"Muster differs from nvidia-smi in {reasons.counted(len(differing), 'link')}: {cells}"
+        state = f"Muster differs from nvidia-smi in {reasons.format_count(len(differing), 'link')}: {cells}"
         yield Finding("links", Verdict.FAIL if nvlinks else Verdict.WARN, state, assumptions.REPORT)
     elif not odd:
-        compared = reasons.counted(sum(a != b for a, b in pairs), "link")
+        compared = reasons.format_count(sum(a != b for a, b in pairs), "link")
         yield Finding("links", Verdict.OK, f"{compared}, as in `nvidia-smi topo -m`")

@@ -26,12 +26,12 @@ def check(
     yield _published(decision, published)
     for gpu, instances in foreign.items():
         yield _foreign(
-            decision, f"{gpu} has {reasons.counted(len(instances), 'MIG instance')} that Muster did not create"
+            decision, f"{gpu} has {reasons.format_count(len(instances), 'MIG instance')} that Muster did not create"
         )
 
 
 def _published(decision: ownership.Ownership, count: int) -> Finding:
-    slices = reasons.counted(count, "ResourceSlice")
+    slices = reasons.format_count(count, "ResourceSlice")
     if decision.stands_by and count:
         state = f"{slices} of a driver that should stand by: devices may be allocated twice"
         return Finding(

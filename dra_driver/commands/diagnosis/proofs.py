@@ -26,7 +26,7 @@ def check(config: config.Config, matrix: str) -> Iterator[Finding]:
         with contextlib.closing(backend.probe()) as probe:
             found = probe.discover()
             if found.unanswered:
-                state = f"no answer from {reasons.counted(found.unanswered, 'GPU')}"
+                state = f"no answer from {reasons.format_count(found.unanswered, 'GPU')}"
                 yield Finding("health", Verdict.FAIL, state, "reset the GPU, or reboot the machine")
             if config.simulate or not found.topology.gpus:
                 return

@@ -18,12 +18,12 @@ INVALID = (400, 422)
 
 
 def encode(
-    config: config.Config, discovered: probes.Discovered, form: node_slices.Layout | None = None
+    config: config.Config, discovered: probes.Discovered, form: node_slices.SliceFeatures | None = None
 ) -> list[dict[str, Any]] | Finding:
     """Return the slices as a first run would name their devices, or why there would be none."""
     try:
         machine = naming.merged(discovered.topology, known_devices.KnownNode(), discovered.unlinked).machine
-        return node_slices.encode(machine or discovered.topology, 1, form, config.driver)
+        return node_slices.encode_node_as_slices(machine or discovered.topology, 1, form, config.driver)
     except ValueError as error:
         return Finding("slices", Verdict.FAIL, f"no device would be published: {error}", REPORT)
 
@@ -65,4 +65,4 @@ def _refused(config: config.Config, discovered: probes.Discovered, error: Except
 
 def _size(items: list[dict[str, Any]]) -> str:
     devices = sum(len(item["spec"].get("devices", ())) for item in items)
-    return f"{reasons.counted(devices, 'device')} in {reasons.counted(len(items), 'ResourceSlice')}"
+    return f"{reasons.format_count(devices, 'device')} in {reasons.format_count(len(items), 'ResourceSlice')}"

@@ -146,7 +146,7 @@ class _Trials:
             return
         await self._try("time slices", self._time_slices)
         await self._try("mps limit", self._mps)
-        if not gpu.model.has_volatile_mig_mode:
+        if not gpu.model.switches_mig_mode_without_reset:
             self._skip(
                 "mig mode", "the GPU is older than Hopper", "to try a partition, enable the mode with nvidia-smi"
             )
@@ -194,7 +194,7 @@ class _Trials:
         profiles = (each for gpu in self._probe.discover().topology.gpus if gpu.uuid == uuid for each in gpu.model.mig)
         if (profile := next(profiles, None)) is None:
             raise TrialError("the GPU names no MIG profile")
-        start = profile.starts_best_first()[0]
+        start = profile.start_slices_best_first()[0]
         place = prepared_claims.Partition(profile.name, profile.profile_id, start, profile.memory_slices)
         records = mig_records.MigRecords(self._config.folder, checkpoints.boot_id(self._config.root))
         record = mig_records.Placement(uuid, profile.profile_id, start)
@@ -227,7 +227,7 @@ class _Trials:
         variables = dict(each.split("=", 1) for each in daemons.edits(settings, 500, LIMIT_MIB).env)
         sizes = str(LIMIT_MIB // 8), str(LIMIT_MIB)
         try:
-            await daemon.ensure(settings, [uuid], not self._gpu.model.precedes(devices.VOLTA))
+            await daemon.ensure(settings, [uuid], not self._gpu.model.is_older_than(devices.VOLTA))
             client = daemon.client(sys.executable, "-I", cuda_client.__file__, str(library), *sizes)
             codes = await driver_programs.run(client, env=variables | {"CUDA_MPS_PIPE_DIRECTORY": str(daemon.address)})
         finally:

@@ -41,7 +41,8 @@ def _with_one_level(gang: gangs.Gang) -> gangs.Gang:
 def _with_minimums(gang: gangs.Gang, sets: Mapping[str, kueue.PodSet]) -> gangs.Gang:
     """If pod sets declare different minimums, make the gang require each role's minimum and rank optional pods last."""
     least = {
-        name: annotations.read(each.template.annotations, name, whole=False).min_member for name, each in sets.items()
+        name: annotations.parse_and_validate(each.template.annotations, name, includes_owner=False).min_member
+        for name, each in sets.items()
     }
     if len(set(least.values()) - {0}) < 2:
         return gang

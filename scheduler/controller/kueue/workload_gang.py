@@ -225,7 +225,9 @@ def _of_pod_sets(
     item = operator.owner(identity, view.objects) if operator else None
     if identity.kind == identities.ANNOTATED:
         item = operators.of(identity).described(identity, view.objects)
-        above = annotations.read(gang_specs.annotations(item), f"{asked.owner.kind} {asked.owner.name}", whole=False)
+        above = annotations.parse_and_validate(
+            gang_specs.annotations(item), f"{asked.owner.kind} {asked.owner.name}", includes_owner=False
+        )
         gang = annotated_sets.as_planned(gang, sets)
         if above.required or above.preferred:
             gang = replace(gang, constraint=gangs.TopologyConstraint(above.required, above.preferred))
@@ -450,17 +452,17 @@ def _bound(
     for role in workload.gang.roles:
         podset, template = named[role.name], templates[role.name]
         add = functools.partial(_flavored, podset=podset, workload=asked, view=view)
-        flavored.append(replace(role, request=role.request.with_nodes(add)))
+        flavored.append(replace(role, request=role.request.map_node_constraints(add)))
         by_role[role.name] = replace(template, nodes=add(template.nodes))
     gang = replace(
         workload.gang, roles=tuple(flavored), decision_id=workload.gang.decision_id or _decision(workload, asked)
     )
     later = []
-    for role in gang.later_roles:
+    for role in gang.later_stage_roles:
         add = functools.partial(_flavored, podset=_pod_set(role.name, asked), workload=asked, view=view)
-        later.append(replace(role, request=role.request.with_nodes(add)))
+        later.append(replace(role, request=role.request.map_node_constraints(add)))
     gang = workload_priorities.given(gang, asked, view.cache.queued_workloads.admission(asked))
-    gang = gang_views.spelled(gangs.with_later_roles(gang, later), compiled.spellings)
+    gang = gang_views.spelled(gangs.with_later_stage_roles(gang, later), compiled.spellings)
     within = (*workload.within, *_assigned(gang, named, asked))
     kept = registry.constrain_templates(replace(workload, gang=gang, within=within), by_role, view.context(compiled))
     if kept.problem:
@@ -592,7 +594,8 @@ def _minimum(asked: kueue.Workload) -> int:
     Kueue's ``minCount`` is ignored. It only limits partial admission, and all admitted pods form one gang.
     """
     declared = (
-        annotations.read(podset.template.annotations, f"Workload {asked.key}", whole=False) for podset in asked.podsets
+        annotations.parse_and_validate(podset.template.annotations, f"Workload {asked.key}", includes_owner=False)
+        for podset in asked.podsets
     )
     return max(each.min_member or 0 for each in declared)
 
@@ -601,7 +604,7 @@ def _role(
     asked: kueue.Workload, podset: kueue.PodSet, view: gang_views.GangView, compiled: fleet.Compiled
 ) -> gangs.Role:
     where = f"Workload {asked.key}, pod set {podset.name}"
-    declared = annotations.read(podset.template.annotations, where, whole=False)
+    declared = annotations.parse_and_validate(podset.template.annotations, where, includes_owner=False)
     notes = podset.template.annotations  # Kueue ignores these unless its topology feature gate is on
     constraint = gangs.TopologyConstraint(
         declared.required or podset.request.required or notes.get(well_known.KUEUE_REQUIRED, ""),
@@ -613,7 +616,9 @@ def _role(
     if podset.request.slice_size:
         slices = ((podset.request.slice_level, podset.request.slice_size),)
     count, request = roles.together(pod, podset.count, lambda pod: _wanted(pod, podset.name, asked, view, compiled))
-    role = gangs.Role(podset.name, count, request, constraint, gangs.nested(slices) if count > 1 else None)
+    role = gangs.Role(
+        podset.name, count, request, constraint, gangs.build_nested_segment(slices) if count > 1 else None
+    )
     if (
         asked.owner.kind not in operators.registry().unwatched_jobs or count < 2
     ):  # for other owners, a segment may span pod sets

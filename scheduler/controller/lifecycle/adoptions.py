@@ -289,7 +289,7 @@ def _kept_ranks(running: ObservedGang) -> Sequence[int]:
     staying = [turn for turn, pod in enumerate(pods, 1) if not pod.deleting]
     if not staying or running.gang is None:
         return range(len(pods))
-    pods = pods[: staying[-1]] if staying[-1] >= running.gang.minimum else pods
+    pods = pods[: staying[-1]] if staying[-1] >= running.gang.min_pods_to_start else pods
     return [rank for rank, pod in enumerate(pods) if not (pod.deleting and pod.disrupted in overdue_pods.FOR_CAPACITY)]
 
 

@@ -111,7 +111,7 @@ class Context:
     yielding: gang_histories.Pauses = field(default_factory=gang_histories.Pauses)
     stopped: gang_histories.StoppedJobs = field(default_factory=gang_histories.StoppedJobs)
     replaced: set[str] = field(default_factory=set)
-    health_table: health_signals.Table = field(default_factory=lambda: health_signals.BUILT_IN)
+    health_table: health_signals.SignalActions = field(default_factory=lambda: health_signals.BUILT_IN)
     replacement_nodes: dict[str, tuple[str, float]] = field(default_factory=dict)
 
     def __post_init__(self) -> None:

@@ -87,7 +87,7 @@ def refusal_to_grow(ctx: Context, gang: TrackedGang, workload: ObservedGang) -> 
     if not isinstance(answer, reasons.Rejection):
         return None
     if machine.foreign.terminating and repairs.fits_after_pods_terminate(machine, demand):
-        return answer.followed_by(causes.PODS_TERMINATING)
+        return answer.with_causes_appended(causes.PODS_TERMINATING)
     return answer
 
 
@@ -126,7 +126,9 @@ def _suits(held: placements.Placement, asked: gangs.Gang, available: snapshots.S
         return False
     fit = {wanted: node_masks.admitted(fleet, wanted).lasting & available.up for wanted in node_masks.asked_by(asked)}
     picks = held.choices or (0,) * len(held.grants)
-    for (_, role, _), grant, pick, place in zip(asked.ranks(), held.grants, picks, _places(asked), strict=False):
+    for (_, role, _), grant, pick, place in zip(
+        asked.pods_in_rank_order(), held.grants, picks, _places(asked), strict=False
+    ):
         request = (role.request, *role.request.alternatives)[pick]
         assigned = (node_masks.rows_of(fleet, domain) for domain in (asked.within, place) if domain)
         if not (fit[request.nodes][grant.node] and all(at and at.start <= grant.node < at.stop for at in assigned)):
@@ -136,7 +138,7 @@ def _suits(held: placements.Placement, asked: gangs.Gang, available: snapshots.S
 
 def _devices(gang: gangs.Gang) -> list[object]:
     """Return the device requests of each pod in rank order, including all alternatives."""
-    ways = ((role.request, *role.request.alternatives) for _, role, _ in gang.ranks())
+    ways = ((role.request, *role.request.alternatives) for _, role, _ in gang.pods_in_rank_order())
     return [[(way.gpus, way.gpu_milli, way.mig, way.nics) for way in own] for own in ways]
 
 

@@ -98,7 +98,7 @@ def _in_turn(ctx: Context, ledger: quotas.Ledger, limited: list[TrackedGang]) ->
 
 
 def _misses_pods(gang: TrackedGang) -> bool:
-    return gang.placement is not None and request_quotas.count_running(gang) < _asked(gang).minimum
+    return gang.placement is not None and request_quotas.count_running(gang) < _asked(gang).min_pods_to_start
 
 
 def _asked(gang: TrackedGang) -> gangs.Gang:

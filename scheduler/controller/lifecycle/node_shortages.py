@@ -38,7 +38,9 @@ A standalone pod's changed reason is written sooner, because it has no GangPlace
 def note_refusal(ctx: Context, gang: TrackedGang, rejection: reasons.Rejection, now: float) -> None:
     """Start or end the gang's request for nodes, depending on why the decision machine has not placed it."""
     asked = gang.workload.gang
-    if ahead := ctx.registry.gangs.get(rejection.fact("Behind", "gang")):  # with enough nodes, both would start
+    if ahead := ctx.registry.gangs.get(
+        rejection.get_fact_of_cause("Behind", "gang")
+    ):  # with enough nodes, both would start
         helps = ahead.lacks_nodes_since is not None and _is_within_quota(ctx, gang)
     else:
         helps = node_demand.would_end(rejection, ctx.compiled.topology.tree, asked, ctx.cache.live.level_labels)
@@ -50,7 +52,9 @@ def note_refusal(ctx: Context, gang: TrackedGang, rejection: reasons.Rejection, 
 
 def _is_within_quota(ctx: Context, gang: TrackedGang) -> bool:
     asked = gang.workload.gang
-    return asked is None or ctx.machine.ledger.is_within_tenant_limits(gangs.first(asked, asked.minimum))
+    return asked is None or ctx.machine.ledger.is_within_tenant_limits(
+        gangs.truncate_to_first_pods(asked, asked.min_pods_to_start)
+    )
 
 
 def _expects_nodes(ctx: Context, gang: TrackedGang) -> bool:
@@ -70,7 +74,7 @@ def update_conditions(ctx: Context, gang: TrackedGang, now: float) -> Step[None]
     refusal = gang.status.about.refusal
     if refusal is not None and gang.placement is None and gang.workload.complete:
         companions = (each.pod for each in gang.workload.companions if each.pod.gates)
-        gated += (pod for pod in companions if pod.unbound or refusal.fact("Companions", "count"))
+        gated += (pod for pod in companions if pod.unbound or refusal.get_fact_of_cause("Companions", "count"))
     planned = gang.planned
     unplanned = [pod for pod in gated if pod.uid not in planned]
     yield from _ask_for_nodes(ctx, gang, gated, [*unplanned, *ctx.cache.gangs.surplus(gang.key)], now)
@@ -125,7 +129,7 @@ def _delay_s(ctx: Context, gang: TrackedGang, now: float) -> float:
     ranks = {rank for rank, uid in enumerate(gang.uids[: asked.size]) if uid not in ranked}
     ends = ctx.once(node_demand.freed_within, now, lambda: node_demand.freed_within(machine, SHOW_S, now))
     ends = [ctx.machine.placed_gangs[each.gang.name] for each in ends if each.gang.name in machine.placed_gangs]
-    return SHOW_S if not ranks or node_demand.may_fit_after(machine, gangs.subset(asked, ranks), ends) else 0.0
+    return SHOW_S if not ranks or node_demand.may_fit_after(machine, gangs.subset_by_ranks(asked, ranks), ends) else 0.0
 
 
 def _allotted(ctx: Context, gang: TrackedGang) -> float | None:

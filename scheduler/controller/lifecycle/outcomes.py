@@ -78,8 +78,8 @@ def _with_victims(decided: Sequence[effects.Effect]) -> Iterator[effects.Effect]
     starts = {each.gang.name: turn for turn, each in enumerate(decided) if isinstance(each, effects.Start)}
     for turn, effect in enumerate(decided):
         is_overcome = effect.gang.name in claimants and turn < starts.get(effect.gang.name, 0)
-        if isinstance(effect, effects.Wait) and is_overcome and not effect.rejection.ends_soon:
-            yield replace(effect, rejection=effect.rejection.followed_by(causes.PODS_TERMINATING))
+        if isinstance(effect, effects.Wait) and is_overcome and not effect.rejection.is_capacity_free_soon:
+            yield replace(effect, rejection=effect.rejection.with_causes_appended(causes.PODS_TERMINATING))
         else:
             yield effect
 

@@ -143,15 +143,15 @@ class OverduePods:
     def _cause(self, pod: pods.Pod, is_awaited: bool) -> Cause:
         node = self.cache.live.node(pod.node)
         if node is None or node.silent:
-            why = Cause.of("KubeletSilent", node=pod.node)
+            why = Cause.from_facts("KubeletSilent", node=pod.node)
         elif not node.ready:
-            why = Cause.of("KubeletNotReady", node=pod.node)
+            why = Cause.from_facts("KubeletNotReady", node=pod.node)
         elif self._needs_driver(pod):
-            why = Cause.of("KubeletLacksDriver", node=pod.node)
+            why = Cause.from_facts("KubeletLacksDriver", node=pod.node)
         else:
-            why = Cause.of("PodHangs", node=pod.node, finalizers=bool(pod.retained))
+            why = Cause.from_facts("PodHangs", node=pod.node, finalizers=bool(pod.retained))
         until = timestamps.timestamp(timestamps.seconds(pod.ends) + VICTIM_S) if is_awaited else ""
-        return Cause.of("PodOverdue", pod=pod.key, ends=pod.ends, causes=(why,), awaited_until=until)
+        return Cause.from_facts("PodOverdue", pod=pod.key, ends=pod.ends, causes=(why,), awaited_until=until)
 
 
 def is_victim(cache: caches.ClusterCache, pod: pods.Pod) -> bool:

@@ -89,8 +89,8 @@ def works(ctx: Context, gang: TrackedGang) -> bool:
     alive = (pod for pod in map(ctx.cache.pod_of, gang.ranked) if pod and not (pod.gone or pod.deleting))
     count = sum(pod.node not in ctx.lost.silent and ctx.cache.live.node(pod.node) is not None for pod in alive)
     if asked := gang.workload.gang:
-        return count >= asked.working_minimum
-    return count >= holding.gang.working_minimum and not gang.workload.missing
+        return count >= asked.min_pods_to_keep_running
+    return count >= holding.gang.min_pods_to_keep_running and not gang.workload.missing
 
 
 def _on_silent_nodes(ctx: Context) -> Iterator[tuple[TrackedGang, str]]:

@@ -73,10 +73,10 @@ def _choose(ctx: Context, action: Ungate, failed: Mapping[str, int], now: float)
         wanted = _constrained(ctx, pod)
     except gang_specs.NotYet as awaited:
         yield WakeAt(gang, now + patience.BEHIND_S)
-        yield from _report_once(ctx, pod, Condition.HELD, Cause.of("PodAwaits", what=str(awaited)))
+        yield from _report_once(ctx, pod, Condition.HELD, Cause.from_facts("PodAwaits", what=str(awaited)))
         return ""
     except ValueError as error:
-        yield from _report_once(ctx, pod, Condition.REFUSED, Cause.of("PodRefused", problem=str(error)))
+        yield from _report_once(ctx, pod, Condition.REFUSED, Cause.from_facts("PodRefused", problem=str(error)))
         return ""
     wanted = replace(wanted, nodes=framework.requiring(wanted.nodes, action.required))
     if ctx.awaits_labels(wanted.nodes):
@@ -88,7 +88,7 @@ def _choose(ctx: Context, action: Ungate, failed: Mapping[str, int], now: float)
     if gang.key not in ctx.registry.gangs:
         ctx.nodeless.add(pod.uid)
     yield WakeAt(gang, now + patience.BEHIND_S)  # freed CPUs wake no gang
-    why = Cause.of("NoNodeFits", cpu_milli=pod.cpu_milli, memory_mib=pod.memory_mib, selector=str(wanted.nodes))
+    why = Cause.from_facts("NoNodeFits", cpu_milli=pod.cpu_milli, memory_mib=pod.memory_mib, selector=str(wanted.nodes))
     if pod.claims:  # a new node would not have their devices
         yield from _report_once(ctx, pod, Condition.HELD, why)
     elif not scheduler_signs.is_refused(pod):
@@ -118,14 +118,14 @@ def _requirements(ctx: Context, pod: pods.Pod) -> Iterator[node_constraints.Requ
     """Yield what the decision machine enforces for planned pods: the node of shared devices, and topology spread."""
     for claim in (ctx.cache.claim(pod.namespace, ref.claim) for ref in pod.claims):
         if claim is not None and claim.node:
-            yield node_constraints.only((claim.node,), "", causes.Source.ALLOCATED_CLAIMS)
+            yield node_constraints.require_node_names((claim.node,), "", causes.Source.ALLOCATED_CLAIMS)
     terms = {(term.topology, pod_spreading.group(term.pods)): term for term in pod.spread}
     written = ctx.cache.pod_of(pod.uid) or pod  # volumes and other pods do not change which domains count
     for rule in pod.shared_rules:
         if rule.skew and not rule.soft:
             term = terms[rule.level, rule.group]
             counts = pod_topology_spread.by_value(rule, term, written, ctx.cache, ctx.compiled, {pod.uid})
-            full = topology_spread.SpreadCounter(counts, rule.skew, rule.wanted).full(True)
+            full = topology_spread.SpreadCounter(counts, rule.skew, rule.wanted).full_domains(True)
             yield framework.on_label(rule.level, "NotIn", sorted(full), "", causes.Source.TOPOLOGY_SPREAD)
 
 
@@ -142,8 +142,10 @@ def _candidates(ctx: Context, pod: pods.Pod, failed: Mapping[str, int]) -> Itera
     liked = np.zeros(len(fleet.nodes))
     for weight, term in pod.nodes.preferred:
         liked += weight * node_masks.admitted(fleet, node_constraints.NodeConstraints(terms=(term,))).selected
-    taints = node_masks.labelled(fleet, node_constraints.AVOIDED)
-    avoided = [bool(each and node_constraints.avoided_by(each, pod.nodes.tolerations)) for each in taints.values]
+    taints = node_masks.labelled(fleet, node_constraints.AVOIDED_TAINTS_LABEL)
+    avoided = [
+        bool(each and node_constraints.should_avoid_taints(each, pod.nodes.tolerations)) for each in taints.values
+    ]
     spare = free.cpu_free - POD_CPU_MILLI * (fleet.max_pods - free.pods_free)
     failures = np.zeros(len(fleet.nodes))
     for name in filter(fleet.row.__contains__, failed):

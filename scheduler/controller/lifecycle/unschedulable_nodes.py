@@ -41,7 +41,7 @@ class UnschedulableNodes:
                 yield from transitions.place_again(self.ctx, gang, now)
             elif gang.state is tracked_gangs.State.RESERVED and (unsuited := self._unsuited(gang)):
                 gang.waits()
-                yield Decide(events.BindFailed(gang.key), Cause.of("ReservedNodeChanged", node=min(unsuited)))
+                yield Decide(events.BindFailed(gang.key), Cause.from_facts("ReservedNodeChanged", node=min(unsuited)))
         yield from self._update_absent()
         closed = self.ctx.compiled.closed
         if closed == self._closed:
@@ -55,7 +55,9 @@ class UnschedulableNodes:
                 yield Requeue(gang)
             elif gang.state is tracked_gangs.State.RESERVED and (node := self._lost(gang)):
                 gang.waits()
-                yield Decide(events.BindFailed(gang.key), Cause.of("ReservedNodeClosed", node=node, state=closed[node]))
+                yield Decide(
+                    events.BindFailed(gang.key), Cause.from_facts("ReservedNodeClosed", node=node, state=closed[node])
+                )
 
     def _update_crowded(self, now: float) -> Step[None]:
         """Place gangs again if other pods took their node capacity while they waited for their devices.
@@ -124,7 +126,7 @@ class UnschedulableNodes:
         compiled, held = self.ctx.compiled, self.ctx.machine.placed_gangs
         if gang.key not in held:
             return ""
-        asked = held[gang.key].gang.ranks()
+        asked = held[gang.key].gang.pods_in_rank_order()
         kept = zip(held[gang.key].placement.grants, (role.request.nodes for _, role, _ in asked), strict=False)
         names = ((compiled.topology.nodes[grant.node].name, pod) for grant, pod in kept)
         return next((name for name, pod in names if compiled.closes(name, pod)), "")

@@ -39,9 +39,10 @@ def cause(ctx: Context, gang: TrackedGang, workload: ObservedGang) -> Cause | No
     if pod and _is_running_service(ctx, gang, pod):
         return None
     if held:
-        return Cause.of("Held", target=held.target)
+        return Cause.from_facts("Held", target=held.target)
     return next(
-        (Cause.of("QueueStopped", stop=each) for each in stops if not (pod and _served_before(ctx, pod, each))), None
+        (Cause.from_facts("QueueStopped", stop=each) for each in stops if not (pod and _served_before(ctx, pod, each))),
+        None,
     )
 
 
@@ -130,7 +131,7 @@ def allowed_part(ctx: Context, gang: TrackedGang, wanted: ObservedGang) -> Obser
     count = sum(not (pod and gang_specs.has_succeeded(pod)) for pod in map(ctx.cache.pod_of, gang.ranked))
     if not count:
         return None
-    count = max(count, wanted.gang.minimum, gang.count_ranked(wanted))
+    count = max(count, wanted.gang.min_pods_to_start, gang.count_ranked(wanted))
     if count >= wanted.present:
         return wanted
     chosen = sorted(wanted.members, key=lambda each: each.pod.uid not in ranked)[:count]

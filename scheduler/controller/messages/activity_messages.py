@@ -13,7 +13,7 @@ from scheduler.core.model.causes import Cause
 wording.define(
     EvictedAsIdle=lambda preemptor: (
         "its workload was evicted as idle, so it may not reserve nodes or preempt others until "
-        f"{wording.gang(preemptor)} ends, for at most {time_limits.duration(activities.PAUSE_S)}"
+        f"{wording.gang(preemptor)} ends, for at most {time_limits.format_duration(activities.MAX_PREEMPTION_PAUSE_S)}"
     )
 )
 
@@ -22,7 +22,7 @@ def idle(ctx: Context, report: Report) -> str:
     limit_s = ctx.machine.placed_gangs[report.gang.key].idle_limit_s
     if limit_s == math.inf:
         return "all its GPUs are idle; stop the workload if it no longer needs them"
-    limit = time_limits.duration(limit_s)
+    limit = time_limits.format_duration(limit_s)
     return f"all its GPUs are idle; if they stay idle for {limit} after this warning, a waiting workload can preempt it"
 
 
@@ -37,4 +37,4 @@ def hung(_ctx: Context, _report: Report) -> str:
 def paused(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     """Yield a cause if the gang may not preempt, because its workload was evicted as idle."""
     if preemptor := run_limits.find_preemptor_of_paused_workload(gang, wait.machine.disruptions.paused):
-        yield Cause.of("EvictedAsIdle", preemptor=preemptor)
+        yield Cause.from_facts("EvictedAsIdle", preemptor=preemptor)

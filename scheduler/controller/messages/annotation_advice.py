@@ -24,7 +24,7 @@ def unread(cache: caches.ClusterCache, workload: observed_gangs.ObservedGang) ->
     texts = {
         text
         for notes in last_checkpoints.annotations_of(gang_views.GangView(cache), workload)
-        for text in annotations.unread(notes)
+        for text in annotations.warnings_about_ignored_annotations(notes)
     }
     texts.update(text for pod in members for text in unread_keys.on_template(pod.annotations, pod.scheduler))
     objects = cache.gangs.objects

@@ -16,7 +16,7 @@ def awaited(pod: str, node: str, cause: Cause) -> str:
 
 
 def no_volume(pod: str, node: str, claim: str) -> str:
-    return f"pod {pod} can't start on node {node}: {wording.describe([Cause.of('ProvisioningFailed', claim=claim)])}"
+    return f"pod {pod} can't start on node {node}: {wording.describe([Cause.from_facts('ProvisioningFailed', claim=claim)])}"
 
 
 def failed(error: str) -> str:
@@ -45,7 +45,7 @@ wording.define(
     ProvisioningFailed="no volume was provisioned for PersistentVolumeClaim {claim}; see the Events of the claim",
     VolumeAwaited="PersistentVolumeClaim {claim} has its volume; see the Events of the claim",
     TerminationAwaited=lambda count: (
-        f"{reasons.counted(count, 'pod in its way has', 'pods in its way have')} terminated"
+        f"{reasons.format_count(count, 'pod in its way has', 'pods in its way have')} terminated"
     ),
     CompetitorAwaited="another scheduler has had time to place a pending pod that also fits there",
     PodAwaits="waiting for {what}",

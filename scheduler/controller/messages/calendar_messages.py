@@ -28,7 +28,7 @@ def moment(at_s: float) -> str:
 def excluding(name: str, nodes: int, tenant: str, start: float | None, end: float) -> str:
     """Format the message that a Reservation excludes a gang from its nodes. `start` is None once it is active."""
     purpose = "another tenant" if tenant else "maintenance"
-    held = f"{wording.called('Reservation', name)} holds {reasons.counted(nodes, 'node')} for {purpose}"
+    held = f"{wording.called('Reservation', name)} holds {reasons.format_count(nodes, 'node')} for {purpose}"
     if start is None:
         return f"{held} until {moment(end)}: wait until then"
     remedy = f"set {names.EXPECTED_S} or {names.TIME_LIMIT} if it will end earlier"
@@ -39,7 +39,9 @@ def excluding(name: str, nodes: int, tenant: str, start: float | None, end: floa
 
 def _reservations(reservations: Sequence[str]) -> str:
     is_hidden = isinstance(reservations[0], wording.Hidden)
-    return reservations[0] if is_hidden else f"Reservation {reasons.some(reservations, NAMED)}"
+    return (
+        reservations[0] if is_hidden else f"Reservation {reasons.join_names_with_remaining_count(reservations, NAMED)}"
+    )
 
 
 def _too_few(wanted: int, available: int, level: str, reservations: Sequence[str]) -> str:
@@ -52,7 +54,7 @@ def _too_few(wanted: int, available: int, level: str, reservations: Sequence[str
 wording.define(
     DomainNotFound="the cluster has no node or domain {domain}; `kubectl muster topology` lists them",
     DomainAmbiguous=lambda domain, paths: (
-        f"several domains are called {domain}; use one of {reasons.some(paths, NAMED)}"
+        f"several domains are called {domain}; use one of {reasons.join_names_with_remaining_count(paths, NAMED)}"
     ),
     LevelNotFound=lambda level, levels: f"the cluster has no level {level}; write one of {', '.join(levels)}",
     NoMatchingNodes="no node with GPUs matches; check spec.nodeSelector, spec.domains and spec.gpuModel",
@@ -64,11 +66,11 @@ wording.define(
     BookingTakesNominal="the booking leaves {left} GPUs to the other tenants, whose nominal quotas are {others}, and "
     "they cannot reclaim booked nodes: book fewer, or move quota to this tenant",
     BookingHasOtherPods=lambda nodes: (
-        f"pods that Muster has not placed use GPUs of {reasons.some(nodes, NAMED)}, and will not be evicted: stop "
+        f"pods that Muster has not placed use GPUs of {reasons.join_names_with_remaining_count(nodes, NAMED)}, and will not be evicted: stop "
         "them, or restart them in a managed namespace"
     ),
     BookingEvictsServices=lambda nodes: (
-        f"the booking will evict replicas of services or protected gangs from {reasons.some(nodes, NAMED)}: book fewer "
+        f"the booking will evict replicas of services or protected gangs from {reasons.join_names_with_remaining_count(nodes, NAMED)}: book fewer "
         "GPUs, or move them before it starts"
     ),
     TooFewGPUs=_too_few,

@@ -15,7 +15,9 @@ def named(refusal: reasons.Rejection, gang: gangs.Gang | None, live: fleet.Fleet
         return refusal
     ways = [way for role in gang.roles for way in (role.request, *role.request.alternatives) if way.gpus]
     products = {product for way in ways for product in way.gpu_models or ("",)}
-    cards = {gpu.model.name for alike in live.catalog().machines for gpu in alike[0].topology.gpus if gpu.is_card}
+    cards = {
+        gpu.model.name for alike in live.catalog().machines for gpu in alike[0].topology.gpus if gpu.is_accelerator_card
+    }
     if not (products and products <= cards):
         return refusal
     unit = f"{' or '.join(sorted(products))} cards"

@@ -17,7 +17,7 @@ def _gpus(milli: int) -> str:
 
 
 def _amount(resource: str, amount: int) -> str:
-    return reasons.amount(amount, "milli-CPU" if resource == "cpu" else "MiB of memory")
+    return reasons.format_resource_amount(amount, "milli-CPU" if resource == "cpu" else "MiB of memory")
 
 
 wording.define(
@@ -49,7 +49,7 @@ def _causes(state: state_views.StateView, gang: gangs.Gang) -> Iterator[Cause]:
         ):
             by_cpu, own = found.resource == "cpu", quotas.requested_device_milli(1, pod)
             allocatable = found.node.cpu_milli if by_cpu else found.node.memory_mib
-            yield Cause.of(
+            yield Cause.from_facts(
                 "ChargedForBlocked",
                 pods=f"each pod of role {role.name}" if gang.roles[1:] else "each pod" if role.count > 1 else "its pod",
                 own=own,
@@ -72,4 +72,4 @@ def of_tenant(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     """Yield a cause if a gang is beyond a quota of which its tenant's running pods use a part only by blocking GPUs."""
     ledger = wait.machine.ledger
     if (milli := ledger.use.blocked.get((gang.tenant, ANY), 0)) and not ledger.can_start_without_borrowing(gang):
-        yield Cause.of("QuotaOfBlocked", tenant=gang.tenant, milli=milli)
+        yield Cause.from_facts("QuotaOfBlocked", tenant=gang.tenant, milli=milli)

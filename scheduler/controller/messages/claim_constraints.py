@@ -17,7 +17,7 @@ NAMED = 3
 wording.define(
     SelectedWithoutAttribute=lambda attribute, nodes: (
         f"its claim has a constraint on {attribute}, and no device has this attribute on the nodes that it selects "
-        f"({reasons.first(nodes, NAMED)}); remove the constraint, or select other nodes"
+        f"({reasons.join_names_with_ellipsis(nodes, NAMED)}); remove the constraint, or select other nodes"
     ),
 )
 
@@ -33,4 +33,4 @@ def without_attribute(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
         with contextlib.suppress(needs.RequestError):  # The claim has been deleted since.
             specs = pod_requests.asked(pods[role.name], store["claims"], store["templates"]) if nodes else {}
             for attribute in constraints.absent_attributes(specs, wait.cache.live.catalog(), set(nodes)):
-                yield Cause.of("SelectedWithoutAttribute", attribute=attribute, nodes=nodes[: NAMED + 1])
+                yield Cause.from_facts("SelectedWithoutAttribute", attribute=attribute, nodes=nodes[: NAMED + 1])

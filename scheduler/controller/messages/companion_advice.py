@@ -16,10 +16,10 @@ wording.define(
 
 def started_ahead(wait: waits.Wait) -> Iterator[Cause]:
     """Name the bound pod without devices to which the pods of a gang without a plan have a required affinity."""
-    if wait.planned or not wait.refusal.comes_from(Source.POD_AFFINITY):
+    if wait.planned or not wait.refusal.has_cause_from_source(Source.POD_AFFINITY):
         return
     affine = {member.pod.affinity: member.pod for member in wait.workload.members}.values()
     for pod in (pod for pod in wait.companions if pod.node and not pod.deleting):
         if any(inter_pod_affinity.beside(other, pod, wait.cache) for other in affine):
-            yield Cause.of("TiedToCompanion", pod=pod.name, node=pod.node)
+            yield Cause.from_facts("TiedToCompanion", pod=pod.name, node=pod.node)
             return

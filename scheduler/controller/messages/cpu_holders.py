@@ -20,7 +20,7 @@ SPARE_NODES = 64
 
 wording.define(
     HeldByPodsWithoutGPUs=lambda resource, pods: (
-        f"pods without GPUs are using the {resource} of the nodes that have free GPUs: {reasons.some(pods, NAMED)}"
+        f"pods without GPUs are using the {resource} of the nodes that have free GPUs: {reasons.join_names_with_remaining_count(pods, NAMED)}"
     )
 )
 
@@ -29,7 +29,7 @@ wording.define(
 def beside_free_gpus(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     """Yield a cause naming such pods, largest first, if the gang would fit without them."""
     machine, lacks_cpu = wait.machine, wait.refusal.reason is reasons.Reason.CPU
-    if wait.refusal.permanent or wait.refusal.ends_soon:
+    if wait.refusal.permanent or wait.refusal.is_capacity_free_soon:
         return
     own = {pod.uid for pod in wait.companions}
     nodes = itertools.islice(_crowded_nodes(wait, gang, lacks_cpu), gang.size + SPARE_NODES)
@@ -43,7 +43,7 @@ def beside_free_gpus(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
         machine, machine.foreign.snapshot_without_holders(machine.snapshot, holders, held), gang
     ):
         largest = sorted(filter(amounts.get, amounts), key=lambda key: (-amounts[key], key))
-        yield Cause.of("HeldByPodsWithoutGPUs", resource="CPUs" if lacks_cpu else "memory", pods=tuple(largest))
+        yield Cause.from_facts("HeldByPodsWithoutGPUs", resource="CPUs" if lacks_cpu else "memory", pods=tuple(largest))
 
 
 def _crowded_nodes(wait: waits.Wait, gang: gangs.Gang, lacks_cpu: bool) -> Iterator[str]:

@@ -230,7 +230,7 @@ def choose(refusal: Rejection, found: Iterable[Cause]) -> Cause | None:
 def could_start_in_part(refusal: Rejection, workload: observed_gangs.ObservedGang) -> bool:
     """Return whether a Job is too large only as a gang. Without Muster its pods would start separately."""
     gang = workload.gang if operators.of(workload.identity).uniform else None
-    return refusal.reason is Reason.TOO_LARGE and gang is not None and gang.minimum == gang.size > 1
+    return refusal.reason is Reason.TOO_LARGE and gang is not None and gang.min_pods_to_start == gang.size > 1
 
 
 def remedy(refusal: Rejection, workload: observed_gangs.ObservedGang | None = None) -> str:
@@ -247,13 +247,17 @@ def without_waiting(remedy: str, instead: str) -> str:
 
 def _template(refusal: Rejection, workload: observed_gangs.ObservedGang | None) -> str:
     """Return the remedy for a rejection, in which "{less}" has yet to be filled in."""
-    if refusal.fact("Companions", "count"):
+    if refusal.get_fact_of_cause("Companions", "count"):
         return OWN
     if workload is not None and could_start_in_part(refusal, workload):
         return f"{REMEDIES[Reason.TOO_LARGE]}, or {IN_PART}"
     if refusal.permanent:
         return PERMANENT_REMEDIES.get(refusal.reason, REMEDIES[Reason.TOO_LARGE])
-    if workload and workload.gang and refusal.fact("BehindQuota", "tenant") not in (None, workload.gang.tenant):
+    if (
+        workload
+        and workload.gang
+        and refusal.get_fact_of_cause("BehindQuota", "tenant") not in (None, workload.gang.tenant)
+    ):
         return AFTER_OWNER  # No priority takes another tenant's quota.
     if refusal.reason is Reason.CLOSED:
         return _of_exclusion(refusal)
@@ -265,5 +269,5 @@ def _of_exclusion(refusal: Rejection) -> str:
         return "restore or add nodes"
     if not any(cause.reason in ("Excluded", "AllExcluded") for cause in refusal.causes):
         return "wait, or free capacity on the nodes that it may use"
-    by_source = (words for source, words in OF_SOURCES.items() if refusal.comes_from(source))
+    by_source = (words for source, words in OF_SOURCES.items() if refusal.has_cause_from_source(source))
     return next(by_source, REMEDIES[Reason.CLOSED])

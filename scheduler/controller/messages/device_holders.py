@@ -33,7 +33,7 @@ CPU_OR_MEMORY = frozenset({reasons.Reason.CPU, reasons.Reason.MEMORY})
 def _few(count: int, total: int, held: Iterable[tuple[str, str, Sequence[str]]]) -> str:
     each = (
         f"{gpu} of {node}, which {first} "
-        + (f"shares with {reasons.counted(len(others), 'other')}" if others else "holds")
+        + (f"shares with {reasons.format_count(len(others), 'other')}" if others else "holds")
         for gpu, node, (first, *others) in held
     )
     return f"only {count} of {total} GPUs {'matches' if count == 1 else 'match'} its request: {', '.join(each)}"
@@ -55,7 +55,11 @@ def _unused(claim: str, reserved: bool, deleting: bool) -> str:
 
 def _shared(claim: str, pods: Sequence[str]) -> str:
     """Format the message for a ResourceClaim of several gangs. The `pods` are in its namespace, and hidden with it."""
-    users = "several pods" if isinstance(claim, wording.Hidden) else f"pods {reasons.some(pods, FEW)}"
+    users = (
+        "several pods"
+        if isinstance(claim, wording.Hidden)
+        else f"pods {reasons.join_names_with_remaining_count(pods, FEW)}"
+    )
     return (
         f"GPUs are allocated to {wording.called('ResourceClaim', claim)}, which {users} share: some of them cannot be "
         "preempted, so Muster preempts none"
@@ -71,7 +75,7 @@ wording.define(
     ),
     ClaimOfSeveralGangs=_shared,
     ReservedGPUs=lambda count, gang, until: (
-        f"{reasons.counted(count, 'GPU is', 'GPUs are')} reserved for {wording.gang(gang)}, which "
+        f"{reasons.format_count(count, 'GPU is', 'GPUs are')} reserved for {wording.gang(gang)}, which "
         + (
             "is missing pods"
             if until is None
@@ -110,7 +114,7 @@ def few_suitable(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
         gpus = (gpu.name for gpu in node.gpus if int(suiting[row]) >> gpu.index & 1)
         held += [(gpu, node.name, tuple(sorted(users[gpu]))) for gpu in gpus if gpu in users]
     if held:
-        yield Cause.of("FewSuitableGPUs", count=count, total=total, held=tuple(held))
+        yield Cause.from_facts("FewSuitableGPUs", count=count, total=total, held=tuple(held))
 
 
 @waits.when()
@@ -123,7 +127,7 @@ def never_enough(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     selects = any(pod.nodes.closed or pod.gpu_parts for pod in asked)
     if not selects or wait.avoids_nodes or alternatives.exist(gang) or gang.name in machine.placed_gangs:
         return
-    lasting = (replace(pod, nodes=replace(pod.nodes.lasting, closed=pod.nodes.closed)) for pod in asked)
+    lasting = (replace(pod, nodes=replace(pod.nodes.permanent_constraints, closed=pod.nodes.closed)) for pod in asked)
     empty = node_capacity.empty_fleet(machine.scoring.topology)
     if (
         refusals.refuse(empty, gang, list(map(machine.scoring.demand, lasting))).reason
@@ -160,7 +164,7 @@ def reserved(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     For a Kueue admission check, also report matching GPUs of terminating pods.
     """
     machine, until = wait.machine, wait.reserved_until
-    if wait.refusal.ends_soon:
+    if wait.refusal.is_capacity_free_soon:
         return
     for_kueue = {
         key: machine.placed_gangs[key].placement.grants for _, key in sorted((at, key) for key, at in until.items())
@@ -184,7 +188,7 @@ def reserved_slices(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
         for grant in grants if key != gang.name else ():
             counts.update({(key, kind): count for kind, count in grant.accelerators if kind in requested})
     for (key, resource), count in counts.most_common(FEW):
-        yield Cause.of("ReservedSlices", gang=key, count=count, resource=resource)
+        yield Cause.from_facts("ReservedSlices", gang=key, count=count, resource=resource)
 
 
 @waits.when({reasons.Reason.RESOURCE})
@@ -200,7 +204,7 @@ def own_pods(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     bound = [pod for pod in wait.companions if pod.node in row and (pod.cpu_milli or pod.memory_mib)]
     free = wait.machine.snapshot.free_mask & _suiting(wait.machine, gang) if bound else ()
     if there := next((pod for pod in bound if free[row[pod.node]]), None):
-        yield Cause.of("OwnPodOnNode", pod=there.name, node=there.node)
+        yield Cause.from_facts("OwnPodOnNode", pod=there.name, node=there.node)
 
 
 def _idle(wait: waits.Wait) -> dict[str, Grants]:
@@ -222,7 +226,7 @@ def _holding(
     for key, grants in held.items():
         own = (grant for grant in grants if key != gang.name and grant.mask & int(suiting[grant.node]))
         if count := len({(grant.node, gpu) for grant in own for gpu in grant.gpus}):
-            yield Cause.of("ReservedGPUs", count=count, gang=key, until=until.get(key))
+            yield Cause.from_facts("ReservedGPUs", count=count, gang=key, until=until.get(key))
 
 
 def _suiting(machine: decision_machine.MachineView, gang: gangs.Gang) -> NDArray[np.uint32]:
@@ -240,7 +244,7 @@ def _unreleased(cache: caches.ClusterCache, claim: claims.Claim) -> Cause | None
     users = map(cache.pod_of, claim.reserved or (claim.owner.uid,))
     if any("/" in user for user in claim.reserved) or any(pod is not None and not pod.finished for pod in users):
         return None
-    return Cause.of("UnreleasedClaim", claim=claim.key)
+    return Cause.from_facts("UnreleasedClaim", claim=claim.key)
 
 
 def _retained(wait: waits.Wait, claim: claims.Claim, gang: gangs.Gang) -> Cause | None:
@@ -249,7 +253,9 @@ def _retained(wait: waits.Wait, claim: claims.Claim, gang: gangs.Gang) -> Cause 
     users = [pod for pod in map(cache.pod, cache.gangs.users(claim)) if pod is not None and not pod.gone]
     if not users:
         stays = not claim.reserved or any("/" in user for user in claim.reserved)
-        unused = Cause.of("UnusedClaim", claim=claim.key, reserved=bool(claim.reserved), deleting=claim.deleting)
+        unused = Cause.from_facts(
+            "UnusedClaim", claim=claim.key, reserved=bool(claim.reserved), deleting=claim.deleting
+        )
         return unused if stays else None
     shared = len({cache.gangs.gang_of((pod.namespace, pod.name)) for pod in users}) > 1
     holders = filter(None, (cache.plans.holders.get(pod.uid) for pod in users))
@@ -258,7 +264,7 @@ def _retained(wait: waits.Wait, claim: claims.Claim, gang: gangs.Gang) -> Cause 
     leaves |= any(pod.evicted or pod.uid in cache.plans.leaving for pod in users)
     if not shared or leaves or all(pod.priority >= gang.priority for pod in users):
         return None
-    return Cause.of("ClaimOfSeveralGangs", claim=claim.key, pods=tuple(pod.name for pod in users))
+    return Cause.from_facts("ClaimOfSeveralGangs", claim=claim.key, pods=tuple(pod.name for pod in users))
 
 
 def _users(cache: caches.ClusterCache, node: str) -> dict[str, list[str]]:

@@ -48,6 +48,6 @@ def waits_for_all(gang: gangs.Gang) -> Difference:
     """Describe a job whose pods ran in turn, but which Muster takes for a gang."""
     return Difference(
         "WaitsForAllPods",
-        f"ran its pods one after another, but would wait until {gang.minimum} pods fit at once",
+        f"ran its pods one after another, but would wait until {gang.min_pods_to_start} pods fit at once",
         INDEPENDENT,
     )

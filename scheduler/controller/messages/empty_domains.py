@@ -33,7 +33,8 @@ STARTING = (
 
 def _unusable(domains: Iterable[tuple[str, node_constraints.Taint | None]], starting: bool) -> str:
     each = (
-        f"{name} (has {f'taint {node_constraints.spelled(taint)}' if taint else 'no GPUs'})" for name, taint in domains
+        f"{name} (has {f'taint {node_constraints.format_taint(taint)}' if taint else 'no GPUs'})"
+        for name, taint in domains
     )
     remedy = "exclude these nodes with a nodeSelector and nodeAffinityPolicy: Honor, or nodeTaintsPolicy: Honor"
     remedy = "wait until these nodes are ready" if starting else remedy
@@ -46,9 +47,11 @@ wording.define(
         f"its topology spread also counts {', '.join(domains)}, where none of its pods fits now"
         + (f" ({'; '.join(obstacles)})" if obstacles else "")
     ),
-    FullLabelValues=lambda label, values: f"none of its pods fits now where {label} is {reasons.first(values, NAMED)}",
+    FullLabelValues=lambda label, values: (
+        f"none of its pods fits now where {label} is {reasons.join_names_with_ellipsis(values, NAMED)}"
+    ),
     TooFewDomains=lambda wanted, count, level, skew: (
-        f"its topology spread has minDomains {wanted}, and it may use {reasons.counted(count, level)}, so each may "
+        f"its topology spread has minDomains {wanted}, and it may use {reasons.format_count(count, level)}, so each may "
         f"have only {skew} of the matching pods"
     ),
     PinnedSpread=(
@@ -93,22 +96,26 @@ def emptiest(
             continue
         above = fleet.tree.ancestor[fleet.tree.levels.index(rule.level)]
         own = Counter(int(above[fleet.row[node]]) for node in _own_nodes(cache, machine, gang, rule))
-        counts = domain_counts.count_matching_pods_by_domain(gang, rule, machine.placed_gangs, fleet).plus(own).pods
+        counts = (
+            domain_counts.count_matching_pods_by_domain(gang, rule, machine.placed_gangs, fleet)
+            .with_added_pods(own)
+            .pods
+        )
         skewed = topology_spread.SpreadCounter(counts, rule.skew)  # the emptiest domains don't set the other limits
-        if refusal.reason is not reasons.Reason.SPREAD and not node_masks.may_use(fleet, gang, skewed.full()):
+        if refusal.reason is not reasons.Reason.SPREAD and not node_masks.may_use(fleet, gang, skewed.full_domains()):
             continue
-        least = skewed.minimum
+        least = skewed.pods_in_emptiest_domain
         empty = (vertex for vertex, pods in counts.items() if pods == least)
         barred = ((vertex, _barriers(cache, machine, gang, above == vertex)) for vertex in empty)
         unusable = tuple(itertools.islice(((fleet.tree.names[vertex], why[0]) for vertex, why in barred if why), NAMED))
         if unusable:
             starting = all(taint and taint[0].startswith(STARTING) for _, taint in unusable)
-            return Cause.of("UnusableDomains", Source.TOPOLOGY_SPREAD, domains=unusable, starting=starting)
+            return Cause.from_facts("UnusableDomains", Source.TOPOLOGY_SPREAD, domains=unusable, starting=starting)
         if refusal.reason is reasons.Reason.SPREAD and (full := _full(machine, gang, counts, least)):
             names = tuple(fleet.tree.names[vertex] for vertex in full)
             rows = np.flatnonzero(np.isin(above, full))[:LOOKED_AT].tolist()
             whys = tuple(dict.fromkeys(why for row in rows for why in _obstacles(machine, gang, row)))
-            return Cause.of("FullDomains", Source.TOPOLOGY_SPREAD, domains=names, obstacles=whys[:NAMED])
+            return Cause.from_facts("FullDomains", Source.TOPOLOGY_SPREAD, domains=names, obstacles=whys[:NAMED])
     return _of_label(machine, gang, refusal)
 
 
@@ -122,19 +129,21 @@ def _too_few(cache: caches.ClusterCache, machine: decision_machine.MachineView, 
         if wanted and fleet.tree.level_index(rule.level) is not None:
             there = len(domain_counts.count_matching_pods_by_domain(gang, rule, machine.placed_gangs, fleet).pods)
             if there < wanted:
-                return Cause.of("TooFewDomains", wanted=wanted, count=there, level=rule.level, skew=rule.skew)
+                return Cause.from_facts("TooFewDomains", wanted=wanted, count=there, level=rule.level, skew=rule.skew)
     return None
 
 
 def _of_label(machine: decision_machine.MachineView, gang: gangs.Gang, refusal: reasons.Rejection) -> Cause | None:
     """If a topology spread over a label that is not a topology level blocks a gang, report the values without capacity."""
     for rule in (
-        rule for rule in gang.label_rules if rule.kind == "even" and rule.label == refusal.fact("LabelRule", "label")
+        rule
+        for rule in gang.label_rules
+        if rule.kind == "even" and rule.label == refusal.get_fact_of_cause("LabelRule", "label")
     ):
         column = node_masks.compared(machine.snapshot.topology, rule.label)
         with_capacity = {column.values[code] for code in column.code[_fitting(machine, gang) > 0].tolist()}
         if full := [value for value, _ in sorted(rule.there, key=lambda each: each[1]) if value not in with_capacity]:
-            return Cause.of("FullLabelValues", Source.TOPOLOGY_SPREAD, label=rule.label, values=tuple(full))
+            return Cause.from_facts("FullLabelValues", Source.TOPOLOGY_SPREAD, label=rule.label, values=tuple(full))
     return None
 
 
@@ -157,9 +166,9 @@ def pinned(machine: decision_machine.MachineView, gang: gangs.Gang) -> Cause | N
         counts = domain_counts.count_matching_pods_by_domain(
             gang, rule, machine.placed_gangs, machine.snapshot.topology
         ).pods
-        needed = 1 if rule.for_roles else gang.minimum
+        needed = 1 if rule.for_roles else gang.min_pods_to_start
         if counts and sum(max(0, rule.most - pods) for pods in counts.values()) < needed:
-            return Cause.of("PinnedSpread", Source.TOPOLOGY_SPREAD, most=rule.most)
+            return Cause.from_facts("PinnedSpread", Source.TOPOLOGY_SPREAD, most=rule.most)
     return None
 
 
@@ -185,7 +194,9 @@ def _obstacles(machine: decision_machine.MachineView, gang: gangs.Gang, row: int
     labels = dict(node.labels)
 
     def unmet(several: Iterable[node_constraints.Requirement]) -> list[str]:
-        failing = (each for each in several if not each.holds(node.name if each.field else labels.get(each.key)))
+        failing = (
+            each for each in several if not each.matches_value(node.name if each.field else labels.get(each.key))
+        )
         return [each.passing or f"it needs {each}" for each in failing]
 
     for request in (role.request for role in gang.roles):
@@ -195,7 +206,10 @@ def _obstacles(machine: decision_machine.MachineView, gang: gangs.Gang, row: int
         pod = machine.scoring.demand(request)
         if not rules and snapshot.up[row] and pod.eligible[row]:
             lacking = (limit.unit for limit in node_capacity.limits(snapshot, pod) if not limit.pods[row])
-            yield from (f"for lack of {reasons.called(requests.canonical(unit))}" for unit in lacking)
+            yield from (
+                f"for lack of {reasons.resource_display_name(requests.normalize_host_port_resource(unit))}"
+                for unit in lacking
+            )
 
 
 def _barriers(

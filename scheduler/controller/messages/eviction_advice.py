@@ -39,26 +39,30 @@ def _staying(gangs: Sequence[str], never: bool, by_pods: bool, until: float | No
             "gang"
         )
         why += " and all earlier ranks"
-    return f"it cannot preempt these lower-priority workloads ({why}): {reasons.some(gangs, NAMED)}"
+    return f"it cannot preempt these lower-priority workloads ({why}): {reasons.join_names_with_remaining_count(gangs, NAMED)}"
 
 
 wording.define(
     LowerPriorityStays=_staying,
     BorrowersStay=lambda gangs: (
         "other tenants have borrowed GPUs, but these workloads are not preemptible and are within their tenant's "
-        f"quota: {reasons.some(gangs, NAMED)}"
+        f"quota: {reasons.join_names_with_remaining_count(gangs, NAMED)}"
     ),
     Cooldown=lambda ends: (
         "it cannot preempt workloads during their cooldown: "
-        + reasons.some([f"{name} until {timestamps.timestamp(at)}" for name, at in ends], NAMED)
+        + reasons.join_names_with_remaining_count(
+            [f"{name} until {timestamps.timestamp(at)}" for name, at in ends], NAMED
+        )
     ),
     MinRuntime=lambda ends: (
         "it cannot preempt workloads during their minimum runtime: "
-        + reasons.some([f"{name} until {timestamps.timestamp(at)}" for name, at in ends], NAMED)
+        + reasons.join_names_with_remaining_count(
+            [f"{name} until {timestamps.timestamp(at)}" for name, at in ends], NAMED
+        )
     ),
     NoticeEnds=lambda ends: (
         "the eviction notice ends for "
-        + reasons.some([f"{name} at {timestamps.timestamp(at)}" for name, at in ends], NAMED)
+        + reasons.join_names_with_remaining_count([f"{name} at {timestamps.timestamp(at)}" for name, at in ends], NAMED)
     ),
     OnlyGangsPreempted=(
         "lower-priority pods without devices are not preempted for pods with schedulerName: muster; recreate the gang "
@@ -73,7 +77,7 @@ wording.define(
         f"for {run_times.format_duration(wait_s)}"
     ),
     PreemptionFutile=lambda domain, missing, unit: (
-        f"preemption would not help: {domain} would still lack {reasons.amount(missing, unit)}, which other pods are "
+        f"preemption would not help: {domain} would still lack {reasons.format_resource_amount(missing, unit)}, which other pods are "
         "using"
     ),
     PreemptionContested=(
@@ -102,7 +106,7 @@ def not_preempted(wait: waits.Wait, gang: gangs.Gang) -> Iterable[Cause]:
         ends = tuple(
             (name, round(wait.epoch_s + notices.given[name].until)) for name in sorted(noticed & set(notices.given))
         )
-        return [Cause.of("NoticeEnds", ends=ends)] if ends else []
+        return [Cause.from_facts("NoticeEnds", ends=ends)] if ends else []
     if wait.is_far_back:
         return ()
     staying = [*_lower_priority(wait, gang), *_by_pod_priority(wait, gang), *_protected(wait, gang)]
@@ -114,7 +118,7 @@ def not_preempted(wait: waits.Wait, gang: gangs.Gang) -> Iterable[Cause]:
 def protected(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     """Yield a cause if the whole gang would fit after a restart, but a PodDisruptionBudget forbids restarting it."""
     if wait.budgets and repairs.fits_after_evicting_gangs(wait.machine, gang, (), (gang.name,)):
-        yield Cause.of("RestartForbidden", budget=wait.budgets[0])
+        yield Cause.from_facts("RestartForbidden", budget=wait.budgets[0])
 
 
 def _by_pod_priority(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
@@ -123,8 +127,8 @@ def _by_pod_priority(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     if refusal.reason not in (Reason.CPU, Reason.MEMORY) or not gang.preempts or refusal.permanent:
         return
     if (
-        gang.priority <= max(gang.kube_preempts_below, machine.foreign.lowest_preemptible_priority)
-        or wait.refusal.ends_soon
+        gang.priority <= max(gang.kube_preemption_priority_threshold, machine.foreign.lowest_preemptible_priority)
+        or wait.refusal.is_capacity_free_soon
         or gang.name in machine.placed_gangs
     ):
         return
@@ -152,7 +156,7 @@ def _overtaken(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     if machine.ledger.quotas:  # Borrowers do not overtake a gang that waits within its nominal quota.
         lower = (each for each in lower if not machine.ledger.needs_quota_other_would_borrow(gang, each.gang))
     if wait.refusal.reason in LACKS_CAPACITY and machine.now < deadline and _on_its_nodes(machine, gang, lower):
-        yield Cause.of(
+        yield Cause.from_facts(
             "Overtaken", wait_s=deadline - machine.gang_history.first_submission_time(gang.name, entry.since)
         )
 
@@ -168,10 +172,10 @@ def _futile(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
         or not preemptible_gangs.names_of_possible_victims(machine, gang)
     ):
         return
-    free = preemptible_gangs.capacity_after_all_preemptions(machine, gang, gang.kube_preempts_below)
+    free = preemptible_gangs.capacity_after_all_preemptions(machine, gang, gang.kube_preemption_priority_threshold)
     left = refusals.refuse(free, gang, [machine.scoring.demand(role.request) for role in gang.roles])
     if left.reason in (Reason.CPU, Reason.MEMORY) and left.missing:
-        yield Cause.of("PreemptionFutile", domain=left.nearest, missing=left.missing, unit=left.resource)
+        yield Cause.from_facts("PreemptionFutile", domain=left.nearest, missing=left.missing, unit=left.resource)
 
 
 def _contested(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
@@ -184,7 +188,7 @@ def _contested(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     if any(each.owner.name != gang.name for each in reserved):
         proposal = victims.VictimSearch(machine, demands.build_for_waiting_gang(entry)).propose_cheapest_victims()
         if taker := contested_starts.find_immediate_preemptor(machine, proposal):
-            yield Cause.of("PreemptionContested", gang=taker)
+            yield Cause.from_facts("PreemptionContested", gang=taker)
 
 
 def _has_cpus_and_memory(machine: decision_machine.MachineView, gang: gangs.Gang) -> bool:
@@ -201,16 +205,18 @@ def _above_minimum(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     if gang.name not in machine.placed_gangs or not (lacks_quota or wait.refusal.reason in LACKS_CAPACITY):
         return
     runs = len(machine.placed_gangs[gang.name].placement.grants)
-    if not gang.minimum <= runs < gang.size:
+    if not gang.min_pods_to_start <= runs < gang.size:
         return
-    larger = gangs.first(gang, runs + 1)
+    larger = gangs.truncate_to_first_pods(gang, runs + 1)
     if lacks_quota:
-        more = machine.ledger.full_cost_milli(larger) - machine.ledger.full_cost_milli(gangs.first(gang, runs))
+        more = machine.ledger.full_cost_milli(larger) - machine.ledger.full_cost_milli(
+            gangs.truncate_to_first_pods(gang, runs)
+        )
         if any(role.segment for role in gang.roles) or not machine.ledger.has_quota_for_more_milli(gang.tenant, more):
             return
         yield Cause("NextPodHasQuota")
     elif machine.permanent_rejection(replace(gang, min_member=0)) is not None:
-        yield Cause.of("NeverAllPods", size=gang.size)
+        yield Cause.from_facts("NeverAllPods", size=gang.size)
         return
     would_evict = machine.config.preempt and any(each.pod.place for each in members)
     larger = replace(larger, min_member=0)
@@ -240,7 +246,9 @@ def _lower_priority(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     if staying and preemptible_gangs.victims_if_nothing_were_protected(machine, gang):
         until = evicts_from if delayed and any(each.preemptible for each in staying) else None
         names, partly = tuple(sorted(each.name for each in staying)), any(each.protected_pods for each in staying)
-        yield Cause.of("LowerPriorityStays", gangs=names, never=never, by_pods=by_pods, until=until, partly=partly)
+        yield Cause.from_facts(
+            "LowerPriorityStays", gangs=names, never=never, by_pods=by_pods, until=until, partly=partly
+        )
 
 
 def _protected(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
@@ -264,9 +272,9 @@ def _protected(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     ]
     of_others = tuple(each.name for each in by_users if each.tenant != gang.tenant and not each.preemptible)
     if of_others and machine.ledger.quotas:
-        yield Cause.of("BorrowersStay", gangs=of_others)
+        yield Cause.from_facts("BorrowersStay", gangs=of_others)
     if ends := tuple((each.name, at) for each in by_users if (at := wait.cooldown_end(each.name)) > time.time()):
-        yield Cause.of("Cooldown", ends=ends)
+        yield Cause.from_facts("Cooldown", ends=ends)
     if until := tuple(
         (
             each.gang.name,
@@ -275,7 +283,7 @@ def _protected(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
         for each in staying
         if each.protected
     ):
-        yield Cause.of("MinRuntime", ends=until)
+        yield Cause.from_facts("MinRuntime", ends=until)
 
 
 def _in_its_way(wait: waits.Wait, gang: gangs.Gang, others: Iterable[holdings.PlacedGang]) -> list[gangs.Gang]:

@@ -79,12 +79,12 @@ def of_shrinking(facts: EvictionFacts, lacks_retries: bool) -> str:
     else:
         outlook = "and will grow again when capacity is free"
     loss = _fill("{workload} loses {pods}{for_whom}, because {why}.", facts)
-    return f"{loss} It is left with {reasons.counted(len(gang.ranked), 'pod')}, {outlook}."
+    return f"{loss} It is left with {reasons.format_count(len(gang.ranked), 'pod')}, {outlook}."
 
 
 def of_notice(facts: EvictionFacts, left_s: float) -> str:
     """Format the message that a gang has notice of an eviction."""
-    when = _fill(f"{{workload}} will be evicted in {time_limits.duration(left_s)}{{for_whom}}", facts)
+    when = _fill(f"{{workload}} will be evicted in {time_limits.format_duration(left_s)}{{for_whom}}", facts)
     report = f", and report it in the annotation {names.CHECKPOINT}" if facts.by else ""
     return f"{when} ({facts.reason.value}). Save a checkpoint{report}."
 
@@ -107,7 +107,7 @@ def _fill(template: str, facts: EvictionFacts) -> str:
 
 
 def _names(pods: Sequence[Pod]) -> str:
-    return reasons.first([pod.name for pod in pods], event_messages.NAMED)
+    return reasons.join_names_with_ellipsis([pod.name for pod in pods], event_messages.NAMED)
 
 
 def _for_whom(facts: EvictionFacts) -> str:
@@ -152,7 +152,10 @@ def _outlook(facts: EvictionFacts) -> str:
 def _restart(facts: EvictionFacts) -> str:
     if not facts.new_nodes:
         return _outlook(facts)
-    return _after_loss(facts, f"it will restart on {reasons.first(sorted(set(facts.new_nodes)), event_messages.NAMED)}")
+    return _after_loss(
+        facts,
+        f"it will restart on {reasons.join_names_with_ellipsis(sorted(set(facts.new_nodes)), event_messages.NAMED)}",
+    )
 
 
 def _new_place(facts: EvictionFacts) -> str:
@@ -175,7 +178,7 @@ PLACEHOLDERS: dict[str, Callable[[EvictionFacts], str]] = {
     "workload": lambda facts: workload_names.of(facts.gang.workload),
     "for_whom": _for_whom,
     "why": _why,
-    "pods": lambda facts: f"{reasons.counted(len(facts.pods), 'pod')} ({_names(facts.pods)})",
+    "pods": lambda facts: f"{reasons.format_count(len(facts.pods), 'pod')} ({_names(facts.pods)})",
     "detail": lambda facts: facts.detail,
     "reservation": _reservation,
     "names": lambda facts: _names(facts.pods),

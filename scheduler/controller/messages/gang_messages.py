@@ -125,18 +125,18 @@ def running(gang: tracked_gangs.TrackedGang) -> str:
     present = [member.pod.uid in planned for member in gang.workload.members if not member.pod.gone]
     running, waiting = sum(present), max(len(present) + gang.workload.surplus - sum(present), 1)
     if not running:
-        return f"{reasons.counted(waiting, 'pod is waiting', 'pods are waiting')}: "
-    needed = gang.workload.gang.minimum - running if gang.workload.gang else 0
-    waits = reasons.counted(waiting, "more is waiting", "more are waiting")
+        return f"{reasons.format_count(waiting, 'pod is waiting', 'pods are waiting')}: "
+    needed = gang.workload.gang.min_pods_to_start - running if gang.workload.gang else 0
+    waits = reasons.format_count(waiting, "more is waiting", "more are waiting")
     waits += f" (it needs {needed} to reach its minimum)" if 0 < needed < waiting else ""
     waits += f" (its minimum is {needed + running})" if needed >= waiting and gang.workload.min_member else ""
-    return f"{reasons.counted(running, 'pod is running', 'pods are running')}, {waits}: "
+    return f"{reasons.format_count(running, 'pod is running', 'pods are running')}, {waits}: "
 
 
 def grows(gang: tracked_gangs.TrackedGang, more: int, refusal: reasons.Rejection | None, named: bool = True) -> str:
     """Format whether a running gang can grow by `more` pods, or why not. `named` includes the reason code."""
     count = len(gang.plan.pods) if gang.plan else 0
-    runs = reasons.counted(count, "pod is running", "pods are running")
+    runs = reasons.format_count(count, "pod is running", "pods are running")
     if refusal is None:
         return f"{runs}, and {more} more can be added"
     lacking = "quota" if refusal.reason in (reasons.Reason.QUOTA, reasons.Reason.QUEUED) else "capacity"
@@ -148,7 +148,7 @@ def grows(gang: tracked_gangs.TrackedGang, more: int, refusal: reasons.Rejection
 def not_ungated(waiting: list[pods.Pod], after_s: float, why: str) -> str:
     """Format the message that planned pods could not be ungated for `after_s` seconds."""
     which = _some([pod.name for pod in waiting])
-    return f"{reasons.counted(len(waiting), 'pod')} could not be ungated for {after_s:.0f} s ({which}): {why}"
+    return f"{reasons.format_count(len(waiting), 'pod')} could not be ungated for {after_s:.0f} s ({which}): {why}"
 
 
 def planned(gang: tracked_gangs.TrackedGang) -> str:
@@ -161,7 +161,7 @@ def where(gang: tracked_gangs.TrackedGang, sharing: int = 0, topology: topologie
 
     With the cluster's `topology`, the text also says how the devices are connected.
     """
-    more = f"; {reasons.counted(sharing, 'more pod shares', 'more pods share')} the devices" if sharing else ""
+    more = f"; {reasons.format_count(sharing, 'more pod shares', 'more pods share')} the devices" if sharing else ""
     if gang.placement is None:
         return "placed"
     links = _links(topology, gang) if topology else ""
@@ -214,7 +214,7 @@ def after_others(everyone: Sequence[pods.Pod]) -> str:
     done = sum(gang_specs.has_succeeded(pod) and not (pod.ended and pod.ended <= made) for pod in everyone)
     if not done or any(pod.started for pod in living):
         return ""
-    ended = reasons.counted(done, "pod of its gang has", "pods of its gang have")
+    ended = reasons.format_count(done, "pod of its gang has", "pods of its gang have")
     return f"; {ended} succeeded, and no other is running: delete the new pods if they depend on those"
 
 
@@ -223,7 +223,7 @@ def promised(gang: tracked_gangs.TrackedGang) -> str:
     roles = gang.placement.gang.roles if gang.placement else ()
     later = sum(role.followers.count * (role.count if role.followers.level else 1) for role in roles if role.followers)
     return (
-        f"{where(gang)}; {reasons.counted(later, 'more pod will follow', 'more pods will follow')}"
+        f"{where(gang)}; {reasons.format_count(later, 'more pod will follow', 'more pods will follow')}"
         if later
         else where(gang)
     )
@@ -234,7 +234,7 @@ def placed(placement: placements.Placement) -> str:
     pods, nodes = len(placement.grants), len(placement.nodes)
     place = placement.where
     if placement.level != fabrics.NODE_LEVEL:
-        place = f"{reasons.counted(nodes, 'node')} in {place}"
+        place = f"{reasons.format_count(nodes, 'node')} in {place}"
     total = sum(len(grant.gpus) if grant.milli else len(grant.partitions) for grant in placement.grants)
     total += sum(grant.nic_mask.bit_count() for grant in placement.grants)
     total += sum(count for grant in placement.grants for _, count in grant.accelerators)
@@ -242,7 +242,7 @@ def placed(placement: placements.Placement) -> str:
     speed = f", predicted {mb_s / 1000:.0f} GB/s for collective operations{assumed}" if mb_s else ""
     if placement.crossing:
         speed += f", expected to run {placement.crossing / 10:g} % longer than within one domain"
-    return f"{reasons.counted(pods, 'pod')} on {place}, {reasons.counted(total, 'device')}{speed}{_served(placement)}"
+    return f"{reasons.format_count(pods, 'pod')} on {place}, {reasons.format_count(total, 'device')}{speed}{_served(placement)}"
 
 
 def _served(placement: placements.Placement) -> str:
@@ -251,7 +251,7 @@ def _served(placement: placements.Placement) -> str:
     if replica is None:
         return ""
     kind = f"{replica.stage} replica" if replica.stage else "replica"
-    return f"; {kind} of {replica.family}{f': {placement.wish}' if placement.wish else ''}"
+    return f"; {kind} of {replica.pool_or_service_name}{f': {placement.wish}' if placement.wish else ''}"
 
 
 def offered(offer: eviction_offers.EvictionOffer, named: Callable[[str], str] = str) -> str:
@@ -260,7 +260,7 @@ def offered(offer: eviction_offers.EvictionOffer, named: Callable[[str], str] = 
     if offer.strategy == "defragment":
         moves = [f"{named(entry.running.gang.name)} to {entry.placement.where}" for entry in offer.moves]
         return (
-            f"{place} other workloads were moved: {reasons.some(moves, VICTIMS)}; an administrator can allow that "
+            f"{place} other workloads were moved: {reasons.join_names_with_remaining_count(moves, VICTIMS)}; an administrator can allow that "
             "with --defragment execute"
         )
     victims = []
@@ -270,7 +270,7 @@ def offered(offer: eviction_offers.EvictionOffer, named: Callable[[str], str] = 
         name, pods = f"{named(entry.gang.name)} (priority {entry.gang.priority})", len(entry.placement.grants)
         victims.append(f"{pods - keeps} of the {pods} pods of {name}" if keeps else f"{name} at a loss of {work(lost)}")
     return (
-        f"{place} other workloads were preempted: {reasons.some(victims, VICTIMS)}; an administrator can allow that "
+        f"{place} other workloads were preempted: {reasons.join_names_with_remaining_count(victims, VICTIMS)}; an administrator can allow that "
         "with --preempt execute"
     )
 
@@ -287,7 +287,7 @@ def work(gpu_s: int) -> str:
 
 def _some(words: list[str]) -> str:
     """Join the first `NAMED` items, followed by a count of the rest."""
-    return reasons.some(words, NAMED)
+    return reasons.join_names_with_remaining_count(words, NAMED)
 
 
 def left_out(compiled: fleet.Compiled) -> str:
@@ -307,7 +307,7 @@ def by_reason(why: list[tuple[str, str]]) -> str:
     phrases = []
     for reason, count in sorted(Counter(reason for _, reason in why).items(), key=lambda each: (-each[1], each[0])):
         nodes = sorted({node for node, its in why if its == reason})
-        phrases.append(f"{count} ({reason}) [{reasons.first(nodes, EXAMPLES)}]")
+        phrases.append(f"{count} ({reason}) [{reasons.join_names_with_ellipsis(nodes, EXAMPLES)}]")
     return _some(phrases)
 
 
@@ -320,7 +320,7 @@ def unbound(waiting: list[pods.Pod], after_s: float, closed: str = "", cause: st
         (pod.unbound.removesuffix(".") for pod in waiting if scheduler_signs.is_refused(pod)), closed
     )
     which = _some([pod.name for pod in waiting])
-    count = reasons.counted(len(waiting), "pod was ungated and is", "pods were ungated and are")
+    count = reasons.format_count(len(waiting), "pod was ungated and is", "pods were ungated and are")
     summary = f"{count} not bound after {after_s:.0f} s ({which})"
     return f"{summary}: {reason}" if reason else summary
 
@@ -357,7 +357,7 @@ def unheard(waiting: list[pods.Pod], for_s: float) -> str:
 
 def unbound_count(waiting: list[pods.Pod]) -> str:
     """Format the number and names of ungated pods that are not bound."""
-    count = f"{reasons.counted(len(waiting), 'ungated pod is', 'ungated pods are')} not bound"
+    count = f"{reasons.format_count(len(waiting), 'ungated pod is', 'ungated pods are')} not bound"
     return f"{count} ({_some([pod.name for pod in waiting])})"
 
 
@@ -416,7 +416,7 @@ def futile_replacements(closed: Mapping[str, str], failed: Sequence[pods.Pod], b
     if failed:
         newest = max(failed, key=lambda pod: pod.created)
         phrases.append(
-            f"{reasons.counted(len(failed), 'pod')} failed without a node: see the conditions of {newest.name}"
+            f"{reasons.format_count(len(failed), 'pod')} failed without a node: see the conditions of {newest.name}"
         )
     return "; ".join(phrases)
 
@@ -426,7 +426,7 @@ def former_pods(former: list[pods.Pod]) -> str:
     if not former:
         return ""
     living = [pod for pod in former if not pod.finished]
-    left = reasons.counted(
+    left = reasons.format_count(
         len(living or former), "pod from before the restart has", "pods from before the restart have"
     )
     rule = "the JobSet recreates a Job only when its old pods are gone"
@@ -440,7 +440,7 @@ def blocked_names(members: list[pods.Pod]) -> str:
     stay = [pod for pod in members if pod.finished and pod.deleting and pod.owner.kind == "StatefulSet"]
     if not stay:
         return ""
-    ended = reasons.counted(
+    ended = reasons.format_count(
         len(stay), "deleted pod has terminated but still exists", "deleted pods have terminated but still exist"
     )
     return f"; {ended}, and a StatefulSet creates no replacement until then: {_why_they_stay(stay)}"
@@ -483,7 +483,9 @@ def departed(nodes: list[str]) -> str:
 def driverless(waiting: list[pods.Pod], patience_s: float | None) -> str:
     """Format the message that bound pods cannot start because their nodes' DRA driver is down, with a remedy."""
     nodes, which = _some(sorted({pod.node for pod in waiting})), _some([pod.name for pod in waiting])
-    stuck = f"{reasons.counted(len(waiting), 'pod is bound and has', 'pods are bound and have')} not started ({which})"
+    stuck = (
+        f"{reasons.format_count(len(waiting), 'pod is bound and has', 'pods are bound and have')} not started ({which})"
+    )
     remedy = "or delete these pods so that their replacements go to other nodes"
     if patience_s is None:
         remedy = "and they will start"
@@ -495,7 +497,7 @@ def driverless(waiting: list[pods.Pod], patience_s: float | None) -> str:
 def without_sandbox(waiting: list[pods.Pod], after_s: float) -> str:
     """Format the message that bound pods have not started after `after_s` seconds, pointing to the kubelet's Events."""
     nodes, which = _some(sorted({pod.node for pod in waiting})), _some([pod.name for pod in waiting])
-    count = reasons.counted(len(waiting), "pod is bound and has", "pods are bound and have")
+    count = reasons.format_count(len(waiting), "pod is bound and has", "pods are bound and have")
     such = "FailedPrepareDynamicResources where a driver is down, FailedAttachVolume, FailedMount, or Pulling for a large image"
     causes = f"the kubelet's Events say why, such as {such}"
     return f"{count} not started after {after_s:.0f} s ({which} on {nodes}): {causes}; the gang keeps its devices"
@@ -508,7 +510,7 @@ def vanished(kept_s: float) -> str:
 
 def deleted(gang: tracked_gangs.TrackedGang, some: Sequence[pods.Pod]) -> str:
     """Format "N of M pods are deleted"."""
-    members = reasons.counted(gang.workload.present, "pod")
+    members = reasons.format_count(gang.workload.present, "pod")
     return f"{len(some)} of {members} {'is' if len(some) == 1 else 'are'} deleted"
 
 
@@ -546,7 +548,7 @@ def is_one_pod(gang: tracked_gangs.TrackedGang) -> bool:
 
 def shrunk(reason: effects.Eviction, pods: int) -> str:
     """Format why a gang was shrunk to `pods` pods."""
-    return f"{reason.rule.why}; the gang is left with {reasons.counted(pods, 'pod')}"
+    return f"{reason.rule.why}; the gang is left with {reasons.format_count(pods, 'pod')}"
 
 
 def for_whom(by: effects.Claimant | None) -> str:
@@ -570,7 +572,7 @@ def why_evicted(reason: effects.Eviction, lost_gpu_s: int, spared: str = "") -> 
 
 def asks(request: requests.PodRequest) -> str:
     """Format a pod's request as a list of GPUs, NICs, accelerators, CPU and memory."""
-    named = dict.fromkeys(plugin_resources.resource_of(model) or model for model in request.gpu_models)
+    named = dict.fromkeys(plugin_resources.resource_prefix_of_model(model) or model for model in request.gpu_models)
     models = f" ({' or '.join(named)})" if named else ""
     times = f"{request.gpus} x " if request.gpus > 1 else ""
     gpus = {

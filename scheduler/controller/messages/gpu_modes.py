@@ -13,11 +13,11 @@ from scheduler.core.snapshot import demands
 
 wording.define(
     GPUsInMigMode=lambda count: (
-        f"{reasons.counted(count, 'GPU is', 'GPUs are')} in MIG mode, which rules out multi-GPU pods and time "
+        f"{reasons.format_count(count, 'GPU is', 'GPUs are')} in MIG mode, which rules out multi-GPU pods and time "
         "slicing: switch MIG mode off, or start Muster's driver with --mig-on-demand"
     ),
     OtherSharingMode=lambda count, mode: (
-        f"{reasons.counted(count, 'GPU has', 'GPUs have')} enough free capacity, but a sharing mode other than "
+        f"{reasons.format_count(count, 'GPU has', 'GPUs have')} enough free capacity, but a sharing mode other than "
         f"{mode}: all shares of a GPU need the same strategy and interval"
     ),
 )
@@ -30,14 +30,14 @@ def in_mig_mode(wait: waits.Wait) -> Iterator[Cause]:
         return
     snapshot = node_capacity.empty_fleet(scoring.topology) if wait.refusal.permanent else wait.machine.snapshot
     excluded = np.zeros_like(scoring.topology.all_gpus)
-    for pod in (role.request for role in gang.roles if mig_modes.is_excluded_for(role.request)):
+    for pod in (role.request for role in gang.roles if mig_modes.rules_out_mig_mode_gpus(role.request)):
         rest = {name: getattr(pod, name) for name in ("cpu_milli", "memory_mib", "resources", "gpu_models")}
-        single = scoring.demand(requests.PodRequest(gpus=1, nodes=pod.nodes.lasting, **rest))
+        single = scoring.demand(requests.PodRequest(gpus=1, nodes=pod.nodes.permanent_constraints, **rest))
         free = single.eligible & snapshot.free_mask
         would_fit = (node_capacity.pods_that_fit(snapshot, single) > 0) & (np.bitwise_count(free) >= pod.gpus)
         excluded |= (free & ~scoring.demand(replace(single.request, no_mig_mode=True)).eligible) * would_fit
     if excluded.any():
-        yield Cause.of("GPUsInMigMode", count=int(np.bitwise_count(excluded).sum()))
+        yield Cause.from_facts("GPUsInMigMode", count=int(np.bitwise_count(excluded).sum()))
 
 
 @waits.when()
@@ -48,5 +48,7 @@ def shared_otherwise(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
         usable = device_capacity.usable_gpus(wait.machine.scoring.demand(pod), snapshot.topology.width)
         barred = usable & (snapshot.gpu_free >= pod.gpu_milli) & (snapshot.free_for(pod.sharing) == 0)
         if barred.any():
-            yield Cause.of("OtherSharingMode", count=int(barred.sum()), mode=pod.sharing or "default time slices")
+            yield Cause.from_facts(
+                "OtherSharingMode", count=int(barred.sum()), mode=pod.sharing or "default time slices"
+            )
             return

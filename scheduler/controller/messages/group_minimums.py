@@ -31,7 +31,7 @@ def new_pods(gang: tracked_gangs.TrackedGang) -> str:
     new, when = missing_pods.count_new(gang), "when the others exist"
     if not operators.of(gang.workload.identity).native:  # kube-scheduler never binds an incomplete native PodGroup
         when += ", or after that time"
-    return f"; {reasons.counted(new, 'new pod will start', 'new pods will start')} {when}" if new else ""
+    return f"; {reasons.format_count(new, 'new pod will start', 'new pods will start')} {when}" if new else ""
 
 
 def remedy(gang: tracked_gangs.TrackedGang) -> str:

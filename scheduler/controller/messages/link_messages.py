@@ -57,15 +57,17 @@ def of_gang(links: gang_links.GangLinks, names: Sequence[str] = ()) -> str:
     first, *others = links.groups
     if others:
         clauses = [
-            f"{reasons.counted(each.pods, 'pod has', 'pods have')} {of_pod(each.links)}"
+            f"{reasons.format_count(each.pods, 'pod has', 'pods have')} {of_pod(each.links)}"
             for each in links.groups[:GROUPS]
         ]
         if rest := sum(each.pods for each in links.groups[GROUPS:]):
-            clauses.append(f"{reasons.counted(rest, 'more pod is', 'more pods are')} connected in other ways")
+            clauses.append(f"{reasons.format_count(rest, 'more pod is', 'more pods are')} connected in other ways")
     elif first.pods > 1:
         clauses = [f"each pod has {of_pod(first.links)}"]
     else:
-        clauses = [(f"{reasons.some(names, NAMES)}: " if names else "") + of_pod(first.links)]
+        clauses = [
+            (f"{reasons.join_names_with_remaining_count(names, NAMES)}: " if names else "") + of_pod(first.links)
+        ]
     clauses.append(BETWEEN[links.between])
     if by_kubelet := [each.links for each in links.groups if each.links.by_kubelet]:
         is_open = any(each.path == "unknown" and each.source == "assumed" for each in by_kubelet)
@@ -125,25 +127,25 @@ def of_pod(links: pod_links.PodLinks) -> str:
     """Describe the devices of one pod and their connections.
 
     >>> from scheduler.core.model.machine_models import catalog
-    >>> node = catalog.build("hgx-h100", "node-0")
+    >>> node = catalog.build_node_of_model("hgx-h100", "node-0")
     >>> of_pod(pod_links.describe(node, pod_links.grant_of(node, ["gpu-0", "gpu-1", "nic-0", "nic-1"])))
     '2 GPUs connected by NVLink, on one socket, each with a NIC on its PCIe switch'
     >>> of_pod(pod_links.describe(node, pod_links.grant_of(node, ["gpu-0", "nic-7"])))
     '1 GPU, with a NIC on another socket'
     """
     if not links.gpus:
-        return reasons.counted(len(links.nics), "NIC") if links.nics else ""
+        return reasons.format_count(len(links.nics), "NIC") if links.nics else ""
     return ", ".join(filter(None, (_gpus(links) + _path(links), _sockets(links), _nics(links))))
 
 
 def _gpus(links: pod_links.PodLinks) -> str:
     if links.partitions:
         carriers = "one GPU" if links.gpus == 1 else f"{links.gpus} GPUs"
-        partitions = reasons.counted(links.partitions, "MIG partition")
+        partitions = reasons.format_count(links.partitions, "MIG partition")
         return partitions if links.partitions == 1 else f"{partitions} of {carriers}, isolated from each other"
     if links.milli < devices.WHOLE_GPU_MILLI:
         return f"a {links.milli / 10:g} % share of {'a GPU' if links.gpus == 1 else f'each of {links.gpus} GPUs'}"
-    return reasons.counted(links.gpus, "GPU")
+    return reasons.format_count(links.gpus, "GPU")
 
 
 def _path(links: pod_links.PodLinks) -> str:
@@ -182,7 +184,7 @@ def _nics(links: pod_links.PodLinks) -> str:
         nics = "a NIC" if each == 1 else f"{each} NICs"
         return f"{'each ' * (links.gpus > 1)}with {nics} {_place(links, links.nics[0], 'its')}"
     owner = "its" if links.gpus == 1 else "a GPU's"
-    parts = (f"{reasons.counted(number, 'NIC')} {_place(links, reach, owner)}" for reach, number in places.items())
+    parts = (f"{reasons.format_count(number, 'NIC')} {_place(links, reach, owner)}" for reach, number in places.items())
     return f"with {' and '.join(parts)}"
 
 

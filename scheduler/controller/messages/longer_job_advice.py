@@ -12,7 +12,9 @@ from scheduler.core.model.causes import Cause
 wording.define(
     LongerJobsYield=lambda ends: (
         "it can preempt much longer resumable jobs, but only after they have run undisturbed for at least an hour: "
-        + reasons.some([f"{name} at {timestamps.timestamp(at)}" for name, at in ends], eviction_advice.NAMED)
+        + reasons.join_names_with_remaining_count(
+            [f"{name} at {timestamps.timestamp(at)}" for name, at in ends], eviction_advice.NAMED
+        )
     )
 )
 
@@ -24,7 +26,7 @@ def undisturbed_time(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     if (
         not (machine.config.preempt and machine.placed_gangs.resumable)
         or wait.refusal.permanent
-        or wait.refusal.ends_soon
+        or wait.refusal.is_capacity_free_soon
     ):
         return
     if wait.is_far_back or gang.name in machine.notices.postponed:
@@ -39,4 +41,6 @@ def undisturbed_time(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
         if after.ledger.has_quota_for(gang) and placing.fits_under_hard_constraints(
             after, after.capacity.free_capacity_for(gang), gang
         ):
-            yield Cause.of("LongerJobsYield", ends=tuple((name, round(wait.epoch_s + at)) for at, name in later))
+            yield Cause.from_facts(
+                "LongerJobsYield", ends=tuple((name, round(wait.epoch_s + at)) for at, name in later)
+            )

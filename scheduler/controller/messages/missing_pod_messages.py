@@ -51,7 +51,7 @@ def missing(ctx: Context, gang: TrackedGang, lost: list[str], kept_s: float) -> 
 
 def lost_from_group(ctx: Context, gang: TrackedGang, lost: list[str], kept_s: float) -> str:
     """Format the status of a PodGroup that lost pods. They are counted here, because its gang looks complete."""
-    lacking = reasons.counted(missing_pods.count_lacking(ctx, gang), "more pod")
+    lacking = reasons.format_count(missing_pods.count_lacking(ctx, gang), "more pod")
     with gang.seen_as(replace(gang.workload, waiting_for=lacking)):
         text = gang_messages.short(gang, lost, kept_s, _nodeless(ctx, gang))
     return text + group_minimums.new_pods(gang) + remedy(ctx, gang)
@@ -80,7 +80,7 @@ def ending(ctx: Context, gang: TrackedGang) -> str:
             f"{identity.where} no longer needs the gang, but has not deleted pod {stays[0].name}, which keeps its "
             "devices until it is deleted"
         )
-    holders = reasons.counted(sum(pod.has_devices for pod in left), "pod still has its", "pods still have their")
+    holders = reasons.format_count(sum(pod.has_devices for pod in left), "pod still has its", "pods still have their")
     why = operators.of(identity).stopped_by(identity, ctx.objects)
     why = why or ("it has lost its quota in Kueue" if missing_pods.has_lost_quota(ctx, gang.workload) else "")
     return f"the gang is terminating: {holders} devices{why and f'; {why}'}"

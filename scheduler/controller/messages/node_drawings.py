@@ -19,7 +19,7 @@ def draw(tree: node_trees.NodeTree, with_holders: bool = False) -> list[str]:
     r"""Return the lines of a node's drawing. Selected devices are in brackets, and `with_holders` names who has each GPU.
 
     >>> from scheduler.core.model.machine_models import catalog
-    >>> tree = node_trees.build(catalog.build("h100-pcie-pairs", "a"), node_trees.selecting(["gpu-2", "gpu-3"]))
+    >>> tree = node_trees.build(catalog.build_node_of_model("h100-pcie-pairs", "a"), node_trees.selecting(["gpu-2", "gpu-3"]))
     >>> print(*draw(tree)[-6:], sep="\n")
     |  `- PCIe root   nic-0
     |- socket 1
@@ -50,7 +50,7 @@ def holders_by_gpu(tree: node_trees.NodeTree) -> str:
     """Say in one line who has each GPU of a node, or how many each has where the kubelet chooses them."""
     if tree.by_kubelet:
         counts = Counter(map(_holder, tree.unlocated))
-        return "; ".join(f"{reasons.counted(count, 'GPU')}: {who}" for who, count in counts.items())
+        return "; ".join(f"{reasons.format_count(count, 'GPU')}: {who}" for who, count in counts.items())
     gpus: dict[str, list[str]] = {}
     for device in tree.leaves():
         if device.kind == "gpu" and device.holders:
@@ -105,7 +105,7 @@ def _holder(holder: node_trees.DeviceHolder) -> str:
 def _part(holder: node_trees.DeviceHolder) -> str:
     """Name the MIG profile or the share that a holder has, or return "" for the whole device."""
     if holder.partition:
-        profile = holder.partition.partition(devices.PARTITION_MARK)[2].rsplit("-", 2)[0]
+        profile = holder.partition.partition(devices.PARTITION_INFIX)[2].rsplit("-", 2)[0]
         return f"MIG {profile.replace('g', 'g.', 1)}" if profile[-1:].isalpha() else "MIG"
     return f"{holder.milli / 10:g} %" if holder.milli < devices.WHOLE_GPU_MILLI else ""
 

@@ -17,7 +17,7 @@ def claimant(by: effects.Claimant | None) -> str:
 
 def describe(reason: effects.Eviction, left_s: float, for_whom: str) -> str:
     """Describe a notice for the gang's history. `for_whom` is "" if nobody gets the capacity."""
-    text = f"eviction in {time_limits.duration(left_s)} ({reason.value})"
+    text = f"eviction in {time_limits.format_duration(left_s)} ({reason.value})"
     if not for_whom:
         return f"{text}: save a checkpoint"
     return f"{text} for {for_whom}: save a checkpoint, and report it in {names.CHECKPOINT}"

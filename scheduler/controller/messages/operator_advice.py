@@ -13,7 +13,7 @@ from scheduler.inputs.workloads import kueue_domains, operators
 
 wording.define(
     IdleSparkDrivers=lambda domain, count: (
-        f"{domain} has {reasons.counted(count, 'Spark driver')} without a running executor, so this wait may never "
+        f"{domain} has {reasons.format_count(count, 'Spark driver')} without a running executor, so this wait may never "
         "end: delete an application, and run drivers and executors on different nodes"
     ),
     OlderReplicas=(
@@ -36,7 +36,7 @@ def assignment(wait: waits.Wait) -> tuple[Cause, ...]:
     """Report if a pending gang does not fit in the domains to which Kueue, or its leader pod's location, restricts it."""
     workload, refusal, compiled = wait.workload, wait.refusal, wait.compiled
     unusable = assigned_domains.advice(workload, compiled.topology, compiled.spellings)
-    if unusable or wait.refusal.ends_soon:  # Kueue may have evicted the terminating pods for this gang
+    if unusable or wait.refusal.is_capacity_free_soon:  # Kueue may have evicted the terminating pods for this gang
         return wording.advice(unusable)
     uncounted, roles = kueue_domains.advice(workload, refusal), workload.gang.roles if workload.gang else ()
     # The devices of an unschedulable node may well be free: advice on how Kueue counts them would mislead.
@@ -53,7 +53,11 @@ def idle_drivers(wait: waits.Wait) -> Iterator[Cause]:
     """
     cache, refusal, fleet = wait.cache, wait.refusal, wait.compiled.topology
     of_gpus = refusal.reason in device_holders.LACKING
-    if refusal.permanent or wait.refusal.ends_soon or not (of_gpus or refusal.reason in device_holders.CPU_OR_MEMORY):
+    if (
+        refusal.permanent
+        or wait.refusal.is_capacity_free_soon
+        or not (of_gpus or refusal.reason in device_holders.CPU_OR_MEMORY)
+    ):
         return
     members = (each.pod for each in wait.workload.members)
     executor = next((pod for pod in members if any(each.is_executor(pod) for each in operators.registry().all)), None)
@@ -66,13 +70,13 @@ def idle_drivers(wait: waits.Wait) -> Iterator[Cause]:
         return  # those pods may finish and free enough GPUs
     count = sum(_is_idle_driver(cache, pod) for pod in running if pod.has_devices or not of_gpus)
     if count > of_gpus:
-        yield Cause.of("IdleSparkDrivers", domain=refusal.nearest, count=count)
+        yield Cause.from_facts("IdleSparkDrivers", domain=refusal.nearest, count=count)
 
 
 @waits.when(device_holders.LACKING)
 def older_replicas(wait: waits.Wait, _: gangs.Gang) -> Iterator[Cause]:
     """Yield a cause if replicas of an older revision hold GPUs while an updated replica waits."""
-    if not (wait.refusal.ends_soon or any(service_messages.blocked_rollout(wait))) and operators.of(
+    if not (wait.refusal.is_capacity_free_soon or any(service_messages.blocked_rollout(wait))) and operators.of(
         wait.workload.identity
     ).has_older_replicas(wait.workload, wait.cache.gangs.objects):
         yield Cause("OlderReplicas")

@@ -46,7 +46,7 @@ wording.define(
 def describe(overdue: OverduePods, namespace: str, members: Iterable[pods.Pod] | None = None) -> str:
     """Describe the pods stuck terminating among `members` (None for all pods), to the users of `namespace`, or return ""."""
     late = overdue.causes(members)
-    others = reasons.counted(len(late) - NAMED, "more pod is", "more pods are")
+    others = reasons.format_count(len(late) - NAMED, "more pod is", "more pods are")
     return wording.describe(
         map(audiences.Audience(namespace).cause, late[:NAMED])
     ) + f"; {others} stuck terminating too" * (len(late) > NAMED)

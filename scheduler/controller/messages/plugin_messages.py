@@ -18,12 +18,12 @@ NAMED = 3
 wording.define(
     NoDevicePlugin="no node advertises {resource} from a device plugin; check that the plugin is running on the GPU nodes",
     QueueBypassed=lambda workloads: (
-        f"{reasons.some(workloads, NAMED)} bypassed Muster's queue and would take freed GPUs first, so Muster evicts "
+        f"{reasons.join_names_with_remaining_count(workloads, NAMED)} bypassed Muster's queue and would take freed GPUs first, so Muster evicts "
         "nothing to free those GPUs"
     ),
     PluginBesideDriver=lambda resource, nodes: (
         f"a DRA driver publishes the GPUs of the nodes that offer {resource}, so Muster places no pods there: "
-        f"{reasons.first(nodes, NAMED)}; remove the driver or the device plugin from them"
+        f"{reasons.join_names_with_ellipsis(nodes, NAMED)}; remove the driver or the device plugin from them"
     ),
 )
 
@@ -36,9 +36,9 @@ def unserved(wait: waits.Wait, _: gangs.Gang) -> Iterator[Cause]:
     for resource in sorted(name for name in asked if not plugin_requests.is_offered(name, live.catalog())):
         nodes = filter(None, (live.node(node.name) for node in wait.compiled.topology.nodes))
         if offering := tuple(node.name for node in nodes if dict(node.extended).get(resource)):
-            yield Cause.of("PluginBesideDriver", resource=resource, nodes=offering)
+            yield Cause.from_facts("PluginBesideDriver", resource=resource, nodes=offering)
         else:
-            yield Cause.of("NoDevicePlugin", resource=resource)
+            yield Cause.from_facts("NoDevicePlugin", resource=resource)
 
 
 @waits.when(deciding_causes.OF_CAPACITY)
@@ -47,14 +47,16 @@ def bypassed(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     if workloads := tuple(
         dict.fromkeys(each.workload for each, _ in competing_pods.find_competitors_and_nodes(wait.machine, gang))
     ):
-        yield Cause.of("QueueBypassed", workloads=workloads)
+        yield Cause.from_facts("QueueBypassed", workloads=workloads)
 
 
 def taken(shortage: plugin_capacity.Shortage, namespace: str) -> str:
     """Explain why a node lacks the device plugin resources that a gang needs: allocatable shrank, or other pods took them."""
     if not shortage.holders:
         return f"node {shortage.node} has less allocatable {shortage.resource} than was planned"
-    holders = reasons.first(audiences.Audience(namespace).objects("pod", [pod.key for pod in shortage.holders]), NAMED)
+    holders = reasons.join_names_with_ellipsis(
+        audiences.Audience(namespace).objects("pod", [pod.key for pod in shortage.holders]), NAMED
+    )
     return f"pods that Muster did not place took the {shortage.resource} of node {shortage.node} first ({holders})"
 
 
@@ -65,7 +67,7 @@ def outrun(cache: caches.ClusterCache, refused: Sequence[pods.Pod]) -> str:
     """
     shortage = next(filter(None, (plugin_capacity.shortage_of(cache, pod) for pod in refused)), None)
     why = taken(shortage, refused[0].namespace) if shortage else refused[0].unbound
-    return f"{why}, so {reasons.first([pod.name for pod in refused], NAMED)} can't be bound"
+    return f"{why}, so {reasons.join_names_with_ellipsis([pod.name for pod in refused], NAMED)} can't be bound"
 
 
 def rejected(failed: Sequence[pods.Pod]) -> str:
@@ -75,5 +77,5 @@ def rejected(failed: Sequence[pods.Pod]) -> str:
 
 def not_replaced(bound: Sequence[pods.Pod]) -> str:
     """Format the message that a gang is partly bound, and the pods that lost their devices could not be replaced."""
-    waiting = reasons.counted(len(bound), "pod is", "pods are")
+    waiting = reasons.format_count(len(bound), "pod is", "pods are")
     return f"{waiting} bound, and the pods that lost their devices at the start could not be replaced"

@@ -37,13 +37,15 @@ def rules(wait: waits.Wait) -> Iterator[Cause]:
     runs, ruled = any(pod.node for pod in members), (pod for pod in members if pod.nodes.selector or pod.caps)
     own = {cause for pod in ruled for cause in _of_pod(fleet, pod, refusal, runs)}
     yield from sorted(own, key=lambda cause: (cause.source, cause.facts))
-    if workload.identity.kind == "Pod" and refusal.comes_from(Source.POD_AFFINITY):
+    if workload.identity.kind == "Pod" and refusal.has_cause_from_source(Source.POD_AFFINITY):
         yield from _of_self_affinity(members, wait.cache)
-    if refusal.comes_from(Source.POD_ANTI_AFFINITY) or any(cause.source is Source.POD_ANTI_AFFINITY for cause in own):
+    if refusal.has_cause_from_source(Source.POD_ANTI_AFFINITY) or any(
+        cause.source is Source.POD_ANTI_AFFINITY for cause in own
+    ):
         yield from _of_rollout(members, wait.cache)
     level = workload.gang.constraint.required if workload.gang and runs and not refusal.permanent else ""
-    if level and not refusal.level and refusal.reason in reasons.SCARCE and fleet.tree.level_index(level):
-        yield Cause.of("TiedToDomain", level=level)
+    if level and not refusal.level and refusal.reason in reasons.COUNTABLE_SHORTAGES and fleet.tree.level_index(level):
+        yield Cause.from_facts("TiedToDomain", level=level)
 
 
 def _of_rollout(members: list[pods.Pod], cache: caches.ClusterCache) -> Iterator[Cause]:
@@ -76,19 +78,21 @@ def _of_pod(fleet: topologies.Topology, pod: pods.Pod, refusal: reasons.Rejectio
     for source, rule, terms in kinds:
         for label in (term.topology for term in terms if term.topology != levels.HOSTNAME):
             if _is_about(refusal, label) and _is_missing(fleet, pod, label):
-                yield Cause.of("TopologyKeyMissing", source, rule=rule, label=label)
+                yield Cause.from_facts("TopologyKeyMissing", source, rule=rule, label=label)
     if refusal.reason is reasons.Reason.SPREAD or (refusal.reason is reasons.Reason.CLOSED and runs):
         apart = {term.topology for term in pod.affinity if term.apart}
         for label, most in pod.caps:
             if label in apart and most == 1:
-                yield Cause.of("OnePodPerDomain", Source.POD_ANTI_AFFINITY, label=label)
+                yield Cause.from_facts("OnePodPerDomain", Source.POD_ANTI_AFFINITY, label=label)
 
 
 def _is_about(refusal: reasons.Rejection, label: str) -> bool:
     """Return whether the reasons why a gang cannot be placed include an inter-pod rule or node selector that uses `label`."""
-    about = ((cause.fact("label"), cause.fact("nodes")) for cause in causes.walk(refusal.causes))
+    about = (
+        (cause.get_fact("label"), cause.get_fact("nodes")) for cause in causes.flatten_nested_causes(refusal.causes)
+    )
     return any(
-        label == own or (isinstance(nodes, node_constraints.NodeConstraints) and label in nodes.keys)
+        label == own or (isinstance(nodes, node_constraints.NodeConstraints) and label in nodes.label_keys)
         for own, nodes in about
     )
 

@@ -12,7 +12,7 @@ from scheduler.inputs.objects import kueue
 
 
 def _forbids(queue: str, gangs: Sequence[str], readable: bool, within: bool) -> str:
-    victims = reasons.some(gangs, eviction_advice.NAMED)
+    victims = reasons.join_names_with_remaining_count(gangs, eviction_advice.NAMED)
     if not readable:
         return (
             f"Muster cannot read ClusterQueue {queue}, so it does not preempt {victims}; check that the queue exists, "
@@ -29,7 +29,11 @@ wording.define(QueuePolicyForbids=_forbids)
 def forbidden(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     """Yield a cause if only its ClusterQueue's policy keeps a gang from preempting enough to start."""
     machine, own = wait.machine, gang.admitted_by
-    if own is None or not (own.queue and machine.config.preempt and gang.preempts) or wait.refusal.ends_soon:
+    if (
+        own is None
+        or not (own.queue and machine.config.preempt and gang.preempts)
+        or wait.refusal.is_capacity_free_soon
+    ):
         return
     if wait.is_far_back:
         return
@@ -41,7 +45,7 @@ def forbidden(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     )
     staying = [other for other in able if not kueue_policies.allows_preemption(gang, other)]
     if staying and not preemptible_gangs.victims_if_nothing_were_protected(machine, gang):
-        yield Cause.of(
+        yield Cause.from_facts(
             "QueuePolicyForbids",
             queue=own.queue,
             gangs=tuple(sorted(other.name for other in staying)),

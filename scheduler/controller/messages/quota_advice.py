@@ -32,7 +32,7 @@ def unknown_tenant(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     if gang.tenant not in ledger.quotas and (
         not ledger.tree.has_tenant_objects or tenant_trees.QUOTA_FILE_PARENT in ledger.tree.nodes
     ):
-        yield Cause.of("UnknownTenant", tenant=gang.tenant)
+        yield Cause.from_facts("UnknownTenant", tenant=gang.tenant)
 
 
 @waits.when(OUTRANKED)
@@ -44,7 +44,7 @@ def ignored_label(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     labels = {each.get(names.TENANT) or gang.tenant for each in labelled}
     for label in sorted(labels - {gang.tenant, wait.cache.tenant(namespace)})[:1]:
         if not wait.cache.may_name(namespace, label):
-            yield Cause.of("TenantLabelIgnored", label=label, namespace=namespace, tenant=gang.tenant)
+            yield Cause.from_facts("TenantLabelIgnored", label=label, namespace=namespace, tenant=gang.tenant)
 
 
 @waits.when(OUTRANKED)
@@ -79,9 +79,11 @@ def over_share(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
             )
             if own_share > rival_share:
                 weight, rival_weight = ledger.tree[own].weight, ledger.tree[rival].weight
-                yield Cause.of("OverFairShare", tenant=own, rival=rival, weight=weight, rival_weight=rival_weight)
+                yield Cause.from_facts(
+                    "OverFairShare", tenant=own, rival=rival, weight=weight, rival_weight=rival_weight
+                )
             else:
-                yield Cause.of("BehindUnusedQuota", rival=rival)
+                yield Cause.from_facts("BehindUnusedQuota", rival=rival)
             return
 
 

@@ -8,7 +8,15 @@ from scheduler.core.model import devices, gangs, levels, names, node_constraints
 from scheduler.core.model.causes import Cause
 from scheduler.core.model.node_constraints import NodeConstraints, Taint
 from scheduler.core.model.nodes import WITHOUT_IMEX
-from scheduler.core.model.reasons import Reason, Rejection, amount, called, counted, first, some
+from scheduler.core.model.reasons import (
+    Reason,
+    Rejection,
+    format_count,
+    format_resource_amount,
+    join_names_with_ellipsis,
+    join_names_with_remaining_count,
+    resource_display_name,
+)
 
 NAMED = 3
 """The maximum number of taints, nodes or domains listed in a message."""
@@ -36,7 +44,7 @@ def message(refusal: Rejection) -> str:
         return because(refusal, detail(refusal))
     if refusal.nearest != WHOLE_FLEET or refusal.reason is Reason.QUOTA:
         return _of_fleet(refusal) + _bracketed(refusal)
-    where = "among" if requests.decoded(refusal.resource).kind in requests.SINGLE else "on"
+    where = "among" if requests.parse_resource_name(refusal.resource).kind in requests.ONE_PER_NODE_KINDS else "on"
     lacks = f"{wording.gang(refusal.gang)} lacks {_lack(refusal.missing, refusal.resource)}"
     return f"{lacks} {where} the nodes that it may use" + ", even when empty" * refusal.permanent + _bracketed(refusal)
 
@@ -72,7 +80,7 @@ def _of_fleet(refusal: Rejection) -> str:
     gang, missing = wording.gang(refusal.gang), refusal.missing
     match refusal.reason:
         case Reason.QUOTA:
-            lacks = f"lacks {amount(missing, refusal.resource)}" if missing else "is too small"
+            lacks = f"lacks {format_resource_amount(missing, refusal.resource)}" if missing else "is too small"
             when = "even when unused" if refusal.permanent else "now"
             words = f"the quota of {refusal.nearest or 'its tenant'} {lacks} for {gang} {when}"
         case Reason.QUEUED:
@@ -98,13 +106,13 @@ def _nearest(refusal: Rejection) -> str:
             f"it {lacks}" if refusal.nearest == WHOLE_FLEET else f"the closest fit is {refusal.nearest}, which {lacks}"
         )
     first = f"{refusal.level} {refusal.nearest} is expected to become free first"
-    if refusal.resource == "GPUs" and sooner.fact("free") + refusal.missing == sooner.fact("needed"):
+    if refusal.resource == "GPUs" and sooner.get_fact("free") + refusal.missing == sooner.get_fact("needed"):
         return f"{first} ({wording.describe([sooner])})"
     return f"{first}, but still {lacks}"
 
 
 def _lack(missing: int, unit: str) -> str:
-    return f"{'capacity for ' * (unit == 'pods')}{amount(missing, unit)}"
+    return f"{'capacity for ' * (unit == 'pods')}{format_resource_amount(missing, unit)}"
 
 
 def _listed(names: Sequence[str]) -> str:
@@ -112,7 +120,9 @@ def _listed(names: Sequence[str]) -> str:
 
 
 def _taints(taints: Sequence[tuple[Taint, int]]) -> str:
-    return _listed([f"{node_constraints.spelled(taint)} ({counted(count, 'node')})" for taint, count in taints])
+    return _listed(
+        [f"{node_constraints.format_taint(taint)} ({format_count(count, 'node')})" for taint, count in taints]
+    )
 
 
 def _exclusions(domains: Sequence[str], causes: Sequence[Cause]) -> str:
@@ -159,7 +169,7 @@ def _label_rule(label: str, rule: gangs.LabelRule) -> str:
             "podAffinity, or a shared volume or claim"
         )
     if rule.kind == "segments":
-        return f"each group of {counted(rule.size, 'pod')} must fit on nodes with the same value of {label}"
+        return f"each group of {format_count(rule.size, 'pod')} must fit on nodes with the same value of {label}"
     if rule.size > 1:
         return f"at most {rule.size} of its pods may share a value of {label}, and too few values have capacity"
     who = f"roles {' and '.join(rule.roles)}" if len(rule.roles) > 1 else "pods"
@@ -170,7 +180,7 @@ def _companions(count: int, cpu_milli: int, memory_mib: int, selector: str, rule
     kinds = {"near": "podAffinity or shared volume", "apart": "podAntiAffinity", "even": "topology spread"}
     tied = " and the ".join(f"{kinds[kind]} over {label}" for kind, label in rules)
     return (
-        f"its pods with devices fit, but not together with its {counted(count, 'pod')} without devices: "
+        f"its pods with devices fit, but not together with its {format_count(count, 'pod')} without devices: "
         f"{wording.cpu_and_memory(cpu_milli, memory_mib)}{selector and f' on nodes with {selector}'}"
         + (
             f", under the {tied}; free or add such capacity, or relax the rule"
@@ -181,15 +191,15 @@ def _companions(count: int, cpu_milli: int, memory_mib: int, selector: str, rule
 
 
 def _slowly(refusal: Rejection) -> str:
-    if refusal.fact("OneModel", "models"):
+    if refusal.get_fact_of_cause("OneModel", "models"):
         return "only on a mix of GPU models"
-    if refusal.fact("EndingPods", "wait_s"):
+    if refusal.get_fact_of_cause("EndingPods", "wait_s"):
         return "more devices are about to become free"
-    if refusal.fact("CloserNic", "wait_s"):
+    if refusal.get_fact_of_cause("CloserNic", "wait_s"):
         return "only with a NIC on another CPU socket than its GPUs"
-    if refusal.fact("FasterPlacement", "crosses"):
+    if refusal.get_fact_of_cause("FasterPlacement", "crosses"):
         return "only if split over several topology domains"
-    return "only on slower GPUs" if refusal.fact("FasterPlacement", "percent") else "only on slow links"
+    return "only on slower GPUs" if refusal.get_fact_of_cause("FasterPlacement", "percent") else "only on slow links"
 
 
 def _gpus(milli: int) -> str:
@@ -218,20 +228,22 @@ wording.define(
     AllExcluded=_all_excluded,
     Selected=lambda count, total, gpus, nodes: f"only {count} of {total} nodes{_with_devices(gpus)} have {nodes}",
     SelectedWithoutDevices=lambda count, names: (
-        f"{counted(count, 'more node that it selects publishes', 'more nodes that it selects publish')} "
-        f"no such devices: {first(names, NAMED)}"
+        f"{format_count(count, 'more node that it selects publishes', 'more nodes that it selects publish')} "
+        f"no such devices: {join_names_with_ellipsis(names, NAMED)}"
     ),
-    Tainted=lambda count, taints: f"untolerated taints exclude {counted(count, 'node')}: {_taints(taints)}",
+    Tainted=lambda count, taints: f"untolerated taints exclude {format_count(count, 'node')}: {_taints(taints)}",
     Excluded=lambda domains, causes: f"some nodes are excluded: {_exclusions(domains, causes)}",
-    NodeRule=lambda words, names: f"{words} [{first(names, NAMED)}]" if names else words,
-    SpreadFull=lambda words, names, label: f"{words}, and {first(names, NAMED)} can take no more matching pods",
+    NodeRule=lambda words, names: f"{words} [{join_names_with_ellipsis(names, NAMED)}]" if names else words,
+    SpreadFull=lambda words, names, label: (
+        f"{words}, and {join_names_with_ellipsis(names, NAMED)} can take no more matching pods"
+    ),
     EmptyTerm="the required node affinity of a pod has only empty terms, which match no node: fill them, or remove it",
     NoNodeInDomain=lambda role, domain, tainted: (
         f"the pods of role {role} {'tolerate' if tainted else 'select'} no node in {domain}"
     ),
     DifferentNodes=lambda counts: (
         "the waiting pods need different nodes: "
-        + some(
+        + join_names_with_remaining_count(
             [f"{count} with {str(nodes) or 'any labels'}" for nodes, count in counts],
             reserved_capacity.MAX_NODES_IN_MESSAGE,
         )
@@ -242,14 +254,14 @@ wording.define(
     TooFewNodes="the nodes that it may use could not hold it even when empty",
     # Which resource is short.
     Oversized=lambda pods, each, unit, most: (
-        f"{'one pod requests' if pods == 1 else f'{pods} pods together request'} {amount(each, unit)}, "
-        f"and the largest node has {amount(most, unit)}"
+        f"{'one pod requests' if pods == 1 else f'{pods} pods together request'} {format_resource_amount(each, unit)}, "
+        f"and the largest node has {format_resource_amount(most, unit)}"
     ),
-    MorePods=lambda pods: f"the shortage is for the first of {counted(pods, 'pod')} that do not fit",
+    MorePods=lambda pods: f"the shortage is for the first of {format_count(pods, 'pod')} that do not fit",
     OnDifferentNodes=lambda units: (
-        f"the nodes together have enough {called(units[0])}, "
+        f"the nodes together have enough {resource_display_name(units[0])}, "
         f"but each pod also needs "
-        f"{' and '.join(dict.fromkeys(called(requests.canonical(unit)) for unit in units[1:]))} on the same node"
+        f"{' and '.join(dict.fromkeys(resource_display_name(requests.normalize_host_port_resource(unit)) for unit in units[1:]))} on the same node"
     ),
     ScatteredGPUs="a pod needs {each} GPUs on one node, and no node has more than {most} free",
     ScatteredShare=lambda each: f"a pod needs {_gpus(each)} of one GPU, and no GPU has that much free",
@@ -257,13 +269,15 @@ wording.define(
         f"a pod needs {f'{_gpus(milli)} of each of ' * bool(milli)}{gpus} GPUs on one node that match its "
         "requests, and no node has these free"
     ),
-    BesideDevices=lambda units: f"enough devices are free, but their nodes lack {' and '.join(map(called, units))}",
-    OtherResources=lambda units: f"other nodes lack only {' or '.join(map(called, units))}",
+    BesideDevices=lambda units: (
+        f"enough devices are free, but their nodes lack {' and '.join(map(resource_display_name, units))}"
+    ),
+    OtherResources=lambda units: f"other nodes lack only {' or '.join(map(resource_display_name, units))}",
     NoCommonAttribute=lambda names: (
         f"its devices have to agree on {' and '.join(names)}, which no device in the cluster has"
     ),
     FreeSooner=lambda free, needed: (
-        f"{free} of the {counted(needed, 'required GPU')} {'is' if free == 1 else 'are'} free there now"
+        f"{free} of the {format_count(needed, 'required GPU')} {'is' if free == 1 else 'are'} free there now"
     ),
     CommonAttribute=lambda names, nearest: (
         f"its devices have to agree on {' and '.join(names)}; {nearest} is the closest fit"
@@ -271,7 +285,7 @@ wording.define(
     # Which topology constraint binds.
     UnknownLevel=lambda fields, levels: f"{' and '.join(fields)}: use one of {', '.join(levels)}",
     AtLevel="at level {level}",
-    Segment=lambda size, level: f"each segment of {counted(size, 'pod')} must fit in one {level}",
+    Segment=lambda size, level: f"each segment of {format_count(size, 'pod')} must fit in one {level}",
     Leaders=lambda count, level, size: (
         f"{'the leader needs one' if count == 1 else f'each of {count} leaders needs another'} {level} with capacity "
         f"for all {size} pods of its group"
@@ -289,7 +303,9 @@ wording.define(
     RolesApart=lambda rules: "; ".join(
         f"its roles {' and '.join(each.roles)} may not share one {each.level}" for each in rules
     ),
-    Assigned=lambda pods, role: f"that domain was assigned for {counted(pods, 'pod')}{f' of role {role}' * bool(role)}",
+    Assigned=lambda pods, role: (
+        f"that domain was assigned for {format_count(pods, 'pod')}{f' of role {role}' * bool(role)}"
+    ),
     AssignedDomainGone="domain {domain}, to which the gang is assigned, is not in the cluster",
     AssignedApart=lambda domains, level: (
         f"the gang is assigned to {', '.join(domains) or f'no {level}'}, and asks for one {level}"
@@ -301,7 +317,7 @@ wording.define(
         f"behind {wording.gang(gang)}, for which the quota of {wording.tenant(tenant)} is reserved"
     ),
     NodesReserved=lambda nodes: (
-        f"nodes are reserved for it as they become free: {some(nodes, reserved_capacity.MAX_NODES_IN_MESSAGE)}"
+        f"nodes are reserved for it as they become free: {join_names_with_remaining_count(nodes, reserved_capacity.MAX_NODES_IN_MESSAGE)}"
     ),
     OneModel=lambda wait_s, models: (
         f"it will wait up to {run_times.format_duration(wait_s)} until one model has capacity for all its pods; "
@@ -330,11 +346,11 @@ wording.define(
     QuotaUsed=lambda used, nominal, borrow, need, minimum: (
         f"the tenant is using {_gpus(used)} GPUs, has a quota of {nominal} and may borrow {borrow}; "
         f"it requests "
-        f"{_gpus(need)} more" + f" for its minimum of {counted(minimum, 'pod')}" * bool(minimum)
+        f"{_gpus(need)} more" + f" for its minimum of {format_count(minimum, 'pod')}" * bool(minimum)
     ),
     Guaranteed=lambda used, nominal, need: (
         f'it does not borrow, because it has {names.MAY_BORROW}: "false" or is non-preemptible for KAI or Koordinator; '
-        f"such workloads are using {_gpus(used)} of the tenant's own {counted(nominal, 'GPU')}, "
+        f"such workloads are using {_gpus(used)} of the tenant's own {format_count(nominal, 'GPU')}, "
         f"and it requests {_gpus(need)} more"
     ),
 )
@@ -343,7 +359,7 @@ wording.define(**tenant_messages.WORDS)
 
 wording.define(
     NothingToBorrow=lambda gpus: (
-        f"tenants lend only their nominal quota, and all of them together have {counted(gpus, 'nominal GPU')}"
+        f"tenants lend only their nominal quota, and all of them together have {format_count(gpus, 'nominal GPU')}"
     ),
     LendersBusy="other tenants have too little unused quota",
     QuotaReserved="quota that becomes free is reserved for this workload",

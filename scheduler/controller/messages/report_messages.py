@@ -77,7 +77,7 @@ def borrows_without_restart(ctx: Context, report: Report) -> str:
 def backfills(ctx: Context, report: Report) -> str:
     """Format the warning for a job that has started on reserved nodes. The other gang may be another team's."""
     notice_s = gang_times.eviction_notice_s(ctx.machine, ctx.machine.placed_gangs[report.gang.key].gang)
-    notice = f", after a notice of {time_limits.duration(notice_s)}" if notice_s else ""
+    notice = f", after a notice of {time_limits.format_duration(notice_s)}" if notice_s else ""
     return (
         "this job has started on nodes that are reserved for a workload that has been waiting for a long time. Muster "
         f"may evict the job when that lets the other workload start{notice}. The job then keeps its position in the queue"
@@ -154,15 +154,15 @@ def out_of_retries(ctx: Context, report: Report) -> str:
 
 
 def stalled(_: Context, report: Report) -> str:
-    count = reasons.counted(len(report.pods), "pod is bound and can't start", "pods are bound and can't start")
+    count = reasons.format_count(len(report.pods), "pod is bound and can't start", "pods are bound and can't start")
     remedy = "the gang keeps its devices until that is fixed or it is deleted, and preempts no gang for its other pods"
     return f"{count}, {report.pods[0].name}: {report.pods[0].stalled}; {remedy}"
 
 
 def followers_reserved(ctx: Context, report: Report) -> str:
     kept = ctx.machine.reservations.with_purpose(Purpose.FOLLOWERS)[report.gang.key]
-    follow = reasons.counted(kept.pods, "more pod will follow", "more pods will follow")
-    nodes = reasons.some(sorted(kept.nodes), reserved_capacity.MAX_NODES_IN_MESSAGE)
+    follow = reasons.format_count(kept.pods, "more pod will follow", "more pods will follow")
+    nodes = reasons.join_names_with_remaining_count(sorted(kept.nodes), reserved_capacity.MAX_NODES_IN_MESSAGE)
     until = timestamps.timestamp(ctx.wall_clock() + report.seconds)
     return f"the gang is running, and {follow}; capacity is reserved on {nodes} until {until}"
 

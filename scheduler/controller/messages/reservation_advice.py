@@ -15,7 +15,7 @@ NAMED = 2
 wording.define(
     NoProspect=lambda gangs: (
         "it needs capacity held by workloads that are not expected to end: "
-        f"{reasons.some(gangs, NAMED)}; stop or move these, let it preempt them, or add capacity"
+        f"{reasons.join_names_with_remaining_count(gangs, NAMED)}; stop or move these, let it preempt them, or add capacity"
     ),
     ReservationDebt=lambda until, percent: (
         f"workloads of the same priority may overtake it until {calendar_messages.moment(until)}, because nodes "
@@ -30,7 +30,12 @@ def is_waiting_futile(wait: waits.Wait, found: Sequence[Cause]) -> bool:
     if any(each.reason == "NoProspect" for each in found):
         return True
     machine, entry = wait.machine, wait.machine.queue.waiting.get(wait.refusal.gang)
-    if entry is None or wait.refusal.reason not in deciding_causes.OF_USE or wait.refusal.ends_soon or wait.is_far_back:
+    if (
+        entry is None
+        or wait.refusal.reason not in deciding_causes.OF_USE
+        or wait.refusal.is_capacity_free_soon
+        or wait.is_far_back
+    ):
         return False
     endless = endless_gangs.EndlessGangs(machine)
     # Reserved nodes become available again, and unmanaged pods may end at any time.
@@ -45,7 +50,7 @@ def not_reserved(wait: waits.Wait) -> Iterator[Cause]:
     if entry is None or endless_gangs.was_evicted_as_idle(machine, entry.gang):
         return
     if blockers := endless_gangs.EndlessGangs(machine).find_blockers_preventing_reservation(entry):
-        yield Cause.of("NoProspect", gangs=blockers)
+        yield Cause.from_facts("NoProspect", gangs=blockers)
     elif entry.deadline <= machine.now < (until := idle_budget.reservation_postponed_until(machine, entry)):
         # While another reservation lasts, its debt is not known yet.
         if machine.ledger.is_within_tenant_limits(entry.gang):
@@ -57,4 +62,4 @@ def not_reserved(wait: waits.Wait) -> Iterator[Cause]:
             grows = any(tenant == entry.gang.tenant for _, tenant in idle_budget.idle_gpus_by_reservation(machine))
         if not grows:
             minute = 60 * math.ceil((wait.epoch_s + until) / 60)
-            yield Cause.of("ReservationDebt", until=minute, percent=machine.config.reservation_idle_percent)
+            yield Cause.from_facts("ReservationDebt", until=minute, percent=machine.config.reservation_idle_percent)

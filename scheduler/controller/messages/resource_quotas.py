@@ -14,7 +14,7 @@ from scheduler.inputs.workloads import observed_gangs
 wording.define(
     ResourceQuotaFull="ResourceQuota {quota} does not allow another {what} ({resource}: {used} of {hard} used)",
     ResourceQuotaTooSmall=lambda quota, size, resource, hard: (
-        f"ResourceQuota {quota} is too small for the gang's {reasons.counted(size, 'pod')}, even without others "
+        f"ResourceQuota {quota} is too small for the gang's {reasons.format_count(size, 'pod')}, even without others "
         f"({resource}: {hard}); raise it, or request less"
     ),
     ResourceQuotaUsedAlone=lambda causes: (

@@ -44,7 +44,7 @@ def requires_topology(gang: gangs.Gang | None) -> bool:
     if gang is None or gang.size < 2:
         return False
     return bool(gang.constraint.required) or any(
-        role.constraint.required or role.segments or role.spread for role in gang.roles
+        role.constraint.required or role.nested_segments or role.spread for role in gang.roles
     )
 
 
@@ -63,5 +63,5 @@ def stalled(scale_up: ScaleUp, rejection: reasons.Rejection, epoch_s: float) -> 
     layout = ", and select a node pool whose nodes meet the gang's topology" * (rejection.reason in OF_TOPOLOGY)
     return (
         f"; the scale-up has stalled, so the pods request no nodes until {timestamps.timestamp(epoch_s + scale_up.due_at)} "
-        f"and the autoscaler can remove {reasons.counted(scale_up.held.empty, 'empty node')}: {REMEDY}{layout}"
+        f"and the autoscaler can remove {reasons.format_count(scale_up.held.empty, 'empty node')}: {REMEDY}{layout}"
     )

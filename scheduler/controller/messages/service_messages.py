@@ -26,7 +26,7 @@ wording.define(RolloutLacksCapacity=_blocked)
 @waits.when()
 def blocked_rollout(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     """Yield a cause if a replica's rollout cannot go on until the replica has started."""
-    if gang.replica and gang.replica.service and not wait.refusal.ends_soon:
+    if gang.replica and gang.replica.service and not wait.refusal.is_capacity_free_soon:
         service = wait.cache.services[gang.replica.service]
         if service.spec and service.spec.rollout_field and service.is_rollout_blocked(wait.cache.plans.planned):
             yield _cause(service, wait.refusal)
@@ -42,7 +42,7 @@ def _cause(service: services.Service, refusal: reasons.Rejection) -> Cause:
     spec = service.spec
     assert spec is not None
     surges, quota = spec.surge > 0 and not spec.unavailable, refusal.reason is reasons.Reason.QUOTA
-    return Cause.of(
+    return Cause.from_facts(
         "RolloutLacksCapacity", service=str(service.name), field=spec.rollout_field, surges=surges, quota=quota
     )
 

@@ -27,7 +27,7 @@ def whole_gpus(cache: caches.ClusterCache, workload: observed_gangs.ObservedGang
 def rounded_up(wait: waits.Wait, _: gangs.Gang) -> list[Cause]:
     """Return a cause if the gang requests a GPU share by memory, which is rounded up to thousandths of a GPU."""
     shares = _by_memory(wait.cache, wait.workload, requests.RequestKind.SHARE)
-    return [Cause.of("ShareRoundedUp", memory=capacity["memory"]) for _, capacity in shares][:1]
+    return [Cause.from_facts("ShareRoundedUp", memory=capacity["memory"]) for _, capacity in shares][:1]
 
 
 def shared_claim(wait: waits.Wait) -> tuple[Cause, ...]:

@@ -23,19 +23,19 @@ NAMED = 3
 wording.define(
     SelectedWithoutGPUs=lambda nodes: (
         "the nodes that it selects publish no GPUs; check that they have GPUs and that their driver is running: "
-        f"{reasons.first(nodes, NAMED)}"
+        f"{reasons.join_names_with_ellipsis(nodes, NAMED)}"
     ),
     SelectedWithoutDriver=lambda nodes: (
         "nodes that it selects publish no devices any more; check that their driver is running: "
-        f"{reasons.first(nodes, NAMED)}"
+        f"{reasons.join_names_with_ellipsis(nodes, NAMED)}"
     ),
     InstanceTypeWithGPUs=lambda nodes: (
         "some nodes publish no GPUs, although their instance type has GPUs; check that their driver is running: "
-        f"{reasons.first(nodes, NAMED)}"
+        f"{reasons.join_names_with_ellipsis(nodes, NAMED)}"
     ),
     DevicePluginNodes=lambda resource, nodes: (
         f"nodes with a device plugin cannot serve claims, and {resource} becomes a claim in namespaces with the label "
-        f"{names.MANAGED}: {reasons.first(nodes, NAMED)}; run a DRA driver there instead of the plugin, or label the "
+        f"{names.MANAGED}: {reasons.join_names_with_ellipsis(nodes, NAMED)}; run a DRA driver there instead of the plugin, or label the "
         f"namespace {names.DEVICE_PLUGIN}=true and recreate the pod"
     ),
 )
@@ -52,14 +52,14 @@ def without_devices(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     offers = () if any(member.pod.plugin_devices for member in wait.workload.members) else _offers(live, topology)
     plugged = {topology.nodes[row].name: resource for row, resource in offers if selected[row]}
     if plugged:
-        yield Cause.of("DevicePluginNodes", resource=min(plugged.values()), nodes=tuple(plugged))
+        yield Cause.from_facts("DevicePluginNodes", resource=min(plugged.values()), nodes=tuple(plugged))
     if wait.refusal.reason is reasons.Reason.NO_SUCH_NODE:
         yield from () if plugged else itertools.islice(_selected_in_vain(live, topology, gang), 1)
-    elif not wait.refusal.fact("SelectedWithoutDevices", "names"):  # else the refusal names them
+    elif not wait.refusal.get_fact_of_cause("SelectedWithoutDevices", "names"):  # else the refusal names them
         nodes = (live.node(topology.nodes[row].name) for row in _rows(live, topology) if selected[row])
         silent = tuple(node.name for node in nodes if node and not node.away)
         if silent and not unschedulable_nodes.are_starting(wait, silent):
-            yield Cause.of("InstanceTypeWithGPUs", nodes=silent)
+            yield Cause.from_facts("InstanceTypeWithGPUs", nodes=silent)
 
 
 def _selected_in_vain(live: fleet.Fleet, topology: topologies.Topology, gang: gangs.Gang) -> Iterator[Cause]:
@@ -72,9 +72,9 @@ def _selected_in_vain(live: fleet.Fleet, topology: topologies.Topology, gang: ga
         selected = node_masks.admitted(topology, role.request.nodes).selected
         nodes = tuple(filter(live.node, (topology.nodes[row].name for row in np.flatnonzero(selected))))
         if nodes and not topology.gpus[selected].any():
-            yield Cause.of("SelectedWithoutGPUs", nodes=nodes)
+            yield Cause.from_facts("SelectedWithoutGPUs", nodes=nodes)
         elif down := tuple(node for node in filter(live.lacks_driver, nodes) if not _has_plugin(live, node)):
-            yield Cause.of("SelectedWithoutDriver", nodes=down)
+            yield Cause.from_facts("SelectedWithoutDriver", nodes=down)
 
 
 def _has_plugin(live: fleet.Fleet, node: str) -> bool:

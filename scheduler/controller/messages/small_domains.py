@@ -31,18 +31,22 @@ def too_small(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     if gang.constraint.required:
         yield from _of_workload(wait, gang)
     else:
-        confined = (role for role in gangs.first(gang, gang.minimum).roles if role.constraint.required)
+        confined = (
+            role
+            for role in gangs.truncate_to_first_pods(gang, gang.min_pods_to_start).roles
+            if role.constraint.required
+        )
         causes = (cause for role in confined for cause in _of_roles(wait, [role], role.constraint.required))
         yield from itertools.islice(causes, 1)
 
 
 def _of_workload(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     machine = wait.machine
-    shares_domain = gang.later_roles or any(each.node for each in wait.workload.within)
+    shares_domain = gang.later_stage_roles or any(each.node for each in wait.workload.within)
     others = machine.placed_gangs if shares_domain else ()
-    stages = [each for each in others if each.gang.follows(gang.name) or gang.follows(each.gang.name)]
-    beside = [role for each in stages for role in each.gang.roles] or gang.later_roles
-    roles = [*gangs.first(gang, gang.minimum).roles, *beside]
+    stages = [each for each in others if each.gang.is_follower_of(gang.name) or gang.is_follower_of(each.gang.name)]
+    beside = [role for each in stages for role in each.gang.roles] or gang.later_stage_roles
+    roles = [*gangs.truncate_to_first_pods(gang, gang.min_pods_to_start).roles, *beside]
     placed = stages or ([machine.placed_gangs[gang.name]] if gang.name in machine.placed_gangs else [])
     return _of_roles(wait, roles, gang.constraint.required, placed[0].placement.grants[0].node if placed else None)
 
@@ -60,9 +64,9 @@ def _of_roles(wait: waits.Wait, roles: Sequence[gangs.Role], required: str, node
         return
     if node is not None:
         if usable[tree.ancestor[level][node]] < needed:
-            yield Cause.of("OwnDomainTooSmall", level=required)
+            yield Cause.from_facts("OwnDomainTooSmall", level=required)
     elif not wait.cache.admission.autoscaler and usable[tree.domains_at(level)].max(initial=0) < needed:
-        yield Cause.of("DomainsTooSmall", level=required)
+        yield Cause.from_facts("DomainsTooSmall", level=required)
 
 
 def _usable_gpus(wait: waits.Wait, roles: Sequence[gangs.Role]) -> NDArray[np.int64]:

@@ -6,7 +6,7 @@ from scheduler.controller.lifecycle.tracked_gangs import TrackedGang
 from scheduler.controller.messages import wording
 from scheduler.core.model import names, time_limits
 from scheduler.core.model.causes import Cause
-from scheduler.core.model.reasons import counted
+from scheduler.core.model.reasons import format_count
 
 
 def text(cause: Cause | None) -> str:
@@ -17,7 +17,7 @@ def text(cause: Cause | None) -> str:
 def awaited(gang: TrackedGang) -> str:
     """Return a noun phrase for what an incomplete gang is waiting for, such as "2 more pods"."""
     workload = gang.workload
-    return workload.waiting_for or text(workload.held) or counted(workload.missing, "more pod")
+    return workload.waiting_for or text(workload.held) or format_count(workload.missing, "more pod")
 
 
 def set_aside(where: str, cause: Cause) -> str:
@@ -41,14 +41,16 @@ def unknown_scheduler(scheduler: str) -> str:
 
 
 def _other_gangs(count: int, group: str) -> str:
-    return f"capacity for {counted(count, 'more pod')} of {group}, which belong to other gangs"
+    return f"capacity for {format_count(count, 'more pod')} of {group}, which belong to other gangs"
 
 
 def _exceeded(limit_s: float, where: str, tenant: str | None) -> str:
     how = f"raise the limit of tenant {tenant}" if tenant else f"raise its annotation {names.TIME_LIMIT}"
     if tenant is None:  # Without its pods, it is not known whose limit that was.
         how += " or its tenant's timeLimit, whichever is lower"
-    stopped = f"{where} was evicted at its time limit of {time_limits.duration(limit_s)} and will not start again"
+    stopped = (
+        f"{where} was evicted at its time limit of {time_limits.format_duration(limit_s)} and will not start again"
+    )
     return f"{stopped}; {how}, and recreate it if it has failed"
 
 
@@ -60,7 +62,7 @@ def _not_tried(by_kubelet: bool, until: Iterable[tuple[str, str]]) -> str:
 # Conditions that a held gang or pod waits for.
 wording.define(
     GroupBelowMinimum=lambda count, group: (
-        f"{counted(count, 'more pod')} of {group} that can start: the gang is below its minimum"
+        f"{format_count(count, 'more pod')} of {group} that can start: the gang is below its minimum"
     ),
     GroupTooLarge=lambda causes, group: (
         f"{wording.describe(causes)}: it can't hold the gangs that form the minimum of {group} together"

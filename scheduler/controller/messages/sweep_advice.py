@@ -20,7 +20,7 @@ def behind_later_job(wait: waits.Wait) -> Iterator[Cause]:
         entry.gang,
         exclusions.find_exclusions(machine, entry.gang, entry.key).reservations_with_purpose(Purpose.STARVING),
     )
-    behind = wait.refusal.fact("Behind", "gang"), wait.refusal.fact("BehindQuota", "gang")
+    behind = wait.refusal.get_fact_of_cause("Behind", "gang"), wait.refusal.get_fact_of_cause("BehindQuota", "gang")
     for other in filter(None, map(machine.queue.waiting.get, (*behind, *(each.owner.name for each in reserved)))):
         gang = other.gang
         competes = gang.priority == own.priority and (gang.tenant == own.tenant or not machine.ledger.quotas)
@@ -31,5 +31,5 @@ def behind_later_job(wait: waits.Wait) -> Iterator[Cause]:
             and other.submission_number > entry.submission_number
             and gang.template != own.template
         ):
-            yield Cause.of("BehindLaterJob", gang=gang.name)
+            yield Cause.from_facts("BehindLaterJob", gang=gang.name)
             return

@@ -29,18 +29,18 @@ def find(ctx: Context, gang: TrackedGang, wait: waits.Wait) -> Iterator[Cause]:
     if stalled := scale_up_messages.stalled(gang.scale_up, wait.refusal, wait.epoch_s):
         if deciding_causes.could_start_in_part(wait.refusal, gang.workload):
             stalled += f"; {deciding_causes.IN_PART}"
-        yield Cause.of("ScaleUpStalled", text=wording.clause(stalled))
+        yield Cause.from_facts("ScaleUpStalled", text=wording.clause(stalled))
     if unseen := scale_up_messages.unseen_topology(gang.scale_up, gang.workload.gang, ctx.cache.admission.autoscaler):
-        yield Cause.of("UnseenTopology", text=wording.clause(unseen))
+        yield Cause.from_facts("UnseenTopology", text=wording.clause(unseen))
     if gang.scale_up.over_quota and not wait.refusal.permanent and wait.gang is not None:
-        yield Cause.of("NodesBeyondLimit", tenant=wait.gang.tenant)
+        yield Cause.from_facts("NodesBeyondLimit", tenant=wait.gang.tenant)
     elif _would_reclaim(ctx, gang, wait):
         autoscaler, wait_s = ctx.cache.admission.autoscaler, ctx.patience.first_node_s
-        yield Cause.of("NodesBeforeReclaim", autoscaler=autoscaler, wait_s=wait_s)
+        yield Cause.from_facts("NodesBeforeReclaim", autoscaler=autoscaler, wait_s=wait_s)
     if older := gang_messages.older_pods(gang):
-        yield Cause.of("OlderPods", text=wording.clause(older))
+        yield Cause.from_facts("OlderPods", text=wording.clause(older))
     if gang.plan and (unhealthy := faulty_pods.report(ctx, gang)):
-        yield Cause.of("PodUnhealthy", text=health_messages.unhealthy(ctx, unhealthy))
+        yield Cause.from_facts("PodUnhealthy", text=health_messages.unhealthy(ctx, unhealthy))
 
 
 def _would_reclaim(ctx: Context, gang: TrackedGang, wait: waits.Wait) -> bool:
@@ -53,4 +53,4 @@ def _would_reclaim(ctx: Context, gang: TrackedGang, wait: waits.Wait) -> bool:
 
 def offered(offer: eviction_offers.EvictionOffer, audience: audiences.Audience) -> Cause:
     """Return the cause that names the gangs whose preemption or move would let a gang start."""
-    return Cause.of("Offer", text=gang_messages.offered(offer, audience.gang))
+    return Cause.from_facts("Offer", text=gang_messages.offered(offer, audience.gang))

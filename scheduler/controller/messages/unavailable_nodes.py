@@ -34,14 +34,14 @@ wording.define(
     AwaitedPodsStuck="{pods}",
     ReservedForGang=lambda gang, nodes: (
         f"nodes are reserved for {wording.gang(gang)}, so that other jobs stop overtaking it: "
-        f"{reasons.some(nodes, NAMED)}"
+        f"{reasons.join_names_with_remaining_count(nodes, NAMED)}"
     ),
     ReservedForPreemptor="capacity is reserved for {gang}, which is waiting for the workloads that it preempts to stop",
     ReservedForMissingPods=lambda gangs: (
-        f"capacity is reserved for the missing pods of {reasons.some(gangs, reserved_capacity.MAX_NODES_IN_MESSAGE)}"
+        f"capacity is reserved for the missing pods of {reasons.join_names_with_remaining_count(gangs, reserved_capacity.MAX_NODES_IN_MESSAGE)}"
     ),
     ReservedForFollowers=lambda gangs: (
-        f"capacity is reserved for the remaining pods of {reasons.some(gangs, reserved_capacity.MAX_NODES_IN_MESSAGE)}"
+        f"capacity is reserved for the remaining pods of {reasons.join_names_with_remaining_count(gangs, reserved_capacity.MAX_NODES_IN_MESSAGE)}"
     ),
 )
 
@@ -80,7 +80,11 @@ def booked(wait: waits.Wait) -> Iterator[Cause]:
 def stuck_pods(wait: waits.Wait) -> Iterator[Cause]:
     """Report the pods that are stuck terminating on nodes that the gang may use."""
     if pods := wording.clause(wait.overdue(wait.gang)):
-        yield Cause.of("AwaitedPodsStuck", pods=pods) if wait.refusal.ends_soon else Cause.of("PodsStuck", pods=pods)
+        yield (
+            Cause.from_facts("AwaitedPodsStuck", pods=pods)
+            if wait.refusal.is_capacity_free_soon
+            else Cause.from_facts("PodsStuck", pods=pods)
+        )
 
 
 def reserved_against(wait: waits.Wait) -> frozenset[str]:
@@ -105,7 +109,7 @@ def _needs_reserved_nodes(wait: waits.Wait, is_booked: bool) -> bool:
     if entry is None or reason in NOT_FOR_CAPACITY or (is_short and not wait.loans):
         return reason is reasons.Reason.CLOSED
     probe, nodes = probes.PlacementProbe(wait.machine, entry.gang, entry), reserved_against(wait)
-    relaxed = gangs.with_nodes(
+    relaxed = gangs.map_node_constraints(
         probe.effective_request,
         lambda own: replace(own, closed=tuple(name for name in own.closed if name not in nodes)),
     )

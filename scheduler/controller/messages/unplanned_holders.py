@@ -27,11 +27,11 @@ OBSTACLES = {
 
 wording.define(
     HeldByUnplannedPods=lambda pods, obstacle: (
-        f"lower-priority pods that Muster did not place hold the devices: {reasons.some(pods, NAMED)}; "
+        f"lower-priority pods that Muster did not place hold the devices: {reasons.join_names_with_remaining_count(pods, NAMED)}; "
         + OBSTACLES[obstacle]
     ),
     QuotaOfUnplannedPods=lambda pods: (
-        f"lower-priority pods that Muster did not place hold the quota: {reasons.some(pods, NAMED)}; "
+        f"lower-priority pods that Muster did not place hold the quota: {reasons.join_names_with_remaining_count(pods, NAMED)}; "
         "they are not preempted for quota, so delete them or raise the quota"
     ),
 )
@@ -41,7 +41,7 @@ wording.define(
 def not_preempted(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     """Yield a cause naming such pods, if the gang would fit without them."""
     machine = wait.machine
-    if wait.refusal.permanent or wait.refusal.ends_soon or not (lower := dict(_lower_priority(wait, gang))):
+    if wait.refusal.permanent or wait.refusal.is_capacity_free_soon or not (lower := dict(_lower_priority(wait, gang))):
         return
     own = machine.placed_gangs[gang.name].placement.grants if gang.name in machine.placed_gangs else ()
     gone = {*lower, *(f"pod/{pod.uid}" for pod in lower.values()), *machine.foreign.terminating}
@@ -57,13 +57,13 @@ def not_preempted(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     nodes = () if isinstance(answer, reasons.Rejection) else machine.capacity.node_names_of(answer.grants)
     if staying := {holder: pod for holder, pod in lower.items() if pod.node in nodes and holder not in able}:
         named = tuple(sorted({pod.key for pod in staying.values()}))
-        yield Cause.of("HeldByUnplannedPods", pods=named, obstacle=_obstacle(wait, gang, staying))
+        yield Cause.from_facts("HeldByUnplannedPods", pods=named, obstacle=_obstacle(wait, gang, staying))
 
 
 @waits.when({reasons.Reason.QUOTA})
 def hold_quota(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     """Yield a cause naming such pods of the gang's own tenant, as many as must go for the quota to allow it."""
-    machine, least = wait.machine, gangs.first(gang, gang.minimum)
+    machine, least = wait.machine, gangs.truncate_to_first_pods(gang, gang.min_pods_to_start)
     own = [each for each in machine.gang_history.hidden_gangs.values() if each.gang.tenant == gang.tenant]
     if not own or gang.name in machine.placed_gangs or machine.ledger.has_quota_for(least):
         return
@@ -73,13 +73,13 @@ def hold_quota(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
             named |= keys
             trial.adjust_usage_by_gang(each.gang, -1)
             if trial.has_quota_for(least):
-                yield Cause.of("QuotaOfUnplannedPods", pods=tuple(sorted(named)))
+                yield Cause.from_facts("QuotaOfUnplannedPods", pods=tuple(sorted(named)))
                 return
 
 
 def _lower_priority(wait: waits.Wait, gang: gangs.Gang) -> Iterator[tuple[str, pods.Pod]]:
     """Yield the holders of devices, each with its running pod."""
-    foreign, cache, below = wait.machine.foreign, wait.cache, max(gang.priority, gang.kube_priority)
+    foreign, cache, below = wait.machine.foreign, wait.cache, max(gang.priority, gang.kube_scheduler_priority)
     users = (
         {each: each.removeprefix("pod/") for each in foreign.on_plugins}
         if foreign.lowest_priority_with_plugin_devices < below
@@ -100,7 +100,7 @@ def _obstacle(wait: waits.Wait, gang: gangs.Gang, staying: Mapping[str, pods.Pod
         "claims": not staying.keys() <= machine.foreign.on_plugins.keys(),
         "policy": not gang.preempts,
         "binder": gang.binds_directly,
-        "priority": any(pod.priority >= gang.kube_priority for pod in staying.values()),
+        "priority": any(pod.priority >= gang.kube_scheduler_priority for pod in staying.values()),
         "tenant": not unplanned_victims.find_quota_protected_pods(machine, gang).isdisjoint(staying),
         "setting": not machine.config.preempt,
     }

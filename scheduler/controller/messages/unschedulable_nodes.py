@@ -51,7 +51,7 @@ def are_starting(wait: waits.Wait, nodes: Iterable[str]) -> bool:
 def state(nodes: Sequence[str], why: str, kind: Exclusion, only: str = "") -> str:
     """Format why nodes are unschedulable. `only` is a selector that no other node matches."""
     several = len(nodes) > 1
-    which = f"{'each of the nodes' if several else 'node'} {reasons.some(nodes, NAMED)}"
+    which = f"{'each of the nodes' if several else 'node'} {reasons.join_names_with_remaining_count(nodes, NAMED)}"
     which += f", the only {'ones' if several else 'one'} with {only}," if only else ""
     return f"{which} is excluded ({why})" if kind is Exclusion.NO_DEVICES else f"{which} {why}"
 
@@ -74,7 +74,7 @@ def describe(nodes: Sequence[str], why: str, kind: Exclusion, cure: str, only: s
 
 
 def _gpus(count: int, nodes: Sequence[str], why: str) -> str:
-    which = f"{reasons.counted(count, 'GPU')} of {reasons.some(nodes, NAMED)} {'is' if count == 1 else 'are'}"
+    which = f"{reasons.format_count(count, 'GPU')} of {reasons.join_names_with_remaining_count(nodes, NAMED)} {'is' if count == 1 else 'are'}"
     return f"{which} unschedulable ({why}); have an administrator restore {'it' if count == 1 else 'them'}"
 
 
@@ -120,7 +120,7 @@ def of_rejected(wait: waits.Wait) -> Iterator[Cause]:
     compiled = wait.compiled
     if wait.refusal.reason is not reasons.Reason.QUOTA:
         for why, nodes in by_reason(each for each in compiled.closed.items() if each[0] in compiled.flawed):
-            yield Cause.of(
+            yield Cause.from_facts(
                 "NodesUnread",
                 nodes=nodes,
                 why=why,
@@ -141,7 +141,7 @@ def by_reason(found: Iterable[tuple[str, str]]) -> list[tuple[str, tuple[str, ..
 
 def _ignored(compiled: fleet.Compiled) -> Iterator[Cause]:
     if compiled.rejected:
-        yield Cause.of("IgnoredNodes", nodes=wording.clause(gang_messages.left_out(compiled)))
+        yield Cause.from_facts("IgnoredNodes", nodes=wording.clause(gang_messages.left_out(compiled)))
 
 
 def _of_nodes(wait: waits.Wait, gang: gangs.Gang, closed: Sequence[str]) -> Iterator[Cause]:
@@ -155,17 +155,17 @@ def _of_nodes(wait: waits.Wait, gang: gangs.Gang, closed: Sequence[str]) -> Iter
         if kind is Exclusion.CORDONED and all(map(_has_only_wildcard, node_masks.asked_by(gang))):
             cure += f", or tolerate {node_constraints.CORDON} by its key"
         if not own:
-            yield Cause.of("OtherNodesUnschedulable", nodes=nodes, why=why, kind=kind, cure=cure, only="")
+            yield Cause.from_facts("OtherNodesUnschedulable", nodes=nodes, why=why, kind=kind, cure=cure, only="")
         elif wait.refusal.reason in reasons.SHORTAGES:  # The end of other gangs would help too.
-            yield Cause.of("FitsOnUnschedulable", nodes=own, why=why, kind=kind, cure=cure, only="")
+            yield Cause.from_facts("FitsOnUnschedulable", nodes=own, why=why, kind=kind, cure=cure, only="")
         else:
-            yield Cause.of(
+            yield Cause.from_facts(
                 "NodesUnschedulable", nodes=own, why=why, kind=kind, cure=cure, only=_only(wait.refusal, own)
             )
 
 
 def _has_only_wildcard(pod: node_constraints.NodeConstraints) -> bool:
-    return pod.tolerated_keys() & {"", node_constraints.CORDON} == {""}
+    return pod.explicitly_tolerated_taint_keys() & {"", node_constraints.CORDON} == {""}
 
 
 def _needed(wait: waits.Wait, gang: gangs.Gang, usable: Sequence[str]) -> Sequence[str]:
@@ -191,17 +191,17 @@ def _of_gpus(wait: waits.Wait, closed: Iterable[tuple[str, str]]) -> Iterator[Ca
     for why, each in by_reason(closed):
         nodes = tuple(dict.fromkeys(each))
         if causes.TOO_FEW_NODES in wait.refusal.causes:
-            yield Cause.of("GPUsUnschedulable", count=len(each), nodes=nodes, why=why)
+            yield Cause.from_facts("GPUsUnschedulable", count=len(each), nodes=nodes, why=why)
         elif wait.refusal.resource == "GPUs" and not wait.refusal.level and 0 < wait.refusal.missing <= len(each):
-            yield Cause.of("FitsOnUnschedulableGPUs", count=len(each), nodes=nodes, why=why)
+            yield Cause.from_facts("FitsOnUnschedulableGPUs", count=len(each), nodes=nodes, why=why)
         else:
-            yield Cause.of("OtherGPUsUnschedulable", count=len(each), nodes=nodes, why=why)
+            yield Cause.from_facts("OtherGPUsUnschedulable", count=len(each), nodes=nodes, why=why)
 
 
 def _only(refusal: reasons.Rejection, nodes: Sequence[str]) -> str:
     """Return the gang's node selector if it matches just these nodes, else ""."""
-    selector: node_constraints.NodeConstraints | None = refusal.fact("Selected", "nodes")
-    return str(selector) if refusal.fact("Selected", "count") == len(nodes) else ""
+    selector: node_constraints.NodeConstraints | None = refusal.get_fact_of_cause("Selected", "nodes")
+    return str(selector) if refusal.get_fact_of_cause("Selected", "count") == len(nodes) else ""
 
 
 def _usable(wait: waits.Wait, gang: gangs.Gang, nodes: Sequence[str]) -> list[str]:
@@ -210,7 +210,9 @@ def _usable(wait: waits.Wait, gang: gangs.Gang, nodes: Sequence[str]) -> list[st
         return []
     probe = probes.PlacementProbe(wait.machine, gang)
     asked = (each for role in gang.roles for each in (role.request, *role.request.alternatives))
-    pods = probe.pod_capacity_of_empty_nodes(*(each.with_nodes(lambda own: own.lasting) for each in asked))
+    pods = probe.pod_capacity_of_empty_nodes(
+        *(each.map_node_constraints(lambda own: own.permanent_constraints) for each in asked)
+    )
     return [node for node in nodes if node in probe.fleet.row and pods[probe.fleet.row[node]]]
 
 

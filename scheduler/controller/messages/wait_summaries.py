@@ -80,7 +80,11 @@ def summarize(
     if deciding is None:
         cause = headline(refusal)
     elif RULES[deciding.reason].alone and not outlook:
-        rules = (each for each in causes.walk(named) if each.reason == "NodeRule" and each.source != deciding.source)
+        rules = (
+            each
+            for each in causes.flatten_nested_causes(named)
+            if each.reason == "NodeRule" and each.source != deciding.source
+        )
         further += dict.fromkeys(f"some nodes are excluded: {wording.describe([each])}" for each in rules)
         if deciding.source is causes.Source.TOPOLOGY_SPREAD:  # The spread blocks it only together with its selector.
             further += (wording.describe([each]) for each in named if each.reason == "AllExcluded")
@@ -90,8 +94,10 @@ def summarize(
     else:
         cause = _joined(headline(refusal), words)
         is_long = len(_joined(cause, remedy)) > LENGTH and len(refusal_messages.detail(refusal)) > len(_counted(1))
-        is_long &= not refusal.fact("FreeSooner", "needed")  # Without it, "the closest fit" is false.
-        is_long &= not (refusal_messages.is_told_by_causes(refusal) or refusal.fact("FreeButNotLent", "gpus"))
+        is_long &= not refusal.get_fact_of_cause("FreeSooner", "needed")  # Without it, "the closest fit" is false.
+        is_long &= not (
+            refusal_messages.is_told_by_causes(refusal) or refusal.get_fact_of_cause("FreeButNotLent", "gpus")
+        )
         if is_long and refusal.nearest and refusal.reason in deciding_causes.OF_USE:
             cause = _joined(headline(replace(refusal, causes=())), words)
             further.insert(0, refusal_messages.detail(refusal))
@@ -100,7 +106,7 @@ def summarize(
 
 
 def _counted(further: int) -> str:
-    return f" (kubectl muster explain shows {reasons.counted(further, 'more cause')})" if further else ""
+    return f" (kubectl muster explain shows {reasons.format_count(further, 'more cause')})" if further else ""
 
 
 def _split(wait: waits.Wait) -> tuple[list[Cause], list[Cause]]:
@@ -122,24 +128,24 @@ def _without_reserved(wait: waits.Wait) -> Iterator[Cause]:
             yield cause
             continue
         reserved = unavailable_nodes.reserved_against(wait)
-        domains = tuple(name for name in cause.fact("domains") if name not in reserved)
-        if domains or cause.fact("causes"):
-            yield Cause.of("Excluded", domains=domains, causes=cause.fact("causes"))
+        domains = tuple(name for name in cause.get_fact("domains") if name not in reserved)
+        if domains or cause.get_fact("causes"):
+            yield Cause.from_facts("Excluded", domains=domains, causes=cause.get_fact("causes"))
 
 
 def _headline(refusal: Rejection) -> str:
     """Format what a gang lacks, or else what rules out the nodes."""
     if elsewhere := next((each for each in refusal.causes if each.reason == "CapacityElsewhere"), None):
-        detail = refusal_messages.detail(refusal.without(elsewhere))
+        detail = refusal_messages.detail(refusal.without_causes(elsewhere))
         return f"{refusal.gang} fits only on nodes that it may not use{detail and f' ({detail})'}"
     if refusal.reason is Reason.NO_SUCH_DEVICE and not refusal.causes and refusal.resource != "pods":
-        return f"{refusal.gang} requests {reasons.called(refusal.resource)}, which no node has"
+        return f"{refusal.gang} requests {reasons.resource_display_name(refusal.resource)}, which no node has"
     if refusal.reason is Reason.NO_SUCH_LEVEL and refusal.causes:
         return f"{refusal.gang} names the unknown topology level {refusal.level} ({refusal_messages.detail(refusal)})"
     of_rules = refusal.reason in deciding_causes.OF_NODES - {Reason.SEARCH_LIMIT, Reason.DOMAIN, Reason.SEGMENT}
     if of_rules and refusal.causes and not (refusal.nearest or refusal.confined):
         return refusal_messages.because(refusal, refusal_messages.detail(refusal))
-    return refusal_messages.message(refusal.without(causes.TOO_FEW_NODES))
+    return refusal_messages.message(refusal.without_causes(causes.TOO_FEW_NODES))
 
 
 def _aside(cause: Cause, others: Sequence[Cause], is_futile: bool) -> str:

@@ -50,7 +50,11 @@ def gang(name: str) -> str:
 
 def cpu_and_memory(cpu_milli: int, memory_mib: int, separator: str = " and ") -> str:
     """Format a request for CPU and memory."""
-    return reasons.amount(cpu_milli, "milli-CPU") + separator + reasons.amount(memory_mib, "MiB of memory")
+    return (
+        reasons.format_resource_amount(cpu_milli, "milli-CPU")
+        + separator
+        + reasons.format_resource_amount(memory_mib, "MiB of memory")
+    )
 
 
 def links(assumed: bool) -> str:
@@ -81,7 +85,7 @@ def suffix(causes: Iterable[Cause]) -> str:
 
 def note(text: str) -> tuple[Cause, ...]:
     """Wrap preformatted text, with its separator, as a structured reason that is rendered verbatim. "" gives no reason."""
-    return (Cause.of("Note", text=text),) if text else ()
+    return (Cause.from_facts("Note", text=text),) if text else ()
 
 
 def clause(suffix: str) -> str:
@@ -91,4 +95,4 @@ def clause(suffix: str) -> str:
 
 def advice(suffix: str) -> tuple[Cause, ...]:
     """Wrap what an operator or a node rule says about its own case as a cause. "" gives no cause."""
-    return (Cause.of("Advice", text=clause(suffix)),) if suffix else ()
+    return (Cause.from_facts("Advice", text=clause(suffix)),) if suffix else ()

@@ -70,7 +70,7 @@ def _lacks_binding(gang: tracked_gangs.TrackedGang) -> bool:
     minimum.
     """
     asked, members = gang.workload.gang, (member.pod for member in gang.workload.members)
-    whole = asked is not None and asked.minimum == asked.size
+    whole = asked is not None and asked.min_pods_to_start == asked.size
     return whole and any(pod.ungated and not (pod.node or pod.gone) for pod in members)
 
 

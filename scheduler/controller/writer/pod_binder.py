@@ -96,11 +96,14 @@ class PodBinder:
             if lasting := {pod: misfit for pod, misfit in misfits.items() if overdue or not _passes(misfit)}:
                 raise Unbindable(lasting)
             waits = [
-                (pod, Cause.of("TerminationAwaited", count=len(each.terminating))) for pod, each in misfits.items()
+                (pod, Cause.from_facts("TerminationAwaited", count=len(each.terminating)))
+                for pod, each in misfits.items()
             ]
             unbound = {name: target for target in targets for name in self._unbound_claims(target.pod)}
             if unbound and not self._binds_early(targets, unbound):
-                waits += [(place, Cause.of("VolumeAwaited", claim=name)) for name, (_, place) in unbound.items()]
+                waits += [
+                    (place, Cause.from_facts("VolumeAwaited", claim=name)) for name, (_, place) in unbound.items()
+                ]
             yields_until = math.inf if waits else min(yields_until, loop.time() + patience.BACKOFF_S)
             if not waits and loop.time() < yields_until:
                 node = NodeFilters(self.cache, {place.uid: place.node for _, place in targets}).contested_node(
@@ -210,7 +213,7 @@ class PodBinder:
     async def _provision(self, name: str, target: Target, was_selected: bool, overdue: bool) -> None:
         """Select the node of a PersistentVolumeClaim. A provisioner that gives up on the node removes the annotation."""
         pod, place = target
-        failure = Unbindable({place: Misfit(Cause.of("ProvisioningFailed", claim=name), repeats=True)})
+        failure = Unbindable({place: Misfit(Cause.from_facts("ProvisioningFailed", claim=name), repeats=True)})
         if overdue:
             raise failure
         seen = self.cache.store["volumeclaims"].get((pod.namespace, name))

@@ -119,7 +119,7 @@ def hint(spec: JsonDict, terms: node_selection.Terms) -> None:
 
 def node(spec: JsonDict, name: str) -> None:
     """Narrow a pod spec's required node affinity to the node `name` in place. The API allows that while the pod is gated."""
-    require(spec, (node_constraints.Requirement(node_constraints.NAME, "In", (name,), field=True),))
+    require(spec, (node_constraints.Requirement(node_constraints.NODE_NAME_FIELD, "In", (name,), field=True),))
 
 
 def save_affinity(pod: JsonDict) -> None:

@@ -58,7 +58,7 @@ class PodStatusSource:
 
     def workload_name(self, gang: gangs.Gang) -> str:
         """Return the name under which a gang's hours are booked."""
-        return gang.replica.service.key if gang.replica and gang.replica.service else gang.name
+        return gang.replica.service.namespaced_key if gang.replica and gang.replica.service else gang.name
 
     def tenant_and_workload_of_holder(self, holder: str) -> tuple[str, str] | None:
         """Return the tenant and workload of a foreign pod or claim, or None if the holder only blocks devices."""
@@ -150,7 +150,7 @@ class Meter:
         """Record that a gang has lost a pod. It goes back to its last checkpoint, unless it can run without the pod."""
         if name in self.machine.placed_gangs:
             placed = self.machine.placed_gangs[name]
-            if len(placed.placement.grants) <= placed.gang.working_minimum:
+            if len(placed.placement.grants) <= placed.gang.min_pods_to_keep_running:
                 self._record_work_lost_since_checkpoint(placed.gang, cause, now)
 
     def refresh_rates_of_changed_nodes(self, now: float) -> bool:

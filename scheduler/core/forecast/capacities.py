@@ -111,7 +111,7 @@ def max_copies_in_empty_cluster(
 def _merge_copies_into_relaxed_gang(wanted: Sequence[gangs.Gang], number: int) -> gangs.Gang:
     """Merge `number` copies of each wanted gang into one relaxed gang, which fits whenever the copies do."""
     [first, *others] = wanted
-    if not others and gangs.is_plain(first):
+    if not others and gangs.is_simple_single_role_gang(first):
         return equal_gangs.merge_copies_into_one_gang(first, number)
     roles = tuple(
         gangs.Role(f"{row}-{role.name}", number * role.count, replace(role.request, caps=()))
@@ -140,7 +140,7 @@ def _forecast_without_simulation(
     block = refusals.role_block(copies.free, pod, copies.pod_capacity.bounds, gang.size, before=copies.pods)
     if block is None:
         return None
-    refused = block.of(following)
+    refused = block.for_gang(following)
     alone = copy.copy(machine)
     alone.placed_gangs, alone.queue = holdings.PlacedGangs(), queues.Queue()
     alone.queue.add(following, 0, machine.now).request_group.block_with_rejection(refused, machine.snapshot.version)

@@ -1,6 +1,6 @@
 """A fast path that counts how many identical gangs would start now, without placing them or copying the machine.
 
-It is exact for simple gangs (see `gangs.is_plain`), provided that no other gang could start, be evicted or get nodes reserved
+It is exact for simple gangs (see `gangs.is_simple_single_role_gang`), provided that no other gang could start, be evicted or get nodes reserved
 first. All other cases need a simulation.
 """
 
@@ -62,7 +62,7 @@ def find_fitting_copies(machine: decision_machine.MachineView, gang: gangs.Gang)
     if (
         patient
         or machine.ledger.tree.has_tenant_objects
-        or not gangs.is_plain(gang)
+        or not gangs.is_simple_single_role_gang(gang)
         or not _would_next_pass_change_nothing(machine)
     ):
         return None

@@ -295,7 +295,7 @@ class NodeCordoned:
     """A node became unschedulable. Its running pods stay.
 
     `entrance` is set if taints are the only cause. Pods that tolerate them may still use the node; see
-    `NodeConstraints.enters`.
+    `NodeConstraints.tolerates_unschedulable_node`.
     """
 
     node: str

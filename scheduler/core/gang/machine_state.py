@@ -585,7 +585,7 @@ class MachineState:
         by: effects.Claimant | None = None,
     ) -> None:
         """Shrink a running gang to `kept_ranks`, free the devices of its other pods, and emit the decision."""
-        gang, before, kept = gangs.shrunk(placed.gang, kept_ranks), placed.placement, set(kept_ranks)
+        gang, before, kept = gangs.gang_after_shrinking(placed.gang, kept_ranks), placed.placement, set(kept_ranks)
         grants = tuple(before.grants[rank] for rank in kept_ranks)
         rest = replacements.build_placement_from_grants(self.snapshot.topology, gang, grants, self.scoring, self.tiers)
         rest = replace(rest, choices=before.choices and tuple(before.choices[rank] for rank in kept_ranks))
@@ -616,7 +616,7 @@ class MachineState:
         """Raise `InvariantError` if free capacity, quota usage or the queue is inconsistent with the gangs' allocations."""
         fresh = snapshots.empty(self.scoring.topology)
         for placed in self.placed_gangs:
-            if not placed.gang.minimum <= len(placed.placement.grants) <= placed.gang.size:
+            if not placed.gang.min_pods_to_start <= len(placed.placement.grants) <= placed.gang.size:
                 raise snapshots.InvariantError(f"gang {placed.gang.name} holds part of itself")
             for grant in placed.placement.grants:
                 fresh.hold(grant)

@@ -13,21 +13,21 @@ from dataclasses import replace
 
 from scheduler.core.model import devices, nodes
 
-RANKS = {"gpu-amd": 0, "tpu": 1, "npu": 2, "fpga": 4}
+KIND_RANKS = {"gpu-amd": 0, "tpu": 1, "npu": 2, "fpga": 4}
 """The kind with the lowest rank is a node's main kind. It does not depend on counts, which change when a card fails."""
 
-OTHER_RANK = 3
+OTHER_KIND_RANK = 3
 
 
-def as_scheduled(machine: nodes.NodeTopology) -> nodes.NodeTopology:
+def convert_cards_for_scheduling(machine: nodes.NodeTopology) -> nodes.NodeTopology:
     """Return the node in the form that the scheduler plans with.
 
     The accelerator cards of its main kind become entries of `gpus`. All other cards are only counted by product.
     """
     if not machine.accelerators:
         return machine
-    cards = [replace(card, model=_product(card, machine)) for card in machine.accelerators]
-    main = min({card.kind for card in cards}, key=lambda kind: (RANKS.get(kind, OTHER_RANK), kind))
+    cards = [replace(card, model=_unambiguous_product_name(card, machine)) for card in machine.accelerators]
+    main = min({card.kind for card in cards}, key=lambda kind: (KIND_RANKS.get(kind, OTHER_KIND_RANK), kind))
     whole = [card for card in cards if card.kind == main]
     if machine.gpus or len(whole) > nodes.MAX_GPUS:
         whole = []
@@ -37,7 +37,7 @@ def as_scheduled(machine: nodes.NodeTopology) -> nodes.NodeTopology:
     )
     if not whole:
         return replace(machine, accelerators=counted)
-    gpus = tuple(_as_gpu(card, index) for index, card in enumerate(whole))
+    gpus = tuple(_convert_card_to_gpu(card, index) for index, card in enumerate(whole))
     return replace(machine, gpus=gpus, accelerators=counted, links=nodes.Links.UNKNOWN)
 
 
@@ -49,7 +49,7 @@ def is_counted_by_product(card: devices.Accelerator) -> bool:
     return card.kind == card.model
 
 
-def _product(card: devices.Accelerator, machine: nodes.NodeTopology) -> str:
+def _unambiguous_product_name(card: devices.Accelerator, machine: nodes.NodeTopology) -> str:
     """Return the name of a card's product, followed by its kind if an administrator's mapping has the name for two kinds.
 
     With a slash, the name would be taken for the resource of a device plugin.
@@ -58,7 +58,7 @@ def _product(card: devices.Accelerator, machine: nodes.NodeTopology) -> str:
     return (f"{card.model}-{card.kind}" if is_ambiguous else card.model or card.kind).replace("/", "-")
 
 
-def _as_gpu(card: devices.Accelerator, index: int) -> devices.Gpu:
+def _convert_card_to_gpu(card: devices.Accelerator, index: int) -> devices.Gpu:
     return devices.Gpu(
         index,
         devices.GpuModel(card.model, "Unknown", 0),

@@ -2,7 +2,7 @@
 
 from enum import Enum
 
-PAUSE_S = 86_400.0
+MAX_PREEMPTION_PAUSE_S = 86_400.0
 """The longest time for which a workload may not preempt after it was evicted as idle."""
 
 
@@ -15,5 +15,5 @@ class Activity(Enum):
     HUNG = "Hung"
 
     @property
-    def is_wasteful(self) -> bool:
+    def is_idle_or_hung(self) -> bool:
         return self in (Activity.IDLE, Activity.HUNG)

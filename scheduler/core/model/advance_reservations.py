@@ -4,7 +4,7 @@ from dataclasses import dataclass
 
 from scheduler.core.model import node_constraints
 
-DRAIN_S = 4 * 3600.0
+DEFAULT_DRAIN_S = 4 * 3600.0
 """The default of `AdvanceReservation.drain_s`."""
 
 
@@ -52,6 +52,6 @@ class AdvanceReservation:
     gpus: int = 0
     gpu_model: str = ""
     level: str = ""
-    drain_s: float = DRAIN_S
+    drain_s: float = DEFAULT_DRAIN_S
     recorded: Booking | None = None
     notice: bool = False

@@ -17,7 +17,7 @@ from scheduler.core.model import gangs, names, time_limits
 MAX_PODS = 100_000
 """The largest accepted pod count. It is far above any real gang, and only catches typos."""
 
-MAX_S = 10 * 365 * 86_400.0
+MAX_RUN_TIME_S = 10 * 365 * 86_400.0
 """Longest run time that may be declared: ten years."""
 
 GANG_NAME_LENGTH = 58
@@ -27,12 +27,12 @@ LABEL_LENGTH = 63
 
 DECISION_LENGTH = 64
 
-MAX_SLIPS = 8
+MAX_REPORTED_TYPOS = 8
 
 WORKLOAD_TYPES = {"service": True, "job": False}
 """The values of `names.WORKLOAD_TYPE`, and whether the pods then serve."""
 
-READ = (
+READ_ANNOTATIONS = (
     names.GANG_NAME,
     names.GANG_SIZE,
     names.MIN_MEMBER,
@@ -82,7 +82,7 @@ LABELS = (names.GANG_NAME, names.TENANT, names.ONLY_TENANT, names.GANG)
 LEVELS = (names.RACK, names.BLOCK)
 """Topology labels of nodes. On a pod, the user probably meant the required-level annotation."""
 
-WRITTEN = (
+WRITTEN_ANNOTATIONS = (
     names.PLANNED_RANK,
     names.PLANNED_DEVICES,
     names.PLANNED_SIZE,
@@ -106,7 +106,7 @@ WRITTEN = (
     names.TERM,
 )
 
-PLACING = (
+PLACEMENT_ANNOTATIONS = (
     names.REQUIRED_LEVEL,
     names.PREFERRED_LEVEL,
     names.SEGMENT_SIZE,
@@ -125,7 +125,7 @@ _SUBDOMAIN = re.compile(r"[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-
 _LABEL = re.compile(r"[A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?", re.ASCII)
 _LEVEL = re.compile(r"[A-Za-z0-9]([-A-Za-z0-9_./]*[A-Za-z0-9])?", re.ASCII)
 _ID = re.compile(r"[A-Za-z0-9]([-A-Za-z0-9._:]*[A-Za-z0-9])?", re.ASCII)
-_WHOLE = re.compile(r"[0-9]{1,9}", re.ASCII)
+_WHOLE_NUMBER = re.compile(r"[0-9]{1,9}", re.ASCII)
 _SECONDS = re.compile(r"[0-9]{1,12}(\.[0-9]{1,9})?", re.ASCII)
 
 
@@ -170,7 +170,7 @@ class GangAnnotations:
     mixes_models: bool = False
 
 
-class Contradiction(ValueError):
+class InvalidAnnotationsError(ValueError):
     """Raised for invalid or contradictory annotations. `faults` has the object, field and remedy of each error."""
 
     def __init__(self, faults: tuple[bad_input.BadInput, ...]) -> None:
@@ -178,7 +178,9 @@ class Contradiction(ValueError):
         self.faults = faults
 
 
-def read(annotations: Mapping[str, str], where: str, whole: bool = True) -> GangAnnotations:
+def parse_and_validate(
+    annotations: Mapping[str, str], object_name: str, includes_owner: bool = True
+) -> GangAnnotations:
     """Parse an object's gang annotations, or raise `InvalidAnnotationsError` with all invalid and conflicting values.
 
     `object_name` names the object in messages, as in ``pod ml/w-0``. Set `includes_owner` to False for a pod
@@ -186,147 +188,166 @@ def read(annotations: Mapping[str, str], where: str, whole: bool = True) -> Gang
     """
     if not any(key.startswith(names.PREFIX) for key in annotations):
         return GangAnnotations()
-    reader = _Reader(annotations, where)
-    wishes = _parse(reader)
-    reader.faults += _contradictions(wishes, annotations, where)
-    if whole:
-        reader.faults += _absences(annotations, where)
+    reader = _AnnotationParser(annotations, object_name)
+    parsed = _parse_gang_annotations(reader)
+    reader.faults += _errors_for_exceeding_gang_size(parsed, annotations, object_name)
+    if includes_owner:
+        reader.faults += _errors_for_missing_paired_annotations(annotations, object_name)
     if reader.faults:
-        raise Contradiction(tuple(reader.faults))
-    return wishes
+        raise InvalidAnnotationsError(tuple(reader.faults))
+    return parsed
 
 
-def readable(annotations: Mapping[str, str]) -> GangAnnotations:
+def parse_ignoring_errors(annotations: Mapping[str, str]) -> GangAnnotations:
     """Parse the annotations of a gang that is already running, and so cannot be rejected.
 
     An invalid value counts as unset, but a gang is not preemptible if that very annotation is invalid.
     """
-    return _parse(_Reader(annotations, ""))
+    return _parse_gang_annotations(_AnnotationParser(annotations, ""))
 
 
 def is_invalid_duration(annotations: Mapping[str, str], key: str) -> bool:
     """Return whether the annotation `key` is present, and is not a duration."""
-    reader = _Reader(annotations, "")
-    reader.duration_s(key)
+    reader = _AnnotationParser(annotations, "")
+    reader.parse_duration_s(key)
     return bool(reader.faults)
 
 
-def forbid_preemption(annotations: Mapping[str, str]) -> bool:
+def is_preemption_forbidden(annotations: Mapping[str, str]) -> bool:
     """Return whether a running pod's annotations protect it from preemption. An invalid value does."""
-    return _preemptible(_Reader(annotations, "")) is False
+    return _parse_preemptible(_AnnotationParser(annotations, "")) is False
 
 
-def forbid_borrowing(annotations: Mapping[str, str]) -> bool:
+def is_borrowing_forbidden(annotations: Mapping[str, str]) -> bool:
     """Return whether `names.MAY_BORROW` confines a gang to its tenant's nominal quota."""
-    return names.MAY_BORROW in annotations and _Reader(annotations, "").truth(names.MAY_BORROW) is False
+    return (
+        names.MAY_BORROW in annotations and _AnnotationParser(annotations, "").parse_boolean(names.MAY_BORROW) is False
+    )
 
 
-def decide_borrowing(annotations: Mapping[str, str]) -> bool:
+def has_borrowing_setting(annotations: Mapping[str, str]) -> bool:
     """Return whether `names.MAY_BORROW` has a valid value."""
-    return names.MAY_BORROW in annotations and _Reader(annotations, "").truth(names.MAY_BORROW) is not None
+    return (
+        names.MAY_BORROW in annotations
+        and _AnnotationParser(annotations, "").parse_boolean(names.MAY_BORROW) is not None
+    )
 
 
-def _preemptible(reader: _Reader) -> bool | None:
+def _parse_preemptible(reader: _AnnotationParser) -> bool | None:
     """Return whether the annotations allow preempting the gang, or None if they do not say.
 
     A gang that may not borrow is never preemptible. It declines to borrow in order not to be preempted, and the quotas
     rely on such a gang not being evicted.
     """
-    stated = reader.truth(names.PREEMPTIBLE)
-    return False if reader.truth(names.MAY_BORROW) is False else stated
+    stated = reader.parse_boolean(names.PREEMPTIBLE)
+    return False if reader.parse_boolean(names.MAY_BORROW) is False else stated
 
 
-def resumable(declared: Iterable[bool | None]) -> bool | None:
+def combine_resumable_values(declared: Iterable[bool | None]) -> bool | None:
     """Combine the values of `names.RESUMABLE` on a workload and its pods. False wins; None if none is set."""
     return min((each for each in declared if each is not None), default=None)
 
 
-def _parse(reader: _Reader) -> GangAnnotations:
-    reader.choice(names.WORKLOAD_TYPE, WORKLOAD_TYPES)  # `services` reads it from each pod.
+def _parse_gang_annotations(reader: _AnnotationParser) -> GangAnnotations:
+    reader.validate_choice(names.WORKLOAD_TYPE, WORKLOAD_TYPES)  # `services` reads it from each pod.
     return GangAnnotations(
-        gang_name=reader.name(names.GANG_NAME, _SUBDOMAIN, GANG_NAME_LENGTH, "a name of lower-case letters, digits, -"),
-        gang_size=reader.count(names.GANG_SIZE),
-        min_member=reader.count(names.MIN_MEMBER),
-        role=reader.name(names.ROLE, _LABEL, LABEL_LENGTH, "a name of letters, digits, -, _ and ."),
-        rank=reader.rank(),
-        required=reader.level(names.REQUIRED_LEVEL),
-        preferred=reader.level(names.PREFERRED_LEVEL),
-        segment_size=reader.count(names.SEGMENT_SIZE),
-        segment_level=reader.level(names.SEGMENT_LEVEL),
-        spread_level=reader.level(names.SPREAD_LEVEL),
-        spread_max=reader.count(names.SPREAD_MAX),
-        expected_s=reader.seconds(),
-        preemptible=_preemptible(reader),
-        decision_id=reader.name(names.DECISION, _ID, DECISION_LENGTH, "an id of letters, digits, -, _, . and :"),
-        alike=reader.attributes(),
-        separate_gpus=bool(reader.truth(names.SEPARATE_GPUS)),
-        communicates=reader.truth(names.COMMUNICATES),
-        mixes_models=bool(reader.truth(names.MIXED_MODELS)),
-        policy=reader.name(names.SCORING_POLICY, _SUBDOMAIN, LABEL_LENGTH, "the name of a ScoringPolicy"),
-        time_limit_s=reader.duration_s(names.TIME_LIMIT),
-        soft_limit_s=reader.duration_s(names.SOFT_TIME_LIMIT),
-        notice_s=reader.duration_s(names.NOTICE_PERIOD),
-        resumable=reader.truth(names.RESUMABLE),
+        gang_name=reader.parse_name(
+            names.GANG_NAME, _SUBDOMAIN, GANG_NAME_LENGTH, "a name of lower-case letters, digits, -"
+        ),
+        gang_size=reader.parse_pod_count(names.GANG_SIZE),
+        min_member=reader.parse_pod_count(names.MIN_MEMBER),
+        role=reader.parse_name(names.ROLE, _LABEL, LABEL_LENGTH, "a name of letters, digits, -, _ and ."),
+        rank=reader.parse_rank(),
+        required=reader.parse_topology_level(names.REQUIRED_LEVEL),
+        preferred=reader.parse_topology_level(names.PREFERRED_LEVEL),
+        segment_size=reader.parse_pod_count(names.SEGMENT_SIZE),
+        segment_level=reader.parse_topology_level(names.SEGMENT_LEVEL),
+        spread_level=reader.parse_topology_level(names.SPREAD_LEVEL),
+        spread_max=reader.parse_pod_count(names.SPREAD_MAX),
+        expected_s=reader.parse_expected_run_time_s(),
+        preemptible=_parse_preemptible(reader),
+        decision_id=reader.parse_name(names.DECISION, _ID, DECISION_LENGTH, "an id of letters, digits, -, _, . and :"),
+        alike=reader.parse_match_attributes(),
+        separate_gpus=bool(reader.parse_boolean(names.SEPARATE_GPUS)),
+        communicates=reader.parse_boolean(names.COMMUNICATES),
+        mixes_models=bool(reader.parse_boolean(names.MIXED_MODELS)),
+        policy=reader.parse_name(names.SCORING_POLICY, _SUBDOMAIN, LABEL_LENGTH, "the name of a ScoringPolicy"),
+        time_limit_s=reader.parse_duration_s(names.TIME_LIMIT),
+        soft_limit_s=reader.parse_duration_s(names.SOFT_TIME_LIMIT),
+        notice_s=reader.parse_duration_s(names.NOTICE_PERIOD),
+        resumable=reader.parse_boolean(names.RESUMABLE),
     )
 
 
-def unread(annotations: Mapping[str, str]) -> tuple[str, ...]:
+def warnings_about_ignored_annotations(annotations: Mapping[str, str]) -> tuple[str, ...]:
     """Return warnings about invalid hints, and about the first few unrecognized ``muster.dev/`` annotations."""
-    reader = _Reader(annotations, "")
+    reader = _AnnotationParser(annotations, "")
     if any(key in annotations for key in HINTS):
-        _parse(reader)
-    strange = (f"annotation {key[:80]} is not read by Muster{_meant(key)}" for key in _strange(annotations))
+        _parse_gang_annotations(reader)
+    strange = (
+        f"annotation {key[:80]} is not read by Muster{_suggestion_for_annotation(key)}"
+        for key in _unrecognized_muster_keys(annotations)
+    )
     return *reader.warnings, *strange
 
 
-def misspelt(annotations: Mapping[str, str], labels: Mapping[str, str], where: str) -> tuple[bad_input.BadInput, ...]:
+def find_misspelled_keys(
+    annotations: Mapping[str, str], labels: Mapping[str, str], object_name: str
+) -> tuple[bad_input.BadInput, ...]:
     """Return an error for each annotation or label that looks like a misspelling of one that Muster reads.
 
     Other keys under Muster's prefix are accepted, because they may be users' notes or belong to a later version.
     """
-    strange = (key for key in _strange(annotations) if _nearest(key, READ) not in HINTS)  # `unread` warns of hints.
-    meant = [(f"metadata.annotations[{key}]", _meant(key)) for key in strange]
-    meant += [(f"metadata.labels[{key}]", _meant_by_label(key)) for key in sorted(labels)]
+    strange = (
+        key for key in _unrecognized_muster_keys(annotations) if _closest_known_key(key, READ_ANNOTATIONS) not in HINTS
+    )  # `warnings_about_ignored_annotations` warns of hints.
+    meant = [(f"metadata.annotations[{key}]", _suggestion_for_annotation(key)) for key in strange]
+    meant += [(f"metadata.labels[{key}]", _suggestion_for_label(key)) for key in sorted(labels)]
     faults = (
-        bad_input.BadInput("is not read by Muster", file=where, field=field, remedy=remedy.removeprefix("; "))
+        bad_input.BadInput("is not read by Muster", file=object_name, field=field, remedy=remedy.removeprefix("; "))
         for field, remedy in meant
         if remedy
     )
-    return tuple(itertools.islice(faults, MAX_SLIPS))
+    return tuple(itertools.islice(faults, MAX_REPORTED_TYPOS))
 
 
-def _strange(annotations: Mapping[str, str]) -> list[str]:
-    known = (*READ, *WRITTEN, names.POOL, names.WANTED_REPLICAS)  # These two describe services, not gangs.
-    return sorted(key for key in annotations if key.startswith(names.PREFIX) and key not in known)[:MAX_SLIPS]
+def _unrecognized_muster_keys(annotations: Mapping[str, str]) -> list[str]:
+    known = (
+        *READ_ANNOTATIONS,
+        *WRITTEN_ANNOTATIONS,
+        names.POOL,
+        names.WANTED_REPLICAS,
+    )  # These two describe services, not gangs.
+    return sorted(key for key in annotations if key.startswith(names.PREFIX) and key not in known)[:MAX_REPORTED_TYPOS]
 
 
-def _meant(key: str) -> str:
+def _suggestion_for_annotation(key: str) -> str:
     """Return a "; did you mean ...?" suffix for an unrecognized annotation key, or "" if nothing is close."""
     if key in LABELS:
         return f"; did you mean the label {key}?"
     if key in LEVELS:
         return f"; did you mean {names.REQUIRED_LEVEL}: {key.removeprefix(names.PREFIX)}?"
-    near = _nearest(key, READ)
+    near = _closest_known_key(key, READ_ANNOTATIONS)
     return f"; did you mean {near}?" if near else ""
 
 
-def _meant_by_label(key: str) -> str:
+def _suggestion_for_label(key: str) -> str:
     """Return a "; did you mean ...?" suffix for an unrecognized ``muster.dev/`` label, or "" if nothing is close."""
     if key in LABELS or key in LEVELS or not key.startswith(names.PREFIX):
         return ""
-    near = key if key in READ else _nearest(key, (*LABELS, *READ))
+    near = key if key in READ_ANNOTATIONS else _closest_known_key(key, (*LABELS, *READ_ANNOTATIONS))
     kind = "label" if near in LABELS else "annotation"
     return f"; did you mean the {kind} {near}?" if near else ""
 
 
-def _nearest(key: str, known: Iterable[str]) -> str:
+def _closest_known_key(key: str, known: Iterable[str]) -> str:
     """Return the valid key that is spelled most like `key`, ignoring their common prefix, or "" if none is close."""
     words = [word.removeprefix(names.PREFIX) for word in known]
     near = difflib.get_close_matches(key.removeprefix(names.PREFIX)[:80].lower(), words, 1, 0.7)
     return f"{names.PREFIX}{near[0]}" if near else ""
 
 
-class _Reader:
+class _AnnotationParser:
     """Parses typed annotation values, collecting errors in `faults` instead of raising them."""
 
     def __init__(self, annotations: Mapping[str, str], where: str) -> None:
@@ -334,110 +355,120 @@ class _Reader:
         self.faults: list[bad_input.BadInput] = []
         self.warnings: list[str] = []
 
-    def count(self, key: str) -> int:
+    def parse_pod_count(self, key: str) -> int:
         """Parse an annotation as a positive pod count; return 0 if it is absent or invalid."""
-        return self._whole(key, 1, f"a whole number from 1 to {MAX_PODS}") or 0
+        return self._parse_bounded_integer(key, 1, f"a whole number from 1 to {MAX_PODS}") or 0
 
-    def rank(self) -> int | None:
-        return self._whole(names.RANK, 0, f"a whole number from 0 to {MAX_PODS - 1}")
+    def parse_rank(self) -> int | None:
+        return self._parse_bounded_integer(names.RANK, 0, f"a whole number from 0 to {MAX_PODS - 1}")
 
-    def name(self, key: str, form: re.Pattern[str], longest: int, words: str) -> str:
+    def parse_name(self, key: str, pattern: re.Pattern[str], max_length: int, expected_format: str) -> str:
         """Return an annotation's value if it matches `pattern`, and otherwise "". An invalid value is recorded."""
         text = self.annotations.get(key)
         if text is None:
             return ""
-        if len(text) > longest or not form.fullmatch(text):
-            self._fault(key, text, f"write {words}, at most {longest} characters")
+        if len(text) > max_length or not pattern.fullmatch(text):
+            self._record_invalid_value(key, text, f"write {expected_format}, at most {max_length} characters")
             return ""
         return text
 
-    def choice(self, key: str, values: Collection[str]) -> None:
+    def validate_choice(self, key: str, values: Collection[str]) -> None:
         """Record an error if the annotation is set to something other than one of `values`."""
         if key in self.annotations and self.annotations[key] not in values:
-            self._fault(key, self.annotations[key], f"write {' or '.join(values)}")
+            self._record_invalid_value(key, self.annotations[key], f"write {' or '.join(values)}")
 
-    def level(self, key: str) -> str:
-        return self.name(key, _LEVEL, 253, "the name of a topology level or its node label")
+    def parse_topology_level(self, key: str) -> str:
+        return self.parse_name(key, _LEVEL, 253, "the name of a topology level or its node label")
 
-    def seconds(self) -> float:
+    def parse_expected_run_time_s(self) -> float:
         text = self.annotations.get(names.EXPECTED_S)
         if text is None:
             return 0.0
         try:
-            value = float(text) if _SECONDS.fullmatch(text) else time_limits.duration_s(text)
+            value = float(text) if _SECONDS.fullmatch(text) else time_limits.parse_duration_s(text)
         except ValueError:
             value = math.inf
-        if value > MAX_S:
-            self._fault(names.EXPECTED_S, text, "write a number of seconds or a duration such as 2h, at most 3650d")
+        if value > MAX_RUN_TIME_S:
+            self._record_invalid_value(
+                names.EXPECTED_S, text, "write a number of seconds or a duration such as 2h, at most 3650d"
+            )
             return 0.0
         return value
 
-    def duration_s(self, key: str) -> float:
+    def parse_duration_s(self, key: str) -> float:
         text = self.annotations.get(key)
         try:
-            return 0.0 if text is None else time_limits.duration_s(text)
+            return 0.0 if text is None else time_limits.parse_duration_s(text)
         except ValueError as remedy:
-            self._fault(key, (text or "")[:80], str(remedy))
+            self._record_invalid_value(key, (text or "")[:80], str(remedy))
             return 0.0
 
-    def attributes(self) -> tuple[str, ...]:
+    def parse_match_attributes(self) -> tuple[str, ...]:
         """Parse the list of attributes on which a gang's devices must agree, dropping any driver prefix."""
         text = self.annotations.get(names.ALIKE)
         if text is None:
             return ()
         asked = tuple(dict.fromkeys(part.strip().rpartition("/")[2] for part in text.split(",")))
-        if not set(asked) <= set(gangs.ATTRIBUTES):
-            self._fault(names.ALIKE, text[:200], f"write one or more of {', '.join(gangs.ATTRIBUTES)}")
+        if not set(asked) <= set(gangs.MATCHABLE_ATTRIBUTES):
+            self._record_invalid_value(
+                names.ALIKE, text[:200], f"write one or more of {', '.join(gangs.MATCHABLE_ATTRIBUTES)}"
+            )
             return ()
         return asked
 
-    def truth(self, key: str) -> bool | None:
+    def parse_boolean(self, key: str) -> bool | None:
         """Parse "true" or "false", and return None if the annotation is unset.
 
         An invalid value is recorded. It counts as False for the keys in `_OPT_OUTS`, and otherwise as unset.
         """
         text = self.annotations.get(key)
         if text not in (None, "true", "false"):
-            self._fault(key, text, 'write "true" or "false"')
+            self._record_invalid_value(key, text, 'write "true" or "false"')
             return False if key in _OPT_OUTS else None
         return None if text is None else text == "true"
 
-    def _whole(self, key: str, least: int, words: str) -> int | None:
+    def _parse_bounded_integer(self, key: str, minimum: int, expected_format: str) -> int | None:
         text = self.annotations.get(key)
         if text is None:
             return None
-        value = int(text) if _WHOLE.fullmatch(text) else -1
-        if not least <= value < MAX_PODS + least:
-            self._fault(key, text, f"write {words}")
+        value = int(text) if _WHOLE_NUMBER.fullmatch(text) else -1
+        if not minimum <= value < MAX_PODS + minimum:
+            self._record_invalid_value(key, text, f"write {expected_format}")
             return None
         return value
 
-    def _fault(self, key: str, text: str, remedy: str) -> None:
+    def _record_invalid_value(self, key: str, text: str, remedy: str) -> None:
         """Record an invalid value: as a warning if the annotation is only a hint, and otherwise as an error."""
         if key in HINTS:
             effect = 'counts as "false"' if key in _OPT_OUTS else "is ignored"
             self.warnings.append(f"annotation {key} {text[:40]!r} is not valid and {effect}: {remedy}")
         else:
-            self.faults.append(_fault(self.where, key, "is not valid", remedy, text or "(empty)"))
+            self.faults.append(_build_annotation_error(self.where, key, "is not valid", remedy, text or "(empty)"))
 
 
-def _fault(where: str, key: str, problem: str, remedy: str, text: str = "") -> bad_input.BadInput:
+def _build_annotation_error(where: str, key: str, problem: str, remedy: str, text: str = "") -> bad_input.BadInput:
     return bad_input.BadInput(problem, file=where, field=f"metadata.annotations[{key}]", value=text, remedy=remedy)
 
 
-def _contradictions(gang: GangAnnotations, annotations: Mapping[str, str], where: str) -> Iterator[bad_input.BadInput]:
+def _errors_for_exceeding_gang_size(
+    gang: GangAnnotations, annotations: Mapping[str, str], where: str
+) -> Iterator[bad_input.BadInput]:
     """Yield an error for each minimum, segment size or rank that exceeds the gang size. Invalid values are skipped."""
     size = gang.gang_size
     for key, pods in ((names.MIN_MEMBER, gang.min_member), (names.SEGMENT_SIZE, gang.segment_size)):
         if size and pods > size:
             remedy = f"write at most {size}, or raise {names.GANG_SIZE}"
-            yield _fault(where, key, f"is more than {names.GANG_SIZE} {size}", remedy, annotations[key])
+            yield _build_annotation_error(
+                where, key, f"is more than {names.GANG_SIZE} {size}", remedy, annotations[key]
+            )
     if size and gang.rank is not None and gang.rank >= size:
         remedy = f"write a rank from 0 to {size - 1}, or raise {names.GANG_SIZE}"
-        yield _fault(where, names.RANK, f"is outside a gang of {size} pods", remedy, annotations[names.RANK])
+        yield _build_annotation_error(
+            where, names.RANK, f"is outside a gang of {size} pods", remedy, annotations[names.RANK]
+        )
 
 
-def _absences(annotations: Mapping[str, str], where: str) -> Iterator[bad_input.BadInput]:
+def _errors_for_missing_paired_annotations(annotations: Mapping[str, str], where: str) -> Iterator[bad_input.BadInput]:
     """Yield an error for each annotation whose required companion is missing, such as a gang name without a size."""
     pairs = (
         (names.GANG_NAME, names.GANG_SIZE),
@@ -449,4 +480,6 @@ def _absences(annotations: Mapping[str, str], where: str) -> Iterator[bad_input.
     )
     for key, other in pairs:
         if key in annotations and other not in annotations:
-            yield _fault(where, other, f"is missing, but {key} is set", f"add {other}, or remove {key}")
+            yield _build_annotation_error(
+                where, other, f"is missing, but {key} is set", f"add {other}, or remove {key}"
+            )

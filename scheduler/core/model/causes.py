@@ -47,24 +47,24 @@ class Cause:
     facts: tuple[tuple[str, Any], ...] = ()
 
     @classmethod
-    def of(cls, reason: str, source: Source = Source.NONE, **facts: object) -> Cause:
+    def from_facts(cls, reason: str, source: Source = Source.NONE, **facts: object) -> Cause:
         """Build a cause of a gang's wait from a reason code and the named values that its message needs.
 
-        >>> Cause.of("Role", role="worker").fact("role")
+        >>> Cause.from_facts("Role", role="worker").fact("role")
         'worker'
         """
         return cls(reason, source, tuple(facts.items()))
 
-    def fact(self, name: str, default: object = None) -> Any:
+    def get_fact(self, name: str, default: object = None) -> Any:
         """Return the value that this cause stores under `name` for its message, or `default`."""
         return next((value for key, value in self.facts if key == name), default)
 
 
-def walk(causes: Iterable[Cause]) -> Iterator[Cause]:
+def flatten_nested_causes(causes: Iterable[Cause]) -> Iterator[Cause]:
     """Yield each cause of a gang's wait, followed by the causes nested in it."""
     for cause in causes:
         yield cause
-        yield from walk(cause.fact("causes", ()))
+        yield from flatten_nested_causes(cause.get_fact("causes", ()))
 
 
 UNPROVEN = Cause("Unproven")
@@ -79,5 +79,5 @@ PODS_TERMINATING = Cause("PodsTerminating")
 DAEMONS_EXPECTED = Cause("DaemonsExpected")
 VOLUMES_DETACHING = Cause("VolumesDetaching")
 NOTICE_GIVEN = Cause("NoticeGiven")
-SOON = (PODS_TERMINATING, DAEMONS_EXPECTED, VOLUMES_DETACHING, NOTICE_GIVEN)
+CAPACITY_FREE_SOON = (PODS_TERMINATING, DAEMONS_EXPECTED, VOLUMES_DETACHING, NOTICE_GIVEN)
 """The causes which mean that enough capacity is about to become free."""

@@ -71,25 +71,28 @@ class Partition:
     start: int
 
     @property
-    def name(self) -> str:
+    def device_name(self) -> str:
         """The partition's device name in ResourceSlices."""
-        return self.gpu.partition_name(self.profile, self.start)
+        return self.gpu.partition_device_name(self.profile, self.start)
 
     @property
-    def names(self) -> tuple[str, str]:
+    def possible_device_names(self) -> tuple[str, str]:
         """The MIG partition's possible device names: the current one, and that of NVIDIA's DRA driver before 25.12."""
-        return self.name, f"{self.gpu.name}-mig-{self.profile.profile_id}-{self.start}-{self.profile.memory_slices}"
+        return (
+            self.device_name,
+            f"{self.gpu.name}-mig-{self.profile.profile_id}-{self.start}-{self.profile.memory_slices}",
+        )
 
     @property
-    def slices(self) -> int:
+    def slice_mask(self) -> int:
         """The bitmask of the memory slices and the media engine that the partition occupies."""
-        return self.gpu.model.slices(self.profile, self.start)
+        return self.gpu.model.partition_slice_mask(self.profile, self.start)
 
 
 Device = Gpu | Partition | Nic | Accelerator
 
 
-class Holding(Protocol):
+class PodDevices(Protocol):
     """The devices that are allocated to a pod on one node. `snapshots.Grant` implements this protocol."""
 
     @property
@@ -110,7 +113,7 @@ class Holding(Protocol):
 
 
 @dataclass(frozen=True, slots=True)
-class AllocatedHolding:
+class AllocatedDevices:
     """The devices that a pod holds on one node, reconstructed from its claims' allocations.
 
     `accelerators` has the indexes of non-GPU accelerators. `shares` has the thousandths allocated of each of `gpus`,
@@ -127,26 +130,26 @@ class AllocatedHolding:
     sharing: str = field(default="", compare=False)
 
     @property
-    def by_gpu(self) -> dict[int, int]:
+    def milli_by_gpu(self) -> dict[int, int]:
         """The thousandths of each GPU that the pod holds, by GPU index."""
         return dict(zip(self.gpus, self.shares or (self.milli,) * len(self.gpus), strict=True))
 
     @property
-    def mask(self) -> int:
+    def gpu_mask(self) -> int:
         """The bitmask of the GPUs that are allocated wholly or in part."""
         return sum(1 << gpu for gpu in {*self.gpus, *(gpu for gpu, _ in self.partitions)})
 
 
-def held(machine: nodes.NodeTopology, rows: Sequence[Allocation]) -> AllocatedHolding:
+def devices_from_allocations(machine: nodes.NodeTopology, allocations: Sequence[Allocation]) -> AllocatedDevices:
     """Convert DRA allocation results on one node to device indexes and bitmasks.
 
     Raises `ClaimError` if a result names another pool, or a device that the node does not have.
     """
-    by_name = published(machine)
+    by_name = devices_by_any_published_name(machine)
     gpus: dict[int, int] = {}
     partitions: list[tuple[int, int]] = []
     nic_mask, accelerators = 0, []
-    for row in rows:
+    for row in allocations:
         if row.pool != machine.name or row.device not in by_name:
             raise ClaimError(f"node {machine.name} has no device {row.pool}/{row.device}")
         match by_name[row.device]:
@@ -154,43 +157,45 @@ def held(machine: nodes.NodeTopology, rows: Sequence[Allocation]) -> AllocatedHo
                 milli = dict(row.consumed).get(MILLI, WHOLE_GPU_MILLI)
                 gpus[gpu.index] = min(gpus.get(gpu.index, 0) + milli, WHOLE_GPU_MILLI)
             case Partition() as part:
-                partitions.append((part.gpu.index, part.slices))
+                partitions.append((part.gpu.index, part.slice_mask))
             case Nic() as nic:
                 nic_mask |= 1 << nic.index
             case Accelerator() as accelerator:
                 accelerators.append(accelerator.index)
     shares = tuple(gpus.values())
-    modes = {row.sharing for row in rows if row.sharing is not None}
+    modes = {row.sharing for row in allocations if row.sharing is not None}
     sharing = " and ".join(sorted(modes)) if 0 < max(shares, default=0) < WHOLE_GPU_MILLI else ""
-    return AllocatedHolding(
+    return AllocatedDevices(
         tuple(gpus), max(shares, default=0), tuple(partitions), nic_mask, tuple(accelerators), shares, sharing
     )
 
 
-def devices(machine: nodes.NodeTopology) -> dict[str, Device]:
+def devices_by_name(machine: nodes.NodeTopology) -> dict[str, Device]:
     """Return every allocatable device of a machine by its name."""
     named: dict[str, Device] = {gpu.name: gpu for gpu in machine.gpus}
     for gpu in machine.gpus:
-        named.update((part.name, part) for part in partitions_of(gpu))
+        named.update((part.device_name, part) for part in possible_mig_partitions(gpu))
     named.update((nic.device_name, nic) for nic in machine.nics)
     named.update((accelerator.device_name, accelerator) for accelerator in machine.accelerators)
     return named
 
 
-def published(machine: nodes.NodeTopology) -> dict[str, Device]:
+def devices_by_any_published_name(machine: nodes.NodeTopology) -> dict[str, Device]:
     """Return every allocatable device of a machine by each name under which a driver may publish it."""
-    named = devices(machine)
-    return named | {name: part for part in named.values() if isinstance(part, Partition) for name in part.names}
+    named = devices_by_name(machine)
+    return named | {
+        name: part for part in named.values() if isinstance(part, Partition) for name in part.possible_device_names
+    }
 
 
-def partitions_of(gpu: Gpu) -> Iterator[Partition]:
+def possible_mig_partitions(gpu: Gpu) -> Iterator[Partition]:
     """Yield all possible MIG partitions of a GPU, in the order that suits a first-fit allocator.
 
     Small profiles come first, each with its best start first. A GPU that is not in MIG mode has none.
     """
     if gpu.mig_enabled:
         for profile in sorted(gpu.model.mig, key=lambda p: (p.memory_slices, p.compute, p.profile_id)):
-            for start in profile.starts_best_first():
+            for start in profile.start_slices_best_first():
                 yield Partition(gpu, profile, start)
 
 
@@ -202,7 +207,7 @@ def find_partition(machine: nodes.NodeTopology, gpu: int, profile: str, slices: 
     ClaimError
         The GPU has no such partition.
     """
-    for part in partitions_of(machine.gpus[gpu]):
-        if part.profile.name == profile and part.slices == slices:
+    for part in possible_mig_partitions(machine.gpus[gpu]):
+        if part.profile.name == profile and part.slice_mask == slices:
             return part
     raise ClaimError(f"GPU {gpu} of node {machine.name} has no partition {profile or '(no profile)'} at {slices:#x}")

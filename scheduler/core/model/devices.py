@@ -4,7 +4,7 @@ import math
 from dataclasses import dataclass
 
 MEMORY_BITS = 8
-"""The number of bits for memory slices in a MIG slice mask; see `GpuModel.slices_per_bit`."""
+"""The number of bits for memory slices in a MIG slice mask; see `GpuModel.memory_slices_per_mask_bit`."""
 
 MEDIA_BIT = 1 << MEMORY_BITS
 """The bit of a MIG slice mask for the GPU's single media engine, which ``+me`` and full-size partitions hold."""
@@ -15,10 +15,10 @@ ENGINES_SHIFT = 4
 WHOLE_GPU_MILLI = 1000
 """A whole GPU in milli-shares; shared GPUs are requested in this unit."""
 
-BESIDE = ","
+PROFILE_SEPARATOR = ","
 """The separator between MIG profiles that are requested on the same GPU. No profile name contains it."""
 
-PARTITION_MARK = "-mig-"
+PARTITION_INFIX = "-mig-"
 """The separator after the GPU's name in a MIG partition's device name."""
 
 CARD_PREFIX = "accelerator-"
@@ -28,9 +28,9 @@ SIMULATED_BRAND = "Simulated"
 """The ``brand`` of simulated GPUs. They cannot get an attribute of their own, because the API's limit of 32 is reached."""
 
 
-def whole_name(device: str) -> str:
+def parent_device_name(device: str) -> str:
     """Return the parent GPU's name for a MIG partition, and any other device name unchanged."""
-    return device.partition(PARTITION_MARK)[0]
+    return device.partition(PARTITION_INFIX)[0]
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,11 +75,11 @@ class MigProfile:
     memory_mib: int
     engines: Engines = Engines()
 
-    def mask(self, start: int) -> int:
+    def memory_slice_mask(self, start: int) -> int:
         """Return the memory slices that an instance at `start` occupies, as a bit mask."""
         return ((1 << self.memory_slices) - 1) << start
 
-    def starts_best_first(self) -> tuple[int, ...]:
+    def start_slices_best_first(self) -> tuple[int, ...]:
         """Return the memory slices at which this MIG profile may start, ordered to keep larger profiles possible longest.
 
         Notes
@@ -124,71 +124,78 @@ class GpuModel:
     brand: str = ""
     compute_capability: str = ""
 
-    def profile(self, name: str) -> MigProfile | None:
+    def find_mig_profile(self, name: str) -> MigProfile | None:
         """Return the MIG profile called `name`, or None."""
         return next((p for p in self.mig if p.name == name), None)
 
-    def layouts(self, profiles: str) -> dict[int, tuple[int, ...]]:
+    def possible_mig_layouts(self, profiles: str) -> dict[int, tuple[int, ...]]:
         """Return the possible layouts of the MIG `profiles`, joined by `PROFILE_SEPARATOR`, on one GPU, best first.
 
         The result maps each combined slice mask to the masks of the individual partitions.
         """
         layouts: dict[int, tuple[int, ...]] = {0: ()}
-        for name in profiles.split(BESIDE):
-            profile = self.profile(name)
-            places = [self.slices(profile, start) for start in profile.starts_best_first()] if profile else []
+        for name in profiles.split(PROFILE_SEPARATOR):
+            profile = self.find_mig_profile(name)
+            places = (
+                [self.partition_slice_mask(profile, start) for start in profile.start_slices_best_first()]
+                if profile
+                else []
+            )
             layouts = {
                 used | place: (*each, place) for used, each in layouts.items() for place in places if not used & place
             }
         return layouts
 
-    def precedes(self, generation: int) -> bool:
+    def is_older_than(self, generation: int) -> bool:
         """Return whether the model is older than a GPU generation such as `AMPERE`. False if its generation is unknown."""
         return bool(self.compute_capability) and int(self.compute_capability.partition(".")[0]) < generation
 
     @property
-    def has_volatile_mig_mode(self) -> bool:
+    def switches_mig_mode_without_reset(self) -> bool:
         """Whether MIG mode changes without a reset of the GPU and ends with a reboot, as it does from Hopper on."""
-        return bool(self.compute_capability) and not self.precedes(HOPPER)
+        return bool(self.compute_capability) and not self.is_older_than(HOPPER)
 
     @property
-    def slices_per_bit(self) -> int:
+    def memory_slices_per_mask_bit(self) -> int:
         """The number of MIG memory slices that one bit of a partition's slice mask stands for.
 
         It is 1 on GPUs of up to eight slices. An RTX PRO 6000 Blackwell has twelve, and its partitions start at every
         third.
         """
-        end = self._memory_end()
+        end = self._memory_slice_count()
         if end <= MEMORY_BITS:
             return 1
         return max(math.gcd(*(start for profile in self.mig for start in profile.starts)), math.ceil(end / MEMORY_BITS))
 
-    def _memory_end(self) -> int:
+    def _memory_slice_count(self) -> int:
         return max((max(profile.starts, default=0) + profile.memory_slices for profile in self.mig), default=0)
 
-    def memory_bits(self, profile: MigProfile, start: int) -> range:
+    def partition_memory_bits(self, profile: MigProfile, start: int) -> range:
         """Return the bits of a mask that stand for the memory slices of a partition."""
-        step = self.slices_per_bit
+        step = self.memory_slices_per_mask_bit
         return range(start // step, math.ceil((start + profile.memory_slices) / step))
 
     @property
-    def has_engine_per_slice(self) -> bool:
+    def has_media_engine_per_slice(self) -> bool:
         """Whether each MIG slice has its own media engines, of which a profile may take its own, all or none.
 
         This is the case on graphics cards with four compute slices, where only ``-me`` profiles fit next to
         ``+me.all``.
         """
         varied = any("+me.all" in profile.name or "-me" in profile.name for profile in self.mig)
-        return varied and self._memory_end() <= ENGINES_SHIFT * self.slices_per_bit
+        return varied and self._memory_slice_count() <= ENGINES_SHIFT * self.memory_slices_per_mask_bit
 
-    def slices(self, profile: MigProfile, start: int) -> int:
+    def partition_slice_mask(self, profile: MigProfile, start: int) -> int:
         """Return the bitmask of the memory slices and media engines that a MIG partition at `start` occupies.
 
         `MEDIA_BIT` is the shared media engine. Per-slice engines use the bits from `ENGINES_SHIFT` on.
         """
-        own, whole = sum(1 << bit for bit in self.memory_bits(profile, start)), profile.compute == self.compute_slices
+        own, whole = (
+            sum(1 << bit for bit in self.partition_memory_bits(profile, start)),
+            profile.compute == self.compute_slices,
+        )
         media = MEDIA_BIT if "+me" in profile.name or whole else 0
-        if not self.has_engine_per_slice:
+        if not self.has_media_engine_per_slice:
             return own | media
         if "-me" in profile.name:
             return own
@@ -247,7 +254,7 @@ class Gpu:
         return self.device_name or f"gpu-{self.index}"
 
     @property
-    def is_card(self) -> bool:
+    def is_accelerator_card(self) -> bool:
         """Whether it is a card of ``accelerator.muster.dev`` that is planned like a GPU; see `accelerator_cards`."""
         return self.device_name.startswith(CARD_PREFIX)
 
@@ -257,11 +264,11 @@ class Gpu:
         return self.mig_enabled and not self.mig_on_demand
 
     @property
-    def divisible(self) -> bool:
+    def can_be_shared(self) -> bool:
         """Whether several claims can share the GPU. A GPU in MIG mode is partitioned instead."""
         return self.shareable and not self.stays_in_mig_mode
 
-    def partition_name(self, profile: MigProfile, start: int) -> str:
+    def partition_device_name(self, profile: MigProfile, start: int) -> str:
         """Device name of the MIG partition that starts at a memory slice.
 
         Examples
@@ -271,7 +278,7 @@ class Gpu:
         'gpu-3-mig-1g10gb-me-20-6'
         """
         slug = profile.name.replace(".", "").replace("+", "-")
-        return f"{self.name}{PARTITION_MARK}{slug}-{profile.profile_id}-{start}"
+        return f"{self.name}{PARTITION_INFIX}{slug}-{profile.profile_id}-{start}"
 
 
 @dataclass(frozen=True, slots=True)

@@ -46,7 +46,7 @@ class Position(Protocol):
     def numa(self) -> int: ...
 
 
-def between(a: Position, b: Position) -> Distance:
+def pcie_distance(a: Position, b: Position) -> Distance:
     """Return the distance class of two devices.
 
     Notes
@@ -60,7 +60,7 @@ def between(a: Position, b: Position) -> Distance:
     >>> nic = devices.Nic(0, "mlx5_0", 200, pcie_switch="plx0/1", pcie_root="pci0000:10", numa=3)
     >>> near = devices.Nic(1, "mlx5_1", 200, pcie_switch="plx0/2", pcie_root="pci0000:10", numa=3)
     >>> far = devices.Nic(2, "mlx5_2", 200, pcie_switch="plx0/1", pcie_root="pci0000:40", numa=5)
-    >>> between(nic, near).name, between(nic, far).name
+    >>> pcie_distance(nic, near).name, pcie_distance(nic, far).name
     ('PXB', 'SYS')
     """
     if a.pcie_root == b.pcie_root and (a.pcie_root or a.pcie_switch):

@@ -33,7 +33,7 @@ It assumes that a job communicates for 30 % of its time. The published all-reduc
 twice as long as inside one. Across two full racks it takes only 13 % longer (coreweave/nccl-tests).
 """
 
-DEFAULT_STEPS = (1000, 1000, 2000, 4000)
+OVERSUBSCRIPTION_BY_HEIGHT = (1000, 1000, 2000, 4000)
 """The ``oversubscription`` above a domain, by its height: how often the tree forks on the way down to a node.
 
 It assumes that the uplinks of nodes and racks are non-blocking, the next are 2:1, and all higher ones 4:1. Published
@@ -65,17 +65,17 @@ class Fabric:
     def __init__(self, graph: nx.DiGraph[str], levels: Sequence[str]) -> None:
         self.graph = graph
         self.levels = tuple(levels)
-        validate(self)
+        validate_tree(self)
         self._heights: dict[str, int] = {}
         self._clique_nodes: dict[str, set[str]] = {}
         self._clique_domains: dict[str, str] = {}
-        self._weigh(graph, self.nodes())
+        self._update_edge_costs(graph, self.nodes())
 
     @property
     def root(self) -> str:
         return next(str(v) for v, degree in self.graph.in_degree() if degree == 0)
 
-    def level(self, domain: str) -> str:
+    def level_of(self, domain: str) -> str:
         return str(self.graph.nodes[domain]["level"])
 
     def children(self, domain: str) -> list[str]:
@@ -86,7 +86,7 @@ class Fabric:
         """Return a domain's parent, or None for the root."""
         return next((str(v) for v in self.graph.predecessors(domain)), None)
 
-    def path(self, domain: str) -> tuple[str, ...]:
+    def path_from_root(self, domain: str) -> tuple[str, ...]:
         """Return the domains from the root down to `domain`, itself included.
 
         Raises
@@ -101,21 +101,21 @@ class Fabric:
             steps.append(above)
         return tuple(reversed(steps))
 
-    def ancestor(self, domain: str, level: str) -> str | None:
+    def ancestor_at_level(self, domain: str, level: str) -> str | None:
         """Return the domain of a level above (or at) `domain`, None if its branch leaves the level out."""
-        return next((step for step in self.path(domain) if self.level(step) == level), None)
+        return next((step for step in self.path_from_root(domain) if self.level_of(step) == level), None)
 
-    def _preorder(self) -> Iterator[str]:
+    def _domains_in_preorder(self) -> Iterator[str]:
         pending = [self.root]
         while pending:
             yield (vertex := pending.pop())
             pending += reversed(self.children(vertex))
 
-    def domains(self, level: str) -> list[str]:
+    def domains_at_level(self, level: str) -> list[str]:
         """Return the domains of a level, depth-first."""
-        return [v for v in self._preorder() if self.level(v) == level]
+        return [v for v in self._domains_in_preorder() if self.level_of(v) == level]
 
-    def nvlink_domains(self) -> dict[str, tuple[str, ...]]:
+    def nodes_by_nvlink_domain(self) -> dict[str, tuple[str, ...]]:
         """Return the multi-node NVLink fabrics: ``clusterUUID.cliqueId`` to the nodes whose GPUs are in it."""
         members: dict[str, list[str]] = {}
         for machine in self.nodes():
@@ -125,62 +125,68 @@ class Fabric:
 
     def nodes(self) -> Iterator[NodeTopology]:
         """Yield the cluster's nodes depth-first. Ranks are assigned in this order."""
-        for vertex in self._preorder():
-            if self.level(vertex) == NODE_LEVEL:
+        for vertex in self._domains_in_preorder():
+            if self.level_of(vertex) == NODE_LEVEL:
                 yield self.graph.nodes[vertex]["topology"]
 
-    def _finest_first(self, domains: Iterable[str]) -> list[str]:
+    def _non_root_domains_finest_first(self, domains: Iterable[str]) -> list[str]:
         """Return those of `domains` that have an edge above them, each before its parent."""
         below_root = (domain for domain in domains if self.graph.pred.get(domain))
-        return sorted(below_root, key=lambda domain: -self.levels.index(self.level(domain)))
+        return sorted(below_root, key=lambda domain: -self.levels.index(self.level_of(domain)))
 
-    def _weigh(
-        self, domains: Iterable[str], joined: Iterable[NodeTopology], left: Iterable[NodeTopology] = ()
+    def _update_edge_costs(
+        self, domains: Iterable[str], added_nodes: Iterable[NodeTopology], removed_nodes: Iterable[NodeTopology] = ()
     ) -> set[str]:
         """Recompute the ``oversubscription`` and ``crossing`` of the tree's edges after nodes were added or removed.
 
         `domains` are the domains on the paths to those nodes. Return all domains whose edges may have changed.
         """
         before = set(self._clique_domains.values())
-        self._locate_cliques(joined, left)
+        self._update_nvlink_domain_locations(added_nodes, removed_nodes)
         costly = set(self._clique_domains.values())
-        touched = set(domains).union(*(self.path(domain) for domain in before ^ costly if domain in self.graph))
+        touched = set(domains).union(
+            *(self.path_from_root(domain) for domain in before ^ costly if domain in self.graph)
+        )
         for domain in touched:
             self._heights.pop(domain, None)
-        for domain in self._finest_first(touched):
+        for domain in self._non_root_domains_finest_first(touched):
             below = [self._heights[child] for child in self.graph.successors(domain) if child in self._heights]
             height = max(below, default=0) + (len(below) > 1)
-            if below or self.level(domain) == NODE_LEVEL:  # A domain without nodes makes no fork.
+            if below or self.level_of(domain) == NODE_LEVEL:  # A domain without nodes makes no fork.
                 self._heights[domain] = height
             (edge,) = self.graph.pred[domain].values()
-            edge["oversubscription"] = DEFAULT_STEPS[min(height, len(DEFAULT_STEPS) - 1)]
+            edge["oversubscription"] = OVERSUBSCRIPTION_BY_HEIGHT[min(height, len(OVERSUBSCRIPTION_BY_HEIGHT) - 1)]
             edge["crossing"] = NVLINK_CROSSING if domain in costly else 0
         return touched
 
-    def _locate_cliques(self, joined: Iterable[NodeTopology], left: Iterable[NodeTopology]) -> None:
+    def _update_nvlink_domain_locations(
+        self, added_nodes: Iterable[NodeTopology], removed_nodes: Iterable[NodeTopology]
+    ) -> None:
         """Record the smallest domain that contains each multi-node NVLink domain that has gained or lost a node."""
         changed = set()
-        for machines, change in ((left, set.discard), (joined, set.add)):
+        for machines, change in ((removed_nodes, set.discard), (added_nodes, set.add)):
             for machine in machines:
-                if name := clique(machine):
+                if name := nvlink_domain_of_node(machine):
                     change(self._clique_nodes.setdefault(name, set()), machine.name)
                     changed.add(name)
         for name in changed:
             self._clique_domains.pop(name, None)
             if len(members := self._clique_nodes[name]) > 1:
                 parents = {parent for node in members for parent in self.graph.predecessors(node)}
-                steps = zip(*map(self.path, parents), strict=False)
+                steps = zip(*map(self.path_from_root, parents), strict=False)
                 self._clique_domains[name] = [step[0] for step in steps if len(set(step)) == 1][-1]
             elif not members:
                 del self._clique_nodes[name]
 
 
-def clique(machine: NodeTopology) -> str:
+def nvlink_domain_of_node(machine: NodeTopology) -> str:
     """Return the NVLink domain that a node's GPUs report or its label names, or ""."""
-    return level_labels.domain(machine, dict(machine.labels), level_labels.CLIQUE)
+    return level_labels.node_domain_for_label(machine, dict(machine.labels), level_labels.CLIQUE)
 
 
-def from_paths(nodes: Mapping[str, NodeTopology], paths: Mapping[str, Sequence[str]], levels: Sequence[str]) -> Fabric:
+def build_from_domain_paths(
+    nodes: Mapping[str, NodeTopology], paths: Mapping[str, Sequence[str]], levels: Sequence[str]
+) -> Fabric:
     """Build the topology tree from each node's list of enclosing domains, such as its block and rack.
 
     Parameters
@@ -206,11 +212,11 @@ def from_paths(nodes: Mapping[str, NodeTopology], paths: Mapping[str, Sequence[s
     graph: nx.DiGraph[str] = nx.DiGraph()
     graph.add_node(ROOT, level=ROOT)
     for name, topology in nodes.items():
-        attach(graph, name, topology, paths.get(name, ()), levels)
+        add_node_under_domains(graph, name, topology, paths.get(name, ()), levels)
     return Fabric(graph, (ROOT, *levels, NODE_LEVEL))
 
 
-def attach(
+def add_node_under_domains(
     graph: nx.DiGraph[str], name: str, machine: NodeTopology, path: Sequence[str], levels: Sequence[str]
 ) -> list[str]:
     """Add a node to the topology graph below the domains in `path`, creating those that are missing.
@@ -237,7 +243,7 @@ def attach(
     return [*steps, name]
 
 
-def validate(fabric: Fabric) -> None:
+def validate_tree(fabric: Fabric) -> None:
     """Check that the fabric is one tree whose levels get finer downwards.
 
     Raises
@@ -247,7 +253,7 @@ def validate(fabric: Fabric) -> None:
     """
     graph = fabric.graph
     if not graph or not nx.is_arborescence(graph):
-        raise FabricError("the fabric is not one tree: " + _why_no_tree(graph))
+        raise FabricError("the fabric is not one tree: " + _explain_why_not_a_tree(graph))
     if len(set(fabric.levels)) != len(fabric.levels) or fabric.levels[-1:] != (NODE_LEVEL,):
         raise FabricError(f"levels must differ and end in {NODE_LEVEL}, got {', '.join(fabric.levels)}")
     order = {name: i for i, name in enumerate(fabric.levels)}
@@ -258,13 +264,13 @@ def validate(fabric: Fabric) -> None:
             raise FabricError(f"domain {vertex}: exactly the domains of level {NODE_LEVEL} carry a machine")
         if "topology" in data and data["topology"].name != vertex:
             raise FabricError(f"domain {vertex}: its machine is called {data['topology'].name}")
-    _check_uuids(fabric)
+    _check_gpu_uuids_unique(fabric)
     for parent, child in graph.edges:
         if order[graph.nodes[parent]["level"]] >= order[graph.nodes[child]["level"]]:
             raise FabricError(f"domain {child}: its level is not finer than that of its parent {parent}")
 
 
-def _check_uuids(fabric: Fabric) -> None:
+def _check_gpu_uuids_unique(fabric: Fabric) -> None:
     """Check that no GPU is in two nodes."""
     owner: dict[str, str] = {}
     for machine in fabric.nodes():
@@ -274,7 +280,7 @@ def _check_uuids(fabric: Fabric) -> None:
                 raise FabricError(f"node {machine.name}: GPU {gpu.uuid} is also in node {other}")
 
 
-def _why_no_tree(graph: nx.DiGraph[str]) -> str:
+def _explain_why_not_a_tree(graph: nx.DiGraph[str]) -> str:
     """Return a phrase that explains why a graph is not a tree: it is empty, or has a cycle, two parents or two roots."""
     if not graph:
         return "it has no domains"

@@ -10,7 +10,7 @@ from typing import Literal, NamedTuple
 
 from scheduler.core.model import causes, divisions, node_constraints, requests
 
-ATTRIBUTES = ("rail", "driverVersion", "cudaDriverVersion", "productName", "architecture", "nvlinkDomain")
+MATCHABLE_ATTRIBUTES = ("rail", "driverVersion", "cudaDriverVersion", "productName", "architecture", "nvlinkDomain")
 """The device attributes that can be required to match across all devices of a gang."""
 
 
@@ -43,7 +43,7 @@ class Segment:
         return f"{own}, {self.inner}" if self.inner else own
 
 
-def nested(layers: Iterable[tuple[str, int]]) -> Segment | None:
+def build_nested_segment(layers: Iterable[tuple[str, int]]) -> Segment | None:
     """Build a nested `Segment` from (level, size) pairs, outermost first; return None if there are none.
 
     A segment is a group of consecutive pods of a role that must share one domain.
@@ -93,7 +93,7 @@ class Apart:
     group: str
 
 
-DISKS = "disks of class "
+LOCAL_DISK_GROUP_PREFIX = "disks of class "
 """The prefix of `Balance.group` for pods that need node-local storage. Messages quote such a group."""
 
 
@@ -135,7 +135,7 @@ class Balance:
     for_roles: tuple[str, ...] = ()
     source: causes.Source = causes.Source.NONE
 
-    def is_for(self, role: str) -> bool:
+    def applies_to_role(self, role: str) -> bool:
         """Return whether this rule applies to the pods of a role."""
         return not self.for_roles or role in self.for_roles
 
@@ -189,7 +189,7 @@ class ServiceName(NamedTuple):
         return f"{self.kind} {self.namespace}/{self.name}"
 
     @property
-    def key(self) -> str:
+    def namespaced_key(self) -> str:
         """The service's name in the format of gang names, such as ``ml/deployment-chat``."""
         return f"{self.namespace}/{self.kind.lower()}-{self.name}"
 
@@ -233,7 +233,7 @@ class Replica:
     enough: int = field(default=0, compare=False)
 
     @property
-    def family(self) -> str:
+    def pool_or_service_name(self) -> str:
         """The display name of its pool, or else of its service."""
         return self.pool or str(self.service)
 
@@ -263,7 +263,7 @@ class Role:
     followers: Followers | None = None
 
     @property
-    def segments(self) -> tuple[Segment, ...]:
+    def nested_segments(self) -> tuple[Segment, ...]:
         """The role's nested segments, outermost first, or ().
 
         A segment is a group of consecutive pods of a role that must share one domain.
@@ -274,15 +274,15 @@ class Role:
             segment = segment.inner
         return tuple(layers)
 
-    def places_of(self, indices: Iterable[int]) -> tuple[Place, ...]:
+    def pinned_domains_of_pods(self, indices: Iterable[int]) -> tuple[Place, ...]:
         """Return the domains to which the role's pods at `indices` are assigned, or () if the scheduler may choose."""
         if not self.places:
             return ()
         each = [place.domain for place in self.places for _ in range(place.count)]
-        return in_runs(each[index] for index in indices)
+        return run_length_encode_domains(each[index] for index in indices)
 
 
-def in_runs(domains: Iterable[str]) -> tuple[Place, ...]:
+def run_length_encode_domains(domains: Iterable[str]) -> tuple[Place, ...]:
     """Run-length encode one domain name per pod into (domain, pod count) entries."""
     return tuple(Place(domain, len(tuple(same))) for domain, same in itertools.groupby(domains))
 
@@ -505,15 +505,15 @@ class Gang:
     avoids_borrowing: bool = False
 
     def __post_init__(self) -> None:
-        for problem in _problems(self):
+        for problem in _gang_validation_errors(self):
             raise ValueError(f"gang {self.name}: {problem}")
 
-    def follows(self, leader: str) -> bool:
+    def is_follower_of(self, leader: str) -> bool:
         """Return whether this gang's pods are created after, and planned for by, the gang `leader` of the same workload."""
         return leader in self.parents
 
     @property
-    def later_roles(self) -> tuple[Role, ...]:
+    def later_stage_roles(self) -> tuple[Role, ...]:
         """The roles of the later stages that run together with this gang. Its first role carries them."""
         followers = self.roles[0].followers
         return followers.roles if followers else ()
@@ -529,34 +529,34 @@ class Gang:
         return sum(role.count * role.request.gpus for role in self.roles)
 
     @property
-    def groups(self) -> tuple[tuple[Role, ...], ...]:
+    def colocated_role_groups(self) -> tuple[tuple[Role, ...], ...]:
         """The groups of two or more roles that must share a domain, by `TopologyConstraint.together`."""
         names = dict.fromkeys(role.constraint.together for role in self.roles)
         each = (tuple(role for role in self.roles if role.constraint.together == name) for name in names if name)
         return tuple(roles for roles in each if len(roles) > 1)
 
     @property
-    def ties(self) -> tuple[Tie, ...]:
+    def companion_pod_rules(self) -> tuple[Tie, ...]:
         """The affinity, anti-affinity and spread rules that involve the gang's pending pods without devices."""
         return self.companions.ties if self.companions else ()
 
     @property
-    def has_pod_rules(self) -> bool:
+    def has_inter_pod_rules(self) -> bool:
         """Whether the gang has spread, affinity or anti-affinity rules between pods, which the engine does not enforce."""
-        return bool(self.balances or self.roles_apart or self.label_rules or self.ties)
+        return bool(self.balances or self.roles_apart or self.label_rules or self.companion_pod_rules)
 
     @property
-    def kube_priority(self) -> int:
+    def kube_scheduler_priority(self) -> int:
         """The priority in the gang's pod specs, which kube-scheduler uses and which may differ from `priority`."""
         return self.priority if self.pod_priority is None else self.pod_priority
 
     @property
-    def kube_preempts_below(self) -> int:
+    def kube_preemption_priority_threshold(self) -> int:
         """The priority below which kube-scheduler preempts pods outside Muster's gangs for this gang."""
-        return -(2**31) if self.binds_directly else self.kube_priority
+        return -(2**31) if self.binds_directly else self.kube_scheduler_priority
 
     @property
-    def cover_priority(self) -> int:
+    def priority_for_quota_coverage(self) -> int:
         """The priority that decides whether the gang counts as within its tenant's nominal quota.
 
         It ignores an administrator's lowering of the priority, so that this does not turn the gang into a borrower.
@@ -564,21 +564,21 @@ class Gang:
         return self.priority if self.own_priority is None else max(self.priority, self.own_priority)
 
     @property
-    def victim_priority(self) -> int:
+    def priority_as_victim(self) -> int:
         """The priority that a preemptor must exceed: the highest of the gang and its pods, as all are evicted together."""
         return self.priority if self.top_priority is None else max(self.priority, self.top_priority)
 
     @property
-    def minimum(self) -> int:
+    def min_pods_to_start(self) -> int:
         """Return how many pods must be placed for the gang to start."""
         return self.min_member or self.size
 
     @property
-    def working_minimum(self) -> int:
+    def min_pods_to_keep_running(self) -> int:
         """The fewest pods with which the gang works once it has started."""
-        return min(self.division.min_pods or self.minimum, self.minimum)
+        return min(self.division.min_pods or self.min_pods_to_start, self.min_pods_to_start)
 
-    def ranks(self) -> Iterator[tuple[int, Role, int]]:
+    def pods_in_rank_order(self) -> Iterator[tuple[int, Role, int]]:
         """Yield ``(rank, role, index within the role)`` in rank order."""
         rank = 0
         for role in self.roles:
@@ -586,7 +586,7 @@ class Gang:
                 yield rank, role, index
                 rank += 1
 
-    def ranks_of(self, wanted: Iterable[int]) -> Iterator[tuple[int, Role, int]]:
+    def pods_at_ranks(self, wanted: Iterable[int]) -> Iterator[tuple[int, Role, int]]:
         """Yield ``(rank, role, index within the role)`` for the `wanted` ranks, without visiting all pods."""
         ordered, start = sorted(wanted), 0
         for role in self.roles:
@@ -595,7 +595,7 @@ class Gang:
             start += role.count
 
 
-def _problems(gang: Gang) -> Iterator[str]:
+def _gang_validation_errors(gang: Gang) -> Iterator[str]:
     """Yield a message for each validation error in a gang."""
     if not gang.roles or any(role.count < 1 for role in gang.roles):
         yield "every gang needs roles, each with a count of at least 1"
@@ -603,18 +603,18 @@ def _problems(gang: Gang) -> Iterator[str]:
         yield "two roles have the same name"
     if not 0 <= gang.min_member <= gang.size:
         yield f"min_member {gang.min_member} is outside 0..{gang.size}"
-    if not set(gang.alike) <= set(ATTRIBUTES):
-        yield f"alike must be of {', '.join(ATTRIBUTES)}, got {', '.join(gang.alike)}"
+    if not set(gang.alike) <= set(MATCHABLE_ATTRIBUTES):
+        yield f"alike must be of {', '.join(MATCHABLE_ATTRIBUTES)}, got {', '.join(gang.alike)}"
     if not 0 <= gang.expected_s < math.inf:
         yield f"expected_s must be a number of seconds, got {gang.expected_s}"
     for role in gang.roles:
-        yield from (f"role {role.name}: {problem}" for problem in _role_problems(role))
+        yield from (f"role {role.name}: {problem}" for problem in _role_validation_errors(role))
 
 
-def _role_problems(role: Role) -> Iterator[str]:
+def _role_validation_errors(role: Role) -> Iterator[str]:
     """Yield a message for each validation error in a role."""
     pods, whole = role.count, f"count {role.count}"
-    for segment in role.segments:
+    for segment in role.nested_segments:
         if segment.size < 1 or pods % segment.size:
             yield f"segment size must divide {whole}"
             break
@@ -627,51 +627,67 @@ def _role_problems(role: Role) -> Iterator[str]:
         yield f"places are for {sum(place.count for place in role.places)} pods, count is {role.count}"
 
 
-def with_later_roles(gang: Gang, roles: Iterable[Role]) -> Gang:
+def with_later_stage_roles(gang: Gang, roles: Iterable[Role]) -> Gang:
     """Return a copy of `gang` in which `roles` are the roles of the later stages that run together with it."""
     later = tuple(roles)
-    if later == gang.later_roles:
+    if later == gang.later_stage_roles:
         return gang
     followers = Followers("", sum(role.count for role in later), roles=later) if later else None
     return replace(gang, roles=(replace(gang.roles[0], followers=followers), *gang.roles[1:]))
 
 
-def is_plain(gang: Gang) -> bool:
+def is_simple_single_role_gang(gang: Gang) -> bool:
     """Return whether a gang has one role, a fixed size, and no placement rules beyond node selection and one domain."""
     role = gang.roles[0]
     pod = role.request
     bound = (role.segment, role.spread, role.places, role.followers, pod.caps, pod.alternatives, pod.gpu_parts)
-    others = (gang.apart, gang.balances, gang.roles_apart, gang.within, gang.alike, gang.label_rules, gang.ties)
-    return len(gang.roles) == 1 and gang.minimum == gang.size and not any((*bound, *others))
+    others = (
+        gang.apart,
+        gang.balances,
+        gang.roles_apart,
+        gang.within,
+        gang.alike,
+        gang.label_rules,
+        gang.companion_pod_rules,
+    )
+    return len(gang.roles) == 1 and gang.min_pods_to_start == gang.size and not any((*bound, *others))
 
 
-def closed_to(gang: Gang, domains: Iterable[str], only: str = "") -> Gang:
+def with_excluded_domains(gang: Gang, domains: Iterable[str], only_role: str = "") -> Gang:
     """Return `gang` with the named nodes or domains added to its exclusions, for all roles or just `only_role`."""
     names = frozenset(domains)
     if not names:
         return gang
-    if gang.later_roles and not only:
-        gang = with_later_roles(gang, (_closed(role, names) for role in gang.later_roles))
+    if gang.later_stage_roles and not only_role:
+        gang = with_later_stage_roles(
+            gang, (_role_with_excluded_domains(role, names) for role in gang.later_stage_roles)
+        )
     return replace(
-        gang, roles=tuple(role if only not in ("", role.name) else _closed(role, names) for role in gang.roles)
+        gang,
+        roles=tuple(
+            role if only_role not in ("", role.name) else _role_with_excluded_domains(role, names)
+            for role in gang.roles
+        ),
     )
 
 
-def _closed(role: Role, names: frozenset[str]) -> Role:
+def _role_with_excluded_domains(role: Role, names: frozenset[str]) -> Role:
     def close(nodes: node_constraints.NodeConstraints) -> node_constraints.NodeConstraints:
         return replace(nodes, closed=tuple(sorted(names | set(nodes.closed))))
 
-    return replace(role, request=role.request.with_nodes(close))
+    return replace(role, request=role.request.map_node_constraints(close))
 
 
-def with_nodes(
+def map_node_constraints(
     gang: Gang, change: Callable[[node_constraints.NodeConstraints], node_constraints.NodeConstraints]
 ) -> Gang:
     """Return `gang` with `change` applied to the node constraints of every role."""
-    return replace(gang, roles=tuple(replace(role, request=role.request.with_nodes(change)) for role in gang.roles))
+    return replace(
+        gang, roles=tuple(replace(role, request=role.request.map_node_constraints(change)) for role in gang.roles)
+    )
 
 
-def first(gang: Gang, pods: int) -> Gang:
+def truncate_to_first_pods(gang: Gang, pods: int) -> Gang:
     """Return `gang` reduced to its first `pods` pods by rank."""
     roles, left = [], pods
     for role in gang.roles:
@@ -679,17 +695,17 @@ def first(gang: Gang, pods: int) -> Gang:
         left -= count
         if count:
             whole = role.segment is None or count % role.segment.size == 0
-            places = role.places_of(range(count))
+            places = role.pinned_domains_of_pods(range(count))
             roles.append(replace(role, count=count, segment=role.segment if whole else None, places=places))
     return replace(gang, roles=tuple(roles), min_member=min(gang.min_member, pods))
 
 
-def left(gang: Gang, ranks: Collection[int]) -> Gang:
+def subset_without_role_layout(gang: Gang, ranks: Collection[int]) -> Gang:
     """Return `gang` reduced to the pods in `ranks`, without its roles' segments, spread limits and assigned domains.
 
     A segment is a group of consecutive pods of a role that must share one domain.
     """
-    counts = Counter(role.name for rank, role, _ in gang.ranks() if rank in ranks)
+    counts = Counter(role.name for rank, role, _ in gang.pods_in_rank_order() if rank in ranks)
     roles = tuple(
         replace(role, count=counts[role.name], segment=None, spread=None, places=())
         for role in gang.roles
@@ -698,17 +714,17 @@ def left(gang: Gang, ranks: Collection[int]) -> Gang:
     return replace(gang, roles=roles, min_member=min(gang.min_member, len(ranks)))
 
 
-def subset(gang: Gang, ranks: Iterable[int]) -> Gang:
+def subset_by_ranks(gang: Gang, ranks: Iterable[int]) -> Gang:
     """Return `gang` reduced to the pods in `ranks`. A role keeps its segments if its remaining pods fill whole ones."""
     wanted, roles = set(ranks), []
-    for role, own in itertools.groupby(gang.ranks_of(wanted), key=lambda each: each[1]):
+    for role, own in itertools.groupby(gang.pods_at_ranks(wanted), key=lambda each: each[1]):
         indices = [index for _, _, index in own]
         segment = None if role.segment and len(indices) % role.segment.size else role.segment
-        roles.append(replace(role, count=len(indices), segment=segment, places=role.places_of(indices)))
+        roles.append(replace(role, count=len(indices), segment=segment, places=role.pinned_domains_of_pods(indices)))
     return replace(gang, roles=tuple(roles), min_member=min(gang.min_member, len(wanted)))
 
 
-def with_override(gang: Gang, priority: int) -> Gang:
+def with_priority_override(gang: Gang, priority: int) -> Gang:
     """Return a gang with the priority that an administrator has given it.
 
     A higher priority acts like a PriorityClass. A lower one gives nobody the right to preempt the gang.
@@ -717,20 +733,22 @@ def with_override(gang: Gang, priority: int) -> Gang:
         gang,
         priority=priority,
         own_priority=gang.priority,
-        pod_priority=gang.kube_priority,
-        top_priority=gang.victim_priority,
+        pod_priority=gang.kube_scheduler_priority,
+        top_priority=gang.priority_as_victim,
     )
 
 
-def shrunk(gang: Gang, keeps: tuple[int, ...]) -> Gang:
+def gang_after_shrinking(gang: Gang, kept_ranks: tuple[int, ...]) -> Gang:
     """Return the gang that describes a placement after it has shrunk to the ascending `kept_ranks`.
 
     That is `gang` itself if the kept ranks start at 0 without gaps and reach its minimum. Otherwise it is a gang of
     only those pods, because a placement has no gaps in its ranks.
     """
-    return gang if gang.minimum <= len(keeps) == keeps[-1] + 1 else subset(gang, keeps)
+    return (
+        gang if gang.min_pods_to_start <= len(kept_ranks) == kept_ranks[-1] + 1 else subset_by_ranks(gang, kept_ranks)
+    )
 
 
-def single(name: str, pod: requests.PodRequest, **gang_fields: object) -> Gang:
+def build_single_pod_gang(name: str, pod: requests.PodRequest, **gang_fields: object) -> Gang:
     """Build the one-pod gang that represents a standalone pod."""
     return Gang(name=name, roles=(Role("pod", 1, pod),), **gang_fields)  # type: ignore[arg-type]

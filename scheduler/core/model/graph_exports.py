@@ -9,68 +9,77 @@ from scheduler.core.model import fabrics, node_graphs, nodes
 with lazy_imports.deferred():
     import networkx as nx
 
-SHAPES = {"gpu": "box", "nic": "cds", "accelerator": "box", "nvswitch": "hexagon", "numa": "house", "node": "box"}
+GRAPHVIZ_SHAPES = {
+    "gpu": "box",
+    "nic": "cds",
+    "accelerator": "box",
+    "nvswitch": "hexagon",
+    "numa": "house",
+    "node": "box",
+}
 """Graphviz shapes by kind of vertex; all others are ellipses."""
 
 
-def node_dot(machine: nodes.NodeTopology) -> str:
+def render_node_as_dot(machine: nodes.NodeTopology) -> str:
     """Return the wiring of a node in DOT, the language of Graphviz."""
-    return _dot(node_graphs.graph(machine), machine.name)
+    return _render_graph_as_dot(node_graphs.build_device_graph(machine), machine.name)
 
 
-def node_json(machine: nodes.NodeTopology) -> str:
+def render_node_as_json(machine: nodes.NodeTopology) -> str:
     """Return the wiring of a node as JSON: ``{"nodes": [{"id", "kind", ...}], "links": [{"source", "target", ...}]}``."""
-    return _json(node_graphs.graph(machine))
+    return _render_graph_as_json(node_graphs.build_device_graph(machine))
 
 
-def fabric_dot(source: fabrics.Fabric) -> str:
+def render_fabric_as_dot(source: fabrics.Fabric) -> str:
     """Return the tree of domains in DOT, with the GPUs of every machine."""
-    return _dot(_summary(source), "fabric")
+    return _render_graph_as_dot(_build_summary_tree(source), "fabric")
 
 
-def fabric_json(source: fabrics.Fabric) -> str:
+def render_fabric_as_json(source: fabrics.Fabric) -> str:
     """Return the tree of domains as JSON; machines are named by kind and number of GPUs."""
-    return _json(_summary(source))
+    return _render_graph_as_json(_build_summary_tree(source))
 
 
-def _summary(source: fabrics.Fabric) -> nx.DiGraph[str]:
+def _build_summary_tree(source: fabrics.Fabric) -> nx.DiGraph[str]:
     """Return a copy of the topology tree in which each node has only its machine model, GPU count and GPU models."""
     tree: nx.DiGraph[str] = nx.DiGraph()
     for vertex, data in source.graph.nodes(data=True):
-        tree.add_node(vertex, kind=data["level"], **_facts(data.get("topology")))
+        tree.add_node(vertex, kind=data["level"], **_node_summary_attributes(data.get("topology")))
     tree.add_edges_from(source.graph.edges)
     return tree
 
 
-def _facts(machine: nodes.NodeTopology | None) -> dict[str, Any]:
+def _node_summary_attributes(machine: nodes.NodeTopology | None) -> dict[str, Any]:
     if machine is None:
         return {}
     models = sorted({gpu.model.name for gpu in machine.gpus})
     return {"machine": machine.machine, "gpus": len(machine.gpus), "models": " ".join(models)}
 
 
-def _json(graph: nx.Graph[str]) -> str:
+def _render_graph_as_json(graph: nx.Graph[str]) -> str:
     """Return a graph as JSON in networkx's node-link format, keeping the order of its vertices and edges."""
     data = nx.node_link_data(graph, edges="links")
     return json.dumps({"nodes": data["nodes"], "links": data["links"]}, indent=1)
 
 
-def _dot(graph: nx.Graph[str], name: str) -> str:
+def _render_graph_as_dot(graph: nx.Graph[str], name: str) -> str:
     arrow = "->" if graph.is_directed() else "--"
-    lines = [f"{'digraph' if graph.is_directed() else 'graph'} {_quote(name)} {{"]
+    lines = [f"{'digraph' if graph.is_directed() else 'graph'} {_quote_dot_identifier(name)} {{"]
     for vertex, data in graph.nodes(data=True):
-        label = "\\n".join(str(part) for part in (vertex, data.get("machine"), _count(data)) if part)
-        lines.append(f"  {_quote(vertex)} [label={_quote(label)}, shape={SHAPES.get(data['kind'], 'ellipse')}];")
+        label = "\\n".join(str(part) for part in (vertex, data.get("machine"), _gpu_count_label(data)) if part)
+        lines.append(
+            f"  {_quote_dot_identifier(vertex)} [label={_quote_dot_identifier(label)}, shape={GRAPHVIZ_SHAPES.get(data['kind'], 'ellipse')}];"
+        )
     for a, b, data in graph.edges(data=True):
-        lines.append(f"  {_quote(a)} {arrow} {_quote(b)}{_edge_label(data)};")
+        lines.append(f"  {_quote_dot_identifier(a)} {arrow} {_quote_dot_identifier(b)}{_dot_edge_attributes(data)};")
     return "\n".join([*lines, "}"]) + "\n"
 
 
-def _count(data: dict[str, Any]) -> str:
+def _gpu_count_label(data: dict[str, Any]) -> str:
     return f"{data['gpus']} x {data['models']}" if data.get("gpus") else ""
 
 
-def _edge_label(data: dict[str, Any]) -> str:
+def _dot_edge_attributes(data: dict[str, Any]) -> str:
     """Label NVLinks with their number and NUMA edges with their distance."""
     if data.get("kind") == "nvlink":
         return f' [label="NV{data["links"]}", penwidth=2]'
@@ -79,6 +88,6 @@ def _edge_label(data: dict[str, Any]) -> str:
     return ""
 
 
-def _quote(text: str) -> str:
+def _quote_dot_identifier(text: str) -> str:
     """Quote a DOT identifier; backslashes stay, as ``\\n`` breaks lines in labels."""
     return '"' + text.replace('"', '\\"') + '"'

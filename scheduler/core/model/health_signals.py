@@ -10,9 +10,9 @@ Action = Literal["exclude", "avoid", "notice", "maintenance", "ignore"]
 A `notice` of planned work is a hint, but no failure. `maintenance` also reserves the node, if the signal names a time.
 """
 
-PLANNED = ("notice", "maintenance")
+PLANNED_WORK_ACTIONS = ("notice", "maintenance")
 
-Table = Mapping[str, Action]
+SignalActions = Mapping[str, Action]
 """By signal: `condition:TYPE=STATUS[/REASON]`, `label:KEY[=VALUE]`, or one of Muster's own."""
 
 NOT_READY = "NotReady"
@@ -21,11 +21,11 @@ START_FAILED = "StartFailed"
 STARTS_KEEP_FAILING = "StartsKeepFailing"
 
 
-def _conditions(action: Action, status: str, *types: str) -> dict[str, Action]:
+def _actions_for_conditions(action: Action, status: str, *types: str) -> dict[str, Action]:
     return {f"condition:{each}={status}": action for each in types}
 
 
-def _label(action: Action, key: str, *values: str) -> dict[str, Action]:
+def _actions_for_label_values(action: Action, key: str, *values: str) -> dict[str, Action]:
     return {f"label:{key}={value}": action for value in values}
 
 
@@ -44,65 +44,65 @@ _FATAL_ON_EKS = (
 
 _ADVISORY = {
     # Node Problem Detector
-    **_conditions("avoid", "True", "KernelDeadlock", "ReadonlyFilesystem"),
-    **_conditions("avoid", "True", "CperHardwareErrorFatal"),  # Linux logs it again after the reboot.
+    **_actions_for_conditions("avoid", "True", "KernelDeadlock", "ReadonlyFilesystem"),
+    **_actions_for_conditions("avoid", "True", "CperHardwareErrorFatal"),  # Linux logs it again after the reboot.
     # NVSentinel cordons or taints the nodes that it wants excluded.
-    **_conditions("avoid", "True", "GpuMemWatch", "GpuNvlinkWatch", "GpuPcieWatch"),
-    **_conditions("avoid", "True", "SysLogsXIDError", "SysLogsSXIDError"),
+    **_actions_for_conditions("avoid", "True", "GpuMemWatch", "GpuNvlinkWatch", "GpuPcieWatch"),
+    **_actions_for_conditions("avoid", "True", "SysLogsXIDError", "SysLogsSXIDError"),
     # The node monitoring agent of EKS
-    **_conditions("avoid", "False", "AcceleratedHardwareReady", "ContainerRuntimeReady", "KernelReady"),
-    **_conditions("avoid", "False", "NetworkingReady", "StorageReady"),
+    **_actions_for_conditions("avoid", "False", "AcceleratedHardwareReady", "ContainerRuntimeReady", "KernelReady"),
+    **_actions_for_conditions("avoid", "False", "NetworkingReady", "StorageReady"),
     # AKS
-    **_conditions("avoid", "True", "NVLinkStatusInactive"),
+    **_actions_for_conditions("avoid", "True", "NVLinkStatusInactive"),
 }
 """Conditions that can mean a serious fault, but also outlast a passing one."""
 
 _GKE_NOTICE = "label:cloud.google.com/scheduled-maintenance-time"
 
-STRICT: Table = {**dict.fromkeys(_ADVISORY, "exclude"), _GKE_NOTICE: "maintenance"}
+STRICT: SignalActions = {**dict.fromkeys(_ADVISORY, "exclude"), _GKE_NOTICE: "maintenance"}
 """What the row `strict` stands for."""
 
-BUILT_IN: Table = {
+BUILT_IN: SignalActions = {
     NOT_READY: "avoid",
     UNHEALTHY_GPUS: "avoid",
     START_FAILED: "avoid",
     STARTS_KEEP_FAILING: "exclude",
     **_ADVISORY,
     # Fatal faults of the hardware, from NVSentinel, AKS, EKS and HyperPod
-    **_conditions("exclude", "True", "SysLogsGPUFallenOff", "GPUMissing"),
+    **_actions_for_conditions("exclude", "True", "SysLogsGPUFallenOff", "GPUMissing"),
     **{f"condition:AcceleratedHardwareReady=False/{reason}": "exclude" for reason in _FATAL_ON_EKS},
-    **_label(
+    **_actions_for_label_values(
         "exclude",
         "sagemaker.amazonaws.com/node-health-status",
         "UnschedulablePendingReboot",
         "UnschedulablePendingReplacement",
     ),
     # Warnings of Node Problem Detector, NVSentinel and AKS. A user's program can cause an XID too.
-    **_conditions("avoid", "True", "XfsShutdown", "GpuThermalWatch"),
-    **_conditions("avoid", "True", "XIDErrors", "GPUXIDErrors", "IBLinkFlapping", "GPUClockThrottling"),
+    **_actions_for_conditions("avoid", "True", "XfsShutdown", "GpuThermalWatch"),
+    **_actions_for_conditions("avoid", "True", "XIDErrors", "GPUXIDErrors", "IBLinkFlapping", "GPUClockThrottling"),
     # Autopilot
-    **_label("exclude", "autopilot.ibm.com/gpuhealth", "EVICT"),
-    **_label("avoid", "autopilot.ibm.com/gpuhealth", "WARN"),
-    **_label("notice", "autopilot.ibm.com/gpuhealth", "TESTING"),
+    **_actions_for_label_values("exclude", "autopilot.ibm.com/gpuhealth", "EVICT"),
+    **_actions_for_label_values("avoid", "autopilot.ibm.com/gpuhealth", "WARN"),
+    **_actions_for_label_values("notice", "autopilot.ibm.com/gpuhealth", "TESTING"),
     # AMD's exporter
     **{f"label:metricsexporter.amd.com.gpu.{gpu}.state=unhealthy": "avoid" for gpu in range(8)},
     # Notices
     _GKE_NOTICE: "notice",
-    **_conditions("notice", "True", "CSPMaintenance", "VMEventScheduled"),
-    **_conditions("notice", "True", "MaintenancePlanned", "MaintenanceInProgress"),
+    **_actions_for_conditions("notice", "True", "CSPMaintenance", "VMEventScheduled"),
+    **_actions_for_conditions("notice", "True", "MaintenancePlanned", "MaintenanceInProgress"),
 }
 
 _SIGNAL = re.compile(r"condition:[\w./-]+=(True|False|Unknown)(/[\w.-]+)?|label:[\w./-]+(=[\w.-]*)?")
 
 
-def table(rows: str) -> Table:
+def build_signal_action_table(overrides: str) -> SignalActions:
     """Return the action for each health signal: the built-in table, with an administrator's overrides applied.
 
     `overrides` has comma-separated rows `SIGNAL:ACTION`, in which `*` stands for all signals so far. A row for a
     condition replaces the earlier rows for its reasons.
     """
     actions = dict(BUILT_IN)
-    for row in filter(None, map(str.strip, rows.split(","))):
+    for row in filter(None, map(str.strip, overrides.split(","))):
         if row == "strict":
             actions.update(STRICT)
             continue
@@ -119,39 +119,45 @@ def table(rows: str) -> Table:
     return actions
 
 
-def of_labels(actions: Table, labels: Iterable[tuple[str, str]]) -> Iterator[tuple[str, str]]:
+def signals_from_node_labels(actions: SignalActions, labels: Iterable[tuple[str, str]]) -> Iterator[tuple[str, str]]:
     """Yield the health signal and the label's value for each of a node's labels that is listed in `actions`."""
     for key, value in labels:
         yield from ((signal, value) for signal in (f"label:{key}={value}", f"label:{key}") if signal in actions)
 
 
-def of_conditions(actions: Table, conditions: Iterable[tuple[str, str, str]]) -> Iterator[str]:
+def signals_from_node_conditions(actions: SignalActions, conditions: Iterable[tuple[str, str, str]]) -> Iterator[str]:
     """Yield the most specific health signal in `actions` for each node condition, given as (type, status, reason)."""
     for kind, status, reason in conditions:
         plain = f"condition:{kind}={status}"
         yield from [signal for signal in (f"{plain}/{reason}", plain) if signal in actions][:1]
 
 
-def split_reason(signal: str) -> tuple[str, str]:
+def split_off_condition_reason(signal: str) -> tuple[str, str]:
     """Return a signal without its condition's reason, and that reason or ""."""
     reason = signal.partition("=")[2].partition("/")[2]
     return signal.removesuffix(f"/{reason}"), reason
 
 
-def _subject(signal: str) -> str:
+def _condition_type_or_label_key(signal: str) -> str:
     return signal.rpartition(":")[2].partition("=")[0]
 
 
-def short_name(signal: str) -> str:
+def shortest_name_to_ignore_signal(signal: str) -> str:
     """Return the shortest name that an administrator can put in a node's annotation to ignore this health signal.
 
     The name does not also match a later fatal fault of the same condition.
     """
     has_reasons = any(other.startswith(f"{signal}/") for other in BUILT_IN)
-    return signal if has_reasons else split_reason(signal)[1] or _subject(signal)
+    return signal if has_reasons else split_off_condition_reason(signal)[1] or _condition_type_or_label_key(signal)
 
 
-def applies(actions: Table, signal: str, overruled: Collection[str]) -> bool:
+def is_signal_enabled(actions: SignalActions, signal: str, ignored_on_node: Collection[str]) -> bool:
     """Return whether Muster acts on a health signal: its action is not ``ignore``, and the node does not ignore it."""
-    spellings = {"*", signal, signal.rpartition(":")[2], _subject(signal), split_reason(signal)[1]}
-    return actions[signal] != "ignore" and spellings.isdisjoint(overruled)
+    spellings = {
+        "*",
+        signal,
+        signal.rpartition(":")[2],
+        _condition_type_or_label_key(signal),
+        split_off_condition_reason(signal)[1],
+    }
+    return actions[signal] != "ignore" and spellings.isdisjoint(ignored_on_node)

@@ -13,8 +13,8 @@ from scheduler.core.model import nodes
 LAYERS = range(16)
 """The numbers that a label of a network layer may end in. AWS counts from the top, and Topograph from the leaf."""
 
-COARSE = ("topology.kubernetes.io/region", "topology.kubernetes.io/zone")
-FINE = (
+COARSE_LABELS = ("topology.kubernetes.io/region", "topology.kubernetes.io/zone")
+FINE_LABELS = (
     "network.topology.nvidia.com/datacenter",
     "network.topology.nvidia.com/core",
     "network.topology.nvidia.com/spine",
@@ -56,12 +56,12 @@ NO_CLUSTER = "00000000-0000-0000-0000-000000000000"
 """The cluster UUID that NVML reports for a GPU outside any multi-node NVLink fabric."""
 
 
-def merge(orders: Iterable[Sequence[str]]) -> tuple[str, ...]:
+def merge_label_orders(orders: Iterable[Sequence[str]]) -> tuple[str, ...]:
     """Merge several coarse-to-fine lists of topology labels with the built-in ones. Earlier lists win conflicts.
 
     Examples
     --------
-    >>> merged = merge([("x/block", "x/rack"), ("x/block", "x/row", "x/rack")])
+    >>> merged = merge_label_orders([("x/block", "x/rack"), ("x/block", "x/row", "x/rack")])
     >>> [key for key in merged if key not in FINE]
     ['topology.kubernetes.io/region', 'topology.kubernetes.io/zone', 'x/block', 'x/row', 'x/rack']
     """
@@ -69,35 +69,39 @@ def merge(orders: Iterable[Sequence[str]]) -> tuple[str, ...]:
     for order in orders:
         for i, key in enumerate(order):
             behind = [merged.index(other) + 1 for other in order[:i] if other in merged]
-            _insert(merged, key, max(behind) if behind else _ahead(merged, order[i + 1 :], len(merged)))
-    for i, key in reversed(list(enumerate(COARSE))):
-        _insert(merged, key, _ahead(merged, COARSE[i + 1 :], 0))
-    given = [(i, key) for i, key in enumerate(FINE) if key in merged]
-    for i, key in enumerate(FINE):
-        _insert(merged, key, _ahead(merged, [finer for j, finer in given if j > i], len(merged)))
+            _insert_if_missing(
+                merged, key, max(behind) if behind else _first_index_of_any(merged, order[i + 1 :], len(merged))
+            )
+    for i, key in reversed(list(enumerate(COARSE_LABELS))):
+        _insert_if_missing(merged, key, _first_index_of_any(merged, COARSE_LABELS[i + 1 :], 0))
+    given = [(i, key) for i, key in enumerate(FINE_LABELS) if key in merged]
+    for i, key in enumerate(FINE_LABELS):
+        _insert_if_missing(
+            merged, key, _first_index_of_any(merged, [finer for j, finer in given if j > i], len(merged))
+        )
     return tuple(merged)
 
 
-def _insert(merged: list[str], key: str, place: int) -> None:
+def _insert_if_missing(merged: list[str], key: str, place: int) -> None:
     if key not in merged:
         merged.insert(place, key)
 
 
-def _ahead(merged: Sequence[str], finer: Sequence[str], default: int) -> int:
+def _first_index_of_any(merged: Sequence[str], finer: Sequence[str], default: int) -> int:
     """Return the lowest index in `merged` of any label in `finer`, or `default`."""
     return min((merged.index(key) for key in finer if key in merged), default=default)
 
 
-def names(keys: Sequence[str]) -> dict[str, str]:
+def level_names_by_label(keys: Sequence[str]) -> dict[str, str]:
     """Map each topology label to its level name: the part after the last ``/``, or the whole key if that is ambiguous.
 
     A label called ``node`` or ``cluster`` gets a prefix, because those levels always exist.
 
     Examples
     --------
-    >>> names(("topology.kubernetes.io/zone", "a.example/rack", "b.example/rack"))
+    >>> level_names_by_label(("topology.kubernetes.io/zone", "a.example/rack", "b.example/rack"))
     {'topology.kubernetes.io/zone': 'zone', 'a.example/rack': 'a.example/rack', 'b.example/rack': 'b.example/rack'}
-    >>> names(("node", "example/cluster"))
+    >>> level_names_by_label(("node", "example/cluster"))
     {'node': 'label.node', 'example/cluster': 'example/cluster'}
     """
     short = {key: NVLINK_LEVEL if key == CLIQUE else key.rpartition("/")[2] for key in keys}
@@ -106,7 +110,7 @@ def names(keys: Sequence[str]) -> dict[str, str]:
     return {key: name if taken.count(name) == 1 else whole[key] for key, name in short.items()}
 
 
-def spellings(named: Mapping[str, str]) -> dict[str, str]:
+def level_names_by_spelling(named: Mapping[str, str]) -> dict[str, str]:
     """Map every accepted spelling of a level to its name: the name, the label key, and the key's suffix if unambiguous."""
     short: dict[str, list[str]] = {}
     for key, level in named.items():
@@ -116,7 +120,7 @@ def spellings(named: Mapping[str, str]) -> dict[str, str]:
     return single | dict(named) | {level: level for level in named.values()} | always
 
 
-def domain(machine: nodes.NodeTopology, labels: Mapping[str, str], key: str) -> str:
+def node_domain_for_label(machine: nodes.NodeTopology, labels: Mapping[str, str], key: str) -> str:
     """Return a node's value for the topology label `key`, or "". For the NVLink clique, the GPUs' own fabric ID wins."""
     if key != CLIQUE:
         return labels.get(key, "")

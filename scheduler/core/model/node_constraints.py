@@ -13,13 +13,13 @@ Taint = tuple[str, str, str]
 """Key, value and effect of a taint that keeps pods off."""
 
 
-def spelled(taint: Taint) -> str:
+def format_taint(taint: Taint) -> str:
     """Format a taint as kubectl does."""
     key, value, effect = taint
     return f"{key}={value}:{effect}" if value else f"{key}:{effect}"
 
 
-AVOIDED = "muster.dev/avoided"
+AVOIDED_TAINTS_LABEL = "muster.dev/avoided"
 """An internal node label with a comma-separated list of the taints that pods should avoid if possible.
 
 It has the ``PreferNoSchedule`` taints, and the ``NoExecute`` taints that some pod tolerates. In older decision logs its
@@ -27,23 +27,23 @@ value is ``true``.
 """
 
 
-def avoided(taints: Iterable[Taint]) -> str:
+def format_avoided_taints(taints: Iterable[Taint]) -> str:
     """Format taints as the value of the internal node label that lists the taints which pods should avoid if possible.
 
-    >>> avoided([("team", "ml", "PreferNoSchedule"), ("old", "", "PreferNoSchedule")])
+    >>> format_avoided_taints([("team", "ml", "PreferNoSchedule"), ("old", "", "PreferNoSchedule")])
     'team=ml:PreferNoSchedule,old:PreferNoSchedule'
     """
-    return ",".join(map(spelled, taints))
+    return ",".join(map(format_taint, taints))
 
 
-def avoided_by(value: str, tolerations: Collection[Toleration]) -> bool:
+def should_avoid_taints(avoided_taints: str, tolerations: Collection[Toleration]) -> bool:
     """Return whether a pod with `tolerations` should avoid a node that has the comma-separated `avoided_taints`.
 
     It should if a PreferNoSchedule taint is not tolerated, or a NoExecute taint is tolerated only for a limited time.
     """
-    if value == "true":
+    if avoided_taints == "true":
         return True
-    for text in value.split(","):
+    for text in avoided_taints.split(","):
         name, _, effect = text.rpartition(":")
         key, _, its_value = name.partition("=")
         covering = [toleration for toleration in tolerations if toleration.tolerates((key, its_value, effect))]
@@ -58,11 +58,11 @@ def avoided_by(value: str, tolerations: Collection[Toleration]) -> bool:
 SPREAD_OVER = "it has to be spread over "
 """The prefix of `Requirement.passing` for nodes that a topology spread constraint excludes."""
 
-NAME = "metadata.name"
+NODE_NAME_FIELD = "metadata.name"
 """The node field that ``matchFields`` can select."""
 
 
-def gpus_of(node: str, gpus: Iterable[str]) -> str:
+def format_device_exclusion(node: str, gpus: Iterable[str]) -> str:
     """Format the ``node/device,...`` entry that excludes a pod from only the named GPUs or NICs of a node."""
     return f"{node}/{','.join(sorted(gpus))}"
 
@@ -97,7 +97,7 @@ class Requirement:
     volume: bool = False
     source: causes.Source = causes.Source.NONE
 
-    def holds(self, value: str | None) -> bool:
+    def matches_value(self, value: str | None) -> bool:
         """Return whether a node's label value satisfies the requirement. None stands for a missing label."""
         match self.operator:
             case "In":
@@ -109,13 +109,13 @@ class Requirement:
             case "DoesNotExist":
                 return value is None
             case "Gt" | "Lt":
-                return _compares(self.operator, value, self.values)
+                return _matches_integer_comparison(self.operator, value, self.values)
         return False
 
     def __str__(self) -> str:
-        return f"{self._text()} (the nodes of its volume)" if self.volume else self._text()
+        return f"{self._format_condition()} (the nodes of its volume)" if self.volume else self._format_condition()
 
-    def _text(self) -> str:
+    def _format_condition(self) -> str:
         if self.field:
             return f"{'the name' if self.operator == 'In' else 'a name other than'} {' or '.join(self.values)}"
         match self.operator:
@@ -130,14 +130,14 @@ class Requirement:
         return f"{self.key} {'in' if self.operator == 'In' else 'not in'} ({', '.join(self.values)})"
 
 
-def only(nodes: Iterable[str], why: str, source: causes.Source) -> Requirement:
+def require_node_names(nodes: Iterable[str], why: str, source: causes.Source) -> Requirement:
     """Build a transient requirement that allows only the named nodes, with `why` as its explanation."""
-    return Requirement(NAME, "In", tuple(nodes), field=True, passing=why, source=source)
+    return Requirement(NODE_NAME_FIELD, "In", tuple(nodes), field=True, passing=why, source=source)
 
 
-def excluding(nodes: Iterable[str], why: str, source: causes.Source) -> Requirement:
+def exclude_node_names(nodes: Iterable[str], why: str, source: causes.Source) -> Requirement:
     """Build a transient requirement that excludes the named nodes, with `why` as its explanation."""
-    return Requirement(NAME, "NotIn", tuple(nodes), field=True, passing=why, source=source)
+    return Requirement(NODE_NAME_FIELD, "NotIn", tuple(nodes), field=True, passing=why, source=source)
 
 
 @dataclass(frozen=True, slots=True, order=True)
@@ -161,33 +161,37 @@ class Toleration:
         if self.operator == "Exists":
             return True
         if self.operator in ("Gt", "Lt"):
-            return bool(self.key) and _compares(self.operator, value, (self.value,))
+            return bool(self.key) and _matches_integer_comparison(self.operator, value, (self.value,))
         return self.operator == "Equal" and bool(self.key) and self.value == value
 
-    def includes(self, other: Toleration) -> bool:
+    def is_at_least_as_broad_as(self, other: Toleration) -> bool:
         """Return whether this toleration matches every taint that `other` matches."""
         wider = self.operator == "Exists" or (self.operator, self.value) == (other.operator, other.value)
         return wider and self.key in ("", other.key) and self.effect in ("", other.effect)
 
 
-def tolerated_by_each(several: Sequence[Collection[Toleration]]) -> tuple[Toleration, ...]:
+def intersect_tolerations(toleration_lists: Sequence[Collection[Toleration]]) -> tuple[Toleration, ...]:
     """Intersect several lists of tolerations: return, sorted, the tolerations that every list has or subsumes.
 
     >>> wide, narrow = Toleration("xid", "Exists"), Toleration("xid", value="79")
-    >>> tolerated_by_each([[wide], [narrow]]) == (narrow,), tolerated_by_each([[wide], []])
+    >>> intersect_tolerations([[wide], [narrow]]) == (narrow,), intersect_tolerations([[wide], []])
     (True, ())
     """
-    every = sorted({toleration for own in several for toleration in own})
-    return tuple(each for each in every if all(any(other.includes(each) for other in own) for own in several))
+    every = sorted({toleration for own in toleration_lists for toleration in own})
+    return tuple(
+        each
+        for each in every
+        if all(any(other.is_at_least_as_broad_as(each) for other in own) for own in toleration_lists)
+    )
 
 
-LIFECYCLE = "node.kubernetes.io/"
+LIFECYCLE_TAINT_PREFIX = "node.kubernetes.io/"
 """The prefix of the taints that Kubernetes puts on unhealthy or cordoned nodes."""
 
-CORDON = f"{LIFECYCLE}unschedulable"
+CORDON = f"{LIFECYCLE_TAINT_PREFIX}unschedulable"
 """The key of a cordoned node's taint."""
 
-ANYTHING = (Toleration(operator="Exists"),)
+TOLERATE_ALL_TAINTS = (Toleration(operator="Exists"),)
 """Tolerates every taint."""
 
 
@@ -214,29 +218,29 @@ class NodeConstraints:
     preferred: tuple[tuple[int, tuple[Requirement, ...]], ...] = ()
 
     @property
-    def keys(self) -> frozenset[str]:
+    def label_keys(self) -> frozenset[str]:
         """The node label keys that the selector and the affinity terms refer to."""
         terms = (*self.terms, *(term for _, term in self.preferred))
         every = (*self.selector, *(requirement for term in terms for requirement in term))
         return frozenset(requirement.key for requirement in every if not requirement.field)
 
     @property
-    def lasting(self) -> NodeConstraints:
+    def permanent_constraints(self) -> NodeConstraints:
         """Only the permanent constraints, ignoring taints, excluded domains and requirements that come from other pods."""
-        return NodeConstraints(self.written.selector, self.terms, ANYTHING)
+        return NodeConstraints(self.user_declared_constraints.selector, self.terms, TOLERATE_ALL_TAINTS)
 
     @property
-    def written(self) -> NodeConstraints:
+    def user_declared_constraints(self) -> NodeConstraints:
         """Only the user's own node selector and required affinity, and the node affinity of the pod's volumes."""
         return NodeConstraints(tuple(each for each in self.selector if not each.passing), self.terms)
 
     @property
-    def named_nodes(self) -> frozenset[str]:
+    def pinned_node_names(self) -> frozenset[str]:
         """The names or hostnames to which the user has pinned the pod. Empty if it may also run on other nodes."""
-        pins = [next(filter(_names_nodes, (*self.selector, *term)), None) for term in self.terms or ((),)]
+        pins = [next(filter(_pins_pod_to_named_nodes, (*self.selector, *term)), None) for term in self.terms or ((),)]
         return frozenset(name for pin in pins if pin for name in pin.values) if all(pins) else frozenset()
 
-    def without_source(self, source: causes.Source) -> NodeConstraints:
+    def without_requirements_from(self, source: causes.Source) -> NodeConstraints:
         """Return a copy without the selector requirements that come from `source`."""
         return replace(self, selector=tuple(each for each in self.selector if each.source is not source))
 
@@ -244,7 +248,7 @@ class NodeConstraints:
         """Return whether every one of `taints` is tolerated."""
         return all(any(toleration.tolerates(taint) for toleration in self.tolerations) for taint in taints)
 
-    def tolerated_keys(self) -> set[str]:
+    def explicitly_tolerated_taint_keys(self) -> set[str]:
         """Return the keys of the taints that a pod tolerates explicitly.
 
         A wildcard toleration counts for the cordon taint only if the pod is pinned to named nodes. Other pods would
@@ -252,19 +256,19 @@ class NodeConstraints:
         """
         keys = {toleration.key for toleration in self.tolerations}
         terms = self.terms or ((),)
-        is_aimed = "" in keys and all(any(map(_names_nodes, (*self.selector, *term))) for term in terms)
+        is_aimed = "" in keys and all(any(map(_pins_pod_to_named_nodes, (*self.selector, *term))) for term in terms)
         return keys | {CORDON} if is_aimed else keys
 
-    def enters(self, taints: Collection[Taint]) -> bool:
+    def tolerates_unschedulable_node(self, taints: Collection[Taint]) -> bool:
         """Return whether a pod may use an unschedulable node: it tolerates all `taints`, and lifecycle taints by key.
 
         See `explicitly_tolerated_taint_keys` for wildcard tolerations.
         """
-        named = self.tolerated_keys()
-        ours = all(key in named for key, _, _ in taints if key.startswith(LIFECYCLE))
+        named = self.explicitly_tolerated_taint_keys()
+        ours = all(key in named for key, _, _ in taints if key.startswith(LIFECYCLE_TAINT_PREFIX))
         return bool(taints) and ours and self.tolerates(taints)
 
-    def without(self, keys: Collection[str]) -> NodeConstraints:
+    def without_selector_keys(self, keys: Collection[str]) -> NodeConstraints:
         """Return a copy without the selector requirements on the label `keys`."""
         kept = tuple(requirement for requirement in self.selector if requirement.key not in keys)
         return self if len(kept) == len(self.selector) else replace(self, selector=kept)
@@ -272,36 +276,40 @@ class NodeConstraints:
     def __str__(self) -> str:
         selector = [requirement for requirement in self.selector if not requirement.passing]
         if len(self.terms) == 1 and self.terms[0]:
-            return ", ".join(_in_words([*selector, *self.terms[0]]))
-        either = " or ".join(" and ".join(_in_words(term)) or "nothing" for term in self.terms)
-        return ", ".join(filter(None, (*_in_words(selector), either)))
+            return ", ".join(_format_requirements([*selector, *self.terms[0]]))
+        either = " or ".join(" and ".join(_format_requirements(term)) or "nothing" for term in self.terms)
+        return ", ".join(filter(None, (*_format_requirements(selector), either)))
 
 
-def _names_nodes(rule: Requirement) -> bool:
+def _pins_pod_to_named_nodes(rule: Requirement) -> bool:
     """Return whether this is a requirement of the user's own that allows only nodes with certain names or hostnames."""
-    return rule.key in (NAME, "kubernetes.io/hostname") and rule.operator == "In" and not (rule.passing or rule.volume)
+    return (
+        rule.key in (NODE_NAME_FIELD, "kubernetes.io/hostname")
+        and rule.operator == "In"
+        and not (rule.passing or rule.volume)
+    )
 
 
-def _in_words(several: Sequence[Requirement]) -> Iterator[str]:
+def _format_requirements(requirements: Sequence[Requirement]) -> Iterator[str]:
     """Yield a phrase for each requirement, merging ``Exists`` into another requirement on the same label.
 
     >>> there, other = Requirement("zone", "Exists"), Requirement("zone", "NotIn", ("a", "b"))
-    >>> list(_in_words([there, other])), list(_in_words([there, Requirement("zone", "In", ("c",))]))
+    >>> list(_format_requirements([there, other])), list(_format_requirements([there, Requirement("zone", "In", ("c",))]))
     (['zone other than a or b'], ['zone=c'])
     """
-    own = [each for each in several if not (each.field or each.volume)]
+    own = [each for each in requirements if not (each.field or each.volume)]
     present = {each.key for each in own if each.operator == "Exists"}
     valued = {each.key for each in own if each.values}
-    for each in dict.fromkeys(several):
+    for each in dict.fromkeys(requirements):
         if each in own and each.operator == "NotIn" and each.key in present:
             yield f"{each.key} other than {' or '.join(each.values)}"
         elif not (each in own and each.operator == "Exists" and each.key in valued):
             yield str(each)
 
 
-def common(several: Sequence[NodeConstraints]) -> NodeConstraints:
+def shared_constraints(constraints: Sequence[NodeConstraints]) -> NodeConstraints:
     """Return the required node constraints and tolerations that all of `constraints` have in common."""
-    first, *rest = several
+    first, *rest = constraints
     selector = tuple(
         requirement for requirement in first.selector if all(requirement in other.selector for other in rest)
     )
@@ -313,11 +321,11 @@ def common(several: Sequence[NodeConstraints]) -> NodeConstraints:
     return NodeConstraints(selector, terms, tolerations, closed)
 
 
-EVERYWHERE = NodeConstraints(tolerations=ANYTHING)
+EVERYWHERE = NodeConstraints(tolerations=TOLERATE_ALL_TAINTS)
 """Constraints that allow every node, whatever its taints."""
 
 
-def _compares(operator: str, value: str | None, values: tuple[str, ...]) -> bool:
+def _matches_integer_comparison(operator: str, value: str | None, values: tuple[str, ...]) -> bool:
     """Evaluate ``Gt`` or ``Lt`` on integers. A missing or non-integer value never matches."""
     try:
         [other] = values

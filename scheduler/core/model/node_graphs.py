@@ -41,7 +41,7 @@ MAX_DIRECT_NVLINKS = 18
 """No GPU has more direct NVLinks. If those to its peers add up to more, they go through switches, as in an NVL72 rack."""
 
 
-def graph(machine: nodes.NodeTopology) -> nx.Graph[str]:
+def build_device_graph(machine: nodes.NodeTopology) -> nx.Graph[str]:
     """Return the wiring of a node as a graph.
 
     Returns
@@ -63,23 +63,23 @@ def graph(machine: nodes.NodeTopology) -> nx.Graph[str]:
     links per GPU, as in DGX-2, the GPUs and switches fall into boards whose switches are joined one to one. If the
     switches are outside the node, or do not explain the links of every pair, each pair has an edge of its own.
     """
-    switched = bool(machine.nvswitches) or any(sum(row) > MAX_DIRECT_NVLINKS for row in machine.link_counts())
+    switched = bool(machine.nvswitches) or any(sum(row) > MAX_DIRECT_NVLINKS for row in machine.nvlink_count_matrix())
     wires: nx.Graph[str] = nx.Graph(name=machine.name, switched=switched)
     for numa, row in enumerate(machine.numa_distances):
         wires.add_node(f"numa-{numa}", kind="numa")
         wires.add_edges_from((f"numa-{numa}", f"numa-{b}", {"kind": "numa", "distance": row[b]}) for b in range(numa))
-    for vertex, kind, place, mb_s in _devices(machine):
+    for vertex, kind, place, mb_s in _describe_device_vertices(machine):
         wires.add_node(vertex, kind=kind, numa=place.numa)
-        _plug(wires, vertex, place, mb_s)
-    if ports := _switch_ports(machine):
-        _join_switches(wires, machine, ports)
+        _add_pcie_path(wires, vertex, place, mb_s)
+    if ports := _nvswitch_link_counts_by_gpu(machine):
+        _add_nvswitches(wires, machine, ports)
     else:
         for link in machine.nvlinks:
-            _link(wires, _gpu(link.a), _gpu(link.b), link.links, link.gbps)
+            _add_nvlink_edge(wires, _gpu_vertex_name(link.a), _gpu_vertex_name(link.b), link.links, link.gbps)
     return wires
 
 
-class Routes:
+class DeviceRoutes:
     """The distances and bandwidths between the devices of a node, which are given as vertices of its device graph."""
 
     def __init__(self, wires: nx.Graph[str]) -> None:
@@ -88,22 +88,24 @@ class Routes:
         edges = list(wires.edges(data=True))
         self._nvlinks: nx.Graph[str] = nx.Graph()
         self._nvlinks.add_edges_from((a, b, edge) for a, b, edge in edges if edge["kind"] == "nvlink")
-        self._nvlink_group = _components(self._nvlinks.edges)
-        self._switch_mb_s = dict(self._nvlinks.degree(weight="mb_s")) if self.devices("nvswitch") else {}
+        self._nvlink_group = _connected_component_by_vertex(self._nvlinks.edges)
+        self._switch_mb_s = dict(self._nvlinks.degree(weight="mb_s")) if self.vertices_of_kind("nvswitch") else {}
         self._within = {
-            limit: _components((a, b) for a, b, edge in edges if edge["kind"] == "pcie" and edge["cost"] <= limit)
+            limit: _connected_component_by_vertex(
+                (a, b) for a, b, edge in edges if edge["kind"] == "pcie" and edge["cost"] <= limit
+            )
             for limit in distances.Distance
             if limit < distances.Distance.NODE
         }
 
-    def devices(self, kind: str) -> list[str]:
+    def vertices_of_kind(self, kind: str) -> list[str]:
         """Return the vertices of a kind, in the order of their indices."""
         return [vertex for vertex, own in self._wires.nodes(data=True) if own["kind"] == kind]
 
-    def numa(self, device: str) -> int:
+    def numa_node_of(self, device: str) -> int:
         return int(self._wires.nodes[device]["numa"])
 
-    def distance(self, a: str, b: str) -> distances.Distance:
+    def pcie_distance(self, a: str, b: str) -> distances.Distance:
         """Return the highest cost on the cheapest PCIe route between two devices.
 
         Beyond a host bridge their own NUMA nodes decide, because one bridge can have devices in several.
@@ -111,9 +113,9 @@ class Routes:
         for limit, component in self._within.items():
             if b in component.get(a, ()):
                 return limit
-        return distances.Distance.NODE if self.numa(a) == self.numa(b) else distances.Distance.SYS
+        return distances.Distance.NODE if self.numa_node_of(a) == self.numa_node_of(b) else distances.Distance.SYS
 
-    def slot_mb_s(self, device: str) -> int:
+    def pcie_slot_mb_s(self, device: str) -> int:
         """Return the bandwidth of a device's PCIe edge."""
         return next(int(edge["mb_s"]) for edge in self._wires[device].values() if edge["kind"] == "pcie")
 
@@ -125,37 +127,37 @@ class Routes:
             return int(min(self._switch_mb_s[a], self._switch_mb_s[b]))
         return int(self._nvlinks.edges[a, b]["mb_s"]) if self._nvlinks.has_edge(a, b) else 0
 
-    def mb_s(self, a: str, b: str) -> int:
+    def gpu_to_gpu_mb_s(self, a: str, b: str) -> int:
         """Return the bandwidth between two GPUs, over NVLink or else over PCIe; 0 from a GPU to itself."""
         if a == b:
             return 0
-        slot = min(self.slot_mb_s(a), self.slot_mb_s(b))
-        return self.nvlink_mb_s(a, b) or slot * EDGE_PERCENT[self.distance(a, b)] // 100
+        slot = min(self.pcie_slot_mb_s(a), self.pcie_slot_mb_s(b))
+        return self.nvlink_mb_s(a, b) or slot * EDGE_PERCENT[self.pcie_distance(a, b)] // 100
 
 
-def _components(edges: Iterable[tuple[str, str]]) -> dict[str, set[str]]:
+def _connected_component_by_vertex(edges: Iterable[tuple[str, str]]) -> dict[str, set[str]]:
     """Map each end of some edges to the vertices that it reaches over them."""
     return {vertex: group for group in nx.connected_components(nx.from_edgelist(edges)) for vertex in group}
 
 
-def _gpu(index: int) -> str:
+def _gpu_vertex_name(index: int) -> str:
     return f"gpu-{index}"
 
 
-def _devices(machine: nodes.NodeTopology) -> Iterator[tuple[str, str, distances.Position, int]]:
+def _describe_device_vertices(machine: nodes.NodeTopology) -> Iterator[tuple[str, str, distances.Position, int]]:
     """Yield the vertex, kind, position and MB/s for collectives of each GPU, NIC and accelerator of a node."""
     slots = {} if machine.links is nodes.Links.UNKNOWN else PCIE_MBPS  # Only distances distinguish unknown machines.
     for gpu in machine.gpus:
-        yield _gpu(gpu.index), "gpu", gpu, slots.get(gpu.model.architecture, UNKNOWN_PCIE_MBPS)
+        yield _gpu_vertex_name(gpu.index), "gpu", gpu, slots.get(gpu.model.architecture, UNKNOWN_PCIE_MBPS)
     nics = machine.nics
-    used = rails.rails(nics) if machine.has_rails else [nic for nic in nics if nic.rdma] or nics
+    used = rails.nics_for_collectives(nics) if machine.has_nic_port_state else [nic for nic in nics if nic.rdma] or nics
     for nic in nics:
         yield f"nic-{nic.index}", "nic", nic, nic.gbps * 125 if nic in used else 0
     for accelerator in machine.accelerators:
         yield f"accelerator-{accelerator.index}", "accelerator", accelerator, 0
 
 
-def _plug(wires: nx.Graph[str], vertex: str, place: distances.Position, mb_s: int) -> None:
+def _add_pcie_path(wires: nx.Graph[str], vertex: str, place: distances.Position, mb_s: int) -> None:
     """Add the edges from a device through its PCIe switches and host bridge to its NUMA node."""
     chain = [(vertex, "")]
     parts = place.pcie_switch.split("/") if place.pcie_switch else []
@@ -172,20 +174,20 @@ def _plug(wires: nx.Graph[str], vertex: str, place: distances.Position, mb_s: in
     wires.edges[vertex, chain[1][0]]["mb_s"] = mb_s
 
 
-def _link(wires: nx.Graph[str], a: str, b: str, links: int, gbps: float) -> None:
+def _add_nvlink_edge(wires: nx.Graph[str], a: str, b: str, links: int, gbps: float) -> None:
     wires.add_edge(a, b, kind="nvlink", links=links, gbps=gbps, mb_s=round(links * gbps * 1000))
 
 
-def _switch_ports(machine: nodes.NodeTopology) -> dict[int, int]:
+def _nvswitch_link_counts_by_gpu(machine: nodes.NodeTopology) -> dict[int, int]:
     """Return each linked GPU's number of links to the node's switches, or {} if those do not explain every pair."""
     if not machine.nvswitches or len({link.gbps for link in machine.nvlinks}) != 1:
         return {}
-    counts = machine.link_counts()
+    counts = machine.nvlink_count_matrix()
     ports = {gpu: max(row) for gpu, row in enumerate(counts) if any(row)}
     return ports if all(counts[a][b] == min(ports[a], ports[b]) for a, b in combinations(ports, 2)) else {}
 
 
-def _join_switches(wires: nx.Graph[str], machine: nodes.NodeTopology, ports: dict[int, int]) -> None:
+def _add_nvswitches(wires: nx.Graph[str], machine: nodes.NodeTopology, ports: dict[int, int]) -> None:
     """Add the NVSwitches to the graph, spreading each GPU's links evenly over its board, and connect the boards."""
     gbps = machine.nvlinks[0].gbps
     boards = max(1, machine.nvswitches // max(ports.values()))
@@ -195,6 +197,12 @@ def _join_switches(wires: nx.Graph[str], machine: nodes.NodeTopology, ports: dic
     for position, (gpu, own) in enumerate(ports.items()):
         board = position * boards // len(ports)
         for i in range(min(own, per_board)):
-            _link(wires, _gpu(gpu), f"nvswitch-{board * per_board + i}", own // per_board + (i < own % per_board), gbps)
+            _add_nvlink_edge(
+                wires,
+                _gpu_vertex_name(gpu),
+                f"nvswitch-{board * per_board + i}",
+                own // per_board + (i < own % per_board),
+                gbps,
+            )
     for switch in range(per_board, boards * per_board):
-        _link(wires, f"nvswitch-{switch - per_board}", f"nvswitch-{switch}", len(ports) // boards, gbps)
+        _add_nvlink_edge(wires, f"nvswitch-{switch - per_board}", f"nvswitch-{switch}", len(ports) // boards, gbps)

@@ -114,24 +114,24 @@ class NodeTopology:
         object.__setattr__(self, "labels", tuple(sorted(self.labels)))
         object.__setattr__(self, "taints", tuple(sorted(self.taints)))
         object.__setattr__(self, "resources", tuple(sorted(self.resources)))
-        for problem in _problems(self):
+        for problem in _node_validation_errors(self):
             raise ValueError(f"node {self.name!r}: {problem}")
 
-    def link_counts(self) -> tuple[tuple[int, ...], ...]:
+    def nvlink_count_matrix(self) -> tuple[tuple[int, ...], ...]:
         """Return the number of NVLinks between each pair of GPUs, a row for each GPU."""
         counts = [[0] * len(self.gpus) for _ in self.gpus]
         for link in self.nvlinks:
             counts[link.a][link.b] = counts[link.b][link.a] = link.links
         return tuple(map(tuple, counts))
 
-    def link_gbps(self) -> tuple[tuple[float, ...], ...]:
+    def nvlink_bandwidth_matrix(self) -> tuple[tuple[float, ...], ...]:
         """Return NVLink bandwidth between each pair of GPUs, GB/s per direction, 0 if there is none."""
         gbps = [[0.0] * len(self.gpus) for _ in self.gpus]
         for link in self.nvlinks:
             gbps[link.a][link.b] = gbps[link.b][link.a] = link.links * link.gbps
         return tuple(map(tuple, gbps))
 
-    def islands(self) -> tuple[tuple[int, ...], ...]:
+    def nvlink_connected_gpu_groups(self) -> tuple[tuple[int, ...], ...]:
         """Return the groups of two or more GPUs that are connected by NVLink, ordered by their lowest GPU index.
 
         Examples
@@ -149,10 +149,10 @@ class NodeTopology:
 
     def gpu_nic_distance(self, gpu: int, nic: int) -> distances.Distance:
         """Return how far apart a GPU and a NIC are on PCIe and NUMA, in the classes of ``nvidia-smi topo -m``."""
-        return distances.between(self.gpus[gpu], self.nics[nic])
+        return distances.pcie_distance(self.gpus[gpu], self.nics[nic])
 
     @property
-    def has_rails(self) -> bool:
+    def has_nic_port_state(self) -> bool:
         """Whether the NICs' port state was discovered, so that the module `rails` can pair NICs with GPUs.
 
         Machine models, and the slices and decision logs of earlier releases, have no port state. They are paired by
@@ -160,13 +160,13 @@ class NodeTopology:
         """
         return any(nic.link_layer or nic.link_down for nic in self.nics)
 
-    def nearest_nic(self, gpu: int) -> int | None:
+    def nic_paired_with_gpu(self, gpu: int) -> int | None:
         """Return the index of the NIC that is paired with a GPU (its ``rail``), or None if no NIC has a link.
 
         If the NICs' port state is unknown, this is the nearest NIC. Equally near NICs are assigned round-robin.
         """
-        if self.has_rails:
-            return next((nic.index for nic in rails.paired(self.gpus[gpu], self.gpus, self.nics)), None)
+        if self.has_nic_port_state:
+            return next((nic.index for nic in rails.nics_paired_with_gpu(self.gpus[gpu], self.gpus, self.nics)), None)
         if not self.nics:
             return None
         apart = [self.gpu_nic_distance(gpu, nic) for nic in range(len(self.nics))]
@@ -174,13 +174,13 @@ class NodeTopology:
         rivals = [g for g in range(gpu) if min(self.gpu_nic_distance(g, nic) for nic in near) == min(apart)]
         return near[len(rivals) % len(near)]
 
-    def numa_neighbours(self, a: int, b: int) -> bool:
+    def are_numa_neighbours(self, a: int, b: int) -> bool:
         """Return whether two NUMA nodes share a socket or, without socket data, are nearest neighbours by SLIT distance."""
         if max(a, b) < len(self.sockets):
             return self.sockets[a] == self.sockets[b]
-        return self._is_nearest(a, b) or self._is_nearest(b, a)
+        return self._is_nearest_numa_node(a, b) or self._is_nearest_numa_node(b, a)
 
-    def _is_nearest(self, a: int, b: int) -> bool:
+    def _is_nearest_numa_node(self, a: int, b: int) -> bool:
         """Return whether NUMA node `b` has the lowest SLIT distance from `a`. Firmware tables can be asymmetric."""
         if max(a, b) >= len(self.numa_distances):
             return False
@@ -188,7 +188,7 @@ class NodeTopology:
         return row[b] == min(far for other, far in enumerate(row) if other != a)
 
 
-def _problems(node: NodeTopology) -> Iterable[str]:
+def _node_validation_errors(node: NodeTopology) -> Iterable[str]:
     """Yield a message for each validation error in a node."""
     if not node.name:
         yield "the name is empty"
@@ -219,11 +219,11 @@ def _problems(node: NodeTopology) -> Iterable[str]:
             yield f"{field}: a key occurs twice"
     if any(amount < 0 for _, amount in node.resources):
         yield "resources: an amount is negative"
-    yield from _link_problems(node)
-    yield from _numa_problems(node)
+    yield from _nvlink_validation_errors(node)
+    yield from _numa_validation_errors(node)
 
 
-def _link_problems(node: NodeTopology) -> Iterable[str]:
+def _nvlink_validation_errors(node: NodeTopology) -> Iterable[str]:
     """Yield a message for each validation error in a node's NVLinks."""
     pairs = [(link.a, link.b) for link in node.nvlinks]
     if len(set(pairs)) != len(pairs):
@@ -235,7 +235,7 @@ def _link_problems(node: NodeTopology) -> Iterable[str]:
             yield f"nvlinks: {link.a}-{link.b}: links and gbps must be positive"
 
 
-def _numa_problems(node: NodeTopology) -> Iterable[str]:
+def _numa_validation_errors(node: NodeTopology) -> Iterable[str]:
     """Yield a message for each validation error in a node's NUMA layout."""
     size = len(node.numa_distances)
     if any(len(row) != size for row in node.numa_distances):

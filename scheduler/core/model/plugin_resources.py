@@ -21,7 +21,7 @@ from scheduler.core.model.machine_models import catalog, gpu_models, gpu_product
 
 NVIDIA_GPU = "nvidia.com/gpu"
 
-WHOLE = (
+WHOLE_DEVICE_RESOURCES = (
     NVIDIA_GPU,
     "amd.com/gpu",
     "gpu.intel.com/i915",
@@ -36,10 +36,10 @@ WHOLE = (
 MIG = "nvidia.com/mig-"
 SHARED = ".shared"
 
-PARTS = r"nvidia[.]com/(mig-.+|gpu[.]shared)|amd[.]com/[a-z]px_nps[0-9]|aws[.]amazon[.]com/neuroncore"
+PARTIAL_DEVICE_PATTERN = r"nvidia[.]com/(mig-.+|gpu[.]shared)|amd[.]com/[a-z]px_nps[0-9]|aws[.]amazon[.]com/neuroncore"
 """Resources that count partitions, time slices or cores."""
 
-PATTERN = "|".join((*(name.replace(".", "[.]") for name in WHOLE), PARTS))
+PATTERN = "|".join((*(name.replace(".", "[.]") for name in WHOLE_DEVICE_RESOURCES), PARTIAL_DEVICE_PATTERN))
 """A regular expression for all accelerator resources, valid in Python and CEL. It excludes NICs (EFA, RDMA)."""
 
 NVIDIA_PRODUCT = "nvidia.com/gpu.product"
@@ -73,28 +73,28 @@ Labels = Mapping[str, str]
 Amounts = tuple[tuple[str, int], ...]
 
 
-NAMES = r"^(\s*[a-z0-9][a-z0-9.-]*/[A-Za-z0-9][A-Za-z0-9_.-]*\s*(,|$))*$"
+RESOURCE_LIST_PATTERN = r"^(\s*[a-z0-9][a-z0-9.-]*/[A-Za-z0-9][A-Za-z0-9_.-]*\s*(,|$))*$"
 """The form of the setting that lists further resources."""
 
-_further: list[str] = []
+_extra_resources: list[str] = []
 
 
-def configure(listed: str) -> None:
+def set_extra_accelerator_resources(listed: str) -> None:
     """Set which extended resources count whole accelerators, in addition to the built-in ones.
 
     `listed` is comma-separated. Call this before the process parses any pod or node. Only the parsing depends on the
     setting. Decisions use `is_plugin_resource_name`, so a log replays without it.
     """
-    _further[:] = filter(None, map(str.strip, listed.split(",")))
-    is_accelerator.cache_clear()
+    _extra_resources[:] = filter(None, map(str.strip, listed.split(",")))
+    is_accelerator_resource.cache_clear()
 
 
-def whole_resources() -> tuple[str, ...]:
+def whole_accelerator_resources() -> tuple[str, ...]:
     """Return the names of the extended resources that count whole accelerators: built-in and configured ones."""
-    return *WHOLE, *_further
+    return *WHOLE_DEVICE_RESOURCES, *_extra_resources
 
 
-def is_resource_name(kind: str) -> bool:
+def is_plugin_resource_name(kind: str) -> bool:
     """Return whether a kind of device is a device plugin's resource name, such as ``amd.com/gpu``.
 
     The kinds that DRA drivers publish have no domain.
@@ -103,96 +103,102 @@ def is_resource_name(kind: str) -> bool:
 
 
 @functools.lru_cache(maxsize=1024)
-def is_accelerator(resource: str) -> bool:
+def is_accelerator_resource(resource: str) -> bool:
     """Return whether an extended resource counts accelerators, or parts of them, that Muster plans.
 
-    >>> [is_accelerator(name) for name in ("amd.com/gpu", "nvidia.com/mig-1g.10gb", "vpc.amazonaws.com/efa")]
+    >>> [is_accelerator_resource(name) for name in ("amd.com/gpu", "nvidia.com/mig-1g.10gb", "vpc.amazonaws.com/efa")]
     [True, True, False]
     """
-    return resource in _further or re.fullmatch(PATTERN, resource) is not None
+    return resource in _extra_resources or re.fullmatch(PATTERN, resource) is not None
 
 
-def accelerators(amounts: Iterable[tuple[str, int]]) -> Amounts:
+def filter_accelerator_amounts(amounts: Iterable[tuple[str, int]]) -> Amounts:
     """Filter (resource, count) pairs to the accelerator resources with a positive count."""
-    return tuple((resource, count) for resource, count in amounts if count > 0 and is_accelerator(resource))
+    return tuple((resource, count) for resource, count in amounts if count > 0 and is_accelerator_resource(resource))
 
 
-def gpu_resource(labels: Labels, counts: Mapping[str, int]) -> str:
+def find_whole_gpu_resource(labels: Labels, counts: Mapping[str, int]) -> str:
     """Return the resource that counts the whole accelerators of a node; "" if it has only slices, or nothing."""
-    whole = (name for name in whole_resources() if 0 < counts.get(name, 0) <= nodes.MAX_GPUS)
-    return next((name for name in whole if name != NVIDIA_GPU or not _is_sliced(labels, counts)), "")
+    whole = (name for name in whole_accelerator_resources() if 0 < counts.get(name, 0) <= nodes.MAX_GPUS)
+    return next((name for name in whole if name != NVIDIA_GPU or not _is_time_sliced_or_mig(labels, counts)), "")
 
 
-def physical_gpus(labels: Labels, counts: Mapping[str, int]) -> int:
+def count_physical_gpus(labels: Labels, counts: Mapping[str, int]) -> int:
     """Return how many whole accelerators a node has, also where it advertises them as time slices or MIG partitions.
 
-    >>> physical_gpus({"nvidia.com/gpu.count": "8", "nvidia.com/gpu.replicas": "4"}, {"nvidia.com/gpu": 32})
+    >>> count_physical_gpus({"nvidia.com/gpu.count": "8", "nvidia.com/gpu.replicas": "4"}, {"nvidia.com/gpu": 32})
     8
-    >>> physical_gpus({"nvidia.com/gpu.count": "14", NVIDIA_PRODUCT: "A100-SXM4-40GB-MIG-1g.5gb"}, {"nvidia.com/gpu": 14})
+    >>> count_physical_gpus({"nvidia.com/gpu.count": "14", NVIDIA_PRODUCT: "A100-SXM4-40GB-MIG-1g.5gb"}, {"nvidia.com/gpu": 14})
     2
     """
     plain, shared = counts.get(NVIDIA_GPU, 0), counts.get(NVIDIA_GPU + SHARED, 0)
-    parts = sum(count * part_of_gpu(name) for name, count in counts.items() if name.startswith(MIG))
+    parts = sum(count * gpu_fraction_per_unit(name) for name, count in counts.items() if name.startswith(MIG))
     if not (plain or shared or parts):
-        return next((counts[name] for name in whole_resources() if counts.get(name, 0) > 0), 0)
+        return next((counts[name] for name in whole_accelerator_resources() if counts.get(name, 0) > 0), 0)
     count = labels.get("nvidia.com/gpu.count", "")
-    if count.isdecimal() and int(count) and not _partition(labels):  # Otherwise the label counts partitions too.
+    if (
+        count.isdecimal() and int(count) and not _mig_profile_from_labels(labels)
+    ):  # Otherwise the label counts partitions too.
         in_slices = shared or parts or _is_time_sliced(labels, counts)
         return int(count) if in_slices else min(plain, int(count))
-    per_gpu = slices_per_gpu(labels)
+    per_gpu = advertised_units_per_gpu(labels)
     return math.ceil(parts + Fraction(shared, per_gpu) + (plain if shared else Fraction(plain, per_gpu)))
 
 
-def slices_per_gpu(labels: Labels) -> int:
+def advertised_units_per_gpu(labels: Labels) -> int:
     """Return how many units of ``nvidia.com/gpu`` or ``nvidia.com/gpu.shared`` make one GPU of a node."""
-    profile = _partition(labels)
-    return _replicas(labels) * (max(1, math.floor(1 / gpu_models.part_of_gpu(profile))) if profile else 1)
+    profile = _mig_profile_from_labels(labels)
+    return _time_slices_per_gpu(labels) * (
+        max(1, math.floor(1 / gpu_models.mig_profile_compute_fraction(profile))) if profile else 1
+    )
 
 
-def _partition(labels: Labels) -> str:
+def _mig_profile_from_labels(labels: Labels) -> str:
     """Return the MIG profile that ``nvidia.com/gpu`` counts on a node; "" if it counts none."""
     named = labels.get(NVIDIA_PRODUCT, "").partition("-MIG-")[2].removesuffix("-SHARED")
     return named or labels.get("cloud.google.com/gke-gpu-partition-size", "")
 
 
-def _replicas(labels: Labels) -> int:
+def _time_slices_per_gpu(labels: Labels) -> int:
     replicas = labels.get("nvidia.com/gpu.replicas") or labels.get(
         "cloud.google.com/gke-max-shared-clients-per-gpu", ""
     )
     return max(1, int(replicas)) if replicas.isdecimal() else 1
 
 
-def _is_sliced(labels: Labels, counts: Mapping[str, int]) -> bool:
+def _is_time_sliced_or_mig(labels: Labels, counts: Mapping[str, int]) -> bool:
     """Return whether ``nvidia.com/gpu`` counts time slices or MIG partitions."""
-    return bool(_partition(labels)) or _is_time_sliced(labels, counts)
+    return bool(_mig_profile_from_labels(labels)) or _is_time_sliced(labels, counts)
 
 
 def _is_time_sliced(labels: Labels, counts: Mapping[str, int]) -> bool:
-    return _replicas(labels) > 1 and not counts.get(NVIDIA_GPU + SHARED)
+    return _time_slices_per_gpu(labels) > 1 and not counts.get(NVIDIA_GPU + SHARED)
 
 
-def product(labels: Labels) -> devices.GpuModel:
+def gpu_model_from_labels(labels: Labels) -> devices.GpuModel:
     """Return the GPU model that the labels of a node name.
 
     The administrator's label goes first, then GPU feature discovery, the instance type, and the labels of other vendors.
     The instance type is more exact than GKE's label, which has one name for both sizes of the A100.
     """
     if (kind := labels.get(names.MACHINE_MODEL, "")) in catalog.KINDS:
-        return _template(kind).gpus[0].model
+        return _sample_node_of_machine_model(kind).gpus[0].model
     instance = "" if NVIDIA_PRODUCT in labels else labels.get(INSTANCE_TYPE, "").lower()
     if by_type := next((model for pattern, model in INSTANCE_TYPES if re.fullmatch(pattern, instance)), None):
         return by_type
     named = next(filter(None, map(labels.get, PRODUCT_LABELS)), UNKNOWN)
-    return gpu_products.model(named) or devices.GpuModel(named, "Unknown", 0, compute_capability=_capability(labels))
+    return gpu_products.find_gpu_model(named) or devices.GpuModel(
+        named, "Unknown", 0, compute_capability=_compute_capability_from_labels(labels)
+    )
 
 
-def _capability(labels: Labels) -> str:
+def _compute_capability_from_labels(labels: Labels) -> str:
     """Return the compute capability that GPU feature discovery reports, or ""."""
     major, minor = (labels.get(f"nvidia.com/gpu.compute.{part}", "") for part in ("major", "minor"))
     return f"{major}.{minor}.0" if major.isdecimal() and minor.isdecimal() else ""
 
 
-def machine(name: str, labels: Labels, gpus: int) -> nodes.NodeTopology:
+def build_node_from_labels(name: str, labels: Labels, gpu_count: int) -> nodes.NodeTopology:
     """Build the topology of a device-plugin node from its labels and GPU count, without CPU, memory and labels.
 
     It is assumed to have the links and NICs of the machine model that `names.MACHINE_MODEL` names, or else of the only
@@ -205,30 +211,30 @@ def machine(name: str, labels: Labels, gpus: int) -> nodes.NodeTopology:
 
     Examples
     --------
-    >>> machine("a", {"node.kubernetes.io/instance-type": "p5.48xlarge"}, 8).machine, machine("a", {}, 2).machine
+    >>> build_node_from_labels("a", {"node.kubernetes.io/instance-type": "p5.48xlarge"}, 8).machine, build_node_from_labels("a", {}, 2).machine
     ('hgx-h100', 'extended-2xunknown')
     """
-    if not gpus:
+    if not gpu_count:
         return nodes.NodeTopology(name, "cpu")
-    model, kind = product(labels), labels.get(names.MACHINE_MODEL, "")
-    if kind not in catalog.KINDS or len(_template(kind).gpus) != gpus:
-        kind = gpu_products.machine(model, gpus)
+    model, kind = gpu_model_from_labels(labels), labels.get(names.MACHINE_MODEL, "")
+    if kind not in catalog.KINDS or len(_sample_node_of_machine_model(kind).gpus) != gpu_count:
+        kind = gpu_products.find_machine_model_name(model, gpu_count)
     clique = "" if labels.get(levels.CLIQUE, "").startswith(levels.NO_CLUSTER) else labels.get(levels.CLIQUE, "")
     if not kind:
-        joined = tuple(devices.Gpu(index, model, f"{name}/{index}", fabric_id=clique) for index in range(gpus))
+        joined = tuple(devices.Gpu(index, model, f"{name}/{index}", fabric_id=clique) for index in range(gpu_count))
         prefix = "" if model.name in gpu_models.MODELS else "extended-"
-        return nodes.NodeTopology(name, f"{prefix}{gpus}x{model.name}", gpus=joined, links=nodes.Links.UNKNOWN)
-    made = catalog.build(kind, name)
+        return nodes.NodeTopology(name, f"{prefix}{gpu_count}x{model.name}", gpus=joined, links=nodes.Links.UNKNOWN)
+    made = catalog.build_node_of_model(kind, name)
     joined = tuple(replace(gpu, fabric_id=clique) for gpu in made.gpus)
     return replace(made, gpus=joined, labels=(), cpu_milli=0, memory_mib=0, links=nodes.Links.ASSUMED)
 
 
 @functools.cache
-def _template(kind: str) -> nodes.NodeTopology:
-    return catalog.build(kind, "template")
+def _sample_node_of_machine_model(kind: str) -> nodes.NodeTopology:
+    return catalog.build_node_of_model(kind, "template")
 
 
-def model_name(resource: str, product_name: str) -> str:
+def prefix_model_with_resource(resource: str, product_name: str) -> str:
     """Prefix a GPU product name with its device-plugin resource, so that only requests for that resource match it.
 
     The format must not change, because decision logs store it.
@@ -237,23 +243,27 @@ def model_name(resource: str, product_name: str) -> str:
 
 
 @functools.lru_cache(maxsize=1024)
-def resource_of(model: str) -> str:
+def resource_prefix_of_model(model: str) -> str:
     """Return the device-plugin resource prefix of a GPU model name, or "" if it has none."""
     resource, colon, _ = model.partition(":")
-    return resource if colon and is_resource_name(resource) else ""
+    return resource if colon and is_plugin_resource_name(resource) else ""
 
 
-def is_plugin_node(node: nodes.NodeTopology) -> bool:
+def is_device_plugin_node(node: nodes.NodeTopology) -> bool:
     """Return whether a node's accelerators come from a device plugin.
 
     The kubelet then picks the devices, so only the number of Muster's device indexes matters.
     """
     if node.gpus:
-        return bool(resource_of(node.gpus[0].model.name))
-    return bool(node.accelerators) and is_resource_name(node.accelerators[0].kind)
+        return bool(resource_prefix_of_model(node.gpus[0].model.name))
+    return bool(node.accelerators) and is_plugin_resource_name(node.accelerators[0].kind)
 
 
-def part_of_gpu(resource: str) -> Fraction:
+def gpu_fraction_per_unit(resource: str) -> Fraction:
     """Return the quota cost of one unit of a resource in GPUs: a fraction for MIG, and otherwise 1, as in a ResourceQuota."""
     is_partition = resource.startswith(MIG)
-    return gpu_models.part_of_gpu(resource.removeprefix(MIG).removesuffix(SHARED)) if is_partition else Fraction(1)
+    return (
+        gpu_models.mig_profile_compute_fraction(resource.removeprefix(MIG).removesuffix(SHARED))
+        if is_partition
+        else Fraction(1)
+    )

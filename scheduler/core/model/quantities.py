@@ -29,11 +29,11 @@ def parse(text: str | int) -> Fraction:
     """
     if isinstance(text, bool):
         raise QuantityError(f"{text!r} is not a quantity")
-    return _parse(str(text))
+    return _parse_cached(str(text))
 
 
 @functools.lru_cache(maxsize=4096)
-def _parse(text: str) -> Fraction:
+def _parse_cached(text: str) -> Fraction:
     """Parse a quantity. This is cached, because the same few values recur constantly."""
     match = _PATTERN.fullmatch(text)
     if match is None:
@@ -43,23 +43,23 @@ def _parse(text: str) -> Fraction:
     return Fraction(digits if not digits.endswith(".") else digits[:-1]) * scale * (-1 if sign == "-" else 1)
 
 
-def milli(text: str | int) -> int:
+def parse_as_milli(text: str | int) -> int:
     """Return a quantity in thousandths, rounded up as Kubernetes rounds, for example milli-CPU."""
     return -int(-parse(text) * 1000 // 1)
 
 
-def mib(text: str | int) -> int:
+def parse_as_mib(text: str | int) -> int:
     """Return a quantity of bytes in whole MiB, rounded down.
 
     Examples
     --------
-    >>> mib("80Gi"), mib("16370328Ki"), mib(5100273664)
+    >>> parse_as_mib("80Gi"), parse_as_mib("16370328Ki"), parse_as_mib(5100273664)
     (81920, 15986, 4864)
     """
     return int(parse(text) // SUFFIXES["Mi"])
 
 
-def of_mib(size: int) -> str:
+def format_mib(size: int) -> str:
     """Return whole MiB as a quantity."""
     return f"{size}Mi"
 

@@ -17,9 +17,9 @@ class QueueStop:
     uid: str = ""
     created: float = 0.0
 
-    def applies_to(self, lineage: Container[str]) -> bool:
+    def applies_to(self, tenant_and_ancestors: Container[str]) -> bool:
         """Return whether this stop applies to a tenant, given the names of that tenant and its ancestors."""
-        return not self.tenant or self.tenant in lineage
+        return not self.tenant or self.tenant in tenant_and_ancestors
 
 
 @dataclass(frozen=True, slots=True)

@@ -11,41 +11,45 @@ from collections.abc import Sequence
 from scheduler.core.model import devices, distances
 
 
-def grade(nic: devices.Nic) -> tuple[bool, bool, int]:
+def nic_quality_sort_key(nic: devices.Nic) -> tuple[bool, bool, int]:
     """Return a key that sorts the NICs best first: with a link, with RDMA, fastest."""
     return nic.link_down, not nic.rdma, -nic.gbps
 
 
-def address_order(device: devices.Gpu | devices.Nic) -> tuple[int, str, int]:
+def pci_address_sort_key(device: devices.Gpu | devices.Nic) -> tuple[int, str, int]:
     """Return a key that sorts devices by PCI address; a domain may have more than four digits."""
     return len(device.pci_bus_id), device.pci_bus_id, device.index
 
 
-def rails(nics: Sequence[devices.Nic]) -> list[devices.Nic]:
+def nics_for_collectives(nics: Sequence[devices.Nic]) -> list[devices.Nic]:
     """Return the NICs for collective traffic, by PCI address: the fastest ones with a link, preferring RDMA."""
-    best = min(map(grade, nics), default=None)
-    return sorted((nic for nic in nics if grade(nic) == best and not nic.link_down), key=address_order)
+    best = min(map(nic_quality_sort_key, nics), default=None)
+    return sorted(
+        (nic for nic in nics if nic_quality_sort_key(nic) == best and not nic.link_down), key=pci_address_sort_key
+    )
 
 
-def paired(gpu: devices.Gpu, gpus: Sequence[devices.Gpu], nics: Sequence[devices.Nic]) -> list[devices.Nic]:
+def nics_paired_with_gpu(
+    gpu: devices.Gpu, gpus: Sequence[devices.Gpu], nics: Sequence[devices.Nic]
+) -> list[devices.Nic]:
     """Return the NICs that `gpu` should use, by PCI address, given all the node's `gpus` and `nics`.
 
     The nearest fast NICs are divided evenly among equally near GPUs. The result is empty only if no NIC has a link.
     """
-    every = rails(nics)
+    every = nics_for_collectives(nics)
     if not every:
         return []
     [(fabric, _)] = Counter(nic.link_layer for nic in every).most_common(1)
-    near = _nearest(gpu, every, fabric)
-    distance = distances.between(gpu, near[0])
+    near = _nics_nearest_to_gpu(gpu, every, fabric)
+    distance = distances.pcie_distance(gpu, near[0])
     peers = [
         other
-        for other in sorted(gpus, key=address_order)
-        if distances.between(other, near[0]) == distance and _nearest(other, every, fabric) == near
+        for other in sorted(gpus, key=pci_address_sort_key)
+        if distances.pcie_distance(other, near[0]) == distance and _nics_nearest_to_gpu(other, every, fabric) == near
     ]
     # A NIC that lost its link or speed keeps its slot, so that the other GPUs keep their NICs.
     alike = [nic for nic in nics if (nic.rdma, nic.link_layer) == (near[0].rdma, near[0].link_layer)]
-    alike = sorted((nic for nic in alike if distances.between(gpu, nic) == distance), key=address_order)
+    alike = sorted((nic for nic in alike if distances.pcie_distance(gpu, nic) == distance), key=pci_address_sort_key)
     keeps_turns = len(near) % len(peers) != 0 and (len(alike) % len(peers) == 0 or len(peers) % len(alike) == 0)
     dealt = alike if keeps_turns else near
     turn = [other.index for other in peers].index(gpu.index)
@@ -54,8 +58,8 @@ def paired(gpu: devices.Gpu, gpus: Sequence[devices.Gpu], nics: Sequence[devices
     return [nic for nic in own if nic in near] or [near[turn % len(near)]]
 
 
-def _nearest(gpu: devices.Gpu, every: Sequence[devices.Nic], fabric: str) -> list[devices.Nic]:
+def _nics_nearest_to_gpu(gpu: devices.Gpu, nics: Sequence[devices.Nic], preferred_link_layer: str) -> list[devices.Nic]:
     """Return the NICs nearest to a GPU. At equal distance, those on `preferred_link_layer` beat front-end NICs."""
-    keys = [(distances.between(gpu, nic), nic.link_layer != fabric) for nic in every]
+    keys = [(distances.pcie_distance(gpu, nic), nic.link_layer != preferred_link_layer) for nic in nics]
     best = min(keys)
-    return [nic for nic, key in zip(every, keys, strict=True) if key == best]
+    return [nic for nic, key in zip(nics, keys, strict=True) if key == best]

@@ -6,13 +6,13 @@ from enum import Enum
 from typing import Any
 
 from scheduler.core.model import devices, gangs, requests
-from scheduler.core.model.causes import SOON, Cause, Source, walk
+from scheduler.core.model.causes import CAPACITY_FREE_SOON, Cause, Source, flatten_nested_causes
 from scheduler.core.model.requests import ResourceKind
 
 PARTITION_SETS = " partition sets"
 """The suffix of `Rejection.resource` for several MIG partitions that must be on one GPU."""
 
-CALLED = {
+DISPLAY_PREFIXES = {
     ResourceKind.ADDRESSES: "a free ",
     ResourceKind.DISK_USES: "the use of disk ",
     ResourceKind.CAPACITY: "the ",
@@ -196,10 +196,10 @@ class Reason(Enum):
     """
 
 
-SCARCE = frozenset({Reason.GPUS, Reason.CPU, Reason.MEMORY, Reason.NICS, Reason.PODS, Reason.RESOURCE})
+COUNTABLE_SHORTAGES = frozenset({Reason.GPUS, Reason.CPU, Reason.MEMORY, Reason.NICS, Reason.PODS, Reason.RESOURCE})
 """The reasons that report a shortage of a plain countable resource."""
 
-SHORTAGES = SCARCE | {Reason.SHAPE, Reason.PARTITION, Reason.ACCELERATORS}
+SHORTAGES = COUNTABLE_SHORTAGES | {Reason.SHAPE, Reason.PARTITION, Reason.ACCELERATORS}
 """All reasons that report too little free capacity."""
 
 
@@ -237,54 +237,54 @@ class Rejection:
     causes: tuple[Cause, ...] = ()
     confined: bool = False
 
-    def of(self, gang: gangs.Gang, permanent: bool = False) -> Rejection:
+    def for_gang(self, gang: gangs.Gang, permanent: bool = False) -> Rejection:
         """Return a copy with the name of `gang` and the given `permanent` flag."""
         return Rejection(
             gang.name, self.reason, self.level, self.nearest, self.missing, self.resource, permanent, self.causes
         )
 
-    def lacking_as(self, other: Rejection) -> Rejection:
+    def with_shortage_from(self, other: Rejection) -> Rejection:
         """Return a copy of this rejection with the domain closest to fitting, and what it lacks, taken from `other`."""
         return replace(self, nearest=other.nearest, missing=other.missing, resource=other.resource)
 
-    def preceded_by(self, *causes: Cause) -> Rejection:
+    def with_causes_prepended(self, *causes: Cause) -> Rejection:
         """Return a copy with `causes` prepended."""
         return replace(self, causes=causes + self.causes) if causes else self
 
-    def followed_by(self, *causes: Cause) -> Rejection:
+    def with_causes_appended(self, *causes: Cause) -> Rejection:
         """Return a copy with `causes` appended."""
         return replace(self, causes=self.causes + causes) if causes else self
 
-    def replacing(self, old: Cause, *new: Cause) -> Rejection:
+    def with_cause_replaced(self, old: Cause, *new: Cause) -> Rejection:
         """Return a copy in which the cause `old`, if present, is replaced by `new`."""
         return replace(self, causes=tuple(each for own in self.causes for each in (new if own == old else (own,))))
 
-    def without(self, *causes: Cause) -> Rejection:
+    def without_causes(self, *causes: Cause) -> Rejection:
         """Return a copy with `causes` removed."""
         return replace(self, causes=tuple(own for own in self.causes if own not in causes))
 
-    def fact(self, reason: str, name: str) -> Any:
+    def get_fact_of_cause(self, reason: str, name: str) -> Any:
         """Return the message argument `name` of this rejection's first cause whose code is `reason`, or None."""
-        return next((cause.fact(name) for cause in self.causes if cause.reason == reason), None)
+        return next((cause.get_fact(name) for cause in self.causes if cause.reason == reason), None)
 
-    def comes_from(self, source: Source) -> bool:
+    def has_cause_from_source(self, source: Source) -> bool:
         """Return whether any cause, including nested ones, has the given constraint source."""
-        return any(cause.source is source for cause in walk(self.causes))
+        return any(cause.source is source for cause in flatten_nested_causes(self.causes))
 
     @property
-    def ends_soon(self) -> bool:
+    def is_capacity_free_soon(self) -> bool:
         """Whether a cause shows that enough capacity is about to become free, for example from terminating pods."""
-        return any(cause in SOON for cause in self.causes)
+        return any(cause in CAPACITY_FREE_SOON for cause in self.causes)
 
 
-def amount(number: int, resource: str) -> str:
+def format_resource_amount(number: int, resource: str) -> str:
     """Format an amount of a `Rejection.resource` for users. Extended resource names are not changed.
 
-    >>> amount(1, "GPUs"), amount(1, "pod slots"), amount(1, "example.com/nics")
+    >>> format_resource_amount(1, "GPUs"), format_resource_amount(1, "pod slots"), format_resource_amount(1, "example.com/nics")
     ('1 GPU', '1 pod slot', '1 example.com/nics')
-    >>> amount(1, "ephemeral-storage"), amount(1, "a node's port 80/TCP"), amount(2, "a node's port 80/TCP")
+    >>> format_resource_amount(1, "ephemeral-storage"), format_resource_amount(1, "a node's port 80/TCP"), format_resource_amount(2, "a node's port 80/TCP")
     ('1 MiB of ephemeral-storage', 'port 80/TCP on 1 node', 'port 80/TCP on 2 nodes')
-    >>> amount(1000, "milli-CPU"), amount(1500, "milli-CPU"), amount(462848, "MiB of memory")
+    >>> format_resource_amount(1000, "milli-CPU"), format_resource_amount(1500, "milli-CPU"), format_resource_amount(462848, "MiB of memory")
     ('1 CPU', '1.5 CPUs', '452 GiB of memory')
     """
     if resource == "milli-CPU":
@@ -292,82 +292,86 @@ def amount(number: int, resource: str) -> str:
     if resource == "GPU milli":
         return f"{number / 1000:.12g} GPU{'s' * (number != 1000)}"
     if resource == "MiB of memory":
-        return f"{memory(number)} of memory"
+        return f"{format_memory(number)} of memory"
     if resource.endswith(PARTITION_SETS):
-        return f"capacity for {counted(number, 'set')} of {_partitions(resource)} on one GPU"
-    what = requests.decoded(resource)
+        return f"capacity for {format_count(number, 'set')} of {_format_partition_set(resource)} on one GPU"
+    what = requests.parse_resource_name(resource)
     match what.kind:
         case ResourceKind.HUGE_PAGES | ResourceKind.STORAGE:
-            return f"{memory(number)} of {resource}"
+            return f"{format_memory(number)} of {resource}"
         case ResourceKind.HOST_PORT:
-            return f"port {what.subject} on {counted(number, 'node')}"
+            return f"port {what.subject} on {format_count(number, 'node')}"
         case ResourceKind.OWN_NODE:
-            return f"{counted(number, 'node')} without another pod of the same gang"
+            return f"{format_count(number, 'node')} without another pod of the same gang"
         case ResourceKind.ADDRESSES | ResourceKind.DISK_USES:
-            return called(resource)  # These counts only model sharing, and mean nothing to users.
+            return resource_display_name(resource)  # These counts only model sharing, and mean nothing to users.
         case ResourceKind.CAPACITY:
-            return f"{max(0.1, round(100 * number / requests.DEVICE_PARTS, 1)):g} % of {called(resource)}"
+            return (
+                f"{max(0.1, round(100 * number / requests.DEVICE_PARTS, 1)):g} % of {resource_display_name(resource)}"
+            )
         case ResourceKind.PARTS:
-            return f"a share of {called(resource)}"
+            return f"a share of {resource_display_name(resource)}"
         case ResourceKind.SETS:
-            return f"{counted(number, 'set')} of {what.subject}"
+            return f"{format_count(number, 'set')} of {what.subject}"
         case ResourceKind.DEVICES:
-            return f"{counted(number, 'device')} of class {what.subject}{what.limit}"
+            return f"{format_count(number, 'device')} of class {what.subject}{what.node_limit_message_suffix}"
         case ResourceKind.VOLUMES:
-            return f"{counted(number, 'volume')} of {what.subject}"
+            return f"{format_count(number, 'volume')} of {what.subject}"
     own = resource.rpartition(" ")[2] in ("pods", "GPUs", "NICs", "slots", "partitions", "cards")
-    return counted(number, resource.removesuffix("s") if own else str(what), str(what))
+    return format_count(number, resource.removesuffix("s") if own else str(what), str(what))
 
 
-def memory(mib: int) -> str:
+def format_memory(mib: int) -> str:
     """Format an amount of memory or storage. It is never rounded, so that amounts which differ also read differently.
 
-    >>> memory(512), memory(1536), memory(462848), memory(1025)
+    >>> format_memory(512), format_memory(1536), format_memory(462848), format_memory(1025)
     ('512 MiB', '1.5 GiB', '452 GiB', '1025 MiB')
     """
     return f"{mib / 1024:.12g} GiB" if mib >= 1024 and not mib % 256 else f"{mib} MiB"
 
 
-def called(resource: str) -> str:
+def resource_display_name(resource: str) -> str:
     """Return the user-facing name of a `Rejection.resource`, without an amount.
 
-    >>> called("addresses for port 80/TCP"), called("milli-CPU"), called("1g.10gb,4g.40gb partition sets")
+    >>> resource_display_name("addresses for port 80/TCP"), resource_display_name("milli-CPU"), resource_display_name("1g.10gb,4g.40gb partition sets")
     ('a free port 80/TCP', 'CPU', 'GPUs with capacity for the partitions 1g.10gb + 4g.40gb')
     """
     if plain := {"milli-CPU": "CPU", "MiB of memory": "memory", "GPU milli": "GPU capacity"}.get(resource):
         return plain
-    what = requests.decoded(resource)
-    if what.kind in CALLED:
-        return CALLED[what.kind] + what.subject
-    return f"GPUs with capacity for {_partitions(resource)}" if resource.endswith(PARTITION_SETS) else str(what)
+    what = requests.parse_resource_name(resource)
+    if what.kind in DISPLAY_PREFIXES:
+        return DISPLAY_PREFIXES[what.kind] + what.subject
+    return (
+        f"GPUs with capacity for {_format_partition_set(resource)}" if resource.endswith(PARTITION_SETS) else str(what)
+    )
 
 
-def _partitions(resource: str) -> str:
-    return f"the partitions {resource.removesuffix(PARTITION_SETS).replace(devices.BESIDE, ' + ')}"
+def _format_partition_set(resource: str) -> str:
+    return f"the partitions {resource.removesuffix(PARTITION_SETS).replace(devices.PROFILE_SEPARATOR, ' + ')}"
 
 
-def first(names: Sequence[str], most: int) -> str:
+def join_names_with_ellipsis(names: Sequence[str], max_shown: int) -> str:
     """Join the first `max_shown` names, and add "..." if there are more.
 
-    >>> first(["a", "b", "c"], 2), first(["a", "b"], 2)
+    >>> join_names_with_ellipsis(["a", "b", "c"], 2), join_names_with_ellipsis(["a", "b"], 2)
     ('a, b, ...', 'a, b')
     """
-    return ", ".join([*names[:most], *["..."] * (len(names) > most)])
+    return ", ".join([*names[:max_shown], *["..."] * (len(names) > max_shown)])
 
 
-def some(names: Sequence[str], most: int) -> str:
+def join_names_with_remaining_count(names: Sequence[str], max_shown: int) -> str:
     """Join the first `max_shown` names, and add the number of the others.
 
-    >>> some(["a", "b", "c"], 2), some(["a", "b"], 2)
+    >>> join_names_with_remaining_count(["a", "b", "c"], 2), join_names_with_remaining_count(["a", "b"], 2)
     ('a, b and 1 more', 'a, b')
     """
-    return ", ".join(names[:most]) + (f" and {len(names) - most} more" if len(names) > most else "")
+    return ", ".join(names[:max_shown]) + (f" and {len(names) - max_shown} more" if len(names) > max_shown else "")
 
 
-def counted(number: int, singular: str, plural: str = "") -> str:
+def format_count(number: int, singular: str, plural: str = "") -> str:
     """Format a number with a singular or plural phrase. The default plural adds an "s".
 
-    >>> counted(1, "pod"), counted(0, "pod"), counted(2, "pod runs", "pods run")
+    >>> format_count(1, "pod"), format_count(0, "pod"), format_count(2, "pod runs", "pods run")
     ('1 pod', '0 pods', '2 pods run')
     """
     return f"{number} {singular if number == 1 else plural or f'{singular}s'}"

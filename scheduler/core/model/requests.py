@@ -47,7 +47,7 @@ class DeviceConstraint:
     sets: int = 1
     takes: tuple[tuple[int, str, int], ...] = ()
 
-    def taken_by(self, numas: Sequence[int], sets: int) -> tuple[tuple[str, int], ...]:
+    def numa_resources_consumed(self, numas: Sequence[int], sets: int) -> tuple[tuple[str, int], ...]:
         """Return the per-NUMA-node resources, such as CPUs, that `sets` sets of devices consume.
 
         `numas` has the NUMA node of each of their GPUs.
@@ -65,7 +65,7 @@ class GpuPart:
     """A number of a pod's GPUs that have the same selection criteria.
 
     `shared` requires shareable GPUs, even if the pod's shares fill them. `models` are the accepted GPU models, sorted,
-    or empty for any. `closed` lists excluded GPUs in the format of `node_constraints.gpus_of`.
+    or empty for any. `closed` lists excluded GPUs in the format of `node_constraints.format_device_exclusion`.
     """
 
     count: int
@@ -84,7 +84,7 @@ OWN_NODE = f"{ONE_PER_NODE}pod of "
 """The prefix, followed by a gang's key, of the resource that keeps the gang's pods on separate nodes."""
 
 
-def one_per_node(name: str) -> str:
+def one_per_node_resource_name(name: str) -> str:
     """Return the name of a synthetic resource with one unit per node, so that pods which request it cannot share a node."""
     return f"{ONE_PER_NODE}{name}"
 
@@ -95,7 +95,7 @@ VOLUMES = "volumes of "
 UNBOUNDED = 1 << 30
 
 
-def volumes(driver: str) -> str:
+def volume_attachment_resource_name(driver: str) -> str:
     """Return the name of the synthetic resource for a storage driver's volume attachments on a node."""
     return f"{VOLUMES}{driver}"
 
@@ -103,16 +103,16 @@ def volumes(driver: str) -> str:
 ADDRESSES = "addresses for "
 """The prefix of host port address resources. A node has `ADDRESSES_PER_PORT` per port, and a pod takes one or all."""
 
-MOST_ADDRESSES = 64
+ADDRESSES_PER_PORT = 64
 
 
-ALIKE = ", of which each node has "
+PER_NODE_SEPARATOR = ", of which each node has "
 """The separator in a synthetic resource name before the amount that every node implicitly has."""
 
 
-def devices_of_class(name: str, each: int) -> str:
+def device_class_resource_name(name: str, per_node: int) -> str:
     """Return the name of the synthetic resource for another driver's DeviceClass, with `per_node` devices per node."""
-    return f"devices of class {name}{ALIKE}{each}"
+    return f"devices of class {name}{PER_NODE_SEPARATOR}{per_node}"
 
 
 PARTS = "parts of "
@@ -121,20 +121,20 @@ PARTS = "parts of "
 DEVICE_PARTS = 1_000_000
 
 
-def parts_of(what: str, each: int) -> str:
+def device_share_resource_name(what: str, per_node: int) -> str:
     """Return the name of the synthetic resource for shares of another driver's device or capacity."""
-    return f"{PARTS}{what}{ALIKE}{each}"
+    return f"{PARTS}{what}{PER_NODE_SEPARATOR}{per_node}"
 
 
 DISK_USES = "uses of disk "
 
-READERS = 1024
+MAX_DISK_READERS = 1024
 """How many pods on one node may mount a disk read-only. It is more than any node can run."""
 
 
-def disk_use(disk: str, shared: bool) -> tuple[str, int]:
+def inline_disk_resource_request(disk: str, shared: bool) -> tuple[str, int]:
     """Return the synthetic resource request for an inline disk volume: one unit if `shared`, or all to exclude other pods."""
-    return f"{DISK_USES}{disk}{ALIKE}{READERS}", 1 if shared else READERS
+    return f"{DISK_USES}{disk}{PER_NODE_SEPARATOR}{MAX_DISK_READERS}", 1 if shared else MAX_DISK_READERS
 
 
 class ResourceKind(Enum):
@@ -155,7 +155,7 @@ class ResourceKind(Enum):
     OTHER = ""
 
 
-SINGLE = frozenset({ResourceKind.HOST_PORT, ResourceKind.OWN_NODE, ResourceKind.ONE_PER_NODE})
+ONE_PER_NODE_KINDS = frozenset({ResourceKind.HOST_PORT, ResourceKind.OWN_NODE, ResourceKind.ONE_PER_NODE})
 """Kinds of which every node has one."""
 
 
@@ -168,7 +168,7 @@ class Resource:
     per_node: int | None = None
 
     @property
-    def limit(self) -> str:
+    def node_limit_message_suffix(self) -> str:
         """A message suffix that states how much of the resource a node has, or "" if its name does not encode that.
 
         It reads "at most", because placement assumes the largest count on all nodes.
@@ -176,46 +176,46 @@ class Resource:
         return "" if self.per_node is None else f", of which a node has at most {self.per_node}"
 
     def __str__(self) -> str:
-        return f"{self.kind.value}{self.subject}{self.limit}"
+        return f"{self.kind.value}{self.subject}{self.node_limit_message_suffix}"
 
 
 @lru_cache(maxsize=1024)
-def decoded(name: str) -> Resource:
+def parse_resource_name(name: str) -> Resource:
     """Decode the name of a resource. Names are keys in snapshots and in stored decision logs, so their form is fixed.
 
-    >>> what = decoded(devices_of_class("nic", 2))
+    >>> what = parse_resource_name(device_class_resource_name("nic", 2))
     >>> what.kind.name, what.subject, what.per_node
     ('DEVICES', 'nic', 2)
     """
-    base, _, each = name.partition(ALIKE)
+    base, _, each = name.partition(PER_NODE_SEPARATOR)
     kind = next(kind for kind in ResourceKind if base.startswith(kind.value))
     return Resource(kind, base.removeprefix(kind.value), int(each) if each else None)
 
 
-def canonical(name: str) -> str:
+def normalize_host_port_resource(name: str) -> str:
     """Map a host port resource to the name of its address resource, so both compare equal. Other names are unchanged."""
-    what = decoded(name)
+    what = parse_resource_name(name)
     return f"{ADDRESSES}port {what.subject}" if what.kind is ResourceKind.HOST_PORT else name
 
 
-def unstated(resource: str) -> int:
+def default_node_capacity(resource: str) -> int:
     """Return the default amount of a resource on a node that does not declare it."""
-    what = decoded(resource)
-    by_kind = {ResourceKind.ADDRESSES: MOST_ADDRESSES, ResourceKind.VOLUMES: UNBOUNDED}
-    return by_kind.get(what.kind, int(what.kind in SINGLE)) if what.per_node is None else what.per_node
+    what = parse_resource_name(resource)
+    by_kind = {ResourceKind.ADDRESSES: ADDRESSES_PER_PORT, ResourceKind.VOLUMES: UNBOUNDED}
+    return by_kind.get(what.kind, int(what.kind in ONE_PER_NODE_KINDS)) if what.per_node is None else what.per_node
 
 
-def host_port(port: int, protocol: str = "TCP") -> str:
+def host_port_resource_name(port: int, protocol: str = "TCP") -> str:
     """Return the name of the synthetic one-per-node resource for a host port."""
-    return one_per_node(f"port {port}/{protocol}")
+    return one_per_node_resource_name(f"port {port}/{protocol}")
 
 
-def listening(port: int, protocol: str = "TCP", address: str = "") -> tuple[tuple[str, int], ...]:
+def host_port_resource_requests(port: int, protocol: str = "TCP", address: str = "") -> tuple[tuple[str, int], ...]:
     """Return the synthetic resource requests that model a host port, bound to one address or to all."""
     addresses = f"{ADDRESSES}port {port}/{protocol}"
     if address in ("", "0.0.0.0"):
-        return (host_port(port, protocol), 1), (addresses, MOST_ADDRESSES)
-    return (f"{host_port(port, protocol)} on {address}", 1), (addresses, 1)
+        return (host_port_resource_name(port, protocol), 1), (addresses, ADDRESSES_PER_PORT)
+    return (f"{host_port_resource_name(port, protocol)} on {address}", 1), (addresses, 1)
 
 
 @dataclass(frozen=True, slots=True, order=True)
@@ -229,7 +229,7 @@ class PodRequest:
     gpu_milli : int
         The thousandths of each GPU. Below 1000 requires ``gpus == 1`` or `gpu_parts`, and no `mig`.
     mig : str
-        A MIG profile, or "". Several profiles joined by `devices.BESIDE` share one GPU and count as one in `gpus`.
+        A MIG profile, or "". Several profiles joined by `devices.PROFILE_SEPARATOR` share one GPU and count as one in `gpus`.
     nics : int
         The number of exclusive NICs, which are chosen nearest to the GPUs.
     gpu_models : tuple of str
@@ -311,7 +311,7 @@ class PodRequest:
                 raise ValueError(f"{listed} must be sorted and without duplicates")
         if any(other.alternatives for other in self.alternatives):
             raise ValueError("alternatives must have no alternatives of their own")
-        for problem in _constraint_problems(self):
+        for problem in _device_constraint_errors(self):
             raise ValueError(f"device_constraints: {problem}")
 
     @property
@@ -329,22 +329,22 @@ class PodRequest:
             return 0
         return self.gpus * self.gpu_milli
 
-    def resources_on(self, gpus: Sequence[devices.Gpu], mask: int) -> tuple[tuple[str, int], ...]:
+    def resources_consumed_with_gpus(self, gpus: Sequence[devices.Gpu], mask: int) -> tuple[tuple[str, int], ...]:
         """Return the node resources that the pod takes if it gets those of a node's `gpus` that are in `mask`."""
         if not (self.device_constraints and (rule := self.device_constraints[0]).takes):
             return self.resources
         numas = [gpu.numa for gpu in gpus if mask >> gpu.index & 1]
-        return tuple(sorted((*self.resources, *rule.taken_by(numas, rule.sets))))
+        return tuple(sorted((*self.resources, *rule.numa_resources_consumed(numas, rule.sets))))
 
-    def with_nodes(
+    def map_node_constraints(
         self, change: Callable[[node_constraints.NodeConstraints], node_constraints.NodeConstraints]
     ) -> PodRequest:
         """Return a copy with `change` applied to the node constraints of this request and of all its alternatives."""
-        alternatives = tuple(each.with_nodes(change) for each in self.alternatives)
+        alternatives = tuple(each.map_node_constraints(change) for each in self.alternatives)
         return replace(self, nodes=change(self.nodes), alternatives=alternatives)
 
 
-def _constraint_problems(pod: PodRequest) -> Iterator[str]:
+def _device_constraint_errors(pod: PodRequest) -> Iterator[str]:
     """Yield a message for each invalid or unsupported device constraint of a pod."""
     matching = [rule for rule in pod.device_constraints if not rule.distinct]
     for rule in pod.device_constraints:

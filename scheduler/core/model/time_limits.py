@@ -41,7 +41,7 @@ class TimeLimits:
         if not all(0 <= (each or 0) <= MAX_S for each in astuple(self)):
             raise ValueError(f"time limits must be from 0 to {MAX_S} seconds, got {self}")
 
-    def over(self, parent: TimeLimits) -> TimeLimits:
+    def with_defaults_from(self, parent: TimeLimits) -> TimeLimits:
         """Return these limits with each unset (None) value taken from `parent`.
 
         >>> TimeLimits(limit_s=0).over(TimeLimits(60, None, 3600))
@@ -58,12 +58,12 @@ class TimeLimits:
 NONE = TimeLimits()
 
 
-def duration_s(text: str) -> float:
+def parse_duration_s(text: str) -> float:
     """Parse a duration such as ``1h30m`` into seconds.
 
     A bare number other than 0 is rejected, because Slurm reads it as minutes and other tools as seconds.
 
-    >>> duration_s("1h30m"), duration_s("1.5d"), duration_s("0")
+    >>> parse_duration_s("1h30m"), parse_duration_s("1.5d"), parse_duration_s("0")
     (5400.0, 129600.0, 0.0)
 
     Raises
@@ -79,10 +79,10 @@ def duration_s(text: str) -> float:
     return seconds
 
 
-def duration(seconds: float) -> str:
+def format_duration(seconds: float) -> str:
     """Format seconds as a duration that `parse_duration_s` can parse.
 
-    >>> duration(5400), duration(0)
+    >>> format_duration(5400), format_duration(0)
     ('1h30m', '0s')
     """
     left, text = round(seconds), ""

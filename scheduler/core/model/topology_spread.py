@@ -34,48 +34,52 @@ class SpreadCounter[Domain: (int, str)]:
     max_pods: int = 0
 
     @property
-    def minimum(self) -> int:
+    def pods_in_emptiest_domain(self) -> int:
         """The number of pods in the emptiest domain."""
         return min(self.pods.values(), default=0)
 
     @property
-    def fixed_limit(self) -> int:
+    def fixed_pod_limit_per_domain(self) -> int:
         """The per-domain pod limit that does not depend on other domains: `max_pods`, or `max_skew` below ``minDomains``."""
         skew = self.max_skew if len(self.pods) < self.min_domains else 0
         return min(skew or UNLIMITED, self.max_pods or UNLIMITED)
 
     @property
-    def limit(self) -> int:
+    def current_pod_limit_per_domain(self) -> int:
         """The highest pod count that a domain may reach by receiving a pod, given the current global minimum."""
-        return self.limit_at(self.minimum)
+        return self.pod_limit_given_minimum(self.pods_in_emptiest_domain)
 
-    def limit_at(self, minimum: int) -> int:
+    def pod_limit_given_minimum(self, minimum: int) -> int:
         """Return the per-domain pod limit if the emptiest domain had `minimum` pods."""
-        return min(minimum + self.max_skew, self.fixed_limit) if self.max_skew else self.fixed_limit
+        return (
+            min(minimum + self.max_skew, self.fixed_pod_limit_per_domain)
+            if self.max_skew
+            else self.fixed_pod_limit_per_domain
+        )
 
-    def full(self, self_match: bool = True) -> list[Domain]:
+    def full_domains(self, self_match: bool = True) -> list[Domain]:
         """Return the domains that cannot take another pod. `self_match` is whether that pod matches its own selector."""
-        limit = self.limit
+        limit = self.current_pod_limit_per_domain
         return [domain for domain, pods in self.pods.items() if pods + self_match > limit]
 
-    def over_limit(self, domains: Iterable[Domain]) -> list[Domain]:
+    def domains_over_limit(self, domains: Iterable[Domain]) -> list[Domain]:
         """Return the `domains` whose pod count exceeds the limit.
 
         Pass only domains that received pods, as others are exempt.
         """
-        limit = self.limit
+        limit = self.current_pod_limit_per_domain
         return [domain for domain in domains if domain in self.pods and self.pods[domain] > limit]
 
-    def plus(self, added: Mapping[Domain, int]) -> Self:
+    def with_added_pods(self, added: Mapping[Domain, int]) -> Self:
         """Return a copy with the pod counts in `added` added, ignoring ineligible domains."""
         return replace(self, pods={domain: pods + added.get(domain, 0) for domain, pods in self.pods.items()})
 
-    def including(self, domains: Iterable[Domain]) -> Self:
+    def with_added_domains(self, domains: Iterable[Domain]) -> Self:
         """Return a copy in which `domains` are eligible too, with zero pods if new. They do not count for ``minDomains``."""
         pods = {**dict.fromkeys(domains, 0), **self.pods}
         return replace(self, pods=pods, min_domains=self.min_domains + len(pods) - len(self.pods))
 
-    def filled(self, pods: int) -> Self:
+    def with_pods_added_evenly(self, pods: int) -> Self:
         """Return a copy after adding `pods` pods one by one to the emptiest domain, which raises the limit the most."""
         if not (pods and self.pods):
             return self

@@ -22,7 +22,7 @@ Device = devices.Gpu | devices.Nic
 def value(node: nodes.NodeTopology, device: Device, attribute: str) -> str:
     """Return an attribute of a device as the driver publishes it, "" where it has none."""
     if attribute == "rail":
-        rail = device.index if isinstance(device, devices.Nic) else node.nearest_nic(device.index)
+        rail = device.index if isinstance(device, devices.Nic) else node.nic_paired_with_gpu(device.index)
         return "" if rail is None else str(rail)
     if isinstance(device, devices.Nic):
         return ANY
@@ -58,7 +58,7 @@ def _others(node: str, own: Iterable[tuple[str, str]], text: str) -> str:
     """Return the exclusion entry for a node's devices whose value is not `text`, or for the whole node if none has it."""
     other = [name for name, its in own if its not in (text, ANY)]
     fits = any(its == text for _, its in own)
-    return node_constraints.gpus_of(node, other) if fits else node
+    return node_constraints.format_device_exclusion(node, other) if fits else node
 
 
 def ways(fleet: topologies.Topology, gang: gangs.Gang) -> Iterator[tuple[str, gangs.Gang]]:
@@ -67,7 +67,7 @@ def ways(fleet: topologies.Topology, gang: gangs.Gang) -> Iterator[tuple[str, ga
     for picks in itertools.islice(itertools.product(*each), TRIES):
         words = " and ".join(f"{name} {text}" for name, (text, _) in zip(gang.alike, picks, strict=True))
         names = [name for _, others in picks for name in others if not name.endswith("/")]
-        yield words, gangs.closed_to(replace(gang, alike=()), names)
+        yield words, gangs.with_excluded_domains(replace(gang, alike=()), names)
 
 
 def bound(fleet: topologies.Topology, gang: gangs.Gang, grants: Iterable[snapshots.Grant]) -> gangs.Gang:
@@ -81,7 +81,7 @@ def bound(fleet: topologies.Topology, gang: gangs.Gang, grants: Iterable[snapsho
     device = of_kind[(grant.mask or grant.nic_mask).bit_length() - 1]
     for attribute in gang.alike:
         names += dict(closed(fleet, attribute)).get(value(node, device, attribute), ())
-    return gangs.closed_to(replace(gang, alike=()), [name for name in names if not name.endswith("/")])
+    return gangs.with_excluded_domains(replace(gang, alike=()), [name for name in names if not name.endswith("/")])
 
 
 def best(
@@ -94,7 +94,7 @@ def best(
         return replace(max(placed, key=lambda answer: answer.bandwidth_mb_s), gang=gang)
     refused = [(words, answer) for words, answer in tried if isinstance(answer, reasons.Rejection)]
     if not refused:
-        cause = Cause.of("NoCommonAttribute", names=gang.alike)
+        cause = Cause.from_facts("NoCommonAttribute", names=gang.alike)
         return reasons.Rejection(gang.name, reasons.Reason.NO_SUCH_DEVICE, permanent=True, causes=(cause,))
 
     def distance_from_fitting(entry: tuple[str, reasons.Rejection]) -> tuple[bool, bool, int]:
@@ -102,4 +102,4 @@ def best(
         return rejection.permanent, not rejection.nearest, rejection.missing
 
     words, nearest = min(refused, key=distance_from_fitting)
-    return replace(nearest, causes=(Cause.of("CommonAttribute", names=gang.alike, nearest=words),))
+    return replace(nearest, causes=(Cause.from_facts("CommonAttribute", names=gang.alike, nearest=words),))

@@ -250,7 +250,7 @@ def _partitioned(
         loss = localities.nic_losses(shape.tables, pod.nics, free_nics)
         held.append(_take_partitions(shape, pod.gpus, used, layouts, rule, loss))
         free_nics ^= shape.nics(_mask(held[-1]), pod.nics, free_nics)
-    if devices.BESIDE in pod.request.mig:
+    if devices.PROFILE_SEPARATOR in pod.request.mig:
         held = [_one_by_one(shape, pod.request.mig, instances) for instances in held]
     masks = [_mask(instances) for instances in held]
     nics = _nics(snapshot, pod, node, masks)
@@ -266,7 +266,7 @@ def _one_by_one(
 ) -> tuple[tuple[int, int], ...]:
     """Split slice masks that cover several MIG profiles together into one ``(GPU, slice mask)`` per partition."""
     gpus = shape.machine.gpus
-    return tuple((gpu, own) for gpu, slices in places for own in gpus[gpu].model.layouts(profiles)[slices])
+    return tuple((gpu, own) for gpu, slices in places for own in gpus[gpu].model.possible_mig_layouts(profiles)[slices])
 
 
 def _agreeing(
@@ -295,7 +295,7 @@ def _agreeing(
             order=() if order == tuple(sorted(order)) else order,
             nic_mask=nics,
             accelerators=pod.request.accelerators,
-            resources=pod.request.resources_on(snapshot.topology.nodes[node].gpus, mask),
+            resources=pod.request.resources_consumed_with_gpus(snapshot.topology.nodes[node].gpus, mask),
             sharing=pod.request.sharing,
         )
         work.take(grant)
@@ -388,7 +388,7 @@ def _sets(
         if wanted.distinct:
             used.add(group)
         numa = int(pod.groups.numa[int(work.topology.shape[node]), group])
-        part = replace(part, nic_mask=nics, resources=wanted.taken_by([numa], 1))
+        part = replace(part, nic_mask=nics, resources=wanted.numa_resources_consumed([numa], 1))
         work.take(part)
         yield part
     if not wanted.gpus and pod.gpus:

@@ -146,7 +146,7 @@ def _fields(gang: gangs.Gang, level: str) -> list[str]:
     constraints = [gang.constraint, *(role.constraint for role in gang.roles)]
     named = {
         "required level": [constraint.required for constraint in constraints],
-        "segment level": [segment.level for role in gang.roles for segment in role.segments],
+        "segment level": [segment.level for role in gang.roles for segment in role.nested_segments],
         "spread level": [role.spread.level for role in gang.roles if role.spread],
         "level of a cap": [level for role in gang.roles for level in _capped(role)],
     }
@@ -164,7 +164,7 @@ def levels(gang: gangs.Gang) -> list[str]:
     """Return the topology levels that the gang's hard constraints refer to."""
     constraints = [gang.constraint, *(role.constraint for role in gang.roles)]
     names = [constraint.required for constraint in constraints]
-    names += [part.level for role in gang.roles for part in (*role.segments, role.spread) if part]
+    names += [part.level for role in gang.roles for part in (*role.nested_segments, role.spread) if part]
     names += [level for role in gang.roles for level in _capped(role)]
     return [name for name in names if name]
 
@@ -228,7 +228,7 @@ def _place_pod(search: searches.Search, gang: gangs.Gang) -> placements.Placemen
 def _place_gang(search: searches.Search, gang: gangs.Gang) -> placements.Placement | reasons.Rejection:
     """Place all pods of a gang or, failing that, as many as fit but at least its minimum."""
     chosen = _choose(search, gang, [role.count for role in gang.roles])
-    if chosen is None and gang.minimum < gang.size:
+    if chosen is None and gang.min_pods_to_start < gang.size:
         chosen = _most(search, gang)
     if chosen is None:
         wanted = [search.score.demand(role.request) for role in gang.roles]
@@ -277,7 +277,7 @@ def _most(search: searches.Search, gang: gangs.Gang) -> list[role_choice.Chosen]
 
     Bisection works because every size below one that fits also fits.
     """
-    trials = [counts for counts in refusals.parts(gang) if gang.minimum <= sum(counts) < gang.size]
+    trials = [counts for counts in refusals.parts(gang) if gang.min_pods_to_start <= sum(counts) < gang.size]
     best = None
     while trials:
         middle = len(trials) // 2

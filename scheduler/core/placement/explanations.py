@@ -138,7 +138,7 @@ def _lacks(
         if fits < role.count:
             who = f" of role {role.name}" if len(gang.roles) > 1 else ""
             who += " with their first alternative" * bool(role.request.alternatives)
-            pods = f"{fits} of {reasons.counted(role.count, 'pod')}{who}"
+            pods = f"{fits} of {reasons.format_count(role.count, 'pod')}{who}"
             return f"has capacity for {pods}, limited by {_limits(snapshot, pod, capacity, vertex, role.count)}"
     return ""
 
@@ -177,4 +177,4 @@ def _limits(
 
 def _resource(limit: node_capacity.Limit) -> str:
     """Return a resource's name for messages, such as "free memory"."""
-    return f"free {'memory' if limit.reason is reasons.Reason.MEMORY else reasons.called(limit.unit)}"
+    return f"free {'memory' if limit.reason is reasons.Reason.MEMORY else reasons.resource_display_name(limit.unit)}"

@@ -59,7 +59,7 @@ def of_models(models: list[devices.GpuModel], stated: dict[str, float]) -> dict[
     published = {model.name: _published(model.name, model.compute_capability) for model in models}
     if not stated:
         return published
-    own = {name: stated.get(gpu_products.best_match(name, stated), 0.0) for name in published}
+    own = {name: stated.get(gpu_products.most_specific_name_for_model(name, stated), 0.0) for name in published}
     scale = {_published(name): speed for name, speed in sorted(stated.items())}
     scale |= {published[name]: speed for name, speed in sorted(own.items()) if speed}
     scale.pop(0.0, None)
@@ -70,7 +70,9 @@ def of_models(models: list[devices.GpuModel], stated: dict[str, float]) -> dict[
 
 def _published(name: str, compute_capability: str = "") -> float:
     """Return a GPU model's speed from `PUBLISHED`, or that of its generation if it is not listed, or else 0."""
-    known = gpu_products.best_match(name, PUBLISHED) or GENERATIONS.get(compute_capability.removesuffix(".0"), "")
+    known = gpu_products.most_specific_name_for_model(name, PUBLISHED) or GENERATIONS.get(
+        compute_capability.removesuffix(".0"), ""
+    )
     return PUBLISHED.get(known, 0.0)
 
 

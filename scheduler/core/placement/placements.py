@@ -74,7 +74,7 @@ class Placement:
 
     def members(self) -> Iterator[tuple[int, gangs.Role, snapshots.Grant]]:
         """Yield ``(rank, role, grant)`` of every placed pod in rank order."""
-        for (rank, role, _), grant in zip(self.gang.ranks(), self.grants, strict=False):
+        for (rank, role, _), grant in zip(self.gang.pods_in_rank_order(), self.grants, strict=False):
             yield rank, role, grant
 
     @property

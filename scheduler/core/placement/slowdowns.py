@@ -21,7 +21,13 @@ Stated = tuple[tuple[str, int], ...]
 
 def domains(tree: trees.CompiledTree, level: str) -> NDArray[np.bool_]:
     """Return which vertices belong to a level that a policy names. A Fleet's NVLink domains may be called racks."""
-    name = level if level in tree.levels else "node" if level == levels.HOSTNAME else levels.names([level])[level]
+    name = (
+        level
+        if level in tree.levels
+        else "node"
+        if level == levels.HOSTNAME
+        else levels.level_names_by_label([level])[level]
+    )
     if name in tree.levels:
         return np.asarray(tree.level == tree.levels.index(name))
     return np.asarray((tree.crossing > 0) & (name == levels.NVLINK_LEVEL))

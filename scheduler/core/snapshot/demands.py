@@ -113,7 +113,7 @@ def has_mig_mode(fleet: topologies.Topology) -> bool:
 
 def with_mig_rule(fleet: topologies.Topology, gang: gangs.Gang) -> gangs.Gang:
     """Return the gang, kept off GPUs that stay in MIG mode if it needs several GPUs and the cluster has such GPUs."""
-    return mig_modes.restricted(gang) if has_mig_mode(fleet) else gang
+    return mig_modes.forbid_mig_mode_if_multi_gpu(gang) if has_mig_mode(fleet) else gang
 
 
 def _suiting(fleet: topologies.Topology, part: requests.GpuPart) -> NDArray[np.uint32]:
@@ -155,12 +155,16 @@ def _compile(gpus: tuple[devices.Gpu, ...], pod: requests.PodRequest) -> tuple[i
         return ALL_GPUS, ()
     suitable = [gpu for gpu in gpus if not pod.gpu_models or gpu.model.name in pod.gpu_models]
     if pod.kind is requests.RequestKind.SHARE:
-        suitable = [gpu for gpu in suitable if gpu.divisible]
-    if mig_modes.is_excluded_for(pod):
+        suitable = [gpu for gpu in suitable if gpu.can_be_shared]
+    if mig_modes.rules_out_mig_mode_gpus(pod):
         suitable = [gpu for gpu in suitable if not gpu.stays_in_mig_mode]
     if pod.kind is not requests.RequestKind.MIG:
-        return sum(1 << gpu.index for gpu in suitable if mig_modes.can_be_whole(gpu)), ()
-    placements = [(gpu, masks) for gpu in suitable if gpu.mig_enabled and (masks := tuple(gpu.model.layouts(pod.mig)))]
+        return sum(1 << gpu.index for gpu in suitable if mig_modes.can_be_allocated_whole(gpu)), ()
+    placements = [
+        (gpu, masks)
+        for gpu in suitable
+        if gpu.mig_enabled and (masks := tuple(gpu.model.possible_mig_layouts(pod.mig)))
+    ]
     # A profile name can mean two geometries (1g.10gb on A100-40 and A100-80). A node with both offers only the first.
     offered = {gpu.model.name for gpu, masks in placements if masks == placements[0][1]}
     alike: dict[tuple[int, ...], int] = {}

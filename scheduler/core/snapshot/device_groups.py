@@ -69,7 +69,7 @@ def _grouped(machine: nodes.NodeTopology, attributes: Sequence[str]) -> list[tup
     every: tuple[devices.Gpu | devices.Nic, ...] = (*machine.gpus, *machine.nics)
     # Muster's driver derives the rails from its own NICs. It does not know those of a network driver.
     own = replace(machine, nics=tuple(nic for nic in machine.nics if not nic.driver))
-    known = device_attributes.facts(own, lists=False, shares=False)
+    known = device_attributes.build_node_context(own, lists=False, shares=False)
     for device in every:
         values = tuple(_value(known, device, attribute) for attribute in attributes)
         if None not in values:
@@ -77,7 +77,7 @@ def _grouped(machine: nodes.NodeTopology, attributes: Sequence[str]) -> list[tup
     return [(gpus, nics) for gpus, nics in masks.values()]
 
 
-def _value(known: device_attributes.Facts, device: devices.Gpu | devices.Nic, attribute: str) -> object:
+def _value(known: device_attributes.NodeContext, device: devices.Gpu | devices.Nic, attribute: str) -> object:
     """Return an attribute of a device, None if it has none."""
     match attribute:
         case "nvlink_island" if isinstance(device, devices.Gpu):
@@ -85,7 +85,7 @@ def _value(known: device_attributes.Facts, device: devices.Gpu | devices.Nic, at
         case "nvlink_pair" if isinstance(device, devices.Gpu):
             return known.pair.get(device.index)
         case "rail":
-            return known.machine.nearest_nic(device.index) if isinstance(device, devices.Gpu) else device.index
+            return known.machine.nic_paired_with_gpu(device.index) if isinstance(device, devices.Gpu) else device.index
         case "pcie_switch":
             return device.pcie_switch or None
         case "pcie_root":

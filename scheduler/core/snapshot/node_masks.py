@@ -107,10 +107,12 @@ def tainted(fleet: topologies.Topology) -> bool:
 def _holds(fleet: topologies.Topology, requirement: node_constraints.Requirement) -> Mask:
     """Return a mask of the nodes that match a label or field requirement."""
     if requirement.field:
-        column = _names(fleet) if requirement.key == node_constraints.NAME else _column(None for _ in fleet.nodes)
+        column = (
+            _names(fleet) if requirement.key == node_constraints.NODE_NAME_FIELD else _column(None for _ in fleet.nodes)
+        )
     else:
         column = labelled(fleet, requirement.key)
-    return np.array([requirement.holds(value) for value in column.values], dtype=np.bool_)[column.code]
+    return np.array([requirement.matches_value(value) for value in column.values], dtype=np.bool_)[column.code]
 
 
 @fleet_caches.per_fleet(256)
@@ -147,9 +149,9 @@ def avoided_taints(
     fleet: topologies.Topology, tolerations: tuple[node_constraints.Toleration, ...]
 ) -> NDArray[np.int64]:
     """Count on each node the taints that a pod with `tolerations` should avoid, such as PreferNoSchedule."""
-    column = labelled(fleet, node_constraints.AVOIDED)
+    column = labelled(fleet, node_constraints.AVOIDED_TAINTS_LABEL)
     taints = (() if value is None else value.split(",") for value in column.values)
-    counts = [sum(node_constraints.avoided_by(taint, tolerations) for taint in own) for own in taints]
+    counts = [sum(node_constraints.should_avoid_taints(taint, tolerations) for taint in own) for own in taints]
     return np.array(counts, dtype=np.int64)[column.code]
 
 

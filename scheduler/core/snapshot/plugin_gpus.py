@@ -14,7 +14,7 @@ from scheduler.core.snapshot import snapshots
 def are_on_plugin_node(snapshot: snapshots.Snapshot, grant: snapshots.Grant) -> bool:
     """Return whether the devices allocated to a pod come from a device plugin rather than a DRA driver."""
     has_devices = grant.mask or grant.accelerators
-    return bool(has_devices) and plugin_resources.is_plugin_node(snapshot.topology.nodes[grant.node])
+    return bool(has_devices) and plugin_resources.is_device_plugin_node(snapshot.topology.nodes[grant.node])
 
 
 def on_free(snapshot: snapshots.Snapshot, grant: snapshots.Grant) -> snapshots.Grant:

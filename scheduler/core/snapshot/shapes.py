@@ -28,7 +28,7 @@ class NodeShape:
     Examples
     --------
     >>> from scheduler.core.model.machine_models import catalog
-    >>> (shape,), _ = classify((catalog.build("dgx-1v", "node-0"),))
+    >>> (shape,), _ = classify((catalog.build_node_of_model("dgx-1v", "node-0"),))
     >>> shape.bandwidth(0b1111), shape.ring(0b1111_1111)
     (100000, (0, 3, 2, 1, 5, 6, 7, 4))
     >>> bin(shape.best(2, 0b0001_0111))

@@ -61,10 +61,10 @@ class Topology:
         return int(self.gpus.sum())
 
     def resource(self, name: str) -> NDArray[np.int64]:
-        """Return each node's capacity of a resource. If no node lists it, `requests.unstated` gives the default."""
+        """Return each node's capacity of a resource. If no node lists it, `requests.default_node_capacity` gives the default."""
         amounts = self.resources.get(name)
         if amounts is None:
-            amounts = np.full(len(self.nodes), requests.unstated(name), dtype=np.int64)
+            amounts = np.full(len(self.nodes), requests.default_node_capacity(name), dtype=np.int64)
         return amounts
 
 
@@ -219,13 +219,15 @@ def _resources(splice: _Splice, machines: Sequence[NodeTopology]) -> Columns:
     """Return the per-node capacities of each additional resource (not CPU, memory or devices) that any node lists."""
 
     def column(name: str) -> NDArray[np.int64]:
-        unstated = requests.unstated(name)
+        unstated = requests.default_node_capacity(name)
         return splice.column(
             lambda old: old.resources.get(name), lambda machine: dict(machine.resources).get(name, unstated), unstated
         )
 
     def is_stated(name: str, amounts: NDArray[np.int64]) -> bool:
-        return bool((amounts != requests.unstated(name)).any()) or any(name in dict(m.resources) for m in machines)
+        return bool((amounts != requests.default_node_capacity(name)).any()) or any(
+            name in dict(m.resources) for m in machines
+        )
 
     before = splice.before.resources if splice.before else ()
     names = {name for machine in splice.new for name, _ in machine.resources}.union(before)

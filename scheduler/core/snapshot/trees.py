@@ -107,7 +107,7 @@ def compile_tree(source: fabrics.Fabric, parts: dict[str, Part] | None = None) -
     levels, root = source.levels, source.root
     below, rows = _part(source, root, {} if parts is None else parts)
     order = [root, *below]
-    level, back, crossing, oversubscription = np.vstack([(levels.index(source.level(root)), 1, 0, 1000), rows]).T
+    level, back, crossing, oversubscription = np.vstack([(levels.index(source.level_of(root)), 1, 0, 1000), rows]).T
     level, parent = level.astype(np.int32), (np.arange(len(order)) - back).astype(np.int32)
     size = np.ones(len(order), dtype=np.int32)
     for finest in range(len(levels) - 1, 0, -1):
@@ -136,7 +136,7 @@ def _part(source: fabrics.Fabric, domain: str, parts: dict[str, Part]) -> Part:
         names: list[str] = []
         rows, edges = array.array("q"), source.graph.succ[domain]
         for child in source.children(domain):
-            level, edge = source.level(child), edges[child]
+            level, edge = source.level_of(child), edges[child]
             names.append(child)
             rows.extend((source.levels.index(level), len(names), edge["crossing"], edge["oversubscription"]))
             if level != fabrics.NODE_LEVEL:

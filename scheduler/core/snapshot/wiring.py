@@ -93,36 +93,36 @@ class Wiring:
 
 def wiring(machine: nodes.NodeTopology) -> Wiring:
     """Build a node's graph, and tabulate the routes between its devices."""
-    routes = node_graphs.Routes(node_graphs.graph(machine))
-    gpus, nics = routes.devices("gpu"), routes.devices("nic")
-    graded = machine.nics if machine.has_rails else ()
-    grades = sorted(set(map(rails.grade, graded)))
-    aligned = [nics[nic.index] for nic in rails.rails(graded)] if graded else nics
-    paired = [rails.paired(gpu, machine.gpus, graded) for gpu in machine.gpus if graded]
+    routes = node_graphs.DeviceRoutes(node_graphs.build_device_graph(machine))
+    gpus, nics = routes.vertices_of_kind("gpu"), routes.vertices_of_kind("nic")
+    graded = machine.nics if machine.has_nic_port_state else ()
+    grades = sorted(set(map(rails.nic_quality_sort_key, graded)))
+    aligned = [nics[nic.index] for nic in rails.nics_for_collectives(graded)] if graded else nics
+    paired = [rails.nics_paired_with_gpu(gpu, machine.gpus, graded) for gpu in machine.gpus if graded]
 
     def points(a: str, b: str) -> int:
-        apart, numas = routes.distance(a, b), (routes.numa(a), routes.numa(b))
-        on_one_socket = apart is distances.Distance.SYS and min(numas) >= 0 and machine.numa_neighbours(*numas)
+        apart, numas = routes.pcie_distance(a, b), (routes.numa_node_of(a), routes.numa_node_of(b))
+        on_one_socket = apart is distances.Distance.SYS and min(numas) >= 0 and machine.are_numa_neighbours(*numas)
         return SAME_SOCKET if on_one_socket else CLOSENESS[apart]
 
     def nic_loss(gpu: str, nic: str) -> int:
-        on_one_socket = distance_losses.NIC_ON_SAME_SOCKET[routes.distance(gpu, nic)]
+        on_one_socket = distance_losses.NIC_ON_SAME_SOCKET[routes.pcie_distance(gpu, nic)]
         return on_one_socket if points(gpu, nic) else distance_losses.NIC_ON_OTHER_SOCKET
 
     sockets = nx.connected_components(
         nx.from_edgelist((i, j) for i, a in enumerate(gpus) for j, b in enumerate(gpus) if points(a, b))
     )
     return Wiring(
-        edge_mbps=tuple(tuple(routes.mb_s(a, b) for b in gpus) for a in gpus),
+        edge_mbps=tuple(tuple(routes.gpu_to_gpu_mb_s(a, b) for b in gpus) for a in gpus),
         nvlink_mbps=tuple(tuple(routes.nvlink_mb_s(a, b) for b in gpus) for a in gpus),
         closeness=tuple(tuple(points(a, b) for b in gpus) for a in gpus),
-        nic_distance=tuple(tuple(int(routes.distance(gpu, nic)) for nic in nics) for gpu in gpus),
+        nic_distance=tuple(tuple(int(routes.pcie_distance(gpu, nic)) for nic in nics) for gpu in gpus),
         nic_closeness=tuple(max((points(gpu, nic) for nic in aligned), default=0) for gpu in gpus if nics),
-        nic_mbps=tuple(map(routes.slot_mb_s, nics)),
-        slot_mbps=tuple(map(routes.slot_mb_s, gpus)),
+        nic_mbps=tuple(map(routes.pcie_slot_mb_s, nics)),
+        slot_mbps=tuple(map(routes.pcie_slot_mb_s, gpus)),
         sockets=tuple(sum(1 << gpu for gpu in socket) for socket in sockets),
         nic_loss=tuple(tuple(nic_loss(gpu, nic) for nic in nics) for gpu in gpus),
-        nic_grade=tuple(grades.index(rails.grade(nic)) for nic in graded),
+        nic_grade=tuple(grades.index(rails.nic_quality_sort_key(nic)) for nic in graded),
         paired_nics=tuple(tuple(nic.index for nic in own) for own in paired),
         switched=routes.switched,
     )
@@ -133,14 +133,14 @@ def identity(machine: nodes.NodeTopology) -> tuple[object, ...]:
     places = _numbers(d for group in (machine.gpus, machine.nics) for d in group)
     gpus = tuple((g.model, g.numa, g.mig_enabled, g.mig_on_demand, g.shareable) for g in machine.gpus)
     nics = tuple((nic.gbps, nic.numa, nic.rdma, nic.link_layer, nic.link_down, nic.driver) for nic in machine.nics)
-    paired = (_by_address(machine.gpus), _by_address(machine.nics)) if machine.has_rails else ()
+    paired = (_by_address(machine.gpus), _by_address(machine.nics)) if machine.has_nic_port_state else ()
     links = tuple(sorted((min(x.a, x.b), max(x.a, x.b), x.links, x.gbps) for x in machine.nvlinks))
     whole = machine.nvswitches, machine.numa_distances, machine.sockets, machine.links, machine.network_mb_s
     return gpus, nics, paired, places, links, *whole
 
 
 def _by_address(group: Iterable[devices.Gpu | devices.Nic]) -> tuple[int, ...]:
-    return tuple(device.index for device in sorted(group, key=rails.address_order))
+    return tuple(device.index for device in sorted(group, key=rails.pci_address_sort_key))
 
 
 def _numbers(devices: Iterable[distances.Position]) -> tuple[object, ...]:

@@ -21,7 +21,7 @@ def running(overview: console_types.Overview, rows: Sequence[listings.Row]) -> c
     """Return the table of running gangs. Without `rows`, as on a standby, it shows what the placements say."""
     rows = rows or [_of_placement(each) for each in overview.running]
     more = overview.total_running - sum(row.count for row in rows)
-    note = f"{reasons.counted(more, 'more gang is', 'more gangs are')} running. Use the search to find one."
+    note = f"{reasons.format_count(more, 'more gang is', 'more gangs are')} running. Use the search to find one."
     return _table("running", cells.running, rows, overview.by.at, note if more > 0 else "")
 
 

@@ -47,7 +47,7 @@ def node(
         use=use,
         devices=[
             console_types.NodeDevice(
-                name=plugin_resources.resource_of(gpu.model.name) or gpu.name,
+                name=plugin_resources.resource_prefix_of_model(gpu.model.name) or gpu.name,
                 model=gpu.model.name,
                 memory_mib=gpu.model.memory_mib,
                 numa=gpu.numa,
@@ -68,7 +68,7 @@ def node(
         ],
         tree=explain_links.node_trees_of(loop, explainer.readable, [row], selected)[0],
         links_are=hardware.links.value,
-        kubelet_chooses=plugin_resources.is_plugin_node(hardware),
+        kubelet_chooses=plugin_resources.is_device_plugin_node(hardware),
         health=health_messages.state(machine.faults.signals.get(name, ())),
     )
 

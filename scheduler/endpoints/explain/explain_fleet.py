@@ -260,7 +260,7 @@ def _tenants(explainer: explain_gangs.Explain) -> Iterator[answer_types.Tenant]:
             placed = len(tracked.plan.pods)
         for tenant in {gang.tenant, *loop.machine.tenant_and_ancestors(gang.tenant)}:
             if placed:
-                milli[tenant] += quotas.gang_cost_milli(gangs.first(gang, placed))
+                milli[tenant] += quotas.gang_cost_milli(gangs.truncate_to_first_pods(gang, placed))
                 running[tenant] += 1
             else:
                 waiting[tenant] += 1

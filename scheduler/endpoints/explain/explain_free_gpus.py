@@ -88,10 +88,10 @@ def _of_waiting(
     """Name the gangs that want some GPUs. If GPUs are not what the first lacks, add its own cause and remedy."""
     loop = explainer.loop
     named = list(dict.fromkeys(_name(explainer, part.gang.name) for part in parts if part.gang))
-    text = OF_WAITING[why].format(gangs=reasons.some(named, NAMED))
+    text = OF_WAITING[why].format(gangs=reasons.join_names_with_remaining_count(named, NAMED))
     shown = [(part.gang.name, part) for part in parts if part.gang and explainer.readable.shows(part.gang.name)]
     if why is IdleReason.TOO_FEW and len(shown) == len(parts):
-        least = reasons.counted(math.ceil(min(part.needed for part in parts)), "free GPU")
+        least = reasons.format_count(math.ceil(min(part.needed for part in parts)), "free GPU")
         text += f", {'each of which' if named[1:] else 'which'} needs at least {least}"
     facts = ((key, loop.tracked[key].status.about) for key, _ in shown if key in loop.tracked)
     key, first = next(((key, about) for key, about in facts if about.cause), ("", None))

@@ -184,7 +184,7 @@ class Explain:
         asks, problem = self._asks(pod)
         verdict = self._verdict(pod, member) if asks else NodeVerdicts((), {})
         asked = len(verdict.feasible) + len(verdict.refused)
-        open_to = f"it fits on {len(verdict.feasible)} of {reasons.counted(asked, 'node')}"
+        open_to = f"it fits on {len(verdict.feasible)} of {reasons.format_count(asked, 'node')}"
         return answer_types.Pod(
             by=self.by(),
             namespace=namespace,

@@ -167,7 +167,7 @@ def _of_claims(loop: loop_views.LoopView, machine: node_devices.NodeDevices) -> 
         for row in claim.rows or ():
             if row.device not in known or (grant := foreign_usage.devices(machine, [row])) is None:
                 continue
-            whole, milli = devices.whole_name(row.device), grant.milli or snapshots.FULL
+            whole, milli = devices.parent_device_name(row.device), grant.milli or snapshots.FULL
             for user in users or [node_trees.DeviceHolder(namespace=claim.namespace)]:
                 yield (
                     whole,

@@ -44,7 +44,7 @@ class Usage(answer_types.Value, frozen=True):
 async def usage(explainer: explain_gangs.Explain, since: str, by: str) -> Usage:
     """Sum the account over the duration `since`, by the comma-separated dimensions in `by`."""
     try:
-        since_s = time_limits.duration_s(since)
+        since_s = time_limits.parse_duration_s(since)
     except ValueError as error:
         raise bad_input.BadInput("is not a duration", field="since", value=since, remedy=str(error)) from error
     if not set(by.split(",")) <= set(statements.DIMENSIONS):
@@ -99,7 +99,7 @@ def _notes(summed: statements.Statement) -> list[str]:
         notes.append("Lost hours are estimates: the time since a gang's last reported checkpoint, or since its start.")
     if summed.estimated_s >= 1:
         notes.append(
-            f"For {time_limits.duration(round(summed.estimated_s))} of this period, usage is estimated, because the "
+            f"For {time_limits.format_duration(round(summed.estimated_s))} of this period, usage is estimated, because the "
             "scheduler's leader changed."
         )
     if summed.omitted:

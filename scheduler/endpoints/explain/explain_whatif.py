@@ -166,7 +166,7 @@ class Trial:
             return gang_of(asked), None
         for first, refused, search in zip(self.wanted, self.refusals, self.searches, strict=False):
             own, decision = first.workload.identity, refused or search.story.decision
-            for rank, role, index in gang_of(first).ranks():
+            for rank, role, index in gang_of(first).pods_in_rank_order():
                 if seen.identity == operators.of(own).followers(own, role.name, index):
                     if isinstance(decision, reasons.Rejection):
                         return gang_of(asked), decision
@@ -314,8 +314,12 @@ def _victim(
 
 
 def _lost_gpus(victim: victim_search.Running) -> int:
-    had = gangs.first(victim.gang, len(victim.grants) + len(victim.keeps)) if victim.grants else victim.gang
-    return had.gpus - (gangs.subset(had, victim.keeps).gpus if victim.keeps else 0)
+    had = (
+        gangs.truncate_to_first_pods(victim.gang, len(victim.grants) + len(victim.keeps))
+        if victim.grants
+        else victim.gang
+    )
+    return had.gpus - (gangs.subset_by_ranks(had, victim.keeps).gpus if victim.keeps else 0)
 
 
 def _tried(machine: decision_machine.Machine, gang: gangs.Gang, starts: bool) -> Search:
@@ -378,7 +382,7 @@ def trial(explainer: explain_gangs.Explain, asked: manifest.Manifest, priority: 
         node_constraints.NodeConstraints(tuple(node_constraints.Requirement(label, "Exists") for label in labels))
     )
     news = [loop.cache.look_for(rule) for rule in nodes]
-    if any(news) or (loop.cache.pending.fleet_changed and any(rule.keys or rule.tolerations for rule in nodes)):
+    if any(news) or (loop.cache.pending.fleet_changed and any(rule.label_keys or rule.tolerations for rule in nodes)):
         loop.cache.pending.wake.set()
         raise FleetChanged(
             "the scheduler is still reading the node labels and taints that this manifest needs; try again"
@@ -422,7 +426,7 @@ class _Names:
         for node, names in taken.items():
             self._held.setdefault(node, set()).update(names)
         pods = {member.rank: member.pod.name for member in asked.workload.members}
-        for (rank, role, index), grant in zip(gang_of(asked).ranks(), place.grants, strict=False):
+        for (rank, role, index), grant in zip(gang_of(asked).pods_in_rank_order(), place.grants, strict=False):
             name = pods.get(rank, f"{asked.workload.identity.owner}-{role.name}-{index}")
             claims = self._claims(asked, role, grant)
             yield answer_types.Member(

@@ -208,7 +208,7 @@ def _words(effect: effects.Effect) -> str | Callable[[callers.Caller], str]:
             return f"{len(ranks)} more {'pod' if len(ranks) == 1 else 'pods'}; now {gang_messages.placed(placement)}"
         case effects.Wait(gang, rejection) | effects.Reject(gang, rejection):
             own = audiences.Audience(gang.name.partition("/")[0], (gang.tenant,))
-            is_own = own.rejection(rejection) == rejection and not rejection.fact("Note", "text")
+            is_own = own.rejection(rejection) == rejection and not rejection.get_fact_of_cause("Note", "text")
             return refusal_messages.text(rejection) if is_own else functools.partial(_refused, rejection)
         case effects.Evict(_, placement, reason, _, lost_gpu_s, spared):
             why = gang_messages.why_evicted(reason, lost_gpu_s, spared)
@@ -218,7 +218,7 @@ def _words(effect: effects.Effect) -> str | Callable[[callers.Caller], str]:
                 _for_whom, f"{_with_detail(why, effect.detail)}; it held {_held(placement)}", effect.by
             )
         case effects.EvictPods(_, pods, reason, _, detail):
-            deleted = reasons.counted(len(pods), "pod was deleted", "pods were deleted")
+            deleted = reasons.format_count(len(pods), "pod was deleted", "pods were deleted")
             return f"{deleted}: {_with_detail(gang_messages.why_evicted(reason, 0), detail)}"
         case effects.Notice(_, reason, left_s, _, by):
             return functools.partial(_notice, reason, left_s, by)
@@ -256,4 +256,4 @@ def _with_detail(why: str, detail: str) -> str:
 
 
 def _held(placement: placements.Placement) -> str:
-    return f"the devices of {reasons.counted(len(placement.grants), 'pod')} in {placement.where}"
+    return f"the devices of {reasons.format_count(len(placement.grants), 'pod')} in {placement.where}"

@@ -241,7 +241,7 @@ class _Reader:
             pod = registry.filter_nodes(replace(self._with_volumes(pod), uid=uid), self.view.context(self.compiled))
         except gang_specs.NotYet as missing:
             why = f"it would wait for {missing}"
-            nowhere = node_constraints.only((), why, causes.Source.NONE)
+            nowhere = node_constraints.require_node_names((), why, causes.Source.NONE)
             pod = replace(pod, nodes=replace(pod.nodes, selector=tuple(sorted((*pod.nodes.selector, nowhere)))))
         return pod_requests.of(pod, self._specs(pod), self.cache.device_classes(), self.cache.live)
 

@@ -88,7 +88,9 @@ def _below(value: Any, fields: Mapping[str, str], place: Place) -> Iterator[bad_
         if fields is FIELDS["Metadata"]:
             notes, labels = (_texts(value.get(name)) for name in ("annotations", "labels"))
             template = place.path.removesuffix("metadata").rstrip(".")
-            yield from annotations.misspelt(notes, labels, f"{place.where}, {template}" if template else place.where)
+            yield from annotations.find_misspelled_keys(
+                notes, labels, f"{place.where}, {template}" if template else place.where
+            )
         for name, content in value.items():
             if name not in fields:
                 if near := _nearest(str(name), fields):

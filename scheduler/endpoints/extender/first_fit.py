@@ -37,7 +37,7 @@ def rule(priced: cost_rows.Rule, fleet: topologies.Topology) -> cost_rows.Rule:
 
 def listed(machine: nodes.NodeTopology) -> tuple[int, ...]:
     """Return a node's GPU indices in ResourceSlice order, with MIG-enabled GPUs last."""
-    return tuple(sorted(device_order.first_fit(machine), key=lambda gpu: machine.gpus[gpu].mig_enabled))
+    return tuple(sorted(device_order.order_gpus_for_first_fit(machine), key=lambda gpu: machine.gpus[gpu].mig_enabled))
 
 
 @dataclass(frozen=True, slots=True, eq=False)

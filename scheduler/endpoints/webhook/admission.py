@@ -17,7 +17,12 @@ from typing import Any, Protocol
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.common.http import admission_review, extender_messages
 from scheduler.core.model import names, other_owners
-from scheduler.core.model.annotations import Contradiction, misspelt, read, unread
+from scheduler.core.model.annotations import (
+    InvalidAnnotationsError,
+    find_misspelled_keys,
+    parse_and_validate,
+    warnings_about_ignored_annotations,
+)
 from scheduler.endpoints.webhook.pod_rules import (
     former_places,
     ineffective_annotations,
@@ -311,11 +316,11 @@ def verdict_for(
         stamp = _stamp(lookup, where, pod.metadata, entire, trace)
         stamps = _stamps(_tenant(lookup, namespace, pod.metadata), pod.metadata, stamp, group)
         patch = (*_freed(before, entire), *_gate(pod.spec), *_spreads(entire["spec"]), *stamps)
-    except Contradiction as error:
+    except InvalidAnnotationsError as error:
         return AdmissionVerdict(denied=str(error))
     except ValueError as error:
         raise extender_messages.BadRequest(f"{where}: {error}") from error
-    return AdmissionVerdict(patch=patch, warnings=unread(annotations), stamp=stamp)
+    return AdmissionVerdict(patch=patch, warnings=warnings_about_ignored_annotations(annotations), stamp=stamp)
 
 
 def _where(namespace: str, metadata: admission_review.Metadata) -> str:
@@ -330,7 +335,7 @@ def _without_devices(
     if not any(key.startswith(names.PREFIX) for key in annotations):
         return AdmissionVerdict()
     where, labels = _where(namespace, metadata), metadata.labels or {}
-    faults = misspelt(annotations, labels, where)
+    faults = find_misspelled_keys(annotations, labels, where)
     if not ineffective_annotations.may_have_devices({**labels, **annotations}, whole()["spec"]):
         faults += ineffective_annotations.faults(annotations, where)
     texts = tuple(map(str, faults))
@@ -353,15 +358,15 @@ def _is_controlled(metadata: admission_review.Metadata) -> bool:
 
 
 def _check(metadata: admission_review.Metadata, where: str) -> None:
-    """Raise `Contradiction` for invalid annotations and, unless a controller owns the pod, for misspelt ones.
+    """Raise `InvalidAnnotationsError` for invalid annotations and, unless a controller owns the pod, for misspelt ones.
 
     A controller's template already exists, so denying its pods would break a running workload.
     """
     annotations = metadata.annotations or {}
-    read(annotations, where, whole=False)
-    faults = () if _is_controlled(metadata) else misspelt(annotations, metadata.labels or {}, where)
+    parse_and_validate(annotations, where, includes_owner=False)
+    faults = () if _is_controlled(metadata) else find_misspelled_keys(annotations, metadata.labels or {}, where)
     if faults:
-        raise Contradiction(faults)
+        raise InvalidAnnotationsError(faults)
 
 
 def _waits(lookup: ClusterLookup, namespace: str, claims: Sequence[extender_messages.PodClaim]) -> bool:

@@ -10,7 +10,12 @@ from dataclasses import dataclass
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.common.http import admission_review
 from scheduler.core.model import names
-from scheduler.core.model.annotations import Contradiction, misspelt, read, unread
+from scheduler.core.model.annotations import (
+    InvalidAnnotationsError,
+    find_misspelled_keys,
+    parse_and_validate,
+    warnings_about_ignored_annotations,
+)
 from scheduler.endpoints.webhook import admission
 from scheduler.endpoints.webhook.pod_rules import ineffective_annotations
 from scheduler.inputs.workloads import interfaces, operators
@@ -60,7 +65,9 @@ def decided(
         text = "; ".join((*slips, *problems))
         return admission_review.denied(asked.uid, text), admission.AdmissionVerdict(denied=text)
     unread_notes = dict.fromkeys(
-        text for _, metadata in _metadata(item) for text in unread(_map(metadata, ANNOTATIONS))
+        text
+        for _, metadata in _metadata(item)
+        for text in warnings_about_ignored_annotations(_map(metadata, ANNOTATIONS))
     )
     reviewer = REVIEWERS.get(asked.kind.kind) if new else None
     advice = dict.fromkeys(_advice(item, reviewer, may_suspend)) if reviewer else ()
@@ -79,7 +86,9 @@ def decided(
 def _misspelt(item: JsonObject, where: str) -> Iterator[str]:
     """Yield an error message for each annotation or label that looks like a typo of one of Muster's."""
     for place, metadata in _metadata(item):
-        yield from map(str, misspelt(_map(metadata, ANNOTATIONS), _map(metadata, LABELS), _place(where, place)))
+        yield from map(
+            str, find_misspelled_keys(_map(metadata, ANNOTATIONS), _map(metadata, LABELS), _place(where, place))
+        )
 
 
 def _problems(item: JsonObject, where: str) -> Iterator[str]:
@@ -87,8 +96,8 @@ def _problems(item: JsonObject, where: str) -> Iterator[str]:
     templates = list(_templates(item, "", {}))
     for template in templates:
         try:
-            read(template.annotations, _place(where, template.place))
-        except Contradiction as error:
+            parse_and_validate(template.annotations, _place(where, template.place))
+        except InvalidAnnotationsError as error:
             yield str(error)
     if not any(template.may_have_devices for template in templates):
         everything = {key: text for template in templates for key, text in template.annotations.items()}

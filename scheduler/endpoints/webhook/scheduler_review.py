@@ -30,4 +30,6 @@ def warnings(present: document_review.Present | None, spec: JsonObject) -> Itera
 def _requests_gpus(spec: JsonObject) -> bool:
     containers = (*(spec.get("containers") or ()), *(spec.get("initContainers") or ()))
     limits = ((container.get("resources") or {}).get("limits") or {} for container in containers)
-    return any(plugin_resources.is_accelerator(name) and str(each[name]) != "0" for each in limits for name in each)
+    return any(
+        plugin_resources.is_accelerator_resource(name) and str(each[name]) != "0" for each in limits for name in each
+    )

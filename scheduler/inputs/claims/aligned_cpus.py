@@ -134,12 +134,12 @@ def _without_cpus(cpus: CpuRequest, catalog: device_catalog.Catalog) -> Iterator
     served = {(node, numa) for numa, _, names, _ in cpus.devices() for node in names}
     for node in (machine.topology for alike in catalog.machines for machine in alike):
         if others := [gpu.name for gpu in node.gpus if (node.name, gpu.numa) not in served]:
-            yield node_constraints.gpus_of(node.name, others)
+            yield node_constraints.format_device_exclusion(node.name, others)
 
 
 def added(rows: Rows, cpus: Sequence[CpuRequest], machine: nodes.NodeTopology, share_ids: Sequence[str]) -> Rows:
     """Return a pod's allocation results with the CPUs beside their GPUs. Raise `RequestError` if the node has none there."""
-    rows, known = dict(rows), claims.published(machine) if cpus else {}
+    rows, known = dict(rows), claims.devices_by_any_published_name(machine) if cpus else {}
     for each, share_id in zip(cpus, share_ids, strict=False):
         beside = (known[row.device] for row in rows[each.claim] if each.covers(each.claim, row.request))
         numas = {(device.gpu if isinstance(device, claims.Partition) else device).numa for device in beside}

@@ -242,7 +242,7 @@ def _closed(nodes: set[str], name: str, tainted: bool = False) -> Iterator[node_
     """Yield a requirement that excludes `nodes` for lacking devices of the class `name`, unless `nodes` is empty."""
     if nodes:
         why = f"{TOO_FEW}{name}{' without a taint' if tainted else ''}"
-        yield node_constraints.excluding(sorted(nodes), why, causes.Source.OTHER_DEVICES)
+        yield node_constraints.exclude_node_names(sorted(nodes), why, causes.Source.OTHER_DEVICES)
 
 
 def supply(kind: DeviceKind, classes: Classes, catalog: device_catalog.Catalog) -> Supply:
@@ -290,7 +290,7 @@ def _supply(kind: DeviceKind, selectors: tuple[str, ...], classes: Classes, cata
     tolerated = (f"toleration of {toleration.key or 'any taint'}" for toleration in kind.tolerations)
     least = (f"at least {amount} {name}" for name, amount in kind.capacity if narrowed)
     called = " with ".join((kind.device_class, *kind.selectors, *tolerated, *least))
-    resource = requests.devices_of_class(called, each) if 0 < each < device_catalog.MANY else ""
+    resource = requests.device_class_resource_name(called, each) if 0 < each < device_catalog.MANY else ""
     tainted = any(counts[node] < number for node, number in published.items())
     there = Supply(counts, devices, tuple(groups), each, resource, tainted, tuple(divided))
     if whole or not divided:
@@ -315,7 +315,9 @@ def _divided(
 ) -> Iterator[device_shares.SharedDevice]:
     for device in (device for device in suiting if device.name in group.divided):
         name, usable = (device.driver, device.name), device.name not in barred
-        numa = device.attributes.get(fields.STANDARD, {}).get("numaNode") if device.driver == vendors.CPUS else None
+        numa = (
+            device.attributes.get(fields.STANDARD_DOMAIN, {}).get("numaNode") if device.driver == vendors.CPUS else None
+        )
         yield device_shares.SharedDevice(
             name,
             group.divided[device.name],

@@ -22,7 +22,7 @@ def narrowed(wanted: Sequence[needs.Need], catalog: device_catalog.Catalog) -> l
 
 def _claim_size(shape: device_catalog.Shape) -> int:
     """Return how many devices the driver requires in each claim on nodes with this hardware, or 0 for any number."""
-    attribute = vendors.of(shape.driver).claim_size
+    attribute = vendors.conventions_of_driver(shape.driver).claim_size
     gpus = [device for device in shape.devices.values() if device.kind == "gpu"] if attribute else []
     stated = gpus[0].seen.attributes.get(shape.driver, {}).get(attribute) if gpus else 0
     return stated if isinstance(stated, int) else len(gpus)  # the driver leaves out a chip that has failed
@@ -37,7 +37,7 @@ def _narrowed(
     if refusing and refusing == suiting:
         numbers = " or ".join(map(str, sorted({sizes[row] for row in refusing})))
         problem = (
-            f"the claim has {reasons.counted(count, 'device')}, and {catalog.shapes[refusing[0]].driver} prepares "
+            f"the claim has {reasons.format_count(count, 'device')}, and {catalog.shapes[refusing[0]].driver} prepares "
             f"only a claim for all {numbers} of a node; request that count, or set allocationMode: All"
         )
         raise needs.RequestError(need.where, problem, passing=True)

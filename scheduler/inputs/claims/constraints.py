@@ -80,7 +80,7 @@ def of(
             raise needs.RequestError(
                 f"claims {', '.join(specs)}: constraints on {attribute}",
                 f"are for {some_gpus * count} of the pod's {gpus} GPUs and {some_nics * count} of its "
-                f"{reasons.counted(nics, 'NIC')}: Muster "
+                f"{reasons.format_count(nics, 'NIC')}: Muster "
                 "plans equal groups of all of them; write the constraint for every device, or use two pods",
             )
         if distinct and count > 1:

@@ -55,7 +55,7 @@ class _Deal:
             products = (product for product, count in need.cards for _ in range(count))
             pile = [self.accelerators[product].pop(0) for product in products if self.accelerators.get(product)]
         if len(pile) < need.rows:
-            problem = f"it needs {reasons.counted(need.rows, 'device')} of type {need.kind}, and the plan has {len(pile)} left"
+            problem = f"it needs {reasons.format_count(need.rows, 'device')} of type {need.kind}, and the plan has {len(pile)} left"
             raise needs.RequestError(need.where, problem, passing=True)
         return pile
 
@@ -83,13 +83,13 @@ class Granted:
         The counted cards that are still allocated but will be freed, most certain first. They are chosen last.
     """
 
-    grant: claims.Holding
+    grant: claims.PodDevices
     share_ids: Sequence[str]
     taken: Collection[str] = ()
     leaving: Sequence[str] = ()
 
 
-def most_shares(specs: pod_requests.Specs, grant: claims.Holding) -> int:
+def most_shares(specs: pod_requests.Specs, grant: claims.PodDevices) -> int:
     """Return how many share ids a pod can need: each request may have a share of each GPU."""
     return len(grant.gpus) * sum(len(spec.requests) for spec in specs.values())
 
@@ -130,7 +130,7 @@ def assign(
     for wanted in pod_requests.choices(planned, classes, catalog):
         try:
             for rule in request_configs.requirements(wanted, catalog):
-                if not rule.holds(own.topology.name):
+                if not rule.matches_value(own.topology.name):
                     raise needs.RequestError(f"node {own.topology.name}", rule.passing, passing=True)
             deal = _dealt(node, granted, wanted, gpu_layouts.of(planned, wanted, catalog))
             rows = _rows(node, wanted, deal)
@@ -224,7 +224,10 @@ def _dealt(
         raise needs.RequestError(f"node {machine.name}", str(error), passing=True) from error
     return _Deal(
         gpus=[] if layouts else gpus,
-        partitions=[next((name for name in part.names if name in node.shape.devices), part.name) for part in parts],
+        partitions=[
+            next((name for name in part.possible_device_names if name in node.shape.devices), part.device_name)
+            for part in parts
+        ],
         nics=[nic.device_name for nic in machine.nics if grant.nic_mask >> nic.index & 1],
         accelerators=_cards(machine, granted),
         share_ids=list(granted.share_ids),
@@ -275,10 +278,15 @@ def _matched(
 
 
 def _partitions(
-    machine: nodes.NodeTopology, grant: claims.Holding, wanted: Sequence[needs.Need]
+    machine: nodes.NodeTopology, grant: claims.PodDevices, wanted: Sequence[needs.Need]
 ) -> list[claims.Partition]:
     """Resolve a grant's slice masks into MIG partitions of the requested profiles, or raise `ClaimError`."""
-    profiles = [each for need in wanted if need.kind == "mig" for each in need.sort.split(devices.BESIDE) * need.count]
+    profiles = [
+        each
+        for need in wanted
+        if need.kind == "mig"
+        for each in need.sort.split(devices.PROFILE_SEPARATOR) * need.count
+    ]
     places = list(grant.partitions)
     if len(set(profiles)) < 2 or not places:
         return [claims.find_partition(machine, gpu, next(iter(profiles), ""), slices) for gpu, slices in places]
@@ -286,8 +294,8 @@ def _partitions(
         profile: [
             part
             for gpu in sorted({gpu for gpu, _ in places})
-            for part in claims.partitions_of(machine.gpus[gpu])
-            if part.profile.name == profile and (gpu, part.slices) in places
+            for part in claims.possible_mig_partitions(machine.gpus[gpu])
+            if part.profile.name == profile and (gpu, part.slice_mask) in places
         ]
         for profile in profiles
     }
@@ -295,7 +303,7 @@ def _partitions(
     each = (itertools.combinations(possible[profile], count) for profile, count in Counter(profiles).items())
     for picks in itertools.product(*each):
         parts = [part for pick in picks for part in pick]
-        if sorted((part.gpu.index, part.slices) for part in parts) == sorted(places):
+        if sorted((part.gpu.index, part.slice_mask) for part in parts) == sorted(places):
             return parts
     raise claims.ClaimError(f"the planned slices are not those of partitions {', '.join(profiles)}")
 

@@ -46,7 +46,11 @@ class PublishedDevice:
     @property
     def is_card(self) -> bool:
         """Return whether the device is a card of ``accelerator.muster.dev``, either whole or counted."""
-        return self.real.is_card if isinstance(self.real, devices.Gpu) else isinstance(self.real, devices.Accelerator)
+        return (
+            self.real.is_accelerator_card
+            if isinstance(self.real, devices.Gpu)
+            else isinstance(self.real, devices.Accelerator)
+        )
 
     @property
     def sort(self) -> str:

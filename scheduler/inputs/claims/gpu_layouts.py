@@ -191,7 +191,7 @@ def _narrowed(layout: Layout, way: Way, catalog: device_catalog.Catalog) -> Layo
     loads = list(layout.loads)
     for place, attribute, run in way:
         others = ((node, _outside(groups, run)) for node, groups in _groups(attribute, catalog).items())
-        closed = (node_constraints.gpus_of(node, gpus) for node, gpus in others if gpus)
+        closed = (node_constraints.format_device_exclusion(node, gpus) for node, gpus in others if gpus)
         first, *rest = loads[place]
         loads[place] = (replace(first, closed=(*first.closed, *closed)), *rest)
     return Layout(tuple(loads))

@@ -37,5 +37,5 @@ def joined(wanted: Sequence[needs.Need], catalog: device_catalog.Catalog) -> Seq
             elif any(len(names) > count for names, count in asked.items()):
                 return wanted
             elif others := {nic.device_name for nic in node.nics} - selected:
-                closed.append(node_constraints.gpus_of(node.name, others))
+                closed.append(node_constraints.format_device_exclusion(node.name, others))
     return [replace(need, closed=tuple(sorted(closed))) if need.kind == "nic" else need for need in wanted]

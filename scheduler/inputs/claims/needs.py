@@ -49,7 +49,7 @@ class Need:
     models : tuple of str or None
         The sorted matching GPU models, or None for any.
     sort : str
-        The MIG profile. Profiles joined by `devices.BESIDE` count as one in `count`.
+        The MIG profile. Profiles joined by `devices.PROFILE_SEPARATOR` count as one in `count`.
     milli : int
         The thousandths requested of each GPU.
     consumed : tuple of (str, Fraction)
@@ -58,7 +58,7 @@ class Need:
         The criteria that a device must meet.
     closed : tuple of str
         Excluded nodes, on which no device matches or the request resolves to another count. It also lists the
-        non-matching GPUs of a matching model, in the format of `node_constraints.gpus_of`.
+        non-matching GPUs of a matching model, in the format of `node_constraints.format_device_exclusion`.
     sized : bool
         Whether the request itself specifies how much of each device it needs.
     config : Config or None
@@ -92,7 +92,7 @@ class Need:
     @property
     def rows(self) -> int:
         """Return the number of devices, and so of allocation results, counting each partition of a combined profile."""
-        return self.count * (self.sort.count(devices.BESIDE) + 1 if self.kind == "mig" else 1)
+        return self.count * (self.sort.count(devices.PROFILE_SEPARATOR) + 1 if self.kind == "mig" else 1)
 
     @property
     def where(self) -> str:
@@ -297,14 +297,14 @@ def _mixed_layout(where: str, shape: device_catalog.Shape, names: frozenset[str]
         return None
     by_gpu: dict[str, set[tuple[str, int]]] = {}
     for part in parts.values():
-        by_gpu.setdefault(part.gpu.name, set()).add((part.profile.name, part.slices))
+        by_gpu.setdefault(part.gpu.name, set()).add((part.profile.name, part.slice_mask))
     first, *rest = by_gpu.values()
     if any(slices & others for (_, slices), (_, others) in itertools.combinations(first, 2)):
         why = "which overlap"
     elif len(names) < len(parts) or any(layout != first for layout in rest):
         why = "and Muster plans several only as all partitions of GPUs that are partitioned alike"
     else:
-        return devices.BESIDE.join(sorted(profile for profile, _ in first)), len(by_gpu)
+        return devices.PROFILE_SEPARATOR.join(sorted(profile for profile, _ in first)), len(by_gpu)
     problem = f"allocationMode All means MIG profiles {', '.join(profiles)} on node {node}, {why}"
     raise RequestError(where, f"{problem}; give a count, or select one by device.attributes[...].profile == '...'")
 
@@ -555,7 +555,7 @@ def _closed(where: str, kind: Kind, match: device_catalog.Match, catalog: device
                     raise RequestError(where, f"{problem}; select them by profile, or by attributes of their GPU")
             others = {name for name, several in alike.items() if not several & suiting}
             if others:
-                yield node if others == alike.keys() else node_constraints.gpus_of(node, others)
+                yield node if others == alike.keys() else node_constraints.format_device_exclusion(node, others)
 
 
 def _sorted(

@@ -64,4 +64,4 @@ def _closed(by_shape: Sequence[list[set[str]]], turn: int, catalog: device_catal
             if turn >= len(choices):
                 yield node
             elif choices[turn]:
-                yield node_constraints.gpus_of(node, choices[turn])
+                yield node_constraints.format_device_exclusion(node, choices[turn])

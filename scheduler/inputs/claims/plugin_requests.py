@@ -16,7 +16,7 @@ def is_left_to_plugin(
 
     If no node offers it yet, as in a pool scaled to zero, that is assumed unless a DeviceClass maps the resource.
     """
-    if not plugin_resources.is_accelerator(resource):
+    if not plugin_resources.is_accelerator_resource(resource):
         return False
     return is_offered(resource, catalog) or device_classes.of_resource(classes.values(), resource) is None
 
@@ -46,13 +46,15 @@ def added(
 
 def unserved(request: requests.PodRequest, amounts: plugin_resources.Amounts) -> requests.PodRequest:
     """Add device-plugin resources that no node offers to a request, so that it waits until such a node joins."""
-    resource, count = next((each for each in amounts if each[0] in plugin_resources.whole_resources()), ("", 0))
-    models = (plugin_resources.model_name(resource, "any"),) if resource else ()
+    resource, count = next(
+        (each for each in amounts if each[0] in plugin_resources.whole_accelerator_resources()), ("", 0)
+    )
+    models = (plugin_resources.prefix_model_with_resource(resource, "any"),) if resource else ()
     return _with(request, count, models, tuple(each for each in amounts if each[0] != resource))
 
 
 def _models(resource: str, catalog: device_catalog.Catalog) -> tuple[str, ...]:
-    return tuple(model for model in catalog.plugged if plugin_resources.resource_of(model) == resource)
+    return tuple(model for model in catalog.plugged if plugin_resources.resource_prefix_of_model(model) == resource)
 
 
 def _with(

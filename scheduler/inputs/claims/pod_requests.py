@@ -110,7 +110,7 @@ def of(
 
     def for_pod() -> tuple[requests.PodRequest, ...]:
         every = _cached(catalog, of_devices, for_devices)
-        if named := pod.nodes.named_nodes:
+        if named := pod.nodes.pinned_node_names:
             _check_named_nodes(named, every, specs, classes, catalog)
         ways = (_for_pod(way, pod) for way in every)
         preferred, *others = itertools.islice(dict.fromkeys(ways), MAX_CHOICES)
@@ -254,7 +254,7 @@ def device_tolerations(specs: Specs) -> tuple[node_constraints.Toleration, ...]:
         for alternative in request.alternatives or (request,)
     ]
     several = [node_selection.device_tolerations(request.tolerations) for request in asked if not request.admin]
-    return tuple(each for each in node_constraints.tolerated_by_each(several) if each.key != names.OWNED)
+    return tuple(each for each in node_constraints.intersect_tolerations(several) if each.key != names.OWNED)
 
 
 def choices(
@@ -314,12 +314,12 @@ def _profiles_agree(specs: Specs, wanted: Sequence[needs.Need], models: Iterable
     parts = [need for need in wanted if need.kind == "mig"]
     if not any(need.wanted.profile for need in parts) or len({need.sort for need in parts}) == 1:
         return True
-    return constraints.on_one_gpu(specs, wanted) and any(model.layouts(_beside(parts)) for model in models)
+    return constraints.on_one_gpu(specs, wanted) and any(model.possible_mig_layouts(_beside(parts)) for model in models)
 
 
 def _beside(parts: Sequence[needs.Need]) -> str:
     """Join the profiles of all requested partitions into one combined profile name for a single GPU."""
-    return devices.BESIDE.join(sorted(need.sort for need in parts for _ in range(need.count)))
+    return devices.PROFILE_SEPARATOR.join(sorted(need.sort for need in parts for _ in range(need.count)))
 
 
 def _of_resources(

@@ -55,7 +55,7 @@ def requirements(
             groups = (alike for alike in catalog.machines if program in alike[0].topology.lacks)
             if lacking := sorted(node.topology.name for alike in groups for node in alike):
                 why = f"its sharing configuration needs {program} (install it on the nodes that lack it)"
-                found.add(node_constraints.excluding(lacking, why, causes.Source.HOST_PROGRAMS))
+                found.add(node_constraints.exclude_node_names(lacking, why, causes.Source.HOST_PROGRAMS))
         mps = sharing_configs.mps_of(need.config)
         for uuid in (key for key in (mps.pinned_device_memory_limits if mps else ()) if not key.isdecimal()):
             served = [each for each in wanted if each.claim == need.claim and sharing_configs.mps_of(each.config)]
@@ -63,7 +63,9 @@ def requirements(
                 f"mpsConfig.pinnedDeviceMemoryLimits names {uuid}, so the claim must be sure to get that GPU (select "
                 'it by its uuid, or give the limit by position, from "0")'
             )
-            found.add(node_constraints.only(_sure_of(uuid, served, catalog), why, causes.Source.HOST_PROGRAMS))
+            found.add(
+                node_constraints.require_node_names(_sure_of(uuid, served, catalog), why, causes.Source.HOST_PROGRAMS)
+            )
     return tuple(sorted(found))
 
 

@@ -715,7 +715,7 @@ class ClusterCache:
     def keeps_resource(self, namespace: str, resource: str) -> bool:
         """Return whether a namespace is labelled to request this accelerator from device plugins instead of through claims."""
         labels: Mapping[str, str] = self.store["namespaces"].get(("", namespace)) or {}
-        return labels.get(names.DEVICE_PLUGIN) == "true" and plugin_resources.is_accelerator(resource)
+        return labels.get(names.DEVICE_PLUGIN) == "true" and plugin_resources.is_accelerator_resource(resource)
 
     def _claim_class(self, namespace: str, resource: str, node: str) -> str:
         if self.keeps_resource(namespace, resource):

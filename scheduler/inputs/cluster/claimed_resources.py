@@ -35,7 +35,7 @@ def unlisted_class(resource: str, classes: Classes, live: fleet.Fleet) -> str:
     if name := device_classes.implied(resource):
         return "" if is_planned(name) is False else name
     own = device_classes.of_resource(classes.values(), resource)
-    if own is None or plugin_resources.is_accelerator(resource) or not is_planned(own.name):
+    if own is None or plugin_resources.is_accelerator_resource(resource) or not is_planned(own.name):
         return ""
     return "" if live.anywhere(resource) else own.name
 

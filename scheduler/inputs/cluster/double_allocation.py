@@ -99,7 +99,7 @@ def _of_gpus(by_device: dict[Place, list[_Use]], live: fleet.Fleet) -> Iterator[
             real[pool] = machine.devices()
         match real[pool].get(name):
             case Partition() as part:
-                parts.setdefault((driver, pool, part.gpu.index), []).extend((part.slices, use) for use in uses)
+                parts.setdefault((driver, pool, part.gpu.index), []).extend((part.slice_mask, use) for use in uses)
             case devices.Gpu(index=index, mig_enabled=True):
                 parts.setdefault((driver, pool, index), []).extend((-1, use) for use in uses)
     for (driver, pool, index), held in parts.items():

@@ -61,7 +61,7 @@ class Options:
 
     def plans(self, row: claims.Allocation) -> bool:
         """Return whether Muster allocates this device: its driver is in `drivers`, and it is not a passthrough GPU."""
-        return row.driver in self.drivers and not nvidia_reader.is_passthrough(row.driver, row.device)
+        return row.driver in self.drivers and not nvidia_reader.is_vm_passthrough_device(row.driver, row.device)
 
 
 UNALLOCATABLE = "not allocatable by the device plugin"
@@ -133,7 +133,7 @@ class Compiled:
 
     def closes(self, node: str, pod: node_constraints.NodeConstraints) -> bool:
         """Return whether a node is unschedulable for a pod, taking the pod's tolerations into account."""
-        return node in self.closed and not pod.enters(self.entrances.get(node, ()))
+        return node in self.closed and not pod.tolerates_unschedulable_node(self.entrances.get(node, ()))
 
     def closes_within(self, domain: str, pod: node_constraints.NodeConstraints) -> bool:
         """Return whether a domain, which may be a single node, contains a GPU node that is unschedulable for the pod."""
@@ -361,7 +361,7 @@ class Fleet:
             },
             failed=tuple(sorted(barred)),
             tainted=tainted,
-            spellings=levels.spellings(self._places.named),
+            spellings=levels.level_names_by_spelling(self._places.named),
             closed_gpus=Counter(reason for _, reason in gpus_at),
             closed_gpus_at=gpus_at,
             withdrawn=frozenset(name for name, error in gaps.items() if error is None),
@@ -379,7 +379,7 @@ class Fleet:
 
         Some node labels change constantly. Ignoring labels that no pod selects avoids needless recompilation.
         """
-        labels, tolerations = wanted.keys - self._asked, set(wanted.tolerations) - self._facts.tolerations
+        labels, tolerations = wanted.label_keys - self._asked, set(wanted.tolerations) - self._facts.tolerations
         self._asked |= labels
         self._facts.tolerations |= tolerations
         before = len(self.dirty)
@@ -458,7 +458,7 @@ class Fleet:
             node for node, _ in gpus if node in self._facts.nodes and plugin_nodes.advertised(self._facts.nodes[node])
         ]
         self.dirty.update(beside_plugin)
-        passed = Counter(row.pool for row in rows if nvidia_reader.is_passthrough(row.driver, row.device))
+        passed = Counter(row.pool for row in rows if nvidia_reader.is_vm_passthrough_device(row.driver, row.device))
         if step > 0:
             self.passed += passed
         else:
@@ -586,7 +586,7 @@ class Fleet:
 
     def is_level(self, label: str) -> bool:
         """Return whether a node label names a level, as of the last compilation."""
-        return label == levels.HOSTNAME or label in levels.spellings(self._places.named)
+        return label == levels.HOSTNAME or label in levels.level_names_by_spelling(self._places.named)
 
     def is_topology_label(self, label: str) -> bool:
         """Return whether a label is conventional or configured for a topology level, whether or not any node has it."""
@@ -632,7 +632,7 @@ class Fleet:
     def _reorder(self) -> None:
         """Recompute which node labels are tracked for topology levels and selectors, and mark all nodes dirty."""
         orders = (order.labels for order in self._orders.values())
-        usual = (*levels.COARSE, *levels.FINE, levels.NODE_POOL, levels.TPU_TOPOLOGY)
+        usual = (*levels.COARSE_LABELS, *levels.FINE_LABELS, levels.NODE_POOL, levels.TPU_TOPOLOGY)
         self._topology_labels = frozenset(self.options.level_labels).union(usual, *orders)
         self._facts.labels = self._topology_labels | self._asked
         self._stale = True
@@ -710,7 +710,7 @@ class Fleet:
             devices = self._decoder.machines[name].devices()
             for (_, device), (taint, *_) in several:
                 if isinstance(part := devices.get(device), claims.Partition):
-                    yield (name, part.gpu.index), f"in the partitions with taint {node_constraints.spelled(taint)}"
+                    yield (name, part.gpu.index), f"in the partitions with taint {node_constraints.format_taint(taint)}"
 
     def _gpus(self, name: str, device: str) -> Iterator[int]:
         """Yield the GPU index of `device` on node `name`, or nothing if the device is not a whole GPU."""

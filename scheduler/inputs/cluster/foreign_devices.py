@@ -39,7 +39,7 @@ def missing(cache: caches.ClusterCache, counted: Counted) -> dict[str, Counter[s
         return (claim for claim, users in staying if not any(resource in dict(counted(uid)) for uid in users))
 
     def note(resource: str, totals: Mapping[str, int], taken: Counter[str]) -> None:
-        each = requests.unstated(resource)
+        each = requests.default_node_capacity(resource)
         for node, count in totals.items():
             if count and (lacking := each - count + taken[node]):
                 by_node.setdefault(node, Counter())[resource] = lacking
@@ -103,8 +103,8 @@ def doubles_text(cache: caches.ClusterCache, gang: gangs.Gang) -> str:
 
 def too_few_distinct(cache: caches.ClusterCache, gang: gangs.Gang) -> str:
     """Return a message if a gang lacks devices once duplicates published by several nodes are discounted, else ""."""
-    for supply in _asked(cache, gang) if gang.minimum > 1 else ():
-        first = (role.request for rank, role, _ in gang.ranks() if rank < gang.minimum)
+    for supply in _asked(cache, gang) if gang.min_pods_to_start > 1 else ():
+        first = (role.request for rank, role, _ in gang.pods_in_rank_order() if rank < gang.min_pods_to_start)
         needed = sum(dict(request.resources).get(supply.resource, 0) for request in first)
         suited = {device: _suited(supply, device, nodes) for device, nodes in cache.live.catalog().doubles.items()}
         copies = {device: len(nodes) - 1 for device, nodes in suited.items() if len(nodes) > 1}

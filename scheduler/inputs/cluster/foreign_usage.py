@@ -17,8 +17,8 @@ import structlog
 from scheduler.core.gang import events
 from scheduler.core.gang.capacity import foreign_pods
 from scheduler.core.model import node_constraints, nodes, plugin_resources
-from scheduler.core.model.claims import MILLI, AllocatedHolding, Allocation, Partition, partitions_of
-from scheduler.core.model.devices import PARTITION_MARK, WHOLE_GPU_MILLI, Gpu, whole_name
+from scheduler.core.model.claims import MILLI, AllocatedDevices, Allocation, Partition, possible_mig_partitions
+from scheduler.core.model.devices import PARTITION_INFIX, WHOLE_GPU_MILLI, Gpu, parent_device_name
 from scheduler.core.model.machine_models import gpu_models
 from scheduler.core.model.resource_slices import nvidia_reader
 from scheduler.core.snapshot import snapshots
@@ -444,8 +444,8 @@ def _closing_slices(machine: node_devices.NodeDevices, live: fleet.Fleet) -> Ite
     """
     parts = {name: part for name, part in machine.devices().items() if isinstance(part, Partition)}
     tainted = {name: part for name, part in parts.items() if live.device_taints(machine.topology.name, name)}
-    closed = {part.name for part in tainted.values()}  # a partition has two names
-    sound = (part for name, part in parts.items() if name == part.name and name not in closed)
+    closed = {part.device_name for part in tainted.values()}  # a partition has two names
+    sound = (part for name, part in parts.items() if name == part.device_name and name not in closed)
     needs = Counter((part.gpu.index, index) for part in sound for index in _memory_slices(part))
     for name, part in tainted.items():
         _, index = min((needs[part.gpu.index, index], index) for index in _memory_slices(part))
@@ -453,7 +453,7 @@ def _closing_slices(machine: node_devices.NodeDevices, live: fleet.Fleet) -> Ite
 
 
 def _memory_slices(part: Partition) -> range:
-    return part.gpu.model.memory_bits(part.profile, part.start)
+    return part.gpu.model.partition_memory_bits(part.profile, part.start)
 
 
 def is_plugged(pod: pods.Pod, live: fleet.Fleet) -> bool:
@@ -484,7 +484,7 @@ def devices(machine: node_devices.NodeDevices, rows: Iterable[Allocation]) -> sn
     strange = [
         row.device
         for row in mine
-        if row.device not in known and not nvidia_reader.is_passthrough(row.driver, row.device)
+        if row.device not in known and not nvidia_reader.is_vm_passthrough_device(row.driver, row.device)
     ]
     if strange:
         log.warning("allocated devices are not published", node=machine.topology.name, devices=strange)
@@ -504,7 +504,7 @@ def _milli_by_gpu(machine: node_devices.NodeDevices | None, rows: Iterable[Alloc
         return {}
     known = machine.devices()
     held = machine.held([row for row in rows if row.driver == machine.driver and row.device in known])
-    return {machine.topology.gpus[gpu].name: milli for gpu, milli in held.by_gpu.items()}
+    return {machine.topology.gpus[gpu].name: milli for gpu, milli in held.milli_by_gpu.items()}
 
 
 def _further_shares(
@@ -532,13 +532,13 @@ def unpublished(
     """
     if machine is None:
         return
-    cut = {row.device for row in rows if row.driver == machine.driver and PARTITION_MARK in row.device}
+    cut = {row.device for row in rows if row.driver == machine.driver and PARTITION_INFIX in row.device}
     lost = cut - machine.devices().keys() if cut else set()
     for gpu in machine.topology.gpus if lost else ():
-        if not (own := [name for name in lost if whole_name(name) == gpu.name]):
+        if not (own := [name for name in lost if parent_device_name(name) == gpu.name]):
             continue
         use = snapshots.Grant(0, mask=1 << gpu.index, pods=0)
-        offered = functools.reduce(operator.or_, (part.slices for part in partitions_of(gpu)), 0)
+        offered = functools.reduce(operator.or_, (part.slice_mask for part in possible_mig_partitions(gpu)), 0)
         if not offered:
             yield gpu.name, replace(use, milli=WHOLE_GPU_MILLI)
         elif slices := offered & functools.reduce(operator.or_, (_slices_named(gpu, name) or offered for name in own)):
@@ -547,17 +547,17 @@ def unpublished(
 
 def _slices_named(gpu: Gpu, name: str) -> int:
     """Return the memory-slice mask of the named partition, or 0 if it matches no MIG profile of the GPU or its model."""
-    profiles = (*gpu.model.mig, *gpu_models.named(gpu.model.name).mig)
+    profiles = (*gpu.model.mig, *gpu_models.model_by_catalog_name(gpu.model.name).mig)
     possible = (Partition(gpu, profile, start) for profile in profiles for start in range(SLICES))
-    return next((part.slices for part in possible if name in part.names), 0)
+    return next((part.slice_mask for part in possible if name in part.possible_device_names), 0)
 
 
-def grant(machine: nodes.NodeTopology, held: AllocatedHolding) -> snapshots.Grant:
+def grant(machine: nodes.NodeTopology, held: AllocatedDevices) -> snapshots.Grant:
     """Convert allocated devices to a grant that has no CPU, memory or pod slot."""
     kinds = sorted(machine.accelerators[index].kind for index in held.accelerators)
     return snapshots.Grant(
         0,
-        mask=held.mask,
+        mask=held.gpu_mask,
         milli=held.milli,
         sharing=held.sharing,
         partitions=held.partitions,

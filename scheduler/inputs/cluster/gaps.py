@@ -46,10 +46,10 @@ def of_gang(store: mirror.Mirror, gang: observed_gangs.Identity, members: Sequen
     """Return the missing kind or object without which a gang cannot be scheduled safely, as a cause, or None."""
     for kind in sorted(store.unavailable):
         if _need(kind, members):
-            return Cause.of("KindUnavailable", kind=kind)
+            return Cause.from_facts("KindUnavailable", kind=kind)
     for (kind, (namespace, name)), item in store.left_out.items():
         if namespace in ("", gang.namespace) and _need_object(kind, item, gang, members):
-            return Cause.of("ObjectLeftOut", kind=kind, name=name)
+            return Cause.from_facts("ObjectLeftOut", kind=kind, name=name)
     return None
 
 
@@ -57,7 +57,7 @@ def of_check(store: mirror.Mirror, workload: kueue.Workload) -> Cause | None:
     """Return the missing kind without which no devices can be reserved for a Kueue Workload, as a cause, or None."""
     templates = [podset.template for podset in workload.podsets]
     lacking = (kind for kind in sorted(store.unavailable) if kind in OF_CHECK or _need(kind, templates))
-    return next((Cause.of("KindUnavailable", kind=kind) for kind in lacking), None)
+    return next((Cause.from_facts("KindUnavailable", kind=kind) for kind in lacking), None)
 
 
 def lacks_budgets(store: mirror.Mirror, namespace: str) -> bool:

@@ -10,7 +10,7 @@ from scheduler.core.snapshot import trees
 class LiveFabric(fabrics.Fabric):
     """A fabric in which a changed node touches only its own vertex and the domains above it.
 
-    It always equals what `fabrics.from_paths` builds from the nodes in name order, whatever the order of the changes.
+    It always equals what `fabrics.build_from_domain_paths` builds from the nodes in name order, whatever the order of the changes.
 
     Attributes
     ----------
@@ -23,7 +23,7 @@ class LiveFabric(fabrics.Fabric):
         self._paths: Mapping[str, tuple[str, ...]] = {}
         self._first_node: dict[str, str] = {}
         self._parts: dict[str, trees.Part] = {}
-        empty = fabrics.from_paths({}, {}, levels)
+        empty = fabrics.build_from_domain_paths({}, {}, levels)
         super().__init__(empty.graph, empty.levels)
         self.tree = trees.compile_tree(self)
 
@@ -40,26 +40,29 @@ class LiveFabric(fabrics.Fabric):
         moved = [
             name
             for name in changed
-            if before.get(name) != paths[name] or fabrics.clique(known[name]) != fabrics.clique(machines[name])
+            if before.get(name) != paths[name]
+            or fabrics.nvlink_domain_of_node(known[name]) != fabrics.nvlink_domain_of_node(machines[name])
         ]
         left = [known.pop(name) for name in (before.keys() - paths.keys()) | (before.keys() & moved)]
         touched = {domain for machine in left for domain in self._detach(machine.name)}
         for name in moved:
-            touched.update(fabrics.attach(self.graph, name, machines[name], paths[name], self.levels[1:-1]))
+            touched.update(
+                fabrics.add_node_under_domains(self.graph, name, machines[name], paths[name], self.levels[1:-1])
+            )
         for name in changed:
             known[name] = self.graph.nodes[name]["topology"] = machines[name]
         self._paths = paths
         if left or moved:
-            for domain in self._finest_first(touched):
+            for domain in self._non_root_domains_finest_first(touched):
                 below = map(self._first_node.__getitem__, self.graph.successors(domain))
                 self._first_node[domain] = min(below, default=domain)
-            for domain in self._weigh(touched, [machines[name] for name in moved], left):
+            for domain in self._update_edge_costs(touched, [machines[name] for name in moved], left):
                 self._parts.pop(domain, None)
             self.tree = trees.compile_tree(self, self._parts)
 
     def _detach(self, node: str) -> tuple[str, ...]:
         """Remove a node and the domains that it leaves empty, and return its former path."""
-        path = self.path(node)
+        path = self.path_from_root(node)
         for vertex in reversed(path[1:]):
             if not self.graph.succ[vertex]:
                 self.graph.remove_node(vertex)

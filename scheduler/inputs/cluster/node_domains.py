@@ -99,7 +99,11 @@ def update(
 
 
 def _ordered(given: Paths, labels: Sequence[str], orders: Iterable[Sequence[str]]) -> tuple[str, ...]:
-    return () if given.levels else tuple(labels) or tuple(key for key in levels.merge(orders) if key != levels.CLIQUE)
+    return (
+        ()
+        if given.levels
+        else tuple(labels) or tuple(key for key in levels.merge_label_orders(orders) if key != levels.CLIQUE)
+    )
 
 
 def _places(
@@ -132,15 +136,15 @@ def _places(
             del paths[name]
         else:
             owners |= {gpu.uuid: name for gpu in machines[name].gpus if gpu.uuid}
-    return NodeDomains(levels.names(keys), paths, rejected, owners, readings, (given, ordered))
+    return NodeDomains(levels.level_names_by_label(keys), paths, rejected, owners, readings, (given, ordered))
 
 
 def _read(machine: nodes.NodeTopology, given: Paths, ordered: Sequence[str]) -> Reading:
     labels = dict(machine.labels)
     from_file = given.domains.get(machine.name, ("",) * len(given.levels))
     tpu_slice = labels.get(levels.NODE_POOL, "") if levels.TPU_TOPOLOGY in labels else ""
-    path = (*from_file, *(levels.domain(machine, labels, key) for key in ordered))
-    return _reading(path, levels.domain(machine, labels, levels.CLIQUE), tpu_slice)
+    path = (*from_file, *(levels.node_domain_for_label(machine, labels, key) for key in ordered))
+    return _reading(path, levels.node_domain_for_label(machine, labels, levels.CLIQUE), tpu_slice)
 
 
 def _paths(
@@ -250,6 +254,6 @@ def _misfits(
 
 @functools.lru_cache(maxsize=1 << 13)
 def _steps(path: tuple[str, ...]) -> tuple[tuple[str, int], ...]:
-    """Return the full names of the domains on a path with their levels, as `fabrics.from_paths` names them."""
+    """Return the full names of the domains on a path with their levels, as `fabrics.build_from_domain_paths` names them."""
     present = [level for level, domain in enumerate(path) if domain]
     return tuple(zip(itertools.accumulate(filter(None, path), "{}/{}".format), present, strict=True))

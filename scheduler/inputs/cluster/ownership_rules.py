@@ -64,7 +64,7 @@ def unowned_devices(part: resource_slices.ResourceSlice, rules: Sequence[taint_r
         name
         for name in (entry["name"] for entry in part.content.entries())
         if name not in tainted
-        and not nvidia_reader.is_passthrough(part.driver, name)
+        and not nvidia_reader.is_vm_passthrough_device(part.driver, name)
         and not any(rule.selects(part.driver, part.pool, name) for rule in owning)
     )
 

@@ -48,5 +48,5 @@ def _may_run(pod: pods.Pod, node: nodes.Node) -> bool:
     Node affinity is ignored, because it only pins the pod to its own node.
     """
     labels = dict(node.labels)
-    selected = all(each.holds(labels.get(each.key)) for each in pod.nodes.selector)
+    selected = all(each.matches_value(labels.get(each.key)) for each in pod.nodes.selector)
     return selected and pod.nodes.tolerates(taint.plain for taint in node.taints)

@@ -100,15 +100,15 @@ class PluginNodes:
         raises ValueError.
         """
         labels, counts, last = dict(node.labels), advertised(node), self._inventories.get(node.name)
-        reported = inventory = _Inventory(counts, plugin_resources.gpu_resource(labels, counts))
+        reported = inventory = _Inventory(counts, plugin_resources.find_whole_gpu_resource(labels, counts))
         if last is None:
             counts = counts | self._first_seen(node)
-            inventory = _Inventory(counts, plugin_resources.gpu_resource(labels, counts))
+            inventory = _Inventory(counts, plugin_resources.find_whole_gpu_resource(labels, counts))
         elif not counts or node.name in self._pods or node.name in self._planned:
             new = {name: count for name, count in counts.items() if name not in last.counts}
             # Once time slicing is on, the kubelet counts each GPU of a running pod as one slice.
             whole = "" if counts[last.gpu_resource] and not reported.gpu_resource else last.gpu_resource
-            inventory = _Inventory(counts | last.counts, whole or plugin_resources.gpu_resource(labels, new))
+            inventory = _Inventory(counts | last.counts, whole or plugin_resources.find_whole_gpu_resource(labels, new))
         self._inventories[node.name] = inventory
         self._retained.discard(node.name)
         if contested or inventory != reported:
@@ -135,4 +135,4 @@ class PluginNodes:
 
 def advertised(node: nodes.Node) -> Counter[str]:
     """Return the accelerator counts that a node's kubelet reports, including unhealthy devices."""
-    return Counter(dict(node.accelerators)) | Counter(dict(plugin_resources.accelerators(node.extended)))
+    return Counter(dict(node.accelerators)) | Counter(dict(plugin_resources.filter_accelerator_amounts(node.extended)))

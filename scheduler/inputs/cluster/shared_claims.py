@@ -131,9 +131,10 @@ def restated(refusal: reasons.Rejection, members: Sequence[pods.Pod], cache: cac
     for pod in members:
         if beside := followers(pod, cache):
             whole = together(pod, beside)
-            if oversized.fact("each") in (whole.cpu_milli, whole.memory_mib, *dict(whole.resources).values()):
-                return refusal.replacing(
-                    oversized, Cause.of("Oversized", oversized.source, **dict(oversized.facts, pods=len(beside) + 1))
+            if oversized.get_fact("each") in (whole.cpu_milli, whole.memory_mib, *dict(whole.resources).values()):
+                return refusal.with_cause_replaced(
+                    oversized,
+                    Cause.from_facts("Oversized", oversized.source, **dict(oversized.facts, pods=len(beside) + 1)),
                 )
     return refusal
 
@@ -190,7 +191,7 @@ def _both(
     return replace(
         shared,
         selector=tuple(sorted({*shared.selector, *others.selector})),
-        tolerations=node_constraints.tolerated_by_each([own.tolerations, others.tolerations]),
+        tolerations=node_constraints.intersect_tolerations([own.tolerations, others.tolerations]),
         closed=tuple(sorted({*own.closed, *others.closed})),
     )
 
@@ -229,7 +230,7 @@ def leaves_with(seen: observed_gangs.ObservedGang, other: pods.Pod, cache: cache
 def _may_leave(other: pods.Pod, least: int, cache: caches.ClusterCache) -> bool:
     """Return whether a pod is standalone, preemptible, and of no higher priority than `least`."""
     gang = cache.gang_of(other)
-    stays = annotations.forbid_preemption(other.annotations) or batch_pod_groups.protects(other)
+    stays = annotations.is_preemption_forbidden(other.annotations) or batch_pod_groups.protects(other)
     return gang is not None and gang.kind == "Pod" and not stays and other.priority <= least
 
 

@@ -73,14 +73,14 @@ class WebhookLookup:
     def plans_on_plugin(self, resource: str, scheduler: str) -> bool:
         """Return whether Muster chooses the node for a pod that requests `resource` from a device plugin and uses `scheduler`."""
         cache = self.cache()
-        if scheduler in ownership.OTHER_SCHEDULERS or not plugin_resources.is_accelerator(resource):
+        if scheduler in ownership.OTHER_SCHEDULERS or not plugin_resources.is_accelerator_resource(resource):
             return False
         return cache is None or plugin_requests.is_left_to_plugin(
             resource, cache.device_classes(), cache.live.catalog()
         )
 
     def _is_planned(self, resource: str) -> bool:
-        if plugin_resources.is_accelerator(resource):
+        if plugin_resources.is_accelerator_resource(resource):
             return True
         return resource in self.classes or ("/" in resource and bool(self.class_of(resource)))
 

@@ -25,10 +25,12 @@ class AbsentLabels(framework.NodeRule):
         if not absent:
             return nodes
         why = f"nodes that have lost the label {' or '.join(absent)}"
-        excluded = node_constraints.excluding(cache.labels.nodes_without(absent), why, causes.Source.ABSENT_LABELS)
+        excluded = node_constraints.exclude_node_names(
+            cache.labels.nodes_without(absent), why, causes.Source.ABSENT_LABELS
+        )
         return framework.requiring(nodes, (excluded,))
 
 
 def _needed(nodes: node_constraints.NodeConstraints) -> frozenset[str]:
     """Return the node labels that a pod's hard constraints refer to."""
-    return replace(nodes, preferred=()).keys
+    return replace(nodes, preferred=()).label_keys

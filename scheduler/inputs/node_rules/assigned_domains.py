@@ -22,7 +22,7 @@ class AssignedDomains(framework.NodeRule):
         The gang carries the whole assignment instead, so its pods may swap domains.
         """
         assigned = kueue_domains.levels_of(pod, context.objects)
-        return request.with_nodes(lambda own: own.without(assigned)) if assigned else request
+        return request.map_node_constraints(lambda own: own.without_selector_keys(assigned)) if assigned else request
 
     def constrain(self, seen: observed_gangs.ObservedGang, context: framework.Context) -> observed_gangs.ObservedGang:
         return confined(seen, context.compiled.topology, context.compiled.spellings)
@@ -62,9 +62,9 @@ def confined(
         if places and sum(place.count for place in places) != role.count:
             total = sum(place.count for place in places)
             where = f"{observed.identity.kind} {observed.identity.key}, role {role.name}"
-            chosen = f"places were chosen for {reasons.counted(total, 'pod')}"
+            chosen = f"places were chosen for {reasons.format_count(total, 'pod')}"
             return replace(
-                observed, problem=f"{where}: {chosen}, but {reasons.counted(role.count, 'has', 'have')} to run"
+                observed, problem=f"{where}: {chosen}, but {reasons.format_count(role.count, 'has', 'have')} to run"
             )
         roles.append(replace(role, places=places))
     return replace(observed, gang=replace(observed.gang, roles=tuple(roles)))

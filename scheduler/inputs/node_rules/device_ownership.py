@@ -48,8 +48,8 @@ class DeviceOwnership(framework.NodeRule):
                 "nodes left to kube-scheduler while pods of unmanaged namespaces wait for their devices (the chart "
                 "value ownedNodes hands nodes to Muster)"
             )
-        excluded = node_constraints.excluding(sorted(nodes), why, causes.Source.OWNERSHIP)
-        return request.with_nodes(lambda own: framework.requiring(own, (excluded,))) if nodes else request
+        excluded = node_constraints.exclude_node_names(sorted(nodes), why, causes.Source.OWNERSHIP)
+        return request.map_node_constraints(lambda own: framework.requiring(own, (excluded,))) if nodes else request
 
 
 def manages_any(members: Sequence[pods.Pod], cache: caches.ClusterCache) -> bool:

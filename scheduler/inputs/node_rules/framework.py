@@ -86,7 +86,7 @@ def requiring(nodes: node_constraints.NodeConstraints, more: Iterable[Requiremen
 def on_label(label: str, operator: str, values: Iterable[str], why: str, source: causes.Source) -> Requirement:
     """Build a node requirement on a topology key. For the hostname label, it matches the node's name instead."""
     by_name = label == levels.HOSTNAME
-    key = node_constraints.NAME if by_name else label
+    key = node_constraints.NODE_NAME_FIELD if by_name else label
     return Requirement(key, operator, tuple(values), field=by_name, passing=why, source=source)
 
 

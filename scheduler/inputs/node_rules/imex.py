@@ -23,13 +23,15 @@ class Imex(framework.NodeRule):
         used = set(filter(None, places))
         # A rule between pods rules out moves and waits for better links, so only gangs that can gain from it get one.
         largest = max(int(fleet.gpus[fleet.row[node]]) for node in isolated)
-        least = sum(role.count * role.request.gpus for role in gangs.first(gang, gang.minimum).roles)
+        least = sum(
+            role.count * role.request.gpus for role in gangs.truncate_to_first_pods(gang, gang.min_pods_to_start).roles
+        )
         if least <= largest and len(used) <= 1 and not has_stages:
             return replace(
                 seen, gang=framework.on_one_value(gang, {role.name for role in gang.roles}, levels.IMEX_REACH)
             )
-        excluded = node_constraints.excluding(isolated, nodes.WITHOUT_IMEX, causes.Source.HOST_PROGRAMS)
-        return replace(seen, gang=gangs.with_nodes(gang, lambda own: framework.requiring(own, (excluded,))))
+        excluded = node_constraints.exclude_node_names(isolated, nodes.WITHOUT_IMEX, causes.Source.HOST_PROGRAMS)
+        return replace(seen, gang=gangs.map_node_constraints(gang, lambda own: framework.requiring(own, (excluded,))))
 
 
 def _may_get_whole_gpus(role: gangs.Role) -> bool:

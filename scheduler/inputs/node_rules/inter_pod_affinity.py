@@ -218,7 +218,7 @@ def without_affinity(gang: gangs.Gang) -> gangs.Gang:
     def free(nodes: node_constraints.NodeConstraints) -> node_constraints.NodeConstraints:
         return replace(nodes, selector=tuple(each for each in nodes.selector if each.source is not Source.POD_AFFINITY))
 
-    return gangs.with_nodes(gang, free)
+    return gangs.map_node_constraints(gang, free)
 
 
 def _required_affinity(pod: pods.Pod) -> tuple[Term, ...]:

@@ -114,7 +114,7 @@ class _Jobs:
             return role
         if self._level(term.topology) is None:
             raise _Unplanned(f"a podAntiAffinity over {term.topology}, which is not a topology level (--level-labels),")
-        near = (each for each in role.segments if self._share(term.topology, each.level))
+        near = (each for each in role.nested_segments if self._share(term.topology, each.level))
         size = math.gcd(max((each.size for each in near), default=1), *map(len, self.jobs))
         return member_affinity.with_caps(role, {self._name(term.topology): size})
 
@@ -134,7 +134,7 @@ class _Jobs:
 
         If two segment sizes do not divide each other, the coarser level gets their least common multiple.
         """
-        asked = [(level, self._most), *((each.level, each.size) for each in role.segments)]
+        asked = [(level, self._most), *((each.level, each.size) for each in role.nested_segments)]
         if any(self._index(name) < 0 for name, _ in asked):
             return role.segment  # The engine rejects the gang for the unknown level.
         layers: dict[str, int] = {}
@@ -142,7 +142,7 @@ class _Jobs:
         for name, count in sorted(asked, key=lambda layer: -self._index(layer[0])):
             if size % count:
                 layers[name] = size = math.lcm(size, count)
-        return gangs.nested(reversed(layers.items()))
+        return gangs.build_nested_segment(reversed(layers.items()))
 
     @property
     def _most(self) -> int:

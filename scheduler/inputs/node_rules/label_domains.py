@@ -41,13 +41,13 @@ class LabelDomains(framework.NodeRule):
 def _levels(gang: gangs.Gang) -> Iterator[str]:
     yield gang.constraint.required
     yield gang.apart.level if gang.apart else ""
-    for role in (*gang.roles, *gang.later_roles):
+    for role in (*gang.roles, *gang.later_stage_roles):
         yield role.constraint.required
         yield from (rule.level for rule in (role.segment, role.spread, role.followers) if rule)
 
 
 def _converted(gang: gangs.Gang, labels: Container[str]) -> gangs.Gang:
-    every = (*gang.roles, *gang.later_roles)
+    every = (*gang.roles, *gang.later_stage_roles)
     rules = {gangs.LabelRule(each.level, "apart", each.roles) for each in gang.roles_apart if each.level in labels}
     if gang.constraint.required in labels:
         rules.add(gangs.LabelRule(gang.constraint.required, "together", tuple(sorted(role.name for role in every))))
@@ -62,7 +62,12 @@ def _converted(gang: gangs.Gang, labels: Container[str]) -> gangs.Gang:
         if role.spread and role.spread.level in labels:
             rules.add(gangs.LabelRule(role.spread.level, "apart", (role.name,), size=role.spread.max_pods))
             role = replace(role, spread=None)
-        if role.segment and role.segment.level in labels and not role.segment.inner and gang.minimum == gang.size:
+        if (
+            role.segment
+            and role.segment.level in labels
+            and not role.segment.inner
+            and gang.min_pods_to_start == gang.size
+        ):
             rules.add(gangs.LabelRule(role.segment.level, "segments", (role.name,), size=role.segment.size))
             role = replace(role, segment=None)
         roles.append(role)
@@ -72,7 +77,7 @@ def _converted(gang: gangs.Gang, labels: Container[str]) -> gangs.Gang:
         roles[index] = _requiring(role, [Requirement(label, "Exists") for label in own])
     first = len(gang.roles)
     gang = replace(gang, roles=tuple(roles[:first]), label_rules=tuple(sorted({*gang.label_rules, *rules})))
-    return gangs.with_later_roles(gang, roles[first:])
+    return gangs.with_later_stage_roles(gang, roles[first:])
 
 
 def _beside_leaders(
@@ -87,4 +92,4 @@ def _beside_leaders(
 
 
 def _requiring(role: gangs.Role, more: list[Requirement]) -> gangs.Role:
-    return replace(role, request=role.request.with_nodes(lambda nodes: framework.requiring(nodes, more)))
+    return replace(role, request=role.request.map_node_constraints(lambda nodes: framework.requiring(nodes, more)))

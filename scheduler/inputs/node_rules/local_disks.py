@@ -46,7 +46,7 @@ class LocalDisks(framework.NodeRule):
             else:
                 able.append(named.get(node, node))
         why = f"too few free PersistentVolumes for its {len(wanted)} claims"
-        yield node_constraints.only(sorted(able), why, causes.Source.VOLUMES)
+        yield node_constraints.require_node_names(sorted(able), why, causes.Source.VOLUMES)
 
     def constrain(self, seen: observed_gangs.ObservedGang, context: framework.Context) -> observed_gangs.ObservedGang:
         """Add per-node pod limits from free local storage, shared with other gangs that need the same StorageClass.
@@ -145,7 +145,11 @@ def _balance(storage: str, fitting: Mapping[str, int]) -> gangs.Balance | None:
         return None
     there = tuple(sorted((node, most - pods_there) for node, pods_there in fitting.items() if pods_there < most))
     return gangs.Balance(
-        fabrics.NODE_LEVEL, f"{gangs.DISKS}{storage}", most=most, there=there, source=causes.Source.LOCAL_DISKS
+        fabrics.NODE_LEVEL,
+        f"{gangs.LOCAL_DISK_GROUP_PREFIX}{storage}",
+        most=most,
+        there=there,
+        source=causes.Source.LOCAL_DISKS,
     )
 
 

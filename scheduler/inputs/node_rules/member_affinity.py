@@ -83,7 +83,7 @@ def stand_in(template: pods.Pod, others: Collection[pods.Pod] = ()) -> pods.Pod:
     every = (template, *others)
 
     def is_sure(term: pod_spreading.AffinityTerm) -> bool:
-        return all(label.key in pod.labels for label in term.pods.labels if label.holds(None) for pod in every)
+        return all(label.key in pod.labels for label in term.pods.labels if label.matches_value(None) for pod in every)
 
     return replace(template, affinity=tuple(term for term in template.affinity if not term.apart or is_sure(term)))
 

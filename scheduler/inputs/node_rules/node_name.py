@@ -15,7 +15,7 @@ class NodeName(framework.NodeRule):
         """If the pod is tied to a node, restrict its request to that node. Excluded devices stay excluded."""
         if not is_fixed(pod, context.cache):
             return request
-        return request.with_nodes(lambda own: replace(node_selection.only(pod.place), closed=own.closed))
+        return request.map_node_constraints(lambda own: replace(node_selection.only(pod.place), closed=own.closed))
 
 
 def is_fixed(pod: pods.Pod, cache: caches.ClusterCache) -> bool:

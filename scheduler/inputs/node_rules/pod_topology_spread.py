@@ -47,7 +47,9 @@ class PodTopologySpread(framework.NodeRule):
         for rule, term, self_match in rules:
             cache.follow_terms(pod)
             counts = by_value(rule, term, pod, cache, compiled, {pod.uid})
-            if full := tuple(sorted(topology_spread.SpreadCounter(counts, rule.skew, rule.wanted).full(self_match))):
+            if full := tuple(
+                sorted(topology_spread.SpreadCounter(counts, rule.skew, rule.wanted).full_domains(self_match))
+            ):
                 why = node_constraints.SPREAD_OVER + rule.level
                 yield framework.on_label(rule.level, "NotIn", full, why, causes.Source.TOPOLOGY_SPREAD)
 
@@ -114,7 +116,12 @@ def _parts(
         mine = Counter(int(above[row]) for row in placed)
         if waiting := len(own) - len(placed):
             before = _by_domain(replace(rule, level=name), term, own[0], cache, compiled, every=True)
-            mine.update({vertex: pods - before.pods[vertex] for vertex, pods in before.filled(waiting).pods.items()})
+            mine.update(
+                {
+                    vertex: pods - before.pods[vertex]
+                    for vertex, pods in before.with_pods_added_evenly(waiting).pods.items()
+                }
+            )
         parts[f"{pod_spreading.BALANCED}{term.topology}"] = max(mine.values(), default=0)
     return parts
 
@@ -258,7 +265,7 @@ def _by_domain(
     for node, count in by_node.items():
         if node in rows and able[rows[node]]:
             pods_in[int(above[rows[node]])] += count
-    return domain_counts.build_empty_spread_counter(tree, rule, able).plus(pods_in)
+    return domain_counts.build_empty_spread_counter(tree, rule, able).with_added_pods(pods_in)
 
 
 def _nodes(pod: pods.Pod, rule: gangs.Balance, cache: caches.ClusterCache) -> node_constraints.NodeConstraints:
@@ -272,7 +279,7 @@ def _nodes(pod: pods.Pod, rule: gangs.Balance, cache: caches.ClusterCache) -> no
             nodes, selector=tuple(node_constraints.Requirement(key, "Exists") for key in sorted(keys)), terms=()
         )
     if absent := cache.live.absent():  # These Nodes have been deleted.
-        present = node_constraints.Requirement(node_constraints.NAME, "NotIn", absent, field=True)
+        present = node_constraints.Requirement(node_constraints.NODE_NAME_FIELD, "NotIn", absent, field=True)
         nodes = replace(nodes, selector=tuple(sorted({*nodes.selector, present})))
     return nodes if rule.tainted else replace(nodes, closed=cache.live.unfit(pod.nodes))
 

@@ -129,7 +129,7 @@ def constrain_templates(
         templates = rule.prepare_templates(templates)
     members = tuple(
         observed_gangs.Member(rank, role.name, index, pods.like(templates[role.name], f"{role.name}/{index}"))
-        for rank, role, index in seen.gang.ranks()
+        for rank, role, index in seen.gang.pods_in_rank_order()
         if role.name in templates
     )
     coming = constrain(replace(seen, members=members), replace(context, templates=templates))

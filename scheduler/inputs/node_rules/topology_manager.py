@@ -35,14 +35,14 @@ class TopologyManager(framework.NodeRule):
         """Add a preference that outweighs the pod's own, because a rejected pod fails."""
         if not (unsure := _nodes(pod, cache)[Verdict.UNSURE]):
             return nodes
-        others = node_constraints.Requirement(node_constraints.NAME, "NotIn", tuple(unsure), field=True)
+        others = node_constraints.Requirement(node_constraints.NODE_NAME_FIELD, "NotIn", tuple(unsure), field=True)
         return replace(
             nodes, preferred=(*nodes.preferred, (1 + sum(weight for weight, _ in nodes.preferred), (others,)))
         )
 
     def filter(self, pod: pods.Pod, context: framework.Context) -> Iterator[node_constraints.Requirement]:
         if rejecting := _nodes(pod, context.cache)[Verdict.REJECTS]:
-            excluded = node_constraints.excluding(rejecting, WHY, causes.Source.TOPOLOGY_MANAGER)
+            excluded = node_constraints.exclude_node_names(rejecting, WHY, causes.Source.TOPOLOGY_MANAGER)
             yield replace(excluded, kept_by=tuple(_in_the_way(pod, node, context.cache) for node in rejecting))
 
 

@@ -145,7 +145,7 @@ class _Rewriting:
                 del amounts[resource]
         where = f"spec.{field}[{place}].resources: {resource}"
         try:
-            milli = quantities.milli(amount)
+            milli = quantities.parse_as_milli(amount)
         except ValueError as error:
             raise Unclaimable(f"{where}: {error}") from None
         if milli % 1000 or not 0 <= milli // 1000 <= MOST:

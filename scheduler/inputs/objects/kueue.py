@@ -365,7 +365,7 @@ def _held_quota(item: JsonObject, reserved: JsonObject, done: Mapping[str, int])
         active = min(count, left.get(assigned["name"], 0))
         for resource, amount in (assigned.get("resourceUsage") or {}).items():
             if not _NO_DEVICE.fullmatch(resource):
-                devices[flavors.get(resource, ""), resource] += quantities.milli(amount) * active // count
+                devices[flavors.get(resource, ""), resource] += quantities.parse_as_milli(amount) * active // count
     return HeldQuota(admission.get("clusterQueue") or "", reserved.get("lastTransitionTime") or "", +devices)
 
 
@@ -381,7 +381,7 @@ def read_queue(item: JsonObject) -> ClusterQueue:
         max_priority=borrowing.get("maxPriorityThreshold"),
     )
     nominal = {
-        (flavor["name"], resource["name"]): quantities.milli(resource.get("nominalQuota") or 0)
+        (flavor["name"], resource["name"]): quantities.parse_as_milli(resource.get("nominalQuota") or 0)
         for group in spec.get("resourceGroups") or ()
         for flavor in group["flavors"]
         for resource in flavor["resources"]

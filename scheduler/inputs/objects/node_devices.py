@@ -57,19 +57,19 @@ class NodeDevices:
     @property
     def gpu_resource(self) -> str:
         """Return the extended resource name of the node's GPUs, or "" if they do not come from a device plugin."""
-        return plugin_resources.resource_of(self.topology.gpus[0].model.name) if self.topology.gpus else ""
+        return plugin_resources.resource_prefix_of_model(self.topology.gpus[0].model.name) if self.topology.gpus else ""
 
     def devices(self) -> dict[str, claims.Device]:
         """Return the node's DRA devices, keyed by each of their names. A device-plugin node has none."""
-        return claims.published(self.topology) if self.driver else {}
+        return claims.devices_by_any_published_name(self.topology) if self.driver else {}
 
     def uuid_of(self, device: str) -> str:
         """Return the UUID of a GPU, or of the GPU of a partition; "" where none is published."""
         return self.identities.get((device, "parentUUID")) or self.identities.get((device, "uuid"), "")
 
-    def held(self, rows: Sequence[claims.Allocation]) -> claims.AllocatedHolding:
+    def held(self, rows: Sequence[claims.Allocation]) -> claims.AllocatedDevices:
         """Convert allocation results to bit masks of the node's devices. Raise `ClaimError` for an unknown device."""
-        return claims.held(self.topology, rows)
+        return claims.devices_from_allocations(self.topology, rows)
 
 
 def of_plugin(own: nodes.Node, counts: Mapping[str, int], gpu_resource: str, contested: bool = False) -> NodeDevices:
@@ -84,8 +84,10 @@ def of_plugin(own: nodes.Node, counts: Mapping[str, int], gpu_resource: str, con
     missing = ((name, count - max(0, allocatable.get(name, 0))) for name, count in sizes)
     labels = dict(own.labels)
     wiring = tuple((key, labels[key]) for key in (names.MACHINE_MODEL, levels.CLIQUE) if key in labels)
-    machine = _plugin_machine(sizes, gpu_resource, plugin_resources.product(labels), wiring)
-    return NodeDevices(machine, plugin_devices=sizes, unallocatable=plugin_resources.accelerators(missing))
+    machine = _plugin_machine(sizes, gpu_resource, plugin_resources.gpu_model_from_labels(labels), wiring)
+    return NodeDevices(
+        machine, plugin_devices=sizes, unallocatable=plugin_resources.filter_accelerator_amounts(missing)
+    )
 
 
 @functools.lru_cache(maxsize=256)
@@ -95,8 +97,10 @@ def _plugin_machine(
     """Build the cached topology for identical device-plugin nodes. Its GPUs have no UUID or address and cannot be divided."""
     count = dict(sizes).get(gpu_resource, 0)
     plain = NodeTopology("plugin", gpus=tuple(devices.Gpu(index, product) for index in range(count)))
-    linked = catalog.assume(plain, dict(labels))
-    model = replace(product, name=plugin_resources.model_name(gpu_resource, product.name), mig=(), compute_slices=0)
+    linked = catalog.fill_in_assumed_nvlinks(plain, dict(labels))
+    model = replace(
+        product, name=plugin_resources.prefix_model_with_resource(gpu_resource, product.name), mig=(), compute_slices=0
+    )
     kinds = (name for name, slices in sizes if name != gpu_resource for _ in range(slices))
     return replace(
         linked,
@@ -115,8 +119,8 @@ def on_node(
     """
     opened = tuple(taints)
     evicting = (taint for taint in opened if taint.effect == "NoExecute")
-    asking = node_constraints.avoided(taint.plain for taint in (*own.avoided, *evicting))
-    avoided = [(node_constraints.AVOIDED, asking)] if asking else []
+    asking = node_constraints.format_avoided_taints(taint.plain for taint in (*own.avoided, *evicting))
+    avoided = [(node_constraints.AVOIDED_TAINTS_LABEL, asking)] if asking else []
     # Kueue assigns nodes by their hostname label, which in some clouds is not their name.
     kept = (
         (key, value) for key, value in own.labels if key in labels or (key == levels.HOSTNAME and value != own.name)
@@ -138,13 +142,13 @@ def on_node(
 def _resources(machine: NodeDevices, own: nodes.Node) -> tuple[tuple[str, int], ...]:
     """Return a node's countable resources, omitting accelerators if they are modelled as device-plugin devices."""
     counted = (*own.resources, *own.extended)
-    return tuple(each for each in counted if machine.driver or not plugin_resources.is_accelerator(each[0]))
+    return tuple(each for each in counted if machine.driver or not plugin_resources.is_accelerator_resource(each[0]))
 
 
 def _identified(machine: NodeDevices) -> Iterator[devices.Gpu]:
     """Yield the GPUs of a shared hardware template with this node's UUIDs and NVLink domain filled in."""
     known = machine.identities
-    parents = {devices.whole_name(name): value for (name, key), value in known.items() if key == "parentUUID"}
+    parents = {devices.parent_device_name(name): value for (name, key), value in known.items() if key == "parentUUID"}
     for gpu in machine.topology.gpus:
         uuid = known.get((gpu.name, "uuid"), parents.get(gpu.name, ""))
         yield replace(gpu, uuid=uuid, fabric_id=known.get((gpu.name, "nvlinkDomain"), gpu.fabric_id))

@@ -10,7 +10,7 @@ from scheduler.core.model import names, node_constraints, other_owners
 
 Terms = tuple[tuple[node_constraints.Requirement, ...], ...]
 
-LIFECYCLE = node_constraints.LIFECYCLE
+LIFECYCLE = node_constraints.LIFECYCLE_TAINT_PREFIX
 """The key prefix of node lifecycle taints. Only pods that tolerate such a taint by key are placed on the node.
 
 The API server gives all pods a temporary NoExecute toleration for some of them, to delay eviction. Muster ignores it.
@@ -83,7 +83,8 @@ def asked_by(nodes: node_constraints.NodeConstraints) -> Terms:
 def selects(several: Terms, name: str, labels: Mapping[str, str]) -> bool:
     """Return whether a node matches any of the node selector terms. An empty tuple matches every node."""
     return not several or any(
-        term and all(each.holds(name if each.field else labels.get(each.key)) for each in term) for term in several
+        term and all(each.matches_value(name if each.field else labels.get(each.key)) for each in term)
+        for term in several
     )
 
 
@@ -108,7 +109,7 @@ def tolerations(items: Any) -> tuple[node_constraints.Toleration, ...]:
     for item in filter(_counts, items):
         toleration = replace(_toleration(item), timed=_is_timed(item))
         # The first toleration that matches a taint determines how long the pod may stay.
-        if toleration.timed and any(earlier.includes(toleration) for earlier in kept):
+        if toleration.timed and any(earlier.is_at_least_as_broad_as(toleration) for earlier in kept):
             continue
         if toleration.timed and item["tolerationSeconds"] <= 0:
             fleeting.append(toleration)
@@ -151,11 +152,11 @@ def _cut_short(
     admits.
     """
     for earlier in fleeting:
-        if toleration.includes(earlier):
+        if toleration.is_at_least_as_broad_as(earlier):
             yield earlier
         elif not toleration.effect or toleration.effect == earlier.effect:
             own = replace(toleration, effect=earlier.effect, timed=True)
-            yield from [own] if earlier.includes(own) else []
+            yield from [own] if earlier.is_at_least_as_broad_as(own) else []
 
 
 def device_tolerations(items: Any) -> tuple[node_constraints.Toleration, ...]:
@@ -215,5 +216,5 @@ def unpinned(constraints: node_constraints.NodeConstraints) -> node_constraints.
 
 def only(node: str) -> node_constraints.NodeConstraints:
     """Return node constraints that match only `node` and tolerate every taint, for a pod that is already bound there."""
-    name = node_constraints.Requirement(node_constraints.NAME, "In", (node,), field=True)
-    return node_constraints.NodeConstraints((name,), tolerations=node_constraints.ANYTHING)
+    name = node_constraints.Requirement(node_constraints.NODE_NAME_FIELD, "In", (node,), field=True)
+    return node_constraints.NodeConstraints((name,), tolerations=node_constraints.TOLERATE_ALL_TAINTS)

@@ -28,7 +28,7 @@ class Taint:
         return self.key, self.value, self.effect
 
     def __str__(self) -> str:
-        return node_constraints.spelled(self.plain)
+        return node_constraints.format_taint(self.plain)
 
 
 @dataclass(frozen=True, slots=True)
@@ -145,13 +145,13 @@ def read(item: JsonObject) -> Node:
             uid=metadata.get("uid", ""),
             version=metadata.get("resourceVersion", ""),
             labels=tuple(sorted((metadata.get("labels") or {}).items())),
-            cpu_milli=_capped(quantities.milli(allocatable.get("cpu", 0))),
-            memory_mib=_capped(quantities.mib(allocatable.get("memory", 0))),
+            cpu_milli=_capped(quantities.parse_as_milli(allocatable.get("cpu", 0))),
+            memory_mib=_capped(quantities.parse_as_mib(allocatable.get("memory", 0))),
             max_pods=_capped(int(quantities.parse(allocatable.get("pods", 110)))),
             extended=_extended(allocatable),
             resources=tuple(
                 sorted(
-                    (key, _capped(quantities.mib(value)))
+                    (key, _capped(quantities.parse_as_mib(value)))
                     for key, value in allocatable.items()
                     if pod_resources.is_bytes(key)
                 )
@@ -161,7 +161,7 @@ def read(item: JsonObject) -> Node:
             taints=_taints(spec, node_selection.BARRING),
             deleting="deletionTimestamp" in metadata,
             avoided=_taints(spec, (node_selection.ASKING,)),
-            accelerators=plugin_resources.accelerators(_extended(status.get("capacity") or {})),
+            accelerators=plugin_resources.filter_accelerator_amounts(_extended(status.get("capacity") or {})),
             conditions=tuple(sorted(conditions.values())),
             faults_cleared=notes.get(names.FAULTS_CLEARED, ""),
             ignored_signals=tuple(notes.get(names.IGNORE_SIGNALS, "").replace(",", " ").split()),

@@ -44,7 +44,9 @@ def read(item: JsonObject) -> NodeZones:
         return NodeZones({}, is_strict=False)
     rows: dict[str, list[list[int]]] = {}
     for zone in (zone for zone in item.get("zones") or () if zone.get("type") == "Node"):
-        for each in (each for each in zone.get("resources") or () if plugin_resources.is_accelerator(each["name"])):
+        for each in (
+            each for each in zone.get("resources") or () if plugin_resources.is_accelerator_resource(each["name"])
+        ):
             amounts = [int(quantities.parse(each[name])) for name in ("capacity", "allocatable", "available")]
             if amounts[0] > 0:
                 rows.setdefault(each["name"], []).append(amounts)

@@ -54,7 +54,7 @@ def crashes(spec: JsonObject, status: JsonObject) -> int:
 
 def _has_devices(resources: JsonObject) -> bool:
     limits = ((name, 1) for name in resources.get("limits") or ())
-    return bool(resources.get("claims") or plugin_resources.accelerators(limits))
+    return bool(resources.get("claims") or plugin_resources.filter_accelerator_amounts(limits))
 
 
 def template_digest(namespace: str, spec: JsonObject) -> str:

@@ -104,7 +104,7 @@ def read(spec: JsonObject, status: JsonObject, largest_sum: bool = False) -> Pod
 def container_devices(spec: JsonObject) -> tuple[tuple[str, int], ...]:
     """Return each container's requests for device-plugin accelerators, or () if there is at most one such request."""
     limits = ((container.get("resources") or {}).get("limits") or {} for container in spec.get("containers") or ())
-    asked = [(name, own[name]) for own in limits for name in own if plugin_resources.is_accelerator(name)]
+    asked = [(name, own[name]) for own in limits for name in own if plugin_resources.is_accelerator_resource(name)]
     return tuple((name, int(quantities.parse(count))) for name, count in asked) if len(asked) > 1 else ()
 
 
@@ -147,8 +147,10 @@ def _read(trimmed: bytes, refused: bool, largest_sum: bool) -> PodResources:
             for step in range(STEPS if stepwise and not totals else 1)
         )
         amount += by_claims.get(resource, 0)
-        amount = max((amount, *(quantities.milli(each.get(resource, 0)) for each in totals)))
-        amount = _of_whole_pod(whole, asked_whole, resource, amount) + quantities.milli(overhead.get(resource, 0))
+        amount = max((amount, *(quantities.parse_as_milli(each.get(resource, 0)) for each in totals)))
+        amount = _of_whole_pod(whole, asked_whole, resource, amount) + quantities.parse_as_milli(
+            overhead.get(resource, 0)
+        )
         return min(amount, MAX_AMOUNT * _unit_milli(resource))
 
     asked = {name for each in (*containers, *(each for each, _ in starting)) for step in each for name in step}
@@ -188,7 +190,7 @@ def _counted(resources: JsonObject, status: JsonObject, refused: bool) -> Mappin
     held = [status.get("allocatedResources") or {}, (status.get("resources") or {}).get("requests") or {}]
     asked = {**(resources.get("limits") or {}), **(resources.get("requests") or {})}
     counted = held if refused and status.get("resources") is not None else [asked, *held]
-    amounts = [(name, quantities.milli(amount)) for each in counted for name, amount in each.items()]
+    amounts = [(name, quantities.parse_as_milli(amount)) for each in counted for name, amount in each.items()]
     return dict(sorted(amounts, key=lambda named: named[1]))
 
 
@@ -204,7 +206,9 @@ def _steps(resources: JsonObject, status: JsonObject, refused: bool) -> tuple[Ma
     asked = {} if refused else {**(resources.get("limits") or {}), **(resources.get("requests") or {})}
     granted = status.get("allocatedResources") or asked
     has = (status.get("resources") or {}).get("requests") or granted
-    return tuple({name: quantities.milli(amount) for name, amount in each.items()} for each in (asked, granted, has))
+    return tuple(
+        {name: quantities.parse_as_milli(amount) for name, amount in each.items()} for each in (asked, granted, has)
+    )
 
 
 def _totals(status: JsonObject) -> tuple[JsonObject, ...]:
@@ -246,7 +250,7 @@ def _of_whole_pod(whole: JsonObject, asked: Mapping[str, int], resource: str, co
         return containers
     if resource in (whole.get("requests") or {}):
         return asked.get(resource, 0)
-    return containers or quantities.milli((whole.get("limits") or {}).get(resource, 0))
+    return containers or quantities.parse_as_milli((whole.get("limits") or {}).get(resource, 0))
 
 
 def _ports(spec: JsonObject) -> Iterator[tuple[str, int]]:
@@ -258,7 +262,9 @@ def _ports(spec: JsonObject) -> Iterator[tuple[str, int]]:
     for port in (port for container in containers for port in container.get("ports") or ()):
         number = port.get("hostPort") or (port.get("containerPort") if spec.get("hostNetwork") else 0)
         if number:
-            yield from requests.listening(int(number), port.get("protocol") or "TCP", port.get("hostIP") or "")
+            yield from requests.host_port_resource_requests(
+                int(number), port.get("protocol") or "TCP", port.get("hostIP") or ""
+            )
 
 
 def _disks(spec: JsonObject) -> Iterator[tuple[str, int]]:
@@ -267,7 +273,9 @@ def _disks(spec: JsonObject) -> Iterator[tuple[str, int]]:
         for kind in CONTESTED.keys() & volume.keys():
             source = volume[kind]
             disk = "/".join((kind, *(str(source.get(field)) for field in CONTESTED[kind])))
-            yield requests.disk_use(disk, bool(source.get("readOnly")) and kind != "awsElasticBlockStore")
+            yield requests.inline_disk_resource_request(
+                disk, bool(source.get("readOnly")) and kind != "awsElasticBlockStore"
+            )
 
 
 def _volumes(pod: str, spec: JsonObject) -> Iterator[ClaimedVolume]:
@@ -291,13 +299,13 @@ def _by_claims(status: JsonObject) -> Mapping[str, int]:
     taken = Counter[str]()
     for extra in status.get("extraNodeAllocatableResources") or ():  # from Kubernetes 1.38 on
         if not extra.get("containerName"):  # the pod's entry includes those of its containers
-            return {name: quantities.milli(amount) for name, amount in (extra.get("requests") or {}).items()}
+            return {name: quantities.parse_as_milli(amount) for name, amount in (extra.get("requests") or {}).items()}
     for claim in status.get("nodeAllocatableResourceClaimStatuses") or ():
         for name, amount in (claim.get("resources") or {}).items():  # Kubernetes 1.36 has only this field
-            taken[name] += quantities.milli(amount)
+            taken[name] += quantities.parse_as_milli(amount)
         for mapped in claim.get("mapping") or ():
-            taken[mapped["name"]] += quantities.milli(mapped.get("quantity") or 0)
+            taken[mapped["name"]] += quantities.parse_as_milli(mapped.get("quantity") or 0)
         for overhead in claim.get("overhead") or ():
-            each = quantities.milli(overhead.get("perContainer") or 0) * len(claim.get("containers") or ())
-            taken[overhead["name"]] += quantities.milli(overhead.get("perPod") or 0) + each
+            each = quantities.parse_as_milli(overhead.get("perContainer") or 0) * len(claim.get("containers") or ())
+            taken[overhead["name"]] += quantities.parse_as_milli(overhead.get("perPod") or 0) + each
     return taken

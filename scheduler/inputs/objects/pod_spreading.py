@@ -256,4 +256,4 @@ def _selector(metadata: JsonObject, rule: JsonObject) -> PodSelector | None:
 
 
 def _holds(requirements: tuple[node_constraints.Requirement, ...], labels: Mapping[str, str]) -> bool:
-    return all(requirement.holds(labels.get(requirement.key)) for requirement in requirements)
+    return all(requirement.matches_value(labels.get(requirement.key)) for requirement in requirements)

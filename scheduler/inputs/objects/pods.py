@@ -297,7 +297,9 @@ class Pod:
         """Return (resource, count) for the accelerators that the pod requests from device plugins."""
         if not self.extended:
             return ()
-        return plugin_resources.accelerators(each for each in self.extended if each[0] not in self.claimed)
+        return plugin_resources.filter_accelerator_amounts(
+            each for each in self.extended if each[0] not in self.claimed
+        )
 
     @property
     def has_devices(self) -> bool:
@@ -367,7 +369,7 @@ def read(item: JsonObject, largest_sum: bool = False) -> Pod:
         for status_entry in status.get("resourceClaimStatuses") or ()
     }
     needed = pod_resources.read(spec, status, largest_sum)
-    has_devices = bool(spec.get("resourceClaims") or plugin_resources.accelerators(needed.extended))
+    has_devices = bool(spec.get("resourceClaims") or plugin_resources.filter_accelerator_amounts(needed.extended))
     start_error = pod_health.start_error(status) if has_devices else ""
     was_tried = has_devices and (start_error or status.get("phase") in ("Running", "Succeeded"))
     return Pod(

@@ -13,7 +13,7 @@ from typing import Any
 import orjson
 
 from scheduler.common.apiserver.json_objects import JsonObject
-from scheduler.core.model.devices import PARTITION_MARK
+from scheduler.core.model.devices import PARTITION_INFIX
 from scheduler.core.model.resource_slices import fields, muster_reader, nvidia_reader, vendors
 from scheduler.inputs.objects import node_selection
 
@@ -170,7 +170,9 @@ def passthrough(part: ResourceSlice) -> ResourceSlice | None:
     """Return the slice reduced to its VM passthrough GPUs, or None if it has none."""
     if part.driver != nvidia_reader.DRIVER or nvidia_reader.PASSTHROUGH.encode() not in part.content.data:
         return None
-    entries = [entry for entry in part.content.entries() if nvidia_reader.is_passthrough(part.driver, entry["name"])]
+    entries = [
+        entry for entry in part.content.entries() if nvidia_reader.is_vm_passthrough_device(part.driver, entry["name"])
+    ]
     return replace(part, content=content_of(entries)) if entries else None
 
 
@@ -228,7 +230,7 @@ def check_groups(parts: Sequence[ResourceSlice]) -> None:
     common: dict[str, set[str]] = {}
     for part in parts if any(b'"compatibilityGroups":["' in part.content.data for part in parts) else ():
         for entry in part.content.entries():
-            is_partition = PARTITION_MARK in entry["name"]
+            is_partition = PARTITION_INFIX in entry["name"]
             for use in entry.get("consumesCounters") or () if is_partition else ():
                 groups = set(use.get("compatibilityGroups") or ("",))  # devices without a group form their own
                 common[use["counterSet"]] = common.get(use["counterSet"], groups) & groups

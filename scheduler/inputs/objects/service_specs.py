@@ -115,7 +115,11 @@ def with_devices(item: JsonObject, template: JsonObject | None, count: int = 1) 
         pod = pods.read({"metadata": metadata, "spec": requested})
     except ValueError:
         return ()
-    return ((count, pod),) if count > 0 and (pod.claims or plugin_resources.accelerators(pod.extended)) else ()
+    return (
+        ((count, pod),)
+        if count > 0 and (pod.claims or plugin_resources.filter_accelerator_amounts(pod.extended))
+        else ()
+    )
 
 
 def read_deployment(item: JsonObject) -> ServiceSpec:

@@ -34,7 +34,7 @@ INTERVALS = ("Default", "Short", "Medium", "Long")
 def _whole_mib(text: str) -> str:
     """Return a pinned memory limit, or raise `ValueError` unless it is at least 1 MiB, the unit of MPS."""
     try:
-        size = quantities.mib(text)
+        size = quantities.parse_as_mib(text)
     except quantities.QuantityError as error:
         raise ValueError(str(error)) from error
     if size < 1:
@@ -229,7 +229,7 @@ def effective(request: str, device: str, given: Sequence[Entry], kinds: tuple[Ki
 
 def kinds_of(device: claims.Device) -> tuple[Kind, ...]:
     """Return the kinds of configuration that a device takes."""
-    if isinstance(device, devices.Gpu) and not device.is_card:
+    if isinstance(device, devices.Gpu) and not device.is_accelerator_card:
         return (GpuConfig, MigDeviceConfig) if device.stays_in_mig_mode else (GpuConfig,)
     return (MigDeviceConfig,) if isinstance(device, claims.Partition) else ()
 

@@ -38,7 +38,9 @@ def _split(driver: str, content: Content) -> tuple[frozenset[str], Content, Cont
     """Split slice content into (names of whole devices, their content, the remaining content or None)."""
     entries = content.entries()
     try:
-        names = frozenset(device.name for device in whole_reader.whole(fields.devices([_item(driver, entries)])))
+        names = frozenset(
+            device.name for device in whole_reader.filter_whole_devices(fields.parse_devices([_item(driver, entries)]))
+        )
     except fields.SliceError:
         names = frozenset()
     kept = [entry for entry in entries if entry["name"] in names]
@@ -81,11 +83,11 @@ def with_nics(machine: node_devices.NodeDevices, entries: Entries, in_use: Conta
 
 def _with_nics(machine: node_devices.NodeDevices, entries: Entries, in_use: Container[str]) -> node_devices.NodeDevices:
     items = [_item(driver, [entry]) for driver, entry in entries.values()]
-    topology = whole_reader.with_nics(machine.topology, fields.devices(items), in_use)
+    topology = whole_reader.with_network_driver_nics(machine.topology, fields.parse_devices(items), in_use)
     drivers = {nic.device_name: nic.driver for nic in topology.nics if nic.driver}
     shared, identities = [], dict(machine.identities)
     for name, driver in drivers.items():
-        entry, own = resource_slices.masked(entries[name][1], driver, vendors.of(driver).identities)
+        entry, own = resource_slices.masked(entries[name][1], driver, vendors.conventions_of_driver(driver).identities)
         shared.append(entry)
         identities |= {(name, attribute): value for _, attribute, value in own}
     contents = (*machine.contents, resource_slices.content_of(shared))

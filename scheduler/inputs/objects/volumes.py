@@ -255,7 +255,7 @@ def read_claim(item: JsonObject) -> VolumeClaim:
     return VolumeClaim(
         volume,
         _class(item),
-        quantities.mib(size),
+        quantities.parse_as_mib(size),
         modes,
         selected,
         deleting,
@@ -275,7 +275,7 @@ def read_volume(item: JsonObject) -> Volume:
     return Volume(
         nodes=_nodes(item),
         storage_class=_class(item) or "",
-        mib=quantities.mib((spec.get("capacity") or {}).get("storage", 0)),
+        mib=quantities.parse_as_mib((spec.get("capacity") or {}).get("storage", 0)),
         modes=frozenset(spec.get("accessModes") or ()),
         free=phase == "Available" and "deletionTimestamp" not in item["metadata"],
         meant_for=f"{claim.get('namespace', '')}/{claim['name']}" if claim.get("name") else "",
@@ -322,7 +322,7 @@ def _class(item: JsonObject) -> str | None:
 
 
 def _holds(requirements: tuple[node_constraints.Requirement, ...], labels: Mapping[str, str]) -> bool:
-    return all(requirement.holds(labels.get(requirement.key)) for requirement in requirements)
+    return all(requirement.matches_value(labels.get(requirement.key)) for requirement in requirements)
 
 
 def _affinity(item: JsonObject) -> Terms:
@@ -372,7 +372,10 @@ def read_capacity(item: JsonObject) -> StorageCapacity:
     capacity, selector = item.get("maximumVolumeSize") or item.get("capacity") or 0, item.get("nodeTopology")
     nodes = None if selector is None else tuple(node_selection.label_requirements(selector))
     return StorageCapacity(
-        item["storageClassName"], quantities.mib(capacity), nodes, quantities.mib(item.get("capacity") or 0)
+        item["storageClassName"],
+        quantities.parse_as_mib(capacity),
+        nodes,
+        quantities.parse_as_mib(item.get("capacity") or 0),
     )
 
 

@@ -70,7 +70,7 @@ class Spec(pydantic.BaseModel):
         None, description="Together with gpus: all reserved nodes must be in one domain of this topology level."
     )
     drain_before: Text = pydantic.Field(
-        time_limits.duration(advance_reservations.DRAIN_S),
+        time_limits.format_duration(advance_reservations.DEFAULT_DRAIN_S),
         description=(
             "How long before the reservation starts Muster stops placing gangs with an unknown run time on the "
             "nodes. The default is 4h."
@@ -165,7 +165,7 @@ def _times(source: document.Document, spec: Spec) -> tuple[float, float]:
 
 def _duration_s(source: document.Document, field: str, text: str) -> float:
     try:
-        return time_limits.duration_s(text)
+        return time_limits.parse_duration_s(text)
     except ValueError as remedy:
         raise source.fault(("spec", field), "is not a duration", text, str(remedy)) from None
 

@@ -163,7 +163,7 @@ def checked(source: document.Document) -> tenant_specs.Tenant:
 
 def _duration_s(source: document.Document, field: str, text: str | None) -> float | None:
     try:
-        return None if text is None else time_limits.duration_s(text)
+        return None if text is None else time_limits.parse_duration_s(text)
     except ValueError as remedy:
         raise source.fault(("spec", field), "no duration", text, str(remedy)) from None
 

@@ -23,7 +23,7 @@ def with_later_stages(
         for stage in gang_spec.later
         for role in _needed(stage, objects, foresee)
     )
-    return gangs.with_later_roles(gang, later)
+    return gangs.with_later_stage_roles(gang, later)
 
 
 def _template(role: gangs.Role, stage: gang_specs.GangSpec) -> JsonObject:
@@ -40,7 +40,7 @@ def _as_admitted(role: gangs.Role, template: JsonObject, first: gangs.Role, its_
     added = node_constraints.NodeConstraints(
         tolerations=tuple(each for each in real.nodes.tolerations if each not in written)
     )
-    return replace(role, request=own.with_nodes(lambda nodes: node_selection.both(nodes, added)))
+    return replace(role, request=own.map_node_constraints(lambda nodes: node_selection.both(nodes, added)))
 
 
 def _needed(stage: gang_specs.GangSpec, objects: gang_specs.Objects, foresee: Foresee) -> Iterator[gangs.Role]:
@@ -59,7 +59,7 @@ def _needed(stage: gang_specs.GangSpec, objects: gang_specs.Objects, foresee: Fo
     except ValueError:
         return  # the error is reported when the pods are created
     if gang is not None:
-        yield from gangs.first(gang, gang.minimum).roles
+        yield from gangs.truncate_to_first_pods(gang, gang.min_pods_to_start).roles
 
 
 def foreseen(role: roles.Role, identity: observed_gangs.Identity, foresee: Foresee | None) -> roles.Role:

@@ -41,7 +41,7 @@ def of(
         topology_requests.of_role(topology_requests.notes(role.part, _pods(role)), owner, role.part, role.count)
         for role in gang_roles
     ]
-    above = annotations.read(owner, gang_spec.where, whole=False)
+    above = annotations.parse_and_validate(owner, gang_spec.where, includes_owner=False)
     constraint, lifted = _constraint(gang_spec, above, asked, gang_roles)
     if any(role.request is None for role in gang_roles):
         return None
@@ -81,7 +81,7 @@ def as_foreseen(
         The pods name several tenants, or an annotation is malformed.
     """
     notes = (gang_specs.annotations(gang_spec.item), *(pod.annotations for pod in members))
-    everyone = [annotations.read(each, gang_spec.where, whole=False) for each in notes]
+    everyone = [annotations.parse_and_validate(each, gang_spec.where, includes_owner=False) for each in notes]
     return _described(gang, gang_spec, members, everyone, objects)
 
 
@@ -132,7 +132,7 @@ def _described(
         time_limit_s=next(filter(None, (each.time_limit_s for each in everyone)), 0.0),
         soft_limit_s=next(filter(None, (each.soft_limit_s for each in everyone)), 0.0),
         notice_s=next(filter(None, (each.notice_s for each in everyone)), 0.0),
-        resumable=annotations.resumable(each.resumable for each in everyone),
+        resumable=annotations.combine_resumable_values(each.resumable for each in everyone),
         decision_id=next(_decisions(everyone[0], members), ""),
         template=gang_families.of(gang_spec.identity),
         serves=_serve(members, objects, operators.of(gang_spec.identity).serves),
@@ -166,7 +166,7 @@ def with_standing(
     most = max((pod.priority for pod in living), default=gang.priority)
     most = max((most, *batch_pod_groups.kept_priorities(with_devices, objects)))
     written = gang_specs.annotations(owner)
-    above, protected = annotations.readable(written), _is_protected(owner, living, objects)
+    above, protected = annotations.parse_ignoring_errors(written), _is_protected(owner, living, objects)
 
     def limit_s(key: str, of_owner: float, of_pods: float) -> float:
         return 0.0 if annotations.is_invalid_duration(written, key) else of_owner or of_pods
@@ -188,7 +188,7 @@ def with_standing(
         time_limit_s=limit_s(names.TIME_LIMIT, above.time_limit_s, gang.time_limit_s),
         soft_limit_s=limit_s(names.SOFT_TIME_LIMIT, above.soft_limit_s, gang.soft_limit_s),
         notice_s=above.notice_s or gang.notice_s,
-        resumable=annotations.resumable((above.resumable, gang.resumable)),
+        resumable=annotations.combine_resumable_values((above.resumable, gang.resumable)),
     )
     return _with_borrowing(gang, owner, with_devices)
 
@@ -198,11 +198,11 @@ def _with_borrowing(gang: gangs.Gang, owner: JsonObject, members: Sequence[pods.
     if gang.movable or gang.guaranteed:
         return gang
     notes = (gang_specs.annotations(owner), *(pod.annotations for pod in members))
-    return replace(gang, avoids_borrowing=not any(map(annotations.decide_borrowing, notes)))
+    return replace(gang, avoids_borrowing=not any(map(annotations.has_borrowing_setting, notes)))
 
 
 def _may_leave(members: Sequence[pods.Pod]) -> bool:
-    return not any(annotations.forbid_preemption(pod.annotations) for pod in members)
+    return not any(annotations.is_preemption_forbidden(pod.annotations) for pod in members)
 
 
 def _is_protected(owner: JsonObject, members: Sequence[pods.Pod], objects: gang_specs.Objects) -> bool:
@@ -231,7 +231,9 @@ def _is_guaranteed(
     owner: JsonObject, members: Sequence[pods.Pod], objects: gang_specs.Objects, protected: bool
 ) -> bool:
     """Return whether a gang may not borrow: by Muster's annotation, or as part of another scheduler's protection."""
-    if any(map(annotations.forbid_borrowing, (gang_specs.annotations(owner), *(pod.annotations for pod in members)))):
+    if any(
+        map(annotations.is_borrowing_forbidden, (gang_specs.annotations(owner), *(pod.annotations for pod in members)))
+    ):
         return True
     return protected and any(batch_pod_groups.guarantees(pod, objects, owner) for pod in members)
 
@@ -420,7 +422,7 @@ def _check_within_size(minimum: int, gang_spec: gang_specs.GangSpec, size: int) 
     started = any(indexed.pod.ungated for part in gang_spec.parts for indexed in part.indexed_pods)
     if minimum > max(most, gang_spec.full) and not started:
         raise bad_input.BadInput(
-            f"is more than the gang's {reasons.counted(most, 'pod')}",
+            f"is more than the gang's {reasons.format_count(most, 'pod')}",
             file=gang_spec.where,
             field=f"metadata.annotations[{names.MIN_MEMBER}]",
             value=str(minimum),

@@ -18,7 +18,7 @@ def of(gang_spec: gang_specs.GangSpec, gang: gangs.Gang, gang_roles: Sequence[ro
         gang_spec.cohesion is gang_specs.Cohesion.WITHIN_RETRIES,
         gang_spec.cohesion is gang_specs.Cohesion.BY_ROLE,
     )
-    if gang.minimum == gang.size and not by_role:
+    if gang.min_pods_to_start == gang.size and not by_role:
         return divisions.Division(segments=segments, is_guess=True) if is_guess else divisions.DEFAULT
     minimums = tuple(_minimums(gang_roles)) if by_role or any(role.spare for role in gang_roles) else ()
     first_leads = gang_spec.first_pod_leads or operators.of(gang_spec.identity).first_pod_leads
@@ -52,7 +52,7 @@ def _count_leaders(gang: gangs.Gang, gang_roles: Sequence[roles.Role], has_minim
         if has_minimums and (role.part.role or not role.spare):
             continue
         is_named = group_labels.LEADING.search(role.name.lower())
-        for position in range(min(role.count, gang.minimum - first)):
+        for position in range(min(role.count, gang.min_pods_to_start - first)):
             if is_named or (position in role.by_position and group_labels.leads(role.by_position[position])):
                 leaders = first + position + 1
     return leaders

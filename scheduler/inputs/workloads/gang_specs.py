@@ -376,7 +376,7 @@ def has_devices(template: JsonObject) -> bool:
     containers = (*(spec.get("containers") or ()), *(spec.get("initContainers") or ()))
     amounts = ((each.get("resources") or {}).get(part) or {} for each in containers for part in ("limits", "requests"))
     asked = (name for each in amounts for name, amount in each.items() if str(amount) != "0")
-    return bool(spec.get("resourceClaims")) or any(map(plugin_resources.is_accelerator, asked))
+    return bool(spec.get("resourceClaims")) or any(map(plugin_resources.is_accelerator_resource, asked))
 
 
 def gets_claims(template: JsonObject, claimed: Container[str]) -> bool:

@@ -178,7 +178,7 @@ def places(
         return
     if waiting and ((capacity != wanted and not part) or waiting > sum(count for count in left.values() if count > 0)):
         raise bad_input.BadInput(
-            f"has slots for {reasons.counted(capacity, 'pod')}, but {wanted} have to run",
+            f"has slots for {reasons.format_count(capacity, 'pod')}, but {wanted} have to run",
             file=where,
             field="status.admission.podSetAssignments.topologyAssignment",
             remedy="let Kueue evict the Workload and admit it again",

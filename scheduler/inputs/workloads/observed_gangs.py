@@ -199,7 +199,7 @@ class ObservedGang:
     @property
     def needed(self) -> int:
         """Return the minimum number of pods that must run together, even while the gang is incomplete."""
-        return self.gang.minimum if self.gang else self.min_member or self.present + self.missing
+        return self.gang.min_pods_to_start if self.gang else self.min_member or self.present + self.missing
 
     @property
     def complete(self) -> bool:

@@ -224,7 +224,7 @@ def _workload(
 
 def _paths(error: ValueError) -> list[str]:
     """Return the object or field paths that an error refers to."""
-    if isinstance(error, annotations.Contradiction):
+    if isinstance(error, annotations.InvalidAnnotationsError):
         return [fault.file for fault in error.faults]
     return [error.where] if isinstance(error, needs.RequestError) else []
 
@@ -259,7 +259,7 @@ def _waiting(
 ) -> Iterator[str]:
     """Yield a description of each thing that a gang waits for. `short` describes roles below their own minimums."""
     if present < size:
-        yield (gang_spec.lacks or f"{size - present} of {reasons.counted(size, 'pod')}") + _in_turn(
+        yield (gang_spec.lacks or f"{size - present} of {reasons.format_count(size, 'pod')}") + _in_turn(
             gang_spec, gang_roles
         )
     for role in gang_roles:

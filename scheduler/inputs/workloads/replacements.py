@@ -69,12 +69,12 @@ def retry_limit(evicted: Iterable[pods.Pod], objects: gang_specs.Objects, spare:
         by_owner[pod.owner].append(pod)
     for owner, own in by_owner.items():
         if owner.kind in well_known.ONE_ATTEMPT:
-            return Cause.of("OneAttempt", kind=owner.kind, name=owner.name)
+            return Cause.from_facts("OneAttempt", kind=owner.kind, name=owner.name)
         operator = operators.registry().workloads.get(owner.kind)
         if operator is None or not operator.owner_name(own[0]):
             continue
         if objects.get(owner.kind, own[0].namespace, owner.name) and not _survives(operator, own, objects, spare):
-            return Cause.of("TooFewRetries", kind=owner.kind, name=owner.name, advice=operator.retry_advice)
+            return Cause.from_facts("TooFewRetries", kind=owner.kind, name=owner.name, advice=operator.retry_advice)
     return None
 
 

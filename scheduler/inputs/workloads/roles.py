@@ -161,7 +161,7 @@ def _with_tasks(several: list[Role]) -> list[Role]:
 
 
 def _minimum_on(pod: pods.Pod) -> int:
-    return annotations.read(pod.annotations, f"pod {pod.key}", whole=False).min_member
+    return annotations.parse_and_validate(pod.annotations, f"pod {pod.key}", includes_owner=False).min_member
 
 
 def below_minimums(several: Sequence[Role]) -> Iterator[str]:
@@ -188,7 +188,7 @@ def below_minimums(several: Sequence[Role]) -> Iterator[str]:
         pod = role.by_position[min(role.by_position)]
         name, least = pod.annotations.get(names.ROLE, ""), _minimum_on(pod)
         if has[name] < least:
-            yield f"{least - has[name]} of {reasons.counted(least, 'pod')} of role {name or role.name} ({names.MIN_MEMBER})"
+            yield f"{least - has[name]} of {reasons.format_count(least, 'pod')} of role {name or role.name} ({names.MIN_MEMBER})"
 
 
 def _left_out(several: Sequence[Role], gang_spec: gang_specs.GangSpec, hopeless: Hopeless | None) -> dict[str, Role]:
@@ -427,7 +427,7 @@ def _with_same_preferences(
 
 
 def _without_preferences(asked: requests.PodRequest) -> requests.PodRequest:
-    return asked.with_nodes(lambda nodes: replace(nodes, preferred=()))
+    return asked.map_node_constraints(lambda nodes: replace(nodes, preferred=()))
 
 
 def _in_same_words(asked: dict[int, requests.PodRequest]) -> dict[int, requests.PodRequest]:
@@ -444,7 +444,7 @@ def _without_words(asked: requests.PodRequest) -> requests.PodRequest:
         )
         return replace(nodes, selector=selector)
 
-    return asked.with_nodes(wordless)
+    return asked.map_node_constraints(wordless)
 
 
 def _alike(asked: dict[int, requests.PodRequest], chosen: dict[int, pods.Pod]) -> dict[int, requests.PodRequest]:
@@ -453,12 +453,14 @@ def _alike(asked: dict[int, requests.PodRequest], chosen: dict[int, pods.Pod]) -
     fixed = any(requirement.field for request in asked.values() for requirement in request.nodes.selector)
     if fixed or not all(pod.node for pod in chosen.values()) or len(set(map(_anywhere, asked.values()))) > 1:
         return asked
-    nodes = node_constraints.common(list(dict.fromkeys(request.nodes for request in asked.values())))
-    return dict.fromkeys(asked, replace(first.with_nodes(lambda own: replace(nodes, closed=own.closed)), nodes=nodes))
+    nodes = node_constraints.shared_constraints(list(dict.fromkeys(request.nodes for request in asked.values())))
+    return dict.fromkeys(
+        asked, replace(first.map_node_constraints(lambda own: replace(nodes, closed=own.closed)), nodes=nodes)
+    )
 
 
 def _anywhere(asked: requests.PodRequest) -> requests.PodRequest:
-    return asked.with_nodes(lambda _: node_constraints.NodeConstraints())
+    return asked.map_node_constraints(lambda _: node_constraints.NodeConstraints())
 
 
 def expected(part: gang_specs.RoleSpec, identity: observed_gangs.Identity, request_of: RequestOf) -> Role:
@@ -586,7 +588,7 @@ def _comes_last(
     if hopeless is None or not has_devices(request):
         return False
     needed = any(indexed.pod.ungated or group_labels.leads(indexed.pod) for indexed in indexed_pods)
-    return not needed and hopeless(gangs.single("pod", replace(request, caps=())))
+    return not needed and hopeless(gangs.build_single_pod_gang("pod", replace(request, caps=())))
 
 
 def _leaders_first(role: Role, indexed_pods: Sequence[gang_specs.IndexedPod]) -> Role:

@@ -49,7 +49,7 @@ KUEUE = (*KUEUE_LEVELS, well_known.KUEUE_UNCONSTRAINED, well_known.KUEUE_SLICE_S
 KEYS = (names.REQUIRED_LEVEL, names.PREFERRED_LEVEL, names.SEGMENT_LEVEL, names.SPREAD_LEVEL, *KUEUE)
 """The annotations with which pods request a topology."""
 
-SHARED = (*(key for key in annotations.READ if key not in OWN), *KUEUE)
+SHARED = (*(key for key in annotations.READ_ANNOTATIONS if key not in OWN), *KUEUE)
 
 Notes = Mapping[str, str]
 
@@ -108,8 +108,8 @@ def of_role(pod_notes: Notes, owner: Notes, part: gang_specs.RoleSpec, count: in
         Values are invalid or conflict. The message names the object, the field and the remedy.
     """
     where = part.where
-    mine = annotations.read(pod_notes, where, whole=False)
-    annotations.read({**_ours(owner), **_ours(pod_notes)}, where)
+    mine = annotations.parse_and_validate(pod_notes, where, includes_owner=False)
+    annotations.parse_and_validate({**_ours(owner), **_ours(pod_notes)}, where)
     _check_unconstrained(pod_notes, where)
     required = same(
         (mine.required, names.REQUIRED_LEVEL),
@@ -124,7 +124,7 @@ def of_role(pod_notes: Notes, owner: Notes, part: gang_specs.RoleSpec, count: in
     if part.together:
         required = preferred = ""
     required = same((part.required, "the group's own topology"), (required, names.REQUIRED_LEVEL), where)
-    above = annotations.read(owner, where, whole=False)
+    above = annotations.parse_and_validate(owner, where, includes_owner=False)
     return TopologyRequest(
         constraint=gangs.TopologyConstraint(required, preferred),
         segment=_segment(pod_notes, mine, above, part, count),
@@ -221,7 +221,7 @@ def _segment(
     if _is_past_segments(pod_notes, part, count, segment.size):
         return None
     if part.grows:
-        lacks = reasons.counted(-count % segment.size, "more pod")
+        lacks = reasons.format_count(-count % segment.size, "more pod")
         raise gang_specs.Unfilled(
             f"{lacks}: segments of {segment.size} do not divide the {count} pods that request segments"
         )
@@ -300,7 +300,7 @@ def _layers(text: str, where: str, beside: bool) -> gangs.Segment | None:
         problem = "has a layer that does not divide the one before it"
     if problem:
         raise bad_input.BadInput(problem, file=where, field=key, value=text, remedy=remedy)
-    return gangs.nested(slices)
+    return gangs.build_nested_segment(slices)
 
 
 def _spread(

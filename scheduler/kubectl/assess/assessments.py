@@ -132,7 +132,7 @@ def _verdict(job: jobs.Job, answer: placements.Placement | reasons.Rejection | N
             "verdict": "FitsOnceAdmitted" if job.in_kueue else "Starts",
             "starting_pods": len(answer.grants),
             "starting_gpus": gpus(sum(grant.gpu_milli for grant in answer.grants)),
-            "message": f"{some}on {reasons.counted(len(answer.nodes), 'node')}"
+            "message": f"{some}on {reasons.format_count(len(answer.nodes), 'node')}"
             + {"cluster": "", "node": f", {answer.domain}"}.get(answer.level, f" in {answer.where}"),
         }
     if answer is not None:

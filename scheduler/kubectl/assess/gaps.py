@@ -33,13 +33,13 @@ def notes(cluster: clusters.Cluster, read: inputs.Input) -> Iterator[str]:
     if partly:
         store, key = min(partly)
         yield (
-            f"{reasons.counted(len(partly), 'object is', 'objects are')} only partly readable; GPUs in use are still "
+            f"{reasons.format_count(len(partly), 'object is', 'objects are')} only partly readable; GPUs in use are still "
             f"counted. The first is {'/'.join(key).lstrip('/')} of the {store}: {every[store, key]}."
         )
     if unreadable := {key: problem for key, problem in every.items() if key not in partly}:
         (store, key), problem = min(unreadable.items())
         yield (
-            f"{reasons.counted(len(unreadable), 'object is', 'objects are')} left out, and any GPUs that they use "
+            f"{reasons.format_count(len(unreadable), 'object is', 'objects are')} left out, and any GPUs that they use "
             f"count as free. The first is {'/'.join(key).lstrip('/')} of the {store}: {problem}."
         )
     remedy = "" if read.listed_at else f" To add them, {dump_files.COMPLETE}."
@@ -52,30 +52,30 @@ def _of_nodes(cluster: clusters.Cluster) -> Iterator[str]:
     topology, rejected = cluster.compiled.topology, cluster.compiled.rejected
     if rejected:
         name = min(rejected)
-        yield f"The GPUs of {reasons.counted(len(rejected), 'node')} are not counted. Node {name}: {rejected[name]}."
+        yield f"The GPUs of {reasons.format_count(len(rejected), 'node')} are not counted. Node {name}: {rejected[name]}."
     without_gpus = [node for each in topology.nodes if not each.gpus and (node := cluster.cache.live.node(each.name))]
-    sliced = [node.name for node in without_gpus if plugin_resources.accelerators(node.extended)]
+    sliced = [node.name for node in without_gpus if plugin_resources.filter_accelerator_amounts(node.extended)]
     if sliced:
         yield (
-            f"A device plugin offers only MIG partitions, time slices or cores on {reasons.counted(len(sliced), 'node')} "
-            f"({reasons.first(sorted(sliced), NAMED)}). Their jobs are listed, but these units are not counted as GPUs."
+            f"A device plugin offers only MIG partitions, time slices or cores on {reasons.format_count(len(sliced), 'node')} "
+            f"({reasons.join_names_with_ellipsis(sorted(sliced), NAMED)}). Their jobs are listed, but these units are not counted as GPUs."
         )
     offered = {name for node in without_gpus for name, count in node.extended if count}
     if unknown := sorted(
-        name for name in offered if GPU_LIKE.match(name) and not plugin_resources.is_accelerator(name)
+        name for name in offered if GPU_LIKE.match(name) and not plugin_resources.is_accelerator_resource(name)
     ):
         yield (
             "These resources are unknown to Muster, so neither they nor the jobs that request them are counted: "
-            f"{reasons.some(unknown, NAMED)}. If some are whole accelerators, list them in --extra-accelerators."
+            f"{reasons.join_names_with_remaining_count(unknown, NAMED)}. If some are whole accelerators, list them in --extra-accelerators."
         )
     planned = {machine.driver for machine in cluster.cache.live.machines()}
     if others := sorted({part.driver for part in cluster.cache.store["slices"].values()} - planned):
-        yield f"The devices of these DRA drivers are not counted as GPUs: {reasons.some(others, NAMED)}."
+        yield f"The devices of these DRA drivers are not counted as GPUs: {reasons.join_names_with_remaining_count(others, NAMED)}."
 
 
 def _of_levels(cluster: clusters.Cluster) -> Iterator[str]:
     topology, spellings = cluster.compiled.topology, cluster.compiled.spellings
-    coarse = {spellings.get(label) for label in levels.COARSE}
+    coarse = {spellings.get(label) for label in levels.COARSE_LABELS}
     finer = [row for row, level in enumerate(topology.tree.levels[1:-1], 1) if level not in coarse]
     outside = (topology.tree.ancestor[finer] < 0).all(axis=0) & (topology.gpus > 0)
     if not outside.any():
@@ -104,7 +104,7 @@ def _of_podless_groups(cluster: clusters.Cluster) -> Iterator[str]:
     )
     if named := sorted(f"{group.namespace}/{group.name}" for group in waiting):
         yield (
-            f"{reasons.counted(len(named), 'PodGroup has', 'PodGroups have')} no pods yet ({reasons.first(named, NAMED)}). "
+            f"{reasons.format_count(len(named), 'PodGroup has', 'PodGroups have')} no pods yet ({reasons.join_names_with_ellipsis(named, NAMED)}). "
             "A job without pods is listed as pending only if Kueue holds it."
         )
 
@@ -114,7 +114,7 @@ def _of_scale_ups(cluster: clusters.Cluster) -> Iterator[str]:
     if named := sorted(job.key for job in cluster.jobs if scale_up_messages.requires_topology(job.seen.gang)):
         yield (
             f"Scale-ups are not assessed. {scale_up_messages.IGNORES_TOPOLOGY}. If you use it, "
-            f"{reasons.counted(len(named), 'job')} could wait indefinitely ({reasons.first(named, NAMED)}): "
+            f"{reasons.format_count(len(named), 'job')} could wait indefinitely ({reasons.join_names_with_ellipsis(named, NAMED)}): "
             f"{scale_up_messages.SELECT_A_DOMAIN}."
         )
 
@@ -133,8 +133,8 @@ def _of_unknown_kinds(cluster: clusters.Cluster, read: inputs.Input) -> Iterator
     if named := sorted(owner for owner, count in counts.items() if count > 1):
         remedy = "" if read.listed_at else f" If the dump lacks their kinds, {dump_files.COMPLETE}."
         yield (
-            f"The GPU pods of {reasons.counted(len(named), 'owner')} are counted individually, so they are never "
-            f"reported as partly started or as spanning racks ({reasons.first(named, NAMED)}).{remedy} "
+            f"The GPU pods of {reasons.format_count(len(named), 'owner')} are counted individually, so they are never "
+            f"reported as partly started or as spanning racks ({reasons.join_names_with_ellipsis(named, NAMED)}).{remedy} "
             "docs/reference/workloads.md says which kinds are gangs, and how to add others."
         )
 
@@ -142,8 +142,8 @@ def _of_unknown_kinds(cluster: clusters.Cluster, read: inputs.Input) -> Iterator
 def _of_owners(cluster: clusters.Cluster) -> Iterator[str]:
     if lacking := [job.seen.waiting_for for job in cluster.jobs if job.lacks_owner]:
         yield (
-            f"The size of {reasons.counted(len(lacking), 'job')} is unknown, because the objects that describe them "
-            f"were not read ({reasons.first(lacking, NAMED)}). They are not reported as partly started or as "
+            f"The size of {reasons.format_count(len(lacking), 'job')} is unknown, because the objects that describe them "
+            f"were not read ({reasons.join_names_with_ellipsis(lacking, NAMED)}). They are not reported as partly started or as "
             "spanning racks."
         )
 
@@ -159,4 +159,4 @@ def _of_missing_kinds(cluster: clusters.Cluster) -> Iterator[str]:
     if not any(group.watch.store in served for group in operators.registry().groups_by_key.values()):
         alone = (pod for pod in living if (gang := cache.gang_of(pod)) and gang.kind == identities.STANDALONE)
         if count := sum(bool(group_rules.key_of(pod)) for pod in alone):
-            yield f"The dump has no PodGroups, so {reasons.counted(count, 'pod')} that name one count as standalone pods."
+            yield f"The dump has no PodGroups, so {reasons.format_count(count, 'pod')} that name one count as standalone pods."

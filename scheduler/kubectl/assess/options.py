@@ -99,7 +99,7 @@ def assess(output: str | None, page: Path | None, limit: int, print_role: bool, 
     if print_role:
         sys.stdout.write(permissions.cluster_role())
         return
-    plugin_resources.configure(values["extra_accelerators"])
+    plugin_resources.set_extra_accelerator_resources(values["extra_accelerators"])
     where = scheduler_client.Location(**{name: values[name] for name in ("kubeconfig", "context", "user", "groups")})
     labels = tuple(filter(None, (label.strip() for label in values["level_labels"].split(","))))
     for option, path in (("--html", page), ("--write-dump", values["dump"])):

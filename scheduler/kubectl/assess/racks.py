@@ -58,7 +58,7 @@ def _candidates(cluster: clusters.Cluster) -> Iterator[tuple[SpreadJob, gangs.Ga
     tree = topology.tree
     for job in cluster.jobs:
         gang, nodes = job.seen.gang, {pod.node for pod in job.bound}
-        if gang is None or not 1 < gang.minimum <= len(job.bound) or not nodes <= topology.row.keys():
+        if gang is None or not 1 < gang.min_pods_to_start <= len(job.bound) or not nodes <= topology.row.keys():
             continue
         rows = [topology.row[node] for node in nodes]
         level = _rack_level(tree, rows)
@@ -66,7 +66,9 @@ def _candidates(cluster: clusters.Cluster) -> Iterator[tuple[SpreadJob, gangs.Ga
             continue
         if len(job.bound) < gang.size:
             bound = {pod.uid for pod in job.bound}
-            gang = gangs.left(gang, {member.rank for member in job.seen.members if member.pod.uid in bound})
+            gang = gangs.subset_without_role_layout(
+                gang, {member.rank for member in job.seen.members if member.pod.uid in bound}
+            )
         every, name = {role.name for role in gang.roles}, tree.levels[level]
         yield SpreadJob(job, name, domains), framework.in_one_domain(replace(gang, min_member=0), every, name, tree)
 

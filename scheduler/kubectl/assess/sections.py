@@ -67,7 +67,7 @@ def of(found: report_types.Assessment) -> Iterator[Section]:
         ("NAMESPACE", "JOB", "PODS", "GPUS", "SPANS", "WOULD FIT"),
         [
             (
-                *(*_called(job), job.pods, job.gpus, reasons.counted(job.domains, job.level)),
+                *(*_called(job), job.pods, job.gpus, reasons.format_count(job.domains, job.level)),
                 f"now, in {job.fits_now_in}" if job.fits_now_in else "if other jobs moved",
             )
             for job in sorted(found.across_racks, key=lambda job: not job.fits_now_in)

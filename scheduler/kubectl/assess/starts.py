@@ -80,7 +80,11 @@ def _submission(job: jobs.Job, whole: bool) -> Submission:
     if gang is not None and not whole:
         pending = {pod.uid for pod in job.pending}
         ranks = {member.rank for member in job.seen.members if member.pod.uid in pending}
-        gang = replace(gangs.left(gang, ranks), min_member=max(1, job.needed - len(job.bound))) if ranks else None
+        gang = (
+            replace(gangs.subset_without_role_layout(gang, ranks), min_member=max(1, job.needed - len(job.bound)))
+            if ranks
+            else None
+        )
     return Submission(job, gang and replace(gang, preempts=False), whole)
 
 

@@ -94,13 +94,13 @@ def summary(found: report_types.Assessment) -> Iterator[str]:
         )
     yield from _starts(found.pending)
     if stopped := sum(job.code in ("NeverStarts", "Invalid") for job in found.differences):
-        yield f"{reasons.counted(stopped, 'job')} would stop working under Muster, unless changed as described below."
+        yield f"{reasons.format_count(stopped, 'job')} would stop working under Muster, unless changed as described below."
 
 
 def _losses(found: report_types.Assessment) -> Iterator[str]:
     account = found.gpus
     if found.partly_started:
-        hold = reasons.counted(len(found.partly_started), "partly started job holds", "partly started jobs hold")
+        hold = reasons.format_count(len(found.partly_started), "partly started job holds", "partly started jobs hold")
         yield f"{hold} {_gpus(account.partly_started)}."
     if found.across_racks:
         jobs, now = found.across_racks, sum(bool(job.fits_now_in) for job in found.across_racks)
@@ -109,7 +109,7 @@ def _losses(found: report_types.Assessment) -> Iterator[str]:
             now, f" ({now} of them now, the rest if other jobs moved)"
         )
         yield (
-            f"{reasons.counted(len(jobs), 'job')} with {_gpus(account.across_racks + account.across_busy_racks)} "
+            f"{reasons.format_count(len(jobs), 'job')} with {_gpus(account.across_racks + account.across_busy_racks)} "
             f"{'spans' if len(jobs) == 1 else 'span'} several {level}s and would fit in one{when}."
         )
     if account.stranded:
@@ -122,13 +122,13 @@ def _starts(pending: list[report_types.Pending]) -> Iterator[str]:
         yield "No job is pending."
         return
     starting = [job for job in pending if job.verdict == "Starts"]
-    jobs = reasons.counted(len(pending), "pending job")
+    jobs = reasons.format_count(len(pending), "pending job")
     if starting:
         when = "once the partly started ones are restarted" if any(job.partly_started for job in pending) else "now"
         yield f"Muster would start {len(starting)} of {jobs} {when}, on {_gpus(sum(job.starting_gpus for job in starting))}."
     else:
         yield f"Muster would start {'none of' if len(pending) > 1 else '0 of'} {jobs} now."
     if fitting := sum(job.verdict == "FitsOnceAdmitted" for job in pending):
-        yield f"{reasons.counted(fitting, 'job')} would fit, but Kueue has not admitted {'it' if fitting == 1 else 'them'}."
+        yield f"{reasons.format_count(fitting, 'job')} would fit, but Kueue has not admitted {'it' if fitting == 1 else 'them'}."
     if unknown := sum(job.verdict == "Unknown" for job in pending):
-        yield f"{reasons.counted(unknown, 'job')} could not be planned, and may be missing from these figures."
+        yield f"{reasons.format_count(unknown, 'job')} could not be planned, and may be missing from these figures."

@@ -38,12 +38,12 @@ def _difference(
         return differences.invalid(job.seen.problem)
     refusal = answer if isinstance(answer, reasons.Rejection) else None
     if gang is not None and (never := refusal if refusal and refusal.permanent else machine.permanent_rejection(gang)):
-        alone = (gangs.single(gang.name, role.request) for role in gang.roles)
+        alone = (gangs.build_single_pod_gang(gang.name, role.request) for role in gang.roles)
         if not any(map(machine.permanent_rejection, alone)):  # otherwise kube-scheduler could not run it either
             return differences.never_starts(never)
     if starts.is_partly_started(job):
         return differences.PARTLY_STARTED
     waits = refusal is not None and not refusal.permanent and not job.in_kueue
-    if waits and gang is not None and gang.preempts and gang.kube_priority > lowest:
+    if waits and gang is not None and gang.preempts and gang.kube_scheduler_priority > lowest:
         return differences.DOES_NOT_PREEMPT
     return None

@@ -45,7 +45,7 @@ def history(
     from scheduler.kubectl import finished_jobs, record_files  # the other commands start sooner without them
 
     try:
-        since_s = time.time() - time_limits.duration_s(since) if since else 0.0
+        since_s = time.time() - time_limits.parse_duration_s(since) if since else 0.0
     except ValueError as error:
         raise click.BadParameter(str(error), param_hint="--since") from error
     everywhere = all_namespaces or ((tenant or folder) and not values["namespace"])

@@ -136,7 +136,7 @@ async def _records(installation: Installation, _now: datetime.datetime) -> Findi
         items, _ = await installation.api.projected(paths.of(names.API_VERSION, names.PLURAL), lambda _: True)
     except errors.NotFound:
         return Finding("records", "fail", f"the server has no {names.PLURAL}", "apply deploy/scheduler/crd.yaml")
-    return Finding("records", "ok", reasons.counted(len(items), names.KIND))
+    return Finding("records", "ok", reasons.format_count(len(items), names.KIND))
 
 
 async def _webhook(installation: Installation, _now: datetime.datetime) -> Finding:

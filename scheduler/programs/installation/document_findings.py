@@ -42,7 +42,7 @@ async def examine(api: client.Client, namespace: str) -> AsyncIterator[Finding]:
         yield Finding(
             SUBJECT,
             "ok",
-            f"{reasons.counted(len(verdicts), 'configuration object is', 'configuration objects are')} in effect",
+            f"{reasons.format_count(len(verdicts), 'configuration object is', 'configuration objects are')} in effect",
         )
     if missing and await errors.ignore_not_found(api.get(paths.of(names.API_VERSION, names.PLURAL), limit="1")):
         remedy = "upgrade the chart, or apply deploy/scheduler/document-crds.yaml"

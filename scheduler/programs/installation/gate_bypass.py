@@ -83,7 +83,7 @@ async def _ungate(api: client.Client, home: str, changed: Report, waits: Report,
     if await connections.has_leader(api, home):
         if gated:
             waits(
-                f"{reasons.counted(len(gated), 'pod stays', 'pods stay')} gated, because Muster has a leader. If the "
+                f"{reasons.format_count(len(gated), 'pod stays', 'pods stay')} gated, because Muster has a leader. If the "
                 f"leader starts no pods, run `kubectl scale deployment muster-scheduler -n {home} --replicas=0`, and "
                 f"repeat this command after {connections.LEASE_SILENCE_S:.0f} seconds"
             )
@@ -96,11 +96,11 @@ async def _ungate(api: client.Client, home: str, changed: Report, waits: Report,
         except errors.ApiError as error:
             refusals.append(f"{pod['metadata']['namespace']}/{pod['metadata']['name']}: {error.message}")
     if count:
-        changed(f"ungated {reasons.counted(count, 'pod')}")
+        changed(f"ungated {reasons.format_count(count, 'pod')}")
     if refusals:
-        failed(f"{reasons.counted(len(refusals), 'pod')} can't be ungated; the first is {refusals[0]}")
+        failed(f"{reasons.format_count(len(refusals), 'pod')} can't be ungated; the first is {refusals[0]}")
     if named := sum(pods.awaits_binding(pod["spec"]) for pod in unbound):
-        waits(f"only Muster can start {reasons.counted(named, 'pod')} with schedulerName: muster")
+        waits(f"only Muster can start {reasons.format_count(named, 'pod')} with schedulerName: muster")
 
 
 def _ungated(pod: JsonDict) -> JsonDict | None:

@@ -46,7 +46,7 @@ async def remove_checks(api: client.Client, ours: Collection[str], report: Repor
     for name in await _patch_all(api, KUEUE, "clusterqueues", functools.partial(_without, ours, remember)):
         report(f"removed the admission check from clusterqueue/{name}")
     if requeued := await _patch_all(api, KUEUE, kueue.WORKLOADS, functools.partial(_requeued, ours), "status"):
-        report(f"requeued {reasons.counted(len(requeued), 'Workload')}")
+        report(f"requeued {reasons.format_count(len(requeued), 'Workload')}")
 
 
 async def restore_checks(api: client.Client, report: Report) -> None:

@@ -106,7 +106,7 @@ def _findings(
     with_topology = {item["metadata"]["name"] for item in flavors if (item.get("spec") or {}).get("topologyName")}
     by_resource: dict[str, set[str]] = {}
     for group in (group for queue in queues for group in queue["spec"].get("resourceGroups") or ()):
-        for resource in filter(plugin_resources.is_accelerator, group["coveredResources"]):
+        for resource in filter(plugin_resources.is_accelerator_resource, group["coveredResources"]):
             by_resource.setdefault(resource, set()).update(flavor["name"] for flavor in group["flavors"])
     for resource, used in sorted(by_resource.items()):
         yield _finding(resource, used & with_topology, claimed.get(resource, ""), kueue)

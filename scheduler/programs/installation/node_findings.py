@@ -128,7 +128,7 @@ def of(seen: Nodes, namespace: str, now: float) -> Iterator[Finding]:
         where = "Muster's driver has no ready pod on" if seen.drivers or seen.unready else "on"
         yield Finding("nodes", "ok", f"{where} {findings.some(names)}: {why}")
     if served := sum(node.published and not node.contested for node in seen.nodes.values()):
-        yield Finding("nodes", "ok", f"Muster's driver serves {reasons.counted(served, 'node')}")
+        yield Finding("nodes", "ok", f"Muster's driver serves {reasons.format_count(served, 'node')}")
 
 
 def by_owner(nodes: Iterable[node_owners.Node]) -> dict[str, list[str]]:
@@ -144,14 +144,16 @@ def _driver(seen: Nodes, standing_by: list[node_owners.Node], namespace: str) ->
     counts = {name: node.devices_of(claims.DRIVER) for name, node in seen.nodes.items()}
     if devices := sum(counts.values()):
         nodes = sum(map(bool, counts.values()))
-        return Finding("driver", "ok", f"{reasons.counted(devices, 'device')} on {reasons.counted(nodes, 'node')}")
+        return Finding(
+            "driver", "ok", f"{reasons.format_count(devices, 'device')} on {reasons.format_count(nodes, 'node')}"
+        )
     if standing_by:
-        observation = f"is standing by on {reasons.counted(len(standing_by), 'node')} and serves none yet"
+        observation = f"is standing by on {reasons.format_count(len(standing_by), 'node')} and serves none yet"
         return Finding("driver", "ok", observation, hand_over(standing_by[0]))
     others = {name: sum(bool(node.devices_of(name)) for node in seen.nodes.values()) for name in vendors.PLANNED}
-    each = [f"{name} publishes on {reasons.counted(count, 'node')}" for name, count in others.items() if count]
+    each = [f"{name} publishes on {reasons.format_count(count, 'node')}" for name, count in others.items() if count]
     if plugins := sum(node.has_planned_plugin for node in seen.nodes.values()):
-        each.insert(0, f"device plugins advertise on {reasons.counted(plugins, 'node')}")
+        each.insert(0, f"device plugins advertise on {reasons.format_count(plugins, 'node')}")
     if each and not seen.drivers and not seen.unready:
         planned = f"Muster schedules the GPUs that {', and that '.join(each)}"
         return Finding("driver", "ok", f"Muster's own driver is not running on any node; {planned}")
@@ -168,7 +170,7 @@ def hand_over(node: node_owners.Node) -> str:
     """Return instructions for migrating a node from its current GPU plugin or driver to Muster's driver."""
     kinds = {owner.kind: owner.name for owner in node.others}
     if "device-plugin" in kinds:
-        label = f"kubectl label node {node.name} {other_owners.handing_over(other_owners.DEPLOY_PLUGIN)} --overwrite"
+        label = f"kubectl label node {node.name} {other_owners.label_args_to_disable_component(other_owners.DEPLOY_PLUGIN)} --overwrite"
         step = f"drain its GPU pods and remove the device plugin from it (with the GPU Operator: {label})"
     elif "driver" in kinds:
         step = f"drain its GPU pods and remove {kinds['driver']} from it"

@@ -78,7 +78,9 @@ class Node:
     @property
     def has_planned_plugin(self) -> bool:
         """Whether a device plugin on this node advertises accelerators of a kind that Muster schedules."""
-        return any(each.kind == "device-plugin" and plugin_resources.is_accelerator(each.name) for each in self.others)
+        return any(
+            each.kind == "device-plugin" and plugin_resources.is_accelerator_resource(each.name) for each in self.others
+        )
 
     def devices_of(self, driver: str) -> int:
         """Count the devices that a driver publishes for the node."""
@@ -173,7 +175,7 @@ def _slice(item: JsonObject) -> tuple[str, Slice] | None:
         return None
     unowned = (each for each in entries if all(taint["key"] != names.OWNED for taint in each.get("taints") or ()))
     # Muster never allocates GPUs for virtual machines, so they need no taint.
-    unowned = (each for each in unowned if not nvidia_reader.is_passthrough(driver, each["name"]))
+    unowned = (each for each in unowned if not nvidia_reader.is_vm_passthrough_device(driver, each["name"]))
     has_gpus = any((each.get("attributes") or {}).get("type") != {"string": "nic"} for each in entries)
     simulated = any(
         (each.get("attributes") or {}).get("brand") == {"string": devices.SIMULATED_BRAND} for each in entries

@@ -137,7 +137,7 @@ async def _leftovers(api: client.Client) -> AsyncIterator[str]:
 
     waiting, _ = await api.projected(paths.of("v1", "pods"), gated, fieldSelector="spec.nodeName=")
     if waiting:
-        yield f"{reasons.counted(len(waiting), 'pod')} with the gate {names.GATE}"
+        yield f"{reasons.format_count(len(waiting), 'pod')} with the gate {names.GATE}"
     for rule in await _listed(api, paths.of(paths.RESOURCE, "devicetaintrules")):
         if rule["spec"]["taint"]["key"] == names.OWNED:
             yield f"the DeviceTaintRule {rule['metadata']['name']}"

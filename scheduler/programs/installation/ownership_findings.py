@@ -113,7 +113,7 @@ def other_schedulers(schedulers: Mapping[str, int], policy: bool) -> Finding:
             "schedulers", "ok", "no pod with claims names another scheduler, and neither Volcano nor KAI is installed"
         )
     found = findings.some(
-        f"{name} ({reasons.counted(pods, 'pod')} with claims)" if pods else f"{name} (its CRDs)"
+        f"{name} ({reasons.format_count(pods, 'pod')} with claims)" if pods else f"{name} (its CRDs)"
         for name, pods in schedulers.items()
     )
     known = sorted(

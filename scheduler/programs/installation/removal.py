@@ -110,7 +110,7 @@ async def _remove_driver(api: client.Client, namespace: str, report: Report) -> 
     for first in range(0, len(slices), AT_ONCE):
         await asyncio.gather(*(_delete(api, f"{path}/{name}", lambda _: None) for name in slices[first:][:AT_ONCE]))
     if slices:
-        report(f"deleted {reasons.counted(len(slices), 'ResourceSlice')} of {claims.DRIVER}")
+        report(f"deleted {reasons.format_count(len(slices), 'ResourceSlice')} of {claims.DRIVER}")
 
 
 async def _pods(api: client.Client, namespace: str, name: str) -> list[dict[str, Any]]:
@@ -169,7 +169,7 @@ async def _disown(api: client.Client, report: Report) -> None:
     if contested := [node for node in nodes if node.contested]:
         report(
             f"kept the taint {names.OWNED}: on node {contested[0].name}, {contested[0].others[0]}, and Muster's driver "
-            f"publishes the same GPUs. Remove that driver from {reasons.some([node.name for node in contested], 3)}, "
+            f"publishes the same GPUs. Remove that driver from {reasons.join_names_with_remaining_count([node.name for node in contested], 3)}, "
             "then run this command again"
         )
         return
@@ -195,7 +195,7 @@ async def _free_pods(api: client.Client, report: Report) -> None:
         report(f"ungated {count} waiting pods")
     if named := [pod["metadata"] for pod in pods if pod["spec"].get("schedulerName") == names.SCHEDULER]:
         report(
-            f"{reasons.counted(len(named), 'pod has', 'pods have')} schedulerName: {names.SCHEDULER} and will stay "
+            f"{reasons.format_count(len(named), 'pod has', 'pods have')} schedulerName: {names.SCHEDULER} and will stay "
             f"Pending, for example {named[0]['namespace']}/{named[0]['name']}. Recreate their workloads without that "
             "field"
         )
@@ -212,6 +212,6 @@ async def _name_users(api: client.Client, report: Report) -> None:
             users |= {f"{claim['metadata']['namespace']}/{name}" for name in pods}
     if users:
         report(
-            f"{reasons.counted(len(users), 'pod has', 'pods have')} devices, for example {min(users)}. Keep the "
+            f"{reasons.format_count(len(users), 'pod has', 'pods have')} devices, for example {min(users)}. Keep the "
             "driver until these pods have ended: without it, they stay Terminating"
         )

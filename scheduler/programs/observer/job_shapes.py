@@ -39,8 +39,8 @@ class JobShapes:
             Its claims are unknown, or can't be read.
         """
         plain = requests.PodRequest(pod.cpu_milli, pod.memory_mib)
-        match plugin_resources.accelerators(pod.extended):
-            case [(resource, count)] if resource in plugin_resources.whole_resources():
+        match plugin_resources.filter_accelerator_amounts(pod.extended):
+            case [(resource, count)] if resource in plugin_resources.whole_accelerator_resources():
                 return replace(plain, gpus=count)
             case [(resource, count)] if resource.startswith(plugin_resources.MIG):
                 return replace(plain, gpus=count, mig=resource.removeprefix(plugin_resources.MIG))
@@ -76,7 +76,9 @@ class JobShapes:
 
         def recorded(role: gangs.Role) -> gangs.Role:
             nodes = _nodes(member.pod for member in stage.members if member.role == role.name)
-            chosen = nodes.without((levels.HOSTNAME,)) if stage.within else nodes  # Kueue's choice, not the user's
+            chosen = (
+                nodes.without_selector_keys((levels.HOSTNAME,)) if stage.within else nodes
+            )  # Kueue's choice, not the user's
             return replace(role, request=replace(role.request, nodes=chosen), places=(), followers=None)
 
         if gang.serves and stage.members and (own := services.membership(stage.members[0].pod)):
@@ -108,7 +110,9 @@ class JobShapes:
             sizes[replace(self.request(pod), nodes=nodes)] += count
         declared = annotations.GangAnnotations()
         with contextlib.suppress(ValueError):  # invalid Muster annotations do not stop a job in observe mode
-            declared = annotations.read({**first.annotations, **owner}, identity.where, whole=False)
+            declared = annotations.parse_and_validate(
+                {**first.annotations, **owner}, identity.where, includes_owner=False
+            )
         gang = gangs.Gang(
             identity.key,
             tuple(gangs.Role(f"pods-{index}", count, request) for index, (request, count) in enumerate(sizes.items())),
@@ -129,6 +133,6 @@ def _alone(pod: pods.Pod) -> tuple[observed_gangs.Member]:
 
 def _nodes(members: Iterable[pods.Pod]) -> node_constraints.NodeConstraints:
     """Return the node constraints common to all these pods, without the default node lifecycle tolerations."""
-    shared = node_constraints.common([pod.nodes for pod in members] or [node_constraints.NodeConstraints()])
-    own = tuple(each for each in shared.tolerations if not each.key.startswith(node_constraints.LIFECYCLE))
-    return replace(shared.written, tolerations=own)
+    shared = node_constraints.shared_constraints([pod.nodes for pod in members] or [node_constraints.NodeConstraints()])
+    own = tuple(each for each in shared.tolerations if not each.key.startswith(node_constraints.LIFECYCLE_TAINT_PREFIX))
+    return replace(shared.user_declared_constraints, tolerations=own)

@@ -57,7 +57,7 @@ class NodeRecorder:
         """
         state = self._record.state
         orders = (order.labels for _, order in sorted(self._cache.store["topologies"].items()))
-        state.level_labels = list(self._cache.options.level_labels or levels.merge(orders))
+        state.level_labels = list(self._cache.options.level_labels or levels.merge_label_orders(orders))
         for name in sorted(self.touched):
             node: nodes.Node | None = self._cache.store["nodes"].get(("", name))
             serves = node is not None and self._describe(node, compiled) and not (node.away or node.unschedulable)
@@ -75,18 +75,21 @@ class NodeRecorder:
 
     def _describe(self, node: nodes.Node, compiled: fleet.Compiled) -> bool:
         """Save a node and its ResourceSlices for later simulation if it has accelerators, and return whether it does."""
-        machine, counts = self._cache.live.machine(node.name), dict(plugin_resources.accelerators(node.extended))
+        machine, counts = (
+            self._cache.live.machine(node.name),
+            dict(plugin_resources.filter_accelerator_amounts(node.extended)),
+        )
         driver = machine.driver if machine and node.name not in compiled.withdrawn | compiled.flawed else ""
         slices = [data for _, (_, own, data) in sorted(self._slices.get(node.name, {}).items()) if own == driver]
         if machine is None or not (slices or counts) or (slices and not _is_whole(slices)):
             return False
-        if not slices and plugin_resources.physical_gpus(dict(node.labels), counts) > MAX_GPUS:
+        if not slices and plugin_resources.count_physical_gpus(dict(node.labels), counts) > MAX_GPUS:
             return False  # time slices of an unknown GPU count, which the simulator would reject
         before = self._record.nodes.get(node.name)
         item = _node(node, msgspec.json.decode(before[0]) if before else None)
         self._record.nodes[node.name] = [msgspec.json.encode(item), *slices]
         history = self._record.state.nodes.setdefault(node.name, records.NodeHistory())
-        history.sliced = not slices and not plugin_resources.gpu_resource(dict(node.labels), counts)
+        history.sliced = not slices and not plugin_resources.find_whole_gpu_resource(dict(node.labels), counts)
         return True
 
 
@@ -101,11 +104,11 @@ def _node(node: nodes.Node, before: JsonDict | None) -> JsonDict:
     taints: list[Any] = [
         {"key": taint.key, "value": taint.value, "effect": taint.effect}
         for taint in node.taints
-        if not taint.key.startswith(node_constraints.LIFECYCLE)
+        if not taint.key.startswith(node_constraints.LIFECYCLE_TAINT_PREFIX)
     ]
     had = before["status"]["allocatable"] if before else {}
     amounts = {"cpu": f"{node.cpu_milli}m", "memory": f"{node.memory_mib}Mi", "pods": str(node.max_pods)}
-    for resource, count in plugin_resources.accelerators(node.extended):
+    for resource, count in plugin_resources.filter_accelerator_amounts(node.extended):
         amounts[resource] = str(max(count, int(had.get(resource, 0))))
     return {
         "apiVersion": "v1",

@@ -55,7 +55,7 @@ class Config(pydantic.BaseModel):
         "0.0.0.0", description="IP address on which the health probes are served. They expose no cluster data."
     )
     health_port: Port = pydantic.Field(9446, description="Port of the health probes.")
-    extra_accelerators: Annotated[str, pydantic.Field(pattern=plugin_resources.NAMES)] = pydantic.Field(
+    extra_accelerators: Annotated[str, pydantic.Field(pattern=plugin_resources.RESOURCE_LIST_PATTERN)] = pydantic.Field(
         "",
         description=(
             "Comma-separated resources of device plugins that count as whole GPUs, in addition to the well-known ones, "

@@ -40,7 +40,7 @@ class Observer:
     """The process of observe mode, which records the cluster's GPU jobs and nodes, and serves that history and probes."""
 
     def __init__(self, config: Config, api: client.Client, record: record_folder.RecordFolder) -> None:
-        plugin_resources.configure(config.extra_accelerators)
+        plugin_resources.set_extra_accelerator_resources(config.extra_accelerators)
         drivers = tuple(dict.fromkeys((*fleet.Options().drivers, *_names(config.extra_drivers))))
         options = fleet.Options(level_labels=_names(config.level_labels), drivers=drivers)
         self._config, self._api = config, api

@@ -98,7 +98,7 @@ class Scheduler:
     errors: defects.Defects = field(default_factory=defects.Defects, init=False)
 
     def __post_init__(self) -> None:
-        plugin_resources.configure(self.config.extra_accelerators)
+        plugin_resources.set_extra_accelerator_resources(self.config.extra_accelerators)
         failed = failures.Failures(self.errors.counts, self.errors.quarantine)
         self.meters = metering.new(lambda: self.loop, lambda: self.leading, failed)
         self.tracing = startup.begin(self.config.otlp_endpoint, self.identity, self.meters.registry, os.environ)

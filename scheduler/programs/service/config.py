@@ -14,12 +14,12 @@ Port = Annotated[int, pydantic.Field(ge=0, le=65535)]
 
 
 def _duration(value: object) -> str:
-    time_limits.duration_s(str(value))
+    time_limits.parse_duration_s(str(value))
     return str(value)
 
 
 def _signals(rows: str) -> str:
-    health_signals.table(rows)
+    health_signals.build_signal_action_table(rows)
     return rows
 
 
@@ -274,7 +274,7 @@ class Config(pydantic.BaseModel):
             "as shared.muster.dev:250, each unit becomes a share of 1 to 999 thousandths of a GPU."
         ),
     )
-    extra_accelerators: Annotated[str, pydantic.Field(pattern=plugin_resources.NAMES)] = pydantic.Field(
+    extra_accelerators: Annotated[str, pydantic.Field(pattern=plugin_resources.RESOURCE_LIST_PATTERN)] = pydantic.Field(
         "",
         description=(
             "Comma-separated resources of device plugins that count as whole GPUs, in addition to the well-known ones, "
@@ -377,7 +377,7 @@ class Config(pydantic.BaseModel):
     def limits(self) -> time_limits.TimeLimits:
         """Return the cluster's default minimum run time and time limits for `QueueConfig.limits`."""
         given = (self.min_runtime, self.soft_time_limit, self.time_limit, self.idle_time_limit)
-        return time_limits.TimeLimits(*(time_limits.duration_s(each) or None for each in given))
+        return time_limits.TimeLimits(*(time_limits.parse_duration_s(each) or None for each in given))
 
     @property
     def offers(self) -> tuple[Literal["preempt", "defragment"], ...]:

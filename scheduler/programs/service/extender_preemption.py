@@ -101,5 +101,5 @@ def _spare(gang: gangs.Gang | None, members: Iterable[pods.Pod]) -> int:
     [role], division = gang.roles, gang.division
     if role.segment or role.followers or division.segments or division.leaders:
         return 0
-    minimum = max((gang.working_minimum, *(each.pods for each in division.minimums)))
+    minimum = max((gang.min_pods_to_keep_running, *(each.pods for each in division.minimums)))
     return max(0, sum(bool(pod.node) and not pod.deleting for pod in members) - minimum)

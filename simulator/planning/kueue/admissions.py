@@ -91,7 +91,7 @@ class Line:
 def _may_use(workload: objects.Workload, queue: objects.ClusterQueue) -> bool:
     """Return whether the labels of a workload's namespace are those that a ClusterQueue wants."""
     labels = dict(workload.labels)
-    return queue.namespaces is not None and all(each.holds(labels.get(each.key)) for each in queue.namespaces)
+    return queue.namespaces is not None and all(each.matches_value(labels.get(each.key)) for each in queue.namespaces)
 
 
 def _shape(workload: objects.Workload) -> tuple[object, ...]:

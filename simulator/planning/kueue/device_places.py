@@ -30,7 +30,7 @@ class DevicePlaces:
 
     fleet: fabrics.Fabric
     flavors: Mapping[str, objects.Flavor]
-    level_labels: Sequence[str] = levels.merge(())
+    level_labels: Sequence[str] = levels.merge_label_orders(())
     held: dict[str, placements.Placement] = field(default_factory=dict)
     snapshot: snapshots.Snapshot = field(init=False)
     levels: fleet_levels.FleetLevels = field(init=False)
@@ -155,12 +155,12 @@ class DevicePlaces:
             not all(each) and levels.HOSTNAME not in self._labels
         ):  # nodes of a made-up fleet have names of their own
             return None
-        return gangs.in_runs(domain for domain in sorted(each) if domain)
+        return gangs.run_length_encode_domains(domain for domain in sorted(each) if domain)
 
     def _role(self, role: gangs.Role, flavors: Mapping[str, str], count: int) -> gangs.Role:
         """Return a role whose pods go to the nodes of their flavors."""
         labels = dict(pair for name in set(flavors.values()) for pair in self._labels_of(name))
-        models = {gpu_products.model_name(labels[key]) for key in gpu_requests.PRODUCT_LABELS if key in labels}
+        models = {gpu_products.to_catalog_name(labels[key]) for key in gpu_requests.PRODUCT_LABELS if key in labels}
         wanted = {each.key: each for each in role.request.nodes.selector}
         wanted |= {key: node_constraints.Requirement(key, "In", (value,)) for key, value in labels.items()}
         selector = tuple(each for key, each in sorted(wanted.items()) if self._is_known(key))
@@ -169,8 +169,8 @@ class DevicePlaces:
         asked = role.constraint
         required, preferred = self.levels.level(asked.required), self.levels.level(asked.preferred)
         constraint = replace(asked, required=required, preferred=preferred)
-        layers = [(self.levels.level(segment.level), segment.size) for segment in role.segments]
-        segment = gangs.nested((level, size) for level, size in layers if level)
+        layers = [(self.levels.level(segment.level), segment.size) for segment in role.nested_segments]
+        segment = gangs.build_nested_segment((level, size) for level, size in layers if level)
         return replace(role, count=count, request=request, constraint=constraint, segment=segment)
 
     def _terms(self, nodes: node_constraints.NodeConstraints) -> tuple[tuple[node_constraints.Requirement, ...], ...]:
@@ -188,7 +188,7 @@ class DevicePlaces:
 
 def _bound(role: gangs.Role, places: tuple[gangs.Place, ...]) -> gangs.Role:
     """Return a role whose pods run in given places, whatever they asked for."""
-    nodes = node_constraints.NodeConstraints((), (), node_constraints.ANYTHING)
+    nodes = node_constraints.NodeConstraints((), (), node_constraints.TOLERATE_ALL_TAINTS)
     request = replace(role.request, nodes=nodes, gpu_models=())
     count = sum(place.count for place in places)
     return gangs.Role(role.name, count, request, places=places)

@@ -284,7 +284,7 @@ class Assigner:
             tolerations = (*nodes.tolerations, *flavor.tolerations)
             for taint in flavor.taints:
                 if not any(toleration.tolerates(taint) for toleration in tolerations):
-                    return f"untolerated taint {node_constraints.spelled(taint)} in flavor {name}"
+                    return f"untolerated taint {node_constraints.format_taint(taint)} in flavor {name}"
             if not _matches(nodes, labels):
                 return f"flavor {name} doesn't match node affinity"
         return ""
@@ -314,10 +314,12 @@ class Assigner:
 
 def _matches(nodes: node_constraints.NodeConstraints, labels: Mapping[str, str]) -> bool:
     """Return whether labels are those that pods ask for; labels that a flavor does not have are no matter of its own."""
-    if not all(each.holds(labels[each.key]) for each in nodes.selector if each.key in labels):
+    if not all(each.matches_value(labels[each.key]) for each in nodes.selector if each.key in labels):
         return False
     terms = [[each for each in term if not each.field and each.key in labels] for term in nodes.terms]
-    return not all(terms) or not terms or any(all(each.holds(labels[each.key]) for each in term) for term in terms)
+    return (
+        not all(terms) or not terms or any(all(each.matches_value(labels[each.key]) for each in term) for term in terms)
+    )
 
 
 def is_better(grade: Grade, other: Grade, rules: objects.Fungibility) -> bool:

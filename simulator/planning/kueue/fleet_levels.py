@@ -15,7 +15,7 @@ def labels_of(setup: objects.Setup) -> tuple[str, ...]:
     several = (*setup.workloads, *(held.workload for held in setup.admitted))
     asked = {label for each in several for pods in each.pod_sets for label in pods.levels or ()}
     orders += [(label,) for label in sorted(asked - known)]
-    return levels.merge([[label for label in order if label != levels.HOSTNAME] for order in orders])
+    return levels.merge_label_orders([[label for label in order if label != levels.HOSTNAME] for order in orders])
 
 
 @dataclass(slots=True, eq=False)
@@ -47,7 +47,9 @@ class FleetLevels:
         used = self.used
         if levels.NVLINK_LEVEL in self.fleet.levels:
             used |= {levels.CLIQUE}
-        self._spelled = levels.spellings(levels.names([label for label in self.labels if label in used]))
+        self._spelled = levels.level_names_by_spelling(
+            levels.level_names_by_label([label for label in self.labels if label in used])
+        )
 
     @property
     def used(self) -> frozenset[str]:

@@ -57,7 +57,7 @@ def _segment(topology: Item) -> gangs.Segment | None:
     size, level = topology.get("podSetSliceSize"), topology.get("podSetSliceRequiredTopology")
     if not layers and size and level:
         layers = [(level, size)]
-    return gangs.nested((str(level), int(size)) for level, size in layers)
+    return gangs.build_nested_segment((str(level), int(size)) for level, size in layers)
 
 
 def _slices(own: Mapping[str, Any]) -> dict[str, Any]:

@@ -43,7 +43,7 @@ def drawn(source: fabrics.Fabric) -> tree.Tree:
 
 def _measure(source: fabrics.Fabric, domain: str, sizes: dict[str, list[tuple[int, int]]]) -> tuple[int, int]:
     """Add up nodes and GPUs below a domain, children first."""
-    level = source.level(domain)
+    level = source.level_of(domain)
     if level == fabrics.NODE_LEVEL:
         held = (1, len(source.graph.nodes[domain]["topology"].gpus))
     else:
@@ -63,7 +63,7 @@ def _description(machine: nodes.NodeTopology) -> tuple[str, ...]:
     cut = sum(gpu.mig_enabled for gpu in machine.gpus)
     # Through switches every pair shares the same links of a GPU; direct links of several pairs add up.
     switched = machine.nvswitches or any(gpu.fabric_id for gpu in machine.gpus)
-    per_gpu = max(map(max if switched else sum, machine.link_gbps()), default=0)
+    per_gpu = max(map(max if switched else sum, machine.nvlink_bandwidth_matrix()), default=0)
     fastest = f"{per_gpu:.0f} GB/s" if per_gpu else "-"
     if machine.links is not nodes.Links.STATED:
         fastest = f"{fastest} (assumed)" if machine.links is nodes.Links.ASSUMED else "unknown"
@@ -78,24 +78,24 @@ def _grow(source: fabrics.Fabric, domain: str, branch: tree.Tree) -> None:
     for _, alike in itertools.groupby(source.children(domain), lambda child: _signature(source, child)):
         names = list(alike)
         grown = branch.add(_label(source, names[0], len(names), names[-1]))
-        if source.level(names[0]) != fabrics.NODE_LEVEL:
+        if source.level_of(names[0]) != fabrics.NODE_LEVEL:
             _grow(source, names[0], grown)
 
 
 def _signature(source: fabrics.Fabric, domain: str) -> tuple[object, ...]:
-    if source.level(domain) == fabrics.NODE_LEVEL:
+    if source.level_of(domain) == fabrics.NODE_LEVEL:
         return _description(source.graph.nodes[domain]["topology"])
-    return (source.level(domain), *(_signature(source, child) for child in source.children(domain)))
+    return (source.level_of(domain), *(_signature(source, child) for child in source.children(domain)))
 
 
 def _label(source: fabrics.Fabric, domain: str, count: int, last: str = "") -> text.Text:
     """Write a name or a run of names, and what is there."""
     name = domain.rpartition("/")[2] if count == 1 else f"{domain.rpartition('/')[2]} … {last.rpartition('/')[2]}"
     label = text.Text(name)
-    if source.level(domain) == fabrics.NODE_LEVEL:
+    if source.level_of(domain) == fabrics.NODE_LEVEL:
         machine = source.graph.nodes[domain]["topology"]
         what = f"{machine.machine}, {len(machine.gpus)} GPUs" if machine.gpus else "no GPU"
     else:
-        what = source.level(domain)
+        what = source.level_of(domain)
     label.append(f"  {count} × {what}" if count > 1 else f"  {what}", style="dim")
     return label

@@ -24,7 +24,7 @@ KINDS = ("ResourceClaim", "ResourceClaimTemplate", "DeviceClass")
 PRODUCT_LABELS = ("nvidia.com/gpu.product", "cloud.google.com/gke-accelerator")
 REQUIRED = "requiredDuringSchedulingIgnoredDuringExecution"
 
-WHOLE = (*plugin_resources.WHOLE, "muster.dev/gpu")
+WHOLE = (*plugin_resources.WHOLE_DEVICE_RESOURCES, "muster.dev/gpu")
 DEVICE_TYPES = {
     **dict.fromkeys((*vendors.PLANNED, "shared.muster.dev", "nvlink.muster.dev"), "gpu"),
     **dict.fromkeys(("mig.nvidia.com", "mig.muster.dev"), "mig"),
@@ -183,4 +183,4 @@ def _products(spec: Item) -> set[str]:
             for term in affinity.get("nodeSelectorTerms") or ()
         ]
         chosen = set().union(*terms) if all(terms) else set()  # a term without products allows all
-    return {gpu_products.model_name(product) for product in chosen}
+    return {gpu_products.to_catalog_name(product) for product in chosen}

@@ -168,7 +168,7 @@ def shape(gpus: float, model: str, size: pods.PodSize, pod_gpus: float = 0) -> j
     """
     known_pods = pod_gpus > 0 and size.holds(pod_gpus)
     made = pods.equal(round(gpus / pod_gpus), pod_gpus, size) if known_pods else pods.training(int(gpus), size)
-    known = gpu_products.model(model) if model else None
+    known = gpu_products.find_gpu_model(model) if model else None
     name = known.name if known else model
     kind = machine_with(name)
     return replace(made, recorded_on=kind, recorded_gpus="" if kind else name)
@@ -177,7 +177,9 @@ def shape(gpus: float, model: str, size: pods.PodSize, pod_gpus: float = 0) -> j
 @functools.cache
 def machine_with(model: str) -> str:
     """Return the first kind of machine with GPUs of a model, "" if there is none."""
-    return next((kind for kind in catalog.KINDS if catalog.build(kind, "kind").gpus[0].model.name == model), "")
+    return next(
+        (kind for kind in catalog.KINDS if catalog.build_node_of_model(kind, "kind").gpus[0].model.name == model), ""
+    )
 
 
 def distinct_names(names: list[str]) -> list[str]:

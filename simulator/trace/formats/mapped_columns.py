@@ -81,7 +81,7 @@ def read(source: tables.Table, name: str, columns: Mapping[str, str], size: pods
         duration_s=np.where(_states(source).is_in(WAITING), np.nan, duration),
         gpus=gpus,
         pod_gpus=pod_gpus,
-        needed_models=[(gpu_products.model_name(model),) if model else () for model in requested_models],
+        needed_models=[(gpu_products.to_catalog_name(model),) if model else () for model in requested_models],
         tenants=source.text(columns["tenant"], "default").to_list() if "tenant" in columns else [],
         gpu_models=models,
         priority=_priority(source, columns),

@@ -317,7 +317,9 @@ def _role(numbers: dict[str, int], texts: dict[str, str]) -> gangs.Role:
         mig=texts["mig"],
         nics=numbers["nics"],
         gpu_models=tuple(
-            sorted({gpu_products.model_name(name.strip()) for name in texts["gpu_models"].split("|") if name.strip()})
+            sorted(
+                {gpu_products.to_catalog_name(name.strip()) for name in texts["gpu_models"].split("|") if name.strip()}
+            )
         ),
         accelerators=tuple(sorted(_accelerator(part) for part in texts["accelerators"].split("|") if part)),
     )

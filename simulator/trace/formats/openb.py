@@ -84,7 +84,7 @@ def _shapes(source: tables.Table) -> tuple[list[jobs.JobShape], jobs.Ints]:
             gpu_milli=int(milli[row]) if gpus[row] else 1000,
             gpu_models=tuple(models),
         )
-        shapes.append(jobs.JobShape(gangs.single(f"pod-{len(shapes)}", pod)))
+        shapes.append(jobs.JobShape(gangs.build_single_pod_gang(f"pod-{len(shapes)}", pod)))
     return shapes, shape
 
 

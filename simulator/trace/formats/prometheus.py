@@ -24,7 +24,7 @@ PARTS = (("UUID",), ("Hostname", "gpu"), ("Hostname", "device"), ("container",))
 RUNNING = 'and on (namespace, pod) kube_pod_status_phase{phase="Running"} == 1'
 QUERY = f'sum by (namespace, pod) (kube_pod_container_resource_requests{{resource="nvidia_com_gpu"}}) {RUNNING}'
 ANY_PHASE = f"requests of Pending and finished pods count as run time, unless the query ends with: {RUNNING}"
-WHOLE = {re.sub(r"\W", "_", resource) for resource in plugin_resources.WHOLE}
+WHOLE = {re.sub(r"\W", "_", resource) for resource in plugin_resources.WHOLE_DEVICE_RESOURCES}
 NOTE = "metrics have no submissions: jobs count as submitted when they started"
 
 TIME, VALUE = "time", "value"

@@ -297,8 +297,11 @@ def note_uncounted(source: tables.Table, resources: list[str]) -> None:
 
 def _models(gres_type: str, size: pods.PodSize) -> tuple[str, ...]:
     """Return the GPU models that a request for a type may mean, among them that of the nodes which have this type."""
-    names = {*gpu_products.called(gres_type), *(name for name in size.spellings if name.lower() == gres_type.lower())}
-    known = gpu_products.model(gres_type)
+    names = {
+        *gpu_products.matching_model_names(gres_type),
+        *(name for name in size.spellings if name.lower() == gres_type.lower()),
+    }
+    known = gpu_products.find_gpu_model(gres_type)
     return tuple(sorted(names | {known.name} if known else names))
 
 

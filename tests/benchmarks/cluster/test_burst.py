@@ -58,7 +58,7 @@ def test_what_is_left_is_told_in_the_words_of_the_scheduler() -> None:
 
 def test_the_class_names_the_driver_and_the_type_as_the_codec_publishes_them() -> None:
     ((selector,),) = [burst.device_class()["spec"]["selectors"]]
-    (published,) = node_slices.encode(catalog.build("hgx-h100", "n"))
+    (published,) = node_slices.encode_node_as_slices(catalog.build_node_of_model("hgx-h100", "n"))
     types = {entry["attributes"]["type"]["string"] for entry in published["spec"]["devices"]}
     assert published["spec"]["driver"] == claims.DRIVER and types == {"gpu", "nic"}
     wanted = f'device.driver == "{claims.DRIVER}" && device.attributes["{claims.DRIVER}"].type == "gpu"'

@@ -54,7 +54,7 @@ async def test_launcher_and_workers_start_together_whoever_comes_last(home: live
         await make(home, owner, update, name)
     await home.bound("launcher", *WORKERS)
     gang = shell(home).machine.placed_gangs["default/gang-mpijob-m"].gang
-    assert (gang.size, gang.minimum) == (4, 4), "no pod of it may be given up"
+    assert (gang.size, gang.min_pods_to_start) == (4, 4), "no pod of it may be given up"
 
 
 async def test_workers_start_without_a_launcher_that_waits_for_them(home: live.Cluster) -> None:

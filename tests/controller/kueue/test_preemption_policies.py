@@ -53,9 +53,12 @@ def test_each_field_of_the_policy(preemption, borrows, victim, priority, allowed
     queue, pod = kueue.read_queue({"spec": {"cohort": "all", "preemption": preemption}}), requests.PodRequest(gpus=1)
     own = gangs.QueueAdmission("a", queue.cohort, queue.policy, borrows)
     theirs = victim and gangs.QueueAdmission(*victim[:2], borrows=victim[2])
-    other = gangs.single("victim", pod, priority=priority, admitted_by=theirs)
-    assert kueue_policies.allows_preemption(gangs.single("new", pod, priority=5, admitted_by=own), other) is allowed
-    assert kueue_policies.allows_preemption(gangs.single("outside", pod, priority=5), other)
+    other = gangs.build_single_pod_gang("victim", pod, priority=priority, admitted_by=theirs)
+    assert (
+        kueue_policies.allows_preemption(gangs.build_single_pod_gang("new", pod, priority=5, admitted_by=own), other)
+        is allowed
+    )
+    assert kueue_policies.allows_preemption(gangs.build_single_pod_gang("outside", pod, priority=5), other)
 
 
 async def create_queue(home, name, preemption=None, gpus=64):

@@ -20,6 +20,6 @@ def test_a_part_has_segments_only_where_they_divide_it(count: int, segment: gang
 def test_the_pods_of_a_part_keep_their_domains() -> None:
     whole = bodies.Cluster(bodies.job("j", bodies.job_spec(4))).gang(*bodies.job_pods("j", range(4)))
     assert whole.gang
-    role = replace(whole.gang.roles[0], places=gangs.in_runs("aabb"))
+    role = replace(whole.gang.roles[0], places=gangs.run_length_encode_domains("aabb"))
     part = running_parts.some(replace(whole, gang=replace(whole.gang, roles=(role,))), whole.members[1:])
-    assert part.gang and part.gang.roles[0].places == gangs.in_runs("abb")
+    assert part.gang and part.gang.roles[0].places == gangs.run_length_encode_domains("abb")

@@ -8,22 +8,22 @@ from scheduler.inputs.cluster import double_allocation
 
 KEY, TENANTS = "birch/birch-0", ("birch", "birch-two")
 CAUSES = [
-    Cause.of("UnusedClaim", claim=KEY, reserved=False, deleting=False),
-    Cause.of("UnreleasedClaim", claim=KEY),
-    Cause.of("ClaimOfSeveralGangs", claim=KEY, pods=("birch-0", "birch-1")),
-    Cause.of("FewSuitableGPUs", count=1, total=8, held=(("gpu-0", "node", (f"pod {KEY}",)),)),
-    Cause.of("HeldByUnplannedPods", pods=(KEY, "birch/birch-1"), obstacle="tenant"),
-    Cause.of("HeldByPodsWithoutGPUs", resource="CPUs", pods=(KEY,)),
-    Cause.of("QueueBypassed", workloads=(f"Job {KEY}",)),
-    Cause.of("PodOverdue", pod=KEY, ends="noon", causes=(), awaited_until=""),
-    Cause.of("MinRuntime", ends=((KEY, 0.0),)),
-    Cause.of("QuotaAndSize", causes=(Cause.of("BehindQuota", gang=KEY, tenant="birch"),)),
-    Cause.of("OwnerWaits", gang=KEY, tenant="birch", nodes=("node",)),
-    Cause.of("OverFairShare", tenant="amber", rival="birch", weight=1, rival_weight=1),
-    Cause.of("QuotaLent", tenant="amber", borrowers=TENANTS),
-    Cause.of("BlockedByRequests", tenants=TENANTS, resources=("cpu",), is_charged=True),
-    Cause.of("Lend", tenants=TENANTS[:1]),
-    Cause.of("AdvanceReservation", name="birch-run", nodes=1, tenant="birch", start=None, end=0.0),
+    Cause.from_facts("UnusedClaim", claim=KEY, reserved=False, deleting=False),
+    Cause.from_facts("UnreleasedClaim", claim=KEY),
+    Cause.from_facts("ClaimOfSeveralGangs", claim=KEY, pods=("birch-0", "birch-1")),
+    Cause.from_facts("FewSuitableGPUs", count=1, total=8, held=(("gpu-0", "node", (f"pod {KEY}",)),)),
+    Cause.from_facts("HeldByUnplannedPods", pods=(KEY, "birch/birch-1"), obstacle="tenant"),
+    Cause.from_facts("HeldByPodsWithoutGPUs", resource="CPUs", pods=(KEY,)),
+    Cause.from_facts("QueueBypassed", workloads=(f"Job {KEY}",)),
+    Cause.from_facts("PodOverdue", pod=KEY, ends="noon", causes=(), awaited_until=""),
+    Cause.from_facts("MinRuntime", ends=((KEY, 0.0),)),
+    Cause.from_facts("QuotaAndSize", causes=(Cause.from_facts("BehindQuota", gang=KEY, tenant="birch"),)),
+    Cause.from_facts("OwnerWaits", gang=KEY, tenant="birch", nodes=("node",)),
+    Cause.from_facts("OverFairShare", tenant="amber", rival="birch", weight=1, rival_weight=1),
+    Cause.from_facts("QuotaLent", tenant="amber", borrowers=TENANTS),
+    Cause.from_facts("BlockedByRequests", tenants=TENANTS, resources=("cpu",), is_charged=True),
+    Cause.from_facts("Lend", tenants=TENANTS[:1]),
+    Cause.from_facts("AdvanceReservation", name="birch-run", nodes=1, tenant="birch", start=None, end=0.0),
 ]
 
 

@@ -107,12 +107,12 @@ def test_only_pods_of_a_controller_are_reported_to_be_made_anew() -> None:
 @pytest.mark.parametrize(
     ("missing", "resource", "words"),
     [
-        (3, requests.listening(80)[1][0], "a free port 80/TCP"),
+        (3, requests.host_port_resource_requests(80)[1][0], "a free port 80/TCP"),
         (500, "GPU milli", "0.5 GPUs"),
-        (2, requests.disk_use("pd-1", False)[0], "the use of disk pd-1"),
+        (2, requests.inline_disk_resource_request("pd-1", False)[0], "the use of disk pd-1"),
         (1, "1g.10gb,4g.40gb partition sets", "capacity for 1 set of the partitions 1g.10gb + 4g.40gb on one GPU"),
         (1, "sets of devices that agree in numa", "1 set of devices that agree in numa"),
-        (1, requests.devices_of_class("nic", 2), "1 device of class nic, of which a node has at most 2"),
+        (1, requests.device_class_resource_name("nic", 2), "1 device of class nic, of which a node has at most 2"),
     ],
 )
 def test_what_lacks_is_reported_in_the_words_of_users(missing: int, resource: str, words: str) -> None:

@@ -6,7 +6,7 @@ from scheduler.controller.messages import refusal_messages, wording
 from scheduler.core.model import causes, reasons
 from scheduler.core.model.causes import Cause
 
-ROLE = Cause.of("Role", role="worker")
+ROLE = Cause.from_facts("Role", role="worker")
 
 
 def test_each_cause_follows_its_own_separator() -> None:

@@ -135,7 +135,7 @@ class Ledger:
                 if keeps:
                     assert not ranks
                     if effect.shrunk:
-                        assert len(keeps) >= self.known[name].minimum
+                        assert len(keeps) >= self.known[name].min_pods_to_start
                         self._check_eviction(gang, effect.shrunk, effect.by, now)
                         self.shrinks += 1
                     self.pods[name] = [self.pods[name][rank] for rank in keeps]
@@ -283,7 +283,7 @@ class Ledger:
         """Return the GPU milli for the minimum and the followers of a waiting gang, or for the growth of a running one."""
         if gang.name in self.pods:
             return milli(gang, gang.size) - milli(gang, len(self.pods[gang.name]))
-        later = sum(role.count * role.request.gpus for role in gang.later_roles)
+        later = sum(role.count * role.request.gpus for role in gang.later_stage_roles)
         if not any(gang.name in self.known[name].parents for name in self.pods):
             leaders = (role for role in gang.roles if role.followers and role.followers.level)
             later += sum(role.count * role.followers.count * role.request.gpus for role in leaders)
@@ -398,11 +398,17 @@ class Ledger:
             return True
         gpus, _ = self.free()
         gang = self.known[refused.gang]
-        named = [role for role in gang.roles if len(gang.roles) == 1 or role.name == refused.fact("Role", "role")]
-        asked = named or (gang.roles if refused.fact("Roles", "roles") == () else ())
+        named = [
+            role
+            for role in gang.roles
+            if len(gang.roles) == 1 or role.name == refused.get_fact_of_cause("Role", "role")
+        ]
+        asked = named or (gang.roles if refused.get_fact_of_cause("Roles", "roles") == () else ())
         able = {name for name, node in self.nodes.items() if not named or takes(node, named[0].request)}
         whole = sum(left == 1000 and not self.down[node] for (node, _), left in gpus.items() if node in able)
-        if gang.minimum < gang.size or any(role.request.kind is not requests.RequestKind.WHOLE for role in asked):
+        if gang.min_pods_to_start < gang.size or any(
+            role.request.kind is not requests.RequestKind.WHOLE for role in asked
+        ):
             return True
         return sum(role.count * role.request.gpus for role in asked) - whole == refused.missing
 
@@ -421,7 +427,7 @@ def least(gang: gangs.Gang) -> int:
     least, first = 0, 0
     for role in gang.roles:
         step = role.segment.size if role.segment else 1
-        least += min(role.count, -(-max(0, gang.minimum - first) // step) * step)
+        least += min(role.count, -(-max(0, gang.min_pods_to_start - first) // step) * step)
         first += role.count
     return least
 

@@ -47,7 +47,7 @@ def fits(cluster: Cluster, gang: gangs.Gang, without: Collection[str] = (), ende
     """Return whether the engine alone places a gang with its followers, without some nodes, once some gangs have ended."""
     core, free = cluster.core, cluster.core.snapshot.copy()
     bulk.release_all(free, [grant for name in ended for grant in core.placed_gangs[name].placement.grants])
-    whole = followed_gangs.add_all_future_followers(gangs.closed_to(gang, without), free.topology)
+    whole = followed_gangs.add_all_future_followers(gangs.with_excluded_domains(gang, without), free.topology)
     return isinstance(engine.place(free, whole, core.scoring, core.tiers), placements.Placement)
 
 
@@ -58,7 +58,7 @@ def check_explained(cluster: Cluster, gang: gangs.Gang) -> None:
         return
     why = core.wait_reason(gang.name)
     against = [each for each in core.reservations if reservation_model.may_exclude(book, each, gang)]
-    if owner := why.fact("BehindQuota", "gang"):
+    if owner := why.get_fact_of_cause("BehindQuota", "gang"):
         assert book.has_quotas and owner in {each.owner.name for each in against}, f"S13 quota: {why}"
     elif causes.NOTICE_GIVEN in why.causes:
         assert book.notices, f"S13 notice: {why}"
@@ -77,7 +77,7 @@ def check_wait_for_better_place(cluster: Cluster, gang: gangs.Gang, why: reasons
     config, book = cluster.core.config, cluster.book
     assert config.least_bandwidth and config.mode in ("quick", "skip"), f"S13 better place: {why}"
     assert not gang.serves and gang.gpus > 1 and book.pods and fits(cluster, gang), f"S13 better place: {why}"
-    [wait_s] = filter(None, (why.fact(cause, "wait_s") for cause in BETTER_PLACES))
+    [wait_s] = filter(None, (why.get_fact_of_cause(cause, "wait_s") for cause in BETTER_PLACES))
     equals = (name for name in book.waiting() if book.known[name].roles == gang.roles)  # They share their reason.
     since = max(max(book.submitted_at[name], book.queued_again_at.get(name, 0.0)) for name in equals)
     assert cluster.now <= since + wait_s + 0.001, f"S13 better place, too long: {why}"
@@ -160,7 +160,7 @@ def _job(cluster: Cluster, reserved: Reservation, stream: Stream) -> gangs.Gang:
         below = below if reservation_model.holds_against_equals(reserved) else 1
     pod = requests.PodRequest(gpus=stream.gpus, nodes=ledger.TOLERANT)
     priority = reserved.owner.priority - below
-    return gangs.single(
+    return gangs.build_single_pod_gang(
         "job", pod, tenant=tenant, priority=priority, expected_s=stream.expected_s, resumable=stream.resumable
     )
 

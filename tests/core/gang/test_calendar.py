@@ -193,7 +193,7 @@ def test_a_booking_takes_the_nodes_that_cost_least_and_warns_of_the_others(turn,
     days.send(events.Occupied("pod/other", order[-1], gpus(1)))
     for node, occupants in zip(order, by_cost, strict=True):
         for number, fields in enumerate(occupants):
-            days.submit(gangs.closed_to(gang(f"{node}-{number}", 1, 1, **fields), set(NAMES) - {node}))
+            days.submit(gangs.with_excluded_domains(gang(f"{node}-{number}", 1, 1, **fields), set(NAMES) - {node}))
     days.until(60)
     days.book(replace(BLOCK, gpus=4 * count, level=""))
     [state] = calendar_states.every(days.machine, days.now)

@@ -69,9 +69,9 @@ def test_a_gang_goes_elsewhere_when_a_node_refused_it() -> None:
     first = gang("a", 1)
     home = starts(machine.handle(events.GangSubmitted(first), 0))["a"]
     machine.handle(events.GangCancelled("a"), 1)
-    assert starts(machine.handle(events.GangSubmitted(gangs.closed_to(first, [home])), 2))["a"] != home
+    assert starts(machine.handle(events.GangSubmitted(gangs.with_excluded_domains(first, [home])), 2))["a"] != home
     machine.handle(events.GangCancelled("a"), 3)
-    refused = machine.handle(events.GangSubmitted(gangs.closed_to(first, NAMES)), 4)
+    refused = machine.handle(events.GangSubmitted(gangs.with_excluded_domains(first, NAMES)), 4)
     assert [type(effect) for effect in refused] == [effects.Wait]
     assert starts(machine.handle(events.GangChanged(first), 5)) == {"a": home}
 
@@ -203,7 +203,7 @@ def test_a_wish_that_can_not_be_met_is_broken_as_little_as_possible(most: int) -
 def test_preferred_nodes_come_first_and_avoided_ones_last() -> None:
     spot = node_constraints.Requirement("capacity", "In", ("spot",))
     paths = {name: ("b0", name[:2]) for name in NAMES}
-    labels = {NAMES[0]: ((node_constraints.AVOIDED, "true"),), NAMES[5]: (("capacity", "spot"),)}
+    labels = {NAMES[0]: ((node_constraints.AVOIDED_TAINTS_LABEL, "true"),), NAMES[5]: (("capacity", "spot"),)}
     built = {name: replace(fleets.machine(name, 4, 16), labels=labels.get(name, ())) for name in NAMES}
     machine = core()
     machine.handle(events.TopologyChanged(fleets.compiled(fleets.fleet(paths, built))), 0)
@@ -228,8 +228,8 @@ def labelled(**labels: dict[str, str]) -> decision_machine.Machine:
 
 
 def test_who_tolerates_a_taint_that_asks_likes_its_nodes_as_much_as_others() -> None:
-    taints = node_constraints.avoided([("team", "ml", "PreferNoSchedule")])
-    machine = labelled(**{NAMES[4]: {node_constraints.AVOIDED: taints, "capacity": "spot"}})
+    taints = node_constraints.format_avoided_taints([("team", "ml", "PreferNoSchedule")])
+    machine = labelled(**{NAMES[4]: {node_constraints.AVOIDED_TAINTS_LABEL: taints, "capacity": "spot"}})
     tolerations = (node_constraints.Toleration("team", "Equal", "ml", "PreferNoSchedule"),)
     for name, tolerated in (("others", ()), ("ml", tolerations)):
         admission = node_constraints.NodeConstraints(preferred=((100, (SPOT,)),), tolerations=tolerated)
@@ -240,7 +240,9 @@ def test_who_tolerates_a_taint_that_asks_likes_its_nodes_as_much_as_others() -> 
 
 def test_nodes_are_taken_in_the_order_of_many_weights() -> None:
     machine = core()
-    named = (node_constraints.Requirement(node_constraints.NAME, "In", (name,), field=True) for name in NAMES)
+    named = (
+        node_constraints.Requirement(node_constraints.NODE_NAME_FIELD, "In", (name,), field=True) for name in NAMES
+    )
     wishes = node_constraints.NodeConstraints(
         preferred=tuple((weight, (each,)) for weight, each in enumerate(named, 1))
     )

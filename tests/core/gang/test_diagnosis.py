@@ -37,12 +37,12 @@ def test_the_first_drop_that_suffices_is_found_and_a_true_shortage_costs_one_sea
     ],
 )
 def test_the_source_of_a_requirement_decides_the_reason(source: Source, reason: Reason) -> None:
-    machine, rule = core(), node_constraints.only(NAMES[:1], "any words", source)
-    asked = gangs.with_nodes(gang("g", 2, 4), lambda nodes: replace(nodes, selector=(rule,)))
+    machine, rule = core(), node_constraints.require_node_names(NAMES[:1], "any words", source)
+    asked = gangs.map_node_constraints(gang("g", 2, 4), lambda nodes: replace(nodes, selector=(rule,)))
     event = events.GangSubmitted(asked)
     [effect] = machine.handle(event, 0)
     assert isinstance(effect, effects.Wait) and effect.rejection.reason is Reason.GPUS
     diagnosed = diagnoses.refine_rejection_in_effect(machine, effect, event).rejection
-    assert diagnosed.reason is reason and diagnosed.comes_from(source)
-    assert diagnosed.fact("CapacityElsewhere", "missing") == (None if reason is Reason.GPUS else 4)
+    assert diagnosed.reason is reason and diagnosed.has_cause_from_source(source)
+    assert diagnosed.get_fact_of_cause("CapacityElsewhere", "missing") == (None if reason is Reason.GPUS else 4)
     assert diagnoses.diagnose_why_gang_waits(machine, "g") == diagnosed

@@ -35,7 +35,11 @@ def complete(machine, ranks, now, gap_s=0.2):
     for rank in ranks:
         now, stays = now + gap_s, tuple(index for index, each in enumerate(left) if each != rank)
         left.remove(rank)
-        rest = events.GangChanged(gangs.first(machine.placed_gangs["large"].gang, len(left)), stays) if left else None
+        rest = (
+            events.GangChanged(gangs.truncate_to_first_pods(machine.placed_gangs["large"].gang, len(left)), stays)
+            if left
+            else None
+        )
         machine.handle(rest or events.GangFinished("large"), now)
         machine.check_invariants()
     return now
@@ -74,7 +78,10 @@ def test_pods_that_keep_ending_delay_a_start_only_once():
     machine = crowded([2])
     now = complete(machine, [0, 4], 100, gap_s=20)
     assert not racks(machine)
-    machine.handle(events.GangChanged(gangs.first(machine.placed_gangs["large"].gang, 13), tuple(range(13))), now + 20)
+    machine.handle(
+        events.GangChanged(gangs.truncate_to_first_pods(machine.placed_gangs["large"].gang, 13), tuple(range(13))),
+        now + 20,
+    )
     machine.handle(events.Tick(), machine.next_timer_at() - 1)
     assert not racks(machine) and machine.next_timer_at() <= now + gang_endings.WAIT_S
     machine.handle(events.Tick(), now + gang_endings.WAIT_S)
@@ -87,7 +94,10 @@ def test_a_wait_that_has_succeeded_does_not_shorten_the_next():
     assert racks(machine) == {"g1": 1}
     for left, at in ((8, now + 20), (7, now + 40)):
         machine.handle(
-            events.GangChanged(gangs.first(machine.placed_gangs["large"].gang, left), tuple(range(left))), at
+            events.GangChanged(
+                gangs.truncate_to_first_pods(machine.placed_gangs["large"].gang, left), tuple(range(left))
+            ),
+            at,
         )
     assert racks(machine) == {"g1": 1}
 
@@ -97,7 +107,9 @@ def test_the_wait_counts_from_when_the_gang_fits():
     complete(machine, [0], 100)
     for left, at in ((14, 125), (13, 126), (12, 127)):
         stays = tuple(each for each in range(left + 1) if each != 3 * (15 - left))
-        machine.handle(events.GangChanged(gangs.first(machine.placed_gangs["large"].gang, left), stays), at)
+        machine.handle(
+            events.GangChanged(gangs.truncate_to_first_pods(machine.placed_gangs["large"].gang, left), stays), at
+        )
     machine.handle(events.Tick(), 150)
     assert not racks(machine) and machine.snapshot.free_gpus == 32
 

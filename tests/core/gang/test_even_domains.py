@@ -28,7 +28,7 @@ def can_start(asked: gangs.Gang, free: dict[str, int], there: dict[str, Counter[
             continue
         runs = [
             {domain(node, segment.level) for node in run}
-            for segment in role.segments
+            for segment in role.nested_segments
             for run in batched(nodes, segment.size)
         ]
         if any(len(run) > 1 for run in runs):
@@ -70,7 +70,7 @@ def asked_gangs(draw: strategies.DrawFn) -> gangs.Gang:
         for level in levels
     )
     runs = [gangs.Segment(run, level) for run in (2, 4) if size % run == 0 for level in ("rack", "node")]
-    runs += [gangs.nested([("rack", size), ("node", 2)])] if size == 4 else []
+    runs += [gangs.build_nested_segment([("rack", size), ("node", 2)])] if size == 4 else []
     made = gang(
         "any", size, draw(strategies.integers(1, GPUS)), draw(strategies.sampled_from(("", "rack"))), balances=rules
     )
@@ -138,7 +138,7 @@ def test_a_gang_is_even_together_with_the_pods_that_run(size: int, expected: dic
 def test_pairs_on_nodes_in_a_larger_segment_stay_together_where_the_gang_is_even() -> None:
     machine, rule = core(), (gangs.Balance("rack", "app=x", skew=2),)
     asked = gang("new", 6, 1, balances=rule)
-    role = replace(asked.roles[0], segment=gangs.nested([("block", 6), ("node", 2)]))
+    role = replace(asked.roles[0], segment=gangs.build_nested_segment([("block", 6), ("node", 2)]))
     answer = machine.handle(events.GangSubmitted(replace(asked, roles=(role,))), 0)
     assert [type(effect) for effect in answer] == [effects.Start]
     assert not any(pods % 2 for pods in where(machine, "new", "node").values())

@@ -27,7 +27,7 @@ OTHER_MODEL = devices.GpuModel("OTHER", "Ampere", 40_000)
 
 
 def with_nodes(own, **fields):
-    return gangs.with_nodes(own, lambda nodes: replace(nodes, **fields))
+    return gangs.map_node_constraints(own, lambda nodes: replace(nodes, **fields))
 
 
 def required_affinity(site, own, good, bad):
@@ -41,7 +41,9 @@ def preferred_affinity(site, own, good, bad):
 
 
 def soft_taint(site, own, good, bad):
-    site.send(events.TopologyChanged(scoring(bad, labels=((node_constraints.AVOIDED, "old:PreferNoSchedule"),))))
+    site.send(
+        events.TopologyChanged(scoring(bad, labels=((node_constraints.AVOIDED_TAINTS_LABEL, "old:PreferNoSchedule"),)))
+    )
 
 
 def cordon(site, own, good, bad):
@@ -94,7 +96,7 @@ def backfill(site, own):
     site.set(patience_s=1.0)
     site.fill(C, 8)
     starving = gang("starving", int(site.machine.snapshot.up.sum()) - len(C), 8, priority=HIGH, expected_s=60.0)
-    site.submit(gangs.closed_to(replace(starving, mixes_models=True), C), waited_s=100.0)
+    site.submit(gangs.with_excluded_domains(replace(starving, mixes_models=True), C), waited_s=100.0)
     site.send(events.QueueAged())
     site.submit(replace(own, resumable=True))
 
@@ -112,7 +114,7 @@ def replacement(site, own):
 
 
 def growth(site, own):
-    site.run(gangs.first(own, 1), C[:1])
+    site.run(gangs.truncate_to_first_pods(own, 1), C[:1])
     cordon(site, own, (), C)
     site.send(events.GangChanged(replace(own, roles=(replace(own.roles[0], count=3),)), (0, -1, -1), evicts=True))
 
@@ -272,7 +274,7 @@ VICTIMS = {  # name, GPUs of a pod, priority, nodes, further fields
 FACTS = {
     "budget": events.BudgetsChanged("guarded", 1),
     "competitor": events.CompetitorsChanged(
-        (Competitor("pod", gangs.closed_to(gang("pod", 1), THREE).roles[0].request, 1, HIGH),)
+        (Competitor("pod", gangs.with_excluded_domains(gang("pod", 1), THREE).roles[0].request, 1, HIGH),)
     ),
     "tainted GPU": events.DeviceFailed("c3", 0, evict=False),
 }

@@ -133,7 +133,7 @@ def carry_out(core: decision_machine.Machine, offer: eviction_offers.EvictionOff
     work = fleets.take_all(victim_search.without(core.snapshot, gone), offer.placement.grants)
     for move in offer.moves:
         work = fleets.take_all(work, move.placement.grants)
-        assert len(move.placement.grants) >= move.running.gang.minimum
+        assert len(move.placement.grants) >= move.running.gang.min_pods_to_start
 
 
 @settings(max_examples=150, deadline=None)

@@ -240,7 +240,7 @@ def test_pods_that_end_are_not_enough_for_roles_that_lack_domains() -> None:
 
 def test_leaders_of_several_roles_are_rejected_if_their_nodes_are_too_few_for_the_followers() -> None:
     machine, asked = core(), led("g", 1)
-    near = node_constraints.Requirement(node_constraints.NAME, "In", tuple(NAMES[:3]), field=True)
+    near = node_constraints.Requirement(node_constraints.NODE_NAME_FIELD, "In", tuple(NAMES[:3]), field=True)
     request = replace(asked.roles[0].request, nodes=node_constraints.NodeConstraints((near,)))
     roles = tuple(replace(asked.roles[0], name=name, request=request) for name in "ab")
     [effect] = machine.handle(events.GangSubmitted(replace(asked, roles=roles)), 0)
@@ -269,7 +269,7 @@ def staged(name: str, pods: int, *later: int, **fields: str) -> list[gangs.Gang]
     """Return a first stage of whole nodes, and later stages of one pod with some GPUs each."""
     others = [follower(f"{name}.{turn}", 1, count, **fields) for turn, count in enumerate(later)]
     others = [replace(each, roles=(replace(each.roles[0], name=each.name),)) for each in others]
-    return [gangs.with_later_roles(gang(name, pods, 4, **fields), (each.roles[0] for each in others)), *others]
+    return [gangs.with_later_stage_roles(gang(name, pods, 4, **fields), (each.roles[0] for each in others)), *others]
 
 
 @pytest.mark.parametrize("priority", [0, 1])

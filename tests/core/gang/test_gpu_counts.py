@@ -18,7 +18,7 @@ from scheduler.core.snapshot import bulk, snapshots
 from tests.core.placement import states
 from tests.support import small_core
 
-MACHINES = [catalog.build("hgx-h100-4", name) for name in ("n0", "n1")]
+MACHINES = [catalog.build_node_of_model("hgx-h100-4", name) for name in ("n0", "n1")]
 WITH_MIG = [tuple(replace(gpu, mig_enabled=True, mig_on_demand=True) for gpu in each.gpus) for each in MACHINES]
 FLEET = states.fleet([replace(each, gpus=gpus) for each, gpus in zip(MACHINES, WITH_MIG, strict=True)])
 WHOLE = [requests.PodRequest(gpus=gpus) for gpus in (1, 1, 2, 3, 4)]
@@ -52,7 +52,7 @@ def test_no_set_of_candidates_that_the_counts_rule_out_would_suffice(pods):
     dice, scoring, seen = random.Random(0), states.compiled("opportunity-cost", FLEET), Counter()
     for _ in range(150):
         free, running = fill(dice, scoring, pods)
-        request = gangs.closed_to(draw(dice, "waiting", pods), dice.choice([(), (), ("n0",)]))
+        request = gangs.with_excluded_domains(draw(dice, "waiting", pods), dice.choice([(), (), ("n0",)]))
         able = [each for each in running if dice.random() < 0.8]
         exchanged = {each.gang.name for each in able if dice.random() < 0.5}
         most_loss = {tenant: dice.choice([999, 1999, 2999]) for tenant in "ab"}

@@ -237,8 +237,8 @@ class Fleet(RuleBasedStateMachine):
         leaders = [self.book.known[name] for name in self.book.pods if self.book.known[name].roles[0].followers]
         if leaders:
             leader = leaders[pick % len(leaders)]
-            rack = "" if leader.later_roles else "/".join(self.book.paths[self.book.pods[leader.name][0].node])
-            roles = leader.later_roles or (replace(leader.roles[0], followers=None),)
+            rack = "" if leader.later_stage_roles else "/".join(self.book.paths[self.book.pods[leader.name][0].node])
+            roles = leader.later_stage_roles or (replace(leader.roles[0], followers=None),)
             self.offer(replace(leader, name=f"{leader.name}.0", roles=roles, within=rack, parents=(leader.name,)))
 
     @rule(pick=PICK, split=strategies.booleans())
@@ -315,11 +315,15 @@ class Fleet(RuleBasedStateMachine):
         """A gang that started with some of its pods asks for others, or a plain gang is scaled up."""
         name = self.gang(pick, "running")
         has, wanted = len(self.book.pods.get(name, ())), self.book.known.get(name)
-        if wanted is not None and has == wanted.size and gangs.is_plain(replace(wanted, min_member=0)):
+        if (
+            wanted is not None
+            and has == wanted.size
+            and gangs.is_simple_single_role_gang(replace(wanted, min_member=0))
+        ):
             wanted = replace(wanted, roles=(replace(wanted.roles[0], count=has + 1),))
         if wanted is None or has == wanted.size:
             return
-        part = gangs.first(wanted, min(wanted.size, has + more))
+        part = gangs.truncate_to_first_pods(wanted, min(wanted.size, has + more))
         stays, over_quota = (*range(has), *(-1 for _ in range(part.size - has))), self.book.over_quota(part)
         for effect in self.tell(events.GangChanged(part, stays)):
             if isinstance(effect, effects.Wait) and effect.gang is part:
@@ -534,7 +538,7 @@ class Fleet(RuleBasedStateMachine):
                 continue
             assert not self.book.over_quota(waiting_gang)
             if why.reason is reasons.Reason.QUEUED:
-                if owner := why.fact("BehindQuota", "gang"):
+                if owner := why.get_fact_of_cause("BehindQuota", "gang"):
                     assert self.leaves_quota(waiting_gang, self.book.known[owner])
                 else:
                     assert blocked and self.core.config.mode in ("fifo", "easy")
@@ -544,7 +548,9 @@ class Fleet(RuleBasedStateMachine):
                 continue
             kept = self.kept_from(entry)
             whole = followed_gangs.add_all_future_followers(waiting_gang, self.core.snapshot.topology)
-            answer = engine.place(self.core.snapshot, gangs.closed_to(whole, kept), self.core.scoring, self.core.tiers)
+            answer = engine.place(
+                self.core.snapshot, gangs.with_excluded_domains(whole, kept), self.core.scoring, self.core.tiers
+            )
             assert not isinstance(answer, placements.Placement)
             before = engine.place(self.core.snapshot, whole, self.core.scoring, self.core.tiers) if kept else answer
             reasons_now = [now for now in (answer, before) if isinstance(now, reasons.Rejection)]
@@ -558,7 +564,7 @@ class Fleet(RuleBasedStateMachine):
                 not blocked
                 and alone
                 and len(waiting_gang.roles) == 1
-                and waiting_gang.minimum == waiting_gang.size
+                and waiting_gang.min_pods_to_start == waiting_gang.size
                 and not (request.mig or request.nics)
             ):
                 assert not oracle.feasible(self.open_to(request, kept), waiting_gang)

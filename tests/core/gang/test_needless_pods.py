@@ -18,7 +18,7 @@ MUCH_LESS = 0.75
 def losses(holding):
     """Return the distinct lists of nodes on which a gang can lose pods."""
     nodes = sorted(grant.node for grant in holding.placement.grants)
-    counts = *range(len(nodes) - holding.gang.minimum + 1), len(nodes)
+    counts = *range(len(nodes) - holding.gang.min_pods_to_start + 1), len(nodes)
     return {some for count in counts for some in itertools.combinations(nodes, count)}
 
 

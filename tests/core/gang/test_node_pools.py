@@ -159,7 +159,7 @@ def test_a_status_names_the_reservations_of_the_nodes_that_the_gang_can_use():
     for name, model in ("on-b", B200), ("on-l", L40S), ("anywhere", ANY):
         days.add(name, model, 1, 150)
     for name, owners in {"b": "", "l": "", "on-b": "b", "on-l": "l", "anywhere": "bl"}.items():
-        expected = [Cause.of("ReservedForGang", gang=each, nodes=(f"{each}0", f"{each}1")) for each in owners]
+        expected = [Cause.from_facts("ReservedForGang", gang=each, nodes=(f"{each}0", f"{each}1")) for each in owners]
         assert days.causes(name, unavailable_nodes.reserved) == expected
 
 
@@ -184,6 +184,8 @@ def test_a_debt_that_release_0_4_0_stored_postpones_only_its_own_pool():
     days.send(events.DrainsRestored(msgspec.json.decode(stored, type=debt_records.Drains)))
     days.until(4 * HOUR)
     assert days.reserved_for() == "b"
-    assert days.causes("l", reservation_advice.not_reserved) == [Cause.of("ReservationDebt", until=5 * HOUR, percent=5)]
+    assert days.causes("l", reservation_advice.not_reserved) == [
+        Cause.from_facts("ReservationDebt", until=5 * HOUR, percent=5)
+    ]
     days.until(5 * HOUR)
     assert days.reserved_for() == "b l"

@@ -40,7 +40,7 @@ def decisions(seed, tenants, preempt, raise_priority):
 @pytest.mark.parametrize("preempt", [True, False])
 @pytest.mark.parametrize("seed", range(2))
 def test_an_override_leads_to_the_same_decisions_as_a_priority_class(tenants, preempt, seed):
-    by_override = decisions(seed, tenants, preempt, lambda gang: gangs.with_override(gang, 1000))
+    by_override = decisions(seed, tenants, preempt, lambda gang: gangs.with_priority_override(gang, 1000))
     assert by_override == decisions(seed, tenants, preempt, lambda gang: replace(gang, priority=1000, pod_priority=0))
 
 

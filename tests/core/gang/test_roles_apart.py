@@ -22,7 +22,7 @@ from tests.support.small_core import NAMES, core, only
 
 def can_start(asked: gangs.Gang, free: dict[str, int]) -> bool:
     """Try every node for every pod."""
-    gpus = [role.request.gpus for _, role, _ in asked.ranks()]
+    gpus = [role.request.gpus for _, role, _ in asked.pods_in_rank_order()]
     for nodes in itertools.product(sorted(free), repeat=asked.size):
         used: Counter[str] = Counter()
         for node, count in zip(nodes, gpus, strict=True):
@@ -35,7 +35,7 @@ def can_start(asked: gangs.Gang, free: dict[str, int]) -> bool:
 
 def are_apart(asked: gangs.Gang, nodes: tuple[str, ...]) -> bool:
     where: dict[str, set[str]] = {}
-    for (_, role, _), node in zip(asked.ranks(), nodes, strict=True):
+    for (_, role, _), node in zip(asked.pods_in_rank_order(), nodes, strict=True):
         where.setdefault(role.name, set()).add(node)
     return all(
         {domain(node, rule.level) for node in where[rule.roles[0]]}.isdisjoint(
@@ -75,7 +75,7 @@ def test_a_gang_starts_exactly_if_its_roles_can_be_apart(wanted: list[gangs.Gang
         grants = machine.placed_gangs[asked.name].placement.grants
         nodes = tuple(machine.scoring.topology.nodes[grant.node].name for grant in grants)
         assert are_apart(asked, nodes), nodes
-        for (_, role, _), node in zip(asked.ranks(), nodes, strict=True):
+        for (_, role, _), node in zip(asked.pods_in_rank_order(), nodes, strict=True):
             free[node] -= role.request.gpus
 
 
@@ -129,7 +129,10 @@ def test_roles_that_the_empty_fleet_cannot_keep_apart_are_rejected(asked: gangs.
 
 def test_roles_wait_that_only_closed_domains_keep_from_being_apart() -> None:
     machine = core()
-    only(machine.handle(events.GangSubmitted(gangs.closed_to(exclusive_beside_others(1), NAMES[3:])), 0), effects.Wait)
+    only(
+        machine.handle(events.GangSubmitted(gangs.with_excluded_domains(exclusive_beside_others(1), NAMES[3:])), 0),
+        effects.Wait,
+    )
     only(machine.handle(events.GangSubmitted(replace(exclusive_beside_others(1), name="open")), 1), effects.Start)
 
 

@@ -24,13 +24,15 @@ QUEUE = installed.queue()
 def cluster(kinds, queue=QUEUE, **stated):
     """Return a machine with the racks a and b, of four nodes each."""
     nodes = {
-        f"{rack}{n}": catalog.build(kind, f"{rack}{n}")
+        f"{rack}{n}": catalog.build_node_of_model(kind, f"{rack}{n}")
         for rack, kind in zip("ab", kinds, strict=True)
         for n in range(4)
     }
     if kinds == TRAYS:
         nodes = {name: build.in_nvlink_domain(node, name[0]) for name, node in nodes.items()}
-    fleet = topologies.compile_topology(fabrics.from_paths(nodes, {name: (name[0],) for name in nodes}, ("rack",)))
+    fleet = topologies.compile_topology(
+        fabrics.build_from_domain_paths(nodes, {name: (name[0],) for name in nodes}, ("rack",))
+    )
     policy = scoring_policies.stating(policies.load("muster"), scoring_policies.RunTime(**stated))
     return installed.HealthyMachine(scorings.compile_scoring(policy, fleet), queue)
 
@@ -178,7 +180,7 @@ def test_no_job_is_moved_to_slower_gpus(speeds, is_moved):
     machine, one = cluster(MODELS, gpuSpeeds=speeds), requests.PodRequest(gpus=1)
     submit(machine, "a", 3, within="a")
     submit(machine, "brief", 4, within="b")
-    machine.handle(events.GangSubmitted(gangs.single("small", one, resumable=True)), 0)
+    machine.handle(events.GangSubmitted(gangs.build_single_pod_gang("small", one, resumable=True)), 0)
     machine.handle(events.GangFinished("brief"), 600)
     submit(machine, "train", 1, within="a")
     assert (racks(machine), racks(machine, "small")) == (("a", "b") if is_moved else ("", "a"))
@@ -344,10 +346,12 @@ def test_a_gang_mixes_models_exactly_if_it_has_no_prospect_on_one(seed):
 def test_a_gang_pays_for_the_costliest_domain_that_it_leaves(seed):
     dice = random.Random(seed)
     paths = {f"n{n}": (dice.choice(["b0", "b1", ""]), dice.choice(["r0", "r1", ""])) for n in range(8)}
-    fabric = fabrics.from_paths({name: catalog.build("hgx-h100", name) for name in paths}, paths, ("block", "rack"))
+    fabric = fabrics.build_from_domain_paths(
+        {name: catalog.build_node_of_model("hgx-h100", name) for name in paths}, paths, ("block", "rack")
+    )
     fleet, cost = topologies.compile_topology(fabric), {level: dice.randrange(500) for level in fabric.levels}
     names = dice.sample(sorted(paths), dice.randint(1, 3))
-    above = [set(fabric.path(name)) for name in names]
-    right = max((cost[fabric.level(each)] for each in set.union(*above) - set.intersection(*above)), default=0)
+    above = [set(fabric.path_from_root(name)) for name in names]
+    right = max((cost[fabric.level_of(each)] for each in set.union(*above) - set.intersection(*above)), default=0)
     grants = [snapshots.Grant(fleet.row[name], 1, snapshots.FULL) for name in names]
     assert slowdowns.of_grants(fleet, tuple(cost.items()), grants) == right

@@ -116,4 +116,4 @@ def test_a_forecast_counts_on_the_time_limit():
 @pytest.mark.parametrize("text", ["", "90", "1 h", "30m1h", "-5m", "1w", "1H", "9999d"])
 def test_a_duration_needs_known_units_in_order(text):
     with pytest.raises(ValueError, match="write"):
-        time_limits.duration_s(text)
+        time_limits.parse_duration_s(text)

@@ -83,7 +83,7 @@ def play(seed: int) -> int:
                 elif isinstance(effect, effects.Start):
                     own = effect.gang
                     for node in nodes_of(effect.placement, machine):
-                        new = Pod(own.name, node, own.gpus // own.size, own.kube_priority, stays=True)
+                        new = Pod(own.name, node, own.gpus // own.size, own.kube_scheduler_priority, stays=True)
                         victims = kube_victims(pods, new)
                         assert not any(pod.stays or not own.preempts for pod in victims), (seed, new, victims)
                         pods, lost = [*(pod for pod in pods if pod not in victims), new], lost + len(victims)
@@ -165,7 +165,7 @@ def test_a_gang_waits_for_terminating_pods_rather_than_preempt_others():
 @pytest.mark.parametrize("checks", [1, 2, 3])
 def test_the_nodes_that_a_later_stage_will_preempt_on_are_reserved(checks):
     machine, [role] = cluster(*full(*[-1] * checks)), gang("later", 2, GPUS).roles
-    staged = gangs.with_later_roles(gang("first", 1, GPUS, priority=5), [replace(role, name="later")])
+    staged = gangs.with_later_stage_roles(gang("first", 1, GPUS, priority=5), [replace(role, name="later")])
     machine.handle(events.GangSubmitted(staged), 1)
     assert "first" in machine.placed_gangs
     assert submit(machine, "rival", 1, GPUS, priority=5) == []

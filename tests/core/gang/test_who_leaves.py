@@ -56,7 +56,7 @@ def test_who_leaves_is_told_what_spared_those_that_would_lose_less(why: str) -> 
     machine.handle(events.BudgetsChanged("b5", int(why == "budget")), 600)
     high = gang("high", 1, priority=5)
     if why == "place":
-        high = gangs.closed_to(high, nodes_of(machine.placed_gangs["b5"].placement, machine))
+        high = gangs.with_excluded_domains(high, nodes_of(machine.placed_gangs["b5"].placement, machine))
     [leaves] = [each for each in machine.handle(events.GangSubmitted(high), 700) if isinstance(each, effects.Evict)]
     assert (leaves.gang.name, leaves.spared) == ("b4" if why else "b5", why)
 
@@ -68,7 +68,7 @@ def test_who_leaves_hears_nothing_of_gangs_on_nodes_that_the_other_does_not_sele
     high, theirs = gang("high", 1, priority=5), tuple(nodes_of(machine.placed_gangs["b5"].placement, machine))
     [role] = high.roles
     elsewhere = node_constraints.NodeConstraints(
-        (node_constraints.Requirement(node_constraints.NAME, "NotIn", theirs, True),)
+        (node_constraints.Requirement(node_constraints.NODE_NAME_FIELD, "NotIn", theirs, True),)
     )
     high = replace(high, roles=(replace(role, request=replace(role.request, nodes=elsewhere)),))
     [leaves] = [each for each in machine.handle(events.GangSubmitted(high), 700) if isinstance(each, effects.Evict)]
@@ -79,7 +79,9 @@ def test_a_resident_that_was_spared_is_named_beside_gangs_in_other_places() -> N
     machine = core(preempt=True)
     for number in range(6):
         machine.handle(events.GangSubmitted(gang(f"b{number}", 1, resident=number == 5)), 100 * number)
-    high = gangs.closed_to(gang("high", 1, priority=5), nodes_of(machine.placed_gangs["b4"].placement, machine))
+    high = gangs.with_excluded_domains(
+        gang("high", 1, priority=5), nodes_of(machine.placed_gangs["b4"].placement, machine)
+    )
     [leaves] = [each for each in machine.handle(events.GangSubmitted(high), 700) if isinstance(each, effects.Evict)]
     assert (leaves.gang.name, leaves.spared) == ("b3", "resident")
 
@@ -117,7 +119,7 @@ def test_a_gang_is_told_of_deleted_pods_only_if_they_leave_enough(
     for refusal in (report.rejection, diagnoses.diagnose_why_gang_waits(machine, "late")):
         assert diagnoses.CAUSE_BY_NON_POD_HOLDER.get(named, causes.PODS_TERMINATING) in refusal.causes
         assert (causes.PODS_TERMINATING in refusal.causes) is (named == "pod")
-        assert refusal.ends_soon
+        assert refusal.is_capacity_free_soon
 
 
 def test_nobody_has_to_leave_for_a_gang_that_fits_when_pods_are_gone_that_end_now() -> None:
@@ -340,7 +342,9 @@ def crowded(common: dict[str, Any], **fields: Any) -> tuple[decision_machine.Mac
 def kept_off(there: dict[str, str], firm: str = "") -> gangs.Gang:
     """Return an important gang that keeps off all nodes, because of the gangs that are there; `firm` has other pods too."""
     keepers = tuple(() if node == firm else (there[node],) for node in NAMES)
-    rule = node_constraints.Requirement(node_constraints.NAME, "NotIn", NAMES, True, "its podAntiAffinity", keepers)
+    rule = node_constraints.Requirement(
+        node_constraints.NODE_NAME_FIELD, "NotIn", NAMES, True, "its podAntiAffinity", keepers
+    )
     request = requests.PodRequest(gpus=1, nodes=node_constraints.NodeConstraints((rule,)))
     return gangs.Gang("high", (gangs.Role("worker", 1, request),), priority=9)
 

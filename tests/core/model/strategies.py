@@ -5,7 +5,7 @@ from itertools import combinations
 from hypothesis import strategies
 
 from scheduler.core.model import devices, nodes
-from scheduler.core.model.fabrics import Fabric, from_paths
+from scheduler.core.model.fabrics import Fabric, build_from_domain_paths
 from scheduler.core.model.machine_models import catalog, gpu_models
 
 MODELS = (
@@ -121,8 +121,10 @@ def fabrics(draw: strategies.DrawFn, max_nodes: int = 8) -> Fabric:
         name = f"node-{i}"
         kind = draw(strategies.sampled_from(["plain", "l40s-8", "a100-pcie-pairs", "cpu"]))
         if kind in catalog.KINDS:
-            nodes[name] = catalog.build(kind, name)
+            nodes[name] = catalog.build_node_of_model(kind, name)
         else:
-            nodes[name] = catalog.plain(name, 0 if kind == "cpu" else draw(strategies.integers(1, 3)), "T4", 8000, 4096)
+            nodes[name] = catalog.build_node_without_links(
+                name, 0 if kind == "cpu" else draw(strategies.integers(1, 3)), "T4", 8000, 4096
+            )
         paths[name] = tuple(draw(strategies.sampled_from(["", f"{level}-0", f"{level}-1"])) for level in levels)
-    return from_paths(nodes, paths, levels)
+    return build_from_domain_paths(nodes, paths, levels)

@@ -10,24 +10,24 @@ from scheduler.core.model.machine_models import catalog
 
 
 def two_blocks() -> fabrics.Fabric:
-    nodes = {f"n{i}": catalog.plain(f"n{i}", 1, "T4", 1000, 1024) for i in range(4)}
+    nodes = {f"n{i}": catalog.build_node_without_links(f"n{i}", 1, "T4", 1000, 1024) for i in range(4)}
     paths = {"n0": ("b0", "r0"), "n1": ("b0", "r1"), "n2": ("b1", "r0"), "n3": ("b1", "")}
-    return fabrics.from_paths(nodes, paths, ("block", "rack"))
+    return fabrics.build_from_domain_paths(nodes, paths, ("block", "rack"))
 
 
 def test_equal_rack_names_of_two_blocks_are_two_domains() -> None:
     source = two_blocks()
-    assert source.domains("rack") == ["b0/r0", "b0/r1", "b1/r0"]
-    assert source.path("n2") == ("cluster", "b1", "b1/r0", "n2")
-    assert source.ancestor("n3", "rack") is None
-    assert source.ancestor("n3", "block") == "b1"
+    assert source.domains_at_level("rack") == ["b0/r0", "b0/r1", "b1/r0"]
+    assert source.path_from_root("n2") == ("cluster", "b1", "b1/r0", "n2")
+    assert source.ancestor_at_level("n3", "rack") is None
+    assert source.ancestor_at_level("n3", "block") == "b1"
 
 
 def test_nvlink_domains_span_the_trays_of_a_rack() -> None:
-    trays = catalog.nvl72("r0", "7d3b5e6a", 1) + catalog.nvl72("r1", "7d3b5e6a", 2)[:3]
+    trays = catalog.build_nvl72_rack("r0", "7d3b5e6a", 1) + catalog.build_nvl72_rack("r1", "7d3b5e6a", 2)[:3]
     paths = {tray.name: (tray.name[:2],) for tray in trays}
-    source = fabrics.from_paths({tray.name: tray for tray in trays}, paths, ("rack",))
-    domains = source.nvlink_domains()
+    source = fabrics.build_from_domain_paths({tray.name: tray for tray in trays}, paths, ("rack",))
+    domains = source.nodes_by_nvlink_domain()
     assert [len(members) for members in domains.values()] == [18, 3]
     assert set(domains) == {"7d3b5e6a.1", "7d3b5e6a.2"}
     assert dict(trays[0].labels)["nvidia.com/gpu.clique"] == "7d3b5e6a.1"
@@ -57,14 +57,14 @@ def test_contradictory_paths_are_refused_by_name(
     nodes: dict[str, nodes.NodeTopology], paths: dict[str, tuple[str, ...]], message: str
 ) -> None:
     with pytest.raises(fabrics.FabricError, match=message):
-        fabrics.from_paths(nodes, paths, ("block", "rack"))
+        fabrics.build_from_domain_paths(nodes, paths, ("block", "rack"))
 
 
 def test_a_gpu_in_two_nodes_is_refused() -> None:
     gpu = devices.Gpu(0, devices.GpuModel("T4", "Turing", 15360), uuid="GPU-1")
     nodes = {name: plain(name, gpus=(gpu,)) for name in ("a", "b")}
     with pytest.raises(fabrics.FabricError, match="node b: GPU GPU-1 is also in node a"):
-        fabrics.from_paths(nodes, {}, ())
+        fabrics.build_from_domain_paths(nodes, {}, ())
 
 
 @pytest.mark.parametrize(
@@ -86,12 +86,12 @@ def test_what_is_no_tree_is_refused_with_the_reason(edges: list[tuple[str, str]]
 
 def test_levels_must_differ_and_end_in_nodes() -> None:
     with pytest.raises(fabrics.FabricError, match="levels must differ and end in node, got cluster, rack, rack, node"):
-        fabrics.from_paths({"a": plain("a")}, {}, ("rack", "rack"))
+        fabrics.build_from_domain_paths({"a": plain("a")}, {}, ("rack", "rack"))
 
 
 def test_exports_hold_the_whole_tree() -> None:
     source = two_blocks()
-    tree = json.loads(graph_exports.fabric_json(source))
+    tree = json.loads(graph_exports.render_fabric_as_json(source))
     assert {v["id"]: v.get("gpus") for v in tree["nodes"]}["n0"] == 1
     assert len(tree["links"]) == source.graph.number_of_edges()
-    assert graph_exports.fabric_dot(source).count(" -> ") == source.graph.number_of_edges()
+    assert graph_exports.render_fabric_as_dot(source).count(" -> ") == source.graph.number_of_edges()

@@ -27,7 +27,7 @@ LEADER = gangs.Role("leader", 1, GPU)
         ({"roles": (gangs.Role("w", 4, GPU, segment=gangs.Segment(0, "rack")),)}, "segment size must divide"),
         ({"roles": (gangs.Role("w", 4, GPU, segment=gangs.Segment(2, "")),)}, "segment names no level"),
         (
-            {"roles": (gangs.Role("w", 12, GPU, segment=gangs.nested([("block", 6), ("rack", 4)])),)},
+            {"roles": (gangs.Role("w", 12, GPU, segment=gangs.build_nested_segment([("block", 6), ("rack", 4)])),)},
             "segment size must divide the 6 pods of the segment around it",
         ),
         ({"roles": (gangs.Role("w", 4, GPU, spread=gangs.Spread("rack", 0)),)}, "spread needs a level and max_pods"),
@@ -39,19 +39,19 @@ def test_contradictory_gangs_are_refused_by_name(fields: dict[str, object], mess
 
 
 def test_ranks_run_through_the_roles_in_order() -> None:
-    ranks = [(rank, role.name, index) for rank, role, index in gangs.Gang("g", (LEADER, WORKER)).ranks()]
+    ranks = [(rank, role.name, index) for rank, role, index in gangs.Gang("g", (LEADER, WORKER)).pods_in_rank_order()]
     assert ranks == [(0, "leader", 0), (1, "worker", 0), (2, "worker", 1), (3, "worker", 2), (4, "worker", 3)]
 
 
 def test_sizes_and_minimum() -> None:
     whole = gangs.Gang("g", (LEADER, WORKER))
-    assert (whole.size, whole.gpus, whole.minimum) == (5, 33, 5)
-    assert gangs.Gang("g", (LEADER, WORKER), min_member=3).minimum == 3
+    assert (whole.size, whole.gpus, whole.min_pods_to_start) == (5, 33, 5)
+    assert gangs.Gang("g", (LEADER, WORKER), min_member=3).min_pods_to_start == 3
 
 
 def test_a_lone_pod_is_a_gang_of_one() -> None:
-    lone = gangs.single("p", GPU, tenant="t", priority=7)
-    assert (lone.size, lone.minimum, lone.tenant, lone.priority) == (1, 1, "t", 7)
+    lone = gangs.build_single_pod_gang("p", GPU, tenant="t", priority=7)
+    assert (lone.size, lone.min_pods_to_start, lone.tenant, lone.priority) == (1, 1, "t", 7)
 
 
 @pytest.mark.parametrize(

@@ -12,7 +12,7 @@ from scheduler.core.model.resource_slices import device_attributes
 
 @pytest.mark.parametrize("kind", catalog.KINDS)
 def test_every_machine_has_unique_bus_ids_and_known_places(kind: str) -> None:
-    machine = catalog.build(kind, "n")
+    machine = catalog.build_node_of_model(kind, "n")
     devices: list[Gpu | Nic] = [*machine.gpus, *machine.nics]
     buses = [d.pci_bus_id for d in devices]
     assert len(set(buses)) == len(buses)
@@ -39,8 +39,8 @@ def test_every_machine_has_unique_bus_ids_and_known_places(kind: str) -> None:
     ],
 )
 def test_link_counts_are_those_of_the_product(kind: str, gpus: int, links_per_gpu: int, nvswitches: int) -> None:
-    machine = catalog.build(kind, "n")
-    counts = machine.link_counts()
+    machine = catalog.build_node_of_model(kind, "n")
+    counts = machine.nvlink_count_matrix()
     switched = machine.nvswitches or kind == "gb200-nvl72"
     for gpu in range(gpus):
         assert (max if switched else sum)(counts[gpu]) == links_per_gpu
@@ -48,7 +48,7 @@ def test_link_counts_are_those_of_the_product(kind: str, gpus: int, links_per_gp
 
 
 def test_bandwidth_per_gpu_matches_the_data_sheets() -> None:
-    rows = {kind: catalog.build(kind, "n").link_gbps() for kind in catalog.KINDS}
+    rows = {kind: catalog.build_node_of_model(kind, "n").nvlink_bandwidth_matrix() for kind in catalog.KINDS}
     assert rows["dgx-a100"][0][1] == 300.0  # 600 GB/s both ways
     assert round(rows["hgx-h100"][0][1]) == 478  # 900 GB/s both ways, and protocol overhead
     assert round(sum(rows["hgx-h100-4"][0])) == 478
@@ -57,19 +57,19 @@ def test_bandwidth_per_gpu_matches_the_data_sheets() -> None:
 
 def test_unknown_kinds_are_refused_with_the_list() -> None:
     with pytest.raises(KeyError, match="no machine 'dgx-9'; there are dgx-1v"):
-        catalog.build("dgx-9", "n")
+        catalog.build_node_of_model("dgx-9", "n")
 
 
 def test_plain_nodes_have_gpus_and_nothing_else() -> None:
-    machine = catalog.plain("n", 3, "G2", 96000, 786432)
+    machine = catalog.build_node_without_links("n", 3, "G2", 96000, 786432)
     assert [gpu.model.name for gpu in machine.gpus] == ["G2"] * 3
     assert (machine.nvlinks, machine.nics, machine.gpus[0].numa) == ((), (), -1)
-    assert catalog.plain("c", 0, "", 1000, 1).gpus == ()
+    assert catalog.build_node_without_links("c", 0, "", 1000, 1).gpus == ()
 
 
 def compatible(model: GpuModel, chosen: list[tuple[MigProfile, int]]) -> bool:
     """Return whether partitions can be on a GPU at once, from slices, compute budget and instance limits alone."""
-    masks = [profile.mask(start) for profile, start in chosen]
+    masks = [profile.memory_slice_mask(start) for profile, start in chosen]
     disjoint = all(a & b == 0 for a, b in combinations(masks, 2))
     compute = sum(profile.compute for profile, _ in chosen) <= model.compute_slices
     return disjoint and compute
@@ -79,10 +79,10 @@ def compatible(model: GpuModel, chosen: list[tuple[MigProfile, int]]) -> bool:
 def test_memory_slices_and_media_engine_imply_all_other_limits(model: GpuModel) -> None:
     placements = [(profile, start) for profile in model.mig for start in profile.starts]
     for a, b in combinations(placements, 2):
-        if model.slices(*a) & model.slices(*b) == 0:
+        if model.partition_slice_mask(*a) & model.partition_slice_mask(*b) == 0:
             assert compatible(model, [a, b])
     for profile in model.mig:
-        masks = [model.slices(profile, start) for start in profile.starts]
+        masks = [model.partition_slice_mask(profile, start) for start in profile.starts]
         subsets = (chosen for size in range(1, len(masks) + 1) for chosen in combinations(masks, size))
         best = max(len(chosen) for chosen in subsets if all(a & b == 0 for a, b in combinations(chosen, 2)))
         assert best == profile.max_instances, profile.name
@@ -93,7 +93,7 @@ def larger_possible(model: GpuModel, taken: list[int], compute: int) -> bool:
     for mask in taken:
         used |= mask
     return any(
-        profile.compute >= compute and model.slices(profile, start) & used == 0
+        profile.compute >= compute and model.partition_slice_mask(profile, start) & used == 0
         for profile in model.mig
         for start in profile.starts
     )
@@ -101,30 +101,30 @@ def larger_possible(model: GpuModel, taken: list[int], compute: int) -> bool:
 
 def test_single_slices_leave_capacity_for_the_largest_partitions() -> None:
     model = gpu_models.H100_SXM5_80
-    small = model.profile("1g.10gb")
+    small = model.find_mig_profile("1g.10gb")
     assert small is not None
-    order = small.starts_best_first()
+    order = small.start_slices_best_first()
     assert order == (6, 4, 5, 2, 3, 0, 1)
     for count in (1, 2, 3):
-        taken = [small.mask(start) for start in order[:count]]
+        taken = [small.memory_slice_mask(start) for start in order[:count]]
         assert larger_possible(model, taken, 4)
-    assert not larger_possible(model, [small.mask(0)], 4)
+    assert not larger_possible(model, [small.memory_slice_mask(0)], 4)
 
 
 def test_other_profiles_start_at_the_end() -> None:
-    orders = {p.name: p.starts_best_first() for p in gpu_models.A100_SXM4_40.mig}
+    orders = {p.name: p.start_slices_best_first() for p in gpu_models.A100_SXM4_40.mig}
     assert orders["1g.10gb"] == (6, 4, 2, 0)
     assert orders["2g.10gb"] == (4, 2, 0)
     assert orders["3g.20gb"] == (4, 0)
 
 
 def test_nodes_without_links_get_those_of_their_only_twin() -> None:
-    known = catalog.build("hgx-h100", "n")
+    known = catalog.build_node_of_model("hgx-h100", "n")
     bare = nodes.NodeTopology("n", gpus=tuple(Gpu(i, gpu_models.H100_SXM5_80) for i in range(8)))
-    assert catalog.assume(bare).nvlinks == known.nvlinks
+    assert catalog.fill_in_assumed_nvlinks(bare).nvlinks == known.nvlinks
     pairs = nodes.NodeTopology("n", gpus=tuple(Gpu(i, gpu_models.A100_PCIE_80) for i in range(4)))
-    assert catalog.assume(pairs).nvlinks == (), "two bridge layouts are possible, so none is assumed"
-    assert catalog.assume(known) is known
+    assert catalog.fill_in_assumed_nvlinks(pairs).nvlinks == (), "two bridge layouts are possible, so none is assumed"
+    assert catalog.fill_in_assumed_nvlinks(known) is known
 
 
 def test_a_partition_with_all_media_engines_leaves_capacity_for_those_without_alone() -> None:
@@ -136,13 +136,15 @@ def test_a_partition_with_all_media_engines_leaves_capacity_for_those_without_al
     card = GpuModel("RTX-PRO-6000", "Blackwell", 97_000, 4, profiles)
 
     def fits(profile: str, other: str) -> bool:
-        first, second = (card.profile(name) for name in (profile, other))
+        first, second = (card.find_mig_profile(name) for name in (profile, other))
         assert first is not None and second is not None
-        return card.slices(first, 0) & card.slices(second, min(1, len(second.starts) - 1)) == 0
+        return (
+            card.partition_slice_mask(first, 0) & card.partition_slice_mask(second, min(1, len(second.starts) - 1)) == 0
+        )
 
     beside = {name for name in names if fits("1g.24gb+me.all", name)}
     assert beside == {"1g.24gb-me"}
     assert fits("1g.24gb", "1g.24gb+gfx") and fits("1g.24gb", "1g.24gb+me") and not fits("1g.24gb+me", "1g.24gb+me")
     gpu = Gpu(0, card, "a", mig_enabled=True)
-    counters = device_attributes.all_counters(gpu)
+    counters = device_attributes.all_mig_counters(gpu)
     assert sorted(counters) == ["media", *(f"media-{i}" for i in range(4)), *(f"memory-slice-{i}" for i in range(4))]

@@ -25,26 +25,26 @@ def test_partitions_are_published_as_the_hardware_cuts_them(
     gpu = replace(whole.gpus[0], model=model, mig_enabled=True)
     node = replace(whole, gpus=(gpu,), nics=(), nvlinks=())
     monkeypatch.setenv("MUSTER_NVML_STATE", str(machine.render(node, tmp_path)))
-    published = [entry for part in node_slices.encode(node) for entry in part["spec"].get("devices", ())]
+    published = [entry for part in node_slices.encode_node_as_slices(node) for entry in part["spec"].get("devices", ())]
     drawn = {
         entry["name"]: frozenset(entry["consumesCounters"][0]["counters"])
         for entry in published
         if entry.get("consumesCounters")
     }
     probe = nvml.NvmlProbe(roots.Root(tmp_path), "node-a", library.folder() / library.NAME)
-    parts, draw = list(claims.partitions_of(gpu)), random.Random(7)
+    parts, draw = list(claims.possible_mig_partitions(gpu)), random.Random(7)
     for _ in range(60):
         used: set[str] = set()
         made = []
         for part in draw.sample(parts, len(parts)):
-            room = not used & drawn[part.name]
+            room = not used & drawn[part.device_name]
             try:
                 made.append(probe.create_gpu_instance(gpu.uuid, part.profile.profile_id, part.start))
             except mig_instances.HardwareError:
-                assert not room, f"{part.name} does not fit beside {used}"
+                assert not room, f"{part.device_name} does not fit beside {used}"
             else:
-                assert room, f"{part.name} fits beside {used}"
-                used |= drawn[part.name]
+                assert room, f"{part.device_name} fits beside {used}"
+                used |= drawn[part.device_name]
         for instance in made:
             probe.destroy_gpu_instance(instance)
     probe.close()

@@ -26,8 +26,8 @@ def test_requirements(
     operator: str, values: tuple[str, ...], fit: tuple[str | None, ...], unfit: tuple[str | None, ...]
 ) -> None:
     requirement = Requirement("k", operator, values)
-    assert [requirement.holds(value) for value in fit] == [True] * len(fit)
-    assert [requirement.holds(value) for value in unfit] == [False] * len(unfit)
+    assert [requirement.matches_value(value) for value in fit] == [True] * len(fit)
+    assert [requirement.matches_value(value) for value in unfit] == [False] * len(unfit)
 
 
 @pytest.mark.parametrize(
@@ -69,11 +69,14 @@ def test_keys_words_and_what_is_left_out() -> None:
         (Requirement("pool", "In", ("a",)), Requirement("zone", "In", ("z",))),
         ((Requirement("rack", "NotIn", ("r1", "r2")), Requirement("gpus", "Gt", ("4",))), (name,)),
     )
-    assert admission.keys == {"pool", "zone", "rack", "gpus"}
+    assert admission.label_keys == {"pool", "zone", "rack", "gpus"}
     assert str(admission) == "pool=a, zone=z, rack not in (r1, r2) and gpus > 4 or the name n"
-    assert admission.without({"zone"}).keys == {"pool", "rack", "gpus"} and admission.without({"none"}) is admission
+    assert (
+        admission.without_selector_keys({"zone"}).label_keys == {"pool", "rack", "gpus"}
+        and admission.without_selector_keys({"none"}) is admission
+    )
     assert str(NodeConstraints((Requirement("a", "Exists"), Requirement("b", "DoesNotExist")))) == "the label a, no b"
     assert (
-        node_constraints.spelled(TAINT) == "dedicated=ml:NoSchedule"
-        and node_constraints.spelled(("k", "", "x")) == "k:x"
+        node_constraints.format_taint(TAINT) == "dedicated=ml:NoSchedule"
+        and node_constraints.format_taint(("k", "", "x")) == "k:x"
     )

@@ -24,7 +24,7 @@ GPU, PRODUCT, TYPE = "nvidia.com/gpu", "nvidia.com/gpu.product", "node.kubernete
     ],
 )
 def test_the_machine_of_some_labels(labels, gpus, machine):
-    assert plugin_resources.machine("n", labels, gpus).machine == machine
+    assert plugin_resources.build_node_from_labels("n", labels, gpus).machine == machine
 
 
 @pytest.mark.parametrize(
@@ -38,12 +38,12 @@ def test_the_machine_of_some_labels(labels, gpus, machine):
     ],
 )
 def test_which_resource_counts_whole_gpus(labels, counts, whole):
-    assert plugin_resources.gpu_resource(labels, counts) == whole
+    assert plugin_resources.find_whole_gpu_resource(labels, counts) == whole
 
 
 def test_a_partition_counts_as_its_part_of_a_gpu():
-    assert plugin_resources.part_of_gpu("nvidia.com/mig-3g.40gb") == Fraction(3, 7)
-    assert plugin_resources.part_of_gpu("nvidia.com/gpu.shared") == 1
+    assert plugin_resources.gpu_fraction_per_unit("nvidia.com/mig-3g.40gb") == Fraction(3, 7)
+    assert plugin_resources.gpu_fraction_per_unit("nvidia.com/gpu.shared") == 1
 
 
 @pytest.mark.parametrize(
@@ -59,10 +59,12 @@ def test_a_partition_counts_as_its_part_of_a_gpu():
     ],
 )
 def test_the_share_of_a_partition_is_read_from_its_name(profiles, share):
-    assert {plugin_resources.part_of_gpu(f"nvidia.com/mig-{name}") for name in profiles.split()} == {Fraction(share)}
+    assert {plugin_resources.gpu_fraction_per_unit(f"nvidia.com/mig-{name}") for name in profiles.split()} == {
+        Fraction(share)
+    }
 
 
 def test_the_policy_and_the_driver_know_the_same_resources():
     policy = (Path(__file__).parents[3] / "deploy/scheduler/webhook-policy.yaml").read_text()
     assert f"'^({plugin_resources.PATTERN})$'" in policy
-    assert all(map(other_owners.is_gpu_resource, plugin_resources.WHOLE))
+    assert all(map(other_owners.is_gpu_resource, plugin_resources.WHOLE_DEVICE_RESOURCES))

@@ -33,10 +33,10 @@ def test_other_forms_are_refused(text: str) -> None:
 
 @given(strategies.integers(0, 2**40))
 def test_mib_come_back(size: int) -> None:
-    assert quantities.mib(quantities.of_mib(size)) == size
+    assert quantities.parse_as_mib(quantities.format_mib(size)) == size
 
 
 def test_rounding_is_up_for_milli_and_down_for_mib() -> None:
-    assert quantities.milli("1500u") == 2
-    assert quantities.milli("0.5") == 500
-    assert quantities.mib("2097151") == 1
+    assert quantities.parse_as_milli("1500u") == 2
+    assert quantities.parse_as_milli("0.5") == 500
+    assert quantities.parse_as_mib("2097151") == 1

@@ -35,25 +35,25 @@ def binds_in_some_order(rule, new):
 def test_a_domain_is_full_if_the_filter_refuses_the_next_pod(counter, self_match):
     bound = list(Counter(counter.pods).elements())
     refused = [domain for domain in counter.pods if not passes_filter(counter, bound, domain, self_match)]
-    assert counter.full(self_match) == refused
+    assert counter.full_domains(self_match) == refused
 
 
 @settings(max_examples=300, deadline=None)
 @given(counters, strategies.data())
 def test_pods_are_within_the_limit_if_kube_scheduler_can_bind_them_all(counter, data):
     new = data.draw(strategies.lists(strategies.sampled_from(sorted(counter.pods)), max_size=5))
-    assert (not counter.plus(Counter(new)).over_limit(new)) == binds_in_some_order(counter, new)
+    assert (not counter.with_added_pods(Counter(new)).domains_over_limit(new)) == binds_in_some_order(counter, new)
 
 
 @given(counters, strategies.integers(0, 4))
 def test_filling_the_emptiest_domains_raises_the_limit_most(counter, pods):
-    filled = counter.filled(pods)
+    filled = counter.with_pods_added_evenly(pods)
     every = itertools.combinations_with_replacement(counter.pods, pods)
-    assert filled.limit == max(counter.plus(Counter(new)).limit for new in every)
+    assert filled.current_pod_limit_per_domain == max(counter.with_added_pods(Counter(new)).limit for new in every)
     assert sum(filled.pods.values()) == sum(counter.pods.values()) + pods
 
 
 def test_other_domains_count_only_if_included_and_never_towards_min_domains():
     counter, new = topology_spread.SpreadCounter({"a": 2}, max_skew=1, min_domains=2), {"b": 2}
-    assert counter.plus(new) == counter and not counter.plus(new).over_limit(new)
-    assert counter.including(new).plus(new).over_limit(new) == ["b"]
+    assert counter.with_added_pods(new) == counter and not counter.with_added_pods(new).domains_over_limit(new)
+    assert counter.with_added_domains(new).with_added_pods(new).domains_over_limit(new) == ["b"]

@@ -13,7 +13,7 @@ GANG = {names.GANG_NAME: "ring", names.GANG_SIZE: "4"}
 
 
 def test_no_annotations_say_nothing() -> None:
-    assert annotations.read({}, "pod ml/w") == annotations.GangAnnotations()
+    assert annotations.parse_and_validate({}, "pod ml/w") == annotations.GangAnnotations()
 
 
 def test_everything_is_read() -> None:
@@ -48,8 +48,8 @@ def test_everything_is_read() -> None:
         names.REPLACE_UNHEALTHY: "true",
         names.SAFE_TO_FORCE_DELETE: "true",
     }
-    assert set(said) == set(annotations.READ)
-    assert annotations.read(said, "pod ml/w") == annotations.GangAnnotations(
+    assert set(said) == set(annotations.READ_ANNOTATIONS)
+    assert annotations.parse_and_validate(said, "pod ml/w") == annotations.GangAnnotations(
         "ring",
         8,
         6,
@@ -100,8 +100,8 @@ def test_everything_is_read() -> None:
     ],
 )
 def test_a_value_that_is_none_is_refused_with_object_field_and_remedy(key: str, text: str) -> None:
-    with pytest.raises(annotations.Contradiction, match="write ") as refused:
-        annotations.read({key: text}, "pod ml/w", whole=False)
+    with pytest.raises(annotations.InvalidAnnotationsError, match="write ") as refused:
+        annotations.parse_and_validate({key: text}, "pod ml/w", includes_owner=False)
     assert f"pod ml/w, field metadata.annotations[{key}]: " in str(refused.value)
     assert len(str(refused.value)) < 400
 
@@ -109,18 +109,18 @@ def test_a_value_that_is_none_is_refused_with_object_field_and_remedy(key: str, 
 @pytest.mark.parametrize("key", [names.MIN_MEMBER, names.SEGMENT_SIZE])
 def test_more_than_the_gang_is_refused(key: str) -> None:
     with pytest.raises(
-        annotations.Contradiction, match=r"is more than muster.dev/gang-size 4, got '5'; write at most 4"
+        annotations.InvalidAnnotationsError, match=r"is more than muster.dev/gang-size 4, got '5'; write at most 4"
     ):
-        annotations.read(GANG | {key: "5"}, "pod ml/w", whole=False)
-    annotations.read(GANG | {key: "4"}, "pod ml/w", whole=False)
+        annotations.parse_and_validate(GANG | {key: "5"}, "pod ml/w", includes_owner=False)
+    annotations.parse_and_validate(GANG | {key: "4"}, "pod ml/w", includes_owner=False)
 
 
 def test_a_rank_outside_the_gang_is_refused() -> None:
     with pytest.raises(
-        annotations.Contradiction, match=r"is outside a gang of 4 pods, got '4'; write a rank from 0 to 3"
+        annotations.InvalidAnnotationsError, match=r"is outside a gang of 4 pods, got '4'; write a rank from 0 to 3"
     ):
-        annotations.read(GANG | {names.RANK: "4"}, "pod ml/w")
-    assert annotations.read(GANG | {names.RANK: "3"}, "pod ml/w").rank == 3
+        annotations.parse_and_validate(GANG | {names.RANK: "4"}, "pod ml/w")
+    assert annotations.parse_and_validate(GANG | {names.RANK: "3"}, "pod ml/w").rank == 3
 
 
 @pytest.mark.parametrize(
@@ -133,21 +133,21 @@ def test_a_rank_outside_the_gang_is_refused() -> None:
     ],
 )
 def test_half_a_wish_is_refused_unless_the_owner_may_say_the_rest(key: str, text: str, other: str) -> None:
-    annotations.read({key: text}, "pod ml/w", whole=False)
-    with pytest.raises(annotations.Contradiction) as refused:
-        annotations.read({key: text}, "pod ml/w")
+    annotations.parse_and_validate({key: text}, "pod ml/w", includes_owner=False)
+    with pytest.raises(annotations.InvalidAnnotationsError) as refused:
+        annotations.parse_and_validate({key: text}, "pod ml/w")
     assert f"[{other}]: is missing, but {key} is set; add {other}" in str(refused.value)
 
 
 def test_all_faults_come_at_once() -> None:
-    with pytest.raises(annotations.Contradiction) as refused:
-        annotations.read({names.GANG_SIZE: "x", names.RANK: "y", names.SEGMENT_LEVEL: "rack"}, "pod ml/w")
+    with pytest.raises(annotations.InvalidAnnotationsError) as refused:
+        annotations.parse_and_validate({names.GANG_SIZE: "x", names.RANK: "y", names.SEGMENT_LEVEL: "rack"}, "pod ml/w")
     assert len(refused.value.faults) == 4
 
 
 def test_a_slip_of_the_keyboard_is_reported_with_what_was_meant() -> None:
     slips = {"muster.dev/gang-sise": "4", "muster.dev/colour": "red", "other.dev/gang-size": "1", names.DECISION: "d"}
-    assert annotations.unread(slips | GANG) == (
+    assert annotations.warnings_about_ignored_annotations(slips | GANG) == (
         "annotation muster.dev/colour is not read by Muster",
         "annotation muster.dev/gang-sise is not read by Muster; did you mean muster.dev/gang-size?",
     )
@@ -165,24 +165,24 @@ def test_a_slip_of_the_keyboard_is_reported_with_what_was_meant() -> None:
     ],
 )
 def test_the_nearest_annotation_is_named(key: str, meant: str) -> None:
-    faults = annotations.misspelt({key: "x"}, {}, "pod ml/w")
+    faults = annotations.find_misspelled_keys({key: "x"}, {}, "pod ml/w")
     assert [fault.remedy for fault in faults] == ([f"did you mean {meant}?"] if meant else [])
 
 
 @given(
-    strategies.dictionaries(strategies.sampled_from(annotations.READ), strategies.text(max_size=12)),
+    strategies.dictionaries(strategies.sampled_from(annotations.READ_ANNOTATIONS), strategies.text(max_size=12)),
     strategies.booleans(),
 )
 def test_any_text_is_read_or_refused(texts: dict[str, str], whole: bool) -> None:
-    with contextlib.suppress(annotations.Contradiction):
-        content = annotations.read(texts, "pod ml/w", whole)
+    with contextlib.suppress(annotations.InvalidAnnotationsError):
+        content = annotations.parse_and_validate(texts, "pod ml/w", whole)
         assert content.min_member <= (content.gang_size or content.min_member)
 
 
 @pytest.mark.parametrize(("text", "seconds"), [("2h", 7200), ("1h30m", 5400), ("3d", 259_200), ("90", 90)])
 def test_a_run_time_is_seconds_or_a_duration(text: str, seconds: int) -> None:
-    assert annotations.read({names.EXPECTED_S: text}, "Job ml/w").expected_s == seconds
-    assert not annotations.unread({names.EXPECTED_S: text})
+    assert annotations.parse_and_validate({names.EXPECTED_S: text}, "Job ml/w").expected_s == seconds
+    assert not annotations.warnings_about_ignored_annotations({names.EXPECTED_S: text})
 
 
 @pytest.mark.parametrize(
@@ -193,6 +193,8 @@ def test_a_run_time_is_seconds_or_a_duration(text: str, seconds: int) -> None:
 )
 def test_a_hint_that_cannot_be_read_warns_and_rejects_nothing(key: str, text: str) -> None:
     default = annotations.GangAnnotations(resumable=False if key == names.RESUMABLE else None)
-    assert annotations.read({key: text}, "Job ml/w") == default and not annotations.misspelt({key: text}, {}, "")
-    [warning] = annotations.unread({key: text})
+    assert annotations.parse_and_validate({key: text}, "Job ml/w") == default and not annotations.find_misspelled_keys(
+        {key: text}, {}, ""
+    )
+    [warning] = annotations.warnings_about_ignored_annotations({key: text})
     assert key in warning and warning.isprintable() and len(warning) < 256

@@ -10,7 +10,7 @@ from hypothesis import strategies
 from numpy.typing import NDArray
 
 from scheduler.core.model import devices, fabrics, node_constraints, nodes, reasons, requests
-from scheduler.core.model.gangs import Gang, Role, Spread, TopologyConstraint, nested
+from scheduler.core.model.gangs import Gang, Role, Spread, TopologyConstraint, build_nested_segment
 from scheduler.core.model.machine_models import catalog, gpu_models
 from scheduler.core.placement import placements, scoring_policies, scorings
 from scheduler.core.snapshot import topologies
@@ -42,7 +42,7 @@ def fleet(
     paths: Mapping[str, Sequence[str]], built: Mapping[str, nodes.NodeTopology], levels: Sequence[str] = LEVELS
 ) -> topologies.Topology:
     """Compile a fleet from a path per node."""
-    return topologies.compile_topology(fabrics.from_paths(built, paths, levels))
+    return topologies.compile_topology(fabrics.build_from_domain_paths(built, paths, levels))
 
 
 def racks(*sizes: int, gpus: int = 4, blocks: int = 1) -> topologies.Topology:
@@ -58,7 +58,7 @@ def racks(*sizes: int, gpus: int = 4, blocks: int = 1) -> topologies.Topology:
 
 def two_trays() -> topologies.Topology:
     """Compile a tray of four GPUs from each of two NVL72 racks. Pods on one tray use NVLink between them."""
-    trays = {tray.name: tray for rack in "ab" for tray in catalog.nvl72(rack, rack)[:1]}
+    trays = {tray.name: tray for rack in "ab" for tray in catalog.build_nvl72_rack(rack, rack)[:1]}
     return fleet(dict.fromkeys(trays, ("b", "r")), trays)
 
 
@@ -173,7 +173,7 @@ def gangs(draw: strategies.DrawFn) -> Gang:
         gpu_milli=draw(strategies.sampled_from((300, 600))) if share else 1000,
         cpu_milli=draw(strategies.integers(0, 3)) * 1000,
         nics=draw(strategies.sampled_from((0, 0, 1))),
-        segment=nested(layers),
+        segment=build_nested_segment(layers),
         spread=draw(strategies.none() | strategies.builds(Spread, levels, strategies.integers(1, 3))),
     )
 
@@ -188,13 +188,17 @@ def demanding(draw: strategies.DrawFn) -> Gang:
     [role] = gang.roles
     caps = draw(strategies.dictionaries(strategies.sampled_from((*LEVELS, "node")), strategies.integers(1, 3)))
     amounts = draw(
-        strategies.dictionaries(strategies.sampled_from(("disk", requests.host_port(80))), COUNT, max_size=2)
+        strategies.dictionaries(
+            strategies.sampled_from(("disk", requests.host_port_resource_name(80))), COUNT, max_size=2
+        )
     )
     closed = draw(
         strategies.frozensets(strategies.sampled_from(("b0", "b0/r1", "n1-0", "n2-1", "nowhere")), max_size=1)
     )
     pod = replace(role.request, caps=tuple(sorted(caps.items())), resources=tuple(sorted(amounts.items())))
-    pod = replace(pod, nodes=replace(pod.nodes, closed=tuple(sorted(closed)), tolerations=node_constraints.ANYTHING))
+    pod = replace(
+        pod, nodes=replace(pod.nodes, closed=tuple(sorted(closed)), tolerations=node_constraints.TOLERATE_ALL_TAINTS)
+    )
     if pod.gpus and draw(strategies.booleans()):
         pod = replace(pod, nics=draw(strategies.integers(0, 2)))
         rule = requests.DeviceConstraint("numa", draw(strategies.booleans()) and pod.gpu_milli == 1000)
@@ -252,7 +256,7 @@ def room(snapshot: Snapshot, row: int, pod: requests.PodRequest) -> int:
         return 0
     if pod.resources or pod.device_constraints:
         machine = snapshot.topology.nodes[row]
-        have = dict(machine.resources) | {requests.host_port(80): 1}
+        have = dict(machine.resources) | {requests.host_port_resource_name(80): 1}
         most = [have.get(name, 0) // amount for name, amount in pod.resources]
         if pod.device_constraints:
             gpus = tuple(int(free) for free in snapshot.gpu_free[row][: len(machine.gpus)])
@@ -312,7 +316,7 @@ def obeys(fleet_topology: topologies.Topology, gang: Gang, role: Role, counts: S
         per_domain = tally(level)
         if "" in per_domain or max(per_domain.values()) > most:
             return False
-    for segment in role.segments:
+    for segment in role.nested_segments:
         per_domain = tally(segment.level)
         if "" in per_domain or any(count % segment.size for count in per_domain.values()):
             return False
@@ -356,7 +360,7 @@ def check(snapshot: Snapshot, gang: Gang, answer: placements.Placement | reasons
                 assert grant.mask.bit_count() == role.request.gpus
                 assert sorted(grant.gpus) == [i for i in range(32) if grant.mask >> i & 1]
         contiguous(snapshot.topology, own)
-    for group in gang.groups:
+    for group in gang.colocated_role_groups:
         every = [grant.node for role in group for grant in of_role[role.name]]
         level = group[0].constraint.required
         assert not level or len({domain_of(snapshot.topology, node, level) for node in every}) == 1
@@ -364,7 +368,7 @@ def check(snapshot: Snapshot, gang: Gang, answer: placements.Placement | reasons
 
 def together(fleet_topology: topologies.Topology, role: Role, grants: Sequence[Grant]) -> None:
     """Check that the pods of each segment of a role share a domain."""
-    for segment in role.segments:
+    for segment in role.nested_segments:
         for start in range(0, role.count, segment.size):
             part = grants[start : start + segment.size]
             assert len({domain_of(fleet_topology, grant.node, segment.level) for grant in part}) == 1

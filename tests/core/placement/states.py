@@ -29,12 +29,14 @@ def machine(
 def fleet(machines: Sequence[nodes.NodeTopology], tie: Sequence[int] | None = None) -> topologies.Topology:
     """Compile machines that hang directly below the root, rows in the order given."""
     built = {machine.name: machine for machine in machines}
-    compiled = topologies.compile_topology(fabrics.from_paths(built, dict.fromkeys(built, ("r",)), ("rack",)))
+    compiled = topologies.compile_topology(
+        fabrics.build_from_domain_paths(built, dict.fromkeys(built, ("r",)), ("rack",))
+    )
     rows = [compiled.row[machine.name] for machine in machines]
     assert rows == list(range(len(machines))), "machines must be given in order of name"
     if tie is None:
         return compiled
-    again = fabrics.from_paths(built, dict.fromkeys(built, ("r",)), ("rack",))
+    again = fabrics.build_from_domain_paths(built, dict.fromkeys(built, ("r",)), ("rack",))
     return topologies.compile_topology(again, tie=tie)
 
 

@@ -83,7 +83,9 @@ def test_a_request_that_no_machine_serves_does_not_refuse_its_alternative_for_go
 def either(name: str, count: int, *nodes: range) -> gangs.Role:
     """Return a role whose pods fill a node of `MANY`: one of some nodes, or else one of the next."""
     named = (tuple(sorted(MANY.nodes[row].name for row in rows)) for rows in nodes)
-    chosen = (node_constraints.Requirement(node_constraints.NAME, "In", names, field=True) for names in named)
+    chosen = (
+        node_constraints.Requirement(node_constraints.NODE_NAME_FIELD, "In", names, field=True) for names in named
+    )
     first, *rest = (requests.PodRequest(gpus=4, nodes=node_constraints.NodeConstraints((each,))) for each in chosen)
     return gangs.Role(name, count, replace(first, alternatives=tuple(rest), mixes=True))
 

@@ -34,7 +34,7 @@ def predict(
 
 @pytest.fixture(scope="module")
 def hopper() -> topologies.Topology:
-    built = {f"n{i}": catalog.build("hgx-h100", f"n{i}") for i in range(8)}
+    built = {f"n{i}": catalog.build_node_of_model("hgx-h100", f"n{i}") for i in range(8)}
     return fleets.fleet({f"n{i}": (f"b{i // 4}", f"r{i // 2}") for i in range(8)}, built)
 
 
@@ -63,7 +63,7 @@ def test_default_tiers_go_by_the_height_above_the_nodes(hopper: topologies.Topol
 
 
 def test_a_rack_of_one_nvlink_fabric_is_one_large_node() -> None:
-    built = {m.name: m for rack in ("a", "b") for m in catalog.nvl72(rack, f"uuid-{rack}")}
+    built = {m.name: m for rack in ("a", "b") for m in catalog.build_nvl72_rack(rack, f"uuid-{rack}")}
     fleet = fleets.fleet({name: ("b", name.split("-")[0]) for name in built}, built)
     pair = fleet.shapes[0].bandwidth(0b11)
     inside = {f"a-tray-{i:02d}": 0b1111 for i in range(18)}
@@ -78,13 +78,13 @@ def test_a_rack_of_one_nvlink_fabric_is_one_large_node() -> None:
 
 @pytest.mark.parametrize(("racks", "published_mb_s"), [(1, 839_000), (2, 743_000), (20, 346_000)])
 def test_racks_of_trays_are_near_their_published_all_reduce(racks: int, published_mb_s: int) -> None:
-    built = {m.name: m for rack in range(racks) for m in catalog.nvl72(f"r{rack}", f"uuid-{rack}")}
+    built = {m.name: m for rack in range(racks) for m in catalog.build_nvl72_rack(f"r{rack}", f"uuid-{rack}")}
     fleet = fleets.fleet({name: ("b", name.split("-")[0]) for name in built}, built)
     assert published_mb_s <= predict(fleet, dict.fromkeys(built, 0b1111)) <= 1.2 * published_mb_s
 
 
 def test_fabrics_of_one_node_each_are_never_joined() -> None:
-    built = {m.name: m for rack in "ab" for m in catalog.nvl72(rack, f"uuid-{rack}")[:1]}
+    built = {m.name: m for rack in "ab" for m in catalog.build_nvl72_rack(rack, f"uuid-{rack}")[:1]}
     fleet = fleets.fleet(dict.fromkeys(built, ("b", "r")), built)
     assert predict(fleet, dict.fromkeys(built, 0b1), joined=True) == 48_000
 
@@ -99,7 +99,7 @@ def test_fabrics_of_one_node_each_are_never_joined() -> None:
     ],
 )
 def test_pods_on_one_node_use_their_nics_outside_an_nvlink_fabric(kind: str, pods: int, gpus: int, mb_s: int) -> None:
-    built = {name: catalog.build(kind, name) for name in ("n0", "n1")}
+    built = {name: catalog.build_node_of_model(kind, name) for name in ("n0", "n1")}
     fleet = fleets.fleet(dict.fromkeys(built, ("b", "r")), built)
     workers, launcher = requests.PodRequest(gpus=gpus), requests.PodRequest(cpu_milli=1)
     gang = gangs.Gang("g", (gangs.Role("worker", pods, workers), gangs.Role("launcher", 1, launcher)))
@@ -109,7 +109,7 @@ def test_pods_on_one_node_use_their_nics_outside_an_nvlink_fabric(kind: str, pod
 
 
 def test_machines_that_list_no_nics_reach_others_over_the_host_network() -> None:
-    built = {f"n{i}": catalog.plain(f"n{i}", 2, "T4", 8000, 8000) for i in range(2)}
+    built = {f"n{i}": catalog.build_node_without_links(f"n{i}", 2, "T4", 8000, 8000) for i in range(2)}
     fleet = fleets.fleet(dict.fromkeys(built, ("b", "r")), built)
     assert predict(fleet, {"n0": 0b11, "n1": 0b11}) == bandwidths.HOST_NETWORK_MB_S
 
@@ -126,7 +126,7 @@ def test_many_gangs_at_once_are_the_gangs_one_by_one(hopper: topologies.Topology
 @pytest.mark.parametrize("kind", ["hgx-h100", "dgx-1v", "dgx-2", "a100-pcie-pairs"])
 @pytest.mark.parametrize("rule", ["best-subset", "first-fit"])
 def test_unions_are_what_the_devices_will_be(kind: str, rule: scoring_policies.DeviceRule) -> None:
-    fleet = fleets.fleet({"n": ("", "")}, {"n": catalog.build(kind, "n")})
+    fleet = fleets.fleet({"n": ("", "")}, {"n": catalog.build_node_of_model(kind, "n")})
     snapshot = snapshots.empty(fleet)
     snapshot.take(snapshots.Grant(0, 0b101, 1000))
     eligible = np.array([0xFFFF], dtype=np.uint32)

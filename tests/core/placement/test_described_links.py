@@ -74,7 +74,7 @@ class Published:
 
 def random_machine(rng: random.Random, kind: str, is_altered: bool) -> nodes.NodeTopology:
     """Return a catalog machine, perhaps with broken NVLinks, moved NICs, GPUs in MIG mode, or without sockets."""
-    machine = catalog.build(kind, "a")
+    machine = catalog.build_node_of_model(kind, "a")
     if not is_altered:
         return machine
     hosts = [rng.choice([*machine.gpus, *machine.nics]) for _ in machine.nics]
@@ -94,8 +94,8 @@ def random_machine(rng: random.Random, kind: str, is_altered: bool) -> nodes.Nod
 def test_facts_words_and_tree_agree_with_the_slices(kind: str) -> None:
     rng = random.Random(kind)
     for turn in range(12):
-        slices = node_slices.encode(random_machine(rng, kind, is_altered=turn > 0))
-        truth, machine = Published(slices), node_slices.decode(slices)
+        slices = node_slices.encode_node_as_slices(random_machine(rng, kind, is_altered=turn > 0))
+        truth, machine = Published(slices), node_slices.decode_node_from_slices(slices)
         for _ in range(12):
             gpus = tuple(rng.sample(truth.gpus, rng.randint(1, 4)))
             nics = tuple(rng.sample(truth.nics, rng.randint(0, min(4, len(truth.nics)))))
@@ -143,9 +143,13 @@ def better(truth: Published, own: tuple[tuple[str, ...], tuple[str, ...]], among
     "kind", ["hgx-h100", "dgx-a100", "aws-p4d", "h100-pcie-pairs", "a100-pcie-pairs-crossed", "gb200-nvl72"]
 )
 def test_what_is_worse_and_why_agrees_with_a_search_of_all_devices(kind: str) -> None:
-    rng, slices, seen = random.Random(kind), node_slices.encode(catalog.build(kind, "a")), Counter[str]()
-    truth, machine = Published(slices), node_slices.decode(slices)
-    fleet = topologies.compile_topology(fabrics.from_paths({"a": machine}, {"a": ("r",)}, ("rack",)))
+    rng, slices, seen = (
+        random.Random(kind),
+        node_slices.encode_node_as_slices(catalog.build_node_of_model(kind, "a")),
+        Counter[str](),
+    )
+    truth, machine = Published(slices), node_slices.decode_node_from_slices(slices)
+    fleet = topologies.compile_topology(fabrics.build_from_domain_paths({"a": machine}, {"a": ("r",)}, ("rack",)))
     score, every = scorings.compile_scoring(policies.load("muster"), fleet), {*truth.gpus, *truth.nics}
     for _ in range(60):
         gpus = tuple(rng.sample(truth.gpus, rng.randint(1, 3)))

@@ -15,14 +15,14 @@ from tests.core.placement import fleets
 
 def shape(kind: str) -> shapes.NodeShape:
     """Return the shape of a real machine."""
-    return shapes.classify((catalog.build(kind, "n"),))[0][0]
+    return shapes.classify((catalog.build_node_of_model(kind, "n"),))[0][0]
 
 
 def given(
     kind: str, rule: scoring_policies.DeviceRule = "best-subset", count: int = 1, taken: int = 0, **fields: object
 ) -> list[snapshots.Grant]:
     """Return the grants of equal pods on one machine, some of whose GPUs are taken."""
-    fleet = fleets.fleet({"n": ("", "")}, {"n": catalog.build(kind, "n")})
+    fleet = fleets.fleet({"n": ("", "")}, {"n": catalog.build_node_of_model(kind, "n")})
     snapshot = snapshots.empty(fleet)
     if taken:
         snapshot.take(snapshots.Grant(0, taken, 1000))
@@ -95,9 +95,9 @@ def partitioned(
     snapshot = snapshots.empty(fleet)
     model = gpu_models.A100_SXM4_80
     for gpu, (name, start) in taken.items():
-        profile = model.profile(name)
+        profile = model.find_mig_profile(name)
         assert profile
-        snapshot.take(snapshots.Grant(0, 1 << gpu, partitions=((gpu, model.slices(profile, start)),)))
+        snapshot.take(snapshots.Grant(0, 1 << gpu, partitions=((gpu, model.partition_slice_mask(profile, start)),)))
     wanted = demands.compile_demand(fleet, requests.PodRequest(gpus=1, mig=mig))
     return [grant.partitions[0] for grant in device_choice.grants(snapshot, wanted, 0, count, rule)]
 
@@ -130,7 +130,7 @@ def test_a_request_without_gpus_gets_none() -> None:
 @pytest.mark.parametrize("kind", ["dgx-1v", "hgx-h100", "a100-pcie-pairs"])
 def test_grants_of_a_role_are_those_of_its_nodes(kind: str) -> None:
     names = ("n0", "n1", "n2")
-    fleet = fleets.fleet(dict.fromkeys(names, ("", "")), {n: catalog.build(kind, n) for n in names})
+    fleet = fleets.fleet(dict.fromkeys(names, ("", "")), {n: catalog.build_node_of_model(kind, n) for n in names})
     snapshot = snapshots.empty(fleet)
     snapshot.take(snapshots.Grant(1, 0b11, 1000))
     for pod in (
@@ -151,7 +151,7 @@ def test_gpus_and_nics_that_differ_serve_as_many_pods_as_any_choice(gpus: int, n
     rule, draw, made = (
         requests.DeviceConstraint("numa", distinct=True),
         random.Random(gpus + 3 * nics),
-        catalog.build("hgx-h100", "n"),
+        catalog.build_node_of_model("hgx-h100", "n"),
     )
     pod = requests.PodRequest(gpus=gpus, nics=nics, device_constraints=(rule,))
     for _ in range(40):

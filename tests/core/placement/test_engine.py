@@ -165,7 +165,7 @@ def link_bandwidth(fleet: topologies.Topology, placed: placements.Placement) -> 
 
 def test_wide_nodes_beat_scattered_single_gpus() -> None:
     """First fit in a rack with left-overs runs at one NIC; the default takes the free machines for eight GPUs."""
-    built = {f"n{i}": catalog.build("hgx-h100", f"n{i}") for i in range(8)}
+    built = {f"n{i}": catalog.build_node_of_model("hgx-h100", f"n{i}") for i in range(8)}
     fleet = fleets.fleet(dict.fromkeys(built, ("b0", "r0")), built)
     snapshot = snapshots.empty(fleet)
     for row in range(4):
@@ -181,7 +181,7 @@ def test_wide_nodes_beat_scattered_single_gpus() -> None:
 
 def test_racks_are_not_used_up_to_the_last_gpu_where_whole_machines_are_left() -> None:
     """Two racks hold 18 single GPUs each; three whole machines are faster than one rack and a third."""
-    built = {f"n{i}": catalog.build("hgx-h100", f"n{i}") for i in range(8)}
+    built = {f"n{i}": catalog.build_node_of_model("hgx-h100", f"n{i}") for i in range(8)}
     fleet = fleets.fleet({f"n{i}": ("b0", f"r{i // 4}") for i in range(8)}, built)
     snapshot = snapshots.empty(fleet)
     for row in (0, 1, 4, 5):
@@ -193,7 +193,7 @@ def test_racks_are_not_used_up_to_the_last_gpu_where_whole_machines_are_left() -
 
 def test_uneven_counts_are_evened_out() -> None:
     """Nine single GPUs as 5 + 4 contribute four NICs at least; as 8 + 1 only one."""
-    built = {f"n{i}": catalog.build("hgx-h100", f"n{i}") for i in range(2)}
+    built = {f"n{i}": catalog.build_node_of_model("hgx-h100", f"n{i}") for i in range(2)}
     fleet = fleets.fleet(dict.fromkeys(built, ("b0", "r0")), built)
     answer = engine.place(snapshots.empty(fleet), fleets.workers(9, gpus=1), fleets.compiled(fleet))
     assert isinstance(answer, placements.Placement)
@@ -518,7 +518,7 @@ def test_lost_pods_return_into_their_segments(
 def test_a_lost_pod_returns_to_the_smallest_segment_that_still_runs() -> None:
     fleet = fleets.racks(3, 3, 3, 3, blocks=2)
     score, snapshot = fleets.compiled(fleet), snapshots.empty(fleet)
-    gang = fleets.workers(4, gpus=4, segment=gangs.nested([("block", 4), ("rack", 2)]))
+    gang = fleets.workers(4, gpus=4, segment=gangs.build_nested_segment([("block", 4), ("rack", 2)]))
     whole = [snapshots.Grant(fleet.row[name], 0b1111, snapshots.FULL) for name in ("n00", "n01", "n10", "n11")]
 
     def refilled(kept: int, *busy: str) -> list[str] | reasons.Rejection:

@@ -11,7 +11,7 @@ A100, H100, PCIE, H200 = "A100-SXM4-80GB", "H100-SXM5-80GB", "H100-PCIE-80GB", "
 
 
 def speeds(*models: str | devices.GpuModel, **stated: float) -> list[int]:
-    kinds = [gpu_models.named(model) if isinstance(model, str) else model for model in models]
+    kinds = [gpu_models.model_by_catalog_name(model) if isinstance(model, str) else model for model in models]
     built = {f"n{i:02}": fleets.machine(f"n{i:02}", 2 * bool(kind.name), model=kind) for i, kind in enumerate(kinds)}
     fleet = fleets.fleet(dict.fromkeys(built, ()), built, ())
     return list(gpu_speeds.of_nodes(fleet, tuple(stated.items())))
@@ -44,5 +44,5 @@ def test_models_that_are_not_stated_keep_their_place_among_the_others() -> None:
 @pytest.mark.parametrize(("minor", "speed"), [("6", gpu_speeds.PUBLISHED["A40"]), ("", 0), ("x", 0)])
 def test_a_device_plugins_unlisted_product_has_the_speed_of_its_generation(minor, speed):
     labels = {"product": "NVIDIA-A10G", "compute.major": "8", "compute.minor": minor}
-    model = plugin_resources.product({f"nvidia.com/gpu.{key}": value for key, value in labels.items()})
+    model = plugin_resources.gpu_model_from_labels({f"nvidia.com/gpu.{key}": value for key, value in labels.items()})
     assert gpu_speeds.of_models([model], {}) == {"NVIDIA-A10G": speed}

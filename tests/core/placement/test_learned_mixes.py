@@ -15,7 +15,10 @@ from scheduler.inputs import policies
 from tests.core.placement import states
 
 FLEET = states.fleet(
-    [replace(catalog.plain(name, 8, name.upper(), 96_000, 1 << 20), labels=(("pool", name),)) for name in "ab"]
+    [
+        replace(catalog.build_node_without_links(name, 8, name.upper(), 96_000, 1 << 20), labels=(("pool", name),))
+        for name in "ab"
+    ]
 )
 
 
@@ -74,7 +77,7 @@ def test_pods_that_fit_on_no_node_do_not_count(more):
     [("1g.10gb", 14, True), ("1g.10gb", 15, False), ("1g.10gb", 1 << 41, False), ("9g.1gb", 1, False)],
 )
 def test_partitions_count_only_if_a_node_holds_them(profile, count, fits):
-    node = catalog.build("hgx-h100", "cut")
+    node = catalog.build_node_of_model("hgx-h100", "cut")
     fleet = states.fleet([replace(node, gpus=tuple(replace(gpu, mig_enabled=gpu.index < 2) for gpu in node.gpus))])
     learner = learned_mixes.Learner()
     learner.observe(gang(count, mig=profile), fleet)

@@ -14,8 +14,10 @@ KINDS = {"a0": "hgx-h100", "a1": "hgx-h100", "b0": "hgx-h100", "c0": "l40s-8", "
 """The first letter of a node is its rack."""
 
 FLEET = topologies.compile_topology(
-    fabrics.from_paths(
-        {name: catalog.build(kind, name) for name, kind in KINDS.items()}, {name: name[:1] for name in KINDS}, ("rack",)
+    fabrics.build_from_domain_paths(
+        {name: catalog.build_node_of_model(kind, name) for name, kind in KINDS.items()},
+        {name: name[:1] for name in KINDS},
+        ("rack",),
     )
 )
 
@@ -80,10 +82,13 @@ def test_pods_without_nvlink_are_counted_and_a_free_node_is_named() -> None:
 @pytest.mark.regression
 @pytest.mark.parametrize(("models", "kinds"), [((), {"nics", "bandwidth"}), (("H100-PCIE-80GB",), set())])
 def test_every_gpu_model_that_the_request_accepts_is_compared(models: tuple[str, ...], kinds: set[str]) -> None:
-    machines = {"bridged": catalog.build("h100-pcie-pairs", "bridged"), "hgx": catalog.build("hgx-h200", "hgx")}
-    fleet = topologies.compile_topology(fabrics.from_paths(machines, dict.fromkeys(machines, ()), ()))
+    machines = {
+        "bridged": catalog.build_node_of_model("h100-pcie-pairs", "bridged"),
+        "hgx": catalog.build_node_of_model("hgx-h200", "hgx"),
+    }
+    fleet = topologies.compile_topology(fabrics.build_from_domain_paths(machines, dict.fromkeys(machines, ()), ()))
     own = snapshots.Grant(fleet.row["bridged"], 0b11, snapshots.FULL, nic_mask=0b11)
-    gang = gangs.single("job", requests.PodRequest(gpus=2, nics=2, gpu_models=models))
+    gang = gangs.build_single_pod_gang("job", requests.PodRequest(gpus=2, nics=2, gpu_models=models))
     score = scorings.compile_scoring(policies.load("muster"), fleet)
     found = comparisons.compare(gang, placements.Placement(gang, (own,), "", "node"), score)
     assert {each.kind for each in found.shortfalls} == kinds and (found.quality == "best") == (not kinds)
@@ -91,8 +96,10 @@ def test_every_gpu_model_that_the_request_accepts_is_compared(models: tuple[str,
 
 def test_a_gang_is_not_called_best_if_a_rack_of_other_gpus_could_hold_it() -> None:
     kinds = {"a0": "hgx-h100", "b0": "hgx-h100", "c0": "hgx-h200", "c1": "hgx-h200"}
-    machines = {name: catalog.build(kind, name) for name, kind in kinds.items()}
-    fleet = topologies.compile_topology(fabrics.from_paths(machines, {name: name[:1] for name in kinds}, ("rack",)))
+    machines = {name: catalog.build_node_of_model(kind, name) for name, kind in kinds.items()}
+    fleet = topologies.compile_topology(
+        fabrics.build_from_domain_paths(machines, {name: name[:1] for name in kinds}, ("rack",))
+    )
     gang = gangs.Gang("job", (gangs.Role("pods", 2, requests.PodRequest(gpus=8)),))
     own = tuple(snapshots.Grant(fleet.row[name], 0xFF, snapshots.FULL) for name in ("a0", "b0"))
     score = scorings.compile_scoring(policies.load("muster"), fleet)

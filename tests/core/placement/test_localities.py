@@ -32,7 +32,7 @@ def members(mask):
 def cluster(kind, *taken, **of_gpus):
     """Return a rack with a node for each entry of `taken`, which has the masks of its used GPUs and NICs."""
     names = [f"n{number}" for number in range(len(taken))]
-    built = {name: catalog.build(kind, name) for name in names}
+    built = {name: catalog.build_node_of_model(kind, name) for name in names}
     built = {name: replace(m, gpus=tuple(replace(gpu, **of_gpus) for gpu in m.gpus)) for name, m in built.items()}
     snapshot = snapshots.empty(fleets.fleet(dict.fromkeys(names, ("b", "r")), built))
     for node, (gpus, nics) in enumerate(taken):
@@ -69,7 +69,7 @@ def speed_by_brute_force(shape, gpus, nics):
 
     def nic_loss(gpu, nic):
         a, b = machine.gpus[gpu], machine.nics[nic]
-        near = distance_losses.NIC_ON_SAME_SOCKET[distances.between(a, b)]
+        near = distance_losses.NIC_ON_SAME_SOCKET[distances.pcie_distance(a, b)]
         return near if socket(a) == socket(b) else distance_losses.NIC_ON_OTHER_SOCKET
 
     fits = len(gpus) <= max(Counter(map(socket, machine.gpus)).values())
@@ -84,7 +84,7 @@ def speed_by_brute_force(shape, gpus, nics):
 
 @pytest.mark.parametrize("kind", catalog.KINDS)
 def test_no_free_devices_are_faster_than_the_chosen_ones(kind):
-    [shape], _ = shapes.classify((catalog.build(kind, "n"),))
+    [shape], _ = shapes.classify((catalog.build_node_of_model(kind, "n"),))
     dice, nic_count = random.Random(kind), len(shape.machine.nics)
     for _ in range(40):
         free = dice.sample(range(shape.gpus), dice.randint(1, min(6, shape.gpus)))

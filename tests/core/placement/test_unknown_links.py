@@ -13,7 +13,10 @@ from tests.core.placement import fleets
 def place(products, pods, gpus):
     """Place a gang on two nodes of each product; the first product has the names that win a tie."""
     names = {f"{'ab'[turn]}{i}": product for turn, product in enumerate(products) for i in range(2)}
-    built = {name: catalog.assume(catalog.plain(name, 8, product, 64_000, 1 << 20)) for name, product in names.items()}
+    built = {
+        name: catalog.fill_in_assumed_nvlinks(catalog.build_node_without_links(name, 8, product, 64_000, 1 << 20))
+        for name, product in names.items()
+    }
     fleet = fleets.fleet({name: ("block", name[0]) for name in names}, built)
     gang = gangs.Gang("gang", (gangs.Role("worker", pods, requests.PodRequest(gpus=gpus)),))
     placement = engine.place(snapshots.empty(fleet), gang, scorings.compile_scoring(policies.load("muster"), fleet))

@@ -27,7 +27,7 @@ class Cluster:
     def __init__(self, *racks: tuple[str, int], names: Sequence[int] = range(100), **speeds: float) -> None:
         places = [(rack, kind) for rack, (kind, size) in enumerate(racks) for _ in range(size)]
         named = {f"ip-{number:02}": place for number, place in sorted(zip(names, places, strict=False))}
-        built = {name: catalog.build(kind, name) for name, (_, kind) in named.items()}
+        built = {name: catalog.build_node_of_model(kind, name) for name, (_, kind) in named.items()}
         for name, (rack, kind) in named.items():
             gpus = (replace(gpu, fabric_id=f"r{rack}.0" * (kind == TRAY)) for gpu in built[name].gpus)
             built[name] = replace(built[name], gpus=tuple(gpus))

@@ -9,7 +9,9 @@ from scheduler.core.snapshot import demands, topologies
 
 
 def fleet(*nodes: NodeTopology) -> topologies.Topology:
-    return topologies.compile_topology(fabrics.from_paths({machine.name: machine for machine in nodes}, {}, ()))
+    return topologies.compile_topology(
+        fabrics.build_from_domain_paths({machine.name: machine for machine in nodes}, {}, ())
+    )
 
 
 def mixed() -> NodeTopology:
@@ -52,9 +54,9 @@ def test_every_gpu_suits_a_pod_without_gpus() -> None:
 
 
 def test_each_node_is_judged_by_its_own_shape() -> None:
-    h100 = catalog.build("hgx-h100", "h100")
+    h100 = catalog.build_node_of_model("hgx-h100", "h100")
     cut = replace(h100, name="cut", gpus=tuple(replace(gpu, mig_enabled=True, uuid="") for gpu in h100.gpus))
-    nodes = (catalog.build("l40s-8", "l40s"), h100, cut, NodeTopology("cpu"))
+    nodes = (catalog.build_node_of_model("l40s-8", "l40s"), h100, cut, NodeTopology("cpu"))
     assert eligible(requests.PodRequest(gpus=1, mig="1g.10gb"), *nodes) == [0, 0, 0xFF, 0]
     assert eligible(requests.PodRequest(gpus=1, gpu_milli=1), *nodes) == [0xFF, 0xFF, 0, 0]
 

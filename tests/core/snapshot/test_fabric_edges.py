@@ -25,10 +25,13 @@ def costly(tree):
 
 def test_leaving_a_rack_of_trays_has_a_cost_that_a_decision_log_keeps():
     racks = {"a0": "a", "a1": "a", "b0": "b", "h0": "h", "h1": "h"}
-    machines = {name: build.in_nvlink_domain(catalog.build(build.NVL72, name), rack) for name, rack in racks.items()}
-    machines |= {name: catalog.build("hgx-h100", name) for name in ("h0", "h1")}
+    machines = {
+        name: build.in_nvlink_domain(catalog.build_node_of_model(build.NVL72, name), rack)
+        for name, rack in racks.items()
+    }
+    machines |= {name: catalog.build_node_of_model("hgx-h100", name) for name in ("h0", "h1")}
     paths = {name: ("block", rack) for name, rack in racks.items()}
-    compiled = topologies.compile_topology(fabrics.from_paths(machines, paths, ("block", "rack")))
+    compiled = topologies.compile_topology(fabrics.build_from_domain_paths(machines, paths, ("block", "rack")))
     assert costly(compiled.tree) == costly(fleet_files.load(fleet_files.dump(compiled)).tree) == {"block/a": 300}
 
 
@@ -54,7 +57,7 @@ def test_a_fabric_that_followed_changes_equals_one_built_at_once(batches):
         machines = {name: NodeTopology(name, labels=((levels.CLIQUE, clique),)) for name, (_, clique) in state.items()}
         paths = {name: path for name, (path, _) in state.items()}
         live.follow(machines, paths)
-        whole = fabrics.from_paths(machines, paths, tuple("sbr"))
+        whole = fabrics.build_from_domain_paths(machines, paths, tuple("sbr"))
         assert dict(live.graph.edges) == dict(whole.graph.edges)
         np.testing.assert_equal(astuple(live.tree), astuple(trees.compile_tree(whole)))
 
@@ -81,13 +84,15 @@ def test_a_rack_loses_its_cost_when_its_nvlink_domain_grows_beyond_it():
         assert costly(live.tree) == expected
 
 
-HOPPERS = [catalog.build("hgx-h100", f"n{number}") for number in range(8)]
+HOPPERS = [catalog.build_node_of_model("hgx-h100", f"n{number}") for number in range(8)]
 
 
 def pair_bandwidths(paths):
     machines = {machine.name: machine for machine in HOPPERS[: len(paths)]}
     named = [f"level-{level}" for level in range(len(paths[0]))]
-    compiled = topologies.compile_topology(fabrics.from_paths(machines, dict(zip(machines, paths, strict=True)), named))
+    compiled = topologies.compile_topology(
+        fabrics.build_from_domain_paths(machines, dict(zip(machines, paths, strict=True)), named)
+    )
     rows = np.sort(list(itertools.combinations(map(compiled.row.get, machines), 2))).ravel()
     masks, starts = np.full(len(rows), 255), np.arange(0, len(rows), 2)
     return bandwidths.predict(compiled, "best-subset", bandwidths.DEFAULT, rows, masks, starts).tolist()

@@ -23,7 +23,7 @@ def shape_of(machine: nodes.NodeTopology) -> shapes.NodeShape:
 
 
 def known(kind: str) -> shapes.NodeShape:
-    return shape_of(catalog.build(kind, "n"))
+    return shape_of(catalog.build_node_of_model(kind, "n"))
 
 
 def members(mask: int) -> tuple[int, ...]:
@@ -152,7 +152,7 @@ def test_tables_report_what_the_methods_say(machine: nodes.NodeTopology) -> None
 
 def test_the_cube_mesh_rings_run_over_double_links() -> None:
     shape = known("dgx-1v")
-    counts = shape.machine.link_counts()
+    counts = shape.machine.nvlink_count_matrix()
     ring = shape.ring(0xFF)
     assert shape.bandwidth(0xFF) == 6 * 25_000, "one ring for each NVLink of a GPU"
     assert all(counts[a][b] == 2 for a, b in zip(ring, (*ring[1:], ring[0]), strict=True))
@@ -182,7 +182,9 @@ def test_two_bridged_pairs_run_a_ring_in_each_direction(kind: str, measured: int
 
 def test_direct_links_add_up_and_those_through_the_switches_of_a_rack_do_not() -> None:
     assert [known("hgx-h100-4").bandwidth(mask) for mask in (3, 7, 15)] == [159_372, 318_744, 478_116]
-    unlabelled = catalog.assume(catalog.plain("n", 4, known("gb200-nvl72").machine.gpus[0].model, 0, 0))
+    unlabelled = catalog.fill_in_assumed_nvlinks(
+        catalog.build_node_without_links("n", 4, known("gb200-nvl72").machine.gpus[0].model, 0, 0)
+    )
     assert shape_of(unlabelled).bandwidth(15) == known("gb200-nvl72").bandwidth(15) == 956_250
 
 
@@ -193,9 +195,9 @@ def test_two_quads_are_no_faster_than_the_links_between_them() -> None:
 
 
 def test_a_graph_is_built_once_for_each_shape(monkeypatch: pytest.MonkeyPatch) -> None:
-    built, graph = [], node_graphs.graph
-    monkeypatch.setattr(node_graphs, "graph", lambda machine: built.append(machine.name) or graph(machine))
-    first, second, third = (catalog.build("dgx-1v", name) for name in "abc")
+    built, graph = [], node_graphs.build_device_graph
+    monkeypatch.setattr(node_graphs, "build_device_graph", lambda machine: built.append(machine.name) or graph(machine))
+    first, second, third = (catalog.build_node_of_model("dgx-1v", name) for name in "abc")
     before, _ = shapes.classify((first, second))
     (shape,), _ = shapes.reclassify((third, second), before, np.array([-1, 0]))
     assert built == ["a"] and shape.machine is third
@@ -223,7 +225,7 @@ def test_a_single_gpu_does_not_break_a_pair_or_an_island() -> None:
 
 
 def test_plain_nodes_give_the_lowest_gpus() -> None:
-    shape = shape_of(catalog.plain("n", 8, "G2", 1000, 1024))
+    shape = shape_of(catalog.build_node_without_links("n", 8, "G2", 1000, 1024))
     assert [shape.best(k, 0xFF) for k in range(9)] == [(1 << k) - 1 for k in range(9)]
     assert shape.best(2, 0b1010_1000) == 0b10_1000
 
@@ -261,11 +263,11 @@ def test_nic_bandwidth_is_that_of_the_nearest_nics_and_no_more_than_the_slots_ca
     assert known("dgx-1v").nic_bandwidth(0b101) == 24_000
     assert known("dgx-a100").nic_bandwidth(0b1) == 24_000, "two NICs of 25, one slot of 24"
     assert known("dgx-a100").nic_bandwidth(0) == 0
-    assert shape_of(catalog.plain("n", 2, "G2", 1, 1)).nic_bandwidth(0b11) == 0
+    assert shape_of(catalog.build_node_without_links("n", 2, "G2", 1, 1)).nic_bandwidth(0b11) == 0
 
 
 def test_nics_without_rdma_carry_nothing_where_others_have_it() -> None:
-    base = catalog.build("dgx-1v", "n")
+    base = catalog.build_node_of_model("dgx-1v", "n")
     storage = replace(base, nics=(replace(base.nics[0], rdma=False), *base.nics[1:]))
     assert shape_of(storage).nic_bandwidth(0b1) == 12_000, "the next NIC of the socket, through the slot"
     assert shape_of(storage).nic_bandwidth(0b11) == 12_500
@@ -289,8 +291,8 @@ def test_alignment_falls_with_distance() -> None:
 
 
 def test_names_and_capacities_do_not_make_a_shape_but_wiring_and_modes_do() -> None:
-    base = catalog.build("dgx-1v", "a")
-    same = replace(catalog.build("dgx-1v", "b"), cpu_milli=1, memory_mib=1, labels=(("x", "y"),))
+    base = catalog.build_node_of_model("dgx-1v", "a")
+    same = replace(catalog.build_node_of_model("dgx-1v", "b"), cpu_milli=1, memory_mib=1, labels=(("x", "y"),))
     moved = replace(
         base,
         gpus=tuple(replace(g, pci_bus_id="", pcie_root=f"z{g.pcie_root}", uuid="") for g in base.gpus),
@@ -308,7 +310,7 @@ def test_names_and_capacities_do_not_make_a_shape_but_wiring_and_modes_do() -> N
 
 
 def test_a_moved_switch_makes_a_shape() -> None:
-    base = catalog.build("dgx-1v", "a")
+    base = catalog.build_node_of_model("dgx-1v", "a")
     moved = replace(base, gpus=(replace(base.gpus[0], pcie_switch="plx1"), *base.gpus[1:]))
     assert len(shapes.classify((base, moved))[0]) == 2
 
@@ -329,7 +331,7 @@ def test_an_empty_fleet_has_no_shapes() -> None:
 
 
 def test_tables_of_eight_gpus_take_milliseconds() -> None:
-    best = min(_seconds_to_build(catalog.build("dgx-1v", "n")) for _ in range(5))
+    best = min(_seconds_to_build(catalog.build_node_of_model("dgx-1v", "n")) for _ in range(5))
     assert best < 0.02
 
 

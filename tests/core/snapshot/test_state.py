@@ -20,7 +20,7 @@ FIELDS = (
 
 def small_fleet() -> topologies.Topology:
     """Two racks: bridged pairs and a node in MIG mode; a node with accelerators and one without GPUs."""
-    cut = catalog.build("gb200-nvl72", "cut")
+    cut = catalog.build_node_of_model("gb200-nvl72", "cut")
     cut = replace(cut, gpus=tuple(replace(gpu, mig_enabled=True) for gpu in cut.gpus[:2]), nvlinks=(), max_pods=5)
     fpga = NodeTopology(
         "fpga",
@@ -30,13 +30,13 @@ def small_fleet() -> topologies.Topology:
         accelerators=(devices.Accelerator(0, "fpga", "X1"), devices.Accelerator(1, "fpga", "X1")),
     )
     nodes = {
-        "pairs": catalog.build("a100-pcie-pairs", "pairs"),
+        "pairs": catalog.build_node_of_model("a100-pcie-pairs", "pairs"),
         "cut": cut,
-        "shares": catalog.plain("shares", 2, gpu_models.T4, 8000, 8192),
+        "shares": catalog.build_node_without_links("shares", 2, gpu_models.T4, 8000, 8192),
         "fpga": fpga,
     }
     paths = {"pairs": ("r0",), "cut": ("r0",), "shares": ("r1",), "fpga": ("",)}
-    return topologies.compile_topology(fabrics.from_paths(nodes, paths, ("rack",)))
+    return topologies.compile_topology(fabrics.build_from_domain_paths(nodes, paths, ("rack",)))
 
 
 def content(snapshot: snapshots.Snapshot) -> dict[str, object]:
@@ -63,8 +63,10 @@ def grants(draw: strategies.DrawFn, fleet: topologies.Topology) -> snapshots.Gra
             gpu = draw(strategies.integers(0, len(machine.gpus) - 1))
             return replace(base, mask=1 << gpu, milli=draw(strategies.sampled_from([1, 250, 500, 999])))
         case "mig":
-            part = draw(strategies.sampled_from([p for gpu in machine.gpus for p in claims.partitions_of(gpu)]))
-            return replace(base, mask=1 << part.gpu.index, partitions=((part.gpu.index, part.slices),))
+            part = draw(
+                strategies.sampled_from([p for gpu in machine.gpus for p in claims.possible_mig_partitions(gpu)])
+            )
+            return replace(base, mask=1 << part.gpu.index, partitions=((part.gpu.index, part.slice_mask),))
     if machine.accelerators:
         return replace(base, accelerators=(("fpga", draw(strategies.integers(1, 2))),))
     return base

@@ -28,11 +28,11 @@ def test_parents_levels_and_ancestors_are_those_of_the_graph(source: fabrics.Fab
     for i, name in enumerate(compiled.names):
         above = source.parent(name)
         assert (None if compiled.parent[i] < 0 else compiled.names[compiled.parent[i]]) == above
-        assert compiled.levels[compiled.level[i]] == source.level(name)
+        assert compiled.levels[compiled.level[i]] == source.level_of(name)
     for n, machine in enumerate(source.nodes()):
         for level, name in enumerate(compiled.levels):
             vertex = compiled.ancestor[level, n]
-            assert (None if vertex < 0 else compiled.names[vertex]) == source.ancestor(machine.name, name)
+            assert (None if vertex < 0 else compiled.names[vertex]) == source.ancestor_at_level(machine.name, name)
 
 
 @given(strategies.fabrics(), hypothesis.strategies.data())

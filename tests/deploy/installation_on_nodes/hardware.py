@@ -56,7 +56,7 @@ def install(home: clusters.Cluster, model: str = "hgx-h100") -> None:
     """Give each real node a machine of this model, and the label by which node feature discovery marks it."""
     for name, node in home.nodes.items():
         folder = node.root / "stand-in"
-        built = catalog.build(model, name)
+        built = catalog.build_node_of_model(model, name)
         sysfs.render(built, folder / "host")
         machine.render(built, folder)
         shutil.copytree(library.folder(), folder / "library")

@@ -25,13 +25,13 @@ RM_MISMATCH, UNKNOWN = 18, 999
 def host() -> Iterator[Path]:
     """The files of an HGX H100, in a folder with a short name."""
     with tempfile.TemporaryDirectory(prefix="muster-") as folder:
-        sysfs.render(catalog.build("hgx-h100", "node-a"), Path(folder) / "root")
+        sysfs.render(catalog.build_node_of_model("hgx-h100", "node-a"), Path(folder) / "root")
         yield Path(folder)
 
 
 @pytest.fixture
 def state(host: Path) -> Path:
-    return machine.render(catalog.build("hgx-h100", "node-a"), host)
+    return machine.render(catalog.build_node_of_model("hgx-h100", "node-a"), host)
 
 
 def run(

@@ -182,5 +182,5 @@ async def test_what_a_reboot_took_is_restored_only_once_the_node_is_musters(rig)
 async def test_a_foreign_instance_occupies_its_slices_the_media_engine_and_the_whole_gpu(rig):
     media = next(profile for profile in rig.gpu.model.mig if "+me" in profile.name)
     names = set(offers.occupied(rig.gpu, [rig.by_hand(media.profile_id, 6)]))
-    assert {"gpu-7", SMALL, LARGE, rig.gpu.partition_name(media, 0)} <= names
+    assert {"gpu-7", SMALL, LARGE, rig.gpu.partition_device_name(media, 0)} <= names
     assert not names & {APART, "gpu-7-mig-1g10gb-19-5"}

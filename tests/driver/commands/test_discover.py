@@ -17,7 +17,7 @@ from tests.driver.hardware import library, machine, sysfs
 @pytest.fixture
 def arguments(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> list[str]:
     card = devices.Accelerator(0, "npu", "Gaudi3", "0000:e2:00.0", "", "pci0000:e0", 1)
-    node = replace(catalog.build("dgx-1v", "node-a"), accelerators=(card,))
+    node = replace(catalog.build_node_of_model("dgx-1v", "node-a"), accelerators=(card,))
     monkeypatch.setenv("MUSTER_NVML_STATE", str(machine.render(node, tmp_path)))
     sysfs.render(node, tmp_path / "root")
     return ["--root", str(tmp_path / "root"), "--library", str(library.folder() / library.NAME)]

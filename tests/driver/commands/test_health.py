@@ -22,7 +22,7 @@ from tests.driver.victim import NODE, UP_S, Server, serving, victim
 from tests.driver.zygote import Zygote
 from tests.patience import until
 
-MACHINE = catalog.build("dgx-1v", "node-a")
+MACHINE = catalog.build_node_of_model("dgx-1v", "node-a")
 UUID = MACHINE.gpus[2].uuid
 BOOT = "11111111-0000-0000-0000-000000000000"
 

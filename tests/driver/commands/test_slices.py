@@ -13,7 +13,7 @@ from tests.driver.hardware import library, machine, sysfs
 
 @pytest.mark.parametrize("kind", ["dgx-1v", "hgx-h100"])
 def test_it_prints_every_gpu(kind: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    built = catalog.build(kind, "node-a")
+    built = catalog.build_node_of_model(kind, "node-a")
     sysfs.render(built, tmp_path / "root")
     monkeypatch.setenv("MUSTER_NVML_STATE", str(machine.render(built, tmp_path)))
     given = [

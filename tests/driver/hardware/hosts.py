@@ -89,7 +89,7 @@ class Host:
 
     def gpus(self, kind: str, places: list[Place], uuids: dict[int, str] | None = None) -> None:
         """Add the GPUs of a machine model; the mock of NVML answers for them."""
-        model = catalog.build(kind, "node")
+        model = catalog.build_node_of_model(kind, "node")
         gpus = tuple(
             replace(gpu, pci_bus_id=place[0], uuid=(uuids or {}).get(gpu.index, gpu.uuid))
             for gpu, place in zip(model.gpus, places, strict=True)

@@ -39,9 +39,9 @@ def render(machine: nodes.NodeTopology, folder: Path, minors: Sequence[int] = ra
         nvml.gpu[gpu.index].minor = minors[gpu.index]
     for a in machine.gpus:
         for b in machine.gpus:
-            far = distances.between(a, b)
+            far = distances.pcie_distance(a, b)
             nvml.gpu[a.index].ancestor[b.index] = 0 if a is b else ANCESTORS[far]
-            nvml.gpu[a.index].p2p[b.index] = 0 if machine.link_counts()[a.index][b.index] else 1
+            nvml.gpu[a.index].p2p[b.index] = 0 if machine.nvlink_count_matrix()[a.index][b.index] else 1
     folder.mkdir(parents=True, exist_ok=True)
     path = folder / "nvml.state"
     path.write_bytes(bytes(nvml))
@@ -81,7 +81,7 @@ def _address(bus_id: str) -> tuple[int, int, int]:
 def _profile(row: state.Profile, profile: devices.MigProfile, model: devices.GpuModel) -> None:
     suffix = next(end for end in sorted(MEDIA, key=len, reverse=True) if profile.name.endswith(end))
     whole = profile.compute == model.compute_slices
-    memory = len(model.memory_bits(profile, 0))
+    memory = len(model.partition_memory_bits(profile, 0))
     row.number = 3 if whole and profile.compute == 4 else NUMBERS[profile.compute, memory, suffix]
     row.id, row.slices, row.count, row.width = (
         profile.profile_id,
@@ -127,7 +127,7 @@ def partition(path: Path, gpu: devices.Gpu, profiles: Sequence[str]) -> None:
         row, start = nvml.gpu[gpu.index], 0
         row.mig_current = row.mig_pending = 1
         for number, name in enumerate(profiles):
-            profile = gpu.model.profile(name)
+            profile = gpu.model.find_mig_profile(name)
             assert profile is not None and start in profile.starts, f"{name} can't start at slice {start}"
             uuid = f"MIG-{gpu.index + 1:08x}-{number:04x}-5000-8000-{profile.profile_id:06x}{start:06x}".encode()
             shape = (1, 2, 3, 4, 7).index(profile.compute)

@@ -34,7 +34,7 @@ def test_two_cards_of_every_row_are_two_devices_with_their_own_nodes(node: hosts
     found = node.discover()
     assert {card.pci_bus_id: node.given(card.pci_bus_id) for card in found.topology.accelerators} == wanted
     assert (found.left_out, found.problems) == ((), ())
-    slices = node_slices.encode(naming.merged(found.topology, known_devices.KnownNode()).machine)
+    slices = node_slices.encode_node_as_slices(naming.merged(found.topology, known_devices.KnownNode()).machine)
     api_limits.check_pool(slices, 37)
     assert [device["name"] for device in slices[0]["spec"]["devices"]] == ["accelerator-0", "accelerator-1"]
 
@@ -126,7 +126,7 @@ def test_a_gaudi_keeps_the_name_that_a_release_gave_its_function(node: hosts.Hos
     before = known_devices.KnownNode(None, {FIRST: "nic-0", SECOND: "nic-1"})
     after = naming.merged(node.discover().topology, before)
     assert after.names == before.names
-    api_limits.check_pool(node_slices.encode(after.machine), 37)
+    api_limits.check_pool(node_slices.encode_node_as_slices(after.machine), 37)
 
 
 def test_unknown_accelerators_are_named_and_other_functions_are_not(node: hosts.Host) -> None:

@@ -64,8 +64,8 @@ async def test_claims_are_prepared_and_given_back(
         for number in range(1, 15):
             sysfs._capability(made(root, 0, number) / "access", 2 * number)
             sysfs._capability(made(root, 0, number) / "ci0/access", 2 * number + 1)
-        part = min(claims.partitions_of(cut), key=lambda part: (part.profile.memory_slices, part.start))
-        nodes = await prepared(owner, api, root, 4, [part.name])
+        part = min(claims.possible_mig_partitions(cut), key=lambda part: (part.profile.memory_slices, part.start))
+        nodes = await prepared(owner, api, root, 4, [part.device_name])
         assert nodes[-1] == "/dev/nvidia0" and len(nodes) == 3
         (instance,) = node.probe.instances(cut.uuid)
         assert (instance.start, instance.size) == (part.start, part.profile.memory_slices)

@@ -44,7 +44,7 @@ async def test_on_azure_nobody_gets_the_port_that_is_down(node: hosts.Host, tmp_
         for item in before:
             await home.api.delete(f"{SLICES}/{item['metadata']['name']}", item["metadata"]["uid"])
         named = replace(machine, name=before[0]["spec"]["nodeName"])
-        for item in node_slices.encode(named, 2, node_slices.Layout(taints=taints)):
+        for item in node_slices.encode_node_as_slices(named, 2, node_slices.SliceFeatures(taints=taints)):
             await home.api.create(SLICES, item)
         given = await run_example(home, 7)
     nics = {name for devices in given for name in devices if name.startswith("nic")}

@@ -26,13 +26,17 @@ DOWN = [{"key": "gpu.muster.dev/link-down", "effect": "NoSchedule"}]
 
 def scheduled(node: hosts.Host) -> nodes.NodeTopology:
     """Return a host as the scheduler reads it from valid slices."""
-    slices = node_slices.encode(node.discover().topology)
+    slices = node_slices.encode_node_as_slices(node.discover().topology)
     api_limits.check_pool(slices, 37)
-    return node_slices.decode(slices)
+    return node_slices.decode_node_from_slices(slices)
 
 
-def entries(machine: nodes.NodeTopology, form: node_slices.Layout | None = None) -> dict[str, dict]:
-    return {entry["name"]: entry for item in node_slices.encode(machine, 1, form) for entry in item["spec"]["devices"]}
+def entries(machine: nodes.NodeTopology, form: node_slices.SliceFeatures | None = None) -> dict[str, dict]:
+    return {
+        entry["name"]: entry
+        for item in node_slices.encode_node_as_slices(machine, 1, form)
+        for entry in item["spec"]["devices"]
+    }
 
 
 def shape_of(machine: nodes.NodeTopology) -> shapes.NodeShape:
@@ -134,7 +138,7 @@ def test_a_port_that_carries_no_data_is_tainted_or_left_out(node: hosts.Host, st
     assert {name: entry["taints"] for name, entry in entries(machine).items() if "taints" in entry} == {"nic-2": DOWN}
     assert "ib2" not in rails(machine) + planned(machine, 0xFF, 7)
     for minor in (34, 35):
-        without_taints = entries(machine, replace(node_slices.layout(minor), taints=False))
+        without_taints = entries(machine, replace(node_slices.features_of_kubernetes_version(minor), taints=False))
         assert entries(machine).keys() - without_taints.keys() == {"nic-2"}
 
 
@@ -184,11 +188,11 @@ async def test_a_nic_that_a_release_published_stays_while_a_prepared_claim_has_i
 
 
 def test_nodes_of_released_drivers_are_planned_as_before(node: hosts.Host) -> None:
-    slices = node_slices.encode(hosts.azure(node).discover().topology)
+    slices = node_slices.encode_node_as_slices(hosts.azure(node).discover().topology)
     for device in slices[0]["spec"]["devices"]:
         device["attributes"] = {key: value for key, value in device["attributes"].items() if key[:4] != "link"}
-    machine = node_slices.decode(slices)
-    assert [machine.nearest_nic(gpu) for gpu in range(8)] == [0, 5, 6, 7, 1, 2, 3, 4]
+    machine = node_slices.decode_node_from_slices(slices)
+    assert [machine.nic_paired_with_gpu(gpu) for gpu in range(8)] == [0, 5, 6, 7, 1, 2, 3, 4]
     assert [planned(machine, 1 << gpu) for gpu in range(8)] == [["ib4"]] * 4 + [["ib0"]] * 4
 
 
@@ -202,9 +206,9 @@ def test_machines_that_pair_differently_have_different_shapes(node: hosts.Host) 
 
 @pytest.mark.parametrize("kind", catalog.KINDS)
 def test_a_real_machine_has_the_rails_of_its_model(kind: str) -> None:
-    model = catalog.build(kind, "node")
+    model = catalog.build_node_of_model(kind, "node")
     real = replace(model, nics=tuple(replace(nic, link_layer="InfiniBand") for nic in model.nics))
-    assert rails(real) == [model.nics[model.nearest_nic(gpu.index)].name for gpu in model.gpus]
+    assert rails(real) == [model.nics[model.nic_paired_with_gpu(gpu.index)].name for gpu in model.gpus]
 
 
 def unreadable(node: hosts.Host, path: str) -> None:
@@ -236,9 +240,9 @@ async def test_one_odd_device_costs_no_other(node: hosts.Host, oddity: str) -> N
     probe = node.probe()
     machine = (await inventories.Inventory.take(probe, known_devices.File(node.folder))).published
     probe.close()
-    slices = json.loads(json.dumps(node_slices.encode(machine), ensure_ascii=False).encode())
+    slices = json.loads(json.dumps(node_slices.encode_node_as_slices(machine), ensure_ascii=False).encode())
     api_limits.check_pool(slices, 37)
-    read = node_slices.decode(slices)
+    read = node_slices.decode_node_from_slices(slices)
     assert rails(read) == EIGHT
     assert (read.nics, read.accelerators) == (machine.nics, machine.accelerators)
 

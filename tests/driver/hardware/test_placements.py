@@ -53,7 +53,7 @@ class Placements(RuleBasedStateMachine):
         self.probe = nvml.NvmlProbe(roots.Root(self.root), "node-a", library.folder() / library.NAME)
         self.api = host.Claims()
         self.state = claim_owner.ClaimOwner(host.parts(self.root, node, self.api, hardware=self.probe))
-        self.allocator = first_fit.Allocator(node_slices.encode(node))
+        self.allocator = first_fit.Allocator(node_slices.encode_node_as_slices(node))
         self.held: dict[str, tuple[allocated_claims.Reference, list[dict[str, Any]]]] = {}
         self.count = 0
 

@@ -15,13 +15,21 @@ from scheduler.core.model.resource_slices import node_slices
 from tests.core.model import api_limits
 from tests.driver.hardware import library, machine, sysfs
 
-FORMS = [(minor, node_slices.layout(minor, partitionable=p)) for minor in (34, 35, 37) for p in (False, True)]
-FORMS.append((37, node_slices.layout(37, lists=True)))
+FORMS = [
+    (minor, node_slices.features_of_kubernetes_version(minor, partitionable=p))
+    for minor in (34, 35, 37)
+    for p in (False, True)
+]
+FORMS.append((37, node_slices.features_of_kubernetes_version(37, lists=True)))
 RACK = "a1b2c3d4-0000-4000-8000-00000000000f"
 
 
 def built(kind: str) -> nodes.NodeTopology:
-    return catalog.nvl72("rack", RACK, 7)[0] if kind == "gb200-nvl72" else catalog.build(kind, "node-a")
+    return (
+        catalog.build_nvl72_rack("rack", RACK, 7)[0]
+        if kind == "gb200-nvl72"
+        else catalog.build_node_of_model(kind, "node-a")
+    )
 
 
 @pytest.fixture(scope="module", params=catalog.KINDS)
@@ -51,10 +59,10 @@ def test_a_reader_of_the_slices_sees_what_was_discovered(
     discovered_node = discovered(replace(whole, gpus=gpus), folder, lost, monkeypatch)
     assert [gpu.name for gpu in discovered_node.gpus] == [gpu.name for gpu in whole.gpus if gpu.index not in lost]
     assert [gpu.uuid for gpu in discovered_node.gpus] == [gpu.uuid for gpu in whole.gpus if gpu.index not in lost]
-    published = node_slices.encode(discovered_node, 1, form)
+    published = node_slices.encode_node_as_slices(discovered_node, 1, form)
     api_limits.check_pool(published, minor)
     offered = tuple(replace(gpu, fabric_id="") if gpu.mig_enabled else gpu for gpu in discovered_node.gpus)
-    assert node_slices.decode(published) == replace(
+    assert node_slices.decode_node_from_slices(published) == replace(
         discovered_node, gpus=offered, cpu_milli=0, memory_mib=0, labels=(), max_pods=1001
     )
 

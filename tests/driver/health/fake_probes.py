@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from dra_driver.probe import probes
 from scheduler.core.model.machine_models import catalog
 
-MACHINE = catalog.build("dgx-1v", "node-a")
+MACHINE = catalog.build_node_of_model("dgx-1v", "node-a")
 
 
 class Probe:

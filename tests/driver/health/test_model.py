@@ -125,7 +125,9 @@ def test_source_lists_every_device_and_tells_changes() -> None:
     uuid = machine.gpus[3].uuid
     known[uuid] = model.event(known[uuid], probes.Event(uuid, "xid", 79), 3)
     assert stream.update(machine, known, read_at)
-    published = {each["name"] for part in node_slices.encode(machine) for each in part["spec"].get("devices", ())}
+    published = {
+        each["name"] for part in node_slices.encode_node_as_slices(machine) for each in part["spec"].get("devices", ())
+    }
     listed = {each.device: each for each in stream.current()}
     assert set(listed) == published | {"gpu-3"} and len(machine.nics) > 0
     sick = {name for name, each in listed.items() if each.health is health_stream.Health.UNHEALTHY}
@@ -137,7 +139,7 @@ def test_source_lists_every_device_and_tells_changes() -> None:
 
 def test_a_reading_that_is_too_old_says_nothing_any_more() -> None:
     """The stream sends the list again and again, and the kubelet takes each for news."""
-    machine, now = catalog.build("dgx-1v", "n1"), [100.0]
+    machine, now = catalog.build_node_of_model("dgx-1v", "n1"), [100.0]
     known = {gpu.uuid: model.Health(gpu.uuid, {}) for gpu in machine.gpus}
     hangs, sick, never = (machine.gpus[i].uuid for i in (2, 3, 4))
     known[sick] = model.event(known[sick], probes.Event(sick, "xid", 79), 3)

@@ -201,7 +201,11 @@ async def test_an_xid_of_one_mig_instance_taints_what_shares_its_memory(tmp_path
         faults, times = kept.Faults(tmp_path / "faults.json", "one"), taints.Times(tmp_path / "taints.json")
         return watcher.HealthWatcher(Cut(), machine, source.Source("node-a"), watcher.HealthFiles(faults, times))
 
-    touched = {p.name for p in claims.partitions_of(gpu) if p.start < 4 and p.start + p.profile.memory_slices > 2}
+    touched = {
+        p.device_name
+        for p in claims.possible_mig_partitions(gpu)
+        if p.start < 4 and p.start + p.profile.memory_slices > 2
+    }
     watched = begun()
     await watched.start()
     assert watched._take([probes.Event(gpu.uuid, "xid", 94, gpu_instance=5)])
@@ -211,7 +215,7 @@ async def test_an_xid_of_one_mig_instance_taints_what_shares_its_memory(tmp_path
     assert sick == touched | {gpu.name} and len([n for n in said if n.startswith(gpu.name)]) > len(touched) + 1
     entries = [
         e
-        for part in node_slices.encode(machine, taints=_taints_by_name(watched))
+        for part in node_slices.encode_node_as_slices(machine, taints=_taints_by_name(watched))
         for e in part["spec"].get("devices", ())
     ]
     assert {e["name"] for e in entries if "taints" in e} == touched

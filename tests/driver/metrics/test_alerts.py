@@ -68,7 +68,7 @@ class Command:
 @pytest.fixture
 def command() -> Iterator[Command]:
     with tempfile.TemporaryDirectory(prefix="muster-") as name:
-        folder, topology = Path(name), catalog.build("dgx-a100", NAME)
+        folder, topology = Path(name), catalog.build_node_of_model("dgx-a100", NAME)
         sysfs.render(topology, folder / "root")
         for each in ("registry", "plugins", "cdi"):
             (folder / each).mkdir()
@@ -163,7 +163,7 @@ def settled(running: prometheus.Prometheus, query: str, value: float) -> None:
 
 
 def use(command: Command, gpu: int, share: float) -> None:
-    total = catalog.build("dgx-a100", NAME).gpus[gpu].model.memory_mib << 20
+    total = catalog.build_node_of_model("dgx-a100", NAME).gpus[gpu].model.memory_mib << 20
     machine.change(command.state, gpu, memory_used=int(total * share))
 
 

@@ -54,7 +54,7 @@ def driver(real_nodes: clusters.Cluster, tmp_path: Path) -> Iterator[Metered]:
     """The driver on ``real-1``, a DGX A100 with one GPU in MIG mode."""
     for device_class in live.classes([CLASS]):
         real_nodes.kubectl("apply", "-f", "-", stdin=live.text(device_class))
-    built = catalog.build("dgx-a100", "real-1")
+    built = catalog.build_node_of_model("dgx-a100", "real-1")
     gpus = tuple(replace(gpu, mig_enabled=gpu.index == 3) for gpu in built.gpus)
     folder, [port] = tmp_path / "d", ports.free(1)
     metered = Metered(real_nodes, real_nodes.nodes["real-1"], replace(built, gpus=gpus), folder, port=port)

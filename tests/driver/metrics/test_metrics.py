@@ -212,7 +212,7 @@ def test_the_fabric_has_the_states_of_dcgm(state: int | None, status: int | None
 
 @pytest.mark.parametrize("kind", catalog.KINDS)
 def test_series_of_a_full_node_are_bounded_and_different(kind: str) -> None:
-    machine = catalog.build(kind, "node-a")
+    machine = catalog.build_node_of_model(kind, "node-a")
     readings = {gpu.uuid: replace(READING, gpu_uuid=gpu.uuid) for gpu in machine.gpus}
     said = text(rows.NodeReadings(probes.Discovered(machine), readings))
     lines = [line.rpartition(" ")[0] for line in said.splitlines() if not line.startswith("#")]

@@ -32,7 +32,7 @@ def driver_on(
     branch: int = library.BRANCH,
 ) -> live.Driver:
     """Return a driver that has the rights of its account on its node and no others."""
-    built = catalog.build(kind, name)
+    built = catalog.build_node_of_model(kind, name)
     gpus = tuple(replace(gpu, mig_enabled=gpu.index in mig_gpus) for gpu in built.gpus)
     made = live.Driver(home, home.nodes[name], replace(built, gpus=gpus), folder, branch=branch)
     made.kubeconfig = live.account(home, name, folder)

@@ -42,7 +42,7 @@ def test_containers_have_what_their_claims_say(node: live.Driver, space: fixture
     live.running(space, *claims)
     gpus = {gpu.name: gpu for gpu in node.machine.gpus}
     first, second = (gpus[name].index for name in live.chosen(space, "pair"))
-    assert node.machine.link_counts()[first][second] > 0
+    assert node.machine.nvlink_count_matrix()[first][second] > 0
     seen = {
         name: inside.check(live.report(node.node, space, name), node, live.claim_object(space, name)) for name in claims
     }

@@ -30,7 +30,7 @@ def driver(real_session: clusters.Cluster, tmp_path_factory: pytest.TempPathFact
     """The driver on ``real-1``, a DGX A100 with one GPU in MIG mode."""
     for device_class in live.classes([CLASS]):
         real_session.kubectl("apply", "-f", "-", stdin=live.text(device_class))
-    built = catalog.build("dgx-a100", "real-1")
+    built = catalog.build_node_of_model("dgx-a100", "real-1")
     gpus = tuple(replace(gpu, mig_enabled=gpu.index == 3) for gpu in built.gpus)
     folder = tmp_path_factory.mktemp("points") / "d"
     made = live.Driver(real_session, real_session.nodes["real-1"], replace(built, gpus=gpus), folder)

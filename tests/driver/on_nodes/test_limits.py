@@ -38,7 +38,7 @@ def home(control_plane: clusters.Cluster) -> Iterator[clusters.Cluster]:
 
 def cut(name: str) -> nodes.NodeTopology:
     """Return 16 A100, all in MIG mode: the most devices and counters that a node of ours can have."""
-    built = catalog.build("dgx-2", name)
+    built = catalog.build_node_of_model("dgx-2", name)
     gpus = tuple(replace(gpu, model=gpu_models.A100_SXM4_80, mig_enabled=True) for gpu in built.gpus)
     return replace(built, gpus=gpus)
 
@@ -83,7 +83,7 @@ async def test_nodes_of_16_cut_gpus_each(taken: Server) -> None:
     async with await client.Client.connect(taken.between.kubeconfig) as api:
         await asyncio.gather(*(created(api, number) for number in everyone))
         form = (await publish(api, everyone)).form
-        assert form == node_slices.Layout(
+        assert form == node_slices.SliceFeatures(
             split_counters=taken.minor >= 35,
             partitionable=taken.gated,
             consumable=taken.minor >= 36,  # 1.34 goes wrong over shares, also with the gate on
@@ -100,7 +100,7 @@ async def test_nodes_of_16_cut_gpus_each(taken: Server) -> None:
 def check(items: list[dict[str, Any]], number: int, taken: Server) -> str:
     """Check the slices of one node and return their bytes."""
     api_limits.check_pool(items, taken.minor)
-    assert node_slices.decode(items).name == name(number)
+    assert node_slices.decode_node_from_slices(items).name == name(number)
     devices = [device for item in items for device in item["spec"].get("devices") or ()]
     partitions = [device for device in devices if device["attributes"]["type"] == {"string": "mig"}]
     assert len(partitions) == (PARTITIONS if taken.gated else 0)

@@ -92,7 +92,7 @@ def test_a_container_sees_its_two_gpus_and_they_are_given_back(hgx: live.Driver,
     names = live.chosen(space, "pair")
     gpus = {gpu.name: gpu for gpu in hgx.machine.gpus}
     assert len(names) == 2 and set(names) <= set(gpus)
-    assert hgx.machine.link_counts()[gpus[names[0]].index][gpus[names[1]].index] > 0
+    assert hgx.machine.nvlink_count_matrix()[gpus[names[0]].index][gpus[names[1]].index] > 0
     uuids = inside.check(live.report(hgx.node, space, "user"), hgx, live.claim_object(space, "pair"))
     status = live.wait("status.devices", lambda: live.claim_status(space, "pair").get("devices"), 15)
     assert [device["data"]["uuid"] for device in status] == uuids
@@ -110,7 +110,7 @@ def test_a_pair_of_a_dgx_1v_has_two_links(hgx: live.Driver, dgx: live.Driver, sp
     live.create(space, live.claim("two", pair), live.pod(dgx, "two", "two"))
     live.running(space, "two")
     a, b = (int(name.removeprefix("gpu-")) for name in live.chosen(space, "two"))
-    assert dgx.machine.link_counts()[a][b] == 2
+    assert dgx.machine.nvlink_count_matrix()[a][b] == 2
     inside.check(live.report(dgx.node, space, "two"), dgx, live.claim_object(space, "two"))
     live.delete(space, "two")
     live.wait("unprepared", lambda: not dgx.prepared(), 20)

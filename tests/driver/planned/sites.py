@@ -183,7 +183,7 @@ class Site:
             self._published, self._generation = offer, self._generation + 1
             for item in (await self.home.api.list(SLICES))[0]:
                 await self.home.api.delete(f"{SLICES}/{item['metadata']['name']}")
-            for item in node_slices.encode(offer.machine, self._generation, own_taints=offer.own_taints):
+            for item in node_slices.encode_node_as_slices(offer.machine, self._generation, own_taints=offer.own_taints):
                 await self.home.api.create(SLICES, item)
 
     async def submit(self, name: str, *wanted: Item, size: int = 0, priority: int = 0) -> None:

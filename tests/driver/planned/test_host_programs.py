@@ -73,7 +73,7 @@ class Rack(sites.Site):
         self._generation += 1
         old, _ = await self.home.api.list(sites.SLICES)
         for offer in (driver.offered[-1] for driver in self.node.values()):
-            for item in node_slices.encode(offer.machine, self._generation, own_taints=offer.own_taints):
+            for item in node_slices.encode_node_as_slices(offer.machine, self._generation, own_taints=offer.own_taints):
                 item["metadata"]["name"] += f"-{self._generation}"
                 await self.home.api.create(sites.SLICES, item)
         for item in old:
@@ -113,7 +113,9 @@ def _programs_succeed(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def trays(names: str) -> list[nodes.NodeTopology]:
-    return [replace(tray, name=name) for name, tray in zip(names, catalog.nvl72("rack", "cluster"), strict=False)]
+    return [
+        replace(tray, name=name) for name, tray in zip(names, catalog.build_nvl72_rack("rack", "cluster"), strict=False)
+    ]
 
 
 @pytest.mark.regression
@@ -186,7 +188,7 @@ async def test_without_dynamic_mig_only_existing_partitions_are_planned(tmp_path
     async with rack(tmp_path, machine, static=True) as site:
         hardware = site.node[machine.name].owner.parts.hardware
         for index, name, start in ((0, "1g.10gb", 1), (0, "3g.40gb", 4), (1, "1g.10gb", 2), (5, "7g.80gb", 0)):
-            profile = machine.gpus[index].model.profile(name)
+            profile = machine.gpus[index].model.find_mig_profile(name)
             place = prepared_claims.Partition(name, profile.profile_id, start, profile.memory_slices)
             mig_instances.ensure(hardware, machine.gpus[index].uuid, place)
         await site.publish()

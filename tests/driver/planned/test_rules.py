@@ -18,10 +18,10 @@ LIMIT, THREADS = "CUDA_MPS_PINNED_DEVICE_MEM_LIMIT", "CUDA_MPS_ACTIVE_THREAD_PER
 
 @pytest.mark.parametrize("kind", ["hgx-h100", "gb200-nvl72", "a100-pcie-pairs"])
 def test_a_gpu_in_mig_mode_is_published_without_nvlink(kind: str) -> None:
-    items = node_slices.encode(host.machine(kind, mig_gpus=(0,)))
+    items = node_slices.encode_node_as_slices(host.machine(kind, mig_gpus=(0,)))
     entries = {each["name"]: each["attributes"] for item in items for each in item["spec"].get("devices", ())}
     assert not [name for name in entries["gpu-0"] if "nvlink" in name] and "nvlinkIsland" in entries["gpu-2"]
-    assert all(link.a for link in node_slices.decode(items).nvlinks)
+    assert all(link.a for link in node_slices.decode_node_from_slices(items).nvlinks)
 
 
 @clocks.virtual

@@ -32,7 +32,9 @@ def test_every_gpu_is_found_well_and_complete(kind: str, branch: int, rig: Calla
     wanted = driven(node.machine)
     facts = [(gpu.uuid, gpu.model.name, gpu.model.memory_mib, gpu.numa, gpu.fabric_id) for gpu in seen.topology.gpus]
     assert facts == [(gpu.uuid, gpu.model.name, gpu.model.memory_mib, gpu.numa, gpu.fabric_id) for gpu in wanted.gpus]
-    assert seen.topology.link_counts() == wanted.link_counts() and seen.topology.machine == wanted.machine
+    assert (
+        seen.topology.nvlink_count_matrix() == wanted.nvlink_count_matrix() and seen.topology.machine == wanted.machine
+    )
     assert [bool(gpu.model.mig) for gpu in seen.topology.gpus] == [
         bool(gpu.model.mig) and branch >= 550 for gpu in wanted.gpus
     ]

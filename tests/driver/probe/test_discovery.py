@@ -90,10 +90,10 @@ def test_links_that_cannot_be_read_cost_the_other_gpus_nothing(call: str, opened
         seen = probe.discover()
         assert len(seen.topology.gpus) == 8 and seen.unlinked == ("GPU-node-a-3",)
         assert seen.problems == ("gpu-3: NVLinks: Unknown Error",)
-        counts = [list(row) for row in wanted.link_counts()]
+        counts = [list(row) for row in wanted.nvlink_count_matrix()]
         for other in range(8 if not left else 0):
             counts[3][other] = counts[other][3] = 0
-        assert [list(row) for row in seen.topology.link_counts()] == counts
+        assert [list(row) for row in seen.topology.nvlink_count_matrix()] == counts
 
 
 def test_facts_that_cannot_be_read_cost_nothing_else(opened: object, tmp_path: Path) -> None:
@@ -151,14 +151,14 @@ def test_a_gpu_below_many_switches_fits_into_an_attribute(opened: object) -> Non
     seen = opened(replace(built, gpus=gpus)).discover().topology
     paths = [gpu.pcie_switch for gpu in seen.gpus]
     assert all(len(path) <= 64 for path in paths)
-    assert [distances.between(seen.gpus[0], gpu).name for gpu in seen.gpus[1:3]] == ["PIX", "PXB"]
-    assert node_slices.decode(node_slices.encode(seen)).gpus == seen.gpus
+    assert [distances.pcie_distance(seen.gpus[0], gpu).name for gpu in seen.gpus[1:3]] == ["PIX", "PXB"]
+    assert node_slices.decode_node_from_slices(node_slices.encode_node_as_slices(seen)).gpus == seen.gpus
 
 
 def test_a_link_that_is_down_is_counted_out(opened: object, tmp_path: Path) -> None:
     probe = opened(fixture("hgx-h100"))
     machine.link(tmp_path / "nvml.state", 0, 5, False)
-    assert probe.discover().topology.link_counts()[0] == (0, *[17] * 7)
+    assert probe.discover().topology.nvlink_count_matrix()[0] == (0, *[17] * 7)
     assert probe.reading("GPU-node-a-0").links_down == (5,)
 
 
@@ -178,8 +178,8 @@ def test_gpus_of_a_virtual_machine_are_joined_though_its_switches_are_not_seen(
         machine.blank_ends(state)
     seen = probe.discover()
     assert seen.problems == ()
-    assert seen.topology.link_counts() == built.link_counts()
-    islands = {device["attributes"]["nvlinkIsland"]["int"] for spec in node_slices.encode(seen.topology)
+    assert seen.topology.nvlink_count_matrix() == built.nvlink_count_matrix()
+    islands = {device["attributes"]["nvlinkIsland"]["int"] for spec in node_slices.encode_node_as_slices(seen.topology)
                for device in spec["spec"].get("devices", ()) if device["attributes"]["type"]["string"] == "gpu"}  # fmt: skip
     assert len(islands) == 1
 

@@ -34,7 +34,7 @@ class Sets:
 
 @pytest.fixture
 def path(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    wanted = catalog.build("dgx-1v", "node-a")
+    wanted = catalog.build_node_of_model("dgx-1v", "node-a")
     sysfs.render(wanted, tmp_path)
     state = machine.render(wanted, tmp_path)
     monkeypatch.setenv("MUSTER_NVML_STATE", str(state))

@@ -35,7 +35,7 @@ def names(node: nodes.NodeTopology) -> dict[str, str]:
 @pytest.mark.parametrize("kind", ["dgx-1v", "hgx-h100"])
 @pytest.mark.parametrize("lost", [(0,), (3, 7), (0, 1, 2)])
 def test_what_is_lost_keeps_its_place_and_links(kind: str, lost: tuple[int, ...]) -> None:
-    whole = catalog.build(kind, "node-a")
+    whole = catalog.build_node_of_model(kind, "node-a")
     before = naming.merged(whole, known_devices.KnownNode())
     assert before.machine == whole
     after = naming.merged(without(whole, *lost), before)
@@ -45,7 +45,7 @@ def test_what_is_lost_keeps_its_place_and_links(kind: str, lost: tuple[int, ...]
 
 
 def test_what_else_changed_is_taken_over() -> None:
-    whole = catalog.build("dgx-a100", "node-a")
+    whole = catalog.build_node_of_model("dgx-a100", "node-a")
     cut = replace(whole, gpus=tuple(replace(gpu, mig_enabled=gpu.index == 2) for gpu in whole.gpus))
     merged = naming.merged(without(cut, 5), naming.merged(whole, known_devices.KnownNode())).machine
     assert [gpu.mig_enabled for gpu in merged.gpus] == [False, False, True, *[False] * 5]
@@ -53,7 +53,7 @@ def test_what_else_changed_is_taken_over() -> None:
 
 def test_a_lost_gpu_does_not_keep_the_model_of_an_older_driver() -> None:
     """Two models of one name would be no node."""
-    whole = catalog.build("dgx-a100", "node-a")
+    whole = catalog.build_node_of_model("dgx-a100", "node-a")
     before = naming.merged(whole, known_devices.KnownNode())
     newer = replace(whole.gpus[0].model, memory_mib=80_000)
     now = replace(whole, gpus=tuple(replace(gpu, model=newer) for gpu in whole.gpus))
@@ -62,7 +62,7 @@ def test_a_lost_gpu_does_not_keep_the_model_of_an_older_driver() -> None:
 
 
 def test_another_card_in_the_slot_of_a_lost_one_has_its_name() -> None:
-    whole = catalog.build("dgx-1v", "node-a")
+    whole = catalog.build_node_of_model("dgx-1v", "node-a")
     changed = replace(whole, gpus=(*whole.gpus[:2], replace(whole.gpus[2], uuid="GPU-new"), *whole.gpus[3:]))
     after = naming.merged(changed, naming.merged(whole, known_devices.KnownNode()))
     assert after.machine == changed and "GPU-node-a-2" not in after.names
@@ -74,7 +74,7 @@ def test_another_card_in_the_slot_of_a_lost_one_has_its_name() -> None:
 
 def test_nics_and_accelerators_keep_their_names() -> None:
     cards = tuple(devices.Accelerator(i, "npu", "Gaudi3", f"0000:e{i}:00.0", "", f"pci0000:e{i}", i) for i in range(3))
-    whole = replace(catalog.build("hgx-h100", "node-a"), accelerators=cards)
+    whole = replace(catalog.build_node_of_model("hgx-h100", "node-a"), accelerators=cards)
     before = naming.merged(whole, known_devices.KnownNode())
     fewer = replace(
         whole,
@@ -85,12 +85,12 @@ def test_nics_and_accelerators_keep_their_names() -> None:
     assert [nic.device_name for nic in after.machine.nics] == [nic.device_name for nic in whole.nics[1:]]
     assert [card.device_name for card in after.machine.accelerators] == ["accelerator-1", "accelerator-2"]
     assert naming.merged(replace(whole, nics=whole.nics), after).machine == whole
-    decoded = node_slices.decode(node_slices.encode(after.machine))
+    decoded = node_slices.decode_node_from_slices(node_slices.encode_node_as_slices(after.machine))
     assert (decoded.nics, decoded.accelerators) == (after.machine.nics, after.machine.accelerators)
 
 
 def test_more_gpus_than_a_node_may_have_forget_lost_ones() -> None:
-    whole = catalog.build("dgx-2", "node-a")
+    whole = catalog.build_node_of_model("dgx-2", "node-a")
     new = tuple(replace(gpu, uuid=f"GPU-x-{gpu.index}", pci_bus_id=f"0000:f{gpu.index:x}:00.0") for gpu in whole.gpus)
     after = naming.merged(replace(whole, gpus=new), naming.merged(whole, known_devices.KnownNode())).machine
     assert {gpu.uuid for gpu in after.gpus} == {gpu.uuid for gpu in new}
@@ -99,7 +99,7 @@ def test_more_gpus_than_a_node_may_have_forget_lost_ones() -> None:
 @settings(max_examples=50, deadline=None)
 @given(strategies.lists(strategies.sets(strategies.integers(0, 7), max_size=7), max_size=8))
 def test_a_name_means_one_gpu_for_ever(losses: list[set[int]]) -> None:
-    whole, now, meant = catalog.build("dgx-1v", "node-a"), known_devices.KnownNode(), {}
+    whole, now, meant = catalog.build_node_of_model("dgx-1v", "node-a"), known_devices.KnownNode(), {}
     for lost in losses:
         now = naming.merged(without(whole, *lost), now)
         for gpu in now.machine.gpus:
@@ -132,7 +132,7 @@ def opened(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Callable
 
 
 async def test_a_lost_gpu_is_published_and_not_prepared(opened: Callable, tmp_path: Path) -> None:
-    want = catalog.build("dgx-1v", "node-a")
+    want = catalog.build_node_of_model("dgx-1v", "node-a")
     held = await inventories.Inventory.take(opened(want), known_devices.File(tmp_path))
     notified: list[nodes.NodeTopology] = []
     held.add_listener(notified.append)
@@ -148,7 +148,7 @@ async def test_a_lost_gpu_is_published_and_not_prepared(opened: Callable, tmp_pa
 
 async def test_names_outlive_a_driver_that_was_loaded_without_a_gpu(opened: Callable, tmp_path: Path) -> None:
     """The library counts seven GPUs then; claims by name must still mean the same hardware."""
-    want = catalog.build("dgx-1v", "node-a")
+    want = catalog.build_node_of_model("dgx-1v", "node-a")
     first = await inventories.Inventory.take(opened(want), known_devices.File(tmp_path))
     assert names(first.published) == names(want)
     after = await inventories.Inventory.take(opened(without(want, 2)), known_devices.File(tmp_path))
@@ -159,7 +159,7 @@ async def test_names_outlive_a_driver_that_was_loaded_without_a_gpu(opened: Call
 
 
 async def test_a_gpu_that_is_lost_at_the_start_is_tainted(opened: Callable, tmp_path: Path) -> None:
-    want = catalog.build("dgx-1v", "node-a")
+    want = catalog.build_node_of_model("dgx-1v", "node-a")
     await inventories.Inventory.take(opened(want), known_devices.File(tmp_path))
     probe = opened(without(want, 2))
     after = await inventories.Inventory.take(probe, known_devices.File(tmp_path))
@@ -177,7 +177,7 @@ async def test_a_gpu_that_is_lost_at_the_start_is_tainted(opened: Callable, tmp_
 
 async def test_gpus_that_are_not_counted_yet_are_waited_for(opened: Callable, tmp_path: Path) -> None:
     """After a boot the library may begin well and count none for a moment: no GPU is lost, and no pod is to be evicted."""
-    want = catalog.build("dgx-1v", "node-a")
+    want = catalog.build_node_of_model("dgx-1v", "node-a")
     await inventories.Inventory.take(opened(want), known_devices.File(tmp_path))
     probe, path = opened(want), tmp_path / "nvml.state"
     count(path, 0)
@@ -205,7 +205,7 @@ def count(path: Path, gpus: int) -> None:
 
 async def test_two_instances_give_one_name_to_a_gpu_that_is_new(opened: Callable, tmp_path: Path) -> None:
     """While one instance gives way to the next, both discover; what the one called a GPU the other calls it too."""
-    want = catalog.build("dgx-1v", "node-a")
+    want = catalog.build_node_of_model("dgx-1v", "node-a")
     old = await inventories.Inventory.take(opened(without(want, 1, 5)), known_devices.File(tmp_path))
     probe = opened(want)
     new = await inventories.Inventory.take(probe, known_devices.File(tmp_path))
@@ -216,7 +216,7 @@ async def test_two_instances_give_one_name_to_a_gpu_that_is_new(opened: Callable
 
 
 async def test_links_that_cannot_be_read_for_a_while_stay_as_they_were(opened: Callable, tmp_path: Path) -> None:
-    want = catalog.build("hgx-h100", "node-a")
+    want = catalog.build_node_of_model("hgx-h100", "node-a")
     held = await inventories.Inventory.take(opened(want), known_devices.File(tmp_path))
     machine.rule(tmp_path / "nvml.state", "nvmlDeviceGetNvLinkRemotePciInfo_v2", code=999, gpu=3)
     await held.refresh()
@@ -227,7 +227,9 @@ async def test_links_that_cannot_be_read_for_a_while_stay_as_they_were(opened: C
 async def test_a_discovery_that_makes_no_node_leaves_the_last(
     opened: Callable, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    held = await inventories.Inventory.take(opened(catalog.build("dgx-1v", "node-a")), known_devices.File(tmp_path))
+    held = await inventories.Inventory.take(
+        opened(catalog.build_node_of_model("dgx-1v", "node-a")), known_devices.File(tmp_path)
+    )
     machine.change(tmp_path / "nvml.state", 3, lost=1)
     monkeypatch.setattr(nodes, "MAX_GPUS", 4)
     await held.refresh()
@@ -235,7 +237,7 @@ async def test_a_discovery_that_makes_no_node_leaves_the_last(
 
 
 def test_a_file_that_cannot_be_read_is_set_aside_and_names_of_claims_stay(tmp_path: Path) -> None:
-    whole = catalog.build("dgx-1v", "node-a")
+    whole = catalog.build_node_of_model("dgx-1v", "node-a")
     (tmp_path / "devices.json").write_text('{"machine": {"name": ')
     held = {"GPU-node-a-3": "gpu-2", "GPU-node-a-2": "gpu-3"}
     merged = known_devices.File(tmp_path, lambda: held).change(lambda before: naming.merged(whole, before))
@@ -257,7 +259,7 @@ async def test_names_of_prepared_claims(tmp_path: Path) -> None:
 
 
 def test_a_disk_that_takes_nothing_costs_the_memory_alone(tmp_path: Path) -> None:
-    whole = catalog.build("dgx-1v", "node-a")
+    whole = catalog.build_node_of_model("dgx-1v", "node-a")
     file = known_devices.File(tmp_path / "gone")  # no folder: no file can be made in it
     assert names(file.change(lambda before: naming.merged(whole, before)).machine) == names(whole)
     again = file.change(lambda before: naming.merged(without(whole, 2), before))

@@ -20,7 +20,7 @@ UUID = "GPU-node-a-0"
 @pytest.fixture
 def opening(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Callable[[], probes.Probe]:
     """Return what opens the probe of a host, as the driver does it."""
-    built = catalog.build("dgx-a100", "node-a")
+    built = catalog.build_node_of_model("dgx-a100", "node-a")
     sysfs.render(built, tmp_path / "root")
     monkeypatch.setenv("MUSTER_NVML_STATE", str(machine.render(built, tmp_path)))
     return lambda: host.probe(roots.Root(tmp_path / "root"), "node-a", library.folder() / library.NAME)

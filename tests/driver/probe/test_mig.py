@@ -18,7 +18,7 @@ UUID = "GPU-node-a-0"
 
 @pytest.fixture
 def probe(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> nvml.NvmlProbe:
-    node = catalog.build("dgx-a100", "node-a")
+    node = catalog.build_node_of_model("dgx-a100", "node-a")
     cut = replace(node, gpus=tuple(replace(gpu, mig_enabled=gpu.index == 0) for gpu in node.gpus))
     monkeypatch.setenv("MUSTER_NVML_STATE", str(machine.render(cut, tmp_path)))
     made = nvml.NvmlProbe(roots.Root(tmp_path), "node-a", library.folder() / library.NAME)

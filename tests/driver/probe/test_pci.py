@@ -21,12 +21,12 @@ SECOND = devices.Accelerator(1, "npu", "Gaudi3", "0000:e3:00.0", "", "pci0000:e0
 
 def fpga_node() -> nodes.NodeTopology:
     """Return a machine without GPUs."""
-    bare = catalog.build("l40s-8", "node-a")
+    bare = catalog.build_node_of_model("l40s-8", "node-a")
     return replace(bare, machine="cpu", gpus=(), nvlinks=(), accelerators=(CARD, SECOND))
 
 
 def test_finds_what_the_mapping_knows(tmp_path: Path) -> None:
-    sysfs.render(replace(catalog.build("l40s-8", "node-a"), accelerators=(CARD,)), tmp_path)
+    sysfs.render(replace(catalog.build_node_of_model("l40s-8", "node-a"), accelerators=(CARD,)), tmp_path)
     assert pci.accelerators(roots.Root(tmp_path), pci.mapping()) == (CARD,)
     assert pci.accelerators(roots.Root(tmp_path), {}) == ()
 
@@ -58,16 +58,20 @@ def test_a_node_without_gpus_is_published_by_its_accelerators(tmp_path: Path) ->
     seen = probe.discover().topology
     assert seen.accelerators == want.accelerators and not seen.gpus
     assert [nic.name for nic in seen.nics] == [nic.name for nic in want.nics]
-    devices = [entry["name"] for item in node_slices.encode(seen) for entry in item["spec"].get("devices") or ()]
+    devices = [
+        entry["name"] for item in node_slices.encode_node_as_slices(seen) for entry in item["spec"].get("devices") or ()
+    ]
     assert {"accelerator-0", "accelerator-1"} < set(devices)
-    assert node_slices.decode(node_slices.encode(seen)).accelerators == want.accelerators
+    assert (
+        node_slices.decode_node_from_slices(node_slices.encode_node_as_slices(seen)).accelerators == want.accelerators
+    )
     assert probe.reading("GPU-x").lost, "one that was here before"
     with pytest.raises(mig_instances.HardwareError, match="no GPU that NVML knows"):
         probe.instances("GPU-x")
 
 
 def test_gpus_do_not_vanish_because_their_library_is_missing(tmp_path: Path) -> None:
-    sysfs.render(replace(catalog.build("l40s-8", "node-a"), accelerators=(CARD,)), tmp_path)
+    sysfs.render(replace(catalog.build_node_of_model("l40s-8", "node-a"), accelerators=(CARD,)), tmp_path)
     with pytest.raises(
         mig_instances.HardwareError, match=r"an NVIDIA GPU is at .* and 7 more: install or repair its driver"
     ):
@@ -76,7 +80,7 @@ def test_gpus_do_not_vanish_because_their_library_is_missing(tmp_path: Path) -> 
 
 def test_gpus_of_virtual_machines_are_not_asked_for(tmp_path: Path) -> None:
     """The node may have no GPU driver at all; what else it has is published."""
-    built = catalog.build("l40s-8", "node-a")
+    built = catalog.build_node_of_model("l40s-8", "node-a")
     for driver, cards in (("vfio-pci", (CARD,)), ("nvgrace_gpu_vfio_pci", ())):
         root = tmp_path / driver
         sysfs.render(replace(built, accelerators=cards), root)
@@ -109,7 +113,7 @@ def test_nvml_is_found_where_distributions_put_it(tmp_path: Path, folder: str, d
 
 
 def test_nvml_below_the_root_is_the_one_that_is_loaded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    built = catalog.build("l40s-8", "node-a")
+    built = catalog.build_node_of_model("l40s-8", "node-a")
     sysfs.render(built, tmp_path / "root")
     monkeypatch.setenv("MUSTER_NVML_STATE", str(machine.render(built, tmp_path)))
     (tmp_path / "root/usr/lib64").mkdir(parents=True)

@@ -24,8 +24,8 @@ order beats the index.
 
 
 def shares(kind: str, seed: int) -> tuple[float, float]:
-    machine = catalog.build(kind, "n")
-    tables, ours = subsets.subsets(wiring.wiring(machine)), node_slices.encode(machine)
+    machine = catalog.build_node_of_model(kind, "n")
+    tables, ours = subsets.subsets(wiring.wiring(machine)), node_slices.encode_node_as_slices(machine)
     return first_fit.share(tables, ours, 500, seed), first_fit.share(tables, first_fit.by_index(ours), 500, seed)
 
 
@@ -37,15 +37,15 @@ def test_our_order_is_never_worse_than_the_index_and_better_where_that_is_possib
 
 @pytest.mark.parametrize("kind", ["a100-pcie-pairs", "a100-pcie-pairs-crossed", "h100-pcie-pairs", "hgx-h100-4"])
 def test_no_order_of_four_gpus_beats_ours(kind: str) -> None:
-    machine = catalog.build(kind, "n")
-    tables, ours = subsets.subsets(wiring.wiring(machine)), node_slices.encode(machine)
+    machine = catalog.build_node_of_model(kind, "n")
+    tables, ours = subsets.subsets(wiring.wiring(machine)), node_slices.encode_node_as_slices(machine)
     best = max(first_fit.share(tables, _ordered(ours, order), 100) for order in permutations(range(4)))
     assert first_fit.share(tables, ours, 100) >= best - 0.02
 
 
 def test_no_sampled_order_of_a_cube_mesh_beats_ours() -> None:
-    machine = catalog.build("dgx-1v", "n")
-    tables, ours = subsets.subsets(wiring.wiring(machine)), node_slices.encode(machine)
+    machine = catalog.build_node_of_model("dgx-1v", "n")
+    tables, ours = subsets.subsets(wiring.wiring(machine)), node_slices.encode_node_as_slices(machine)
     chance = random.Random(5)
     others = [_ordered(ours, chance.sample(range(8), 8)) for _ in range(150)]
     assert first_fit.share(tables, ours, 60) >= max(first_fit.share(tables, other, 60) for other in others)
@@ -70,9 +70,11 @@ def profile(name: str) -> first_fit.Selector:
 
 
 def cut(minor: int) -> list[dict[str, Any]]:
-    machine = catalog.build("dgx-a100", "n")
+    machine = catalog.build_node_of_model("dgx-a100", "n")
     gpus = tuple(replace(gpu, mig_enabled=gpu.index == 0) for gpu in machine.gpus)
-    return node_slices.encode(replace(machine, gpus=gpus), form=node_slices.layout(minor, partitionable=True))
+    return node_slices.encode_node_as_slices(
+        replace(machine, gpus=gpus), features=node_slices.features_of_kubernetes_version(minor, partitionable=True)
+    )
 
 
 def _ascending(items: Sequence[Mapping[str, Any]]) -> list[dict[str, Any]]:
@@ -84,7 +86,7 @@ def _ascending(items: Sequence[Mapping[str, Any]]) -> list[dict[str, Any]]:
 
 @pytest.mark.parametrize("minor", [34, 37])
 def test_three_small_partitions_leave_a_large_one(minor: int) -> None:
-    model = catalog.build("dgx-a100", "n").gpus[0].model
+    model = catalog.build_node_of_model("dgx-a100", "n").gpus[0].model
     small, large = (next(p.name for p in model.mig if p.name.startswith(shape)) for shape in ("1g", "4g"))
     for arranged, fits in ((cut(minor), True), (_ascending(cut(minor)), False)):
         allocator = first_fit.Allocator(arranged)

@@ -30,7 +30,9 @@ WAIT_S = 60.0
 
 def items(kind: str, order: str, minor: int) -> list[dict[str, Any]]:
     """Return the slices of a node with its devices in our order or by index."""
-    made = node_slices.encode(catalog.build(kind, name(kind, order)), form=node_slices.layout(minor))
+    made = node_slices.encode_node_as_slices(
+        catalog.build_node_of_model(kind, name(kind, order)), features=node_slices.features_of_kubernetes_version(minor)
+    )
     return made if order == "ours" else first_fit.by_index(made)
 
 
@@ -66,7 +68,7 @@ async def filled(here: world.World, kind: str, order: str) -> None:
     """Fill and drain one node at random; kube-scheduler takes each time what our own allocator takes."""
     node, chance = name(kind, order), random.Random(f"{kind} {order}")
     ours = first_fit.Allocator(items(kind, order, here.minor))
-    sizes = [size for size in (1, 2, 2, 3, 4, 8) if size <= len(catalog.build(kind, node).gpus)]
+    sizes = [size for size in (1, 2, 2, 3, 4, 8) if size <= len(catalog.build_node_of_model(kind, node).gpus)]
     held: dict[str, list[dict[str, Any]]] = {}
     for number in range(CLAIMS):
         count, wanted = chance.choice(sizes), f"{node}-{number}"

@@ -23,7 +23,7 @@ TAINT = {"key": "gpu.muster.dev/xid", "value": "79", "effect": "NoSchedule"}
 
 
 def cut_machine(kind: str = "dgx-a100") -> Any:
-    machine = catalog.build(kind, "n1")
+    machine = catalog.build_node_of_model(kind, "n1")
     gpus = tuple(_cut(gpu) for gpu in machine.gpus)
     return _with(machine, gpus=gpus)
 
@@ -76,14 +76,14 @@ async def test_gate_switched_off_later_withdraws_partitions() -> None:
 
 async def test_dropped_taints_leave_the_device_out() -> None:
     api = Api(gates_off=("taints",))
-    await driver(api, catalog.build("dgx-1v", "n1"), {"gpu-3": [TAINT]}).publish()
+    await driver(api, catalog.build_node_of_model("dgx-1v", "n1"), {"gpu-3": [TAINT]}).publish()
     names = [e["name"] for item in api.items.values() for e in item["spec"]["devices"]]
     assert "gpu-3" not in names and "gpu-2" in names
 
 
 async def test_conflict_is_tried_again_at_once() -> None:
     api = Api()
-    machine = catalog.build("dgx-1v", "n1")
+    machine = catalog.build_node_of_model("dgx-1v", "n1")
     await driver(api, machine).publish()
     api.conflicts = 2
     made = driver(api, machine, {"gpu-3": [TAINT]})
@@ -141,7 +141,7 @@ def follow_writes(api: Api, news: asyncio.Queue[Any]) -> None:
 async def test_unknown_loss_is_told_and_not_written_for_ever(news: asyncio.Queue[Any]) -> None:
     api = Api(gates_off=("productName",))
     follow_writes(api, news)
-    made = driver(api, catalog.build("dgx-1v", "n1"))
+    made = driver(api, catalog.build_node_of_model("dgx-1v", "n1"))
     async with running(made):
         await until(lambda: made.problem)
         for _ in range(5):  # each turn begins with a list, after the writes of the turn before
@@ -153,7 +153,7 @@ async def test_unknown_loss_is_told_and_not_written_for_ever(news: asyncio.Queue
             "n1-gpu.muster.dev-000: spec.devices[0].attributes.productName, which belongs to no known" in made.problem
         )
         api.gates_off = ()
-        made.want(publisher.NodeState(catalog.build("dgx-1v", "n1"), {"gpu-3": [TAINT]}))
+        made.want(publisher.NodeState(catalog.build_node_of_model("dgx-1v", "n1"), {"gpu-3": [TAINT]}))
         await until(lambda: not made.problem)
     assert api.writes == ["create", "update"]
 
@@ -165,7 +165,7 @@ async def test_a_policy_that_changes_a_value_is_told_and_not_fought() -> None:
                 entry["attributes"]["uuid"] = {"string": "hidden"}
 
     api = Api()
-    made = driver(api, catalog.build("dgx-1v", "n1"))
+    made = driver(api, catalog.build_node_of_model("dgx-1v", "n1"))
     api.changes = change
     for _ in range(3):
         await made.publish()
@@ -178,11 +178,11 @@ async def test_a_policy_that_changes_a_value_is_told_and_not_fought() -> None:
 async def test_what_cannot_be_encoded_is_not_tried_again(
     news: asyncio.Queue[Any], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    machine = catalog.build("dgx-1v", "n1")
+    machine = catalog.build_node_of_model("dgx-1v", "n1")
     bad = _with(machine, gpus=(_with(machine.gpus[0], uuid="x" * 65), *machine.gpus[1:]))
     tried = []
-    real = node_slices.encode
-    monkeypatch.setattr(publisher.node_slices, "encode", lambda *args: tried.append(args) or real(*args))
+    real = node_slices.encode_node_as_slices
+    monkeypatch.setattr(publisher.node_slices, "encode_node_as_slices", lambda *args: tried.append(args) or real(*args))
     api = Api()
     made = driver(api, bad)
     pauses = recorded_pauses(made)
@@ -205,14 +205,14 @@ async def test_what_the_server_refuses_is_tried_again_slowly_and_at_once_when_el
 
     api, tried = Api(), list[Any]()
     api.changes = refuse
-    made = driver(api, catalog.build("dgx-1v", "n1"))
+    made = driver(api, catalog.build_node_of_model("dgx-1v", "n1"))
     pauses = recorded_pauses(made)
     async with running(made):
         await until(lambda: pauses)
         assert "spec.devices[0]: Invalid value" in made.problem
         assert pauses[0] >= publisher.MAX_WAIT_S / 2
         assert len(tried) == 1 and api.asked == 1, "the server was asked for its layout just before"
-        made.want(publisher.NodeState(catalog.build("dgx-1v", "n1"), {"gpu-3": [TAINT]}))
+        made.want(publisher.NodeState(catalog.build_node_of_model("dgx-1v", "n1"), {"gpu-3": [TAINT]}))
         await until(lambda: api.writes == ["create"] and not made.problem)
 
 
@@ -244,7 +244,7 @@ async def test_a_server_that_was_away_is_asked_again(news: asyncio.Queue[Any]) -
 
 async def test_a_node_that_was_made_anew_owns_its_slices() -> None:
     api = Api()
-    made = driver(api, catalog.build("dgx-1v", "n1"))
+    made = driver(api, catalog.build_node_of_model("dgx-1v", "n1"))
     await made.publish()
     api.node_uid = "another"
     api.items.clear()  # as the garbage collector does with what a dead owner owned
@@ -255,7 +255,7 @@ async def test_a_node_that_was_made_anew_owns_its_slices() -> None:
 async def test_a_node_that_is_not_there_is_named(news: asyncio.Queue[Any]) -> None:
     api = Api()
     api.node_uid = ""
-    made = driver(api, catalog.build("dgx-1v", "n1"))
+    made = driver(api, catalog.build_node_of_model("dgx-1v", "n1"))
     async with running(made):
         await until(lambda: made.problem)
         assert made.problem.startswith("ServerError: node n1 is not known to the API server; is --node-name")
@@ -271,7 +271,7 @@ async def test_numa_nodes_are_lists_only_where_that_is_asked() -> None:
     for minor, asked, kinds in ((37, False, {"int"}), (37, True, {"ints"}), (34, True, {"int"})):
         api = Api(minor)
         made = publisher.Publisher(api, "n1", lists=asked)  # type: ignore[arg-type]
-        made.want(publisher.NodeState(catalog.build("dgx-a100", "n1")))
+        made.want(publisher.NodeState(catalog.build_node_of_model("dgx-a100", "n1")))
         await made.publish()
         assert numa(api) == kinds
 
@@ -298,7 +298,7 @@ async def test_the_newest_of_two_instances_publishes_alone(
         for own, lock in ((False, older), (True, publish_locks.PublishLock(tmp_path)))
     ]
     for instance in made:
-        instance.want(publisher.NodeState(catalog.build("dgx-1v", "n1")))
+        instance.want(publisher.NodeState(catalog.build_node_of_model("dgx-1v", "n1")))
 
     def owned() -> bool:
         return any("taints" in e for item in api.items.values() for e in item["spec"]["devices"])
@@ -307,7 +307,7 @@ async def test_the_newest_of_two_instances_publishes_alone(
         await until(lambda: api.items)
         async with running(made[1]):
             await until(owned)
-            made[0].want(publisher.NodeState(catalog.build("dgx-1v", "n1")))
+            made[0].want(publisher.NodeState(catalog.build_node_of_model("dgx-1v", "n1")))
             looks = older.looks
             await until(lambda: older.looks > looks + 5)
             assert api.writes == ["create", "update"] and not any(instance.problem for instance in made)
@@ -326,11 +326,11 @@ async def test_somebody_who_undoes_every_write_is_not_fought(news: asyncio.Queue
         return answer
 
     api._stored = undo  # type: ignore[method-assign]
-    made = driver(api, catalog.build("dgx-1v", "n1"))
+    made = driver(api, catalog.build_node_of_model("dgx-1v", "n1"))
     async with running(made):
         await until(lambda: "another client changes them again and again" in made.problem)
         assert len(api.writes) == 6, "the first, four at once, and the one that was too many"
-        made.want(publisher.NodeState(catalog.build("dgx-1v", "n1"), {"gpu-3": [TAINT]}))
+        made.want(publisher.NodeState(catalog.build_node_of_model("dgx-1v", "n1"), {"gpu-3": [TAINT]}))
         await until(lambda: len(api.writes) > 6)  # what is new does not wait for that
         api._stored = stored  # type: ignore[method-assign]
         await until(lambda: api.items and not made.problem)
@@ -352,7 +352,7 @@ async def test_wiped_slices_are_back_within_two_seconds(
 ) -> None:
     monkeypatch.setattr(publisher, "SETTLE_S", SETTLE_S)
     api = Api()
-    made = driver(api, catalog.build("dgx-1v", "n1"))
+    made = driver(api, catalog.build_node_of_model("dgx-1v", "n1"))
     async with running(made):
         await until(lambda: api.items)
         api.items.clear()
@@ -363,7 +363,7 @@ async def test_wiped_slices_are_back_within_two_seconds(
 
 def test_one_changed_slice_keeps_the_generation_and_two_do_not() -> None:
     machine = cut_machine()
-    items = node_slices.encode(machine, 5)
+    items = node_slices.encode_node_as_slices(machine, 5)
     for item in items:
         item["metadata"]["resourceVersion"] = "1"
     wanted = copy.deepcopy(items)
@@ -376,10 +376,12 @@ def test_one_changed_slice_keeps_the_generation_and_two_do_not() -> None:
 
 
 def test_taint_time_given_by_the_server_stays() -> None:
-    machine = catalog.build("dgx-1v", "n1")
-    items = node_slices.encode(machine, 1, taints={"gpu-0": [TAINT | {"timeAdded": "2026-01-01T00:00:00Z"}]})
-    assert plan.plan(node_slices.encode(machine, 1, taints={"gpu-0": [TAINT]}), items).empty
-    later = node_slices.encode(machine, 1, taints={"gpu-0": [TAINT], "gpu-1": [TAINT]})
+    machine = catalog.build_node_of_model("dgx-1v", "n1")
+    items = node_slices.encode_node_as_slices(
+        machine, 1, taints={"gpu-0": [TAINT | {"timeAdded": "2026-01-01T00:00:00Z"}]}
+    )
+    assert plan.plan(node_slices.encode_node_as_slices(machine, 1, taints={"gpu-0": [TAINT]}), items).empty
+    later = node_slices.encode_node_as_slices(machine, 1, taints={"gpu-0": [TAINT], "gpu-1": [TAINT]})
     (update,) = plan.plan(later, items).updates
     times = [t.get("timeAdded") for e in update["spec"]["devices"] for t in e.get("taints", [])]
     assert sorted(times, key=str) == ["2026-01-01T00:00:00Z", None]
@@ -393,7 +395,7 @@ def test_dropped_names_the_gate() -> None:
 async def test_owned_devices_have_the_taint_of_ownership_first() -> None:
     api = Api()
     made = publisher.Publisher(api, "n1", owned=True)
-    made.want(publisher.NodeState(catalog.build("hgx-h100", "n1"), {"gpu-3": [TAINT]}))
+    made.want(publisher.NodeState(catalog.build_node_of_model("hgx-h100", "n1"), {"gpu-3": [TAINT]}))
     await made.publish()
     devices = {entry["name"]: entry for item in api.items.values() for entry in item["spec"].get("devices") or ()}
     assert all(entry["taints"][0]["key"] == "muster.dev/owned" for entry in devices.values())
@@ -407,14 +409,14 @@ async def test_owned_devices_have_the_taint_of_ownership_first() -> None:
 async def test_owned_devices_are_not_left_out_where_taints_are_dropped() -> None:
     api = Api(gates_off=("taints",))
     made = publisher.Publisher(api, "n1", owned=True)
-    made.want(publisher.NodeState(catalog.build("hgx-h100", "n1")))
+    made.want(publisher.NodeState(catalog.build_node_of_model("hgx-h100", "n1")))
     await made.publish()
     names = {entry["name"] for item in api.items.values() for entry in item["spec"].get("devices") or ()}
     assert {f"gpu-{i}" for i in range(8)} <= names
 
 
 async def test_partitions_are_owned_through_their_gpu() -> None:
-    machine = catalog.build("dgx-a100", "n1")
+    machine = catalog.build_node_of_model("dgx-a100", "n1")
     cut = dataclasses.replace(
         machine, gpus=tuple(dataclasses.replace(gpu, mig_enabled=gpu.index == 0) for gpu in machine.gpus)
     )

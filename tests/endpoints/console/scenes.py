@@ -57,7 +57,7 @@ async def running(home: live.Cluster, name: str, *more: Any, space: str = "defau
 
 async def enable_mig(home: live.Cluster, kind: str, node: str, gpus: int) -> None:
     """Publish a node again, with MIG on demand for its first GPUs."""
-    made = catalog.build(kind, node)
+    made = catalog.build_node_of_model(kind, node)
     made = replace(
         made,
         gpus=tuple(replace(gpu, mig_enabled=gpu.index < gpus, mig_on_demand=gpu.index < gpus) for gpu in made.gpus),
@@ -66,7 +66,9 @@ async def enable_mig(home: live.Cluster, kind: str, node: str, gpus: int) -> Non
     for item in (await home.api.list(path))[0]:
         if item["spec"]["nodeName"] == node:
             await home.api.delete(f"{path}/{item['metadata']['name']}")
-    for item in node_slices.encode(made, generation=2, form=node_slices.layout(37)):
+    for item in node_slices.encode_node_as_slices(
+        made, generation=2, features=node_slices.features_of_kubernetes_version(37)
+    ):
         await home.api.create(path, item)
 
 

@@ -57,7 +57,7 @@ async def joined_pairs(page: browser.Page) -> set[frozenset[str]]:
 
 async def assert_drawn_as_built(page: browser.Page, kind: str, partitioned: int = -1) -> None:
     """Compare the drawing with a machine model. A `partitioned` GPU cannot use its NVLinks."""
-    machine = catalog.build(kind, "node")
+    machine = catalog.build_node_of_model(kind, "node")
     devices = {gpu.name: gpu for gpu in machine.gpus} | {nic.device_name: nic for nic in machine.nics}
 
     def grouped(key: Any) -> set[frozenset[str]]:

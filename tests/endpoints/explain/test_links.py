@@ -220,10 +220,10 @@ async def test_kinds_of_machine(tmp_path: Path, fleet: str, pods: int, gpus: int
 
 async def test_partitions_and_shares(tmp_path: Path) -> None:
     async with live.cluster(tmp_path, "") as home:
-        machine = catalog.build("hgx-h100", "a")
+        machine = catalog.build_node_of_model("hgx-h100", "a")
         gpus = tuple(replace(gpu, mig_enabled=gpu.index == 7) for gpu in machine.gpus)
         await vendors.add_node(home, "a", {})
-        for item in node_slices.encode(replace(machine, gpus=gpus)):
+        for item in node_slices.encode_node_as_slices(replace(machine, gpus=gpus)):
             await home.api.create(SLICES, item)
         profile = "device.attributes['gpu.muster.dev'].profile == '1g.10gb'"
         await home.create(vendors.template("mig", vendors.request("mig", "mig.muster.dev", profile, count=2)))
@@ -238,7 +238,9 @@ async def test_partitions_and_shares(tmp_path: Path) -> None:
 
 async def test_the_links_of_nvidias_driver_are_assumed(tmp_path: Path) -> None:
     async with vendors.cluster(tmp_path, vendor_slices.NVIDIA) as home:
-        await vendors.add_node(home, "a", {vendor_slices.NVIDIA: vendor_slices.nvidia(catalog.build("hgx-h100", "a"))})
+        await vendors.add_node(
+            home, "a", {vendor_slices.NVIDIA: vendor_slices.nvidia(catalog.build_node_of_model("hgx-h100", "a"))}
+        )
         await home.create(vendors.template("pair", vendors.request("gpus", vendor_slices.NVIDIA, count=2)))
         asker = await start(home)
         event = await run(home, live.pod("pair", claim="pair"))

@@ -133,7 +133,11 @@ def decisions(by: effects.Claimant) -> list[effects.Effect]:
     because, queued = f"submitted {by.gang}", reasons.Rejection(TRAIN.name, reasons.Reason.QUEUED)
     booked = effects.Claimant("", by.tenant)
     return [
-        effects.Wait(TRAIN, queued.preceded_by(Cause.of("BehindQuota", gang=by.gang, tenant=by.tenant)), because),
+        effects.Wait(
+            TRAIN,
+            queued.with_causes_prepended(Cause.from_facts("BehindQuota", gang=by.gang, tenant=by.tenant)),
+            because,
+        ),
         effects.Evict(TRAIN, PLACED, effects.Eviction.PREEMPTED, because, by=by),
         effects.Evict(TRAIN, PLACED, effects.Eviction.RESERVED, "time", detail=f"{by.tenant}-run", by=booked),
         effects.Refill(TRAIN, PLACED, (), 0, because, shrunk=effects.Eviction.PREEMPTED, by=by),
@@ -162,7 +166,7 @@ async def test_the_history_is_worded_for_its_reader(by: effects.Claimant) -> Non
 
 
 async def test_finished_text_of_early_logs_and_keys_that_look_like_uids_are_hidden() -> None:
-    caller, early = await amber(), Cause.of("Note", text="behind gang birch/birch-0")
+    caller, early = await amber(), Cause.from_facts("Note", text="behind gang birch/birch-0")
     waits = effects.Wait(TRAIN, reasons.Rejection(TRAIN.name, reasons.Reason.QUEUED, causes=(early,)), "")
     assert "birch" in history.text(waits) and "birch" not in history.text(waits, caller)
     assert "job-birch" not in caller.trigger("submitted claim/job-birch")

@@ -74,7 +74,7 @@ def test_a_preemptor_gets_its_node_although_muster_still_counts_the_victim() -> 
 def test_scores_are_a_total_order_and_the_first_is_what_first_fit_suits() -> None:
     """Both have a bridged pair and one more GPU free; on n-0 first fit takes two that no bridge joins."""
     decided = given.decided(2)
-    order = device_order.first_fit(catalog.build("a100-pcie-pairs", "n"))
+    order = device_order.order_gpus_for_first_fit(catalog.build_node_of_model("a100-pcie-pairs", "n"))
     decided.snapshot.take(snapshots.Grant(0, 1 << order[1], 1000))
     decided.snapshot.take(snapshots.Grant(1, 1 << order[3], 1000))
     first, second = decided.ranks(given.pod(2), ["n-0", "n-1"]).places.tolist()
@@ -160,7 +160,7 @@ def test_prioritize_ranks_as_the_engine_does_scarcity_and_all() -> None:
 
 @pytest.mark.parametrize(("kinds", "best"), [("hgx-h100 hgx-h100", "n-3"), ("hgx-h100 dgx-a100", "n-0")])
 def test_prioritize_prefers_a_faster_gpu_and_else_the_rack_in_use(kinds: str, best: str) -> None:
-    built = {f"n-{i}": catalog.build(kinds.split()[i % 2], f"n-{i}") for i in range(4)}
+    built = {f"n-{i}": catalog.build_node_of_model(kinds.split()[i % 2], f"n-{i}") for i in range(4)}
     fleet = fleets.fleet({name: ("b", f"r{i % 2}") for i, name in enumerate(built)}, built)
     score = scorings.compile_scoring(policies.load("muster"), fleet)
     decided = answers.Answers(snapshots.empty(fleet), score, {}, {}, given.wanted)
@@ -246,13 +246,15 @@ def test_init_containers_count_by_their_largest() -> None:
 
 def test_gpus_are_expected_in_the_order_of_the_slices() -> None:
     """A GPU that could be cut is published after the others, whatever its links."""
-    whole = catalog.build("dgx-a100", "n")
+    whole = catalog.build_node_of_model("dgx-a100", "n")
     cut = dataclasses.replace(
         whole, gpus=tuple(dataclasses.replace(gpu, mig_enabled=gpu.index in (0, 5)) for gpu in whole.gpus)
     )
     for machine in (whole, cut):
         published = [
-            device["name"] for item in node_slices.encode(machine) for device in item["spec"].get("devices", ())
+            device["name"]
+            for item in node_slices.encode_node_as_slices(machine)
+            for device in item["spec"].get("devices", ())
         ]
         wanted = [machine.gpus[gpu].name for gpu in first_fit.listed(machine)]
         assert [name for name in published if name in wanted] == wanted

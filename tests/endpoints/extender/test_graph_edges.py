@@ -26,7 +26,7 @@ LINKS = strategies.sampled_from([1, 2, 4, 12])
 
 def bridged(name, links):
     """Return a node of four cards, of which the first two have a bridge of so many NVLinks."""
-    return replace(catalog.build("a100-pcie-pairs", name), nvlinks=(nodes.NvLink(0, 1, links, 25.0),))
+    return replace(catalog.build_node_of_model("a100-pcie-pairs", name), nvlinks=(nodes.NvLink(0, 1, links, 25.0),))
 
 
 def favourite(live, taken=0):
@@ -47,7 +47,7 @@ def test_a_republished_link_counts_exactly_for_the_pods_that_would_use_it(change
     live = fleets.told(*(bridged(name, links[name]) for name in NAMES))
     for name, count in changes:
         links[name] = count
-        for item in node_slices.encode(bridged(name, count)):
+        for item in node_slices.encode_node_as_slices(bridged(name, count)):
             live.update(resource_slices.read(item))
         assert favourite(live) == max(links, key=links.get)
         assert favourite(live, taken=0b11) == "a"
@@ -56,7 +56,7 @@ def test_a_republished_link_counts_exactly_for_the_pods_that_would_use_it(change
 @hypothesis.settings(max_examples=15)
 @hypothesis.given(strategies.sampled_from(NAMES), strategies.booleans(), strategies.integers(10, 60))
 def test_a_narrower_edge_of_the_graph_alone_sends_a_pod_to_the_other_node(narrowed, is_nvlink, percent):
-    build = node_graphs.graph
+    build = node_graphs.build_device_graph
 
     def changed(machine):
         graph = build(machine)
@@ -67,7 +67,7 @@ def test_a_narrower_edge_of_the_graph_alone_sends_a_pod_to_the_other_node(narrow
 
     # The nodes need shapes of their own, or they would share one graph.
     live = fleets.told(bridged("a", 4), replace(bridged("b", 4), numa_distances=((10, 99), (99, 10))))
-    with mock.patch.object(node_graphs, "graph", changed):
+    with mock.patch.object(node_graphs, "build_device_graph", changed):
         assert favourite(live, taken=0 if is_nvlink else 0b11) != narrowed
 
 
@@ -79,7 +79,7 @@ def test_a_narrower_edge_of_the_graph_alone_sends_a_pod_to_the_other_node(narrow
     ],
 )
 def test_a_fuller_node_loses_if_the_first_free_devices_are_on_two_sockets(pod, taken):
-    compiled = fleets.told(*(catalog.build("hgx-h100", name) for name in NAMES)).compile(fleets.MUSTER)
+    compiled = fleets.told(*(catalog.build_node_of_model("hgx-h100", name) for name in NAMES)).compile(fleets.MUSTER)
     free, scoring = snapshots.empty(compiled.topology), compiled.scoring
     for node, (gpus, nics) in enumerate(taken):
         free.take(snapshots.Grant(node, gpus, snapshots.FULL, nic_mask=nics))

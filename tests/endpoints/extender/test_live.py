@@ -52,7 +52,7 @@ async def extended(home: clusters.Cluster, face: server.Routes) -> AsyncIterator
 
 @pytest.fixture
 async def live(assumed: clusters.Cluster) -> AsyncIterator[Live]:
-    built = {name: catalog.build("a100-pcie-pairs", name) for name in NODES}
+    built = {name: catalog.build_node_of_model("a100-pcie-pairs", name) for name in NODES}
     fleet = fleets.fleet(dict.fromkeys(built, ("b", "r")), built)
     score = scorings.compile_scoring(policies.load("best-fit"), fleet)
     plans: dict[str, str] = {}

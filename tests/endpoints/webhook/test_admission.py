@@ -19,7 +19,7 @@ from scheduler.common import bad_input
 from scheduler.common.http import admission_review, extender_messages
 from scheduler.controller.writer import pod_patch
 from scheduler.core.model import names
-from scheduler.core.model.annotations import Contradiction
+from scheduler.core.model.annotations import InvalidAnnotationsError
 from scheduler.endpoints import server
 from scheduler.endpoints.webhook import admission, webhook
 from scheduler.endpoints.webhook.pod_rules import former_places
@@ -330,7 +330,7 @@ def test_what_the_cluster_refuses_is_refused(monkeypatch: pytest.MonkeyPatch) ->
     fault = bad_input.BadInput("is more than the Job has", file="Job ml/ring", field="x", remedy="write 4")
 
     def contradicts(self: Cluster, pod: Mapping[str, Any]) -> str:
-        raise Contradiction((fault,))
+        raise InvalidAnnotationsError((fault,))
 
     def unreadable(self: Cluster, pod: Mapping[str, Any]) -> str:
         raise ValueError("quantity 1x")

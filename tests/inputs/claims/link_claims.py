@@ -94,7 +94,9 @@ class Case:
         machine = MACHINES[self.node]
         unusable = {gpu.name for gpu in machine.gpus if gpu.stays_in_mig_mode}
         unusable |= {nic.device_name for nic in machine.nics if nic.link_down}
-        entries = (entry for item in node_slices.encode(machine) for entry in item["spec"].get("devices", ()))
+        entries = (
+            entry for item in node_slices.encode_node_as_slices(machine) for entry in item["spec"].get("devices", ())
+        )
         whole = (entry for entry in entries if entry["attributes"]["type"]["string"] in ("gpu", "nic"))
         return [entry for entry in whole if entry["name"] not in self.busy | unusable]
 

@@ -18,14 +18,14 @@ MODEL = f"{OURS}.productName"
 
 def cut(name: str) -> NodeTopology:
     """Return a DGX A100 with its first two GPUs in MIG mode and two FPGAs."""
-    made = catalog.build("dgx-a100", name)
+    made = catalog.build_node_of_model("dgx-a100", name)
     gpus = tuple(replace(g, mig_enabled=g.index < 2, uuid=f"GPU-{name}-{g.index}") for g in made.gpus)
     fpgas = tuple(devices.Accelerator(i, "fpga", "U250") for i in range(2))
     return replace(made, gpus=gpus, accelerators=fpgas)
 
 
 def named(kind: str, name: str, fabric: str = "") -> NodeTopology:
-    made = catalog.build(kind, name)
+    made = catalog.build_node_of_model(kind, name)
     gpus = tuple(replace(g, uuid=f"GPU-{name}-{g.index}", fabric_id=fabric or g.fabric_id) for g in made.gpus)
     return replace(made, gpus=gpus)
 

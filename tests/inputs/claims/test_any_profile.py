@@ -25,7 +25,7 @@ def test_a_request_for_any_profile_gets_that_of_another_request() -> None:
     [grant] = device_choice.grants(snapshot, demands.compile_demand(snapshot.topology, wanted), 0, 1, "first-fit")
     granted = device_assignment.Granted(grant, [])
     rows = device_assignment.assign(specs, fleets.device_classes(), fleet.catalog(), own, granted)["c"]
-    assert claims.held(own.topology, rows).partitions == grant.partitions
+    assert claims.devices_from_allocations(own.topology, rows).partitions == grant.partitions
 
 
 @pytest.mark.parametrize("count", [2, 3, 4, 12])
@@ -55,7 +55,7 @@ def test_requests_for_any_profile_on_one_gpu_reach_all_that_it_can_hold() -> Non
     spec = fleets.spec(*(fleets.exactly(f"m{i}", MIG) for i in range(4)), constraints=ONE_GPU)
     wanted = asks(spec, of=fleets.told(cut("a0")))
     ways = {way.mig for way in (wanted, *wanted.alternatives)}
-    assert devices.BESIDE.join(("1g.10gb", "2g.20gb", "2g.20gb", "2g.20gb")) in ways
+    assert devices.PROFILE_SEPARATOR.join(("1g.10gb", "2g.20gb", "2g.20gb", "2g.20gb")) in ways
     assert not [way for way in ways if "7g" in way]
 
 

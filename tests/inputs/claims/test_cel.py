@@ -16,7 +16,9 @@ from scheduler.inputs.objects import resource_slices
 from tests.inputs.claims.cel_cases import CASES, DRIVER, SAMPLE
 
 ENTRY = next(
-    e for e in node_slices.encode(catalog.build("hgx-h100", "n"))[0]["spec"]["devices"] if e["name"] == "gpu-2"
+    e
+    for e in node_slices.encode_node_as_slices(catalog.build_node_of_model("hgx-h100", "n"))[0]["spec"]["devices"]
+    if e["name"] == "gpu-2"
 )
 ENTRY = ENTRY | {
     "attributes": ENTRY["attributes"]

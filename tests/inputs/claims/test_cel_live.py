@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from scheduler.common.apiserver import client, errors, paths
-from scheduler.core.model.claims import held
+from scheduler.core.model.claims import devices_from_allocations
 from scheduler.inputs.claims import needs, pod_requests
 from scheduler.inputs.claims.selectors import cel
 from scheduler.inputs.cluster import fleet
@@ -152,7 +152,7 @@ def check(live: fleet.Fleet, known: dict[str, device_classes.DeviceClass], own: 
     assert shape is not None
     assert cel.compile_expression(text).holds(shape.devices[row.device].seen), (own.name, row)
     [[need, *_]] = needs.choices_of(own.name, own.spec, known, live.catalog())
-    gpu = machine.topology.gpus[held(machine.topology, [row]).gpus[0]]
+    gpu = machine.topology.gpus[devices_from_allocations(machine.topology, [row]).gpus[0]]
     assert need.models is None or gpu.model.name in need.models, (own.name, row, need.models)
 
 

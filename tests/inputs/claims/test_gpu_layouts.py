@@ -54,7 +54,7 @@ def allocated(
         ids = [str(i) for i in range(device_assignment.most_shares({"c": wanted}, grant))]
         granted = device_assignment.Granted(grant, ids)
         rows = device_assignment.assign({"c": wanted}, fleets.device_classes(), of.catalog(), own, granted)["c"]
-        assert (own.held(rows).mask, own.held(rows).milli) == (grant.mask, grant.milli)
+        assert (own.held(rows).gpu_mask, own.held(rows).milli) == (grant.mask, grant.milli)
         every.append(rows)
     return every
 
@@ -95,7 +95,7 @@ def test_a_request_leaves_the_gpu_that_another_can_not_do_without() -> None:
 
 
 def test_requests_may_be_for_two_models_that_one_node_has() -> None:
-    machine, other = named("hgx-h100", "h0"), catalog.build("l40s-8", "l").gpus[0].model
+    machine, other = named("hgx-h100", "h0"), catalog.build_node_of_model("l40s-8", "l").gpus[0].model
     mixed = fleets.told(replace(machine, gpus=(*machine.gpus[:7], replace(machine.gpus[7], model=other))))
     wanted = spec(
         exactly("a", GPU, 1, f"{MODEL} == '{other.name}'"), exactly("b", GPU, 1, f"{MODEL} != '{other.name}'")
@@ -164,9 +164,9 @@ def test_what_stays_refused_reports_why(wanted: Spec, problem: str) -> None:
 
 
 def test_claims_are_in_each_others_way_by_what_they_have_of_each_gpu() -> None:
-    def held(*shares: tuple[int, int]) -> claims.AllocatedHolding:
+    def held(*shares: tuple[int, int]) -> claims.AllocatedDevices:
         rows = [claims.Allocation(GPU, "h0", f"gpu-{gpu}", "g", "id", (("milli", milli),)) for gpu, milli in shares]
-        return claims.held(named("hgx-h100", "h0"), rows)
+        return claims.devices_from_allocations(named("hgx-h100", "h0"), rows)
 
     assert occupied_devices.overlap(held((0, 300), (0, 300)), held((0, 500)))
     assert not occupied_devices.overlap(held((0, 200), (1, 800)), held((0, 500)))

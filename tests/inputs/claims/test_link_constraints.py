@@ -74,7 +74,7 @@ def test_partitions_have_the_rail_of_their_gpu():
 
 
 def test_the_nics_of_a_network_driver_do_not_change_the_rails():
-    machine = catalog.build("l40s-8", "n")
+    machine = catalog.build_node_of_model("l40s-8", "n")
     first = machine.gpus[0]
     near = devices.Nic(2, "eth", 0, pcie_root=first.pcie_root, pcie_switch=first.pcie_switch, numa=0, driver="dra.net")
     groups = device_groups._grouped(replace(machine, nics=(*machine.nics, near)), ["rail"])

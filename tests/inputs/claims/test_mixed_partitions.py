@@ -50,9 +50,9 @@ def test_as_many_pods_as_fit_get_their_profiles_on_one_gpu_each(
         granted = device_assignment.Granted(grant, [])
         specs = {"c": claim(profiles)}
         rows = device_assignment.assign(specs, fleets.device_classes(), fleet.catalog(), own, granted)["c"]
-        parts = [claims.published(own.topology)[row.device] for row in rows]
+        parts = [claims.devices_by_any_published_name(own.topology)[row.device] for row in rows]
         assert tuple(part.profile.name for part in parts if isinstance(part, claims.Partition)) == profiles
-        assert sorted(claims.held(own.topology, rows).partitions) == sorted(grant.partitions)
+        assert sorted(claims.devices_from_allocations(own.topology, rows).partitions) == sorted(grant.partitions)
         assert grant.mask.bit_count() == 1
 
 
@@ -81,7 +81,7 @@ def test_a_request_that_names_no_profile_gets_the_smallest_that_suits_or_another
         [grant] = device_choice.grants(snapshot, demand, 0, 1, "first-fit")
         granted = device_assignment.Granted(grant, [])
         rows = device_assignment.assign(specs, fleets.device_classes(), fleet.catalog(), own, granted)["c"]
-        assert claims.held(own.topology, rows).partitions == grant.partitions
+        assert claims.devices_from_allocations(own.topology, rows).partitions == grant.partitions
 
 
 def test_all_partitions_of_a_node_are_those_of_each_profile() -> None:

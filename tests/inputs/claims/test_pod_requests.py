@@ -150,7 +150,7 @@ def test_asked(specs: tuple[Spec, ...], fields: dict[str, Any]) -> None:
 
 
 def others(node: str, *open_gpus: int) -> str:
-    return node_constraints.gpus_of(node, (f"gpu-{i}" for i in range(8) if i not in open_gpus))
+    return node_constraints.format_device_exclusion(node, (f"gpu-{i}" for i in range(8) if i not in open_gpus))
 
 
 @pytest.mark.parametrize(
@@ -169,7 +169,7 @@ def test_single_gpus_are_chosen_by_what_tells_them_apart(
 
 def test_nics_are_chosen_by_what_tells_them_apart() -> None:
     upper = [f"nic-{i}" for i in range(4, 8)]
-    closed = closed_to(*(node_constraints.gpus_of(node, upper) for node in ("a0", "h0", "h1")))
+    closed = closed_to(*(node_constraints.format_device_exclusion(node, upper) for node in ("a0", "h0", "h1")))
     assert asks(spec(exactly("n", NIC, 2, f"{OURS}.index < 4"))) == expected(nics=2, nodes=closed)
 
 
@@ -412,7 +412,7 @@ def test_rows_read_back_are_the_grant_and_fulfil_every_request(
     allocated = device_assignment.assign(
         {"c": wanted}, fleets.device_classes(), FLEET.catalog(), own, device_assignment.Granted(grant, ids)
     )["c"]
-    held = claims.held(own.topology, allocated)
+    held = claims.devices_from_allocations(own.topology, allocated)
     assert (held.gpus, held.milli, held.nic_mask) == (grant.gpus, grant.milli, grant.nic_mask)
     shape = FLEET.catalog().shape(own)
     assert shape is not None
@@ -431,12 +431,14 @@ def test_rows_of_partitions_read_back(data: strategies.DataObject) -> None:
     own = FLEET.machine("a0")
     assert own is not None
     profile = data.draw(strategies.sampled_from(["1g.10gb", "2g.20gb", "3g.40gb", "7g.80gb"]))
-    parts = [p for gpu in own.topology.gpus[:2] for p in claims.partitions_of(gpu) if p.profile.name == profile]
+    parts = [
+        p for gpu in own.topology.gpus[:2] for p in claims.possible_mig_partitions(gpu) if p.profile.name == profile
+    ]
     chosen = data.draw(
-        strategies.lists(strategies.sampled_from(parts), min_size=1, unique_by=lambda p: (p.gpu.index, p.slices))
+        strategies.lists(strategies.sampled_from(parts), min_size=1, unique_by=lambda p: (p.gpu.index, p.slice_mask))
     )
     wanted = spec(exactly("m", MIG, len(chosen), f"{OURS}.profile == '{profile}'"), exactly("f", FPGA))
-    held = tuple((p.gpu.index, p.slices) for p in chosen)
+    held = tuple((p.gpu.index, p.slice_mask) for p in chosen)
     grant = snapshots.Grant(0, partitions=held, accelerators=(("U250", 1),))
     allocated = device_assignment.assign(
         {"c": wanted},
@@ -445,7 +447,7 @@ def test_rows_of_partitions_read_back(data: strategies.DataObject) -> None:
         own,
         device_assignment.Granted(grant, [], ["accelerator-0"]),
     )["c"]
-    read = claims.held(own.topology, allocated)
+    read = claims.devices_from_allocations(own.topology, allocated)
     assert (read.partitions, read.accelerators) == (held, (1,))
     assert [row.request for row in allocated] == ["m"] * len(held) + ["f"]
 
@@ -460,8 +462,8 @@ def test_rows_are_checked_against_constraints_once_more() -> None:
 def test_gpus_that_only_their_partitions_publish_are_never_given_out_whole() -> None:
     node = fleets.nvidia_partitions("m")
     assert asks(spec(exactly("g", "mig.nvidia.com", 2)), of=node) == expected(gpus=2, mig="1g.10gb")
-    whole = catalog.build("hgx-h100", "w")
-    for item in node_slices.encode(whole, driver="gpu.nvidia.com"):
+    whole = catalog.build_node_of_model("hgx-h100", "w")
+    for item in node_slices.encode_node_as_slices(whole, driver="gpu.nvidia.com"):
         text = json.dumps(item).replace(H100, "NVIDIA H100 80GB HBM3")
         node.update(resource_slices.read(json.loads(text)))
     node.update(nodes.read(fleets.node_object("w")))
@@ -499,7 +501,7 @@ def test_the_catalog_follows_the_fleet() -> None:
     live.refresh()
     assert live.catalog() is before
     live.update(nodes.read(fleets.node_object("v0")))
-    for item in node_slices.encode(named("dgx-1v", "v0")):
+    for item in node_slices.encode_node_as_slices(named("dgx-1v", "v0")):
         live.update(resource_slices.read(item))
     live.refresh()
     assert asks(wanted, of=live).gpu_models == (V100,)
@@ -595,7 +597,9 @@ def with_channels(*nodes_with: str, count: int = 1) -> fleet.Fleet:
 
 def without_channels(*names: str) -> node_constraints.NodeConstraints:
     why = f"nodes that publish too few devices of class {CHANNELS}"
-    return node_constraints.NodeConstraints((node_constraints.excluding(names, why, causes.Source.OTHER_DEVICES),))
+    return node_constraints.NodeConstraints(
+        (node_constraints.exclude_node_names(names, why, causes.Source.OTHER_DEVICES),)
+    )
 
 
 def both(*wanted: Spec, of: fleet.Fleet) -> requests.PodRequest:
@@ -610,13 +614,13 @@ def both(*wanted: Spec, of: fleet.Fleet) -> requests.PodRequest:
 def test_a_claim_of_another_driver_is_left_to_kube_scheduler_on_a_node_that_has_such_devices() -> None:
     gpus, channel = spec(exactly("g", GPU, 8)), spec(exactly("c", CHANNELS))
     assert both(gpus, channel, of=with_channels("h0", "h1", count=2)) == expected(
-        gpus=8, caps=((levels.HOSTNAME, 2),), resources=((requests.devices_of_class(CHANNELS, 2), 1),)
+        gpus=8, caps=((levels.HOSTNAME, 2),), resources=((requests.device_class_resource_name(CHANNELS, 2), 1),)
     )
     assert both(gpus, channel, of=with_channels("h1")) == expected(
         gpus=8,
         caps=((levels.HOSTNAME, 1),),
         nodes=without_channels("h0"),
-        resources=((requests.devices_of_class(CHANNELS, 1), 1),),
+        resources=((requests.device_class_resource_name(CHANNELS, 1), 1),),
     )
     assert both(gpus, channel, of=with_channels()) == expected(gpus=8, nodes=without_channels("h0", "h1"))
 
@@ -629,7 +633,7 @@ def test_a_claim_of_another_driver_is_left_to_kube_scheduler_on_a_node_that_has_
 def test_pods_of_other_gangs_get_what_is_left_of_another_drivers_devices(wanted: list[dict[str, Any]]) -> None:
     request = both(spec(exactly("g", GPU)), spec(*wanted), of=with_channels("h0", "h1", count=2))
     [(resource, taken)] = request.resources
-    assert taken == requests.unstated(resource) == 2
+    assert taken == requests.default_node_capacity(resource) == 2
     assert request == expected(gpus=1, caps=((levels.HOSTNAME, 1),), resources=request.resources)
 
 

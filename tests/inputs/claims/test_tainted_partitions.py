@@ -25,9 +25,9 @@ async def start(home: Any, taints: Callable[[NodeTopology], Any]) -> NodeTopolog
     [node] = await nodes(home)
     for item in (await home.api.list(SLICES))[0]:
         await home.api.delete(f"{SLICES}/{item['metadata']['name']}")
-    machine = catalog.build("hgx-h100", node)
+    machine = catalog.build_node_of_model("hgx-h100", node)
     machine = replace(machine, gpus=tuple(replace(gpu, mig_enabled=gpu.index == 0) for gpu in machine.gpus))
-    for item in node_slices.encode(machine, taints=taints(machine)):
+    for item in node_slices.encode_node_as_slices(machine, taints=taints(machine)):
         await home.api.create(SLICES, item)
     for profile in (*PROFILES, "4g.40gb"):
         selectors = [{"cel": {"expression": f"device.attributes['gpu.muster.dev'].profile == '{profile}'"}}]
@@ -42,7 +42,10 @@ async def test_a_fault_of_one_instance_leaves_the_other_memory_of_its_gpu_open(t
         for profile in PROFILES[::-1]:
             await home.create(live.pod(f"p{profile[0]}", claim=profile))
             await home.bound(f"p{profile[0]}")
-        given = [claims.published(machine)[name.partition("/")[2]] for [name] in (await home.claims()).values()]
+        given = [
+            claims.devices_by_any_published_name(machine)[name.partition("/")[2]]
+            for [name] in (await home.claims()).values()
+        ]
         assert sorted(part.start for part in given if isinstance(part, claims.Partition)) == [1, 2, 4]
         await home.create(live.pod("more", claim="1g.10gb"))
         assert "1 more cause" in " ".join(await home.until(lambda: notes(home, "more")))
@@ -84,12 +87,12 @@ async def test_a_gpu_of_twelve_memory_slices_is_filled_without_overlap(tmp_path:
         [node] = await nodes(home)
         for item in (await home.api.list(SLICES))[0]:
             await home.api.delete(f"{SLICES}/{item['metadata']['name']}")
-        whole = catalog.build("l40s-8", node)
+        whole = catalog.build_node_of_model("l40s-8", node)
         table = media_profiles.profiles("+me", "+gfx", "+me.all", "-me")
         model = replace(whole.gpus[0].model, name="RTX-PRO-6000", compute_slices=4, mig=table)
         machine = replace(whole, gpus=(replace(whole.gpus[0], model=model, mig_enabled=True),), nics=(), nvlinks=())
         faults = {} if broken is None else {f"{machine.gpus[0].uuid} {broken}+3": [BROKEN]}
-        for item in node_slices.encode(machine, taints=places.named(machine, faults)):
+        for item in node_slices.encode_node_as_slices(machine, taints=places.named(machine, faults)):
             await home.api.create(SLICES, item)
         for profile in ("1g.24gb", "2g.48gb"):
             selectors = [{"cel": {"expression": f"device.attributes['gpu.muster.dev'].profile == '{profile}'"}}]
@@ -101,7 +104,7 @@ async def test_a_gpu_of_twelve_memory_slices_is_filled_without_overlap(tmp_path:
         await home.create(live.pod("more", claim="1g.24gb"))
         assert "GangWaiting" in " ".join(await home.until(lambda: notes(home, "more")))
         given = {name.partition("/")[2] for names in (await home.claims()).values() for name in names}
-        parts = (part for part in claims.partitions_of(machine.gpus[0]) if part.name in given)
+        parts = (part for part in claims.possible_mig_partitions(machine.gpus[0]) if part.device_name in given)
         used = [part.start + at for part in parts for at in range(part.profile.memory_slices)]
         assert sorted(used) == [at for at in range(12) if at - at % 3 != broken]
 

@@ -23,12 +23,12 @@ async def home(tmp_path: Path) -> AsyncIterator[live.Cluster]:
     """Two nodes whose slices have four FPGAs and two other accelerators beside the GPUs."""
     async with live.cluster(tmp_path, "") as cluster:
         for body, *_ in nodes.bodies(presets.read("hgx-h100=2")):
-            made = catalog.build("hgx-h100", body.name)
+            made = catalog.build_node_of_model("hgx-h100", body.name)
             others = tuple(
                 devices.Accelerator(i, "fpga" if i < FPGAS else "tpu", "U250", pci_bus_id=f"0000:{i:02x}:00.0")
                 for i in range(FPGAS + 2)
             )
-            published = node_slices.encode(dataclasses.replace(made, accelerators=others))
+            published = node_slices.encode_node_as_slices(dataclasses.replace(made, accelerators=others))
             items = [
                 nodes.Body(nodes.SLICES, resource_slice["metadata"]["name"], orjson.dumps(resource_slice))
                 for resource_slice in published

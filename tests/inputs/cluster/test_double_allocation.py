@@ -5,16 +5,16 @@ from dataclasses import replace
 import pytest
 from hypothesis import given, strategies
 
-from scheduler.core.model.claims import Allocation, partitions_of
+from scheduler.core.model.claims import Allocation, possible_mig_partitions
 from scheduler.core.model.machine_models import catalog
 from scheduler.inputs.cluster import double_allocation
 from scheduler.inputs.objects import claims
 from tests.support import fleets
 
-CUT = catalog.build("dgx-a100", "a")
+CUT = catalog.build_node_of_model("dgx-a100", "a")
 CUT = replace(CUT, gpus=tuple(replace(g, mig_enabled=g.index == 0, uuid=f"GPU-a-{g.index}") for g in CUT.gpus))
 FLEET = fleets.told(CUT)
-PARTS = {part.name: part for part in partitions_of(CUT.gpus[0])}
+PARTS = {part.device_name: part for part in possible_mig_partitions(CUT.gpus[0])}
 
 
 def held(name: str, *rows: tuple[str, str, int], pool: str = "a", memory: int = 0) -> claims.Claim:
@@ -78,6 +78,6 @@ def test_partitions_conflict_exactly_where_their_slices_do(names: list[str]) -> 
     claims = [held(f"c{i}", (name, "", 0)) for i, name in enumerate(names)]
     used, clash = 0, False
     for name in names:
-        clash |= bool(used & PARTS[name].slices)
-        used |= PARTS[name].slices
+        clash |= bool(used & PARTS[name].slice_mask)
+        used |= PARTS[name].slice_mask
     assert bool(double_allocation.conflicts(claims, FLEET)) is clash

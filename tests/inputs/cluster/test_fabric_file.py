@@ -22,7 +22,9 @@ def test_a_fabric_file_gives_levels_and_domains(tmp_path: Path) -> None:
     file = tmp_path / "fabric.yaml"
     file.write_text(GOOD)
     paths = fabric_file.read(file)
-    live = fleets.told(*(catalog.build("hgx-h100", f"n{i}") for i in (1, 2, 3)), options=fleet.Options(paths=paths))
+    live = fleets.told(
+        *(catalog.build_node_of_model("hgx-h100", f"n{i}") for i in (1, 2, 3)), options=fleet.Options(paths=paths)
+    )
     tree = live.compile(policies.load("muster")).topology.tree
     assert tree.levels == ("cluster", "block", "rack", "node")
     assert tree.names == ("cluster", "b0", "b0/r0", "n1", "n2", "n3")

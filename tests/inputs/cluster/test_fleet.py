@@ -20,19 +20,19 @@ ZONE, RACK = "topology.kubernetes.io/zone", "muster.dev/rack"
 
 
 def racks(kind: str, *names: str) -> list[NodeTopology]:
-    return [replace(catalog.build(kind, name), labels=((RACK, name[0]),)) for name in names]
+    return [replace(catalog.build_node_of_model(kind, name), labels=((RACK, name[0]),)) for name in names]
 
 
 @pytest.mark.parametrize("kind", sorted(catalog.KINDS))
 def test_machine_is_what_the_driver_published(kind: str) -> None:
-    made = catalog.build(kind, "n")
+    made = catalog.build_node_of_model(kind, "n")
     read = told(made).compile(MUSTER).topology.nodes[0]
     assert (read.gpus, read.nics, read.nvlinks) == (made.gpus, made.nics, made.nvlinks)
     assert (read.cpu_milli, read.memory_mib, read.max_pods) == (200_000, 1_024_000, 110)
 
 
 def test_machines_of_one_shape_are_decoded_once_and_keep_their_identities() -> None:
-    made = [catalog.build("hgx-h100", f"n{i}") for i in range(3)]
+    made = [catalog.build_node_of_model("hgx-h100", f"n{i}") for i in range(3)]
     made = [
         replace(m, gpus=tuple(replace(g, uuid=f"GPU-{m.name}-{g.index}", fabric_id=f"{m.name}.0") for g in m.gpus))
         for m in made
@@ -44,7 +44,7 @@ def test_machines_of_one_shape_are_decoded_once_and_keep_their_identities() -> N
 
 
 def test_partitions_and_their_parents_are_read() -> None:
-    cut = catalog.build("dgx-a100", "n")
+    cut = catalog.build_node_of_model("dgx-a100", "n")
     cut = replace(cut, gpus=tuple(replace(g, mig_enabled=g.index < 2, uuid=f"GPU-{g.index}") for g in cut.gpus))
     assert told(cut).compile(MUSTER).topology.nodes[0].gpus == cut.gpus
 
@@ -61,7 +61,7 @@ def test_an_unchanged_fleet_is_the_same_object() -> None:
     live = told(*racks("hgx-h100", "a0", "a1"))
     before = live.compile(MUSTER)
     live.update(nodes.read(node_object("a0", {RACK: "a", "other": "label"})))
-    for item in node_slices.encode(catalog.build("hgx-h100", "a0")):
+    for item in node_slices.encode_node_as_slices(catalog.build_node_of_model("hgx-h100", "a0")):
         live.update(resource_slices.read(item | {"metadata": item["metadata"] | {"resourceVersion": "9"}}))
     assert live.compile(MUSTER).scoring is before.scoring
     live.update(nodes.read(node_object("a0", {RACK: "b"})))
@@ -86,7 +86,10 @@ BAD: list[tuple[str, Any, str]] = [
 
 @pytest.mark.parametrize(("field", "value", "reason"), BAD)
 def test_a_node_with_a_bad_slice_is_left_out_with_the_reason(field: str, value: Any, reason: str) -> None:
-    good, bad = catalog.build("hgx-h100", "good"), node_slices.encode(catalog.build("hgx-h100", "n0"))[0]
+    good, bad = (
+        catalog.build_node_of_model("hgx-h100", "good"),
+        node_slices.encode_node_as_slices(catalog.build_node_of_model("hgx-h100", "n0"))[0],
+    )
     live = told(good)
     live.update(nodes.read(node_object("n0")))
     live.update(resource_slices.read(bad | {"spec": bad["spec"] | {field: value}}))
@@ -99,8 +102,8 @@ def test_a_node_with_a_bad_slice_is_left_out_with_the_reason(field: str, value: 
 
 @pytest.mark.parametrize("counts", [(2, 3), (3, 2)])
 def test_a_pool_whose_slices_disagree_on_their_number_is_left_out(counts: tuple[int, int]) -> None:
-    [whole] = node_slices.encode(catalog.build("hgx-h100", "n0"))
-    live = told(catalog.build("hgx-h100", "good"))
+    [whole] = node_slices.encode_node_as_slices(catalog.build_node_of_model("hgx-h100", "n0"))
+    live = told(catalog.build_node_of_model("hgx-h100", "good"))
     live.update(nodes.read(node_object("n0")))
     for half, count in enumerate(counts):
         pool = whole["spec"]["pool"] | {"resourceSliceCount": count}
@@ -120,7 +123,7 @@ def test_nodes_without_slices_have_extended_gpus_that_no_claim_means() -> None:
 
 
 def test_levels_come_from_labels_topologies_and_nvlink_domains() -> None:
-    trays = catalog.nvl72("r", "11111111-0000-0000-0000-000000000000")[:2]
+    trays = catalog.build_nvl72_rack("r", "11111111-0000-0000-0000-000000000000")[:2]
     live = told(*(replace(m, labels=((ZONE, "z"), ("a.example/rack", "r1"), ("b.example/rack", "r2"))) for m in trays))
     live.update(fleet.LevelOrder("t", ("a.example/rack", "b.example/rack")))
     compiled = live.compile(MUSTER)
@@ -135,9 +138,9 @@ def test_levels_come_from_labels_topologies_and_nvlink_domains() -> None:
 
 
 def test_nvlink_domains_over_several_racks_are_not_torn_apart() -> None:
-    trays = catalog.nvl72("r", "11111111-0000-0000-0000-000000000000")[:4]
+    trays = catalog.build_nvl72_rack("r", "11111111-0000-0000-0000-000000000000")[:4]
     trays = [replace(m, labels=((ZONE, "z"), (RACK, f"r{i // 2}"))) for i, m in enumerate(trays)]
-    other = replace(catalog.build("hgx-h100", "h"), labels=((ZONE, "z"), (RACK, "r2")))
+    other = replace(catalog.build_node_of_model("hgx-h100", "h"), labels=((ZONE, "z"), (RACK, "r2")))
     tree = told(*trays, other).compile(MUSTER).topology.tree
     assert tree.levels == ("cluster", "zone", "nvlink-domain", "rack", "node")
     assert "z/11111111-0000-0000-0000-000000000000.0/r1" in tree.names
@@ -145,15 +148,20 @@ def test_nvlink_domains_over_several_racks_are_not_torn_apart() -> None:
 
 
 def test_a_machine_of_its_own_nvlink_fabric_makes_no_level() -> None:
-    lone = catalog.build("gb200-nvl72", "n")
+    lone = catalog.build_node_of_model("gb200-nvl72", "n")
     assert lone.gpus[0].fabric_id.startswith(levels.NO_CLUSTER)
     assert told(lone).compile(MUSTER).topology.tree.levels == ("cluster", "node")
 
 
 def test_nodes_that_fit_into_no_tree_are_left_out() -> None:
-    twin = catalog.build("hgx-h100", "c")
+    twin = catalog.build_node_of_model("hgx-h100", "c")
     twin = replace(twin, gpus=tuple(replace(gpu, uuid=f"GPU-{gpu.index}") for gpu in twin.gpus))
-    made = (catalog.build("hgx-h100", "a"), catalog.build("hgx-h100", "cluster"), twin, replace(twin, name="d"))
+    made = (
+        catalog.build_node_of_model("hgx-h100", "a"),
+        catalog.build_node_of_model("hgx-h100", "cluster"),
+        twin,
+        replace(twin, name="d"),
+    )
     compiled = told(*made).compile(MUSTER)
     assert [m.name for m in compiled.topology.nodes] == ["a", "c"]
     assert compiled.rejected == {
@@ -164,14 +172,14 @@ def test_nodes_that_fit_into_no_tree_are_left_out() -> None:
 
 @pytest.mark.parametrize("zone", ["a", "b", "cluster"])
 def test_a_domain_may_have_the_name_of_a_node_or_of_the_whole(zone: str) -> None:
-    named = replace(catalog.build("hgx-h100", "b"), labels=((ZONE, zone), (RACK, "r")))
-    tree = told(catalog.build("hgx-h100", "a"), named).compile(MUSTER).topology.tree
+    named = replace(catalog.build_node_of_model("hgx-h100", "b"), labels=((ZONE, zone), (RACK, "r")))
+    tree = told(catalog.build_node_of_model("hgx-h100", "a"), named).compile(MUSTER).topology.tree
     assert set(tree.names) == {"cluster", f"{zone}.0", f"{zone}.0/r", "a", "b"}
 
 
 def test_a_domain_may_have_the_name_of_a_coarser_one_elsewhere() -> None:
-    upper = replace(catalog.build("hgx-h100", "e"), labels=((RACK, "z"),))
-    lower = replace(catalog.build("hgx-h100", "f"), labels=((ZONE, "z"), (RACK, "r")))
+    upper = replace(catalog.build_node_of_model("hgx-h100", "e"), labels=((RACK, "z"),))
+    lower = replace(catalog.build_node_of_model("hgx-h100", "f"), labels=((ZONE, "z"), (RACK, "r")))
     tree = told(upper, lower).compile(MUSTER).topology.tree
     assert set(tree.names) == {"cluster", "z.1", "z", "z/r", "e", "f"}
     assert tree.levels[int(tree.level[tree.names.index("z.1")])] == "rack"
@@ -180,18 +188,21 @@ def test_a_domain_may_have_the_name_of_a_coarser_one_elsewhere() -> None:
 @pytest.mark.parametrize("published_later", [False, True])
 def test_a_newcomer_that_contradicts_the_fleet_is_left_out_and_nobody_else(published_later: bool) -> None:
     labels = ((ZONE, "z"), (RACK, "r"))
-    good = [replace(catalog.build("hgx-h100", name), labels=labels) for name in ("m", "n")]
+    good = [replace(catalog.build_node_of_model("hgx-h100", name), labels=labels) for name in ("m", "n")]
     live = told(*good)
     before = live.compile(MUSTER).topology
-    twin = replace(catalog.build("hgx-h100", "a"), gpus=good[0].gpus)
+    twin = replace(catalog.build_node_of_model("hgx-h100", "a"), gpus=good[0].gpus)
     for bad, why in (
-        (replace(catalog.build("hgx-h100", "cluster"), labels=()), "domain cluster has the name of a node"),
+        (
+            replace(catalog.build_node_of_model("hgx-h100", "cluster"), labels=()),
+            "domain cluster has the name of a node",
+        ),
         (twin, "has a GPU with the same UUID as a GPU of node m"),
     ):
         live.update(nodes.read(node_object(bad.name, dict(bad.labels))))
         if published_later:
             live.compile(MUSTER)
-        for item in node_slices.encode(bad):
+        for item in node_slices.encode_node_as_slices(bad):
             live.update(resource_slices.read(item))
         compiled = live.compile(MUSTER)
         assert compiled.rejected[bad.name] == why
@@ -200,10 +211,10 @@ def test_a_newcomer_that_contradicts_the_fleet_is_left_out_and_nobody_else(publi
 
 
 def test_a_node_keeps_its_devices_while_its_slices_have_a_gap() -> None:
-    machine = catalog.build("hgx-h100", "a")
-    live = told(machine, catalog.build("hgx-h100", "b"))
+    machine = catalog.build_node_of_model("hgx-h100", "a")
+    live = told(machine, catalog.build_node_of_model("hgx-h100", "b"))
     before = live.compile(MUSTER)
-    [item] = node_slices.encode(machine)
+    [item] = node_slices.encode_node_as_slices(machine)
     for gap in (
         None,
         item | {"spec": item["spec"] | {"pool": {"name": "a", "generation": 2, "resourceSliceCount": 2}}},
@@ -222,10 +233,10 @@ def test_a_node_keeps_its_devices_while_its_slices_have_a_gap() -> None:
 
 
 def test_a_device_that_is_published_no_more_has_failed_and_comes_back() -> None:
-    machine = catalog.build("hgx-h100", "a")
+    machine = catalog.build_node_of_model("hgx-h100", "a")
     live = told(machine)
     before = live.compile(MUSTER)
-    [item] = node_slices.encode(machine)
+    [item] = node_slices.encode_node_as_slices(machine)
 
     def publish(generation: int, *but: str) -> fleet.Compiled:
         devices = [device for device in item["spec"]["devices"] if device["name"] not in but]
@@ -249,13 +260,13 @@ def test_a_device_that_is_published_no_more_has_failed_and_comes_back() -> None:
 @pytest.mark.parametrize("change", [{"mig_enabled": True}, {"shareable": False}, {"model": gpu_models.A100_SXM4_40}])
 def test_a_node_with_fewer_gpus_of_another_kind_is_what_it_publishes(change: dict[str, Any]) -> None:
     """Clouds give the name of a node that is gone to a machine of another type."""
-    machine = catalog.build("hgx-h100", "a")
+    machine = catalog.build_node_of_model("hgx-h100", "a")
     live = told(machine)
     live.compile(MUSTER)
     other = replace(machine, gpus=tuple(replace(gpu, **change) for gpu in machine.gpus))
-    for item in node_slices.encode(machine):
+    for item in node_slices.encode_node_as_slices(machine):
         live.remove(resource_slices.read(item))
-    for item in node_slices.encode(other, form=node_slices.layout(37)):
+    for item in node_slices.encode_node_as_slices(other, features=node_slices.features_of_kubernetes_version(37)):
         kept = [device for device in item["spec"].get("devices", ()) if not device["name"].startswith("gpu-7")]
         live.update(resource_slices.read(item | {"spec": item["spec"] | {"devices": kept}}))
     assert not live.compile(MUSTER).closed
@@ -268,14 +279,14 @@ def test_a_node_with_fewer_gpus_of_another_kind_is_what_it_publishes(change: dic
 @pytest.mark.parametrize("change", ["driver version", "places"])
 def test_the_gpus_beside_a_lost_one_are_what_is_published_now(change: str, in_use: tuple[str, ...]) -> None:
     """Selectors read their attributes. A driver may also give the name of one GPU to another."""
-    machine = replace(catalog.build("hgx-h100", "a"), driver_version="570.1.0")
+    machine = replace(catalog.build_node_of_model("hgx-h100", "a"), driver_version="570.1.0")
     live = told(machine)
     live.allocated = lambda _: [("claim", device) for device in in_use]
     live.compile(MUSTER)
     pairs = zip(machine.gpus, reversed(machine.gpus), strict=True)
     turned = tuple(replace(gpu, index=was.index, uuid=was.uuid) for was, gpu in pairs)
     other = replace(machine, gpus=turned) if change == "places" else replace(machine, driver_version="580.1.0")
-    [item] = node_slices.encode(other)
+    [item] = node_slices.encode_node_as_slices(other)
     kept = [device for device in item["spec"]["devices"] if device["name"] != "gpu-7"]
     for _ in range(2):
         live.update(resource_slices.read(item | {"spec": item["spec"] | {"devices": kept}}))
@@ -288,9 +299,9 @@ def test_the_gpus_beside_a_lost_one_are_what_is_published_now(change: str, in_us
 
 
 def test_a_node_without_a_past_is_left_out_while_its_slices_have_a_gap() -> None:
-    machine = catalog.build("hgx-h100", "a")
+    machine = catalog.build_node_of_model("hgx-h100", "a")
     live = fleet.Fleet()
-    [item] = node_slices.encode(machine)
+    [item] = node_slices.encode_node_as_slices(machine)
     live.update(nodes.read(node_object("a", {})))
     live.update(
         resource_slices.read(
@@ -331,10 +342,10 @@ def tainted(item: dict[str, Any], name: str, key: str, effect: str) -> dict[str,
     ],
 )
 def test_taints_fail_devices_but_change_no_machine(key: str, effect: str, failed: bool) -> None:
-    made = catalog.build("hgx-h100", "n")
+    made = catalog.build_node_of_model("hgx-h100", "n")
     live = told(made)
     before = live.compile(MUSTER)
-    item = tainted(tainted(node_slices.encode(made)[0], "gpu-3", key, effect), "nic-1", key, effect)
+    item = tainted(tainted(node_slices.encode_node_as_slices(made)[0], "gpu-3", key, effect), "nic-1", key, effect)
     live.update(resource_slices.read(item))
     after = live.compile(MUSTER)
     assert after.scoring is before.scoring
@@ -394,7 +405,7 @@ def test_a_node_that_goes_takes_its_slices_place_and_comes_back() -> None:
 
 
 def test_closed_nodes_stay_in_the_fleet() -> None:
-    live = told(catalog.build("hgx-h100", "n"))
+    live = told(catalog.build_node_of_model("hgx-h100", "n"))
     live.update(replace(nodes.read(node_object("n")), unschedulable=True))
     compiled = live.compile(MUSTER)
     assert compiled.closed == {"n": "is cordoned"}
@@ -402,7 +413,7 @@ def test_closed_nodes_stay_in_the_fleet() -> None:
 
 
 def test_mixed_shapes_on_one_node_keep_their_indices() -> None:
-    made = catalog.build("hgx-h100", "n")
+    made = catalog.build_node_of_model("hgx-h100", "n")
     gpus = tuple(replace(gpu, device_name=f"dev-{gpu.index + 4}") for gpu in made.gpus)
     read = told(replace(made, gpus=gpus)).compile(MUSTER).topology.nodes[0]
     assert [gpu.name for gpu in read.gpus] == [f"dev-{i}" for i in range(4, 12)]

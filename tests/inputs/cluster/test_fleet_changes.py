@@ -33,7 +33,10 @@ CHANGES = strategies.one_of(
 
 @functools.cache
 def slices_of(kind, name):
-    return [resource_slices.read(item) for item in node_slices.encode(catalog.build(kind, name))]
+    return [
+        resource_slices.read(item)
+        for item in node_slices.encode_node_as_slices(catalog.build_node_of_model(kind, name))
+    ]
 
 
 def other_slice(name):
@@ -120,7 +123,7 @@ def test_a_fleet_does_not_depend_on_the_order_of_its_changes(changes, random):
 
 
 def test_a_claim_of_another_driver_closes_the_gpus_of_a_node_until_it_ends():
-    live = fleets.told(catalog.build("l40s-8", "n"))
+    live = fleets.told(catalog.build_node_of_model("l40s-8", "n"))
     rows = [claims.Allocation("gpu.nvidia.com", "n", "gpu-0", "")]
     failed = [len(live.compile(fleets.MUSTER).failed)]
     for step in (1, -1):
@@ -166,7 +169,7 @@ def test_only_the_nodes_that_may_contradict_each_other_need_a_check(changes):
         after = node_domains.update(before, machines, nothing, (), ())
         assert after == thorough
         named = list(after.named.values())
-        graph = fabrics.from_paths({name: machines[name] for name in after.paths}, after.paths, named)
+        graph = fabrics.build_from_domain_paths({name: machines[name] for name in after.paths}, after.paths, named)
         live = live if live.levels == graph.levels else live_fabric.LiveFabric(named)
         live.follow(machines, after.paths)
         assert list(live.nodes()) == list(graph.nodes())

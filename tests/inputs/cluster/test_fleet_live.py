@@ -8,7 +8,7 @@ import orjson
 
 from scheduler.common.apiserver import client, paths
 from scheduler.core.model import names
-from scheduler.core.model.claims import Allocation, held
+from scheduler.core.model.claims import Allocation, devices_from_allocations
 from scheduler.core.snapshot import snapshots
 from scheduler.inputs import policies
 from scheduler.inputs.claims import device_assignment, pod_requests
@@ -57,7 +57,7 @@ async def allocated(api: client.Client, live: fleet.Fleet, namespace: str) -> No
     item = await api.replace(f"{path}/c/status", item)
     after = claims.read(item)
     assert after.node == own.topology.name
-    assert held(own.topology, after.rows or ()).gpus == (7, 1, 2)
+    assert devices_from_allocations(own.topology, after.rows or ()).gpus == (7, 1, 2)
     assert double_allocation.conflicts([after], live) == []
     twice = claims.read(item | {"metadata": item["metadata"] | {"name": "d"}})
     assert len({conflict.device for conflict in double_allocation.conflicts([after, twice], live)}) == 3

@@ -49,7 +49,7 @@ READ = NodeConstraints(
 def test_selectors_affinities_and_tolerations_are_read() -> None:
     assert node_selection.read(SPEC) == READ
     assert node_selection.read({}) == NodeConstraints()
-    assert READ.keys == {"pool", "zone", "gpus"}
+    assert READ.label_keys == {"pool", "zone", "gpus"}
 
 
 @pytest.mark.parametrize("spec", [SPEC, {}, {"nodeSelector": {"a": "b"}}])

@@ -60,7 +60,9 @@ def test_the_zone_label_of_a_volume_is_compared_as_kube_scheduler_does(
     rule = admission(pods.read({"metadata": {"namespace": "ml", "name": "w"}, "spec": spec}), there)
     for name in present:
         terms = ((*rule.selector, *term) for term in rule.terms or ((),))
-        assert any(all(each.holds(LABELS[name].get(each.key)) for each in term) for term in terms) == (name in able)
+        assert any(all(each.matches_value(LABELS[name].get(each.key)) for each in term) for term in terms) == (
+            name in able
+        )
     assert not there.look_for(rule)
 
 
@@ -205,7 +207,9 @@ def test_free_volumes_serve_outside_the_zones_in_which_their_class_makes_some(
     assert pod is not None
     rule = admission(pod, there)
     terms = [(*rule.selector, *term) for term in rule.terms or ((),)]
-    assert "".join(zone for zone in "abc" if any(all(each.holds(zone) for each in term) for term in terms)) == able
+    assert (
+        "".join(zone for zone in "abc" if any(all(each.matches_value(zone) for each in term) for term in terms)) == able
+    )
 
 
 @pytest.mark.parametrize("gang", ["", "g"])

@@ -23,13 +23,13 @@ def test_only_errors_that_a_node_can_cause_count(reason, message, error):
 
 
 def test_later_rows_override_earlier_ones():
-    table = health_signals.table("*:ignore, label:example.com/bad:avoid,")
-    assert {signal: action for signal, action in table.items() if health_signals.applies(table, signal, ())} == {
-        "label:example.com/bad": "avoid"
-    }
+    table = health_signals.build_signal_action_table("*:ignore, label:example.com/bad:avoid,")
+    assert {
+        signal: action for signal, action in table.items() if health_signals.is_signal_enabled(table, signal, ())
+    } == {"label:example.com/bad": "avoid"}
 
 
 @pytest.mark.parametrize("row", ["condition:Fan=True", "condition:Fan=true:avoid", "Fan:avoid", "label:a=b:drain"])
 def test_a_wrong_row_is_refused(row):
     with pytest.raises(ValueError, match=r"has no action|is not a valid signal"):
-        health_signals.table(row)
+        health_signals.build_signal_action_table(row)

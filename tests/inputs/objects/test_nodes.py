@@ -60,7 +60,7 @@ def test_a_taint_is_opened_by_who_tolerates_it_unless_the_node_is_not_well() -> 
     node = replace(nodes.read(OBJECT), taints=(OPENED, sick))
     tolerant = node_constraints.Toleration("dedicated", "Equal", "ml")
     assert nodes.opened(node, [tolerant]) == (OPENED,)
-    assert nodes.opened(node, node_constraints.ANYTHING) == (OPENED,)
+    assert nodes.opened(node, node_constraints.TOLERATE_ALL_TAINTS) == (OPENED,)
     assert nodes.opened(node, [replace(tolerant, value="web")]) == () == nodes.opened(node, [])
 
 

@@ -122,7 +122,7 @@ def test_a_gang_with_topology_spread_is_even_with_the_pods_that_run() -> None:
         return confined
 
     in_one_rack = node_constraints.NodeConstraints(
-        (node_constraints.Requirement(node_constraints.NAME, "In", small_core.NAMES[:3], field=True),)
+        (node_constraints.Requirement(node_constraints.NODE_NAME_FIELD, "In", small_core.NAMES[:3], field=True),)
     )
     first = core.handle(events.GangSubmitted(spread("old", 3, in_one_rack)), 0)
     started = small_core.only(first, effects.Start)

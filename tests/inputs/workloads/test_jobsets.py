@@ -144,7 +144,7 @@ def test_jobs_that_start_in_order_are_gangs_of_their_own() -> None:
 
 
 def _later(gang: gangs.Gang) -> dict[str, int]:
-    return {role.name: role.count for role in gang.later_roles}
+    return {role.name: role.count for role in gang.later_stage_roles}
 
 
 def _with_devices(**parts: Any) -> dict[str, Any]:
@@ -212,7 +212,7 @@ def test_a_stage_below_the_minimum_starts_whole() -> None:
         return bodies.Cluster(item).gangs(*bodies.jobset_pods("driver", [0], 1), *bodies.jobset_pods("workers", [0], 4))
 
     parts = {"driver": bodies.role(1, 1), "workers": bodies.role(1, 4)}
-    assert [stage.gang and stage.gang.minimum for stage in stages(3)] == [1, 3]
+    assert [stage.gang and stage.gang.min_pods_to_start for stage in stages(3)] == [1, 3]
     assert all("5 pods" in stage.problem and "at most 5" in stage.problem for stage in stages(6))
 
 
@@ -337,7 +337,7 @@ def test_a_driver_without_devices_counts_for_whom_the_gang_leaves() -> None:
     cluster = bodies.Cluster(bodies.jobset({"driver": bodies.role(1, 1), "workers": bodies.role(2, 4)}))
     cluster.requests |= {pod.name: requests.PodRequest(cpu_milli=1000) for pod in drivers}
     gang = cluster.gang(*drivers, *workers).gang
-    assert gang is not None and (gang.size, gang.priority, gang.victim_priority) == (8, 10, 1000)
+    assert gang is not None and (gang.size, gang.priority, gang.priority_as_victim) == (8, 10, 1000)
 
 
 def test_stages_are_known_before_their_pods() -> None:
@@ -480,7 +480,11 @@ def test_the_minimum_on_a_template_is_that_of_its_role(
     cluster = bodies.Cluster(bodies.jobset(parts, above))
     pods = [*bodies.jobset_pods("a", [0], 6, annotations=first), *bodies.jobset_pods("b", [0], 3, annotations=second)]
     gang = cluster.gang(*pods).gang
-    assert gang is not None and [(role.name, role.count) for role in gang.roles] == order and gang.minimum == minimum
+    assert (
+        gang is not None
+        and [(role.name, role.count) for role in gang.roles] == order
+        and gang.min_pods_to_start == minimum
+    )
     [before] = recognition.expected(jobsets.JobSet().identity("ml", "train"), cluster.objects, cluster.request_of)
     assert before.gang == gang
 

@@ -204,7 +204,7 @@ def test_workers_of_an_exclusive_topology_wait_for_the_leaders_node() -> None:
 def test_a_leader_that_starts_first_is_not_refused_for_the_minimum_of_its_replica() -> None:
     cluster = bodies.Cluster(bodies.lws(4, {names.MIN_MEMBER: "2"}, startup="LeaderReady"))
     stages = cluster.gangs(*bodies.lws_pods(0, range(4), 4))
-    assert [stage.gang and stage.gang.minimum for stage in stages] == [1, 2]
+    assert [stage.gang and stage.gang.min_pods_to_start for stage in stages] == [1, 2]
 
 
 @pytest.mark.parametrize("name", ["decode", "d" * 50])
@@ -233,7 +233,7 @@ def test_subgroups_are_segments_where_they_have_a_topology() -> None:
     gang = bodies.Cluster(uneven).gang(*bodies.lws_pods(0, range(5), 5))
     assert bodies.counts(gang) == {"leader": 1, "worker-beside-leader": 2, "worker": 2}
     assert gang.gang and [role.segment for role in gang.gang.roles] == [None, None, gangs.Segment(2, RACK)]
-    assert [[role.constraint.required for role in group] for group in gang.gang.groups] == [[RACK, RACK]]
+    assert [[role.constraint.required for role in group] for group in gang.gang.colocated_role_groups] == [[RACK, RACK]]
 
 
 def test_the_level_of_the_workers_holds_for_those_beside_the_leader_too() -> None:
@@ -465,7 +465,11 @@ def test_the_pod_groups_of_a_group_start_together() -> None:
     assert cluster.gang(*MEMBERS[:3]).waiting_for == "1 of 4 pods"
     gang = cluster.gang(*MEMBERS)
     assert gang.complete and gang.gang and gang.identity.name == "compositepodgroup-train"
-    assert (gang.owner.kind, gang.gang.minimum, gang.gang.constraint.required) == ("CompositePodGroup", 4, BLOCK)
+    assert (gang.owner.kind, gang.gang.min_pods_to_start, gang.gang.constraint.required) == (
+        "CompositePodGroup",
+        4,
+        BLOCK,
+    )
     assert [(role.name, role.count, role.constraint.required) for role in gang.gang.roles] == [
         ("ring-a", 2, RACK),
         ("ring-b", 2, RACK),
@@ -493,7 +497,7 @@ def test_each_pod_group_of_a_group_starts_with_its_own_minimum(
     cluster = bodies.Cluster(group_of("train", minGroupCount=2), *groups)
     pods = [bodies.pod(f"{name}-{index}", group=name) for name, count in (("a", 5), ("b", 4)) for index in range(count)]
     gang = cluster.gang(*pods)
-    assert gang.complete and gang.gang and gang.gang.minimum == least
+    assert gang.complete and gang.gang and gang.gang.min_pods_to_start == least
     assert [(role.name, role.count) for role in gang.gang.roles] == asked
     starts = [member.pod.group for member in gang.members[:least]]
     assert starts.count("a") >= 3 and starts.count("b") >= 2
@@ -535,7 +539,7 @@ def test_a_job_that_is_only_disrupted_whole_needs_all_pods_that_run(mode: str, l
     scheduling = {"schedulingPolicy": {"gang": {"minCount": 1}}, "disruptionMode": {mode: {}}}
     cluster = bodies.Cluster(bodies.job("j", bodies.job_spec(3, scheduling=scheduling)))
     gang = cluster.gang(*bodies.job_pods("j", range(3), node="n", gates=())).gang
-    assert gang and gang.minimum == least
+    assert gang and gang.min_pods_to_start == least
 
 
 def test_a_pod_group_of_the_other_api_has_its_own_minimum() -> None:
@@ -564,7 +568,7 @@ def test_minimums_on_plain_pods_are_those_of_their_roles_where_they_cannot_be_th
     if runs:
         made[0] = replace(made[0], gates=(), node="n", annotations={**made[0].annotations, names.PLANNED_RANK: "0"})
     seen = cluster.gang(*made)
-    assert seen.gang and "".join(member.pod.name[0] for member in seen.members[: seen.gang.minimum]) == needed
+    assert seen.gang and "".join(member.pod.name[0] for member in seen.members[: seen.gang.min_pods_to_start]) == needed
     assert {member.pod.name: member.number for member in seen.members} == {pod.name: n for n, pod in enumerate(made)}
 
 
@@ -606,7 +610,7 @@ def test_a_sandbox_that_is_only_kept_warm_is_less_important_than_its_class() -> 
     owner, pool = bodies.owner("Sandbox", "s", "agents.x-k8s.io/v1beta1"), "agents.x-k8s.io/warm-pool-sandbox"
     for labels, priority in (({pool: "8f2c91d0"}, 9), ({}, 10)):
         gang = bodies.Cluster().gang(bodies.pod("s", owner=owner, labels=labels, priority=10)).gang
-        assert gang and (gang.priority, gang.victim_priority) == (priority, priority)
+        assert gang and (gang.priority, gang.priority_as_victim) == (priority, priority)
         assert gang.pod_priority == (None if priority == 10 else 10)
 
 
@@ -684,11 +688,11 @@ def test_pods_above_the_size_of_a_gang_join_it_and_are_no_condition_of_its_start
     """A rolling update has new pods before it deletes old ones, and an autoscaler adds some."""
     pods = [_annotated(name, 3) for name in "abcd"]
     gang = bodies.Cluster().gang(*pods)
-    assert gang.complete and gang.gang and (gang.gang.size, gang.gang.minimum) == (4, 3)
+    assert gang.complete and gang.gang and (gang.gang.size, gang.gang.min_pods_to_start) == (4, 3)
     head = bodies.Cluster()
     head.requests["a"] = requests.PodRequest(cpu_milli=1000)
     gang = head.gang(*pods)
-    assert gang.gang and (gang.gang.size, gang.gang.minimum) == (3, 2)
+    assert gang.gang and (gang.gang.size, gang.gang.min_pods_to_start) == (3, 2)
     leaving = [replace(pods[0], deleting=True, node="n"), *pods[1:]]
     gang = bodies.Cluster().gang(*leaving)
     assert gang.complete and bodies.names_by_rank(gang) == ["b", "c", "d"]
@@ -783,7 +787,7 @@ def test_a_pod_of_a_service_that_exits_with_0_needs_a_successor(kind: str) -> No
     assert bodies.Cluster().gang(stopped, *others).missing == 1
     gang = bodies.Cluster().gang(stopped, *others, new)
     assert [(member.written_rank, member.pod.name) for member in gang.members] == [(0, "d"), (1, "b"), (2, "c")]
-    assert gang.gang and gang.gang.minimum == 3
+    assert gang.gang and gang.gang.min_pods_to_start == 3
 
 
 def test_a_pod_that_is_deleted_and_exits_with_0_needs_a_successor() -> None:

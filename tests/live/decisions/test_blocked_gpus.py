@@ -39,7 +39,7 @@ def job(name: str, tenant: str, gpus: int, memory_mib: int) -> JsonDict:
 
 
 async def test_an_owner_gets_its_quota_beside_jobs_with_twice_their_share_of_memory(team: teams.Team) -> None:
-    share_mib = quantities.mib((await team.nodes())[0]["status"]["allocatable"]["memory"]) // 8
+    share_mib = quantities.parse_as_mib((await team.nodes())[0]["status"]["allocatable"]["memory"]) // 8
     hungry, owner = f"{team.name}-genomics", f"{team.name}-vision"
 
     async def settles(jobs: dict[str, int], **status: int) -> None:

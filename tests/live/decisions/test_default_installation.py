@@ -85,7 +85,7 @@ async def test_a_priority_class_preempts(team: teams.Team) -> None:
 
 async def test_memory_requests_do_not_keep_a_team_out_of_its_quota(two_teams: tuple[teams.Team, teams.Team]) -> None:
     hungry, owner = two_teams
-    node_mib = quantities.mib((await hungry.nodes())[0]["status"]["allocatable"]["memory"])
+    node_mib = quantities.parse_as_mib((await hungry.nodes())[0]["status"]["allocatable"]["memory"])
     await hungry.apply(*(job(f"align-{number}", 1, node_mib * 95 // 100) for number in range(2)))
     await settles(hungry, {"align": 2}, used=16, blocked=14)
     await owner.apply(job("train", 8, node_mib // 2))

@@ -14,7 +14,7 @@ from tests.testbed.fleet.vendor_slices import AMD, DRANET, NVIDIA, ROOT
 
 FLEET = presets.Fleet("vendors", ((presets.Rack("aws-p4d", 3),),), NVIDIA)
 FIRST, SECOND, THIRD = (member.name for member in FLEET.members())
-P4D = catalog.build("aws-p4d", THIRD)
+P4D = catalog.build_node_of_model("aws-p4d", THIRD)
 NICS = vendor_slices.dranet(THIRD, [nic.pcie_root for nic in P4D.nics])
 
 

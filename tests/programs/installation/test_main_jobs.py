@@ -106,7 +106,7 @@ async def test_each_program_does_its_job(programs: Path, tmp_path: Path, host: P
         return done.stdout
 
     run("muster-scheduler", "manifests", tmp_path / "muster")
-    built = catalog.build("hgx-h100", NODE)
+    built = catalog.build_node_of_model("hgx-h100", NODE)
     sysfs.render(built, host / "root")
     folders = [f"--{name}={host / name}" for name in ("root", "registry", "plugins", "cdi")]
     port = questions.free_port()

@@ -44,8 +44,10 @@ async def test_simulated_gpus_are_a_warning_that_names_their_nodes(api):
     for name in "ab":
         await clusters_in_use.node(api, name)
     await clusters_in_use.publish(api, "a")
-    form = node_slices.layout(37, partitionable=True, consumable=True)
-    for number, item in enumerate(node_slices.encode(simulated_probe.machine("l40s-8", "b"), 1, form, claims.DRIVER)):
+    form = node_slices.features_of_kubernetes_version(37, partitionable=True, consumable=True)
+    for number, item in enumerate(
+        node_slices.encode_node_as_slices(simulated_probe.machine("l40s-8", "b"), 1, form, claims.DRIVER)
+    ):
         await api.create(paths.of(paths.RESOURCE, "resourceslices"), item | {"metadata": {"name": f"b-{number}"}})
     [finding] = await said(api, "simulation")
     assert finding.verdict == "warn" and finding.observation.startswith("the GPUs of b are simulated")

@@ -46,7 +46,7 @@ def test_the_simulator_reads_the_volume_as_it_is(cluster):
     )
     assert (b.gpus, b.expected_s) == (2, 0), "the true run time is not declared"
     fleet = fleets.read(str(cluster.folder / records.FLEET))
-    assert [(len(node.gpus), fleet.ancestor(node.name, "rack")) for node in fleet.nodes()] == [
+    assert [(len(node.gpus), fleet.ancestor_at_level(node.name, "rack")) for node in fleet.nodes()] == [
         (8, rack) for rack in "aabb"
     ]
 

@@ -115,10 +115,14 @@ async def test_a_change_for_all_gangs_leaves_other_pods_alone(cluster):
 
 def some_fleet(chance):
     nodes = {
-        name: replace(catalog.build("hgx-h100", name), cpu_milli=chance.choice([4000, 64000]), resources=(("disk", 3),))
+        name: replace(
+            catalog.build_node_of_model("hgx-h100", name),
+            cpu_milli=chance.choice([4000, 64000]),
+            resources=(("disk", 3),),
+        )
         for name in sorted(chance.sample("abcde", 4))
     }
-    return topologies.compile_topology(fabrics.from_paths(nodes, dict.fromkeys(nodes, ()), ()))
+    return topologies.compile_topology(fabrics.build_from_domain_paths(nodes, dict.fromkeys(nodes, ()), ()))
 
 
 def some_use(chance):

@@ -25,7 +25,11 @@ def test_the_guide_shows_parts_of_the_example():
     blocks = re.findall(r"^```\w+\n# (\S+)\n(.*?)^```", section, re.M | re.S)
     assert len(blocks) == 2 and all(text in (ROOT / path).read_text() for path, text in blocks)
     used = set(re.findall(r"muster\.dev/[a-z-]+", "".join((ROOT / path).read_text() for path, _ in blocks)))
-    assert {names.NOTICE_PERIOD, names.EVICTION_TIME} <= used <= {*annotations.READ, *annotations.WRITTEN}
+    assert (
+        {names.NOTICE_PERIOD, names.EVICTION_TIME}
+        <= used
+        <= {*annotations.READ_ANNOTATIONS, *annotations.WRITTEN_ANNOTATIONS}
+    )
 
 
 def test_the_researchers_guide_shows_parts_of_the_example():

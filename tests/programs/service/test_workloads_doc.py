@@ -16,7 +16,7 @@ import yaml
 from scheduler.common import bad_input, document
 from scheduler.common.http import tls
 from scheduler.core.model import names
-from scheduler.core.model.annotations import LABELS, READ, WRITTEN
+from scheduler.core.model.annotations import LABELS, READ_ANNOTATIONS, WRITTEN_ANNOTATIONS
 from scheduler.inputs.cluster import fabric_file
 from scheduler.inputs.policies import quota_documents, tenant_documents
 from scheduler.programs.service import config
@@ -77,7 +77,7 @@ def test_only_the_examples_about_claims_need_the_driver() -> None:
 
 
 def test_every_word_of_ours_is_one() -> None:
-    known = {*READ, *WRITTEN, *LABELS, names.GATE, names.MANAGED, names.OWNED, "muster.dev/gpu"}
+    known = {*READ_ANNOTATIONS, *WRITTEN_ANNOTATIONS, *LABELS, names.GATE, names.MANAGED, names.OWNED, "muster.dev/gpu"}
     known |= {names.MACHINE_MODEL, names.DEVICE_PLUGIN, names.WITHOUT_CAPACITY, names.BYPASSED_CHECKS}
     known |= {"muster.dev/rack", "muster.dev/block", names.DOMAIN, "muster.dev/v"}  # the last is of an apiVersion
     assert set(re.findall(r"(?<![a-z.])muster\.dev/[a-z-]*[a-z]", TEXT)) <= known

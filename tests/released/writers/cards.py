@@ -50,12 +50,12 @@ async def leave_cards(cluster: mock_clusters.MockCluster, save: Callable[[mock_c
     await cluster.home.stop()
     shutil.rmtree(cluster.settings["audit_folder"])  # The first term had other nodes.
     alone, mixed = scenarios.nodes(cluster)
-    hgx = catalog.build("hgx-h100", mixed)
+    hgx = catalog.build_node_of_model("hgx-h100", mixed)
     hgx = replace(hgx, gpus=hgx.gpus[:2], nvlinks=(), nics=(), accelerators=cards(3, "fpga", "Alveo-U250"))
     for item in cluster.of(SLICES):
         cluster.delete(SLICES, item["metadata"]["name"])
     for machine in (nodes.NodeTopology(alone, accelerators=cards(8, "gpu-amd", "MI300X")), hgx):
-        for item in node_slices.encode(machine):
+        for item in node_slices.encode_node_as_slices(machine):
             cluster.create(SLICES, item)
     cluster.create("deviceclasses.resource.k8s.io", live.device_class(CARDS, "accelerator"))
     both = template("gpus-1", 1, "fpga")

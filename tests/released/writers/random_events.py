@@ -261,7 +261,7 @@ def resumable_events(dice: random.Random, machine: decision_machine.Machine, ste
             yield events.GangSubmitted(replace(job, resumable=True, communicates=False, mixes_models=True))
             yield events.RestartChecked(job.name)
         case 1:
-            yield events.GangSubmitted(replace(gangs.with_override(job, 3), division=DIVISION))
+            yield events.GangSubmitted(replace(gangs.with_priority_override(job, 3), division=DIVISION))
             yield events.StartRestored(job.name, 30.0)
             yield events.AdmissionChanged(job.name, ADMISSION)
         case 3:

@@ -26,5 +26,5 @@ def test_gangs_of_a_named_resource_start_whole_and_replay_without_the_setting(tm
     try:
         scenarios.run(tmp_path, monkeypatch, play, fleet(3), extra_accelerators=f"a.b/c, {NPU}", audit_folder=str(logs))
     finally:
-        plugin_resources.configure("")
+        plugin_resources.set_extra_accelerator_resources("")
     assert {replays.replay(logs, term).difference for term in journals.terms(logs)} == {None}

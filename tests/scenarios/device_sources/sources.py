@@ -31,7 +31,7 @@ def machine(name: str, products: Sequence[str]) -> nodes.NodeTopology:
         devices.Accelerator(index, KINDS[product], product, f"0000:{0xD0 + index:02x}:00.0", numa=index // 4 % 2)
         for index, product in enumerate(product for product in products if product != H100)
     )
-    hgx = replace(catalog.build("hgx-h100", name), accelerators=cards)
+    hgx = replace(catalog.build_node_of_model("hgx-h100", name), accelerators=cards)
     return hgx if H100 in products else replace(hgx, machine="", gpus=(), nvlinks=(), nvswitches=0)
 
 
@@ -43,7 +43,7 @@ def withdraw(cluster: MockCluster, name: str) -> None:
 
 def publish(cluster: MockCluster, made: nodes.NodeTopology, **options: Any) -> None:
     withdraw(cluster, made.name)
-    for item in node_slices.encode(made, **options):
+    for item in node_slices.encode_node_as_slices(made, **options):
         cluster.create(SLICES, item)
 
 

@@ -218,7 +218,7 @@ def test_a_mig_partition_comes_with_the_card_beside_it(run) -> None:
         sources.publish(cluster, replace(made, gpus=(replace(made.gpus[0], mig_enabled=True), *made.gpus[1:])))
         partition = request(1, 'profile == "1g.10gb"', "mig.muster.dev")
         card, part = await start(cluster, "train", define(cluster, 1, partition, request(1)))
-        assert card == (node, "accelerator-0") and devices.PARTITION_MARK in part[1]
+        assert card == (node, "accelerator-0") and devices.PARTITION_INFIX in part[1]
 
     run(play)
 

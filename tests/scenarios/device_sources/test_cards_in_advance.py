@@ -33,7 +33,7 @@ def test_two_pods_fit_on_a_card_alone_and_a_card_beside_gpus(
             for name, products in zip(hosts, (["MI300X"], [H100, FPGA]), strict=False):
                 for item in (each for each in slices if each["spec"]["nodeName"] == name):
                     await home.api.delete(f"{SLICES}/{item['metadata']['name']}")
-                for item in node_slices.encode(sources.machine(name, products)):
+                for item in node_slices.encode_node_as_slices(sources.machine(name, products)):
                     await home.api.create(SLICES, item)
             of_cards = live.device_class(sources.CARDS, "accelerator")
             of_cards["spec"]["extendedResourceName"] = RESOURCE

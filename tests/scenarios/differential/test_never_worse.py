@@ -119,5 +119,5 @@ def test_the_comparison_notices_a_hint_that_closes_its_node(monkeypatch, conditi
     false_signals.add(monkeypatch, conditions.__contains__, notices.__contains__)
     case = Case("aaa", (Workload("w0", (3,)),))
     assert not worse(case)
-    monkeypatch.setattr(health_signals, "BUILT_IN", health_signals.table("strict"))
+    monkeypatch.setattr(health_signals, "BUILT_IN", health_signals.build_signal_action_table("strict"))
     assert worse(case)

@@ -39,7 +39,7 @@ def of_tasks(kind: str, tasks: str) -> list[pods.Pod]:
 def needed(seen: observed_gangs.ObservedGang) -> str:
     """Return the first letters of the pods without which a gang does not start."""
     assert seen.complete and seen.gang, seen
-    return "".join(sorted(member.pod.name[0] for member in seen.members[: seen.gang.minimum]))
+    return "".join(sorted(member.pod.name[0] for member in seen.members[: seen.gang.min_pods_to_start]))
 
 
 def make(cluster: mock_clusters.MockCluster, name: str, metadata: JsonDict, gang: str = "g") -> None:

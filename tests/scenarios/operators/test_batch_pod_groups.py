@@ -339,7 +339,12 @@ def test_queue_and_priority_hold_whatever_the_pods_are_planned_as(owner: str) ->
     cluster.items[well_known.PRIORITY_CLASS, "", "high"] = {"value": 9, "preemptionPolicy": "Never"}
     seen = cluster.gang(*members)
     assert seen.identity.name.startswith(owner) and seen.gang
-    assert (seen.gang.tenant, seen.gang.priority, seen.gang.kube_priority, seen.gang.preempts) == ("q", 9, 0, False)
+    assert (seen.gang.tenant, seen.gang.priority, seen.gang.kube_scheduler_priority, seen.gang.preempts) == (
+        "q",
+        9,
+        0,
+        False,
+    )
     assert not any(unread_keys.of(seen, cluster.objects))
 
 
@@ -537,7 +542,7 @@ def test_a_job_starts_with_the_minimum_that_a_user_wrote_into_its_pod_group(
     own = bodies.job("train", bodies.job_spec(8, notes=notes))
     cluster = bodies.Cluster(own, group(VOLCANO, {"minMember": 2} | spec, ownerReferences=owners))
     seen = cluster.gang(*bodies.job_pods("train", range(8), annotations=notes))
-    assert seen.gang and (seen.gang.size, seen.gang.minimum) == (8, least)
+    assert seen.gang and (seen.gang.size, seen.gang.min_pods_to_start) == (8, least)
 
 
 def test_a_gang_whose_pod_group_is_made_anew_names_the_phase_that_its_operator_awaits(lived: Play) -> None:
@@ -689,7 +694,7 @@ def test_unlike_pods_of_a_subgroup_share_its_domain(kind: str) -> None:
     cluster.requests["p-0"] = requests.PodRequest(gpus=3)
     seen = cluster.gang(*(bodies.pod(f"p-{index}", **of_subgroup(kind, name)) for index, name in enumerate("0011")))
     assert seen.gang and not seen.gang.constraint.required
-    assert [[(role.count, role.constraint.required) for role in each] for each in seen.gang.groups] == [
+    assert [[(role.count, role.constraint.required) for role in each] for each in seen.gang.colocated_role_groups] == [
         [(1, "rack"), (1, "rack")]
     ]
 
@@ -763,7 +768,7 @@ def test_the_level_of_a_parent_holds_for_all_pods_below_it(
     seen = cluster.gang(*of_tasks(KAI, "abc"))
     assert seen.gang and not seen.gang.constraint.required
     assert [(role.name, role.constraint.required) for role in seen.gang.roles] == list(zip("abc", levels, strict=True))
-    assert sum(map(len, seen.gang.groups)) == together
+    assert sum(map(len, seen.gang.colocated_role_groups)) == together
     assert ("topologyConstraint" in "".join(unread_keys.of(seen, cluster.objects))) == unread
 
 

@@ -114,7 +114,7 @@ def test_what_makes_a_sweep_a_gang(spec, start_alone, standalone):
 def test_a_sweep_in_a_jobset_needs_one_pod_beside_the_other_roles():
     item = bodies.jobset({"server": bodies.role(1, 2), "trials": {"template": {"spec": bodies.job_spec(8, 40)}}})
     seen = bodies.Cluster(item).gang(*bodies.jobset_pods("server", [0], 2), *bodies.jobset_pods("trials", [0], 8))
-    assert (seen.gang.minimum, seen.gang.size) == (3, 10)
+    assert (seen.gang.min_pods_to_start, seen.gang.size) == (3, 10)
 
 
 def test_a_pod_at_the_time_limit_fails_alone_and_not_as_a_disruption(tmp_path, monkeypatch):

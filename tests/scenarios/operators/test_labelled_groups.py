@@ -49,7 +49,9 @@ def test_pods_that_carry_their_minimum_are_one_gang(marked: dict[str, Any]) -> N
     assert bodies.Cluster().gang(members[0]).waiting_for == "1 of 2 pods"
     whole = bodies.Cluster().gang(*members)
     assert (
-        whole.complete and whole.gang and (whole.gang.name, whole.gang.size, whole.gang.minimum) == ("ml/group-g", 3, 2)
+        whole.complete
+        and whole.gang
+        and (whole.gang.name, whole.gang.size, whole.gang.min_pods_to_start) == ("ml/group-g", 3, 2)
     )
 
 
@@ -60,7 +62,7 @@ def test_each_task_group_starts_with_its_own_minimum() -> None:
     assert yunikorn.TASK_GROUPS in bodies.Cluster().gang(second).waiting_for
     assert bodies.Cluster().gang(first, second).waiting_for == "1 pod of task group b"
     whole = bodies.Cluster().gang(first, second, third)
-    assert whole.complete and whole.gang and (whole.gang.size, whole.gang.minimum) == (3, 2)
+    assert whole.complete and whole.gang and (whole.gang.size, whole.gang.min_pods_to_start) == (3, 2)
     assert [(role.name, role.count) for role in whole.gang.roles] == [("b", 1), ("a", 2)]
 
 

@@ -60,6 +60,6 @@ def test_a_pod_gang_has_the_minimums_and_the_required_levels_of_its_groups():
     ]
     assert cluster.gang(*members[1:]).missing == 1
     whole = cluster.gang(*members).gang
-    assert (whole.minimum, whole.size, whole.constraint.required) == (4, 5, "block")
-    [(leader, worker)] = whole.groups
+    assert (whole.min_pods_to_start, whole.size, whole.constraint.required) == (4, 5, "block")
+    [(leader, worker)] = whole.colocated_role_groups
     assert (leader.constraint.required, worker.segment) == ("rack", gangs.Segment(2, "node"))

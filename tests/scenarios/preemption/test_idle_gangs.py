@@ -48,7 +48,7 @@ def test_a_reclaimed_workload_waits_out_its_pause_across_a_failover(tmp_path, mo
         await asyncio.sleep(100)
         assert scenarios.running(cluster) == {"notebook"}
 
-    monkeypatch.setattr(activities, "PAUSE_S", 200.0)
+    monkeypatch.setattr(activities, "MAX_PREEMPTION_PAUSE_S", 200.0)
     scenarios.run(tmp_path, monkeypatch, play, fleet(size), idle_time_limit="1m", **SETTINGS)
 
 

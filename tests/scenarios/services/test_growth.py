@@ -202,4 +202,4 @@ def test_groups_that_a_hash_identifies_start_whole_and_are_replaced_in_place():
 
 
 def test_the_annotation_for_the_scaler_causes_no_warning():
-    assert annotations.unread({names.WANTED_REPLICAS: "2"}) == ()
+    assert annotations.warnings_about_ignored_annotations({names.WANTED_REPLICAS: "2"}) == ()

@@ -160,7 +160,7 @@ async def test_a_preemptor_holds_no_gpus_whatever_others_took_of_any_of_its_node
 def test_only_the_pods_that_kube_scheduler_would_evict_leave_capacity(
     standing: dict[str, Any], is_crowded: bool
 ) -> None:
-    machine = catalog.build("hgx-h100", "a")
+    machine = catalog.build_node_of_model("hgx-h100", "a")
     snapshot, others = snapshots.empty(told(machine).compile(MUSTER).topology), foreign_pods.ForeignPods()
     grant = snapshots.Grant(0, cpu_milli=machine.cpu_milli * 6 // 10)
     snapshot.hold(grant)

@@ -14,13 +14,16 @@ from tests.testbed.fleet import vendor_slices
 from tests.testbed.fleet.vendor_slices import AMD, DRANET, GAUDI, INTEL, NVIDIA, ROOT, TPU
 
 OTHER = "npu.example.com"
-P4D = catalog.build("aws-p4d", "p4d")
+P4D = catalog.build_node_of_model("aws-p4d", "p4d")
 ROOTS = [nic.pcie_root for nic in P4D.nics]
 RDMA = "device.attributes['dra.net'].rdma"
 
 # Driver: the devices of a node, and a selector as the driver's examples have it.
 VENDORS = {
-    NVIDIA: (lambda node: vendor_slices.nvidia(catalog.build("hgx-h100", node)), "architecture == 'Hopper'"),
+    NVIDIA: (
+        lambda node: vendor_slices.nvidia(catalog.build_node_of_model("hgx-h100", node)),
+        "architecture == 'Hopper'",
+    ),
     AMD: (lambda node: vendor_slices.amd(), "type == 'amdgpu'"),
     INTEL: (lambda node: vendor_slices.intel(), "family.startsWith('Data Center')"),
     GAUDI: (vendor_slices.gaudi, "model == 'Gaudi3'"),
@@ -109,7 +112,7 @@ async def test_the_links_under_nvidias_driver_are_those_of_the_machine_model(tmp
 async def test_a_long_job_waits_for_one_clique_even_if_the_links_are_unknown(tmp_path, product):
     async with cluster(tmp_path, NVIDIA) as home:
         for name in ("a0", "a1", "b0", "b1"):
-            gpus = vendor_slices.nvidia(catalog.build("gb200-nvl72", name))
+            gpus = vendor_slices.nvidia(catalog.build_node_of_model("gb200-nvl72", name))
             for gpu in gpus:
                 gpu["attributes"]["productName"] = {"string": product}
             await add_node(home, name, {NVIDIA: gpus}, {"nvidia.com/gpu.clique": f"{name[0]}.1", "tray": name})
@@ -233,7 +236,10 @@ async def add_p4d(home, name):
     await add_node(
         home,
         name,
-        {NVIDIA: vendor_slices.nvidia(catalog.build("aws-p4d", name)), DRANET: vendor_slices.dranet(name, ROOTS)},
+        {
+            NVIDIA: vendor_slices.nvidia(catalog.build_node_of_model("aws-p4d", name)),
+            DRANET: vendor_slices.dranet(name, ROOTS),
+        },
     )
 
 

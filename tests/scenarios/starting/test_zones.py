@@ -10,7 +10,7 @@ from tests.support.scenarios import last_event, message, nodes
 from tests.support.volumes import claim, disk_class
 from tests.testbed.embedded import controllers
 
-ZONE = levels.COARSE[1]
+ZONE = levels.COARSE_LABELS[1]
 SPREAD = {"labelSelector": {"matchLabels": {"gang": "s"}}, "topologyKey": ZONE, "maxSkew": 1}
 EVEN = {"topologySpreadConstraints": [SPREAD | {"whenUnsatisfiable": "DoNotSchedule", "nodeAffinityPolicy": "Ignore"}]}
 

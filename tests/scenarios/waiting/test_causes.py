@@ -55,7 +55,7 @@ def disk(cluster: mock_clusters.MockCluster, node: str) -> None:
 
 def test_a_first_stage_lacks_the_gpus_of_the_later_ones() -> None:
     machine, first = core(), gang("first", 1, 4)
-    chosen = node_constraints.Requirement(node_constraints.NAME, "In", tuple(NAMES[:2]), field=True)
+    chosen = node_constraints.Requirement(node_constraints.NODE_NAME_FIELD, "In", tuple(NAMES[:2]), field=True)
     request = replace(first.roles[0].request, nodes=node_constraints.NodeConstraints((chosen,)))
     role = replace(first.roles[0], request=request)
     machine.handle(events.GangSubmitted(replace(first, name="other", roles=(role,))), 0)
@@ -66,7 +66,7 @@ def test_a_first_stage_lacks_the_gpus_of_the_later_ones() -> None:
 
 def test_a_first_stage_that_fills_its_only_node_names_the_later_ones() -> None:
     machine, first = core(), gang("first", 1, 4)
-    chosen = node_constraints.Requirement(node_constraints.NAME, "In", tuple(NAMES[:1]), field=True)
+    chosen = node_constraints.Requirement(node_constraints.NODE_NAME_FIELD, "In", tuple(NAMES[:1]), field=True)
     request = replace(first.roles[0].request, nodes=node_constraints.NodeConstraints((chosen,)))
     role = replace(first.roles[0], request=request, followers=gangs.Followers("", 1, replace(request, cpu_milli=1)))
     first = replace(first, roles=(role,))
@@ -447,7 +447,7 @@ def test_a_gang_with_all_its_pods_soon_reports_which_claim_is_not_bound(lived: L
 
 def test_the_nearest_domain_is_one_that_the_gang_may_use() -> None:
     machine, wide = core(), gang("wide", 2, 4, required="rack")
-    chosen = node_constraints.Requirement(node_constraints.NAME, "In", tuple(NAMES[3:5]), field=True)
+    chosen = node_constraints.Requirement(node_constraints.NODE_NAME_FIELD, "In", tuple(NAMES[3:5]), field=True)
     role = replace(
         wide.roles[0], request=replace(wide.roles[0].request, nodes=node_constraints.NodeConstraints((chosen,)))
     )
@@ -458,7 +458,7 @@ def test_the_nearest_domain_is_one_that_the_gang_may_use() -> None:
 
 def test_so_it_is_for_a_gang_whose_pods_are_all_made_anew() -> None:
     machine, wide = core(), gang("wide", 2, 4, required="rack")
-    chosen = node_constraints.Requirement(node_constraints.NAME, "In", tuple(NAMES[3:5]), field=True)
+    chosen = node_constraints.Requirement(node_constraints.NODE_NAME_FIELD, "In", tuple(NAMES[3:5]), field=True)
     role = replace(
         wide.roles[0], request=replace(wide.roles[0].request, nodes=node_constraints.NodeConstraints((chosen,)))
     )
@@ -473,7 +473,7 @@ def test_so_it_is_for_a_gang_whose_pods_are_all_made_anew() -> None:
 
 
 def _role(name: str, gpus: int, hosts: slice, cpu_milli: int = 1, count: int = 1) -> gangs.Role:
-    chosen = node_constraints.Requirement(node_constraints.NAME, "In", tuple(NAMES[hosts]), field=True)
+    chosen = node_constraints.Requirement(node_constraints.NODE_NAME_FIELD, "In", tuple(NAMES[hosts]), field=True)
     request = gang(name, 1, gpus).roles[0].request
     return gangs.Role(
         name, count, replace(request, cpu_milli=cpu_milli, nodes=node_constraints.NodeConstraints((chosen,)))
@@ -679,7 +679,9 @@ def test_no_quota_is_promised_to_a_gang_that_no_node_would_take() -> None:
     machine = core(mode="quick", quotas=(queue_config.Quota("t", 4),), patience_s=10.0)
     runs = gang("runs", 1, tenant="t")
     machine.handle(events.GangSubmitted(runs), 0)
-    machine.handle(events.GangSubmitted(gangs.closed_to(replace(runs, name="waits"), NAMES, runs.roles[0].name)), 0)
+    machine.handle(
+        events.GangSubmitted(gangs.with_excluded_domains(replace(runs, name="waits"), NAMES, runs.roles[0].name)), 0
+    )
     machine.handle(events.GangSubmitted(replace(runs, name="late")), 20)
     refusal, late = (
         verdicts.explain_rejection_with_remedies(

@@ -279,7 +279,7 @@ def test_a_lowered_priority_does_not_widen_kueues_policy():
     admission = gangs.QueueAdmission("queue", policy=gangs.QueuePolicy(within_queue="LowerPriority"))
     gang = gangs.Gang("job", (gangs.Role("pods", 1, requests.PodRequest()),), admitted_by=admission)
     assert kueue_policies.allows_preemption(gang, replace(gang, priority=-5))
-    assert not kueue_policies.allows_preemption(gang, gangs.with_override(gang, -5))
+    assert not kueue_policies.allows_preemption(gang, gangs.with_priority_override(gang, -5))
 
 
 @pytest.mark.regression

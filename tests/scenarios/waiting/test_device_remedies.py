@@ -41,7 +41,7 @@ def test_mig_mode_is_blamed_only_on_nodes_that_have_the_rest(tmp_path, monkeypat
     async def play(cluster: MockCluster) -> None:
         [node] = scenarios.nodes(cluster)
         cluster.patch("nodes", node, {"status": {"allocatable": {"ephemeral-storage": "100Gi"}}}, "status")
-        machine = catalog.build("dgx-a100", node)
+        machine = catalog.build_node_of_model("dgx-a100", node)
         machine = replace(machine, gpus=(replace(machine.gpus[0], mig_enabled=True), *machine.gpus[1:]))
         sources.publish(cluster, machine)
         pod = live.pod("replica", claim=claim(cluster, "some", 8 if is_about_mig else 2))

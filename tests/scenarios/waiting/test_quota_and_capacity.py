@@ -157,7 +157,7 @@ def test_an_eviction_names_the_workload_but_not_that_of_another_team():
             facts = eviction_messages.EvictionFacts(loan, reason, by=by, lookup=lookup)
             for text in (eviction_messages.of_gang(facts), eviction_messages.of_notice(facts, 60)):
                 assert text.startswith("Job default/loan ") and text.count(". ") == 1 and "speech" not in text
-        behind = audiences.Audience("default", ("vision",), lookup).cause(Cause.of("Behind", gang=by.gang))
-        assert behind.fact("gang") == "a workload of another tenant"
+        behind = audiences.Audience("default", ("vision",), lookup).cause(Cause.from_facts("Behind", gang=by.gang))
+        assert behind.get_fact("gang") == "a workload of another tenant"
 
     team_sites.run(play, nodes=1, vision=0, speech=8)

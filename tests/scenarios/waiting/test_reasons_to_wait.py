@@ -216,7 +216,9 @@ async def test_more_nodes_that_do_not_suit_are_no_event(home: live.Cluster) -> N
 
 def test_a_gang_for_which_others_leave_at_once_is_told_of_no_domain_that_it_may_not_use() -> None:
     machine, wide = small_core.core(preempt=True), small_core.gang("wide", 2, 4, required="rack")
-    chosen = node_constraints.Requirement(node_constraints.NAME, "In", tuple(small_core.NAMES[3:5]), field=True)
+    chosen = node_constraints.Requirement(
+        node_constraints.NODE_NAME_FIELD, "In", tuple(small_core.NAMES[3:5]), field=True
+    )
     role = replace(
         wide.roles[0], request=replace(wide.roles[0].request, nodes=node_constraints.NodeConstraints((chosen,)))
     )

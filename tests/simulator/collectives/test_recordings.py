@@ -62,9 +62,9 @@ def test_a_recording_has_the_bandwidth_of_the_tightest_packing(machine: str, gpu
 
 def test_jobs_that_insist_on_other_gpus_were_recorded_on_those() -> None:
     pod = requests.PodRequest(gpus=8, gpu_models=("L40S",))
-    assert recordings.machine_of(jobs.JobShape(gangs.single("a", pod)), "hgx-h100") == "l40s-8"
+    assert recordings.machine_of(jobs.JobShape(gangs.build_single_pod_gang("a", pod)), "hgx-h100") == "l40s-8"
     unknown = requests.PodRequest(gpus=8, gpu_models=("G2",))
-    assert recordings.of(jobs.JobShape(gangs.single("a", unknown))) == recordings.UNKNOWN
+    assert recordings.of(jobs.JobShape(gangs.build_single_pod_gang("a", unknown))) == recordings.UNKNOWN
 
 
 def test_a_trace_says_on_which_machine_each_job_was_recorded(tmp_path: Path) -> None:

@@ -11,7 +11,9 @@ from scheduler.core.model import gangs, requests
 from simulator.collectives import runtime_fit, runtimes
 from simulator.trace import jobs
 
-TALKER = jobs.JobShape(gangs.single("t", requests.PodRequest(gpus=8)), communication_milli=250, message_bytes=64 << 20)
+TALKER = jobs.JobShape(
+    gangs.build_single_pod_gang("t", requests.PodRequest(gpus=8)), communication_milli=250, message_bytes=64 << 20
+)
 HOPPER = runtimes.collectives("Hopper")
 
 MB_S = strategies.integers(1_000, 1_000_000)

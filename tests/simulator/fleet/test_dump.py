@@ -52,14 +52,14 @@ def test_any_labels_make_levels_and_unequal_depths() -> None:
     labels = ("topology.kubernetes.io/zone", "example.com/rack")
     fleet = fleets.read(str(DATA / "nodes.json"), level_labels=labels)
     assert fleet.levels == ("cluster", "zone", "rack", "node")
-    assert fleet.path("gpu-a") == ("cluster", "z1", "z1/r1", "gpu-a")
-    assert fleet.path("cpu-b") == ("cluster", "z1", "cpu-b")
+    assert fleet.path_from_root("gpu-a") == ("cluster", "z1", "z1/r1", "gpu-a")
+    assert fleet.path_from_root("cpu-b") == ("cluster", "z1", "cpu-b")
 
 
 @pytest.mark.parametrize("kind", ["hgx-h100", "dgx-1v", "a100-pcie-pairs"])
 def test_devices_come_from_resource_slices(kind: str) -> None:
-    machine = catalog.build(kind, "n0")
-    fleet = dump.read("dump", dumped(node_object("n0"), node_object("n1"), *node_slices.encode(machine)))
+    machine = catalog.build_node_of_model(kind, "n0")
+    fleet = dump.read("dump", dumped(node_object("n0"), node_object("n1"), *node_slices.encode_node_as_slices(machine)))
     read, empty = fleet.nodes()
     assert read.gpus == machine.gpus
     assert read.nvlinks == machine.nvlinks
@@ -74,7 +74,7 @@ def test_a_dump_has_the_levels_that_the_live_scheduler_finds() -> None:
     objects = [json.loads(body.data) | {"kind": kinds[body.path]} for each in nodes.bodies(rack) for body in each]
     fleet = dump.read("dump", dumped(*objects))
     assert fleet.levels == ("cluster", "zone", "block", "rack", "nvlink-domain", "node")
-    assert [len(fleet.path(name)) for name in ("f-b00-r00-n00", "f-b00-r01-n00")] == [6, 5]
+    assert [len(fleet.path_from_root(name)) for name in ("f-b00-r00-n00", "f-b00-r01-n00")] == [6, 5]
 
 
 @pytest.mark.parametrize("suffix", ["json", "yaml", "txt"])
@@ -125,7 +125,7 @@ def test_products_that_device_plugins_report_are_the_machines_that_they_are_in()
     node["metadata"]["labels"]["nvidia.com/gpu.product"] = "NVIDIA-H100-80GB-HBM3"
     node["status"]["allocatable"]["nvidia.com/gpu"] = "8"
     (read,) = dump.read("dump", dumped(node)).nodes()
-    hgx = catalog.build("hgx-h100", "a")
+    hgx = catalog.build_node_of_model("hgx-h100", "a")
     assert (read.machine, read.nvlinks, read.nics) == ("hgx-h100", hgx.nvlinks, hgx.nics)
     assert [gpu.model.name for gpu in read.gpus] == ["H100-SXM5-80GB"] * 8
     assert (read.cpu_milli, read.memory_mib) == (223_500, 2_064_384)
@@ -159,13 +159,13 @@ def test_a_dumped_fleet_keeps_wiring_and_size_when_it_is_exported() -> None:
     node["status"]["allocatable"] |= {"nvidia.com/gpu": "8", "cpu": "96", "memory": "1000Gi"}
     text = export.document(dump.read("dump", dumped(node)), "lab")
     (read,) = build.fleet(document.parse("lab.yaml", text, fleet_documents.FleetError)).nodes()
-    assert read.nvlinks == catalog.build("hgx-h100", "a").nvlinks
+    assert read.nvlinks == catalog.build_node_of_model("hgx-h100", "a").nvlinks
     assert (read.cpu_milli, read.memory_mib) == (96_000, 1_024_000)
 
 
 H100 = {"nvidia.com/gpu.product": "NVIDIA-H100-80GB-HBM3"}
 CLIQUE = {"nvidia.com/gpu.clique": "11111111-2222-3333-4444-555555555555.7"}
-TRAY = {vendor_slices.NVIDIA: vendor_slices.nvidia(catalog.build("gb200-nvl72", "n"))}
+TRAY = {vendor_slices.NVIDIA: vendor_slices.nvidia(catalog.build_node_of_model("gb200-nvl72", "n"))}
 NICS = {vendor_slices.DRANET: vendor_slices.dranet("n", ["pci0000:10"])[1:]}
 
 

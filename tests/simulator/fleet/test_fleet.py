@@ -37,16 +37,16 @@ def test_machines_keep_kind_labels_and_mig_mode() -> None:
 
 def test_trays_of_one_rack_share_one_nvlink_fabric() -> None:
     fleet = fleets.read(str(DATA / "fleet.yaml"))
-    assert [len(members) for members in fleet.nvlink_domains().values()] == [18]
+    assert [len(members) for members in fleet.nodes_by_nvlink_domain().values()] == [18]
     trays = "{machine: gb200-nvl72, count: 3}"
     two = of(f"  levels: [rack]\n  domains:\n    - {{name: nvl, level: rack, count: 2, nodes: [{trays}]}}\n")
-    assert [len(members) for members in two.nvlink_domains().values()] == [3, 3]
+    assert [len(members) for members in two.nodes_by_nvlink_domain().values()] == [3, 3]
 
 
 def test_domains_may_name_their_parents_in_any_order() -> None:
     fleet = fleets.read(str(DATA / "fleet_graph.yaml"))
-    assert fleet.path("n1") == ("cluster", "z1", "b1", "r1", "n1")
-    assert fleet.path("n2") == ("cluster", "z1", "r2", "n2")
+    assert fleet.path_from_root("n1") == ("cluster", "z1", "b1", "r1", "n1")
+    assert fleet.path_from_root("n2") == ("cluster", "z1", "r2", "n2")
 
 
 def test_nodes_may_name_their_path() -> None:
@@ -57,10 +57,10 @@ def test_nodes_may_name_their_path() -> None:
         "    - {machine: hgx-h100, name: c, count: 2, path: [b0, r0]}\n"
         "    - {machine: l40s-8, name: d}\n"
     )
-    assert fleet.path("a") == ("cluster", "b0", "b0/r0", "a")
-    assert fleet.path("b") == ("cluster", "r0", "b")
+    assert fleet.path_from_root("a") == ("cluster", "b0", "b0/r0", "a")
+    assert fleet.path_from_root("b") == ("cluster", "r0", "b")
     assert fleet.children("b0/r0") == ["a", "c-0", "c-1"]
-    assert fleet.path("d") == ("cluster", "d")
+    assert fleet.path_from_root("d") == ("cluster", "d")
 
 
 @pytest.mark.parametrize(
@@ -74,7 +74,7 @@ def test_presets_have_the_promised_machines(name: str, nodes: int, gpus: int, ma
 
 
 def test_the_demo_has_a_whole_nvl72_rack() -> None:
-    assert [len(members) for members in fleets.preset("demo").nvlink_domains().values()] == [18]
+    assert [len(members) for members in fleets.preset("demo").nodes_by_nvlink_domain().values()] == [18]
 
 
 def test_presets_can_be_saved_and_loaded(tmp_path: Path) -> None:
@@ -201,7 +201,7 @@ def test_node_lists_become_one_domain_or_racks() -> None:
         ("node-1", 8, 96_000),
         ("node-2", 0, 32_000),
     ]
-    assert racks.path("node-2") == ("cluster", "rack-1", "node-2")
+    assert racks.path_from_root("node-2") == ("cluster", "rack-1", "node-2")
 
 
 @pytest.mark.parametrize(

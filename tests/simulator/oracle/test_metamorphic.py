@@ -86,7 +86,7 @@ def test_m1_other_names_with_the_tie_order_kept_are_the_same_nodes(
     other = dict(zip(names, data.draw(strategies.permutations([f"x{i}" for i in range(len(names))])), strict=True))
     renamed = {other[name]: replace(built[name], name=other[name]) for name in names}
     paths = {other[name]: small.paths(built)[name] for name in names}
-    tree = fabrics.from_paths(renamed, paths, fleets.LEVELS)
+    tree = fabrics.build_from_domain_paths(renamed, paths, fleets.LEVELS)
     assert [node.name for node in tree.nodes()] == [other[name] for name in names]
     twin = topologies.compile_topology(tree, tie=fleet.tie.tolist())
     first, second = (small.run(jobs, scored(each, rule, "opportunity-cost")).effects() for each in (fleet, twin))

@@ -23,7 +23,7 @@ def fleet(random: np.random.Generator) -> topologies.Topology:
         gpus = tuple(devices.Gpu(i, MODEL) for i in range(size))
         nodes[f"n{n}"] = NodeTopology(f"n{n}", "test", 4_000 * size, 8_000 * size, gpus)
     paths = {name: (f"r{n // 2}",) for n, name in enumerate(nodes)}
-    return topologies.compile_topology(fabrics.from_paths(nodes, paths, ("rack",)))
+    return topologies.compile_topology(fabrics.build_from_domain_paths(nodes, paths, ("rack",)))
 
 
 def one_role(random: np.random.Generator, number: int) -> gangs.Gang:
@@ -77,7 +77,7 @@ def test_first_come_first_served_loses_little_against_the_optimum_and_never_beat
 def test_roles_of_a_group_fit_into_one_rack_or_not_at_all(together: str, fits: bool) -> None:
     nodes = {f"n{n}": NodeTopology(f"n{n}", "t", 8_000, 8_000, (devices.Gpu(0, MODEL),)) for n in range(3)}
     compiled = topologies.compile_topology(
-        fabrics.from_paths(nodes, {name: (f"r-{name}",) for name in nodes}, ("rack",))
+        fabrics.build_from_domain_paths(nodes, {name: (f"r-{name}",) for name in nodes}, ("rack",))
     )
     pod, shared = requests.PodRequest(gpus=1), gangs.TopologyConstraint("rack", together=together)
     roles = gangs.Role("a", 1, pod, shared), gangs.Role("b", 1, pod, shared), gangs.Role("c", 1, pod)
@@ -90,7 +90,7 @@ def test_the_fewest_racks_are_counted_exactly() -> None:
         for n in range(4)
     }
     compiled = topologies.compile_topology(
-        fabrics.from_paths(nodes, {f"n{n}": (f"r{n // 2}",) for n in range(4)}, ("rack",))
+        fabrics.build_from_domain_paths(nodes, {f"n{n}": (f"r{n // 2}",) for n in range(4)}, ("rack",))
     )
     snapshot = snapshots.empty(compiled)
     pod = requests.PodRequest(gpus=2)

@@ -19,7 +19,7 @@ LOST_TO_ROLES = 0.02
 
 def known(gang: gangs.Gang) -> bool:
     """Return whether the oracle knows all that a gang asks for."""
-    return gang.minimum == gang.size and not any(role.request.nics for role in gang.roles)
+    return gang.min_pods_to_start == gang.size and not any(role.request.nics for role in gang.roles)
 
 
 @pytest.mark.parametrize("domains", fleets.DOMAINS)

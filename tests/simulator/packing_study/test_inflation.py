@@ -38,7 +38,7 @@ def work_of(*pods: tuple[requests.PodRequest, int]) -> inflation.Workload:
 def racks(sizes: list[int]) -> fabrics.Fabric:
     """Return machines of the given sizes, with twelve cores per GPU."""
     built = {f"n{i}": states.machine(f"n{i}", gpus, 12_000 * max(1, gpus)) for i, gpus in enumerate(sizes)}
-    return fabrics.from_paths(built, dict.fromkeys(built, ("r",)), ("rack",))
+    return fabrics.build_from_domain_paths(built, dict.fromkeys(built, ("r",)), ("rack",))
 
 
 def milli(work: inflation.Workload) -> np.ndarray[tuple[int], np.dtype[np.int64]]:
@@ -252,7 +252,7 @@ def test_compiled_and_interpreted_runs_are_identical_on_real_lists(
 ) -> None:
     """Every fifteenth machine of the fleet, filled to 130 %: some 600 pods of the real list."""
     some = {node.name: node for node in list(gpu_nodes.nodes())[::15]}
-    part = fabrics.from_paths(some, dict.fromkeys(some, ("r",)), ("rack",))
+    part = fabrics.build_from_domain_paths(some, dict.fromkeys(some, ("r",)), ("rack",))
     made = inflation.experiment(part, openb(traces, name), states.named(rule))
     compiled, other = made.run(5, compiled=True), made.run(5, compiled=False)
     assert compiled.node.tolist() == other.node.tolist()

@@ -254,14 +254,14 @@ def test_redrawn_weeks_can_have_more_jobs() -> None:
 
 def test_bought_machines_stand_in_racks_of_the_usual_size() -> None:
     fleet = purchases.with_machines(fleets.preset("80x8"), {"hgx-h100": 6, "gb200-nvl72": 36})
-    racks = [len(fleet.children(rack)) for rack in fleet.domains("rack")]
+    racks = [len(fleet.children(rack)) for rack in fleet.domains_at_level("rack")]
     assert racks == [4] * 20 + [4, 2, 18, 18]
-    assert len(fleet.nvlink_domains()) == 2
+    assert len(fleet.nodes_by_nvlink_domain()) == 2
 
 
 def test_several_new_racks_fit_into_a_fleet_that_has_only_racks(files: Path) -> None:
     fleet = purchases.with_machines(fleets.read(str(files / "fleet.yaml")), {"hgx-h100": 5})
-    assert [len(fleet.children(rack)) for rack in fleet.domains("rack")] == [1] * 7
+    assert [len(fleet.children(rack)) for rack in fleet.domains_at_level("rack")] == [1] * 7
 
 
 @pytest.mark.parametrize("answer", [0, 1, 7, 40, None])

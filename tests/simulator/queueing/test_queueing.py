@@ -131,7 +131,7 @@ def losses(servers: int, room: int, load: float, seed: int) -> tuple[float, floa
     future: clock.Clock[events.Event] = clock.Clock()
     arrivals = np.cumsum(draw.exponential(1 / load, JOBS))
     for number, time in enumerate(arrivals.tolist()):
-        gang = gangs.single(f"j{number}", runs.POD)
+        gang = gangs.build_single_pod_gang(f"j{number}", runs.POD)
         future.add(time, clock.Rank.SUBMIT, events.GangSubmitted(gang))
     lost, waited, before = 0, 0.0, 0.0
     while len(future):

@@ -11,9 +11,9 @@ from simulator.report import fleetmap
 
 
 def fleet(nodes: int = 4, name: str = "rack") -> snapshots.Snapshot:
-    made = {f"n{i}": catalog.build("hgx-h100", f"n{i}") for i in range(nodes)}
+    made = {f"n{i}": catalog.build_node_of_model("hgx-h100", f"n{i}") for i in range(nodes)}
     paths = {node: (f"{name}-{i // 2}",) for i, node in enumerate(made)}
-    return snapshots.empty(topologies.compile_topology(fabrics.from_paths(made, paths, ("rack",))))
+    return snapshots.empty(topologies.compile_topology(fabrics.build_from_domain_paths(made, paths, ("rack",))))
 
 
 def cells(svg: str) -> dict[str, int]:

@@ -15,7 +15,7 @@ from scheduler.core.model.requests import PodRequest, RequestKind
 from simulator.trace import jobs, pods, samples, summary, synthetic, traces
 from simulator.trace.formats import muster_columns
 
-ONE = jobs.JobShape(gangs.single("one", PodRequest(gpus=1)))
+ONE = jobs.JobShape(gangs.build_single_pod_gang("one", PodRequest(gpus=1)))
 TEAM = pods.training(16)
 
 
@@ -138,7 +138,9 @@ def roles(draw: strategies.DrawFn, name: str) -> gangs.Role:
         request=draw(requests()),
         constraint=gangs.TopologyConstraint(draw(LEVEL), draw(LEVEL), draw(strategies.sampled_from(["", "a"]))),
         segment=draw(
-            strategies.sampled_from([None, gangs.Segment(2, "rack"), gangs.nested([("block", 2), ("rack", 1)])])
+            strategies.sampled_from(
+                [None, gangs.Segment(2, "rack"), gangs.build_nested_segment([("block", 2), ("rack", 1)])]
+            )
         ),
         spread=draw(strategies.sampled_from([None, gangs.Spread("rack", 1)])),
     )

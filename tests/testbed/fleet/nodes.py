@@ -83,16 +83,16 @@ def _templates(fleet: str, kind: str, clique: str, minor: int, driver: str) -> t
     elif driver == vendor_slices.NVIDIA:
         published = [vendor_slices.resource_slice(driver, made.name, vendor_slices.nvidia(made))]
     else:
-        published = node_slices.encode(made, form=node_slices.layout(minor))
+        published = node_slices.encode_node_as_slices(made, features=node_slices.features_of_kubernetes_version(minor))
     return _body(NODES, _node(made, fleet)), *(_body(SLICES, _labelled(item, fleet)) for item in published)
 
 
 def machine(member: presets.Member) -> nodes.NodeTopology:
     """Return the machine of a member, links and all."""
     if not member.clique:
-        return catalog.build(member.kind, member.name)
+        return catalog.build_node_of_model(member.kind, member.name)
     cluster, _, number = member.clique.rpartition(".")
-    tray = catalog.nvl72(member.name, cluster, int(number))[0]
+    tray = catalog.build_nvl72_rack(member.name, cluster, int(number))[0]
     gpus = tuple(dataclasses.replace(gpu, uuid=f"GPU-{member.name}-{gpu.index}") for gpu in tray.gpus)
     return dataclasses.replace(tray, name=member.name, gpus=gpus)
 

@@ -36,7 +36,9 @@ def test_presets_have_as_many_nodes_as_they_say(name: str, count: int) -> None:
 @pytest.mark.parametrize("minor", [34, 37])
 def test_slices_are_those_of_the_codec_and_within_the_limits(minor: int) -> None:
     for member, (_, published) in zip(every_kind().members(), objects(every_kind(), minor), strict=True):
-        wanted = node_slices.encode(nodes.machine(member), form=node_slices.layout(minor))
+        wanted = node_slices.encode_node_as_slices(
+            nodes.machine(member), features=node_slices.features_of_kubernetes_version(minor)
+        )
         assert [item["spec"] for item in published] == [item["spec"] for item in wanted]
         assert [item["metadata"]["name"] for item in published] == [item["metadata"]["name"] for item in wanted]
         api_limits.check_pool(published, minor)
@@ -44,7 +46,7 @@ def test_slices_are_those_of_the_codec_and_within_the_limits(minor: int) -> None
 
 def test_node_and_slices_together_give_the_machine_back() -> None:
     for member, (item, published) in zip(every_kind().members(), objects(every_kind()), strict=True):
-        decoded = node_slices.decode(published)
+        decoded = node_slices.decode_node_from_slices(published)
         machine = nodes.machine(member)
         assert decoded.name == item["metadata"]["name"] == member.name
         assert decoded.gpus == machine.gpus and decoded.nvlinks == machine.nvlinks

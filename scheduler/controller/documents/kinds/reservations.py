@@ -112,7 +112,7 @@ def admit(loop: interfaces.Loop, _name: str, wanted: AdvanceReservation) -> Sequ
         )
     if entry:
         # Anyone who reaches the webhook gets this answer.
-        if (cause := entry.refusal) and cause.fact("reservations"):
+        if (cause := entry.refusal) and cause.get_fact("reservations"):
             facts = dict(cause.facts) | {"reservations": (wording.Hidden("another Reservation"),)}
             entry = replace(entry, refusal=replace(cause, facts=tuple(facts.items())))
         state = calendar_states.of(machine, entry, loop.clock(), today - loop.clock())
@@ -132,7 +132,7 @@ def status(loop: interfaces.Loop, name: str, _wanted: AdvanceReservation) -> Map
         reason = condition_reasons.Reservation.PODS_REMAIN.value
         words = (
             "terminating pods, or pods that belong to no gang, are still using GPUs of "
-            f"{reasons.some(used, calendar_messages.NAMED)}"
+            f"{reasons.join_names_with_remaining_count(used, calendar_messages.NAMED)}"
         )
     conditions = [{"type": "Ready", "status": str(reason == "Active"), "reason": reason, "message": words}]
     if state.refusal:

@@ -40,7 +40,7 @@ def _about_run_time(loop: interfaces.Loop, value: scoring_documents.Scoped) -> I
             )
     models = model_prices.names(loop.machine.scoring.topology)
     for name, _ in value.policy.spec.run_time.speeds:
-        if not any(gpu_products.best_match(model, [name]) for model in models):
+        if not any(gpu_products.most_specific_name_for_model(model, [name]) for model in models):
             known = ", ".join(sorted(set(map(cluster_models.strip_resource_prefix, models)))) or "none"
             yield f"spec.runTime.gpuSpeeds: no node has the GPU model {name}; the models are {known}"
 

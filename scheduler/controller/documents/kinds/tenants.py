@@ -97,7 +97,7 @@ def admit(loop: interfaces.Loop, name: str, tenant: tenant_specs.Tenant) -> list
 
 
 def _without_effect(loop: interfaces.Loop, tenant: tenant_specs.Tenant) -> list[Cause]:
-    return [Cause.of("NoPrometheus")] if tenant.times.idle_limit_s and not loop.detects_idle else []
+    return [Cause.from_facts("NoPrometheus")] if tenant.times.idle_limit_s and not loop.detects_idle else []
 
 
 def status(loop: interfaces.Loop, name: str, tenant: tenant_specs.Tenant) -> dict[str, Any]:

@@ -9,7 +9,7 @@ from scheduler.core.model.activities import Activity
 
 def detect(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
     holding = ctx.holding(gang)
-    if holding is None or not holding.activity.is_wasteful:
+    if holding is None or not holding.activity.is_idle_or_hung:
         gang.status.inactivity = None
     elif gang.status.inactivity != (holding.activity, holding.idle_deadline):
         gang.status.inactivity = holding.activity, holding.idle_deadline

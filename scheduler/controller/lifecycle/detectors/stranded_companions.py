@@ -106,7 +106,9 @@ def _afresh(ctx: Context, gang: TrackedGang, asked: gangs.Gang, ahead: Sequence[
     """Return the gang as it would be submitted with replacements for the pods `ahead`. Their volumes still bind it."""
 
     def request_of(pod: pods.Pod) -> requests.PodRequest:
-        return ctx.view.wanted(pod, ctx.compiled).with_nodes(lambda own: own.without_source(Source.POD_AFFINITY))
+        return ctx.view.wanted(pod, ctx.compiled).map_node_constraints(
+            lambda own: own.without_requirements_from(Source.POD_AFFINITY)
+        )
 
     pending = {each.pod.uid: each.pod for each in gang.workload.companions} | {pod.uid: _unplaced(pod) for pod in ahead}
     untied = replace(gang.workload, gang=inter_pod_affinity.without_affinity(asked))

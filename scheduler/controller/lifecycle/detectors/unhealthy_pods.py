@@ -64,7 +64,7 @@ def _claim_capacity(ctx: Context, gang: TrackedGang, leaving: Sequence[pods.Pod]
     holding, own, uids = ctx.holding(gang), services.membership(leaving[0]), {pod.uid for pod in leaving}
     if holding is None or not ctx.victims.isdisjoint(gang.ranked):
         return False
-    workload = own.service.key if own else gang.key
+    workload = own.service.namespaced_key if own else gang.key
     claims = ctx.replacement_nodes = {node: each for node, each in ctx.replacement_nodes.items() if now < each[1]}
     taken = [node for node, (other, _) in claims.items() if other != workload]
     ranks = [rank for rank, uid in enumerate(gang.ranked) if uid in uids]

@@ -53,8 +53,8 @@ def _early_request(ctx: Context, gang: TrackedGang, asked: gangs.Gang, now: floa
     ):
         return None
     alone = replace(asked, roles=tuple(replace(role, followers=None) for role in asked.roles), preempts=False)
-    alone = gangs.closed_to(alone, () if counts_on_growth else _small_domains(ctx, asked))
-    unreserved = gangs.closed_to(alone, _reserved_for_others(ctx, asked))
+    alone = gangs.with_excluded_domains(alone, () if counts_on_growth else _small_domains(ctx, asked))
+    unreserved = gangs.with_excluded_domains(alone, _reserved_for_others(ctx, asked))
     if not placing.fits_under_hard_constraints(machine, machine.snapshot, unreserved):
         return None
     usable = sum(node_demand.capacity(machine, role.request)[1] for role in asked.roles)
@@ -102,6 +102,6 @@ def _lacks_followers(ctx: Context, gang: TrackedGang) -> bool:
     if reserved is not None and reserved.nodes:
         return False
     stages = (stage.placement for stage in ctx.registry.stages(identities.base(gang.workload.identity).key))
-    placed = sum(len(each.grants) for each in stages if each and each.gang.follows(gang.key))
-    finished = 0 if asked.later_roles else sum(pod.phase == "Succeeded" for pod in ctx.all_stages(gang))
+    placed = sum(len(each.grants) for each in stages if each and each.gang.is_follower_of(gang.key))
+    finished = 0 if asked.later_stage_roles else sum(pod.phase == "Succeeded" for pod in ctx.all_stages(gang))
     return gang.starts_early or placed + finished < _count_followers(asked)

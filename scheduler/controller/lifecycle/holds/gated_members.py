@@ -131,7 +131,7 @@ def ungate_unless_it_preempts(ctx: Context, key: str, action: Ungate, now: float
         return
     yield WakeAt(gang, held.recheck_at)
     if not member.unbound and not ctx.cache.pending.fleet_changed:
-        yield SetCondition([member], Condition.NO_NODE, cause=Cause.of("PodHeld", causes=(held.cause,)))
+        yield SetCondition([member], Condition.NO_NODE, cause=Cause.from_facts("PodHeld", causes=(held.cause,)))
 
 
 def too_full(ctx: Context, key: str, member: pods.Pod) -> tuple[str, ...]:
@@ -155,7 +155,7 @@ def _can_wait(workload: ObservedGang, living: list[pods.Pod]) -> bool:
     controller. Pods that may be tied to each other wait for a common plan as soon as all exist.
     """
     if workload.held is not None and workload.gang is not None:
-        return bool(workload.gang.ties) or not workload.unbindable
+        return bool(workload.gang.companion_pod_rules) or not workload.unbindable
     claims = Counter(volume.claim for pod in living for volume in pod.volumes)
     tied = any(pod.affinity or pod.spread for pod in living) or max(claims.values(), default=0) > 1
     if (

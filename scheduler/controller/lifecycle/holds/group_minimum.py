@@ -49,16 +49,20 @@ def _verdict(ctx: Context, gang: TrackedGang, workload: ObservedGang, others: li
     if (lacks := share.others - sum(_has_capacity(ctx, pod) for pod in others)) <= 0:
         return Verdict(workload)
     if (absent := share.others - sum(_may_start(ctx, pod) for pod in others)) > 0:
-        return holds.wait(workload, Cause.of("GroupBelowMinimum", count=absent, group=share.where), release=True)
+        return holds.wait(
+            workload, Cause.from_facts("GroupBelowMinimum", count=absent, group=share.where), release=True
+        )
     if limit := _too_small(ctx, asked, others, share.others):
-        return holds.wait(workload, Cause.of("GroupTooLarge", causes=(limit,), group=share.where), release=True)
+        return holds.wait(workload, Cause.from_facts("GroupTooLarge", causes=(limit,), group=share.where), release=True)
     if _yields(ctx, gang, workload, others, now) or _takes_in_vain(ctx, workload, others, lacks, now):
-        return holds.wait(workload, Cause.of("GroupLacksCapacity", count=lacks, group=share.where), release=True)
+        return holds.wait(
+            workload, Cause.from_facts("GroupLacksCapacity", count=lacks, group=share.where), release=True
+        )
     if ctx.holding(gang) is None:
         in_vain = _evicts_in_vain(ctx, asked, others, lacks, now)
         return Verdict(replace(workload, gang=replace(asked, preempts=False)) if in_vain else workload)
     ctx.registry.set_group_order(gang, _turn(workload, others))
-    return holds.wait(workload, Cause.of("ReservedForGroup", count=lacks, group=share.where))
+    return holds.wait(workload, Cause.from_facts("ReservedForGroup", count=lacks, group=share.where))
 
 
 def _is_hopeless(ctx: Context, gang: gangs.Gang) -> bool:
@@ -77,17 +81,17 @@ def _too_small(ctx: Context, own: gangs.Gang, others: list[pods.Pod], needed: in
     """
     asked = _asked(ctx, others)
     needed -= len(others) - len(asked)  # pods with unknown requests are assumed to need nothing
-    if needed <= 0 or own.minimum < own.size:
+    if needed <= 0 or own.min_pods_to_start < own.size:
         return None
     least = sorted(asked, key=lambda each: each[0].gpus)[:needed]
-    mine = [role.request for _, role, _ in own.ranks()]
+    mine = [role.request for _, role, _ in own.pods_in_rank_order()]
     whole = ctx.machine.with_current_quota_charge(_sum(own, [*mine, *(request for request, _ in least)]))
     refusal = ctx.machine.ledger.find_quota_rejection(whole)
     if refusal is not None and refusal.permanent and all(tenant == own.tenant for _, tenant in asked):
         return (
             Cause("LargerFleet")
             if ctx.machine.ledger.reject_if_needs_unlent_gpus(whole)
-            else Cause.of("LargerQuota", tenant=own.tenant)
+            else Cause.from_facts("LargerQuota", tenant=own.tenant)
         )
     if needed < len(asked) and len({request for request, _ in asked}) > 1:
         return None  # other pods than the smallest might fit
@@ -100,8 +104,8 @@ def _asked(ctx: Context, others: list[pods.Pod]) -> list[tuple[requests.PodReque
     present = {pod.uid for pod in others}
     for peer in dict.fromkeys(filter(None, (_gang_of(ctx, pod) for pod in others))):
         other = peer.workload.gang
-        if other is not None and other.minimum == other.size:
-            pairs = zip(other.ranks(), peer.workload.members, strict=False)
+        if other is not None and other.min_pods_to_start == other.size:
+            pairs = zip(other.pods_in_rank_order(), peer.workload.members, strict=False)
             asked += ((role.request, other.tenant) for (_, role, _), each in pairs if each.pod.uid in present)
     return asked
 
@@ -151,9 +155,9 @@ def _lacks_capacity(ctx: Context, own: gangs.Gang, waiting: list[pods.Pod], lack
     machine = ctx.machine
     asked = sorted((request for request, _ in _asked(ctx, waiting)), key=lambda request: request.gpus)
     needed = lacks - (len(waiting) - len(asked))
-    if needed <= 0 or own.minimum < own.size or (needed < len(asked) and len(set(asked)) > 1):
+    if needed <= 0 or own.min_pods_to_start < own.size or (needed < len(asked) and len(set(asked)) > 1):
         return False  # other pods than the smallest might fit
-    whole = _sum(own, [*(role.request for _, role, _ in own.ranks()), *asked[:needed]])
+    whole = _sum(own, [*(role.request for _, role, _ in own.pods_in_rank_order()), *asked[:needed]])
     available = machine.capacity.free_capacity_for(whole).copy()
     bulk.release_all(
         available, [grant for key in sorted(victims) for grant in machine.placed_gangs[key].placement.grants]

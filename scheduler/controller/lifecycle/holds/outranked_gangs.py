@@ -38,16 +38,16 @@ def hold_member(ctx: Context, gang: TrackedGang, asked: gangs.Gang, member: pods
     exposed = [
         each
         for each in machine.placed_gangs
-        if each.gang.kube_priority < member.priority and each.gang.priority > asked.priority
+        if each.gang.kube_scheduler_priority < member.priority and each.gang.priority > asked.priority
     ]
     if not exposed:
         return None
     if ctx.cache.awaits_labels(member.nodes):
-        return Held(now + patience.LOOK_S, Cause.of("NodeLabelsPending", pod=member.name))
+        return Held(now + patience.LOOK_S, Cause.from_facts("NodeLabelsPending", pod=member.name))
     own = {gang.key} if gang.plan is None else set()  # kube-scheduler does not see reservations
     leaving, least = (
         own | preemptible_gangs.names_of_possible_victims(machine, asked),
-        min(each.gang.kube_priority for each in exposed),
+        min(each.gang.kube_scheduler_priority for each in exposed),
     )
     usable = node_masks.admitted(fleet, member.nodes).both & machine.snapshot.up
     if (usable & _has_capacity(machine, member, leaving, least)).any():
@@ -63,7 +63,7 @@ def hold_member(ctx: Context, gang: TrackedGang, asked: gangs.Gang, member: pods
     if not other:
         return None
     victim = other if other.startswith(f"{member.namespace}/") else ""
-    return Held(now + patience.BEHIND_S, Cause.of("MemberWouldPreempt", pod=member.name, victim=victim))
+    return Held(now + patience.BEHIND_S, Cause.from_facts("MemberWouldPreempt", pod=member.name, victim=victim))
 
 
 def _has_capacity(
@@ -74,7 +74,9 @@ def _has_capacity(
     kube-scheduler preempts those pods first.
     """
     foreign = machine.foreign
-    gangs_gone = [each for each in machine.placed_gangs if each.gang.name in leaving or each.gang.kube_priority < least]
+    gangs_gone = [
+        each for each in machine.placed_gangs if each.gang.name in leaving or each.gang.kube_scheduler_priority < least
+    ]
     gone = (
         foreign.preemptible_pods_on((node.name for node in machine.scoring.topology.nodes), least) | foreign.terminating
     )

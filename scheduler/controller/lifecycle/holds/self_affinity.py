@@ -115,9 +115,9 @@ def prefer_capacity_for_peers(ctx: Context, workload: ObservedGang) -> ObservedG
         return workload
     [role] = gang.roles
     own = role.request.nodes
-    there = node_constraints.Requirement(node_constraints.NAME, "In", nodes, field=True)
+    there = node_constraints.Requirement(node_constraints.NODE_NAME_FIELD, "In", nodes, field=True)
     preference = 1 + sum(weight for weight, _ in own.preferred), (there,)
-    request = role.request.with_nodes(lambda each: replace(each, preferred=(*each.preferred, preference)))
+    request = role.request.map_node_constraints(lambda each: replace(each, preferred=(*each.preferred, preference)))
     return replace(workload, gang=replace(gang, roles=(replace(role, request=request),)))
 
 
@@ -226,8 +226,10 @@ def _by_claim(ctx: Context, pod: pods.Pod) -> tuple[list[Tie], Iterable[pods.Pod
 def _within(nodes: tuple[str, ...], gang: gangs.Gang, passing: str = "") -> gangs.Gang:
     """Return the gang with a node selector that restricts it to `nodes`."""
     source = causes.Source.PEER_VOLUMES if passing else causes.Source.NONE
-    there = node_constraints.Requirement(node_constraints.NAME, "In", nodes, field=True, passing=passing, source=source)
-    return gangs.with_nodes(gang, lambda own: replace(own, selector=tuple(sorted({*own.selector, there}))))
+    there = node_constraints.Requirement(
+        node_constraints.NODE_NAME_FIELD, "In", nodes, field=True, passing=passing, source=source
+    )
+    return gangs.map_node_constraints(gang, lambda own: replace(own, selector=tuple(sorted({*own.selector, there}))))
 
 
 def _unmade(pod: pods.Pod, cache: caches.ClusterCache) -> Iterator[pods.Pod]:

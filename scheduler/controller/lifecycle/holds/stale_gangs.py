@@ -113,7 +113,7 @@ def hold_in_place_for_grace_period(
         return None
     members = [member.pod for member in workload.members]
     grace_s = batch_pod_groups.grace_s(members, ctx.objects) if asked.waits_in_place else 0.0
-    if not (0 < grace_s < math.inf and _is_stale(ctx, workload, asked.minimum)):
+    if not (0 < grace_s < math.inf and _is_stale(ctx, workload, asked.min_pods_to_start)):
         gang.recovery.stop_grace()
         return None
     gang.recovery.start_grace(grace_s, now)
@@ -129,7 +129,7 @@ def hold_in_place_if_restart_is_futile(
     asked = workload.gang
     if asked is None or asked.waits_in_place or gang.plan is None or gang.key not in ctx.machine.placed_gangs:
         return None
-    if not 0 < gang.count_ranked(workload) < asked.minimum:
+    if not 0 < gang.count_ranked(workload) < asked.min_pods_to_start:
         return None
     if yields_soon(ctx, gang, workload) or budgets_against_restart(ctx, gang, workload):
         return Verdict(replace(workload, gang=replace(asked, waits_in_place=True)))
@@ -143,7 +143,7 @@ def hold_in_place_if_restart_is_futile(
 
 def budgets_against_restart(ctx: Context, gang: TrackedGang, workload: ObservedGang) -> list[str]:
     """Return the PodDisruptionBudgets that forbid restarting a gang that runs below its minimum."""
-    if gang.plan is None or workload.gang is None or gang.count_ranked(workload) >= workload.gang.minimum:
+    if gang.plan is None or workload.gang is None or gang.count_ranked(workload) >= workload.gang.min_pods_to_start:
         return []
     space = workload.identity.namespace
     if gaps.lacks_budgets(ctx.cache.store, space):
@@ -204,7 +204,7 @@ def ties_of(
 def _tied(
     request: requests.PodRequest, places: volumes.Terms, beside: tuple[node_constraints.Requirement, ...]
 ) -> requests.PodRequest:
-    return request.with_nodes(lambda nodes: volumes.joined(nodes, [places, (beside,)]))
+    return request.map_node_constraints(lambda nodes: volumes.joined(nodes, [places, (beside,)]))
 
 
 def _is_stale(ctx: Context, workload: ObservedGang, minimum: int) -> bool:

@@ -43,7 +43,9 @@ def hold_stopped(ctx: Context, gang: TrackedGang, workload: ObservedGang, now: f
 def cause(ctx: Context, workload: ObservedGang, stop: Stop) -> Cause:
     where = workload.identity.where
     if stop.limit_s == math.inf:
-        return Cause.of("JobStopped", where=where, code=stop.reason)
+        return Cause.from_facts("JobStopped", where=where, code=stop.reason)
     own = workload.gang is not None and workload.gang.time_limit_s == stop.limit_s
     tenant = "" if own else ctx.view.tenant(workload)
-    return Cause.of("TimeLimitExceeded", limit_s=stop.limit_s, where=where, tenant=tenant if workload.gang else None)
+    return Cause.from_facts(
+        "TimeLimitExceeded", limit_s=stop.limit_s, where=where, tenant=tenant if workload.gang else None
+    )

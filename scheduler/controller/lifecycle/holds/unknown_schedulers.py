@@ -53,7 +53,7 @@ def hold_until_scheduler_answers(ctx: Context, gang: TrackedGang, workload: Obse
         return None
     if holding is not None and now < holding.since + patience.BEHIND_S:  # its own pod has only just lost its gate
         return holds.wait(workload, Cause("MembersUnplaced"), holding.since + patience.BEHIND_S)
-    why = Cause.of("SchedulerUnknown", scheduler=scheduler)
+    why = Cause.from_facts("SchedulerUnknown", scheduler=scheduler)
     return holds.wait(workload, why, now + AGAIN_S, release=True)
 
 

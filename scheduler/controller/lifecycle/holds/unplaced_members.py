@@ -60,15 +60,15 @@ def plan_with_gang(ctx: Context, gang: TrackedGang, workload: ObservedGang, now:
             try:
                 asked[pod.uid] = ctx.view.submitted(pod, ctx.compiled)
             except ValueError as error:
-                why = Cause.of("MemberBlocked", pod=pod.name, what=str(error))
+                why = Cause.from_facts("MemberBlocked", pod=pod.name, what=str(error))
                 return holds.wait(workload, why, now + patience.BEHIND_S, release=not ctx.cache.pending.fleet_changed)
         whole = companion_ties.add(workload, needed, lambda pod: asked[pod.uid], ctx.view.context(ctx.compiled))
     assert whole.gang is not None and whole.gang.companions is not None
     compared = node_constraints.NodeConstraints(
-        tuple(node_constraints.Requirement(tie.label) for tie in whole.gang.ties)
+        tuple(node_constraints.Requirement(tie.label) for tie in whole.gang.companion_pod_rules)
     )
     if sum(map(ctx.awaits_labels, (compared, *(each.nodes for each in asked.values())))):
-        return holds.wait(whole, Cause.of("NodeLabelsPending", pod=needed[0].name), now + patience.LABELS_S)
+        return holds.wait(whole, Cause.from_facts("NodeLabelsPending", pod=needed[0].name), now + patience.LABELS_S)
     living = _living(ctx, gang)
     is_optional = sum(not (pod.has_devices or pod.node) for pod in living) <= _spare(workload, living)
     is_awaited = any(
@@ -79,7 +79,7 @@ def plan_with_gang(ctx: Context, gang: TrackedGang, workload: ObservedGang, now:
         is_awaited or needed[0].uid in ctx.cache.plans.set_aside or _have_capacity(ctx, whole.gang)
     ):
         return None
-    separable = not (whole.gang.ties or _may_evict(ctx, workload))
+    separable = not (whole.gang.companion_pod_rules or _may_evict(ctx, workload))
     companions = replace(whole.gang.companions, separable=separable)
     return Verdict(replace(whole, gang=replace(whole.gang, companions=companions)))
 
@@ -118,7 +118,7 @@ def hold_for_late_pod(ctx: Context, gang: TrackedGang, workload: ObservedGang, n
     late = {pod.annotations.get(names.LATE_POD, "") for pod in living} - {""}
     newest = pods.newest_created(living) if late and names.THIS_POD not in late else ""
     left_s = ctx.seconds_until(newest, patience.BEHIND_S) if newest else 0.0
-    return holds.wait(workload, Cause.of("LatePod", role=min(late)), now + left_s) if left_s > 0 else None
+    return holds.wait(workload, Cause.from_facts("LatePod", role=min(late)), now + left_s) if left_s > 0 else None
 
 
 def hold_while_member_would_preempt(
@@ -146,7 +146,7 @@ def hold_until_members_fit(ctx: Context, gang: TrackedGang, workload: ObservedGa
     may_evict = bool(unplaced) and _may_evict(ctx, workload)
     plans = ctx.cache.plans
     waiting = [pod for pod in unplaced if pod.uid not in plans.assumed and pod.uid not in plans.set_aside]
-    if may_evict and waiting and not (workload.gang.ties or is_placed):
+    if may_evict and waiting and not (workload.gang.companion_pod_rules or is_placed):
         if verdict := _beyond_evictions(ctx, workload, waiting, spare, now):
             return verdict
         if not _have_capacity(ctx, workload.gang):
@@ -159,7 +159,9 @@ def hold_until_members_fit(ctx: Context, gang: TrackedGang, workload: ObservedGa
         if is_placed and now < gang.victims_seen_at + patience.BACKOFF_S:
             return holds.wait(workload, Cause("MembersUnplaced"), now + patience.LOOK_S)
         first = refused[0]
-        why = Cause.of("MemberRefused", pod=first.name, refusal=first.unbound, by=scheduler_signs.binder_of(first))
+        why = Cause.from_facts(
+            "MemberRefused", pod=first.name, refusal=first.unbound, by=scheduler_signs.binder_of(first)
+        )
         return holds.wait(workload, why, now + AGAIN_S, release=True)
     return _until_answered(ctx, gang, workload, unplaced, now)
 
@@ -173,7 +175,7 @@ def _until_answered(
     awaited = list(filter(gets_own_answer, pending))
     deadline = gang.since("companions", bool(awaited), now) + ctx.patience.bind_s
     if awaited:
-        why = Cause.of("MemberUnbound", pod=awaited[0].name, by=scheduler_signs.binder_of(awaited[0]))
+        why = Cause.from_facts("MemberUnbound", pod=awaited[0].name, by=scheduler_signs.binder_of(awaited[0]))
         return holds.wait(workload, why, deadline if now < deadline else math.inf, release=now >= deadline)
     left_s = _until_verdict_s(ctx, gang, pending, now)
     return holds.wait(workload, Cause("MembersUnplaced"), now + left_s) if left_s > 0 else None
@@ -190,7 +192,7 @@ def _is_refused(ctx: Context, gang: gangs.Gang, pod: pods.Pod) -> bool:
     """Return whether the pod's scheduler has no node for it. Muster's own refusal ends as soon as there is one."""
     if not pod.binds_directly:
         return bool(NO_CAPACITY.match(pod.unbound))
-    return scheduler_signs.is_refused(pod) and not (gang.ties or _have_capacity(ctx, gang))
+    return scheduler_signs.is_refused(pod) and not (gang.companion_pod_rules or _have_capacity(ctx, gang))
 
 
 def _have_capacity(ctx: Context, gang: gangs.Gang) -> bool:
@@ -241,7 +243,7 @@ def _beyond_evictions(
     hopeless = [pod for pod in unplaced if _wants(pod) in nodeless]
     if len(hopeless) <= spare:
         return None
-    why = Cause.of(
+    why = Cause.from_facts(
         "MemberBeyondEvictions",
         pod=hopeless[0].name,
         refusal=hopeless[0].unbound,
@@ -269,7 +271,11 @@ def _has_no_node(ctx: Context, gang: gangs.Gang, pod: pods.Pod) -> bool:
     rows = able(machine.snapshot)
     if not admitted.any() or len(rows) > FEW_NODES or not fleet.gpus[rows].all():
         return not admitted.any()
-    below = gang.kube_preempts_below if pod.binds_directly else max(gang.kube_preempts_below, pod.priority)
+    below = (
+        gang.kube_preemption_priority_threshold
+        if pod.binds_directly
+        else max(gang.kube_preemption_priority_threshold, pod.priority)
+    )
     available = preemptible_gangs.capacity_after_all_preemptions(machine, gang, below, machine.foreign.nominated)
     return not able(available)
 
@@ -307,7 +313,7 @@ def _least(workload: ObservedGang, living: list[pods.Pod]) -> int:
     """Return how many pods a gang needs, those without devices included."""
     gang = workload.gang
     assert gang is not None
-    if workload.min_member or gang.minimum < gang.size:
-        return workload.min_member or gang.minimum
+    if workload.min_member or gang.min_pods_to_start < gang.size:
+        return workload.min_member or gang.min_pods_to_start
     size = workload.members[0].pod.annotations.get(names.GANG_SIZE, "")
     return int(size) if size.isdecimal() else len(living)

@@ -70,7 +70,7 @@ def _is_tied_to_workers(ctx: Context, holding: holdings.PlacedGang) -> bool:
     workers = (
         each
         for each in ctx.registry.gangs.values()
-        if each.workload.gang and each.workload.gang.follows(holding.gang.name)
+        if each.workload.gang and each.workload.gang.is_follower_of(holding.gang.name)
     )
     return any(pod.node and not (pod.deleting or pod.gone) for each in workers for pod in each.pods)
 
@@ -78,7 +78,7 @@ def _is_tied_to_workers(ctx: Context, holding: holdings.PlacedGang) -> bool:
 def _without_devices(gang: TrackedGang, holding: holdings.PlacedGang) -> events.PodsAwaited | None:
     """Return the request of a gang that was placed whole and now holds less than its minimum, as after an adoption."""
     whole = gang.workload.gang
-    if whole is None or len(holding.placement.grants) >= whole.minimum:
+    if whole is None or len(holding.placement.grants) >= whole.min_pods_to_start:
         return None
     if all(pod.annotations.get(names.PLANNED_SIZE) != str(whole.size) for pod in gang.pods):
         return None
@@ -94,7 +94,7 @@ def _on_unusable_devices(ctx: Context, gang: TrackedGang, holding: holdings.Plac
     }
     placed, nodes = holding.gang_with_allocated_pods_only(), ctx.compiled.topology.nodes
     unusable = set(refilling.find_ranks_irreplaceable_in_place(ctx.machine, holding, lost) if lost else ())
-    for (rank, role, _), grant in zip(placed.ranks(), holding.placement.grants, strict=True):
+    for (rank, role, _), grant in zip(placed.pods_in_rank_order(), holding.placement.grants, strict=True):
         if rank in lost and ctx.compiled.closes(nodes[grant.node].name, role.request.nodes):
             unusable.add(rank)
     stays = tuple(-1 if rank in unusable else rank for rank in range(placed.size))

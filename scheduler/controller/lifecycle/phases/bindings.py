@@ -227,7 +227,7 @@ class _Unbound:
         answer = refilling.place_missing_pods(
             machine,
             machine.capacity.free_capacity_for(holding.gang),
-            gangs.closed_to(placing.build_restricted_request(machine, holding.gang), closed),
+            gangs.with_excluded_domains(placing.build_restricted_request(machine, holding.gang), closed),
             kept,
         )
         if not isinstance(answer, placements.Placement) or len(answer.grants) < len(holding.placement.grants):
@@ -373,7 +373,7 @@ class _Unbound:
         if gated:
             ctx.refused.hold_back(gang, self.now)
         unbound = [pod for pod in self.waiting if not pod.gone]
-        if len(members) - len(waiting) >= asked.minimum or retry_limits.against_replacement(ctx, unbound):
+        if len(members) - len(waiting) >= asked.min_pods_to_start or retry_limits.against_replacement(ctx, unbound):
             yield GiveUp(report, only=waiting)
         else:
             yield GiveUp(report, only=unbound if gang.under_way or retry_limits.against_restart(ctx, gang) else None)

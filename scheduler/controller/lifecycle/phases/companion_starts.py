@@ -68,9 +68,9 @@ def _nodes(ctx: Context, gang: TrackedGang, asked: gangs.Gang) -> _Nodes | None:
     def leaving() -> Iterator[set[str]]:
         yield set()
         yield machine.foreign.terminating
-        if asked.preempts and machine.foreign.lowest_preemptible_priority < asked.kube_preempts_below:
+        if asked.preempts and machine.foreign.lowest_preemptible_priority < asked.kube_preemption_priority_threshold:
             yield machine.foreign.terminating | machine.foreign.preemptible_pods_on(
-                ctx.compiled.topology.row, asked.kube_priority
+                ctx.compiled.topology.row, asked.kube_scheduler_priority
             )
 
     for gone in leaving():

@@ -164,7 +164,7 @@ def _kept_for_followers_s(ctx: Context, gang: TrackedGang) -> float:
     leaders = next((machine.placed_gangs[key] for key in _parents(gang) if key in machine.placed_gangs), None)
     if leaders is None or gang.placement is None:
         return 0.0 if _leaders_wait(ctx, gang) else _recreation_s(ctx, gang)
-    for (_, role, _), leader in zip(leaders.gang.ranks(), leaders.placement.grants, strict=False):
+    for (_, role, _), leader in zip(leaders.gang.pods_in_rank_order(), leaders.placement.grants, strict=False):
         if role.followers is None:
             continue
         level = role.followers.level

@@ -58,7 +58,8 @@ def wait_for_rest(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
     for key in holders_of_volumes(ctx).leaving(gang, now):
         by = effects.Claimant(gang.key, ctx.view.tenant(gang.workload))
         yield Decide(
-            events.EvictionRequested(key, effects.Eviction.PREEMPTED, by=by), Cause.of("VolumeNeeded", gang=gang.key)
+            events.EvictionRequested(key, effects.Eviction.PREEMPTED, by=by),
+            Cause.from_facts("VolumeNeeded", gang=gang.key),
         )
     if transitions.is_withdrawable(ctx, gang):
         yield from _leave_queue_if_idle(ctx, gang, since, now)

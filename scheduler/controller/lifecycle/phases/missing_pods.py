@@ -342,7 +342,7 @@ def _with_substitutes(ctx: Context, gang: TrackedGang, lost: int) -> ObservedGan
     beyond = [member.pod.uid for member in present.members if member.pod.uid not in had][lost:]
     asked = running_parts.some(present, [member for member in present.members if member.pod.uid not in beyond])
     part = partial_growths.find(ctx.machine, gang, asked)
-    return part if part and len(part.members) >= gang.placement.gang.minimum else None
+    return part if part and len(part.members) >= gang.placement.gang.min_pods_to_start else None
 
 
 def _has_substitutes(gang: TrackedGang) -> bool:
@@ -358,7 +358,7 @@ def _has_substitutes(gang: TrackedGang) -> bool:
         return False
     if not any(well_known.COMPLETION_INDEX in {**pod.annotations, **pod.labels} for pod in living.values()):
         return True
-    least = gang.placement.gang.minimum if gang.placement else len(planned)
+    least = gang.placement.gang.min_pods_to_start if gang.placement else len(planned)
     return all(pod.rank >= least for pod in planned if pod.uid not in living)
 
 

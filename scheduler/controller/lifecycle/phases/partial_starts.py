@@ -55,7 +55,7 @@ def step(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
         yield from _replace_unbound(ctx, gang, outrun, bound, now)
     elif gang.startup.partial_since < math.inf:
         yield from _await_replacements(ctx, gang, bound, now)
-    elif rejected := _rejected_at_start(gang, holding.gang.minimum, now):
+    elif rejected := _rejected_at_start(gang, holding.gang.min_pods_to_start, now):
         if holding.gang.movable and _fit_elsewhere(ctx, gang, rejected):
             gang.startup.partial_since = now
             yield from _await_replacements(ctx, gang, bound, now)
@@ -86,7 +86,7 @@ def _may_be_starting(ctx: Context, gang: TrackedGang, now: float) -> bool:
     """
     planned = gang.startup.planned.values()
     is_young = all(now < bound_at + ctx.patience.bind_s for bound_at in gang.startup.bound_at.values())
-    needed = gang.workload.gang.working_minimum if gang.workload.gang else gang.workload.needed
+    needed = gang.workload.gang.min_pods_to_keep_running if gang.workload.gang else gang.workload.needed
     return is_young and 0 < len(planned) < needed and all(pod.ungated for pod in planned)
 
 
@@ -107,7 +107,7 @@ def _replace_unbound(ctx: Context, gang: TrackedGang, outrun: list[Pod], bound: 
         return  # `bindings` reports them
     asked, report = ctx.machine.placed_gangs[gang.key].gang, Report(gang, Topic.DEVICES_TAKEN, outrun)
     is_first_start = gang.startup.partial_since < math.inf or not gang.under_way
-    is_partial = is_first_start and len(gang.planned) - len(outrun) < asked.minimum
+    is_partial = is_first_start and len(gang.planned) - len(outrun) < asked.min_pods_to_start
     is_partial = is_partial and not retry_limits.against_restart(ctx, gang)
     if not asked.movable:
         deadline = gang.binding.ungated_at + ctx.patience.bind_s
@@ -152,6 +152,8 @@ def _fit_elsewhere(ctx: Context, gang: TrackedGang, lost: list[Pod]) -> bool:
     machine, holding, uids = ctx.machine, ctx.machine.placed_gangs[gang.key], {pod.uid for pod in lost}
     grants = enumerate(zip(gang.ranked, holding.placement.grants, strict=False))
     kept = {rank: grant for rank, (uid, grant) in grants if uid not in uids}
-    asked = gangs.closed_to(placing.build_restricted_request(machine, holding.gang), {pod.place for pod in lost})
+    asked = gangs.with_excluded_domains(
+        placing.build_restricted_request(machine, holding.gang), {pod.place for pod in lost}
+    )
     answer = refilling.place_missing_pods(machine, machine.capacity.free_capacity_for(holding.gang), asked, kept)
-    return isinstance(answer, placements.Placement) and len(answer.grants) >= holding.gang.minimum
+    return isinstance(answer, placements.Placement) and len(answer.grants) >= holding.gang.min_pods_to_start

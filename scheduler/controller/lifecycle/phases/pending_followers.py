@@ -21,7 +21,7 @@ def reserve_again(ctx: Context, now: float) -> Step[None]:
     """
     for gang in filter(_leads, list(ctx.registry.gangs.values())):
         # Later roles omit finished pods. Other followers may have finished unnoticed.
-        has_roles = gang.placement is not None and gang.placement.gang.later_roles
+        has_roles = gang.placement is not None and gang.placement.gang.later_stage_roles
         if has_roles or not any(pod.phase == "Succeeded" for pod in ctx.all_stages(gang)):
             yield Decide(events.FollowersAwaited(gang.key, _is_starting(ctx, gang, now)))
 

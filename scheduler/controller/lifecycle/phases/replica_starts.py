@@ -81,7 +81,7 @@ def absorbed_by(ctx: Context, workload: ObservedGang) -> list[str]:
         return []
     if any(each.pod.place or services.is_leaving(each.pod) or ctx.is_planned(each.pod) for each in workload.members):
         return []
-    own = [key, *(each.gang.name for each in ctx.machine.placed_gangs if each.gang.follows(key))]
+    own = [key, *(each.gang.name for each in ctx.machine.placed_gangs if each.gang.is_follower_of(key))]
     workers = filter(None, (ctx.cache.pod_of(uid) for name in own[1:] for uid in ctx.registry.gangs[name].ranked))
     others = [name for name in vacancies.open_to(ctx, new, any_stage=True) if name not in own]
     if not (others and all(map(services.is_leaving, workers))):

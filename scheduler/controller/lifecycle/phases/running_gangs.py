@@ -191,7 +191,7 @@ def _regain_minimum(ctx: Context, gang: TrackedGang, asked: gangs.Gang, now: flo
     """
     seen, had = gang.workload, len(gang.ranked)
     staying = set(gang.ranked).intersection(gang.uids)
-    if gang.unwritten or not 0 < len(staying) < asked.minimum <= had < asked.size:
+    if gang.unwritten or not 0 < len(staying) < asked.min_pods_to_start <= had < asked.size:
         return False
     part = partial_growths.find(ctx.machine, gang, seen)
     if any(role.segment for role in asked.roles) and staying <= set(gang.uids[:had]):

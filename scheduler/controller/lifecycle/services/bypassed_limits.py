@@ -58,7 +58,7 @@ def find(ctx: Context, adopted: Iterable[str]) -> list[Excess]:
     bypassed = {gang.key: own for gang in held if (own := _bypassed(ctx, gang))}
     for holding in ctx.machine.placed_gangs if bypassed else ():
         if holding.gang.name not in partial and (ranks := _leaving(ctx, ctx.registry.gangs.get(holding.gang.name))):
-            trial.adjust_usage_by_gang(gangs.subset(holding.gang_with_allocated_pods_only(), ranks), -1)
+            trial.adjust_usage_by_gang(gangs.subset_by_ranks(holding.gang_with_allocated_pods_only(), ranks), -1)
 
     def turn(key: str) -> tuple[bool, str, str]:
         """A gang that Muster has started goes last: its new pods may only replace lost ones."""
@@ -79,7 +79,7 @@ def _has_started_partly(ctx: Context, gang: TrackedGang) -> bool:
     A gang that has lost pods, or to which Muster has added any, is repaired like one that Muster has started.
     """
     workload, own, ranked = gang.workload, _bypassed(ctx, gang), set(gang.ranked)
-    needed = workload.gang.working_minimum if workload.gang else workload.needed
+    needed = workload.gang.min_pods_to_keep_running if workload.gang else workload.needed
     if not 0 < len(own) == len(gang.ranked) < needed or ctx.machine.placed_gangs[gang.key].crippled:
         return False
     if all(pod.node or pod.uid in ranked or _is_leaving(ctx, pod) for pod in gang.pods):
@@ -122,11 +122,11 @@ def _parts(ctx: Context, key: str, bypassed: dict[int, pods.Pod]) -> Iterator[Ev
     """
     counted, gang = ctx.machine.placed_gangs[key].gang_with_allocated_pods_only(), ctx.registry.gangs[key]
     ranks = sorted((rank for rank in bypassed if rank < counted.size), reverse=True)
-    spare = max(0, counted.size - len(_leaving(ctx, gang)) - counted.working_minimum)
+    spare = max(0, counted.size - len(_leaving(ctx, gang)) - counted.min_pods_to_keep_running)
     for rank in ranks[:spare]:
-        yield EvictionUnit(gangs.subset(counted, [rank]), (bypassed[rank].uid,), optional=True)
+        yield EvictionUnit(gangs.subset_by_ranks(counted, [rank]), (bypassed[rank].uid,), optional=True)
     if rest := ranks[spare:]:
-        yield EvictionUnit(gangs.subset(counted, rest), tuple(bypassed[rank].uid for rank in rest))
+        yield EvictionUnit(gangs.subset_by_ranks(counted, rest), tuple(bypassed[rank].uid for rank in rest))
 
 
 def _of_running(ctx: Context, gang: TrackedGang, uids: list[str]) -> Excess:

@@ -128,4 +128,4 @@ def _request(ctx: Context, pod: pods.Pod) -> requests.PodRequest:
     if own := tuple(ref for ref, claim in claims if claim and next(iter(claim.reserved), pod.uid) == pod.uid):
         with contextlib.suppress(ValueError):  # Another scheduler may accept what Muster cannot read.
             return ctx.view.wanted(replace(pod, claims=own, scheduler="default-scheduler"), ctx.compiled)
-    return requests.PodRequest(accelerators=plugin_resources.accelerators(pod.extended))
+    return requests.PodRequest(accelerators=plugin_resources.filter_accelerator_amounts(pod.extended))

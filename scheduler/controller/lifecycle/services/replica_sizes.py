@@ -19,7 +19,7 @@ def of_template(ctx: Context, service: services.Service) -> int:
 
 
 def _request(ctx: Context, pod: pods.Pod) -> requests.PodRequest:
-    if accelerators := plugin_resources.accelerators(pod.extended):
+    if accelerators := plugin_resources.filter_accelerator_amounts(pod.extended):
         return requests.PodRequest(accelerators=accelerators)
     specs = pod_requests.asked(pod, ctx.cache.store["claims"], ctx.cache.store["templates"])
     return pod_requests.of(pod, specs, ctx.cache.device_classes(), ctx.cache.live)

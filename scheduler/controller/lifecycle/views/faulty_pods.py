@@ -53,19 +53,23 @@ def _fault(ctx: Context, pod: pods.Pod) -> Fault | None:
     if node is None:
         return None
     if not node.ready:  # Kubernetes evicts the pod, whose status is stale.
-        return Fault(pod, Cause.of("NodeSignals", signals=(health_signals.NOT_READY,)), False)
+        return Fault(pod, Cause.from_facts("NodeSignals", signals=(health_signals.NOT_READY,)), False)
     lost_gpus = health_signals.UNHEALTHY_GPUS in obeyed
     if pod.unhealthy:
-        return Fault(pod, Cause.of("DevicesUnhealthy", devices=pod.unhealthy), lost_gpus)
+        return Fault(pod, Cause.from_facts("DevicesUnhealthy", devices=pod.unhealthy), lost_gpus)
     of_agents = [each for each in obeyed if each not in (*monitors.OF_STARTS, health_signals.UNHEALTHY_GPUS)]
     shortage = _shortage(ctx, pod, node, lost_gpus)
     excluding = tuple(each for each in of_agents if ctx.health_table[each] == "exclude")
     if excluding and not (shortage and shortage.fatal):
-        return Fault(pod, Cause.of("NodeSignals", signals=excluding), True, of_node=True)
+        return Fault(pod, Cause.from_facts("NodeSignals", signals=excluding), True, of_node=True)
     if pod.start_error:
-        return Fault(pod, Cause.of("ContainerNotStarted", error=pod.start_error), health_signals.START_FAILED in obeyed)
+        return Fault(
+            pod, Cause.from_facts("ContainerNotStarted", error=pod.start_error), health_signals.START_FAILED in obeyed
+        )
     hints = tuple(each for each in of_agents if ctx.health_table[each] == "avoid")
-    return shortage or (Fault(pod, Cause.of("NodeSignals", signals=hints), False, of_node=True) if hints else None)
+    return shortage or (
+        Fault(pod, Cause.from_facts("NodeSignals", signals=hints), False, of_node=True) if hints else None
+    )
 
 
 def _shortage(ctx: Context, pod: pods.Pod, node: nodes.Node, is_obeyed: bool) -> Fault | None:
@@ -76,6 +80,6 @@ def _shortage(ctx: Context, pod: pods.Pod, node: nodes.Node, is_obeyed: bool) ->
     for resource, healthy in node_signals.degraded(node).items():
         used = sum(dict(other.plugin_devices).get(resource, 0) for other in there)
         if resource in own and used > healthy and not any(other.unhealthy for other in there):
-            cause = Cause.of("TooFewHealthy", resource=resource, used=used, healthy=healthy)
+            cause = Cause.from_facts("TooFewHealthy", resource=resource, used=used, healthy=healthy)
             return Fault(pod, cause, is_obeyed and own[resource] > healthy)
     return None

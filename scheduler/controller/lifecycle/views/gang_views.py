@@ -143,7 +143,9 @@ class GangView:
         item = operators.of(identity).owner(identity, self.objects)
         notes = [pod.annotations for pod in members if not (pod.gone or identities.is_cleanup(pod))]
         notes.append(gang_specs.annotations(item or {}))
-        wish = next((key for key in (*annotations.PLACING, names.GANG_SIZE) for each in notes if key in each), "")
+        wish = next(
+            (key for key in (*annotations.PLACEMENT_ANNOTATIONS, names.GANG_SIZE) for each in notes if key in each), ""
+        )
         if wish and any(not pod.gone for pod in members) and not self.misses_pods(identity, members):
             other = next((pod.scheduler for pod in members if pod.scheduler in ownership.OTHER_SCHEDULERS), "")
             why = f"{other} places these pods itself" if other else "no pod requests a device that Muster manages"
@@ -391,7 +393,9 @@ def spelled(gang: gangs.Gang, levels: Mapping[str, str]) -> gangs.Gang:
         return replace(wanted, required=required, preferred=preferred)
 
     def role(part: gangs.Role) -> gangs.Role:
-        segment = gangs.nested((levels.get(each.level, each.level), each.size) for each in part.segments)
+        segment = gangs.build_nested_segment(
+            (levels.get(each.level, each.level), each.size) for each in part.nested_segments
+        )
         spread = part.spread and replace(part.spread, level=levels.get(part.spread.level, part.spread.level))
         after = part.followers and replace(part.followers, level=levels.get(part.followers.level, part.followers.level))
         after = after and replace(after, roles=tuple(map(role, after.roles)))

@@ -21,9 +21,9 @@ def grants(
     cache: caches.ClusterCache, workload: observed_gangs.ObservedGang, compiled: fleet.Compiled
 ) -> tuple[snapshots.Grant, ...] | None:
     """Return the node and devices that each pod already has, in rank order, or None unless every pod has its devices."""
-    if workload.gang is None or len(workload.members) < workload.gang.minimum:
+    if workload.gang is None or len(workload.members) < workload.gang.min_pods_to_start:
         return None
-    asked = {rank: role.request for rank, role, _ in workload.gang.ranks()}
+    asked = {rank: role.request for rank, role, _ in workload.gang.pods_in_rank_order()}
     grants = []
     for member in workload.members:
         grant = grant_of(cache, member.pod, asked[member.rank], compiled)
@@ -54,7 +54,7 @@ def grant_of(
     held = foreign_usage.devices(machine, pools.get(node, ()))
     if held is None:
         return None
-    resources = asked.resources_on(machine.topology.gpus, held.mask)
+    resources = asked.resources_consumed_with_gpus(machine.topology.gpus, held.mask)
     return replace(held, node=row, cpu_milli=asked.cpu_milli, memory_mib=asked.memory_mib, resources=resources, pods=1)
 
 

@@ -63,7 +63,7 @@ def _is_simple(seen: observed_gangs.ObservedGang) -> bool:
     if any(role.segment or role.spread or role.places or role.constraint.required for role in gang.roles):
         return False
     is_mixed = not gang.preemptible and len({group_labels.is_protected(each.pod) for each in seen.members}) > 1
-    return not (is_mixed or gang.constraint.required or gang.has_pod_rules)
+    return not (is_mixed or gang.constraint.required or gang.has_inter_pod_rules)
 
 
 def with_surplus(part: observed_gangs.ObservedGang, count: int) -> observed_gangs.ObservedGang:

@@ -89,6 +89,10 @@ def _digest(fleet: topologies.Topology, placement: placements.Placement) -> str:
     for grant in placement.grants:
         node = fleet.nodes[grant.node]
         held.append(
-            (node.name, grant.mask.bit_count() if plugin_resources.is_plugin_node(node) else grant.mask, grant.nic_mask)
+            (
+                node.name,
+                grant.mask.bit_count() if plugin_resources.is_device_plugin_node(node) else grant.mask,
+                grant.nic_mask,
+            )
         )
     return f"{zlib.crc32(msgspec.json.encode(sorted(held))):08x}"

@@ -65,7 +65,7 @@ def present(
     part = _part(view, workload, there, compiled)
     if part is None or part.gang is None or not operators.of(workload.identity).is_group:
         return part and large_jobs.with_surplus(part, workload.surplus)
-    least = workload.gang.minimum if workload.gang is not None else workload.min_member or math.inf
+    least = workload.gang.min_pods_to_start if workload.gang is not None else workload.min_member or math.inf
     return part if part.gang.size >= least else None  # below the minimum, the pods would stay unbound or idle
 
 
@@ -97,7 +97,7 @@ def of(
     """
     if workload.problem:
         return None
-    asked = {rank: role.request for rank, role, _ in workload.gang.ranks()} if workload.gang else {}
+    asked = {rank: role.request for rank, role, _ in workload.gang.pods_in_rank_order()} if workload.gang else {}
     left = [member for member in workload.members if holds(member, asked.get(member.rank))]
     if not any(member.pod.place for member in left):
         return None
@@ -108,7 +108,7 @@ def of(
             parents=identities.parents(workload.identity),
         )
         return _closed_up(workload, gang, left)
-    return _closed_up(workload, gangs.left(workload.gang, {member.rank for member in left}), left)
+    return _closed_up(workload, gangs.subset_without_role_layout(workload.gang, {member.rank for member in left}), left)
 
 
 def some(
@@ -116,14 +116,14 @@ def some(
 ) -> observed_gangs.ObservedGang:
     """Return the gang restricted to `members`, which are in rank order, keeping every constraint that can still apply."""
     assert workload.gang is not None
-    return _closed_up(workload, gangs.subset(workload.gang, (member.rank for member in members)), members)
+    return _closed_up(workload, gangs.subset_by_ranks(workload.gang, (member.rank for member in members)), members)
 
 
 def _closed_up(
     workload: observed_gangs.ObservedGang, gang: gangs.Gang, left: Sequence[observed_gangs.Member]
 ) -> observed_gangs.ObservedGang:
     """Return a complete workload of `gang` and the members `left`, with ranks renumbered from 0."""
-    names = [role.name for _, role, _ in gang.ranks()]
+    names = [role.name for _, role, _ in gang.pods_in_rank_order()]
     members = tuple(
         replace(member, rank=rank, role=name, number=member.written_rank)
         for rank, (member, name) in enumerate(zip(left, names, strict=True))
@@ -142,7 +142,7 @@ def _of_pods(
             roles[-1] = replace(roles[-1], count=roles[-1].count + 1)
         else:
             roles.append(gangs.Role(f"pods-{len(roles)}", 1, request))
-    wishes = [annotations.readable(member.pod.annotations) for member in left]
+    wishes = [annotations.parse_ignoring_errors(member.pod.annotations) for member in left]
     return gangs.Gang(
         name,
         tuple(roles),
@@ -152,6 +152,6 @@ def _of_pods(
         time_limit_s=next(filter(None, (each.time_limit_s for each in wishes)), 0.0),
         soft_limit_s=next(filter(None, (each.soft_limit_s for each in wishes)), 0.0),
         notice_s=next(filter(None, (each.notice_s for each in wishes)), 0.0),
-        resumable=annotations.resumable(each.resumable for each in wishes),
+        resumable=annotations.combine_resumable_values(each.resumable for each in wishes),
         decision_id=next((wish.decision_id for wish in wishes if wish.decision_id), ""),
     )

@@ -12,7 +12,7 @@ def given(gang: gangs.Gang, workload: kueue.Workload, admission: gangs.QueueAdmi
     """Return a gang with the priority, turn and admission of a Workload; kube-scheduler still sees its pods' priority."""
     gang = replace(gang, keeps_order=admission is not None and admission.is_strict_fifo, admitted_by=admission)
     same = workload.priority == gang.priority
-    return gang if same else replace(gang, priority=workload.priority, pod_priority=gang.kube_priority)
+    return gang if same else replace(gang, priority=workload.priority, pod_priority=gang.kube_scheduler_priority)
 
 
 @dataclass(slots=True, eq=False)
@@ -30,7 +30,7 @@ class WorkloadPriorities:
     def overridden(self, workload: observed_gangs.ObservedGang) -> observed_gangs.ObservedGang:
         if workload.gang is None or (priority := control_targets.priority(self.cache, workload.identity)) is None:
             return workload
-        return replace(workload, gang=gangs.with_override(workload.gang, priority))
+        return replace(workload, gang=gangs.with_priority_override(workload.gang, priority))
 
     def follow_admission(self, workload: observed_gangs.ObservedGang) -> gangs.QueueAdmission | None:
         """Return the admission of a gang that has pods, or None outside Kueue, and reconcile the gang when it changes."""

@@ -96,7 +96,7 @@ class ClusterCapacity:
     def _ignorable_pods_and_taints(self, gang: gangs.Gang) -> set[str]:
         """Return the non-gang pods and device taints that do not block the gang, because it outranks or tolerates them."""
         yielding = self.foreign.ignorable_taints_and_nominated_pods(
-            common_device_tolerations(gang), gang.kube_preempts_below
+            common_device_tolerations(gang), gang.kube_preemption_priority_threshold
         )
         return yielding | self.foreign.tainted_partitions_of_other_profiles(gang) | self.ignored
 
@@ -119,12 +119,12 @@ class ClusterCapacity:
 
         Only nodes with enough free GPUs are considered, unless `everywhere` is set because gangs are evicted too.
         """
-        if not (gang.preempts and self.foreign.lowest_preemptible_priority < gang.kube_preempts_below):
+        if not (gang.preempts and self.foreign.lowest_preemptible_priority < gang.kube_preemption_priority_threshold):
             return frozenset()
         need = 0 if everywhere or gang.companions else min(role.request.total_gpu_milli for role in gang.roles)
         rows = np.flatnonzero(self.snapshot.up & (self.snapshot.gpu_free.sum(axis=1) >= need))
         pods = self.foreign.preemptible_pods_on(
-            (self.snapshot.topology.nodes[row].name for row in rows), gang.kube_priority
+            (self.snapshot.topology.nodes[row].name for row in rows), gang.kube_scheduler_priority
         )
         # Pods of a gang are only evicted with that gang, since kube-scheduler might preempt a different one.
         return frozenset(pod for pod in pods if self.foreign.members.get(pod, "") not in placed_gangs)
@@ -133,13 +133,17 @@ class ClusterCapacity:
 
     def allocate_grants(self, gang: gangs.Gang, grants: Sequence[snapshots.Grant]) -> None:
         """Allocate a gang's resources, displacing tolerated device taints and terminating or lower-priority non-gang pods."""
-        preempts = self.foreign.lowest_preemptible_priority < gang.kube_preempts_below or self.foreign.members
+        preempts = (
+            self.foreign.lowest_preemptible_priority < gang.kube_preemption_priority_threshold or self.foreign.members
+        )
         contested = (
             self.foreign.nominated
             or self.foreign.terminating
             or (preempts and not bulk.are_free(self.snapshot, grants))
         )
-        contested = contested or self.foreign.lowest_priority_with_plugin_devices < gang.kube_preempts_below
+        contested = (
+            contested or self.foreign.lowest_priority_with_plugin_devices < gang.kube_preemption_priority_threshold
+        )
         tolerates = self.foreign.profiles or common_device_tolerations(gang)
         nodes = (
             self.node_names_of(grants) if contested or tolerates or plugin_gpus.overlap(self.snapshot, grants) else ()
@@ -287,5 +291,5 @@ def common_device_tolerations(gang: gangs.Gang) -> tuple[node_constraints.Tolera
     """Return the device tolerations that all pods of a gang have in common."""
     several = [pod.device_tolerations for role in gang.roles for pod in (role.request, *role.request.alternatives)]
     if len(several) > 1:
-        return node_constraints.tolerated_by_each(several)
+        return node_constraints.intersect_tolerations(several)
     return several[0]

@@ -242,7 +242,7 @@ class ForeignPods:
         if not self.profiles:
             return set()
         asked = [pod for role in gang.roles for pod in (role.request, *role.request.alternatives) if pod.mig]
-        own = {profile for pod in asked for profile in pod.mig.split(devices.BESIDE)}
+        own = {profile for pod in asked for profile in pod.mig.split(devices.PROFILE_SEPARATOR)}
         return {holder for holder, profile in self.profiles.items() if own and profile not in own}
 
     def _adjust_priority_count(self, priority: int | None, change: int) -> None:
@@ -344,8 +344,12 @@ class ForeignPods:
         if node not in self.overcommitted_nodes:
             return frozenset()
         there = {holder: self._by_holder[holder] for holder in self._by_node.get(node, ())}
-        ignored_holders = self.terminating | self.ignorable_taints_and_nominated_pods((), gang.kube_preempts_below)
-        ignored_holders |= self.preemptible_pods_on((node,), gang.kube_preempts_below) if gang.preempts else set()
+        ignored_holders = self.terminating | self.ignorable_taints_and_nominated_pods(
+            (), gang.kube_preemption_priority_threshold
+        )
+        ignored_holders |= (
+            self.preemptible_pods_on((node,), gang.kube_preemption_priority_threshold) if gang.preempts else set()
+        )
         staying = {
             holder: pod for holder, pod in there.items() if holder not in ignored_holders and should_count(holder)
         }

@@ -59,7 +59,9 @@ class NodeHealth:
             for node, taints in self.entrances.items()
             if self.down.get(node) == ONLY_CORDONED
             and all(
-                pod.nodes.enters(taints) for role in gang.roles for pod in (role.request, *role.request.alternatives)
+                pod.nodes.tolerates_unschedulable_node(taints)
+                for role in gang.roles
+                for pod in (role.request, *role.request.alternatives)
             )
         ]
 

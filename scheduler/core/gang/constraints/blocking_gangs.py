@@ -36,7 +36,7 @@ def drop_exclusions_caused_by(gang: gangs.Gang, evicted_gangs: Collection[str]) 
             return nodes
         return replace(nodes, selector=tuple(each for each in selector if each is not None))
 
-    after = gangs.with_nodes(gang, drop_exclusions)
+    after = gangs.map_node_constraints(gang, drop_exclusions)
     return gang if after.roles == gang.roles else after
 
 

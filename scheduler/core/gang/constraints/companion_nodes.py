@@ -115,7 +115,7 @@ def build_spread_counter(free: snapshots.Snapshot, tie: gangs.Tie, pods: Pods) -
     counted = count_pods_by_label_value(
         free, tie.label, ((role, node) for role, node in pods if eligible[node]), tie.others
     )
-    return topology_spread.SpreadCounter(dict(rule.there), rule.skew, rule.wanted).plus(counted)
+    return topology_spread.SpreadCounter(dict(rule.there), rule.skew, rule.wanted).with_added_pods(counted)
 
 
 def mask_nodes_allowed_by_rule(
@@ -128,7 +128,7 @@ def mask_nodes_allowed_by_rule(
     """
     if tie.kind == "even":
         return ~mask_nodes_with_label_values(
-            free, tie.label, set(build_spread_counter(free, tie, bound).full(tie.role in tie.others))
+            free, tie.label, set(build_spread_counter(free, tie, bound).full_domains(tie.role in tie.others))
         )
     there = mask_nodes_with_label_values(free, tie.label, count_pods_by_label_value(free, tie.label, bound, tie.others))
     is_first = (may_begin or tie.role in tie.others) and not any(role in tie.others for role, _ in bound)
@@ -198,7 +198,7 @@ class _CompanionSearch:
                 continue
             if tie.kind == "even":
                 own = count_pods_by_label_value(self.free, tie.label, self.workers, (tie.role,))
-                if build_spread_counter(self.free, tie, (*early, *self.workers)).over_limit(own):
+                if build_spread_counter(self.free, tie, (*early, *self.workers)).domains_over_limit(own):
                     return False
             elif not mask_nodes_allowed_by_rule(
                 self.free, tie, early, may_begin=not self._needs.keys() >= {*tie.others}

@@ -20,7 +20,7 @@ def count_matching_pods_by_domain(
 ) -> LevelCounter:
     """Count the existing pods that match `rule` in each eligible domain, except for the gang's own pods."""
     above = fleet.tree.ancestor[fleet.tree.levels.index(rule.level)]
-    first = next((role for role in gang.roles if rule.is_for(role.name)), gang.roles[0])
+    first = next((role for role in gang.roles if rule.applies_to_role(role.name)), gang.roles[0])
     [wanted] = rule.counted or (replace(first.request.nodes, closed=()),)
     eligible, pods = mask_nodes_counted_for_spread(fleet, rule, wanted), Counter[int]()
     for name, count in rule.there:
@@ -30,7 +30,7 @@ def count_matching_pods_by_domain(
             # Topology spread ignores pods on ineligible nodes of a domain, but anti-affinity counts them.
             nodes = nodes_of_matching_pods(its, placed.gang, placed.placement)
             pods.update(int(above[node]) for node in nodes if eligible[node] or not rule.skew)
-    return build_empty_spread_counter(fleet.tree, rule, eligible).plus(pods)
+    return build_empty_spread_counter(fleet.tree, rule, eligible).with_added_pods(pods)
 
 
 def build_empty_spread_counter(
@@ -60,8 +60,8 @@ def nodes_of_matching_pods(rule: gangs.Balance, gang: gangs.Gang, answer: placem
     """Return the node index of each pod in the placement whose role `rule` applies to."""
     if not rule.for_roles:
         return [grant.node for grant in answer.grants]
-    placed = zip(gang.ranks(), answer.grants, strict=False)
-    return [grant.node for (_, role, _), grant in placed if rule.is_for(role.name)]
+    placed = zip(gang.pods_in_rank_order(), answer.grants, strict=False)
+    return [grant.node for (_, role, _), grant in placed if rule.applies_to_role(role.name)]
 
 
 def mask_nodes_counted_for_spread(

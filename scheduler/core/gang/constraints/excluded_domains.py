@@ -38,14 +38,14 @@ def exclude_roles_from_full_domains(
 ) -> gangs.Gang:
     """Apply the spread constraints that cover only some roles: return `gang` with those roles excluded from full domains."""
     for rule in (rule for rule in gang.balances if rule.for_roles and not rule.soft):
-        if roles := tuple(gangs.Role(r.name, r.count, r.request) for r in gang.roles if rule.is_for(r.name)):
+        if roles := tuple(gangs.Role(r.name, r.count, r.request) for r in gang.roles if rule.applies_to_role(r.name)):
             full = set(
                 domains_at_spread_limit(
                     gangs.Gang(gang.name, roles, balances=(replace(rule, for_roles=()),)), placed_gangs, fleet
                 )
             )
             for role in roles:
-                gang = gangs.closed_to(gang, full, role.name)
+                gang = gangs.with_excluded_domains(gang, full, role.name)
     return gang
 
 
@@ -56,5 +56,5 @@ def spread_excess_by_domain(
     for rule in gang.balances:
         if rule.soft is soft and not rule.for_roles and fleet.tree.level_index(rule.level) is not None:
             counter = domain_counts.count_matching_pods_by_domain(gang, rule, placed_gangs, fleet)
-            limit = counter.filled(gang.size - 1).limit
+            limit = counter.with_pods_added_evenly(gang.size - 1).current_pod_limit_per_domain
             yield from ((vertex, pods + 1 - limit) for vertex, pods in counter.pods.items() if pods >= limit)

@@ -82,14 +82,14 @@ def _distribute_missing_pods_evenly(
     The first pod skips the best `skip` nodes, because on some machines four GPUs are faster than two or six.
     """
     available, rows = search.snapshot, defaultdict[str, set[int]](set)
-    for (_, role, _), grant in zip(gang.ranks(), answer.grants, strict=True):
+    for (_, role, _), grant in zip(gang.pods_in_rank_order(), answer.grants, strict=True):
         rows[role.name].add(grant.node)
     gpus: Counter[int] = Counter()
     for grant in kept.values():
         gpus[grant.node] += grant.mask.bit_count()
     free = {row: int(available.free_mask[row]).bit_count() for own in rows.values() for row in own}
     nodes, fitting = {}, {}
-    for rank, role, _ in gang.ranks():
+    for rank, role, _ in gang.pods_in_rank_order():
         if rank in kept:
             continue
         nodes[rank], size = answer.grants[rank].node, answer.grants[rank].mask.bit_count()
@@ -122,7 +122,7 @@ def _choose_gpu_masks_by_node(
         masks[grant.node] |= grant.mask
     available = search.snapshot
     free = {node: int(available.free_mask[node]) for node in nodes.values()}
-    for rank, role, _ in gang.ranks():
+    for rank, role, _ in gang.pods_in_rank_order():
         if rank in nodes and (size := answer.grants[rank].mask.bit_count()):
             more[nodes[rank]] += size
             free[nodes[rank]] &= int(search.score.demand(role.request).eligible[nodes[rank]])
@@ -167,5 +167,8 @@ def _pin_pods_to_nodes(
 ) -> gangs.Gang:
     """Return `gang` with each pod restricted to one node: its entry in `nodes`, or else its node in `answer`."""
     names = (free.topology.nodes[nodes.get(rank, grant.node)].name for rank, grant in enumerate(answer.grants))
-    roles = tuple(replace(role, places=gangs.in_runs(itertools.islice(names, role.count))) for role in gang.roles)
+    roles = tuple(
+        replace(role, places=gangs.run_length_encode_domains(itertools.islice(names, role.count)))
+        for role in gang.roles
+    )
     return replace(gang, roles=roles)

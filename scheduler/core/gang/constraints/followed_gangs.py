@@ -22,7 +22,11 @@ def add_all_future_followers(gang: gangs.Gang, fleet: topologies.Topology) -> ga
 
     Followers are pods that a controller creates only after their leader pod is placed.
     """
-    return gang if gang.minimum < gang.size else _add_later_stage_roles(add_colocated_followers(gang, fleet), fleet)
+    return (
+        gang
+        if gang.min_pods_to_start < gang.size
+        else _add_later_stage_roles(add_colocated_followers(gang, fleet), fleet)
+    )
 
 
 def add_colocated_followers(gang: gangs.Gang, fleet: topologies.Topology) -> gangs.Gang:
@@ -30,7 +34,7 @@ def add_colocated_followers(gang: gangs.Gang, fleet: topologies.Topology) -> gan
 
     Followers are pods that a controller creates only after their leader pod is placed.
     """
-    if gang.minimum < gang.size or not any(_has_colocated_followers(role, fleet) for role in gang.roles):
+    if gang.min_pods_to_start < gang.size or not any(_has_colocated_followers(role, fleet) for role in gang.roles):
         return gang
     if any(role.followers and role.followers.asks for role in gang.roles):
         return _add_followers_with_different_request(gang, fleet) if gang.size == 1 else gang
@@ -47,7 +51,7 @@ def mark_whether_followers_run(gang: gangs.Gang, running: Iterable[gangs.Gang]) 
     """
     for role in () if gang.serves else gang.roles:
         if role.followers and role.followers.level:
-            are_running = any(other.follows(gang.name) for other in running)
+            are_running = any(other.is_follower_of(gang.name) for other in running)
             return (
                 gang if are_running == role.followers.are_running else _with_followers_running_flag(gang, are_running)
             )
@@ -64,12 +68,12 @@ def find_permanent_rejection(gang: gangs.Gang, fleet: topologies.Topology) -> re
 
     Followers are pods that a controller creates only after their leader pod is placed.
     """
-    if gang.later_roles and gang.constraint.required:
+    if gang.later_stage_roles and gang.constraint.required:
         refused = refusals.permanent_rejection(fleet, add_all_future_followers(gang, fleet))
-        return refused and refused.preceded_by(Cause("LaterStages"))
+        return refused and refused.with_causes_prepended(Cause("LaterStages"))
     whole = add_colocated_followers(gang, fleet) if len(gang.roles) > 1 else gang
     refused = None if whole is gang else role_pools.permanent_rejection(fleet, whole)
-    return refused and refused.preceded_by(Cause("Followers"))
+    return refused and refused.with_causes_prepended(Cause("Followers"))
 
 
 def pin_leaders_to_fitting_domains(
@@ -112,16 +116,16 @@ def _build_gang_of_missing_leaders(
     gang: gangs.Gang, ranks: Sequence[int], others: Mapping[int, snapshots.Grant], fleet: topologies.Topology
 ) -> gangs.Gang:
     """Return a gang of only the leaders in `ranks`, excluded from the domains of the leaders in `others`."""
-    counts = Counter(role.name for rank, role, _ in gang.ranks() if rank in ranks)
+    counts = Counter(role.name for rank, role, _ in gang.pods_in_rank_order() if rank in ranks)
     roles = tuple(replace(role, count=counts[role.name], places=()) for role in gang.roles if counts[role.name])
     part = replace(gang, roles=roles, min_member=0) if others else gang
     apart: list[tuple[str, Sequence[str]]] = [(rule.level, rule.roles) for rule in gang.roles_apart]
     apart += ((rule.label, rule.roles) for rule in gang.label_rules if rule.kind == "apart")
     for role in gang.roles:
-        nodes = [others[rank].node for rank, own, _ in gang.ranks() if own is role and rank in others]
+        nodes = [others[rank].node for rank, own, _ in gang.pods_in_rank_order() if own is role and rank in others]
         avoiding = {(level, name) for level, pair in apart if role.name in pair for name in pair if name != role.name}
         for level, name in avoiding | ({(role.followers.level, role.name)} if role.followers else set()):
-            part = gangs.closed_to(part, node_masks.around(fleet, level, nodes), name)
+            part = gangs.with_excluded_domains(part, node_masks.around(fleet, level, nodes), name)
     return part
 
 
@@ -143,7 +147,7 @@ def _pin_leaders_to_granted_domains(
             if node_masks.is_label(fleet, role.followers.level):
                 rules.add(gangs.LabelRule(role.followers.level, "segments", (role.name,), values=domains))
             else:
-                role = replace(role, places=gangs.in_runs(domains))
+                role = replace(role, places=gangs.run_length_encode_domains(domains))
         roles.append(role)
     return replace(gang, roles=tuple(roles), label_rules=tuple(sorted(rules)))
 
@@ -183,14 +187,14 @@ def _add_later_stage_roles(gang: gangs.Gang, fleet: topologies.Topology) -> gang
 
     See `gangs.Followers` for a cluster that is too small for all stages together.
     """
-    later = gang.later_roles or tuple(
+    later = gang.later_stage_roles or tuple(
         gangs.Role(f"after {role.name}", role.followers.count, role.request)
         for role in gang.roles
         if role.followers is not None and not role.followers.level
     )
     if not later or gang.within:  # The domain was assigned to this stage only.
         return gang
-    whole = add_roles_exempt_from_spread(gangs.with_later_roles(gang, ()), later)
+    whole = add_roles_exempt_from_spread(gangs.with_later_stage_roles(gang, ()), later)
     if gang.constraint.required:
         return whole
     return gang if refusals.permanent_rejection(fleet, whole) or role_pools.permanent_rejection(fleet, whole) else whole
@@ -254,7 +258,7 @@ def existing_grants_by_rank(
     Followers get those of the `follower_grants` that lie in their leader's domain.
     """
     by_rank, left, role, domain = {}, list(follower_grants), gang.roles[0], None
-    roles = [role for _, role, _ in gang.ranks()]
+    roles = [role for _, role, _ in gang.pods_in_rank_order()]
     for rank, leader in enumerate(map_ranks_to_leader_ranks(gang, whole)):
         if leader >= 0:
             by_rank[rank], role = grants[leader], roles[leader]

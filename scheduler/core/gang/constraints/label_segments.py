@@ -33,7 +33,7 @@ def order_pods_by_label_value(
     """Reorder the pods of each role whose segments must share a node label value, so that equal values are adjacent."""
     for rule in (rule for rule in gang.label_rules if rule.kind == "segments"):
         order = list(range(len(answer.grants)))
-        ranks = [rank for rank, role, _ in gang.ranks() if role.name in rule.roles and not role.places]
+        ranks = [rank for rank, role, _ in gang.pods_in_rank_order() if role.name in rule.roles and not role.places]
         ranks = [rank for rank in ranks if rank < len(order)]
         values = _label_values_of_nodes(fleet, rule, [answer.grants[rank].node for rank in ranks])
         position = {value: index for index, value in enumerate(dict.fromkeys((*rule.values, *values)))}

@@ -56,9 +56,9 @@ def place_under_label_rules(
         and any(rule.kind == "even" and len(rule.roles) > 1 for rule in gang.label_rules)
     ):
         best = _retry_with_tighter_restrictions(search, replace(rules, by_role=True), ask, first, broken)
-    cause = Cause.of("LabelRule", label=broken.label, rule=broken)
+    cause = Cause.from_facts("LabelRule", label=broken.label, rule=broken)
     return best or reasons.Rejection(
-        gang.name, reasons.Reason.SPREAD, gang.constraint.required, missing=gang.minimum, causes=(cause,)
+        gang.name, reasons.Reason.SPREAD, gang.constraint.required, missing=gang.min_pods_to_start, causes=(cause,)
     )
 
 
@@ -136,7 +136,9 @@ class _PlacementAttempt:
         if not self.capacity:
             return ask(search, self.gang)
         gang, free, size = self.gang, search.snapshot.copy(), self.gang.size
-        names = {roles: f"places for {' and '.join(roles)}{requests.ALIKE}{size}" for roles in self.capacity}
+        names = {
+            roles: f"places for {' and '.join(roles)}{requests.PER_NODE_SEPARATOR}{size}" for roles in self.capacity
+        }
         for roles, name in names.items():
             for node, pods in self.capacity[roles].items():
                 free.hold(snapshots.Grant(node, pods=0, resources=((name, size - pods),)))
@@ -210,7 +212,7 @@ class _LabelRuleChecker:
         return self._exclude_roles_from_nodes(attempt, ~self._mask_nodes_with_label_values(rule, {value}), rule.roles)
 
     def _role_and_node_of_pods(self, answer: placements.Placement) -> Pods:
-        ranks = zip(self.gang.ranks(), answer.grants, strict=False)
+        ranks = zip(self.gang.pods_in_rank_order(), answer.grants, strict=False)
         return [(role.name, grant.node) for (_, role, _), grant in ranks]
 
     def _count_pods_by_label_value(
@@ -226,7 +228,7 @@ class _LabelRuleChecker:
         before = self._count_pods_by_label_value(rule, self.running)
         if rule.kind == "apart":
             return topology_spread.SpreadCounter({value: before[value] for value in used}, max_pods=rule.size)
-        return topology_spread.SpreadCounter(dict(rule.there), rule.skew, rule.wanted).plus(before)
+        return topology_spread.SpreadCounter(dict(rule.there), rule.skew, rule.wanted).with_added_pods(before)
 
     def _label_values_violating_rule(self, rule: gangs.LabelRule, new: Pods) -> list[str]:
         """Return the label values at which the new pods violate `rule`."""
@@ -238,7 +240,7 @@ class _LabelRuleChecker:
         if rule.kind == "together":
             return [value for value in added if value not in (before or list(added)[:1])]
         if rule.kind == "even" or len(rule.roles) == 1:
-            return self._build_spread_counter(rule, added).plus(added).over_limit(added)
+            return self._build_spread_counter(rule, added).with_added_pods(added).domains_over_limit(added)
         first, second = (self._count_pods_by_label_value(rule, (*self.running, *new), (role,)) for role in rule.roles)
         return [value for value in added if first[value] and second[value]]
 
@@ -272,7 +274,7 @@ class _LabelRuleChecker:
             return list(before)
         column, liked = node_masks.compared(self.fleet, rule.label), self._count_pods_by_label_value(rule, new)
         milli = np.bincount(column.code, free.gpu_free.sum(axis=1))
-        least = gangs.first(self.gang, self.gang.minimum).roles
+        least = gangs.truncate_to_first_pods(self.gang, self.gang.min_pods_to_start).roles
         fixed = (role for role in least if role.name in rule.roles and not role.request.alternatives)
         need = sum(role.count * role.request.total_gpu_milli for role in fixed)
         enough = (
@@ -369,10 +371,13 @@ class _LabelRuleChecker:
         """Return, for each node label value with more pods than `rule` allows, how many new pods a retry may put there."""
         added = self._count_pods_by_label_value(rule, new)
         before = self._build_spread_counter(rule, added)
-        after, limit = before.plus(added), before.filled(added.total()).limit
+        after, limit = (
+            before.with_added_pods(added),
+            before.with_pods_added_evenly(added.total()).current_pod_limit_per_domain,
+        )
         if len(new) < self.gang.size:  # The emptiest value has no more capacity.
-            limit = min(limit, after.limit)
-        wrong = after.over_limit(added)
+            limit = min(limit, after.current_pod_limit_per_domain)
+        wrong = after.domains_over_limit(added)
         above = {value: limit - before.pods[value] for value in wrong if after.pods[value] > limit}
         fullest = max(wrong, key=after.pods.__getitem__)
         return above or {fullest: added[fullest] - 1}
@@ -387,5 +392,5 @@ class _LabelRuleChecker:
         gang, machines = attempt.gang, self.fleet.nodes
         names = [machines[row].name for row in np.flatnonzero(nodes)]
         for role in roles:
-            gang = gangs.closed_to(gang, names, role)
+            gang = gangs.with_excluded_domains(gang, names, role)
         return replace(attempt, gang=gang)

@@ -87,7 +87,9 @@ def assign_nodes_to_companions(
 
 
 def role_and_node_of_pods(gang: gangs.Gang, answer: placements.Placement) -> companion_nodes.Pods:
-    return tuple((role.name, grant.node) for (_, role, _), grant in zip(gang.ranks(), answer.grants, strict=False))
+    return tuple(
+        (role.name, grant.node) for (_, role, _), grant in zip(gang.pods_in_rank_order(), answer.grants, strict=False)
+    )
 
 
 def subtract_non_device_resources(free: snapshots.Snapshot, answer: placements.Placement) -> snapshots.Snapshot:
@@ -119,7 +121,7 @@ def add_companions_as_pinned_roles(
         return bound
     names = [(role, free.topology.nodes[node].name) for role, node in sorted((*found.early, *found.late))]
     roles = (
-        replace(role, places=gangs.in_runs(node for name, node in names if name == role.name))
+        replace(role, places=gangs.run_length_encode_domains(node for name, node in names if name == role.name))
         for role in bound.companions.roles
     )
     return replace(bound, roles=(*bound.roles, *roles), constraint=gangs.TopologyConstraint(), within="")
@@ -161,12 +163,12 @@ def _attempts_around_assigned_companions(
 
 
 def _confine_role_to_nodes(free: snapshots.Snapshot, gang: gangs.Gang, role: str, nodes: node_masks.Mask) -> gangs.Gang:
-    return gangs.closed_to(gang, (free.topology.nodes[row].name for row in np.flatnonzero(~nodes)), role)
+    return gangs.with_excluded_domains(gang, (free.topology.nodes[row].name for row in np.flatnonzero(~nodes)), role)
 
 
 def _build_companion_rejection(gang: gangs.Gang, companions: gangs.Companions) -> reasons.Rejection:
     first = companions.roles[0].request
-    cause = Cause.of(
+    cause = Cause.from_facts(
         "Companions",
         count=companions.size,
         cpu_milli=sum(role.count * role.request.cpu_milli for role in companions.roles),

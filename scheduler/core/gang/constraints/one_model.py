@@ -117,7 +117,7 @@ def build_waiting_rejection(
 ) -> reasons.Rejection:
     """Return the rejection of a gang that waits for one model instead of taking a mixed placement."""
     models = tuple(map(cluster_models.strip_resource_prefix, unwanted_model_mix(state, placement)))
-    cause = Cause.of("OneModel", wait_s=wait_deadline_for_one_model(state, entry) - entry.since, models=models)
+    cause = Cause.from_facts("OneModel", wait_s=wait_deadline_for_one_model(state, entry) - entry.since, models=models)
     return reasons.Rejection(entry.gang.name, reasons.Reason.SLOW, placement.level, causes=(cause,))
 
 
@@ -132,7 +132,7 @@ def should_wait_for_one_model(config: queue_config.QueueConfig, fleet: topologie
 
     An elastic gang, or one whose position in the queue is fixed, takes whatever is free.
     """
-    return gang.minimum == gang.size > 1 and not gang.keeps_order and prefers_one_model(config, fleet, gang)
+    return gang.min_pods_to_start == gang.size > 1 and not gang.keeps_order and prefers_one_model(config, fleet, gang)
 
 
 def models_mixed_within_role(score: scorings.Scoring, placement: placements.Placement) -> tuple[str, ...]:
@@ -167,7 +167,7 @@ def single_model_variants(score: scorings.Scoring, gang: gangs.Gang) -> Iterator
         variant = gang
         for model, roles in zip(models, groups.values(), strict=True):
             for role in roles:
-                variant = gangs.closed_to(variant, _nodes_with_other_models(score.topology, model), role)
+                variant = gangs.with_excluded_domains(variant, _nodes_with_other_models(score.topology, model), role)
         yield variant
 
 
@@ -175,9 +175,13 @@ def _restrict_to_running_pods_model(score: scorings.Scoring, gang: gangs.Gang, k
     """Restrict each role of a running gang to the model of its `kept` pods, if those have only one."""
     model, restricted = _model_index_of_each_node(score.topology), gang
     for roles in _group_roles_by_usable_models(score, gang).values():
-        used = {int(model[kept[rank].node]) for rank, role, _ in gang.ranks() if rank in kept and role.name in roles}
+        used = {
+            int(model[kept[rank].node])
+            for rank, role, _ in gang.pods_in_rank_order()
+            if rank in kept and role.name in roles
+        }
         for role in roles if len(used) == 1 else ():
-            restricted = gangs.closed_to(restricted, _nodes_with_other_models(score.topology, *used), role)
+            restricted = gangs.with_excluded_domains(restricted, _nodes_with_other_models(score.topology, *used), role)
     return restricted
 
 

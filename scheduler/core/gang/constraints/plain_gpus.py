@@ -26,7 +26,7 @@ def exclude_mig_gpus_if_used(
     if not any(fleet.nodes[grant.node].gpus[gpu].mig_enabled for grant in new for gpu in grant.gpus):
         return None
     for name in sorted(whole):
-        gang = gangs.closed_to(gang, closed, name)
+        gang = gangs.with_excluded_domains(gang, closed, name)
     return gang
 
 
@@ -58,7 +58,7 @@ def _smallest_enclosing_levels(
 ) -> Iterator[int]:
     """Yield the level index of the smallest domain that contains the whole gang, then the same for each role."""
     nodes = defaultdict(list)
-    for (_, role, _), grant in zip(gang.ranks(), answer.grants, strict=False):
+    for (_, role, _), grant in zip(gang.pods_in_rank_order(), answer.grants, strict=False):
         nodes[role.name].append(grant.node)
     for own in (answer.nodes, *nodes.values()):
         yield int(fleet.tree.level[domain_capacity.common(fleet.tree, min(own), max(own))])
@@ -71,4 +71,4 @@ def _exclusions_for_mig_gpus(fleet: topologies.Topology) -> frozenset[str]:
     if len(modes) == len({model for model, _ in modes}):
         return frozenset()
     cut = ((node.name, [gpu.name for gpu in node.gpus if gpu.mig_enabled]) for node in fleet.nodes)
-    return frozenset(node_constraints.gpus_of(node, gpus) for node, gpus in cut if gpus)
+    return frozenset(node_constraints.format_device_exclusion(node, gpus) for node, gpus in cut if gpus)

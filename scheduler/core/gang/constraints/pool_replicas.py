@@ -85,15 +85,15 @@ class PastReplicas:
             return
         new = locations_of_stopping_replica(placed, fleet, now)
         same = {(place.node, place.gpus) for place in new}
-        before = self._places.pop((replica.family, replica.stage), ())
+        before = self._places.pop((replica.pool_or_service_name, replica.stage), ())
         others = (place for place in before if (place.node, place.gpus) not in same)
-        self._places[replica.family, replica.stage] = (*new, *others)[:MAX_LOCATIONS_PER_STAGE]
+        self._places[replica.pool_or_service_name, replica.stage] = (*new, *others)[:MAX_LOCATIONS_PER_STAGE]
         if len(self._places) > MAX_REMEMBERED_STAGES:
             del self._places[next(iter(self._places))]
 
     def recent_locations_of(self, replica: gangs.Replica, now: float) -> tuple[PastLocation, ...]:
         """Return where inference replicas of the same pool and stage (such as prefill) ran in the last `LOCATION_RETENTION_S` seconds."""
-        every = self._places.get((replica.family, replica.stage), ())
+        every = self._places.get((replica.pool_or_service_name, replica.stage), ())
         return tuple(place for place in every if now - place.until <= LOCATION_RETENTION_S)
 
 
@@ -168,7 +168,7 @@ def improve_replica_placement(
         closed = [*_largest_domains_without_nodes(fleet.tree, whole >= grade)]
         if grade % (LOADED + 1) == LOADED:
             closed += _exclusions_for_gpus_without_model(fleet, past)
-        better = place(gangs.closed_to(gang, closed))
+        better = place(gangs.with_excluded_domains(gang, closed))
         if (
             isinstance(better, placements.Placement)
             and len(better.grants) == len(answer.grants)
@@ -191,7 +191,11 @@ def prefer_partly_used_node(
         return answer
     fits = node_capacity.pods_that_fit(snapshot, search.score.demand(gang.roles[0].request)) > 0
     used = fits & ~_mask_idle_nodes(snapshot) & (fleet.shape == fleet.shape[row])
-    other = place(gangs.closed_to(gang, [*_largest_domains_without_nodes(fleet.tree, used)])) if used.any() else None
+    other = (
+        place(gangs.with_excluded_domains(gang, [*_largest_domains_without_nodes(fleet.tree, used)]))
+        if used.any()
+        else None
+    )
     if not isinstance(other, placements.Placement) or other.bandwidth_mb_s < answer.bandwidth_mb_s:
         return answer
     # An idle node is worth more to services than one socket for the GPUs, but less than a close NIC.
@@ -404,7 +408,7 @@ def _exclusions_for_gpus_without_model(fleet: topologies.Topology, past: Iterabl
         row = fleet.row.get(node)
         others = [gpu.name for gpu in fleet.nodes[row].gpus if gpu.name not in names] if row is not None else []
         if others:
-            yield node_constraints.gpus_of(node, others)
+            yield node_constraints.format_device_exclusion(node, others)
 
 
 def _did_all_gpus_run_model(

@@ -110,14 +110,14 @@ def build_gang_of_missing_pods(fleet: topologies.Topology, gang: gangs.Gang, kep
     All other constraints between them and the running pods are dropped. So the result fits wherever
     `place_missing_pods` succeeds, and maybe elsewhere too.
     """
-    tree, new = fleet.tree, gangs.subset(gang, set(range(gang.size)) - kept.keys())
+    tree, new = fleet.tree, gangs.subset_by_ranks(gang, set(range(gang.size)) - kept.keys())
     roles = tuple(replace(role, segment=None) for role in new.roles)
     new = replace(new, roles=roles, min_member=0, balances=(), roles_apart=(), label_rules=(), companions=None)
     tied = [(role.name, role.constraint.required, _nodes_of_role(gang, role, kept)) for role in gang.roles]
     for role, required, nodes in ("", gang.constraint.required, [grant.node for grant in kept.values()]), *tied:
         if nodes and (level := tree.level_index(required)):
             others = (vertex for vertex in tree.domains_at(level) if vertex != tree.ancestor[level][nodes[0]])
-            new = gangs.closed_to(new, (tree.names[vertex] for vertex in others), role)
+            new = gangs.with_excluded_domains(new, (tree.names[vertex] for vertex in others), role)
     return new
 
 
@@ -163,10 +163,10 @@ def try_allocating_all_grants(snapshot: snapshots.Snapshot, grants: Sequence[sna
 def _group_missing_pods(gang: gangs.Gang, kept: RunningGrants) -> Iterator[_MissingPodGroup]:
     """Split a gang's missing pods into search groups: entirely missing co-located roles first, then the rest by rank."""
     first, lost = 0, set[str]()
-    for roles in gang.groups:
+    for roles in gang.colocated_role_groups:
         own = {role.name for role in roles}
         missing, mates = _split_missing_and_running_ranks(
-            [rank for rank, role, _ in gang.ranks() if role.name in own], kept
+            [rank for rank, role, _ in gang.pods_in_rank_order() if role.name in own], kept
         )
         if not mates and not any(role.places for role in roles):
             lost |= own
@@ -178,7 +178,7 @@ def _group_missing_pods(gang: gangs.Gang, kept: RunningGrants) -> Iterator[_Miss
         for group in _group_missing_pods_of_role(role, ranks, kept):
             for _, same in itertools.groupby(group.ranks, segment_of.__getitem__):
                 part = tuple(same)
-                yield replace(group, ranks=part, places=role.places_of(rank - first for rank in part))
+                yield replace(group, ranks=part, places=role.pinned_domains_of_pods(rank - first for rank in part))
         first += role.count
 
 
@@ -244,15 +244,19 @@ def _place_group_near_running_pods(
     else:
         part = replace(part, label_rules=tuple(_label_rules_for_group(search.snapshot.topology, gang, group, grants)))
     for each in group.whole or (group.role,):
-        part = gangs.closed_to(part, _domains_excluded_for_role(search.tree, gang, each, grants), each.name)
+        part = gangs.with_excluded_domains(part, _domains_excluded_for_role(search.tree, gang, each, grants), each.name)
     running = (
-        [(each.name, grants[rank].node) for rank, each, _ in gang.ranks() if rank in grants] if gang.label_rules else []
+        [(each.name, grants[rank].node) for rank, each, _ in gang.pods_in_rank_order() if rank in grants]
+        if gang.label_rules
+        else []
     )
     answer: placements.Placement | reasons.Rejection | None = None
     for within in _enclosing_domains_smallest_first(search.snapshot.topology, gang, group, grants):
         answer = label_values.place_under_label_rules(search.inside(within), part, running=running)
         if isinstance(answer, placements.Placement):
-            rails = (grants[rank].nic_mask for rank, each, _ in gang.ranks_of(grants) if each.name == group.role.name)
+            rails = (
+                grants[rank].nic_mask for rank, each, _ in gang.pods_at_ranks(grants) if each.name == group.role.name
+            )
             return _prefer_nics_of_running_pods(search.inside(within), answer, reduce(or_, rails, 0), running)
     return answer or label_values.place_under_label_rules(search, part, running=running)
 
@@ -280,7 +284,9 @@ def _label_rules_for_group(
     """Yield the gang's label rules for a group of missing pods. A segment rule is narrowed to the group's own segment."""
     for rule in gang.label_rules:
         if rule.kind == "segments" and group.role.name in rule.roles:
-            of_rank = {rank: index // rule.size for rank, role, index in gang.ranks() if role.name in rule.roles}
+            of_rank = {
+                rank: index // rule.size for rank, role, index in gang.pods_in_rank_order() if role.name in rule.roles
+            }
             own = of_rank[group.ranks[0]]
             mates = [grant.node for rank, grant in grants.items() if of_rank.get(rank) == own]
             rule = label_segments.narrow_rule_to_missing_pods(fleet, rule, own, len(group.ranks), mates)
@@ -331,16 +337,16 @@ def _required_levels_without_running_pods(
 
 def _nodes_of_role(gang: gangs.Gang, role: gangs.Role, grants: RunningGrants) -> list[int]:
     """Return the node index of each pod of `role` that has a grant."""
-    return [grants[rank].node for rank, other, _ in gang.ranks_of(grants) if other is role]
+    return [grants[rank].node for rank, other, _ in gang.pods_at_ranks(grants) if other is role]
 
 
 def _colocated_nodes_and_required_level(
     tree: trees.CompiledTree, gang: gangs.Gang, role: gangs.Role, grants: RunningGrants
 ) -> tuple[list[int], str]:
     """Return the nodes of the placed pods in a role's co-location group, and the level that the group requires or ""."""
-    group = next((roles for roles in gang.groups if role.name in [other.name for other in roles]), ())
+    group = next((roles for roles in gang.colocated_role_groups if role.name in [other.name for other in roles]), ())
     own = {other.name for other in group}
-    nodes = [grants[rank].node for rank, other, _ in gang.ranks_of(grants) if other.name in own]
+    nodes = [grants[rank].node for rank, other, _ in gang.pods_at_ranks(grants) if other.name in own]
     return nodes, domain_capacity.shared(tree, group).required if nodes else ""
 
 

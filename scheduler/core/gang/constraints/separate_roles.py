@@ -74,7 +74,7 @@ def find_permanent_rejection(search: searches.Search, gang: gangs.Gang) -> reaso
 
     Otherwise return None. Rules that count other gangs' pods are ignored, because those pods come and go.
     """
-    if not gang.roles_apart or gang.minimum < gang.size:
+    if not gang.roles_apart or gang.min_pods_to_start < gang.size:
         return None
     fleet = search.snapshot.topology
     whole = refusals.lasting(followed_gangs.add_colocated_followers(gang, fleet))
@@ -82,7 +82,7 @@ def find_permanent_rejection(search: searches.Search, gang: gangs.Gang) -> reaso
     rules = _find_unsatisfiable_rules(
         fleet, replace(anonymous, roles_apart=gang.roles_apart), search.score, search.tiers
     )
-    return _build_anti_affinity_rejection(rules).of(gang, permanent=True) if rules else None
+    return _build_anti_affinity_rejection(rules).for_gang(gang, permanent=True) if rules else None
 
 
 @fleet_caches.per_fleet(1024)
@@ -109,7 +109,7 @@ def _find_unsatisfiable_rules(
                 return ()
             rule, domain = shared
             broken.add(rule)
-            variants += [gangs.closed_to(variant, (domain,), role) for role in rule.roles]
+            variants += [gangs.with_excluded_domains(variant, (domain,), role) for role in rule.roles]
         elif answer.reason is reasons.Reason.SEARCH_LIMIT or not broken:
             return ()
         if not variants:
@@ -150,7 +150,9 @@ def _place_each_role_independently(search: searches.Search, gang: gangs.Gang) ->
 
 
 def _build_anti_affinity_rejection(rules: tuple[gangs.RolesApart, ...], level: str = "") -> reasons.Rejection:
-    return reasons.Rejection("", reasons.Reason.SPREAD, level, missing=1, causes=(Cause.of("RolesApart", rules=rules),))
+    return reasons.Rejection(
+        "", reasons.Reason.SPREAD, level, missing=1, causes=(Cause.from_facts("RolesApart", rules=rules),)
+    )
 
 
 def _search_with_roles_apart(
@@ -173,10 +175,10 @@ def _search_with_roles_apart(
             if shared is None:
                 return answer, False
             rule, domain = shared
-            variants += [gangs.closed_to(variant, (domain,), role) for role in rule.roles]
+            variants += [gangs.with_excluded_domains(variant, (domain,), role) for role in rule.roles]
             if pins_first_role:
                 variants.append(_pin_first_role_exclude_second(search.snapshot.topology, variant, answer, rule))
-            refused = refused or _build_anti_affinity_rejection((rule,), rule.level).of(gang)
+            refused = refused or _build_anti_affinity_rejection((rule,), rule.level).for_gang(gang)
         if not variants:
             break
     assert refused is not None
@@ -190,11 +192,11 @@ def _pin_first_role_exclude_second(
     tree, (first, second) = fleet.tree, rule.roles
     level = tree.level_index(rule.level)
     assert level is not None
-    placed = zip(answer.gang.ranks(), answer.grants, strict=False)
+    placed = zip(answer.gang.pods_in_rank_order(), answer.grants, strict=False)
     own = {int(tree.ancestor[level][grant.node]) for (_, role, _), grant in placed if role.name == first}
     every = [int(vertex) for vertex in tree.domains_at(level)]
-    gang = gangs.closed_to(gang, (tree.names[vertex] for vertex in every if vertex not in own), first)
-    return gangs.closed_to(gang, (tree.names[vertex] for vertex in every if vertex in own), second)
+    gang = gangs.with_excluded_domains(gang, (tree.names[vertex] for vertex in every if vertex not in own), first)
+    return gangs.with_excluded_domains(gang, (tree.names[vertex] for vertex in every if vertex in own), second)
 
 
 def violates_any_hard_rule(

@@ -94,7 +94,7 @@ def _minimize_non_preferred_nodes(
     closed = {role.name: frozenset(role.request.nodes.closed) for role in narrower.roles}
 
     def non_preferred_nodes_in(place: placements.Placement) -> list[str]:
-        pods = zip(gang.ranks(), (fleet.nodes[grant.node].name for grant in place.grants), strict=False)
+        pods = zip(gang.pods_in_rank_order(), (fleet.nodes[grant.node].name for grant in place.grants), strict=False)
         return list(dict.fromkeys(node for (_, role, _), node in pods if node in closed[role.name]))
 
     worse = non_preferred_nodes_in(answer)
@@ -104,7 +104,7 @@ def _minimize_non_preferred_nodes(
     if not around[answer.grants[0].node]:
         _, moved = (
             _place_same_number_of_pods(
-                search, gangs.closed_to(gang, _node_names_in_mask(fleet, ~around)), answer, placed_gangs
+                search, gangs.with_excluded_domains(gang, _node_names_in_mask(fleet, ~around)), answer, placed_gangs
             )
             or placed
         )
@@ -113,7 +113,7 @@ def _minimize_non_preferred_nodes(
     while low < high:
         narrow = gang
         for name, nodes in closed.items():
-            narrow = gangs.closed_to(narrow, nodes.difference(worse[:count]), name)
+            narrow = gangs.with_excluded_domains(narrow, nodes.difference(worse[:count]), name)
         _, trial = _place_same_number_of_pods(search, narrow, answer, placed_gangs) or (narrow, None)
         if (
             trial is not None
@@ -176,7 +176,7 @@ def variants_without_non_preferred_nodes(
     for names in _exclusions_by_role_strictest_first(preferring, placed_gangs, fleet):
         closed = gang
         for role, its_names in names.items():
-            closed = gangs.closed_to(closed, its_names, role)
+            closed = gangs.with_excluded_domains(closed, its_names, role)
         yield closed
 
 
@@ -238,7 +238,9 @@ def _cap_pods_per_domain(gang: gangs.Gang, preference: gangs.Balance, most: int)
         caps = {preference.level: most} | dict(role.request.caps)
         return replace(role, request=replace(role.request, caps=tuple(sorted(caps.items()))))
 
-    return replace(gang, roles=tuple(capped(role) if preference.is_for(role.name) else role for role in gang.roles))
+    return replace(
+        gang, roles=tuple(capped(role) if preference.applies_to_role(role.name) else role for role in gang.roles)
+    )
 
 
 def _make_preference_required(gang: gangs.Gang, preference: gangs.Balance, slack: int) -> gangs.Gang:
@@ -262,19 +264,19 @@ def build_missing_pods_with_soft_spread(
     if not (kept or only):
         return gang
     lacking = Counter(
-        role.name for rank, role, _ in gang.ranks() if rank not in kept and (not only or role.name in only)
+        role.name for rank, role, _ in gang.pods_in_rank_order() if rank not in kept and (not only or role.name in only)
     )
 
     def count_running_pods_in(rule: gangs.Balance) -> gangs.Balance:
         level = fleet.tree.level_index(rule.level)
-        apart = {rank for rank, role, _ in gang.ranks() if not rule.is_for(role.name)}
+        apart = {rank for rank, role, _ in gang.pods_in_rank_order() if not rule.applies_to_role(role.name)}
         staying = (grant.node for rank, grant in kept.items() if rank not in apart)
         above = [int(fleet.tree.ancestor[level][node]) for node in staying] if level is not None else []
         own = Counter(fleet.tree.names[vertex] for vertex in above if vertex >= 0)
         return replace(rule, there=tuple(sorted((own + Counter(dict(rule.there))).items())), for_roles=())
 
     roles = (gangs.Role(role.name, lacking[role.name], role.request) for role in gang.roles if role.name in lacking)
-    preferences = (rule for rule in gang.balances if rule.soft and all(map(rule.is_for, lacking)))
+    preferences = (rule for rule in gang.balances if rule.soft and all(map(rule.applies_to_role, lacking)))
     return gangs.Gang(gang.name, tuple(roles), balances=tuple(map(count_running_pods_in, preferences)))
 
 
@@ -297,7 +299,7 @@ def _exclusions_by_role_strictest_first(
 
 
 def _soft_spread_levels_of_role(gang: gangs.Gang, role: gangs.Role) -> tuple[str, ...]:
-    return tuple(rule.level for rule in gang.balances if rule.soft and rule.skew and rule.is_for(role.name))
+    return tuple(rule.level for rule in gang.balances if rule.soft and rule.skew and rule.applies_to_role(role.name))
 
 
 def _add_affinity_and_spread_exclusions(
@@ -361,7 +363,7 @@ def _node_sets_by_affinity_score(fleet: topologies.Topology, pod: requests.PodRe
         return
     grades = np.zeros(len(fleet.nodes), dtype=np.int64)
     for weight, term in pod.nodes.preferred:
-        fulfilled = node_constraints.NodeConstraints(terms=(term,), tolerations=node_constraints.ANYTHING)
+        fulfilled = node_constraints.NodeConstraints(terms=(term,), tolerations=node_constraints.TOLERATE_ALL_TAINTS)
         grades += weight * node_masks.admitted(fleet, fulfilled).selected
     able = node_masks.admitted(fleet, pod.nodes).both
     best = np.unique(grades[able])[:0:-1]

@@ -61,7 +61,10 @@ def distribute_pods_over_domains(
             (
                 level,
                 _PodCountRanges(
-                    domains, minimum - pods if counter.max_skew else 0 * pods, counter.limit_at(minimum) - pods, 1
+                    domains,
+                    minimum - pods if counter.max_skew else 0 * pods,
+                    counter.pod_limit_given_minimum(minimum) - pods,
+                    1,
                 ),
             )
             for (level, counter), (domains, pods), minimum in zip(spreads, arrays, minimums, strict=True)
@@ -78,7 +81,7 @@ def _candidate_spread_minimums(counters: Sequence[domain_counts.LevelCounter], s
     Low values come first, because they use the fewest domains.
     """
     ranges = [
-        range(counter.minimum, (sum(counter.pods.values()) + size) // len(counter.pods) + 1)
+        range(counter.pods_in_emptiest_domain, (sum(counter.pods.values()) + size) // len(counter.pods) + 1)
         if counter.max_skew and counter.pods
         else range(1)
         for counter in counters

@@ -38,7 +38,9 @@ def place_under_spread_rules(
         second = engine.place(search.snapshot, bound, search.score, search.tiers)
         if isinstance(second, placements.Placement) and find_violated_spread_rule(fleet, gang, second, others) is None:
             return second
-    return answer if isinstance(answer, reasons.Rejection) else build_spread_rejection(gang, rule, gang.minimum)
+    return (
+        answer if isinstance(answer, reasons.Rejection) else build_spread_rejection(gang, rule, gang.min_pods_to_start)
+    )
 
 
 def _place_with_bin_packing_fallback(
@@ -56,9 +58,9 @@ def _place_with_bin_packing_fallback(
 
 def build_spread_rejection(gang: gangs.Gang, rule: gangs.Balance, pods: int) -> reasons.Rejection:
     """Build the rejection for a gang with `pods` pods that fit only by violating the spread constraint `rule`."""
-    cause = Cause.of("Skew", skew=rule.skew, most=rule.most)
+    cause = Cause.from_facts("Skew", skew=rule.skew, most=rule.most)
     if rule.source is Source.LOCAL_DISKS:
-        cause = Cause.of("DisksElsewhere", rule.source, disks=rule.group)
+        cause = Cause.from_facts("DisksElsewhere", rule.source, disks=rule.group)
     return reasons.Rejection(gang.name, reasons.Reason.SPREAD, rule.level, missing=pods, causes=(cause,))
 
 
@@ -77,7 +79,7 @@ def find_violated_spread_rule(
             int(fleet.tree.ancestor[level][node]) for node in domain_counts.nodes_of_matching_pods(rule, gang, answer)
         )
         # The counter has the first role's domains, and other roles may select different nodes.
-        if counter.including(new).plus(new).over_limit(new):
+        if counter.with_added_domains(new).with_added_pods(new).domains_over_limit(new):
             return rule
     return None
 
@@ -91,7 +93,7 @@ def pin_pods_to_placement_nodes(
         own, nodes = nodes[: role.count], nodes[role.count :]
         if own:
             request = replace(role.request, caps=())
-            roles.append(replace(role, count=len(own), request=request, places=gangs.in_runs(own)))
+            roles.append(replace(role, count=len(own), request=request, places=gangs.run_length_encode_domains(own)))
     return replace(gang, roles=tuple(roles), min_member=0)
 
 
@@ -109,13 +111,13 @@ def order_elastic_pods_round_robin(
         ),
         default=0,
     )
-    if not level or gang.minimum == gang.size:
+    if not level or gang.min_pods_to_start == gang.size:
         return answer
     seen, turns = Counter[tuple[str, int]](), []
-    for (rank, role, index), grant in zip(gang.ranks(), answer.grants, strict=False):
+    for (rank, role, index), grant in zip(gang.pods_in_rank_order(), answer.grants, strict=False):
         domain = role.name, int(fleet.tree.ancestor[level][grant.node])
         seen[domain] += 1
-        turns.append((rank - index, 0 if role.segments or role.places else seen[domain], rank))
+        turns.append((rank - index, 0 if role.nested_segments or role.places else seen[domain], rank))
     order = [rank for _, _, rank in sorted(turns)]
     choices = tuple(answer.choices[rank] for rank in order) if answer.choices else ()
     return replace(answer, grants=tuple(answer.grants[rank] for rank in order), choices=choices)
@@ -145,7 +147,7 @@ def pinned_variants_satisfying_spread(
     for bound in _pin_within_each_required_domain(search, gang, rules, gang.size):
         whole = True
         yield bound
-    low, high, best = gang.minimum, gang.size - 1, None
+    low, high, best = gang.min_pods_to_start, gang.size - 1, None
     while not whole and low <= high:  # If more pods can be spread, so can fewer.
         middle = (low + high) // 2
         part = next(_pin_within_each_required_domain(search, gang, rules, middle), None)
@@ -209,9 +211,9 @@ def _try_pinning_pods_to_domains(
         needed.sort(key=lambda role: _count_usable_domains(search, role, finest))
     for role in needed:
         count = counts[role.name]
-        own = [(level, counter) for rule, level, counter in rules if rule.is_for(role.name)]
+        own = [(level, counter) for rule, level, counter in rules if rule.applies_to_role(role.name)]
         if not own:
-            bound[role.name] = replace(role, count=count, places=role.places_of(range(count)))
+            bound[role.name] = replace(role, count=count, places=role.pinned_domains_of_pods(range(count)))
             continue
         if role.places or role.request.alternatives:
             return None
@@ -232,8 +234,8 @@ def _try_pinning_pods_to_domains(
             (
                 rule,
                 level,
-                counter.plus(_sum_pods_by_ancestor_domain(search.tree, level, shares))
-                if rule.is_for(role.name)
+                counter.with_added_pods(_sum_pods_by_ancestor_domain(search.tree, level, shares))
+                if rule.applies_to_role(role.name)
                 else counter,
             )
             for rule, level, counter in rules
@@ -248,13 +250,13 @@ def _try_pinning_pods_to_domains(
 
 
 def _without_skew(counter: domain_counts.LevelCounter) -> domain_counts.LevelCounter:
-    return replace(counter, max_skew=0, max_pods=counter.fixed_limit)
+    return replace(counter, max_skew=0, max_pods=counter.fixed_pod_limit_per_domain)
 
 
 def _do_new_pods_exceed_limit(before: RulesWithCounts, after: RulesWithCounts) -> bool:
     """Return whether a domain that has received pods is above the limit of a constraint."""
     return any(
-        new.over_limit(domain for domain, pods in new.pods.items() if pods > old.pods[domain])
+        new.domains_over_limit(domain for domain, pods in new.pods.items() if pods > old.pods[domain])
         for (*_, old), (*_, new) in zip(before, after, strict=True)
     )
 
@@ -271,13 +273,17 @@ def _domain_choices_for_colocated_roles(search: searches.Search, gang: gangs.Gan
     A gang without such groups yields one empty mapping.
     """
     several, least = [], dict(zip(gang.roles, refusals.smallest(gang), strict=True))
-    for group in gang.groups:
+    for group in gang.colocated_role_groups:
         wanted = [search.score.demand(role.request) for role in group]
         sums = list(refusals.sums(search.snapshot, wanted, [least[role] for role in group]))
         domains = _required_domains_fullest_first(search, domain_capacity.shared(search.tree, group).required)
         several.append([domain for domain in domains if all(free[domain] >= need for _, _, free, need in sums)])
     for choice in itertools.islice(itertools.product(*several), several_roles.TRIES):
-        yield {role.name: domain for group, domain in zip(gang.groups, choice, strict=True) for role in group}
+        yield {
+            role.name: domain
+            for group, domain in zip(gang.colocated_role_groups, choice, strict=True)
+            for role in group
+        }
 
 
 def _try_allocating_role(work: searches.Search, gang: gangs.Gang, role: gangs.Role) -> bool:
@@ -296,10 +302,11 @@ def _distribute_role_over_domains(
     """Return (domain, pod count) pairs that distribute a role within its spread constraints, or [] if none exist."""
     tree, finest = search.tree, max(level for level, _ in spreads)
     runs = [
-        spread_distribution.SegmentRule(tree.level_index(segment.level) or 0, segment.size) for segment in role.segments
+        spread_distribution.SegmentRule(tree.level_index(segment.level) or 0, segment.size)
+        for segment in role.nested_segments
     ]
-    finer = (segment for segment, run in zip(role.segments, runs, strict=True) if run.level > finest)
-    inside = gangs.nested((segment.level, segment.size) for segment in finer)
+    finer = (segment for segment, run in zip(role.nested_segments, runs, strict=True) if run.level > finest)
+    inside = gangs.build_nested_segment((segment.level, segment.size) for segment in finer)
     inner = replace(role, constraint=gangs.TopologyConstraint(), segment=inside)
     limit = domain_capacity.bounds(tree, gangs.TopologyConstraint(), inner)
     free = role_choice.capacity_within(search, search.score.demand(role.request), limit).whole

@@ -88,7 +88,12 @@ def _move_pods_from_overfull_domains(
                 snapshot.topology, gang, role, _grants_without_ranks(answer, moved), placed_gangs
             )
             other = _place_ranks_again(
-                build_missing_pod_placer(search), snapshot, gangs.closed_to(gang, full, role), running, answer, moved
+                build_missing_pod_placer(search),
+                snapshot,
+                gangs.with_excluded_domains(gang, full, role),
+                running,
+                answer,
+                moved,
             )
             if isinstance(other, placements.Placement):
                 answer = other
@@ -110,7 +115,7 @@ def _variants_with_missing_pods_pinned(
         replace(rule, there=(*rule.there, *((tree.names[vertex], 1) for vertex in own.values())))
         for rule, _, own in _required_rules_counting_own_pods(fleet, gang, running, placed_gangs)
     )
-    missing = Counter(role.name for rank, role, _ in gang.ranks() if rank not in running)
+    missing = Counter(role.name for rank, role, _ in gang.pods_in_rank_order() if rank not in running)
     roles = tuple(gangs.Role(role.name, missing[role.name], role.request) for role in gang.roles if missing[role.name])
     new = gangs.Gang(gang.name, roles, balances=tuple(rules))
     level = tree.level_index(gang.constraint.required) or 0
@@ -120,9 +125,9 @@ def _variants_with_missing_pods_pinned(
         for role in gang.roles:
             if role.name in bound and not role.places:
                 domains = (place.domain for place in bound[role.name].places for _ in range(place.count))
-                ranks = (rank for rank, other, _ in gang.ranks() if other is role)
+                ranks = (rank for rank, other, _ in gang.pods_in_rank_order() if other is role)
                 places = (fleet.nodes[running[rank].node].name if rank in running else next(domains) for rank in ranks)
-                role = replace(role, request=bound[role.name].request, places=gangs.in_runs(places))
+                role = replace(role, request=bound[role.name].request, places=gangs.run_length_encode_domains(places))
             whole.append(role)
         yield replace(gang, roles=tuple(whole), min_member=0)
 
@@ -151,8 +156,8 @@ def _rank_ranges_to_move_with_pod(gang: gangs.Gang, running: replacements.Runnin
     A segment is a group of consecutive pods of a role that must share one domain.
     """
     yield range(rank, rank + 1)
-    role, index = next((role, index) for other, role, index in gang.ranks() if other == rank)
-    for segment in reversed(role.segments):
+    role, index = next((role, index) for other, role, index in gang.pods_in_rank_order() if other == rank)
+    for segment in reversed(role.nested_segments):
         start = rank - index % segment.size
         ranks = range(start, min(start + segment.size, rank - index + role.count))
         if len(ranks) > 1 and not any(other in running for other in ranks):
@@ -186,10 +191,12 @@ def _required_rules_counting_own_pods(
 ) -> Iterator[tuple[gangs.Balance, domain_counts.LevelCounter, dict[int, int]]]:
     """Yield each hard constraint, its counter with the gang's own pods, and the domain of each rank that it counts."""
     for rule, level, counter in domain_counts.iterate_required_rules_with_counts(gang, placed_gangs, fleet):
-        ranks = (rank for rank, role, _ in gang.ranks() if rank in grants and rule.is_for(role.name))
+        ranks = (
+            rank for rank, role, _ in gang.pods_in_rank_order() if rank in grants and rule.applies_to_role(role.name)
+        )
         domains = ((rank, int(fleet.tree.ancestor[level][grants[rank].node])) for rank in ranks)
         own = {rank: vertex for rank, vertex in domains if vertex in counter.pods}
-        yield rule, counter.plus(Counter(own.values())), own
+        yield rule, counter.with_added_pods(Counter(own.values())), own
 
 
 def _domains_full_for_role(
@@ -203,9 +210,9 @@ def _domains_full_for_role(
     counters = (
         counter
         for rule, counter, _ in _required_rules_counting_own_pods(fleet, gang, grants, placed_gangs)
-        if rule.is_for(role)
+        if rule.applies_to_role(role)
     )
-    return {fleet.tree.names[vertex] for counter in counters for vertex in counter.full()}
+    return {fleet.tree.names[vertex] for counter in counters for vertex in counter.full_domains()}
 
 
 def _find_new_pod_violating_spread(
@@ -218,8 +225,8 @@ def _find_new_pod_violating_spread(
     """Return the rank, role and domain of a new pod that violates a hard spread constraint, or None."""
     for _, counter, own in _required_rules_counting_own_pods(fleet, gang, dict(enumerate(answer.grants)), placed_gangs):
         new = {vertex: rank for rank, vertex in own.items() if rank not in running}
-        if over := counter.over_limit(new):
+        if over := counter.domains_over_limit(new):
             fullest = max(over, key=counter.pods.__getitem__)
-            role = next(role for rank, role, _ in gang.ranks() if rank == new[fullest])
+            role = next(role for rank, role, _ in gang.pods_in_rank_order() if rank == new[fullest])
             return new[fullest], role.name, fleet.tree.names[fullest]
     return None

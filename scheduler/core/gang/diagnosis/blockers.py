@@ -55,7 +55,7 @@ def find_blockers_for_rejection(
     named = trees.vertices(tree).get(refusal.nearest, 0) if refusal and refusal.level else 0
     others = (tree.names[each] for each in tree.domains_at(int(tree.level[named])).tolist() if each != named)
     return (
-        find_gangs_that_must_end(state, gangs.closed_to(gang, others)) if named else None
+        find_gangs_that_must_end(state, gangs.with_excluded_domains(gang, others)) if named else None
     ) or find_gangs_that_must_end(state, gang)
 
 
@@ -114,8 +114,8 @@ class FitCheck:
         if not ledger.has_quota_for(self.gang):
             return None
         asked = placing.build_restricted_request(state, ledger.trimmed_to_quota(self.gang), evicted_gangs=names)
-        asked = gangs.closed_to(asked, self._nodes_reserved_for_others)
-        if self.gang.minimum == self.gang.size:
+        asked = gangs.with_excluded_domains(asked, self._nodes_reserved_for_others)
+        if self.gang.min_pods_to_start == self.gang.size:
             asked = followed_gangs.add_all_future_followers(asked, state.scoring.topology)
         listed = {
             holder

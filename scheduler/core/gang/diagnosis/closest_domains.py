@@ -43,7 +43,7 @@ def name_domain_that_frees_sooner(probe: probes.PlacementProbe, refusal: Rejecti
     if (
         not named
         or not probe.effective_request.gpus
-        or refusal.ends_soon
+        or refusal.is_capacity_free_soon
         or probe.gang.name in probe.machine.placed_gangs
     ):
         return refusal
@@ -62,10 +62,14 @@ def name_domain_that_frees_sooner(probe: probes.PlacementProbe, refusal: Rejecti
     if there is None or there.reason is Reason.SEARCH_LIMIT or not there.nearest:
         return refusal
     lacks_more = any((each.pods, each.gpus) > (best.pods, best.gpus) for each in outlooks)
-    sooner = Cause.of(
-        "FreeSooner", free=best.gpus, needed=gangs.first(probe.effective_request, probe.effective_request.minimum).gpus
+    sooner = Cause.from_facts(
+        "FreeSooner",
+        free=best.gpus,
+        needed=gangs.truncate_to_first_pods(probe.effective_request, probe.effective_request.min_pods_to_start).gpus,
     )
-    return (refusal if there is refusal else refusal.lacking_as(there)).preceded_by(*[sooner] * lacks_more)
+    return (refusal if there is refusal else refusal.with_shortage_from(there)).with_causes_prepended(
+        *[sooner] * lacks_more
+    )
 
 
 def _estimate_when_domains_fit(probe: probes.PlacementProbe, named: int) -> Iterator[_DomainOutlook]:
@@ -76,7 +80,7 @@ def _estimate_when_domains_fit(probe: probes.PlacementProbe, named: int) -> Iter
     tree, asked = probe.fleet.tree, probe.effective_request
     request = max((role.request for role in asked.roles), key=lambda each: each.gpus)
     size, most = request.gpus, probe.pod_capacity_of_empty_nodes(request)
-    need = asked.minimum if len(asked.roles) == 1 else -(-asked.gpus // size)
+    need = asked.min_pods_to_start if len(asked.roles) == 1 else -(-asked.gpus // size)
     free = (probe.free_capacity.gpu_free == WHOLE_GPU_MILLI).sum(axis=1) * probe.free_capacity.up
     pods, gpus = tree.sums(np.minimum(most, free // size)), tree.sums(free)
     others = np.flatnonzero((tree.level == tree.level[named]) & (tree.sums(most) >= need) & (pods < need))

@@ -37,7 +37,7 @@ def _name_daemons_or_volumes_as_cause(probe: probes.PlacementProbe, refusal: Rej
         own = {holder for holder in probe.machine.foreign.terminating if holder.startswith(f"{kind}/")}
         staying |= own
         if own and probe.entry and not scheduling_pass.fits_after_pods_terminate(probe.machine, probe.entry, staying):
-            return refusal.replacing(causes.PODS_TERMINATING, cause)
+            return refusal.with_cause_replaced(causes.PODS_TERMINATING, cause)
     return refusal
 
 
@@ -53,8 +53,8 @@ def _add_reserved_nodes_cause(probe: probes.PlacementProbe, refusal: Rejection) 
     if own is None or not own.nodes or others_first in refusal.causes:
         return refusal
     reserved = own.nodes_reserved_cause
-    refusal = refusal if reserved in refusal.causes else refusal.followed_by(reserved)
-    return refusal.replacing(reserved, reserved, others_first)
+    refusal = refusal if reserved in refusal.causes else refusal.with_causes_appended(reserved)
+    return refusal.with_cause_replaced(reserved, reserved, others_first)
 
 
 CAPACITY_STEPS: tuple[Step[probes.PlacementProbe], ...] = (
@@ -102,7 +102,7 @@ def refine_waiting_reason(machine: decision_machine.MachineView, refusal: Reject
     """Refine a waiting gang's rejection with the precise reason and causes that block it."""
     entry = machine.queue.waiting.get(refusal.gang)
     steps = TOPOLOGY_STEPS if refusal.reason in LEADER_DOMAIN_REASONS else CAPACITY_STEPS
-    if refusal.fact("Companions", "count"):  # The steps look only at the pods with devices, which fit.
+    if refusal.get_fact_of_cause("Companions", "count"):  # The steps look only at the pods with devices, which fit.
         return refusal
     if _is_local_disk_shortage(refusal):
         level = entry.gang.constraint.required if entry else ""
@@ -127,7 +127,7 @@ def diagnose_why_gang_waits(machine: decision_machine.MachineView, name: str) ->
     refusal = machine.wait_reason(name)
     if refusal is None:
         return None
-    if refusal.reason not in (Reason.QUOTA, Reason.QUEUED, Reason.SLOW) and not refusal.ends_soon:
+    if refusal.reason not in (Reason.QUOTA, Reason.QUEUED, Reason.SLOW) and not refusal.is_capacity_free_soon:
         # Otherwise this is only computed during a scheduling pass.
         refusal = scheduling_pass.add_terminating_pods_cause(machine, machine.queue.waiting[name], refusal)
     return refine_waiting_reason(machine, refusal)
@@ -168,13 +168,13 @@ def refine_rejection_in_effect(
 
 def _is_local_disk_shortage(refusal: Rejection) -> bool:
     """Return whether a spread rejection really means a shortage of local disks, which are modelled as a spread."""
-    return refusal.reason is Reason.SPREAD and refusal.comes_from(Source.LOCAL_DISKS)
+    return refusal.reason is Reason.SPREAD and refusal.has_cause_from_source(Source.LOCAL_DISKS)
 
 
 def _apply_refinement_steps[P: probes.PlacementProbe](
     probe: P, refusal: Rejection, steps: Iterable[Step[P]]
 ) -> Rejection:
-    if refusal.fact("NotLentBy", "tenants"):  # The steps look at the nodes, where the gang fits.
+    if refusal.get_fact_of_cause("NotLentBy", "tenants"):  # The steps look at the nodes, where the gang fits.
         return refusal
     for among, step in steps:
         if refusal.reason in among:

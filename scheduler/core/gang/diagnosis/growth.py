@@ -47,7 +47,7 @@ class GrowthProbe(probes.PlacementProbe):
     @cached_property
     def unplaced_pod_counts(self) -> list[tuple[gangs.Role, int]]:
         """The roles that have unplaced pods, with the number of those."""
-        running = Counter(role.name for _, role, _ in self.effective_request.ranks_of(self.running_grants_by_rank))
+        running = Counter(role.name for _, role, _ in self.effective_request.pods_at_ranks(self.running_grants_by_rank))
         return [(role, count) for role in self.effective_request.roles if (count := role.count - running[role.name])]
 
     @cached_property
@@ -102,7 +102,7 @@ def correct_unusable_closest_domain(probe: GrowthProbe, refusal: Rejection) -> R
     )
     if there.permanent or there.reason is Reason.SEARCH_LIMIT:
         return replace(refusal, nearest="")
-    return replace(refusal.lacking_as(there), nearest=tree.names[vertex])
+    return replace(refusal.with_shortage_from(there), nearest=tree.names[vertex])
 
 
 def replace_shortage_with_blocking_rule(probe: GrowthProbe, refusal: Rejection) -> Rejection:
@@ -134,9 +134,11 @@ def recount_shortage_for_all_new_pods(probe: GrowthProbe, refusal: Rejection) ->
     missing = max((each.missing for each in sums if (each.reason, each.nearest, each.resource) == lack), default=0)
     if missing <= refusal.missing:
         return refusal
-    by_nodes = Counter(role.request.nodes.written for _, role, _ in probe.new_pods_as_gang.ranks())
+    by_nodes = Counter(
+        role.request.nodes.user_declared_constraints for _, role, _ in probe.new_pods_as_gang.pods_in_rank_order()
+    )
     # The engine only reports the node constraints of the first pod.
-    different = (Cause.of("DifferentNodes", counts=tuple(by_nodes.items())),)
+    different = (Cause.from_facts("DifferentNodes", counts=tuple(by_nodes.items())),)
     return replace(refusal, missing=missing, causes=different if len(by_nodes) > 1 else refusal.causes)
 
 
@@ -151,7 +153,7 @@ def restate_too_large_as_shortage(probe: GrowthProbe, refusal: Rejection) -> Rej
         probe.machine.permanent_rejection(replace(new, roles=(replace(role, count=1),))) for role in new.roles
     )
     summed = None if too_large else probe.find_shortage_on_usable_nodes(new)
-    return replace(summed, causes=(Cause("NeverAtOnce"), *refusal.causes)).of(new) if summed else refusal
+    return replace(summed, causes=(Cause("NeverAtOnce"), *refusal.causes)).for_gang(new) if summed else refusal
 
 
 def add_oversized_pod_cause(probe: GrowthProbe, refusal: Rejection) -> Rejection:
@@ -159,4 +161,4 @@ def add_oversized_pod_cause(probe: GrowthProbe, refusal: Rejection) -> Rejection
     never = engine.permanent_rejection(replace(probe.gang, min_member=0), probe.machine.scoring)
     if never is None or never.reason is not Reason.POD_TOO_LARGE:
         return refusal
-    return refusal.followed_by(Cause.of("QuotaAndSize", causes=never.causes))
+    return refusal.with_causes_appended(Cause.from_facts("QuotaAndSize", causes=never.causes))

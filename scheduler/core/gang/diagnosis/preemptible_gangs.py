@@ -92,7 +92,10 @@ def could_start_by_preempting(machine: decision_machine.MachineView, gang: gangs
     ):
         return False
     return engine.fits(
-        capacity_after_all_preemptions(machine, gang, gang.kube_preempts_below), gang, machine.scoring, machine.tiers
+        capacity_after_all_preemptions(machine, gang, gang.kube_preemption_priority_threshold),
+        gang,
+        machine.scoring,
+        machine.tiers,
     )
 
 

@@ -44,7 +44,7 @@ def blame_node_exclusions(probe: probes.PlacementProbe, refusal: Rejection) -> R
     own = {name for each in asked for name in each.nodes.closed}  # For example, GPUs that its claims do not select.
 
     def without_excluded_domains(gang: gangs.Gang) -> gangs.Gang:
-        return gangs.with_nodes(
+        return gangs.map_node_constraints(
             gang, lambda nodes: replace(nodes, closed=tuple(filter(own.__contains__, nodes.closed)))
         )
 
@@ -52,7 +52,7 @@ def blame_node_exclusions(probe: probes.PlacementProbe, refusal: Rejection) -> R
         probe.effective_request,
         probe.fits_now,
         without_excluded_domains,
-        lambda gang: gangs.with_nodes(gang, _drop_pod_and_volume_requirements),
+        lambda gang: gangs.map_node_constraints(gang, _drop_pod_and_volume_requirements),
     )
     if found is None:
         return refusal
@@ -102,7 +102,7 @@ def blame_taints_or_unschedulable_nodes(probe: probes.PlacementProbe, refusal: R
     if may_fit(tolerating):
         return refusal
     reason = Reason.TAINTS if first_relaxation_that_fits(tolerating, may_fit, refusals.lasting) else Reason.CLOSED
-    return replace(refusal, reason=reason).preceded_by(causes.TOO_FEW_NODES)
+    return replace(refusal, reason=reason).with_causes_prepended(causes.TOO_FEW_NODES)
 
 
 def remove_irrelevant_spread_causes(probe: probes.PlacementProbe, refusal: Rejection) -> Rejection:
@@ -116,14 +116,14 @@ def remove_irrelevant_spread_causes(probe: probes.PlacementProbe, refusal: Rejec
     )
     if node_masks.may_use(fleet, asked, full):
         return refusal
-    return refusal.without(
+    return refusal.without_causes(
         *unsuited_nodes.balances(fleet.tree, asked, probe.machine.scoring.demand(asked.roles[0].request))
     )
 
 
 def _add_capacity_elsewhere_cause(refusal: Rejection, reason: reasons.Reason) -> Rejection:
-    cause = Cause.of("CapacityElsewhere", missing=refusal.missing, unit=refusal.resource)
-    return replace(refusal, reason=reason, nearest="").preceded_by(cause)
+    cause = Cause.from_facts("CapacityElsewhere", missing=refusal.missing, unit=refusal.resource)
+    return replace(refusal, reason=reason, nearest="").with_causes_prepended(cause)
 
 
 def _reason_for_domain_exclusion(probe: probes.PlacementProbe) -> reasons.Reason:
@@ -152,7 +152,7 @@ def _drop_pod_and_volume_requirements(nodes: node_constraints.NodeConstraints) -
 
 
 def _without_topology_spread(gang: gangs.Gang) -> gangs.Gang:
-    unspread = gangs.with_nodes(gang, lambda nodes: nodes.without_source(Source.TOPOLOGY_SPREAD))
+    unspread = gangs.map_node_constraints(gang, lambda nodes: nodes.without_requirements_from(Source.TOPOLOGY_SPREAD))
     return replace(unspread, balances=tuple(rule for rule in gang.balances if not rule.skew))
 
 
@@ -168,4 +168,7 @@ def _without_rules_among_own_pods(gang: gangs.Gang) -> gangs.Gang:
 def _drop_transient_rules_except_taints(role: gangs.Role) -> gangs.Role:
     """Return `role` without its transient node constraints, but still subject to taints."""
     own = role.request.nodes.tolerations
-    return replace(role, request=role.request.with_nodes(lambda nodes: replace(nodes.lasting, tolerations=own)))
+    return replace(
+        role,
+        request=role.request.map_node_constraints(lambda nodes: replace(nodes.permanent_constraints, tolerations=own)),
+    )

@@ -29,7 +29,7 @@ def correct_unusable_closest_domain(probe: probes.PlacementProbe, refusal: Rejec
     ) * (tree.level == tree.level[named])
     if domain_capacity[named] or not domain_capacity.any():
         return refusal
-    return refusal.lacking_as(
+    return refusal.with_shortage_from(
         probe.find_shortage_by_counting(probe.effective_request, within=int(domain_capacity.argmax()))
     )
 
@@ -50,13 +50,13 @@ def prove_shortage_including_followers(probe: probes.PlacementProbe, refusal: Re
     )
     if summed.permanent or summed.reason is Reason.SEARCH_LIMIT:
         return refusal
-    return _replace_with_proven_shortage(refusal, summed.preceded_by(LATER_STAGES))
+    return _replace_with_proven_shortage(refusal, summed.with_causes_prepended(LATER_STAGES))
 
 
 def add_later_stages_cause(probe: probes.PlacementProbe, refusal: Rejection) -> Rejection:
     """State that a shortage includes the pods of later stages, which the user cannot see yet."""
-    counted = probe.gang.later_roles and probe.effective_request.size > probe.gang.size
-    return refusal.preceded_by(LATER_STAGES) if counted and LATER_STAGES not in refusal.causes else refusal
+    counted = probe.gang.later_stage_roles and probe.effective_request.size > probe.gang.size
+    return refusal.with_causes_prepended(LATER_STAGES) if counted and LATER_STAGES not in refusal.causes else refusal
 
 
 def prove_shortage_on_usable_nodes(probe: probes.PlacementProbe, refusal: Rejection) -> Rejection:
@@ -64,11 +64,13 @@ def prove_shortage_on_usable_nodes(probe: probes.PlacementProbe, refusal: Reject
     summed = probe.find_shortage_on_usable_nodes(probe.effective_request)
     if summed is None and alternatives.exist(probe.effective_request):
         summed = probe.find_shortage_on_usable_nodes(next(alternatives.alike(probe.effective_request)).gang)
-        summed = summed and summed.preceded_by(Cause("FirstAlternatives"))
+        summed = summed and summed.with_causes_prepended(Cause("FirstAlternatives"))
     if summed is None:
         return refusal
     later = any(role.followers for role in probe.gang.roles)
-    return _replace_with_proven_shortage(refusal, summed.preceded_by(LATER_STAGES) if later else summed).of(probe.gang)
+    return _replace_with_proven_shortage(
+        refusal, summed.with_causes_prepended(LATER_STAGES) if later else summed
+    ).for_gang(probe.gang)
 
 
 def recount_shortage_over_all_alternatives(probe: probes.PlacementProbe, refusal: Rejection) -> Rejection:
@@ -79,7 +81,7 @@ def recount_shortage_over_all_alternatives(probe: probes.PlacementProbe, refusal
         else None
     )
     alike = summed and (summed.reason, summed.level) == (refusal.reason, refusal.level)
-    return refusal.lacking_as(summed) if summed and alike else refusal
+    return refusal.with_shortage_from(summed) if summed and alike else refusal
 
 
 def add_non_device_shortages_in_domain(probe: probes.PlacementProbe, refusal: Rejection) -> Rejection:
@@ -91,8 +93,10 @@ def add_non_device_shortages_in_domain(probe: probes.PlacementProbe, refusal: Re
     part = slice(int(tree.first_node[nearest]), int(tree.last_node[nearest]))
     devices, *others = node_capacity.limits(probe.free_capacity, probe.machine.scoring.demand(asked.roles[0].request))
     pods = devices.pods[part]
-    short = tuple(each.unit for each in others if np.minimum(each.pods[part], pods).sum() < asked.minimum <= pods.sum())
-    return refusal.preceded_by(Cause.of("BesideDevices", units=short)) if short else refusal
+    short = tuple(
+        each.unit for each in others if np.minimum(each.pods[part], pods).sum() < asked.min_pods_to_start <= pods.sum()
+    )
+    return refusal.with_causes_prepended(Cause.from_facts("BesideDevices", units=short)) if short else refusal
 
 
 def add_other_lacking_resources(probe: probes.PlacementProbe, refusal: Rejection) -> Rejection:
@@ -100,19 +104,19 @@ def add_other_lacking_resources(probe: probes.PlacementProbe, refusal: Rejection
     asked, of_gpus = probe.effective_request, short_resources.DEVICES
     if alternatives.exist(asked) or refusal.level:
         return refusal
-    named = (refusal.resource, *(unit for cause in refusal.causes for unit in cause.fact("units", ())))
+    named = (refusal.resource, *(unit for cause in refusal.causes for unit in cause.get_fact("units", ())))
     units = dict.fromkeys(
-        requests.canonical(limit.unit)
+        requests.normalize_host_port_resource(limit.unit)
         for role in asked.roles
         for limit in short_resources.decisive(
-            probe.free_capacity, probe.machine.scoring.demand(role.request), min(role.count, asked.minimum)
+            probe.free_capacity, probe.machine.scoring.demand(role.request), min(role.count, asked.min_pods_to_start)
         )
         if not (limit.reason in of_gpus and refusal.reason in of_gpus)
     )
-    others = tuple(unit for unit in units if unit not in map(requests.canonical, named))
-    return refusal.followed_by(Cause.of("OtherResources", units=others)) if others else refusal
+    others = tuple(unit for unit in units if unit not in map(requests.normalize_host_port_resource, named))
+    return refusal.with_causes_appended(Cause.from_facts("OtherResources", units=others)) if others else refusal
 
 
 def _replace_with_proven_shortage(refusal: Rejection, proof: Rejection) -> Rejection:
     """Replace an inconclusive rejection with the proven shortage `proof`, keeping its other causes."""
-    return replace(proof, causes=refusal.replacing(causes.UNPROVEN, *proof.causes).causes)
+    return replace(proof, causes=refusal.with_cause_replaced(causes.UNPROVEN, *proof.causes).causes)

@@ -62,7 +62,7 @@ def explain_rejection_with_remedies(
 
     `refusal` is the rejection from `diagnoses`.
     """
-    if refusal.fact("NotLentBy", "tenants"):
+    if refusal.get_fact_of_cause("NotLentBy", "tenants"):
         return _VerdictBuilder(machine, gang, refusal, gang.name in machine.placed_gangs).explain_unlent_gpu_shortage(
             refusal
         )
@@ -77,8 +77,8 @@ def explain_rejection_with_remedies(
         return replace(verdict, refusal=replace(told, gang=refusal.gang))
     # The same decision went on to preempt, so the state that refused the gang is gone.
     by_parent = (
-        refusal.fact("LimitReached", "tenant") not in (None, gang.tenant)
-        or refusal.fact("NotLent", "model") is not None
+        refusal.get_fact_of_cause("LimitReached", "tenant") not in (None, gang.tenant)
+        or refusal.get_fact_of_cause("NotLent", "model") is not None
     )
     if by_parent and not machine.ledger.is_borrowing(gang.tenant):
         return Verdict(replace(refusal, reason=Reason.GPUS, nearest=machine.scoring.topology.tree.names[0], causes=()))
@@ -179,7 +179,7 @@ class _VerdictBuilder:
         gang, ledger = self.gang, self.machine.ledger
         if (
             shortage.reason not in GPU_SHORTAGE_REASONS
-            or shortage.ends_soon
+            or shortage.is_capacity_free_soon
             or self.grows
             or gang.tenant not in ledger.quotas
         ):
@@ -190,12 +190,12 @@ class _VerdictBuilder:
         if not (reclaimable := self._find_sufficient_gangs_to_reclaim(loans)):
             grants = tuple(grant for each in loans for grant in each.grants)
             return Verdict(shortage, further=tuple(self._causes_if_other_tenants_block(loans)), loans=grants)
-        lent = Cause.of("QuotaLent", tenant=gang.tenant, borrowers=_tenant_names_of(loans))
+        lent = Cause.from_facts("QuotaLent", tenant=gang.tenant, borrowers=_tenant_names_of(loans))
         return Verdict(shortage, (WAIT, *self._suggest_enabling_preemption(reclaimable)), (lent,))
 
     def explain_unlent_gpu_shortage(self, refusal: Rejection) -> Verdict:
         """Add the remedies for a gang that lacks only GPUs which other tenants do not lend."""
-        lend = Cause.of("Lend", tenants=refusal.fact("NotLentBy", "tenants"))
+        lend = Cause.from_facts("Lend", tenants=refusal.get_fact_of_cause("NotLentBy", "tenants"))
         if refusal.permanent:
             return Verdict(refusal, (*self._suggest_smaller_request(), lend))
         standing = self.explain_gpu_shortage(replace(refusal, reason=Reason.GPUS))
@@ -207,7 +207,7 @@ class _VerdictBuilder:
         more = Cause("RaiseQuota")
         if stated is not None and further and not self.gang.guaranteed:
             refusal, more, further = (
-                refusal.replacing(stated, further[0]),
+                refusal.with_cause_replaced(stated, further[0]),
                 _build_raise_limit_remedy(further[0]),
                 further[1:],
             )
@@ -216,17 +216,21 @@ class _VerdictBuilder:
         if refusal.permanent:
             return Verdict(refusal, (*self._suggest_smaller_request(), more), further)
         if (too_few := self._find_shortage_in_idle_cluster()) is not None:  # No quota is reserved for such a gang.
-            refusal = refusal.without(causes.QUOTA_RESERVED).followed_by(Cause("QuotaAndNodes"), *too_few.causes)
+            refusal = refusal.without_causes(causes.QUOTA_RESERVED).with_causes_appended(
+                Cause("QuotaAndNodes"), *too_few.causes
+            )
         elif not self.grows and self._capacity_shortage_ignoring_quota is not None:
             further += (Cause("QuotaAndCapacity"),)
         if (
             (wait := self._build_wait_remedy()) == WAIT
             and self._running_gangs_of_own_tenant
-            and refusal.fact("OverLimit", "child") == ""
+            and refusal.get_fact_of_cause("OverLimit", "child") == ""
         ):
             limit = self._exceeded_limit_causes[0]
-            refusal = refusal.replacing(limit, limit, Cause.of("HeldBy", gangs=self._running_gangs_of_own_tenant))
-        borrow = (Cause("AllowBorrowing"),) if refusal.fact("CannotRestart", "tenant") else ()
+            refusal = refusal.with_cause_replaced(
+                limit, limit, Cause.from_facts("HeldBy", gangs=self._running_gangs_of_own_tenant)
+            )
+        borrow = (Cause("AllowBorrowing"),) if refusal.get_fact_of_cause("CannotRestart", "tenant") else ()
         return Verdict(refusal, (wait, *self._suggest_less_cpu_or_memory(), *borrow, more), further)
 
     def _explain_shared_limit(self, stated: Cause) -> Verdict:
@@ -238,14 +242,14 @@ class _VerdictBuilder:
         first = self._suggest_smaller_request() if refusal.permanent else (WAIT, *self._suggest_less_cpu_or_memory())
         if self._exceeded_limit_causes:
             limit, *further = self._exceeded_limit_causes
-            shared = Cause.of("SharedLimit", tenant=tenant, causes=(limit,))
+            shared = Cause.from_facts("SharedLimit", tenant=tenant, causes=(limit,))
             return Verdict(
-                refusal.replacing(stated, shared), (*first, _build_raise_limit_remedy(limit)), tuple(further)
+                refusal.with_cause_replaced(stated, shared), (*first, _build_raise_limit_remedy(limit)), tuple(further)
             )
         if not self._tenants_withholding_quota:
             return Verdict(refusal)
         left = max(0, self._minimum_cost_milli - self._quota_excess.milli)
-        unlent = Cause.of(
+        unlent = Cause.from_facts(
             "NotLentBy",
             tenants=self._tenants_withholding_quota,
             model=model,
@@ -253,7 +257,7 @@ class _VerdictBuilder:
             left=left,
             ever=refusal.permanent,
         )
-        return self.explain_unlent_gpu_shortage(refusal.replacing(stated, unlent))
+        return self.explain_unlent_gpu_shortage(refusal.with_cause_replaced(stated, unlent))
 
     # Quota.
 
@@ -286,7 +290,7 @@ class _VerdictBuilder:
                 if model in tree[tenant].stated and used + self._minimum_cost_milli > most:
                     child = "" if tenant == self.gang.tenant else self.gang.tenant
                     found.append(
-                        Cause.of(
+                        Cause.from_facts(
                             "OverLimit",
                             tenant=tenant,
                             child=child,
@@ -324,7 +328,7 @@ class _VerdictBuilder:
         tenant, ledger = self.gang.tenant, self._ledger_to_check_against
         used, nominal = ledger.use.used_milli(tenant), ledger.tree[tenant].quota_limit().nominal
         if used + self._minimum_cost_milli > nominal:
-            yield Cause.of(
+            yield Cause.from_facts(
                 "MustBorrow",
                 tenant=tenant,
                 used=used,
@@ -390,7 +394,7 @@ class _VerdictBuilder:
             and self._ledger_to_check_against.can_start_without_borrowing(self.gang)
             and blockers.FitCheck(self.machine, self.gang).try_fit_without(others)
         ):
-            yield self._cause_if_cpu_or_memory_blocks() or Cause.of(
+            yield self._cause_if_cpu_or_memory_blocks() or Cause.from_facts(
                 "CoveredInTheWay", tenant=tenant, borrowers=_tenant_names_of(loans)
             )
 
@@ -400,7 +404,7 @@ class _VerdictBuilder:
         uncharged, holders = Counter[str](), dict[str, blockers.RunningGang]()
         resources = defaultdict[str, set[str]](set)
         for each in (each for each in machine.placed_gangs if each.gang.tenant != self.gang.tenant):
-            for (_, role, _), grant in zip(each.gang.ranks(), each.placement.grants, strict=False):
+            for (_, role, _), grant in zip(each.gang.pods_in_rank_order(), each.placement.grants, strict=False):
                 found = blocked_gpus.gpus_blocked_on_assigned_node(role.request, fleet, grant.node)
                 if found and (more := found.milli - quotas.pods_cost_milli(1, role.request)) > 0:
                     uncharged[each.gang.tenant] += more
@@ -417,7 +421,7 @@ class _VerdictBuilder:
         theirs = [each for each in holders.values() if each.gang.tenant in over]
         if not (theirs and blockers.FitCheck(machine, self.gang).try_fit_without(theirs)):
             return None
-        return Cause.of(
+        return Cause.from_facts(
             "BlockedByRequests",
             tenants=tuple(over),
             resources=tuple(sorted(set[str]().union(*(resources[name] for name in over)))),
@@ -460,7 +464,7 @@ class _VerdictBuilder:
         )
         if found is None or any(each.gang.serves for each in found.running_gangs):
             return WAIT
-        return Cause.of("WaitForGangs", gangs=tuple(sorted(found.gang_names)))
+        return Cause.from_facts("WaitForGangs", gangs=tuple(sorted(found.gang_names)))
 
     def _suggest_smaller_request(self) -> tuple[Cause, ...]:
         """Return the remedy of requesting less CPU or memory if that helps, or else that of requesting fewer GPUs."""
@@ -477,7 +481,7 @@ class _VerdictBuilder:
         ):
             pods = (pod for role in self.gang.roles for pod in (role.request, *role.request.alternatives))
             if resources := {found.resource for pod in pods if (found := blocked_gpus.gpus_blocked_by_pod(pod, fleet))}:
-                return (Cause.of("RequestLessOf", resources=tuple(sorted(resources))),)
+                return (Cause.from_facts("RequestLessOf", resources=tuple(sorted(resources))),)
         return ()
 
     def _suggest_enabling_preemption(self, loans: Iterable[blockers.RunningGang]) -> Iterator[Cause]:
@@ -496,8 +500,10 @@ def _tenant_names_of(holders: Iterable[blockers.RunningGang]) -> tuple[str, ...]
 
 def _build_raise_limit_remedy(limit: Cause) -> Cause:
     """Return the remedy of raising the limit that an `OverLimit` cause names, by the number of GPUs that are missing."""
-    milli = limit.fact("used") + limit.fact("need") - limit.fact("most")
-    return Cause.of("RaiseLimit", tenant=limit.fact("tenant"), model=limit.fact("model"), gpus=-(-milli // WHOLE))
+    milli = limit.get_fact("used") + limit.get_fact("need") - limit.get_fact("most")
+    return Cause.from_facts(
+        "RaiseLimit", tenant=limit.get_fact("tenant"), model=limit.get_fact("model"), gpus=-(-milli // WHOLE)
+    )
 
 
 def _recount_shortage_with_running_pods(

@@ -16,14 +16,17 @@ def blame_selectors_or_taints(probe: probes.PlacementProbe, refusal: Rejection) 
     gang, fleet = probe.gang, probe.fleet
     if refusal.reason is Reason.NO_SUCH_NODE and any(role.request.nodes.terms == ((),) for role in gang.roles):
         return replace(refusal, causes=(Cause("EmptyTerm"),))
-    if refusal.reason not in reasons.SHORTAGES | {Reason.DOMAIN, Reason.TOO_LARGE} or gang.minimum < gang.size:
+    if (
+        refusal.reason not in reasons.SHORTAGES | {Reason.DOMAIN, Reason.TOO_LARGE}
+        or gang.min_pods_to_start < gang.size
+    ):
         return refusal
     for role in gang.roles:
         for name in filter(None, [place.domain for place in role.places] or [gang.within]):
             there, own = node_masks.rows_of(fleet, name), node_masks.admitted(fleet, role.request.nodes)
             if there is not None and own.lasting.any() and not own.lasting[there].any():
                 tainted = bool(own.selected[there].any())
-                cause = Cause.of("NoNodeInDomain", role=role.name, domain=name, tainted=tainted)
+                cause = Cause.from_facts("NoNodeInDomain", role=role.name, domain=name, tainted=tainted)
                 reason = Reason.TAINTS if tainted else Reason.NO_SUCH_NODE
                 return replace(refusal, reason=reason, nearest="", causes=(cause,), confined=True)
     return refusal
@@ -35,15 +38,15 @@ def restate_as_leader_domain_shortage(probe: probes.PlacementProbe, refusal: Rej
     Followers are pods that a controller creates only after their leader pod is placed. The placement engine reports
     this as a violation of internal constraints that the user never wrote.
     """
-    gang, named = probe.gang, refusal.fact("Role", "role")
+    gang, named = probe.gang, refusal.get_fact_of_cause("Role", "role")
     role = next((role for role in gang.roles if len(gang.roles) == 1 or role.name == named), None)
     if role is None or role.followers is None or not role.followers.level:
         return refusal
     level, size = role.followers.level, role.followers.count + 1
     if refusal.reason is Reason.SPREAD and (role.count == 1 or any(other != level for other, _ in role.request.caps)):
         return refusal  # The user wrote this spread rule.
-    refusal = replace(refusal, reason=Reason.DOMAIN).preceded_by(
-        Cause.of("Leaders", count=role.count, level=level, size=size)
+    refusal = replace(refusal, reason=Reason.DOMAIN).with_causes_prepended(
+        Cause.from_facts("Leaders", count=role.count, level=level, size=size)
     )
     if gang.size > 1 or gang.within or role.places or role.request.alternatives:
         return refusal
@@ -53,14 +56,14 @@ def restate_as_leader_domain_shortage(probe: probes.PlacementProbe, refusal: Rej
     own = probe.find_shortage_by_counting(whole, probe.machine.capacity.free_capacity_for(gang))
     if own.reason is not Reason.DOMAIN or own.permanent != refusal.permanent:
         return refusal
-    return replace(refusal.lacking_as(own), level=level)
+    return replace(refusal.with_shortage_from(own), level=level)
 
 
 def move_spread_level_into_cause(probe: probes.PlacementProbe, refusal: Rejection) -> Rejection:
     """Move a spread rejection's level into a cause, so that the message does not imply the gang needs a single domain."""
     if refusal.nearest or refusal.level in ("", probe.gang.constraint.required):
         return refusal
-    return replace(refusal, level="").preceded_by(Cause.of("AtLevel", level=refusal.level))
+    return replace(refusal, level="").with_causes_prepended(Cause.from_facts("AtLevel", level=refusal.level))
 
 
 def add_segment_size_cause(probe: probes.PlacementProbe, refusal: Rejection) -> Rejection:
@@ -73,7 +76,7 @@ def add_segment_size_cause(probe: probes.PlacementProbe, refusal: Rejection) -> 
     sizes = {segment.size for segment in segments if segment.level == level}
     if len(sizes) != 1 or level in ("", gang.constraint.required):
         return refusal
-    return refusal.preceded_by(Cause.of("Segment", size=min(sizes), level=level))
+    return refusal.with_causes_prepended(Cause.from_facts("Segment", size=min(sizes), level=level))
 
 
 def omit_closest_domain_for_spread(probe: probes.PlacementProbe, refusal: Rejection) -> Rejection:

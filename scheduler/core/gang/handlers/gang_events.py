@@ -244,7 +244,7 @@ def enforce_time_limits_and_reservations(state: machine_state.MachineState, now:
         state.free_devices_and_quota(gang.name)
         state.gang_history.start_back_off_until(placed, now + gang_memory.RETRY_MAX_S)
         state.gang_history.increment_eviction_count(gang.name)
-        why, limit = effects.Eviction.TIME_LIMIT, time_limits.duration(limits.limit_s)
+        why, limit = effects.Eviction.TIME_LIMIT, time_limits.format_duration(limits.limit_s)
         state.outbox.emit(effects.Evict(gang, placed.placement, why, state.outbox.because, detail=limit))
     evicted = calendars.enforce_reservations_if_due(state, limits_reached=bool(reached))
     return bool(reached) or evicted

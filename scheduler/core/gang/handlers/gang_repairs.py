@@ -69,9 +69,9 @@ def apply_gang_change(state: machine_state.MachineState, event: events.GangChang
         return True
     assert isinstance(found, reasons.Rejection)  # Only evictions can be postponed.
     has_quota = exclusions.has_quota_to_grow(state, gang)
-    refusal = found.followed_by(*wait_reasons.withheld_gpu_causes(state, gang)) if has_quota else found
+    refusal = found.with_causes_appended(*wait_reasons.withheld_gpu_causes(state, gang)) if has_quota else found
     state.outbox.emit(effects.Wait(gang, refusal, state.outbox.because))
-    if has_quota and len(demand.kept) < gang.minimum:
+    if has_quota and len(demand.kept) < gang.min_pods_to_start:
         key = reserved_capacity.key_at_front_of_priority(gang)
         state.reservations.add(Reservation(Purpose.MISSING_PODS, gang, key, stays=stays))
         return _try_break_deadlock_by_eviction(state, gang.name, now) or opened
@@ -99,7 +99,7 @@ def allocate_or_reserve_for_future_pods(
     if proposal := free_capacity.propose_placement(state, Strategy.REPAIR, demand):
         commits.try_commit_proposal(state, proposal)
         return opened or bool(demand.vacated)
-    if len(demand.kept) < gang.minimum:
+    if len(demand.kept) < gang.min_pods_to_start:
         key = reserved_capacity.key_at_front_of_priority(gang)
         state.reservations.add(Reservation(Purpose.MISSING_PODS, gang, key, stays=event.stays, awaits_new_pods=True))
     return opened
@@ -113,7 +113,9 @@ def restore_devices_of_lost_pods(state: machine_state.MachineState, event: event
     free, kept = state.snapshot.copy(), refilling.grants_of_kept_pods(state, gang, event.stays)
     for node in rows.keys() & event.nodes:
         free.set_up(rows[node], True)
-    answer = refilling.place_missing_pods(state, free, gangs.closed_to(gang, rows.keys() - event.nodes), kept)
+    answer = refilling.place_missing_pods(
+        state, free, gangs.with_excluded_domains(gang, rows.keys() - event.nodes), kept
+    )
     if isinstance(answer, placements.Placement) and len(answer.grants) == gang.size:
         placed = state.unregister_placed_gang(gang.name)
         state.capacity.reallocate_freed_grants([grant for rank, grant in enumerate(answer.grants) if rank not in kept])
@@ -125,10 +127,10 @@ def _update_pod_resource_requests(state: machine_state.MachineState, event: even
     placed = state.placed_gangs[event.gang.name]
     before = placed.placement.grants
     grants = list(before)
-    for old, (_, role, _) in zip(event.stays, event.gang.ranks(), strict=False):
+    for old, (_, role, _) in zip(event.stays, event.gang.pods_in_rank_order(), strict=False):
         if 0 <= old < len(grants):
             asked, grant = role.request, grants[old]
-            resources = asked.resources_on(state.snapshot.topology.nodes[grant.node].gpus, grant.mask)
+            resources = asked.resources_consumed_with_gpus(state.snapshot.topology.nodes[grant.node].gpus, grant.mask)
             grants[old] = replace(grant, cpu_milli=asked.cpu_milli, memory_mib=asked.memory_mib, resources=resources)
     changed = [rank for rank, grant in enumerate(before) if grant != grants[rank]]
     if not changed:
@@ -175,7 +177,7 @@ def _try_break_deadlock_by_eviction(state: machine_state.MachineState, name: str
 
 def _can_work_without_missing_pods(reservation: Reservation) -> bool:
     """Return whether a gang that misses pods makes progress without them."""
-    return sum(rank >= 0 for rank in reservation.stays) >= reservation.owner.working_minimum
+    return sum(rank >= 0 for rank in reservation.stays) >= reservation.owner.min_pods_to_keep_running
 
 
 def _may_preempt_for_new_pods(state: machine_state.MachineState, demand: Demand, event: events.GangChanged) -> bool:
@@ -200,7 +202,7 @@ def _requeue_if_better_than_waiting(
     just frees them. Any other keeps its allocation, including nodes that may come back.
     """
     gang, has_quota = demand.gang, exclusions.has_quota_to_grow(state, demand.gang)
-    has_lost_pods = len(demand.kept) < gang.minimum and (placed.crippled or demand.vacated)
+    has_lost_pods = len(demand.kept) < gang.min_pods_to_start and (placed.crippled or demand.vacated)
     if has_lost_pods and repairs.should_restart_elsewhere(state, demand):
         state.capacity.release_grants(state.unregister_placed_gang(gang.name).placement.grants)
         state.requeue_and_emit_eviction(replace(placed, gang=gang), effects.Eviction.MEMBER_LOST, state.now)
@@ -226,7 +228,9 @@ def replace_lost_devices_or_evict(
             return
         # Whether a budget allows evicting the rest is only decided when the replacement pods arrive.
         stays = (
-            len(kept) >= gang.minimum or placed.lacks_retries or gang.name in state.gang_history.violated_budget_counts
+            len(kept) >= gang.min_pods_to_start
+            or placed.lacks_retries
+            or gang.name in state.gang_history.violated_budget_counts
         )
         if stays or not repairs.does_whole_gang_fit_anew(state, demand):
             _shrink_to_surviving_pods(state, placed, kept, now)
@@ -255,7 +259,7 @@ def _shrink_to_surviving_pods(
     """Shrink a gang to its surviving pods in `kept`, renumbering their ranks, until replacements are requested."""
     keeps = tuple(sorted(kept))
     grants, picks = tuple(kept[rank] for rank in keeps), placed.placement.choices
-    gang = gangs.left(placed.gang, keeps)
+    gang = gangs.subset_without_role_layout(placed.gang, keeps)
     rest = replacements.build_placement_from_grants(state.snapshot.topology, gang, grants, state.scoring, state.tiers)
     rest = replace(rest, choices=tuple(picks[rank] for rank in keeps) if picks else ())
     gang_starts.switch_placement(state, placed, rest, dict(enumerate(grants)), now, keeps)

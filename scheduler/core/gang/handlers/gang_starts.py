@@ -45,7 +45,7 @@ def start_gang(
     for each in _follower_reservations_for(
         state, gang
     ):  # Nodes stay reserved only for followers that have not started yet.
-        if each.owner.later_roles:
+        if each.owner.later_stage_roles:
             reserve_for_missing_followers(state, each.owner.name, now, starting=True)
         else:
             _set_expected_follower_count(state, replace(each, until=now + short_gangs.LEADER_S), each.pods - gang.size)
@@ -87,7 +87,7 @@ def switch_placement(
     if new:
         update_follower_reservations(state, placement.gang)
         reserve_for_followers(state, placement.gang, placement.grants, now)
-    elif followed is not None and placement.gang.later_roles:
+    elif followed is not None and placement.gang.later_stage_roles:
         reserve_for_followers(state, placement.gang, placement.grants, followed.until - short_gangs.LEADER_S)
     elif followed is not None and _pod_counts_and_followers(placed.gang) == _pod_counts_and_followers(placement.gang):
         key = reserved_capacity.key_at_front_of_priority(placement.gang)
@@ -130,9 +130,9 @@ def reserve_for_followers(
 
     Followers are pods that a controller creates only after their leader pod is placed.
     """
-    if gang.later_roles:
+    if gang.later_stage_roles:
         placed = _later_roles_placed_near_leader(state, gang, grants[0])
-        gang = gangs.with_later_roles(gang, (role for role in gang.later_roles if role.name not in placed))
+        gang = gangs.with_later_stage_roles(gang, (role for role in gang.later_stage_roles if role.name not in placed))
     whole = followed_gangs.add_all_future_followers(gang, state.scoring.topology)
     if whole.size == gang.size or whole.size <= len(
         by_rank := _leader_and_follower_grants_by_rank(state, gang, whole, grants)
@@ -141,7 +141,7 @@ def reserve_for_followers(
     asked, others = placing.build_restricted_request(state, whole), state.reservations.with_purpose(Purpose.FOLLOWERS)
     taken = {node for name, other in others.items() if name != gang.name for node in other.nodes}
     [nodes] = short_gangs.find_nodes_for_missing_pods(
-        state.placement_search_inputs, [(gangs.closed_to(asked, taken), by_rank)]
+        state.placement_search_inputs, [(gangs.with_excluded_domains(asked, taken), by_rank)]
     )
     if taken and not nodes:
         [nodes] = short_gangs.find_nodes_for_missing_pods(state.placement_search_inputs, [(asked, by_rank)])
@@ -192,7 +192,7 @@ def reserve_for_missing_followers(
     reserve_for_followers(
         state, placed.gang, placed.placement.grants, now if starting else now - placed.elapsed_run_time_s(now)
     )
-    if name in reserved and not placed.gang.later_roles:
+    if name in reserved and not placed.gang.later_stage_roles:
         whole = followed_gangs.add_all_future_followers(placed.gang, state.scoring.topology)
         _set_expected_follower_count(
             state,
@@ -207,7 +207,7 @@ def update_follower_reservations(state: machine_state.MachineState, gang: gangs.
     Followers are pods that a controller creates only after their leader pod is placed.
     """
     for each in _follower_reservations_for(state, gang):
-        if each.owner.later_roles:
+        if each.owner.later_stage_roles:
             reserve_for_missing_followers(state, each.owner.name, state.now, starting=True)
             continue
         leaders = state.placed_gangs[each.owner.name]
@@ -229,7 +229,7 @@ def _later_roles_placed_near_leader(
     """Return the names of a gang's `later_roles` that are placed in the leader pod's required topology domain."""
     tree = state.scoring.topology.tree
     domains = tree.ancestor[tree.level_index(gang.constraint.required) or 0]
-    later = (each for each in state.placed_gangs if each.gang.follows(gang.name))
+    later = (each for each in state.placed_gangs if each.gang.is_follower_of(gang.name))
     near = (each for each in later if domains[each.placement.grants[0].node] == domains[leader.node])
     return {role.name for each in near for role in each.gang.roles}
 

@@ -78,7 +78,7 @@ def submit_replacement_replica(
         else placing.build_restricted_request(state, gang, entry.key)
     )
     fleet, demand = state.scoring.topology, demands.build_for_waiting_gang(entry)
-    confined = gangs.closed_to(
+    confined = gangs.with_excluded_domains(
         followed_gangs.add_all_future_followers(request, fleet), fleet.row.keys() - handover.nodes
     )
     in_place = free_capacity.propose_placement(state, Strategy.HANDOVER, demand, confined, state.foreign.terminating)
@@ -122,5 +122,7 @@ def _restrict_like_running_gang(
     )
     opened = blocking_gangs.drop_exclusions_caused_by(gang, [each.name for each in handover.ended])
     return state.ledger.restrict_to_models_with_quota(
-        gangs.closed_to(excluded_domains.exclude_roles_from_full_domains(opened, placed_gangs, fleet), closed)
+        gangs.with_excluded_domains(
+            excluded_domains.exclude_roles_from_full_domains(opened, placed_gangs, fleet), closed
+        )
     )

@@ -125,7 +125,7 @@ class PlacedGang:
     @property
     def min_pods_after_shrinking(self) -> int:
         """The number of pods below which a preemption takes the remaining ones too."""
-        return 1 if self.must_minimize_lost_pods else self.gang.working_minimum
+        return 1 if self.must_minimize_lost_pods else self.gang.min_pods_to_keep_running
 
     @property
     def can_shrink(self) -> bool:
@@ -172,7 +172,7 @@ class PlacedGang:
         """Return the gang reduced to its allocated pods, which is the part that counts against quota."""
         if (counted := self._counted) is None:
             pods = len(self.placement.grants)
-            counted = self.gang if pods == self.gang.size else gangs.first(self.gang, pods)
+            counted = self.gang if pods == self.gang.size else gangs.truncate_to_first_pods(self.gang, pods)
             object.__setattr__(self, "_counted", counted)
         return counted
 
@@ -226,7 +226,11 @@ def _summarize_preemptible_gangs(
         bisect.insort(losses.setdefault(model, []), (milli, each.gang.name))
     return PreemptibleSummary(
         min(
-            (each.gang.victim_priority for each in placed_gangs if each.may_be_preempted or each.gang.protected_pods),
+            (
+                each.gang.priority_as_victim
+                for each in placed_gangs
+                if each.may_be_preempted or each.gang.protected_pods
+            ),
             default=math.inf,
         ),
         min(
@@ -508,7 +512,11 @@ def _translate_device_indexes(
     """Translate a grant's GPU and NIC indexes to a changed node, by name. They stay as they are if a name is missing."""
     if (old_node.gpus, old_node.nics) == (new_node.gpus, new_node.nics):
         return grant
-    resource = plugin_resources.resource_of(old_node.gpus[0].model.name) if grant.mask and not new_node.gpus else ""
+    resource = (
+        plugin_resources.resource_prefix_of_model(old_node.gpus[0].model.name)
+        if grant.mask and not new_node.gpus
+        else ""
+    )
     if resource and any(
         each.kind == resource for each in new_node.accelerators
     ):  # the plugin now advertises time slices

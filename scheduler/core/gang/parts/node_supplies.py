@@ -27,13 +27,13 @@ class NodeGroup:
 
     @classmethod
     def from_pod_request(cls, pod: requests.PodRequest) -> NodeGroup:
-        nodes = replace(pod.nodes.written, tolerations=pod.nodes.tolerations)
-        resources = tuple(sorted(set(filter(None, map(plugin_resources.resource_of, pod.gpu_models)))))
+        nodes = replace(pod.nodes.user_declared_constraints, tolerations=pod.nodes.tolerations)
+        resources = tuple(sorted(set(filter(None, map(plugin_resources.resource_prefix_of_model, pod.gpu_models)))))
         return cls(nodes, () if resources else pod.gpu_models, resources, tuple(kind for kind, _ in pod.accelerators))
 
     def accepts_gpu_model(self, gpu_model: str) -> bool:
         if self.resources:
-            return plugin_resources.resource_of(gpu_model) in self.resources
+            return plugin_resources.resource_prefix_of_model(gpu_model) in self.resources
         return not self.gpu_models or gpu_model in self.gpu_models
 
     def includes_group(self, other: NodeGroup) -> bool:
@@ -44,7 +44,9 @@ class NodeGroup:
             and (not self.gpu_models or set() < set(other.gpu_models) <= set(self.gpu_models))
             and set(own.selector) <= set(theirs.selector)
             and own.terms in ((), theirs.terms)
-            and all(any(wider.includes(each) for wider in own.tolerations) for each in theirs.tolerations)
+            and all(
+                any(wider.is_at_least_as_broad_as(each) for wider in own.tolerations) for each in theirs.tolerations
+            )
         )
 
 

@@ -305,7 +305,7 @@ class TenantQueue:
     least_milli : int
         The lowest `RequestGroup.least_milli`.
     kube_priority, guaranteed, serves
-        The highest `Gang.kube_priority` of the gangs that it has had, whether any avoided borrowing, and any was a service.
+        The highest `Gang.kube_scheduler_priority` of the gangs that it has had, whether any avoided borrowing, and any was a service.
     """
 
     tenant: str
@@ -321,7 +321,7 @@ class TenantQueue:
         insort(self.order, (entry.attempt_order_key, entry.entry_id, entry))
         self.request_groups[entry.request_group] = self.request_groups.get(entry.request_group, 0) + 1
         self.least_milli = min(self.least_milli, entry.request_group.least_milli)
-        self.kube_priority = max(self.kube_priority, entry.gang.kube_priority)
+        self.kube_priority = max(self.kube_priority, entry.gang.kube_scheduler_priority)
         self.guaranteed |= entry.gang.guaranteed or entry.gang.avoids_borrowing
         self.serves |= entry.gang.serves
 
@@ -734,7 +734,9 @@ def _min_free_whole_gpus_needed(gang: gangs.Gang) -> int:
 
 def _tolerates_device_or_lifecycle_taints(pod: requests.PodRequest) -> bool:
     """Return whether a pod tolerates device taints or node lifecycle taints, and so may use otherwise blocked capacity."""
-    named = (key.startswith(node_constraints.LIFECYCLE) for key in pod.nodes.tolerated_keys())
+    named = (
+        key.startswith(node_constraints.LIFECYCLE_TAINT_PREFIX) for key in pod.nodes.explicitly_tolerated_taint_keys()
+    )
     return bool(pod.device_tolerations) or any(named)
 
 

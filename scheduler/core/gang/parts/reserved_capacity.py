@@ -71,7 +71,7 @@ def _sorted_owner_names(found: Iterable[Reservation]) -> tuple[str, ...]:
 
 def _build_reserved_for_gang_cause(found: Reservation) -> Cause:
     """Return the cause that tells an excluded gang which nodes are reserved, and for whom."""
-    return Cause.of("ReservedForGang", Source.NONE, gang=found.owner.name, nodes=tuple(sorted(found.nodes)))
+    return Cause.from_facts("ReservedForGang", Source.NONE, gang=found.owner.name, nodes=tuple(sorted(found.nodes)))
 
 
 POLICIES = {
@@ -80,24 +80,26 @@ POLICIES = {
     ),
     Purpose.QUOTA: ReservationRules(_is_owner, None, stops_growth=True),
     Purpose.NOTICE: ReservationRules(
-        _is_owner, lambda found: Cause.of("ReservedForPreemptor", gang=found[0].owner.name), stops_growth=True
+        _is_owner, lambda found: Cause.from_facts("ReservedForPreemptor", gang=found[0].owner.name), stops_growth=True
     ),
     Purpose.MISSING_PODS: ReservationRules(
         _is_owner,
-        lambda found: Cause.of("ReservedForMissingPods", gangs=_sorted_owner_names(found)),
+        lambda found: Cause.from_facts("ReservedForMissingPods", gangs=_sorted_owner_names(found)),
         stops_growth=False,
     ),
     Purpose.ABSENT: ReservationRules(
         _is_owner,
-        lambda found: Cause.of("ReservedForMissingPods", gangs=_sorted_owner_names(found)),
+        lambda found: Cause.from_facts("ReservedForMissingPods", gangs=_sorted_owner_names(found)),
         stops_growth=False,
     ),
     Purpose.RECOVERY: ReservationRules(
-        _is_owner, lambda found: Cause.of("ReservedForMissingPods", gangs=_sorted_owner_names(found)), stops_growth=True
+        _is_owner,
+        lambda found: Cause.from_facts("ReservedForMissingPods", gangs=_sorted_owner_names(found)),
+        stops_growth=True,
     ),
     Purpose.FOLLOWERS: ReservationRules(
-        lambda owner, gang: gang.follows(owner.name),
-        lambda found: Cause.of("ReservedForFollowers", gangs=_sorted_owner_names(found)),
+        lambda owner, gang: gang.is_follower_of(owner.name),
+        lambda found: Cause.from_facts("ReservedForFollowers", gangs=_sorted_owner_names(found)),
         stops_growth=True,
     ),
     Purpose.CALENDAR: ReservationRules(_shares_tenant, None, stops_growth=False, by_position=False),
@@ -188,7 +190,7 @@ class Reservation:
     @property
     def nodes_reserved_cause(self) -> Cause:
         """The cause that lists the reserved nodes in the owner's wait reason."""
-        return Cause.of("NodesReserved", nodes=tuple(sorted(self.nodes)))
+        return Cause.from_facts("NodesReserved", nodes=tuple(sorted(self.nodes)))
 
     def is_reserved_for(self, gang: gangs.Gang) -> bool:
         """Return whether this reservation was made for `gang`, so that the gang may use it."""
@@ -503,4 +505,4 @@ class Reservations:
         ahead = (
             each for each in self if POLICIES[each.purpose].stops_growth and each.negated_priority <= -gang.priority
         )
-        return [each for each in ahead if ends_at > each.needed_at and not gang.follows(each.owner.name)]
+        return [each for each in ahead if ends_at > each.needed_at and not gang.is_follower_of(each.owner.name)]

@@ -48,12 +48,14 @@ class FasterPlacementWait:
         """The cause that explains the wait to users."""
         wait_s = self.until - self.since
         if self.for_nic:
-            return Cause.of("CloserNic", wait_s=wait_s)
+            return Cause.from_facts("CloserNic", wait_s=wait_s)
         if self.percent:
-            return Cause.of("FasterPlacement", wait_s=wait_s, percent=self.percent, crosses=self.crosses)
+            return Cause.from_facts("FasterPlacement", wait_s=wait_s, percent=self.percent, crosses=self.crosses)
         if self.assumed:
-            return Cause.of("FasterAssumedLinks", wait_s=wait_s, wanted_mb_s=self.wanted_mb_s, free_mb_s=self.free_mb_s)
-        return Cause.of("FasterLinks", wait_s=wait_s, wanted_mb_s=self.wanted_mb_s, free_mb_s=self.free_mb_s)
+            return Cause.from_facts(
+                "FasterAssumedLinks", wait_s=wait_s, wanted_mb_s=self.wanted_mb_s, free_mb_s=self.free_mb_s
+            )
+        return Cause.from_facts("FasterLinks", wait_s=wait_s, wanted_mb_s=self.wanted_mb_s, free_mb_s=self.free_mb_s)
 
 
 def find_wait_for_faster_placement(

@@ -236,7 +236,7 @@ class SchedulingPass:
             self._request_pass_at(better.check_at)
             cause = better.cause
         elif self._try_waiting_for_terminating_pods(entry, placement):
-            cause = causes.Cause.of("EndingPods", wait_s=gang_endings.WAIT_S)
+            cause = causes.Cause.from_facts("EndingPods", wait_s=gang_endings.WAIT_S)
         else:
             return None
         return reasons.Rejection(entry.gang.name, reasons.Reason.SLOW, placement.level, causes=(cause,))
@@ -487,7 +487,7 @@ def add_terminating_pods_cause(
 ) -> reasons.Rejection:
     """Add `causes.PODS_TERMINATING` to a rejection if the gang will fit once the terminating pods are gone."""
     is_soon = refusal.reason is not reasons.Reason.SLOW and fits_after_pods_terminate(state, entry)
-    return refusal.followed_by(causes.PODS_TERMINATING) if is_soon else refusal
+    return refusal.with_causes_appended(causes.PODS_TERMINATING) if is_soon else refusal
 
 
 def fits_after_pods_terminate(state: StateView, entry: queues.QueueEntry, staying_pods: Set[str] = frozenset()) -> bool:

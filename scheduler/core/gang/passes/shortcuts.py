@@ -367,11 +367,11 @@ class PassShortcuts:
         state = self.state
         if (
             self.mover.may_defragment(search_after)
-            or state.foreign.lowest_preemptible_priority < waiter.kube_priority
+            or state.foreign.lowest_preemptible_priority < waiter.kube_scheduler_priority
             or state.now < state.notices.may_use_terminating_until
         ):
             return True
-        if state.foreign.lowest_priority_with_plugin_devices < waiter.kube_priority:
+        if state.foreign.lowest_priority_with_plugin_devices < waiter.kube_scheduler_priority:
             return True
         # A gang may claim terminating pods' capacity ahead of lower priorities.
         return (
@@ -404,4 +404,4 @@ def _does_waiting_gang_outrank_any(state: StateView) -> bool:
     heads = (
         each.first_entry() for each in state.queue.request_groups.values()
     )  # A request group has one `pod_priority`.
-    return foreign < math.inf and any(foreign < each.gang.kube_priority for each in heads if each)
+    return foreign < math.inf and any(foreign < each.gang.kube_scheduler_priority for each in heads if each)

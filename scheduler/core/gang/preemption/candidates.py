@@ -186,7 +186,7 @@ class _CandidatesByGround:
         ranks = {
             each.gang.name: (
                 each.is_protected_by_user and not self._kept_pod_counts[each.gang.name],
-                each.gang.victim_priority,
+                each.gang.priority_as_victim,
             )
             for each in self._by_ground[PreemptionGround.RECLAIM]
         }

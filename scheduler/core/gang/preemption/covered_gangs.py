@@ -178,7 +178,7 @@ def _start_order_key(placed: holdings.PlacedGang) -> tuple[float, int]:
 
 def _list_working_sizes(gang: gangs.Gang) -> list[tuple[int, int]]:
     """Return the pods and the milli-GPUs of each size at which a gang works, beginning with the least for a start."""
-    least = min(gang.minimum, gang.working_minimum)
+    least = min(gang.min_pods_to_start, gang.min_pods_to_keep_running)
     if least == gang.size or any(role.followers for role in gang.roles):
         return [(gang.size, quotas.gang_cost_milli(gang))]
     requests = [role.request for role in gang.roles]
@@ -186,4 +186,4 @@ def _list_working_sizes(gang: gangs.Gang) -> list[tuple[int, int]]:
         (sum(counts), sum(map(quotas.pods_cost_milli, counts, requests, strict=False)))
         for counts in refusals.parts(gang)
     )
-    return sorted((each for each in sizes if each[0] >= least), key=lambda each: each[0] < gang.minimum)
+    return sorted((each for each in sizes if each[0] >= least), key=lambda each: each[0] < gang.min_pods_to_start)

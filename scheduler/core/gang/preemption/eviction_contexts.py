@@ -198,7 +198,7 @@ class EvictionContext:
             spare=len(grants) - self.min_pods_to_keep(victim),
             minimums=division.minimums,
             may_end=whole is victim and not victim.least_pods,
-            stalls=len(grants) <= gang.working_minimum,
+            stalls=len(grants) <= gang.min_pods_to_keep_running,
             quota_of=self._quota_freed_by_pods,
         )
         return divisible if divisible.affordable(divisible.units) else None
@@ -206,7 +206,7 @@ class EvictionContext:
     def prorate_lost_work(self, victim: victim_search.Running, gpu_s: int) -> int:
         """Return how much of the work `gpu_s` a victim loses: all, or the lost pods' share if the others continue."""
         placed = self.placed_gangs[victim.gang.name]
-        if self.count_remaining_pods(victim) < placed.gang.working_minimum:
+        if self.count_remaining_pods(victim) < placed.gang.min_pods_to_keep_running:
             return gpu_s
         return spare_pods.share(gpu_s, victim.weight, replace(victim, grants=placed.placement.grants).weight)
 
@@ -229,7 +229,8 @@ class EvictionContext:
         """Return the victim's gang as charged to quota before and after preemption; the latter is None if no pod remains."""
         placed = self.placed_gangs[victim.gang.name]
         return borrowers.VictimLoss(
-            placed.gang_with_allocated_pods_only(), gangs.subset(placed.gang, victim.keeps) if victim.keeps else None
+            placed.gang_with_allocated_pods_only(),
+            gangs.subset_by_ranks(placed.gang, victim.keeps) if victim.keeps else None,
         )
 
     def ledger_after_preempting(self, victims: Iterable[victim_search.Running]) -> quotas.Ledger:

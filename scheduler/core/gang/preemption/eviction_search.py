@@ -193,7 +193,7 @@ def violates_inter_pod_constraints(
     search: searches.Search, gang: gangs.Gang, plan: preemption.Preemption | reasons.Rejection, context: EvictionContext
 ) -> bool:
     """Return whether the placement in a preemption plan violates the gang's spread or pod (anti-)affinity constraints."""
-    if isinstance(plan, reasons.Rejection) or not (gang.has_pod_rules or gang.companions):
+    if isinstance(plan, reasons.Rejection) or not (gang.has_inter_pod_rules or gang.companions):
         return False
     if not mixed_gangs.leaves_capacity_for_companions(
         victim_search.without(search.snapshot, plan.victims), gang, plan.placement

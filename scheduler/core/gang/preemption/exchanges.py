@@ -47,7 +47,7 @@ class CoveredJobExchanges:
         ):
             return False
         return milli - _max_unusable_remainder_milli([job]) <= self._replaceable_covered_milli(
-            job.tenant, job.cover_priority
+            job.tenant, job.priority_for_quota_coverage
         )
 
     def find_tenant_losing_guarantee(self, victims: Victims, exchanged: Collection[str]) -> str | None:
@@ -99,7 +99,9 @@ class CoveredJobExchanges:
     def _replaceable_covered_milli(self, tenant: str, priority: int) -> int:
         """Return how much of a tenant's covered jobs of one priority its small borrowers could replace."""
         if (tenant, priority) not in self._replaceable:
-            successors = (each for each in self._list_small_borrowers(tenant) if each.cover_priority >= priority)
+            successors = (
+                each for each in self._list_small_borrowers(tenant) if each.priority_for_quota_coverage >= priority
+            )
             most = min(sum(map(quotas.gang_cost_milli, successors)), self.context.ledger.use.borrowed_milli(tenant))
             self._replaceable[tenant, priority] = most
         return self._replaceable[tenant, priority]
@@ -138,11 +140,11 @@ class CoveredJobExchanges:
         """
         balance = Counter[int]()
         for each in self._list_small_borrowers(tenant):
-            balance[each.cover_priority] += quotas.gang_cost_milli(each)
+            balance[each.priority_for_quota_coverage] += quotas.gang_cost_milli(each)
         counted = {*exchanged, *(each.name for each in self._list_small_borrowers(tenant))}
         for before, stays in map(self.context.gang_before_and_after_preemption, victims):
             if before.tenant == tenant and before.name in counted:
-                balance[before.cover_priority] -= quotas.gang_cost_milli(before) - (
+                balance[before.priority_for_quota_coverage] -= quotas.gang_cost_milli(before) - (
                     quotas.gang_cost_milli(stays) if stays else 0
                 )
         return max(-sum(balance[each] for each in balance if each >= least) for least in balance)

@@ -57,7 +57,9 @@ def minimize_pod_losses(
     if not any(context.placed_gangs[each.gang.name].can_shrink for each in victim_candidates):
         return plan
     options = _PartialEvictionSearch(search, gang, victims, victim_candidates, context).generate_better_plans()
-    if gang.has_pod_rules and isinstance(plan, Plan):  # The engine ignores such rules, but the plan's nodes meet them.
+    if gang.has_inter_pod_rules and isinstance(
+        plan, Plan
+    ):  # The engine ignores such rules, but the plan's nodes meet them.
         bound = spread_placement.pin_pods_to_placement_nodes(search.snapshot.topology, gang, plan.placement)
         options = itertools.chain(
             options, _PartialEvictionSearch(search, bound, victims, victim_candidates, context).generate_better_plans()

@@ -173,7 +173,7 @@ class PreemptionRights:
         moves none that another tenant's quota covers, unless that job has opted in.
         """
         other = victim.gang
-        if other.victim_priority > self.gang.priority or not self._is_gang_movable(victim):
+        if other.priority_as_victim > self.gang.priority or not self._is_gang_movable(victim):
             return False
         is_own = not self.context.ledger.quotas or other.tenant == self.gang.tenant
         return (
@@ -196,7 +196,7 @@ class PreemptionRights:
             or quotas.gang_cost_milli(other) >= quotas.minimum_size_cost_milli(gang)
         ):
             return False
-        if other.tenant == gang.tenant and other.victim_priority > gang.priority:
+        if other.tenant == gang.tenant and other.priority_as_victim > gang.priority:
             return False
         if (
             other.parents
@@ -217,7 +217,7 @@ class PreemptionRights:
         if not victim.may_be_moved or self.context.broken.get(other.name):
             return False
         # These constraints depend on other gangs, which might move at the same time.
-        if other.apart or other.later_roles or other.label_rules or any(not rule.soft for rule in other.balances):
+        if other.apart or other.later_stage_roles or other.label_rules or any(not rule.soft for rule in other.balances):
             return False
         # A move must keep the GPU model, which cannot be enforced for a gang on several models.
         is_mixed = ledger.tree.by_model and len(ledger.on_models.get(other.name, ())) > 1
@@ -257,7 +257,7 @@ class PreemptionRights:
         if workload in self.context.overran:
             return False
         if is_own:
-            return other.victim_priority <= gang.priority
+            return other.priority_as_victim <= gang.priority
         has_quota = self.context.quota_blocked is None or self.context.ledger.is_within_tenant_limits(
             self.context.quota_blocked
         )
@@ -266,7 +266,7 @@ class PreemptionRights:
     def _find_right_by_priority(self, victim: holdings.PlacedGang, ground: PreemptionGround) -> PreemptionRight | None:
         """Return the right over a gang of a lower priority, except for the pods that its user protects, or None."""
         other = victim.gang
-        if other.victim_priority >= self.gang.priority:
+        if other.priority_as_victim >= self.gang.priority:
             return None
         if not victim.is_protected_by_user:
             return PreemptionRight(ground)
@@ -346,7 +346,7 @@ class PreemptionRights:
             return standing.will_be_covered_by_quota
         if standing.will_be_covered_by_quota or standing.is_nearly_covered:
             return self.cover.count_nearly_covered_pods(borrower) == self.cover.count_covered_pods(borrower)
-        return borrower.victim_priority < self.gang.priority
+        return borrower.priority_as_victim < self.gang.priority
 
     def _uses_claimed_model_without_quota(self, other: gangs.Gang) -> bool:
         """Return whether `other` uses a GPU model that the preemptor's quota names, and its own tenant's quota does not."""
@@ -452,4 +452,4 @@ def may_take_unused_devices(gang: gangs.Gang, holder: gangs.Gang) -> bool:
 
     As after an idle time limit, no quota covers such devices. A holder of higher priority would return at once.
     """
-    return gang.priority >= holder.victim_priority and gang.name != holder.name
+    return gang.priority >= holder.priority_as_victim and gang.name != holder.name

@@ -86,7 +86,7 @@ class QuotaEntitlement:
         """
         gang, placed_gangs = self.gang, self.context.placed_gangs
         own = (each.gang for each in placed_gangs.of_tenant(gang.tenant))
-        higher = (each.name for each in own if each.cover_priority > gang.cover_priority)
+        higher = (each.name for each in own if each.priority_for_quota_coverage > gang.priority_for_quota_coverage)
         return (
             gang.name not in placed_gangs
             and bool(self._models_with_quota_claim)
@@ -114,7 +114,11 @@ class QuotaEntitlement:
         staying = self.context.ledger.copy_without_usage()
         staying.on_models, staying.on_cards = self.context.ledger.on_models, self.context.ledger.on_cards
         for each in self.context.placed_gangs.of_tenant(gang.tenant):
-            if each.gang.victim_priority >= gang.priority and not each.is_terminating and each.gang.name != gang.name:
+            if (
+                each.gang.priority_as_victim >= gang.priority
+                and not each.is_terminating
+                and each.gang.name != gang.name
+            ):
                 staying.adjust_usage_by_gang(each.gang_with_allocated_pods_only(), +1)
         return staying.can_start_without_borrowing(gang)
 

@@ -89,7 +89,7 @@ def _list_competitors(state: state_views.StateView, gang: gangs.Gang) -> list[Co
     """
 
     def yields(each: Competitor) -> bool:
-        is_weaker = state.config.preempt and gang.preempts and each.priority < gang.kube_preempts_below
+        is_weaker = state.config.preempt and gang.preempts and each.priority < gang.kube_preemption_priority_threshold
         return is_weaker and (each.tenant in ("", gang.tenant) or not state.ledger.quotas)
 
     return [each for each in state.disruptions.competitors if each.gang != gang.name and not yields(each)]

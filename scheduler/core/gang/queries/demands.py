@@ -39,7 +39,7 @@ class Demand:
     @property
     def has_too_few_running_pods(self) -> bool:
         """Whether the gang runs, but has too few pods to make progress."""
-        return self.entry is None and len(self.kept) < self.gang.working_minimum
+        return self.entry is None and len(self.kept) < self.gang.min_pods_to_keep_running
 
 
 def build_for_waiting_gang(entry: queues.QueueEntry, hosts: Collection[str] = ()) -> Demand:

@@ -304,5 +304,5 @@ def has_quota_to_grow(state: state_views.StateView, gang: gangs.Gang) -> bool:
 
 def build_reserved_quota_rejection(gang: gangs.Gang, reserved: Reservation) -> reasons.Rejection:
     """Build the rejection for a gang that waits because quota is reserved for another gang."""
-    cause = Cause.of("BehindQuota", gang=reserved.owner.name, tenant=reserved.owner.tenant)
+    cause = Cause.from_facts("BehindQuota", gang=reserved.owner.name, tenant=reserved.owner.tenant)
     return reasons.Rejection(gang.name, reasons.Reason.QUEUED, causes=(cause,))

@@ -154,7 +154,7 @@ def _explain_idle_gpus_for_growing(
 ) -> IdleGpuGroup:
     """Return why the pending pods of a running gang do not get free GPUs that suit them."""
     pending = _requested_gpus(gang) - _requested_gpus(
-        gangs.first(gang, len(state.placed_gangs[gang.name].placement.grants))
+        gangs.truncate_to_first_pods(gang, len(state.placed_gangs[gang.name].placement.grants))
     )
     usable = remaining_gpus * _nodes_that_fit_a_pod(state, gang)
     if reason is Reason.QUOTA and usable.any():
@@ -192,7 +192,7 @@ def _requested_gpus(gang: gangs.Gang) -> float:
 
 
 def _minimum_gpus(gang: gangs.Gang) -> float:
-    return _requested_gpus(gangs.first(gang, gang.minimum))
+    return _requested_gpus(gangs.truncate_to_first_pods(gang, gang.min_pods_to_start))
 
 
 def _take_first_gpus(gpus: Counts, total: float) -> Counts:

@@ -26,7 +26,7 @@ def effective_time_limits(state: state_views.StateView, gang: gangs.Gang) -> run
     """Return a gang's effective time limits, combining its own, its tenant's and the cluster's defaults."""
     own = state.ledger.tree[gang.tenant].times if state.config.tenants else time_limits.NONE
     return run_limits.effective_time_limits(
-        gang, state.config.limits if own == time_limits.NONE else own.over(state.config.limits)
+        gang, state.config.limits if own == time_limits.NONE else own.with_defaults_from(state.config.limits)
     )
 
 

@@ -42,7 +42,10 @@ def move_to_healthiest_nodes(
     # A service gives up surviving the loss of a node or zone only for faults that the kubelet confirms.
     confirmed = {node for signal in KUBELET_CONFIRMED_SIGNALS for node in state.faults.nodes_with_signal(signal)}
     _, placement = healthiest
-    wider = gangs.closed_to(gang, confirmed.difference(state.capacity.node_names_of(placement.grants))), placement
+    wider = (
+        gangs.with_excluded_domains(gang, confirmed.difference(state.capacity.node_names_of(placement.grants))),
+        placement,
+    )
     search = state.placement_search_inputs.on(state.capacity.free_capacity_for(gang))
 
     def score_redundancy(option: RequestAndPlacement) -> list[int]:
@@ -84,7 +87,7 @@ def _find_healthiest_placement(
     for signal in sorted(state.faults.widespread_signals(fleet)):
         # All or none: excluding as many as possible would leave the weaker preferences no choice.
         if other := place_no_slower(
-            without := gangs.closed_to(request, filter(is_up, state.faults.nodes_with_signal(signal)))
+            without := gangs.with_excluded_domains(request, filter(is_up, state.faults.nodes_with_signal(signal)))
         ):
             request, answer = without, other
     recent = state.faults.recent_repair_times(state.now)
@@ -92,7 +95,7 @@ def _find_healthiest_placement(
     if repaired and not kept and _should_take_repaired_node(state, (request, answer)):
         free = [node for node in repaired if state.snapshot.gpu_free[fleet.row[node]].any()]
         for some in filter(None, (free[:1], free[1:])):
-            if other := place_no_slower(confined := gangs.closed_to(request, fleet.row.keys() - some)):
+            if other := place_no_slower(confined := gangs.with_excluded_domains(request, fleet.row.keys() - some)):
                 return confined, other
     return _place_avoiding_nodes(state, (request, answer), repaired, place_no_slower, kept)
 
@@ -128,15 +131,15 @@ def _place_avoiding_nodes(
         )
 
     gang, answer = placed
-    without_all, in_use = gangs.closed_to(gang, nodes), used(answer)
+    without_all, in_use = gangs.with_excluded_domains(gang, nodes), used(answer)
     if other := answer if in_use.isdisjoint(nodes) else search(without_all):
         return without_all, other
     avoided, searches = list[str](), 0
     for node in nodes if len(nodes) > 1 else ():
         if node in in_use:
             searches += 1
-            if searches > MAX_SEARCHES or not (other := search(gangs.closed_to(gang, (*avoided, node)))):
+            if searches > MAX_SEARCHES or not (other := search(gangs.with_excluded_domains(gang, (*avoided, node)))):
                 continue
             answer, in_use = other, used(other)
         avoided.append(node)
-    return gangs.closed_to(gang, avoided), answer
+    return gangs.with_excluded_domains(gang, avoided), answer

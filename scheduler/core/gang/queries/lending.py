@@ -30,13 +30,19 @@ def reject_if_gpus_are_unlent(
     is_total = (answer.reason, answer.resource, answer.level) == (refusal.reason, refusal.resource, "")
     if not (is_total and refusal.causes and refusal.missing > answer.missing):
         return answer
-    cause = Cause.of("FreeButNotLent", gpus=refusal.missing - answer.missing, tenants=refusal.causes[0].fact("tenants"))
-    return replace(answer, missing=refusal.missing).preceded_by(cause)
+    cause = Cause.from_facts(
+        "FreeButNotLent", gpus=refusal.missing - answer.missing, tenants=refusal.causes[0].get_fact("tenants")
+    )
+    return replace(answer, missing=refusal.missing).with_causes_prepended(cause)
 
 
 def may_need_to_borrow(state: state_views.StateView, gang: gangs.Gang) -> bool:
     """Return whether a waiting gang could borrow, if only for optional pods, or on another GPU model."""
-    return gang.minimum < gang.size or state.ledger.tree.by_model or not state.ledger.can_start_without_borrowing(gang)
+    return (
+        gang.min_pods_to_start < gang.size
+        or state.ledger.tree.by_model
+        or not state.ledger.can_start_without_borrowing(gang)
+    )
 
 
 def find_waiting_quota_owners(state: state_views.StateView, head: gangs.Gang) -> Iterator[queues.QueueEntry]:
@@ -61,7 +67,7 @@ def find_withheld_capacity(state: state_views.StateView, gang: gangs.Gang) -> Wi
     if gang.name in state.placed_gangs:
         placed = state.placed_gangs[gang.name]
         if ledger.full_cost_milli(gang) <= ledger.full_cost_milli(placed.gang_with_allocated_pods_only()) or (
-            placed.crippled and gang.minimum == gang.size
+            placed.crippled and gang.min_pods_to_start == gang.size
         ):
             return NOTHING_WITHHELD
         ledger, gang = ledger.what_if_copy(), replace(gang, min_member=0)

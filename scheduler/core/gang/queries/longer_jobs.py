@@ -131,7 +131,7 @@ def find_preemptible_times_by_job(state: state_views.StateView, gang: gangs.Gang
 
 def _protected_until(state: state_views.StateView, job: holdings.PlacedGang, gpus: int) -> float:
     """Return from when a gang of so many GPUs may preempt a longer job. An elastic job counts at its minimum size."""
-    least = job.gang.gpus * job.gang.minimum / job.gang.size
+    least = job.gang.gpus * job.gang.min_pods_to_start / job.gang.size
     doublings = min(state.gang_history.history_of(job.gang.name).evictions, gang_memory.MAX_DOUBLINGS)
     return job.started_at + UNDISTURBED_S * max(float(1 << doublings), least / (MAX_SIZE_RATIO * max(1, gpus)))
 

@@ -60,11 +60,14 @@ def _place_on_models_with_quota(choice: preferences.PlacementContext, request: g
     if isinstance(answer, reasons.Rejection) and own is not request:
         withheld = lending.find_capacity_withheld_if_borrowing(state, request)
         lent = lending.ledger_with_withheld_quota_used(state, request, withheld).restrict_to_models_with_quota(request)
-        answer = _place_all_pods(choice, gangs.closed_to(lent, withheld.nodes))
+        answer = _place_all_pods(choice, gangs.with_excluded_domains(lent, withheld.nodes))
     if isinstance(answer, placements.Placement) or state.ledger.restrict_to_models_with_quota(gang) is gang:
         return answer
     models = tuple(sorted(state.ledger.gpu_models_with_quota(state.ledger.trimmed_to_quota(gang))))
-    return replace(answer.followed_by(Cause.of("ModelsWithQuota", tenant=gang.tenant, models=models)), permanent=False)
+    return replace(
+        answer.with_causes_appended(Cause.from_facts("ModelsWithQuota", tenant=gang.tenant, models=models)),
+        permanent=False,
+    )
 
 
 def _place_beside_kept_pods(choice: preferences.PlacementContext, request: gangs.Gang) -> Answer:
@@ -109,8 +112,8 @@ def _place_on_nodes_leaders_reserved(
     if own is None or not (own.nodes and choice.demand.entry):
         return None
     named = {role.name for role in request.roles}
-    rest = tuple(role for role in own.owner.later_roles if role.name not in named)
-    if rest and gang.minimum == gang.size:
+    rest = tuple(role for role in own.owner.later_stage_roles if role.name not in named)
+    if rest and gang.min_pods_to_start == gang.size:
         request = followed_gangs.add_roles_exempt_from_spread(request, rest)
     return _place_only_on_nodes(choice, request, own.nodes)
 
@@ -134,8 +137,8 @@ def _place_only_on_nodes(
     choice: preferences.PlacementContext, request: gangs.Gang, nodes: Set[str]
 ) -> RequestAndPlacement | None:
     """Return the request confined to `nodes` with a placement for all its pods, or None if they do not fit there."""
-    confined = gangs.closed_to(request, choice.free.topology.row.keys() - nodes)
-    if gangs.is_plain(request) and not has_capacity(choice.state, choice.free, confined):
+    confined = gangs.with_excluded_domains(request, choice.free.topology.row.keys() - nodes)
+    if gangs.is_simple_single_role_gang(request) and not has_capacity(choice.state, choice.free, confined):
         return None  # A rejection would take long to explain.
     answer = choice.place_under_hard_constraints(confined)
     return (
@@ -153,7 +156,7 @@ def fits_under_hard_constraints(
 ) -> bool:
     """Return whether all pods of a request fit in `free` under its hard constraints, ignoring the `evicted_gangs`."""
     may_fit = has_capacity(state, free, request)
-    if may_fit and (request.has_pod_rules or request.companions):
+    if may_fit and (request.has_inter_pod_rules or request.companions):
         return isinstance(
             refilling.place_missing_pods(state, free, request, {}, evicted_gangs=evicted_gangs), placements.Placement
         )
@@ -212,7 +215,7 @@ def build_restricted_request(
         gang = ledger.trimmed_to_quota(
             gang, within_nominal=bool(evicted_gangs) or queue_order.should_optional_pods_avoid_borrowing(state, gang)
         )
-    return gangs.closed_to(gang, closed | reserved.nodes)
+    return gangs.with_excluded_domains(gang, closed | reserved.nodes)
 
 
 def build_request_for_waiting_gang(
@@ -223,7 +226,7 @@ def build_request_for_waiting_gang(
     Unless the gang is elastic, the pods that its controller will create later are added, so that they fit too.
     """
     gang = build_restricted_request(state, entry.gang, entry.key, evicted_gangs=evicted_gangs, hosts=hosts)
-    elastic = entry.gang.minimum < entry.gang.size
+    elastic = entry.gang.min_pods_to_start < entry.gang.size
     return gang if elastic else followed_gangs.add_all_future_followers(gang, state.scoring.topology)
 
 
@@ -234,7 +237,7 @@ def estimate_head_reservation(state: StateView, head: queues.QueueEntry) -> back
     while True:
         reserved = exclusions.find_exclusions(state, head.gang, head.key, at=at)
         gang = followed_gangs.add_all_future_followers(
-            gangs.closed_to(head.gang, reserved.nodes), state.scoring.topology
+            gangs.with_excluded_domains(head.gang, reserved.nodes), state.scoring.topology
         )
         ahead = backfill.compute_head_reservation(state.snapshot, gang, ends, state.scoring, state.tiers)
         later = min([ahead.time, *(each.until for each in reserved.reservations)])

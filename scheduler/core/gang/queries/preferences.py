@@ -80,7 +80,7 @@ def _prefer_meeting_soft_constraints(
         )
     others = [placed for placed in placed_gangs if placed.gang.name != gang.name] if gang.balances else []
     for roles in dict.fromkeys(((), *(rule.for_roles for rule in gang.balances if rule.soft))):
-        if roles and all(rank in kept for rank, role, _ in gang.ranks() if role.name in roles):
+        if roles and all(rank in kept for rank, role, _ in gang.pods_in_rank_order() if role.name in roles):
             continue
         preferring = soft_constraints.build_missing_pods_with_soft_spread(gang, kept, fleet, roles)
         for narrower in soft_constraints.variants_without_non_preferred_nodes(request, preferring, others, fleet):

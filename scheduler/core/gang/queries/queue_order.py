@@ -215,7 +215,7 @@ def should_optional_pods_avoid_borrowing(state: state_views.StateView, gang: gan
     That is the case while another tenant's gang of at least the same priority waits within its own quota, and while
     anything is withheld from borrowers.
     """
-    if not state.ledger.quotas or gang.minimum == gang.size:
+    if not state.ledger.quotas or gang.min_pods_to_start == gang.size:
         return False
     if lending.find_capacity_withheld_if_borrowing(state, gang).reservations:
         return True

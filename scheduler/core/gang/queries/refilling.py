@@ -31,7 +31,7 @@ def grants_of_followers(state: state_views.StateView, gang: gangs.Gang) -> tuple
     """Return the pod allocations of the gangs that were created to join this gang's leader pods."""
     if not any(role.followers for role in gang.roles):
         return ()
-    own = (placed for placed in state.placed_gangs if placed.gang.follows(gang.name))
+    own = (placed for placed in state.placed_gangs if placed.gang.is_follower_of(gang.name))
     return tuple(grant for placed in own for grant in placed.placement.grants)
 
 
@@ -44,7 +44,7 @@ def find_ranks_irreplaceable_in_place(
     """
     grants, gang = placed.placement.grants, placed.gang
     free = state.capacity.free_capacity_after_terminations(gang, [grants[rank] for rank in lost])
-    requested = {rank: role.request for rank, role, _ in gang.ranks()}
+    requested = {rank: role.request for rank, role, _ in gang.pods_in_rank_order()}
     alike = defaultdict(list)
     for rank in lost:
         alike[grants[rank].node, requested[rank]].append(rank)
@@ -75,7 +75,7 @@ def place_missing_pods_with_followers(
 
     Followers are pods that a controller creates only after their leader pod is placed.
     """
-    if asked.later_roles and not kept:
+    if asked.later_stage_roles and not kept:
         return _place_with_later_stages(state, available, asked, evicted_gangs)
     if any(role.followers for role in asked.roles):
         free, own = available, grants_of_followers(state, asked)

@@ -23,7 +23,7 @@ def improve_replica_placement(
         return found
 
     if replica and replica.service and (vacated := state.disruptions.vacated.get(replica.service)):
-        away = gangs.closed_to(gang, vacated)
+        away = gangs.with_excluded_domains(gang, vacated)
         if isinstance(elsewhere := place(away), placements.Placement):
             gang, answer = away, elsewhere
     answer = pool_replicas.prefer_partly_used_node(search, gang, answer, place) if packs else answer
@@ -92,10 +92,10 @@ def list_gangs_of_service(state: state_views.StateView, service: gangs.ServiceNa
 def list_peer_replicas(state: state_views.StateView, gang: gangs.Gang) -> list[pool_replicas.Peer]:
     """Return the other replicas of a gang's pool or service, including those that Muster did not place."""
     assert gang.replica is not None
-    family = gang.replica.family
+    family = gang.replica.pool_or_service_name
 
     def is_peer(other: gangs.Gang) -> bool:
-        same = other.replica is not None and other.replica.family == family
+        same = other.replica is not None and other.replica.pool_or_service_name == family
         return same and other.name != gang.name and not is_follower_of_placed_leader(state, other)
 
     found = [(each.gang, each.placement.nodes) for each in state.placed_gangs if is_peer(each.gang)]

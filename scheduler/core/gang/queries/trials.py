@@ -56,7 +56,10 @@ class TrialState:
         for victim in self.victims:
             before = placed_gangs.remove(victim.gang.name)
             if keeps := victim.keeps:
-                gang, grants = gangs.shrunk(before.gang, keeps), tuple(before.placement.grants[rank] for rank in keeps)
+                gang, grants = (
+                    gangs.gang_after_shrinking(before.gang, keeps),
+                    tuple(before.placement.grants[rank] for rank in keeps),
+                )
                 placed_gangs.add(
                     replace(before, gang=gang, placement=replace(before.placement, gang=gang, grants=grants))
                 )

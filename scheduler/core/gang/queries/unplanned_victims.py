@@ -25,7 +25,7 @@ def may_preempt_unplanned_pods(state: StateView, gang: gangs.Gang) -> bool:
     return (
         state.config.preempt
         and gang.preempts
-        and state.foreign.lowest_priority_with_plugin_devices < gang.kube_preempts_below
+        and state.foreign.lowest_priority_with_plugin_devices < gang.kube_preemption_priority_threshold
     )
 
 
@@ -38,7 +38,7 @@ def find_candidate_pods(
     """
     if not may_preempt_unplanned_pods(state, gang):
         return {}
-    foreign, fleet, below = state.foreign, state.scoring.topology, gang.kube_preempts_below
+    foreign, fleet, below = state.foreign, state.scoring.topology, gang.kube_preemption_priority_threshold
     nodes = {foreign.node_of(holder) for holder, pod in foreign.on_plugins.items() if pod.priority < below}
     usable, covered = node_masks.of_any_pod(fleet, gang).both, find_quota_protected_pods(state, gang)
     own = (node for node in sorted(nodes) if node in fleet.row and usable[fleet.row[node]])
@@ -71,7 +71,7 @@ def _find_candidates_on_node(
     """Yield the pods on a node that kube-scheduler would preempt for a gang and not put back, each with its priority."""
     foreign, row = state.foreign, state.scoring.topology.row[node]
     staying = [
-        each.gang.kube_priority
+        each.gang.kube_scheduler_priority
         for each in state.placed_gangs.on_node(row)
         if each.gang.name != gang.name
         and any(grant.node == row and grant not in evicted for grant in each.placement.grants)
@@ -85,10 +85,10 @@ def _find_candidates_on_node(
                 return  # It is stuck, or belongs to a gang that is not adopted yet.
         elif holder in covered or foreign.members.get(holder, "") in state.placed_gangs:
             staying.append(own.priority)
-        elif own.priority < gang.kube_preempts_below:
+        elif own.priority < gang.kube_preemption_priority_threshold:
             able.append((holder, own, pod.wanted.mask.bit_count()))
     lowest, beside = min(staying, default=math.inf), int(state.scoring.topology.gpus[row]) - _min_gpus_per_pod(gang)
-    is_safe = lowest >= max(gang.kube_priority, gang.top_priority or gang.kube_priority)
+    is_safe = lowest >= max(gang.kube_scheduler_priority, gang.top_priority or gang.kube_scheduler_priority)
     for holder, own, gpus in able:
         # A pod that cannot share the node with one of the gang is never put back.
         if is_safe or gpus > beside or (own.priority < lowest and not own.has_budget):

@@ -33,12 +33,12 @@ def add_gang_specific_causes(
 ) -> reasons.Rejection:
     """Adapt a rejection that identical gangs share to one gang, adding its name and the reservations that affect it."""
     if refused.reason is reasons.Reason.QUOTA and entry.gang.name in state.reservations.with_purpose(Purpose.QUOTA):
-        refused = refused.followed_by(causes.QUOTA_RESERVED)
+        refused = refused.with_causes_appended(causes.QUOTA_RESERVED)
     if entry.gang.name in state.notices.postponed:
-        refused = refused.followed_by(causes.NOTICE_GIVEN)
+        refused = refused.with_causes_appended(causes.NOTICE_GIVEN)
     refused = flag_rejection_if_confined(entry.gang, refused)
     if refused.reason not in (reasons.Reason.QUOTA, reasons.Reason.QUEUED):
-        refused = refused.followed_by(
+        refused = refused.with_causes_appended(
             *advance_reservation_causes(state, entry.gang), *withheld_gpu_causes(state, entry.gang, entry.key)
         )
     own = (
@@ -47,7 +47,7 @@ def add_gang_specific_causes(
         else None
     )
     return replace(
-        refused.followed_by(own.nodes_reserved_cause) if own and own.nodes else refused, gang=entry.gang.name
+        refused.with_causes_appended(own.nodes_reserved_cause) if own and own.nodes else refused, gang=entry.gang.name
     )
 
 
@@ -62,7 +62,7 @@ def advance_reservation_causes(state: state_views.StateView, gang: gangs.Gang) -
         )
         if booking is not None and nodes:
             started = each.needed_at <= state.now
-            yield Cause.of(
+            yield Cause.from_facts(
                 "AdvanceReservation",
                 name=name,
                 nodes=nodes,
@@ -82,7 +82,7 @@ def withheld_gpu_causes(
     idle = node_masks.of_any_pod(fleet, gang).lasting & state.snapshot.gpu_free.any(axis=1)
     for each in against.reservations:
         if nodes := sorted(node for node in each.nodes if node in fleet.row and idle[fleet.row[node]]):
-            yield Cause.of("OwnerWaits", gang=each.owner.name, tenant=each.guarantor, nodes=tuple(nodes))
+            yield Cause.from_facts("OwnerWaits", gang=each.owner.name, tenant=each.guarantor, nodes=tuple(nodes))
             return
 
 
@@ -136,5 +136,5 @@ def flag_rejection_if_confined(gang: gangs.Gang, refused: reasons.Rejection) -> 
 
 def _build_behind_head_rejection(entry: queues.QueueEntry, head: queues.QueueEntry | None) -> reasons.Rejection:
     """Build the rejection for a gang that only waits for its turn, naming the head of the queue."""
-    behind = () if head is None or head is entry else (Cause.of("Behind", gang=head.gang.name),)
+    behind = () if head is None or head is entry else (Cause.from_facts("Behind", gang=head.gang.name),)
     return reasons.Rejection(entry.gang.name, reasons.Reason.QUEUED, causes=behind)

@@ -39,13 +39,13 @@ def find_quota_problems_of_booking(state: state_views.StateView, entry: Calendar
     by_model = _count_gpus_by_model(state, most)
     booked, usable = by_model.total(), _count_gpus_allowed_by_limits(tree, tenant, by_model)
     if usable < booked:
-        yield Cause.of("BookingExceedsQuota", booked=booked, usable=usable)
+        yield Cause.from_facts("BookingExceedsQuota", booked=booked, usable=usable)
     nominal, left = tree[tenant].quota_limit().nominal // WHOLE, int(state.scoring.topology.gpus.sum()) - booked
     path = tree[tenant].path
     beside = (node for name, node in tree.nodes.items() if node.path and name not in path)
     others = sum(node.quota_limit().nominal for node in beside if set(node.path[1:]) <= set(path[1:])) // WHOLE
     if booked > nominal and left < others:
-        yield Cause.of("BookingTakesNominal", left=left, others=others)
+        yield Cause.from_facts("BookingTakesNominal", left=left, others=others)
 
 
 def _count_gpus_by_model(state: state_views.StateView, nodes: Iterable[str]) -> Counter[str]:

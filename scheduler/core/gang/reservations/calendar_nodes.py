@@ -60,18 +60,18 @@ def choose_nodes_to_book(
     found = {name: _find_domains_by_name(name, fleet) for name in wanted.domains}
     for name, paths in found.items():
         if len(paths) > 1:
-            return Cause.of("DomainAmbiguous", domain=name, paths=paths)
+            return Cause.from_facts("DomainAmbiguous", domain=name, paths=paths)
         if not paths and name not in given.own:
-            return Cause.of("DomainNotFound", domain=name)
+            return Cause.from_facts("DomainNotFound", domain=name)
     if wanted.level and fleet.tree.level_index(wanted.level) is None:
-        return Cause.of("LevelNotFound", level=wanted.level, levels=fleet.tree.levels[1:])
+        return Cause.from_facts("LevelNotFound", level=wanted.level, levels=fleet.tree.levels[1:])
     gpus = _gpu_counts_of_selected_nodes(wanted, fleet, [path for paths in found.values() for path in paths])
     if not gpus:
         return Cause("NoMatchingNodes")
     free = {row: count for row, count in gpus.items() if fleet.nodes[row].name not in given.taken}
     others = tuple(sorted({given.taken[fleet.nodes[row].name] for row in gpus.keys() - free.keys()}))
     if not wanted.gpus:
-        return Cause.of("Overlap", reservations=others) if others else _sorted_node_names(fleet, list(gpus))
+        return Cause.from_facts("Overlap", reservations=others) if others else _sorted_node_names(fleet, list(gpus))
 
     def is_usable(row: int) -> bool:
         if fleet.nodes[row].name in given.own:
@@ -100,8 +100,8 @@ def choose_nodes_to_book(
         return _sorted_node_names(fleet, min(choices)[-1])
     most = max(map(count_gpus, domains), default=0)
     if given.started:
-        return Cause.of("NoIdleNodes", wanted=wanted.gpus, available=most)
-    return Cause.of("TooFewGPUs", wanted=wanted.gpus, available=most, level=wanted.level, reservations=others)
+        return Cause.from_facts("NoIdleNodes", wanted=wanted.gpus, available=most)
+    return Cause.from_facts("TooFewGPUs", wanted=wanted.gpus, available=most, level=wanted.level, reservations=others)
 
 
 def _find_domains_by_name(name: str, fleet: topologies.Topology) -> tuple[str, ...]:
@@ -128,7 +128,7 @@ def _gpu_counts_of_selected_nodes(
     by_shape = [
         sum(
             cluster_models.strip_resource_prefix(gpu.model.name) == product
-            or gpu_models.is_called(gpu.model.name, wanted.gpu_model)
+            or gpu_models.name_contains_all_words(gpu.model.name, wanted.gpu_model)
             for gpu in shape.machine.gpus
         )
         for shape in fleet.shapes

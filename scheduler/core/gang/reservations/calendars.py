@@ -187,9 +187,9 @@ def find_occupant_problems_of_booking(
         state, booked, epoch_s, (fleet.row[node] for node in booking.nodes if node in fleet.row)
     )
     if nodes := tuple(fleet.nodes[row].name for row, each in busy.items() if each.unevictable):
-        yield Cause.of("BookingHasOtherPods", nodes=nodes)
+        yield Cause.from_facts("BookingHasOtherPods", nodes=nodes)
     if nodes := tuple(fleet.nodes[row].name for row, each in busy.items() if each.protected or each.replicas):
-        yield Cause.of("BookingEvictsServices", nodes=nodes)
+        yield Cause.from_facts("BookingEvictsServices", nodes=nodes)
 
 
 def _is_expected_to_end_by(state: state_views.StateView, placed: holdings.PlacedGang, time: float, now: float) -> bool:
@@ -204,7 +204,7 @@ def _is_expected_to_end_by(state: state_views.StateView, placed: holdings.Placed
 def _build_reservation_from_booking(
     state: state_views.StateView, entry: CalendarEntry, booking: Booking
 ) -> Reservation:
-    owner = gangs.single(entry.wanted.name, requests.PodRequest(), tenant=booking.tenant)
+    owner = gangs.build_single_pod_gang(entry.wanted.name, requests.PodRequest(), tenant=booking.tenant)
     start, end = booking.start - state.calendar.epoch_s, booking.end - state.calendar.epoch_s
     key, nodes = reserved_capacity.AHEAD_OF_ALL, frozenset(booking.nodes)
     return Reservation(Purpose.CALENDAR, owner, key, nodes, needed_at=start, until=end, drain_s=entry.wanted.drain_s)

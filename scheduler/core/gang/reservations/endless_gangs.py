@@ -230,8 +230,8 @@ class EndlessGangs:
         victims = unplanned_victims.find_candidates_outside_hidden_gangs(state, gang)
         count = Counter(grant.node for grants in own.values() for grant in grants)
         order = sorted(own, key=lambda name: min((count[grant.node], grant.node) for grant in own[name]))
-        gang = gangs.closed_to(gang, exclusions.find_exclusions(state, gang).nodes)
-        if gang.minimum == gang.size:
+        gang = gangs.with_excluded_domains(gang, exclusions.find_exclusions(state, gang).nodes)
+        if gang.min_pods_to_start == gang.size:
             gang = followed_gangs.add_all_future_followers(gang, state.scoring.topology)
         # The gangs are made to end one in each second, so the time of the start counts those that had to.
         ends = [(turn, own[name]) for turn, name in enumerate(order, 1)]

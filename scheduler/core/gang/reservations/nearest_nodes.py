@@ -175,10 +175,10 @@ class NearestNodes:
         roles = sorted(filter(quotas.role_cost_milli, gang.roles), key=quotas.role_cost_milli, reverse=True)
         slots = [(role, self._build_pod_slots_for_role(role, free)) for role in roles]
         best = self._choose_cheapest_nodes(gang, slots, np.zeros_like(self._taken))
-        if not gangs.is_plain(gang):  # Counting may have missed one of its rules.
+        if not gangs.is_simple_single_role_gang(gang):  # Counting may have missed one of its rules.
             there = gang
             for role in roles:
-                there = gangs.closed_to(there, self._node_names_in_mask(~best), role.name)
+                there = gangs.with_excluded_domains(there, self._node_names_in_mask(~best), role.name)
             tries = itertools.product((there, gang), dict.fromkeys((first, max(free))))
             answers = (
                 separate_roles.place_ignoring_other_gangs(state.placement_search_inputs.on(free[stage]), each)

@@ -71,7 +71,7 @@ def _reserve_for_next_starving_gang(
                 state.reservations.add(own)
             return own
         # Its pods without GPUs, and those that come later, may fit in other pools too.
-        gang = gangs.closed_to(
+        gang = gangs.with_excluded_domains(
             _build_request_to_reserve_for(state, entry), {node for each in ahead for node in each.nodes}
         )
         nodes, start = _choose_nodes_on_one_gpu_model(
@@ -107,7 +107,7 @@ def release_reservations_lacking_devices(state: machine_state.MachineState) -> N
     state.queue.clear_cached_predictions()
     for reserved in state.reservations.of_starving_gangs:
         if entry := state.queue.waiting.get(reserved.owner.name):
-            there = gangs.closed_to(
+            there = gangs.with_excluded_domains(
                 _build_request_to_reserve_for(state, entry), state.scoring.topology.row.keys() - reserved.nodes
             )
             if not _choose_nodes_to_reserve(
@@ -430,7 +430,7 @@ def _is_blocked_by_advance_reservations(state: state_views.StateView, gang: gang
     if not nodes or (own is not None and own.owner is gang and own.nodes and own.nodes.isdisjoint(nodes)):
         return False
     idle = node_capacity.empty_fleet(state.scoring.topology)
-    return not engine.fits(idle, gangs.closed_to(gang, nodes), state.scoring, state.tiers)
+    return not engine.fits(idle, gangs.with_excluded_domains(gang, nodes), state.scoring, state.tiers)
 
 
 def has_quota_but_lacks_capacity(state: state_views.StateView, entry: queues.QueueEntry) -> bool:
@@ -467,11 +467,11 @@ def is_reservation_useless(state: state_views.StateView, reserved: Reservation) 
 
 def _build_request_to_reserve_for(state: state_views.StateView, entry: queues.QueueEntry) -> gangs.Gang:
     """Return the gang to reserve nodes for: trimmed to its quota, plus the pods that its controller will create later."""
-    asked = gangs.closed_to(
+    asked = gangs.with_excluded_domains(
         placing.build_restricted_request(state, state.ledger.trimmed_to_quota(entry.gang)),
         _nodes_withheld_from_service(state, entry.gang),
     )
-    whole = entry.gang.minimum == entry.gang.size
+    whole = entry.gang.min_pods_to_start == entry.gang.size
     return followed_gangs.add_all_future_followers(asked, state.scoring.topology) if whole else asked
 
 

@@ -41,11 +41,11 @@ def is_waiting_despite_free_capacity(state: state_views.StateView, name: str) ->
     """Return whether the waiting gang `name` fits on free capacity, so that only the queue's own rules keep it waiting."""
     if (entry := state.queue.waiting.get(name)) is None:
         return False
-    gang = gangs.closed_to(entry.gang, exclusions.find_exclusions(state, entry.gang).nodes)
+    gang = gangs.with_excluded_domains(entry.gang, exclusions.find_exclusions(state, entry.gang).nodes)
     return _fits_with_followers(state, gang, state.capacity.free_capacity_for(gang))
 
 
 def _fits_with_followers(state: state_views.StateView, gang: gangs.Gang, free: snapshots.Snapshot) -> bool:
-    if gang.minimum == gang.size:
+    if gang.min_pods_to_start == gang.size:
         gang = followed_gangs.add_all_future_followers(gang, state.scoring.topology)
     return bool(node_choice.find_nodes_with_earliest_start(state.placement_search_inputs.on(free), gang, (), 0.0).nodes)

@@ -181,8 +181,8 @@ def _gpu_milli_by_node(fleet: topologies.Topology) -> NDArray[np.int64]:
     """Return each node's devices in milli-GPUs, including time slices and the MIG partitions of a device plugin."""
     milli = fleet.gpus.astype(np.int64) * quotas.WHOLE
     for kind, counts in fleet.accelerators.items():
-        if plugin_resources.is_resource_name(kind):
-            part = plugin_resources.part_of_gpu(kind)
+        if plugin_resources.is_plugin_resource_name(kind):
+            part = plugin_resources.gpu_fraction_per_unit(kind)
             milli = milli + counts * quotas.WHOLE * part.numerator // part.denominator
     return milli
 

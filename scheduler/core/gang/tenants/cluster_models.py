@@ -116,7 +116,7 @@ def strip_resource_prefix(name: str) -> str:
     >>> strip_resource_prefix("nvidia.com/gpu:L40S"), strip_resource_prefix("L40S")
     ('L40S', 'L40S')
     """
-    return name.partition(":")[2] if plugin_resources.resource_of(name) else name
+    return name.partition(":")[2] if plugin_resources.resource_prefix_of_model(name) else name
 
 
 @functools.lru_cache(maxsize=CACHE_SIZE)
@@ -126,7 +126,7 @@ def canonical_model_name(name: str) -> str:
     >>> canonical_model_name("NVIDIA-H100-80GB-HBM3-SHARED") == canonical_model_name("nvidia.com/gpu:H100-SXM5-80GB")
     True
     """
-    known = gpu_products.model(strip_resource_prefix(name))
+    known = gpu_products.find_gpu_model(strip_resource_prefix(name))
     return normalize_model_spelling(known.name if known else strip_resource_prefix(name))
 
 

@@ -17,18 +17,20 @@ def explain_exceeded_quota(
     if node.path[-1] == QUOTA_FILE_PARENT:
         return _explain_exceeded_file_quota(use, tenant, need, minimum)
     if node.has_children:
-        return [Cause.of("TenantHasChildren", tenant=tenant)]
+        return [Cause.from_facts("TenantHasChildren", tenant=tenant)]
     if not node.is_object and tenant in tree.problems:
         return [tree.problems[tenant][0]]
     nominal, ceiling, _ = tree[found.node].quota_limit(found.model)
     if not ceiling:
         unknown = [each for each in tree.problems.get(found.node, ()) if each.reason == "UnknownGpuModel"]
-        return [Cause.of("NoQuota", tenant=found.node, model=found.model), *unknown]
+        return [Cause.from_facts("NoQuota", tenant=found.node, model=found.model), *unknown]
     used = use.used_milli(found.node, found.model)
     if used + need <= ceiling and found.node != tenant:
-        return [Cause.of("NotLent", model=found.model)]
+        return [Cause.from_facts("NotLent", model=found.model)]
     most = ceiling if used + need > ceiling else nominal  # A guaranteed gang cannot borrow.
-    return [Cause.of("LimitReached", tenant=found.node, model=found.model, used=used, most=most // WHOLE, need=need)]
+    return [
+        Cause.from_facts("LimitReached", tenant=found.node, model=found.model, used=used, most=most // WHOLE, need=need)
+    ]
 
 
 def explain_unlent_gpus(
@@ -45,9 +47,9 @@ def explain_unlent_gpus(
     if not tenants:
         return []
     if found.milli > unlent:
-        return [Cause.of("FreeButNotLent", gpus=-(-unlent // WHOLE), tenants=tenants)]
+        return [Cause.from_facts("FreeButNotLent", gpus=-(-unlent // WHOLE), tenants=tenants)]
     left = max(0, need - found.milli)
-    return [Cause.of("NotLentBy", tenants=tenants, model=found.model, need=need, left=left, ever=ever)]
+    return [Cause.from_facts("NotLentBy", tenants=tenants, model=found.model, need=need, left=left, ever=ever)]
 
 
 def _explain_exceeded_file_quota(use: accounts.Accounts, tenant: str, need: int, minimum: int) -> list[Cause]:
@@ -57,7 +59,9 @@ def _explain_exceeded_file_quota(use: accounts.Accounts, tenant: str, need: int,
         use.used_milli(tenant),
     )
     own, borrow = nominal // WHOLE, (ceiling - nominal) // WHOLE
-    causes = [Cause.of("QuotaUsed", used=used, nominal=own, borrow=borrow, need=need, minimum=minimum)]
+    causes = [Cause.from_facts("QuotaUsed", used=used, nominal=own, borrow=borrow, need=need, minimum=minimum)]
     if used + need <= ceiling:
-        causes.append(Cause.of("NothingToBorrow", gpus=pool // WHOLE) if pool < used + need else Cause("LendersBusy"))
+        causes.append(
+            Cause.from_facts("NothingToBorrow", gpus=pool // WHOLE) if pool < used + need else Cause("LendersBusy")
+        )
     return causes

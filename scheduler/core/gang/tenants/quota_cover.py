@@ -36,7 +36,7 @@ def cover_order_key(gang: gangs.Gang, is_first: bool = False) -> Rank:
     """
     replica = gang.replica if gang.serves else None
     created = replica.created if replica else 0.0
-    return Rank(-gang.cover_priority, not gang.serves, not (is_first and gang.serves), created)
+    return Rank(-gang.priority_for_quota_coverage, not gang.serves, not (is_first and gang.serves), created)
 
 
 def service_identity(gang: gangs.Gang) -> Hashable:

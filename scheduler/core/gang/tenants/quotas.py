@@ -106,12 +106,12 @@ def largest_pod_request_milli(gang: gangs.Gang) -> int:
 def requested_device_milli(count: int, pod: requests.PodRequest) -> int:
     """Return the milli-GPUs of the devices that some equal pods request, without their alternatives."""
     if pod.accelerators:
-        slices = ((kind, number) for kind, number in pod.accelerators if plugin_resources.is_resource_name(kind))
-        gpus = sum(number * plugin_resources.part_of_gpu(resource) for resource, number in slices)
+        slices = ((kind, number) for kind, number in pod.accelerators if plugin_resources.is_plugin_resource_name(kind))
+        gpus = sum(number * plugin_resources.gpu_fraction_per_unit(resource) for resource, number in slices)
         return int(count * WHOLE * gpus) + requested_device_milli(count, replace(pod, accelerators=()))
     if not pod.mig:
         return count * pod.total_gpu_milli
-    return int(count * pod.gpus * WHOLE * gpu_models.part_of_gpu(pod.mig))
+    return int(count * pod.gpus * WHOLE * gpu_models.mig_profile_compute_fraction(pod.mig))
 
 
 @dataclass(slots=True, eq=False)
@@ -304,8 +304,8 @@ class Ledger:
         if self.reclaims and self.quotas and quota_cover.can_give_up_cover(gang):
             for model in (ANY, *dict(milli_by_model)) if self.tree.by_model and len(milli_by_model) == 1 else (ANY,):
                 sizes = dict(self.job_sizes.get((gang.tenant, model), {}))
-                if count := sizes.pop((gang.cover_priority, need), 0) + sign:
-                    sizes[gang.cover_priority, need] = count
+                if count := sizes.pop((gang.priority_for_quota_coverage, need), 0) + sign:
+                    sizes[gang.priority_for_quota_coverage, need] = count
                 self.job_sizes[gang.tenant, model] = sizes
 
     # Which gangs may start, and on which GPU models.
@@ -356,7 +356,7 @@ class Ledger:
         """
         if gang.guaranteed:
             return not (other.guaranteed or self.must_stay_within_nominal_quota(other))
-        return quota_cover.can_give_up_cover(other) and other.cover_priority <= gang.priority
+        return quota_cover.can_give_up_cover(other) and other.priority_for_quota_coverage <= gang.priority
 
     def milli_of_undisplaceable_gangs(self, gang: gangs.Gang, model: str = ANY) -> int:
         """Return the milli-GPUs that its tenant uses for the gangs that `gang` cannot turn into borrowers."""
@@ -501,14 +501,14 @@ class Ledger:
 
         With `within_nominal`, pods above the minimum may not borrow. This is used when the gang preempts others.
         """
-        if not self.quotas or gang.minimum == gang.size:
+        if not self.quotas or gang.min_pods_to_start == gang.size:
             return self.restrict_to_models_with_quota(gang, within_nominal)
-        sizes = [size for size in map(sum, refusals.parts(gang)) if size >= gang.minimum]
+        sizes = [size for size in map(sum, refusals.parts(gang)) if size >= gang.min_pods_to_start]
 
         is_confined = self.must_stay_within_nominal_quota(gang)
 
         def exceeds(size: int) -> bool:
-            part = replace(gangs.first(gang, size), min_member=0, avoids_borrowing=is_confined)
+            part = replace(gangs.truncate_to_first_pods(gang, size), min_member=0, avoids_borrowing=is_confined)
             return (
                 not self.has_quota_for(part)
                 or (is_confined and self.is_larger_than_nominal_quota(part))
@@ -517,7 +517,8 @@ class Ledger:
 
         allowed = bisect.bisect_left(sizes, True, key=exceeds)
         return self.restrict_to_models_with_quota(
-            gang if allowed == len(sizes) else gangs.first(gang, sizes[max(0, allowed - 1)]), within_nominal
+            gang if allowed == len(sizes) else gangs.truncate_to_first_pods(gang, sizes[max(0, allowed - 1)]),
+            within_nominal,
         )
 
     def has_quota_for(self, gang: gangs.Gang, already_charged: gangs.Gang | None = None) -> bool:
@@ -620,7 +621,7 @@ class Ledger:
                 gang, missing, False, self._explain_forbidden_borrowing(gang, found.model, need)
             )
         pods = (
-            gang.minimum
+            gang.min_pods_to_start
             if already_charged is None and self.minimum_cost_milli(gang) < self.full_cost_milli(gang)
             else 0
         )
@@ -632,7 +633,7 @@ class Ledger:
         nominal, used_milli = self._quota_of_tenant(gang.tenant).nominal, self.guaranteed.get(gang.tenant, 0)
         missing = need - nominal * WHOLE if permanent else self.guaranteed_milli_over_nominal(gang, need)
         return _build_quota_rejection(
-            gang, missing, permanent, Cause.of("Guaranteed", used=used_milli, nominal=nominal, need=need)
+            gang, missing, permanent, Cause.from_facts("Guaranteed", used=used_milli, nominal=nominal, need=need)
         )
 
     def _explain_forbidden_borrowing(self, gang: gangs.Gang, model: str, need: int) -> Cause:
@@ -642,8 +643,8 @@ class Ledger:
             self.tree[gang.tenant].quota_limit(model).nominal // WHOLE,
         )
         if gang.guaranteed:
-            return Cause.of("Guaranteed", used=used, nominal=nominal, need=need)
-        return Cause.of("CannotRestart", tenant=gang.tenant, model=model, used=used, nominal=nominal, need=need)
+            return Cause.from_facts("Guaranteed", used=used, nominal=nominal, need=need)
+        return Cause.from_facts("CannotRestart", tenant=gang.tenant, model=model, used=used, nominal=nominal, need=need)
 
     def _additional_milli_needed(self, gang: gangs.Gang, already_charged: gangs.Gang | None) -> int:
         """Return the milli-GPUs that a gang needs to start at its minimum size, or to grow from `already_charged`."""
@@ -693,7 +694,9 @@ class Ledger:
         ):
             return False
         sizes = self.job_sizes.get((tenant, limited[-1]), {})
-        jobs = [(None, milli, priority > gang.cover_priority) for priority, milli in Counter(sizes).elements()]
+        jobs = [
+            (None, milli, priority > gang.priority_for_quota_coverage) for priority, milli in Counter(sizes).elements()
+        ]
         return bool(quota_cover.choose_small_jobs_to_displace(jobs, need - unused, need, largest_pod_cost_milli(gang)))
 
     def lowest_tenant_with_unused_quota(self, gang: gangs.Gang) -> str:
@@ -824,7 +827,7 @@ class Ledger:
 
         A placeholder only fills idle GPUs, and has no right to get them back.
         """
-        priority = running.victim_priority
+        priority = running.priority_as_victim
         return (
             self.is_placeholder_priority(running.tenant, priority)
             and running.tenant != gang.tenant
@@ -925,8 +928,8 @@ class Ledger:
 def smallest_startable_gang(gang: gangs.Gang) -> gangs.Gang:
     """Return the pods for which a gang needs quota to start: an elastic gang's minimum, or all with their followers."""
     if 0 < gang.min_member < gang.size:
-        return gangs.first(gang, sum(refusals.smallest(gang)))
-    later = gang.later_roles or tuple(
+        return gangs.truncate_to_first_pods(gang, sum(refusals.smallest(gang)))
+    later = gang.later_stage_roles or tuple(
         gangs.Role(f"after {role.name}", role.count * followers.count, followers.asks or role.request)
         for role in gang.roles
         if (followers := role.followers) and followers.count and followers.level and not followers.are_running

@@ -205,11 +205,11 @@ def path_to_root(name: str, parents: Mapping[str, str]) -> tuple[str, ...] | Cau
     path = [name]
     while parent := parents[path[-1]]:
         if parent in path:
-            return Cause.of("ParentCycle", names=(*path, parent))
+            return Cause.from_facts("ParentCycle", names=(*path, parent))
         if parent not in parents:
-            return Cause.of("UnknownParent", tenant=path[-1], parent=parent)
+            return Cause.from_facts("UnknownParent", tenant=path[-1], parent=parent)
         if len(path) == MAX_DEPTH:
-            return Cause.of("TreeTooDeep", levels=MAX_DEPTH)
+            return Cause.from_facts("TreeTooDeep", levels=MAX_DEPTH)
         path.append(parent)
     return tuple(path)
 
@@ -265,9 +265,9 @@ class _TreeBuilder:
         With an autoscaler, a known product is no problem, because its nodes may be added later.
         """
         model = self.models.find_model_by_name(name)
-        if model is None and not (self.autoscaled and gpu_products.model(name)):
+        if model is None and not (self.autoscaled and gpu_products.find_gpu_model(name)):
             self._record_problem(
-                tenant, Cause.of("UnknownGpuModel", model=name, known=tuple(self.models.device_count_by_model))
+                tenant, Cause.from_facts("UnknownGpuModel", model=name, known=tuple(self.models.device_count_by_model))
             )
         return model
 
@@ -275,7 +275,7 @@ class _TreeBuilder:
         """Return the model of a quota. Where nodes can be added, a quota counts before its first node exists."""
         if (model := self._resolve_model_or_report(tenant, name)) is not None or not self.autoscaled:
             return model
-        known = gpu_products.model(name)
+        known = gpu_products.find_gpu_model(name)
         return known.name if known else name
 
     def _build_node_without_limits(self, path: tuple[str, ...]) -> TenantNode:
@@ -293,7 +293,7 @@ class _TreeBuilder:
             gpu_weights={**above.gpu_weights, **own} if own else above.gpu_weights,
             is_object=True,
             has_children=tenant.name in self.children,
-            times=tenant.times.over(above.times),
+            times=tenant.times.with_defaults_from(above.times),
             resumable=above.resumable if tenant.resumable is None else tenant.resumable,
         )
 
@@ -357,7 +357,9 @@ class _TreeBuilder:
             has, promised = self.nodes[name].quota_limit(model).nominal, self._sum_child_nominal_quotas(name, model)
             if promised <= has:
                 continue
-            problem = Cause.of("OverPromised", parent=name, model=model, has=has // WHOLE, promised=promised // WHOLE)
+            problem = Cause.from_facts(
+                "OverPromised", parent=name, model=model, has=has // WHOLE, promised=promised // WHOLE
+            )
             self._record_problem(name, problem)
             for child in self.children[name]:
                 if nominal := self.nodes[child].quota_limit(model).nominal:

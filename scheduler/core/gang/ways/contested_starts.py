@@ -83,7 +83,7 @@ def _find_possible_preemptors(state: StateView, started: holdings.PlacedGang) ->
         for each in firsts
         if each.gang.preempts and each.gang.name not in (started.gang.name, *state.notices.postponed)
     )
-    own, priority = started.gang.tenant, started.gang.victim_priority
+    own, priority = started.gang.tenant, started.gang.priority_as_victim
     able = (each for each in able if each.gang.priority > priority or (state.ledger.quotas and each.gang.tenant != own))
     if not state.ledger.tree.has_tenant_objects:
         return able

@@ -202,7 +202,7 @@ def build_move_candidate(
         excluded_nodes |= {
             fleet.nodes[row].name for row in np.flatnonzero(~node_masks.admitted(fleet, restart_constraints).both)
         }
-    gang = gangs.closed_to(
+    gang = gangs.with_excluded_domains(
         state.ledger.restrict_to_current_models(placed.gang_with_allocated_pods_only()), excluded_nodes
     )
     cost = 1 if name in state.notices.given else quotas.requested_gpu_milli(gang)
@@ -216,7 +216,7 @@ def propose_cheapest_moves(
     demand, context = demands.build_for_waiting_gang(entry), state.build_eviction_context(state.now)
 
     def unreserved(moved: gangs.Gang, _: object) -> gangs.Gang:
-        return gangs.closed_to(moved, exclusions.excluded_nodes_for_moved_gang(state, entry, moved))
+        return gangs.with_excluded_domains(moved, exclusions.excluded_nodes_for_moved_gang(state, entry, moved))
 
     def search(request: gangs.Gang) -> drafts.SearchResult:
         restrict = unreserved if among is None else None  # `build_move_candidate` has restricted the others.

@@ -31,7 +31,7 @@ def propose_preempting_gangs(search: VictimSearch) -> Proposal | None:
     state, found = search.state, _discard_if_preempted_at_once(search.state, search.propose_cheapest_victims())
     if found is None or not found.victims:
         return found
-    top = max(each.gang.victim_priority for each in found.victims)
+    top = max(each.gang.priority_as_victim for each in found.victims)
     if (
         other := propose_preempting_unplanned_pods(search, below_priority=top)
     ) or state.foreign.lowest_preemptible_priority >= top:
@@ -42,7 +42,9 @@ def propose_preempting_gangs(search: VictimSearch) -> Proposal | None:
         if pods
         else None
     )
-    return other if other and max((each.gang.victim_priority for each in other.victims), default=top) < top else found
+    return (
+        other if other and max((each.gang.priority_as_victim for each in other.victims), default=top) < top else found
+    )
 
 
 def propose_preempting_gangs_and_pods(search: VictimSearch) -> Proposal | None:

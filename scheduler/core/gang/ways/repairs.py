@@ -144,7 +144,9 @@ def find_nodes_for_replacements(
         evicted_gangs
     ):  # The replacements may form a new gang, which has to respect what is reserved for those that wait.
         closed.update(*(each.nodes for each in state.reservations if each.purpose is not Purpose.CALENDAR))
-    asked = gangs.closed_to(placing.build_restricted_request(state, gang, evicted_gangs=evicted_gangs), closed)
+    asked = gangs.with_excluded_domains(
+        placing.build_restricted_request(state, gang, evicted_gangs=evicted_gangs), closed
+    )
     answer = refilling.place_missing_pods_with_followers(
         state, state.capacity.free_capacity_for(gang).copy(), asked, kept, evicted_gangs=evicted_gangs
     )
@@ -167,7 +169,7 @@ def find_grants_after_pod_loss(
             free.hold(grant)
     kept = {rank: grant for rank, grant in enumerate(grants) if rank not in ranks}
     closed = exclusions.find_exclusions(state, gang).nodes
-    asked = gangs.closed_to(
+    asked = gangs.with_excluded_domains(
         placing.build_restricted_request(state, gang, evicted_gangs=() if kept else (gang.name,)), closed
     )
     answer = refilling.place_missing_pods_with_followers(
@@ -180,7 +182,9 @@ def find_grants_after_pod_loss(
         bulk.release_all(free, tuple(kept.values()))
         closed = closed.union(*(each.nodes for each in state.reservations if each.purpose is not Purpose.CALENDAR))
         asked, kept = (
-            gangs.closed_to(placing.build_restricted_request(state, gang, evicted_gangs=(gang.name,)), closed),
+            gangs.with_excluded_domains(
+                placing.build_restricted_request(state, gang, evicted_gangs=(gang.name,)), closed
+            ),
             {},
         )
         answer = refilling.place_missing_pods_with_followers(state, free, asked, kept, evicted_gangs=(gang.name,))
@@ -199,5 +203,7 @@ def does_whole_gang_fit_anew(state: StateView, demand: Demand) -> bool:
         placing.build_restricted_request(state, gang),
     )
     bulk.release_all(free, tuple(demand.kept.values()))
-    extend = followed_gangs.add_all_future_followers if asked.later_roles else followed_gangs.add_colocated_followers
+    extend = (
+        followed_gangs.add_all_future_followers if asked.later_stage_roles else followed_gangs.add_colocated_followers
+    )
     return placing.fits_under_hard_constraints(state, free, extend(asked, state.scoring.topology))

@@ -185,7 +185,9 @@ def _exclude_nodes_of_other_moves(
     """
     nodes_of, own = state.capacity.node_names_of, move.placement
     used = {node for each in all_moves for node in nodes_of((*each.running.grants, *each.placement.grants))}
-    return replace(move, placement=replace(own, gang=gangs.closed_to(own.gang, used.difference(nodes_of(own.grants)))))
+    return replace(
+        move, placement=replace(own, gang=gangs.with_excluded_domains(own.gang, used.difference(nodes_of(own.grants))))
+    )
 
 
 def _build_replica_move_candidate(
@@ -213,7 +215,7 @@ def _exclude_less_redundant_domains(state: StateView, gang: gangs.Gang, earlier_
         pool_replicas.Peer(gang.replica, moved.get(name, state.placed_gangs[name].placement).nodes) for name in others
     ]
     tree, nodes = state.scoring.topology.tree, state.placed_gangs[gang.name].placement.nodes
-    return gangs.closed_to(gang, pool_replicas.domains_that_reduce_redundancy(tree, nodes, siblings))
+    return gangs.with_excluded_domains(gang, pool_replicas.domains_that_reduce_redundancy(tree, nodes, siblings))
 
 
 def _does_pod_fit_any_node(state: StateView, pod: requests.PodRequest) -> bool:

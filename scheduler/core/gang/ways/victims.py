@@ -149,7 +149,9 @@ class VictimSearch:
         last_resort: drafts.SearchResult = None
         for _ in range(MAX_VICTIM_SEARCHES):
             if (
-                draft := self.draft_preemption(gangs.closed_to(request, excluded), victim_candidates, self.removed_pods)
+                draft := self.draft_preemption(
+                    gangs.with_excluded_domains(request, excluded), victim_candidates, self.removed_pods
+                )
             ) is None:
                 break
             found = drafts.refine_and_check_draft(
@@ -324,7 +326,7 @@ class VictimSearch:
         """Move a gang that only lacks quota off the nodes of larger victims if possible, so that they can return there."""
         needs = sum(grant.gpu_milli for grant in found.needed_grants)
         is_smaller = any(sum(grant.gpu_milli for grant in each.grants) > needs for each in found.victims)
-        if not (self.context.quota_blocked and is_smaller) or self.request.has_pod_rules:
+        if not (self.context.quota_blocked and is_smaller) or self.request.has_inter_pod_rules:
             return found
         answer = placing.place_demand(self.state, self.demand, self.request)
         if isinstance(answer, reasons.Rejection) or one_model.unwanted_model_mix(self.state, answer):

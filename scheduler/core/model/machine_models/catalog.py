@@ -29,7 +29,7 @@ TWO_SOCKETS = ((10, 21), (21, 10))
 """SLIT matrix of a machine with one NUMA node per socket."""
 
 
-def _two_sockets(numa_per_socket: int) -> tuple[tuple[int, ...], ...]:
+def _two_socket_numa_distances(numa_per_socket: int) -> tuple[tuple[int, ...], ...]:
     """Return the SLIT distance matrix of two sockets with several NUMA nodes each."""
 
     def distance(a: int, b: int) -> int:
@@ -41,7 +41,7 @@ def _two_sockets(numa_per_socket: int) -> tuple[tuple[int, ...], ...]:
     return tuple(tuple(distance(a, b) for b in numa_nodes) for a in numa_nodes)
 
 
-FOUR_PER_SOCKET = _two_sockets(numa_per_socket=4)
+FOUR_PER_SOCKET = _two_socket_numa_distances(numa_per_socket=4)
 """SLIT matrix of two EPYC sockets with four NUMA nodes each."""
 
 GIB = 1024
@@ -49,7 +49,7 @@ GIB = 1024
 Links = Iterable[tuple[int, int, int]]
 
 
-def build(kind: str, name: str) -> nodes.NodeTopology:
+def build_node_of_model(kind: str, name: str) -> nodes.NodeTopology:
     """Build a node called `name` from the catalog's machine model `kind`.
 
     Raises
@@ -68,14 +68,14 @@ def build(kind: str, name: str) -> nodes.NodeTopology:
     return KINDS[kind](kind, name)
 
 
-def plain(
+def build_node_without_links(
     name: str, gpus: int, model: devices.GpuModel | str, cpu_milli: int, memory_mib: int, machine: str = ""
 ) -> nodes.NodeTopology:
     """Build a node with identical GPUs and no link or PCIe information, as public traces describe nodes.
 
     A `model` name that is not in the catalog gives a GPU model of that name without MIG.
     """
-    product = gpu_models.named(model) if isinstance(model, str) else model
+    product = gpu_models.model_by_catalog_name(model) if isinstance(model, str) else model
     return nodes.NodeTopology(
         name=name,
         machine=machine or f"plain-{gpus}x{product.name}" if gpus else machine or "plain-cpu",
@@ -85,7 +85,7 @@ def plain(
     )
 
 
-def nvl72(rack: str, cluster_uuid: str, clique: int = 0) -> tuple[nodes.NodeTopology, ...]:
+def build_nvl72_rack(rack: str, cluster_uuid: str, clique: int = 0) -> tuple[nodes.NodeTopology, ...]:
     """Return the 18 trays of a GB200 NVL72 rack, which share one NVLink domain.
 
     Parameters
@@ -94,10 +94,10 @@ def nvl72(rack: str, cluster_uuid: str, clique: int = 0) -> tuple[nodes.NodeTopo
         Identity of the NVLink fabric as NVML reports it; with the clique they make `Gpu.fabric_id` and the node label.
     """
     tray = replace(_TRAY, fabric_id=f"{cluster_uuid}.{clique}")
-    return tuple(tray.build("gb200-nvl72", f"{rack}-tray-{i:02d}") for i in range(TRAYS_PER_RACK))
+    return tuple(tray.build_node("gb200-nvl72", f"{rack}-tray-{i:02d}") for i in range(TRAYS_PER_RACK))
 
 
-def assume(machine: nodes.NodeTopology, labels: Mapping[str, str] | None = None) -> nodes.NodeTopology:
+def fill_in_assumed_nvlinks(machine: nodes.NodeTopology, labels: Mapping[str, str] | None = None) -> nodes.NodeTopology:
     """Fill in a node's unpublished NVLinks from the matching machine model, or mark them as `Links.UNKNOWN`.
 
     The label `names.MACHINE_MODEL` selects the model if the GPU counts agree. Otherwise the model with the same GPUs is
@@ -111,10 +111,10 @@ def assume(machine: nodes.NodeTopology, labels: Mapping[str, str] | None = None)
 
     Examples
     --------
-    >>> node = assume(plain("a", 8, gpu_models.H100_SXM5_80, 0, 0))
+    >>> node = fill_in_assumed_nvlinks(build_node_without_links("a", 8, gpu_models.H100_SXM5_80, 0, 0))
     >>> node.links.value, round(node.link_gbps()[0][7]), node.network_mb_s
     ('assumed', 478, 50000)
-    >>> assume(plain("b", 4, "GB300", 0, 0)).links.value
+    >>> fill_in_assumed_nvlinks(build_node_without_links("b", 4, "GB300", 0, 0)).links.value
     'unknown'
     """
     if machine.nvlinks or not machine.gpus:
@@ -123,7 +123,7 @@ def assume(machine: nodes.NodeTopology, labels: Mapping[str, str] | None = None)
     gpus, clique = machine.gpus, labels.get(levels.CLIQUE, "")
     if clique and not clique.startswith(levels.NO_CLUSTER):
         gpus = tuple(replace(gpu, fabric_id=clique) for gpu in gpus)
-    twin = _twin(tuple(gpu.model.name for gpu in gpus), labels.get(names.MACHINE_MODEL, ""))
+    twin = _find_matching_machine_model(tuple(gpu.model.name for gpu in gpus), labels.get(names.MACHINE_MODEL, ""))
     if twin is None:
         return replace(machine, gpus=gpus, links=nodes.Links.UNKNOWN)
     return replace(
@@ -138,22 +138,22 @@ def assume(machine: nodes.NodeTopology, labels: Mapping[str, str] | None = None)
 
 
 @lru_cache(maxsize=256)
-def _twin(models: tuple[str, ...], kind: str) -> nodes.NodeTopology | None:
+def _find_matching_machine_model(models: tuple[str, ...], kind: str) -> nodes.NodeTopology | None:
     """Return the catalog machine `kind` if its GPU count matches, else the unambiguous one with these GPUs, or None."""
-    if kind in KINDS and len((named := build(kind, kind)).gpus) == len(models):
+    if kind in KINDS and len((named := build_node_of_model(kind, kind)).gpus) == len(models):
         return named
-    every = (build(each, each) for each in KINDS)
+    every = (build_node_of_model(each, each) for each in KINDS)
     twins = [twin for twin in every if tuple(gpu.model.name for gpu in twin.gpus) == models]
     return twins[0] if len({twin.nvlinks for twin in twins}) == 1 else None
 
 
-def _mesh(gpus: int, links: int) -> Links:
+def _all_to_all_nvlinks(gpus: int, links: int) -> Links:
     """Return an all-to-all topology with `links` NVLinks between every pair of GPUs."""
     return tuple((a, b, links) for a, b in combinations(range(gpus), 2))
 
 
 @dataclass(frozen=True, slots=True)
-class _Design:
+class _MachineDesign:
     """The hardware description from which nodes of one machine model are built. `links` has (GPU, GPU, NVLink count)."""
 
     model: devices.GpuModel
@@ -167,9 +167,9 @@ class _Design:
     fabric_id: str = ""
     addressing: str = "None"
 
-    def build(self, kind: str, name: str) -> nodes.NodeTopology:
+    def build_node(self, kind: str, name: str) -> nodes.NodeTopology:
         """Build a node called `name` with this hardware."""
-        gpus, nics = _devices(self.layout, self.model)
+        gpus, nics = _parse_device_layout(self.layout, self.model)
         fabric = self.fabric_id
         return nodes.NodeTopology(
             name=name,
@@ -181,7 +181,7 @@ class _Design:
                 for gpu in gpus
             ),
             nics=nics,
-            nvlinks=_nvlinks(tuple(self.links), NVLINK_GBPS.get(self.model.architecture, 0.0)),
+            nvlinks=_build_nvlinks(tuple(self.links), NVLINK_GBPS.get(self.model.architecture, 0.0)),
             nvswitches=self.nvswitches,
             numa_distances=self.distances,
             sockets=self.sockets,
@@ -190,7 +190,9 @@ class _Design:
 
 
 @cache
-def _devices(layout: str, model: devices.GpuModel) -> tuple[tuple[devices.Gpu, ...], tuple[devices.Nic, ...]]:
+def _parse_device_layout(
+    layout: str, model: devices.GpuModel
+) -> tuple[tuple[devices.Gpu, ...], tuple[devices.Nic, ...]]:
     """Parse a device table from `layouts` into GPUs and NICs."""
     gpus: list[devices.Gpu] = []
     nics: list[devices.Nic] = []
@@ -204,19 +206,21 @@ def _devices(layout: str, model: devices.GpuModel) -> tuple[tuple[devices.Gpu, .
 
 
 @cache
-def _nvlinks(links: tuple[tuple[int, int, int], ...], gbps: float) -> tuple[nodes.NvLink, ...]:
+def _build_nvlinks(links: tuple[tuple[int, int, int], ...], gbps: float) -> tuple[nodes.NvLink, ...]:
     return tuple(nodes.NvLink(a, b, count, gbps) for a, b, count in links)
 
 
 # Two Xeon 8480C or 8570 with eight GPUs on an HGX board.
-_HGX = _Design(gpu_models.H100_SXM5_80, layouts.HGX_8, _mesh(8, 18), nvswitches=4, cpus=224, memory_gib=2048)
+_HGX = _MachineDesign(
+    gpu_models.H100_SXM5_80, layouts.HGX_8, _all_to_all_nvlinks(8, 18), nvswitches=4, cpus=224, memory_gib=2048
+)
 # Four PCIe cards, joined in pairs by NVLink bridges of twelve links.
-_PAIRS = _Design(gpu_models.A100_PCIE_80, layouts.PCIE_4, ((0, 1, 12), (2, 3, 12)), cpus=128, memory_gib=1024)
+_PAIRS = _MachineDesign(gpu_models.A100_PCIE_80, layouts.PCIE_4, ((0, 1, 12), (2, 3, 12)), cpus=128, memory_gib=1024)
 # Compute tray of an NVL72 rack: two Grace CPUs with 72 cores and 480 GB each; the NVSwitches sit in other trays.
-_TRAY = _Design(
+_TRAY = _MachineDesign(
     gpu_models.GB200_186,
     layouts.GB200_TRAY,
-    _mesh(4, 18),
+    _all_to_all_nvlinks(4, 18),
     cpus=144,
     memory_gib=894,
     distances=((10, 40), (40, 10)),
@@ -226,14 +230,16 @@ _TRAY = _Design(
 
 _DESIGNS = {
     # Two Xeon E5-2698 v4; hybrid cube mesh.
-    "dgx-1v": _Design(gpu_models.V100_SXM2_32, layouts.DGX_1V, layouts.DGX_1V_LINKS, cpus=80, memory_gib=512),
+    "dgx-1v": _MachineDesign(gpu_models.V100_SXM2_32, layouts.DGX_1V, layouts.DGX_1V_LINKS, cpus=80, memory_gib=512),
     # Two Xeon Platinum 8168; all to all through twelve NVSwitches.
-    "dgx-2": _Design(gpu_models.V100_SXM3_32, layouts.DGX_2, _mesh(16, 6), nvswitches=12, cpus=96, memory_gib=1536),
+    "dgx-2": _MachineDesign(
+        gpu_models.V100_SXM3_32, layouts.DGX_2, _all_to_all_nvlinks(16, 6), nvswitches=12, cpus=96, memory_gib=1536
+    ),
     # Two EPYC 7742 with four NUMA nodes each.
-    "dgx-a100": _Design(
+    "dgx-a100": _MachineDesign(
         gpu_models.A100_SXM4_80,
         layouts.DGX_A100,
-        _mesh(8, 12),
+        _all_to_all_nvlinks(8, 12),
         nvswitches=6,
         cpus=256,
         memory_gib=2048,
@@ -244,24 +250,28 @@ _DESIGNS = {
     "hgx-h200": replace(_HGX, model=gpu_models.H200_SXM_141),
     "hgx-b200": replace(_HGX, model=gpu_models.B200_SXM_180, nvswitches=2),
     # Four GPUs with six direct links between any two, no switch; two NUMA nodes per socket.
-    "hgx-h100-4": _Design(
+    "hgx-h100-4": _MachineDesign(
         gpu_models.H100_SXM5_80,
         layouts.HGX_H100_4,
-        _mesh(4, 6),
+        _all_to_all_nvlinks(4, 6),
         cpus=128,
         memory_gib=1024,
-        distances=_two_sockets(numa_per_socket=2),
+        distances=_two_socket_numa_distances(numa_per_socket=2),
         sockets=(0, 0, 1, 1),
     ),
     "a100-pcie-pairs": _PAIRS,
     "a100-pcie-pairs-crossed": replace(_PAIRS, links=((0, 2, 12), (1, 3, 12))),
     "h100-pcie-pairs": replace(_PAIRS, model=gpu_models.H100_PCIE_80),
     # Eight PCIe cards without NVLink, two per switch.
-    "l40s-8": _Design(gpu_models.L40S, layouts.L40S_8, cpus=128, memory_gib=1024),
+    "l40s-8": _MachineDesign(gpu_models.L40S, layouts.L40S_8, cpus=128, memory_gib=1024),
     # AWS p4d.24xlarge: one EFA for two GPUs.
-    "aws-p4d": _Design(gpu_models.A100_SXM4_40, layouts.P4D, _mesh(8, 12), nvswitches=6, cpus=96, memory_gib=1152),
+    "aws-p4d": _MachineDesign(
+        gpu_models.A100_SXM4_40, layouts.P4D, _all_to_all_nvlinks(8, 12), nvswitches=6, cpus=96, memory_gib=1152
+    ),
     "gb200-nvl72": _TRAY,
 }
 
-KINDS: dict[str, Callable[[str, str], nodes.NodeTopology]] = {kind: design.build for kind, design in _DESIGNS.items()}
+KINDS: dict[str, Callable[[str, str], nodes.NodeTopology]] = {
+    kind: design.build_node for kind, design in _DESIGNS.items()
+}
 """A factory for each machine model, called with the model's name and the node's name."""

@@ -16,7 +16,7 @@ from fractions import Fraction
 
 from scheduler.core.model import devices
 
-_SHAPES = (
+_SEVEN_SLICE_PROFILES = (
     # suffix of the name, profile id, compute slices, memory slices, starts, instances per GPU
     ("", 19, 1, 1, (0, 1, 2, 3, 4, 5, 6), 7),
     ("+me", 20, 1, 1, (0, 1, 2, 3, 4, 5, 6), 1),
@@ -52,7 +52,7 @@ _H100_ENGINES = (
 _UNKNOWN = (devices.Engines(),) * 7
 
 
-def seven(
+def build_seven_slice_mig_profiles(
     names: str, memory_mib: Sequence[int], engines: Sequence[devices.Engines] = _UNKNOWN
 ) -> tuple[devices.MigProfile, ...]:
     """Build the MIG profiles of a GPU with seven compute slices.
@@ -68,18 +68,18 @@ def seven(
     """
     small, double, two, three, four, full = names.split()
     memory = dict(zip((1, 2, 4, 8), memory_mib, strict=True))
-    table = zip((small, small, double, two, three, four, full), _SHAPES, engines, strict=True)
+    table = zip((small, small, double, two, three, four, full), _SEVEN_SLICE_PROFILES, engines, strict=True)
     return tuple(
         devices.MigProfile(name + suffix, number, compute, width, starts, count, memory[width], own)
         for name, (suffix, number, compute, width, starts, count), own in table
     )
 
 
-def _eighths(memory_mib: int) -> tuple[int, int, int, int]:
+def _memory_by_partition_size(memory_mib: int) -> tuple[int, int, int, int]:
     return memory_mib // 8, memory_mib // 4, memory_mib // 2, memory_mib
 
 
-def _of_four(names: str, memory_mib: tuple[int, int, int]) -> tuple[devices.MigProfile, ...]:
+def _build_four_slice_mig_profiles(names: str, memory_mib: tuple[int, int, int]) -> tuple[devices.MigProfile, ...]:
     """Build the MIG profiles of a GPU with four compute slices and four memory slices."""
     single, two, four = names.split()
     return (
@@ -91,8 +91,12 @@ def _of_four(names: str, memory_mib: tuple[int, int, int]) -> tuple[devices.MigP
     )
 
 
-_A100_80 = seven("1g.10gb 1g.20gb 2g.20gb 3g.40gb 4g.40gb 7g.80gb", _eighths(81_920), _A100_ENGINES)
-_H100_80 = seven("1g.10gb 1g.20gb 2g.20gb 3g.40gb 4g.40gb 7g.80gb", (9_984, 20_096, 40_448, 81_152), _H100_ENGINES)
+_A100_80 = build_seven_slice_mig_profiles(
+    "1g.10gb 1g.20gb 2g.20gb 3g.40gb 4g.40gb 7g.80gb", _memory_by_partition_size(81_920), _A100_ENGINES
+)
+_H100_80 = build_seven_slice_mig_profiles(
+    "1g.10gb 1g.20gb 2g.20gb 3g.40gb 4g.40gb 7g.80gb", (9_984, 20_096, 40_448, 81_152), _H100_ENGINES
+)
 
 V100_SXM2_32 = devices.GpuModel("V100-SXM2-32GB", "Volta", 32_768, brand="Tesla", compute_capability="7.0.0")
 V100_SXM3_32 = devices.GpuModel("V100-SXM3-32GB", "Volta", 32_768, brand="Tesla", compute_capability="7.0.0")
@@ -102,7 +106,7 @@ A30 = devices.GpuModel(
     "Ampere",
     24_576,
     4,
-    _of_four("1g.6gb 2g.12gb 4g.24gb", (5_952, 11_968, 24_000)),
+    _build_four_slice_mig_profiles("1g.6gb 2g.12gb 4g.24gb", (5_952, 11_968, 24_000)),
     brand="Nvidia",
     compute_capability="8.0.0",
 )
@@ -111,7 +115,9 @@ A100_SXM4_40 = devices.GpuModel(
     "Ampere",
     40_960,
     7,
-    seven("1g.5gb 1g.10gb 2g.10gb 3g.20gb 4g.20gb 7g.40gb", (4_864, 9_856, 19_968, 40_192), _A100_ENGINES),
+    build_seven_slice_mig_profiles(
+        "1g.5gb 1g.10gb 2g.10gb 3g.20gb 4g.20gb 7g.40gb", (4_864, 9_856, 19_968, 40_192), _A100_ENGINES
+    ),
     brand="Nvidia",
     compute_capability="8.0.0",
 )
@@ -133,7 +139,9 @@ H200_SXM_141 = devices.GpuModel(
     "Hopper",
     143_771,
     7,
-    seven("1g.18gb 1g.35gb 2g.35gb 3g.71gb 4g.71gb 7g.141gb", (16_384, 33_024, 71_168, 143_360), _H100_ENGINES),
+    build_seven_slice_mig_profiles(
+        "1g.18gb 1g.35gb 2g.35gb 3g.71gb 4g.71gb 7g.141gb", (16_384, 33_024, 71_168, 143_360), _H100_ENGINES
+    ),
     brand="Nvidia",
     compute_capability="9.0.0",
 )
@@ -142,7 +150,9 @@ B200_SXM_180 = devices.GpuModel(
     "Blackwell",
     183_359,
     7,
-    seven("1g.23gb 1g.45gb 2g.45gb 3g.90gb 4g.90gb 7g.180gb", _eighths(183_359)),
+    build_seven_slice_mig_profiles(
+        "1g.23gb 1g.45gb 2g.45gb 3g.90gb 4g.90gb 7g.180gb", _memory_by_partition_size(183_359)
+    ),
     brand="Nvidia",
     compute_capability="10.0.0",
 )
@@ -151,7 +161,9 @@ GB200_186 = devices.GpuModel(
     "Blackwell",
     189_471,
     7,
-    seven("1g.23gb 1g.47gb 2g.47gb 3g.93gb 4g.93gb 7g.186gb", _eighths(189_471)),
+    build_seven_slice_mig_profiles(
+        "1g.23gb 1g.47gb 2g.47gb 3g.93gb 4g.93gb 7g.186gb", _memory_by_partition_size(189_471)
+    ),
     brand="Nvidia",
     compute_capability="10.0.0",
 )
@@ -195,21 +207,21 @@ PRODUCTS: dict[str, devices.GpuModel] = {
 """Products by the name that NVML reports (``nvmlDeviceGetName``)."""
 
 
-def of_product(name: str) -> devices.GpuModel:
+def model_by_nvml_product_name(name: str) -> devices.GpuModel:
     """Look up a GPU model by its NVML product name, falling back to a placeholder model of that name."""
-    return PRODUCTS.get(name) or PRODUCTS.get(f"NVIDIA {name}") or named(name)
+    return PRODUCTS.get(name) or PRODUCTS.get(f"NVIDIA {name}") or model_by_catalog_name(name)
 
 
-def named(name: str) -> devices.GpuModel:
+def model_by_catalog_name(name: str) -> devices.GpuModel:
     """Look up a GPU model by its catalog name, falling back to a placeholder model of that name."""
     return MODELS.get(name) or devices.GpuModel(name, "Unknown", 0)
 
 
 @functools.cache
-def is_called(name: str, wanted: str) -> bool:
+def name_contains_all_words(name: str, wanted: str) -> bool:
     """Return whether the GPU model `name` contains every word of `wanted`, ignoring case.
 
-    >>> is_called("H100-SXM5-80GB", "h100"), is_called("GB200-186GB", "B200")
+    >>> name_contains_all_words("H100-SXM5-80GB", "h100"), name_contains_all_words("GB200-186GB", "B200")
     (True, False)
     """
     own, asked = (set(re.findall("[a-z0-9]+", each.lower())) for each in (name, wanted))
@@ -224,13 +236,15 @@ _OF_FOUR_SLICES = frozenset(("1g.6gb", "2g.12gb", "4g.24gb", "2g.48gb", "4g.96gb
 
 
 @functools.lru_cache(maxsize=1024)
-def part_of_gpu(profile: str) -> Fraction:
+def mig_profile_compute_fraction(profile: str) -> Fraction:
     """Return the fraction of a GPU's compute slices that a MIG profile uses, or 1 if the name is not that of a profile.
 
     A name that GPUs with four and with seven slices share counts in sevenths. The device plugin spells ``+`` as ``.``.
     """
-    if devices.BESIDE in profile:
-        return min(sum(map(part_of_gpu, profile.split(devices.BESIDE)), Fraction(0)), Fraction(1))
+    if devices.PROFILE_SEPARATOR in profile:
+        return min(
+            sum(map(mig_profile_compute_fraction, profile.split(devices.PROFILE_SEPARATOR)), Fraction(0)), Fraction(1)
+        )
     if (named := _PROFILE.fullmatch(profile.replace("+", "."))) is None:
         return Fraction(1)
     compute, plain, slices, attributes = named.groups()

@@ -7,10 +7,10 @@ from collections.abc import Iterable
 from scheduler.core.model import devices
 from scheduler.core.model.machine_models import catalog, gpu_models
 
-ADDITIONS = re.compile(r"-(shared|mig-.*|vgpu.*)$")
+SHARING_SUFFIX = re.compile(r"-(shared|mig-.*|vgpu.*)$")
 """The suffixes that GPU feature discovery adds to the product name of shared or partitioned GPUs."""
 
-REPORTED = re.compile(r"^(nvidia|tesla)[-_\s]", re.I)
+VENDOR_PREFIX = re.compile(r"^(nvidia|tesla)[-_\s]", re.I)
 
 VENDOR = frozenset({"nvidia", "tesla", "geforce", "gpu"})
 
@@ -33,88 +33,90 @@ OTHER_SPELLINGS = {
 """Short names, as Slurm's GRES and GKE's ``cloud.google.com/gke-accelerator`` have them."""
 
 
-def _plain(name: str) -> str:
+def _normalize_product_name(name: str) -> str:
     """Normalize a GPU product name to lower-case words, without vendor, punctuation and sharing suffixes."""
-    words = re.split(r"[-_/\s]+", ADDITIONS.sub("", name.strip().lower().replace("_", "-")))
+    words = re.split(r"[-_/\s]+", SHARING_SUFFIX.sub("", name.strip().lower().replace("_", "-")))
     return " ".join(word for word in words if word and word not in VENDOR)
 
 
 @functools.cache
-def _known() -> dict[str, devices.GpuModel]:
+def _models_by_normalized_name() -> dict[str, devices.GpuModel]:
     names = gpu_models.PRODUCTS | gpu_models.MODELS
-    return OTHER_SPELLINGS | {_plain(name): model for name, model in names.items()}
+    return OTHER_SPELLINGS | {_normalize_product_name(name): model for name, model in names.items()}
 
 
 @functools.cache
-def model(name: str) -> devices.GpuModel | None:
+def find_gpu_model(name: str) -> devices.GpuModel | None:
     r"""Look up a GPU model by any common spelling of its name, or return None if it is not in the catalog.
 
     Examples
     --------
-    >>> model("NVIDIA-H100-80GB-HBM3").name, model("nvidia-tesla-t4").name, model("a100").name
+    >>> find_gpu_model("NVIDIA-H100-80GB-HBM3").name, find_gpu_model("nvidia-tesla-t4").name, find_gpu_model("a100").name
     ('H100-SXM5-80GB', 'T4', 'A100-SXM4-80GB')
-    >>> model("NVIDIA\N{NO-BREAK SPACE}H100\N{NO-BREAK SPACE}80GB HBM3").name
+    >>> find_gpu_model("NVIDIA\N{NO-BREAK SPACE}H100\N{NO-BREAK SPACE}80GB HBM3").name
     'H100-SXM5-80GB'
-    >>> model("NVIDIA-RTX-A6000") is None
+    >>> find_gpu_model("NVIDIA-RTX-A6000") is None
     True
     """
-    return _known().get(_plain(name))
+    return _models_by_normalized_name().get(_normalize_product_name(name))
 
 
-def model_name(name: str) -> str:
+def to_catalog_name(name: str) -> str:
     """Translate a vendor-prefixed GPU product name to its catalog name, and return any other name unchanged.
 
     Short names are not translated, because a `Fleet` may define its own GPUs with such names.
 
     Examples
     --------
-    >>> model_name("NVIDIA-H100-80GB-HBM3"), model_name("H100")
+    >>> to_catalog_name("NVIDIA-H100-80GB-HBM3"), to_catalog_name("H100")
     ('H100-SXM5-80GB', 'H100')
     """
-    known = model(name) if REPORTED.match(name) else None
+    known = find_gpu_model(name) if VENDOR_PREFIX.match(name) else None
     return name if known is None else known.name
 
 
 @functools.cache
-def called(name: str) -> tuple[str, ...]:
+def matching_model_names(name: str) -> tuple[str, ...]:
     """Return all GPU model names that a requested name may mean. ``a100`` matches every A100, and ``a100`` itself.
 
     Examples
     --------
-    >>> called("t4"), called("nvidia_h100_80gb_hbm3"), called("a6000")
+    >>> matching_model_names("t4"), matching_model_names("nvidia_h100_80gb_hbm3"), matching_model_names("a6000")
     (('T4', 't4'), ('H100-SXM5-80GB',), ('a6000',))
-    >>> called("a100_80gb")
+    >>> matching_model_names("a100_80gb")
     ('A100-PCIE-80GB', 'A100-SXM4-80GB', 'a100_80gb')
     """
-    words = set(_plain(name).split())
-    meant = {each for each in gpu_models.MODELS if words and words <= set(_plain(each).split())}
-    return tuple(sorted({model_name(name), *meant}))
+    words = set(_normalize_product_name(name).split())
+    meant = {each for each in gpu_models.MODELS if words and words <= set(_normalize_product_name(each).split())}
+    return tuple(sorted({to_catalog_name(name), *meant}))
 
 
-def best_match(gpu: str, names: Iterable[str]) -> str:
+def most_specific_name_for_model(gpu: str, names: Iterable[str]) -> str:
     """Return the most specific of `names` that means the GPU model `gpu`, or "" if none does.
 
     Examples
     --------
-    >>> best_match("H100-PCIE-80GB", ["h100", "NVIDIA-H100-PCIe"]), best_match("GB200-186GB", ["B200"])
+    >>> most_specific_name_for_model("H100-PCIE-80GB", ["h100", "NVIDIA-H100-PCIe"]), most_specific_name_for_model("GB200-186GB", ["B200"])
     ('NVIDIA-H100-PCIe', '')
     """
     product = gpu.rpartition(":")[2]  # The models of a device plugin have a prefix.
-    own, known = set(_plain(product).split()), model(product)
-    words = {name: set(_plain(name).split()) for name in sorted(names)}
+    own, known = set(_normalize_product_name(product).split()), find_gpu_model(product)
+    words = {name: set(_normalize_product_name(name).split()) for name in sorted(names)}
     meant = [
-        name for name, its in words.items() if name == gpu or (its and its <= own) or (known and model(name) is known)
+        name
+        for name, its in words.items()
+        if name == gpu or (its and its <= own) or (known and find_gpu_model(name) is known)
     ]
     return max(meant, key=lambda name: (words[name] == own, len(words[name])), default="")
 
 
 @functools.cache
-def machine(gpu: devices.GpuModel, count: int) -> str:
+def find_machine_model_name(gpu: devices.GpuModel, count: int) -> str:
     """Return the name of the machine model with `count` such GPUs, or "" if there is none or the wiring is ambiguous.
 
     Examples
     --------
-    >>> machine(model("NVIDIA-H100-80GB-HBM3"), 8), machine(model("a100"), 8), machine(model("H100"), 3)
+    >>> find_machine_model_name(find_gpu_model("NVIDIA-H100-80GB-HBM3"), 8), find_machine_model_name(find_gpu_model("a100"), 8), find_machine_model_name(find_gpu_model("H100"), 3)
     ('hgx-h100', 'dgx-a100', '')
     """
     twins = {kind: make(kind, "twin") for kind, make in catalog.KINDS.items()}

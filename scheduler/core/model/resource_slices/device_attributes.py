@@ -57,7 +57,7 @@ Entry = dict[str, Any]
 
 
 @dataclass(frozen=True, slots=True)
-class Facts:
+class NodeContext:
     """The node-wide context for building ResourceSlice device entries.
 
     `island` and `pair` map a GPU to the lowest GPU of its NVLink island and NVLink pair, if it has one. `lists` and
@@ -71,152 +71,161 @@ class Facts:
     shares: bool
 
 
-def facts(machine: nodes.NodeTopology, *, lists: bool, shares: bool) -> Facts:
+def build_node_context(machine: nodes.NodeTopology, *, lists: bool, shares: bool) -> NodeContext:
     """Compute a node's NVLink islands and pairs, as the context for building its device entries."""
-    machine = mig_modes.with_usable_links(machine)
-    island = {gpu: members[0] for members in machine.islands() for gpu in members}
-    pair = {gpu: members[0] for members in device_order.pairs(machine) for gpu in members}
-    return Facts(machine, island, pair, lists, shares)
+    machine = mig_modes.without_nvlinks_of_mig_gpus(machine)
+    island = {gpu: members[0] for members in machine.nvlink_connected_gpu_groups() for gpu in members}
+    pair = {gpu: members[0] for members in device_order.pair_gpus_by_nvlink(machine) for gpu in members}
+    return NodeContext(machine, island, pair, lists, shares)
 
 
-def fitted(text: str) -> str:
+def truncate_attribute_text(text: str) -> str:
     r"""Sanitize and truncate text for a device attribute: valid UTF-8 of at most `MAX_TEXT` bytes.
 
     Examples
     --------
-    >>> fitted("ib\udcff0"), len(fitted("é" * 40))
+    >>> truncate_attribute_text("ib\udcff0"), len(truncate_attribute_text("é" * 40))
     ('ib?0', 32)
     """
     return text.encode(errors="replace")[:MAX_TEXT].decode(errors="ignore")
 
 
-def gpu_entry(known: Facts, gpu: devices.Gpu) -> Entry:
+def build_gpu_entry(context: NodeContext, gpu: devices.Gpu) -> Entry:
     """Build the ResourceSlice entry of a whole GPU, with consumable capacity if it can be shared."""
-    attributes = _gpu_attributes(known, gpu) | {
-        "type": _text("gpu"),
-        "uuid": _text(gpu.uuid),
+    attributes = _common_gpu_attributes(context, gpu) | {
+        "type": _string_attribute("gpu"),
+        "uuid": _string_attribute(gpu.uuid),
         "shareable": {"bool": gpu.shareable},
         "migEnabled": {"bool": gpu.stays_in_mig_mode},
-        "nvlinkDomain": _text("" if gpu.stays_in_mig_mode else gpu.fabric_id),
-        "nvlinkIsland": _number(known.island.get(gpu.index, -1)),
-        "nvlinkPair": _number(known.pair.get(gpu.index, -1)),
+        "nvlinkDomain": _string_attribute("" if gpu.stays_in_mig_mode else gpu.fabric_id),
+        "nvlinkIsland": _int_attribute(context.island.get(gpu.index, -1)),
+        "nvlinkPair": _int_attribute(context.pair.get(gpu.index, -1)),
         **{
-            nvlink_peers.attribute(i): _text(text)
-            for i, text in enumerate(nvlink_peers.texts(known.machine, gpu.index))
+            nvlink_peers.attribute_name_for_chunk(i): _string_attribute(text)
+            for i, text in enumerate(nvlink_peers.encode_gpu_links(context.machine, gpu.index))
         },
     }
-    entry = _entry(gpu.name, attributes, _capacity(gpu.model.memory_mib, _most(gpu.model)))
-    if gpu.divisible and known.shares:
+    entry = _build_device_entry(
+        gpu.name, attributes, _memory_and_engine_capacity(gpu.model.memory_mib, _whole_gpu_engine_counts(gpu.model))
+    )
+    if gpu.can_be_shared and context.shares:
         entry["allowMultipleAllocations"] = True
-        _divide(entry)
+        _add_consumable_capacity(entry)
     return entry
 
 
-def partition_entry(known: Facts, part: claims.Partition) -> Entry:
+def build_partition_entry(context: NodeContext, part: claims.Partition) -> Entry:
     """Build the ResourceSlice entry of a MIG partition, which consumes its GPU's shared counters and has no NVLink."""
-    attributes = _gpu_attributes(known, part.gpu) | {
-        "type": _text("mig"),
-        "parentUUID": _text(part.gpu.uuid),
-        "profile": _text(part.profile.name),
-        "profileId": _number(part.profile.profile_id),
-        "start": _number(part.start),
-        "computeSlices": _number(part.profile.compute),
-        "memorySlices": _number(part.profile.memory_slices),
+    attributes = _common_gpu_attributes(context, part.gpu) | {
+        "type": _string_attribute("mig"),
+        "parentUUID": _string_attribute(part.gpu.uuid),
+        "profile": _string_attribute(part.profile.name),
+        "profileId": _int_attribute(part.profile.profile_id),
+        "start": _int_attribute(part.start),
+        "computeSlices": _int_attribute(part.profile.compute),
+        "memorySlices": _int_attribute(part.profile.memory_slices),
     }
-    entry = _entry(part.name, attributes, _capacity(part.profile.memory_mib, part.profile.engines))
+    entry = _build_device_entry(
+        part.device_name, attributes, _memory_and_engine_capacity(part.profile.memory_mib, part.profile.engines)
+    )
     entry["consumesCounters"] = [
-        {"counterSet": counter_set(part.gpu), "counters": _counters(part.gpu.model, part.slices)}
+        {"counterSet": counter_set_name(part.gpu), "counters": _slice_mask_to_counters(part.gpu.model, part.slice_mask)}
     ]
     return entry
 
 
-def nic_entry(known: Facts, nic: devices.Nic) -> Entry:
+def build_nic_entry(context: NodeContext, nic: devices.Nic) -> Entry:
     """Build the ResourceSlice entry of a NIC."""
-    attributes = _position(known, nic) | {
-        "type": _text("nic"),
-        "index": _number(nic.index),
-        "interface": _text(nic.name),
-        "gbps": _number(nic.gbps),
+    attributes = _pcie_and_numa_attributes(context, nic) | {
+        "type": _string_attribute("nic"),
+        "index": _int_attribute(nic.index),
+        "interface": _string_attribute(nic.name),
+        "gbps": _int_attribute(nic.gbps),
         "rdma": {"bool": nic.rdma},
-        "linkLayer": _text(nic.link_layer),
+        "linkLayer": _string_attribute(nic.link_layer),
         "linkUp": {"bool": not nic.link_down},
-        "rail": _number(nic.index),
+        "rail": _int_attribute(nic.index),
     }
-    return _entry(nic.device_name, attributes)
+    return _build_device_entry(nic.device_name, attributes)
 
 
-def accelerator_entry(known: Facts, accelerator: devices.Accelerator) -> Entry:
+def build_accelerator_entry(context: NodeContext, accelerator: devices.Accelerator) -> Entry:
     """Build the ResourceSlice entry of a non-GPU accelerator."""
-    attributes = _position(known, accelerator) | {
-        "type": _text("accelerator"),
-        "index": _number(accelerator.index),
-        "kind": _text(accelerator.kind),
-        "productName": _text(accelerator.model),
+    attributes = _pcie_and_numa_attributes(context, accelerator) | {
+        "type": _string_attribute("accelerator"),
+        "index": _int_attribute(accelerator.index),
+        "kind": _string_attribute(accelerator.kind),
+        "productName": _string_attribute(accelerator.model),
     }
-    return _entry(accelerator.device_name, attributes)
+    return _build_device_entry(accelerator.device_name, attributes)
 
 
-def counter_set(gpu: devices.Gpu) -> str:
+def counter_set_name(gpu: devices.Gpu) -> str:
     """Return the name of the shared counter set for a GPU's MIG partitions."""
     return f"{gpu.name}-counters"
 
 
-def all_counters(gpu: devices.Gpu) -> dict[str, Any]:
+def all_mig_counters(gpu: devices.Gpu) -> dict[str, Any]:
     """Return all shared counters that a GPU's MIG partitions can consume. The whole GPU consumes them all."""
     taken = 0
-    for part in claims.partitions_of(gpu):
-        taken |= part.slices
-    return _counters(gpu.model, taken)
+    for part in claims.possible_mig_partitions(gpu):
+        taken |= part.slice_mask
+    return _slice_mask_to_counters(gpu.model, taken)
 
 
-def _counters(model: devices.GpuModel, slices: int) -> dict[str, Any]:
+def _slice_mask_to_counters(model: devices.GpuModel, slices: int) -> dict[str, Any]:
     """Convert a MIG slice mask to DRA counters, with value 1 for each memory slice and media engine."""
-    shift = devices.ENGINES_SHIFT if model.has_engine_per_slice else 8
+    shift = devices.ENGINES_SHIFT if model.has_media_engine_per_slice else 8
     names = [f"memory-slice-{i}" if i < shift else f"media-{i - shift}" for i in range(8) if slices >> i & 1]
     names += ["media"] * bool(slices & devices.MEDIA_BIT)
     return {name: {"value": "1"} for name in names}
 
 
-def _gpu_attributes(known: Facts, gpu: devices.Gpu) -> Entry:
+def _common_gpu_attributes(context: NodeContext, gpu: devices.Gpu) -> Entry:
     """Return the device attributes that a GPU and its MIG partitions have in common."""
-    nic = known.machine.nearest_nic(gpu.index)
-    return _position(known, gpu) | {
-        "index": _number(gpu.index),
-        "productName": _text(gpu.model.name),
-        "brand": _text(gpu.model.brand),
-        "architecture": _text(gpu.model.architecture),
-        "cudaComputeCapability": _version(gpu.model.compute_capability),
-        "driverVersion": _version(known.machine.driver_version),
-        "cudaDriverVersion": _version(known.machine.cuda_version),
-        "addressingMode": _text(gpu.addressing_mode),
-        "rail": _number(-1 if nic is None else nic),
-        "nicDistance": _text("" if nic is None else known.machine.gpu_nic_distance(gpu.index, nic).name),
+    nic = context.machine.nic_paired_with_gpu(gpu.index)
+    return _pcie_and_numa_attributes(context, gpu) | {
+        "index": _int_attribute(gpu.index),
+        "productName": _string_attribute(gpu.model.name),
+        "brand": _string_attribute(gpu.model.brand),
+        "architecture": _string_attribute(gpu.model.architecture),
+        "cudaComputeCapability": _version_attribute(gpu.model.compute_capability),
+        "driverVersion": _version_attribute(context.machine.driver_version),
+        "cudaDriverVersion": _version_attribute(context.machine.cuda_version),
+        "addressingMode": _string_attribute(gpu.addressing_mode),
+        "rail": _int_attribute(-1 if nic is None else nic),
+        "nicDistance": _string_attribute("" if nic is None else context.machine.gpu_nic_distance(gpu.index, nic).name),
     }
 
 
-def _position(known: Facts, place: devices.Gpu | devices.Nic | devices.Accelerator) -> Entry:
+def _pcie_and_numa_attributes(context: NodeContext, place: devices.Gpu | devices.Nic | devices.Accelerator) -> Entry:
     """Return a device's PCIe and NUMA attributes, or raise `SliceError` for a malformed bus ID."""
     bus = place.pci_bus_id
     long = LONG_BUS_ID.fullmatch(bus)
     if bus and not (long or PCI_BUS_ID.fullmatch(bus)):
-        raise fields.SliceError(f"node {known.machine.name}: pci_bus_id {bus!r} is not of the form dddd:bb:dd.f")
+        raise fields.SliceError(f"node {context.machine.name}: pci_bus_id {bus!r} is not of the form dddd:bb:dd.f")
     return {
-        LONG_ADDRESS if long else f"{fields.STANDARD}/pciBusID": _text(bus),
-        f"{fields.STANDARD}/pcieRoot": _text(place.pcie_root),
-        f"{fields.STANDARD}/numaNode": _numa(known, place.numa),
-        "pcieSwitch": _text(place.pcie_switch),
+        LONG_ADDRESS if long else f"{fields.STANDARD_DOMAIN}/pciBusID": _string_attribute(bus),
+        f"{fields.STANDARD_DOMAIN}/pcieRoot": _string_attribute(place.pcie_root),
+        f"{fields.STANDARD_DOMAIN}/numaNode": _numa_node_attribute(context, place.numa),
+        "pcieSwitch": _string_attribute(place.pcie_switch),
     }
 
 
-def _numa(known: Facts, numa: int) -> Entry | None:
+def _numa_node_attribute(context: NodeContext, numa: int) -> Entry | None:
     """Return the ``numaNode`` attribute, as a list with its nearest same-socket neighbours if supported (KEP-6072)."""
-    if numa < 0 or not known.lists:
-        return _number(numa)
-    count = max(len(known.machine.numa_distances), len(known.machine.sockets))
-    return {"ints": [numa, *(n for n in range(count) if n != numa and _beside(known.machine, numa, n))]}
+    if numa < 0 or not context.lists:
+        return _int_attribute(numa)
+    count = max(len(context.machine.numa_distances), len(context.machine.sockets))
+    return {
+        "ints": [
+            numa,
+            *(n for n in range(count) if n != numa and _is_nearest_numa_node_on_socket(context.machine, numa, n)),
+        ]
+    }
 
 
-def _beside(machine: nodes.NodeTopology, a: int, b: int) -> bool:
+def _is_nearest_numa_node_on_socket(machine: nodes.NodeTopology, a: int, b: int) -> bool:
     """Return whether NUMA node `b` is on the same socket as `a`, and no other NUMA node is nearer to `a`."""
     if a >= len(machine.numa_distances):
         return False
@@ -226,7 +235,7 @@ def _beside(machine: nodes.NodeTopology, a: int, b: int) -> bool:
     return same_socket and row[b] == nearest
 
 
-def _divide(entry: Entry) -> None:
+def _add_consumable_capacity(entry: Entry) -> None:
     """Add consumable capacity to a device entry, so that it can be requested in thousandths. The default is all of it."""
     whole = str(devices.WHOLE_GPU_MILLI)
     capacity = entry.setdefault("capacity", {})
@@ -239,32 +248,32 @@ def _divide(entry: Entry) -> None:
             amount["requestPolicy"] = {"default": "0", "validRange": {"min": "0", "step": step}}
 
 
-def _most(model: devices.GpuModel) -> devices.Engines:
+def _whole_gpu_engine_counts(model: devices.GpuModel) -> devices.Engines:
     """Return a whole GPU's engine counts, which it does not report itself, as the maximum over its MIG profiles."""
     rows = [[getattr(profile.engines, name) for name in ENGINES.values()] for profile in model.mig]
     return devices.Engines(*(max(column) for column in zip(*rows, strict=True)))
 
 
-def _capacity(memory_mib: int, engines: devices.Engines) -> Entry:
-    capacity = {"memory": quantities.of_mib(memory_mib)} if memory_mib else {}
+def _memory_and_engine_capacity(memory_mib: int, engines: devices.Engines) -> Entry:
+    capacity = {"memory": quantities.format_mib(memory_mib)} if memory_mib else {}
     if engines != devices.Engines():
         capacity |= {name: str(getattr(engines, field)) for name, field in ENGINES.items()}
     return {name: {"value": value} for name, value in capacity.items()}
 
 
-def _text(value: str) -> Entry | None:
+def _string_attribute(value: str) -> Entry | None:
     return {"string": value} if value else None
 
 
-def _version(value: str) -> Entry | None:
+def _version_attribute(value: str) -> Entry | None:
     return {"version": value} if value else None
 
 
-def _number(value: int) -> Entry | None:
+def _int_attribute(value: int) -> Entry | None:
     return {"int": value} if value >= 0 else None
 
 
-def _entry(name: str, attributes: dict[str, Entry | None], capacity: Entry | None = None) -> Entry:
+def _build_device_entry(name: str, attributes: dict[str, Entry | None], capacity: Entry | None = None) -> Entry:
     """Assemble a ResourceSlice device entry, omitting unset attributes; raise `SliceError` if a string is too long."""
     entry: Entry = {"name": name, "attributes": {key: value for key, value in attributes.items() if value}}
     for key, value in entry["attributes"].items():

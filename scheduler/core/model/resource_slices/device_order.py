@@ -23,20 +23,20 @@ Weights = dict[tuple[int, int], int]
 """The connection strength of each pair of GPUs, with the lower index first."""
 
 
-def pairs(machine: nodes.NodeTopology) -> Pairs:
+def pair_gpus_by_nvlink(machine: nodes.NodeTopology) -> Pairs:
     """Pair up the GPUs that have NVLinks, preferring the most links, then PCIe proximity, then adjacent indexes.
 
     A bridge is its own pair; behind NVSwitches the pairs are neighbours on PCIe. GPUs without NVLink are in no pair.
     """
     weights = []
     for link in machine.nvlinks:
-        near = CLOSENESS_WEIGHT[distances.between(machine.gpus[link.a], machine.gpus[link.b])]
+        near = CLOSENESS_WEIGHT[distances.pcie_distance(machine.gpus[link.a], machine.gpus[link.b])]
         weights.append((link.a, link.b, (link.links * LINK_WEIGHT + near * 10) * 100 - (link.b - link.a) ** 2 // 4))
-    return _matching(len(machine.gpus), tuple(weights))
+    return _max_weight_gpu_matching(len(machine.gpus), tuple(weights))
 
 
 @functools.lru_cache(maxsize=64)
-def _matching(gpus: int, weights: tuple[tuple[int, int, int], ...]) -> Pairs:
+def _max_weight_gpu_matching(gpus: int, weights: tuple[tuple[int, int, int], ...]) -> Pairs:
     """Return a matching of GPUs with the most pairs and then the highest weight. Ties go to the lowest indexes.
 
     This is exact dynamic programming over the unmatched GPUs. The lowest is matched first, so 16 GPUs need at most
@@ -73,7 +73,7 @@ def _matching(gpus: int, weights: tuple[tuple[int, int, int], ...]) -> Pairs:
     return tuple(matched)
 
 
-def first_fit(machine: nodes.NodeTopology) -> tuple[int, ...]:
+def order_gpus_for_first_fit(machine: nodes.NodeTopology) -> tuple[int, ...]:
     """Order a node's GPUs so that kube-scheduler's allocator, which takes devices in list order, gets well-linked sets.
 
     The GPUs are bisected recursively to maximize the links within each half, so aligned blocks of 4 and 8 are quads and
@@ -81,17 +81,19 @@ def first_fit(machine: nodes.NodeTopology) -> tuple[int, ...]:
     GPUs are well linked too. On a DGX-1V the list follows the ring of double links.
     """
     gpus = len(machine.gpus)
-    return _order(gpus, tuple(_weight(machine, a, b) for a, b in combinations(range(gpus), 2)))
+    return _order_gpus_by_link_strength(
+        gpus, tuple(_connection_strength(machine, a, b) for a, b in combinations(range(gpus), 2))
+    )
 
 
 @functools.lru_cache(maxsize=64)
-def _order(gpus: int, weights: tuple[int, ...]) -> tuple[int, ...]:
+def _order_gpus_by_link_strength(gpus: int, weights: tuple[int, ...]) -> tuple[int, ...]:
     """Order GPUs so that strongly connected ones are adjacent. Cached, as 16 GPUs take 0.1 s on every publication."""
     weight = dict(zip(combinations(range(gpus), 2), weights, strict=True))
-    return _chain(weight, list(_blocks(weight, tuple(range(gpus)))))
+    return _join_blocks_by_strongest_links(weight, list(_bisect_into_linked_blocks(weight, tuple(range(gpus)))))
 
 
-def _blocks(weight: Weights, gpus: tuple[int, ...]) -> Iterator[tuple[int, ...]]:
+def _bisect_into_linked_blocks(weight: Weights, gpus: tuple[int, ...]) -> Iterator[tuple[int, ...]]:
     """Yield blocks of up to four GPUs by recursive bisection; the half with the lowest GPU comes first."""
     if len(gpus) <= BLOCK:
         yield from (gpus,) if gpus else ()
@@ -100,12 +102,15 @@ def _blocks(weight: Weights, gpus: tuple[int, ...]) -> Iterator[tuple[int, ...]]
     candidates = (
         combinations(gpus, half) if len(gpus) % 2 else ((gpus[0], *c) for c in combinations(gpus[1:], half - 1))
     )
-    first = max(candidates, key=lambda c: _inside(weight, c) + _inside(weight, _rest(gpus, c)))
-    yield from _blocks(weight, first)
-    yield from _blocks(weight, _rest(gpus, first))
+    first = max(
+        candidates,
+        key=lambda c: _total_weight_within(weight, c) + _total_weight_within(weight, _remaining_gpus(gpus, c)),
+    )
+    yield from _bisect_into_linked_blocks(weight, first)
+    yield from _bisect_into_linked_blocks(weight, _remaining_gpus(gpus, first))
 
 
-def _chain(weight: Weights, blocks: Iterable[tuple[int, ...]]) -> tuple[int, ...]:
+def _join_blocks_by_strongest_links(weight: Weights, blocks: Iterable[tuple[int, ...]]) -> tuple[int, ...]:
     """Join groups of GPUs into one list, ordering each to maximize the link strength between neighbours.
 
     Ties go to low indexes. Only a block's last GPU affects the next block, so one best prefix is stored for each last
@@ -115,25 +120,27 @@ def _chain(weight: Weights, blocks: Iterable[tuple[int, ...]]) -> tuple[int, ...
     for block in blocks:
         ends: dict[int, tuple[int, ...]] = {}
         for tail in permutations(block):
-            longer = min((begin + tail for begin in best), key=lambda chain: _rank(weight, chain))
-            ends[tail[-1]] = min(longer, ends.get(tail[-1], longer), key=lambda chain: _rank(weight, chain))
+            longer = min((begin + tail for begin in best), key=lambda chain: _gpu_order_sort_key(weight, chain))
+            ends[tail[-1]] = min(
+                longer, ends.get(tail[-1], longer), key=lambda chain: _gpu_order_sort_key(weight, chain)
+            )
         best = list(ends.values())
-    return min(best, key=lambda chain: _rank(weight, chain))
+    return min(best, key=lambda chain: _gpu_order_sort_key(weight, chain))
 
 
-def _rank(weight: Weights, chain: tuple[int, ...]) -> tuple[int, tuple[int, ...]]:
+def _gpu_order_sort_key(weight: Weights, chain: tuple[int, ...]) -> tuple[int, tuple[int, ...]]:
     return -sum(weight[min(pair), max(pair)] for pair in pairwise(chain)), chain
 
 
-def _weight(machine: nodes.NodeTopology, a: int, b: int) -> int:
+def _connection_strength(machine: nodes.NodeTopology, a: int, b: int) -> int:
     """Return the connection strength of two GPUs: their NVLink count, with PCIe proximity as a tie-breaker."""
     links = next((link.links for link in machine.nvlinks if (link.a, link.b) == (a, b)), 0)
-    return links * LINK_WEIGHT + CLOSENESS_WEIGHT[distances.between(machine.gpus[a], machine.gpus[b])]
+    return links * LINK_WEIGHT + CLOSENESS_WEIGHT[distances.pcie_distance(machine.gpus[a], machine.gpus[b])]
 
 
-def _inside(weight: Weights, gpus: tuple[int, ...]) -> int:
+def _total_weight_within(weight: Weights, gpus: tuple[int, ...]) -> int:
     return sum(weight[pair] for pair in combinations(gpus, 2))
 
 
-def _rest(gpus: tuple[int, ...], taken: tuple[int, ...]) -> tuple[int, ...]:
+def _remaining_gpus(gpus: tuple[int, ...], taken: tuple[int, ...]) -> tuple[int, ...]:
     return tuple(g for g in gpus if g not in taken)

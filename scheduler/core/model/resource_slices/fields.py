@@ -9,7 +9,7 @@ from typing import Any
 
 from scheduler.core.model import quantities
 
-STANDARD = "resource.kubernetes.io"
+STANDARD_DOMAIN = "resource.kubernetes.io"
 """Domain of the attributes that Kubernetes defines."""
 
 
@@ -33,37 +33,37 @@ class PublishedDevice:
     multiple: bool = False
     counters: tuple[str, ...] = ()
 
-    def text(self, name: str, default: str = "") -> str:
+    def string_attribute(self, name: str, default: str = "") -> str:
         """Return a string or version attribute."""
-        value = self._value(name, ("string", "version"))
+        value = self._typed_attribute_value(name, ("string", "version"))
         return default if value is None else str(value)
 
-    def number(self, name: str, default: int = -1) -> int:
+    def int_attribute(self, name: str, default: int = -1) -> int:
         """Return an integer attribute, or the first element if it is a list."""
-        value = self._value(name, ("int", "ints"))
+        value = self._typed_attribute_value(name, ("int", "ints"))
         if value is None:
             return default
         return int(value[0] if isinstance(value, list) else value)
 
-    def flag(self, name: str, default: bool = False) -> bool:
+    def bool_attribute(self, name: str, default: bool = False) -> bool:
         """Return a boolean attribute."""
-        value = self._value(name, ("bool",))
+        value = self._typed_attribute_value(name, ("bool",))
         return default if value is None else bool(value)
 
-    def mib(self, name: str) -> int:
+    def capacity_mib(self, name: str) -> int:
         """Return a capacity in MiB, 0 if it is not given."""
         entry = self.capacity.get(name, self.capacity.get(f"{self.driver}/{name}"))
         if entry is None:
             return 0
         try:
-            size = quantities.mib(entry["value"])
+            size = quantities.parse_as_mib(entry["value"])
         except (TypeError, KeyError, quantities.QuantityError) as error:
-            raise self.error(f"capacity.{name}", f"no quantity of bytes: {entry!r}") from error
+            raise self.build_field_error(f"capacity.{name}", f"no quantity of bytes: {entry!r}") from error
         if size < 0:
-            raise self.error(f"capacity.{name}", f"negative: {entry!r}")
+            raise self.build_field_error(f"capacity.{name}", f"negative: {entry!r}")
         return size
 
-    def count(self, name: str) -> int:
+    def int_capacity(self, name: str) -> int:
         """Return a capacity as an integer, or 0 if it is absent."""
         entry = self.capacity.get(name, self.capacity.get(f"{self.driver}/{name}"))
         if entry is None:
@@ -71,44 +71,44 @@ class PublishedDevice:
         try:
             return int(quantities.parse(entry["value"]))
         except (TypeError, KeyError, quantities.QuantityError) as error:
-            raise self.error(f"capacity.{name}", f"no number: {entry!r}") from error
+            raise self.build_field_error(f"capacity.{name}", f"no number: {entry!r}") from error
 
-    def error(self, field: str, problem: str) -> SliceError:
+    def build_field_error(self, field: str, problem: str) -> SliceError:
         """Return the error that names this device and one of its fields."""
         return SliceError(f"slice {self.slice_name}: device {self.name}: {field}: {problem}")
 
-    def _value(self, name: str, kinds: tuple[str, ...]) -> Any:
+    def _typed_attribute_value(self, name: str, kinds: tuple[str, ...]) -> Any:
         """Return an attribute's value, or None if it is absent. Raise `SliceError` if its type is not one of `kinds`."""
         value = self.attributes.get(name, self.attributes.get(f"{self.driver}/{name}"))
         if value is None:
             return None
         field = f"attributes.{name}"
         if not isinstance(value, dict) or len(value) != 1:
-            raise self.error(field, f"exactly one typed value expected, got {value!r}")
+            raise self.build_field_error(field, f"exactly one typed value expected, got {value!r}")
         ((kind, content),) = value.items()
-        if kind not in kinds or not _fits(kind, content):
-            raise self.error(field, f"expected {' or '.join(kinds)}, got {value!r}")
+        if kind not in kinds or not _matches_declared_type(kind, content):
+            raise self.build_field_error(field, f"expected {' or '.join(kinds)}, got {value!r}")
         return content
 
 
-def _fits(kind: str, content: object) -> bool:
+def _matches_declared_type(kind: str, content: object) -> bool:
     """Return whether an attribute's content matches its declared type, such as ``int`` or ``string``."""
     if kind == "ints":
         return isinstance(content, list) and bool(content) and all(type(element) is int for element in content)
     return type(content) is {"int": int, "bool": bool}.get(kind, str)
 
 
-def devices(slices: Iterable[Mapping[str, Any]]) -> list[PublishedDevice]:
+def parse_devices(slices: Iterable[Mapping[str, Any]]) -> list[PublishedDevice]:
     """Parse the devices of one pool's slices, in order. Raise `SliceError` for a duplicate or malformed entry."""
-    devices = [_device(item, entry) for item in slices for entry in _entries(item)]
+    devices = [_parse_device_entry(item, entry) for item in slices for entry in _raw_device_entries(item)]
     names = [d.name for d in devices]
     if len(set(names)) != len(names):
         twice = next(d for d in devices if names.count(d.name) > 1)
-        raise twice.error("name", "the pool has two devices of this name")
+        raise twice.build_field_error("name", "the pool has two devices of this name")
     return devices
 
 
-def newest(slices: Iterable[Mapping[str, Any]]) -> list[Mapping[str, Any]]:
+def latest_generation_slices(slices: Iterable[Mapping[str, Any]]) -> list[Mapping[str, Any]]:
     """Return the slices of a pool's latest generation, sorted by name.
 
     Raises
@@ -157,7 +157,7 @@ def pool_name(item: Mapping[str, Any]) -> str:
     return str(pool["name"])
 
 
-def _entries(item: Mapping[str, Any]) -> list[Any]:
+def _raw_device_entries(item: Mapping[str, Any]) -> list[Any]:
     """Return the device list of a slice."""
     entries = item["spec"].get("devices") or []
     if not isinstance(entries, list):
@@ -165,7 +165,7 @@ def _entries(item: Mapping[str, Any]) -> list[Any]:
     return entries
 
 
-def _device(item: Mapping[str, Any], entry: Any) -> PublishedDevice:
+def _parse_device_entry(item: Mapping[str, Any], entry: Any) -> PublishedDevice:
     """Parse one entry of a slice's device list, or raise `SliceError`."""
     if not isinstance(entry, dict) or not isinstance(entry.get("name"), str):
         raise SliceError(f"slice {slice_name(item)}: spec.devices: an entry without a name")

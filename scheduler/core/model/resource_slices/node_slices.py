@@ -45,7 +45,7 @@ Part = dict[str, list[dict[str, Any]]]
 
 
 @dataclass(frozen=True, slots=True)
-class Layout:
+class SliceFeatures:
     """The ResourceSlice features that an API server supports.
 
     Attributes
@@ -74,12 +74,12 @@ class Layout:
         return 16 if self.split_counters else 4
 
 
-def layout(
+def features_of_kubernetes_version(
     minor: int, *, partitionable: bool | None = None, consumable: bool | None = None, lists: bool = False
-) -> Layout:
+) -> SliceFeatures:
     """Return the ResourceSlice features of Kubernetes 1.`minor`, using its default for each feature gate not given."""
     default = minor >= 36
-    return Layout(
+    return SliceFeatures(
         split_counters=minor >= 35,
         partitionable=default if partitionable is None else partitionable,
         consumable=default if consumable is None else consumable,
@@ -87,10 +87,10 @@ def layout(
     )
 
 
-def encode(
+def encode_node_as_slices(
     machine: nodes.NodeTopology,
     generation: int = 1,
-    form: Layout | None = None,
+    features: SliceFeatures | None = None,
     driver: str = claims.DRIVER,
     taints: Mapping[str, Sequence[Mapping[str, str]]] | None = None,
     own_taints: Mapping[str, Sequence[Mapping[str, str]]] | None = None,
@@ -111,32 +111,40 @@ def encode(
     own_taints : mapping of device name to taints, optional
         Additional taints that apply only to the named device.
     """
-    form = form or Layout()
+    features = features or SliceFeatures()
     taints = dict(taints or {})
     for name in (nic.device_name for nic in machine.nics if nic.link_down):
         taints[name] = [*taints.get(name, ()), device_attributes.LINK_DOWN]
-    known = device_attributes.facts(machine, lists=form.lists, shares=form.consumable)
-    cut = [gpu for gpu in _ordered(machine) if form.partitionable and gpu.mig_enabled and gpu.model.mig]
-    whole = [gpu for gpu in _ordered(machine) if gpu not in cut]
-    entries = [device_attributes.gpu_entry(known, gpu) for gpu in whole]
-    entries += [device_attributes.nic_entry(known, nic) for nic in machine.nics]
-    entries += [device_attributes.accelerator_entry(known, other) for other in machine.accelerators]
-    plain: list[Part] = _chunks(_tainted(entries, taints, own_taints or {}, form), form)
-    first, last = _split(known, cut) if form.split_counters else ([], _combined(known, cut))
+    known = device_attributes.build_node_context(machine, lists=features.lists, shares=features.consumable)
+    cut = [
+        gpu for gpu in _gpus_in_first_fit_order(machine) if features.partitionable and gpu.mig_enabled and gpu.model.mig
+    ]
+    whole = [gpu for gpu in _gpus_in_first_fit_order(machine) if gpu not in cut]
+    entries = [device_attributes.build_gpu_entry(known, gpu) for gpu in whole]
+    entries += [device_attributes.build_nic_entry(known, nic) for nic in machine.nics]
+    entries += [device_attributes.build_accelerator_entry(known, other) for other in machine.accelerators]
+    plain: list[Part] = _split_entries_into_slices(
+        _apply_device_taints(entries, taints, own_taints or {}, features), features
+    )
+    first, last = (
+        _mig_slices_with_separate_counters(known, cut)
+        if features.split_counters
+        else ([], _mig_slices_with_inline_counters(known, cut))
+    )
     for part in (*first, *last):
         if "devices" in part:
-            part["devices"] = _tainted(part["devices"], taints, own_taints or {}, form)
+            part["devices"] = _apply_device_taints(part["devices"], taints, own_taints or {}, features)
     parts = [*first, *plain, *last]
     names: set[str] = set()
     for entry in (entry for part in parts for entry in part.get("devices", ())):
-        _check(machine.name, entry)
+        _validate_device_entry(machine.name, entry)
         if entry["name"] in names:
             raise fields.SliceError(f"node {machine.name}: device {entry['name']}: name: two devices have it")
         names.add(entry["name"])
-    return [_slice(machine, driver, generation, parts or [{}], i) for i in range(max(1, len(parts)))]
+    return [_build_resource_slice(machine, driver, generation, parts or [{}], i) for i in range(max(1, len(parts)))]
 
 
-def decode(slices: Iterable[Mapping[str, Any]]) -> nodes.NodeTopology:
+def decode_node_from_slices(slices: Iterable[Mapping[str, Any]]) -> nodes.NodeTopology:
     """Return the node that the ResourceSlices of one pool describe.
 
     Parameters
@@ -155,16 +163,18 @@ def decode(slices: Iterable[Mapping[str, Any]]) -> nodes.NodeTopology:
     SliceError
         Names slice, device and field. Unknown attributes are no error.
     """
-    items = fields.newest(slices)
-    driver, published = items[0]["spec"].get("driver"), fields.devices(items)
+    items = fields.latest_generation_slices(slices)
+    driver, published = items[0]["spec"].get("driver"), fields.parse_devices(items)
     if driver in vendors.ACCELERATORS:
-        return whole_reader.topology(fields.pool_name(items[0]), whole_reader.whole(published))
+        return whole_reader.parse_node_topology(
+            fields.pool_name(items[0]), whole_reader.filter_whole_devices(published)
+        )
     if driver == nvidia_reader.DRIVER:
-        return nvidia_reader.topology(fields.pool_name(items[0]), published)
-    return muster_reader.topology(fields.pool_name(items[0]), published, _annotation(items))
+        return nvidia_reader.parse_node_topology(fields.pool_name(items[0]), published)
+    return muster_reader.parse_node_topology(fields.pool_name(items[0]), published, _find_node_annotation(items))
 
 
-def pools(items: Iterable[Mapping[str, Any]]) -> dict[tuple[str, str], list[Mapping[str, Any]]]:
+def group_by_pool_and_driver(items: Iterable[Mapping[str, Any]]) -> dict[tuple[str, str], list[Mapping[str, Any]]]:
     """Group slices, as in a dump of a cluster, by pool and driver, in order of first appearance."""
     grouped: dict[tuple[str, str], list[Mapping[str, Any]]] = {}
     for item in items:
@@ -173,40 +183,48 @@ def pools(items: Iterable[Mapping[str, Any]]) -> dict[tuple[str, str], list[Mapp
     return grouped
 
 
-def _ordered(machine: nodes.NodeTopology) -> list[devices.Gpu]:
-    return [machine.gpus[i] for i in device_order.first_fit(machine)]
+def _gpus_in_first_fit_order(machine: nodes.NodeTopology) -> list[devices.Gpu]:
+    return [machine.gpus[i] for i in device_order.order_gpus_for_first_fit(machine)]
 
 
-def _cut_entries(known: device_attributes.Facts, gpu: devices.Gpu) -> list[dict[str, Any]]:
+def _entries_of_mig_gpu(context: device_attributes.NodeContext, gpu: devices.Gpu) -> list[dict[str, Any]]:
     """Return the slice entries of a GPU's MIG partitions, then that of the whole GPU, which consumes all counters."""
-    entries = [device_attributes.partition_entry(known, part) for part in claims.partitions_of(gpu)]
-    whole = device_attributes.gpu_entry(known, gpu)
-    counters = device_attributes.all_counters(gpu)
-    whole["consumesCounters"] = [{"counterSet": device_attributes.counter_set(gpu), "counters": counters}]
+    entries = [device_attributes.build_partition_entry(context, part) for part in claims.possible_mig_partitions(gpu)]
+    whole = device_attributes.build_gpu_entry(context, gpu)
+    counters = device_attributes.all_mig_counters(gpu)
+    whole["consumesCounters"] = [{"counterSet": device_attributes.counter_set_name(gpu), "counters": counters}]
     return [*entries, whole]
 
 
-def _counter_sets(cut: Sequence[devices.Gpu]) -> list[dict[str, Any]]:
+def _build_counter_sets(mig_gpus: Sequence[devices.Gpu]) -> list[dict[str, Any]]:
     return [
-        {"name": device_attributes.counter_set(gpu), "counters": device_attributes.all_counters(gpu)} for gpu in cut
+        {"name": device_attributes.counter_set_name(gpu), "counters": device_attributes.all_mig_counters(gpu)}
+        for gpu in mig_gpus
     ]
 
 
-def _split(known: device_attributes.Facts, cut: Sequence[devices.Gpu]) -> tuple[list[Part], list[Part]]:
+def _mig_slices_with_separate_counters(
+    context: device_attributes.NodeContext, mig_gpus: Sequence[devices.Gpu]
+) -> tuple[list[Part], list[Part]]:
     """Lay out MIG GPUs for Kubernetes 1.35 and later: return the counter and partition slices, and the whole-GPU slices."""
-    sets, entries = _counter_sets(cut), [entry for gpu in cut for entry in _cut_entries(known, gpu)]
+    sets, entries = (
+        _build_counter_sets(mig_gpus),
+        [entry for gpu in mig_gpus for entry in _entries_of_mig_gpu(context, gpu)],
+    )
     whole = [entry for entry in entries if entry["attributes"]["type"]["string"] == "gpu"]
     partitions = [entry for entry in entries if entry["attributes"]["type"]["string"] != "gpu"]
-    first: list[Part] = [{"sharedCounters": part} for part in _groups(sets, MAX_COUNTER_SETS)]
-    first += [{"devices": part} for part in _groups(partitions, MAX_ADVANCED_DEVICES)]
-    return first, [{"devices": part} for part in _groups(whole, MAX_ADVANCED_DEVICES)]
+    first: list[Part] = [{"sharedCounters": part} for part in _split_into_batches(sets, MAX_COUNTER_SETS)]
+    first += [{"devices": part} for part in _split_into_batches(partitions, MAX_ADVANCED_DEVICES)]
+    return first, [{"devices": part} for part in _split_into_batches(whole, MAX_ADVANCED_DEVICES)]
 
 
-def _combined(known: device_attributes.Facts, cut: Sequence[devices.Gpu]) -> list[Part]:
+def _mig_slices_with_inline_counters(
+    context: device_attributes.NodeContext, mig_gpus: Sequence[devices.Gpu]
+) -> list[Part]:
     """Lay out MIG GPUs for Kubernetes 1.34, with each GPU's counters in the same slice as its devices."""
     parts: list[Part] = []
-    for gpu in cut:
-        sets, entries = _counter_sets([gpu]), _cut_entries(known, gpu)
+    for gpu in mig_gpus:
+        sets, entries = _build_counter_sets([gpu]), _entries_of_mig_gpu(context, gpu)
         counters = sum(len(s["counters"]) for s in (parts[-1]["sharedCounters"] if parts else []) + sets)
         if not parts or counters > MAX_COUNTERS or len(parts[-1]["devices"]) + len(entries) > MAX_DEVICES:
             parts.append({"sharedCounters": [], "devices": []})
@@ -217,11 +235,11 @@ def _combined(known: device_attributes.Facts, cut: Sequence[devices.Gpu]) -> lis
     return parts
 
 
-def _tainted(
+def _apply_device_taints(
     entries: list[dict[str, Any]],
     taints: Mapping[str, Sequence[Mapping[str, str]]],
     own_taints: Mapping[str, Sequence[Mapping[str, str]]],
-    form: Layout,
+    features: SliceFeatures,
 ) -> list[dict[str, Any]]:
     """Add taints to device entries. If the API server has no device taints, omit the unusable devices instead."""
     kept = []
@@ -229,8 +247,8 @@ def _tainted(
         parent = entry.get("consumesCounters", [{"counterSet": ""}])[0]["counterSet"].removesuffix("-counters")
         names = dict.fromkeys((entry["name"], parent))
         given = [*(taint for name in names for taint in taints.get(name, ())), *own_taints.get(entry["name"], ())]
-        worst = _worst([dict(taint) for taint in given], form.max_taints)
-        if worst and form.taints:
+        worst = _most_severe_taints([dict(taint) for taint in given], features.max_taints)
+        if worst and features.taints:
             entry["taints"] = worst
         elif any(taint["effect"] != "None" for taint in worst):
             continue
@@ -238,25 +256,27 @@ def _tainted(
     return kept
 
 
-def _worst(taints: list[dict[str, str]], most: int) -> list[dict[str, str]]:
+def _most_severe_taints(taints: list[dict[str, str]], limit: int) -> list[dict[str, str]]:
     """Return the `limit` taints with the most severe effects, in their original order."""
     by_effect = sorted(range(len(taints)), key=lambda i: EFFECTS.index(taints[i]["effect"]))
-    return [taints[i] for i in sorted(by_effect[:most])]
+    return [taints[i] for i in sorted(by_effect[:limit])]
 
 
-def _chunks(entries: list[dict[str, Any]], form: Layout) -> list[Part]:
+def _split_entries_into_slices(entries: list[dict[str, Any]], features: SliceFeatures) -> list[Part]:
     """Split device entries without counters into slices within the API's size limit."""
     advanced = any("ints" in value for entry in entries for value in entry["attributes"].values())
-    tainted = form.split_counters and any("taints" in entry for entry in entries)
+    tainted = features.split_counters and any("taints" in entry for entry in entries)
     limit = MAX_ADVANCED_DEVICES if advanced or tainted else MAX_DEVICES
-    return [{"devices": part} for part in _groups(entries, limit)]
+    return [{"devices": part} for part in _split_into_batches(entries, limit)]
 
 
-def _groups(entries: list[dict[str, Any]], size: int) -> list[list[dict[str, Any]]]:
+def _split_into_batches(entries: list[dict[str, Any]], size: int) -> list[list[dict[str, Any]]]:
     return [entries[i : i + size] for i in range(0, len(entries), size)]
 
 
-def _slice(machine: nodes.NodeTopology, driver: str, generation: int, parts: list[Part], number: int) -> dict[str, Any]:
+def _build_resource_slice(
+    machine: nodes.NodeTopology, driver: str, generation: int, parts: list[Part], number: int
+) -> dict[str, Any]:
     """Build the ResourceSlice object for `parts[number]`. Names sort in list order, because allocators sort by name."""
     pool = {"name": machine.name, "generation": generation, "resourceSliceCount": len(parts)}
     base = f"{machine.name}-{driver}"
@@ -267,22 +287,22 @@ def _slice(machine: nodes.NodeTopology, driver: str, generation: int, parts: lis
         "kind": "ResourceSlice",
         "metadata": {
             "name": f"{base}-{number:03d}",
-            "annotations": {muster_reader.ANNOTATION: json.dumps(muster_reader.node_facts(machine))},
+            "annotations": {muster_reader.ANNOTATION: json.dumps(muster_reader.build_node_annotation(machine))},
         },
         "spec": {"driver": driver, "nodeName": machine.name, "pool": pool, **parts[number]},
     }
 
 
-def _check(name: str, entry: dict[str, Any]) -> None:
+def _validate_device_entry(node_name: str, entry: dict[str, Any]) -> None:
     """Raise `SliceError` if a device's name is not a DNS label, or it has too many attributes and capacities."""
     if not DNS_LABEL.fullmatch(entry["name"]):
-        raise fields.SliceError(f"node {name}: device {entry['name']}: name: no DNS label")
+        raise fields.SliceError(f"node {node_name}: device {entry['name']}: name: no DNS label")
     count = len(entry["attributes"]) + len(entry.get("capacity", ()))
     if count > MAX_ENTRIES:
-        raise fields.SliceError(f"node {name}: device {entry['name']}: {count} attributes and capacities")
+        raise fields.SliceError(f"node {node_name}: device {entry['name']}: {count} attributes and capacities")
 
 
-def _annotation(items: Sequence[Mapping[str, Any]]) -> str:
+def _find_node_annotation(items: Sequence[Mapping[str, Any]]) -> str:
     """Return the JSON annotation with node-wide data from the first slice that has it, or ""."""
     for item in items:
         annotations = (item.get("metadata") or {}).get("annotations") or {}

@@ -1,6 +1,6 @@
 """Reconstructs a node's topology from the ResourceSlices of NVIDIA's DRA driver.
 
-The slices have products, UUIDs, PCIe and NUMA locations and memory, but no NVLinks or PCIe switches. `catalog.assume`
+The slices have products, UUIDs, PCIe and NUMA locations and memory, but no NVLinks or PCIe switches. `catalog.fill_in_assumed_nvlinks`
 can add the NVLinks of a matching machine model. A GPU with static MIG partitions is published only as those partitions.
 With the feature gate DynamicMIG, all possible partitions are published, so they overlap. With PassthroughSupport, each
 GPU is also published for virtual machines, as ``gpu-vfio-INDEX``.
@@ -29,12 +29,12 @@ PASSTHROUGH = "gpu-vfio-"
 """The name prefix of passthrough devices for virtual machines. Only the PCI address identifies the physical GPU."""
 
 
-def is_passthrough(driver: str, device: str) -> bool:
+def is_vm_passthrough_device(driver: str, device: str) -> bool:
     """Return whether a device is a GPU for a virtual machine, which kube-scheduler allocates."""
     return driver == DRIVER and device.startswith(PASSTHROUGH)
 
 
-def topology(name: str, published: Sequence[fields.PublishedDevice]) -> nodes.NodeTopology:
+def parse_node_topology(name: str, published: Sequence[fields.PublishedDevice]) -> nodes.NodeTopology:
     """Return the node whose GPUs NVIDIA's driver published; devices that are neither GPU nor partition are skipped.
 
     Raises
@@ -44,25 +44,25 @@ def topology(name: str, published: Sequence[fields.PublishedDevice]) -> nodes.No
     whole: dict[int, fields.PublishedDevice] = {}
     parts: dict[int, list[fields.PublishedDevice]] = {}
     for d in published:
-        if d.text("type") not in ("gpu", "mig"):
+        if d.string_attribute("type") not in ("gpu", "mig"):
             continue
         match = _NAME.fullmatch(d.name)
-        if match is None or bool(match[2]) != (d.text("type") == "mig"):
-            raise d.error("name", f"not that of a device of type {d.text('type')}")
+        if match is None or bool(match[2]) != (d.string_attribute("type") == "mig"):
+            raise d.build_field_error("name", f"not that of a device of type {d.string_attribute('type')}")
         if match[2]:
             parts.setdefault(int(match[1]), []).append(d)
         else:
             whole[int(match[1])] = d
     minors = sorted({*whole, *parts})
-    memory = {d.text("productName"): d.mib("memory") for d in whole.values()}
-    gpus = tuple(_gpu(i, minor, whole.get(minor), parts.get(minor, []), memory) for i, minor in enumerate(minors))
+    memory = {d.string_attribute("productName"): d.capacity_mib("memory") for d in whole.values()}
+    gpus = tuple(_parse_gpu(i, minor, whole.get(minor), parts.get(minor, []), memory) for i, minor in enumerate(minors))
     try:
         return nodes.NodeTopology(name=name, gpus=gpus)
     except ValueError as error:
         raise fields.SliceError(f"pool {name}: {error}") from error
 
 
-def _gpu(
+def _parse_gpu(
     index: int,
     minor: int,
     whole: fields.PublishedDevice | None,
@@ -73,9 +73,13 @@ def _gpu(
     entry = whole or parts[0]
     return devices.Gpu(
         index=index,
-        model=_model(entry, whole.mib("memory") if whole else memory.get(entry.text("productName"), 0), parts),
-        uuid=entry.text("uuid") if whole else entry.text("parentUUID"),
-        **muster_reader.position(entry),
+        model=_parse_gpu_model(
+            entry,
+            whole.capacity_mib("memory") if whole else memory.get(entry.string_attribute("productName"), 0),
+            parts,
+        ),
+        uuid=entry.string_attribute("uuid") if whole else entry.string_attribute("parentUUID"),
+        **muster_reader.parse_pcie_and_numa_location(entry),
         mig_enabled=bool(parts),
         mig_on_demand=bool(parts) and whole is not None,  # it offers both only where it switches the mode
         shareable=whole is not None and whole.multiple,
@@ -83,43 +87,47 @@ def _gpu(
     )
 
 
-def _model(entry: fields.PublishedDevice, memory_mib: int, parts: list[fields.PublishedDevice]) -> devices.GpuModel:
+def _parse_gpu_model(
+    entry: fields.PublishedDevice, memory_mib: int, parts: list[fields.PublishedDevice]
+) -> devices.GpuModel:
     """Build a GPU's model from the catalog, overridden by the published architecture, memory and MIG partitions."""
-    known = gpu_models.of_product(entry.text("productName"))
+    known = gpu_models.model_by_nvml_product_name(entry.string_attribute("productName"))
     model = replace(
-        known, architecture=entry.text("architecture", known.architecture), memory_mib=memory_mib or known.memory_mib
+        known,
+        architecture=entry.string_attribute("architecture", known.architecture),
+        memory_mib=memory_mib or known.memory_mib,
     )
     if not parts:
         return model
     # Use the published partitions, not the catalog's table, because static MIG offers only some.
-    table = muster_reader.mig_table([_completed(d) for d in parts])
-    return replace(model, mig=table, compute_slices=model.compute_slices or _compute_slices(table))
+    table = muster_reader.mig_profiles_from_partitions([_with_derived_mig_attributes(d) for d in parts])
+    return replace(model, mig=table, compute_slices=model.compute_slices or _infer_compute_slice_count(table))
 
 
-def _compute_slices(table: Sequence[devices.MigProfile]) -> int:
+def _infer_compute_slice_count(table: Sequence[devices.MigProfile]) -> int:
     """Infer the compute slices of a GPU that is not in the catalog: its largest partition if any overlap, else their sum."""
-    parts = [(profile.compute, profile.mask(start)) for profile in table for start in profile.starts]
+    parts = [(profile.compute, profile.memory_slice_mask(start)) for profile in table for start in profile.starts]
     overlap = any(first & second for (_, first), (_, second) in itertools.combinations(parts, 2))
     return max(compute for compute, _ in parts) if overlap else sum(compute for compute, _ in parts)
 
 
-def _completed(d: fields.PublishedDevice) -> fields.PublishedDevice:
+def _with_derived_mig_attributes(d: fields.PublishedDevice) -> fields.PublishedDevice:
     """Add Muster's MIG attributes to a partition published by NVIDIA's driver, derived from its name and capacities."""
     match = _NAME.fullmatch(d.name)
     if match is None:
-        raise d.error("name", "not that of a MIG partition")
-    compute = re.match(r"(?:\d+c\.)?(\d+)g", d.text("profile"))
+        raise d.build_field_error("name", "not that of a MIG partition")
+    compute = re.match(r"(?:\d+c\.)?(\d+)g", d.string_attribute("profile"))
     number, start = (match[2], match[3]) if match[2].isdecimal() else (match[3], match[4])
     known = {
         "profileId": {"int": int(number)},
         "start": {"int": int(start)},
-        "memorySlices": {"int": _width(d)},
+        "memorySlices": {"int": _partition_memory_slice_count(d)},
         "computeSlices": {"int": int(compute[1]) if compute else 1},
     }
     return replace(d, attributes={**d.attributes, **known})
 
 
-def _width(d: fields.PublishedDevice) -> int:
+def _partition_memory_slice_count(d: fields.PublishedDevice) -> int:
     """Return a MIG partition's number of memory slices, from its capacities, its counters or the catalog.
 
     Raises `SliceError` if this is unknown for a dynamic partition, because a guess could give memory to two claims.
@@ -127,8 +135,12 @@ def _width(d: fields.PublishedDevice) -> int:
     capacities = sum(key.rpartition("/")[2].startswith("memorySlice") for key in d.capacity)
     if listed := capacities or sum(name.startswith("memory-slice-") for name in d.counters):
         return listed
-    if known := gpu_models.of_product(d.text("productName")).profile(d.text("profile")):
+    if known := gpu_models.model_by_nvml_product_name(d.string_attribute("productName")).find_mig_profile(
+        d.string_attribute("profile")
+    ):
         return known.memory_slices
-    if d.text("uuid"):  # The partition already exists, so no other overlaps it.
+    if d.string_attribute("uuid"):  # The partition already exists, so no other overlaps it.
         return 1
-    raise d.error("consumesCounters", "missing; turn the feature gate DRAPartitionableDevices of the API server on")
+    raise d.build_field_error(
+        "consumesCounters", "missing; turn the feature gate DRAPartitionableDevices of the API server on"
+    )

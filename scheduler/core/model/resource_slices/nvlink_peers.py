@@ -16,12 +16,12 @@ _ENTRY = re.compile(r"(\d{1,4})@(\d+(?:\.\d+)?(?:e[+-]?\d+)?):([\d,-]+)")
 _RANGE = re.compile(r"(\d{1,3})(?:-(\d{1,3}))?")
 
 
-def attribute(part: int) -> str:
+def attribute_name_for_chunk(part: int) -> str:
     """Return the attribute name for a chunk of the NVLink text: ``nvlinkPeers``, ``nvlinkPeers1``, and so on."""
     return f"{ATTRIBUTE}{part or ''}"
 
 
-def texts(machine: nodes.NodeTopology, gpu: int) -> tuple[str, ...]:
+def encode_gpu_links(machine: nodes.NodeTopology, gpu: int) -> tuple[str, ...]:
     """Encode a GPU's NVLinks as attribute strings of at most 64 bytes each, or return () if it has none.
 
     Notes
@@ -32,7 +32,11 @@ def texts(machine: nodes.NodeTopology, gpu: int) -> tuple[str, ...]:
     for link in machine.nvlinks:
         if gpu in (link.a, link.b):
             groups.setdefault((link.links, link.gbps), {gpu}).add(link.a + link.b - gpu)
-    entries = [f"{links}@{gbps}:{ranges}" for (links, gbps), peers in groups.items() for ranges in _ranges(peers, gpu)]
+    entries = [
+        f"{links}@{gbps}:{ranges}"
+        for (links, gbps), peers in groups.items()
+        for ranges in _format_index_ranges(peers, gpu)
+    ]
     parts: list[str] = []
     for entry in entries:
         if parts and len(parts[-1]) + 1 + len(entry) <= MAX_TEXT:
@@ -42,7 +46,7 @@ def texts(machine: nodes.NodeTopology, gpu: int) -> tuple[str, ...]:
     return tuple(parts)
 
 
-def parse(gpu: int, text: str) -> Iterator[tuple[int, int, float]]:
+def parse_gpu_links(gpu: int, text: str) -> Iterator[tuple[int, int, float]]:
     """Parse an ``nvlinkPeers`` attribute of `gpu` into (peer, link count, GB/s per link) tuples.
 
     Raises
@@ -52,7 +56,7 @@ def parse(gpu: int, text: str) -> Iterator[tuple[int, int, float]]:
 
     Examples
     --------
-    >>> list(parse(1, "2@25.0:0-2;1@25.0:5"))
+    >>> list(parse_gpu_links(1, "2@25.0:0-2;1@25.0:5"))
     [(0, 2, 25.0), (2, 2, 25.0), (5, 1, 25.0)]
     """
     for entry in text.split(";"):
@@ -60,12 +64,12 @@ def parse(gpu: int, text: str) -> Iterator[tuple[int, int, float]]:
         if not match:
             raise ValueError(f"{entry!r} is not LINKS@GBPS:PEERS")
         links, gbps = int(match[1]), float(match[2])
-        for peer in _members(match[3]):
+        for peer in _parse_index_ranges(match[3]):
             if peer != gpu:
                 yield peer, links, gbps
 
 
-def _ranges(peers: set[int], gpu: int) -> Iterator[str]:
+def _format_index_ranges(peers: set[int], gpu: int) -> Iterator[str]:
     """Format GPU indexes as strings of up to eight ranges, such as ``0-3,5``. `gpu` itself only appears within a range."""
     runs: list[list[int]] = []
     for peer in sorted(peers):
@@ -78,7 +82,7 @@ def _ranges(peers: set[int], gpu: int) -> Iterator[str]:
         yield ",".join(words[i : i + 8])
 
 
-def _members(ranges: str) -> Iterable[int]:
+def _parse_index_ranges(ranges: str) -> Iterable[int]:
     for word in ranges.split(","):
         match = _RANGE.fullmatch(word)
         if not match:

@@ -60,19 +60,21 @@ DEFAULT = Vendor()
 IDENTITIES = tuple(name for vendor in (*ACCELERATORS.values(), *NICS.values()) for name in vendor.identities)
 
 
-def of(driver: str) -> Vendor:
+def conventions_of_driver(driver: str) -> Vendor:
     """Return a DRA driver's attribute conventions, or the defaults if it is not listed here."""
     return ACCELERATORS.get(driver) or NICS.get(driver) or DEFAULT
 
 
-def serving(whole: Mapping[str, int]) -> str:
+def choose_gpu_driver(device_counts_by_driver: Mapping[str, int]) -> str:
     """Choose the DRA driver that supplies a node's GPUs: the one with the most whole devices up to `MAX_GPUS`, or "".
 
     A node has one source of GPUs. This applies only if neither NVIDIA's driver nor a device plugin serves the node, so
     that an integrated GPU cannot hide the others.
 
-    >>> serving({"gpu.intel.com": 1, "gaudi.intel.com": 8}), serving({"gpu.intel.com": 64})
+    >>> choose_gpu_driver({"gpu.intel.com": 1, "gaudi.intel.com": 8}), choose_gpu_driver({"gpu.intel.com": 64})
     ('gaudi.intel.com', '')
     """
-    able = (driver for driver in sorted(whole) if 0 < whole[driver] <= nodes.MAX_GPUS)
-    return max(able, key=whole.__getitem__, default="")
+    able = (
+        driver for driver in sorted(device_counts_by_driver) if 0 < device_counts_by_driver[driver] <= nodes.MAX_GPUS
+    )
+    return max(able, key=device_counts_by_driver.__getitem__, default="")

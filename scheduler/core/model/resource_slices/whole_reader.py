@@ -9,7 +9,7 @@ from scheduler.core.model import devices, nodes
 from scheduler.core.model.resource_slices import fields, muster_reader, vendors
 
 
-def whole(published: Iterable[fields.PublishedDevice]) -> list[fields.PublishedDevice]:
+def filter_whole_devices(published: Iterable[fields.PublishedDevice]) -> list[fields.PublishedDevice]:
     """Filter out shareable, partitioned and passthrough devices, leaving those that are allocated whole.
 
     Raises
@@ -17,23 +17,35 @@ def whole(published: Iterable[fields.PublishedDevice]) -> list[fields.PublishedD
     SliceError
     """
     exclusive = (d for d in published if not (d.multiple or d.counters))
-    return [d for d in exclusive if not (others := vendors.of(d.driver).other_types) or d.text("type") not in others]
+    return [
+        d
+        for d in exclusive
+        if not (others := vendors.conventions_of_driver(d.driver).other_types)
+        or d.string_attribute("type") not in others
+    ]
 
 
-def topology(name: str, published: Sequence[fields.PublishedDevice]) -> nodes.NodeTopology:
+def parse_node_topology(name: str, published: Sequence[fields.PublishedDevice]) -> nodes.NodeTopology:
     """Build a node topology without links, treating each of one driver's whole devices as a GPU.
 
     Raises
     ------
     SliceError
     """
-    ordered = sorted(published, key=_order)  # Drivers list devices in no fixed order.
+    ordered = sorted(published, key=_pci_address_sort_key)  # Drivers list devices in no fixed order.
     memory: dict[str, int] = {}
     for d in ordered:  # A node can have only one model of each name, but a driver may call several cards "Unknown".
-        memory[_product(d)] = max(d.mib("memory"), memory.get(_product(d), 0))
+        memory[_product_name(d)] = max(d.capacity_mib("memory"), memory.get(_product_name(d), 0))
     models = {product: devices.GpuModel(product, "Unknown", mib) for product, mib in memory.items()}
     gpus = tuple(
-        devices.Gpu(index, models[_product(d)], d.text("uuid"), **_position(d), shareable=False, device_name=d.name)
+        devices.Gpu(
+            index,
+            models[_product_name(d)],
+            d.string_attribute("uuid"),
+            **_parse_pcie_and_numa_location(d),
+            shareable=False,
+            device_name=d.name,
+        )
         for index, d in enumerate(ordered)
     )
     try:
@@ -42,7 +54,7 @@ def topology(name: str, published: Sequence[fields.PublishedDevice]) -> nodes.No
         raise fields.SliceError(f"pool {name}: {error}") from error
 
 
-def with_nics(
+def with_network_driver_nics(
     machine: nodes.NodeTopology, published: Iterable[fields.PublishedDevice], in_use: Container[str] = ()
 ) -> nodes.NodeTopology:
     """Return the node with a network DRA driver's PCI devices appended to its NICs, up to `MAX_NICS`.
@@ -56,27 +68,29 @@ def with_nics(
     """
     taken = {*(gpu.name for gpu in machine.gpus), *(nic.device_name for nic in machine.nics)}
     physical = [
-        d for d in published if d.name not in taken and any(_position(d)[key] for key in ("pci_bus_id", "pcie_root"))
+        d
+        for d in published
+        if d.name not in taken and any(_parse_pcie_and_numa_location(d)[key] for key in ("pci_bus_id", "pcie_root"))
     ]
-    physical.sort(key=lambda d: (d.name not in in_use, not d.flag("rdma"), d.name))
-    chosen = sorted(physical[: nodes.MAX_NICS - len(machine.nics)], key=_order)
+    physical.sort(key=lambda d: (d.name not in in_use, not d.bool_attribute("rdma"), d.name))
+    chosen = sorted(physical[: nodes.MAX_NICS - len(machine.nics)], key=_pci_address_sort_key)
     nics = (
-        devices.Nic(index, d.name, 0, **_position(d), rdma=False, kept_name=d.name, driver=d.driver)
+        devices.Nic(index, d.name, 0, **_parse_pcie_and_numa_location(d), rdma=False, kept_name=d.name, driver=d.driver)
         for index, d in enumerate(chosen, start=len(machine.nics))
     )
     return replace(machine, nics=(*machine.nics, *nics)) if chosen else machine
 
 
-def _product(d: fields.PublishedDevice) -> str:
-    return next(filter(None, map(d.text, vendors.of(d.driver).product)), d.driver)
+def _product_name(d: fields.PublishedDevice) -> str:
+    return next(filter(None, map(d.string_attribute, vendors.conventions_of_driver(d.driver).product)), d.driver)
 
 
-def _position(d: fields.PublishedDevice) -> dict[str, Any]:
+def _parse_pcie_and_numa_location(d: fields.PublishedDevice) -> dict[str, Any]:
     """Return a device's PCIe and NUMA location, falling back to the driver's own ``numaNode`` from before the standard."""
-    standard = muster_reader.position(d)
-    return standard if standard["numa"] >= 0 else standard | {"numa": d.number("numaNode")}
+    standard = muster_reader.parse_pcie_and_numa_location(d)
+    return standard if standard["numa"] >= 0 else standard | {"numa": d.int_attribute("numaNode")}
 
 
-def _order(d: fields.PublishedDevice) -> tuple[str, str]:
+def _pci_address_sort_key(d: fields.PublishedDevice) -> tuple[str, str]:
     """Return a key that sorts by PCI address, then by name with its numbers by value."""
-    return _position(d)["pci_bus_id"], re.sub(r"\d+", lambda number: number[0].zfill(8), d.name)
+    return _parse_pcie_and_numa_location(d)["pci_bus_id"], re.sub(r"\d+", lambda number: number[0].zfill(8), d.name)

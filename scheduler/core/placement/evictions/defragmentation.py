@@ -99,7 +99,7 @@ def find_moves(
         if plan is not None:
             best = plan
             ceiling = sum(move.running.burden for move in plan.moves)
-    return best or answer.followed_by(Cause("NoMoves"))
+    return best or answer.with_causes_appended(Cause("NoMoves"))
 
 
 def _resettle(

@@ -67,9 +67,13 @@ def preempt(
         answer = place()
         if isinstance(answer, placements.Placement):
             return Preemption((), answer, 0)
-        return answer if answer.permanent else answer.followed_by(*causes)
+        return answer if answer.permanent else answer.with_causes_appended(*causes)
 
-    if not gangs.is_plain(gang) or engine.permanent_rejection(gang, score) or engine.fits(snapshot, gang, score, tiers):
+    if (
+        not gangs.is_simple_single_role_gang(gang)
+        or engine.permanent_rejection(gang, score)
+        or engine.fits(snapshot, gang, score, tiers)
+    ):
         plan = without_victims()
         if isinstance(plan, Preemption) or plan.permanent:
             return plan
@@ -147,4 +151,4 @@ def _placed(search: searches.Search, gang: gangs.Gang, victims: Sequence[victim_
 
 def _too_few(victims: int, proven: bool) -> Cause:
     """Return the cause that there are no possible victims, or that evicting all of them would not be enough."""
-    return Cause.of("TooFewVictims", count=victims, proven=proven) if victims else Cause("NoVictims")
+    return Cause.from_facts("TooFewVictims", count=victims, proven=proven) if victims else Cause("NoVictims")

@@ -91,7 +91,9 @@ class Divisible:
         part = replace(whole, grants=tuple(whole.grants[rank] for rank in sorted(ranks)), keeps=keeps)
         cost = whole.price if self.stalls else share(whole.price, part.weight, whole.weight)
         return replace(
-            part, cost=cost, quota=whole.quota and whole.quota - self.quota_of(gangs.left(self.gang, set(keeps)))
+            part,
+            cost=cost,
+            quota=whole.quota and whole.quota - self.quota_of(gangs.subset_without_role_layout(self.gang, set(keeps))),
         )
 
     def most(self) -> victim_search.Running:

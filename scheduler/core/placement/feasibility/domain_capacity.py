@@ -115,7 +115,7 @@ def bounds(fabric_tree: trees.CompiledTree, whole: gangs.TopologyConstraint, rol
         spread=index(role.spread.level) if role.spread else NO_LEVEL,
         max_pods=role.spread.max_pods if role.spread else node_capacity.UNLIMITED,
         caps=tuple((index(name), pods) for name, pods in role.request.caps),
-        inner=tuple((index(part.level), part.size) for part in role.segments[1:]),
+        inner=tuple((index(part.level), part.size) for part in role.nested_segments[1:]),
     )
 
 

@@ -146,7 +146,7 @@ def _unit(pod: demands.Demand) -> str:
     """Return the unit of a pod's GPU request for messages, such as "GPUs" or "GPU milli"."""
     if pod.kind is requests.RequestKind.SHARE:
         return "GPU milli"
-    if devices.BESIDE in pod.request.mig:
+    if devices.PROFILE_SEPARATOR in pod.request.mig:
         return f"{pod.request.mig}{reasons.PARTITION_SETS}"
     return f"{pod.request.mig} partitions" if pod.kind is requests.RequestKind.MIG else "GPUs"
 

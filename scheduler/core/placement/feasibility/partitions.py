@@ -71,7 +71,7 @@ def worth(model: devices.GpuModel) -> NDArray[np.int32]:
     """
     total = np.zeros(STATES, dtype=np.int32)
     for profile in model.mig:
-        placements = tuple(model.slices(profile, start) for start in profile.starts)
+        placements = tuple(model.partition_slice_mask(profile, start) for start in profile.starts)
         total += profile.memory_slices * capacity_table(placements)
     return total
 

@@ -13,12 +13,12 @@ from scheduler.core.snapshot import demands, fleet_caches, node_masks, snapshots
 
 Ints = NDArray[np.int64]
 
-ALL_ROLES = Cause.of("Roles", roles=())
+ALL_ROLES = Cause.from_facts("Roles", roles=())
 
 
 def no_such_level(gang: gangs.Gang, level: str, fields: Sequence[str], levels: Sequence[str]) -> reasons.Rejection:
     """Return the permanent rejection of a gang whose `fields` refer to a topology level that the cluster lacks."""
-    cause = Cause.of("UnknownLevel", fields=tuple(fields), levels=tuple(levels))
+    cause = Cause.from_facts("UnknownLevel", fields=tuple(fields), levels=tuple(levels))
     return reasons.Rejection(gang.name, reasons.Reason.NO_SUCH_LEVEL, level, permanent=True, causes=(cause,))
 
 
@@ -54,16 +54,19 @@ def refuse(
     block = _block(snapshot, gang, wanted, within)
     if block is None:
         block = reasons.Rejection("", reasons.Reason.SEARCH_LIMIT, gang.constraint.required, causes=(causes.UNPROVEN,))
-    return block.of(gang)
+    return block.for_gang(gang)
 
 
 def permanent_rejection(fleet: topologies.Topology, gang: gangs.Gang) -> reasons.Rejection | None:
     """Return a permanent rejection if the gang provably does not fit the empty cluster, otherwise None."""
     roles = gang.roles
     if node_masks.tainted(fleet) or any(_passes(role.request.nodes) for role in roles):
-        roles = tuple(replace(role, request=role.request.with_nodes(lambda nodes: nodes.lasting)) for role in roles)
+        roles = tuple(
+            replace(role, request=role.request.map_node_constraints(lambda nodes: nodes.permanent_constraints))
+            for role in roles
+        )
     block = _never(fleet, roles, gang.constraint, gang.min_member, gang.balances)
-    return None if block is None else block.of(gang, permanent=True)
+    return None if block is None else block.for_gang(gang, permanent=True)
 
 
 def _passes(nodes: node_constraints.NodeConstraints) -> bool:
@@ -73,7 +76,7 @@ def _passes(nodes: node_constraints.NodeConstraints) -> bool:
 
 def lasting(gang: gangs.Gang) -> gangs.Gang:
     """Return a copy of the gang that ignores transient node constraints: taints, excluded domains and inter-pod rules."""
-    return gangs.with_nodes(gang, lambda nodes: nodes.lasting)
+    return gangs.map_node_constraints(gang, lambda nodes: nodes.permanent_constraints)
 
 
 def sums(
@@ -100,7 +103,7 @@ def smallest(gang: gangs.Gang) -> list[int]:
     A segment is a group of consecutive pods of a role that must share one domain.
     """
     counts: list[int] = []
-    left = gang.minimum
+    left = gang.min_pods_to_start
     for role in gang.roles:
         step = role.segment.size if role.segment else 1
         counts.append(min(role.count, -(-max(left, 0) // step) * step))
@@ -133,7 +136,7 @@ def _never(
     gang = gangs.Gang("", roles, constraint=constraint, min_member=min_member, balances=balances)
     wanted = [demands.compile_demand(fleet, role.request) for role in gang.roles]
     block = _block(node_capacity.empty_fleet(fleet), gang, wanted)
-    if block and not block.level and block.reason in reasons.SCARCE and block.resource != "pods":
+    if block and not block.level and block.reason in reasons.COUNTABLE_SHORTAGES and block.resource != "pods":
         return replace(block, reason=reasons.Reason.TOO_LARGE)
     return block
 
@@ -151,21 +154,23 @@ def _block(
         if block:
             all_roles = _common_block(snapshot, gang, wanted, counts, within) if len(gang.roles) > 1 else None
             if all_roles and _is_worse(all_roles, block):
-                return all_roles.preceded_by(ALL_ROLES)
-            block = block.preceded_by(Cause.of("Role", role=role.name)) if len(gang.roles) > 1 else block
-            return block.followed_by(*unsuited_nodes.balances(snapshot.topology.tree, gang, pod))
+                return all_roles.with_causes_prepended(ALL_ROLES)
+            block = (
+                block.with_causes_prepended(Cause.from_facts("Role", role=role.name)) if len(gang.roles) > 1 else block
+            )
+            return block.with_causes_appended(*unsuited_nodes.balances(snapshot.topology.tree, gang, pod))
     if len(gang.roles) < 2:
         return None
-    for group in gang.groups:
+    for group in gang.colocated_role_groups:
         rows = [gang.roles.index(role) for role in group]
         free = tuple(replace(role, constraint=gangs.TopologyConstraint()) for role in group)
         part = replace(gang, roles=free, min_member=0, constraint=domain_capacity.shared(snapshot.topology.tree, group))
         own = [wanted[row] for row in rows], [counts[row] for row in rows]
         block = _common_block(snapshot, part, *own, within)
         if block:
-            return block.preceded_by(Cause.of("Roles", roles=tuple(role.name for role in group)))
+            return block.with_causes_prepended(Cause.from_facts("Roles", roles=tuple(role.name for role in group)))
     block = _common_block(snapshot, gang, wanted, counts, within)
-    return block and block.preceded_by(ALL_ROLES)
+    return block and block.with_causes_prepended(ALL_ROLES)
 
 
 def _is_worse(block: reasons.Rejection, other: reasons.Rejection) -> bool:
@@ -237,7 +242,7 @@ def role_block(
         block = block if block.level == level else replace(block, level=level)
     else:
         block = reasons.Rejection("", _topology_reason(snapshot, counts, limit, need), level, nearest, need - most)
-    return block.followed_by(*unsuited_nodes.exclusions(snapshot.topology, pod))
+    return block.with_causes_appended(*unsuited_nodes.exclusions(snapshot.topology, pod))
 
 
 def _topology_reason(

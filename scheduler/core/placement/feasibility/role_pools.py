@@ -22,7 +22,7 @@ def permanent_rejection(fleet: topologies.Topology, gang: gangs.Gang) -> reasons
         return None
     asks = gangs.Gang("", gang.roles, constraint=gang.constraint, min_member=gang.min_member)
     block = _never(fleet, refusals.lasting(asks))
-    return None if block is None else block.of(gang, permanent=True)
+    return None if block is None else block.for_gang(gang, permanent=True)
 
 
 @fleet_caches.per_fleet(4096)
@@ -66,7 +66,7 @@ def short(
             if need > capacity.max():
                 some = () if len(inside) == len(roles) else tuple(role.name for role, _, _ in inside)
                 cause, nearest = (
-                    Cause.of("Pool", roles=some, several=len(gang.roles) > 1),
+                    Cause.from_facts("Pool", roles=some, several=len(gang.roles) > 1),
                     tree.names[domains[capacity.argmax()]],
                 )
                 return reasons.Rejection("", reason, level, nearest, need - int(capacity.max()), unit, causes=(cause,))

@@ -59,10 +59,14 @@ def short(
     rows = slice(tree.first_node[domain], tree.last_node[domain]) if domain >= 0 else slice(0)
     together = int(np.minimum.reduce([each.pods[rows] for each in free_limits]).sum(dtype=np.int64))
     if held is not None:
-        return held.followed_by(Cause.of("MorePods", pods=need - together)) if need - together > 1 else held
+        return (
+            held.with_causes_appended(Cause.from_facts("MorePods", pods=need - together))
+            if need - together > 1
+            else held
+        )
     if enough:
         others = [other.unit for other in free_limits if (other.pods < limit.pods).any()]
-        causes = (Cause.of("OnDifferentNodes", units=(limit.unit, *others)),) if others else ()
+        causes = (Cause.from_facts("OnDifferentNodes", units=(limit.unit, *others)),) if others else ()
         return reasons.Rejection("", limit.reason, nearest=nearest, missing=need - together, causes=causes)
     free, pods = int(limit.free[rows].sum()), int(limit.pods[rows].sum(dtype=np.int64))
     if limit.reason is reasons.Reason.GPUS and int(limit.free.sum()) >= need * limit.each:
@@ -81,9 +85,9 @@ def decisive(snapshot: snapshots.Snapshot, pod: demands.Demand, need: int) -> It
     if np.minimum.reduce([limit.pods for limit in now]).sum(dtype=np.int64) >= need:
         return
     empty = list(node_capacity.limits(node_capacity.empty_fleet(snapshot.topology), pod))
-    for name, limit in {requests.canonical(limit.unit): limit for limit in now}.items():
+    for name, limit in {requests.normalize_host_port_resource(limit.unit): limit for limit in now}.items():
         freed = [
-            (idle if requests.canonical(each.unit) == name else each).pods
+            (idle if requests.normalize_host_port_resource(each.unit) == name else each).pods
             for each, idle in zip(now, empty, strict=True)
         ]
         if (np.minimum.reduce(freed) * snapshot.up).sum(dtype=np.int64) >= need:
@@ -94,10 +98,10 @@ def _scattered(pod: demands.Demand, limit: node_capacity.Limit) -> Cause:
     """Return the cause for a pod that fits on no node because the free GPU capacity is fragmented."""
     is_share = pod.kind is requests.RequestKind.SHARE
     if pod.parts and pod.gpus > 1:
-        return Cause.of("ScatteredParts", gpus=pod.gpus, milli=pod.gpu_milli * is_share)
+        return Cause.from_facts("ScatteredParts", gpus=pod.gpus, milli=pod.gpu_milli * is_share)
     if is_share:
-        return Cause.of("ScatteredShare", each=limit.each)
-    return Cause.of("ScatteredGPUs", each=limit.each, most=int(limit.free.max()))
+        return Cause.from_facts("ScatteredShare", each=limit.each)
+    return Cause.from_facts("ScatteredGPUs", each=limit.each, most=int(limit.free.max()))
 
 
 @fleet_caches.per_fleet(16)
@@ -116,7 +120,7 @@ def _oversized(snapshot: snapshots.Snapshot, empty: Limits) -> reasons.Rejection
         node = int(limit.free.argmax())
         most = int(limit.free[node])
         if limit.reason is not reasons.Reason.SHAPE and 0 < most < limit.each:
-            cause = Cause.of("Oversized", pods=1, each=limit.each, unit=limit.unit, most=most)
+            cause = Cause.from_facts("Oversized", pods=1, each=limit.each, unit=limit.unit, most=most)
             name, reason = snapshot.topology.nodes[node].name, reasons.Reason.POD_TOO_LARGE
             return reasons.Rejection("", reason, "", name, limit.each - most, limit.unit, causes=(cause,))
     return None

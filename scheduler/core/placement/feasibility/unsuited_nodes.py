@@ -25,20 +25,23 @@ def refused(fleet: topologies.Topology, pod: demands.Demand, level: str, need: i
             "", reasons.Reason.NO_SUCH_DEVICE, level, missing=need * pod.gpus, resource=_device(pod)
         )
     admitted, gpus = pod.admitted or node_masks.admitted(fleet, pod.request.nodes), bool(pod.gpus)
-    chosen, nodes = suits & admitted.selected, pod.request.nodes.written
+    chosen, nodes = suits & admitted.selected, pod.request.nodes.user_declared_constraints
     able = chosen & admitted.tolerated
     total, selected, tolerated = int(suits.sum()), int(chosen.sum()), int(able.sum())
     if not selected:
-        reason, cause = reasons.Reason.NO_SUCH_NODE, Cause.of("NoneSelected", count=total, gpus=gpus, nodes=nodes)
+        reason, cause = (
+            reasons.Reason.NO_SUCH_NODE,
+            Cause.from_facts("NoneSelected", count=total, gpus=gpus, nodes=nodes),
+        )
     elif not tolerated or admitted.open is None:
         reason, cause = (
             reasons.Reason.TAINTS,
-            Cause.of("AllTainted", count=selected, gpus=gpus, taints=_taints(fleet, pod, chosen)),
+            Cause.from_facts("AllTainted", count=selected, gpus=gpus, taints=_taints(fleet, pod, chosen)),
         )
     else:
         reason, (domains, rules) = reasons.Reason.CLOSED, _excluded(fleet, pod, able)
         which, tainted = nodes if selected < total else None, tolerated < selected
-        cause = Cause.of(
+        cause = Cause.from_facts(
             "AllExcluded", count=tolerated, gpus=gpus, nodes=which, tainted=tainted, domains=domains, causes=rules
         )
     return reasons.Rejection("", reason, level, missing=need, causes=(cause,))
@@ -54,15 +57,17 @@ def exclusions(fleet: topologies.Topology, pod: demands.Demand) -> Iterator[Caus
     if (count := int(chosen.sum())) < (total := int(suits.sum())):
         # The driver may not be running on these nodes yet.
         bare = np.flatnonzero(pod.admitted.selected & ~suits).tolist() if pod.gpus else []
-        yield Cause.of("Selected", count=count, total=total, gpus=bool(bare), nodes=pod.request.nodes.written)
+        yield Cause.from_facts(
+            "Selected", count=count, total=total, gpus=bool(bare), nodes=pod.request.nodes.user_declared_constraints
+        )
         if bare:
             names = tuple(fleet.nodes[row].name for row in bare[: NAMED + 1])
-            yield Cause.of("SelectedWithoutDevices", count=len(bare), names=names)
+            yield Cause.from_facts("SelectedWithoutDevices", count=len(bare), names=names)
     if tainted.any():
-        yield Cause.of("Tainted", count=int(tainted.sum()), taints=_taints(fleet, pod, tainted))
+        yield Cause.from_facts("Tainted", count=int(tainted.sum()), taints=_taints(fleet, pod, tainted))
     if pod.admitted.open is not None and not pod.admitted.open[able].all():
         domains, rules = _excluded(fleet, pod, able)
-        yield Cause.of("Excluded", domains=domains, causes=rules)
+        yield Cause.from_facts("Excluded", domains=domains, causes=rules)
 
 
 def balances(tree: trees.CompiledTree, gang: gangs.Gang, pod: demands.Demand) -> Iterable[Cause]:
@@ -89,19 +94,21 @@ def _excluded(
 def _of_requirement(fleet: topologies.Topology, rule: node_constraints.Requirement, able: node_masks.Mask) -> Cause:
     """Return the cause for a requirement that excludes nodes, listing the first few nodes of `able` that it names."""
     if rule.source is Source.TOPOLOGY_SPREAD and not rule.field:
-        return Cause.of("SpreadFull", rule.source, words=rule.passing, names=rule.values[: NAMED + 1], label=rule.key)
+        return Cause.from_facts(
+            "SpreadFull", rule.source, words=rule.passing, names=rule.values[: NAMED + 1], label=rule.key
+        )
     named = rule.values if rule.field and rule.operator == "NotIn" else ()
     nodes = [name for name in named if name in fleet.row and able[fleet.row[name]]]
-    return Cause.of("NodeRule", rule.source, words=rule.passing, names=tuple(nodes[: NAMED + 1]))
+    return Cause.from_facts("NodeRule", rule.source, words=rule.passing, names=tuple(nodes[: NAMED + 1]))
 
 
 def _of_balance(rule: gangs.Balance) -> Cause:
     if rule.source is Source.LOCAL_DISKS:
-        return Cause.of("DisksTaken", rule.source, disks=rule.group)
+        return Cause.from_facts("DisksTaken", rule.source, disks=rule.group)
     # A rule with both is the limit that pinning adds to a spread constraint, possibly at another level.
     if rule.skew and not rule.most:
-        return Cause.of("Spread", Source.TOPOLOGY_SPREAD, label=rule.level)
-    return Cause.of("PodsPerDomain", label=rule.level, most=rule.most)
+        return Cause.from_facts("Spread", Source.TOPOLOGY_SPREAD, label=rule.level)
+    return Cause.from_facts("PodsPerDomain", label=rule.level, most=rule.most)
 
 
 def _suits(fleet: topologies.Topology, pod: demands.Demand) -> node_masks.Mask:

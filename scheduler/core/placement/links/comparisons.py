@@ -166,11 +166,14 @@ class _Search:
         """Return what each pod requested. Of alternative requests, it is the one that the pod got."""
         choices = self.placement.choices or (0,) * len(self.placement.grants)
         known: dict[tuple[str, int], demands.Demand] = {}
-        for (_, role, _), choice in zip(self.gang.ranks(), choices, strict=False):
+        for (_, role, _), choice in zip(self.gang.pods_in_rank_order(), choices, strict=False):
             if (role.name, choice) not in known:
                 request: requests.PodRequest = (role.request, *role.request.alternatives)[choice]
                 known[role.name, choice] = self.score.demand(request)
-        return [known[role.name, choice] for (_, role, _), choice in zip(self.gang.ranks(), choices, strict=False)]
+        return [
+            known[role.name, choice]
+            for (_, role, _), choice in zip(self.gang.pods_in_rank_order(), choices, strict=False)
+        ]
 
     def _without(self, grants: Collection[snapshots.Grant]) -> snapshots.Snapshot:
         """Return a copy of the snapshot from the time of the placement, in which these grants are free."""
@@ -196,7 +199,7 @@ class _Search:
 
     def is_closer_on_other_models(self) -> bool:
         """Return whether a smaller domain could hold the gang on any GPU model. Its links may be better or worse."""
-        placed = gangs.first(self.gang, len(self.placement.grants))
+        placed = gangs.truncate_to_first_pods(self.gang, len(self.placement.grants))
         return any(
             self._fits(node_capacity.empty_fleet(self.fleet), placed, level) for level in self._finer_levels()[:1]
         )
@@ -225,7 +228,7 @@ class _Search:
 
     def _on_own_models(self) -> gangs.Gang:
         """Return the placed pods, restricted to the GPU models that they got. Other machines need not be better."""
-        placed, roles = gangs.first(self.gang, len(self.placement.grants)), []
+        placed, roles = gangs.truncate_to_first_pods(self.gang, len(self.placement.grants)), []
         models = {
             self.fleet.nodes[each.node].gpus[gpu].model.name for each in self.placement.grants for gpu in each.gpus[:1]
         }
@@ -241,7 +244,9 @@ class _Search:
         free = self._without(self.placement.grants)
         if not self._fits(free, placed, level):
             return "taken"
-        is_open = not self.moment.reservations or self._fits(free, gangs.closed_to(placed, self.moment.reserved), level)
+        is_open = not self.moment.reservations or self._fits(
+            free, gangs.with_excluded_domains(placed, self.moment.reserved), level
+        )
         return "outweighed" if is_open else "reserved"
 
     def _fits(self, snapshot: snapshots.Snapshot, gang: gangs.Gang, level: str) -> bool:

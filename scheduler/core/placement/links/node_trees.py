@@ -82,7 +82,7 @@ def build(
     machine: nodes.NodeTopology, holders: Mapping[str, Sequence[DeviceHolder]] | None = None, failed: Iterable[str] = ()
 ) -> NodeTree:
     """Return the tree of a node. `holders` and `failed` name whole GPUs and NICs as the ResourceSlices do."""
-    by_kubelet, holders, failed = plugin_resources.is_plugin_node(machine), holders or {}, set(failed)
+    by_kubelet, holders, failed = plugin_resources.is_device_plugin_node(machine), holders or {}, set(failed)
     located = {} if by_kubelet else holders
     parts: dict[int, dict[tuple[str, str], list[TreeDevice]]] = {}
     every: list[devices.Gpu | devices.Nic] = [*machine.gpus, *machine.nics]
@@ -112,14 +112,14 @@ def selecting(names: Iterable[str]) -> dict[str, list[DeviceHolder]]:
     """Return `holders` for `build_node_tree` that mark the named GPUs, MIG partitions and NICs as selected."""
     holders: dict[str, list[DeviceHolder]] = {}
     for name in names:
-        whole = devices.whole_name(name)
+        whole = devices.parent_device_name(name)
         holders.setdefault(whole, []).append(DeviceHolder(partition="" if name == whole else name, selected=True))
     return holders
 
 
 def _leaf(device: devices.Gpu | devices.Nic) -> TreeDevice:
     if isinstance(device, devices.Gpu):
-        model = device.model.name.removeprefix(f"{plugin_resources.resource_of(device.model.name)}:")
+        model = device.model.name.removeprefix(f"{plugin_resources.resource_prefix_of_model(device.model.name)}:")
         return TreeDevice(name=device.name, kind="gpu", model=model, numa=device.numa)
     model = f"{device.name}, {device.gbps} Gb/s" if device.gbps else device.name
     return TreeDevice(name=device.device_name, kind="nic", model=model, numa=device.numa, failed=device.link_down)

@@ -53,7 +53,7 @@ class PodLinks(msgspec.Struct, frozen=True, kw_only=True, rename="camel", forbid
 def describe(machine: nodes.NodeTopology, grant: snapshots.Grant) -> PodLinks:
     """Return how the devices of `grant` are connected on `machine`."""
     gpus = [machine.gpus[index] for index in grant.gpus]
-    is_exact = not plugin_resources.is_plugin_node(machine) or len(gpus) == len(machine.gpus)
+    is_exact = not plugin_resources.is_device_plugin_node(machine) or len(gpus) == len(machine.gpus)
     candidates = gpus if is_exact else machine.gpus
     path = _path(machine, candidates) if len(gpus) > 1 and not grant.partitions else "none"
     if path == "mixed" and not is_exact:
@@ -80,14 +80,14 @@ def describe(machine: nodes.NodeTopology, grant: snapshots.Grant) -> PodLinks:
 def grant_of(machine: nodes.NodeTopology, names: Iterable[str], milli: int = snapshots.FULL) -> snapshots.Grant:
     """Return the GPUs, MIG partitions and NICs of `machine` that have these names in its ResourceSlices, as a grant."""
     wanted = set(names)
-    parents = {devices.whole_name(name) for name in wanted}
+    parents = {devices.parent_device_name(name) for name in wanted}
     gpus = [gpu for gpu in machine.gpus if gpu.name in parents]
     partitions = tuple(
-        (gpu.index, gpu.model.slices(profile, start))
+        (gpu.index, gpu.model.partition_slice_mask(profile, start))
         for gpu in gpus
         for profile in gpu.model.mig
         for start in profile.starts
-        if gpu.partition_name(profile, start) in wanted
+        if gpu.partition_device_name(profile, start) in wanted
     )
     return snapshots.Grant(
         node=0,
@@ -111,7 +111,7 @@ def socket(machine: nodes.NodeTopology, device: distances.Position) -> int:
 
 def reach(machine: nodes.NodeTopology, a: distances.Position, b: distances.Position) -> Reach:
     """Return the nearest part of the node that two devices share."""
-    distance = distances.between(a, b)
+    distance = distances.pcie_distance(a, b)
     if distance <= distances.Distance.PXB:
         return "switch"
     if distance is distances.Distance.PHB:

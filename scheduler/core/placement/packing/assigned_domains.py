@@ -79,15 +79,17 @@ def no_capacity(
     blocked = refusals.role_block(snapshot, pod, limit, need, vertex)
     if blocked is None:  # The domain has the capacity, so another constraint of the role must be the limit.
         blocked = reasons.Rejection("", reasons.Reason.DOMAIN, missing=max(1, need - int(free.sum())))
-    assigned = Cause.of("Assigned", pods=int(need), role=role.name if len(gang.roles) > 1 else "")
+    assigned = Cause.from_facts("Assigned", pods=int(need), role=role.name if len(gang.roles) > 1 else "")
     there = replace(blocked, level=tree.levels[level] if level else "", nearest=tree.names[vertex])
-    return there.preceded_by(assigned).of(gang)
+    return there.with_causes_prepended(assigned).for_gang(gang)
 
 
 def not_there(gang: gangs.Gang, name: str) -> reasons.Rejection:
     """Return the rejection for a gang that is assigned to a domain which the cluster currently lacks."""
-    cause = Cause.of("AssignedDomainGone", domain=name)
-    return reasons.Rejection(gang.name, reasons.Reason.DOMAIN, nearest="", missing=gang.minimum, causes=(cause,))
+    cause = Cause.from_facts("AssignedDomainGone", domain=name)
+    return reasons.Rejection(
+        gang.name, reasons.Reason.DOMAIN, nearest="", missing=gang.min_pods_to_start, causes=(cause,)
+    )
 
 
 def broken(fleet: topologies.Topology, gang: gangs.Gang, grants: Sequence[snapshots.Grant]) -> reasons.Rejection | None:
@@ -99,12 +101,12 @@ def broken(fleet: topologies.Topology, gang: gangs.Gang, grants: Sequence[snapsh
         nodes = own[role.name] = everyone[first : first + role.count]
         first += role.count
         problem = problem or _torn(fleet.tree, role.constraint.required, nodes, max(1, len(nodes)))
-        for segment in role.segments:
+        for segment in role.nested_segments:
             torn = _torn(fleet.tree, segment.level, nodes, segment.size)
             problem = problem or (torn and torn._replace(reason=reasons.Reason.SEGMENT))
         for spread in spreads(role):
             problem = problem or _crowded(fleet.tree, spread, nodes)
-    for group in gang.groups:
+    for group in gang.colocated_role_groups:
         nodes = np.concatenate([own[role.name] for role in group])
         required = domain_capacity.shared(fleet.tree, group).required
         problem = problem or _torn(fleet.tree, required, nodes, max(1, len(nodes)))
@@ -137,7 +139,7 @@ def _torn(fabric_tree: trees.CompiledTree, level: str, nodes: Ints, size: int) -
         group = above[start : start + size]
         if (group != group[0]).any() or group[0] < 0:
             names = sorted({fabric_tree.names[vertex] for vertex in group.tolist() if vertex >= 0})
-            cause = Cause.of("AssignedApart", domains=tuple(names[:4]), level=level)
+            cause = Cause.from_facts("AssignedApart", domains=tuple(names[:4]), level=level)
             return _Problem(reasons.Reason.DOMAIN, level, cause)
     return None
 
@@ -151,7 +153,7 @@ def _crowded(fabric_tree: trees.CompiledTree, spread: gangs.Spread, nodes: Ints)
     worst = int(counts.argmax())
     if counts[worst] <= spread.max_pods:
         return None
-    cause = Cause.of(
+    cause = Cause.from_facts(
         "AssignedTooMany", pods=int(counts[worst]), domain=fabric_tree.names[vertex[worst]], most=spread.max_pods
     )
     return _Problem(reasons.Reason.SPREAD, spread.level, cause)

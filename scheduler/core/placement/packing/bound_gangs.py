@@ -99,7 +99,7 @@ def _left(
     beside = _beside(search.tree, gang.constraint.required, min(nodes), search.within)
     left = {role.name: role for role in gang.roles if role.name not in chosen}
     parts: list[tuple[tuple[gangs.Role, ...], int]] = []
-    for group in gang.groups:
+    for group in gang.colocated_role_groups:
         near = [grant.node for role in group if role.name in chosen for grant in chosen[role.name].grants]
         if near and any(role.name in left for role in group):
             required = domain_capacity.shared(search.tree, group).required

@@ -32,7 +32,12 @@ def ways(search: searches.Search, gang: gangs.Gang) -> Iterator[gangs.Gang]:
     Only GPUs, CPU, memory and pod slots are packed. The engine checks everything else.
     """
     counts = tuple(refusals.smallest(gang))
-    if sum(counts) > PODS or gang.groups or alternatives.exist(gang) or not all(map(_is_plain, gang.roles)):
+    if (
+        sum(counts) > PODS
+        or gang.colocated_role_groups
+        or alternatives.exist(gang)
+        or not all(map(_is_plain, gang.roles))
+    ):
         return
     snapshot, tree = search.snapshot, search.tree
     wanted = [search.score.demand(role.request) for role in gang.roles]

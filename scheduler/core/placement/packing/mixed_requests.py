@@ -48,7 +48,7 @@ def _filled(search: searches.Search, gang: gangs.Gang, frugal: bool) -> list[Cou
     Roles with the fewest alternatives go first. The result is None if the gang's minimum does not fit.
     """
     counts: dict[str, Counts] = {}
-    spare = gang.size - gang.minimum
+    spare = gang.size - gang.min_pods_to_start
     for role in sorted(gang.roles, key=lambda role: (len(role.request.alternatives), -role.request.gpus)):
         counts[role.name] = _taken(search, role, frugal)
         lacking = role.count - sum(counts[role.name].values())

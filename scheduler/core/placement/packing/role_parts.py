@@ -47,7 +47,9 @@ class Part:
 
 def of_gang(search: searches.Search, gang: gangs.Gang, counts: Sequence[int]) -> list[Part]:
     """Return a part for each role that has pods in `counts`."""
-    shared = {role.name: domain_capacity.shared(search.tree, group) for group in gang.groups for role in group}
+    shared = {
+        role.name: domain_capacity.shared(search.tree, group) for group in gang.colocated_role_groups for role in group
+    }
     limits = [domain_capacity.bounds(search.tree, gangs.TopologyConstraint(), role) for role in gang.roles]
     return [
         Part(row, search.score.demand(role.request), limits[row], count, shared.get(role.name))

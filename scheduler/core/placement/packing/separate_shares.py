@@ -35,7 +35,9 @@ def preferred(place: Place, gang: gangs.Gang, answer: placements.Placement) -> p
     if isinstance(other, reasons.Rejection) or len(other.grants) < len(answer.grants):
         return answer
     grants = []
-    for (_, role, _), grant, pick in zip(gang.ranks(), other.grants, other.choices or (0,) * gang.size, strict=False):
+    for (_, role, _), grant, pick in zip(
+        gang.pods_in_rank_order(), other.grants, other.choices or (0,) * gang.size, strict=False
+    ):
         asked = (role.request, *role.request.alternatives)[pick]
         grants.append(replace(grant, milli=asked.gpu_milli) if asked.kind is requests.RequestKind.SHARE else grant)
     return replace(other, gang=answer.gang, grants=tuple(grants), wish=answer.wish)

@@ -30,7 +30,9 @@ def values(model: devices.GpuModel, wanted: targets.TargetWorkload) -> Ints:
     total, demand = np.zeros(partitions.STATES), 0
     for profile in model.mig:
         if slices := _instances(model, profile, wanted) * profile.memory_slices:
-            fitting = partitions.capacity_table(tuple(model.slices(profile, start) for start in profile.starts))
+            fitting = partitions.capacity_table(
+                tuple(model.partition_slice_mask(profile, start) for start in profile.starts)
+            )
             total += slices * (fitting / fitting[0])
             demand += slices
     if not demand:

@@ -50,7 +50,7 @@ def _source(history: run_times.RunTimes, gang: gangs.Gang, ran_s: float) -> tupl
         )
     if kind is None:
         return "Declared", "as declared by the workload"
-    median = f"the median of {reasons.counted(sum(each > ran_s for each in runs), 'recent run')}"
+    median = f"the median of {reasons.format_count(sum(each > ran_s for each in runs), 'recent run')}"
     if kind.template:
         size = "" if kind.size == run_times.ANY else " and the same size"
         declared = (
@@ -92,7 +92,9 @@ def _ahead(own: queue_positions.QueuePosition, order: str) -> Iterator[str]:
         "because other tenants have borrowed less of their fair share": own.fairer,
         order: own.number - 1 - own.higher - own.owners - own.fairer,
     }
-    return (f"{reasons.counted(count, 'gang is', 'gangs are')} ahead {why}" for why, count in counts.items() if count)
+    return (
+        f"{reasons.format_count(count, 'gang is', 'gangs are')} ahead {why}" for why, count in counts.items() if count
+    )
 
 
 def _quota(borrows: bool, is_covered: bool) -> str:
@@ -124,7 +126,7 @@ def _own_rules(state: state_views.StateView, entry: queues.QueueEntry, now: floa
             f"{when}; the deadline is {_deadline_rule(state, entry)}"
         )
     if (reserved := state.reservations.with_purpose(Purpose.STARVING).get(entry.gang.name)) and reserved.nodes:
-        yield f"{reasons.counted(len(reserved.nodes), 'node is', 'nodes are')} reserved for it"
+        yield f"{reasons.format_count(len(reserved.nodes), 'node is', 'nodes are')} reserved for it"
 
 
 def _deadline_rule(state: state_views.StateView, entry: queues.QueueEntry) -> str:

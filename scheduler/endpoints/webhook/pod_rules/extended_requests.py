@@ -71,7 +71,7 @@ def amount(pod: str, resources: extender_messages.Resources | None, resource: st
         return 0
     text = (resources.requests or {}).get(resource, (resources.limits or {}).get(resource, 0))
     try:
-        wanted = quantities.milli(text)
+        wanted = quantities.parse_as_milli(text)
     except ValueError as error:
         raise extender_messages.BadRequest(f"pod {pod}: {resource}: {error}") from None
     if wanted < 0:

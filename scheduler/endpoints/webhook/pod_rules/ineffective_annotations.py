@@ -5,7 +5,7 @@ from typing import Any
 
 from scheduler.common import bad_input
 from scheduler.core.model import names
-from scheduler.core.model.annotations import PLACING
+from scheduler.core.model.annotations import PLACEMENT_ANNOTATIONS
 
 PROBLEM = "has no effect: Muster only places pods that request GPUs or other devices"
 REMEDY = "request GPUs, or remove the annotation and use pod affinity"
@@ -15,7 +15,7 @@ def faults(annotations: Mapping[str, str], where: str) -> tuple[bad_input.BadInp
     """Return a validation error for each Muster placement annotation, since these have no effect on pods without devices."""
     return tuple(
         bad_input.BadInput(PROBLEM, file=where, field=f"metadata.annotations[{key}]", remedy=REMEDY)
-        for key in PLACING
+        for key in PLACEMENT_ANNOTATIONS
         if key in annotations
     )
 

@@ -34,7 +34,7 @@ def named(ranges: Iterable[JsonObject], pod: admission_review.Pod, resources: It
 def _check(limit: JsonObject, where: str, pod: admission_review.Pod, resource: str) -> None:
     """Raise `Forbidden` if the pod exceeds `max`, or if the limit has a `min` or ratio, which claims cannot satisfy."""
     for field in ("min", "maxLimitRequestRatio"):
-        if quantities.milli((limit.get(field) or {}).get(resource, 0)) > 0:
+        if quantities.parse_as_milli((limit.get(field) or {}).get(resource, 0)) > 0:
             raise Forbidden(
                 f"{where} has {field} for {resource}, which Muster converts to a ResourceClaim in this namespace, "
                 f"and a LimitRange cannot limit claims: remove {resource} from {field}"
@@ -43,7 +43,7 @@ def _check(limit: JsonObject, where: str, pod: admission_review.Pod, resource: s
     if most is None:
         return
     for amount in _amounts(limit["type"], pod, resource):
-        if amount > quantities.milli(most):
+        if amount > quantities.parse_as_milli(most):
             raise Forbidden(f"{where} allows {resource}: {most} per {limit['type']}, got {amount / 1000:g}")
 
 

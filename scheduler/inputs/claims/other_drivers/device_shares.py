@@ -106,7 +106,7 @@ def of_capacities(
         # The name includes the size, because a part stands for a different amount once a larger device appears.
         called = f"the {capacity} ({largest}) of a device of class {name}"
         if (most := max(totals.values())) <= requests.UNBOUNDED:
-            yield Shares(requests.parts_of(called, most), capacity, part, takes, totals, names)
+            yield Shares(requests.device_share_resource_name(called, most), capacity, part, takes, totals, names)
 
 
 def of_numa_nodes(
@@ -125,4 +125,6 @@ def of_counters(called: str, suiting: Sequence[SharedDevice]) -> Iterator[Shares
         totals = Counter(node for device in usable for node in device.nodes)
         parts = {node: count * requests.DEVICE_PARTS for node, count in totals.items()}
         if (each := max(parts.values())) <= requests.UNBOUNDED:
-            yield Shares(requests.parts_of(f"a device of class {called}", each), "", Fraction(1), 1, parts, {})
+            yield Shares(
+                requests.device_share_resource_name(f"a device of class {called}", each), "", Fraction(1), 1, parts, {}
+            )

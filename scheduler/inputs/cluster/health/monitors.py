@@ -64,7 +64,7 @@ class HealthMonitor:
     """
 
     cache: caches.ClusterCache
-    table: health_signals.Table
+    table: health_signals.SignalActions
     wall_clock: Callable[[], float]
     notices: dict[str, int] = field(default_factory=dict)
     starts: start_failures.StartFailures = field(default_factory=start_failures.StartFailures)
@@ -198,12 +198,17 @@ class HealthMonitor:
         before, node = self._counts_from.pop(name, {}), self.cache.live.node(name)
 
         def counts_from(signal: str) -> float:
-            if node is None or not in_service or signal in OF_STARTS or self.table[signal] in health_signals.PLANNED:
+            if (
+                node is None
+                or not in_service
+                or signal in OF_STARTS
+                or self.table[signal] in health_signals.PLANNED_WORK_ACTIONS
+            ):
                 return math.inf
             if signal != health_signals.NOT_READY:
                 return today
-            planned = {each: 0 for each in signals if self.table[each] in health_signals.PLANNED}
-            planned |= node_signals.announced_times(node, self.table, health_signals.PLANNED)
+            planned = {each: 0 for each in signals if self.table[each] in health_signals.PLANNED_WORK_ACTIONS}
+            planned |= node_signals.announced_times(node, self.table, health_signals.PLANNED_WORK_ACTIONS)
             announced = any(at <= today for at in planned.values())
             return math.inf if announced or node_signals.is_worked_on(node) else today + BLIP_S
 

@@ -20,40 +20,42 @@ RECONFIGURING = {("nvidia.com/mig.config.state", "pending"), ("nvidia.com/mig.co
 _UNIX_TIME = re.compile(r"[0-9]{10}")
 
 
-def of(node: nodes.Node, there: Iterable[pods.Pod], table: health_signals.Table) -> Iterator[str]:
+def of(node: nodes.Node, there: Iterable[pods.Pod], table: health_signals.SignalActions) -> Iterator[str]:
     """Yield the signals in a Node and in the status of its pods, except those that act as a Reservation."""
-    labelled = health_signals.of_labels(table, node.labels)
+    labelled = health_signals.signals_from_node_labels(table, node.labels)
     yield from (each for each, value in labelled if not (table[each] == "maintenance" and _UNIX_TIME.fullmatch(value)))
-    yield from health_signals.of_conditions(table, node.conditions)
+    yield from health_signals.signals_from_node_conditions(table, node.conditions)
     if not node.ready:
         yield health_signals.NOT_READY
     if any(degraded(node).values()) or any(pod.unhealthy for pod in there):
         yield health_signals.UNHEALTHY_GPUS
 
 
-def lasting_evidence(node: nodes.Node, table: health_signals.Table, earlier: Iterable[str]) -> tuple[str, ...]:
+def lasting_evidence(node: nodes.Node, table: health_signals.SignalActions, earlier: Iterable[str]) -> tuple[str, ...]:
     """Return the `earlier` fatal reasons whose conditions still hold. An agent overwrites a reason with any later one."""
     holding = {f"condition:{kind}={status}" for kind, status, _ in node.conditions}
-    fatal = ((each, *health_signals.split_reason(each)) for each in earlier if table.get(each) == "exclude")
+    fatal = (
+        (each, *health_signals.split_off_condition_reason(each)) for each in earlier if table.get(each) == "exclude"
+    )
     return tuple(signal for signal, plain, reason in fatal if reason and plain in holding)
 
 
-def in_force(node: nodes.Node, table: health_signals.Table, signals: Iterable[str]) -> list[str]:
+def in_force(node: nodes.Node, table: health_signals.SignalActions, signals: Iterable[str]) -> list[str]:
     """Return the signals that are not ignored on a node. Its annotation can also name a reason that has no row."""
     overruled = set(node.ignored_signals)
     for kind, status, reason in node.conditions:
         if overruled & {reason, f"{kind}={status}/{reason}", f"condition:{kind}={status}/{reason}"}:
             overruled.add(f"condition:{kind}={status}")
-    return sorted(each for each in signals if health_signals.applies(table, each, overruled))
+    return sorted(each for each in signals if health_signals.is_signal_enabled(table, each, overruled))
 
 
-def announced_times(node: nodes.Node, table: health_signals.Table, actions: Container[str]) -> dict[str, int]:
+def announced_times(node: nodes.Node, table: health_signals.SignalActions, actions: Container[str]) -> dict[str, int]:
     """Return the Unix times in a node's labels, by signal, for the signals with one of `actions`."""
     return {
         signal: int(value)
-        for signal, value in health_signals.of_labels(table, node.labels)
+        for signal, value in health_signals.signals_from_node_labels(table, node.labels)
         if table[signal] in actions and _UNIX_TIME.fullmatch(value)
-        if health_signals.applies(table, signal, node.ignored_signals)
+        if health_signals.is_signal_enabled(table, signal, node.ignored_signals)
     }
 
 

@@ -72,7 +72,7 @@ class ServiceIndex:
 
 def uses_devices(pod: pods.Pod) -> bool:
     """Return whether a pod has claims or requests accelerators, also if kube-scheduler has turned these into a claim."""
-    return bool(pod.claims or (pod.extended and plugin_resources.accelerators(pod.extended)))
+    return bool(pod.claims or (pod.extended and plugin_resources.filter_accelerator_amounts(pod.extended)))
 
 
 def of_pod(pod: pods.Pod | None) -> ServiceName | None:

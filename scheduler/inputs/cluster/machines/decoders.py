@@ -5,7 +5,7 @@ from dataclasses import dataclass, field, replace
 from typing import Any
 
 from scheduler.core.model import claims, requests
-from scheduler.core.model.machine_models.catalog import assume
+from scheduler.core.model.machine_models.catalog import fill_in_assumed_nvlinks
 from scheduler.core.model.nodes import NodeTopology
 from scheduler.core.model.resource_slices import vendors
 from scheduler.inputs.cluster.machines import gpu_sources, lost_devices, node_facts, own_taints
@@ -69,7 +69,10 @@ class Decoder:
         return after
 
     def _decoded(self, node: nodes.Node) -> NodeDevices:
-        attachable = ((requests.volumes(driver), most) for driver, most in self.facts.attachable.get(node.name, ()))
+        attachable = (
+            (requests.volume_attachment_resource_name(driver), most)
+            for driver, most in self.facts.attachable.get(node.name, ())
+        )
         node = replace(node, resources=(*node.resources, *attachable))
         return on_node(self._devices(node), node, self.facts.labels, nodes.opened(node, self.facts.tolerations))
 
@@ -126,7 +129,7 @@ class Decoder:
             resource_slices.check_groups(current)
             template = self.templates[driver, *contents] = gpu_sources.decode(driver, current)
         if driver != claims.DRIVER:  # no other driver publishes links
-            template = assume(template, dict(node.labels))
+            template = fill_in_assumed_nvlinks(template, dict(node.labels))
         identities = {(device, key): value for part in current for device, key, value in part.identities}
         taints = tuple((device, taint) for part in current for device, taint in part.taints if own_taints.bars(taint))
         return NodeDevices(template, driver, contents, identities, taints)

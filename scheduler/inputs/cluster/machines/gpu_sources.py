@@ -54,7 +54,9 @@ def choose(facts: node_facts.NodeFacts, name: str) -> Source:
     taken = has_reader(serving) if serving else claimed or advertised
     if not taken and nvidia_reader.DRIVER not in pools:
         others = {driver: parts for driver, parts in every.items() if parts and driver not in pools}
-        vendor = vendors.serving({driver: vendor_slices.count_whole(parts) for driver, parts in others.items()})
+        vendor = vendors.choose_gpu_driver(
+            {driver: vendor_slices.count_whole(parts) for driver, parts in others.items()}
+        )
         # Muster's driver goes idle next to another GPU driver, so its slices on such a node are stale.
         if vendor and (not pools or other_owners.is_other_gpu_driver(vendor)):
             pools = {vendor: list(map(vendor_slices.whole, others[vendor]))}
@@ -89,5 +91,5 @@ def decode(driver: str, parts: Sequence[resource_slices.ResourceSlice]) -> nodes
     """Decode the ResourceSlices of one pool into the node's hardware topology."""
     items = resource_slices.pool_slices(parts)
     if has_reader(driver):
-        return accelerator_cards.as_scheduled(node_slices.decode(items))
-    return whole_reader.topology(parts[0].pool, fields.devices(items))
+        return accelerator_cards.convert_cards_for_scheduling(node_slices.decode_node_from_slices(items))
+    return whole_reader.parse_node_topology(parts[0].pool, fields.parse_devices(items))

@@ -3,7 +3,7 @@
 from collections.abc import Iterable
 from dataclasses import replace
 
-from scheduler.core.model.devices import whole_name
+from scheduler.core.model.devices import parent_device_name
 from scheduler.inputs.cluster.machines import own_taints
 from scheduler.inputs.objects import resource_slices
 from scheduler.inputs.objects.node_devices import NodeDevices
@@ -19,7 +19,7 @@ def with_lost(last: NodeDevices, current: NodeDevices, in_use: Iterable[str]) ->
     lost = had - has
     if last.driver != current.driver or not lost:
         return current
-    used = lost.intersection(map(whole_name, in_use))
+    used = lost.intersection(map(parent_device_name, in_use))
     # Counted cards stay counted if the GPUs beside them are lost, because the grants of their pods do not name them.
     counted = {card.device_name for card in last.topology.accelerators}
     are_same = all(name in counted for name, *_ in _kinds(current) - _kinds(last))
@@ -64,7 +64,9 @@ def _with_stand_ins(last: NodeDevices, current: NodeDevices, lost: set[str]) -> 
 
 def _marked(last: NodeDevices, current: NodeDevices, lost: set[str]) -> NodeDevices:
     """Copy the slice entries of the `lost` devices from `last` into `current`, and taint them as unpublished."""
-    gone = [entry for content in last.contents for entry in content.entries() if whole_name(entry["name"]) in lost]
+    gone = [
+        entry for content in last.contents for entry in content.entries() if parent_device_name(entry["name"]) in lost
+    ]
     published = set(current.identities.values())
     kept = {key: value for key, value in last.identities.items() if key[1] == "nvlinkDomain" or value not in published}
     taints = (*current.taints, *((name, own_taints.UNPUBLISHED) for name in sorted(lost)))

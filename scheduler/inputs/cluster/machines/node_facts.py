@@ -9,7 +9,9 @@ from scheduler.inputs.cluster import plugin_nodes
 from scheduler.inputs.objects import node_devices, resource_slices, taint_rules
 from scheduler.inputs.objects.nodes import Node
 
-USUAL = tuple(node_constraints.Toleration(name, "Exists", effect="NoSchedule") for name in plugin_resources.WHOLE)
+USUAL = tuple(
+    node_constraints.Toleration(name, "Exists", effect="NoSchedule") for name in plugin_resources.WHOLE_DEVICE_RESOURCES
+)
 """A taint that is named like an accelerator keeps other pods away, so its node is available before any GPU pod exists."""
 
 

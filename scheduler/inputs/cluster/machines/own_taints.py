@@ -35,7 +35,7 @@ OWN = {
 
 def in_words(taint: resource_slices.DeviceTaint) -> str:
     """Return the user-facing reason why a GPU with this taint is unavailable."""
-    return OWN.get(taint) or f"has taint {node_constraints.spelled((taint.key, taint.value, taint.effect))}"
+    return OWN.get(taint) or f"has taint {node_constraints.format_taint((taint.key, taint.value, taint.effect))}"
 
 
 def bars(taint: resource_slices.DeviceTaint) -> bool:

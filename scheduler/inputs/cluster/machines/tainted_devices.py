@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterator
 
 import structlog
 
-from scheduler.core.model.devices import whole_name
+from scheduler.core.model.devices import parent_device_name
 from scheduler.core.model.resource_slices import nvidia_reader
 from scheduler.inputs.claims import device_catalog
 from scheduler.inputs.claims.selectors import cel, cel_device
@@ -67,7 +67,7 @@ def _held_by_former_names(facts: node_facts.NodeFacts, machine: NodeDevices) -> 
     moved = {
         uuid
         for (_, device), uuid in held.items()
-        if device == whole_name(device) or (whole_name(device), uuid) not in partitioned
+        if device == parent_device_name(device) or (parent_device_name(device), uuid) not in partitioned
     }
     return [device for device in machine.devices() if machine.uuid_of(device) in moved]
 
@@ -82,7 +82,9 @@ def _passed_through(facts: node_facts.NodeFacts, machine: NodeDevices) -> list[s
         *(part.content for part in gpu_sources.choose(facts, name).pools.get(machine.driver, ())),
     )
     addresses = {device: bus for content in contents for device, bus in resource_slices.bus_ids(content).items()}
-    held = (device for _, device in facts.allocated(name) if nvidia_reader.is_passthrough(machine.driver, device))
+    held = (
+        device for _, device in facts.allocated(name) if nvidia_reader.is_vm_passthrough_device(machine.driver, device)
+    )
     taken = set(map(addresses.get, held))
     return [gpu.name for gpu in machine.topology.gpus if gpu.pci_bus_id in taken]
 

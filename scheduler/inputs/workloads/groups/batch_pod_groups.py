@@ -183,7 +183,9 @@ def protects(pod: pods.Pod, objects: gang_specs.Objects = gang_specs.NOTHING, ow
 
     Muster's own `names.PREEMPTIBLE` annotation takes precedence.
     """
-    if (gone := _kept_by(pod, objects)) and annotations.forbid_preemption(gang_specs.annotations(gone.item or {})):
+    if (gone := _kept_by(pod, objects)) and annotations.is_preemption_forbidden(
+        gang_specs.annotations(gone.item or {})
+    ):
         return True  # an existing PodGroup's annotation is read like any owner's
     return _is_forbidden(pod, objects, owner, group_labels.protects)
 

@@ -132,7 +132,7 @@ def applied(whole: gang_specs.GangSpec, tasks: Tasks | None, beside: Iterable[po
 
 
 def _some_of(missing: int, least: int) -> str:
-    return reasons.counted(least, "pod") if missing == least else f"{missing} of {least} pods"
+    return reasons.format_count(least, "pod") if missing == least else f"{missing} of {least} pods"
 
 
 def lacking(tasks: Tasks | None, members: Iterable[pods.Pod], beside: Iterable[pods.Pod]) -> int:
@@ -227,7 +227,7 @@ def of_policies(
         task = next((task_of[name] for name in in_turn if policies[name] == policy), policy.name)
         task_of[name := f"{policy.name} to come"] = task
         take(name, count * policy.size)
-        awaited[name] = f"{reasons.counted(count, 'more subgroup')} of policy {policy.name}"
+        awaited[name] = f"{reasons.format_count(count, 'more subgroup')} of policy {policy.name}"
     for name in in_turn:
         if name not in needed and sum(needed.values()) + (others | +tasks).total() < group.least():
             take(name, policies[name].size)

@@ -156,7 +156,7 @@ def unknown(workload: observed_gangs.ObservedGang, objects: gang_specs.Objects) 
         own = {key for item in items for key in (*gang_specs.labels(item), *gang_specs.annotations(item))} - keys
         unknown = {key for key in own if _is_unknown(key) and not (made and SOURCES.fullmatch(key))}
         keys |= unknown - group.selecting() if unknown and group else unknown
-    texts = {key: f"{key} is not read; {remedy_for(key)}" for key in sorted(keys)[: annotations.MAX_SLIPS]}
+    texts = {key: f"{key} is not read; {remedy_for(key)}" for key in sorted(keys)[: annotations.MAX_REPORTED_TYPOS]}
     for scheduler in operators.registry().schedulers if texts else ():
         texts |= {key: text for key, text in scheduler.partly_read(workload, objects).items() if key in texts}
     return list(filter(None, texts.values()))

@@ -297,8 +297,10 @@ def _with_minimums(item: JsonObject, where: str, stage: Sequence[_Replicated]) -
     parts = tuple(job.part for job in stage)
     if sum(part.claims for part in parts) < 2 or any(job.exclusive for job in stage):
         return parts
-    whole = annotations.read(gang_specs.annotations(item), where, whole=False).min_member
-    own = [annotations.read(part.annotations, part.where, whole=False).min_member for part in parts]
+    whole = annotations.parse_and_validate(gang_specs.annotations(item), where, includes_owner=False).min_member
+    own = [
+        annotations.parse_and_validate(part.annotations, part.where, includes_owner=False).min_member for part in parts
+    ]
     return tuple(
         replace(part, least=min(least, len(part.slots))) if least and least != whole else part
         for part, least in zip(parts, own, strict=True)

@@ -230,7 +230,7 @@ class PodGroup(group_objects.PodGroup):
         """Return whether `level` is certainly finer than the PodGroup's level `outer`. This is true if `outer` is empty."""
         topology = str((self.spec.get(CONSTRAINT) or {}).get("topology") or "")
         own = list((self.objects.projected(TOPOLOGIES, topology) or {}).values()) if outer else []
-        for order in (own, [*levels.COARSE, *levels.FINE]):
+        for order in (own, [*levels.COARSE_LABELS, *levels.FINE_LABELS]):
             if level in order and outer in order:
                 return order.index(outer) < order.index(level)
         return not outer or level == levels.HOSTNAME != outer
@@ -345,7 +345,7 @@ class Kai(interfaces.BatchScheduler):
         # A PodGroup that KAI created from the annotation has the same minimum in its fields.
         for source in () if operator.of_batch_scheduler else sources:
             least = group_labels.value(source.items, MIN_MEMBER) or ""
-            applies = least.isdecimal() and len(least) < 10 and gang.minimum == min(int(least), gang.size)
+            applies = least.isdecimal() and len(least) < 10 and gang.min_pods_to_start == min(int(least), gang.size)
             if least and not (applies and operator.uniform):
                 yield f"{MIN_MEMBER} is not read here; to set a minimum number of pods, use {names.MIN_MEMBER}"
 

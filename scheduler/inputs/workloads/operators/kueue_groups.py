@@ -82,7 +82,7 @@ def _sized(
     living = [indexed.pod for indexed in indexed_pods if not indexed.pod.gone and not indexed.pod.deleting]
     if sum(well_known.KUEUE_ADMISSION_GATE not in pod.gates for pod in living) <= size < len(living):
         raise gang_specs.NotYet(
-            f"Kueue to delete {reasons.counted(len(living) - size, 'pod')} above the size of {where}"
+            f"Kueue to delete {reasons.format_count(len(living) - size, 'pod')} above the size of {where}"
         )
     if len(living) > size:
         raise bad_input.BadInput(

@@ -176,7 +176,7 @@ def described(members: Sequence[pods.Pod], objects: gang_specs.Objects) -> JsonO
     for group in batch_pod_groups.all_named_by(members, objects):
         for kind, entries in merged.items():
             for key, value in ((group.item or {}).get("metadata", {}).get(kind) or {}).items():
-                if entries.setdefault(key, value) != value and key in (*annotations.READ, names.TENANT):
+                if entries.setdefault(key, value) != value and key in (*annotations.READ_ANNOTATIONS, names.TENANT):
                     raise bad_input.BadInput(
                         f"is {value}, but a linked PodGroup has {entries[key]}, and they are one gang",
                         file=group.where,

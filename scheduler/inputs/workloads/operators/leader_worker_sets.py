@@ -207,7 +207,7 @@ class LeaderWorkerSet(interfaces.WorkloadOperator):
         for leader in _leaders(self.first_stage(identity), objects):
             size, ordinals = leader.annotations.get(SIZE, ""), objects.ordinals(leader.namespace, leader.name)
             if ordinals and size.isdecimal() and len(size) < 10 and len(ordinals) != int(size) - 1:
-                has = f"StatefulSet {leader.name} has {reasons.counted(len(ordinals), 'replica')}"
+                has = f"StatefulSet {leader.name} has {reasons.format_count(len(ordinals), 'replica')}"
                 return f"{has}, but its group needs {int(size) - 1}: scale it back, or change the size of the {KIND}"
         return ""
 

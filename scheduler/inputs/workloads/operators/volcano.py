@@ -309,7 +309,7 @@ def _partition(policies: Sequence[JsonObject], pod: pods.Pod) -> tuple[str, Json
     for policy in policies:
         values = [pod.labels.get(key, "") for key in policy.get("matchLabelKeys") or ()]
         wanted = node_selection.label_requirements(policy.get("labelSelector") or {})
-        if values and all(values) and all(each.holds(pod.labels.get(each.key)) for each in wanted):
+        if values and all(values) and all(each.matches_value(pod.labels.get(each.key)) for each in wanted):
             return "-".join((_policy_name(policy), *values)), policy
     return "", {}
 

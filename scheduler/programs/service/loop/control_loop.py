@@ -125,7 +125,7 @@ class Settings:
     health_signals: str = field(default="", kw_only=True)
     detects_idle: bool = field(default=False, kw_only=True)
     scale_up_s: float = patience.NODE_S
-    dead_node_s: float = field(default=time_limits.duration_s(default_settings.DEAD_NODE_AFTER), kw_only=True)
+    dead_node_s: float = field(default=time_limits.parse_duration_s(default_settings.DEAD_NODE_AFTER), kw_only=True)
     force_deletes_all: bool = field(default=False, kw_only=True)
 
 
@@ -557,7 +557,7 @@ class ControlLoop:
             seal=self.seal,
             foreign=self.foreign,
             stopped=records.stopped,
-            health_table=health_signals.table(settings.health_signals),
+            health_table=health_signals.build_signal_action_table(settings.health_signals),
             executor=self.executor,
             journal=journal,
             epoch_s=timestamps.now() - self.clock(),

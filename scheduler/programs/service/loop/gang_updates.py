@@ -265,7 +265,12 @@ class GangSync:
         """Return whether a gang runs with at least its minimum, has lost no planned pod, and has more pods waiting."""
         gang = self.core.registry.gangs.get(key)
         asked = gang.workload.gang if gang is not None else None
-        if gang is None or gang.plan is None or asked is None or not asked.minimum <= len(gang.plan.pods) < asked.size:
+        if (
+            gang is None
+            or gang.plan is None
+            or asked is None
+            or not asked.min_pods_to_start <= len(gang.plan.pods) < asked.size
+        ):
             return False
         return gang.planned <= {
             pod.uid for pod in self.core.members(key) if pod.node and not (pod.gone or pod.deleting)

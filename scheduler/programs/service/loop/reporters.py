@@ -228,7 +228,7 @@ class Reporter:
         summary = self.summary(gang, rejection)
         if not gang.left:
             self.reports.report_waiting(gang, summary)
-        self.answer(gang, reservation_answer.Wait(summary.text, soon=rejection.ends_soon))
+        self.answer(gang, reservation_answer.Wait(summary.text, soon=rejection.is_capacity_free_soon))
 
     def answer(self, gang: tracked_gangs.TrackedGang, answer: reservation_answer.Answer) -> None:
         """Queue a refusal for the gang's Kueue admission check, or update the message of a check that has already passed."""

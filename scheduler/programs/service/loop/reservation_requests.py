@@ -307,7 +307,7 @@ class ReservationRequests:
             self.core.executor.reserved(gang, more)
         elif refusal is not None:
             text = self.core.reporter.summary(gang, refusal).text
-            self.core.reporter.refuse(gang.key, reservation_answer.Wait(text, soon=refusal.ends_soon))
+            self.core.reporter.refuse(gang.key, reservation_answer.Wait(text, soon=refusal.is_capacity_free_soon))
         elif not self.core.machine.is_tracking_gang(gang.key) and workload.gang is not None:
             gang.see(workload)
             withheld_gangs.observe(self.core, gang, workload, now)
@@ -322,7 +322,7 @@ class ReservationRequests:
         """Answer for a running gang whose further pods do not fit."""
         executor = self.core.executor
         if refusal.reason is reasons.Reason.QUOTA or not executor.may_wait(reserver, refusal.permanent):
-            executor.answer(reserver, reservation_answer.Wait(gang.status.growth, soon=refusal.ends_soon))
+            executor.answer(reserver, reservation_answer.Wait(gang.status.growth, soon=refusal.is_capacity_free_soon))
             return
         gang.reserved_by(reserver)
         executor.queued(gang, refusal_messages.text(refusal))

@@ -130,7 +130,7 @@ class SupplyUpdates:
         planned = gang.planned
         ranks = {rank for rank, pod in enumerate(gang.pods) if pod.unbound and pod.uid not in planned}
         ranks &= set(range(asked.size))
-        pending = gangs.subset(asked, ranks) if ranks else asked
+        pending = gangs.subset_by_ranks(asked, ranks) if ranks else asked
         groups = added_nodes.find_node_groups_to_request(core.machine, pending) if ranks else {}
         is_about_to_ask = not groups and now < gang.scale_up.since + 2 * node_shortages.SHOW_S
         check_at = now + (patience.BEHIND_S if is_about_to_ask else patience.RENEW_S)

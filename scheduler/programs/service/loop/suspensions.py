@@ -46,9 +46,9 @@ class Suspensions:
         if any(self.core.registry.stages(identity.key)):
             return None
         if site := quarantine.site(quarantines.GANGS, identity.namespace, identity.name):
-            return Cause.of("GangQuarantined", site=site)
+            return Cause.from_facts("GangQuarantined", site=site)
         if site := quarantine.site(quarantines.ALL_GANGS, identity.namespace):
-            return Cause.of("NamespaceQuarantined", site=site)
+            return Cause.from_facts("NamespaceQuarantined", site=site)
         members = self.core.members(identity.key)
         return gaps.of_gang(store, identity, members) or self._lost_tenant(members)
 
@@ -93,7 +93,7 @@ class Suspensions:
             while name in parents:
                 name = parents.pop(name)
             if name in lost:
-                return Cause.of("ObjectLeftOut", kind="tenants", name=name)
+                return Cause.from_facts("ObjectLeftOut", kind="tenants", name=name)
         return None
 
     def _count(self, identity: observed_gangs.Identity, members: Sequence[pods.Pod], now: float) -> None:

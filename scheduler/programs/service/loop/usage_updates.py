@@ -236,8 +236,12 @@ class UsageUpdates:
         for node in sorted(changed):
             used, unused = Counter[str](), []
             for driver, there in node_volume_limits.attached(node, self.cache).items():
-                used[requests.volumes(driver)] = sum(map(bool, there.values()))
-                unused += [("/".join(key), requests.volumes(driver)) for key, users in there.items() if not users]
+                used[requests.volume_attachment_resource_name(driver)] = sum(map(bool, there.values()))
+                unused += [
+                    ("/".join(key), requests.volume_attachment_resource_name(driver))
+                    for key, users in there.items()
+                    if not users
+                ]
             for key in self.cache.mounted.pods.get(node, ()) if used else ():
                 used -= Counter(dict(self._counted(self.cache.store["pods"][key].uid)))
             for event in self.foreign.volumes(node, +used, sorted(unused), now):
@@ -336,7 +340,9 @@ class UsageUpdates:
             used = {row.device for row in rows}
             machine, index = after.nodes[after.row[name]], before.row.get(name)
             had = before.nodes[index] if index is not None else None
-            new = claims.published(machine).keys() - (claims.published(had) if had is not None else {})
+            new = claims.devices_by_any_published_name(machine).keys() - (
+                claims.devices_by_any_published_name(had) if had is not None else {}
+            )
             if used & new or (new and (name in plugged or any(foreign_usage.unpublished(live.machine(name), rows)))):
                 returned.append(machine)
         return returned

@@ -13,7 +13,7 @@ from scheduler.controller.messages import event_messages
 from scheduler.controller.writer import kubernetes_events
 from scheduler.core.gang import events
 from scheduler.core.model import devices
-from scheduler.core.model.claims import DRIVER, Partition, partitions_of
+from scheduler.core.model.claims import DRIVER, Partition, possible_mig_partitions
 from scheduler.core.snapshot import snapshots
 from scheduler.inputs.cluster import caches, double_allocation, foreign_usage
 from scheduler.inputs.objects import claims
@@ -155,13 +155,15 @@ def _closed(
         match own:
             case devices.Gpu(mig_enabled=True, index=index):
                 slices = 0
-                for part in partitions_of(own):
-                    slices |= part.slices
+                for part in possible_mig_partitions(own):
+                    slices |= part.slice_mask
                 closed[node, name] = snapshots.Grant(0, 1 << index, partitions=((index, slices),), pods=0)
             case devices.Gpu(index=index):
                 closed[node, name] = snapshots.Grant(0, 1 << index, milli=devices.WHOLE_GPU_MILLI, pods=0)
             case Partition(gpu=gpu):
-                closed[node, name] = snapshots.Grant(0, 1 << gpu.index, partitions=((gpu.index, own.slices),), pods=0)
+                closed[node, name] = snapshots.Grant(
+                    0, 1 << gpu.index, partitions=((gpu.index, own.slice_mask),), pods=0
+                )
             case devices.Nic(index=index):
                 closed[node, name] = snapshots.Grant(0, nic_mask=1 << index, pods=0)
     return closed

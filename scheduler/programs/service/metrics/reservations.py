@@ -49,4 +49,9 @@ def _blocked(machine: state_views.StateView) -> Iterator[tuple[str, str, str, in
 
     for entry in heapq.nsmallest(GANGS, heads, key=order):
         if blockers := endless.find_blockers_preventing_reservation(entry):
-            yield entry.gang.tenant, entry.gang.name, reasons.some(blockers, reserved_capacity.MAX_NODES_IN_MESSAGE), 1
+            yield (
+                entry.gang.tenant,
+                entry.gang.name,
+                reasons.join_names_with_remaining_count(blockers, reserved_capacity.MAX_NODES_IN_MESSAGE),
+                1,
+            )

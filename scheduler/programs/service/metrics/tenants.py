@@ -138,7 +138,7 @@ def _links(tracked: Iterable[tracked_gangs.TrackedGang]) -> Iterator[metrics_cor
 
 
 def _inactive(held: Iterable[holdings.PlacedGang], called: Mapping[str, str]) -> metrics_core.Metric:
-    wasteful = (each for each in held if each.activity.is_wasteful)
+    wasteful = (each for each in held if each.activity.is_idle_or_hung)
     counts = Counter((each.activity.value, called.get(each.gang.tenant, OTHER)) for each in wasteful)
     return gauge(
         "muster_inactive_gangs",

@@ -72,7 +72,7 @@ class _ResubmittedView(gang_views.GangView):
 
 def asks_for_devices(pod: pods.Pod) -> bool:
     """Return whether a pod has ResourceClaims or requests accelerators as extended resources."""
-    return bool(pod.claims or (pod.extended and plugin_resources.accelerators(pod.extended)))
+    return bool(pod.claims or (pod.extended and plugin_resources.filter_accelerator_amounts(pod.extended)))
 
 
 def has_volumes(cache: caches.ClusterCache) -> bool:
@@ -190,7 +190,7 @@ class JobReader:
         if seen.gang is None or not self._any_flavor.tolerations:
             return seen
         add = functools.partial(node_selection.both, other=self._any_flavor)
-        tolerant = tuple(replace(role, request=role.request.with_nodes(add)) for role in seen.gang.roles)
+        tolerant = tuple(replace(role, request=role.request.map_node_constraints(add)) for role in seen.gang.roles)
         return replace(seen, gang=replace(seen.gang, roles=tolerant))
 
     def _suspended(self) -> Iterator[tuple[observed_gangs.Identity, JsonObject]]:
@@ -232,7 +232,7 @@ def _with_pending_followers(stages: Sequence[Job]) -> Iterator[Job]:
     for stage in stages:
         if stage.key in joined:
             continue
-        later = [each for each in stages if each.seen.gang and each.seen.gang.follows(stage.key)]
+        later = [each for each in stages if each.seen.gang and each.seen.gang.is_follower_of(stage.key)]
         if stage.bound and stage.seen.gang and any(each.pending for each in later):
             joined.update(each.key for each in later)
             yield functools.reduce(_joined, later, stage)
@@ -248,7 +248,9 @@ def _joined(first: Job, later: Job) -> Job:
     named = {role.name: f"{role.name}-{one.size}" if role.name in taken else role.name for role in other.roles}
     parts = (*one.roles, *(replace(role, name=named[role.name]) for role in other.roles))
     gang = replace(
-        one, roles=tuple(replace(role, followers=None) for role in parts), min_member=one.minimum + other.minimum
+        one,
+        roles=tuple(replace(role, followers=None) for role in parts),
+        min_member=one.min_pods_to_start + other.min_pods_to_start,
     )
     members = (replace(each, rank=each.rank + one.size, role=named[each.role]) for each in later.seen.members)
     seen = replace(first.seen, gang=gang, members=(*first.seen.members, *members))

@@ -335,7 +335,7 @@ class Term:
             self.over.set()
 
     async def _monitor(self, loop: control_loop.ControlLoop, accountant: accountants.Accountant) -> None:
-        periods = trends.Periods(*map(time_limits.duration_s, (self.config.idle_after, self.config.idle_startup)))
+        periods = trends.Periods(*map(time_limits.parse_duration_s, (self.config.idle_after, self.config.idle_startup)))
         server = prometheus_queries.Server(self.config.prometheus, self.config.prometheus_secret_folder)
         await monitor.ActivityMonitor(loop, server, periods, accountant.touch).run()
 
@@ -366,7 +366,7 @@ class Term:
             health_signals=self.config.health_signals,
             detects_idle=bool(self.config.prometheus),
             scale_up_s=self.config.scale_up_s,
-            dead_node_s=time_limits.duration_s(self.config.dead_node_after),
+            dead_node_s=time_limits.parse_duration_s(self.config.dead_node_after),
             force_deletes_all=self.config.force_delete == "all",
         )
 

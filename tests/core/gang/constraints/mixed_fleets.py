@@ -9,7 +9,7 @@ from tests.support import installed
 
 def machine(**kinds: str) -> decision_machine.Machine:
     """Return a machine with nodes of some kinds; the name of a node begins with that of its rack."""
-    built = {name: catalog.build(kind, name) for name, kind in kinds.items()}
+    built = {name: catalog.build_node_of_model(kind, name) for name, kind in kinds.items()}
     fleet = fleets.fleet({name: ("b0", name[:2]) for name in built}, built)
     return decision_machine.Machine(fleets.compiled(fleet), installed.queue())
 

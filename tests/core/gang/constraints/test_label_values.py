@@ -20,7 +20,7 @@ APART = gangs.LabelRule("pool", "apart", ("worker",))
 
 def is_kept(asked: gangs.Gang, nodes: Sequence[str]) -> bool:
     [rule] = asked.label_rules
-    pods = [(role.name, POOL[node]) for (_, role, _), node in zip(asked.ranks(), nodes, strict=False)]
+    pods = [(role.name, POOL[node]) for (_, role, _), node in zip(asked.pods_in_rank_order(), nodes, strict=False)]
     values = [value for role, value in pods if role in rule.roles]
     if rule.kind == "even":
         return binds(Counter(dict(rule.there)), Counter(values), gangs.Balance("", "", skew=rule.skew))
@@ -33,10 +33,10 @@ def is_kept(asked: gangs.Gang, nodes: Sequence[str]) -> bool:
 
 def most_pods(asked: gangs.Gang, free: dict[str, int]) -> int:
     """Try every node for every pod."""
-    for size in range(asked.size, asked.minimum - 1, -1):
+    for size in range(asked.size, asked.min_pods_to_start - 1, -1):
         for nodes in itertools.product(NAMES, repeat=size):
             used: Counter[str] = Counter()
-            for (_, role, _), node in zip(asked.ranks(), nodes, strict=False):
+            for (_, role, _), node in zip(asked.pods_in_rank_order(), nodes, strict=False):
                 used[node] += role.request.gpus
             near = not asked.constraint.required or len({node[:2] for node in nodes}) == 1
             if near and all(count <= free[node] for node, count in used.items()) and is_kept(asked, nodes):

@@ -16,7 +16,7 @@ def machine(*cut: int) -> decision_machine.Machine:
     """Return a machine with nodes of which each has so many of its first GPUs in MIG mode."""
     built = {}
     for number, count in enumerate(cut):
-        node = catalog.build("hgx-h100", f"n{number}")
+        node = catalog.build_node_of_model("hgx-h100", f"n{number}")
         built[node.name] = replace(node, gpus=tuple(replace(gpu, mig_enabled=gpu.index < count) for gpu in node.gpus))
     fleet = fleets.fleet(dict.fromkeys(built, ("b0", "r0")), built)
     return decision_machine.Machine(fleets.compiled(fleet), installed.queue())
@@ -54,7 +54,7 @@ def test_a_gang_takes_gpus_in_mig_mode_rather_than_two_nodes() -> None:
 
 def test_the_wish_of_a_pod_goes_first() -> None:
     core = machine(8, 0)
-    there = node_constraints.Requirement(node_constraints.NAME, "In", ("n0",), field=True)
+    there = node_constraints.Requirement(node_constraints.NODE_NAME_FIELD, "In", ("n0",), field=True)
     submit(
         core,
         "whole",

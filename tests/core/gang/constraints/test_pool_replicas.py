@@ -113,7 +113,7 @@ def test_more_prefill_than_decode_stays_in_the_zone_of_the_decode_but_for_one() 
 def test_a_replica_goes_back_to_the_gpus_that_have_its_model_while_they_are_free() -> None:
     machine = core()
     home = NAMES[4]
-    first = gangs.single("first", requests.PodRequest(gpus=2), within=home)
+    first = gangs.build_single_pod_gang("first", requests.PodRequest(gpus=2), within=home)
     machine.handle(events.GangSubmitted(first), 1)
     machine.handle(events.GangSubmitted(replace(replica("old", 2), within=home)), 2)
     before = machine.placed_gangs["old"].placement.grants[0]

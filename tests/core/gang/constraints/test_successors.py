@@ -59,7 +59,7 @@ def test_a_slower_place_beside_ending_pods_is_taken_where_theirs_are_no_better()
 def test_gpus_that_are_closed_count_as_those_that_are_taken(shut: tuple[int, ...]) -> None:
     speeds, mask = [], sum(1 << gpu for gpu in shut)
     lost = sum([1 << gpu for gpu in range(2, 8) if gpu not in shut][:2])
-    for closed in ((node_constraints.gpus_of("r0n0", [f"gpu-{gpu}" for gpu in shut]),), ()):
+    for closed in ((node_constraints.format_device_exclusion("r0n0", [f"gpu-{gpu}" for gpu in shut]),), ()):
         core, pod = (
             machine(r0n0="dgx-1v"),
             requests.PodRequest(gpus=2, nodes=node_constraints.NodeConstraints(closed=closed)),
@@ -126,7 +126,7 @@ def test_a_successor_passes_several_full_nodes_over() -> None:
 
 def test_a_wish_of_a_successor_breaks_no_spread() -> None:
     core = machine(r0n0="hgx-h100", r0n1="hgx-h100")
-    there = node_constraints.Requirement(node_constraints.NAME, "In", ("r0n1",), field=True)
+    there = node_constraints.Requirement(node_constraints.NODE_NAME_FIELD, "In", ("r0n1",), field=True)
     pod = requests.PodRequest(gpus=1, nodes=node_constraints.NodeConstraints(preferred=((1, (there,)),)))
     gang = gangs.Gang("g", (gangs.Role("w", 4, pod),), balances=(gangs.Balance("node", "app", skew=1),))
     adopt(core, gang, (0, 1), (0, 2), (1, 1), (1, 2))

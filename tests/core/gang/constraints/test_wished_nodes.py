@@ -75,7 +75,7 @@ def test_a_replica_goes_near_its_partner_and_its_pods_stay_apart(rack, wish):
 
 @pytest.mark.parametrize(("liked", "got"), [(("n02", "n03"), 2), (("n12", "n13"), 2), (("n03", "n13"), 1)])
 def test_a_gang_that_is_too_large_for_its_preferred_nodes_takes_those_of_one_rack(liked, got):
-    term = (node_constraints.Requirement(node_constraints.NAME, "In", liked, field=True),)
+    term = (node_constraints.Requirement(node_constraints.NODE_NAME_FIELD, "In", liked, field=True),)
     pod = requests.PodRequest(gpus=4, nodes=node_constraints.NodeConstraints(preferred=((1, term),)))
     gang = gangs.Gang("g", (gangs.Role("worker", 3, pod),), constraint=gangs.TopologyConstraint("rack"))
     assert len(counts(gang).keys() & liked) == got

@@ -16,7 +16,9 @@ L40S, B200 = gpu_models.L40S.name, gpu_models.B200_SXM_180.name
 def cluster(l40s=3, b200=3):
     """Return so many nodes of each model, with four GPUs each."""
     models = {f"l{number}": L40S for number in range(l40s)} | {f"b{number}": B200 for number in range(b200)}
-    built = {name: fleets.machine(name, 4, model=gpu_models.named(model)) for name, model in models.items()}
+    built = {
+        name: fleets.machine(name, 4, model=gpu_models.model_by_catalog_name(model)) for name, model in models.items()
+    }
     policy = scoring_policies.ScoringPolicy(
         metadata=scoring_policies.Metadata(name="test"), spec=scoring_policies.Spec()
     )

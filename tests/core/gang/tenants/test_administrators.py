@@ -166,7 +166,7 @@ def test_a_wait_names_all_that_blocks_it(users, capped, with_minimum, parent_of_
     facts = repr(
         [
             *wait.refusal.causes,
-            *(each.fact("tenant") for each in limits),
+            *(each.get_fact("tenant") for each in limits),
             *(cause for find in finders for cause in find(wait)),
         ]
     )

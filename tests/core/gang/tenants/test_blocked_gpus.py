@@ -21,7 +21,9 @@ TAINT = "large", "", "NoSchedule"
 
 
 def node(name, gpus=8, gib=2048, cpus=192, model=B200, **more):
-    return replace(fleets.machine(name, gpus, cpus, model=gpu_models.named(model)), memory_mib=gib * GIB, **more)
+    return replace(
+        fleets.machine(name, gpus, cpus, model=gpu_models.model_by_catalog_name(model)), memory_mib=gib * GIB, **more
+    )
 
 
 def fleet(*nodes):
@@ -33,7 +35,9 @@ def pod(gpus=1, gib=1, cpus=1, **more):
 
 
 def cost(request, *nodes):
-    return quotas.gang_cost_milli(blocked_gpus.with_blocked_gpu_charges(gangs.single("a", request), fleet(*nodes)))
+    return quotas.gang_cost_milli(
+        blocked_gpus.with_blocked_gpu_charges(gangs.build_single_pod_gang("a", request), fleet(*nodes))
+    )
 
 
 FOUR = tuple(node(f"n{number}") for number in range(4))
@@ -47,7 +51,9 @@ def machine_of(nodes=FOUR, charges=True, borrow=None):
 
 def submit(machine, team, count, request, now=0.0):
     for number in range(count):
-        machine.handle(events.GangSubmitted(gangs.single(f"{team}-{number}", request, tenant=team)), now + number)
+        machine.handle(
+            events.GangSubmitted(gangs.build_single_pod_gang(f"{team}-{number}", request, tenant=team)), now + number
+        )
 
 
 def gpus_of(machine, team):
@@ -83,7 +89,7 @@ def test_the_median_of_the_nodes_on_which_a_pod_could_run_decides():
     pool = [node(f"large{n}", gib=4096, model=L40S, labels=(("pool", "large"),)) for n in range(5)]
     tainted = [replace(each, taints=(TAINT,)) for each in pool]
     elsewhere = node_constraints.NodeConstraints((node_constraints.Requirement("pool", "DoesNotExist"),))
-    tolerant = node_constraints.NodeConstraints(tolerations=node_constraints.ANYTHING)
+    tolerant = node_constraints.NodeConstraints(tolerations=node_constraints.TOLERATE_ALL_TAINTS)
     assert [cost(pod(gib=512), *FOUR, *pool[:count]) for count in (1, 4, 5)] == [2000, 2000, 1000]
     assert cost(pod(gib=512, gpu_models=(L40S,)), *FOUR, pool[0]) == 1000
     assert cost(pod(gib=512, gpu_models=(B200,)), *FOUR, *pool) == 2000
@@ -149,7 +155,7 @@ def test_without_the_setting_a_pod_costs_its_gpus():
 
 
 def test_the_capacity_for_copies_counts_what_they_block():
-    gang = gangs.single("chat", pod(gib=500), tenant="genomics")
+    gang = gangs.build_single_pod_gang("chat", pod(gib=500), tenant="genomics")
     machine = machine_of(borrow=0)
     assert (
         capacities.forecast_capacity_for_copies(machine, gang, 99).now
@@ -176,7 +182,7 @@ def test_running_and_waiting_gangs_follow_the_nodes_that_come_and_go():
 def test_a_pod_that_is_resized_in_place_is_charged_even_beyond_the_limit():
     machine = machine_of(borrow=0)
     submit(machine, "genomics", 16, pod())
-    larger = gangs.single("genomics-0", pod(gib=512), tenant="genomics")
+    larger = gangs.build_single_pod_gang("genomics-0", pod(gib=512), tenant="genomics")
     follows = machine.handle(events.GangChanged(larger, (0,)), 100.0)
     assert machine.ledger.used["genomics"] == 17_000 and not any(isinstance(each, effects.Wait) for each in follows)
 
@@ -204,7 +210,7 @@ def test_the_ledger_is_that_of_a_new_leader_after_any_history_and_the_log_replay
         machine.check_invariants()
         successor = decision_machine.Machine(machine.scoring, machine.config)
         for each in machine.placed_gangs:
-            gang = gangs.first(submitted[each.gang.name], len(each.placement.grants))
+            gang = gangs.truncate_to_first_pods(submitted[each.gang.name], len(each.placement.grants))
             successor.handle(events.GangHidden(gang, ()), 0.0)
         assert dict(successor.ledger.used) == {team: milli for team, milli in machine.ledger.used.items() if milli}
         assert all(machine.with_current_quota_charge(each.gang) is each.gang for each in machine.queue.waiting.values())
@@ -227,7 +233,9 @@ def test_the_charge_keeps_no_job_off_gpus_that_are_lent(seed):
     machine.config = replace(machine.config, preempt=False, mode="skip")
     for step in range(30):
         request = dice.choice([pod(), pod(), pod(4, cpus=100), pod(2, gib=1100)])
-        event = events.GangSubmitted(gangs.single(f"job-{step}", request, tenant=dice.choice(["vision", "speech"])))
+        event = events.GangSubmitted(
+            gangs.build_single_pod_gang(f"job-{step}", request, tenant=dice.choice(["vision", "speech"]))
+        )
         running = [each.gang.name for each in machine.placed_gangs]
         machine.handle(events.GangFinished(dice.choice(running)) if running and dice.random() < 0.3 else event, step)
         machine.check_invariants()
@@ -266,7 +274,7 @@ def upgraded(earlier, nodes=FOUR):
 @pytest.mark.parametrize(("earlier", "milli"), [("requested", 1000), ("most-generous", 2000), (None, 4000)])
 def test_a_gang_keeps_its_former_charge_until_it_loses_its_devices(earlier, milli):
     machine = upgraded(earlier, (*FOUR, node("large", gib=4096)))
-    gang = gangs.single("old", pod(gib=1024), tenant="genomics")
+    gang = gangs.build_single_pod_gang("old", pod(gib=1024), tenant="genomics")
     machine.handle(events.GangSubmitted(gang), 0.0)
     machine.handle(events.GangHidden(replace(gang, name="hidden", tenant="vision"), ran_s=1500.0), 2000.0)
     larger = fleets.compiled(fleet(*FOUR, node("large", gib=4096), node("more")))

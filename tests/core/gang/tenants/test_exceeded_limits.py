@@ -19,7 +19,9 @@ def test_victims_restore_the_limits_and_none_is_needless(seed):
     ledger = Teams.of(tenant("lab", quota(sum(nominal.values()), borrow=borrow["lab"])), *teams).machine.ledger
     parts = []
     for number in range(dice.randint(1, 8)):
-        gang = gangs.single(f"g{number}", requests.PodRequest(gpus=dice.choice([1, 2, 4])), tenant=dice.choice("ab"))
+        gang = gangs.build_single_pod_gang(
+            f"g{number}", requests.PodRequest(gpus=dice.choice([1, 2, 4])), tenant=dice.choice("ab")
+        )
         ledger.adjust_usage_by_gang(gang, +1)
         parts.append(exceeded_limits.EvictionUnit(gang, (gang.name,)))
 

@@ -98,7 +98,7 @@ class Case:
                     lambda own: replace(own, borrowing_limit=Amount(own.borrowing_limit.value + more)),
                 )
             case "RaiseQuota":
-                self.change([verdict.refusal.fact("NoQuota", "tenant")], lambda _: quota(gang.gpus))
+                self.change([verdict.refusal.get_fact_of_cause("NoQuota", "tenant")], lambda _: quota(gang.gpus))
             case "Lend":
                 self.change(facts["tenants"], lambda own: replace(own, lending_limit=None))
             case "EnablePreemption":
@@ -139,7 +139,7 @@ def remedies(verdict):
 
 def cause(verdict):
     """Return the cause without its amounts, since a smaller shortage is no other cause."""
-    named = ((each.reason, each.fact("tenant")) for each in causes.walk(verdict.refusal.causes))
+    named = ((each.reason, each.get_fact("tenant")) for each in causes.flatten_nested_causes(verdict.refusal.causes))
     return verdict.refusal.reason, verdict.refusal.permanent, {each for each in named if "Reserved" not in each[0]}
 
 
@@ -149,9 +149,9 @@ def check_reason(case, name):
         assert refusal.reason is not Reason.QUOTA
     if gang.gpus > GPUS:
         assert (refusal.reason, refusal.missing) == (Reason.TOO_LARGE, gang.gpus - GPUS)
-    if refusal.fact("NotLentBy", "tenants") and not refusal.permanent:
+    if refusal.get_fact_of_cause("NotLentBy", "tenants") and not refusal.permanent:
         assert gang.gpus <= GPUS - sum(case.teams.usage().values()), "lending would not be enough"
-    assert refusal.fact("NotLent", "model") is None, "the tenant is not named"
+    assert refusal.get_fact_of_cause("NotLent", "model") is None, "the tenant is not named"
 
 
 def check_blockers(case, name, tried):

@@ -98,7 +98,7 @@ def test_pods_leave_for_those_that_a_gang_lacks() -> None:
 
 def on_node_of(machine: decision_machine.Machine, rank: int, **fields: Any) -> events.GangSubmitted:
     node = nodes_of(machine.placed_gangs["low"].placement, machine)[rank]
-    return events.GangSubmitted(gangs.closed_to(high(1, **fields).gang, set(NAMES) - {node}))
+    return events.GangSubmitted(gangs.with_excluded_domains(high(1, **fields).gang, set(NAMES) - {node}))
 
 
 def test_any_pod_leaves_alone_but_a_leader() -> None:

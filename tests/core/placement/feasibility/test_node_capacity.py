@@ -78,14 +78,14 @@ def test_the_count_of_partitions_is_the_best_over_all_orders(name: str, held: li
         wanted = demands.compile_demand(fleet, requests.PodRequest(gpus=1, mig=other))
         if node_capacity.pods_that_fit(snapshot, wanted)[0]:
             snapshot.take(device_choice.grants(snapshot, wanted, 0, 1, "first-fit")[0])
-    profile = gpu_models.A100_SXM4_80.profile(name)
+    profile = gpu_models.A100_SXM4_80.find_mig_profile(name)
     assert profile
     used = int(snapshot.slices_used[0, 0])
     most = 0
     for order in permutations(profile.starts):
         mask, count = used, 0
         for start in order:
-            place = gpu_models.A100_SXM4_80.slices(profile, start)
+            place = gpu_models.A100_SXM4_80.partition_slice_mask(profile, start)
             if not mask & place:
                 mask, count = mask | place, count + 1
         most = max(most, count)

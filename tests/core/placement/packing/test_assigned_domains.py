@@ -169,8 +169,11 @@ def test_places_have_to_be_for_all_pods() -> None:
     with pytest.raises(ValueError, match="gang g: role w: places are for 1 pods, count is 2"):
         gangs.Gang("g", (gangs.Role("w", 2, POD, places=(gangs.Place("n00", 1),)),))
     role = gang(("a", 2), ("b", 1)).roles[0]
-    assert role.places_of([0, 2]) == (gangs.Place("a", 1), gangs.Place("b", 1))
-    assert role.places_of(range(3)) == role.places and gangs.Role("w", 2, POD).places_of([0]) == ()
+    assert role.pinned_domains_of_pods([0, 2]) == (gangs.Place("a", 1), gangs.Place("b", 1))
+    assert (
+        role.pinned_domains_of_pods(range(3)) == role.places
+        and gangs.Role("w", 2, POD).pinned_domains_of_pods([0]) == ()
+    )
 
 
 @settings(deadline=None, max_examples=100)

@@ -105,13 +105,13 @@ def assign(tree: dict[str, int], rule: str, count: int, **constraint: Any) -> li
         ),
         pytest.param(
             *({"b1/r1/x1": 1, "b1/r1/x2": 4, "b1/r2/x3": 3, "b1/r2/x4": 4}, BEST, 8),
-            *({"required": "block", "segment": gangs.nested([("rack", 4), ("node", 2)])},),
+            *({"required": "block", "segment": gangs.build_nested_segment([("rack", 4), ("node", 2)])},),
             [("x2", 4), ("x3", 2), ("x4", 2)],
             id="segments on nodes in segments in racks",
         ),
         pytest.param(
             *({"b1/r1/x1": 3, "b1/r1/x2": 3, "b1/r1/x3": 0}, BEST, 6),
-            *({"required": "block", "segment": gangs.nested([("rack", 6), ("node", 2)])}, None),
+            *({"required": "block", "segment": gangs.build_nested_segment([("rack", 6), ("node", 2)])}, None),
             id="what the inner segments leave is too little for the outer ones",
         ),
     ],

@@ -21,11 +21,11 @@ SINGLE, NODE = PodRequest(gpus=1), PodRequest(gpus=8)
 
 def of_machines(*machines):
     named = {each.name: each for each in machines}
-    return topologies.compile_topology(fabrics.from_paths(named, dict.fromkeys(named, ("r",)), ("rack",)))
+    return topologies.compile_topology(fabrics.build_from_domain_paths(named, dict.fromkeys(named, ("r",)), ("rack",)))
 
 
 def fleet(*kinds):
-    return of_machines(*(catalog.build(kind, f"n{number}") for number, kind in enumerate(kinds)))
+    return of_machines(*(catalog.build_node_of_model(kind, f"n{number}") for number, kind in enumerate(kinds)))
 
 
 def mix(*pods):
@@ -60,14 +60,14 @@ def test_a_single_gpu_opens_the_slow_machine_rather_than_fill_a_gap_on_a_fast_on
 
 
 def test_nothing_is_charged_without_demand_or_known_differences():
-    counted = of_machines(*(catalog.plain(f"n{gpus}", gpus, "G2", 1000, 1000) for gpus in (2, 8)))
+    counted = of_machines(*(catalog.build_node_without_links(f"n{gpus}", gpus, "G2", 1000, 1000) for gpus in (2, 8)))
     cases = (fleet(HGX, TRAY, TRAY), SINGLE), (fleet(HGX, HGX), NODE), (counted, NODE), (of_machines(), NODE)
     for cluster, pod in cases:
         assert not price_tables.compile_prices(cluster, mix(pod)).pod_pressure.any()
 
 
 def test_gangs_and_pods_pay_for_the_only_node_in_mig_mode():
-    plain, other = (catalog.build("dgx-a100", name) for name in "ab")
+    plain, other = (catalog.build_node_of_model("dgx-a100", name) for name in "ab")
     cluster = of_machines(plain, replace(other, gpus=tuple(replace(gpu, mig_enabled=True) for gpu in other.gpus)))
     prices = price_tables.compile_prices(cluster, mix(NODE, SINGLE, PodRequest(gpus=1, mig="2g.20gb")))
     assert prices.pressure.tolist() == prices.pod_pressure.tolist() == [0, 200]
@@ -90,7 +90,7 @@ def test_a_pair_waits_for_a_bridge_if_all_machines_have_one():
 
 
 def test_the_first_replicas_of_a_new_installation_leave_the_large_nodes_whole():
-    cluster, first = fleet(HGX, HGX, PAIRS, PAIRS), gangs.single("first", PodRequest(gpus=4))
+    cluster, first = fleet(HGX, HGX, PAIRS, PAIRS), gangs.build_single_pod_gang("first", PodRequest(gpus=4))
     learned = learned_mixes.Learner().observe(first, cluster)
     assert list(learned_mixes.schedule([first], np.array([0]), cluster)) == [(1, learned)]
     assert started_on(scheduler(cluster, learned), gang("replica", 1, 2)) == PAIRS

@@ -40,7 +40,7 @@ def test_a_gpu_for_small_partitions_is_worth_the_ones_that_still_fit() -> None:
     table = partition_prices.values(A100, wants(_1g=10))
     assert table[0] == 1_000_000
     assert [int(table[used]) for used in (0b1, 0b11, 0b1111111)] == [857_143, 714_286, 0]
-    assert table[A100.slices(profile(4), 0)] == 428_571  # three singles beside a 4g
+    assert table[A100.partition_slice_mask(profile(4), 0)] == 428_571  # three singles beside a 4g
 
 
 def test_a_gpu_that_can_no_longer_be_whole_has_lost_what_whole_ones_are_worth() -> None:
@@ -68,8 +68,8 @@ def test_what_the_target_does_not_ask_for_is_valued_by_its_slices() -> None:
 def test_small_partitions_have_a_price_where_large_ones_dominate() -> None:
     """Each 4g leaves three slices, which is more than the 1g and 3g need on average. They still compete for them."""
     table = partition_prices.values(A100, wants(_1g=5, _3g=10, _4g=50, _7g=30))
-    large = A100.slices(profile(4), 0)
-    first, second = (A100.slices(profile(1), start) for start in (4, 5))
+    large = A100.partition_slice_mask(profile(4), 0)
+    first, second = (A100.partition_slice_mask(profile(1), start) for start in (4, 5))
     spoils_a_half = table[large] - table[large | first]
     fills_a_gap = table[large | first] - table[large | first | second]
     assert spoils_a_half > fills_a_gap > 0

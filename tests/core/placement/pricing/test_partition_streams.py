@@ -20,12 +20,14 @@ PODS, BUSY_GPUS = 6000, 48
 
 
 def node(name):
-    plain = catalog.build("hgx-h100", name)
+    plain = catalog.build_node_of_model("hgx-h100", name)
     return replace(plain, gpus=tuple(replace(gpu, mig_enabled=True, mig_on_demand=True) for gpu in plain.gpus))
 
 
 def refused_percent(weights, seed):
-    fleet = topologies.compile_topology(fabrics.from_paths({f"n{i}": node(f"n{i}") for i in range(8)}, {}, ()))
+    fleet = topologies.compile_topology(
+        fabrics.build_from_domain_paths({f"n{i}": node(f"n{i}") for i in range(8)}, {}, ())
+    )
     scoring, snapshot = scorings.compile_scoring(policies.load("muster"), fleet), snapshots.empty(fleet)
     learner, dice, ends, now, lost, asked = learned_mixes.Learner(), random.Random(seed), [], 0.0, 0, 0
     gpus_each = sum(weight * SLICES[name] for weight, name in zip(weights, NAMES, strict=True)) / sum(weights) / 8
@@ -34,7 +36,9 @@ def refused_percent(weights, seed):
         lasts, [name] = dice.lognormvariate(0, 1), dice.choices(NAMES, weights)
         while ends and ends[0][0] <= now:
             snapshot.release(heapq.heappop(ends)[2])
-        gang = gangs.single(f"j{number}", requests.PodRequest(cpu_milli=2000 * SLICES[name], gpus=1, mig=name))
+        gang = gangs.build_single_pod_gang(
+            f"j{number}", requests.PodRequest(cpu_milli=2000 * SLICES[name], gpus=1, mig=name)
+        )
         answer = engine.place(snapshot, gang, scoring)
         if fits := isinstance(answer, placements.Placement):
             snapshot.take(answer.grants[0])

@@ -14,7 +14,7 @@ from scheduler.core.snapshot import snapshots
 from tests.core.placement import states
 
 KINDS = "hgx-h100", "hgx-h100", "dgx-1v", "a100-pcie-pairs", "a100-pcie-pairs"
-MACHINES = [catalog.build(kind, f"n{row}") for row, kind in enumerate(KINDS * 2)]
+MACHINES = [catalog.build_node_of_model(kind, f"n{row}") for row, kind in enumerate(KINDS * 2)]
 FLEET = states.fleet([replace(each, max_pods=2 if row == 1 else 100) for row, each in enumerate(MACHINES)])
 MIX = targets.from_requests((requests.PodRequest(cpu_milli=12_000 * gpus, gpus=gpus), 5) for gpus in (1, 2, 8))
 

@@ -13,13 +13,15 @@ from scheduler.core.snapshot import topologies
 from tests.core.placement import fleets
 from tests.support.small_core import gang, nodes_of
 
-TRAYS = catalog.nvl72("nvl", "11111111-2222-3333-4444-555555555555")
-OTHERS = tuple(catalog.build("hgx-h100", name) for name in ("a", "b"))
+TRAYS = catalog.build_nvl72_rack("nvl", "11111111-2222-3333-4444-555555555555")
+OTHERS = tuple(catalog.build_node_of_model("hgx-h100", name) for name in ("a", "b"))
 
 
 def fleet(*machines):
     paths = {each.name: ("nvl" if each in TRAYS else "other",) for each in machines}
-    return topologies.compile_topology(fabrics.from_paths({each.name: each for each in machines}, paths, ("rack",)))
+    return topologies.compile_topology(
+        fabrics.build_from_domain_paths({each.name: each for each in machines}, paths, ("rack",))
+    )
 
 
 def mix(gpus: int) -> targets.TargetWorkload:
@@ -32,7 +34,9 @@ def filled(gpus: int) -> decision_machine.Machine:
     scoring = scorings.compile_scoring(fleets.equally_fast(cluster), cluster, mix(4))
     machine = decision_machine.Machine(scoring, queue_config.QueueConfig("quick"))
     for number in range(16 // gpus):
-        machine.handle(events.GangSubmitted(gangs.single(f"pod-{number}", requests.PodRequest(gpus=gpus))), 0)
+        machine.handle(
+            events.GangSubmitted(gangs.build_single_pod_gang(f"pod-{number}", requests.PodRequest(gpus=gpus))), 0
+        )
     return machine
 
 

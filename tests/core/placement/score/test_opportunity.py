@@ -177,8 +177,8 @@ def test_a_small_pod_takes_the_fuller_node_so_that_the_other_can_drain(free: int
 
 def bridged() -> topologies.Topology:
     """Return two machines of four GPUs in bridged pairs."""
-    nodes = {name: catalog.build("a100-pcie-pairs", name) for name in ("a", "b")}
-    return topologies.compile_topology(fabrics.from_paths(nodes, dict.fromkeys(nodes, ("r",)), ("rack",)))
+    nodes = {name: catalog.build_node_of_model("a100-pcie-pairs", name) for name in ("a", "b")}
+    return topologies.compile_topology(fabrics.build_from_domain_paths(nodes, dict.fromkeys(nodes, ("r",)), ("rack",)))
 
 
 def test_a_pair_goes_where_it_is_bridged() -> None:

@@ -31,7 +31,7 @@ from tests.driver.commands.diagnosis import cuda_mocks
 from tests.driver.hardware import hosts, library, machine, sysfs
 from tests.testbed import bodies, embedded
 
-MACHINE = catalog.build("hgx-h100", "node-a")
+MACHINE = catalog.build_node_of_model("hgx-h100", "node-a")
 NODE = "/api/v1/nodes/node-a"
 
 
@@ -140,7 +140,7 @@ async def test_a_node_in_a_migration_passes_at_every_step(node: Node) -> None:
     await node.api.delete(f"{pods}/user", grace_s=0)
     assert await verdicts() == ("ok", "warn", "warn")
 
-    for item in node_slices.encode(MACHINE):
+    for item in node_slices.encode_node_as_slices(MACHINE):
         await node.api.create(server.PATH, item)
     assert await verdicts() == ("ok", "ok", "warn")
 

@@ -51,7 +51,7 @@ class Rented:
     """A machine with the mock of NVML, and no cluster."""
 
     def __init__(self, folder: Path, patch: pytest.MonkeyPatch, kind: str = "gb200-nvl72", matrix: str = "") -> None:
-        built = catalog.build(kind, NAME)
+        built = catalog.build_node_of_model(kind, NAME)
         gpus = tuple(replace(gpu, fabric_id=gpu.fabric_id and f"{RACK}.7") for gpu in built.gpus)
         self.folder, self.root, self.machine = folder, folder / "root", replace(built, gpus=gpus)
         sysfs.render(self.machine, self.root)
@@ -248,7 +248,7 @@ def test_no_trial_runs_beside_a_kubelet_whose_cluster_is_not_named(rented, sign)
 @pytest.mark.parametrize("kind", catalog.KINDS)
 @pytest.mark.slow
 def test_every_machine_model_replays(short_folder, monkeypatch, kind):
-    if not catalog.build(kind, NAME).gpus:
+    if not catalog.build_node_of_model(kind, NAME).gpus:
         pytest.skip("it has no GPUs")
     rented = Rented(short_folder, monkeypatch, kind)
     rented.output = short_folder / "recording.json.gz"
@@ -277,7 +277,7 @@ def test_a_matrix_is_read_with_its_nics(saved):
 
 
 def test_another_distance_and_a_missing_matrix_only_warn():
-    built = catalog.build("hgx-h100", NAME)
+    built = catalog.build_node_of_model("hgx-h100", NAME)
     found = probes.Discovered(replace(built, gpus=built.gpus[:2], nvlinks=()))
     for text in ("GPU0 X SYS\nGPU1 SYS X", "", "No devices were found", "GPU0 X SYS"):
         assert [finding.verdict for finding in link_matrices.compare(found, text)] == [Verdict.WARN]

@@ -66,7 +66,7 @@ def dcgm(node: str, host: str, pods: bool = True, per_process: bool = False) -> 
 
 def driver(node: str) -> str:
     """Return the page that the driver's own code writes."""
-    machine, readings, instances, used = catalog.build("hgx-h100", node), {}, {}, {}
+    machine, readings, instances, used = catalog.build_node_of_model("hgx-h100", node), {}, {}, {}
     for device in NODES[node]:
         uuid = machine.gpus[device.gpu].uuid
         same = [each for each in NODES[node] if each.gpu == device.gpu]

@@ -35,7 +35,10 @@ def stream(seed: int) -> jobs.Trace:
     count, pod = len(submit_s), requests.PodRequest(1000, 1024, 8)
     return jobs.build(
         "stream",
-        [jobs.JobShape(gangs.single("small", pod)), jobs.JobShape(gangs.Gang(LARGE, (gangs.Role("w", PODS, pod),)))],
+        [
+            jobs.JobShape(gangs.build_single_pod_gang("small", pod)),
+            jobs.JobShape(gangs.Gang(LARGE, (gangs.Role("w", PODS, pod),))),
+        ],
         names=[*(f"small-{number}" for number in range(count)), LARGE],
         submit_s=[*submit_s, COMES_S],
         duration_s=[*random.lognormal(6.5, 0.4, count), LASTS_S],
@@ -46,8 +49,8 @@ def stream(seed: int) -> jobs.Trace:
 
 def replayed(seed: int, mode: queue_config.Mode) -> replay.Replay:
     trace = stream(seed)
-    nodes = {f"n{number}": catalog.build("hgx-h100", f"n{number}") for number in range(NODES)}
-    fleet = fabrics.from_paths(nodes, dict.fromkeys(nodes, ()), ())
+    nodes = {f"n{number}": catalog.build_node_of_model("hgx-h100", f"n{number}") for number in range(NODES)}
+    fleet = fabrics.build_from_domain_paths(nodes, dict.fromkeys(nodes, ()), ())
     queue = queue_config.QueueConfig(mode, patience_s=PATIENCE_S if mode == "quick" else 0.0)
     return scenario.Scenario(trace, fleet, policies.load("muster"), scenario.target_of(trace), queue).replay()
 

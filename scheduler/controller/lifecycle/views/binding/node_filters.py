@@ -63,7 +63,7 @@ class NodeFilters:
         """Return why the pod does not fit on the node `name`, preferring a reason that does not end by itself."""
         node = self.cache.live.node(name)
         if node is None or node.deleting or not pod.nodes.tolerates(nodes.barring(node)):
-            return Misfit(Cause.of("NodeClosedToPod", state=nodes.closed(node) if node else ""))
+            return Misfit(Cause.from_facts("NodeClosedToPod", state=nodes.closed(node) if node else ""))
         labels = node.current_labels
         if not node_selection.selects(node_selection.asked_by(pod.nodes), name, labels):
             return Misfit(Cause("NodeNotSelected"))
@@ -105,12 +105,14 @@ class NodeFilters:
         allocatable.update((*node.extended, *node.resources))
         used = _requests(others)
         for resource, amount in (+_requests([pod])).items():
-            if (lacking := amount + used[resource] - allocatable.get(resource, requests.unstated(resource))) > 0:
+            if (
+                lacking := amount + used[resource] - allocatable.get(resource, requests.default_node_capacity(resource))
+            ) > 0:
                 leaving = tuple(
                     other for other in others if self.cache.plans.is_leaving(other) and _requests([other])[resource]
                 )
                 enough = _requests(leaving)[resource] >= lacking
-                yield Misfit(Cause.of("NodeLacksResource", resource=resource), leaving if enough else ())
+                yield Misfit(Cause.from_facts("NodeLacksResource", resource=resource), leaving if enough else ())
 
     def _anti_affinity(self, pod: pods.Pod, node: str) -> Iterator[Misfit]:
         cache = self.cache

@@ -216,7 +216,7 @@ class RefusedNodes:
         if workload.gang is None or (key not in self._closed_nodes and key not in self._apart):
             return workload
         closed = self._closed(key, now)
-        gang = gangs.closed_to(workload.gang, closed)
+        gang = gangs.with_excluded_domains(workload.gang, closed)
         if self._is_apart(key, now):
             gang = apart(gang, key)
         else:
@@ -242,15 +242,15 @@ class RefusedNodes:
         found = []
         for by_kubelet in (True, False):
             if until := tuple((name, node.reopens) for name, node in nodes.items() if node.rejected is by_kubelet):
-                found.append(Cause.of("NodesRefused", by_kubelet=by_kubelet, until=until))
+                found.append(Cause.from_facts("NodesRefused", by_kubelet=by_kubelet, until=until))
         if unmade := {claim for node in nodes.values() if node.storage for claim in node.storage.unmade}:
-            found.append(Cause.of("VolumeNotProvisioned", claim=min(unmade)))
+            found.append(Cause.from_facts("VolumeNotProvisioned", claim=min(unmade)))
         if self._is_apart(_key(workload), now):
-            found.append(Cause.of("PodsKeptApart", until=self._apart[_key(workload)][1]))
+            found.append(Cause.from_facts("PodsKeptApart", until=self._apart[_key(workload)][1]))
         if self._spares_until(_key(workload)) > now:
             found.append(Cause("NoPreemptionBeforeRetry"))
         if stalled := self._stalled_like(workload):
-            found.append(Cause.of("NoPreemptionWhileStalled", pod=stalled.name, state=stalled.stalled))
+            found.append(Cause.from_facts("NoPreemptionWhileStalled", pod=stalled.name, state=stalled.stalled))
         first_tries = (node.until for node in nodes.values() if node.rejected and not node.again)
         return tuple(found), min(first_tries, default=0.0)
 

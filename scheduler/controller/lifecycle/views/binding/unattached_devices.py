@@ -25,7 +25,9 @@ def failed(cache: caches.ClusterCache, namespace: str, pod: plans.PlannedPod) ->
     """Return a cause if a driver has failed to attach one of the pod's devices."""
     unattached = (device for claim in _claims(cache, namespace, pod) for device in claim.unattached)
     first = next((each for each in unattached if each.failure), None)
-    return Cause.of("AttachFailed", node=pod.node, device=first.device, failure=first.failure) if first else None
+    return (
+        Cause.from_facts("AttachFailed", node=pod.node, device=first.device, failure=first.failure) if first else None
+    )
 
 
 def timed_out(cache: caches.ClusterCache, namespace: str, pod: plans.PlannedPod) -> Cause | None:
@@ -33,7 +35,7 @@ def timed_out(cache: caches.ClusterCache, namespace: str, pod: plans.PlannedPod)
     freed = {claim.uid for claim in _claims(cache, namespace, pod) if claim.rows is None}
     rows = (row for claim in pod.claims if claim.uid in freed for row in claim.rows)
     late = next((row.device for row in rows if "bindingConditions" in cache.live.binding_conditions(row)), "")
-    return Cause.of("AttachTimedOut", node=pod.node, device=late) if late else None
+    return Cause.from_facts("AttachTimedOut", node=pod.node, device=late) if late else None
 
 
 def _claims(cache: caches.ClusterCache, namespace: str, pod: plans.PlannedPod) -> Iterator[claims.Claim]:

@@ -52,10 +52,10 @@ def first_exclusion(ctx: Context, gang: TrackedGang, waiting: Sequence[Pod]) -> 
 def exclusion(ctx: Context, name: str, wanted: node_constraints.NodeConstraints) -> Cause | None:
     """Return a cause if node `name` is unschedulable for a pod with constraints `wanted`, or no longer matches them."""
     if ctx.compiled.closes(name, wanted):
-        return Cause.of("NodeUnschedulable", node=name, state=ctx.compiled.closed[name])
+        return Cause.from_facts("NodeUnschedulable", node=name, state=ctx.compiled.closed[name])
     node = ctx.cache.live.node(name)
     labels = node.current_labels if node else {}
     if node is None or node_selection.selects(node_selection.asked_by(wanted), name, labels):
         return None
     unmet = [str(each) for each in wanted.selector if not node_selection.selects(((each,),), name, labels)]
-    return Cause.of("NodeRelabeled", node=name, unmet=tuple(unmet))
+    return Cause.from_facts("NodeRelabeled", node=name, unmet=tuple(unmet))

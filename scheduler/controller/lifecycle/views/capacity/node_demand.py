@@ -16,7 +16,7 @@ from scheduler.core.snapshot import trees
 OTHERS = frozenset({reasons.Reason.QUOTA, reasons.Reason.QUEUED})
 """Reasons to wait that have nothing to do with nodes."""
 
-LEVEL_LABELS = (*levels.COARSE, *levels.FINE, levels.NODE_POOL)
+LEVEL_LABELS = (*levels.COARSE_LABELS, *levels.FINE_LABELS, levels.NODE_POOL)
 """The labels that become levels by default, as soon as a node has them."""
 
 NODE_GPUS = 8
@@ -51,7 +51,9 @@ def would_end(
     if rejection.reason in OTHERS:
         return False
     if rejection.reason is reasons.Reason.NO_SUCH_LEVEL:
-        return any(rejection.level in levels.spellings(levels.names((label,))) for label in labels)
+        return any(
+            rejection.level in levels.level_names_by_spelling(levels.level_names_by_label((label,))) for label in labels
+        )
     if not rejection.permanent or rejection.level != tree.levels[-1] or rejection.reason is reasons.Reason.SPREAD:
         return True
     return gang is not None and all(gpus <= NODE_GPUS for gpus in _gpus_together(gang, rejection.level))
@@ -59,11 +61,15 @@ def would_end(
 
 def _gpus_together(gang: gangs.Gang, level: str) -> Iterator[int]:
     """Yield the whole GPUs of each group of several pods that must share a domain of `level` for the gang to start."""
-    roles = [role for role in gangs.first(gang, gang.minimum).roles if role.request.kind is requests.RequestKind.WHOLE]
-    if gang.constraint.required == level and gang.minimum > 1:
+    roles = [
+        role
+        for role in gangs.truncate_to_first_pods(gang, gang.min_pods_to_start).roles
+        if role.request.kind is requests.RequestKind.WHOLE
+    ]
+    if gang.constraint.required == level and gang.min_pods_to_start > 1:
         yield sum(role.count * role.request.gpus for role in roles)
     for role in roles:
-        sizes = [segment.size for segment in role.segments if segment.level == level]
+        sizes = [segment.size for segment in role.nested_segments if segment.level == level]
         sizes += [role.count] if role.constraint.required == level else []
         yield from (size * role.request.gpus for size in sizes if size > 1)
 

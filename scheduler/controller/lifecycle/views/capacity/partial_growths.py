@@ -57,7 +57,7 @@ def contested(
     if gang.key not in machine.placed_gangs or had.isdisjoint(member.pod.uid for member in seen.members):
         return None
     least = _least(gang, seen)
-    most = seen.gang.minimum if modest else len(seen.members)
+    most = seen.gang.min_pods_to_start if modest else len(seen.members)
     choices = [] if _is_grouped(seen) else list(_choices(seen, had, least))
 
     def growth(part: observed_gangs.ObservedGang) -> Demand:
@@ -130,7 +130,7 @@ def _choices(seen: observed_gangs.ObservedGang, had: frozenset[str], least: int)
     """
     assert seen.gang is not None
     steps = {role.name: role.segment.size for role in seen.gang.roles if role.segment and _has_segments(role)}
-    ranks = seen.gang.ranks_of(member.rank for member in seen.members)
+    ranks = seen.gang.pods_at_ranks(member.rank for member in seen.members)
     segments = {rank: (role.name, index // steps.get(role.name, 1)) for rank, role, index in ranks}
     begun = {segments[member.rank] for member in seen.members if member.pod.uid in had}
     stay = [member for member in seen.members if segments[member.rank] in begun]

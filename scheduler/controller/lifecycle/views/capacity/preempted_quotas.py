@@ -30,12 +30,12 @@ def count_pods(machine: decision_machine.MachineView, ledger: quotas.Ledger, gan
         return 0
     pod, *others = {role.request for role in least.roles if role.request.gpus or role.request.accelerators}
     is_tied = least.constraint.required or any(
-        role.constraint.required or role.segments or role.spread for role in least.roles
+        role.constraint.required or role.nested_segments or role.spread for role in least.roles
     )
     if others or is_tied:
-        return gang.minimum
+        return gang.min_pods_to_start
     fit_now, fit_after = (node_capacity.pods_at_most(free, pod, machine.scoring.demand).sum() for free in (now, after))
-    return gang.minimum - int(fit_after - fit_now)
+    return gang.min_pods_to_start - int(fit_after - fit_now)
 
 
 def _victims(
@@ -45,7 +45,7 @@ def _victims(
     if not (machine.config.preempt and gang.preempts) or machine.ledger.is_within_tenant_limits(gang):
         return ()
     if machine.ledger.lowest_tenant_with_unused_quota(gang) == tenant_trees.ROOT and not any(
-        each.gang.victim_priority < gang.priority for each in machine.placed_gangs
+        each.gang.priority_as_victim < gang.priority for each in machine.placed_gangs
     ):
         return ()
     context = machine.build_eviction_context(machine.now, gang)

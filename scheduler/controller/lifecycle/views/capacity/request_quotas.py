@@ -40,7 +40,7 @@ def charge(ctx: Context, ledger: quotas.Ledger, gang: TrackedGang) -> float:
     assert asked is not None
     if holding is not None:
         ledger.adjust_usage_by_gang(holding.gang_with_allocated_pods_only(), -1)
-    sizes = range(min(max(asked.minimum, runs + 1), asked.size), asked.size + 1)
+    sizes = range(min(max(asked.min_pods_to_start, runs + 1), asked.size), asked.size + 1)
     # The ledger knows the models of a gang only from the nodes that it may use.
     selected = _selected_model(asked) if ledger.tree.by_model and not ledger.usable_gpu_models(asked) else ""
 
@@ -60,7 +60,7 @@ def charge(ctx: Context, ledger: quotas.Ledger, gang: TrackedGang) -> float:
     elif model := _absent_model(ctx, ledger, gang):
         for each in ANY, model:
             ledger.use.add_usage(asked.tenant, each, ledger.minimum_cost_milli(asked))
-        return asked.minimum
+        return asked.min_pods_to_start
     elif pods := preempted_quotas.count_pods(ctx.machine, ledger, asked):
         ledger.adjust_usage_by_gang(quotas.smallest_startable_gang(asked), +1)
         return pods
@@ -69,7 +69,7 @@ def charge(ctx: Context, ledger: quotas.Ledger, gang: TrackedGang) -> float:
 
 def _part(gang: gangs.Gang, size: int) -> gangs.Gang:
     return quotas.smallest_startable_gang(
-        gang if size == gang.minimum else replace(gangs.first(gang, size), min_member=0)
+        gang if size == gang.min_pods_to_start else replace(gangs.truncate_to_first_pods(gang, size), min_member=0)
     )
 
 
@@ -79,7 +79,7 @@ def _selected_model(gang: gangs.Gang) -> str:
     for nodes in (role.request.nodes for role in gang.roles if role.request.gpus):
         required = *nodes.selector, *(nodes.terms[0] if len(nodes.terms) == 1 else ())
         labels = {each.key: each.values[0] for each in required if each.operator == "In" and len(each.values) == 1}
-        models.add(plugin_resources.product(labels).name)
+        models.add(plugin_resources.gpu_model_from_labels(labels).name)
     return models.pop() if len(models) == 1 and plugin_resources.UNKNOWN not in models else ""
 
 
@@ -92,8 +92,8 @@ def has_quota_for_some(ctx: Context, gang: TrackedGang, rejection: reasons.Rejec
         ledger = ctx.machine.ledger
         return bool(_absent_model(ctx, ledger, gang) or preempted_quotas.count_pods(ctx.machine, ledger, asked))
     size = count_running(gang) + 1
-    return asked.minimum < size < asked.size and not exclusions.find_quota_rejection_for_growth(
-        ctx.machine, gangs.first(asked, size)
+    return asked.min_pods_to_start < size < asked.size and not exclusions.find_quota_rejection_for_growth(
+        ctx.machine, gangs.truncate_to_first_pods(asked, size)
     )
 
 
@@ -106,7 +106,7 @@ def _absent_model(ctx: Context, ledger: quotas.Ledger, gang: TrackedGang) -> str
     asked, tree = gang.workload.gang, ledger.tree
     if asked is None or not tree.by_model or not any(pod.plugin_devices for pod in gang.pods):
         return ""
-    is_free = all(role.request.nodes.written == NodeConstraints() for role in asked.roles)
+    is_free = all(role.request.nodes.user_declared_constraints == NodeConstraints() for role in asked.roles)
     is_steered = is_free and ctx.cache.admission.autoscaler == well_known.KARPENTER
     if not (
         is_steered

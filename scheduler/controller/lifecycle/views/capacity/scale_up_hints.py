@@ -23,7 +23,7 @@ from scheduler.core.snapshot import trees
 from scheduler.inputs.objects import node_selection
 from scheduler.inputs.workloads.observed_gangs import Member
 
-REGION, ZONE = levels.COARSE
+REGION, ZONE = levels.COARSE_LABELS
 
 SELECTABLE = (REGION, ZONE, levels.HOSTNAME)
 """The labels whose values an autoscaler can always choose or avoid. Others may be known only once the node runs."""
@@ -50,7 +50,7 @@ def _groups(gang: gangs.Gang, members: Sequence[Member]) -> dict[tuple[str, str]
         role = roles[member.role]
         groups["", gang.constraint.required].append(member)
         groups[role.constraint.together or role.name, role.constraint.required].append(member)
-        for segment in role.segments:
+        for segment in role.nested_segments:
             groups[f"{role.name}/{segment.level}/{member.index // segment.size}", segment.level].append(member)
     return {key: together for key, together in groups.items() if key[1] and len(together) > 1}
 
@@ -153,7 +153,9 @@ class _Choice:
             return []
         ranks = {rank for rank, uid in enumerate(gang.uids[: asked.size]) if uid not in self._rows}
         if not ranks or any(
-            added_nodes.find_requests_lacking_nodes(machine, machine.snapshot, pending := gangs.subset(asked, ranks))
+            added_nodes.find_requests_lacking_nodes(
+                machine, machine.snapshot, pending := gangs.subset_by_ranks(asked, ranks)
+            )
         ):
             return []
         return sorted(
@@ -186,7 +188,9 @@ class _Choice:
         required = node_selection.asked_by(self._requests[member.role].nodes) or ((),)
 
         def is_allowed(labels: Mapping[str, str]) -> bool:
-            return any(all(each.holds(labels[each.key]) for each in term if each.key in labels) for term in required)
+            return any(
+                all(each.matches_value(labels[each.key]) for each in term if each.key in labels) for term in required
+            )
 
         return [vertex for vertex in domains.tolist() if is_allowed(self._labels(vertex))]
 

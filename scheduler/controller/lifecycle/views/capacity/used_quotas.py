@@ -59,12 +59,16 @@ def allowed_part(
         return None
     there = {member.rank for member in seen.members if not member.pod.deleting}
     if seen.surplus and len(there) == len(seen.members) and max(there) < seen.present:
-        first_pods = replace(seen, gang=gangs.first(gang, seen.present), missing=0, waiting_for="", held=None)
-        return first_pods if seen.present >= gang.minimum else None
-    first = itertools.takewhile(lambda place: place[0] in there, gang.ranks())  # only the last may be left out
+        first_pods = replace(
+            seen, gang=gangs.truncate_to_first_pods(gang, seen.present), missing=0, waiting_for="", held=None
+        )
+        return first_pods if seen.present >= gang.min_pods_to_start else None
+    first = itertools.takewhile(
+        lambda place: place[0] in there, gang.pods_in_rank_order()
+    )  # only the last may be left out
     ends = (rank + 1 for rank, role, index in first if not (role.segment and (index + 1) % role.segment.size))
     count = max(ends, default=0)
-    return running_parts.some(seen, seen.members[:count]) if count >= gang.minimum else None
+    return running_parts.some(seen, seen.members[:count]) if count >= gang.min_pods_to_start else None
 
 
 def counts_in(view: gang_views.GangView, workload: observed_gangs.ObservedGang, resource: str) -> bool:
@@ -90,9 +94,9 @@ def lasting_shortage(view: gang_views.GangView, workload: observed_gangs.Observe
             needed += (workload.surplus + workload.missing) * min(each)
         if needed > quantities.parse(most):
             size = len(living) + workload.surplus + workload.missing
-            return Cause.of("ResourceQuotaTooSmall", quota=name, size=size, resource=resource, hard=most)
+            return Cause.from_facts("ResourceQuotaTooSmall", quota=name, size=size, resource=resource, hard=most)
     own = _used_up_alone(_of_namespace(view.cache, workload), living) if workload.missing else None
-    return own and Cause.of("ResourceQuotaUsedAlone", causes=(own,))
+    return own and Cause.from_facts("ResourceQuotaUsedAlone", causes=(own,))
 
 
 def bypassed(cache: caches.ClusterCache, workload: observed_gangs.ObservedGang) -> Iterator[tuple[JsonObject, Cause]]:
@@ -114,7 +118,7 @@ def bypassed(cache: caches.ClusterCache, workload: observed_gangs.ObservedGang) 
             continue
         for quota in (quota for quota in quotas if f"requests.{resource}" in _hard(quota)):
             scoped = not _is_for_all(quota)
-            yield quota, Cause.of("ResourceQuotaBypassed", resource=resource, device_class=name, scoped=scoped)
+            yield quota, Cause.from_facts("ResourceQuotaBypassed", resource=resource, device_class=name, scoped=scoped)
 
 
 def _hard(quota: JsonObject) -> JsonObject:
@@ -161,7 +165,7 @@ def _first_shortage(quotas: Iterable[JsonObject], wanted: Iterable[Mapping[str, 
 
 
 def _no_capacity(name: str, what: str, resource: str, now: str, most: str) -> Cause:
-    return Cause.of("ResourceQuotaFull", quota=name, what=what, resource=resource, used=now, hard=most)
+    return Cause.from_facts("ResourceQuotaFull", quota=name, what=what, resource=resource, used=now, hard=most)
 
 
 def _of_namespace(cache: caches.ClusterCache, workload: observed_gangs.ObservedGang) -> list[JsonObject]:

@@ -81,7 +81,7 @@ def _covered(budget: JsonObject, members: Iterable[pods.Pod]) -> list[pods.Pod]:
         return []  # a missing selector matches no pod, and an empty selector matches all
     wanted = tuple(node_selection.label_requirements(selector))
     granted = (budget.get("status") or {}).get("disruptedPods") or ()
-    selected = (pod for pod in members if all(entry.holds(pod.labels.get(entry.key)) for entry in wanted))
+    selected = (pod for pod in members if all(entry.matches_value(pod.labels.get(entry.key)) for entry in wanted))
     return [pod for pod in selected if pod.name not in granted]
 
 

@@ -33,7 +33,7 @@ def against_fresh_start(ctx: Context, failing: Iterable[Pod]) -> Cause | None:
 def against_move(ctx: Context, gang: TrackedGang) -> Cause | None:
     """Return why a running gang must not be restarted on other nodes, or None."""
     if bare := next((pod for pod in gang.pods if pod.node and not (pod.owner.uid or pod.gone)), None):
-        return Cause.of("NoController", pod=bare.name)
+        return Cause.from_facts("NoController", pod=bare.name)
     # One decision can move many independent pods, and their job's other pods can use up its retries at any time.
     spare = ALL_RETRIES if identities.is_independent(gang.workload, ctx.objects) else 1
     return replacements.retry_limit(_restarted(ctx, gang), ctx.objects, spare)

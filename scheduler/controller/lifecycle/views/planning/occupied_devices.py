@@ -38,7 +38,9 @@ def _claims(cache: caches.ClusterCache, new: plans.Plan) -> list[Holder]:
         machine = cache.live.machine(node)
         if machine is None or not machine.driver:
             continue
-        mine = claims.held(machine.topology, [row for row in allocations if row.driver != vendors.CPUS])
+        mine = claims.devices_from_allocations(
+            machine.topology, [row for row in allocations if row.driver != vendors.CPUS]
+        )
         there = [
             Holder(node, key, claim)
             for key, claim in cache.claim_index.on_pool.get(node, {}).items()
@@ -106,11 +108,11 @@ def users(cache: caches.ClusterCache, holding: list[Holder]) -> list[pods.Pod]:
     return [pod for pod in map(cache.pod, keys) if pod is not None]
 
 
-def overlap(held: claims.AllocatedHolding, other: claims.AllocatedHolding) -> bool:
+def overlap(held: claims.AllocatedDevices, other: claims.AllocatedDevices) -> bool:
     """Return whether two allocations on one node conflict over a GPU, partition, NIC or accelerator."""
     if held.nic_mask & other.nic_mask or set(held.accelerators) & set(other.accelerators):
         return True
-    mine, theirs = held.by_gpu, other.by_gpu
+    mine, theirs = held.milli_by_gpu, other.milli_by_gpu
     if any(mine[gpu] + theirs[gpu] > devices.WHOLE_GPU_MILLI for gpu in mine.keys() & theirs.keys()):
         return True
     cut, others_cut = {gpu for gpu, _ in held.partitions}, {gpu for gpu, _ in other.partitions}
@@ -119,10 +121,12 @@ def overlap(held: claims.AllocatedHolding, other: claims.AllocatedHolding) -> bo
     return any(a == b and x & y for a, x in held.partitions for b, y in other.partitions)
 
 
-def _held(allocated: tuple[claims.Allocation, ...], machine: nodes.NodeTopology) -> claims.AllocatedHolding:
+def _held(allocated: tuple[claims.Allocation, ...], machine: nodes.NodeTopology) -> claims.AllocatedDevices:
     """Return the devices that an allocation holds on a node, ignoring devices that the node no longer publishes."""
-    known = claims.published(machine)
-    return claims.held(machine, [row for row in allocated if row.pool == machine.name and row.device in known])
+    known = claims.devices_by_any_published_name(machine)
+    return claims.devices_from_allocations(
+        machine, [row for row in allocated if row.pool == machine.name and row.device in known]
+    )
 
 
 def free_at(cache: caches.ClusterCache, new: plans.Plan) -> float:

@@ -34,11 +34,11 @@ def first_obstacle(
     }
     for pod in (member.pod for member in gang.workload.members):
         if pod.deleting or pod.evicted:
-            return Cause.of("PodTerminating", pod=pod.name)
+            return Cause.from_facts("PodTerminating", pod=pod.name)
         if pod.node and pod.uid not in had:
-            return Cause.of("PodBoundElsewhere", pod=pod.name, node=pod.node)
+            return Cause.from_facts("PodBoundElsewhere", pod=pod.name, node=pod.node)
         if compiled is not None and pod.uid not in had and held_devices.unplugged(view.cache, pod, compiled):
-            return Cause.of("PodStranded", pod=pod.name, node=pod.place)
+            return Cause.from_facts("PodStranded", pod=pod.name, node=pod.place)
     return None
 
 

@@ -36,7 +36,7 @@ class Spark(interfaces.Operator):
         return (pod for pod in own if pod.namespace == driver.namespace and pod.uid != driver.uid)
 
     def minimum_advice(self, workload: observed_gangs.ObservedGang) -> str:
-        least = workload.gang.minimum if workload.gang and applications.are_executors(workload) else 0
+        least = workload.gang.min_pods_to_start if workload.gang and applications.are_executors(workload) else 0
         if least <= max(1, workload.min_member):
             return ""
         return f"; {least} executors start together, by spec.minResources of their PodGroup"

@@ -35,7 +35,11 @@ def hold_for_executors(
             workload, f"{count - asked.size} of {count} executors", now + min(left_s, applications.PAUSE_S)
         )
     least = min(count, asked.size)
-    return holds.Verdict(replace(workload, gang=replace(asked, min_member=least))) if least > asked.minimum else None
+    return (
+        holds.Verdict(replace(workload, gang=replace(asked, min_member=least)))
+        if least > asked.min_pods_to_start
+        else None
+    )
 
 
 def _counts(

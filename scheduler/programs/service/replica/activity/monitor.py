@@ -109,7 +109,7 @@ class ActivityMonitor(leader_listeners.Listener):
         # The preemptor chooses its victims again, so every candidate needs the reading.
         if activity is not holding.activity or gang.key in awaited or (awaited and holding.past_idle_limit):
             self.loop.send(events.ActivityChanged(gang.key, activity, FRESH_S))
-        if gang.status.inactivity != ((activity, holding.idle_deadline) if activity.is_wasteful else None):
+        if gang.status.inactivity != ((activity, holding.idle_deadline) if activity.is_idle_or_hung else None):
             self.loop.core.registry.look_again(gang)
             self.loop.cache.pending.wake.set()
 

@@ -63,7 +63,7 @@ def _advance(loop: control_loop.ControlLoop, before: dict[str, Pause], now: floa
     for workload, preemptor in loop.machine.disruptions.paused.items():
         pause = before.get(workload)
         if pause is None or pause.preemptor != preemptor:
-            pause = Pause(preemptor, now + activities.PAUSE_S)
+            pause = Pause(preemptor, now + activities.MAX_PREEMPTION_PAUSE_S)
         if now < pause.until and (
             loop.machine.is_tracking_gang(preemptor) or preemptor in loop.machine.gang_history.hidden_gangs
         ):
