@@ -24,7 +24,7 @@ if kernel.AVAILABLE:
     from simulator.kernel import arrays, inflate
 
 POD = requests.PodRequest(cpu_milli=8000, memory_mib=65536, gpus=8)
-WANTED = targets.from_requests(
+WANTED = targets.build_workload_from_requests(
     [(requests.PodRequest(gpus=n), share) for n, share in ((1, 60), (2, 10), (4, 10), (8, 20))]
 )
 
@@ -113,22 +113,24 @@ def compiled_pass() -> tuple[float, str]:
 def numpy_pass() -> tuple[float, str]:
     """Return the time of one pass of the NumPy engine over the kept costs of all nodes, in us."""
     snapshot, score = half_full(), scored()
-    wanted = score.demand(requests.PodRequest(cpu_milli=8000, memory_mib=65536, gpus=1))
-    score.choose(snapshot, wanted)
-    return 1e6 * clock.median_of(lambda: score.choose(snapshot, wanted), rounds=501), "cost row kept; median of 501"
+    wanted = score.compile_request(requests.PodRequest(cpu_milli=8000, memory_mib=65536, gpus=1))
+    score.choose_best_node(snapshot, wanted)
+    return 1e6 * clock.median_of(
+        lambda: score.choose_best_node(snapshot, wanted), rounds=501
+    ), "cost row kept; median of 501"
 
 
 def numpy_changed() -> tuple[float, str]:
     """Return the time of one decision of the NumPy engine over all nodes after one node changed, in us."""
     snapshot, score = half_full(), scored()
-    wanted = score.demand(requests.PodRequest(cpu_milli=8000, memory_mib=65536, gpus=1))
+    wanted = score.compile_request(requests.PodRequest(cpu_milli=8000, memory_mib=65536, gpus=1))
     grant = snapshots.Grant(3, 1, snapshots.FULL)
 
     def decide() -> None:
         snapshot.take(grant)
-        score.choose(snapshot, wanted)
+        score.choose_best_node(snapshot, wanted)
         snapshot.release(grant)
-        score.choose(snapshot, wanted)
+        score.choose_best_node(snapshot, wanted)
 
     def change() -> None:
         snapshot.take(grant)
@@ -149,19 +151,19 @@ def naive_ratio() -> tuple[float, str]:
     """Return how many times longer a decision takes when every node is scored anew."""
     snapshot, pod = half_full(), requests.PodRequest(cpu_milli=8000, memory_mib=65536, gpus=1)
     kept = scored()
-    kept.choose(snapshot, kept.demand(pod))
+    kept.choose_best_node(snapshot, kept.compile_request(pod))
     grant = snapshots.Grant(3, 1, snapshots.FULL)
-    fresh = replace(kept, _rows={})
+    fresh = replace(kept, _cost_caches={})
 
     def incremental() -> None:
         snapshot.take(grant)
-        kept.choose(snapshot, kept.demand(pod))
+        kept.choose_best_node(snapshot, kept.compile_request(pod))
         snapshot.release(grant)
 
     def naive() -> None:
         snapshot.take(grant)
-        fresh._rows.clear()
-        fresh.choose(snapshot, fresh.demand(pod))
+        fresh._cost_caches.clear()
+        fresh.choose_best_node(snapshot, fresh.compile_request(pod))
         snapshot.release(grant)
 
     slow, quick = clock.median_of(naive, rounds=51), clock.median_of(incremental, rounds=201)

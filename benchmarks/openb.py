@@ -83,7 +83,7 @@ class Bench:
         """Return the study of FGD, our policy, and our policy with one weight moved."""
         up, down = FACTORS[factor]
         ours = policies.load(OURS)
-        value = scoring_policies.pod_weights(ours)[weight]
+        value = scoring_policies.effective_pod_weights(ours)[weight]
         pods = ours.spec.pods.model_copy(
             update={"weights": {**ours.spec.pods.weights, weight: round(value * up / down)}}
         )
@@ -145,7 +145,7 @@ def measurements(bench: Bench) -> Iterator[tuple[str, figure.Measurement]]:
         yield f"mean cut against fgd @{load}", functools.partial(bench.mean_cut, load)
     if bench.quick:
         return
-    for weight in scoring_policies.pod_weights(policies.load(OURS)):
+    for weight in scoring_policies.effective_pod_weights(policies.load(OURS)):
         for factor in FACTORS:
             for load in studies.LOADS:
                 name = f"gain kept @{load}: {weight} {factor}"

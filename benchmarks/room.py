@@ -31,7 +31,7 @@ WAITING = 20
 """Gangs of 64 pods that wait for room, where an answer follows the queue."""
 
 MOST = 100
-TARGET = targets.from_requests(((requests.PodRequest(gpus=8), 1), (requests.PodRequest(gpus=1), 4)))
+TARGET = targets.build_workload_from_requests(((requests.PodRequest(gpus=8), 1), (requests.PodRequest(gpus=1), 4)))
 
 
 def gang(name: str, pods: int, gpus: int, required: str = "") -> gangs.Gang:

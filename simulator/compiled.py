@@ -121,7 +121,7 @@ def _likes(trace: jobs.Trace) -> tuple[list[Gang], Ints]:
 def _can_span_sockets(empty: snapshots.Snapshot, pod: demands.Demand) -> bool:
     """Return whether the GPUs of a pod could be on different CPU sockets, on any kind of node on which it fits."""
     fleet = empty.topology
-    shapes = np.unique(fleet.shape[node_capacity.pods_that_fit(empty, pod) > 0]).tolist()
+    shapes = np.unique(fleet.shape[node_capacity.count_fitting_pods_by_node(empty, pod) > 0]).tolist()
     return any(distance_losses.can_span(fleet.shapes[shape].tables.wires.sockets, pod.gpus) for shape in shapes)
 
 
@@ -143,19 +143,19 @@ def _gang_refusal(gang: Gang, scored: scorings.Scoring, empty: snapshots.Snapsho
     if gang.size > 1 and demands.has_mig_mode(scored.topology) and any(each.request.gpus == 1 for each in gang.roles):
         return "it does not keep a gang's single GPUs off those in MIG mode"
     levels = scored.topology.tree.levels
-    unknown = [level for level in engine.levels(gang) if level not in levels]
+    unknown = [level for level in engine.hard_constraint_levels(gang) if level not in levels]
     if unknown:
         return f"the fleet has no level {unknown[0]}"
     if gang.size == 1:
         return "a standalone pod has a required level" if gang.constraint.required or role.constraint.required else ""
-    if int(node_capacity.pods_that_fit(empty, scored.demand(role.request)).max(initial=0)) > 1:
+    if int(node_capacity.count_fitting_pods_by_node(empty, scored.compile_request(role.request)).max(initial=0)) > 1:
         return "a node can hold several pods of the gang"
-    if role.count > 1 and _can_span_sockets(empty, scored.demand(role.request)):
+    if role.count > 1 and _can_span_sockets(empty, scored.compile_request(role.request)):
         return "it does not look for nodes on which each pod of a gang stays on one socket"
     if (
         len(gang.roles) > 1
-        and not engine.fits(empty, gang, scored)
-        and engine.permanent_rejection(gang, scored) is None
+        and not engine.minimum_size_fits(empty, gang, scored)
+        and engine.find_permanent_rejection(gang, scored) is None
     ):
         return "the gang fits nowhere, and the engine lets it wait as it has no proof of that"
     return ""
@@ -242,7 +242,7 @@ class Compiled:
         self.jobs = _jobs(submitted, kind, self.classes)
         self.nodes = arrays.nodes_of(snapshots.empty(fleet))
         self.rule = arrays.rule_of(scored, self._measure)
-        stated = scored.policy.spec.run_time.crossings
+        stated = scored.policy.spec.run_time.crossing_costs_by_level
         self.fabric = tree.with_models(tree.tree_of(fleet, scored.policy.spec.gangs, tiers, stated=stated), scored)
         self.counts = tree.counts_of(fleet)
         changes = 2 * int(self.classes.size[kind].sum()) if len(trace) else 0
@@ -262,7 +262,7 @@ class Compiled:
         """Make the replay learn the pod mix, as ``Replay.learns`` does, and return it. Call this before it begins."""
         if learns:
             shapes = [shape.gang for shape in self.trace.shapes]
-            updates = learned_mixes.schedule(shapes, self.trace.shape, self.scored.topology)
+            updates = learned_mixes.precompute_mix_updates(shapes, self.trace.shape, self.scored.topology)
             self._updates = [MixUpdate(*each) for each in updates][::-1]
         return self
 
@@ -271,7 +271,7 @@ class Compiled:
 
         Call this before it begins.
         """
-        self._measure = fragmentation.compile_fragmentation(self.scored.topology, pods)
+        self._measure = fragmentation.compile_fragmentation_measure(self.scored.topology, pods)
         self.rule = arrays.rule_of(self.scored, self._measure)
         return self
 
@@ -293,7 +293,7 @@ class Compiled:
     def _update_mix(self) -> None:
         """Switch the scoring to the next learned pod mix, as the decision machine does on `PodMixChanged`."""
         self._updated += 1
-        self.scored = self.scored.with_mix(self._updates.pop().mix)
+        self.scored = self.scored.with_learned_pod_mix(self._updates.pop().mix)
         self.rule = arrays.rule_of(self.scored, self._measure)
         pressure, self.fabric = self.fabric.pressure, tree.with_models(self.fabric, self.scored)
         moves_gangs = not np.array_equal(pressure, self.fabric.pressure)  # all that they read of the mix
@@ -306,7 +306,7 @@ class Compiled:
 
     def _note_best(self, rules: states.Rules, kind: int) -> None:
         """Store in `rules` the best bandwidth, crossing cost and speed that jobs of the class `kind` can get."""
-        pace = paces.best(self._examples[kind], self.scored, self.tiers)
+        pace = paces.best_possible_speed_factors(self._examples[kind], self.scored, self.tiers)
         rules.best[kind], rules.best_crossing[kind], rules.best_speed[kind] = pace.mb_s, pace.crossing, pace.speed
 
     def _quick_parts(self, queue: queue_config.QueueConfig, examples: list[Gang]) -> QuickParts:
@@ -317,7 +317,7 @@ class Compiled:
         models = one_model.model_indexes_fastest_first(self.scored) if queue.may_wait_for_faster_placement else []
         rules = states.new_rules(queue, examples, [0] * len(examples))._replace(
             models=np.array(models if len(models) > 1 else [], dtype=np.int64),
-            states_speeds=bool(self.scored.policy.spec.run_time.speeds),
+            states_speeds=bool(self.scored.policy.spec.run_time.sorted_gpu_speeds),
         )
         waiting = queues.new_queue(self.jobs.urgency, len(examples))
         usable = list(map(machine_state.MachineState(self.scored, queue).usable_capacity_for, examples))
@@ -524,8 +524,8 @@ def _gang_rows(
 ) -> tuple[gangs.Gangs, list[int]]:
     """Return rows for every role of the gangs of several pods, and the first row of each example; -1 for a single pod."""
     fleet, rule = scored.topology, scored.policy.spec.gangs.devices
-    search = searches.Search(snapshots.empty(fleet), scored)
-    priced = any(any(model_prices.weights(search, scored.demand(pod))) for pod in wanted)
+    search = searches.PlacementSearch(snapshots.empty(fleet), scored)
+    priced = any(any(model_prices.applicable_term_weights(search, scored.compile_request(pod))) for pod in wanted)
     models = arrays.gpu_models(fleet) if priced else []
     roles: list[Role] = []
     bounds, first_row, totals = [], [], []
@@ -533,13 +533,13 @@ def _gang_rows(
         first_row.append(len(roles) * (1 + len(models)) if gang.size > 1 else -1)
         for role in gang.roles if gang.size > 1 else ():
             whole = gang.constraint if role is gang.roles[-1] else TopologyConstraint(gang.constraint.required)
-            bounds.append(domain_capacity.bounds(fleet.tree, whole, role))
+            bounds.append(domain_capacity.resolve_role_constraints(fleet.tree, whole, role))
             roles.append(role)
             totals.append(sum(map(_whole_gpus, gang.roles)))
 
     def best(gpus: list[int]) -> Ints:
         each = [
-            gang_prices.best_possible(fleet, role.request.gpu_models, rule, count, unknown)
+            gang_prices.best_possible_bandwidth(fleet, role.request.gpu_models, rule, count, unknown)
             for unknown in (False, True)
             for role, count in zip(roles, gpus, strict=True)
         ]

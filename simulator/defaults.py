@@ -34,7 +34,7 @@ def is_peer(policy: scoring_policies.ScoringPolicy) -> bool:
 def run_time(compared: Iterable[scoring_policies.ScoringPolicy]) -> scoring_policies.RunTime:
     """Return how jobs really run under all policies of a comparison: each figure as the first one states it."""
     stated = (policy.spec.run_time for policy in compared)
-    return functools.reduce(scoring_policies.RunTime.over, stated, scoring_policies.RunTime())
+    return functools.reduce(scoring_policies.RunTime.with_defaults_from, stated, scoring_policies.RunTime())
 
 
 def queue(

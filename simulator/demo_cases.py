@@ -116,7 +116,7 @@ class Case:
             runtime=runtimes.by_name(RUNTIME),
             seed=seed,
             learns=not defaults.is_peer(policy),
-            crossing_costs=self.real.crossings,
+            crossing_costs=self.real.crossing_costs_by_level,
         )
 
 

@@ -64,19 +64,21 @@ def _for_kueue(gang: gangs.Gang, scored: scorings.Scoring, configured: bool) -> 
     """Add flavors and a level. Neither may keep a gang from ever starting, so that all policies do the same work."""
     slowest_first = configured and jobs.gpus_of(gang) <= 1
     flavored = replace(gang, roles=tuple(_with_flavors(role, scored, slowest_first) for role in gang.roles))
-    gang = gang if engine.permanent_rejection(flavored, scored) else flavored
+    gang = gang if engine.find_permanent_rejection(flavored, scored) else flavored
     levels = scored.topology.tree.levels
     if gang.size == 1 or not gang.communicates or len(levels) <= 2 or gang.constraint != gangs.TopologyConstraint():
         return gang
     confined = replace(gang, constraint=gangs.TopologyConstraint(required=levels[-2]))
-    if configured and engine.fits(snapshots.empty(scored.topology), replace(confined, min_member=0), scored):
+    if configured and engine.minimum_size_fits(
+        snapshots.empty(scored.topology), replace(confined, min_member=0), scored
+    ):
         return confined
     return replace(gang, constraint=gangs.TopologyConstraint(preferred=levels[-2]))
 
 
 def _with_flavors(role: gangs.Role, scored: scorings.Scoring, slowest_first: bool) -> gangs.Role:
     """Let a role take the first GPU model that holds all its pods."""
-    pod, eligible = role.request, scored.demand(role.request).eligible
+    pod, eligible = role.request, scored.compile_request(role.request).eligible
     models = [model for model, nodes in _flavors(scored.topology).items() if eligible[nodes].any()]
     if not pod.gpus or pod.alternatives or len(models) < 2:
         return role
@@ -90,7 +92,7 @@ def _with_flavors(role: gangs.Role, scored: scorings.Scoring, slowest_first: boo
 def _flavors(fleet: topologies.Topology) -> dict[str, list[int]]:
     """Return the nodes of each GPU model, the fastest model first."""
     found: dict[str, list[int]] = {}
-    for node in np.argsort(-gpu_speeds.of_nodes(fleet), kind="stable").tolist():
+    for node in np.argsort(-gpu_speeds.relative_speed_by_node(fleet), kind="stable").tolist():
         for gpu in fleet.nodes[node].gpus[:1]:
             found.setdefault(gpu.model.name, []).append(node)
     return found

@@ -219,13 +219,15 @@ class Replay:
     _meter: outcomes.GpuMeter = field(init=False)
     _usage: gpu_meters.Meter | None = field(default=None, init=False)
     _restarted_by: dict[int, accounts.State] = field(default_factory=dict, init=False)
-    _learner: learned_mixes.Learner = field(default_factory=learned_mixes.Learner, init=False)
-    _measure: fragmentation.Fragmentation = field(init=False)
+    _learner: learned_mixes.PodMixLearner = field(default_factory=learned_mixes.PodMixLearner, init=False)
+    _measure: fragmentation.FragmentationMeasure = field(init=False)
 
     def __post_init__(self) -> None:
         fleet = self.scored.topology
         self._measure = (
-            fragmentation.compile_fragmentation(fleet, self.measured) if self.measured else self.scored.tables.reported
+            fragmentation.compile_fragmentation_measure(fleet, self.measured)
+            if self.measured
+            else self.scored.tables.reported
         )
         self.jobs = outcomes.new_jobs(len(self.trace))
         self.machine = decision_machine.Machine(self.scored, self.queue, self.tiers)
@@ -412,7 +414,7 @@ class Replay:
         # As in a live scheduler, runs that end later do not change the deadline of an evicted job.
         self._handle(events.GangSubmitted(gang, lasts_s=self.machine.run_time_history.run_time_for_queue_order_s(gang)))
         counts = self.learns and gang.name not in self.unmanaged
-        if counts and (mix := self._learner.observe(gang, self.scored.topology)):
+        if counts and (mix := self._learner.observe_submitted_gang(gang, self.scored.topology)):
             self._decide(events.PodMixChanged(mix))
 
     def _withdraw(self, row: int) -> None:
@@ -723,7 +725,9 @@ class Replay:
         usable = fleet.gpus.astype(np.int64) - np.bitwise_count(snapshot.failed_gpus)
         free = float(snapshot.gpu_free.sum()) / snapshots.FULL
         measure = self._measure
-        fragments = measure.of(snapshot.gpu_free.astype(np.int64), snapshot.cpu_free, np.arange(len(fleet.nodes)))
+        fragments = measure.unusable_gpu_capacity(
+            snapshot.gpu_free.astype(np.int64), snapshot.cpu_free, np.arange(len(fleet.nodes))
+        )
         self.series.time_s.append(now)
         self.series.allocated_gpus.append(float(usable.sum()) - free)
         self.series.up_gpus.append(float(self._meter.gpus))

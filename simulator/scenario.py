@@ -228,4 +228,4 @@ def interruptible() -> Iterator[Callable[[], bool]]:
 
 def target_of(trace: jobs.Trace) -> targets.TargetWorkload:
     """Return the distribution of a trace's pods."""
-    return targets.from_requests(trace.requests())
+    return targets.build_workload_from_requests(trace.requests())

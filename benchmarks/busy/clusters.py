@@ -81,7 +81,7 @@ class Cluster:
     """A full cluster with its queue. Call `step`, or hand `next_event` to the machine and its effects to `follow`."""
 
     def __init__(self, size: Size = Size(), seed: int = 0, config: queue_config.QueueConfig | None = None) -> None:
-        expected = targets.from_requests(
+        expected = targets.build_workload_from_requests(
             (_pod(gpus), pods * share) for own in SIZES for (pods, gpus, _, _), share in own.items()
         )
         scoring = scorings.compile_scoring(policies.load("muster"), topology(size), expected)

@@ -89,16 +89,16 @@ class Placement(_Installation):
 
     def __init__(self, case: Case, source: str) -> None:
         super().__init__(case, source)
-        self._snapshot, self._learner = snapshots.empty(self._fleet), learned_mixes.Learner()
+        self._snapshot, self._learner = snapshots.empty(self._fleet), learned_mixes.PodMixLearner()
         self._seen: set[Pod] = set()
         self._grants: dict[Given, snapshots.Grant] = {}
 
     def place(self, pod: Pod) -> Given | None:
         gang = _gang(pod)
-        if pod not in self._seen and (mix := self._learner.observe(gang, self._fleet)):
-            self._scoring = self._scoring.with_mix(mix)
+        if pod not in self._seen and (mix := self._learner.observe_submitted_gang(gang, self._fleet)):
+            self._scoring = self._scoring.with_learned_pod_mix(mix)
         self._seen.add(pod)
-        if not self._scoring.choose(self._snapshot, self._scoring.demand(gang.roles[0].request)):
+        if not self._scoring.choose_best_node(self._snapshot, self._scoring.compile_request(gang.roles[0].request)):
             return None  # The engine would also work out the reason, which takes most of its time.
         answer = engine.place(self._snapshot, gang, self._scoring)
         assert isinstance(answer, placements.Placement)

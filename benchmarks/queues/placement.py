@@ -179,7 +179,9 @@ def run_time_of(setting: Setting, stated: str) -> scoring_policies.RunTime:
 def scenario_of(cell: Cell, folder: Path | None = None) -> scenario.Scenario:
     """Return everything that a cell's replay needs."""
     setting, scheduler, source, seed = cell
-    policy = scoring_policies.stating(policies.load(scheduler.policy), run_time_of(setting, scheduler.stated))
+    policy = scoring_policies.with_run_time_settings(
+        policies.load(scheduler.policy), run_time_of(setting, scheduler.stated)
+    )
     if setting.cluster in CLUSTERS:
         fleet = fleet_of(setting.cluster)
         trace = jobs_of(inputs.traces(folder), setting.cluster, setting.load, source, seed)
@@ -199,7 +201,7 @@ def scenario_of(cell: Cell, folder: Path | None = None) -> scenario.Scenario:
         seed=seed,
         speeds=TRUE_SPEEDS if setting == TWO_SPEEDS else speeds.EQUAL,
         learns=scheduler.policy == policies.DEFAULT,
-        crossing_costs=run_time_of(setting, "true").crossings,
+        crossing_costs=run_time_of(setting, "true").crossing_costs_by_level,
     )
 
 

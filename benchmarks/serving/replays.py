@@ -116,8 +116,11 @@ class Muster:
         for work in newest_first:
             [node] = held[work.name].placement.nodes
             alone = all(self._work[each.gang.name].service == work.service for each in held.on_node(node))
-            candidates.append(scale_downs.Candidate(node, work.gpus, alone))
-        return [newest_first[index] for index in scale_downs.order(self._machine.snapshot, candidates, "redundant")]
+            candidates.append(scale_downs.Replica(node, work.gpus, alone))
+        return [
+            newest_first[index]
+            for index in scale_downs.replica_removal_order(self._machine.snapshot, candidates, "redundant")
+        ]
 
     def _handle(self, event: events.Event, now: float) -> None:
         for effect in self._machine.handle(event, now):

@@ -53,7 +53,7 @@ def under_muster(week: demand.Week) -> Replayed:
         replace(installed, awaits_pods=False, reservation_s=0.0, offers=(), tenants=tenants_of(cluster)),
         replace(COSTS, maintenance=tuple(faults.Maintenance(each.node, *each.span) for each in week.node_outages)),
         learns=True,
-        crossing_costs=truth.crossings if cluster.split_percent else (),
+        crossing_costs=truth.crossing_costs_by_level if cluster.split_percent else (),
     ).replay()
 
     def observe(_: events.Event, decided: Sequence[effects.Effect], now: float) -> None:

@@ -15,7 +15,7 @@ from scheduler.core.snapshot import fleet_caches, snapshots, topologies
 from scheduler.inputs import policies
 from simulator.collectives import recordings
 
-Costs = slowdowns.Stated
+Costs = slowdowns.ConfiguredCrossings
 
 
 def stretch(fleet: topologies.Topology, costs: Costs, gang: gangs.Gang, nodes: Collection[int]) -> float:
@@ -23,7 +23,11 @@ def stretch(fleet: topologies.Topology, costs: Costs, gang: gangs.Gang, nodes: C
     if not (costs and gang.communicates and (cost := _cost(fleet, costs, nodes))):
         return 1.0
     best = tightest(fleet, gang)
-    return max(1.0, (1000 + cost) / (1000 + slowdowns.of_grants(fleet, costs, best.grants))) if best else 1.0
+    return (
+        max(1.0, (1000 + cost) / (1000 + slowdowns.crossing_slowdown_of_grants(fleet, costs, best.grants)))
+        if best
+        else 1.0
+    )
 
 
 def uncrossed(
@@ -37,7 +41,7 @@ def uncrossed(
         return None
     slowest = min(gpus, key=link_ranks(fleet).__getitem__)
     machine, filled = fleet.shapes[int(fleet.shape[slowest])], list(gpus.values())
-    if slowdowns.table(fleet, costs)[_finest(fleet), slowest]:  # Leaving a node has a cost too.
+    if slowdowns.build_slowdown_table(fleet, costs)[_finest(fleet), slowest]:  # Leaving a node has a cost too.
         filled = recordings.packed(filled, machine.gpus)
     return recordings.on(machine, [min(count, machine.gpus) for count in filled], gang.roles)
 
@@ -50,8 +54,8 @@ def link_ranks(fleet: topologies.Topology) -> slowdowns.Ints:
 
 
 def cost_ranks(fleet: topologies.Topology, costs: Costs) -> slowdowns.Ints:
-    """Rank the entries of `slowdowns.table`, the dearest first. Those of different levels differ."""
-    table = slowdowns.table(fleet, costs)
+    """Rank the entries of `slowdowns.build_slowdown_table`, the dearest first. Those of different levels differ."""
+    table = slowdowns.build_slowdown_table(fleet, costs)
     keys = np.arange(len(table))[:, None] - table * len(table)
     return np.searchsorted(np.unique(keys), keys).astype(np.int64)
 
@@ -68,7 +72,7 @@ def tightest(fleet: topologies.Topology, gang: gangs.Gang) -> placements.Placeme
     empty, scoring = snapshots.empty(fleet), _scoring(fleet)
     for level in reversed(fleet.tree.levels):
         confined = replace(gang, constraint=gangs.TopologyConstraint(level), min_member=0)
-        if engine.permanent_rejection(confined, scoring) is None:
+        if engine.find_permanent_rejection(confined, scoring) is None:
             answer = engine.place(empty, confined, scoring)
             if isinstance(answer, placements.Placement):
                 return answer
@@ -87,4 +91,6 @@ def _finest(fleet: topologies.Topology) -> int:
 def _cost(fleet: topologies.Topology, costs: Costs, nodes: Collection[int]) -> int:
     if len(nodes) < 2:
         return 0
-    return int(slowdowns.of_packs(fleet, costs, np.array(sorted(nodes)), np.zeros(1, dtype=np.int64))[0])
+    return int(
+        slowdowns.crossing_slowdowns_of_gangs(fleet, costs, np.array(sorted(nodes)), np.zeros(1, dtype=np.int64))[0]
+    )

@@ -51,7 +51,10 @@ def is_wired(machine: nodes.NodeTopology) -> bool:
 def guessed_mb_s(fleet: topologies.Topology) -> frozenset[int]:
     """Return the bandwidths that are only guesses: those of machines about whose links nothing is known, and of no other."""
     known: set[int] = set()
-    guessed = {bandwidths.HOST_NETWORK_MB_S * 1000 // int(factor) for factor in bandwidths.DEFAULT.factors(fleet.tree)}
+    guessed = {
+        bandwidths.HOST_NETWORK_MB_S * 1000 // int(factor)
+        for factor in bandwidths.DEFAULT.oversubscription_by_level(fleet.tree)
+    }
     for shape in fleet.shapes:
         rings = set(map(int, np.unique(shape.bandwidth_table))) if shape.gpus <= subsets.DENSE_GPUS else set()
         if is_wired(shape.machine):
@@ -90,7 +93,7 @@ def of(shape: jobs.JobShape, default: str = DEFAULT) -> Recording:
 def on(machine: shapes.NodeShape, filled: Sequence[int], roles: Sequence[gangs.Role] = ()) -> Recording:
     """Return what the collectives of a job have on idle machines of one domain, with `filled` GPUs on each.
 
-    If the `roles` have more pods with GPUs than there are nodes, the limit of `bandwidths.between_pods` applies.
+    If the `roles` have more pods with GPUs than there are nodes, the limit of `bandwidths.bandwidth_between_colocated_pods` applies.
     """
     if sum(filled) < 2:
         return UNKNOWN
@@ -99,16 +102,16 @@ def on(machine: shapes.NodeShape, filled: Sequence[int], roles: Sequence[gangs.R
     workers = [role for role in roles if role.request.gpus]
     if sum(role.count for role in workers) > len(filled) and not machine.machine.gpus[0].fabric_id:
         smallest = min(machine.gpus, *(role.request.gpus for role in workers))
-        ring = min(ring, bandwidths.outward(machine, machine.best(smallest, (1 << machine.gpus) - 1)))
+        ring = min(ring, bandwidths.network_bandwidth_of_gpus(machine, machine.best(smallest, (1 << machine.gpus) - 1)))
     if len(filled) == 1:
         return Recording(ring, 1)
     if machine.machine.gpus[0].fabric_id:
         link, racks = int(machine.bandwidth_table.max()), math.ceil(len(filled) / catalog.TRAYS_PER_RACK)
         if racks == 1:
             return Recording(min(ring, link), 1)
-        nics = catalog.TRAYS_PER_RACK * bandwidths.outward(machine, masks[0])
-        return Recording(min(ring, nics, bandwidths.across_fabrics(link, racks)), len(filled))
-    return Recording(min(ring, *(bandwidths.outward(machine, mask) for mask in masks)), len(filled))
+        nics = catalog.TRAYS_PER_RACK * bandwidths.network_bandwidth_of_gpus(machine, masks[0])
+        return Recording(min(ring, nics, bandwidths.max_bandwidth_across_fabrics(link, racks)), len(filled))
+    return Recording(min(ring, *(bandwidths.network_bandwidth_of_gpus(machine, mask) for mask in masks)), len(filled))
 
 
 def packed(pods: Sequence[int], gpus: int) -> list[int]:

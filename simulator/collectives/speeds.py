@@ -68,7 +68,9 @@ def of_policy(stated: scoring_policies.RunTime, *fleets: fabrics.Fabric) -> Spee
     counts = [Counter(gpu.model for node in fleet.nodes() for gpu in node.gpus) for fleet in fleets]
     by_gpu: dict[str, float] = {}
     for models in (kinds.values(), *reversed(counts)):
-        by_gpu |= {name: own for name, own in gpu_speeds.of_models(list(models), stated.gpu_speeds).items() if own}
+        by_gpu |= {
+            name: own for name, own in gpu_speeds.speed_by_gpu_model(list(models), stated.gpu_speeds).items() if own
+        }
     usual = next((by_gpu[model.name] for model, _ in counts[0].most_common() if model.name in by_gpu), 1.0)
     recorded = {kind: by_gpu.get(model.name, usual) for kind, model in kinds.items()}
     return Speeds({}, usual, recorded | {name.lower(): own for name, own in by_gpu.items()}, by_gpu)
@@ -84,4 +86,4 @@ def in_policy(
     by_gpu = {node.gpus[0].model.name: speeds.of_node(node) for node in machines}
     relative = {name: max(1e-3, own / max(by_gpu.values())) for name, own in by_gpu.items()}
     given = scoring_policies.RunTime.model_validate({"gpuSpeeds": relative})
-    return scoring_policies.stating(policy, policy.spec.run_time.over(given))
+    return scoring_policies.with_run_time_settings(policy, policy.spec.run_time.with_defaults_from(given))

@@ -89,7 +89,9 @@ def command(
     if (stated := run_time.model_dump(by_alias=True, exclude_defaults=True)) and not as_json:
         console.note([f"all policies use the placement costs of the first one that states any: {json.dumps(stated)}"])
     tree = trees.compile_tree(read.fleet)
-    unknown = [level for level in run_time.crossing_percent if not slowdowns.domains(tree, level).any()]
+    unknown = [
+        level for level in run_time.crossing_percent if not slowdowns.domains_of_configured_level(tree, level).any()
+    ]
     console.note(
         f"crossingPercent: the fleet has no level {each}; it has {', '.join(tree.levels[1:])}" for each in unknown
     )

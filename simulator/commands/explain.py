@@ -66,7 +66,7 @@ def command(given: inputs.Arguments, job: str, name: str, seed: int, as_json: bo
     driven, decisions = watch(made.replay, job)
     snapshot = before(driven, job)
     gang = demands.with_mig_rule(snapshot.topology, made.trace.gang(int(row[0])))
-    story = explanations.explain(snapshot, gang, driven.scored)
+    story = explanations.explain_placement(snapshot, gang, driven.scored)
     submitted = float(made.trace.submit_s[int(row[0])])
     if as_json:
         console.put_json(as_dict(story, decisions, submitted))

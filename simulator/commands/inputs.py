@@ -373,7 +373,7 @@ class Inputs:
             seed,
             self.given.validate,
             speeds=speeds.of_policy(run_time, self.fleet),
-            crossing_costs=run_time.crossings,
+            crossing_costs=run_time.crossing_costs_by_level,
             calendar=self.calendar,
             learns=self.given.target == LEARNED,
         )

@@ -96,14 +96,20 @@ def expect(trace: Path, name: str) -> None:
     """
     read = traces.read(trace)
     console.note(read.notes)
-    expected = expected_pods.most_frequent(pods.recorded(read).requests())
-    made = (replace(each, policy=scoring_policies.expecting(each.policy, expected)) for each in proposals.load(name))
+    expected = expected_pods.summarize_pod_requests(pods.recorded(read).requests())
+    made = (
+        replace(each, policy=scoring_policies.with_expected_pods(each.policy, expected))
+        for each in proposals.load(name)
+    )
     click.echo(yaml.safe_dump_all(map(proposals.as_object, made), sort_keys=False, default_flow_style=None), nl=False)
 
 
 def _defaults(made: scoring_policies.ScoringPolicy) -> str:
     """Write all weights that a policy has, also those that its document leaves out, as a comment."""
-    weights = {"pods": scoring_policies.pod_weights(made), "gangs": scoring_policies.gang_weights(made.spec.gangs)}
+    weights = {
+        "pods": scoring_policies.effective_pod_weights(made),
+        "gangs": scoring_policies.effective_gang_weights(made.spec.gangs),
+    }
     lines = [
         f"#   {kind}: {{{', '.join(f'{name}: {weight}' for name, weight in own.items())}}}\n"
         for kind, own in weights.items()

@@ -104,7 +104,7 @@ def nodes_of(snapshot: snapshots.Snapshot) -> Nodes:
     """Copy a snapshot's occupancy into kernel order."""
     fleet = snapshot.topology
     order = np.argsort(fleet.tie).astype(np.int64)
-    unknown = bandwidths.unknown_links(fleet)
+    unknown = bandwidths.nodes_with_unknown_links(fleet)
     return Nodes(
         cpu=snapshot.cpu_free[order],
         memory=snapshot.memory_free[order],
@@ -131,11 +131,15 @@ def pods_of(scored: scorings.Scoring, requests: Iterable[PodRequest]) -> Pods:
         A request that the kernels do not support.
     """
     kinds = {RequestKind.CPU: CPU, RequestKind.SHARE: SHARE, RequestKind.WHOLE: WHOLE}
-    wanted = [scored.demand(pod) for pod in requests]
+    wanted = [scored.compile_request(pod) for pod in requests]
     if not all(supported(w.request) for w in wanted):
         raise ValueError("compiled code knows no MIG partitions, NICs or other accelerators")
     order = np.argsort(scored.topology.tie)
-    best = [scored.tables.rings.best(w, scored.topology, unknown) for unknown in (False, True) for w in wanted]
+    best = [
+        scored.tables.rings.best_speed_in_empty_cluster(w, scored.topology, unknown)
+        for unknown in (False, True)
+        for w in wanted
+    ]
     return Pods(
         cpu=np.array([w.cpu_milli for w in wanted], dtype=np.int64),
         memory=np.array([w.memory_mib for w in wanted], dtype=np.int64),
@@ -152,12 +156,12 @@ def supported(pod: PodRequest) -> bool:
     return not (pod.mig or pod.nics or pod.accelerators)
 
 
-def rule_of(scored: scorings.Scoring, measured: fragmentation.Fragmentation | None = None) -> Rule:
+def rule_of(scored: scorings.Scoring, measured: fragmentation.FragmentationMeasure | None = None) -> Rule:
     """Flatten a compiled policy."""
     fleet, tables = scored.topology, scored.tables
     order = np.argsort(fleet.tie)
     whole = np.zeros(33, dtype=np.int64)
-    for size, share in tables.prices.whole.items():
+    for size, share in tables.prices.whole_node_shares.items():
         whole[size] = share
     return Rule(
         number=RULE_NUMBERS[scored.policy.spec.pods.rule],
@@ -165,7 +169,7 @@ def rule_of(scored: scorings.Scoring, measured: fragmentation.Fragmentation | No
         full=_target(fleet, tables.whole),
         thresholds=tables.thresholds,
         residual=tables.prices.residual.copy(),  # numba compiles everything again for an array that is read-only
-        kappa=tables.prices.kappa,
+        kappa=tables.prices.gpu_per_cpu,
         pressure=tables.prices.pod_pressure[order],
         peak=tables.rings.peak,
         peak_start=tables.rings.start,
@@ -180,7 +184,11 @@ def rule_of(scored: scorings.Scoring, measured: fragmentation.Fragmentation | No
 
 
 def _by_use(scored: scorings.Scoring, one_gpu: bool) -> Ints:
-    return np.add(*scored.at_use(EVERY_STEP, one_gpu).values()) if scored.depends_on_use(one_gpu) else NO_TABLE
+    return (
+        np.add(*scored.machine_cost_terms_at_utilization(EVERY_STEP, one_gpu).values())
+        if scored.costs_depend_on_utilization(one_gpu)
+        else NO_TABLE
+    )
 
 
 def gpu_models(fleet: topologies.Topology) -> list[int]:
@@ -190,7 +198,7 @@ def gpu_models(fleet: topologies.Topology) -> list[int]:
 
 @lru_cache(maxsize=4)
 def _models(fleet: topologies.Topology) -> tuple[list[str], Ints]:
-    """Number the GPU models; a node has the model of its first GPU, as `Fragmentation` sees it.
+    """Number the GPU models; a node has the model of its first GPU, as `FragmentationMeasure` sees it.
 
     Raises
     ------
@@ -205,7 +213,7 @@ def _models(fleet: topologies.Topology) -> tuple[list[str], Ints]:
     return known, np.array([number[name] for name in names], dtype=np.int64)
 
 
-def _target(fleet: topologies.Topology, measure: fragmentation.Fragmentation) -> Target:
+def _target(fleet: topologies.Topology, measure: fragmentation.FragmentationMeasure) -> Target:
     """Flatten a fragmentation measure: access per model instead of per node."""
     known, model = _models(fleet)
     masks = np.zeros(len(measure.cpu), dtype=np.int64)

@@ -54,7 +54,7 @@ class Gangs(NamedTuple):
     alone: Ints = tree.NOTHING
     model: Ints = tree.NOTHING
     last: Ints = tree.NOTHING
-    beam: int = default_rule.NODE_BEAM
+    beam: int = default_rule.MAX_NODES_TO_PRICE
     best_with_last: Ints = tree.NOTHING
 
 

@@ -99,24 +99,24 @@ def tree_of(
     fleet: topologies.Topology,
     gangs: scoring_policies.GangScoring,
     tiers: bandwidths.Tiers,
-    stated: slowdowns.Stated = (),
+    stated: slowdowns.ConfiguredCrossings = (),
 ) -> Tree:
     """Flatten the fabric of a fleet and the tables of the gang rules."""
     compiled = fleet.tree
-    children = domain_capacity.family(compiled).children
-    rates = bandwidths.rates(fleet, gangs.devices)
-    worth = gang_prices.worth(fleet)
-    weights = scoring_policies.gang_weights(gangs)
+    children = domain_capacity.build_tree_index(compiled).children
+    rates = bandwidths.build_bandwidth_tables(fleet, gangs.devices)
+    worth = gang_prices.build_free_capacity_values(fleet)
+    weights = scoring_policies.effective_gang_weights(gangs)
     row = np.empty(len(fleet.nodes), dtype=np.int64)
     row[np.argsort(fleet.tie)] = np.arange(len(fleet.nodes))
     by_level = [compiled.domains_at(level) for level in range(len(compiled.levels))]
-    (model, model_gpus), runs = speed_prices.models(fleet), broken_domains.runs(fleet)
+    (model, model_gpus), runs = speed_prices.number_gpu_models(fleet), broken_domains.group_sibling_nodes(fleet)
     return Tree(
         level=compiled.level.astype(np.int64),
         first_node=compiled.first_node.astype(np.int64),
         last_node=compiled.last_node.astype(np.int64),
         ancestor=compiled.ancestor.astype(np.int64),
-        node=domain_capacity.family(compiled).node,
+        node=domain_capacity.build_tree_index(compiled).node,
         child=np.array([c for family in children for c in family], dtype=np.int64),
         first_child=np.cumsum([0, *(len(family) for family in children)], dtype=np.int64),
         at=np.concatenate(by_level).astype(np.int64),
@@ -135,12 +135,16 @@ def tree_of(
         worth_node=worth.node,
         worth_domain=worth.domain,
         worth_start=worth.start,
-        factor=tiers.factors(compiled),
-        crossing=slowdowns.table(fleet, stated),
-        crossing_weight=gang_prices.lost_time_weight(gangs),
+        factor=tiers.oversubscription_by_level(compiled),
+        crossing=slowdowns.build_slowdown_table(fleet, stated),
+        crossing_weight=gang_prices.weight_of_lost_run_time(gangs),
         joined=fabrics.joined_numbers(fleet),
-        unpriced_factor=slowdowns.unpriced_tiers(fleet, stated, tiers).factors(compiled),
-        weight=np.array([*(weights.get(name, 0) for name in gang_prices.TERMS), *model_prices.multipliers(gangs)]),
+        unpriced_factor=slowdowns.oversubscription_without_configured_levels(
+            fleet, stated, tiers
+        ).oversubscription_by_level(compiled),
+        weight=np.array(
+            [*(weights.get(name, 0) for name in gang_prices.TERMS), *model_prices.configured_term_weights(gangs)]
+        ),
         gpus=fleet.total_gpus,
         model=model,
         model_gpus=model_gpus,
@@ -149,24 +153,24 @@ def tree_of(
         run_gpus=runs.gpus,
         run_of=runs.of_node,
         rule=RULES[gangs.domains],
-        alphabet=domain_capacity.family(compiled).alphabet,
+        alphabet=domain_capacity.build_tree_index(compiled).alphabetical_rank,
     )
 
 
 def with_models(tree: Tree, scored: scorings.Scoring) -> Tree:
     """Return the tree with the prices of GPU models, which depend on the policy and the pod mix."""
     return tree._replace(
-        pressure=model_prices.pressure_at(scored, arrays.EVERY_STEP),
-        speed=gpu_speeds.of_nodes(scored.topology, scored.policy.spec.run_time.speeds),
-        slower=scored.slower,
-        slowest=int(scored.slower.max(initial=0)),
+        pressure=model_prices.gang_pressure_at_utilization(scored, arrays.EVERY_STEP),
+        speed=gpu_speeds.relative_speed_by_node(scored.topology, scored.policy.spec.run_time.sorted_gpu_speeds),
+        slower=scored.slowdown_by_node,
+        slowest=int(scored.slowdown_by_node.max(initial=0)),
     )
 
 
 def counts_of(fleet: topologies.Topology) -> Counts:
     """Return the counts of the empty fleet."""
     gpus = fleet.gpus.astype(np.int64)
-    used = np.zeros_like(speed_prices.models(fleet).gpus_of_model)
+    used = np.zeros_like(speed_prices.number_gpu_models(fleet).gpus_of_model)
     return Counts(gpus.copy(), fleet.tree.sums(gpus), fleet.tree.sums((gpus > 0).astype(np.int64)), used)
 
 
@@ -191,8 +195,8 @@ def recount(tree, counts, gpus, node, free):  # type: ignore[no-untyped-def]
 @jit.hot
 def use(tree, counts, node):  # type: ignore[no-untyped-def]
     """Return the step of use of a node's GPU model; twin of ``speed_prices.use``."""
-    own = speed_prices.STEPS * counts.model_used[tree.model[node]] // tree.model_gpus[tree.model[node]]
-    return own + speed_prices.STEPS * (tree.gpus - counts.free_in[0]) // tree.gpus
+    own = speed_prices.UTILIZATION_STEPS * counts.model_used[tree.model[node]] // tree.model_gpus[tree.model[node]]
+    return own + speed_prices.UTILIZATION_STEPS * (tree.gpus - counts.free_in[0]) // tree.gpus
 
 
 @jit.inner

@@ -90,7 +90,7 @@ def _treatment(job: histories.Job, history: histories.History, scoring: scorings
         return Treatment.NO_GANG
     if not job.queued_s:
         return Treatment.NEVER_QUEUED
-    refused = engine.permanent_rejection(_on_its_models(job, scoring.topology), scoring)
+    refused = engine.find_permanent_rejection(_on_its_models(job, scoring.topology), scoring)
     return Treatment.COMPARED if refused is None else Treatment.REFUSED
 
 
@@ -101,7 +101,7 @@ def _ran_in_turn(job: histories.Job) -> bool:
 def worse_jobs(history: histories.History, scoring: scorings.Scoring) -> Iterator[tuple[str, differences.Difference]]:
     """Yield by name the jobs that had running pods, and that Muster would never start or would hold until all pods fit."""
     for job in (job for job in history.jobs if job.runs):
-        if _has_whole_gpus(job, history) and (never := engine.permanent_rejection(job.gang, scoring)):
+        if _has_whole_gpus(job, history) and (never := engine.find_permanent_rejection(job.gang, scoring)):
             yield job.gang.name, differences.never_starts(never)
         elif job.gang.min_pods_to_start > 1 and _ran_in_turn(job):
             yield job.gang.name, differences.waits_for_all(job.gang)

@@ -65,7 +65,7 @@ def of(
 
 def _run_times(policy: scoring_policies.ScoringPolicy | None) -> str:
     recorded = "Run times are as recorded, on the same GPU model"
-    if not (policy and policy.spec.run_time.crossings):
+    if not (policy and policy.spec.run_time.crossing_costs_by_level):
         return (
             f"{recorded}: a better placement makes no job faster, unless --policy states what crossing a level costs."
         )

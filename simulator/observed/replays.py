@@ -92,7 +92,7 @@ def run(
 ) -> Result:
     """Replay a record, with `resumable` percent of the compared jobs resumable."""
     origin_s, fleet = history.began_s - LEAD_S, scoring.topology
-    costs = scoring.policy.spec.run_time.crossings
+    costs = scoring.policy.spec.run_time.crossing_costs_by_level
     by_name, trace = {arrival.gang.name: arrival for arrival in arrived}, trace_of(history, arrived, fleet, costs)
     trace = resumable_jobs.with_share(trace, resumable)
     submitted = zip(trace.names.tolist(), trace.submit_s.tolist(), strict=True)

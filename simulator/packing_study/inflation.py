@@ -47,7 +47,7 @@ class Workload:
     def target(self) -> targets.TargetWorkload:
         """Return the distribution of the pods: what the study's policies know about the future."""
         counts = np.bincount(self.pods, minlength=len(self.requests)).tolist()
-        return targets.from_requests(zip(self.requests, counts, strict=True))
+        return targets.build_workload_from_requests(zip(self.requests, counts, strict=True))
 
     def kinds(self) -> Ints:
         """Return the row in `KINDS` of every request."""
@@ -169,7 +169,7 @@ class Experiment:
     fleet: topologies.Topology
     work: Workload
     policy: scoring_policies.ScoringPolicy
-    tables: tables.Tables
+    tables: tables.ScoringTables
     learns: bool = False
 
     def run(self, seed: int, compiled: bool | None = None) -> Run:
@@ -205,10 +205,10 @@ def experiment(
     own rule has to learn it instead. The study knows neither racks nor run times, so all GPU models count as equally fast.
     """
     machines = {node.name: node for node in source.nodes()}
-    if len(broken_domains.runs(fleet := topologies.compile_topology(source)).above) > 1:
+    if len(broken_domains.group_sibling_nodes(fleet := topologies.compile_topology(source)).above) > 1:
         fleet = topologies.compile_topology(fabrics.build_from_domain_paths(machines, dict.fromkeys(machines, ()), ()))
     equal = dict.fromkeys(filter(None, topologies.shape_models(fleet)), 1.0)
-    chosen = scoring_policies.stating(chosen, scoring_policies.RunTime(gpu_speeds=equal))
+    chosen = scoring_policies.with_run_time_settings(chosen, scoring_policies.RunTime(gpu_speeds=equal))
     learns = learns and chosen.spec.pods.rule == "opportunity-cost" and not chosen.spec.expected
     return Experiment(fleet, work, chosen, scorings.compile_scoring(chosen, fleet, work.target()).tables, learns)
 
@@ -216,10 +216,10 @@ def experiment(
 def _learning(whole: scorings.Scoring, work: Workload, sequence: Ints) -> Iterator[tuple[scorings.Scoring, Ints]]:
     """Split the submissions at the updates of the learned mix."""
     shapes = [gangs.Gang("pod", (gangs.Role("pod", 1, pod),)) for pod in work.requests]
-    updates = dict(learned_mixes.schedule(shapes, sequence[:-1], whole.topology))
+    updates = dict(learned_mixes.precompute_mix_updates(shapes, sequence[:-1], whole.topology))
     mixes = (targets.TargetWorkload(()), *updates.values())
     for mix, part in zip(mixes, np.split(sequence, list(updates)), strict=True):
-        scored = whole.with_mix(mix)
+        scored = whole.with_learned_pod_mix(mix)
         scored.tables = replace(scored.tables, popular=whole.tables.popular)  # Muster's rule does not read this.
         yield scored, part
 
@@ -254,14 +254,18 @@ def _interpreted(snapshot: snapshots.Snapshot, work: Workload, pieces: Pieces) -
     node, total = [], []
     for scored, part in pieces:
         measure = scored.tables.popular
-        fragments = measure.of(snapshot.gpu_free.astype(np.int64), snapshot.cpu_free, np.arange(len(snapshot.up)))
+        fragments = measure.unusable_gpu_capacity(
+            snapshot.gpu_free.astype(np.int64), snapshot.cpu_free, np.arange(len(snapshot.up))
+        )
         for pod in part.tolist():
-            wanted = scored.demand(work.requests[pod])
-            choice = scored.choose(snapshot, wanted)
+            wanted = scored.compile_request(work.requests[pod])
+            choice = scored.choose_best_node(snapshot, wanted)
             if choice:
-                snapshot.take(scored.grant(snapshot, wanted, choice))
+                snapshot.take(scored.build_first_fit_grant(snapshot, wanted, choice))
                 at = np.array([choice.node])
-                fragments[at] = measure.of(snapshot.gpu_free[at].astype(np.int64), snapshot.cpu_free[at], at)
+                fragments[at] = measure.unusable_gpu_capacity(
+                    snapshot.gpu_free[at].astype(np.int64), snapshot.cpu_free[at], at
+                )
             node.append(choice.node if choice else -1)
             total.append(fragments.sum())
     return np.array(node, dtype=np.int64), np.array(total, dtype=np.int64)

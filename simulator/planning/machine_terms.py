@@ -40,7 +40,7 @@ class Terms:
     def with_run_time(self, stated: scoring_policies.RunTime, *fleets: fabrics.Fabric) -> Terms:
         """Add what a policy states. Speeds of machine models take precedence; the first fleet is today's."""
         speeds = self.speeds if self.speeds.by_machine else of_policy(stated, *fleets)
-        return replace(self, speeds=speeds, crossing_costs=stated.crossings)
+        return replace(self, speeds=speeds, crossing_costs=stated.crossing_costs_by_level)
 
     def power(self, machines: Iterable[nodes.NodeTopology]) -> float:
         """Return the kW of some machines, as far as they were given."""

@@ -72,7 +72,10 @@ class Setting:
 
 
 def _weights(policy: scoring_policies.ScoringPolicy) -> dict[str, dict[str, int]]:
-    return {"pods": scoring_policies.pod_weights(policy), "gangs": scoring_policies.gang_weights(policy.spec.gangs)}
+    return {
+        "pods": scoring_policies.effective_pod_weights(policy),
+        "gangs": scoring_policies.effective_gang_weights(policy.spec.gangs),
+    }
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -276,7 +279,9 @@ def bandwidths(base: Setting) -> Iterator[Setting]:
 
 def expecting(base: Setting, trace: jobs.Trace) -> Setting:
     """Return a setting whose policy expects the pods of a trace."""
-    policy = scoring_policies.expecting(_with(base, {}).policy, expected_pods.most_frequent(recorded(trace).requests()))
+    policy = scoring_policies.with_expected_pods(
+        _with(base, {}).policy, expected_pods.summarize_pod_requests(recorded(trace).requests())
+    )
     return replace(base, policy=policy)
 
 

@@ -46,7 +46,7 @@ def _of_case(ready: cases.Ready, goal: goals.Goal | None, stopped: workers.Stopp
 
 
 def _needs(gang: gangs.Gang, scored: scorings.Scoring) -> str:
-    refused = engine.permanent_rejection(gang, scored)
+    refused = engine.find_permanent_rejection(gang, scored)
     gpus = f"{jobs.gpus_of(gang):g} GPU{'s' * (jobs.gpus_of(gang) != 1)}"
     if models := sorted({model for role in gang.roles for model in role.request.gpu_models}):
         gpus += f" of the model {' or '.join(models)}"

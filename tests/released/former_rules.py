@@ -22,7 +22,7 @@ def use_former_links(monkeypatch: pytest.MonkeyPatch) -> None:
     """Direct NVLinks ran a single ring, and the pods on one node could use the links between their GPUs."""
     today = wiring.wiring
     monkeypatch.setattr(wiring, "wiring", lambda machine: dataclasses.replace(today(machine), switched=True))
-    monkeypatch.setattr(bandwidths, "between_pods", lambda *_: bandwidths.NO_LIMIT)
+    monkeypatch.setattr(bandwidths, "bandwidth_between_colocated_pods", lambda *_: bandwidths.NO_LIMIT)
 
 
 def use_former_devices(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -30,30 +30,32 @@ def use_former_devices(monkeypatch: pytest.MonkeyPatch) -> None:
 
     Small pods also spared the last two or four free GPUs of a node.
     """
-    today, fastest = wiring.wiring, rings.Rings._fastest
+    today, fastest = wiring.wiring, rings.PodSpeedTables._speed_on_best_free_devices
 
     def without_losses(machine):
         return dataclasses.replace(today(machine), sockets=(), nic_loss=((0,) * len(machine.nics),) * len(machine.gpus))
 
     def gpus_first(snapshot, pod, nodes, counts):
         for node, count in zip(nodes, counts, strict=True):
-            grants = device_choice.grants(snapshot, dataclasses.replace(pod, nics=0), node, count, "best-subset")
-            nics = device_choice._nics(snapshot, pod, node, [grant.mask for grant in grants])
+            grants = device_choice.choose_devices_on_node(
+                snapshot, dataclasses.replace(pod, nics=0), node, count, "best-subset"
+            )
+            nics = device_choice._choose_nearest_nics(snapshot, pod, node, [grant.mask for grant in grants])
             yield from (dataclasses.replace(grant, nic_mask=own) for grant, own in zip(grants, nics, strict=True))
 
     def without_nics(tables, snapshot, pod, nodes):
         return fastest(tables, snapshot, dataclasses.replace(pod, nics=0), nodes)
 
     def beside_gpus(fleet, shape, mask, _):
-        return bandwidths.outward(fleet.shapes[shape], mask)
+        return bandwidths.network_bandwidth_of_gpus(fleet.shapes[shape], mask)
 
     monkeypatch.setattr(wiring, "wiring", without_losses)
-    monkeypatch.setattr(fragmentation.Fragmentation, "per_gpu", lambda measure: measure)
-    monkeypatch.setattr(device_choice, "_with_nics", gpus_first)
-    monkeypatch.setattr(device_choice, "_best_set", lambda *_: localities.Choice())
-    monkeypatch.setattr(rings.Rings, "_fastest", without_nics)
-    monkeypatch.setattr(localities, "can_lose", lambda *_: False)
-    monkeypatch.setattr(bandwidths, "_through_nics", beside_gpus)
+    monkeypatch.setattr(fragmentation.FragmentationMeasure, "with_single_gpu_pods", lambda measure: measure)
+    monkeypatch.setattr(device_choice, "_choose_whole_gpus_with_nics", gpus_first)
+    monkeypatch.setattr(device_choice, "_fastest_gpus_in_attribute_group", lambda *_: localities.DeviceChoice())
+    monkeypatch.setattr(rings.PodSpeedTables, "_speed_on_best_free_devices", without_nics)
+    monkeypatch.setattr(localities, "can_lose_speed_to_distance", lambda *_: False)
+    monkeypatch.setattr(bandwidths, "_bandwidth_through_nics", beside_gpus)
 
 
 def use_former_backfill(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -64,7 +66,7 @@ def use_former_backfill(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def use_former_ties(monkeypatch: pytest.MonkeyPatch) -> None:
     """A standalone pod took the first of equal nodes, even in an idle rack."""
-    monkeypatch.setattr(broken_domains, "keys", lambda _, nodes: np.zeros_like(nodes))
+    monkeypatch.setattr(broken_domains, "empty_node_sort_keys", lambda _, nodes: np.zeros_like(nodes))
 
 
 def use_former_preemptors(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -99,7 +101,7 @@ def use_former_queue(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(deadlines, "BOUNDS", dataclasses.replace(deadlines.BOUNDS, longest_s=168 * 3600.0))
     monkeypatch.setattr(ending_pods.ClusterAfterTermination, "__init__", lambda soon, _: setattr(soon, "gangs", {}))
     monkeypatch.setattr(ending_pods.ClusterAfterTermination, "__bool__", lambda _: False)
-    monkeypatch.setattr(machine_demand, "blocked_by_one_gpu", lambda fleet, _: np.zeros_like(fleet.gpus))
+    monkeypatch.setattr(machine_demand, "extra_pressure_for_single_gpu_pod", lambda fleet, _: np.zeros_like(fleet.gpus))
 
 
 def with_running_followers(gang: gangs.Gang, _: object) -> gangs.Gang:

@@ -161,7 +161,7 @@ def use_former_rules(monkeypatch: pytest.MonkeyPatch, folder: Path) -> None:
     former_rules.use_former_links(monkeypatch)
     former_rules.use_former_ties(monkeypatch)
     # A gang with several roles took the tightest domain, not the cheapest (g7 in events-idle).
-    monkeypatch.setattr(several_roles, "_has_prices", lambda _: False)
+    monkeypatch.setattr(several_roles, "_uses_opportunity_cost_rule", lambda _: False)
     if folder == FIFTH:
         # All node pools shared one reservation, so g26 in events-bandwidth4 had none.
         monkeypatch.setattr(node_pools, "usable_node_mask", lambda *_: node_pools.ALL_NODES)

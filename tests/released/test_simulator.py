@@ -62,13 +62,19 @@ def use_former_prices(monkeypatch: pytest.MonkeyPatch, tray: int) -> None:
     monkeypatch.setattr(
         subsets.Subsets, "peak_speed", property(lambda own: own.peak_bandwidth.astype(np.int64).clip(0))
     )
-    monkeypatch.setattr(machine_demand, "for_partitions", lambda fleet, _: 0)
-    monkeypatch.setattr(machine_demand, "for_size_and_links", lambda fleet, _: tray * machine_demand._on_fabric(fleet))
+    monkeypatch.setattr(machine_demand, "demand_for_mig_nodes", lambda fleet, _: 0)
+    monkeypatch.setattr(
+        machine_demand,
+        "demand_for_size_and_links",
+        lambda fleet, _: tray * machine_demand._nodes_on_multi_node_nvlink(fleet),
+    )
 
 
 def use_former_run_times(monkeypatch: pytest.MonkeyPatch) -> None:
     """Undo intended changes: slow GPUs and leaving an NVLink domain were free, and a mix was priced by peak TFLOPS."""
-    monkeypatch.setattr(speed_prices, "slower", lambda fleet, _: np.zeros(len(fleet.nodes), dtype=np.int64))
+    monkeypatch.setattr(
+        speed_prices, "log_slowdown_by_node", lambda fleet, _: np.zeros(len(fleet.nodes), dtype=np.int64)
+    )
     monkeypatch.setattr(fabrics, "NVLINK_CROSSING", 0)
     monkeypatch.setattr(gpu_speeds, "PUBLISHED", {name: each[0] for name, each in gpu_speeds.DATA_SHEETS.items()})
 

@@ -54,7 +54,7 @@ def trace(jobs: Sequence[Job]) -> Trace:
     )
 
 
-TARGET = targets.from_requests(
+TARGET = targets.build_workload_from_requests(
     [
         (requests.PodRequest(gpus=1, gpu_milli=500, cpu_milli=2000), 5),
         (requests.PodRequest(gpus=1, cpu_milli=4000), 6),

@@ -94,7 +94,7 @@ def test_a_replay_in_compiled_code_is_the_same_replay(name: str, mode: queue_con
         gangs = scoring_policies.GangScoring(weights={"pressure": 500, "mixed": 500} if seed % 2 else {})
         chosen = chosen.model_copy(update={"spec": chosen.spec.model_copy(update={"gangs": gangs})})
         trace = plain_trace(seed, 220)
-        expected = targets.from_requests(trace.requests())
+        expected = targets.build_workload_from_requests(trace.requests())
         queue = queue_config.QueueConfig(mode=mode)
         twin = compiled.Compiled(trace, scorings.compile_scoring(chosen, fleet, expected, seed), queue).finish()
         plain = replay.Replay(trace, scorings.compile_scoring(chosen, fleet, expected, seed), queue).run()
@@ -162,7 +162,7 @@ def same_replay(
 ) -> list[str]:
     """Hold compiled code, in pieces of some steps, to the machine; return the machine's log."""
     times, log = runtimes.by_name("collectives"), []
-    measured = targets.from_requests(trace.requests())
+    measured = targets.build_workload_from_requests(trace.requests())
     twin = compiled.Compiled(trace, scored, queue, times=times, speeds=fast).learning(learns).measuring(measured)
     while twin.advance(steps):
         pass
@@ -182,7 +182,9 @@ def same_replay(
 def test_every_domain_rule_with_run_times_by_place_is_the_same_replay(name: str) -> None:
     for seed in range(4):
         fleet, trace = wired_fleet(seed), talking_trace(seed, 200)
-        scored = scorings.compile_scoring(policies.load(name), fleet, targets.from_requests(trace.requests()))
+        scored = scorings.compile_scoring(
+            policies.load(name), fleet, targets.build_workload_from_requests(trace.requests())
+        )
         log = [json.loads(line) for line in same_replay(trace, scored, queue_config.QueueConfig(), 1 + 50 * seed)]
         assert len({line.get("bandwidth_mb_s") for line in log}) > 5, "places should matter"
         assert sum(line["effect"] == "Wait" for line in log) > 10, "the trace should make jobs wait"
@@ -271,7 +273,9 @@ def test_the_queue_quick_is_the_same_replay(name: str) -> None:
     for seed in range(6):
         made = (wired_fleet(seed), talking_trace(seed, 200)) if seed % 3 else (mixed_fleet(), plain_trace(seed, 200))
         fleet, trace = made[0], with_owners(made[1], seed)
-        scored = scorings.compile_scoring(policies.load(name), fleet, targets.from_requests(trace.requests()))
+        scored = scorings.compile_scoring(
+            policies.load(name), fleet, targets.build_workload_from_requests(trace.requests())
+        )
         queue = queue_config.QueueConfig("quick", least_bandwidth=60 if seed else 0, patience_s=200.0 * (seed % 2))
         said += "".join(same_replay(trace, scored, queue, 1 + 50 * seed))
     assert "it will wait up to" in said and "excluded: " in said, (
@@ -282,7 +286,7 @@ def test_the_queue_quick_is_the_same_replay(name: str) -> None:
 @pytest.mark.usefixtures("one_pool")
 def test_stated_costs_are_the_same_replay() -> None:
     stated = scoring_policies.RunTime(crossingPercent={"rack": 20, "block": 60}, gpuSpeeds={"H100": 3, "L40S": 1})
-    policy, said = scoring_policies.stating(policies.load("muster"), stated), ""
+    policy, said = scoring_policies.with_run_time_settings(policies.load("muster"), stated), ""
     for seed in (1, 2):
         trace = with_owners(with_odd_sizes(talking_trace(seed, 120), seed), seed)
         scored = scorings.compile_scoring(policy, wired_fleet(seed))
@@ -316,7 +320,7 @@ def test_a_learned_mix_is_the_same_replay(name: str, mode: queue_config.Mode, se
         (wired_fleet(seed), talking_trace(seed, 128)) if seed % 3 else (mixed_fleet(), plain_trace(seed, 150))
     )
     hungry = requests.PodRequest(gpus=1, cpu_milli=40_000)  # With no mix, pods go where they do with the learned one.
-    outdated = targets.from_requests([(hungry, 1)])
+    outdated = targets.build_workload_from_requests([(hungry, 1)])
     trace, scored = with_owners(trace, seed), scorings.compile_scoring(policies.load(name), fleet, outdated)
     queue = defaults.queue(scored.policy, mode, preempt=False)
     same_replay(trace, scored, queue, 1 + 50 * seed, learns=True)
@@ -354,7 +358,9 @@ def test_odd_sizes_back_fill_and_speeds_are_the_same_replay(name: str, mode: que
     fast = speeds.Speeds({"l40s-8": 0.4, "gb200-nvl72": 2.5})
     fleet = wired_fleet(seed, unknown=5) if seed % 3 else mixed_fleet()
     trace = with_owners(with_odd_sizes((talking_trace if seed % 3 else plain_trace)(seed, 120), seed), seed)
-    scored = scorings.compile_scoring(policies.load(name), fleet, targets.from_requests(trace.requests()))
+    scored = scorings.compile_scoring(
+        policies.load(name), fleet, targets.build_workload_from_requests(trace.requests())
+    )
     queue = queue_config.QueueConfig(mode, least_bandwidth=0 if mode == "skip" else 60, easy_depth=(100, 7)[seed % 2])
     log = same_replay(trace, scored, queue, 1 + 50 * seed, fast)
     assert sum('"Wait"' in line for line in log) > 5, "the trace should make jobs wait"
@@ -362,7 +368,9 @@ def test_odd_sizes_back_fill_and_speeds_are_the_same_replay(name: str, mode: que
 
 def test_an_odd_job_passes_over_racks_that_have_its_gpus_only_in_sum() -> None:
     """Every rack has a free node for the worker and four more GPUs, but on two nodes."""
-    nodes = {f"n{n:03}": catalog.build_node_of_model("hgx-h100", f"n{n:03}") for n in range(3 * several_roles.TRIES)}
+    nodes = {
+        f"n{n:03}": catalog.build_node_of_model("hgx-h100", f"n{n:03}") for n in range(3 * several_roles.MAX_DOMAINS)
+    }
     paths = {name: (f"r{n // 3:02}",) for n, name in enumerate(nodes)}
     fleet = topologies.compile_topology(fabrics.build_from_domain_paths(nodes, paths, ("rack",)))
     trace = build(
@@ -370,7 +378,7 @@ def test_an_odd_job_passes_over_racks_that_have_its_gpus_only_in_sum() -> None:
         [pods.training(6), pods.training(11)],
         names=[f"job-{n}" for n in range(len(nodes) + 1)],
         submit_s=[0] * len(nodes) + [20],
-        duration_s=[10, 100, 100] * several_roles.TRIES + [1],
+        duration_s=[10, 100, 100] * several_roles.MAX_DOMAINS + [1],
         shape=[0] * len(nodes) + [1],
     )
     chosen = policies.load("muster")
@@ -390,7 +398,9 @@ def test_a_small_cluster_of_the_benchmark_is_the_same_replay(traces: Path, told)
 
 def test_the_queue_quick_is_the_same_replay_on_a_public_trace(traces: Path) -> None:
     trace = waits.demand(traces / "gavel-philly/2869ce.csv", 0.95, seed=1)
-    scored = scorings.compile_scoring(policies.load("muster"), waits.fleet(), targets.from_requests(trace.requests()))
+    scored = scorings.compile_scoring(
+        policies.load("muster"), waits.fleet(), targets.build_workload_from_requests(trace.requests())
+    )
     same_replay(trace, scored, BY_PRIORITY, compiled.CHUNK)
 
 
@@ -453,7 +463,7 @@ def test_a_stream_of_urgent_jobs_ends_a_reservation_in_the_same_replay() -> None
 def test_a_synthetic_trace_over_racks_is_the_same_replay() -> None:
     fleet = topologies.compile_topology(fleets.preset("80x8"))
     trace = synthetic.generate(samples.benchmark(2_500, fleet.total_gpus, 1.2), np.random.default_rng(3))
-    expected = targets.from_requests(trace.requests())
+    expected = targets.build_workload_from_requests(trace.requests())
     chosen = policies.load("muster")
     twin = compiled.Compiled(trace, scorings.compile_scoring(chosen, fleet, expected)).finish()
     plain = replay.Replay(trace, scorings.compile_scoring(chosen, fleet, expected)).run()

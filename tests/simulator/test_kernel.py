@@ -12,7 +12,7 @@ from scheduler.core.model import requests
 from scheduler.core.placement import bandwidths, scoring_policies, scorings
 from scheduler.core.placement.pricing import targets
 from scheduler.core.placement.score import cost_rows, opportunity, tables
-from scheduler.core.placement.score.fragmentation import compile_fragmentation
+from scheduler.core.placement.score.fragmentation import compile_fragmentation_measure
 from scheduler.core.snapshot import snapshots
 from simulator import kernel
 from tests.core.placement import states
@@ -59,7 +59,7 @@ ASKED = (
     requests.PodRequest(cpu_milli=8000, gpus=4, gpu_models=("P4",)),
     requests.PodRequest(cpu_milli=500, gpus=8),
 )
-WANTED = targets.from_requests([(pod, 3 + n) for n, pod in enumerate(ASKED)])
+WANTED = targets.build_workload_from_requests([(pod, 3 + n) for n, pod in enumerate(ASKED)])
 
 events = strategies.lists(
     strategies.tuples(states.pods(), strategies.integers(0, 1 << 16), strategies.integers(0, len(ASKED) - 1)),
@@ -118,10 +118,10 @@ def test_choices_and_costs_are_the_engine_s(
     both = twin(snapshot, rule)
     held: list[snapshots.Grant] = []
     for pod, pick, number in events:
-        wanted = both.scored.demand(ASKED[number])
-        chosen = both.scored.choose(snapshot, wanted)
+        wanted = both.scored.compile_request(ASKED[number])
+        chosen = both.scored.choose_best_node(snapshot, wanted)
         assert both.choose(number) == ((chosen.node, chosen.gpu) if chosen else (-1, -1))
-        row = both.scored.row(snapshot, wanted)
+        row = both.scored.refresh_cost_cache(snapshot, wanted)
         if rule != "random":
             costs = both.rows.cost[number][np.argsort(both.nodes.order)]
             able = row.cost < cost_rows.INFEASIBLE
@@ -145,9 +145,9 @@ def test_choices_and_costs_are_the_engine_s(
 def test_fragmentation_is_the_engine_s(snapshot: snapshots.Snapshot, wanted: targets.TargetWorkload) -> None:
     scored = states.compiled("fgd", snapshot.topology, wanted)
     nodes, rule = arrays.nodes_of(snapshot), arrays.rule_of(scored, scored.tables.reported)
-    measure = compile_fragmentation(snapshot.topology, wanted)
+    measure = compile_fragmentation_measure(snapshot.topology, wanted)
     every = np.arange(len(snapshot.up))
-    engine = measure.of(snapshot.gpu_free.astype(np.int64), snapshot.cpu_free, every)
+    engine = measure.unusable_gpu_capacity(snapshot.gpu_free.astype(np.int64), snapshot.cpu_free, every)
     answers = np.zeros(len(every), dtype=np.int64)
     fragments(nodes, rule.measured, answers)
     assert answers.tolist() == engine[nodes.order].tolist()
@@ -159,13 +159,13 @@ def test_totals_are_the_snapshot_s(snapshot: snapshots.Snapshot) -> None:
     free, untouched = inflate.totals(arrays.nodes_of(snapshot))
     assert free == snapshot.gpu_free.sum()
     every = np.arange(len(snapshot.up))
-    sizes = snapshot.topology.gpus[opportunity.untouched(snapshot, every)]
+    sizes = snapshot.topology.gpus[opportunity.nodes_with_all_gpus_free(snapshot, every)]
     assert untouched.tolist() == [1000 * size * int((sizes == size).sum()) for size in range(33)]
 
 
 @given(strategies.integers(0, 1 << 31), strategies.integers(0, 1 << 40), strategies.integers(0, 1 << 20))
 def test_the_hash_is_the_engine_s(seed: int, version: int, number: int) -> None:
-    assert int(mixed(seed, version, number)) == int(tables.mix(seed, version, np.array([number]))[0])
+    assert int(mixed(seed, version, number)) == int(tables.hash_node_indices(seed, version, np.array([number]))[0])
 
 
 def test_nodes_stand_in_the_order_of_ties() -> None:

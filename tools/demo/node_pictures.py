@@ -44,7 +44,7 @@ class _Column:
 
 
 def draw(state: NodeState) -> Template:
-    tree = node_trees.build(state.machine)
+    tree = node_trees.build_node_tree(state.machine)
     columns = list(_columns(tree))
     places = {name: column for column in columns for name in (column.gpu, column.nic) if name}
     used = {link for own in state.chosen.values() for link in _route(tree, places, own)}

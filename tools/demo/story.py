@@ -40,7 +40,7 @@ async def topology(scene: stage.Stage) -> Chapter:
     return Chapter(
         f"{how} {len(slices)} ResourceSlices. From them, the scheduler learns how the devices are connected:",
         [Panel(state.machine.name, [state], _hardware(state)) for state in states],
-        drawing="\n".join(node_drawings.draw(node_trees.build(states[0].machine))),
+        drawing="\n".join(node_drawings.draw(node_trees.build_node_tree(states[0].machine))),
     )
 
 
@@ -179,8 +179,8 @@ def _hardware(state: NodeState) -> str:
 
 
 def _links(state: NodeState) -> str:
-    grant = pod_links.grant_of(state.machine, state.chosen_devices())
-    return link_messages.of_pod(pod_links.describe(state.machine, grant))
+    grant = pod_links.grant_from_device_names(state.machine, state.chosen_devices())
+    return link_messages.of_pod(pod_links.describe_pod_links(state.machine, grant))
 
 
 def _whole_gpus_left(state: NodeState) -> str:
@@ -188,7 +188,7 @@ def _whole_gpus_left(state: NodeState) -> str:
         devices.parent_device_name(name) for name in itertools.chain(state.chosen_devices(), *state.others.values())
     }
     free = [gpu for gpu in state.machine.gpus if gpu.name not in used]
-    pairs = len(pod_links.nvlinked_pairs(state.machine, free))
+    pairs = len(pod_links.working_nvlinks_among(state.machine, free))
     links = reasons.format_count(pairs, "NVLink pair") if pairs else "no NVLink pair"
     replicas = len(state.others) + len(state.chosen)
     return f"{replicas} replicas on {reasons.format_count(len(used), 'GPU')}, which leaves {len(free)} whole GPUs and {links}"

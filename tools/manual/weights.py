@@ -28,7 +28,10 @@ def _weights(preset: str) -> dict[str, dict[str, int]]:
     """Return the weights of a preset by part; "" is a policy without one."""
     bare = scoring_policies.ScoringPolicy(metadata=scoring_policies.Metadata(name="bare"))
     policy = policies.load(f"preset:{preset}") if preset else bare
-    return {"pods": scoring_policies.pod_weights(policy), "gangs": scoring_policies.gang_weights(policy.spec.gangs)}
+    return {
+        "pods": scoring_policies.effective_pod_weights(policy),
+        "gangs": scoring_policies.effective_gang_weights(policy.spec.gangs),
+    }
 
 
 def blocks() -> Iterator[str]:

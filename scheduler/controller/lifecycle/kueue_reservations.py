@@ -122,7 +122,7 @@ def _suits(held: placements.Placement, asked: gangs.Gang, available: snapshots.S
     domains.
     """
     fleet = available.topology
-    if _devices(held.gang) != _devices(asked) or assigned_domains.broken(fleet, asked, held.grants):
+    if _devices(held.gang) != _devices(asked) or assigned_domains.find_constraint_violation(fleet, asked, held.grants):
         return False
     fit = {wanted: node_masks.admitted(fleet, wanted).lasting & available.up for wanted in node_masks.asked_by(asked)}
     picks = held.choices or (0,) * len(held.grants)

@@ -99,11 +99,11 @@ def few_suitable(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     """If at most `FEW` of the cluster's GPUs match a pending gang's request, report the pods or claims that use them."""
     [first, *others], fleet = gang.roles, wait.machine.snapshot.topology
     by_gpu = first.request.kind in (requests.RequestKind.WHOLE, requests.RequestKind.SHARE)
-    if others or alternatives.exist(gang) or not by_gpu:
+    if others or alternatives.has_alternative_requests(gang) or not by_gpu:
         return
     present = fleet.all_gpus.copy()
     present[[fleet.row[name] for name in wait.cache.live.absent() if name in fleet.row]] = 0
-    suiting = wait.machine.scoring.demand(first.request).eligible & present
+    suiting = wait.machine.scoring.compile_request(first.request).eligible & present
     count, total = int(np.bitwise_count(suiting).sum()), int(np.bitwise_count(present).sum())
     if not 0 < count <= FEW or count == total:
         return
@@ -125,12 +125,17 @@ def never_enough(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     """
     machine, asked = wait.machine, [role.request for role in gang.roles]
     selects = any(pod.nodes.closed or pod.gpu_parts for pod in asked)
-    if not selects or wait.avoids_nodes or alternatives.exist(gang) or gang.name in machine.placed_gangs:
+    if (
+        not selects
+        or wait.avoids_nodes
+        or alternatives.has_alternative_requests(gang)
+        or gang.name in machine.placed_gangs
+    ):
         return
     lasting = (replace(pod, nodes=replace(pod.nodes.permanent_constraints, closed=pod.nodes.closed)) for pod in asked)
-    empty = node_capacity.empty_fleet(machine.scoring.topology)
+    empty = node_capacity.empty_cluster_snapshot(machine.scoring.topology)
     if (
-        refusals.refuse(empty, gang, list(map(machine.scoring.demand, lasting))).reason
+        refusals.diagnose_rejection(empty, gang, list(map(machine.scoring.compile_request, lasting))).reason
         is not reasons.Reason.SEARCH_LIMIT
     ):
         yield Cause("NeverEnoughDevices")
@@ -232,7 +237,9 @@ def _holding(
 def _suiting(machine: decision_machine.MachineView, gang: gangs.Gang) -> NDArray[np.uint32]:
     """Return, for each node, the bitmask of GPUs that match any of the gang's requests, free or not."""
     asked = (each for role in gang.roles for each in (role.request, *role.request.alternatives))
-    suiting: NDArray[np.uint32] = np.bitwise_or.reduce([machine.scoring.demand(each).eligible for each in asked])
+    suiting: NDArray[np.uint32] = np.bitwise_or.reduce(
+        [machine.scoring.compile_request(each).eligible for each in asked]
+    )
     return suiting
 
 

@@ -183,7 +183,10 @@ def _fitting(machine: decision_machine.MachineView, gang: gangs.Gang) -> NDArray
     snapshot = machine.capacity.free_capacity_for(gang)
     asked = (each for role in gang.roles for each in (role.request, *role.request.alternatives))
     return np.asarray(
-        sum(node_capacity.pods_that_fit(snapshot, machine.scoring.demand(each)).astype(np.int64) for each in asked)
+        sum(
+            node_capacity.count_fitting_pods_by_node(snapshot, machine.scoring.compile_request(each)).astype(np.int64)
+            for each in asked
+        )
     )
 
 
@@ -203,9 +206,11 @@ def _obstacles(machine: decision_machine.MachineView, gang: gangs.Gang, row: int
         terms = [unmet(term) for term in request.nodes.terms]
         rules = unmet(request.nodes.selector) + (terms[0] if terms and all(terms) else [])
         yield from rules
-        pod = machine.scoring.demand(request)
+        pod = machine.scoring.compile_request(request)
         if not rules and snapshot.up[row] and pod.eligible[row]:
-            lacking = (limit.unit for limit in node_capacity.limits(snapshot, pod) if not limit.pods[row])
+            lacking = (
+                limit.unit for limit in node_capacity.pod_limits_by_resource(snapshot, pod) if not limit.pods[row]
+            )
             yield from (
                 f"for lack of {reasons.resource_display_name(requests.normalize_host_port_resource(unit))}"
                 for unit in lacking

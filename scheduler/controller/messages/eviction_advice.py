@@ -173,7 +173,9 @@ def _futile(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     ):
         return
     free = preemptible_gangs.capacity_after_all_preemptions(machine, gang, gang.kube_preemption_priority_threshold)
-    left = refusals.refuse(free, gang, [machine.scoring.demand(role.request) for role in gang.roles])
+    left = refusals.diagnose_rejection(
+        free, gang, [machine.scoring.compile_request(role.request) for role in gang.roles]
+    )
     if left.reason in (Reason.CPU, Reason.MEMORY) and left.missing:
         yield Cause.from_facts("PreemptionFutile", domain=left.nearest, missing=left.missing, unit=left.resource)
 

@@ -172,7 +172,7 @@ def _links(topology: topologies.Topology, gang: tracked_gangs.TrackedGang) -> st
     """Return the suffix of a placement's Event: its links, their source, and how they compare with the best."""
     if gang.placement is None:
         return ""
-    described, pods = gang_links.describe(topology, gang.placement), gang.planned_pods
+    described, pods = gang_links.describe_gang_links(topology, gang.placement), gang.planned_pods
     names = [row.device for claim in pods[0].claims for row in claim.rows] if len(pods) == 1 else []
     if not (text := link_messages.of_gang(described, names)):
         return ""
@@ -197,7 +197,7 @@ def _scored(placement: placements.Placement) -> str:
 
 def _sharing(placement: placements.Placement) -> str:
     """Return a message suffix if several pods of the gang share a GPU, except for serving replicas."""
-    if placement.gang.serves or not separate_shares.overlap(placement):
+    if placement.gang.serves or not separate_shares.do_pods_share_a_gpu(placement):
         return ""
     why = (
         ", although it prefers separate GPUs"
@@ -232,7 +232,7 @@ def promised(gang: tracked_gangs.TrackedGang) -> str:
 def placed(placement: placements.Placement) -> str:
     """Describe a placement: its pod, node and device counts, its domain and the predicted bandwidth."""
     pods, nodes = len(placement.grants), len(placement.nodes)
-    place = placement.where
+    place = placement.domain_description
     if placement.level != fabrics.NODE_LEVEL:
         place = f"{reasons.format_count(nodes, 'node')} in {place}"
     total = sum(len(grant.gpus) if grant.milli else len(grant.partitions) for grant in placement.grants)
@@ -256,9 +256,9 @@ def _served(placement: placements.Placement) -> str:
 
 def offered(offer: eviction_offers.EvictionOffer, named: Callable[[str], str] = str) -> str:
     """Describe a proposed preemption or defragmentation that would let a gang start, and the flag that enables it."""
-    place = f"{OFFERED} {offer.placement.where} if"
+    place = f"{OFFERED} {offer.placement.domain_description} if"
     if offer.strategy == "defragment":
-        moves = [f"{named(entry.running.gang.name)} to {entry.placement.where}" for entry in offer.moves]
+        moves = [f"{named(entry.running.gang.name)} to {entry.placement.domain_description}" for entry in offer.moves]
         return (
             f"{place} other workloads were moved: {reasons.join_names_with_remaining_count(moves, VICTIMS)}; an administrator can allow that "
             "with --defragment execute"

@@ -28,14 +28,18 @@ def in_mig_mode(wait: waits.Wait) -> Iterator[Cause]:
     gang, scoring = wait.workload.gang, wait.machine.scoring
     if gang is None or not demands.has_mig_mode(scoring.topology):
         return
-    snapshot = node_capacity.empty_fleet(scoring.topology) if wait.refusal.permanent else wait.machine.snapshot
+    snapshot = (
+        node_capacity.empty_cluster_snapshot(scoring.topology) if wait.refusal.permanent else wait.machine.snapshot
+    )
     excluded = np.zeros_like(scoring.topology.all_gpus)
     for pod in (role.request for role in gang.roles if mig_modes.rules_out_mig_mode_gpus(role.request)):
         rest = {name: getattr(pod, name) for name in ("cpu_milli", "memory_mib", "resources", "gpu_models")}
-        single = scoring.demand(requests.PodRequest(gpus=1, nodes=pod.nodes.permanent_constraints, **rest))
+        single = scoring.compile_request(requests.PodRequest(gpus=1, nodes=pod.nodes.permanent_constraints, **rest))
         free = single.eligible & snapshot.free_mask
-        would_fit = (node_capacity.pods_that_fit(snapshot, single) > 0) & (np.bitwise_count(free) >= pod.gpus)
-        excluded |= (free & ~scoring.demand(replace(single.request, no_mig_mode=True)).eligible) * would_fit
+        would_fit = (node_capacity.count_fitting_pods_by_node(snapshot, single) > 0) & (
+            np.bitwise_count(free) >= pod.gpus
+        )
+        excluded |= (free & ~scoring.compile_request(replace(single.request, no_mig_mode=True)).eligible) * would_fit
     if excluded.any():
         yield Cause.from_facts("GPUsInMigMode", count=int(np.bitwise_count(excluded).sum()))
 
@@ -45,7 +49,7 @@ def shared_otherwise(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     """Report the GPUs on which a gang's share would fit if their shares had its mode."""
     snapshot = wait.machine.snapshot
     for pod in (role.request for role in gang.roles if role.request.kind is requests.RequestKind.SHARE):
-        usable = device_capacity.usable_gpus(wait.machine.scoring.demand(pod), snapshot.topology.width)
+        usable = device_capacity.eligible_gpu_matrix(wait.machine.scoring.compile_request(pod), snapshot.topology.width)
         barred = usable & (snapshot.gpu_free >= pod.gpu_milli) & (snapshot.free_for(pod.sharing) == 0)
         if barred.any():
             yield Cause.from_facts(

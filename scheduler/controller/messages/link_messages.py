@@ -128,9 +128,9 @@ def of_pod(links: pod_links.PodLinks) -> str:
 
     >>> from scheduler.core.model.machine_models import catalog
     >>> node = catalog.build_node_of_model("hgx-h100", "node-0")
-    >>> of_pod(pod_links.describe(node, pod_links.grant_of(node, ["gpu-0", "gpu-1", "nic-0", "nic-1"])))
+    >>> of_pod(pod_links.describe_pod_links(node, pod_links.grant_from_device_names(node, ["gpu-0", "gpu-1", "nic-0", "nic-1"])))
     '2 GPUs connected by NVLink, on one socket, each with a NIC on its PCIe switch'
-    >>> of_pod(pod_links.describe(node, pod_links.grant_of(node, ["gpu-0", "nic-7"])))
+    >>> of_pod(pod_links.describe_pod_links(node, pod_links.grant_from_device_names(node, ["gpu-0", "nic-7"])))
     '1 GPU, with a NIC on another socket'
     """
     if not links.gpus:

@@ -19,7 +19,7 @@ def draw(tree: node_trees.NodeTree, with_holders: bool = False) -> list[str]:
     r"""Return the lines of a node's drawing. Selected devices are in brackets, and `with_holders` names who has each GPU.
 
     >>> from scheduler.core.model.machine_models import catalog
-    >>> tree = node_trees.build(catalog.build_node_of_model("h100-pcie-pairs", "a"), node_trees.selecting(["gpu-2", "gpu-3"]))
+    >>> tree = node_trees.build_node_tree(catalog.build_node_of_model("h100-pcie-pairs", "a"), node_trees.holders_selecting_devices(["gpu-2", "gpu-3"]))
     >>> print(*draw(tree)[-6:], sep="\n")
     |  `- PCIe root   nic-0
     |- socket 1
@@ -52,10 +52,10 @@ def holders_by_gpu(tree: node_trees.NodeTree) -> str:
         counts = Counter(map(_holder, tree.unlocated))
         return "; ".join(f"{reasons.format_count(count, 'GPU')}: {who}" for who, count in counts.items())
     gpus: dict[str, list[str]] = {}
-    for device in tree.leaves():
+    for device in tree.all_devices():
         if device.kind == "gpu" and device.holders:
             gpus.setdefault(_holders(device.holders), []).append(device.name)
-    count = sum(device.kind == "gpu" for device in tree.leaves())
+    count = sum(device.kind == "gpu" for device in tree.all_devices())
     return "; ".join(f"{'all' if len(own) == count > 1 else _short(own)}: {who}" for who, own in gpus.items())
 
 
@@ -66,7 +66,7 @@ def _short(names: Sequence[str]) -> str:
 
 
 def _title(tree: node_trees.NodeTree) -> str:
-    models = Counter(device.model for device in tree.leaves() if device.kind == "gpu")
+    models = Counter(device.model for device in tree.all_devices() if device.kind == "gpu")
     gpus = [f"{count} x {model}" for model, count in models.items()]
     return f"{tree.node} ({', '.join((*gpus, link_messages.SOURCES[tree.source]))})"
 
@@ -113,7 +113,7 @@ def _part(holder: node_trees.DeviceHolder) -> str:
 def _nvlinks(tree: node_trees.NodeTree) -> str:
     if tree.source == "unknown":
         return "unknown"
-    gpus = sum(device.kind == "gpu" for device in tree.leaves())
+    gpus = sum(device.kind == "gpu" for device in tree.all_devices())
     fabric = ", and the other nodes of its NVLink domain" if tree.fabric else ""
     if [len(group) for group in tree.nvlinks] == [gpus]:
         return f"between all {gpus} GPUs{fabric}"

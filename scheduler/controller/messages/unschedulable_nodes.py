@@ -232,5 +232,5 @@ def _fits_with(wait: waits.Wait, gang: gangs.Gang, nodes: Sequence[str]) -> bool
     # The running pods may tie the gang to the domain that its rejection names.
     domain = node_masks.rows_of(topology, refusal.nearest) or slice(None)
     within = np.intersect1d(rows, np.arange(len(topology.nodes))[domain])
-    demands = (machine.scoring.demand(role.request) for role in gang.roles)
-    return any(node_capacity.pods_that_fit(free, pod)[within].any() for pod in demands)
+    demands = (machine.scoring.compile_request(role.request) for role in gang.roles)
+    return any(node_capacity.count_fitting_pods_by_node(free, pod)[within].any() for pod in demands)

@@ -63,7 +63,7 @@ def forecast_capacity_for_copies(machine: decision_machine.Machine, gang: gangs.
     first = _numbered_copy_of_gang(gang, 0)
     copies = (
         equal_gangs.find_fitting_copies(machine, first)
-        if engine.permanent_rejection(first, machine.scoring) is None
+        if engine.find_permanent_rejection(first, machine.scoring) is None
         else None
     )
     known = None if copies is None else equal_gangs.limit_copies_by_quota(machine, copies, max_copies)
@@ -98,7 +98,10 @@ def max_copies_in_empty_cluster(
     """
 
     def exceeds(number: int) -> bool:
-        return engine.permanent_rejection(_merge_copies_into_relaxed_gang(wanted, number), machine.scoring) is not None
+        return (
+            engine.find_permanent_rejection(_merge_copies_into_relaxed_gang(wanted, number), machine.scoring)
+            is not None
+        )
 
     idle = machine.ledger.copy_without_usage()
     allowed = min(
@@ -136,8 +139,13 @@ def _forecast_without_simulation(
         or machine.foreign.overcommitted_nodes
     ):
         return None
-    following, pod = _numbered_copy_of_gang(gang, copies.number), machine.scoring.demand(copies.asked.roles[0].request)
-    block = refusals.role_block(copies.free, pod, copies.pod_capacity.bounds, gang.size, before=copies.pods)
+    following, pod = (
+        _numbered_copy_of_gang(gang, copies.number),
+        machine.scoring.compile_request(copies.asked.roles[0].request),
+    )
+    block = refusals.find_rejection_for_role(
+        copies.free, pod, copies.pod_capacity.constraints, gang.size, before=copies.pods
+    )
     if block is None:
         return None
     refused = block.for_gang(following)

@@ -28,7 +28,7 @@ def count_startable_without_simulation(
 
     The gang's name must differ from those of all waiting and running gangs.
     """
-    if engine.permanent_rejection(gang, machine.scoring) is not None:
+    if engine.find_permanent_rejection(gang, machine.scoring) is not None:
         return 0
     certain = find_fitting_copies(machine, gang)
     return None if certain is None else limit_copies_by_quota(machine, certain, max_copies)
@@ -117,19 +117,23 @@ class FittingCopies:
     asked: gangs.Gang
     scoring: scorings.Scoring
     free: snapshots.Snapshot
-    pod_capacity: domain_capacity.Capacity
+    pod_capacity: domain_capacity.RoleCapacity
     pods: NDArray[np.int64]
 
-    def remaining_pod_capacity(self, later: snapshots.Snapshot) -> domain_capacity.Capacity:
+    def remaining_pod_capacity(self, later: snapshots.Snapshot) -> domain_capacity.RoleCapacity:
         """Return how many more such pods fit in each node and domain of the snapshot `later`, on top of these copies."""
-        counts = node_capacity.pods_that_fit(later, self.scoring.demand(self.asked.roles[0].request))
-        return domain_capacity.capacity(later.topology.tree, counts - self.pods, self.pod_capacity.bounds)
+        counts = node_capacity.count_fitting_pods_by_node(
+            later, self.scoring.compile_request(self.asked.roles[0].request)
+        )
+        return domain_capacity.count_pods_per_domain(
+            later.topology.tree, counts - self.pods, self.pod_capacity.constraints
+        )
 
     def choose_devices(self) -> tuple[snapshots.Grant, ...]:
         """Choose concrete devices for the pods of all copies."""
-        nodes, pod = np.flatnonzero(self.pods), self.scoring.demand(self.asked.roles[0].request)
-        rule = self.scoring.for_gang(self.asked).policy.spec.gangs.devices
-        return device_choice.grants_of_role(self.free, pod, nodes.tolist(), self.pods[nodes].tolist(), rule)
+        nodes, pod = np.flatnonzero(self.pods), self.scoring.compile_request(self.asked.roles[0].request)
+        rule = self.scoring.with_policy_of_gang(self.asked).policy.spec.gangs.devices
+        return device_choice.choose_devices_for_role(self.free, pod, nodes.tolist(), self.pods[nodes].tolist(), rule)
 
 
 def _count_fitting_copies(
@@ -138,28 +142,28 @@ def _count_fitting_copies(
     """Count the copies of a gang that fit in the capacity available to it, or report zero if `is_known_not_to_fit`."""
     [role], tree, free = asked.roles, machine.scoring.topology.tree, machine.capacity.free_capacity_for(asked)
     pod_capacity = pod_capacity_by_domain(free, asked, machine.scoring)
-    domain = tree.ancestor[pod_capacity.bounds.required]
-    filled = pod_capacity.whole // role.count * role.count + pod_capacity.before[tree.first_node]
+    domain = tree.ancestor[pod_capacity.constraints.required]
+    filled = pod_capacity.in_whole_segments // role.count * role.count + pod_capacity.prefix_sums[tree.first_node]
     pods = (
         np.zeros_like(pod_capacity.pods)
         if is_known_not_to_fit
-        else np.clip(filled[domain] - pod_capacity.before[:-1], 0, pod_capacity.pods)
+        else np.clip(filled[domain] - pod_capacity.prefix_sums[:-1], 0, pod_capacity.pods)
     )
     number = (
         0
         if is_known_not_to_fit
-        else int((pod_capacity.whole[tree.level == pod_capacity.bounds.required] // role.count).sum())
+        else int((pod_capacity.in_whole_segments[tree.level == pod_capacity.constraints.required] // role.count).sum())
     )
     return FittingCopies(number, asked, machine.scoring, free, pod_capacity, pods)
 
 
 def pod_capacity_by_domain(
     free: snapshots.Snapshot, asked: gangs.Gang, scoring: scorings.Scoring
-) -> domain_capacity.Capacity:
+) -> domain_capacity.RoleCapacity:
     """Return how many pods of a single-role gang each node and domain can take."""
     [role] = asked.roles
-    limit = domain_capacity.bounds(free.topology.tree, asked.constraint, role)
-    return role_choice.capacity(free, scoring.demand(role.request), limit)
+    limit = domain_capacity.resolve_role_constraints(free.topology.tree, asked.constraint, role)
+    return role_choice.capacity_in_cluster(free, scoring.compile_request(role.request), limit)
 
 
 def _would_next_pass_change_nothing(machine: decision_machine.MachineView) -> bool:

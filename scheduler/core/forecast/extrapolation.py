@@ -151,7 +151,7 @@ def _entries_fitting_after_gangs_end(
         if (request := entry.request_group.key.request) not in fits:
             if (access := machine.capacity.usable_capacity_cache_key(entry.gang)) not in free:
                 free[access] = machine.capacity.free_capacity_for(entry.gang, grants)
-            fits[request] = engine.fits(free[access], entry.gang, machine.scoring, machine.tiers)
+            fits[request] = engine.minimum_size_fits(free[access], entry.gang, machine.scoring, machine.tiers)
         if fits[request] and quotas.gang_cost_milli(entry.gang) and ledger.has_quota_for(entry.gang):
             able.add(entry.request_group)
     return (entry for entry in machine.queue.entries_in_order() if entry.request_group in able)

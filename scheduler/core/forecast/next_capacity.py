@@ -34,7 +34,7 @@ class NextFit:
     copies: equal_gangs.FittingCopies
     time: float
     free: snapshots.Snapshot
-    pod_capacity: domain_capacity.Capacity
+    pod_capacity: domain_capacity.RoleCapacity
 
     def free_snapshot_after_copies(self) -> snapshots.Snapshot:
         """Return a snapshot of the capacity that is free at `time`, with the copies allocated."""
@@ -54,14 +54,16 @@ def find_when_next_copy_fits(
     ends = expected_ends.estimate_end_times(machine, placed_gangs)
     order = expected_ends.indices_of_earliest_ends(ends, GANGS_CHECKED_BY_COUNTING)
     leaving = (placed_gangs[row].placement.grants for row in order)
-    least = leavers.least(copies.free, scoring.demand(role.request), copies.pod_capacity, role.count, leaving)
+    least = leavers.count_gangs_that_must_finish(
+        copies.free, scoring.compile_request(role.request), copies.pod_capacity, role.count, leaving
+    )
     soon = order[:least]  # At least this many gangs must finish.
     if ends[soon[-1]] == math.inf:
         return None
     later = copies.free.copy()
     bulk.release_all(later, [grant for row in soon for grant in placed_gangs[row].placement.grants])
     pods = copies.remaining_pod_capacity(later)
-    if len(domain_capacity.tightest(later.topology.tree, pods, role.count)):
+    if len(domain_capacity.finest_fitting_domains(later.topology.tree, pods, role.count)):
         return NextFit(copies, float(ends[soon[-1]]), later, pods)
     grants = copies.choose_devices()
     bulk.take_all(later, grants)
@@ -95,7 +97,9 @@ def _could_gang_fit(machine: decision_machine.MachineView, free: snapshots.Snaps
     """Return whether a waiting gang may fit in `free`. Always True if it can use capacity that other gangs cannot."""
     if machine.capacity.free_capacity_for(gang) is not machine.snapshot:
         return True
-    return engine.fits(free, placing.build_restricted_request(machine, gang), machine.scoring, machine.tiers)
+    return engine.minimum_size_fits(
+        free, placing.build_restricted_request(machine, gang), machine.scoring, machine.tiers
+    )
 
 
 def gangs_on_forecast_nodes(machine: decision_machine.MachineView, opening: NextFit) -> tuple[str, ...]:
@@ -105,7 +109,8 @@ def gangs_on_forecast_nodes(machine: decision_machine.MachineView, opening: Next
     """
     tree, [role], pods = opening.free.topology.tree, opening.copies.asked.roles, opening.pod_capacity.pods
     able = np.flatnonzero(
-        (opening.pod_capacity.whole >= role.count) & (tree.level == opening.pod_capacity.bounds.required)
+        (opening.pod_capacity.in_whole_segments >= role.count)
+        & (tree.level == opening.pod_capacity.constraints.required)
     )
     nodes = [
         int(tree.first_node[domain] + node)
@@ -117,7 +122,9 @@ def gangs_on_forecast_nodes(machine: decision_machine.MachineView, opening: Next
     for node in nodes:
         for name in names[node]:
             there[name] = there.get(name, 0) + int(pods[node])
-    if len(able) > 1 or any(int(opening.pod_capacity.whole[able[0]]) - own >= role.count for own in there.values()):
+    if len(able) > 1 or any(
+        int(opening.pod_capacity.in_whole_segments[able[0]]) - own >= role.count for own in there.values()
+    ):
         answer = engine.place(
             opening.free_snapshot_after_copies(), opening.copies.asked, machine.scoring, machine.tiers
         )

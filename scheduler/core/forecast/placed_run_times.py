@@ -40,7 +40,7 @@ class PlacedRunTimes:
         """Return a gang's run time on `placement`, divided by that on its best placement in the empty cluster."""
         score = self._scoring(machine.snapshot.topology, run_time_costs.model_dump_json(by_alias=True))
         best = self._best(score, machine.tiers, replace(placement.gang, name="best"))
-        return _pace_of_placement(placement, score, machine.tiers).by_all(best) if best else 1.0
+        return _pace_of_placement(placement, score, machine.tiers).total_run_time_ratio(best) if best else 1.0
 
 
 def _default_scoring_with_costs(fleet: topologies.Topology, costs_json: str) -> scorings.Scoring:
@@ -50,18 +50,24 @@ def _default_scoring_with_costs(fleet: topologies.Topology, costs_json: str) -> 
     """
     default = scoring_policies.ScoringPolicy(metadata=scoring_policies.Metadata(name="best"))
     costs = scoring_policies.RunTime.model_validate_json(costs_json)
-    return scorings.compile_scoring(scoring_policies.stating(default, costs), fleet)
+    return scorings.compile_scoring(scoring_policies.with_run_time_settings(default, costs), fleet)
 
 
-def _pace_of_best_placement(score: scorings.Scoring, tiers: bandwidths.Tiers, gang: gangs.Gang) -> paces.Pace | None:
+def _pace_of_best_placement(
+    score: scorings.Scoring, tiers: bandwidths.Tiers, gang: gangs.Gang
+) -> paces.SpeedFactors | None:
     """Return the speed factors of a gang's placement in the empty cluster, or None if it does not fit there."""
     answer = engine.place(snapshots.empty(score.topology), gang, score, tiers)
     return _pace_of_placement(answer, score, tiers) if isinstance(answer, placements.Placement) else None
 
 
-def _pace_of_placement(placement: placements.Placement, score: scorings.Scoring, tiers: bandwidths.Tiers) -> paces.Pace:
+def _pace_of_placement(
+    placement: placements.Placement, score: scorings.Scoring, tiers: bandwidths.Tiers
+) -> paces.SpeedFactors:
     """Return the factors that determine a gang's speed on a placement: links, crossed domains and the slowest GPU."""
-    speeds = gpu_speeds.of_nodes(score.topology, score.policy.spec.run_time.speeds)
+    speeds = gpu_speeds.relative_speed_by_node(score.topology, score.policy.spec.run_time.sorted_gpu_speeds)
     speed = min((int(speeds[grant.node]) for grant in placement.grants if grant.mask), default=0)
-    crossing = slowdowns.of_gang(score, placement.gang, placement.grants)
-    return paces.of(placement, score, tiers)._replace(crossing=crossing, speed=speed, nic_percent=0)
+    crossing = slowdowns.crossing_slowdown_of_gang(score, placement.gang, placement.grants)
+    return paces.speed_factors_of_placement(placement, score, tiers)._replace(
+        crossing=crossing, speed=speed, nic_percent=0
+    )

@@ -166,7 +166,7 @@ class PolicySimulation:
             case events.PoliciesChanged(assignment):
                 event = events.PoliciesChanged(self.change(assignment))
             case events.TopologyChanged(scoring, cordoned):
-                event = events.TopologyChanged(scoring.fresh(), cordoned)
+                event = events.TopologyChanged(scoring.copy_with_empty_caches(), cordoned)
         self._simulate_event(event, step.now)
 
     def simulate_until(self, now: float, order: int = 0) -> None:
@@ -247,16 +247,18 @@ class _StrandedGpuMeter:
 
     target: targets.TargetWorkload
     _topology: topologies.Topology | None = None
-    _measure: fragmentation.Fragmentation | None = None
+    _measure: fragmentation.FragmentationMeasure | None = None
 
     def count_stranded_gpus(self, snapshot: snapshots.Snapshot) -> float:
         if self._measure is None or self._topology is not snapshot.topology:
-            self._measure = fragmentation.compile_fragmentation(snapshot.topology, self.target)
+            self._measure = fragmentation.compile_fragmentation_measure(snapshot.topology, self.target)
             self._topology = snapshot.topology
         measure, nodes = self._measure, np.flatnonzero(snapshot.up)
         if not measure.total or not len(nodes):
             return 0.0
-        unusable = measure.of(snapshot.gpu_free[nodes].astype(np.int64), snapshot.cpu_free[nodes], nodes)
+        unusable = measure.unusable_gpu_capacity(
+            snapshot.gpu_free[nodes].astype(np.int64), snapshot.cpu_free[nodes], nodes
+        )
         return float(unusable.sum()) / measure.total / snapshots.FULL
 
 
@@ -278,7 +280,7 @@ class PolicyTrial:
         `pods` is the request mix for measuring stranded GPUs, the free GPUs that such pods cannot use.
         """
         frequent = Counter({request: count for request, count in pods.items() if request.gpus})
-        target = targets.from_requests(frequent.most_common(KINDS_OF_PODS))
+        target = targets.build_workload_from_requests(frequent.most_common(KINDS_OF_PODS))
         made = cls(
             PolicySimulation(machine.copy()), PolicySimulation(machine.copy(), change), _StrandedGpuMeter(target)
         )
@@ -288,9 +290,9 @@ class PolicyTrial:
     def _run_time_costs_for_gang(self, gang: gangs.Gang) -> scoring_policies.RunTime:
         """Return how placements slow a gang down: the proposed policy's, completed from the current one."""
         tried, in_force = (
-            side.machine.scoring.for_gang(gang).policy.spec.run_time for side in (self.after, self.before)
+            side.machine.scoring.with_policy_of_gang(gang).policy.spec.run_time for side in (self.after, self.before)
         )
-        return tried.over(in_force)
+        return tried.with_defaults_from(in_force)
 
     def replay_step_on_both_sides(self, step: Step) -> None:
         self.before.replay_step(step)

@@ -119,7 +119,7 @@ class MachineState:
     placed_gang_table_cache: holding_tables.TableCache = field(default_factory=holding_tables.TableCache)
     decision_count: int = 0
     now: float = 0.0
-    best_pace_cache: dict[object, paces.Pace] = field(default_factory=dict)
+    best_pace_cache: dict[object, paces.SpeedFactors] = field(default_factory=dict)
     _usable_capacity_cache: dict[object, drain_debts.UsableCapacity] = field(default_factory=dict)
 
     def __post_init__(self) -> None:
@@ -133,7 +133,7 @@ class MachineState:
 
         `now` advances the copy's clock for forecasts, since the latest event may be long ago.
         """
-        other = type(self)(self.scoring.fresh())
+        other = type(self)(self.scoring.copy_with_empty_caches())
         for part in fields(self):
             value = getattr(self, part.name)
             if part.name != "scoring":
@@ -161,9 +161,9 @@ class MachineState:
         self.capacity = replace(self.capacity, foreign=pods)
 
     @property
-    def placement_search_inputs(self) -> searches.Search:
+    def placement_search_inputs(self) -> searches.PlacementSearch:
         """The inputs of a placement search: the current free capacity, the scoring policy and the network bandwidths."""
-        return searches.Search(self.capacity.snapshot, self.scoring, self.tiers, thorough=True)
+        return searches.PlacementSearch(self.capacity.snapshot, self.scoring, self.tiers, may_rearrange_roles=True)
 
     def is_tracking_gang(self, name: str) -> bool:
         """Return whether the named gang is queued, in back-off, or placed."""
@@ -182,25 +182,25 @@ class MachineState:
 
     def permanent_rejection(self, gang: gangs.Gang) -> reasons.Rejection | None:
         """Return a permanent rejection if the gang provably cannot fit even in an empty cluster, otherwise None."""
-        refused = engine.permanent_rejection(gang, self.scoring)
-        if refused and not (refused.resource == "GPUs" and alternatives.exist(gang)):
+        refused = engine.find_permanent_rejection(gang, self.scoring)
+        if refused and not (refused.resource == "GPUs" and alternatives.has_alternative_requests(gang)):
             return refused
         # For a request with alternatives, the engine only reports the shortage of the first.
         fleet = self.scoring.topology
         refused = (
-            role_pools.permanent_rejection(fleet, gang)
+            role_pools.find_permanent_rejection(fleet, gang)
             or refused
             or followed_gangs.find_permanent_rejection(gang, fleet)
         )
         return refused or separate_roles.find_permanent_rejection(self.placement_search_inputs, gang)
 
-    def best_possible_pace(self, gang: gangs.Gang) -> paces.Pace:
-        """Return how fast a gang would run on its best possible placement. This caches `paces.best`."""
-        asks = gang.roles, gang.constraint, gang.min_member, gang.within, self.scoring.for_gang(gang)
+    def best_possible_pace(self, gang: gangs.Gang) -> paces.SpeedFactors:
+        """Return how fast a gang would run on its best possible placement. This caches `paces.best_possible_speed_factors`."""
+        asks = gang.roles, gang.constraint, gang.min_member, gang.within, self.scoring.with_policy_of_gang(gang)
         if asks not in self.best_pace_cache:
             if len(self.best_pace_cache) >= MAX_CACHE_ENTRIES:
                 self.best_pace_cache.clear()
-            self.best_pace_cache[asks] = paces.best(gang, self.scoring, self.tiers)
+            self.best_pace_cache[asks] = paces.best_possible_speed_factors(gang, self.scoring, self.tiers)
         return self.best_pace_cache[asks]
 
     def with_current_quota_charge(self, gang: gangs.Gang, started_at: float | None = None) -> gangs.Gang:
@@ -227,8 +227,11 @@ class MachineState:
         if pods not in self._usable_capacity_cache:
             if len(self._usable_capacity_cache) >= MAX_CACHE_ENTRIES:
                 self._usable_capacity_cache.clear()
-            fleet, idle = self.scoring.topology, node_capacity.empty_fleet(self.scoring.topology)
-            fits = np.any([node_capacity.pods_at_most(idle, pod, self.scoring.demand) for pod in pods], axis=0)
+            fleet, idle = self.scoring.topology, node_capacity.empty_cluster_snapshot(self.scoring.topology)
+            fits = np.any(
+                [node_capacity.max_pods_over_alternatives(idle, pod, self.scoring.compile_request) for pod in pods],
+                axis=0,
+            )
             self._usable_capacity_cache[pods] = drain_debts.UsableCapacity(fits, int(fleet.gpus[fits].sum()))
         return self._usable_capacity_cache[pods]
 
@@ -291,7 +294,7 @@ class MachineState:
     def set_scoring_policies(self, assignment: scoring_policies.Assignment) -> None:
         """Switch to other scoring policies and drop cached placement results, without running a scheduling pass."""
         in_tree = self.config.tenants if assignment.tenants else ()
-        self.scoring = self.scoring.assigned(
+        self.scoring = self.scoring.with_policy_assignment(
             assignment, {each.name: self.tenant_and_ancestors(each.name) for each in in_tree}
         )
         self.queue.clear_cached_rejections()
@@ -300,8 +303,8 @@ class MachineState:
     def set_topology(self, compiled: scorings.Scoring) -> None:
         """Switch scoring and tenants to a new topology. The caller carries the allocations over."""
         if self.scoring.learned:
-            compiled = compiled.with_mix(self.scoring.target)
-        self.scoring = compiled.assigned(self.scoring.assignment, self.scoring.ancestors)
+            compiled = compiled.with_learned_pod_mix(self.scoring.target)
+        self.scoring = compiled.with_policy_assignment(self.scoring.assignment, self.scoring.ancestors)
         self.queue.clear_cached_rejections()
         self.best_pace_cache.clear()
         self._usable_capacity_cache.clear()

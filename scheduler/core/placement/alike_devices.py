@@ -13,13 +13,13 @@ from scheduler.core.model.causes import Cause
 from scheduler.core.placement import placements
 from scheduler.core.snapshot import snapshots, topologies
 
-TRIES = 64
+MAX_COMBINATIONS = 64
 """The maximum number of combinations of attribute values to try."""
 
 Device = devices.Gpu | devices.Nic
 
 
-def value(node: nodes.NodeTopology, device: Device, attribute: str) -> str:
+def device_attribute_value(node: nodes.NodeTopology, device: Device, attribute: str) -> str:
     """Return an attribute of a device as the driver publishes it, "" where it has none."""
     if attribute == "rail":
         rail = device.index if isinstance(device, devices.Nic) else node.nic_paired_with_gpu(device.index)
@@ -40,37 +40,48 @@ ANY = "*"
 
 
 @lru_cache(maxsize=16)
-def closed(fleet: topologies.Topology, attribute: str) -> tuple[tuple[str, tuple[str, ...]], ...]:
+def exclusions_by_attribute_value(
+    fleet: topologies.Topology, attribute: str
+) -> tuple[tuple[str, tuple[str, ...]], ...]:
     """Pair each value of a device attribute in the cluster with the nodes and devices to exclude for that value."""
     own = [
-        {(gpu.name, value(node, gpu, attribute)) for gpu in node.gpus}
-        | {(nic.device_name, value(node, nic, attribute)) for nic in node.nics}
+        {(gpu.name, device_attribute_value(node, gpu, attribute)) for gpu in node.gpus}
+        | {(nic.device_name, device_attribute_value(node, nic, attribute)) for nic in node.nics}
         for node in fleet.nodes
     ]
     values = sorted({text for each in own for _, text in each} - {"", ANY})
     return tuple(
-        (text, tuple(_others(node.name, each, text) for node, each in zip(fleet.nodes, own, strict=True) if each))
+        (
+            text,
+            tuple(
+                _exclusion_for_other_values(node.name, each, text)
+                for node, each in zip(fleet.nodes, own, strict=True)
+                if each
+            ),
+        )
         for text in values
     )
 
 
-def _others(node: str, own: Iterable[tuple[str, str]], text: str) -> str:
+def _exclusion_for_other_values(node: str, own: Iterable[tuple[str, str]], text: str) -> str:
     """Return the exclusion entry for a node's devices whose value is not `text`, or for the whole node if none has it."""
     other = [name for name, its in own if its not in (text, ANY)]
     fits = any(its == text for _, its in own)
     return node_constraints.format_device_exclusion(node, other) if fits else node
 
 
-def ways(fleet: topologies.Topology, gang: gangs.Gang) -> Iterator[tuple[str, gangs.Gang]]:
+def list_variants_by_attribute_value(fleet: topologies.Topology, gang: gangs.Gang) -> Iterator[tuple[str, gangs.Gang]]:
     """Yield, for each combination of attribute values, a description and the gang restricted to matching devices."""
-    each = [closed(fleet, attribute) for attribute in gang.alike]
-    for picks in itertools.islice(itertools.product(*each), TRIES):
+    each = [exclusions_by_attribute_value(fleet, attribute) for attribute in gang.alike]
+    for picks in itertools.islice(itertools.product(*each), MAX_COMBINATIONS):
         words = " and ".join(f"{name} {text}" for name, (text, _) in zip(gang.alike, picks, strict=True))
         names = [name for _, others in picks for name in others if not name.endswith("/")]
         yield words, gangs.with_excluded_domains(replace(gang, alike=()), names)
 
 
-def bound(fleet: topologies.Topology, gang: gangs.Gang, grants: Iterable[snapshots.Grant]) -> gangs.Gang:
+def restrict_to_granted_values(
+    fleet: topologies.Topology, gang: gangs.Gang, grants: Iterable[snapshots.Grant]
+) -> gangs.Gang:
     """Restrict a gang whose devices must agree on attributes, such as the driver version, to the values in `grants`."""
     grant = next((grant for grant in grants if grant.mask or grant.nic_mask), None)
     if grant is None or not gang.alike:
@@ -80,11 +91,13 @@ def bound(fleet: topologies.Topology, gang: gangs.Gang, grants: Iterable[snapsho
     of_kind: tuple[Device, ...] = node.gpus if grant.mask else node.nics
     device = of_kind[(grant.mask or grant.nic_mask).bit_length() - 1]
     for attribute in gang.alike:
-        names += dict(closed(fleet, attribute)).get(value(node, device, attribute), ())
+        names += dict(exclusions_by_attribute_value(fleet, attribute)).get(
+            device_attribute_value(node, device, attribute), ()
+        )
     return gangs.with_excluded_domains(replace(gang, alike=()), [name for name in names if not name.endswith("/")])
 
 
-def best(
+def best_placement_or_rejection(
     gang: gangs.Gang, answers: Iterable[tuple[str, placements.Placement | reasons.Rejection]]
 ) -> placements.Placement | reasons.Rejection:
     """Return the placement with the highest bandwidth or, if there is none, the rejection that came closest to fitting."""

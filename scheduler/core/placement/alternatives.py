@@ -6,12 +6,12 @@ from dataclasses import dataclass, replace
 
 from scheduler.core.model import gangs, requests
 
-TRIES = 32
+MAX_VARIANTS = 32
 """The maximum number of variants to try, counted separately for uniform and for mixed roles."""
 
 
 @dataclass(frozen=True, slots=True)
-class Alternative:
+class GangVariant:
     """A variant of a gang in which every pod has one of its alternative device requests (DRA's ``firstAvailable``).
 
     Attributes
@@ -24,50 +24,53 @@ class Alternative:
     choices: tuple[int, ...]
 
 
-def exist(gang: gangs.Gang) -> bool:
+def has_alternative_requests(gang: gangs.Gang) -> bool:
     """Return whether any pod of a gang has fallback device requests, as with DRA's ``firstAvailable``."""
     return any(role.request.alternatives for role in gang.roles)
 
 
-def ways(gang: gangs.Gang) -> Iterator[Alternative]:
+def list_gang_variants(gang: gangs.Gang) -> Iterator[GangVariant]:
     """Yield variants of the gang with one alternative request chosen for each pod, most preferred first.
 
     Variants in which all pods of a role have the same request come first, and the last role falls back first. For a
     single role without group constraints, variants follow in which only the first ranks get the preferred request.
     """
-    yield from itertools.islice(alike(gang), TRIES)
+    yield from itertools.islice(list_uniform_variants(gang), MAX_VARIANTS)
     if len(gang.roles) == 1:
-        yield from itertools.islice(_mixed(gang, gang.roles[0]), TRIES)
+        yield from itertools.islice(_list_two_request_variants(gang, gang.roles[0]), MAX_VARIANTS)
 
 
-def alike(gang: gangs.Gang) -> Iterator[Alternative]:
+def list_uniform_variants(gang: gangs.Gang) -> Iterator[GangVariant]:
     """Yield the variants of the gang in which all pods of a role use the same alternative request."""
     for picks in itertools.product(*(range(1 + len(role.request.alternatives)) for role in gang.roles)):
         roles = tuple(
-            replace(role, request=choice(role.request, pick)) for role, pick in zip(gang.roles, picks, strict=True)
+            replace(role, request=request_by_alternative_index(role.request, pick))
+            for role, pick in zip(gang.roles, picks, strict=True)
         )
         choices = (pick for role, pick in zip(gang.roles, picks, strict=True) for _ in range(role.count))
-        yield Alternative(replace(gang, roles=roles), tuple(choices))
+        yield GangVariant(replace(gang, roles=roles), tuple(choices))
 
 
-def choice(pod: requests.PodRequest, pick: int) -> requests.PodRequest:
+def request_by_alternative_index(pod: requests.PodRequest, pick: int) -> requests.PodRequest:
     """Return alternative number `pick` of a request. Number 0 is the primary request without its alternatives."""
     return replace(pod, alternatives=(), mixes=False) if not pick else pod.alternatives[pick - 1]
 
 
-def may_differ(role: gangs.Role) -> bool:
+def can_mix_alternatives(role: gangs.Role) -> bool:
     """Return whether a role's pods may use different alternatives, because no constraint applies to them as a group."""
     together = role.constraint.required or role.segment or role.spread or role.places
     capped = any(pod.caps for pod in (role.request, *role.request.alternatives))
     return not (together or capped)
 
 
-def _mixed(gang: gangs.Gang, role: gangs.Role) -> Iterator[Alternative]:
+def _list_two_request_variants(gang: gangs.Gang, role: gangs.Role) -> Iterator[GangVariant]:
     """Yield variants that split the role between two alternatives, with the fewest pods on the fallback first."""
-    if gang.min_member or not may_differ(role):
+    if gang.min_member or not can_mix_alternatives(role):
         return
     for worse in range(1, role.count):
         for better, second in itertools.combinations(range(1 + len(role.request.alternatives)), 2):
-            first = replace(role, count=role.count - worse, request=choice(role.request, better))
-            rest = replace(role, name=f"{role.name}/", count=worse, request=choice(role.request, second))
-            yield Alternative(replace(gang, roles=(first, rest)), (better,) * first.count + (second,) * worse)
+            first = replace(role, count=role.count - worse, request=request_by_alternative_index(role.request, better))
+            rest = replace(
+                role, name=f"{role.name}/", count=worse, request=request_by_alternative_index(role.request, second)
+            )
+            yield GangVariant(replace(gang, roles=(first, rest)), (better,) * first.count + (second,) * worse)

@@ -59,15 +59,15 @@ class Tiers:
             if factor < 1:
                 raise ValueError(f"oversubscription of level {level} must be at least 1 per mille, got {factor}")
 
-    def factors(self, fabric_tree: trees.CompiledTree) -> Ints:
+    def oversubscription_by_level(self, fabric_tree: trees.CompiledTree) -> Ints:
         """Return each level's oversubscription in thousandths, coarsest first. The node level has 1000."""
         named = dict(self.oversubscription)
-        names = zip(fabric_tree.levels, _oversubscription(fabric_tree), strict=True)
+        names = zip(fabric_tree.levels, _default_oversubscription_by_level(fabric_tree), strict=True)
         return np.array([named.get(name, step) for name, step in names], dtype=np.int64)
 
 
 @lru_cache(maxsize=8)
-def _oversubscription(tree: trees.CompiledTree) -> list[int]:
+def _default_oversubscription_by_level(tree: trees.CompiledTree) -> list[int]:
     """Return each level's oversubscription in thousandths, as the topology states it.
 
     It is the largest among the edges at which the level's domains divide into several children.
@@ -81,7 +81,7 @@ def _oversubscription(tree: trees.CompiledTree) -> list[int]:
 
 DEFAULT = Tiers()
 
-END = np.zeros(1, dtype=np.int64)
+TABLE_SENTINEL = np.zeros(1, dtype=np.int64)
 """A sentinel appended to the flat tables, so that lookups succeed even if a table is otherwise empty."""
 
 HOST_NETWORK_MB_S = 3_125
@@ -95,7 +95,7 @@ It is fitted to the all-reduces of 4 GiB in coreweave/nccl-tests: 743 GB/s on tw
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class Rates:
+class BandwidthTables:
     """A topology's bandwidth tables by hardware layout and GPU mask, flattened with one offset per layout.
 
     A hardware layout is the devices and links that nodes of the same type share.
@@ -103,13 +103,13 @@ class Rates:
     Attributes
     ----------
     union : ndarray of int64
-        ``[union_start[layout] + gpus * masks[layout] + free]``: the GPUs that `device_choice.union` takes.
+        ``[union_start[layout] + gpus * masks[layout] + free]``: the GPUs that `device_choice.choose_combined_gpu_mask` takes.
     ring, nic : ndarray of int64
         ``[start[layout] + mask]``: bandwidth of the best ring inside, and of the NICs beside the mask.
     socket_loss : ndarray of int64
         ``[start[layout] + mask]``: see `Subsets.socket_loss`.
     dense : ndarray of bool, shape (S,)
-        False for layouts with too many GPUs for tables; `Rates` has no valid entries for them.
+        False for layouts with too many GPUs for tables; `BandwidthTables` has no valid entries for them.
     link : ndarray of int64, shape (S,)
         Bandwidth of the best pair of GPUs: what a multi-node NVLink fabric carries between nodes of this layout.
     fabric : ndarray of int64, shape (N,)
@@ -129,41 +129,51 @@ class Rates:
 
 
 @lru_cache(maxsize=16)
-def rates(fleet: topologies.Topology, rule: scoring_policies.DeviceRule) -> Rates:
+def build_bandwidth_tables(fleet: topologies.Topology, rule: scoring_policies.DeviceRule) -> BandwidthTables:
     """Return the cached bandwidth tables of a topology. The first call for a hardware layout takes milliseconds."""
-    dense = np.array([shape.gpus <= subsets.DENSE_GPUS for shape in fleet.shapes], dtype=np.bool_)
+    dense = np.array([hardware_layout.gpus <= subsets.DENSE_GPUS for hardware_layout in fleet.shapes], dtype=np.bool_)
     unions: list[Ints] = []
     rings: list[Ints] = []
     nics: list[Ints] = []
-    for shape in fleet.shapes:
-        tabulated = shape.gpus <= subsets.DENSE_GPUS
-        unions.append(_unions(fleet, shape.gpus, rule, len(unions)) if tabulated else np.zeros(0, dtype=np.int64))
-        rings.append(shape.bandwidth_table.astype(np.int64) if tabulated else np.zeros(0, dtype=np.int64))
-        nics.append(
-            _outward_table(shape.tables, shape.gpus, *_uplink(shape)) if tabulated else np.zeros(0, dtype=np.int64)
+    for hardware_layout in fleet.shapes:
+        tabulated = hardware_layout.gpus <= subsets.DENSE_GPUS
+        unions.append(
+            _tabulate_gpu_choices(fleet, hardware_layout.gpus, rule, len(unions))
+            if tabulated
+            else np.zeros(0, dtype=np.int64)
         )
-    return Rates(
-        union=np.concatenate([*unions, END]),
-        union_start=_starts(unions),
-        masks=np.array([1 << shape.gpus for shape in fleet.shapes], dtype=np.int64),
-        ring=np.concatenate([*rings, END]),
-        nic=np.concatenate([*nics, END]),
-        socket_loss=np.concatenate([*(each.tables.socket_loss for each in compress(fleet.shapes, dense)), END]),
-        start=_starts(rings),
+        rings.append(hardware_layout.bandwidth_table.astype(np.int64) if tabulated else np.zeros(0, dtype=np.int64))
+        nics.append(
+            _tabulate_network_bandwidths(
+                hardware_layout.tables, hardware_layout.gpus, *_network_speed_and_nic_presence(hardware_layout)
+            )
+            if tabulated
+            else np.zeros(0, dtype=np.int64)
+        )
+    return BandwidthTables(
+        union=np.concatenate([*unions, TABLE_SENTINEL]),
+        union_start=_concatenation_offsets(unions),
+        masks=np.array([1 << hardware_layout.gpus for hardware_layout in fleet.shapes], dtype=np.int64),
+        ring=np.concatenate([*rings, TABLE_SENTINEL]),
+        nic=np.concatenate([*nics, TABLE_SENTINEL]),
+        socket_loss=np.concatenate(
+            [*(each.tables.socket_loss for each in compress(fleet.shapes, dense)), TABLE_SENTINEL]
+        ),
+        start=_concatenation_offsets(rings),
         dense=dense,
         link=np.array([int(s.bandwidth_table.max(initial=0)) for s in fleet.shapes], dtype=np.int64),
         fabric=fabrics.fabric_numbers(fleet),
     )
 
 
-def predict(  # noqa: PLR0913
+def predict_gang_bandwidths(  # noqa: PLR0913
     snapshot_fleet: topologies.Topology,
     rule: scoring_policies.DeviceRule,
     tiers: Tiers,
     nodes: Ints,
     masks: Ints,
     starts: Ints,
-    joined: bool = False,
+    as_one_fabric: bool = False,
     nics: Sequence[int] = (),
 ) -> Ints:
     """Predict the bus bandwidth of several gangs at once.
@@ -190,30 +200,34 @@ def predict(  # noqa: PLR0913
     -----
     Step by step, for one gang over its nodes with GPUs: (1) the least ring bandwidth inside a node that contributes
     two or more; (2) on one node that is the answer; (3) else nodes of one NVLink fabric form a group, every other
-    node a group of its own; with one group the answer is the lesser of (1) and the least `Rates.link`; (4) with more
+    node a group of its own; with one group the answer is the lesser of (1) and the least `BandwidthTables.link`; (4) with more
     groups it is the lesser of (1) and ``1000 * least NIC sum of a group // factor``, the factor being that of the
-    level of the tightest domain that holds all nodes; (5) if a group has several nodes, it is at most `across_fabrics`.
+    level of the tightest domain that holds all nodes; (5) if a group has several nodes, it is at most `max_bandwidth_across_fabrics`.
     """
-    table = rates(snapshot_fleet, rule)
+    table = build_bandwidth_tables(snapshot_fleet, rule)
     gpus = np.bitwise_count(masks.astype(np.uint32)).astype(np.int64)
-    ring, nic = _look_up(snapshot_fleet, table, nodes, masks)
-    for row, held in enumerate(nics):
-        if held:
-            nic[row] = _through_nics(snapshot_fleet, int(snapshot_fleet.shape[nodes[row]]), int(masks[row]), held)
+    ring, nic = _look_up_ring_and_nic_bandwidths(snapshot_fleet, table, nodes, masks)
+    for row, nic_mask in enumerate(nics):
+        if nic_mask:
+            nic[row] = _bandwidth_through_nics(
+                snapshot_fleet, int(snapshot_fleet.shape[nodes[row]]), int(masks[row]), nic_mask
+            )
     used = gpus > 0
     inside = np.minimum.reduceat(np.where(gpus > 1, ring, NO_LIMIT), starts)
     count = np.add.reduceat(used.astype(np.int64), starts)
     total = np.add.reduceat(gpus, starts)
     outside = np.full(len(starts), NO_LIMIT, dtype=np.int64)
     if (count > 1).any():
-        if joined:
+        if as_one_fabric:
             table = replace(table, fabric=fabrics.joined_numbers(snapshot_fleet))
-        outside = _between(snapshot_fleet, table, tiers, nodes, np.where(used, nic, -1), starts)
+        outside = _inter_node_bandwidths(snapshot_fleet, table, tiers, nodes, np.where(used, nic, -1), starts)
     answer = np.where(count > 1, np.minimum(inside, outside), inside)
     return np.where(total > 1, answer, 0)
 
 
-def _between(fleet: topologies.Topology, table: Rates, tiers: Tiers, nodes: Ints, nic: Ints, starts: Ints) -> Ints:
+def _inter_node_bandwidths(
+    fleet: topologies.Topology, table: BandwidthTables, tiers: Tiers, nodes: Ints, nic: Ints, starts: Ints
+) -> Ints:
     """Return each gang's inter-node bandwidth in MB/s. `nic` is -1 on nodes where the gang has no GPUs."""
     gang = np.zeros(len(nodes), dtype=np.int64)
     gang[starts[1:]] = 1
@@ -233,14 +247,16 @@ def _between(fleet: topologies.Topology, table: Rates, tiers: Tiers, nodes: Ints
     np.minimum.at(link, gang, table.link[fleet.shape[nodes]])
     first = np.searchsorted(gang, np.arange(len(starts)))
     last = np.searchsorted(gang, np.arange(len(starts)), side="right") - 1
-    factor = tiers.factors(fleet.tree)[fleet.tree.common_level(nodes[np.minimum(first, len(nodes) - 1)], nodes[last])]
+    factor = tiers.oversubscription_by_level(fleet.tree)[
+        fleet.tree.common_level(nodes[np.minimum(first, len(nodes) - 1)], nodes[last])
+    ]
     network = 1000 * np.minimum(slowest, NO_LIMIT // 1000) // factor
     staged = (parts > 1) & (parts <= last - first)
-    network[staged] = np.minimum(network[staged], across_fabrics(link[staged], parts[staged]))
+    network[staged] = np.minimum(network[staged], max_bandwidth_across_fabrics(link[staged], parts[staged]))
     return np.where(parts == 1, link, network)
 
 
-def across_fabrics[Number: (int, Ints)](link_mb_s: Number, count: Number) -> Number:
+def max_bandwidth_across_fabrics[Number: (int, Ints)](link_mb_s: Number, count: Number) -> Number:
     """Return the most bus bandwidth that a collective over `count` multi-node NVLink fabrics reaches, for two or more.
 
     Each fabric reduces its own data first, and then sends only the other fabrics' part, ``(count - 1) / count``.
@@ -248,111 +264,126 @@ def across_fabrics[Number: (int, Ints)](link_mb_s: Number, count: Number) -> Num
     return link_mb_s * EXCHANGE_PERCENT * count // (100 * (count - 1))
 
 
-def between_pods(fleet: topologies.Topology, grants: Sequence[snapshots.Grant]) -> int:
+def bandwidth_between_colocated_pods(fleet: topologies.Topology, grants: Sequence[snapshots.Grant]) -> int:
     """Return the bandwidth between a gang's pods that share a node, or `NO_LIMIT` if only their links limit it.
 
     NCCL takes each pod for a host of its own, and connects hosts through their NICs unless they are in one multi-node
-    NVLink fabric (``ncclTopoCheckP2p`` in its paths.cc). `predict` leaves this out, so placements are still ranked by
+    NVLink fabric (``ncclTopoCheckP2p`` in its paths.cc). `predict_gang_bandwidths` leaves this out, so placements are still ranked by
     their links. Pods that share the host's namespaces and devices can use those.
     """
     pods, fabric = Counter(grant.node for grant in grants if grant.mask), fabrics.fabric_numbers(fleet)
-    shape = {node: int(fleet.shape[node]) for node, count in pods.items() if count > 1 and fabric[node] < 0}
-    isolated = {(shape[each.node], each.mask, each.nic_mask) for each in grants if each.node in shape and each.mask}
+    layout_indices = {node: int(fleet.shape[node]) for node, count in pods.items() if count > 1 and fabric[node] < 0}
+    isolated = {
+        (layout_indices[each.node], each.mask, each.nic_mask)
+        for each in grants
+        if each.node in layout_indices and each.mask
+    }
     each_mb_s = (
-        _through_nics(fleet, row, mask, nics) if nics else outward(fleet.shapes[row], mask)
+        _bandwidth_through_nics(fleet, row, mask, nics) if nics else network_bandwidth_of_gpus(fleet.shapes[row], mask)
         for row, mask, nics in isolated
     )
     return min(each_mb_s, default=NO_LIMIT)
 
 
-def _look_up(fleet: topologies.Topology, table: Rates, nodes: Ints, masks: Ints) -> tuple[Ints, Ints]:
+def _look_up_ring_and_nic_bandwidths(
+    fleet: topologies.Topology, table: BandwidthTables, nodes: Ints, masks: Ints
+) -> tuple[Ints, Ints]:
     """Return, for the given GPUs of each node, the bandwidth of a ring collective among them and that of their NICs."""
-    shape = fleet.shape[nodes]
-    dense = table.dense[shape]
+    layout_indices = fleet.shape[nodes]
+    dense = table.dense[layout_indices]
     if dense.all():
-        rows = table.start[shape] + masks
+        rows = table.start[layout_indices] + masks
         return table.ring[rows], table.nic[rows]
-    rows = np.where(dense, table.start[shape] + masks, 0)
+    rows = np.where(dense, table.start[layout_indices] + masks, 0)
     ring, nic = table.ring.take(rows, mode="clip"), table.nic.take(rows, mode="clip")
     for row in np.flatnonzero(~dense).tolist():
-        ring[row], nic[row] = _large(fleet, int(shape[row]), int(masks[row]))
+        ring[row], nic[row] = _compute_untabulated_bandwidths(fleet, int(layout_indices[row]), int(masks[row]))
     return ring, nic
 
 
 @fleet_caches.per_fleet(1 << 14)
-def _large(fleet: topologies.Topology, shape: int, mask: int) -> tuple[int, int]:
+def _compute_untabulated_bandwidths(fleet: topologies.Topology, layout_index: int, mask: int) -> tuple[int, int]:
     """Compute the ring collective and NIC bandwidth of a set of GPUs, on a node type too large for lookup tables."""
-    return fleet.shapes[shape].bandwidth(mask), outward(fleet.shapes[shape], mask)
+    return fleet.shapes[layout_index].bandwidth(mask), network_bandwidth_of_gpus(fleet.shapes[layout_index], mask)
 
 
 @lru_cache(maxsize=256)
-def _outward_table(tables: subsets.Subsets, gpus: int, network_mb_s: int, linked: bool) -> Ints:
+def _tabulate_network_bandwidths(tables: subsets.Subsets, gpus: int, network_mb_s: int, has_working_nic: bool) -> Ints:
     """Tabulate, for every subset of a node's GPUs, the bandwidth at which those GPUs reach other nodes.
 
     The cache is keyed by `tables`, because a `NodeShape` is recreated whenever its first node changes.
     """
-    return np.array([_outward(tables, network_mb_s, linked, mask) for mask in range(1 << gpus)], dtype=np.int64)
+    return np.array(
+        [_compute_network_bandwidth(tables, network_mb_s, has_working_nic, mask) for mask in range(1 << gpus)],
+        dtype=np.int64,
+    )
 
 
-def outward(shape: shapes.NodeShape, mask: int) -> int:
+def network_bandwidth_of_gpus(hardware_layout: shapes.NodeShape, mask: int) -> int:
     """Return the bandwidth at which the GPUs of a mask reach other nodes."""
-    return _outward(shape.tables, *_uplink(shape), mask)
+    return _compute_network_bandwidth(hardware_layout.tables, *_network_speed_and_nic_presence(hardware_layout), mask)
 
 
 @fleet_caches.per_fleet(1 << 14)
-def _through_nics(fleet: topologies.Topology, shape: int, mask: int, nics: int) -> int:
+def _bandwidth_through_nics(fleet: topologies.Topology, layout_index: int, mask: int, nics: int) -> int:
     """Return the bandwidth at which the GPUs of a mask reach other nodes through the NICs of the mask `nics`."""
-    machine, wires, total = fleet.shapes[shape].machine, fleet.shapes[shape].tables.wires, 0
+    machine, wires, total = fleet.shapes[layout_index].machine, fleet.shapes[layout_index].tables.wires, 0
     for nic in (nic for nic in machine.nics if nics >> nic.index & 1):
         rate = nic.gbps * 125 or machine.network_mb_s or HOST_NETWORK_MB_S  # Other drivers publish no speed.
-        total += rate * _reaching_percent(fleet.shapes[shape], mask, nic.index) // 100
+        total += rate * _nic_bandwidth_percent_reaching_gpus(fleet.shapes[layout_index], mask, nic.index) // 100
     return min(total, sum(mb_s for gpu, mb_s in enumerate(wires.slot_mbps) if mask >> gpu & 1))
 
 
-def nic_percent(fleet: topologies.Topology, grant: snapshots.Grant) -> int:
+def usable_nic_bandwidth_percent(fleet: topologies.Topology, grant: snapshots.Grant) -> int:
     """Return the mean percentage of its NICs' bandwidth that reaches a pod's GPUs, or 0 if it lacks NICs or GPUs."""
     if not (grant.mask and grant.nic_mask):
         return 0
     nics = [nic for nic in range(grant.nic_mask.bit_length()) if grant.nic_mask >> nic & 1]
-    return sum(_reaching_percent(fleet.shapes[fleet.shape[grant.node]], grant.mask, nic) for nic in nics) // len(nics)
+    return sum(
+        _nic_bandwidth_percent_reaching_gpus(fleet.shapes[fleet.shape[grant.node]], grant.mask, nic) for nic in nics
+    ) // len(nics)
 
 
-def _reaching_percent(shape: shapes.NodeShape, mask: int, nic: int) -> int:
+def _nic_bandwidth_percent_reaching_gpus(hardware_layout: shapes.NodeShape, mask: int, nic: int) -> int:
     """Return the percentage of a NIC's bandwidth that reaches the nearest GPU of a mask."""
-    losses = (row[nic] for gpu, row in enumerate(shape.tables.wires.nic_loss) if mask >> gpu & 1)
+    losses = (row[nic] for gpu, row in enumerate(hardware_layout.tables.wires.nic_loss) if mask >> gpu & 1)
     is_distant = all(loss == distance_losses.NIC_ON_OTHER_SOCKET for loss in losses)
     return node_graphs.EDGE_PERCENT[distances.Distance.SYS] if is_distant else 100
 
 
-def _uplink(shape: shapes.NodeShape) -> tuple[int, bool]:
+def _network_speed_and_nic_presence(hardware_layout: shapes.NodeShape) -> tuple[int, bool]:
     """Return a node type's configured network MB/s per GPU, and whether it has a working NIC with a published speed."""
-    linked = any(not (nic.link_down or nic.driver) for nic in shape.machine.nics)  # Other drivers publish no speed.
-    return shape.machine.network_mb_s, linked
+    linked = any(
+        not (nic.link_down or nic.driver) for nic in hardware_layout.machine.nics
+    )  # Other drivers publish no speed.
+    return hardware_layout.machine.network_mb_s, linked
 
 
-def _outward(tables: subsets.Subsets, network_mb_s: int, linked: bool, mask: int) -> int:
+def _compute_network_bandwidth(tables: subsets.Subsets, network_mb_s: int, has_working_nic: bool, mask: int) -> int:
     """Return the MB/s at which the GPUs of a mask reach other nodes.
 
     A configured speed per GPU takes precedence over that of the NICs. Without either, `HOST_NETWORK_MB_S` is assumed.
     """
     if network_mb_s:
         return mask.bit_count() * min(network_mb_s, *tables.wires.slot_mbps)
-    return tables.nic_bandwidth(mask) if linked or not mask else HOST_NETWORK_MB_S
+    return tables.nic_bandwidth(mask) if has_working_nic or not mask else HOST_NETWORK_MB_S
 
 
 @fleet_caches.per_fleet(1)
-def unknown_links(fleet: topologies.Topology) -> NDArray[np.bool_]:
+def nodes_with_unknown_links(fleet: topologies.Topology) -> NDArray[np.bool_]:
     """Return for each node whether the links between its GPUs are unknown."""
-    return np.array([shape.machine.links is Links.UNKNOWN for shape in fleet.shapes], dtype=np.bool_)[fleet.shape]
+    return np.array(
+        [hardware_layout.machine.links is Links.UNKNOWN for hardware_layout in fleet.shapes], dtype=np.bool_
+    )[fleet.shape]
 
 
-def are_assumed(fleet: topologies.Topology, grants: Iterable[snapshots.Grant]) -> bool:
+def are_links_assumed(fleet: topologies.Topology, grants: Iterable[snapshots.Grant]) -> bool:
     """Return whether any GPU node of the grants has assumed (not discovered) links, and none has unknown links."""
     links = {fleet.nodes[grant.node].links for grant in grants if grant.mask}
     return Links.ASSUMED in links and Links.UNKNOWN not in links
 
 
-def unions(
+def choose_gpu_masks_by_node(
     snapshot: snapshots.Snapshot,
     rule: scoring_policies.DeviceRule,
     eligible: NDArray[np.uint32],
@@ -367,18 +398,20 @@ def unions(
         The demand's eligible masks.
     nodes, gpus : ndarray of int64, shape (P,)
     """
-    fleet, table = snapshot.topology, rates(snapshot.topology, rule)
+    fleet, table = snapshot.topology, build_bandwidth_tables(snapshot.topology, rule)
     free = (snapshot.free_mask[nodes] & eligible[nodes]).astype(np.int64)
-    shape = fleet.shape[nodes]
-    dense = table.dense[shape]
-    rows = np.where(dense, table.union_start[shape] + gpus * table.masks[shape] + free, 0)
+    layout_indices = fleet.shape[nodes]
+    dense = table.dense[layout_indices]
+    rows = np.where(dense, table.union_start[layout_indices] + gpus * table.masks[layout_indices] + free, 0)
     masks = table.union.take(rows, mode="clip")
     for row in np.flatnonzero(~dense).tolist():
-        masks[row] = device_choice.union(fleet.shapes[int(shape[row])], int(gpus[row]), int(free[row]), rule)
+        masks[row] = device_choice.choose_combined_gpu_mask(
+            fleet.shapes[int(layout_indices[row])], int(gpus[row]), int(free[row]), rule
+        )
     return masks
 
 
-def _unions(fleet: topologies.Topology, gpus: int, rule: scoring_policies.DeviceRule, row: int) -> Ints:
+def _tabulate_gpu_choices(fleet: topologies.Topology, gpus: int, rule: scoring_policies.DeviceRule, row: int) -> Ints:
     """Tabulate which GPUs pods would get on one node type, for every GPU count and set of free GPUs, as a flat array."""
     if rule == "best-subset":
         return fleet.shapes[row].best_table.astype(np.int64).ravel()
@@ -391,6 +424,6 @@ def _unions(fleet: topologies.Topology, gpus: int, rule: scoring_policies.Device
     return table.ravel()
 
 
-def _starts(parts: Sequence[Ints]) -> Ints:
+def _concatenation_offsets(parts: Sequence[Ints]) -> Ints:
     """Return the index at which each array begins once the arrays are concatenated."""
     return np.cumsum([0, *(len(part) for part in parts[:-1])], dtype=np.int64)

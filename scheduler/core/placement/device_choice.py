@@ -13,11 +13,11 @@ from scheduler.core.placement import localities, scoring_policies
 from scheduler.core.placement.feasibility import device_capacity, matchings, partitions
 from scheduler.core.snapshot import demands, distance_losses, shapes, snapshots, subsets
 
-Cut = tuple[tuple[int, tuple[int, ...]], ...]
+GpusByPod = tuple[tuple[int, tuple[int, ...]], ...]
 """For every pod in rank order its GPU mask and its ring order; () stands for ascending order."""
 
 
-def grants(
+def choose_devices_on_node(
     snapshot: snapshots.Snapshot,
     pod: demands.Demand,
     node: int,
@@ -41,29 +41,29 @@ def grants(
 
     Notes
     -----
-    With best-subset, `localities.choose` chooses whole GPUs together with their NICs, `partitions.choose` partitions,
-    and `_matched` the GPUs of multi-part requests. A share goes to the fullest GPU that fits it. Shares and partitions
+    With best-subset, `localities.choose_fastest_devices` chooses whole GPUs together with their NICs, `partitions.choose_least_fragmenting_position` partitions,
+    and `_choose_gpus_for_multipart_requests` the GPUs of multi-part requests. A share goes to the fullest GPU that fits it. Shares and partitions
     with NICs stay on the socket of a free NIC if they can, and break ties by its distance. Other ties go to the lowest
     index. Each pod chooses from the devices that the earlier pods left.
     """
     if pod.groups is not None:
-        return _agreeing(snapshot, pod, node, count, rule)
+        return _choose_under_attribute_constraints(snapshot, pod, node, count, rule)
     match pod.kind:
         case requests.RequestKind.CPU:
             parts: Iterable[tuple[int, tuple[int, ...]]] = ((0, ()),) * count
         case _ if pod.parts:
-            parts = _matched(snapshot, pod, node, count, rule, gpu)
+            parts = _choose_gpus_for_multipart_requests(snapshot, pod, node, count, rule, gpu)
         case requests.RequestKind.WHOLE if pod.nics and rule == "best-subset":
-            return list(_with_nics(snapshot, pod, [node], [count]))
+            return list(_choose_whole_gpus_with_nics(snapshot, pod, [node], [count]))
         case requests.RequestKind.WHOLE:
             free = int(snapshot.free_mask[node]) & int(pod.eligible[node])
-            parts = cut(_shape(snapshot, node), pod.gpus, count, free, rule)
+            parts = divide_gpus_among_pods(_hardware_layout_of_node(snapshot, node), pod.gpus, count, free, rule)
         case requests.RequestKind.SHARE:
-            parts = _share(snapshot, pod, node, count, rule, gpu)
+            parts = _choose_gpus_for_shares(snapshot, pod, node, count, rule, gpu)
         case requests.RequestKind.MIG:
-            return _partitioned(snapshot, pod, node, count, rule)
+            return _choose_mig_devices(snapshot, pod, node, count, rule)
     milli, sharing = pod.gpu_milli if pod.gpus else 0, pod.request.sharing
-    nics = _nics(snapshot, pod, node, [mask for mask, _ in parts]) if pod.nics else None
+    nics = _choose_nearest_nics(snapshot, pod, node, [mask for mask, _ in parts]) if pod.nics else None
     cpu, memory, more, rest = pod.cpu_milli, pod.memory_mib, pod.request.accelerators, pod.request.resources
     return [
         snapshots.Grant(node, mask, milli, cpu, memory, (), order, nics[i] if nics else 0, more, 1, rest, sharing)
@@ -71,7 +71,7 @@ def grants(
     ]
 
 
-def grants_of_role(
+def choose_devices_for_role(
     snapshot: snapshots.Snapshot,
     pod: demands.Demand,
     nodes: Sequence[int],
@@ -87,45 +87,51 @@ def grants_of_role(
 
     Notes
     -----
-    The result is that of calling `grants` for each node, except that pods with NICs prefer the same rails. The common
+    The result is that of calling `choose_devices_on_node` for each node, except that pods with NICs prefer the same rails. The common
     case, whole GPUs without NICs, is vectorised, and nodes in the same state get copies of the same grants.
     """
     is_plain = pod.kind is requests.RequestKind.WHOLE and pod.groups is None and not pod.parts
     if is_plain and pod.nics and rule == "best-subset":
-        return tuple(_with_nics(snapshot, pod, nodes, counts))
+        return tuple(_choose_whole_gpus_with_nics(snapshot, pod, nodes, counts))
     if not is_plain or pod.nics:
         each = zip(nodes, counts, strict=True)
-        return tuple(grant for node, count in each for grant in grants(snapshot, pod, node, count, rule))
+        return tuple(
+            grant for node, count in each for grant in choose_devices_on_node(snapshot, pod, node, count, rule)
+        )
     fleet, rows = snapshot.topology, np.asarray(nodes, dtype=np.int64)
     free: list[int] = (snapshot.free_mask[rows] & pod.eligible[rows]).tolist()
-    shape: list[int] = fleet.shape[rows].tolist()
+    layout_indices: list[int] = fleet.shape[rows].tolist()
     cpu, memory, more, rest = pod.cpu_milli, pod.memory_mib, pod.request.accelerators, pod.request.resources
-    keys = list(zip(shape, counts, free, strict=True))
+    keys = list(zip(layout_indices, counts, free, strict=True))
     alike = {
         (row, count, free_gpus): [
             snapshots.Grant(0, mask, snapshots.FULL, cpu, memory, (), order, 0, more, 1, rest)
-            for mask, order in cut(fleet.shapes[row], pod.gpus, count, free_gpus, rule)
+            for mask, order in divide_gpus_among_pods(fleet.shapes[row], pod.gpus, count, free_gpus, rule)
         ]
         for row, count, free_gpus in set(keys)
     }
     return tuple([grant.on(node) for node, key in zip(nodes, keys, strict=True) for grant in alike[key]])
 
 
-def _with_nics(
+def _choose_whole_gpus_with_nics(
     snapshot: snapshots.Snapshot, pod: demands.Demand, nodes: Sequence[int], counts: Sequence[int]
 ) -> Iterator[snapshots.Grant]:
     """Yield the grants of pods with whole GPUs and NICs, in rank order."""
     cpu, memory, more, rest = pod.cpu_milli, pod.memory_mib, pod.request.accelerators, pod.request.resources
-    choices = localities.for_role(snapshot, pod, np.array(nodes, dtype=np.int64), np.array(counts, dtype=np.int64))
+    choices = localities.choose_rail_aligned_devices(
+        snapshot, pod, np.array(nodes, dtype=np.int64), np.array(counts, dtype=np.int64)
+    )
     for node, count, choice in zip(nodes, counts, choices, strict=True):
         if len(choice.parts) < count:
             raise snapshots.InvariantError(f"node {node} has too few GPUs or NICs left for {count} pods")
         for mask, nics in choice.parts:
-            order = _order(_shape(snapshot, node).tables, mask)
+            order = _gpu_ring_order(_hardware_layout_of_node(snapshot, node).tables, mask)
             yield snapshots.Grant(node, mask, snapshots.FULL, cpu, memory, (), order, nics, more, 1, rest)
 
 
-def cut(shape: shapes.NodeShape, gpus: int, count: int, free: int, rule: scoring_policies.DeviceRule) -> Cut:
+def divide_gpus_among_pods(
+    hardware_layout: shapes.NodeShape, gpus: int, count: int, free: int, rule: scoring_policies.DeviceRule
+) -> GpusByPod:
     """Divide the GPUs of the mask `free` among `count` pods of `gpus` each.
 
     Notes
@@ -135,43 +141,50 @@ def cut(shape: shapes.NodeShape, gpus: int, count: int, free: int, rule: scoring
     the ring of the whole gives the order; (3) the pods in the order in which that ring meets them first, so that
     consecutive ranks are neighbours.
     """
-    return _cut(shape.tables, gpus, count, free, rule)
+    return _divide_gpus_cached(hardware_layout.tables, gpus, count, free, rule)
 
 
 @lru_cache(maxsize=1 << 16)  # Not keyed by the layout, which is recreated whenever its first node changes.
-def _cut(tables: subsets.Subsets, gpus: int, count: int, free: int, rule: scoring_policies.DeviceRule) -> Cut:
+def _divide_gpus_cached(
+    tables: subsets.Subsets, gpus: int, count: int, free: int, rule: scoring_policies.DeviceRule
+) -> GpusByPod:
     """Do the work of `divide_gpus_among_pods`, and cache the result."""
     if free.bit_count() < gpus * count:
         raise snapshots.InvariantError(f"{count} pods of {gpus} GPUs do not fit into the GPU mask {free:#b}")
     if rule == "first-fit":
-        return tuple((mask, ()) for mask in _lowest(free, gpus, count))
+        return tuple((mask, ()) for mask in _first_fit_gpu_masks(free, gpus, count))
     if gpus == 1:
         return tuple((1 << index, ()) for index in tables.ring(tables.best_of(count, free)))
-    return tuple((mask, _order(tables, mask)) for mask, _ in localities.choose(tables, gpus, 0, count, free, 0).parts)
+    return tuple(
+        (mask, _gpu_ring_order(tables, mask))
+        for mask, _ in localities.choose_fastest_devices(tables, gpus, 0, count, free, 0).parts
+    )
 
 
-def union(shape: shapes.NodeShape, gpus: int, free: int, rule: scoring_policies.DeviceRule) -> int:
+def choose_combined_gpu_mask(
+    hardware_layout: shapes.NodeShape, gpus: int, free: int, rule: scoring_policies.DeviceRule
+) -> int:
     """Return the bitmask of the `gpus` GPUs that a node's pods would get from `free`, all together."""
-    return shape.best(gpus, free) if rule == "best-subset" else _lowest(free, gpus, 1)[0]
+    return hardware_layout.best(gpus, free) if rule == "best-subset" else _first_fit_gpu_masks(free, gpus, 1)[0]
 
 
-def _lowest(free: int, gpus: int, count: int) -> list[int]:
+def _first_fit_gpu_masks(free: int, gpus: int, count: int) -> list[int]:
     """Return a GPU bitmask for each of `count` pods. Each takes the `gpus` lowest indices that are left of `free`."""
     indices = [i for i in range(free.bit_length()) if free >> i & 1]
     return [sum(1 << i for i in indices[p * gpus : (p + 1) * gpus]) for p in range(count)]
 
 
-def _order(tables: subsets.Subsets, mask: int) -> tuple[int, ...]:
+def _gpu_ring_order(tables: subsets.Subsets, mask: int) -> tuple[int, ...]:
     """Return the GPUs of a bitmask in the order of their fastest ring for collectives, or () if that order is ascending."""
     ring = tables.ring(mask)
     return () if list(ring) == sorted(ring) else ring
 
 
-def _shape(snapshot: snapshots.Snapshot, node: int) -> shapes.NodeShape:
+def _hardware_layout_of_node(snapshot: snapshots.Snapshot, node: int) -> shapes.NodeShape:
     return snapshot.topology.shapes[int(snapshot.topology.shape[node])]
 
 
-def _share(
+def _choose_gpus_for_shares(
     snapshot: snapshots.Snapshot,
     pod: demands.Demand,
     node: int,
@@ -183,7 +196,10 @@ def _share(
     free: list[int] = snapshot.free_for(pod.request.sharing, node).tolist()
     suits = [g for g in range(len(free)) if int(pod.eligible[node]) >> g & 1]
     parts: list[tuple[int, tuple[int, ...]]] = []
-    shape, free_nics = _shape(snapshot, node), _free_nics(snapshot, pod, node) if pod.nics else 0
+    hardware_layout, free_nics = (
+        _hardware_layout_of_node(snapshot, node),
+        _free_eligible_nic_mask(snapshot, pod, node) if pod.nics else 0,
+    )
     for _ in range(count):
         fitting = [g for g in suits if free[g] >= pod.gpu_milli]
         if not fitting:
@@ -193,16 +209,16 @@ def _share(
         elif rule == "first-fit":
             chosen = fitting[0]
         else:
-            loss = localities.nic_losses(shape.tables, pod.nics, free_nics)
+            loss = localities.nic_distance_loss_by_gpu(hardware_layout.tables, pod.nics, free_nics)
             *_, chosen = min((loss[g] >= distance_losses.NIC_ON_OTHER_SOCKET, free[g], loss[g], g) for g in fitting)
-        free_nics ^= shape.nics(1 << chosen, pod.nics, free_nics)
+        free_nics ^= hardware_layout.nics(1 << chosen, pod.nics, free_nics)
         free[chosen] -= pod.gpu_milli
         parts.append((1 << chosen, ()))
         gpu = -1
     return parts
 
 
-def _matched(
+def _choose_gpus_for_multipart_requests(
     snapshot: snapshots.Snapshot,
     pod: demands.Demand,
     node: int,
@@ -214,76 +230,81 @@ def _matched(
 
     Where the selectors allow it, the pods get the same GPUs as a request without parts would.
     """
-    shape, free, eligible = (
-        _shape(snapshot, node),
+    hardware_layout, free, eligible = (
+        _hardware_layout_of_node(snapshot, node),
         snapshot.free_for(pod.request.sharing, node).tolist(),
         int(pod.eligible[node]),
     )
     liked = [g for g in range(len(free)) if eligible >> g & 1 and free[g] >= pod.gpu_milli]
     whole = pod.kind is requests.RequestKind.WHOLE and rule != "first-fit"
     if whole and len(liked) >= pod.gpus * count:
-        usable, nics = _mask_of(1 << g for g in liked), _free_nics(snapshot, pod, node)
-        best = localities.choose(shape.tables, pod.gpus, pod.nics, count, usable, nics).gpus
-        liked = list(dict.fromkeys((*shape.ring(best), *liked)))
+        usable, nics = _union_of_masks(1 << g for g in liked), _free_eligible_nic_mask(snapshot, pod, node)
+        best = localities.choose_fastest_devices(hardware_layout.tables, pod.gpus, pod.nics, count, usable, nics).gpus
+        liked = list(dict.fromkeys((*hardware_layout.ring(best), *liked)))
     else:
         liked.sort(key=lambda g: (g != gpu, 0 if rule == "first-fit" else free[g]))
     wishes = [[g for g in liked if int(suiting[node]) >> g & 1] for gpus, suiting in pod.parts for _ in range(gpus)]
-    matched = matchings.match(wishes, count, [milli // pod.gpu_milli for milli in free])
+    matched = matchings.match_requests_to_gpus(wishes, count, [milli // pod.gpu_milli for milli in free])
     if matched is None:
         raise snapshots.InvariantError(f"node {node} has no GPUs left for the parts of {count} pods")
-    masks = [_mask_of(1 << g for g in gpus) for gpus in matched]
-    return [(mask, _order(shape.tables, mask) if whole else ()) for mask in masks]
+    masks = [_union_of_masks(1 << g for g in gpus) for gpus in matched]
+    return [(mask, _gpu_ring_order(hardware_layout.tables, mask) if whole else ()) for mask in masks]
 
 
-def _partitioned(
+def _choose_mig_devices(
     snapshot: snapshots.Snapshot, pod: demands.Demand, node: int, count: int, rule: scoring_policies.DeviceRule
 ) -> list[snapshots.Grant]:
     """Return grants with MIG partitions and NICs for `count` pods on a node."""
     fleet = snapshot.topology
-    shape, usable = _shape(snapshot, node), partitions.usable(snapshot, node, int(pod.eligible[node]))
+    hardware_layout, usable = (
+        _hardware_layout_of_node(snapshot, node),
+        partitions.partitionable_gpu_mask(snapshot, node, int(pod.eligible[node])),
+    )
     layouts = tuple(
         demands.MigLayout(usable & among, placements) for among, placements in pod.layouts[int(fleet.shape[node])]
     )
     used: list[int] = snapshot.slices_used[node].tolist()
-    held, free_nics = [], _free_nics(snapshot, pod, node) if pod.nics else 0
+    partitions_by_pod, free_nics = [], _free_eligible_nic_mask(snapshot, pod, node) if pod.nics else 0
     for _ in range(count):
-        loss = localities.nic_losses(shape.tables, pod.nics, free_nics)
-        held.append(_take_partitions(shape, pod.gpus, used, layouts, rule, loss))
-        free_nics ^= shape.nics(_mask(held[-1]), pod.nics, free_nics)
+        loss = localities.nic_distance_loss_by_gpu(hardware_layout.tables, pod.nics, free_nics)
+        partitions_by_pod.append(_allocate_mig_slices(hardware_layout, pod.gpus, used, layouts, rule, loss))
+        free_nics ^= hardware_layout.nics(_gpu_mask_of_partitions(partitions_by_pod[-1]), pod.nics, free_nics)
     if devices.PROFILE_SEPARATOR in pod.request.mig:
-        held = [_one_by_one(shape, pod.request.mig, instances) for instances in held]
-    masks = [_mask(instances) for instances in held]
-    nics = _nics(snapshot, pod, node, masks)
+        partitions_by_pod = [
+            _split_combined_partitions(hardware_layout, pod.request.mig, instances) for instances in partitions_by_pod
+        ]
+    masks = [_gpu_mask_of_partitions(instances) for instances in partitions_by_pod]
+    nics = _choose_nearest_nics(snapshot, pod, node, masks)
     cpu, memory, more, rest = pod.cpu_milli, pod.memory_mib, pod.request.accelerators, pod.request.resources
     return [
         snapshots.Grant(node, mask, 0, cpu, memory, instances, (), nic_mask, more, 1, rest)
-        for mask, instances, nic_mask in zip(masks, held, nics, strict=True)
+        for mask, instances, nic_mask in zip(masks, partitions_by_pod, nics, strict=True)
     ]
 
 
-def _one_by_one(
-    shape: shapes.NodeShape, profiles: str, places: Sequence[tuple[int, int]]
+def _split_combined_partitions(
+    hardware_layout: shapes.NodeShape, profiles: str, places: Sequence[tuple[int, int]]
 ) -> tuple[tuple[int, int], ...]:
     """Split slice masks that cover several MIG profiles together into one ``(GPU, slice mask)`` per partition."""
-    gpus = shape.machine.gpus
+    gpus = hardware_layout.machine.gpus
     return tuple((gpu, own) for gpu, slices in places for own in gpus[gpu].model.possible_mig_layouts(profiles)[slices])
 
 
-def _agreeing(
+def _choose_under_attribute_constraints(
     snapshot: snapshots.Snapshot, pod: demands.Demand, node: int, count: int, rule: scoring_policies.DeviceRule
 ) -> list[snapshots.Grant]:
     """Choose devices on a node for `count` pods with ``matchAttribute`` or ``distinctAttribute`` constraints, in turn."""
     work, given, apart = snapshot.copy(), [], pod.groups is not None and pod.groups.parts_kinds
     for left in range(count, 0, -1):
         if apart:
-            parts = tuple(_apart(work, pod, node, rule))
+            parts = tuple(_allocate_from_distinct_groups(work, pod, node, rule))
         else:
-            parts = tuple(_sets(work, pod, node, rule, left if pod.parts else 1))
+            parts = tuple(_allocate_constrained_device_sets(work, pod, node, rule, left if pod.parts else 1))
         for part in parts:
             work.release(part)
-        mask, nics = _mask_of(part.mask for part in parts), _mask_of(part.nic_mask for part in parts)
+        mask, nics = _union_of_masks(part.mask for part in parts), _union_of_masks(part.nic_mask for part in parts)
         if pod.nics and not nics:
-            [nics] = _nics(work, pod, node, [mask])
+            [nics] = _choose_nearest_nics(work, pod, node, [mask])
         order = tuple(gpu for part in parts for gpu in part.gpus)
         grant = snapshots.Grant(
             node=node,
@@ -303,7 +324,7 @@ def _agreeing(
     return given
 
 
-def _apart(
+def _allocate_from_distinct_groups(
     work: snapshots.Snapshot, pod: demands.Demand, node: int, rule: scoring_policies.DeviceRule
 ) -> Iterator[snapshots.Grant]:
     """Allocate one pod's GPUs and NICs in `work`, each from a different attribute group, and yield the partial grants.
@@ -311,43 +332,48 @@ def _apart(
     An attribute group is the devices of a node with one value of the constrained attribute, such as one NUMA node.
     """
     assert pod.groups is not None
-    shape = int(work.topology.shape[node])
+    layout_index = int(work.topology.shape[node])
     bare = replace(pod.request, accelerators=(), resources=())
     single = replace(pod, request=bare, cpu_milli=0, memory_mib=0, gpus=1, nics=0, groups=None)
-    of_gpus, of_nics = _groups_apart(work, pod, node)
+    of_gpus, of_nics = _choose_distinct_attribute_groups(work, pod, node)
     parts = []
     for group in of_gpus:
         there = replace(single, eligible=pod.eligible & pod.groups.gpus[work.topology.shape, group])
-        parts.append(replace(grants(work, there, node, 1, rule)[0], pods=0))
-    mask, free = _mask_of(part.mask for part in parts), _free_nics(work, pod, node)
-    nics = (_shape(work, node).nics(mask, 1, free & int(pod.groups.nics[shape, group])) for group in of_nics)
-    for part in (*parts, snapshots.Grant(node, nic_mask=_mask_of(nics), pods=0)):
+        parts.append(replace(choose_devices_on_node(work, there, node, 1, rule)[0], pods=0))
+    mask, free = _union_of_masks(part.mask for part in parts), _free_eligible_nic_mask(work, pod, node)
+    nics = (
+        _hardware_layout_of_node(work, node).nics(mask, 1, free & int(pod.groups.nics[layout_index, group]))
+        for group in of_nics
+    )
+    for part in (*parts, snapshots.Grant(node, nic_mask=_union_of_masks(nics), pods=0)):
         work.take(part)
         yield part
 
 
-def _groups_apart(work: snapshots.Snapshot, pod: demands.Demand, node: int) -> tuple[tuple[int, ...], tuple[int, ...]]:
+def _choose_distinct_attribute_groups(
+    work: snapshots.Snapshot, pod: demands.Demand, node: int
+) -> tuple[tuple[int, ...], tuple[int, ...]]:
     """Choose distinct attribute groups for one pod's GPUs and NICs so that the most further pods still fit.
 
     An attribute group is the devices of a node with one value of the constrained attribute, such as one NUMA node.
     Groups with more free devices are tried first.
     """
-    gpus, nics = device_capacity.devices_by_group(work, pod, np.array([node]))
-    [pods] = device_capacity.pods_apart(gpus, nics, pod.gpus, pod.nics)
+    gpus, nics = device_capacity.count_free_devices_by_group(work, pod, np.array([node]))
+    [pods] = device_capacity.count_pods_with_distinct_groups(gpus, nics, pod.gpus, pod.nics)
     every = np.arange(gpus.shape[1])
     order = np.argsort(-(gpus + nics)[0], kind="stable").tolist()
     assert pod.groups is not None
-    free, members = _free_nics(work, pod, node), pod.groups.nics[int(work.topology.shape[node])].tolist()
-    by_grade = sorted(order, key=lambda group: _shape(work, node).nic_grade(free & members[group]))
+    free, members = _free_eligible_nic_mask(work, pod, node), pod.groups.nics[int(work.topology.shape[node])].tolist()
+    by_grade = sorted(order, key=lambda group: _hardware_layout_of_node(work, node).nic_grade(free & members[group]))
     for of_gpus in combinations([group for group in order if gpus[0, group]], pod.gpus) if pods else ():
         for of_nics in combinations([group for group in by_grade if nics[0, group] and group not in of_gpus], pod.nics):
             left = gpus - np.isin(every, of_gpus), nics - np.isin(every, of_nics)
-            if device_capacity.pods_apart(*left, pod.gpus, pod.nics)[0] == pods - 1:
+            if device_capacity.count_pods_with_distinct_groups(*left, pod.gpus, pod.nics)[0] == pods - 1:
                 return of_gpus, of_nics
-    raise snapshots.InvariantError(f"node {node} has no {device_capacity.spelled(pod)} left")
+    raise snapshots.InvariantError(f"node {node} has no {device_capacity.describe_device_constraints(pod)} left")
 
 
-def _sets(
+def _allocate_constrained_device_sets(
     work: snapshots.Snapshot, pod: demands.Demand, node: int, rule: scoring_policies.DeviceRule, pods: int
 ) -> Iterator[snapshots.Grant]:
     """Allocate one pod's devices in `work` under its ``matchAttribute`` or ``distinctAttribute``, and yield each set.
@@ -358,7 +384,7 @@ def _sets(
     `pods` pods, because a multi-part request could otherwise take GPUs that the next pod needs.
     """
     assert pod.groups is not None
-    wanted, shape = pod.groups.rule, _shape(work, node)
+    wanted, hardware_layout = pod.groups.rule, _hardware_layout_of_node(work, node)
     turns = wanted.sets
     if wanted.distinct:
         turns = pod.gpus if wanted.gpus else pod.nics
@@ -366,25 +392,29 @@ def _sets(
     free = replace(pod, request=bare, cpu_milli=0, memory_mib=0, nics=0, groups=None)
     used: set[int] = set()
     for _ in range(turns):
-        capacity = device_capacity.sets_by_group(work, pod, np.array([node]))[0].tolist()
+        capacity = device_capacity.count_device_sets_by_group(work, pod, np.array([node]))[0].tolist()
         able = [(-sets if wanted.distinct else sets, group) for group, sets in enumerate(capacity) if sets]
         able = [(sets, group) for sets, group in able if group not in used]
         if not able:
-            raise snapshots.InvariantError(f"node {node} has no {device_capacity.spelled(pod)} left")
-        free_nics = _free_nics(work, pod, node) if wanted.nics and pod.nics else 0
+            raise snapshots.InvariantError(
+                f"node {node} has no {device_capacity.describe_device_constraints(pod)} left"
+            )
+        free_nics = _free_eligible_nic_mask(work, pod, node) if wanted.nics and pod.nics else 0
         usable = [free_nics & members for members in pod.groups.nics[int(work.topology.shape[node])].tolist()]
-        best = {group: _best_set(work, pod, node, group, rule) for _, group in able}
-        *_, group = min((shape.nic_grade(usable[group]), -best[group].speed, sets, group) for sets, group in able)
+        best = {group: _fastest_gpus_in_attribute_group(work, pod, node, group, rule) for _, group in able}
+        *_, group = min(
+            (hardware_layout.nic_grade(usable[group]), -best[group].speed, sets, group) for sets, group in able
+        )
         mask, nics = 0, 0
         part = snapshots.Grant(node, pods=0)
         if wanted.gpus and pod.gpus:
             eligible = pod.eligible & pod.groups.gpus[work.topology.shape, group]
             eligible[node] = best[group].gpus or eligible[node]
             one_set = replace(free, gpus=pod.gpus // turns, eligible=eligible)
-            part = replace(grants(work, one_set, node, min(pods, capacity[group]), rule)[0], pods=0)
+            part = replace(choose_devices_on_node(work, one_set, node, min(pods, capacity[group]), rule)[0], pods=0)
             mask = part.mask
         if wanted.nics and pod.nics:
-            nics = shape.nics(mask, pod.nics // turns, usable[group])
+            nics = hardware_layout.nics(mask, pod.nics // turns, usable[group])
         if wanted.distinct:
             used.add(group)
         numa = int(pod.groups.numa[int(work.topology.shape[node]), group])
@@ -392,32 +422,36 @@ def _sets(
         work.take(part)
         yield part
     if not wanted.gpus and pod.gpus:
-        part = replace(grants(work, free, node, pods, rule)[0], pods=0)
+        part = replace(choose_devices_on_node(work, free, node, pods, rule)[0], pods=0)
         work.take(part)
         yield part
 
 
-def _best_set(
+def _fastest_gpus_in_attribute_group(
     work: snapshots.Snapshot, pod: demands.Demand, node: int, group: int, rule: scoring_policies.DeviceRule
-) -> localities.Choice:
+) -> localities.DeviceChoice:
     """Return the fastest whole GPUs for one ``matchAttribute`` set in an attribute group. Other requests get none."""
     assert pod.groups is not None
-    wanted, shape = pod.groups.rule, int(work.topology.shape[node])
+    wanted, layout_index = pod.groups.rule, int(work.topology.shape[node])
     if rule == "first-fit" or pod.kind is not requests.RequestKind.WHOLE or pod.parts:
-        return localities.Choice()
+        return localities.DeviceChoice()
     if wanted.distinct or not wanted.gpus:
-        return localities.Choice()
-    free = int(work.free_mask[node] & pod.eligible[node] & pod.groups.gpus[shape, group])
-    nics = _free_nics(work, pod, node) & (int(pod.groups.nics[shape, group]) if wanted.nics else demands.ALL_GPUS)
-    return localities.choose(_shape(work, node).tables, pod.gpus // wanted.sets, pod.nics // wanted.sets, 1, free, nics)
+        return localities.DeviceChoice()
+    free = int(work.free_mask[node] & pod.eligible[node] & pod.groups.gpus[layout_index, group])
+    nics = _free_eligible_nic_mask(work, pod, node) & (
+        int(pod.groups.nics[layout_index, group]) if wanted.nics else demands.ALL_GPUS
+    )
+    return localities.choose_fastest_devices(
+        _hardware_layout_of_node(work, node).tables, pod.gpus // wanted.sets, pod.nics // wanted.sets, 1, free, nics
+    )
 
 
-def _mask_of(masks: Iterable[int]) -> int:
+def _union_of_masks(masks: Iterable[int]) -> int:
     return reduce(or_, masks, 0)
 
 
-def _take_partitions(
-    shape: shapes.NodeShape,
+def _allocate_mig_slices(
+    hardware_layout: shapes.NodeShape,
     count: int,
     used: list[int],
     layouts: demands.Layouts,
@@ -427,18 +461,20 @@ def _take_partitions(
     """Choose ``(GPU, slice mask)`` for `count` MIG partitions, and mark the slices in `used`."""
 
     def cost(place: tuple[int, int]) -> tuple[int, ...]:
-        *packing, gpu = partitions.cost(shape, used, place)
+        *packing, gpu = partitions.position_sort_key(hardware_layout, used, place)
         return nic_losses[gpu] >= distance_losses.NIC_ON_OTHER_SOCKET, *packing, nic_losses[gpu], gpu
 
-    equally_far = [_mask_of(1 << g for g, own in enumerate(nic_losses) if own == loss) for loss in set(nic_losses)]
+    equally_far = [
+        _union_of_masks(1 << g for g, own in enumerate(nic_losses) if own == loss) for loss in set(nic_losses)
+    ]
     taken: list[tuple[int, int]] = []
     for _ in range(count):
         if rule == "first-fit":
-            places = (partitions.first(used, among, placements) for among, placements in layouts)
+            places = (partitions.choose_first_fit_position(used, among, placements) for among, placements in layouts)
             place = min(filter(None, places), default=None)
         else:
             places = (
-                partitions.choose(shape, used, among & gpus, placements)
+                partitions.choose_least_fragmenting_position(hardware_layout, used, among & gpus, placements)
                 for among, placements in layouts
                 for gpus in equally_far
             )
@@ -451,7 +487,7 @@ def _take_partitions(
     return tuple(taken)
 
 
-def _mask(instances: Sequence[tuple[int, int]]) -> int:
+def _gpu_mask_of_partitions(instances: Sequence[tuple[int, int]]) -> int:
     """Return the bitmask of the GPUs that carry some MIG partitions, given as ``(GPU, slice mask)``."""
     mask = 0
     for gpu, _ in instances:
@@ -459,14 +495,16 @@ def _mask(instances: Sequence[tuple[int, int]]) -> int:
     return mask
 
 
-def _nics(snapshot: snapshots.Snapshot, pod: demands.Demand, node: int, masks: Sequence[int]) -> list[int]:
+def _choose_nearest_nics(
+    snapshot: snapshots.Snapshot, pod: demands.Demand, node: int, masks: Sequence[int]
+) -> list[int]:
     """Return a NIC mask for each pod's GPU mask, giving each pod in turn the nearest NICs that are still free."""
     if not pod.nics:
         return [0] * len(masks)
-    shape, free = _shape(snapshot, node), _free_nics(snapshot, pod, node)
+    hardware_layout, free = _hardware_layout_of_node(snapshot, node), _free_eligible_nic_mask(snapshot, pod, node)
     dealt = []
     for mask in masks:
-        nics = shape.nics(mask, pod.nics, free)
+        nics = hardware_layout.nics(mask, pod.nics, free)
         if not nics:
             raise snapshots.InvariantError(f"fewer than {pod.nics} NICs are left on node {node}")
         free ^= nics
@@ -474,6 +512,6 @@ def _nics(snapshot: snapshots.Snapshot, pod: demands.Demand, node: int, masks: S
     return dealt
 
 
-def _free_nics(snapshot: snapshots.Snapshot, pod: demands.Demand, node: int) -> int:
+def _free_eligible_nic_mask(snapshot: snapshots.Snapshot, pod: demands.Demand, node: int) -> int:
     """Return the mask of the free NICs of a node that suit a pod."""
     return int(pod.suiting_nics(snapshot.nic_mask, slice(node, node + 1))[0])

@@ -43,7 +43,7 @@ class ExpectedPod(pydantic.BaseModel):
     )
 
     @pydantic.model_validator(mode="after")
-    def _consistent(self) -> ExpectedPod:
+    def _validate_gpu_fields(self) -> ExpectedPod:
         if self.gpu_milli < devices.WHOLE_GPU_MILLI and (self.gpus != 1 or self.mig):
             raise ValueError(
                 "a GPU fraction applies to exactly one whole GPU; set gpus to 1 and remove mig, or remove gpuMilli"
@@ -52,33 +52,38 @@ class ExpectedPod(pydantic.BaseModel):
             raise ValueError("mig needs at least one partition; set gpus to the number of partitions")
         return self
 
-    def request(self, present: Iterable[str]) -> requests.PodRequest:
+    def to_pod_request(self, present: Iterable[str]) -> requests.PodRequest:
         """Convert to a `PodRequest`, adding the prefixed device-plugin names in `present` of the same GPU models."""
         same = (name for name in present if name.rpartition(":")[2] in self.gpu_models)
         models = tuple(sorted({*self.gpu_models, *same}))
         return requests.PodRequest(self.cpu_milli, 0, self.gpus, self.gpu_milli, self.mig, gpu_models=models)
 
 
-def target(pods: Iterable[ExpectedPod], fleet: topologies.Topology) -> targets.TargetWorkload:
+def to_target_workload(pods: Iterable[ExpectedPod], fleet: topologies.Topology) -> targets.TargetWorkload:
     """Convert a ScoringPolicy's ``expectedPods`` into the counted mix of requests for which scoring keeps capacity usable."""
-    present = {gpu.model.name for shape in fleet.shapes for gpu in shape.machine.gpus}
-    return targets.from_requests((each.request(present), each.count) for each in pods)
+    present = {gpu.model.name for hardware_layout in fleet.shapes for gpu in hardware_layout.machine.gpus}
+    return targets.build_workload_from_requests((each.to_pod_request(present), each.count) for each in pods)
 
 
-def most_frequent(pods: Iterable[tuple[requests.PodRequest, int]]) -> tuple[ExpectedPod, ...]:
+def summarize_pod_requests(pods: Iterable[tuple[requests.PodRequest, int]]) -> tuple[ExpectedPod, ...]:
     """Convert pod requests to a ScoringPolicy's ``expectedPods``, merging rare ones and skipping what it cannot express."""
     counts: Counter[requests.PodRequest] = Counter()
     for pod, count in pods:
         try:
-            counts[_listed(pod, 1).request(())] += count
+            counts[_to_expected_pod(pod, 1).to_pod_request(())] += count
         except pydantic.ValidationError:
             continue
     if len(counts) > MAX_KINDS:
-        counts = Counter({item.pod: item.count for item in targets.from_requests(counts.items()).condensed().items})
-    return tuple(_listed(pod, count) for pod, count in counts.most_common())
+        counts = Counter(
+            {
+                item.pod: item.count
+                for item in targets.build_workload_from_requests(counts.items()).with_rare_kinds_merged().items
+            }
+        )
+    return tuple(_to_expected_pod(pod, count) for pod, count in counts.most_common())
 
 
-def _listed(pod: requests.PodRequest, count: int) -> ExpectedPod:
+def _to_expected_pod(pod: requests.PodRequest, count: int) -> ExpectedPod:
     return ExpectedPod(
         count=count, **{name: getattr(pod, name) for name in ExpectedPod.model_fields if name != "count"}
     )

@@ -11,7 +11,7 @@ from scheduler.core.snapshot import fleet_caches, topologies
 
 Ints = NDArray[np.int64]
 
-Stated = tuple[tuple[str, float], ...]
+ConfiguredSpeeds = tuple[tuple[str, float], ...]
 """Names of GPU models, each with a positive speed in any one unit."""
 
 DATA_SHEETS = {
@@ -46,29 +46,31 @@ GENERATIONS = {"7.0": "V100", "7.5": "T4", "8.0": "A100", "8.6": "A40", "8.9": "
 
 
 @fleet_caches.per_fleet(16)
-def of_nodes(fleet: topologies.Topology, stated: Stated = ()) -> Ints:
+def relative_speed_by_node(fleet: topologies.Topology, stated: ConfiguredSpeeds = ()) -> Ints:
     """Return the speed of each node's first GPU, in thousandths of the cluster's fastest model, or 0 if it is unknown."""
-    models = [shape.machine.gpus[0].model if shape.gpus else None for shape in fleet.shapes]
-    speed = of_models([model for model in models if model], dict(stated))
+    models = [
+        hardware_layout.machine.gpus[0].model if hardware_layout.gpus else None for hardware_layout in fleet.shapes
+    ]
+    speed = speed_by_gpu_model([model for model in models if model], dict(stated))
     each = np.array([speed[model.name] if model else 0.0 for model in models])[fleet.shape]
     return np.asarray(np.maximum(np.rint(each / (each.max(initial=0) or 1) * 1000), each > 0), dtype=np.int64)
 
 
-def of_models(models: list[devices.GpuModel], stated: dict[str, float]) -> dict[str, float]:
+def speed_by_gpu_model(models: list[devices.GpuModel], stated: dict[str, float]) -> dict[str, float]:
     """Return the speeds of GPU models by name, in the unit of `stated`."""
-    published = {model.name: _published(model.name, model.compute_capability) for model in models}
+    published = {model.name: _data_sheet_speed(model.name, model.compute_capability) for model in models}
     if not stated:
         return published
     own = {name: stated.get(gpu_products.most_specific_name_for_model(name, stated), 0.0) for name in published}
-    scale = {_published(name): speed for name, speed in sorted(stated.items())}
+    scale = {_data_sheet_speed(name): speed for name, speed in sorted(stated.items())}
     scale |= {published[name]: speed for name, speed in sorted(own.items()) if speed}
     scale.pop(0.0, None)
     if not scale:  # Nothing relates the two units.
         return own if any(own.values()) else published
-    return {name: own[name] or _converted(speed, scale) for name, speed in published.items()}
+    return {name: own[name] or _convert_to_configured_unit(speed, scale) for name, speed in published.items()}
 
 
-def _published(name: str, compute_capability: str = "") -> float:
+def _data_sheet_speed(name: str, compute_capability: str = "") -> float:
     """Return a GPU model's speed from `PUBLISHED`, or that of its generation if it is not listed, or else 0."""
     known = gpu_products.most_specific_name_for_model(name, PUBLISHED) or GENERATIONS.get(
         compute_capability.removesuffix(".0"), ""
@@ -76,7 +78,7 @@ def _published(name: str, compute_capability: str = "") -> float:
     return PUBLISHED.get(known, 0.0)
 
 
-def _converted(published: float, scale: dict[float, float]) -> float:
+def _convert_to_configured_unit(published: float, scale: dict[float, float]) -> float:
     """Convert a data sheet speed to the policy's unit. `scale` maps known data sheet speeds to configured ones.
 
     The result is interpolated between its neighbours in `scale`, or else proportional to the nearest.

@@ -2,7 +2,7 @@
 
 The mix and the moments of its updates depend only on the sequence of submissions and on the nodes, never on placements
 or time. So the live scheduler and the simulator agree, and a compiled replay can compute all updates in advance.
-Whoever submits a gang calls `Learner.observe` afterwards, and sends a new mix to the machine as `PodMixChanged`.
+Whoever submits a gang calls `PodMixLearner.observe_submitted_gang` afterwards, and sends a new mix to the machine as `PodMixChanged`.
 """
 
 from collections import Counter
@@ -18,16 +18,16 @@ from scheduler.core.placement.feasibility import partitions
 from scheduler.core.placement.pricing import targets
 from scheduler.core.snapshot import demands, fleet_caches, node_masks, topologies
 
-PERIOD = 128
+REVIEW_PERIOD = 128
 """The mix is reviewed after 1, 2, 4, ... submissions, and from this number on after each multiple of it."""
 
-MEMORY = 8
+DECAY_DIVISOR = 8
 """All weights lose one part in this many per period, so they halve in about 660 submissions."""
 
-POD = 256
+NEW_POD_WEIGHT = 256
 """The weight of a pod that was just submitted."""
 
-MIN_WEIGHT = POD // 16
+MIN_WEIGHT = NEW_POD_WEIGHT // 16
 """A kind of pod is forgotten below this weight. For a single pod, that takes about 2,500 submissions."""
 
 MAX_PODS = 128
@@ -55,7 +55,7 @@ class Kind(NamedTuple):
     gpu_models: tuple[str, ...]
     cpu_milli: int
 
-    def request(self) -> requests.PodRequest:
+    def to_pod_request(self) -> requests.PodRequest:
         return requests.PodRequest(self.cpu_milli, 0, self.gpus, self.gpu_milli, self.mig, gpu_models=self.gpu_models)
 
 
@@ -64,7 +64,7 @@ Weights = tuple[tuple[Kind, int], ...]
 
 @dataclass(frozen=True, slots=True)
 class History:
-    """The state of a `Learner`, from which the next leader continues. `published` has the weights of the last update."""
+    """The state of a `PodMixLearner`, from which the next leader continues. `published` has the weights of the last update."""
 
     submissions: int = 0
     weights: Weights = ()
@@ -74,14 +74,16 @@ class History:
         if self.submissions < 0:
             raise ValueError("submissions must not be negative")
         for kind, weight in (*self.weights, *self.published):
-            pod = kind.request()
-            most = nodes.MAX_GPUS * (partitions.STATES.bit_length() if pod.mig else 1)  # A partition takes a slice.
+            pod = kind.to_pod_request()
+            most = nodes.MAX_GPUS * (
+                partitions.SLICE_MASK_COUNT.bit_length() if pod.mig else 1
+            )  # A partition takes a slice.
             if weight < 1 or pod.gpus > most or max(weight, pod.cpu_milli) >= 1 << 40:
                 raise ValueError(f"{kind} with the weight {weight} is out of range")
 
 
 @dataclass(slots=True, eq=False)
-class Learner:
+class PodMixLearner:
     """Counts the pods of submitted gangs, with more weight for recent ones, and decides when the mix is updated."""
 
     submissions: int = 0
@@ -89,84 +91,89 @@ class Learner:
     _published: dict[Kind, int] = field(default_factory=dict)
 
     @classmethod
-    def restored(cls, past: History) -> Learner:
+    def from_history(cls, past: History) -> PodMixLearner:
         """Return a learner that continues a history."""
         return cls(past.submissions, Counter(dict(past.weights)), dict(past.published))
 
-    def history(self) -> History:
+    def export_history(self) -> History:
         """Return the learner's state in the form in which it is stored."""
         return History(self.submissions, tuple(self._weights.items()), tuple(self._published.items()))
 
-    def mix(self) -> targets.TargetWorkload:
+    def last_published_mix(self) -> targets.TargetWorkload:
         """Return the mix of the last update."""
-        items = (targets.TargetItem(kind.request(), weight) for kind, weight in sorted(self._published.items()))
-        return targets.TargetWorkload(tuple(items)).condensed()
+        items = (targets.TargetItem(kind.to_pod_request(), weight) for kind, weight in sorted(self._published.items()))
+        return targets.TargetWorkload(tuple(items)).with_rare_kinds_merged()
 
-    def observe(self, gang: gangs.Gang, fleet: topologies.Topology) -> targets.TargetWorkload | None:
+    def observe_submitted_gang(self, gang: gangs.Gang, fleet: topologies.Topology) -> targets.TargetWorkload | None:
         """Count a gang that has just been submitted, and return the new mix if it is updated now."""
         if not self.submissions:
-            self.presume(fleet)
-        return self.mix() if self.add(weights_of(gang, fleet)) else None
+            self.seed_with_whole_node_pods(fleet)
+        return self.last_published_mix() if self.count_submission(pod_weights_of_gang(gang, fleet)) else None
 
-    def presume(self, fleet: topologies.Topology) -> None:
+    def seed_with_whole_node_pods(self, fleet: topologies.Topology) -> None:
         """Start the mix with `PRIOR_PODS` pods that fill the largest nodes, if nodes differ in size.
 
         They are forgotten like any others. The first real pods are often small replicas that stay for good. By a mix of
         only those, they would break up the largest nodes.
         """
         if len(sizes := np.unique(fleet.gpus[fleet.gpus > 0]).tolist()) > 1:
-            self._weights[Kind(sizes[-1], devices.WHOLE_GPU_MILLI, "", (), 0)] = PRIOR_PODS * POD
+            self._weights[Kind(sizes[-1], devices.WHOLE_GPU_MILLI, "", (), 0)] = PRIOR_PODS * NEW_POD_WEIGHT
 
-    def add(self, weights: Weights) -> bool:
+    def count_submission(self, weights: Weights) -> bool:
         """Add the pod weights of one submitted gang, publish a new mix if one is due, and return whether it did."""
         for kind, weight in weights:
             self._weights[kind] += weight
         self.submissions += 1
-        if self.submissions % PERIOD == 0:
-            self._forget()
+        if self.submissions % REVIEW_PERIOD == 0:
+            self._decay_weights()
         elif self.submissions.bit_count() > 1:
             return False
         interval = min(MAX_INTERVAL, 1 << max(0, self.submissions.bit_length() - 3))
-        if _shift(self._published, self._weights) < (DRIFT if self.submissions % interval else REFINEMENT):
+        if _demand_shift_per_mille(self._published, self._weights) < (
+            DRIFT if self.submissions % interval else REFINEMENT
+        ):
             return False
         self._published = dict(self._weights)
         return True
 
-    def _forget(self) -> None:
+    def _decay_weights(self) -> None:
         """Reduce all weights, and drop the kinds of pod that have become too rare."""
-        aged = ((kind, weight * (MEMORY - 1) // MEMORY) for kind, weight in self._weights.most_common(MAX_REMEMBERED))
+        aged = (
+            (kind, weight * (DECAY_DIVISOR - 1) // DECAY_DIVISOR)
+            for kind, weight in self._weights.most_common(MAX_REMEMBERED)
+        )
         self._weights = Counter({kind: weight for kind, weight in aged if weight >= MIN_WEIGHT})
 
 
-def schedule(
-    shapes: Sequence[gangs.Gang], submitted: NDArray[np.integer[Any]], fleet: topologies.Topology
+def precompute_mix_updates(
+    distinct_gangs: Sequence[gangs.Gang], submitted: NDArray[np.integer[Any]], fleet: topologies.Topology
 ) -> Iterator[tuple[int, targets.TargetWorkload]]:
-    """Yield the updates of a new `Learner`, each with the number of submissions that precede it.
+    """Yield the updates of a new `PodMixLearner`, each with the number of submissions that precede it.
 
     `submitted` has the index into `distinct_gangs` of each submission, in order.
     """
-    learner, weights = Learner(), [weights_of(gang, fleet) for gang in shapes]
-    learner.presume(fleet)
-    for shape in submitted.tolist():
-        if learner.add(weights[shape]):
-            yield learner.submissions, learner.mix()
+    learner, weights = PodMixLearner(), [pod_weights_of_gang(gang, fleet) for gang in distinct_gangs]
+    learner.seed_with_whole_node_pods(fleet)
+    for gang_index in submitted.tolist():
+        if learner.count_submission(weights[gang_index]):
+            yield learner.submissions, learner.last_published_mix()
 
 
-def weights_of(gang: gangs.Gang, fleet: topologies.Topology) -> Weights:
+def pod_weights_of_gang(gang: gangs.Gang, fleet: topologies.Topology) -> Weights:
     """Return the weighted kinds of pod that a gang adds to the mix. Pods that fit no GPU node add nothing."""
-    kinds = ((_kind(fleet, role.request), role.count) for role in gang.roles)
-    return tuple((kind, POD * min(count, MAX_PODS)) for kind, count in kinds if kind and count)
+    kinds = ((_pod_kind_of_request(fleet, role.request), role.count) for role in gang.roles)
+    return tuple((kind, NEW_POD_WEIGHT * min(count, MAX_PODS)) for kind, count in kinds if kind and count)
 
 
 @fleet_caches.per_fleet(256)
-def _kind(fleet: topologies.Topology, pod: requests.PodRequest) -> Kind | None:
+def _pod_kind_of_request(fleet: topologies.Topology, pod: requests.PodRequest) -> Kind | None:
     """Reduce a request to its kind. Node selectors and taints count by the GPU models that they leave."""
     allowed = node_masks.admitted(fleet, pod.nodes).lasting
-    capacity = _partition_capacity(pod, fleet) if pod.mig else fleet.gpus
+    capacity = _mig_capacity_by_node(pod, fleet) if pod.mig else fleet.gpus
     large = (capacity >= max(1, pod.gpus)) & (fleet.cpu_milli >= pod.cpu_milli)
     by_shape = topologies.shape_models(fleet)
     present = set(filter(None, by_shape))
-    reached = {by_shape[shape] for shape in np.flatnonzero(np.bincount(fleet.shape[allowed])).tolist()}
+    reached = {by_shape[layout_index] for layout_index in np.flatnonzero(np.bincount(fleet.shape[allowed])).tolist()}
     models = present.intersection(reached, pod.gpu_models or present)
     if not models or not (allowed & large).any():
         return None
@@ -174,18 +181,18 @@ def _kind(fleet: topologies.Topology, pod: requests.PodRequest) -> Kind | None:
     return Kind(pod.gpus, pod.gpu_milli if pod.gpus == 1 else devices.WHOLE_GPU_MILLI, pod.mig, required, pod.cpu_milli)
 
 
-def _partition_capacity(pod: requests.PodRequest, fleet: topologies.Topology) -> NDArray[np.int64]:
+def _mig_capacity_by_node(pod: requests.PodRequest, fleet: topologies.Topology) -> NDArray[np.int64]:
     """Return how many of a pod's MIG partitions each node holds when it is empty."""
     by_shape = [
-        sum(gpus.bit_count() * int(partitions.capacity_table(masks)[0]) for gpus, masks in layouts)
+        sum(gpus.bit_count() * int(partitions.fitting_instances_by_used_slices(masks)[0]) for gpus, masks in layouts)
         for layouts in demands.compile_demand(fleet, pod).layouts
     ]
     return np.array(by_shape, dtype=np.int64)[fleet.shape]
 
 
-def _shift(before: Mapping[Kind, int], after: Mapping[Kind, int]) -> int:
+def _demand_shift_per_mille(before: Mapping[Kind, int], after: Mapping[Kind, int]) -> int:
     """Return the thousandths of the demand that have moved between classes of similar pods."""
-    old, new = _by_class(before), _by_class(after)
+    old, new = _demand_by_similar_pods(before), _demand_by_similar_pods(after)
     old_total, new_total = old.total(), new.total()
     if not old_total or not new_total:
         return 1000 * (old_total != new_total)
@@ -193,7 +200,7 @@ def _shift(before: Mapping[Kind, int], after: Mapping[Kind, int]) -> int:
     return 1000 * moved // (old_total * new_total)
 
 
-def _by_class(weights: Mapping[Kind, int]) -> Counter[object]:
+def _demand_by_similar_pods(weights: Mapping[Kind, int]) -> Counter[object]:
     """Add up the demand of pods that are equal to within a tenth of a GPU and a factor of two in CPU."""
     demand: Counter[object] = Counter()
     for (gpus, milli, mig, models, cpu_milli), weight in weights.items():

@@ -22,7 +22,7 @@ RAIL_TRIES = 4
 """How many of the nodes' own choices of NICs are tried as the rails of a whole role."""
 
 
-class Choice(NamedTuple):
+class DeviceChoice(NamedTuple):
     """The masks of the GPUs and NICs for some pods on a node.
 
     `loss` is the pods' mean loss to distances in thousandths, and `speed` their mean in the unit of `Subsets.speed`.
@@ -36,7 +36,7 @@ class Choice(NamedTuple):
     parts: tuple[tuple[int, int], ...] = ()
 
 
-class _Node(NamedTuple):
+class _NodeDeviceState(NamedTuple):
     """What a choice on one node depends on, beside the request."""
 
     tables: subsets.Subsets
@@ -46,34 +46,40 @@ class _Node(NamedTuple):
 
 
 @lru_cache(maxsize=1 << 16)
-def choose(tables: subsets.Subsets, gpus: int, nics: int, pods: int, free: int, free_nics: int) -> Choice:
+def choose_fastest_devices(
+    tables: subsets.Subsets, gpus: int, nics: int, pods: int, free: int, free_nics: int
+) -> DeviceChoice:
     """Return the fastest devices for `pods` pods with `gpus` GPUs and `nics` NICs each, or none if too few are free.
 
     The choice for one pod is exact. Several pods divide the devices that are best for all of them together. Those NICs
     may all be near one pod, so the pods also try choosing in turn from all free NICs, and from all free devices.
     """
     if not pods or free.bit_count() < gpus * pods or free_nics.bit_count() < nics * pods:
-        return Choice()
-    together = _fastest(tables, gpus, nics, pods, free, free_nics)
+        return DeviceChoice()
+    together = _choose_for_pods_together(tables, gpus, nics, pods, free, free_nics)
     if pods == 1:
         return together
     pools = [(together.gpus, together.nics), *[(together.gpus, free_nics), (free, free_nics)] * bool(nics)]
-    return max((_in_turn(tables, gpus, nics, pods, *pool) for pool in pools), key=lambda choice: choice.speed)
+    return max((_choose_pod_by_pod(tables, gpus, nics, pods, *pool) for pool in pools), key=lambda choice: choice.speed)
 
 
-def _in_turn(tables: subsets.Subsets, gpus: int, nics: int, pods: int, free: int, free_nics: int) -> Choice:
+def _choose_pod_by_pod(
+    tables: subsets.Subsets, gpus: int, nics: int, pods: int, free: int, free_nics: int
+) -> DeviceChoice:
     """Give each pod the fastest of the devices that the earlier pods left."""
     each, left, nics_left = [], free, free_nics
     for _ in range(pods):
-        each.append(choose(tables, gpus, nics, 1, left, nics_left))
+        each.append(choose_fastest_devices(tables, gpus, nics, 1, left, nics_left))
         left, nics_left = left ^ each[-1].gpus, nics_left ^ each[-1].nics
     mask, loss = free ^ left, sum(own.loss for own in each) // pods
     each.sort(key=lambda own: next(turn for turn, gpu in enumerate(tables.ring(mask)) if own.gpus >> gpu & 1))
     speed = sum(own.speed for own in each) // pods
-    return Choice(mask, free_nics ^ nics_left, loss, speed, tuple((own.gpus, own.nics) for own in each))
+    return DeviceChoice(mask, free_nics ^ nics_left, loss, speed, tuple((own.gpus, own.nics) for own in each))
 
 
-def _fastest(tables: subsets.Subsets, gpus: int, nics: int, pods: int, free: int, free_nics: int) -> Choice:
+def _choose_for_pods_together(
+    tables: subsets.Subsets, gpus: int, nics: int, pods: int, free: int, free_nics: int
+) -> DeviceChoice:
     """Return the fastest GPUs and NICs for all pods together, by comparing all sets of free GPUs.
 
     Ties go to GPUs whose own rails are free, and then as in `NodeShape.best`.
@@ -91,11 +97,11 @@ def _fastest(tables: subsets.Subsets, gpus: int, nics: int, pods: int, free: int
     best = np.lexsort((-masks, tables.promise[free ^ masks], tables.quality[masks], on_own_rail, speed))[-1]
     mask = int(masks[best])
     taken = tables.nics(mask, all_nics, free_nics)
-    return Choice(mask, taken, int(loss[best]), int(speed[best]), ((mask, taken),))
+    return DeviceChoice(mask, taken, int(loss[best]), int(speed[best]), ((mask, taken),))
 
 
 @lru_cache(maxsize=1 << 12)
-def nic_losses(tables: subsets.Subsets, nics: int, free_nics: int) -> tuple[int, ...]:
+def nic_distance_loss_by_gpu(tables: subsets.Subsets, nics: int, free_nics: int) -> tuple[int, ...]:
     """Return for each GPU the thousandths of speed that a pod on it loses to the distance of the best `nics` free NICs.
 
     This is for pods with a share or a partition of a GPU.
@@ -106,42 +112,51 @@ def nic_losses(tables: subsets.Subsets, nics: int, free_nics: int) -> tuple[int,
     return tuple(distance_losses.of_nics(tables.wires.nic_loss, gpus, 1, nics, usable).tolist())
 
 
-def nic_losses_on(snapshot: snapshots.Snapshot, pod: demands.Demand, nodes: Ints) -> Ints:
-    """Return the `nic_losses` of a pod on each of `nodes`, shape (n, G)."""
+def nic_distance_losses_on_nodes(snapshot: snapshots.Snapshot, pod: demands.Demand, nodes: Ints) -> Ints:
+    """Return the `nic_distance_loss_by_gpu` of a pod on each of `nodes`, shape (n, G)."""
     losses = np.zeros((len(nodes), snapshot.topology.width), dtype=np.int64)
-    for row, node in enumerate(_states(snapshot, pod, nodes, np.ones_like(nodes)) if pod.nics else ()):
-        losses[row, : node.tables.gpus] = nic_losses(node.tables, pod.nics, node.free_nics)
+    for row, node in enumerate(
+        _collect_node_device_states(snapshot, pod, nodes, np.ones_like(nodes)) if pod.nics else ()
+    ):
+        losses[row, : node.tables.gpus] = nic_distance_loss_by_gpu(node.tables, pod.nics, node.free_nics)
     return losses
 
 
-def can_lose(fleet: topologies.Topology, pod: demands.Demand) -> bool:
+def can_lose_speed_to_distance(fleet: topologies.Topology, pod: demands.Demand) -> bool:
     """Return whether any choice of devices in the cluster could slow the pod, by a second socket or a distant NIC."""
     if pod.kind is not requests.RequestKind.WHOLE:
         return False
     return bool(pod.nics) or any(distance_losses.can_span(each.tables.wires.sockets, pod.gpus) for each in fleet.shapes)
 
 
-def on_each_node(snapshot: snapshots.Snapshot, pod: demands.Demand, nodes: Ints, pods: Ints) -> list[Choice]:
+def choose_devices_per_node(
+    snapshot: snapshots.Snapshot, pod: demands.Demand, nodes: Ints, pods: Ints
+) -> list[DeviceChoice]:
     """Return the fastest GPUs and NICs on each of `nodes` for its count in `pods`, regardless of the other nodes."""
-    return [_choose_on(node, pod) for node in _states(snapshot, pod, nodes, pods)]
+    return [_fastest_devices_on_node(node, pod) for node in _collect_node_device_states(snapshot, pod, nodes, pods)]
 
 
-def for_role(snapshot: snapshots.Snapshot, pod: demands.Demand, nodes: Ints, pods: Ints) -> list[Choice]:
+def choose_rail_aligned_devices(
+    snapshot: snapshots.Snapshot, pod: demands.Demand, nodes: Ints, pods: Ints
+) -> list[DeviceChoice]:
     """Return the GPUs and NICs for one role's pods on each of `nodes`, preferring the same rails on all of them.
 
     A rail is the NICs of one index on all nodes. A few sets of rails are tried, and the one whose worst node loses
     least wins.
     """
-    states = _states(snapshot, pod, nodes, pods)
+    states = _collect_node_device_states(snapshot, pod, nodes, pods)
     repeats = Counter(states)
-    own = {node: _choose_on(node, pod) for node in repeats}
+    own = {node: _fastest_devices_on_node(node, pod) for node in repeats}
     if len({choice.nics for choice in own.values()}) > 1:
-        tries = [{node: _on_rails(node, pod, rails) for node in repeats} for rails in _likely_rails(repeats, pod)]
+        tries = [
+            {node: _choose_preferring_rails(node, pod, rails) for node in repeats}
+            for rails in _candidate_rail_masks(repeats, pod)
+        ]
         own = min(tries, key=lambda each: sorted((each[node].loss for node in states), reverse=True))
     return [own[node] for node in states]
 
 
-def lost_by(fleet: topologies.Topology, grants: Iterable[snapshots.Grant], rails: int = 0) -> int:
+def gpu_milli_lost_to_distance(fleet: topologies.Topology, grants: Iterable[snapshots.Grant], rails: int = 0) -> int:
     """Return the milli-GPUs that a gang wastes because devices within its nodes are far apart.
 
     All pods run at the speed of the slowest. If the mask `rails` is given, NICs outside it have a loss too.
@@ -150,30 +165,32 @@ def lost_by(fleet: topologies.Topology, grants: Iterable[snapshots.Grant], rails
     for grant in grants:
         if grant.mask and grant.milli == snapshots.FULL:
             tables, gpus = fleet.shapes[fleet.shape[grant.node]].tables, grant.mask.bit_count()
-            loss = choose(tables, gpus, grant.nic_mask.bit_count(), 1, grant.mask, grant.nic_mask).loss
-            worst = max(worst, loss + _off_rails(grant.nic_mask, rails))
+            loss = choose_fastest_devices(tables, gpus, grant.nic_mask.bit_count(), 1, grant.mask, grant.nic_mask).loss
+            worst = max(worst, loss + _loss_for_other_rails(grant.nic_mask, rails))
             total += gpus
     return total * worst
 
 
-def _off_rails(nics: int, rails: int) -> int:
+def _loss_for_other_rails(nics: int, rails: int) -> int:
     """Return the mean speed loss, in thousandths, for `nics` outside `rails`, or 0 if either mask is empty."""
     return distance_losses.NIC_ON_OTHER_RAIL * (nics & ~rails).bit_count() // nics.bit_count() if nics and rails else 0
 
 
-def _states(snapshot: snapshots.Snapshot, pod: demands.Demand, nodes: Ints, pods: Ints) -> list[_Node]:
+def _collect_node_device_states(
+    snapshot: snapshots.Snapshot, pod: demands.Demand, nodes: Ints, pods: Ints
+) -> list[_NodeDeviceState]:
     fleet = snapshot.topology
-    tables = [fleet.shapes[shape].tables for shape in fleet.shape[nodes].tolist()]
+    tables = [fleet.shapes[layout_index].tables for layout_index in fleet.shape[nodes].tolist()]
     free = snapshot.free_mask[nodes] & pod.eligible[nodes]
     free_nics = pod.suiting_nics(snapshot.nic_mask, nodes) if pod.nics else np.zeros_like(free)
-    return list(map(_Node, tables, pods.tolist(), free.tolist(), free_nics.tolist(), strict=False))
+    return list(map(_NodeDeviceState, tables, pods.tolist(), free.tolist(), free_nics.tolist(), strict=False))
 
 
-def _choose_on(node: _Node, pod: demands.Demand) -> Choice:
-    return choose(node.tables, pod.gpus, pod.nics, node.pods, node.free, node.free_nics)
+def _fastest_devices_on_node(node: _NodeDeviceState, pod: demands.Demand) -> DeviceChoice:
+    return choose_fastest_devices(node.tables, pod.gpus, pod.nics, node.pods, node.free, node.free_nics)
 
 
-def _likely_rails(repeats: Counter[_Node], pod: demands.Demand) -> Sequence[int]:
+def _candidate_rail_masks(repeats: Counter[_NodeDeviceState], pod: demands.Demand) -> Sequence[int]:
     """Return the NIC masks to try as the common rails of a role.
 
     They are chosen for the nodes with the most pods: first from the devices that are free on all nodes, then from their
@@ -183,16 +200,19 @@ def _likely_rails(repeats: Counter[_Node], pod: demands.Demand) -> Sequence[int]
     fullest = [node for node, _ in repeats.most_common() if node.pods == most][:RAIL_TRIES]
     common = fullest[0]._replace(free_nics=reduce(and_, (node.free_nics for node in repeats)))
     tries = common._replace(free=reduce(and_, (node.free for node in repeats))), common, *fullest
-    return list(dict.fromkeys(filter(None, (_choose_on(node, pod).nics for node in tries))))
+    return list(dict.fromkeys(filter(None, (_fastest_devices_on_node(node, pod).nics for node in tries))))
 
 
-def _on_rails(node: _Node, pod: demands.Demand, rails: int) -> Choice:
+def _choose_preferring_rails(node: _NodeDeviceState, pod: demands.Demand, rails: int) -> DeviceChoice:
     """Return a node's best devices if each NIC outside the mask `rails` costs speed. It takes no worse grade of NIC."""
     usable = node.tables.wires.best_nics(pod.nics * node.pods, node.free_nics)
 
-    def with_loss(choice: Choice) -> Choice:
-        loss = choice.loss + _off_rails(choice.nics, rails)
+    def with_loss(choice: DeviceChoice) -> DeviceChoice:
+        loss = choice.loss + _loss_for_other_rails(choice.nics, rails)
         return choice._replace(loss=loss, speed=choice.speed * (1000 - loss) // (1000 - choice.loss))
 
-    choices = _choose_on(node._replace(free_nics=usable & rails), pod), _choose_on(node, pod)
+    choices = (
+        _fastest_devices_on_node(node._replace(free_nics=usable & rails), pod),
+        _fastest_devices_on_node(node, pod),
+    )
     return max((with_loss(choice) for choice in choices if choice.gpus), key=lambda choice: choice.speed)

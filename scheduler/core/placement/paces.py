@@ -12,11 +12,11 @@ from scheduler.core.placement import bandwidths, device_choice, engine, gpu_spee
 from scheduler.core.placement.feasibility import node_capacity
 from scheduler.core.placement.packing import role_choice
 
-COMMUNICATION = 0.3
+COMMUNICATION_FRACTION = 0.3
 """Assumed fraction of run time spent on communication: 30 to 50 % in training (Arnold, arXiv 2509.15940)."""
 
 
-class Pace(NamedTuple):
+class SpeedFactors(NamedTuple):
     """The things that set a gang's run time. Unknown ones are 0.
 
     Attributes
@@ -28,7 +28,7 @@ class Pace(NamedTuple):
     speed : int
         The slowest GPU's; see `gpu_speeds`.
     nic_percent : int
-        A single pod's `bandwidths.nic_percent`. For several pods, `mb_s` accounts for distant NICs.
+        A single pod's `bandwidths.usable_nic_bandwidth_percent`. For several pods, `mb_s` accounts for distant NICs.
     """
 
     mb_s: int = 0
@@ -36,68 +36,91 @@ class Pace(NamedTuple):
     speed: int = 0
     nic_percent: int = 0
 
-    def by_links(self, other: Pace) -> float:
+    def run_time_ratio_from_bandwidth(self, other: SpeedFactors) -> float:
         """Return how many times as long the gang runs here as on the `other` placement, because of the bandwidth."""
-        return _stretch(self.mb_s, other.mb_s)
+        return _run_time_ratio_for_bandwidths(self.mb_s, other.mb_s)
 
-    def by_nics(self, other: Pace) -> float:
+    def run_time_ratio_from_nics(self, other: SpeedFactors) -> float:
         """Return how many times as long the pod runs here as on the `other` placement, because of distant NICs."""
-        return _stretch(self.nic_percent, other.nic_percent)
+        return _run_time_ratio_for_bandwidths(self.nic_percent, other.nic_percent)
 
-    def by_crossing(self, other: Pace) -> float:
+    def run_time_ratio_from_crossing(self, other: SpeedFactors) -> float:
         """Return how many times as long the gang runs here as on the `other` placement, because it spans domains."""
         return (1000 + self.crossing) / (1000 + other.crossing)
 
-    def by_gpus(self, other: Pace) -> float:
+    def run_time_ratio_from_gpu_speed(self, other: SpeedFactors) -> float:
         """Return how many times as long the gang runs here as on the `other` placement, because of slower GPUs."""
         return other.speed / self.speed if self.speed and other.speed else 1.0
 
-    def by_all(self, other: Pace) -> float:
+    def total_run_time_ratio(self, other: SpeedFactors) -> float:
         """Return how many times as long the gang runs here as on the `other` placement, for all causes together."""
-        return self.by_links(other) * self.by_crossing(other) * self.by_gpus(other) * self.by_nics(other)
+        return (
+            self.run_time_ratio_from_bandwidth(other)
+            * self.run_time_ratio_from_crossing(other)
+            * self.run_time_ratio_from_gpu_speed(other)
+            * self.run_time_ratio_from_nics(other)
+        )
 
 
-def _stretch(own: int, other: int) -> float:
+def _run_time_ratio_for_bandwidths(own: int, other: int) -> float:
     """Return how many times as long a job runs with its `own` bandwidth as with the `other`, or 1 if either is unknown."""
-    return 1 + COMMUNICATION * (other / own - 1) if own and other else 1.0
+    return 1 + COMMUNICATION_FRACTION * (other / own - 1) if own and other else 1.0
 
 
-def of(placement: placements.Placement, score: scorings.Scoring, tiers: bandwidths.Tiers) -> Pace:
+def speed_factors_of_placement(
+    placement: placements.Placement, score: scorings.Scoring, tiers: bandwidths.Tiers
+) -> SpeedFactors:
     """Return what sets a gang's run time on a placement.
 
     A single pod gets no GPU speed; see `best_possible_speed_factors`.
     """
     if len(placement.grants) == 1:
-        return Pace(placement.bandwidth_mb_s, nic_percent=bandwidths.nic_percent(score.topology, placement.grants[0]))
-    score, fleet, grants = score.for_gang(placement.gang), score.topology, placement.grants
+        return SpeedFactors(
+            placement.bandwidth_mb_s,
+            nic_percent=bandwidths.usable_nic_bandwidth_percent(score.topology, placement.grants[0]),
+        )
+    score, fleet, grants = score.with_policy_of_gang(placement.gang), score.topology, placement.grants
     stated = score.policy.spec.run_time
-    tiers = slowdowns.unpriced_tiers(fleet, stated.crossings, tiers)
-    mb_s = role_choice.link_bandwidth(fleet, grants, score, tiers, joined=True)
-    speeds = gpu_speeds.of_nodes(fleet, stated.speeds)[[grant.node for grant in grants if grant.mask]]
-    return Pace(min(mb_s, bandwidths.between_pods(fleet, grants)), placement.crossing, int(min(speeds, default=0)))
+    tiers = slowdowns.oversubscription_without_configured_levels(fleet, stated.crossing_costs_by_level, tiers)
+    mb_s = role_choice.bandwidth_ignoring_pod_isolation(fleet, grants, score, tiers, as_one_fabric=True)
+    speeds = gpu_speeds.relative_speed_by_node(fleet, stated.sorted_gpu_speeds)[
+        [grant.node for grant in grants if grant.mask]
+    ]
+    return SpeedFactors(
+        min(mb_s, bandwidths.bandwidth_between_colocated_pods(fleet, grants)),
+        placement.crossing,
+        int(min(speeds, default=0)),
+    )
 
 
-def best(gang: gangs.Gang, score: scorings.Scoring, tiers: bandwidths.Tiers) -> Pace:
+def best_possible_speed_factors(gang: gangs.Gang, score: scorings.Scoring, tiers: bandwidths.Tiers) -> SpeedFactors:
     """Return the speed factors of the placement that a gang would get in the empty cluster.
 
     A single pod counts on no more than the slowest machine that it accepts, so it never waits for a faster kind. Slow
     machines would idle meanwhile, and it would take the fast ones from gangs, which lose more on a slow node.
     """
     fleet, pod = score.topology, gang.roles[0].request
-    empty = node_capacity.empty_fleet(fleet)
+    empty = node_capacity.empty_cluster_snapshot(fleet)
     answer = engine.place(empty, gang, score, tiers)
-    pace = of(answer, score, tiers) if isinstance(answer, placements.Placement) else Pace()
+    pace = (
+        speed_factors_of_placement(answer, score, tiers) if isinstance(answer, placements.Placement) else SpeedFactors()
+    )
     if gang.size > 1 or not (pace.mb_s or pace.nic_percent):
         return pace
-    wanted = score.demand(pod)
-    nodes = np.flatnonzero(node_capacity.pods_that_fit(empty, wanted) > 0)
+    wanted = score.compile_request(pod)
+    nodes = np.flatnonzero(node_capacity.count_fitting_pods_by_node(empty, wanted) > 0)
     if pace.nic_percent:
         examples = nodes[np.unique(fleet.shape[nodes], return_index=True)[1]].tolist()
-        grants = (device_choice.grants(empty, wanted, node, 1, "best-subset")[0] for node in examples)
-        pace = pace._replace(nic_percent=min((bandwidths.nic_percent(fleet, each) for each in grants), default=0))
+        grants = (device_choice.choose_devices_on_node(empty, wanted, node, 1, "best-subset")[0] for node in examples)
+        pace = pace._replace(
+            nic_percent=min((bandwidths.usable_nic_bandwidth_percent(fleet, each) for each in grants), default=0)
+        )
     if not pace.mb_s or pod.kind is not requests.RequestKind.WHOLE:
         return pace
-    nodes = nodes[~bandwidths.unknown_links(fleet)[nodes]]
+    nodes = nodes[~bandwidths.nodes_with_unknown_links(fleet)[nodes]]
     kinds = set(zip(fleet.shape[nodes].tolist(), (wanted.eligible & fleet.all_gpus)[nodes].tolist(), strict=True))
-    rings = (fleet.shapes[shape].bandwidth(fleet.shapes[shape].best(pod.gpus, usable)) for shape, usable in kinds)
+    rings = (
+        fleet.shapes[layout_index].bandwidth(fleet.shapes[layout_index].best(pod.gpus, usable))
+        for layout_index, usable in kinds
+    )
     return pace._replace(mb_s=min([pace.mb_s, *rings]))

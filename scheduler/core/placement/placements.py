@@ -10,7 +10,7 @@ Terms = tuple[tuple[str, int], ...]
 """Score terms by name, in the order in which they count; integers, lower is better."""
 
 
-def called(level: str, domain: str) -> str:
+def domain_display_name(level: str, domain: str) -> str:
     """Return a domain's name for messages, such as "rack r1", or "the cluster" for the root."""
     return "the cluster" if level == domain == "cluster" else f"{level} {domain}"
 
@@ -68,7 +68,7 @@ class Placement:
     policy: str = field(default="", compare=False)
     crossing: int = field(default=0, compare=False)
 
-    def is_as_well_linked(self, other: Placement) -> bool:
+    def has_links_as_good_as(self, other: Placement) -> bool:
         """Return whether it has at least the bandwidth of `other`, and is slowed no more by spanning domains."""
         return self.bandwidth_mb_s >= other.bandwidth_mb_s and self.crossing <= other.crossing
 
@@ -78,19 +78,19 @@ class Placement:
             yield rank, role, grant
 
     @property
-    def rivals(self) -> tuple[Candidate, ...]:
+    def comparable_runners_up(self) -> tuple[Candidate, ...]:
         """The next best domains or nodes for a single-role gang. Empty for several roles, as only one role was compared."""
         return self.runners_up if len(self.gang.roles) == 1 else ()
 
     @property
-    def compared(self) -> tuple[Candidate, ...]:
+    def winner_and_runners_up(self) -> tuple[Candidate, ...]:
         """Return the chosen domain followed by the runners-up that could also hold the gang."""
-        return Candidate(self.domain, self.level, self.terms), *self.rivals
+        return Candidate(self.domain, self.level, self.terms), *self.comparable_runners_up
 
     @property
-    def where(self) -> str:
+    def domain_description(self) -> str:
         """Return the name for messages of the smallest domain that contains all pods, such as "rack r1"."""
-        return called(self.level, self.domain)
+        return domain_display_name(self.level, self.domain)
 
     @property
     def nodes(self) -> tuple[int, ...]:

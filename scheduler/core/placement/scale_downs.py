@@ -12,7 +12,7 @@ Spread = Literal["none", "redundant", "even"]
 """What a scale-down preserves: nothing, replicas in two domains of each level, or equal numbers in all domains."""
 
 
-class Candidate(NamedTuple):
+class Replica(NamedTuple):
     """A replica of one pod with so many whole `gpus`. `alone` means that no other workload uses devices of its node."""
 
     node: int
@@ -20,8 +20,8 @@ class Candidate(NamedTuple):
     alone: bool
 
 
-def order(
-    snapshot: snapshots.Snapshot, replicas: Sequence[Candidate], spread: Spread, partners: Sequence[int] = ()
+def replica_removal_order(
+    snapshot: snapshots.Snapshot, replicas: Sequence[Replica], spread: Spread, partners: Sequence[int] = ()
 ) -> list[int]:
     """Return the indexes of `replicas`, beginning with the one to remove first. Of equal ones, the earlier goes first.
 
@@ -33,7 +33,7 @@ def order(
     nodes, gpus, alone = np.array(replicas, dtype=np.int64).reshape(-1, 3).T
     used = fleet.gpus[nodes].astype(np.int64) * snapshots.FULL - snapshot.gpu_free[nodes].sum(axis=1, dtype=np.int64)
     levels = [np.unique(above[nodes], return_inverse=True)[1] for above in fleet.tree.ancestor[1:]]
-    paired = _paired(fleet.tree.ancestor[1:], nodes, partners)
+    paired = _rank_replicas_by_partner_pairing(fleet.tree.ancestor[1:], nodes, partners)
     has_pair = np.isin(nodes, nodes[paired > 0])
     left, removed = np.arange(len(replicas)), []
     while len(left):
@@ -47,7 +47,7 @@ def order(
                 last |= own == 1
             skews |= (own < count.max()) & (count.max() > len(left) // 2)
         if len(left) == 2 and spread != "none" and not paired.any():
-            last = _have_capacity(snapshot, nodes[left], int(gpus[left].max()))
+            last = _separate_domains_have_capacity(snapshot, nodes[left], int(gpus[left].max()))
         vacates = (alone[left] > 0) & ~needed & ~has_pair[left]
         crowded = [-own for own in beside]
         packing = [last, paired[left], ~vacates, skews & ~vacates, np.where(vacates, on_node, used[left])]
@@ -59,7 +59,9 @@ def order(
     return removed
 
 
-def _paired(ancestors: NDArray[np.integer], nodes: NDArray[np.int64], partners: Sequence[int]) -> NDArray[np.int64]:
+def _rank_replicas_by_partner_pairing(
+    ancestors: NDArray[np.integer], nodes: NDArray[np.int64], partners: Sequence[int]
+) -> NDArray[np.int64]:
     """Return which replicas to keep for pairing with `partners`, the nodes of the pool's other stages.
 
     The replica of the closest pair gets 2, that of a second pair far from the first gets 1, and the others get 0. Both
@@ -76,7 +78,9 @@ def _paired(ancestors: NDArray[np.integer], nodes: NDArray[np.int64], partners: 
     return ranks
 
 
-def _have_capacity(snapshot: snapshots.Snapshot, pair: NDArray[np.int64], gpus: int) -> NDArray[np.bool_]:
+def _separate_domains_have_capacity(
+    snapshot: snapshots.Snapshot, pair: NDArray[np.int64], gpus: int
+) -> NDArray[np.bool_]:
     """Return for two nodes whether a replica fits in the largest domain that has the one but not the other.
 
     A rolling update removes replicas in the same order, and replaces all but the last on their own GPUs if need be. If

@@ -59,7 +59,7 @@ The GPU-model weights default to 0 because decision logs of earlier releases omi
 """
 
 
-class Term(NamedTuple):
+class WeightDescription(NamedTuple):
     """Describes one weight of a ScoringPolicy, in phrases for ``kubectl explain`` and the manual."""
 
     prefers: str
@@ -74,54 +74,54 @@ class Term(NamedTuple):
 
 
 POD_TERMS = {
-    "bandwidth": Term(
+    "bandwidth": WeightDescription(
         prefers="fast GPUs with fast links between them",
         raise_if="pods with several GPUs get slow links",
         measures="the pod's GPUs, times 3.75, times the fraction of its speed that it loses against the best links and GPUs",
     ),
-    "left": Term(
+    "left": WeightDescription(
         prefers="the node with the tightest fit",
         raise_if="free GPUs are scattered over many nodes",
         measures="the GPUs that stay free on the node, divided by 8",
     ),
-    "open": Term(
+    "open": WeightDescription(
         prefers="nodes that are already in use",
         raise_if="small pods take empty nodes that large pods need",
         measures="1 if all GPUs of the node are free, and otherwise 0",
     ),
-    "value": Term(
+    "value": WeightDescription(
         prefers="GPUs that are already shared or partitioned",
         raise_if="shares and MIG partitions break up too many whole GPUs",
         measures="the value that the pod's GPUs lose for later pods",
     ),
-    "gpu_left": Term(
+    "gpu_left": WeightDescription(
         prefers="the GPU with the tightest fit for a share",
         raise_if="many GPUs are left partly used",
         measures="the fraction of the GPU that stays free",
     ),
-    "left_cpu": Term(
+    "left_cpu": WeightDescription(
         prefers="nodes with few free GPUs, for a pod without GPUs",
         raise_if="CPU-only pods use up the CPUs of nodes with free GPUs",
         measures="the node's free GPUs, divided by 8",
     ),
-    "fragmentation": Term(
+    "fragmentation": WeightDescription(
         prefers="nodes whose remaining GPUs stay usable for the expected pods",
         raise_if="free GPUs are too fragmented by shares, or lack the CPUs, for waiting pods to use them",
         measures="the increase in free GPUs that the average pod cannot use, if it requested at most one GPU",
         needs_expected_pods=True,
     ),
-    "stranded": Term(
+    "stranded": WeightDescription(
         prefers="nodes that keep enough CPUs for their free GPUs",
         raise_if="GPUs stay idle because their nodes have run out of CPUs",
         measures="the increase in free GPUs for which the node has too few CPUs left",
         needs_expected_pods=True,
     ),
-    "pressure": Term(
+    "pressure": WeightDescription(
         prefers="machines that the expected pods do not need for their GPU model, size or links",
         raise_if="small pods take the machines that gangs wait for",
         measures="the pod's GPUs, times the demand that needs those GPUs",
     ),
-    "scarcity": Term(
+    "scarcity": WeightDescription(
         prefers="nodes in use, more strongly as empty nodes become scarce",
         raise_if="pods that need a whole node wait while small pods take the last empty ones",
         measures="the cost of using an empty node, which grows as fewer are left",
@@ -129,33 +129,33 @@ POD_TERMS = {
     ),
 }
 GANG_TERMS = {
-    "bandwidth": Term(
+    "bandwidth": WeightDescription(
         prefers="placements on which the gang runs fast",
         raise_if="training jobs are limited by communication",
         measures="the gang's GPUs, times the fraction by which its predicted bandwidth is below the best in the "
         "cluster, plus 2.5 times the run time lost to crossed levels and slower GPUs",
     ),
-    "nodes": Term(
+    "nodes": WeightDescription(
         prefers="filling nodes that are already in use",
         raise_if="gangs leave a few free GPUs on many nodes",
         measures="the GPUs that later pods of 1, 2, 4 or 8 GPUs can no longer use",
     ),
-    "domains": Term(
+    "domains": WeightDescription(
         prefers="racks and blocks that are already in use",
         raise_if="large gangs wait for a whole rack or block",
         measures="the free nodes in each rack and block that later gangs can no longer use",
     ),
-    "span": Term(
+    "span": WeightDescription(
         prefers="compact placements",
         raise_if="gangs are spread over more nodes or racks than they need",
         measures="the number of nodes, racks and blocks that the gang touches",
     ),
-    "mixed": Term(
+    "mixed": WeightDescription(
         prefers="one GPU model for the whole gang",
         raise_if="gangs get a mix of fast and slow GPU models",
         measures="the gang's GPUs, times the fraction by which its slowest GPU model is slower",
     ),
-    "pressure": Term(
+    "pressure": WeightDescription(
         prefers="GPU models that other pods do not depend on",
         raise_if="gangs that could run anywhere take scarce GPU models",
         measures="the gang's GPUs, times the demand that needs their model",
@@ -164,7 +164,7 @@ GANG_TERMS = {
 }
 
 
-def _weights(terms: dict[str, Term], defaults: dict[str, int]) -> Any:
+def _build_weights_field(terms: dict[str, WeightDescription], defaults: dict[str, int]) -> Any:
     """Return the pydantic field for a rule's weights, with a JSON schema that describes each weight."""
     each = pydantic.TypeAdapter(Weight).json_schema()
     named = {
@@ -178,7 +178,7 @@ class _Frozen(pydantic.BaseModel):
     model_config = pydantic.ConfigDict(frozen=True, extra="forbid", populate_by_name=True)
 
 
-def _check_weights(rule: str, known: dict[str, int], given: dict[str, int]) -> None:
+def _reject_unknown_weights(rule: str, known: dict[str, int], given: dict[str, int]) -> None:
     """Raise `ValueError` if `given` has a weight that the rule does not use."""
     unknown = sorted(set(given) - set(known))
     if unknown:
@@ -195,11 +195,11 @@ class PodScoring(_Frozen):
         "spreads pods and most-allocated packs them, as in kube-scheduler. The others are published "
         "rules, for comparison.",
     )
-    weights: dict[str, Weight] = _weights(POD_TERMS, POD_WEIGHTS["opportunity-cost"])
+    weights: dict[str, Weight] = _build_weights_field(POD_TERMS, POD_WEIGHTS["opportunity-cost"])
 
     @pydantic.model_validator(mode="after")
-    def _known_weights(self) -> PodScoring:
-        _check_weights(self.rule, POD_WEIGHTS.get(self.rule, {}), self.weights)
+    def _validate_weight_names(self) -> PodScoring:
+        _reject_unknown_weights(self.rule, POD_WEIGHTS.get(self.rule, {}), self.weights)
         return self
 
 
@@ -221,11 +221,11 @@ class GangScoring(_Frozen):
             "GPUs that fit."
         ),
     )
-    weights: dict[str, Weight] = _weights(GANG_TERMS, GANG_WEIGHTS["opportunity-cost"])
+    weights: dict[str, Weight] = _build_weights_field(GANG_TERMS, GANG_WEIGHTS["opportunity-cost"])
 
     @pydantic.model_validator(mode="after")
-    def _known_weights(self) -> GangScoring:
-        _check_weights(self.domains, GANG_WEIGHTS.get(self.domains, {}), self.weights)
+    def _validate_weight_names(self) -> GangScoring:
+        _reject_unknown_weights(self.domains, GANG_WEIGHTS.get(self.domains, {}), self.weights)
         return self
 
 
@@ -250,16 +250,16 @@ class RunTime(_Frozen):
     )
 
     @property
-    def crossings(self) -> tuple[tuple[str, int], ...]:
+    def crossing_costs_by_level(self) -> tuple[tuple[str, int], ...]:
         """The configured levels, each with the slowdown, in thousandths, of a gang that spans several such domains."""
         return tuple(sorted((level, round(10 * percent)) for level, percent in self.crossing_percent.items()))
 
     @property
-    def speeds(self) -> tuple[tuple[str, float], ...]:
+    def sorted_gpu_speeds(self) -> tuple[tuple[str, float], ...]:
         """The configured GPU models with their speeds, in a form that can be a cache key."""
         return tuple(sorted(self.gpu_speeds.items()))
 
-    def over(self, other: RunTime) -> RunTime:
+    def with_defaults_from(self, other: RunTime) -> RunTime:
         """Return a copy that takes omitted settings from `other`. Speeds are not merged: their units may differ."""
         crossing = other.crossing_percent | self.crossing_percent
         return self.model_copy(update={"crossing_percent": crossing, "gpu_speeds": self.gpu_speeds or other.gpu_speeds})
@@ -291,7 +291,7 @@ class Spec(_Frozen):
     run_time: Annotated[RunTime, pydantic.Field(alias="runTime")] = RunTime()
 
     @pydantic.model_serializer(mode="wrap")
-    def _as_before(self, dump: pydantic.SerializerFunctionWrapHandler) -> dict[str, Any]:
+    def _serialize_without_empty_parts(self, dump: pydantic.SerializerFunctionWrapHandler) -> dict[str, Any]:
         """Omit the optional parts if empty, because earlier releases reject them and policy digests would change."""
         omitted = () if self.expected else ("expected", "expectedPods")
         unstated = ("run_time", "runTime") if self.run_time == RunTime() else ()
@@ -325,27 +325,27 @@ class Assignment:
     tenants: dict[str, str] = field(default_factory=dict)
 
 
-def plain(chosen: ScoringPolicy) -> dict[str, Any]:
+def to_json_dict(chosen: ScoringPolicy) -> dict[str, Any]:
     """Return the policy as a JSON-compatible dictionary."""
     return chosen.model_dump(mode="json", by_alias=True)
 
 
-def expecting(chosen: ScoringPolicy, pods: Expected) -> ScoringPolicy:
+def with_expected_pods(chosen: ScoringPolicy, pods: Expected) -> ScoringPolicy:
     """Return a copy of the policy with `pods` as its expected pods."""
     return chosen.model_copy(update={"spec": chosen.spec.model_copy(update={"expected": pods})})
 
 
-def stating(chosen: ScoringPolicy, run_time: RunTime) -> ScoringPolicy:
+def with_run_time_settings(chosen: ScoringPolicy, run_time: RunTime) -> ScoringPolicy:
     """Return a copy of the policy with `run_time` as its costs of crossing and its GPU speeds."""
     return chosen.model_copy(update={"spec": chosen.spec.model_copy(update={"run_time": run_time})})
 
 
-def pod_weights(chosen: ScoringPolicy) -> dict[str, int]:
+def effective_pod_weights(chosen: ScoringPolicy) -> dict[str, int]:
     """Return a policy's weights for scoring the nodes of a standalone pod, with defaults for the unset ones."""
     pods = chosen.spec.pods
     return POD_WEIGHTS.get(pods.rule, {}) | pods.weights
 
 
-def gang_weights(gangs: GangScoring) -> dict[str, int]:
+def effective_gang_weights(gangs: GangScoring) -> dict[str, int]:
     """Return a policy's weights for scoring the placements of a gang, with defaults for the unset ones."""
     return GANG_WEIGHTS.get(gangs.domains, {}) | gangs.weights

@@ -21,22 +21,22 @@ from scheduler.core.placement.score import (
 from scheduler.core.snapshot import demands, snapshots, topologies
 
 RULES: dict[scoring_policies.PodRule, cost_rows.Rule] = {
-    "opportunity-cost": opportunity.opportunity_cost,
-    "fgd": published.fgd,
-    "best-fit": published.best_fit,
-    "dot-product": published.dot_product,
-    "clustering": published.clustering,
-    "packing": published.packing,
-    "random": published.random,
-    "least-allocated": kubernetes.least_allocated,
-    "most-allocated": kubernetes.most_allocated,
-    "first-fit": kubernetes.first_fit,
+    "opportunity-cost": opportunity.score_by_opportunity_cost,
+    "fgd": published.score_by_fragmentation_growth,
+    "best-fit": published.score_by_best_fit,
+    "dot-product": published.score_by_dot_product,
+    "clustering": published.score_by_clustering_similar_pods,
+    "packing": published.score_by_packing_used_gpus,
+    "random": published.score_pseudo_randomly,
+    "least-allocated": kubernetes.score_by_least_allocated,
+    "most-allocated": kubernetes.score_by_most_allocated,
+    "first-fit": kubernetes.score_by_first_fit,
 }
 
 _added_rules: dict[str, cost_rows.Rule] = {}
 """Rules registered by `add_rule`. They are separate because the compiled replay numbers rules by position in `RULES`."""
 
-MAX_ROWS = 1024
+MAX_COST_CACHES = 1024
 """The maximum number of cached cost rows, each 60 kB at 5,000 nodes. The oldest is dropped first."""
 
 
@@ -70,7 +70,7 @@ class Scoring:
     Attributes
     ----------
     policy : ScoringPolicy
-        The cluster's policy. `for_gang` selects others.
+        The cluster's policy. `with_policy_of_gang` selects others.
     target : TargetWorkload
         The expected workload for a policy without `expectedPods`. A live scheduler learns it.
     compiled_with : ScoringPolicy or None
@@ -80,30 +80,32 @@ class Scoring:
     learned : bool
         Whether `target` was learned. It then outlasts changes of the topology.
     slowdown_by_node : ndarray of int64, shape (N,)
-        The result of `speed_prices.slower`. It is all zero unless `speeds_differ`.
+        The result of `speed_prices.log_slowdown_by_node`. It is all zero unless `speeds_differ`.
     """
 
     policy: scoring_policies.ScoringPolicy
     topology: topologies.Topology
     target: targets.TargetWorkload
-    tables: tables.Tables
+    tables: tables.ScoringTables
     seed: int = 0
     _demands: dict[requests.PodRequest, demands.Demand] = field(default_factory=dict)
-    _rows: dict[requests.PodRequest, cost_rows.Row] = field(default_factory=dict)
-    _known: known_costs.KnownCosts = field(default_factory=known_costs.KnownCosts, init=False)
-    slower: NDArray[np.int64] = field(init=False)
+    _cost_caches: dict[requests.PodRequest, cost_rows.NodeCostCache] = field(default_factory=dict)
+    _known_costs: known_costs.KnownCosts = field(default_factory=known_costs.KnownCosts, init=False)
+    slowdown_by_node: NDArray[np.int64] = field(init=False)
     speeds_differ: bool = field(init=False)
     assignment: scoring_policies.Assignment = field(default_factory=scoring_policies.Assignment, kw_only=True)
     compiled_with: scoring_policies.ScoringPolicy | None = field(default=None, kw_only=True)
     ancestors: Mapping[str, tuple[str, ...]] = field(default_factory=dict, kw_only=True)
     learned: bool = field(default=False, kw_only=True)
-    _others: dict[str, Scoring] = field(default_factory=dict, init=False)
+    _scorings_by_policy: dict[str, Scoring] = field(default_factory=dict, init=False)
 
     def __post_init__(self) -> None:
-        self.slower = speed_prices.slower(self.topology, self.policy.spec.run_time.speeds)
-        self.speeds_differ = bool(self.slower.any())
+        self.slowdown_by_node = speed_prices.log_slowdown_by_node(
+            self.topology, self.policy.spec.run_time.sorted_gpu_speeds
+        )
+        self.speeds_differ = bool(self.slowdown_by_node.any())
 
-    def for_gang(self, gang: gangs.Gang) -> Scoring:
+    def with_policy_of_gang(self, gang: gangs.Gang) -> Scoring:
         """Return the scoring under the policy that a gang names if that exists, else its tenant's, else the cluster's."""
         named = self.assignment.named
         if not named:
@@ -112,34 +114,38 @@ class Scoring:
         name = gang.policy if gang.policy in named else next(inherited, None)
         if name is None:
             return self
-        if name not in self._others:
+        if name not in self._scorings_by_policy:
             own = scoring_policies.ScoringPolicy.model_validate(named[name])
-            own = scoring_policies.stating(own, own.spec.run_time.over(self.policy.spec.run_time))
+            own = scoring_policies.with_run_time_settings(
+                own, own.spec.run_time.with_defaults_from(self.policy.spec.run_time)
+            )
             expected = own.spec.expected or self.policy.spec.expected
-            self._others[name] = self._under(scoring_policies.expecting(own, expected))
-        return self._others[name]
+            self._scorings_by_policy[name] = self._with_policy(scoring_policies.with_expected_pods(own, expected))
+        return self._scorings_by_policy[name]
 
-    def fresh(self) -> Scoring:
+    def copy_with_empty_caches(self) -> Scoring:
         """Return the same scoring with caches of its own, for another snapshot or thread."""
-        same = self._under(self.policy)
+        same = self._with_policy(self.policy)
         same.assignment, same.ancestors, same.compiled_with = self.assignment, self.ancestors, self.compiled_with
         same.learned = self.learned
         return same
 
-    def with_mix(self, mix: targets.TargetWorkload) -> Scoring:
+    def with_learned_pod_mix(self, mix: targets.TargetWorkload) -> Scoring:
         """Return a scoring with a learned `target`. Policies that have `expectedPods` score as before."""
-        other = self.fresh()
+        other = self.copy_with_empty_caches()
         other.target, other.learned, other._demands = mix, True, dict(self._demands)
         if not self.policy.spec.expected:
-            other.tables = tables.compile_tables(self.topology, mix, self.tables.weights, self.seed)
+            other.tables = tables.compile_scoring_tables(self.topology, mix, self.tables.weights, self.seed)
         return other
 
-    def assigned(self, assignment: scoring_policies.Assignment, ancestors: Mapping[str, tuple[str, ...]]) -> Scoring:
+    def with_policy_assignment(
+        self, assignment: scoring_policies.Assignment, ancestors: Mapping[str, tuple[str, ...]]
+    ) -> Scoring:
         """Return a scoring for the same topology with a new policy assignment and tenant tree, or `self` if unchanged."""
         if (assignment, ancestors) == (self.assignment, self.ancestors):
             return self
         first, cluster = self.compiled_with or self.policy, assignment.cluster
-        other = self._under(scoring_policies.ScoringPolicy.model_validate(cluster) if cluster else first)
+        other = self._with_policy(scoring_policies.ScoringPolicy.model_validate(cluster) if cluster else first)
         other.assignment, other.ancestors, other.compiled_with, other.learned = (
             assignment,
             ancestors,
@@ -148,20 +154,20 @@ class Scoring:
         )
         return other
 
-    def _under(self, chosen: scoring_policies.ScoringPolicy) -> Scoring:
+    def _with_policy(self, chosen: scoring_policies.ScoringPolicy) -> Scoring:
         """Return a new scoring with the policy `chosen`, reusing the tables if possible.
 
         The tables depend only on the policy's expected pods and on whether it has any nonzero weight.
         """
         if chosen is self.policy:
             return Scoring(chosen, self.topology, self.target, self.tables, self.seed)
-        weights = tables.multipliers(scoring_policies.pod_weights(chosen))
+        weights = tables.scale_policy_weights(scoring_policies.effective_pod_weights(chosen))
         same_pods = chosen.spec.expected == self.policy.spec.expected
         if not same_pods or any(weights.values()) != any(self.tables.weights.values()):
             return compile_scoring(chosen, self.topology, self.target, self.seed)
         return Scoring(chosen, self.topology, self.target, replace(self.tables, weights=weights), self.seed)
 
-    def demand(self, pod: requests.PodRequest) -> demands.Demand:
+    def compile_request(self, pod: requests.PodRequest) -> demands.Demand:
         """Return a pod's request resolved against the cluster, with the eligible GPUs of each node. The result is cached."""
         demand = self._demands.get(pod)
         if demand is None:
@@ -170,83 +176,103 @@ class Scoring:
             demand = self._demands[pod] = demands.compile_demand(self.topology, pod)
         return demand
 
-    def choose(
+    def choose_best_node(
         self, snapshot: snapshots.Snapshot, wanted: demands.Demand, low: int = 0, high: int | None = None
     ) -> NodeChoice | None:
-        """Return the best node in ``[low, high)`` for one pod, None if it fits nowhere. It is the first in `order`."""
-        row = self.row(snapshot, wanted)
+        """Return the best node in ``[low, high)`` for one pod, None if it fits nowhere. It is the first in `sort_nodes_best_first`."""
+        row = self.refresh_cost_cache(snapshot, wanted)
         able = low + (row.cost[low:high] < cost_rows.INFEASIBLE).nonzero()[0]
         if not len(able):
             return None
-        cost = self._full_costs(row)[able]
+        cost = self._costs_with_cluster_terms(row)[able]
         least = cost.item(cost.argmin())
         if len(ties := able[cost == least]) > 1:
-            keys = self._rack_keys(row, ties)
+            keys = self._domain_tie_break_keys(row, ties)
             ties = ties[keys == keys.min()]
         node = ties.item(self.topology.tie[ties].argmin())
         return NodeChoice(node, row.gpu.item(node), least)
 
-    def order(self, row: cost_rows.Row) -> NDArray[np.intp]:
-        """Return all nodes, the best for a pod first: by cost, then by `broken_domains.keys`, then by tie rank."""
-        return np.lexsort((self.topology.tie, self._rack_keys(row, np.arange(len(row.cost))), self._full_costs(row)))
+    def sort_nodes_best_first(self, row: cost_rows.NodeCostCache) -> NDArray[np.intp]:
+        """Return all nodes, the best for a pod first: by cost, then by `broken_domains.empty_node_sort_keys`, then by tie rank."""
+        return np.lexsort(
+            (
+                self.topology.tie,
+                self._domain_tie_break_keys(row, np.arange(len(row.cost))),
+                self._costs_with_cluster_terms(row),
+            )
+        )
 
-    def _full_costs(self, row: cost_rows.Row) -> NDArray[np.int64]:
+    def _costs_with_cluster_terms(self, row: cost_rows.NodeCostCache) -> NDArray[np.int64]:
         """Return a pod's cost on each node: the cached cost, plus the terms that depend on the rest of the cluster."""
-        cost = sum(self._openings(row.snapshot, row.wanted), row.cost)
-        if terms := self._speed_terms(row.snapshot, row.wanted):
+        cost = sum(self._empty_node_penalties_by_size(row.snapshot, row.wanted), row.cost)
+        if terms := self._machine_cost_terms_for_pod(row.snapshot, row.wanted):
             return np.where(cost < cost_rows.INFEASIBLE, sum(terms.values(), cost), cost)
         return cost
 
-    def _prices_gpus(self, wanted: demands.Demand) -> bool:
+    def _uses_gpu_opportunity_cost(self, wanted: demands.Demand) -> bool:
         """Return whether the pod requests GPUs and the policy's rule for pods is opportunity-cost."""
         return self.policy.spec.pods.rule == "opportunity-cost" and wanted.gpus > 0
 
-    def _rack_keys(self, row: cost_rows.Row, nodes: NDArray[np.int64]) -> NDArray[np.int64]:
+    def _domain_tie_break_keys(self, row: cost_rows.NodeCostCache, nodes: NDArray[np.int64]) -> NDArray[np.int64]:
         """Return sort keys for nodes of equal cost, which prefer racks that are in use. Other rules get zeros."""
-        return broken_domains.keys(row.snapshot, nodes) if self._prices_gpus(row.wanted) else np.zeros_like(nodes)
+        return (
+            broken_domains.empty_node_sort_keys(row.snapshot, nodes)
+            if self._uses_gpu_opportunity_cost(row.wanted)
+            else np.zeros_like(nodes)
+        )
 
-    def _speed_terms(self, snapshot: snapshots.Snapshot, wanted: demands.Demand) -> dict[str, NDArray[np.int64]]:
+    def _machine_cost_terms_for_pod(
+        self, snapshot: snapshots.Snapshot, wanted: demands.Demand
+    ) -> dict[str, NDArray[np.int64]]:
         """Return by name what each node's kind of machine adds to a pod's cost, at the current GPU utilization."""
         one_gpu = wanted.gpus == 1 and wanted.kind is not requests.RequestKind.MIG
-        if not (self.depends_on_use(one_gpu) and self._prices_gpus(wanted)):
+        if not (self.costs_depend_on_utilization(one_gpu) and self._uses_gpu_opportunity_cost(wanted)):
             return {}
-        terms = self.at_use(speed_prices.use(snapshot), one_gpu)
+        terms = self.machine_cost_terms_at_utilization(speed_prices.utilization_steps(snapshot), one_gpu)
         return {name: each * wanted.total_gpu_milli for name, each in terms.items()}
 
-    def depends_on_use(self, one_gpu: bool) -> bool:
+    def costs_depend_on_utilization(self, one_gpu: bool) -> bool:
         """Return whether a pod's costs change with GPU utilization; see `machine_cost_terms_at_utilization`."""
         return self.speeds_differ or (one_gpu and self.tables.prices.machines_differ)
 
-    def at_use(self, steps: NDArray[np.int64], one_gpu: bool = False) -> dict[str, NDArray[np.int64]]:
+    def machine_cost_terms_at_utilization(
+        self, steps: NDArray[np.int64], one_gpu: bool = False
+    ) -> dict[str, NDArray[np.int64]]:
         """Return by name the terms that each node's kind of machine adds to the cost of a milli-GPU.
 
         `steps` is each node's result of `speed_prices.utilization_steps`.
         """
         speed, pressure = (self.tables.weights.get(name, 0) for name in ("bandwidth", "pressure"))
         constant = self.tables.prices.pod_pressure
-        current = speed_prices.pressure_at(self.protected(steps), constant, self.slower, speed, pressure)
+        current = speed_prices.pressure_at_utilization(
+            self.effective_utilization_steps(steps), constant, self.slowdown_by_node, speed, pressure
+        )
         if one_gpu:
-            blocked = machine_demand.blocked_by_one_gpu(self.topology, self.tables.prices.unselected)
-            current = current + speed_prices.in_force(self.protected(steps), blocked, self.slower)
-        return {"speed": speed * self.slower, "pressure": pressure * (current - constant)}
+            blocked = machine_demand.extra_pressure_for_single_gpu_pod(self.topology, self.tables.prices.implied_demand)
+            current = current + speed_prices.scale_pressure_by_utilization(
+                self.effective_utilization_steps(steps), blocked, self.slowdown_by_node
+            )
+        return {"speed": speed * self.slowdown_by_node, "pressure": pressure * (current - constant)}
 
-    def protected(self, steps: NDArray[np.int64]) -> NDArray[np.int64]:
+    def effective_utilization_steps(self, steps: NDArray[np.int64]) -> NDArray[np.int64]:
         """Return the utilization steps that decide how strongly fast GPUs are kept for the pods that need them.
 
         If the policy lists `expectedPods`, those pods are still to come, so all GPU models count as full.
         """
-        return np.full_like(steps, 2 * speed_prices.STEPS) if self.policy.spec.expected else steps
+        return np.full_like(steps, 2 * speed_prices.UTILIZATION_STEPS) if self.policy.spec.expected else steps
 
-    def ranking(
+    def list_best_nodes(
         self, snapshot: snapshots.Snapshot, wanted: demands.Demand, low: int, high: int, most: int
     ) -> list[NodeChoice]:
-        """Return the best nodes in ``[low, high)`` for one pod, at most `most`; the first is what `choose` returns."""
-        row = self.row(snapshot, wanted)
-        cost, order = self._full_costs(row), self.order(row)
+        """Return the best nodes in ``[low, high)`` for one pod, at most `most`; the first is what `choose_best_node` returns."""
+        row = self.refresh_cost_cache(snapshot, wanted)
+        cost, order = self._costs_with_cluster_terms(row), self.sort_nodes_best_first(row)
         able = order[(low <= order) & (order < high) & (cost[order] < cost_rows.INFEASIBLE)]
         return [NodeChoice(n, int(row.gpu[n]), int(cost[n])) for n in able[:most].tolist()]
 
-    def terms(self, snapshot: snapshots.Snapshot, wanted: demands.Demand, chosen: NodeChoice) -> placements.Terms:
+    def break_down_cost(
+        self, snapshot: snapshots.Snapshot, wanted: demands.Demand, chosen: NodeChoice
+    ) -> placements.Terms:
         """Break the cost of a node choice down into its nonzero weighted terms, which add up to the cost.
 
         Once the GPU is fixed, the cost is linear in the weights, so each term is the cost with all other weights set to
@@ -259,13 +285,15 @@ class Scoring:
                 wanted = replace(wanted, eligible=np.full_like(wanted.eligible, 1 << chosen.gpu))
             for name, weight in self.tables.weights.items():
                 alone = replace(self.tables, weights=dict.fromkeys(self.tables.weights, 0) | {name: weight})
-                terms[name] = int(opportunity.opportunity_cost(alone, snapshot, wanted, nodes)[0][0])
-            terms["scarcity"] = int(self.scarcity(snapshot, wanted)[chosen.node])
-            for name, each in self._speed_terms(snapshot, wanted).items():
+                terms[name] = int(opportunity.score_by_opportunity_cost(alone, snapshot, wanted, nodes)[0][0])
+            terms["scarcity"] = int(self.empty_node_penalty_by_node(snapshot, wanted)[chosen.node])
+            for name, each in self._machine_cost_terms_for_pod(snapshot, wanted).items():
                 terms[name] = terms.get(name, 0) + int(each[chosen.node])
         return tuple((name, term) for name, term in terms.items() if term) or (("cost", chosen.cost),)
 
-    def grant(self, snapshot: snapshots.Snapshot, wanted: demands.Demand, chosen: NodeChoice) -> snapshots.Grant:
+    def build_first_fit_grant(
+        self, snapshot: snapshots.Snapshot, wanted: demands.Demand, chosen: NodeChoice
+    ) -> snapshots.Grant:
         """Return a standalone pod's allocation on the chosen node: the chosen GPU for a fraction, else the lowest free GPUs.
 
         The published experiments use this rule. The engine's own rules, which consider links and NICs, are in
@@ -281,38 +309,44 @@ class Scoring:
             chosen.node, mask, milli, wanted.cpu_milli, wanted.memory_mib, sharing=wanted.request.sharing
         )
 
-    def costs(
+    def pod_costs_on_nodes(
         self, snapshot: snapshots.Snapshot, wanted: demands.Demand, nodes: NDArray[np.int64]
     ) -> NDArray[np.int64]:
         """Return the cost of one pod on each of `nodes`; `cost_rows.INFEASIBLE` where it doesn't fit."""
-        return self.row(snapshot, wanted).cost[nodes]
+        return self.refresh_cost_cache(snapshot, wanted).cost[nodes]
 
-    def row(self, snapshot: snapshots.Snapshot, wanted: demands.Demand) -> cost_rows.Row:
+    def refresh_cost_cache(self, snapshot: snapshots.Snapshot, wanted: demands.Demand) -> cost_rows.NodeCostCache:
         """Return the request's cached costs on all nodes, after rescoring the nodes that changed."""
-        row = self._rows.get(wanted.request)
+        row = self._cost_caches.get(wanted.request)
         if row is None or row.snapshot is not snapshot:
-            if row is None and len(self._rows) >= MAX_ROWS:
-                del self._rows[next(iter(self._rows))]
-            row = self._rows[wanted.request] = cost_rows.new_row(snapshot, wanted)
+            if row is None and len(self._cost_caches) >= MAX_COST_CACHES:
+                del self._cost_caches[next(iter(self._cost_caches))]
+            row = self._cost_caches[wanted.request] = cost_rows.create_cost_cache(snapshot, wanted)
         if self.policy.spec.pods.rule == "random":
             row.version = -1  # The random costs of all nodes change with every snapshot version.
         if (rule := self.policy.spec.pods.rule) == "opportunity-cost":
-            self._known.refresh(row, self.tables)
+            self._known_costs.rescore_changed_nodes(row, self.tables)
         else:
-            row.refresh(RULES.get(rule) or _added_rules[rule], self.tables)
+            row.rescore_changed_nodes(RULES.get(rule) or _added_rules[rule], self.tables)
         return row
 
-    def scarcity(self, snapshot: snapshots.Snapshot, wanted: demands.Demand) -> NDArray[np.int64]:
+    def empty_node_penalty_by_node(self, snapshot: snapshots.Snapshot, wanted: demands.Demand) -> NDArray[np.int64]:
         """Return the pod's extra cost on each node for using a scarce empty node."""
         nothing = np.zeros(len(snapshot.up), dtype=np.int64)
-        return sum(self._openings(snapshot, wanted), nothing)
+        return sum(self._empty_node_penalties_by_size(snapshot, wanted), nothing)
 
-    def _openings(self, snapshot: snapshots.Snapshot, wanted: demands.Demand) -> Iterator[NDArray[np.int64]]:
+    def _empty_node_penalties_by_size(
+        self, snapshot: snapshots.Snapshot, wanted: demands.Demand
+    ) -> Iterator[NDArray[np.int64]]:
         """Yield per-node penalties for putting the pod on a scarce empty node, one array for each node size above the pod's."""
         is_whole = wanted.kind is requests.RequestKind.WHOLE
-        larger = [size for size in self.tables.prices.whole if not is_whole or wanted.gpus < size]
-        if larger and self._prices_gpus(wanted) and (empty := opportunity.untouched(snapshot)).any():
-            for size, price in opportunity.opening_prices(self.tables, snapshot).items():
+        larger = [size for size in self.tables.prices.whole_node_shares if not is_whole or wanted.gpus < size]
+        if (
+            larger
+            and self._uses_gpu_opportunity_cost(wanted)
+            and (empty := opportunity.nodes_with_all_gpus_free(snapshot)).any()
+        ):
+            for size, price in opportunity.empty_node_penalties_by_size(self.tables, snapshot).items():
                 if price and size in larger:
                     yield price * (empty & (self.topology.gpus == size))
 
@@ -350,6 +384,6 @@ def compile_scoring(
         Used only by the random baseline.
     """
     given = expected or targets.TargetWorkload(())
-    wanted = expected_pods.target(chosen.spec.expected, fleet) if chosen.spec.expected else given
-    weights = tables.multipliers(scoring_policies.pod_weights(chosen))
-    return Scoring(chosen, fleet, given, tables.compile_tables(fleet, wanted, weights, seed), seed)
+    wanted = expected_pods.to_target_workload(chosen.spec.expected, fleet) if chosen.spec.expected else given
+    weights = tables.scale_policy_weights(scoring_policies.effective_pod_weights(chosen))
+    return Scoring(chosen, fleet, given, tables.compile_scoring_tables(fleet, wanted, weights, seed), seed)

@@ -10,7 +10,7 @@ ROOT = 0
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class Search:
+class PlacementSearch:
     """The context of a placement search: the free capacity, the scoring policy and the domain to search.
 
     Attributes
@@ -32,22 +32,22 @@ class Search:
     score: scorings.Scoring
     tiers: bandwidths.Tiers = bandwidths.DEFAULT
     within: int = ROOT
-    thorough: bool = False
+    may_rearrange_roles: bool = False
     communicates: bool = field(default=True, kw_only=True)
 
     @property
-    def tree(self) -> trees.CompiledTree:
+    def topology_tree(self) -> trees.CompiledTree:
         return self.snapshot.topology.tree
 
     @property
-    def interval(self) -> tuple[int, int]:
+    def node_index_range(self) -> tuple[int, int]:
         """Return the half-open range of node rows in the searched domain."""
-        return int(self.tree.first_node[self.within]), int(self.tree.last_node[self.within])
+        return int(self.topology_tree.first_node[self.within]), int(self.topology_tree.last_node[self.within])
 
-    def inside(self, domain: int) -> Search:
+    def restricted_to_domain(self, domain: int) -> PlacementSearch:
         """Return the same search in another domain."""
         return replace(self, within=domain)
 
-    def on(self, snapshot: snapshots.Snapshot) -> Search:
+    def with_snapshot(self, snapshot: snapshots.Snapshot) -> PlacementSearch:
         """Return the same search in another snapshot of the same topology."""
         return self if snapshot is self.snapshot else replace(self, snapshot=snapshot)

@@ -6,7 +6,7 @@ from scheduler.core.snapshot import snapshots
 
 
 @dataclass(slots=True)
-class Plan:
+class SnapshotTransaction:
     """A list of reversible changes to a snapshot.
 
     The snapshot shows the changes at once, so that later decisions of the same plan see earlier ones. Until `commit`
@@ -23,26 +23,26 @@ class Plan:
     """
 
     snapshot: snapshots.Snapshot
-    _log: list[tuple[bool, snapshots.Grant]] = field(default_factory=list)
+    _undo_log: list[tuple[bool, snapshots.Grant]] = field(default_factory=list)
 
-    def take(self, grant: snapshots.Grant) -> None:
+    def allocate(self, grant: snapshots.Grant) -> None:
         """Allocate a grant in the snapshot, and log the change for `rollback`."""
         self.snapshot.take(grant)
-        self._log.append((True, grant))
+        self._undo_log.append((True, grant))
 
     def release(self, grant: snapshots.Grant) -> None:
         """Free a grant in the snapshot, and log the change for `rollback`."""
         self.snapshot.release(grant)
-        self._log.append((False, grant))
+        self._undo_log.append((False, grant))
 
     def checkpoint(self) -> int:
         """Return a mark to which `rollback` can return."""
-        return len(self._log)
+        return len(self._undo_log)
 
     def rollback(self, mark: int = 0) -> None:
         """Undo every change made after `mark`, newest first."""
-        while len(self._log) > mark:
-            taken, grant = self._log.pop()
+        while len(self._undo_log) > mark:
+            taken, grant = self._undo_log.pop()
             if taken:
                 self.snapshot.release(grant)
             else:
@@ -50,4 +50,4 @@ class Plan:
 
     def commit(self) -> None:
         """Keep the changes: they can't be undone any more."""
-        self._log.clear()
+        self._undo_log.clear()

@@ -142,12 +142,14 @@ class Explain:
             ),
         )
         held = self.loop.machine.placed_gangs
-        holding = held[gang.key] if gang.key in held and engine.lone(held[gang.key].gang) else None
+        holding = (
+            held[gang.key] if gang.key in held and engine.is_unconstrained_single_pod(held[gang.key].gang) else None
+        )
         alone = (holding.gang, holding.placement.grants[0]) if holding else None
         position = grounds.position(self.loop.machine, gang.key, self.loop.clock())
 
         def job() -> answer_types.Gang:
-            explanation = explanations.explain(available, asked, score) if waits and asked else None
+            explanation = explanations.explain_placement(available, asked, score) if waits and asked else None
             passed = [candidate(each) for each in explanation.passed_over] if explanation else []
             passed.sort(key=lambda each: each.level == available.topology.tree.levels[-1])  # single nodes come last
             why = explanation.decision if explanation and isinstance(explanation.decision, reasons.Rejection) else None
@@ -157,7 +159,9 @@ class Explain:
             return msgspec.structs.replace(
                 bare,
                 passed_over=passed,
-                compared_now=[candidate(each) for each in explanations.beside(available, *alone, score)]
+                compared_now=[
+                    candidate(each) for each in explanations.compare_node_with_alternatives(available, *alone, score)
+                ]
                 if alone
                 else [],
                 refusal=blocks,
@@ -347,7 +351,7 @@ class Explain:
         chosen, gang = tracked.plan or tracked.placement, tracked.workload.gang
         if chosen is not None:
             return chosen.policy
-        return self.loop.machine.scoring.for_gang(gang).policy.metadata.name if gang else ""
+        return self.loop.machine.scoring.with_policy_of_gang(gang).policy.metadata.name if gang else ""
 
     def free_snapshot(self) -> snapshots.Snapshot:
         """Return a copy of the snapshot of free resources."""
@@ -355,7 +359,7 @@ class Explain:
 
     def scoring(self) -> scorings.Scoring:
         """Return a copy of the scoring policy with empty caches, for use with another snapshot or thread."""
-        return self.loop.machine.scoring.fresh()
+        return self.loop.machine.scoring.copy_with_empty_caches()
 
     def node_names(self) -> tuple[str, ...]:
         """Return the names of all nodes, in the order of the node indices that placements use."""
@@ -598,7 +602,7 @@ def _terms(terms: placements.Terms) -> list[answer_types.Term]:
 
 def _compared(gang: tracked_gangs.TrackedGang) -> list[answer_types.Candidate]:
     """Return the chosen domain and the runners-up, as they were when it was decided."""
-    return [candidate(each) for each in gang.placement.compared] if gang.placement is not None else []
+    return [candidate(each) for each in gang.placement.winner_and_runners_up] if gang.placement is not None else []
 
 
 def _named(

@@ -38,7 +38,7 @@ def links(
     fleet: topologies.Topology, placement: placements.Placement, comparison: comparisons.Comparison | None
 ) -> answer_types.Links | None:
     """Describe the links of a placement, or return None if it has neither GPUs nor NICs."""
-    described = gang_links.describe(fleet, placement)
+    described = gang_links.describe_gang_links(fleet, placement)
     return _links(described, comparison) if described.groups else None
 
 
@@ -69,7 +69,7 @@ def of_pod(
 ) -> PodDevices:
     """Describe the devices that a pod has, whoever allocated them, or else those that are planned for it."""
     fleet, planned = loop.machine.scoring.topology, _planned(gang, pod)
-    own = _allocated(loop, pod) or (gang_links.of_grant(fleet, planned) if planned else None)
+    own = _allocated(loop, pod) or (gang_links.describe_links_of_grant(fleet, planned) if planned else None)
     shown = of_gang(loop, gang) if gang and planned else None
     if own is None or not (own.gpus or own.nics):
         return PodDevices(shown, "", [])
@@ -96,7 +96,7 @@ def _allocated(loop: loop_views.LoopView, pod: pods.Pod) -> pod_links.PodLinks |
     grant = foreign_usage.devices(machine, [row for claim in claims_of(loop.cache, pod) for row in claim.rows or ()])
     if machine.gpu_resource in dict(machine.plugin_devices).keys() & dict(pod.plugin_devices):
         grant = foreign_usage.with_plugin_devices(grant or snapshots.Grant(0), machine, pod.plugin_devices)
-    return pod_links.describe(machine.topology, grant) if grant else None
+    return pod_links.describe_pod_links(machine.topology, grant) if grant else None
 
 
 def _planned(gang: tracked_gangs.TrackedGang | None, pod: pods.Pod) -> snapshots.Grant | None:
@@ -111,7 +111,7 @@ def drawn_nodes(fleet: topologies.Topology, placement: placements.Placement | No
     first: dict[object, int] = {}
     for grant in placement.grants if placement else ():
         if grant.mask or grant.nic_mask:
-            first.setdefault(gang_links.of_grant(fleet, grant), grant.node)
+            first.setdefault(gang_links.describe_links_of_grant(fleet, grant), grant.node)
     return list(dict.fromkeys(first.values()))[:GANG_TREES]
 
 
@@ -141,7 +141,7 @@ def node_trees_of(
             is_selected = is_of_pod or (bool(gang) and holder.gang == gang)
             holders[device].append(msgspec.structs.replace(holder, selected=is_selected))
         failed = {gpu.name for gpu in machine.gpus if loop.machine.snapshot.failed_gpus[row] >> gpu.index & 1}
-        trees.append(node_trees.build(machine, holders, failed | unavailable[machine.name]))
+        trees.append(node_trees.build_node_tree(machine, holders, failed | unavailable[machine.name]))
     return trees
 
 

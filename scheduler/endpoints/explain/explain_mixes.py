@@ -38,14 +38,14 @@ def mix(explainer: explain_gangs.Explain) -> PodMix:
         gangs=explainer.loop.gangs_in_mix(),
         learned=_kinds(scoring.target),
         policy=scoring.policy.metadata.name,
-        expected_pods=_kinds(expected_pods.target(scoring.policy.spec.expected, scoring.topology)),
+        expected_pods=_kinds(expected_pods.to_target_workload(scoring.policy.spec.expected, scoring.topology)),
     )
 
 
 def _kinds(pods: targets.TargetWorkload) -> list[PodKind]:
     return [
         PodKind(
-            share=round(item.count / pods.total, 4),
+            share=round(item.count / pods.total_pod_count, 4),
             gpus=item.pod.gpus,
             gpu_milli=item.pod.gpu_milli,
             mig=item.pod.mig,

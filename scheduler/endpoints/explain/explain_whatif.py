@@ -61,7 +61,7 @@ class Search:
     """
 
     story: explanations.Explanation
-    clearing: preemption.Preemption | None = None
+    clearing: preemption.PreemptionPlan | None = None
     evicts: bool = False
     better: better_placements.FasterPlacementWait | None = None
 
@@ -90,7 +90,7 @@ class Trial:
     refusals: list[reasons.Rejection | None]
     snapshot: snapshots.Snapshot
     score: scorings.Scoring
-    running: list[victim_search.Running]
+    running: list[victim_search.CandidateVictim]
     waiting: list[int]
     searches: list[Search] = field(default_factory=list)
     machine: decision_machine.Machine | None = None
@@ -267,21 +267,23 @@ def _outcome_text(
 
 def in_the_way(
     machine: decision_machine.MachineView, gang: gangs.Gang, among: Collection[str] | None = None
-) -> preemption.Preemption | None:
+) -> preemption.PreemptionPlan | None:
     """Return a gang's blockers, with the work that they would lose if they were stopped."""
     return as_victims(machine, blockers.find_gangs_that_must_end(machine, gang, among))
 
 
-def as_victims(machine: decision_machine.MachineView, found: blockers.Blockers | None) -> preemption.Preemption | None:
+def as_victims(
+    machine: decision_machine.MachineView, found: blockers.Blockers | None
+) -> preemption.PreemptionPlan | None:
     if found is None:
         return None
     context = machine.build_eviction_context(machine.now)
     lost_gpu_s = sum(context.work_since_start_gpu_s(name) for name in found.gang_names if name in machine.placed_gangs)
-    victims = tuple(victim_search.Running(each.gang, each.grants) for each in found.running_gangs)
-    return preemption.Preemption(victims, found.placement, lost_gpu_s)
+    victims = tuple(victim_search.CandidateVictim(each.gang, each.grants) for each in found.running_gangs)
+    return preemption.PreemptionPlan(victims, found.placement, lost_gpu_s)
 
 
-def _evicted(machine: decision_machine.Machine, gang: gangs.Gang) -> preemption.Preemption | None:
+def _evicted(machine: decision_machine.Machine, gang: gangs.Gang) -> preemption.PreemptionPlan | None:
     """Simulate submitting a gang on a copy of the scheduler's state, and return the preemption that starts it, or None."""
     if not machine.config.preempt:
         return None
@@ -295,12 +297,14 @@ def _evicted(machine: decision_machine.Machine, gang: gangs.Gang) -> preemption.
     victims = tuple(_victim(context, name, grants) for name, grants in kept.items() if name in machine.placed_gangs)
     if not victims or gang.name not in after.placed_gangs:
         return None
-    return preemption.Preemption(victims, after.placed_gangs[gang.name].placement, sum(each.price for each in victims))
+    return preemption.PreemptionPlan(
+        victims, after.placed_gangs[gang.name].placement, sum(each.eviction_cost for each in victims)
+    )
 
 
 def _victim(
     context: eviction_contexts.EvictionContext, name: str, kept: Sequence[snapshots.Grant]
-) -> victim_search.Running:
+) -> victim_search.CandidateVictim:
     """Describe a running gang that loses all its grants but `kept`."""
     whole, left, keeps, lost = context.build_candidate(context.placed_gangs[name].gang), Counter(kept), [], []
     for rank, grant in enumerate(whole.grants):
@@ -309,17 +313,17 @@ def _victim(
             lost.append(grant)
         else:
             keeps.append(rank)
-    part = replace(whole, grants=tuple(lost), keeps=tuple(keeps))
+    part = replace(whole, grants=tuple(lost), kept_ranks=tuple(keeps))
     return replace(part, cost=context.prorate_lost_work(part, context.work_since_start_gpu_s(name)))
 
 
-def _lost_gpus(victim: victim_search.Running) -> int:
+def _lost_gpus(victim: victim_search.CandidateVictim) -> int:
     had = (
-        gangs.truncate_to_first_pods(victim.gang, len(victim.grants) + len(victim.keeps))
+        gangs.truncate_to_first_pods(victim.gang, len(victim.grants) + len(victim.kept_ranks))
         if victim.grants
         else victim.gang
     )
-    return had.gpus - (gangs.subset_by_ranks(had, victim.keeps).gpus if victim.keeps else 0)
+    return had.gpus - (gangs.subset_by_ranks(had, victim.kept_ranks).gpus if victim.kept_ranks else 0)
 
 
 def _tried(machine: decision_machine.Machine, gang: gangs.Gang, starts: bool) -> Search:
@@ -342,7 +346,7 @@ def _tried(machine: decision_machine.Machine, gang: gangs.Gang, starts: bool) ->
         if isinstance(found, Proposal)
         else None
     )
-    story = explanations.explain(
+    story = explanations.explain_placement(
         machine.capacity.free_capacity_for(gang),
         placing.build_request_for_waiting_gang(machine, entry),
         machine.scoring,
@@ -398,7 +402,7 @@ def trial(explainer: explain_gangs.Explain, asked: manifest.Manifest, priority: 
         [],
         machine.snapshot,
         machine.scoring,
-        [victim_search.Running(gang.gang, gang.placement.grants) for gang in core.placed_gangs],
+        [victim_search.CandidateVictim(gang.gang, gang.placement.grants) for gang in core.placed_gangs],
         [gang.gang.priority for gang in core.queue.waiting.values()],
         machine=machine,
     )
@@ -479,7 +483,7 @@ def _named(asked: manifest.ManifestGang) -> str:
 
 
 def clearing(
-    clearing: preemption.Preemption, gang: gangs.Gang, explainer: explain_gangs.Explain, evicts: bool | None = None
+    clearing: preemption.PreemptionPlan, gang: gangs.Gang, explainer: explain_gangs.Explain, evicts: bool | None = None
 ) -> answer_types.Clearing:
     """Convert a preemption to its response type, with the victims and their lost work.
 

@@ -256,4 +256,4 @@ def _with_detail(why: str, detail: str) -> str:
 
 
 def _held(placement: placements.Placement) -> str:
-    return f"the devices of {reasons.format_count(len(placement.grants), 'pod')} in {placement.where}"
+    return f"the devices of {reasons.format_count(len(placement.grants), 'pod')} in {placement.domain_description}"

@@ -90,7 +90,7 @@ def _answer(
         decision=0,
         decision_id=gang.decision_id,
         members=list(_members(record, folder)),
-        compared=list(map(explain_gangs.candidate, placement.compared if placement else ())),
+        compared=list(map(explain_gangs.candidate, placement.winner_and_runners_up if placement else ())),
         passed_over=[],
         refusal=None,
         history=[entry for step in record.steps for entry in _entries(step, caller)][-STEPS:],

@@ -83,7 +83,7 @@ class Order:
     `place` has shape (N,), with 1 for the worst node and N for the best. 0 is reserved for unknown nodes.
     """
 
-    row: cost_rows.Row
+    row: cost_rows.NodeCostCache
     place: Ints
     version: int = -1
 
@@ -151,7 +151,7 @@ class Answers:
         if queued and not queued.has_claims:
             causes[[at for at in lacking.tolist() if names[at] != nominated and queued.yields_on(names[at])]] = 0
             return extenders.FilterVerdict(names, causes, (PLANNED,), 1, self._sheet.quoted(names, nodes))
-        causes[lacking] = self._causes(self.score.demand(asked), nodes[lacking])
+        causes[lacking] = self._causes(self.score.compile_request(asked), nodes[lacking])
         causes[self._is_exempt(queued, nodes, causes)] = extenders.FITS
         if nominated:
             causes[self._is(nominated, names, nodes) & (causes >= PASSING)] = extenders.FITS
@@ -172,7 +172,7 @@ class Answers:
         # The least score, 10 points times the extender's weight, would already outweigh a spread.
         if asked is None or (queued and queued.has_preferences) or (nodes == node_names.UNKNOWN).all():
             return np.zeros(len(names), dtype=np.int64)
-        order, known = self._order(self.score.demand(asked)), nodes != node_names.UNKNOWN
+        order, known = self._order(self.score.compile_request(asked)), nodes != node_names.UNKNOWN
         places = order.place[nodes]
         if queued:
             # Nodes without a cost, such as those with time slices, share rank 1. Those that are down have rank 0.
@@ -207,7 +207,9 @@ class Answers:
         if queued and not queued.has_claims:
             return filter(queued.yields_on, names)
         nodes = self._sheet.rows(names)
-        return itertools.compress(names, ~self._is_exempt(queued, nodes, self._causes(self.score.demand(asked), nodes)))
+        return itertools.compress(
+            names, ~self._is_exempt(queued, nodes, self._causes(self.score.compile_request(asked), nodes))
+        )
 
     def _crowded(self, node: str, uids: Sequence[str]) -> Sequence[str]:
         """Return the proposed victims on a planned pod's node if it is overcommitted and no gang would break, else none."""
@@ -228,7 +230,7 @@ class Answers:
         self, asked: requests.PodRequest, victims: Mapping[str, Sequence[str]], held: Mapping[str, Holder]
     ) -> dict[str, Sequence[str]]:
         """Return the nodes on which the pod would fit after the eviction of their victims, each with those victims."""
-        trial = transactions.Plan(self.snapshot.copy())
+        trial = transactions.SnapshotTransaction(self.snapshot.copy())
         names = [name for name in victims if self._sheet.row(name) != node_names.UNKNOWN]
         nodes = self._sheet.rows(names)
         for name, node in zip(names, nodes.tolist(), strict=True):
@@ -236,11 +238,13 @@ class Answers:
             for grant in (grant for holder in holders.values() for grant in holder.grants):
                 if grant.node == node:
                     trial.release(grant)
-        fits = np.logical_or.reduce([feasible.feasible(trial.snapshot, way, nodes) for way in self._ways(asked)])
+        fits = np.logical_or.reduce(
+            [feasible.nodes_that_fit_pod(trial.snapshot, way, nodes) for way in self._ways(asked)]
+        )
         return {name: victims[name] for name, fit in zip(names, fits.tolist(), strict=True) if fit}
 
     def _ways(self, asked: requests.PodRequest) -> list[demands.Demand]:
-        return [self.score.demand(way) for way in (asked, *asked.alternatives)]
+        return [self.score.compile_request(way) for way in (asked, *asked.alternatives)]
 
     def _fits(self, asked: requests.PodRequest, nodes: Ints) -> NDArray[np.bool_]:
         """Return which nodes have free capacity for a request, or for one of its alternatives."""
@@ -285,20 +289,20 @@ class Answers:
         if order is None:
             if len(self._orders) >= MAX_ROWS:
                 del self._orders[next(iter(self._orders))]
-            row = cost_rows.new_row(self.snapshot, wanted)
+            row = cost_rows.create_cost_cache(self.snapshot, wanted)
             order = self._orders[wanted.request] = Order(row, np.zeros(len(self.snapshot.up), dtype=np.int64))
         return order
 
-    def _row(self, wanted: demands.Demand) -> cost_rows.Row:
+    def _row(self, wanted: demands.Demand) -> cost_rows.NodeCostCache:
         """Refresh and return each node's score (lower is better) for a pod's resource request, without ranking the nodes."""
         row = self._kept(wanted).row
-        row.refresh(self._rule, self.score.tables)
+        row.rescore_changed_nodes(self._rule, self.score.tables)
         return row
 
     def _order(self, wanted: demands.Demand) -> Order:
         """Return the ranking of all nodes for a pod's resource request, recomputing it if their scores changed."""
         order, row = self._kept(wanted), self._row(wanted)
         if order.version != row.version:
-            order.place[self.score.order(row)] = np.arange(len(order.place), 0, -1)
+            order.place[self.score.sort_nodes_best_first(row)] = np.arange(len(order.place), 0, -1)
             order.version = row.version
         return order

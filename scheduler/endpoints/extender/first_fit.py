@@ -27,7 +27,7 @@ def rule(priced: cost_rows.Rule, fleet: topologies.Topology) -> cost_rows.Rule:
     """
     orders = tuple(listed(shape.machine) for shape in fleet.shapes)
 
-    def by_first_fit(t: tables.Tables, s: snapshots.Snapshot, w: demands.Demand, nodes: Ints) -> published.Costs:
+    def by_first_fit(t: tables.ScoringTables, s: snapshots.Snapshot, w: demands.Demand, nodes: Ints) -> published.Costs:
         if w.kind is not requests.RequestKind.SHARE:
             return priced(replace(t, rings=_rings(t.rings, orders)), s, w, nodes)
         return priced(t, s, replace(w, eligible=_put(w.eligible, nodes, given(s, w, nodes, orders))), nodes)
@@ -41,7 +41,7 @@ def listed(machine: nodes.NodeTopology) -> tuple[int, ...]:
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class FirstFitRings(rings.Rings):
+class FirstFitRings(rings.PodSpeedTables):
     """Predicts a pod's speed on the first free GPUs and NICs, which kube-scheduler allocates, not of the best ones.
 
     `orders` holds, for each node hardware layout, its GPU indices in the allocator's order.
@@ -56,10 +56,10 @@ class FirstFitRings(rings.Rings):
             free = wanted.suiting_nics(s.nic_mask, nodes).tolist()
             nics = np.array([first(NIC_ORDER, mask, wanted.nics) for mask in free], dtype=np.uint32)
             first_free = replace(first_free, nic_mask=_put(s.nic_mask, nodes, nics))
-        return rings.Rings.speed(self, first_free, wanted, nodes)
+        return rings.PodSpeedTables.pod_speed_on_nodes(self, first_free, wanted, nodes)
 
 
-def _rings(best: rings.Rings, orders: tuple[tuple[int, ...], ...]) -> FirstFitRings:
+def _rings(best: rings.PodSpeedTables, orders: tuple[tuple[int, ...], ...]) -> FirstFitRings:
     return FirstFitRings(best.peak, best.start, best.masks, best.sizes, orders)
 
 
@@ -75,7 +75,7 @@ def given(
             free = s.free_mask[nodes] & w.eligible[nodes]
         case requests.RequestKind.SHARE:
             width = s.gpu_free.shape[1]
-            fitting = feasible.fits_share(s, w, nodes)
+            fitting = feasible.gpus_that_fit_share(s, w, nodes)
             free = (fitting << np.arange(width, dtype=np.uint32)).sum(axis=1, dtype=np.uint32)
         case _:
             return np.asarray(w.eligible[nodes])

@@ -267,7 +267,7 @@ def _matched(
 
     for layout in (each for each in layouts if (len(each.loads), each.milli) == (len(gpus), milli)):
         wishes = [[place for place, name in enumerate(gpus) if suits(name, load)] for load in layout.loads]
-        for places in matchings.match(wishes, 1, [1] * len(gpus)) or ():
+        for places in matchings.match_requests_to_gpus(wishes, 1, [1] * len(gpus)) or ():
             matched: dict[tuple[str, str], list[str]] = {}
             for place, load in sorted(zip(places, layout.loads, strict=True)):
                 for need in load:

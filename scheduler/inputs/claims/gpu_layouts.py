@@ -181,7 +181,7 @@ def _fits(layout: Layout, way: Way, catalog: device_catalog.Catalog) -> bool:
         for place, attribute, run in way:
             suiting[place] -= _outside(_groups(attribute, catalog)[machines[0].topology.name], run)
         wishes = [[place for place, name in enumerate(shape.devices) if name in names] for names in suiting]
-        if matchings.match(wishes, 1, [1] * len(shape.devices)):
+        if matchings.match_requests_to_gpus(wishes, 1, [1] * len(shape.devices)):
             return True
     return False
 

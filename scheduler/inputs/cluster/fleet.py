@@ -334,7 +334,7 @@ class Fleet:
         ready = self._scoring
         if ready is None or (ready.policy, ready.seed) != (chosen, seed) or (expected and ready.target != expected):
             ready = self._scoring = scorings.compile_scoring(chosen, topology, expected, seed)
-            engine.prepare(ready)
+            engine.warm_topology_caches(ready)
         self._compare_devices()
         tainted = tuple(self._tainted())
         self._device_taints = {}

@@ -39,7 +39,7 @@ def checked(sources: Iterable[document.Document], file: str) -> list[Scoped]:
 
 def as_object(policy: Scoped) -> dict[str, Any]:
     """Return a scoring policy, with the cluster or tenants that it applies to, as a manifest for ``kubectl apply``."""
-    item = scoring_policies.plain(policy.policy)
+    item = scoring_policies.to_json_dict(policy.policy)
     return item | {"spec": {"appliesTo": {"cluster": policy.cluster, "tenants": list(policy.tenants)}, **item["spec"]}}
 
 

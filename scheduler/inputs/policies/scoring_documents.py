@@ -111,7 +111,7 @@ def assignment(objects: Iterable[Scoped], file: Scoped | None = None) -> scoring
     by_name = sorted(objects, key=lambda each: each.name)
     cluster = next((each for each in by_name if each.cluster), file)
     return scoring_policies.Assignment(
-        scoring_policies.plain(cluster.policy) if cluster else None,
-        {each.name: scoring_policies.plain(each.policy) for each in by_name},
+        scoring_policies.to_json_dict(cluster.policy) if cluster else None,
+        {each.name: scoring_policies.to_json_dict(each.policy) for each in by_name},
         {tenant: each.name for each in by_name for tenant in each.tenants},
     )

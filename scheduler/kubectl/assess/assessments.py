@@ -133,7 +133,7 @@ def _verdict(job: jobs.Job, answer: placements.Placement | reasons.Rejection | N
             "starting_pods": len(answer.grants),
             "starting_gpus": gpus(sum(grant.gpu_milli for grant in answer.grants)),
             "message": f"{some}on {reasons.format_count(len(answer.nodes), 'node')}"
-            + {"cluster": "", "node": f", {answer.domain}"}.get(answer.level, f" in {answer.where}"),
+            + {"cluster": "", "node": f", {answer.domain}"}.get(answer.level, f" in {answer.domain_description}"),
         }
     if answer is not None:
         verdict = "NeverFits" if answer.permanent else "Waits"

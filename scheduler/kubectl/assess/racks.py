@@ -29,7 +29,9 @@ def find(cluster: clusters.Cluster) -> Iterator[SpreadJob]:
     """
     machine, tree = cluster.usage.machine, cluster.compiled.topology.tree
     snapshot, when_empty = machine.snapshot, dict[Hashable, bool]()
-    empty = machine.placement_search_inputs.on(node_capacity.empty_fleet(cluster.compiled.topology))
+    empty = machine.placement_search_inputs.with_snapshot(
+        node_capacity.empty_cluster_snapshot(cluster.compiled.topology)
+    )
     for spread, gang in sorted(_candidates(cluster), key=lambda pair: (-pair[1].gpus, pair[1].name)):
         shape = gang.roles, gang.constraint, gang.balances, gang.roles_apart, gang.label_rules, gang.alike
         if shape not in when_empty:
@@ -40,8 +42,10 @@ def find(cluster: clusters.Cluster) -> Iterator[SpreadJob]:
         if not when_empty[shape]:
             continue
         free = machine.foreign.snapshot_without_holders(snapshot, cluster.usage.holders(spread.job.bound))
-        if free is not snapshot and engine.fits(free, gang, machine.scoring):
-            answer = separate_roles.place_under_all_hard_rules(machine.placement_search_inputs.on(free), gang, ())
+        if free is not snapshot and engine.minimum_size_fits(free, gang, machine.scoring):
+            answer = separate_roles.place_under_all_hard_rules(
+                machine.placement_search_inputs.with_snapshot(free), gang, ()
+            )
             if isinstance(answer, placements.Placement):
                 bulk.take_all(free, answer.grants)
                 domain = tree.ancestor[tree.levels.index(spread.level)][answer.grants[0].node]

@@ -34,10 +34,10 @@ def by_obstacle(
     if not asked:
         return
     reached = np.zeros(len(nodes), dtype=np.int64)
-    for demand in map(machine.scoring.demand, asked):
+    for demand in map(machine.scoring.compile_request, asked):
         has_gpus, fits = (
-            device_capacity.devices_that_fit(snapshot, demand),
-            node_capacity.pods_that_fit(snapshot, demand),
+            device_capacity.count_pods_fitting_free_gpus(snapshot, demand),
+            node_capacity.count_fitting_pods_by_node(snapshot, demand),
         )
         np.maximum(reached, np.count_nonzero((demand.eligible, has_gpus, fits), axis=0), out=reached)
     for step, obstacle in enumerate(OBSTACLES):

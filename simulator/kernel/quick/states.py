@@ -119,7 +119,7 @@ def new_rules(config: queue_config.QueueConfig, examples: Sequence[Gang], best: 
         stretch=bounds.stretch,
         longest_s=float(bounds.longest_s),
         least_bandwidth=config.least_bandwidth,
-        communication=paces.COMMUNICATION,
+        communication=paces.COMMUNICATION_FRACTION,
         rest_s=reserved_nodes.RETRY_DELAY_S,
         earlier=np.zeros(0),
         best=np.array(best, dtype=np.int64),

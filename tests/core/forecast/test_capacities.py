@@ -122,11 +122,16 @@ def test_those_that_are_reported_to_leave_do_and_without_those_that_could_the_ne
         evicted |= {effect.gang.name for effect in answer if isinstance(effect, effects.Evict)}
     assert evicted & before == set(counted.evicted) and bool(evicted) <= executes
     if counted.without:
-        gone = [victim_search.Running(asked, machine.placed_gangs[name].placement.grants) for name in counted.without]
-        fits = engine.fits(victim_search.without(machine.snapshot, gone), asked, machine.scoring)
+        gone = [
+            victim_search.CandidateVictim(asked, machine.placed_gangs[name].placement.grants)
+            for name in counted.without
+        ]
+        fits = engine.minimum_size_fits(
+            victim_search.snapshot_without_victims(machine.snapshot, gone), asked, machine.scoring
+        )
         assert fits and not executes
         lacks_quota = counted.refusal is not None and counted.refusal.reason is reasons.Reason.QUOTA
-        assert lacks_quota or not engine.fits(machine.snapshot, asked, machine.scoring)
+        assert lacks_quota or not engine.minimum_size_fits(machine.snapshot, asked, machine.scoring)
 
 
 @pytest.mark.parametrize("waiting", [0, 6])

@@ -129,8 +129,8 @@ COMMANDS = strategies.tuples(
 
 def carry_out(core: decision_machine.Machine, offer: eviction_offers.EvictionOffer) -> None:
     """Carry an offer out on a copy; what is not free raises."""
-    gone = [victim_search.Running(holding.gang, holding.placement.grants) for holding in offer.evicted_gangs]
-    work = fleets.take_all(victim_search.without(core.snapshot, gone), offer.placement.grants)
+    gone = [victim_search.CandidateVictim(holding.gang, holding.placement.grants) for holding in offer.evicted_gangs]
+    work = fleets.take_all(victim_search.snapshot_without_victims(core.snapshot, gone), offer.placement.grants)
     for move in offer.moves:
         work = fleets.take_all(work, move.placement.grants)
         assert len(move.placement.grants) >= move.running.gang.min_pods_to_start

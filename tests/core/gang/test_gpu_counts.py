@@ -62,7 +62,9 @@ def test_no_set_of_candidates_that_the_counts_rule_out_would_suffice(pods):
         seen["only by a limit" if counts.may_fit_after_evictions(able, (), {}) else "too few"] += 1
         for victims in (some for size in range(len(able) + 1) for some in itertools.combinations(able, size)):
             bulk.release_all(after := free.copy(), [grant for each in victims for grant in each.placement.grants])
-            assert not (is_permitted(victims, exchanged, most_loss) and engine.fits(after, request, scoring))
+            assert not (
+                is_permitted(victims, exchanged, most_loss) and engine.minimum_size_fits(after, request, scoring)
+            )
     assert seen["only by a limit"] and seen["too few"], seen
 
 

@@ -155,7 +155,7 @@ def test_roles_that_many_racks_could_hold_together_are_parted_in_few_searches(
     monkeypatch: pytest.MonkeyPatch, question: Callable[..., object]
 ) -> None:
     score, searched, place = fleets.compiled(fleets.racks(*[2] * 80)), [], engine.place
-    search = searches.Search(snapshots.empty(score.topology), score)
+    search = searches.PlacementSearch(snapshots.empty(score.topology), score)
     monkeypatch.setattr(engine, "place", lambda *given: searched.append(given) or place(*given))
     answer = question(search, of("g", {"a": (1, 2), "b": (1, 2)}, ("rack", "a", "b")))
     assert not isinstance(answer, reasons.Rejection) and len(searched) == 2
@@ -172,7 +172,7 @@ def test_the_empty_fleet_is_searched_once_for_equal_gangs(monkeypatch: pytest.Mo
 @pytest.mark.parametrize(("jobs", "rest", "rejected"), [(80, 1, True), (79, 3, True), (79, 2, False)])
 def test_roles_are_rejected_that_lack_one_of_many_racks(jobs: int, rest: int, rejected: bool) -> None:
     score = fleets.compiled(fleets.racks(*[2] * 80))
-    search = searches.Search(snapshots.empty(score.topology), score)
+    search = searches.PlacementSearch(snapshots.empty(score.topology), score)
     assert (
         separate_roles.find_permanent_rejection(search, exclusive_beside_others(jobs, rest)) is not None
     ) == rejected

@@ -33,7 +33,7 @@ def cluster(kinds, queue=QUEUE, **stated):
     fleet = topologies.compile_topology(
         fabrics.build_from_domain_paths(nodes, {name: (name[0],) for name in nodes}, ("rack",))
     )
-    policy = scoring_policies.stating(policies.load("muster"), scoring_policies.RunTime(**stated))
+    policy = scoring_policies.with_run_time_settings(policies.load("muster"), scoring_policies.RunTime(**stated))
     return installed.HealthyMachine(scorings.compile_scoring(policy, fleet), queue)
 
 
@@ -354,4 +354,4 @@ def test_a_gang_pays_for_the_costliest_domain_that_it_leaves(seed):
     above = [set(fabric.path_from_root(name)) for name in names]
     right = max((cost[fabric.level_of(each)] for each in set.union(*above) - set.intersection(*above)), default=0)
     grants = [snapshots.Grant(fleet.row[name], 1, snapshots.FULL) for name in names]
-    assert slowdowns.of_grants(fleet, tuple(cost.items()), grants) == right
+    assert slowdowns.crossing_slowdown_of_grants(fleet, tuple(cost.items()), grants) == right

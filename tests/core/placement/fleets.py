@@ -83,7 +83,7 @@ def compiled(
 def equally_fast(fleet_topology: topologies.Topology, name: str = "muster") -> scoring_policies.ScoringPolicy:
     """Return a built-in policy that states one speed for all GPU models of a fleet."""
     speeds = dict.fromkeys(filter(None, topologies.shape_models(fleet_topology)), 1)
-    return scoring_policies.stating(policies.load(name), scoring_policies.RunTime(gpuSpeeds=speeds))
+    return scoring_policies.with_run_time_settings(policies.load(name), scoring_policies.RunTime(gpuSpeeds=speeds))
 
 
 def workers(count: int, name: str = "g", required: str = "", preferred: str = "", **fields: Any) -> Gang:

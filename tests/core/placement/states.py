@@ -8,7 +8,7 @@ from hypothesis import strategies
 
 from scheduler.core.model import devices, fabrics, nodes, requests
 from scheduler.core.placement import scoring_policies, scorings
-from scheduler.core.placement.pricing.targets import TargetWorkload, from_requests
+from scheduler.core.placement.pricing.targets import TargetWorkload, build_workload_from_requests
 from scheduler.core.placement.score import feasible, tables
 from scheduler.core.snapshot import demands, topologies
 from scheduler.core.snapshot.snapshots import FULL, Grant, Snapshot, empty
@@ -75,13 +75,13 @@ def pods(draw: strategies.DrawFn) -> requests.PodRequest:
 def targets() -> strategies.SearchStrategy[TargetWorkload]:
     """Draw a small target workload."""
     counted = strategies.tuples(pods(), strategies.integers(1, 40))
-    return strategies.lists(counted, min_size=0, max_size=6).map(from_requests)
+    return strategies.lists(counted, min_size=0, max_size=6).map(build_workload_from_requests)
 
 
 def place(snapshot: Snapshot, pod: requests.PodRequest, pick: int) -> Grant | None:
     """Put a pod on the feasible node that `pick` says, devices as `pick` says; None where it fits nowhere."""
     wanted = demands.compile_demand(snapshot.topology, pod)
-    able = np.flatnonzero(feasible.feasible(snapshot, wanted, np.arange(len(snapshot.up))))
+    able = np.flatnonzero(feasible.nodes_that_fit_pod(snapshot, wanted, np.arange(len(snapshot.up))))
     if not len(able):
         return None
     row = int(able[pick % len(able)])
@@ -132,7 +132,7 @@ def compiled(
 
 def tables_of(
     fleet_topology: topologies.Topology, expected: TargetWorkload | None = None, **weights: int
-) -> tables.Tables:
+) -> tables.ScoringTables:
     """Compile the tables of the opportunity cost."""
     return compiled("opportunity-cost", fleet_topology, expected, **weights).tables
 

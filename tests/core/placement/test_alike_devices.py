@@ -43,7 +43,7 @@ def test_a_gang_keeps_to_one_version_of_the_driver(pods: int, fits: bool) -> Non
 
 def test_what_no_device_has_is_refused_for_good() -> None:
     fleet = mixed()
-    answer = engine.permanent_rejection(alike(fleets.workers(1, gpus=1), "nvlinkDomain"), fleets.compiled(fleet))
+    answer = engine.find_permanent_rejection(alike(fleets.workers(1, gpus=1), "nvlinkDomain"), fleets.compiled(fleet))
     assert (
         answer is not None
         and answer.permanent
@@ -66,7 +66,7 @@ def test_gangs_of_single_gpus_get_one_rail_wherever_there_is_one(data: strategie
     def rails(row: int, mask: int, nics: int) -> set[str]:
         node = fleet.nodes[row]
         own = [gpu for gpu in node.gpus if mask >> gpu.index & 1] + [nic for nic in node.nics if nics >> nic.index & 1]
-        return {alike_devices.value(node, device, "rail") for device in own}
+        return {alike_devices.device_attribute_value(node, device, "rail") for device in own}
 
     room = {}
     for row, node in enumerate(fleet.nodes):
@@ -77,7 +77,9 @@ def test_gangs_of_single_gpus_get_one_rail_wherever_there_is_one(data: strategie
             room[rail] = room.get(rail, 0) + min(free, int(snapshot.nic_mask[row]) >> rail & 1)
     answer = engine.place(snapshot, gang, score)
     assert (
-        isinstance(answer, placements.Placement) == (max(room.values()) >= pods) == engine.fits(snapshot, gang, score)
+        isinstance(answer, placements.Placement)
+        == (max(room.values()) >= pods)
+        == engine.minimum_size_fits(snapshot, gang, score)
     )
     if isinstance(answer, placements.Placement):
         assert len(set().union(*(rails(grant.node, grant.mask, grant.nic_mask) for grant in answer.grants))) == 1

@@ -38,7 +38,7 @@ def test_the_first_request_that_fits_is_taken(
     alone = [replace(gang, roles=(replace(gang.roles[0], request=pod),)) for pod in pods]
     fit = [fleets.possible(snapshot, plain) for plain in alone]
     answer = engine.place(snapshot, gang, score)
-    assert engine.fits(snapshot, gang, score) == isinstance(answer, placements.Placement)
+    assert engine.minimum_size_fits(snapshot, gang, score) == isinstance(answer, placements.Placement)
     if any(fit):
         assert isinstance(answer, placements.Placement) and answer.gang == gang
         assert (answer.choices or (0,) * count) == (fit.index(True),) * count
@@ -75,9 +75,9 @@ def test_a_request_that_no_machine_serves_does_not_refuse_its_alternative_for_go
     gang = flexible(1, requests.PodRequest(gpus=16), requests.PodRequest(gpus=1))
     answer = engine.place(snapshot, gang, fleets.compiled(fleet))
     assert isinstance(answer, reasons.Rejection) and not answer.permanent
-    assert engine.permanent_rejection(gang, fleets.compiled(fleet)) is None
+    assert engine.find_permanent_rejection(gang, fleets.compiled(fleet)) is None
     hopeless = flexible(1, requests.PodRequest(gpus=16), requests.PodRequest(gpus=5))
-    assert engine.permanent_rejection(hopeless, fleets.compiled(fleet)) is not None
+    assert engine.find_permanent_rejection(hopeless, fleets.compiled(fleet)) is not None
 
 
 def either(name: str, count: int, *nodes: range) -> gangs.Role:
@@ -113,7 +113,7 @@ def test_capacity_is_found_however_many_combinations_there_are(
         fleets.compiled(MANY),
         snapshots.empty(MANY),
     )
-    assert engine.permanent_rejection(gang, score) is None and engine.fits(snapshot, gang, score)
+    assert engine.find_permanent_rejection(gang, score) is None and engine.minimum_size_fits(snapshot, gang, score)
     answer = engine.place(snapshot, gang, score)
     assert isinstance(answer, placements.Placement) and answer.choices == choices
     bulk.take_all(snapshot, answer.grants)
@@ -123,5 +123,5 @@ def test_capacity_is_found_however_many_combinations_there_are(
 
 def test_more_pods_than_all_alternatives_hold_are_refused_for_good() -> None:
     gang = gangs.Gang("g", (either("w", 5, range(2), range(2, 4)),))
-    assert engine.permanent_rejection(gang, fleets.compiled(MANY)) is not None
-    assert "lacks 4 GPUs" in refusal_messages.summary(role_pools.permanent_rejection(MANY, gang))
+    assert engine.find_permanent_rejection(gang, fleets.compiled(MANY)) is not None
+    assert "lacks 4 GPUs" in refusal_messages.summary(role_pools.find_permanent_rejection(MANY, gang))

@@ -29,7 +29,7 @@ def predict(
     used = [masks[fleet.nodes[row].name] for row in rows]
     start = np.zeros(1, dtype=np.int64)
     nodes, gpus = np.array(rows, dtype=np.int64), np.array(used, dtype=np.int64)
-    return int(bandwidths.predict(fleet, "best-subset", tiers, nodes, gpus, start, joined)[0])
+    return int(bandwidths.predict_gang_bandwidths(fleet, "best-subset", tiers, nodes, gpus, start, joined)[0])
 
 
 @pytest.fixture(scope="module")
@@ -57,7 +57,7 @@ def test_oversubscription_is_that_of_the_highest_tier_crossed(hopper: topologies
 
 
 def test_default_tiers_go_by_the_height_above_the_nodes(hopper: topologies.Topology) -> None:
-    assert bandwidths.DEFAULT.factors(hopper.tree).tolist() == [2000, 1000, 1000, 1000]
+    assert bandwidths.DEFAULT.oversubscription_by_level(hopper.tree).tolist() == [2000, 1000, 1000, 1000]
     with pytest.raises(ValueError, match="rack"):
         bandwidths.Tiers((("rack", 0),))
 
@@ -119,7 +119,9 @@ def test_many_gangs_at_once_are_the_gangs_one_by_one(hopper: topologies.Topology
     nodes = np.array([hopper.row[n] for g in gangs for n in g], dtype=np.int64)
     masks = np.array([m for g in gangs for m in g.values()], dtype=np.int64)
     starts = np.array([0, 1, 3, 4], dtype=np.int64)
-    together = bandwidths.predict(hopper, "best-subset", bandwidths.DEFAULT, nodes, masks, starts).tolist()
+    together = bandwidths.predict_gang_bandwidths(
+        hopper, "best-subset", bandwidths.DEFAULT, nodes, masks, starts
+    ).tolist()
     assert together == [predict(hopper, g) for g in gangs]
 
 
@@ -133,6 +135,6 @@ def test_unions_are_what_the_devices_will_be(kind: str, rule: scoring_policies.D
     free = int(snapshot.free_mask[0])
     for gpus in range(1, free.bit_count() + 1):
         nodes, used = np.zeros(1, dtype=np.int64), np.array([gpus], dtype=np.int64)
-        mask = int(bandwidths.unions(snapshot, rule, eligible, nodes, used)[0])
-        cut = device_choice.cut(fleet.shapes[0], 1, gpus, free, rule)
+        mask = int(bandwidths.choose_gpu_masks_by_node(snapshot, rule, eligible, nodes, used)[0])
+        cut = device_choice.divide_gpus_among_pods(fleet.shapes[0], 1, gpus, free, rule)
         assert mask == sum(part for part, _ in cut)

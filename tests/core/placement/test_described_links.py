@@ -99,7 +99,7 @@ def test_facts_words_and_tree_agree_with_the_slices(kind: str) -> None:
         for _ in range(12):
             gpus = tuple(rng.sample(truth.gpus, rng.randint(1, 4)))
             nics = tuple(rng.sample(truth.nics, rng.randint(0, min(4, len(truth.nics)))))
-            links = pod_links.describe(machine, pod_links.grant_of(machine, gpus + nics))
+            links = pod_links.describe_pod_links(machine, pod_links.grant_from_device_names(machine, gpus + nics))
             text, sockets = link_messages.of_pod(links), len(set(map(truth.socket, gpus)))
             distances = truth.nic_distances(gpus, nics)
             assert text.startswith(f"{len(gpus)} GPU") and links.nvlink_pairs == truth.linked(gpus)
@@ -112,9 +112,9 @@ def test_facts_words_and_tree_agree_with_the_slices(kind: str) -> None:
             assert sorted(map(ORDER.index, links.nics), reverse=True) == distances
             assert ("on another" in text) == (3 in distances) and (truth.sockets or "socket" not in text)
             assert text.endswith("with a NIC on its PCIe switch") == (distances == [0] * len(gpus))
-        tree = node_trees.build(machine, node_trees.selecting(gpus + nics))
+        tree = node_trees.build_node_tree(machine, node_trees.holders_selecting_devices(gpus + nics))
         assert sorted(re.findall(r"\[(\S+)\]", "\n".join(node_drawings.draw(tree)))) == sorted(gpus + nics)
-        assert sorted(device.name for device in tree.leaves()) == truth.gpus + truth.nics
+        assert sorted(device.name for device in tree.all_devices()) == truth.gpus + truth.nics
         drawn = {frozenset(pair) for group in tree.nvlinks for pair in combinations(group, 2)}
         assert drawn == {frozenset(pair) for pair in combinations(truth.gpus, 2) if truth.has_nvlink(*pair)}
         branches = [(socket, branch) for socket in tree.sockets for branch in socket.branches]
@@ -155,12 +155,14 @@ def test_what_is_worse_and_why_agrees_with_a_search_of_all_devices(kind: str) ->
         gpus = tuple(rng.sample(truth.gpus, rng.randint(1, 3)))
         nics = tuple(rng.sample(truth.nics, rng.randint(len(gpus) == 1, 2)))
         taken = {name for name in sorted(every - {*gpus, *nics}) if rng.random() < 0.6}
-        snapshot, grant = snapshots.empty(fleet), pod_links.grant_of(machine, gpus + nics)
+        snapshot, grant = snapshots.empty(fleet), pod_links.grant_from_device_names(machine, gpus + nics)
         snapshot.take(grant)
-        snapshot.take(pod_links.grant_of(machine, taken))
+        snapshot.take(pod_links.grant_from_device_names(machine, taken))
         gang = gangs.Gang("pod", (gangs.Role("pod", 1, requests.PodRequest(gpus=len(gpus), nics=len(nics))),))
         placement = placements.Placement(gang, (grant,), "a", "node")
-        comparison = comparisons.compare(gang, placement, score, moment=comparisons.Moment(snapshot))
+        comparison = comparisons.compare_links_with_best(
+            gang, placement, score, moment=comparisons.ClusterAtPlacement(snapshot)
+        )
         said = {each.kind for each in comparison.shortfalls} - {"bandwidth"}
         possible, free = better(truth, (gpus, nics), every), better(truth, (gpus, nics), every - taken)
         assert said <= possible and bool(said) == bool(possible), (gpus, nics)
@@ -168,8 +170,10 @@ def test_what_is_worse_and_why_agrees_with_a_search_of_all_devices(kind: str) ->
             assert each.reason == ("outweighed" if free else "taken"), (gpus, nics, taken)
             seen[each.reason] += 1
         if "nvlink" in possible:
-            [sentence] = link_messages.of_comparison(comparison, gang_links.describe(fleet, placement))
+            [sentence] = link_messages.of_comparison(comparison, gang_links.describe_gang_links(fleet, placement))
             assert sentence.startswith("the best place has NVLink between")
-        reserved = comparisons.compare(gang, placement, score, moment=comparisons.Moment(snapshot, [{"a"}]))
+        reserved = comparisons.compare_links_with_best(
+            gang, placement, score, moment=comparisons.ClusterAtPlacement(snapshot, [{"a"}])
+        )
         assert not said or {each.reason for each in reserved.shortfalls} == {"reserved" if free else "taken"}
     assert seen["taken"] and seen["outweighed"]

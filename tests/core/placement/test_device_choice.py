@@ -27,7 +27,7 @@ def given(
     if taken:
         snapshot.take(snapshots.Grant(0, taken, 1000))
     wanted = demands.compile_demand(fleet, requests.PodRequest(**fields))  # type: ignore[arg-type]
-    return device_choice.grants(snapshot, wanted, 0, count, rule)
+    return device_choice.choose_devices_on_node(snapshot, wanted, 0, count, rule)
 
 
 @pytest.mark.proof
@@ -82,9 +82,20 @@ def test_shares_take_the_fullest_gpu_that_holds_them() -> None:
     snapshot.take(snapshots.Grant(0, 0b0001, 500))
     snapshot.take(snapshots.Grant(0, 0b0010, 700))
     wanted = demands.compile_demand(fleet, requests.PodRequest(gpus=1, gpu_milli=300))
-    assert [g.mask for g in device_choice.grants(snapshot, wanted, 0, 3, "best-subset")] == [0b0010, 0b0001, 0b0100]
-    assert [g.mask for g in device_choice.grants(snapshot, wanted, 0, 3, "first-fit")] == [0b0001, 0b0010, 0b0100]
-    assert [g.mask for g in device_choice.grants(snapshot, wanted, 0, 2, "best-subset", gpu=3)] == [0b1000, 0b0010]
+    assert [g.mask for g in device_choice.choose_devices_on_node(snapshot, wanted, 0, 3, "best-subset")] == [
+        0b0010,
+        0b0001,
+        0b0100,
+    ]
+    assert [g.mask for g in device_choice.choose_devices_on_node(snapshot, wanted, 0, 3, "first-fit")] == [
+        0b0001,
+        0b0010,
+        0b0100,
+    ]
+    assert [g.mask for g in device_choice.choose_devices_on_node(snapshot, wanted, 0, 2, "best-subset", gpu=3)] == [
+        0b1000,
+        0b0010,
+    ]
 
 
 def partitioned(
@@ -99,7 +110,7 @@ def partitioned(
         assert profile
         snapshot.take(snapshots.Grant(0, 1 << gpu, partitions=((gpu, model.partition_slice_mask(profile, start)),)))
     wanted = demands.compile_demand(fleet, requests.PodRequest(gpus=1, mig=mig))
-    return [grant.partitions[0] for grant in device_choice.grants(snapshot, wanted, 0, count, rule)]
+    return [grant.partitions[0] for grant in device_choice.choose_devices_on_node(snapshot, wanted, 0, count, rule)]
 
 
 def test_partitions_go_to_cut_gpus_first_and_spare_the_large_shapes() -> None:
@@ -111,7 +122,7 @@ def test_partitions_go_to_cut_gpus_first_and_spare_the_large_shapes() -> None:
 
 
 def test_worth_falls_with_every_slice_and_most_with_the_first() -> None:
-    table = partitions.worth(gpu_models.A100_SXM4_80).tolist()
+    table = partitions.remaining_capacity_scores(gpu_models.A100_SXM4_80).tolist()
     assert table[0] == max(table) and table[-1] == 0
     for mask in range(512):
         for bit in range(9):
@@ -123,7 +134,7 @@ def test_a_request_without_gpus_gets_none() -> None:
         {"n": ("", "")}, {"n": nodes.NodeTopology("n", cpu_milli=4000, gpus=(devices.Gpu(0, fleets.SMALL),))}
     )
     wanted = demands.compile_demand(fleet, requests.PodRequest(cpu_milli=1000))
-    (grant,) = device_choice.grants(snapshots.empty(fleet), wanted, 0, 1, "best-subset")
+    (grant,) = device_choice.choose_devices_on_node(snapshots.empty(fleet), wanted, 0, 1, "best-subset")
     assert grant == snapshots.Grant(0, cpu_milli=1000)
 
 
@@ -139,9 +150,11 @@ def test_grants_of_a_role_are_those_of_its_nodes(kind: str) -> None:
         requests.PodRequest(cpu_milli=5),
     ):
         wanted = demands.compile_demand(fleet, pod)
-        together = device_choice.grants_of_role(snapshot, wanted, [0, 1, 2], [1, 1, 2], "best-subset")
+        together = device_choice.choose_devices_for_role(snapshot, wanted, [0, 1, 2], [1, 1, 2], "best-subset")
         apart = [
-            g for n, c in ((0, 1), (1, 1), (2, 2)) for g in device_choice.grants(snapshot, wanted, n, c, "best-subset")
+            g
+            for n, c in ((0, 1), (1, 1), (2, 2))
+            for g in device_choice.choose_devices_on_node(snapshot, wanted, n, c, "best-subset")
         ]
         assert list(together) == apart
 
@@ -160,9 +173,9 @@ def test_gpus_and_nics_that_differ_serve_as_many_pods_as_any_choice(gpus: int, n
         fleet = fleets.fleet({"n": ("", "")}, {"n": machine})
         snapshot, wanted = snapshots.empty(fleet), demands.compile_demand(fleet, pod)
         snapshot.take(snapshots.Grant(0, 0b11, 1000, nic_mask=draw.randrange(256) | 0b11))
-        [count] = node_capacity.pods_that_fit(snapshot, wanted)
+        [count] = node_capacity.count_fitting_pods_by_node(snapshot, wanted)
         assert count == fleets.room(snapshot, 0, pod)
-        for grant in device_choice.grants(snapshot, wanted, 0, count, "best-subset"):
+        for grant in device_choice.choose_devices_on_node(snapshot, wanted, 0, count, "best-subset"):
             near = [nic for nic in range(8) if grant.nic_mask >> nic & 1]
             assert (len(grant.gpus), len(near)) == (gpus, nics) and fleets.agree(
                 fleets.numa(machine), rule, grant.gpus, near
@@ -172,5 +185,5 @@ def test_gpus_and_nics_that_differ_serve_as_many_pods_as_any_choice(gpus: int, n
 
 def test_the_cuts_of_a_node_that_has_gone_serve_its_successor() -> None:
     """Else the cache would keep each replaced machine."""
-    first, second = (device_choice.cut(shape("dgx-1v"), 2, 3, 0xFF, "best-subset") for _ in range(2))
+    first, second = (device_choice.divide_gpus_among_pods(shape("dgx-1v"), 2, 3, 0xFF, "best-subset") for _ in range(2))
     assert first is second

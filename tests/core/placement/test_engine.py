@@ -105,7 +105,9 @@ def _lacks_exactly(snapshot: snapshots.Snapshot, pod: requests.PodRequest, refus
 def _leaves_out(fleet: topologies.Topology, gang: gangs.Gang) -> bool:
     """Return whether some node has no domain at a level that the gang names: then `inside` is not the whole truth."""
     return any(
-        not fleets.domain_of(fleet, row, level) for row in range(len(fleet.nodes)) for level in engine.levels(gang)
+        not fleets.domain_of(fleet, row, level)
+        for row in range(len(fleet.nodes))
+        for level in engine.hard_constraint_levels(gang)
     )
 
 
@@ -154,13 +156,17 @@ def test_the_tightest_domain_wins_and_an_opened_rack_before_a_free_one() -> None
     assert isinstance(answer, placements.Placement)
     assert (answer.domain, answer.level, answer.nodes) == ("b0/r1", "rack", (6, 7))
     assert answer.runners_up and answer.runners_up[0].level == "rack"
-    assert answer.rivals == answer.runners_up
+    assert answer.comparable_runners_up == answer.runners_up
     [workers] = answer.gang.roles
-    assert not replace(answer, gang=replace(answer.gang, roles=(workers, replace(workers, name="other")))).rivals
+    assert not replace(
+        answer, gang=replace(answer.gang, roles=(workers, replace(workers, name="other")))
+    ).comparable_runners_up
 
 
 def link_bandwidth(fleet: topologies.Topology, placed: placements.Placement) -> int:
-    return role_choice.link_bandwidth(fleet, placed.grants, fleets.compiled(fleet), bandwidths.DEFAULT)
+    return role_choice.bandwidth_ignoring_pod_isolation(
+        fleet, placed.grants, fleets.compiled(fleet), bandwidths.DEFAULT
+    )
 
 
 def test_wide_nodes_beat_scattered_single_gpus() -> None:
@@ -484,7 +490,7 @@ def test_search_is_confined_to_a_domain() -> None:
         answer = engine.place(snapshots.empty(fleet), fleets.workers(count, gpus=2), score, within=second)
         assert isinstance(answer, placements.Placement) and set(answer.nodes) <= {2, 3}
     too_many = fleets.workers(9, gpus=1)
-    assert not engine.fits(snapshots.empty(fleet), too_many, score, bandwidths.DEFAULT, second)
+    assert not engine.minimum_size_fits(snapshots.empty(fleet), too_many, score, bandwidths.DEFAULT, second)
     refused = engine.place(snapshots.empty(fleet), too_many, score, within=second)
     assert isinstance(refused, reasons.Rejection)
     assert (refused.reason, refused.nearest, refused.missing) == (reasons.Reason.GPUS, "b0/r1", 1)
@@ -493,8 +499,8 @@ def test_search_is_confined_to_a_domain() -> None:
 
 def test_smallest_parts_are_whole_segments() -> None:
     gang = fleets.workers(8, gpus=1, min_member=3, segment=gangs.Segment(2, "node"))
-    assert refusals.smallest(gang) == [4]
-    assert list(refusals.parts(leader_and_workers(workers=2))) == [[1, 0], [1, 1], [1, 2]]
+    assert refusals.minimum_pod_counts_by_role(gang) == [4]
+    assert list(refusals.list_partial_gang_sizes(leader_and_workers(workers=2))) == [[1, 0], [1, 1], [1, 2]]
 
 
 @THOROUGH

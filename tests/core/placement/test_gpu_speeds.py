@@ -14,7 +14,7 @@ def speeds(*models: str | devices.GpuModel, **stated: float) -> list[int]:
     kinds = [gpu_models.model_by_catalog_name(model) if isinstance(model, str) else model for model in models]
     built = {f"n{i:02}": fleets.machine(f"n{i:02}", 2 * bool(kind.name), model=kind) for i, kind in enumerate(kinds)}
     fleet = fleets.fleet(dict.fromkeys(built, ()), built, ())
-    return list(gpu_speeds.of_nodes(fleet, tuple(stated.items())))
+    return list(gpu_speeds.relative_speed_by_node(fleet, tuple(stated.items())))
 
 
 def test_published_speeds_are_relative_to_the_fastest_model() -> None:
@@ -45,4 +45,4 @@ def test_models_that_are_not_stated_keep_their_place_among_the_others() -> None:
 def test_a_device_plugins_unlisted_product_has_the_speed_of_its_generation(minor, speed):
     labels = {"product": "NVIDIA-A10G", "compute.major": "8", "compute.minor": minor}
     model = plugin_resources.gpu_model_from_labels({f"nvidia.com/gpu.{key}": value for key, value in labels.items()})
-    assert gpu_speeds.of_models([model], {}) == {"NVIDIA-A10G": speed}
+    assert gpu_speeds.speed_by_gpu_model([model], {}) == {"NVIDIA-A10G": speed}

@@ -31,32 +31,34 @@ def pool(name):
 
 
 def mix_of(submitted):
-    return learned_mixes.Learner().observe(submitted, FLEET)
+    return learned_mixes.PodMixLearner().observe_submitted_gang(submitted, FLEET)
 
 
 def test_a_steady_workload_needs_few_updates():
     shapes = [gang(gpus, cpu_milli=1000 * cpus) for gpus in (1, 2, 8) for cpus in (2, 8, 32)]
-    updates = dict(learned_mixes.schedule(shapes, np.random.default_rng(0).integers(9, size=20_000), FLEET))
+    updates = dict(
+        learned_mixes.precompute_mix_updates(shapes, np.random.default_rng(0).integers(9, size=20_000), FLEET)
+    )
     assert min(updates) == 1 and len(updates) <= 32
     last = updates[max(updates)]
-    assert [item.count / last.total for item in last.items] == pytest.approx([1 / 9] * 9, abs=0.03)
+    assert [item.count / last.total_pod_count for item in last.items] == pytest.approx([1 / 9] * 9, abs=0.03)
 
 
 def test_old_pods_are_forgotten():
-    updates = list(learned_mixes.schedule([gang(8), gang(1)], np.repeat([0, 1], 9000), FLEET))
+    updates = list(learned_mixes.precompute_mix_updates([gang(8), gang(1)], np.repeat([0, 1], 9000), FLEET))
     assert 9000 < updates[1][0] < 10_000
-    assert price_tables.whole_machine_shares(updates[-1][1]).get(8, 0) < learned_mixes.REFINEMENT
+    assert price_tables.demand_fraction_by_pod_size(updates[-1][1]).get(8, 0) < learned_mixes.REFINEMENT
 
 
 def test_a_restored_learner_makes_the_same_updates():
     shapes, order = [gang(1), gang(4, 2), gang(gpu_milli=300)], np.random.default_rng(1).integers(3, size=300)
-    learner, updates = learned_mixes.Learner(), []
+    learner, updates = learned_mixes.PodMixLearner(), []
     for number, shape in enumerate(order, 1):
-        if mix := learner.observe(shapes[shape], FLEET):
+        if mix := learner.observe_submitted_gang(shapes[shape], FLEET):
             updates.append((number, mix))
-        stored = msgspec.json.encode(learner.history())
-        learner = learned_mixes.Learner.restored(msgspec.json.decode(stored, type=learned_mixes.History))
-    assert updates == list(learned_mixes.schedule(shapes, order, FLEET))
+        stored = msgspec.json.encode(learner.export_history())
+        learner = learned_mixes.PodMixLearner.from_history(msgspec.json.decode(stored, type=learned_mixes.History))
+    assert updates == list(learned_mixes.precompute_mix_updates(shapes, order, FLEET))
 
 
 @pytest.mark.parametrize(
@@ -79,9 +81,9 @@ def test_pods_that_fit_on_no_node_do_not_count(more):
 def test_partitions_count_only_if_a_node_holds_them(profile, count, fits):
     node = catalog.build_node_of_model("hgx-h100", "cut")
     fleet = states.fleet([replace(node, gpus=tuple(replace(gpu, mig_enabled=gpu.index < 2) for gpu in node.gpus))])
-    learner = learned_mixes.Learner()
-    learner.observe(gang(count, mig=profile), fleet)
-    assert bool(learner.history().weights) == fits
+    learner = learned_mixes.PodMixLearner()
+    learner.observe_submitted_gang(gang(count, mig=profile), fleet)
+    assert bool(learner.export_history().weights) == fits
 
 
 @pytest.mark.parametrize("kind", ['[64,1000,"",[],0]', '[100000,1000,"1g.10gb",[],0]'])
@@ -93,10 +95,13 @@ def test_a_stored_pod_that_exceeds_every_possible_node_is_refused(kind):
 def test_rare_kinds_are_merged_without_losing_their_demand():
     common = [(requests.PodRequest(cpu_milli, gpus=1), 50) for cpu_milli in range(100)]
     rare = [(requests.PodRequest(cpu_milli, gpus=8, gpu_models=("B",)), 1) for cpu_milli in range(100)]
-    whole = targets.from_requests(common + rare)
-    short = whole.condensed()
-    assert (len(short.items), short.total) == (targets.MAX_KINDS, whole.total)
-    assert price_tables.pressures(FLEET, short).tolist() == price_tables.pressures(FLEET, whole).tolist()
+    whole = targets.build_workload_from_requests(common + rare)
+    short = whole.with_rare_kinds_merged()
+    assert (len(short.items), short.total_pod_count) == (targets.MAX_KINDS, whole.total_pod_count)
+    assert (
+        price_tables.gpu_model_demand_by_node(FLEET, short).tolist()
+        == price_tables.gpu_model_demand_by_node(FLEET, whole).tolist()
+    )
 
 
 @pytest.mark.parametrize("needed", "ab")
@@ -105,7 +110,7 @@ def test_the_machine_spares_the_model_that_is_needed_even_after_nodes_change(nee
     [other], policy = set("ab") - {needed}, policies.load("muster")
     if overridden:
         listed = expected_pods.ExpectedPod(count=1, gpus=1, gpu_models=(needed.upper(),))
-        policy = scoring_policies.expecting(policy, (listed,))
+        policy = scoring_policies.with_expected_pods(policy, (listed,))
     machine = decision_machine.Machine(scorings.compile_scoring(policy, FLEET))
     assert not machine.handle(events.PodMixChanged(mix_of(gang(nodes=pool(other if overridden else needed)))), 0)
     machine.handle(events.TopologyChanged(scorings.compile_scoring(policy, FLEET)), 0)

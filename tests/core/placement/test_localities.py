@@ -90,7 +90,7 @@ def test_no_free_devices_are_faster_than_the_chosen_ones(kind):
         free = dice.sample(range(shape.gpus), dice.randint(1, min(6, shape.gpus)))
         free_nics = dice.sample(range(nic_count), dice.randint(1, min(5, nic_count)))
         gpus, nics = dice.randint(1, min(5, len(free))), dice.randint(0, min(3, len(free_nics)))
-        choice = localities.choose(shape.tables, gpus, nics, 1, mask_of(free), mask_of(free_nics))
+        choice = localities.choose_fastest_devices(shape.tables, gpus, nics, 1, mask_of(free), mask_of(free_nics))
         got, got_nics = members(choice.gpus), members(choice.nics)
         assert (len(set(got) & set(free)), len(set(got_nics) & set(free_nics))) == (gpus, nics)
         every = itertools.product(itertools.combinations(free, gpus), itertools.combinations(free_nics, nics))

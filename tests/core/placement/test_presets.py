@@ -48,14 +48,14 @@ def replayed(folder, preset):
         start(machine, entry, placement, now)
         free.append((machine.snapshot.free_mask == machine.snapshot.topology.all_gpus).sum())
         replicas.extend([placement.bandwidth_mb_s / 1000] * (entry.gang.gpus > 1 == entry.gang.size))
-        links = role_choice.link_bandwidth(
+        links = role_choice.bandwidth_ignoring_pod_isolation(
             machine.snapshot.topology, placement.grants, machine.scoring, bandwidths.DEFAULT
         )
         speeds.extend([links / 1000] * (entry.gang.gpus > 1))
 
     spec = {"preset": preset, "runTime": {"gpuSpeeds": {"H100": 1, "A100": 1}}}  # as in the replay
     policy = folder / "policy.yaml"
-    policy.write_text(json.dumps(scoring_policies.plain(read(spec).policy)))
+    policy.write_text(json.dumps(scoring_policies.to_json_dict(read(spec).policy)))
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(gang_starts, "start_gang", noted)
         options = ("--fleet", folder / "fleet.yaml", "--target", "none", "--runtime", "none", "--json")
@@ -82,7 +82,7 @@ def read(spec):
 
 
 def weights(policy):
-    return scoring_policies.pod_weights(policy), scoring_policies.gang_weights(policy.spec.gangs)
+    return scoring_policies.effective_pod_weights(policy), scoring_policies.effective_gang_weights(policy.spec.gangs)
 
 
 def test_a_preset_gives_what_is_left_out():
@@ -112,7 +112,7 @@ def test_a_wrong_expected_pod_is_refused(pod, said):
 
 
 def test_a_policy_without_expected_pods_is_written_as_the_releases_read_it():
-    assert scoring_policies.plain(policies.load("muster"))["spec"].keys() == {"pods", "gangs"}
+    assert scoring_policies.to_json_dict(policies.load("muster"))["spec"].keys() == {"pods", "gangs"}
 
 
 @pytest.mark.parametrize("part", ["pods", "gangs"])

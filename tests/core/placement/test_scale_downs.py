@@ -17,8 +17,10 @@ NODES = strategies.lists(strategies.sampled_from(NAMES), min_size=2, max_size=20
 
 def sizes(nodes, spread, shared=(), partners=()):
     """Return the nodes of the remaining replicas at each size, largest first."""
-    replicas = [scale_downs.Candidate(FLEET.row[node], 1, node not in shared) for node in nodes]
-    order = scale_downs.order(snapshots.empty(FLEET), replicas, spread, [FLEET.row[node] for node in partners])
+    replicas = [scale_downs.Replica(FLEET.row[node], 1, node not in shared) for node in nodes]
+    order = scale_downs.replica_removal_order(
+        snapshots.empty(FLEET), replicas, spread, [FLEET.row[node] for node in partners]
+    )
     assert sorted(order) == list(range(len(nodes)))
     return [[nodes[index] for index in order[gone:]] for gone in range(len(nodes))]
 
@@ -41,7 +43,7 @@ def test_services_that_share_full_nodes_leave_the_same_ones():
     full, rows = snapshots.empty(FLEET), [FLEET.row[node] for node in ("a0", "a1", "b0", "b1")] * 2
     for row in set(rows):
         full.hold(snapshots.Grant(row, 0xFF, snapshots.FULL))
-    order = scale_downs.order(full, [scale_downs.Candidate(row, 2, False) for row in rows], "redundant")
+    order = scale_downs.replica_removal_order(full, [scale_downs.Replica(row, 2, False) for row in rows], "redundant")
     left = {FLEET.nodes[rows[index]].name for index in order[4:]}
     assert len(left) == len({node[0] for node in left}) == 2
 

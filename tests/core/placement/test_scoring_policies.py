@@ -57,7 +57,7 @@ def test_every_built_in_policy_loads_under_its_own_name() -> None:
 def test_a_baseline_has_the_rule_of_its_name_and_no_weights(name: str, rule: str) -> None:
     chosen = policies.load(name)
     assert chosen.spec.pods.rule == rule
-    assert scoring_policies.pod_weights(chosen) == {}
+    assert scoring_policies.effective_pod_weights(chosen) == {}
 
 
 def test_the_kueue_policies_differ_in_the_order_of_domains_only() -> None:
@@ -83,8 +83,12 @@ def test_every_rule_has_an_implementation() -> None:
 def test_a_file_sets_some_weights_and_leaves_the_others(tmp_path: Path) -> None:
     text = HEAD + "spec:\n  pods:\n    rule: opportunity-cost\n    weights: {stranded: 7}\n"
     chosen = policies.load(written(tmp_path, text))
-    assert scoring_policies.pod_weights(chosen) == scoring_policies.POD_WEIGHTS["opportunity-cost"] | {"stranded": 7}
-    assert scoring_policies.gang_weights(chosen.spec.gangs) == scoring_policies.GANG_WEIGHTS["opportunity-cost"]
+    assert scoring_policies.effective_pod_weights(chosen) == scoring_policies.POD_WEIGHTS["opportunity-cost"] | {
+        "stranded": 7
+    }
+    assert (
+        scoring_policies.effective_gang_weights(chosen.spec.gangs) == scoring_policies.GANG_WEIGHTS["opportunity-cost"]
+    )
 
 
 def test_an_unknown_name_is_told_the_known_ones() -> None:

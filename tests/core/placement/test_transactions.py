@@ -23,7 +23,7 @@ def content(snapshot: snapshots.Snapshot) -> tuple[object, ...]:
 )
 def test_rollback_to_a_mark_undoes_what_came_after(takes: list[tuple[int, int, bool]], keep: int) -> None:
     snapshot = snapshots.empty(fleets.racks(2, 2))
-    trial = transactions.Plan(snapshot)
+    trial = transactions.SnapshotTransaction(snapshot)
     held: list[snapshots.Grant] = []
     mark, then = 0, content(snapshot)
     for turn, (node, mask, give_back) in enumerate(takes):
@@ -33,7 +33,7 @@ def test_rollback_to_a_mark_undoes_what_came_after(takes: list[tuple[int, int, b
         if give_back and held:
             trial.release(held.pop())
         elif mask & int(snapshot.free_mask[node]) == mask:
-            trial.take(grant)
+            trial.allocate(grant)
             held.append(grant)
     if keep < len(takes):
         trial.rollback(mark)
@@ -44,18 +44,18 @@ def test_rollback_to_a_mark_undoes_what_came_after(takes: list[tuple[int, int, b
 
 def test_a_grant_that_is_not_free_leaves_the_plan_as_it_was() -> None:
     snapshot = snapshots.empty(fleets.racks(1))
-    trial = transactions.Plan(snapshot)
-    trial.take(snapshots.Grant(0, 0b0011, 1000))
+    trial = transactions.SnapshotTransaction(snapshot)
+    trial.allocate(snapshots.Grant(0, 0b0011, 1000))
     with pytest.raises(snapshots.InvariantError):
-        trial.take(snapshots.Grant(0, 0b0010, 1000))
+        trial.allocate(snapshots.Grant(0, 0b0010, 1000))
     trial.rollback()
     assert content(snapshot) == content(snapshots.empty(snapshot.topology))
 
 
 def test_commit_keeps_the_changes() -> None:
     snapshot = snapshots.empty(fleets.racks(1))
-    trial = transactions.Plan(snapshot)
-    trial.take(snapshots.Grant(0, 0b0011, 1000))
+    trial = transactions.SnapshotTransaction(snapshot)
+    trial.allocate(snapshots.Grant(0, 0b0011, 1000))
     trial.commit()
     trial.rollback()
     assert snapshot.free_gpus == 2

@@ -32,7 +32,9 @@ class Cluster:
             gpus = (replace(gpu, fabric_id=f"r{rack}.0" * (kind == TRAY)) for gpu in built[name].gpus)
             built[name] = replace(built[name], gpus=tuple(gpus))
         fleet = fleets.fleet({name: (f"r{rack}",) for name, (rack, _) in named.items()}, built, ("rack",))
-        policy = scoring_policies.stating(policies.load("muster"), scoring_policies.RunTime(gpuSpeeds=speeds))
+        policy = scoring_policies.with_run_time_settings(
+            policies.load("muster"), scoring_policies.RunTime(gpuSpeeds=speeds)
+        )
         self.rack = [named[node.name][0] for node in fleet.nodes]
         self.snapshot, self.score = snapshots.empty(fleet), scorings.compile_scoring(policy, fleet)
 
@@ -129,8 +131,8 @@ def test_a_pod_goes_to_the_rack_in_use(broken: int) -> None:
 def test_fast_gpus_are_spared_only_at_high_use_and_for_pods_that_come(role) -> None:
     def racks(hoppers: int, used: int, **speeds: float) -> set[int]:
         cluster = Cluster((A100, 8), (H100, 8), names=range(16), **speeds)
-        cluster.score = cluster.score.with_mix(
-            targets.from_requests([(HOPPER, hoppers), (PodRequest(gpus=1), 8 * (1000 - hoppers))])
+        cluster.score = cluster.score.with_learned_pod_mix(
+            targets.build_workload_from_requests([(HOPPER, hoppers), (PodRequest(gpus=1), 8 * (1000 - hoppers))])
         )
         for rack in (0, 1):
             cluster.occupy(rack, used)
@@ -141,10 +143,10 @@ def test_fast_gpus_are_spared_only_at_high_use_and_for_pods_that_come(role) -> N
 
 
 def test_a_gang_for_one_node_finds_the_fast_one_behind_many_slow_ones() -> None:
-    assert Cluster((A100, default_rule.NODE_BEAM), (H100, 1)).racks((2, PodRequest(gpus=4))) == {1}
+    assert Cluster((A100, default_rule.MAX_NODES_TO_PRICE), (H100, 1)).racks((2, PodRequest(gpus=4))) == {1}
 
 
 def test_the_explanation_of_a_pod_names_the_speed() -> None:
     cluster = Cluster((A100, 1), (H100, 1))
-    fast, slow = explanations.explain(cluster.snapshot, fleets.workers(1, gpus=1), cluster.score).compared
+    fast, slow = explanations.explain_placement(cluster.snapshot, fleets.workers(1, gpus=1), cluster.score).compared
     assert dict(slow.terms).keys() - dict(fast.terms).keys() == {"speed"}

@@ -95,7 +95,7 @@ def pair_bandwidths(paths):
     )
     rows = np.sort(list(itertools.combinations(map(compiled.row.get, machines), 2))).ravel()
     masks, starts = np.full(len(rows), 255), np.arange(0, len(rows), 2)
-    return bandwidths.predict(compiled, "best-subset", bandwidths.DEFAULT, rows, masks, starts).tolist()
+    return bandwidths.predict_gang_bandwidths(compiled, "best-subset", bandwidths.DEFAULT, rows, masks, starts).tolist()
 
 
 @given(st.lists(PATHS, min_size=2, max_size=8), st.integers(0, 4))

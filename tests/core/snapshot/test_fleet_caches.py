@@ -18,7 +18,7 @@ def test_former_fleets_are_not_kept() -> None:
     before = alive()
     for _ in range(GENERATIONS):
         scoring = compiled()
-        assert engine.permanent_rejection(gang("large", 7), scoring) is not None
+        assert engine.find_permanent_rejection(gang("large", 7), scoring) is not None
         node_masks.labelled(scoring.topology, "pool")
     assert alive() - before < GENERATIONS / 2
 

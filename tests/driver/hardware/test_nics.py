@@ -118,7 +118,7 @@ def test_a_constraint_is_met_with_a_rail_where_it_can_be(node: hosts.Host, disti
     snapshot = snapshots.empty(fleet)
     snapshot.take(snapshots.Grant(0, 0b1010 if distinct else 0b0101, 1000))
     pod = requests.PodRequest(gpus=1, nics=1, device_constraints=(requests.DeviceConstraint("pcie_root", distinct),))
-    [grant] = device_choice.grants(snapshot, demands.compile_demand(fleet, pod), 0, 1, "best-subset")
+    [grant] = device_choice.choose_devices_on_node(snapshot, demands.compile_demand(fleet, pod), 0, 1, "best-subset")
     assert grant.nic_mask == 0b10
 
 
@@ -155,7 +155,7 @@ def test_a_node_without_any_link_has_no_rail_and_the_bandwidth_of_its_host(node:
         node.port(name)
     machine = scheduled(node)
     assert "rail" not in entries(machine)["gpu-0"]["attributes"]
-    assert bandwidths.outward(shape_of(machine), 0b1) == bandwidths.HOST_NETWORK_MB_S
+    assert bandwidths.network_bandwidth_of_gpus(shape_of(machine), 0b1) == bandwidths.HOST_NETWORK_MB_S
 
 
 async def test_links_are_followed_while_the_driver_runs(node: hosts.Host) -> None:

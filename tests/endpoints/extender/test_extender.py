@@ -148,13 +148,13 @@ def test_prioritize_ranks_as_the_engine_does_scarcity_and_all() -> None:
     for node, mask in ((0, 0b0101), (2, 0b0110)):
         decided.snapshot.take(snapshots.Grant(node, mask, 1000))
     decided = dataclasses.replace(decided, score=priced)
-    wanted = priced.demand(decided.wanted(given.pod(2)))
-    scarcity = priced.scarcity(decided.snapshot, wanted)
+    wanted = priced.compile_request(decided.wanted(given.pod(2)))
+    scarcity = priced.empty_node_penalty_by_node(decided.snapshot, wanted)
     assert scarcity[1] > 0 and scarcity[0] == 0
-    engine = [place.node for place in priced.ranking(decided.snapshot, wanted, 0, 4, 4)]
+    engine = [place.node for place in priced.list_best_nodes(decided.snapshot, wanted, 0, 4, 4)]
     ranks = decided.ranks(given.pod(2), names).places.tolist()
     assert sorted(range(4), key=lambda n: -ranks[n]) == engine and len(set(ranks)) == 4
-    plain = priced.row(decided.snapshot, wanted).cost
+    plain = priced.refresh_cost_cache(decided.snapshot, wanted).cost
     assert sorted(range(4), key=lambda n: (int(plain[n]), int(decided.snapshot.topology.tie[n]))) != engine
 
 
@@ -197,8 +197,8 @@ def test_one_place_outweighs_all_plugins(weight: int) -> None:
 def test_filter_agrees_with_the_engine(policy: str, gpus: int) -> None:
     decided = given.decided(3, policy=policy)
     decided.snapshot.take(snapshots.Grant(0, 0b0111, 1000))
-    wanted = decided.score.demand(decided.wanted(given.pod(gpus)))
-    low = {n for n in range(3) if decided.score.choose(decided.snapshot, wanted, n, n + 1)}
+    wanted = decided.score.compile_request(decided.wanted(given.pod(gpus)))
+    low = {n for n in range(3) if decided.score.choose_best_node(decided.snapshot, wanted, n, n + 1)}
     assert decided.filter(given.pod(gpus), NAMES).feasible == [f"n-{n}" for n in sorted(low)]
 
 

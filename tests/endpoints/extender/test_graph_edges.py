@@ -83,6 +83,6 @@ def test_a_fuller_node_loses_if_the_first_free_devices_are_on_two_sockets(pod, t
     free, scoring = snapshots.empty(compiled.topology), compiled.scoring
     for node, (gpus, nics) in enumerate(taken):
         free.take(snapshots.Grant(node, gpus, snapshots.FULL, nic_mask=nics))
-    by_first_fit = first_fit.rule(opportunity.opportunity_cost, compiled.topology)
-    assert by_first_fit(scoring.tables, free, scoring.demand(pod), np.arange(2))[0].argmin() == 1
-    assert scoring.choose(free, scoring.demand(pod)).node == 0
+    by_first_fit = first_fit.rule(opportunity.score_by_opportunity_cost, compiled.topology)
+    assert by_first_fit(scoring.tables, free, scoring.compile_request(pod), np.arange(2))[0].argmin() == 1
+    assert scoring.choose_best_node(free, scoring.compile_request(pod)).node == 0

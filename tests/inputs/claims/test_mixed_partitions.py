@@ -44,8 +44,8 @@ def test_as_many_pods_as_fit_get_their_profiles_on_one_gpu_each(
     assert own is not None
     snapshot = snapshots.empty(fleet.compile(MUSTER).topology)
     demand = demands.compile_demand(snapshot.topology, asks(claim(profiles), of=fleet))
-    assert device_capacity.devices_that_fit(snapshot, demand).tolist() == [each * gpus]
-    for grant in device_choice.grants(snapshot, demand, 0, each * gpus, rule):
+    assert device_capacity.count_pods_fitting_free_gpus(snapshot, demand).tolist() == [each * gpus]
+    for grant in device_choice.choose_devices_on_node(snapshot, demand, 0, each * gpus, rule):
         snapshot.take(grant)
         granted = device_assignment.Granted(grant, [])
         specs = {"c": claim(profiles)}
@@ -78,7 +78,7 @@ def test_a_request_that_names_no_profile_gets_the_smallest_that_suits_or_another
     snapshot = snapshots.empty(fleet.compile(MUSTER).topology)
     for way in (wanted, *wanted.alternatives):
         demand = demands.compile_demand(snapshot.topology, replace(way, alternatives=(), mixes=False))
-        [grant] = device_choice.grants(snapshot, demand, 0, 1, "first-fit")
+        [grant] = device_choice.choose_devices_on_node(snapshot, demand, 0, 1, "first-fit")
         granted = device_assignment.Granted(grant, [])
         rows = device_assignment.assign(specs, fleets.device_classes(), fleet.catalog(), own, granted)["c"]
         assert claims.devices_from_allocations(own.topology, rows).partitions == grant.partitions
@@ -92,8 +92,8 @@ def test_all_partitions_of_a_node_are_those_of_each_profile() -> None:
         demand = demands.compile_demand(snapshot.topology, replace(way, alternatives=(), mixes=False))
         for row, node in enumerate(snapshot.topology.nodes):
             if node.name not in way.nodes.closed and (own := fleet.machine(node.name)):
-                assert device_capacity.devices_that_fit(snapshot, demand)[row] == 1
-                [grant] = device_choice.grants(snapshot, demand, row, 1, "first-fit")
+                assert device_capacity.count_pods_fitting_free_gpus(snapshot, demand)[row] == 1
+                [grant] = device_choice.choose_devices_on_node(snapshot, demand, row, 1, "first-fit")
                 granted = device_assignment.Granted(grant, [])
                 rows = device_assignment.assign({"c": EVERY}, fleets.device_classes(), fleet.catalog(), own, granted)
                 given.append((node.name, len({row.device for row in rows["c"]})))
@@ -118,7 +118,10 @@ def test_each_gpu_of_a_node_may_be_partitioned_in_its_own_way_or_be_whole(
     request = fleets.exactly("m", "mig.nvidia.com", 1, that) if profile else fleets.exactly("g", "gpu.nvidia.com")
     specs, snapshot = {"c": fleets.spec(request)}, snapshots.empty(compiled.topology)
     demand = demands.compile_demand(snapshot.topology, asks(specs["c"], of=fleet))
-    assert device_capacity.devices_that_fit(snapshot, demand).tolist() == [count]
-    grants = (device_assignment.Granted(each, []) for each in device_choice.grants(snapshot, demand, 0, count, rule))
+    assert device_capacity.count_pods_fitting_free_gpus(snapshot, demand).tolist() == [count]
+    grants = (
+        device_assignment.Granted(each, [])
+        for each in device_choice.choose_devices_on_node(snapshot, demand, 0, count, rule)
+    )
     rows = [device_assignment.assign(specs, fleets.device_classes(), fleet.catalog(), own, each) for each in grants]
     assert len({row.device for each in rows for row in each["c"]}) == count

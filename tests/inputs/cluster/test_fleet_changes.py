@@ -179,6 +179,8 @@ def test_only_the_nodes_that_may_contradict_each_other_need_a_check(changes):
         paths = [[tree.names[0]]]
         for name, parent in zip(tree.names[1:], tree.parent[1:], strict=True):
             paths.append([*paths[parent], name])
-        assert domain_capacity.family(tree).alphabet.tolist() == [sorted(paths).index(path) for path in paths]
+        assert domain_capacity.build_tree_index(tree).alphabetical_rank.tolist() == [
+            sorted(paths).index(path) for path in paths
+        ]
         assert tree.end.tolist() == [at + sum(p[: len(own)] == own for p in paths) for at, own in enumerate(paths)]
         before = after

@@ -168,7 +168,7 @@ def tenant_event(dice: random.Random, machine: decision_machine.Machine, step: i
         policy=dice.choice(("", "", "spread")),
     )
     running = dice.choice([held.gang.name for held in machine.placed_gangs] or ["unknown"])
-    spread, packing = (scoring_policies.plain(policies.load(name)) for name in ("least-allocated", "best-fit"))
+    spread, packing = (scoring_policies.to_json_dict(policies.load(name)) for name in ("least-allocated", "best-fit"))
     assignment = scoring_policies.Assignment(dice.choice((None, packing)), {"spread": spread}, {"web": "spread"})
     has_tenants = bool(machine.config.tenants)
     choices = (
@@ -192,7 +192,9 @@ def notice_event(dice: random.Random, machine: decision_machine.Machine, step: i
         drawn = replace(drawn, gang=replace(drawn.gang, notice_s=dice.choice((0.0, 30.0, 90.0))))
     running = dice.choice([held.gang.name for held in machine.placed_gangs] or ["unknown"])
     node = dice.choice(machine.scoring.topology.nodes).name
-    mix = targets.from_requests((requests.PodRequest(gpus=gpus), dice.randint(1, 9)) for gpus in (1, 2, 4))
+    mix = targets.build_workload_from_requests(
+        (requests.PodRequest(gpus=gpus), dice.randint(1, 9)) for gpus in (1, 2, 4)
+    )
     choices = (
         (30, drawn),
         (1, events.NodeSignalsChanged(node, *dice.sample([("xid",), ()], 2))),

@@ -22,7 +22,10 @@ async def submit(cluster, name, gpus, size=1, **more):
 
 
 def learned(cluster):
-    return {item.pod.gpus: item.count // learned_mixes.POD for item in scenarios.machine(cluster).scoring.target.items}
+    return {
+        item.pod.gpus: item.count // learned_mixes.NEW_POD_WEIGHT
+        for item in scenarios.machine(cluster).scoring.target.items
+    }
 
 
 async def restart_with(cluster, content):
@@ -88,16 +91,16 @@ def test_gangs_start_while_a_mix_with_many_shares_is_priced(tmp_path, monkeypatc
         priced, to_thread = asyncio.Event(), asyncio.to_thread
 
         async def delayed(function, *given, **named):
-            if function is pod_mixes.price_tables.residual_values:
+            if function is pod_mixes.price_tables.value_by_free_gpu_milli:
                 await priced.wait()
                 return function(*given)
             return await to_thread(function, *given, **named)
 
         monkeypatch.setattr(asyncio, "to_thread", delayed)
         roles = tuple(gangs.Role(f"r{n}", 1, requests.PodRequest(gpus=1, gpu_milli=70 * n)) for n in range(1, 13))
-        learner = learned_mixes.Learner()
-        learner.observe(gangs.Gang("shares", roles), scenarios.machine(cluster).scoring.topology)
-        await restart_with(cluster, pod_mixes.encode(mix_updates.Record(learner.history())))
+        learner = learned_mixes.PodMixLearner()
+        learner.observe_submitted_gang(gangs.Gang("shares", roles), scenarios.machine(cluster).scoring.topology)
+        await restart_with(cluster, pod_mixes.encode(mix_updates.Record(learner.export_history())))
         await submit(cluster, "next", 2)
         assert scenarios.running(cluster) == {"next"} and not learned(cluster)
         priced.set()

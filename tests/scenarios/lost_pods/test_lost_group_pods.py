@@ -246,7 +246,9 @@ def test_a_successor_takes_gpus_that_are_linked_to_those_of_its_gang(
         def speed() -> int:
             core = scenarios.machine(cluster)
             grants = core.placed_gangs["default/sigs-podgroup-group"].placement.grants
-            return role_choice.link_bandwidth(core.scoring.topology, grants, core.scoring, bandwidths.DEFAULT)
+            return role_choice.bandwidth_ignoring_pod_isolation(
+                core.scoring.topology, grants, core.scoring, bandwidths.DEFAULT
+            )
 
         names = [node["metadata"]["name"] for node in cluster.of("nodes")]
         others = [Gang(f"{node}-{number}", "bare", 1, 2, node=node) for node in names for number in range(busy)]

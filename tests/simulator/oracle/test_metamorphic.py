@@ -32,7 +32,7 @@ RULES: tuple[scoring_policies.PodRule, ...] = (
 
 DOMAINS: tuple[scoring_policies.DomainRule, ...] = ("opportunity-cost", "tas-best-fit", "tas-least-free")
 
-EXPECTED = targets.from_requests(
+EXPECTED = targets.build_workload_from_requests(
     [
         (requests.PodRequest(gpus=1, cpu_milli=4000), 6),
         (requests.PodRequest(gpus=2, cpu_milli=4000), 2),

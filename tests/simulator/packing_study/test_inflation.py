@@ -132,7 +132,7 @@ def test_a_workload_is_ordered_by_the_names_of_its_pods() -> None:
     )
     work = inflation.workload(trace)
     assert [work.requests[n] for n in work.pods] == [CPU, CPU, ONE]
-    assert work.target() == targets.from_requests([(ONE, 1), (CPU, 2)])
+    assert work.target() == targets.build_workload_from_requests([(ONE, 1), (CPU, 2)])
 
 
 def test_gangs_are_refused() -> None:
@@ -168,14 +168,14 @@ def test_a_run_adds_up(name: str) -> None:
     scored = inflation.scorings.Scoring(made.policy, replace(made.fleet, tie=tie), made.work.target(), made.tables, 7)
     snapshot = snapshots.empty(scored.topology)
     for pod, node in zip(sequence.tolist(), run.node.tolist(), strict=True):
-        wanted = scored.demand(work.requests[pod])
+        wanted = scored.compile_request(work.requests[pod])
         scored.tables = replace(made.tables, seed=7)
-        choice = scored.choose(snapshot, wanted)
+        choice = scored.choose_best_node(snapshot, wanted)
         assert (choice.node if choice else -1) == node
         if choice:
-            snapshot.take(scored.grant(snapshot, wanted, choice))
-    measure = fragmentation.compile_fragmentation(made.fleet, work.target().popular())
-    rest = measure.of(snapshot.gpu_free.astype(np.int64), snapshot.cpu_free, np.arange(5))
+            snapshot.take(scored.build_first_fit_grant(snapshot, wanted, choice))
+    measure = fragmentation.compile_fragmentation_measure(made.fleet, work.target().keep_most_frequent_requests())
+    rest = measure.unusable_gpu_capacity(snapshot.gpu_free.astype(np.int64), snapshot.cpu_free, np.arange(5))
     assert (int(run.fragmentation[-1]), run.fragmentation_scale) == (int(rest.sum()), measure.total)
 
 
@@ -214,9 +214,9 @@ def test_compiled_and_interpreted_runs_are_identical(
 
 @pytest.mark.parametrize("learns", [False, True])
 def test_a_policy_is_scored_with_its_expected_pods(learns: bool) -> None:
-    listed = scoring_policies.expecting(policies.load("muster"), (expected_pods.ExpectedPod(count=7, gpus=4),))
+    listed = scoring_policies.with_expected_pods(policies.load("muster"), (expected_pods.ExpectedPod(count=7, gpus=4),))
     made = inflation.experiment(racks([8, 4]), work_of((requests.PodRequest(gpus=1), 9)), listed, learns)
-    assert not made.learns and made.tables.prices.whole == {4: 1024}
+    assert not made.learns and made.tables.prices.whole_node_shares == {4: 1024}
 
 
 @pytest.mark.slow
@@ -263,21 +263,21 @@ def test_compiled_and_interpreted_runs_are_identical_on_real_lists(
 def test_the_published_cut_of_the_default_trace(traces: Path) -> None:
     """35 of 91 shapes, no multi-GPU pod among them; the ten most popular as the study has them."""
     whole = openb(traces, "default").target()
-    popular = whole.popular()
-    assert (whole.total, len(whole.items), len(popular.items)) == (8152, 91, 35)
+    popular = whole.keep_most_frequent_requests()
+    assert (whole.total_pod_count, len(whole.items), len(popular.items)) == (8152, 91, 35)
     weight = dict.fromkeys(requests.RequestKind, 0)
     for item in popular.items:
         weight[item.pod.kind] += item.count
         assert item.pod.gpus <= 1
-    assert weight[requests.RequestKind.CPU] / popular.total == pytest.approx(0.136, abs=5e-4)
-    assert weight[requests.RequestKind.SHARE] / popular.total == pytest.approx(0.373, abs=5e-4)
-    assert weight[requests.RequestKind.WHOLE] / popular.total == pytest.approx(0.491, abs=5e-4)
+    assert weight[requests.RequestKind.CPU] / popular.total_pod_count == pytest.approx(0.136, abs=5e-4)
+    assert weight[requests.RequestKind.SHARE] / popular.total_pod_count == pytest.approx(0.373, abs=5e-4)
+    assert weight[requests.RequestKind.WHOLE] / popular.total_pod_count == pytest.approx(0.491, abs=5e-4)
     first = [(i.pod.cpu_milli, i.pod.gpu_milli if i.pod.gpus else 0, i.pod.gpus) for i in popular.items[:10]]
     assert first == [
         *((3152, 810, 1), (11300, 1000, 1), (11400, 1000, 1), (3152, 1000, 1), (11908, 470, 1)),
         *((12500, 0, 0), (8000, 470, 1), (12000, 1000, 1), (32000, 0, 0), (18708, 1000, 1)),
     ]
-    shares = [item.count / popular.total for item in popular.items[:10]]
+    shares = [item.count / popular.total_pod_count for item in popular.items[:10]]
     published = [0.1348, 0.1125, 0.0771, 0.0605, 0.0500, 0.0471, 0.0464, 0.0420, 0.0373, 0.0328]
     assert shares == pytest.approx(published, abs=5e-5)
 
@@ -285,11 +285,14 @@ def test_the_published_cut_of_the_default_trace(traces: Path) -> None:
 def test_the_published_fragmentation_of_a_node(traces: Path) -> None:
     """Golden values of an eight-GPU node over the default trace's target, milli-GPU."""
     fleet = states.fleet([states.machine("a", 8, 96_000)])
-    measure = fragmentation.compile_fragmentation(fleet, openb(traces, "default").target().popular())
+    measure = fragmentation.compile_fragmentation_measure(
+        fleet, openb(traces, "default").target().keep_most_frequent_requests()
+    )
     full = [1000] * 8
     given_states = [(full, 96_000), ([300] + full[1:], 90_000), (full, 4000)]
     fragments = [
-        measure.of(np.array([gpu]), np.array([cpu]), np.array([0]))[0] / measure.total for gpu, cpu in given_states
+        measure.unusable_gpu_capacity(np.array([gpu]), np.array([cpu]), np.array([0]))[0] / measure.total
+        for gpu, cpu in given_states
     ]
     assert fragments == pytest.approx([1087.8187, 1243.3814, 5731.6508], abs=5e-5)
 

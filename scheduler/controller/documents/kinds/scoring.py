@@ -32,14 +32,14 @@ def admit(loop: interfaces.Loop, name: str, value: scoring_documents.Scoped) -> 
 def _about_run_time(loop: interfaces.Loop, value: scoring_documents.Scoped) -> Iterator[str]:
     """Warn of stated levels and GPU models that no node has, since a misspelt one would change nothing."""
     tree = loop.machine.scoring.topology.tree
-    for level, _ in value.policy.spec.run_time.crossings:
-        if not slowdowns.domains(tree, level)[1:].any():
+    for level, _ in value.policy.spec.run_time.crossing_costs_by_level:
+        if not slowdowns.domains_of_configured_level(tree, level)[1:].any():
             yield (
                 f"spec.runTime.crossingPercent: no node has the level {level}; the levels are "
                 f"{', '.join(tree.levels[1:])}"
             )
-    models = model_prices.names(loop.machine.scoring.topology)
-    for name, _ in value.policy.spec.run_time.speeds:
+    models = model_prices.gpu_model_names(loop.machine.scoring.topology)
+    for name, _ in value.policy.spec.run_time.sorted_gpu_speeds:
         if not any(gpu_products.most_specific_name_for_model(model, [name]) for model in models):
             known = ", ".join(sorted(set(map(cluster_models.strip_resource_prefix, models)))) or "none"
             yield f"spec.runTime.gpuSpeeds: no node has the GPU model {name}; the models are {known}"

@@ -82,7 +82,7 @@ def _gains(ctx: Context, gang: TrackedGang, ahead: Sequence[pods.Pod]) -> bool:
     def fits(wanted: gangs.Gang, free: snapshots.Snapshot) -> bool:
         return isinstance(
             separate_roles.place_under_all_hard_rules(
-                machine.placement_search_inputs.on(free), wanted, machine.placed_gangs
+                machine.placement_search_inputs.with_snapshot(free), wanted, machine.placed_gangs
             ),
             placements.Placement,
         )

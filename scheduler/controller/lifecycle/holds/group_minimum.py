@@ -95,7 +95,7 @@ def _too_small(ctx: Context, own: gangs.Gang, others: list[pods.Pod], needed: in
         )
     if needed < len(asked) and len({request for request, _ in asked}) > 1:
         return None  # other pods than the smallest might fit
-    return Cause("LargerFleet") if engine.permanent_rejection(whole, ctx.compiled.scoring) is not None else None
+    return Cause("LargerFleet") if engine.find_permanent_rejection(whole, ctx.compiled.scoring) is not None else None
 
 
 def _asked(ctx: Context, others: list[pods.Pod]) -> list[tuple[requests.PodRequest, str]]:

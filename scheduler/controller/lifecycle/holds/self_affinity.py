@@ -308,7 +308,7 @@ def _with_most_capacity(
         return ()
     best, everyone = None, beside(wanted, Tie())
     by_node = [
-        (role.count, node_capacity.pods_at_most(available, role.request, machine.scoring.demand))
+        (role.count, node_capacity.max_pods_over_alternatives(available, role.request, machine.scoring.compile_request))
         for role in everyone.roles
     ]
 

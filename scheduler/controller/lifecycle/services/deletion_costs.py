@@ -49,10 +49,13 @@ def _in_order(ctx: Context, service: services.Service, bound: list[pods.Pod]) ->
     snapshot = ctx.machine.snapshot
     alone = {node: _is_alone(ctx, service, node) for node in {pod.node for pod in bound}}
     candidates = [
-        scale_downs.Candidate(snapshot.topology.row[pod.node], _gpus(ctx, pod), alone[pod.node]) for pod in bound
+        scale_downs.Replica(snapshot.topology.row[pod.node], _gpus(ctx, pod), alone[pod.node]) for pod in bound
     ]
     others = [node for each in partners(ctx, service) for node in each.nodes]
-    return [bound[index] for index in scale_downs.order(snapshot, candidates, _spread(ctx, bound[0]), others)]
+    return [
+        bound[index]
+        for index in scale_downs.replica_removal_order(snapshot, candidates, _spread(ctx, bound[0]), others)
+    ]
 
 
 def partners(ctx: Context, service: services.Service) -> list[pool_replicas.Peer]:

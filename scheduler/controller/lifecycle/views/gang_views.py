@@ -374,7 +374,7 @@ def _devices(role: gangs.Role) -> bool:
 
 
 def _is_hopeless(gang: gangs.Gang, compiled: fleet.Compiled) -> bool:
-    return engine.permanent_rejection(spelled(gang, compiled.spellings), compiled.scoring) is not None
+    return engine.find_permanent_rejection(spelled(gang, compiled.spellings), compiled.scoring) is not None
 
 
 def spelled(gang: gangs.Gang, levels: Mapping[str, str]) -> gangs.Gang:

@@ -18,7 +18,7 @@ from scheduler.core.snapshot import node_masks, snapshots
 RequestAfterEvictions = Callable[[Collection[str]], gangs.Gang]
 """A callback that returns the waiting gang with the node constraints it would have if the named gangs were gone."""
 
-Victims = Sequence[victim_search.Running]
+Victims = Sequence[victim_search.CandidateVictim]
 
 
 def may_be_excluded_by_other_gangs(gang: gangs.Gang) -> bool:
@@ -62,17 +62,17 @@ class BlockingGangSearch:
     """A search for victims whose eviction both frees capacity and lifts anti-affinity or spread exclusions.
 
     `priority` maps each candidate's name to its priority. `quota` is the quota that the victims must free, as in
-    `preemption.with_quota`. For a running gang, `fit` places a request in a snapshot without the named gangs.
+    `preemption.add_victims_to_free_quota`. For a running gang, `fit` places a request in a snapshot without the named gangs.
     """
 
-    search: searches.Search
+    search: searches.PlacementSearch
     request_after_evictions: RequestAfterEvictions
     placed_gangs: holdings.PlacedGangs
     priority: Mapping[str, float]
     quota: int = 0
     fit: Callable[[gangs.Gang, snapshots.Snapshot, Collection[str]], Answer] | None = None
 
-    def find_victims_that_lift_exclusions(self, candidates: Victims) -> preemption.Preemption | None:
+    def find_victims_that_lift_exclusions(self, candidates: Victims) -> preemption.PreemptionPlan | None:
         """Choose a minimal set of victims among `candidates`, of the lowest priorities that let the gang fit.
 
         Returns None if the candidates exclude the gang from no node, or if evicting all of them is not enough.
@@ -84,12 +84,15 @@ class BlockingGangSearch:
             return None
         return self.find_minimal_victims(able)
 
-    def find_minimal_victims(self, candidates: Victims) -> preemption.Preemption | None:
+    def find_minimal_victims(self, candidates: Victims) -> preemption.PreemptionPlan | None:
         """Choose a minimal set of victims that lets the gang fit, lowest priorities first; None if all are not enough.
 
         This respects every hard constraint, whichever of them blocks the gang, but it does not find the cheapest set.
         """
-        able = sorted(candidates, key=lambda victim: (self.priority[victim.gang.name], victim.burden, victim.gang.name))
+        able = sorted(
+            candidates,
+            key=lambda victim: (self.priority[victim.gang.name], victim.cost_with_pdb_tie_break, victim.gang.name),
+        )
         answer = self._place_after_evicting(able)
         if answer is None:
             return None
@@ -99,19 +102,19 @@ class BlockingGangSearch:
             trial = self._place_after_evicting(able[:middle])
             low, high, answer = (middle, high, answer) if trial is None else (low, middle, trial)
         # Of those that the placement does not need, the most costly are spared first.
-        leaving, placement = victim_search.spare_by_halves(
+        leaving, placement = victim_search.drop_victims_by_bisection(
             able[:high], [able[:high]], answer, self._place_after_evicting
         )
-        return preemption.Preemption(tuple(leaving), placement, sum(victim.price for victim in leaving))
+        return preemption.PreemptionPlan(tuple(leaving), placement, sum(victim.eviction_cost for victim in leaving))
 
     def _place_after_evicting(
         self, victims: Victims, on_nodes_of: placements.Placement | None = None
     ) -> placements.Placement | None:
         """Place the gang as if `victims` were evicted, or return None. With `on_nodes_of`, use exactly those nodes."""
-        if victim_search.quota(victims) < self.quota:
+        if victim_search.total_freed_quota(victims) < self.quota:
             return None
-        names = {victim.gang.name for victim in victims if not victim.keeps}
-        search = self.search.on(victim_search.without(self.search.snapshot, victims))
+        names = {victim.gang.name for victim in victims if not victim.kept_ranks}
+        search = self.search.with_snapshot(victim_search.snapshot_without_victims(self.search.snapshot, victims))
         gang = self.request_after_evictions(names)
         if on_nodes_of is not None:
             gang = spread_placement.pin_pods_to_placement_nodes(search.snapshot.topology, gang, on_nodes_of)

@@ -32,7 +32,7 @@ More pods fill whole nodes, which the normal search does well. Pinning 500 pods 
 
 
 def propose_faster_placements(
-    search: searches.Search, gang: gangs.Gang, kept: replacements.RunningGrants, answer: placements.Placement
+    search: searches.PlacementSearch, gang: gangs.Gang, kept: replacements.RunningGrants, answer: placements.Placement
 ) -> Iterator[tuple[snapshots.Snapshot, gangs.Gang]]:
     """Yield inputs that place a running gang's missing pods with more predicted bandwidth than `answer`, fastest first.
 
@@ -52,7 +52,11 @@ def propose_faster_placements(
     for nodes in (packed, *(other for other in dealt if other != packed)):
         masks = _choose_gpu_masks_by_node(search, gang, kept, answer, nodes)
         grants = [snapshots.Grant(node, mask, snapshots.FULL) for node, mask in masks.items()]
-        speed = role_choice.link_bandwidth(free.topology, grants, search.score, search.tiers) if grants else 0
+        speed = (
+            role_choice.bandwidth_ignoring_pod_isolation(free.topology, grants, search.score, search.tiers)
+            if grants
+            else 0
+        )
         if speed > present:
             faster.append((speed, nodes, masks))
     for _, nodes, masks in sorted(faster, key=lambda each: -each[0]):
@@ -63,19 +67,23 @@ def propose_faster_placements(
 
 
 def has_more_link_bandwidth(
-    search: searches.Search, placement: placements.Placement, other: placements.Placement
+    search: searches.PlacementSearch, placement: placements.Placement, other: placements.Placement
 ) -> bool:
     """Return whether `placement` has more link bandwidth than `other`. First placements are ranked by this too."""
     return _link_bandwidth(search, placement) > _link_bandwidth(search, other)
 
 
-def _link_bandwidth(search: searches.Search, placement: placements.Placement) -> int:
+def _link_bandwidth(search: searches.PlacementSearch, placement: placements.Placement) -> int:
     fleet, grants = search.snapshot.topology, placement.grants
-    return role_choice.link_bandwidth(fleet, grants, search.score, search.tiers) if grants else 0
+    return role_choice.bandwidth_ignoring_pod_isolation(fleet, grants, search.score, search.tiers) if grants else 0
 
 
 def _distribute_missing_pods_evenly(
-    search: searches.Search, gang: gangs.Gang, kept: replacements.RunningGrants, answer: placements.Placement, skip: int
+    search: searches.PlacementSearch,
+    gang: gangs.Gang,
+    kept: replacements.RunningGrants,
+    answer: placements.Placement,
+    skip: int,
 ) -> NodeByRank:
     """Assign each missing pod to the node where the gang has the fewest GPUs; return {} if a pod does not fit.
 
@@ -96,7 +104,9 @@ def _distribute_missing_pods_evenly(
         if not size:
             continue
         if role.name not in fitting:
-            fitting[role.name] = node_capacity.pods_at_most(available, role.request, search.score.demand).copy()
+            fitting[role.name] = node_capacity.max_pods_over_alternatives(
+                available, role.request, search.score.compile_request
+            ).copy()
         able = [row for row in sorted(rows[role.name]) if fitting[role.name][row] > 0 and free[row] >= size]
         if len(able) <= skip:
             return {}
@@ -109,7 +119,7 @@ def _distribute_missing_pods_evenly(
 
 
 def _choose_gpu_masks_by_node(
-    search: searches.Search,
+    search: searches.PlacementSearch,
     gang: gangs.Gang,
     kept: replacements.RunningGrants,
     answer: placements.Placement,
@@ -125,7 +135,7 @@ def _choose_gpu_masks_by_node(
     for rank, role, _ in gang.pods_in_rank_order():
         if rank in nodes and (size := answer.grants[rank].mask.bit_count()):
             more[nodes[rank]] += size
-            free[nodes[rank]] &= int(search.score.demand(role.request).eligible[nodes[rank]])
+            free[nodes[rank]] &= int(search.score.compile_request(role.request).eligible[nodes[rank]])
     several = len(+masks + more) > 1
     for node, count in more.items():
         shape = available.topology.shapes[available.topology.shape[node]]
@@ -143,7 +153,7 @@ def _add_best_connected_gpus(
 
     def speed(mask: int) -> tuple[int, int]:
         ring = node_shape.bandwidth(mask) if mask.bit_count() > 1 else bandwidths.NO_LIMIT
-        return min(ring, bandwidths.outward(node_shape, mask)) if spans_nodes else ring, ring
+        return min(ring, bandwidths.network_bandwidth_of_gpus(node_shape, mask)) if spans_nodes else ring, ring
 
     bits = [1 << gpu for gpu in range(node_shape.gpus) if free_mask >> gpu & 1]
     choices = (own_mask | sum(some) for some in itertools.combinations(bits, count))

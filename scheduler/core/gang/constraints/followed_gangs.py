@@ -69,10 +69,10 @@ def find_permanent_rejection(gang: gangs.Gang, fleet: topologies.Topology) -> re
     Followers are pods that a controller creates only after their leader pod is placed.
     """
     if gang.later_stage_roles and gang.constraint.required:
-        refused = refusals.permanent_rejection(fleet, add_all_future_followers(gang, fleet))
+        refused = refusals.find_permanent_rejection(fleet, add_all_future_followers(gang, fleet))
         return refused and refused.with_causes_prepended(Cause("LaterStages"))
     whole = add_colocated_followers(gang, fleet) if len(gang.roles) > 1 else gang
-    refused = None if whole is gang else role_pools.permanent_rejection(fleet, whole)
+    refused = None if whole is gang else role_pools.find_permanent_rejection(fleet, whole)
     return refused and refused.with_causes_prepended(Cause("Followers"))
 
 
@@ -94,7 +94,7 @@ def pin_leaders_to_fitting_domains(
     new = [rank for rank in range(gang.size) if rank not in kept]
     if not new or add_colocated_followers(gang, fleet) is gang:
         return gang
-    part, search = _build_gang_of_missing_leaders(gang, new, kept, fleet), searches.Search(free, score, tiers)
+    part, search = _build_gang_of_missing_leaders(gang, new, kept, fleet), searches.PlacementSearch(free, score, tiers)
     grants = [before[rank] for rank in new] if len(before) == gang.size else []
     again = (
         label_values.place_under_label_rules(
@@ -179,7 +179,7 @@ def _add_followers_with_different_request(gang: gangs.Gang, fleet: topologies.To
     else:
         shared = gangs.TopologyConstraint(followers.level, together=leader.name)
         whole = replace(whole, roles=tuple(replace(role, constraint=shared) for role in whole.roles))
-    return gang if refusals.permanent_rejection(fleet, whole) else whole
+    return gang if refusals.find_permanent_rejection(fleet, whole) else whole
 
 
 def _add_later_stage_roles(gang: gangs.Gang, fleet: topologies.Topology) -> gangs.Gang:
@@ -197,7 +197,11 @@ def _add_later_stage_roles(gang: gangs.Gang, fleet: topologies.Topology) -> gang
     whole = add_roles_exempt_from_spread(gangs.with_later_stage_roles(gang, ()), later)
     if gang.constraint.required:
         return whole
-    return gang if refusals.permanent_rejection(fleet, whole) or role_pools.permanent_rejection(fleet, whole) else whole
+    return (
+        gang
+        if refusals.find_permanent_rejection(fleet, whole) or role_pools.find_permanent_rejection(fleet, whole)
+        else whole
+    )
 
 
 def add_roles_exempt_from_spread(gang: gangs.Gang, later: tuple[gangs.Role, ...]) -> gangs.Gang:
@@ -219,17 +223,17 @@ def remove_followers_from_placement(
     ranks = [rank for rank, own in enumerate(map_ranks_to_leader_ranks(gang, answer.gang)) if own >= 0]
     grants = [answer.grants[rank] for rank in ranks]
     fleet, nodes = score.topology, [grant.node for grant in grants]
-    domain = domain_capacity.common(fleet.tree, min(nodes), max(nodes))
+    domain = domain_capacity.smallest_common_domain(fleet.tree, min(nodes), max(nodes))
     return replace(
         answer,
         gang=gang,
         grants=tuple(grants),
         domain=fleet.tree.names[domain],
         level=fleet.tree.levels[int(fleet.tree.level[domain])],
-        bandwidth_mb_s=role_choice.predict(fleet, grants, score.for_gang(gang), tiers),
+        bandwidth_mb_s=role_choice.predict_bandwidth_of_grants(fleet, grants, score.with_policy_of_gang(gang), tiers),
         choices=tuple(answer.choices[rank] for rank in ranks) if answer.choices else (),
-        links_assumed=bandwidths.are_assumed(fleet, grants),
-        crossing=slowdowns.of_gang(score, gang, grants),
+        links_assumed=bandwidths.are_links_assumed(fleet, grants),
+        crossing=slowdowns.crossing_slowdown_of_gang(score, gang, grants),
     )
 
 

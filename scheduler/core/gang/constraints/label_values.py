@@ -23,18 +23,18 @@ MAX_ENGINE_CALLS = 64
 RULE_KINDS_IN_CHECK_ORDER = ("together", "segments", "apart", "even")
 
 Answer = placements.Placement | reasons.Rejection
-PlaceFunction = Callable[[searches.Search, gangs.Gang], Answer]
+PlaceFunction = Callable[[searches.PlacementSearch, gangs.Gang], Answer]
 
 Pods = Sequence[tuple[str, int]]
 """Role and node of each pod."""
 
 
-def _place_with_engine(search: searches.Search, gang: gangs.Gang) -> Answer:
+def _place_with_engine(search: searches.PlacementSearch, gang: gangs.Gang) -> Answer:
     return engine.place(search.snapshot, gang, search.score, search.tiers, search.within)
 
 
 def place_under_label_rules(
-    search: searches.Search, gang: gangs.Gang, ask: PlaceFunction = _place_with_engine, running: Pods = ()
+    search: searches.PlacementSearch, gang: gangs.Gang, ask: PlaceFunction = _place_with_engine, running: Pods = ()
 ) -> Answer:
     """Place as many pods of a gang as its affinity and spread rules on node labels allow, or return a rejection.
 
@@ -52,7 +52,7 @@ def place_under_label_rules(
     best = _retry_with_tighter_restrictions(search, rules, ask, first, broken)
     if (
         best is None
-        and search.thorough
+        and search.may_rearrange_roles
         and any(rule.kind == "even" and len(rule.roles) > 1 for rule in gang.label_rules)
     ):
         best = _retry_with_tighter_restrictions(search, replace(rules, by_role=True), ask, first, broken)
@@ -63,7 +63,7 @@ def place_under_label_rules(
 
 
 def _retry_with_tighter_restrictions(
-    search: searches.Search,
+    search: searches.PlacementSearch,
     rules: _LabelRuleChecker,
     ask: PlaceFunction,
     first: placements.Placement,
@@ -131,7 +131,7 @@ class _PlacementAttempt:
     capacity: Mapping[tuple[str, ...], Mapping[int, int]] = field(default_factory=dict)
     settled: frozenset[str] = frozenset()
 
-    def place_within_node_limits(self, search: searches.Search, ask: PlaceFunction) -> Answer:
+    def place_within_node_limits(self, search: searches.PlacementSearch, ask: PlaceFunction) -> Answer:
         """Place the restricted gang, enforcing the per-node pod limits through a temporary synthetic resource."""
         if not self.capacity:
             return ask(search, self.gang)
@@ -147,7 +147,7 @@ class _PlacementAttempt:
                 for r in gang.roles
             )
             gang = replace(gang, roles=tuple(parts))
-        answer = ask(search.on(free), gang)
+        answer = ask(search.with_snapshot(free), gang)
         if isinstance(answer, reasons.Rejection):
             return answer
         grants = (
@@ -187,7 +187,11 @@ class _LabelRuleChecker:
         return next((rule for rule in rules if self._label_values_violating_rule(rule, new)), None)
 
     def propose_stricter_attempts(
-        self, attempt: _PlacementAttempt, answer: placements.Placement, rule: gangs.LabelRule, search: searches.Search
+        self,
+        attempt: _PlacementAttempt,
+        answer: placements.Placement,
+        rule: gangs.LabelRule,
+        search: searches.PlacementSearch,
     ) -> Iterator[_PlacementAttempt]:
         """Yield more restricted attempts after a placement has violated `rule`, the most promising first."""
         new = self._role_and_node_of_pods(answer)
@@ -288,7 +292,7 @@ class _LabelRuleChecker:
         return next((each for each in same if each.kind == "segments"), None)
 
     def _attempts_with_whole_segments(
-        self, attempt: _PlacementAttempt, new: Pods, rule: gangs.LabelRule, search: searches.Search
+        self, attempt: _PlacementAttempt, new: Pods, rule: gangs.LabelRule, search: searches.PlacementSearch
     ) -> Iterator[_PlacementAttempt]:
         """Yield attempts that fix a role's pod count on each node, so that each of its segments has one label value.
 
@@ -308,7 +312,10 @@ class _LabelRuleChecker:
         limits = {value: 0 if value in theirs else most - own[value] for value in values}
         rows, tree = np.arange(len(self.fleet.nodes)), self.fleet.tree
         inside = (tree.first_node[search.within] <= rows) & (rows < tree.last_node[search.within])
-        fit = node_capacity.pods_at_most(search.snapshot, role.request, search.score.demand) * inside
+        fit = (
+            node_capacity.max_pods_over_alternatives(search.snapshot, role.request, search.score.compile_request)
+            * inside
+        )
         chosen = [node for name, node in new if name == role.name]
         for pods in label_segments.propose_pod_counts_by_node(self.fleet, rule, chosen, fit, limits):
             if pods == attempt.capacity.get(rule.roles):

@@ -22,7 +22,7 @@ MAX_EXTRA_SEARCHES = 24
 
 
 def place_so_companions_fit(
-    search: searches.Search, gang: gangs.Gang, ask: label_values.PlaceFunction
+    search: searches.PlacementSearch, gang: gangs.Gang, ask: label_values.PlaceFunction
 ) -> label_values.Answer:
     """Place a gang's pods with devices so that its companions (pods without devices) fit too, or return a rejection.
 
@@ -40,7 +40,7 @@ def place_so_companions_fit(
         for restricted_gang in _attempts_around_assigned_companions(free, bare, companions, found)
     )
     for left, restricted_gang in itertools.islice(attempts, MAX_EXTRA_SEARCHES):
-        answer = ask(search.on(left), restricted_gang)
+        answer = ask(search.with_snapshot(left), restricted_gang)
         if isinstance(answer, reasons.Rejection) or (best and len(answer.grants) <= len(best.grants)):
             continue
         if leaves_capacity_for_companions(free, gang, answer):

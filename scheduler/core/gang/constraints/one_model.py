@@ -124,7 +124,7 @@ def build_waiting_rejection(
 def prefers_one_model(config: queue_config.QueueConfig, fleet: topologies.Topology, gang: gangs.Gang) -> bool:
     """Return whether a gang prefers a single GPU model. A service does not: a quick start matters more than its speed."""
     is_exempt = gang.mixes_models or gang.serves or not gang.communicates
-    return config.may_wait_for_faster_placement and not is_exempt and len(model_prices.names(fleet)) > 1
+    return config.may_wait_for_faster_placement and not is_exempt and len(model_prices.gpu_model_names(fleet)) > 1
 
 
 def should_wait_for_one_model(config: queue_config.QueueConfig, fleet: topologies.Topology, gang: gangs.Gang) -> bool:
@@ -161,7 +161,10 @@ def variants_if_nodes_mix_models(
 
 def single_model_variants(score: scorings.Scoring, gang: gangs.Gang) -> Iterator[gangs.Gang]:
     """Yield the gang with each role restricted to one model, the fastest models first."""
-    groups, order = _group_roles_by_usable_models(score, gang), model_indexes_fastest_first(score.for_gang(gang))
+    groups, order = (
+        _group_roles_by_usable_models(score, gang),
+        model_indexes_fastest_first(score.with_policy_of_gang(gang)),
+    )
     choices = ([model for model in order if model in usable] for usable in groups)
     for models in itertools.islice(itertools.product(*choices), MAX_MODEL_COMBINATIONS):
         variant = gang
@@ -187,7 +190,7 @@ def _restrict_to_running_pods_model(score: scorings.Scoring, gang: gangs.Gang, k
 
 def model_indexes_fastest_first(score: scorings.Scoring) -> list[int]:
     """Return the indexes of the cluster's GPU models, fastest first."""
-    speed = gpu_speeds.of_nodes(score.topology, score.policy.spec.run_time.speeds)
+    speed = gpu_speeds.relative_speed_by_node(score.topology, score.policy.spec.run_time.sorted_gpu_speeds)
     models, nodes = np.unique(_model_index_of_each_node(score.topology), return_index=True)
     return [model for model in models[np.argsort(-speed[nodes], kind="stable")].tolist() if model >= 0]
 
@@ -198,10 +201,12 @@ def _group_roles_by_usable_models(score: scorings.Scoring, gang: gangs.Gang) -> 
     Roles with alternative requests are left out, because they have asked for a mix. A role with a single pod, such as a
     smaller master, joins the roles that can use only some of its models.
     """
-    empty, model = node_capacity.empty_fleet(score.topology), _model_index_of_each_node(score.topology)
+    empty, model = node_capacity.empty_cluster_snapshot(score.topology), _model_index_of_each_node(score.topology)
     usable = {
-        role: frozenset(model[node_capacity.pods_at_most(empty, role.request, score.demand) > 0].tolist())
-        for role in refusals.lasting(gang).roles
+        role: frozenset(
+            model[node_capacity.max_pods_over_alternatives(empty, role.request, score.compile_request) > 0].tolist()
+        )
+        for role in refusals.without_transient_constraints(gang).roles
         if role.request.kind is requests.RequestKind.WHOLE and not role.request.alternatives
     }
     groups = defaultdict[frozenset[int], list[str]](list)
@@ -221,4 +226,4 @@ def _nodes_with_other_models(fleet: topologies.Topology, model: int) -> frozense
 @fleet_caches.per_fleet(1)
 def _model_index_of_each_node(fleet: topologies.Topology) -> NDArray[np.int64]:
     """Return the index of each node's GPU model, or -1 for a node without GPUs."""
-    return np.where(fleet.gpus > 0, speed_prices.models(fleet).model_of_node, -1)
+    return np.where(fleet.gpus > 0, speed_prices.number_gpu_models(fleet).model_of_node, -1)

@@ -50,7 +50,7 @@ def is_at_least_as_good(
             strict=False,
         )
     )
-    return own == before and near and other.is_as_well_linked(answer)
+    return own == before and near and other.has_links_as_good_as(answer)
 
 
 def _smallest_enclosing_levels(
@@ -61,7 +61,7 @@ def _smallest_enclosing_levels(
     for (_, role, _), grant in zip(gang.pods_in_rank_order(), answer.grants, strict=False):
         nodes[role.name].append(grant.node)
     for own in (answer.nodes, *nodes.values()):
-        yield int(fleet.tree.level[domain_capacity.common(fleet.tree, min(own), max(own))])
+        yield int(fleet.tree.level[domain_capacity.smallest_common_domain(fleet.tree, min(own), max(own))])
 
 
 @fleet_caches.per_fleet(1)

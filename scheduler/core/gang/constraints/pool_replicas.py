@@ -150,13 +150,20 @@ class ModelLocations(NamedTuple):
 
 
 def improve_replica_placement(
-    search: searches.Search, gang: gangs.Gang, answer: placements.Placement, known: ModelLocations, place: Placer
+    search: searches.PlacementSearch,
+    gang: gangs.Gang,
+    answer: placements.Placement,
+    known: ModelLocations,
+    place: Placer,
 ) -> placements.Placement:
     """Return a placement from `place` that meets more of a replica's preferences than `answer`, or else `answer`."""
     if gang.replica is None or not (known.peers or known.past or gang.replica.image_nodes):
         return answer
     fleet, past, others = search.snapshot.topology, known.past, _group_related_replicas(known.peers, gang.replica)
-    free = node_capacity.pods_that_fit(search.snapshot, search.score.demand(gang.roles[0].request)) > 0
+    free = (
+        node_capacity.count_fitting_pods_by_node(search.snapshot, search.score.compile_request(gang.roles[0].request))
+        > 0
+    )
     spread = _score_nodes_by_topology(search, gang, others, free)
     whole = spread * (LOADED + 1) + _score_nodes_by_model_cache(
         search.snapshot, gang, known, _mask_unneeded_idle_nodes(search.snapshot, free, spread)
@@ -172,7 +179,7 @@ def improve_replica_placement(
         if (
             isinstance(better, placements.Placement)
             and len(better.grants) == len(answer.grants)
-            and better.is_as_well_linked(answer)
+            and better.has_links_as_good_as(answer)
         ):
             answer = better
             break
@@ -180,7 +187,7 @@ def improve_replica_placement(
 
 
 def prefer_partly_used_node(
-    search: searches.Search, gang: gangs.Gang, answer: placements.Placement, place: Placer
+    search: searches.PlacementSearch, gang: gangs.Gang, answer: placements.Placement, place: Placer
 ) -> placements.Placement:
     """Move a single pod from an idle node to a partly used node of the same type, if its links are as good there.
 
@@ -189,7 +196,7 @@ def prefer_partly_used_node(
     snapshot, fleet, row = search.snapshot, search.snapshot.topology, answer.grants[0].node
     if gang.size > 1 or not 0 < gang.gpus < fleet.gpus[row] or snapshot.free_mask[row] != fleet.all_gpus[row]:
         return answer
-    fits = node_capacity.pods_that_fit(snapshot, search.score.demand(gang.roles[0].request)) > 0
+    fits = node_capacity.count_fitting_pods_by_node(snapshot, search.score.compile_request(gang.roles[0].request)) > 0
     used = fits & ~_mask_idle_nodes(snapshot) & (fleet.shape == fleet.shape[row])
     other = (
         place(gangs.with_excluded_domains(gang, [*_largest_domains_without_nodes(fleet.tree, used)]))
@@ -200,7 +207,9 @@ def prefer_partly_used_node(
         return answer
     # An idle node is worth more to services than one socket for the GPUs, but less than a close NIC.
     has_nics = bool(answer.grants[0].nic_mask)
-    is_farther = has_nics and localities.lost_by(fleet, other.grants) > localities.lost_by(fleet, answer.grants)
+    is_farther = has_nics and localities.gpu_milli_lost_to_distance(
+        fleet, other.grants
+    ) > localities.gpu_milli_lost_to_distance(fleet, answer.grants)
     return answer if is_farther else other
 
 
@@ -287,13 +296,13 @@ def _group_related_replicas(peers: Iterable[Peer], replica: gangs.Replica) -> _R
 
 
 def _score_nodes_by_topology(
-    search: searches.Search, gang: gangs.Gang, others: _RelatedReplicas, free: NDArray[np.bool_]
+    search: searches.PlacementSearch, gang: gangs.Gang, others: _RelatedReplicas, free: NDArray[np.bool_]
 ) -> Ints:
     """Score each node for a new replica by the topology preferences. Higher is better.
 
     The service's redundancy counts first, then closeness to the replicas that it works with, then an even spread.
     """
-    tree, none = search.tree, np.zeros(len(search.snapshot.topology.nodes), dtype=np.int64)
+    tree, none = search.topology_tree, np.zeros(len(search.snapshot.topology.nodes), dtype=np.int64)
     begins_pair = len(others.rivals) == len(others.partners) and bool(gang.replica and gang.replica.stage != DECODE)
     near = (
         _score_nodes_by_partner_closeness(tree, others.rivals, others.partners, begins_pair)
@@ -348,12 +357,12 @@ def _is_zone_level(tree: trees.CompiledTree, level: int) -> bool:
     return tree.levels[level].rpartition("/")[2] == ZONE
 
 
-def _score_nodes_by_even_spread(search: searches.Search, gang: gangs.Gang, own: _ReplicaGroup) -> Ints:
+def _score_nodes_by_even_spread(search: searches.PlacementSearch, gang: gangs.Gang, own: _ReplicaGroup) -> Ints:
     """Score each node for spreading replicas, with one bit for each level at which its domain is below its share.
 
     The coarsest level has the highest bit.
     """
-    tree, able = search.tree, search.score.demand(gang.roles[0].request).eligible > 0
+    tree, able = search.topology_tree, search.score.compile_request(gang.roles[0].request).eligible > 0
     apart = np.zeros(len(able), dtype=np.int64)
     for level in range(1, len(tree.levels)):
         domains = int((np.bincount(tree.ancestor[level][able] + 1)[1:] > 0).sum())

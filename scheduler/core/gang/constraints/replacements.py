@@ -77,19 +77,21 @@ def place_missing_pods(
     `kept` has the running pods' grants, which must already be allocated in `snapshot`. If it is empty, the gang is
     placed from scratch. `chosen` has those pods' request alternatives; see `alternatives_of_running_pods`. The snapshot is left unchanged.
     """
-    score = score.for_gang(gang)  # The partial gangs that are placed below do not name a policy.
-    search, policy = searches.Search(snapshot, score, tiers), score.policy.metadata.name
+    score = score.with_policy_of_gang(gang)  # The partial gangs that are placed below do not name a policy.
+    search, policy = searches.PlacementSearch(snapshot, score, tiers), score.policy.metadata.name
     if not kept:
         anew = label_values.place_under_label_rules(search, gang)
         return replace(anew, policy=policy) if isinstance(anew, placements.Placement) else anew
-    trial, grants, picks = transactions.Plan(snapshot), dict(kept), dict(chosen)
+    trial, grants, picks = transactions.SnapshotTransaction(snapshot), dict(kept), dict(chosen)
     try:
-        for group in _group_missing_pods(alike_devices.bound(snapshot.topology, gang, kept.values()), kept):
+        for group in _group_missing_pods(
+            alike_devices.restrict_to_granted_values(snapshot.topology, gang, kept.values()), kept
+        ):
             answer = _place_group_near_running_pods(search, gang, group, grants)
             if isinstance(answer, reasons.Rejection):
                 return replace(answer, gang=gang.name)
             for turn, (rank, grant) in enumerate(zip(group.ranks, answer.grants, strict=True)):
-                trial.take(grant)
+                trial.allocate(grant)
                 grants[rank] = grant
                 picks[rank] = answer.choices[turn] if answer.choices else 0
     finally:
@@ -138,11 +140,11 @@ def build_placement_from_grants(
 ) -> placements.Placement:
     """Build a `Placement` from existing grants, with their smallest common domain and predicted bandwidth but no score."""
     nodes = [grant.node for grant in grants]
-    domain = domain_capacity.common(fleet.tree, min(nodes), max(nodes))
+    domain = domain_capacity.smallest_common_domain(fleet.tree, min(nodes), max(nodes))
     level = fleet.tree.levels[int(fleet.tree.level[domain])]
-    mb_s = role_choice.predict(fleet, grants, score.for_gang(gang), tiers)
-    assumed = bandwidths.are_assumed(fleet, grants)
-    name, crossing = fleet.tree.names[domain], slowdowns.of_gang(score, gang, grants)
+    mb_s = role_choice.predict_bandwidth_of_grants(fleet, grants, score.with_policy_of_gang(gang), tiers)
+    assumed = bandwidths.are_links_assumed(fleet, grants)
+    name, crossing = fleet.tree.names[domain], slowdowns.crossing_slowdown_of_gang(score, gang, grants)
     return placements.Placement(gang, grants, name, level, mb_s, links_assumed=assumed, crossing=crossing)
 
 
@@ -225,7 +227,7 @@ def _split_missing_and_running_ranks(
 
 
 def _place_group_near_running_pods(
-    search: searches.Search, gang: gangs.Gang, group: _MissingPodGroup, grants: RunningGrants
+    search: searches.PlacementSearch, gang: gangs.Gang, group: _MissingPodGroup, grants: RunningGrants
 ) -> placements.Placement | reasons.Rejection:
     """Place a group of missing pods, trying ever larger domains around the running pods.
 
@@ -233,7 +235,7 @@ def _place_group_near_running_pods(
     to its running pods. If it has none, the new pods may go to another domain together.
     """
     alone = gangs.TopologyConstraint(
-        _finest_level(search.tree, _required_levels_without_running_pods(gang, group, grants))
+        _finest_level(search.topology_tree, _required_levels_without_running_pods(gang, group, grants))
     )
     role = gangs.Role(
         group.role.name, len(group.ranks), group.role.request, alone, group.segment, group.role.spread, group.places
@@ -244,7 +246,9 @@ def _place_group_near_running_pods(
     else:
         part = replace(part, label_rules=tuple(_label_rules_for_group(search.snapshot.topology, gang, group, grants)))
     for each in group.whole or (group.role,):
-        part = gangs.with_excluded_domains(part, _domains_excluded_for_role(search.tree, gang, each, grants), each.name)
+        part = gangs.with_excluded_domains(
+            part, _domains_excluded_for_role(search.topology_tree, gang, each, grants), each.name
+        )
     running = (
         [(each.name, grants[rank].node) for rank, each, _ in gang.pods_in_rank_order() if rank in grants]
         if gang.label_rules
@@ -252,17 +256,19 @@ def _place_group_near_running_pods(
     )
     answer: placements.Placement | reasons.Rejection | None = None
     for within in _enclosing_domains_smallest_first(search.snapshot.topology, gang, group, grants):
-        answer = label_values.place_under_label_rules(search.inside(within), part, running=running)
+        answer = label_values.place_under_label_rules(search.restricted_to_domain(within), part, running=running)
         if isinstance(answer, placements.Placement):
             rails = (
                 grants[rank].nic_mask for rank, each, _ in gang.pods_at_ranks(grants) if each.name == group.role.name
             )
-            return _prefer_nics_of_running_pods(search.inside(within), answer, reduce(or_, rails, 0), running)
+            return _prefer_nics_of_running_pods(
+                search.restricted_to_domain(within), answer, reduce(or_, rails, 0), running
+            )
     return answer or label_values.place_under_label_rules(search, part, running=running)
 
 
 def _prefer_nics_of_running_pods(
-    search: searches.Search, answer: placements.Placement, rails: int, running: Sequence[tuple[str, int]]
+    search: searches.PlacementSearch, answer: placements.Placement, rails: int, running: Sequence[tuple[str, int]]
 ) -> placements.Placement:
     """Place new pods again on the NICs that their role's running pods use, and return the better of both placements.
 
@@ -272,10 +278,14 @@ def _prefer_nics_of_running_pods(
         return answer
     fleet, narrowed = search.snapshot.topology, search.snapshot.copy()
     narrowed.nic_mask &= rails
-    other = label_values.place_under_label_rules(search.on(narrowed), answer.gang, running=running)
-    if isinstance(other, reasons.Rejection) or other.choices != answer.choices or not other.is_as_well_linked(answer):
+    other = label_values.place_under_label_rules(search.with_snapshot(narrowed), answer.gang, running=running)
+    if (
+        isinstance(other, reasons.Rejection)
+        or other.choices != answer.choices
+        or not other.has_links_as_good_as(answer)
+    ):
         return answer
-    return min(answer, other, key=lambda each: localities.lost_by(fleet, each.grants, rails))
+    return min(answer, other, key=lambda each: localities.gpu_milli_lost_to_distance(fleet, each.grants, rails))
 
 
 def _label_rules_for_group(
@@ -298,7 +308,7 @@ def _domains_excluded_for_role(
 ) -> Iterator[str]:
     """Yield the domains where a role may not add pods, because its cap is reached or an anti-affine role runs there."""
     own = _nodes_of_role(gang, role, grants)
-    for spread in assigned_domains.spreads(role):
+    for spread in assigned_domains.pod_limits_of_role(role):
         level = tree.level_index(spread.level)
         above = Counter(int(tree.ancestor[level][node]) for node in own) if level is not None else {}
         yield from (tree.names[vertex] for vertex, pods in above.items() if vertex >= 0 and pods >= spread.max_pods)
@@ -322,7 +332,7 @@ def _enclosing_domains_smallest_first(
     bound = group.role.constraint.required, *group.beside
     required = {gang.constraint.required, shared, *(level for level in bound if level not in free)}
     top = tree.level_index(_finest_level(tree, required)) or 0
-    vertex = domain_capacity.common(tree, min(near), max(near))
+    vertex = domain_capacity.smallest_common_domain(tree, min(near), max(near))
     while vertex >= 0 and int(tree.level[vertex]) >= top:
         yield vertex
         vertex = int(tree.parent[vertex])
@@ -347,7 +357,7 @@ def _colocated_nodes_and_required_level(
     group = next((roles for roles in gang.colocated_role_groups if role.name in [other.name for other in roles]), ())
     own = {other.name for other in group}
     nodes = [grants[rank].node for rank, other, _ in gang.pods_at_ranks(grants) if other.name in own]
-    return nodes, domain_capacity.shared(tree, group).required if nodes else ""
+    return nodes, domain_capacity.constraint_of_role_group(tree, group).required if nodes else ""
 
 
 def _finest_level(tree: trees.CompiledTree, levels: Iterable[str]) -> str:
@@ -363,7 +373,7 @@ def _reject_if_over_spread_limit(
     for role in gang.roles:
         nodes = [grants[r].node for r in range(rank, rank + role.count) if r in grants]
         rank += role.count
-        for spread in assigned_domains.spreads(role) if nodes else ():
+        for spread in assigned_domains.pod_limits_of_role(role) if nodes else ():
             level = fleet.tree.level_index(spread.level)
             if level is None:
                 continue

@@ -21,7 +21,7 @@ MAX_ATTEMPTS = 64
 
 
 def place_under_all_hard_rules(
-    search: searches.Search, gang: gangs.Gang, placed_gangs: Iterable[holdings.PlacedGang], quick: bool = False
+    search: searches.PlacementSearch, gang: gangs.Gang, placed_gangs: Iterable[holdings.PlacedGang], quick: bool = False
 ) -> placements.Placement | reasons.Rejection:
     """Place a gang under all its required spread, affinity and anti-affinity rules, so that kube-scheduler can bind it.
 
@@ -48,7 +48,7 @@ def place_under_all_hard_rules(
     return answer
 
 
-def place_ignoring_other_gangs(search: searches.Search, gang: gangs.Gang) -> label_values.Answer:
+def place_ignoring_other_gangs(search: searches.PlacementSearch, gang: gangs.Gang) -> label_values.Answer:
     """Place a gang for a future start, applying only the rules among its own pods, since other pods will have changed."""
     if not (gang.roles_apart or gang.companions):
         return label_values.place_under_label_rules(search, gang)
@@ -56,7 +56,7 @@ def place_ignoring_other_gangs(search: searches.Search, gang: gangs.Gang) -> lab
 
 
 def place_again_if_roles_collide(
-    search: searches.Search, gang: gangs.Gang, answer: placements.Placement
+    search: searches.PlacementSearch, gang: gangs.Gang, answer: placements.Placement
 ) -> label_values.Answer:
     """Return `answer` if it satisfies the anti-affinity between the gang's roles, or else place the gang again.
 
@@ -69,7 +69,7 @@ def place_again_if_roles_collide(
     )
 
 
-def find_permanent_rejection(search: searches.Search, gang: gangs.Gang) -> reasons.Rejection | None:
+def find_permanent_rejection(search: searches.PlacementSearch, gang: gangs.Gang) -> reasons.Rejection | None:
     """Return a permanent rejection if anti-affinity between the gang's roles provably fails even in an empty cluster.
 
     Otherwise return None. Rules that count other gangs' pods are ignored, because those pods come and go.
@@ -77,7 +77,7 @@ def find_permanent_rejection(search: searches.Search, gang: gangs.Gang) -> reaso
     if not gang.roles_apart or gang.min_pods_to_start < gang.size:
         return None
     fleet = search.snapshot.topology
-    whole = refusals.lasting(followed_gangs.add_colocated_followers(gang, fleet))
+    whole = refusals.without_transient_constraints(followed_gangs.add_colocated_followers(gang, fleet))
     anonymous = gangs.Gang("", whole.roles, constraint=gang.constraint, within=gang.within, alike=gang.alike)
     rules = _find_unsatisfiable_rules(
         fleet, replace(anonymous, roles_apart=gang.roles_apart), search.score, search.tiers
@@ -90,7 +90,10 @@ def _find_unsatisfiable_rules(
     fleet: topologies.Topology, gang: gangs.Gang, score: scorings.Scoring, tiers: bandwidths.Tiers
 ) -> tuple[gangs.RolesApart, ...]:
     """Return the role anti-affinity rules that together rule out every placement in an empty cluster; () if unproven."""
-    empty, broken = searches.Search(node_capacity.empty_fleet(fleet), score, tiers), set[gangs.RolesApart]()
+    empty, broken = (
+        searches.PlacementSearch(node_capacity.empty_cluster_snapshot(fleet), score, tiers),
+        set[gangs.RolesApart](),
+    )
     if counted := [rule for rule in gang.roles_apart if _has_too_few_domains(empty, gang, rule)]:
         return (counted[0],)
     # In a large cluster the proof would use up its attempts, as both roles move from domain to domain together.
@@ -117,15 +120,15 @@ def _find_unsatisfiable_rules(
     return ()
 
 
-def _has_too_few_domains(search: searches.Search, gang: gangs.Gang, rule: gangs.RolesApart) -> bool:
+def _has_too_few_domains(search: searches.PlacementSearch, gang: gangs.Gang, rule: gangs.RolesApart) -> bool:
     """Return whether two anti-affine roles each fit alone, but together need more domains than are usable."""
-    level = search.tree.level_index(rule.level)
+    level = search.topology_tree.level_index(rule.level)
     roles = [role for role in gang.roles if role.name in rule.roles]
     if level is None or len(roles) < 2:
         return False
-    above, usable, needed = search.tree.ancestor[level], set[int](), 0
+    above, usable, needed = search.topology_tree.ancestor[level], set[int](), 0
     for role in roles:
-        fit = node_capacity.pods_at_most(search.snapshot, role.request, search.score.demand)
+        fit = node_capacity.max_pods_over_alternatives(search.snapshot, role.request, search.score.compile_request)
         if fit[above < 0].any():  # Nodes outside all domains may hold both roles.
             return False
         free = np.bincount(above[above >= 0], fit[above >= 0])
@@ -137,12 +140,12 @@ def _has_too_few_domains(search: searches.Search, gang: gangs.Gang, rule: gangs.
     return needed > len(usable)
 
 
-def _place_each_role_independently(search: searches.Search, gang: gangs.Gang) -> label_values.Answer:
+def _place_each_role_independently(search: searches.PlacementSearch, gang: gangs.Gang) -> label_values.Answer:
     """Place each role independently, allowing overlap. The engine proves more easily that a single role does not fit."""
     placed = []
     for role in gang.roles:
         alone = gangs.Gang(gang.name, (role,), constraint=gang.constraint, within=gang.within)
-        answer = engine.place(search.snapshot, alone, search.score.for_gang(gang), search.tiers)
+        answer = engine.place(search.snapshot, alone, search.score.with_policy_of_gang(gang), search.tiers)
         if isinstance(answer, reasons.Rejection):
             return answer
         placed.append(answer)
@@ -156,7 +159,7 @@ def _build_anti_affinity_rejection(rules: tuple[gangs.RolesApart, ...], level: s
 
 
 def _search_with_roles_apart(
-    search: searches.Search, gang: gangs.Gang, others: list[holdings.PlacedGang], pins_first_role: bool
+    search: searches.PlacementSearch, gang: gangs.Gang, others: list[holdings.PlacedGang], pins_first_role: bool
 ) -> tuple[placements.Placement | reasons.Rejection, bool]:
     """Search for a placement that keeps anti-affine roles in different domains.
 

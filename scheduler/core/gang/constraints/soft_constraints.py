@@ -30,7 +30,7 @@ RequestAndPlacement = tuple[gangs.Gang, placements.Placement]
 
 
 def apply_soft_constraints(
-    search: searches.Search,
+    search: searches.PlacementSearch,
     gang: gangs.Gang,
     preferring: gangs.Gang,
     answer: placements.Placement,
@@ -71,7 +71,10 @@ def apply_soft_constraints(
 
 
 def _place_same_number_of_pods(
-    search: searches.Search, gang: gangs.Gang, answer: placements.Placement, placed_gangs: Iterable[holdings.PlacedGang]
+    search: searches.PlacementSearch,
+    gang: gangs.Gang,
+    answer: placements.Placement,
+    placed_gangs: Iterable[holdings.PlacedGang],
 ) -> RequestAndPlacement | None:
     """Place `gang` and return it with its placement, or None if that does not have as many pods as `answer`."""
     trial = separate_roles.place_under_all_hard_rules(search, gang, placed_gangs)
@@ -81,7 +84,7 @@ def _place_same_number_of_pods(
 
 
 def _minimize_non_preferred_nodes(
-    search: searches.Search,
+    search: searches.PlacementSearch,
     narrower: gangs.Gang,
     placed: RequestAndPlacement,
     placed_gangs: Iterable[holdings.PlacedGang],
@@ -117,7 +120,7 @@ def _minimize_non_preferred_nodes(
         _, trial = _place_same_number_of_pods(search, narrow, answer, placed_gangs) or (narrow, None)
         if (
             trial is not None
-            and trial.is_as_well_linked(answer)
+            and trial.has_links_as_good_as(answer)
             and _finest_common_level(search, trial) >= _finest_common_level(search, answer)
         ):
             placed, high = (narrow, trial), count
@@ -127,23 +130,25 @@ def _minimize_non_preferred_nodes(
     return placed
 
 
-def _finest_common_level(search: searches.Search, answer: placements.Placement) -> int:
+def _finest_common_level(search: searches.PlacementSearch, answer: placements.Placement) -> int:
     """Return the finest level at which all pods are in one domain."""
-    above = search.tree.ancestor[:, [grant.node for grant in answer.grants]]
+    above = search.topology_tree.ancestor[:, [grant.node for grant in answer.grants]]
     return int(np.flatnonzero(((above == above[:, :1]) & (above >= 0)).all(axis=1))[-1])
 
 
 def _domain_with_most_preferred_capacity(
-    search: searches.Search, gang: gangs.Gang, narrower: gangs.Gang, answer: placements.Placement
+    search: searches.PlacementSearch, gang: gangs.Gang, narrower: gangs.Gang, answer: placements.Placement
 ) -> node_masks.Mask | None:
     """Return the node mask of the domain with the most capacity on preferred nodes, or None if those are all full.
 
     Only domains at the finest level that contains `answer` are compared.
     """
-    above = search.tree.ancestor[_finest_common_level(search, answer)]
+    above = search.topology_tree.ancestor[_finest_common_level(search, answer)]
     capacity = np.zeros(len(above), dtype=np.int64)
     for role in (role for role in narrower.roles if role not in gang.roles):
-        capacity += node_capacity.pods_at_most(search.snapshot, role.request, search.score.demand)
+        capacity += node_capacity.max_pods_over_alternatives(
+            search.snapshot, role.request, search.score.compile_request
+        )
     sums = np.bincount(above[above >= 0], capacity[above >= 0])
     return np.asarray(above == sums.argmax(), dtype=np.bool_) if sums.any() else None
 
@@ -181,14 +186,17 @@ def variants_without_non_preferred_nodes(
 
 
 def apply_soft_spread(
-    search: searches.Search, gang: gangs.Gang, answer: placements.Placement, placed_gangs: Iterable[holdings.PlacedGang]
+    search: searches.PlacementSearch,
+    gang: gangs.Gang,
+    answer: placements.Placement,
+    placed_gangs: Iterable[holdings.PlacedGang],
 ) -> RequestAndPlacement:
     """Improve `answer` for soft spread and preferred anti-affinity, without placing fewer pods.
 
     Each preference, the coarsest first, becomes a hard rule with the least slack at which the pods fit. Returns the
     gang with these rules, and its placement.
     """
-    fleet, tree = search.snapshot.topology, search.tree
+    fleet, tree = search.snapshot.topology, search.topology_tree
     whole = (gang, *gang.roles) if len(gang.roles) == 1 else (gang,)
     required = max(tree.level_index(each.constraint.required) or 0 for each in whole)
     preferences = [rule for rule in gang.balances if rule.soft and rule.level in tree.levels[required + 1 :]]
@@ -200,7 +208,7 @@ def apply_soft_spread(
         slack, low, high, best = 0, 0, len(answer.grants) + max(there.values(), default=0), gang
         while low < high:
             # Distribute pods within one domain of the required level only, since a large cluster has hundreds.
-            inside = search.inside(int(tree.ancestor[required][answer.grants[0].node]))
+            inside = search.restricted_to_domain(int(tree.ancestor[required][answer.grants[0].node]))
             if bound := _place_with_preference_as_requirement(inside, gang, preference, slack, answer, others):
                 (best, answer), high = bound, slack
             else:
@@ -211,7 +219,7 @@ def apply_soft_spread(
 
 
 def _place_with_preference_as_requirement(
-    search: searches.Search,
+    search: searches.PlacementSearch,
     gang: gangs.Gang,
     preference: gangs.Balance,
     slack: int,

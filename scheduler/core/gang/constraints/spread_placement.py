@@ -24,7 +24,7 @@ RulesWithCounts = Sequence[tuple[gangs.Balance, int, domain_counts.LevelCounter]
 
 
 def place_under_spread_rules(
-    search: searches.Search, gang: gangs.Gang, placed_gangs: Iterable[holdings.PlacedGang]
+    search: searches.PlacementSearch, gang: gangs.Gang, placed_gangs: Iterable[holdings.PlacedGang]
 ) -> placements.Placement | reasons.Rejection:
     """Place a gang with the engine; if that violates its spread constraints, retry with the pods pinned to domains."""
     answer = _place_with_bin_packing_fallback(search, gang)
@@ -44,12 +44,12 @@ def place_under_spread_rules(
 
 
 def _place_with_bin_packing_fallback(
-    search: searches.Search, gang: gangs.Gang
+    search: searches.PlacementSearch, gang: gangs.Gang
 ) -> placements.Placement | reasons.Rejection:
     """Run the engine, and if it hits its search limit, retry with node assignments from exact bin packing."""
     answer = engine.place(search.snapshot, gang, search.score, search.tiers)
     if isinstance(answer, reasons.Rejection) and answer.reason is reasons.Reason.SEARCH_LIMIT:
-        for bound in itertools.islice(exact_packs.ways(search, gang), several_roles.TRIES):
+        for bound in itertools.islice(exact_packs.list_bin_packed_variants(search, gang), several_roles.MAX_DOMAINS):
             packed = engine.place(search.snapshot, bound, search.score, search.tiers)
             if isinstance(packed, placements.Placement):
                 return replace(packed, gang=gang)
@@ -129,7 +129,7 @@ def _required_rules_of_multi_pod_gang(gang: gangs.Gang) -> list[gangs.Balance]:
 
 
 def pinned_variants_satisfying_spread(
-    search: searches.Search, gang: gangs.Gang, placed_gangs: Sequence[holdings.PlacedGang]
+    search: searches.PlacementSearch, gang: gangs.Gang, placed_gangs: Sequence[holdings.PlacedGang]
 ) -> Iterator[gangs.Gang]:
     """Yield variants of `gang` with the pods pinned to domains so that its hard spread constraints hold.
 
@@ -157,14 +157,14 @@ def pinned_variants_satisfying_spread(
 
 
 def _pin_within_each_required_domain(
-    search: searches.Search, gang: gangs.Gang, rules: RulesWithCounts, size: int
+    search: searches.PlacementSearch, gang: gangs.Gang, rules: RulesWithCounts, size: int
 ) -> Iterator[gangs.Gang]:
     """Yield variants of `gang` whose first `size` pods are assigned to domains that satisfy its spread constraints.
 
     There is one variant for each domain of the gang's required topology level that can hold the pods.
     """
     for domain in _required_domains_fullest_first(search, gang.constraint.required):
-        inside = search.inside(domain)
+        inside = search.restricted_to_domain(domain)
         orders = (False, True) if len(gang.roles) > 1 else (False,)
         variants = (
             _try_pinning_pods_to_domains(inside, gang, rules, size, shared, narrowest_first)
@@ -176,19 +176,19 @@ def _pin_within_each_required_domain(
             yield bound
 
 
-def _required_domains_fullest_first(search: searches.Search, required: str) -> list[int]:
+def _required_domains_fullest_first(search: searches.PlacementSearch, required: str) -> list[int]:
     """Return the domains of the `required` level, fewest free GPUs first, or the search's root if none is required."""
-    level = search.tree.level_index(required) if required else None
+    level = search.topology_tree.level_index(required) if required else None
     if not level:
         return [search.within]
-    end = int(search.tree.end[search.within])
-    vertices = np.flatnonzero(search.tree.level[search.within : end] == level) + search.within
+    end = int(search.topology_tree.end[search.within])
+    vertices = np.flatnonzero(search.topology_tree.level[search.within : end] == level) + search.within
     order = np.lexsort((vertices, search.snapshot.free_in[vertices]))
     return [int(vertex) for vertex in vertices[order]]
 
 
 def _try_pinning_pods_to_domains(
-    search: searches.Search,
+    search: searches.PlacementSearch,
     gang: gangs.Gang,
     rules: RulesWithCounts,
     size: int,
@@ -201,7 +201,7 @@ def _try_pinning_pods_to_domains(
     request alternatives are not supported. With `narrowest_first`, roles with the fewest usable domains go first, and a
     role with only one need not satisfy the skew by itself.
     """
-    work = search.on(search.snapshot.copy()) if len(gang.roles) > 1 else search
+    work = search.with_snapshot(search.snapshot.copy()) if len(gang.roles) > 1 else search
     starts = itertools.accumulate((role.count for role in gang.roles), initial=0)
     counts = {role.name: min(role.count, size - start) for role, start in zip(gang.roles, starts, strict=False)}
     needed = [role for role in gang.roles if counts[role.name] > 0]
@@ -221,10 +221,12 @@ def _try_pinning_pods_to_domains(
             own = [
                 (level, c if _count_usable_domains(search, role, level) != 1 else _without_skew(c)) for level, c in own
             ]
-        part = _without_pod_caps_at_levels(replace(role, count=count), {search.tree.levels[level] for level, _ in own})
-        around = work.inside(shared.get(role.name, work.within))
+        part = _without_pod_caps_at_levels(
+            replace(role, count=count), {search.topology_tree.levels[level] for level, _ in own}
+        )
+        around = work.restricted_to_domain(shared.get(role.name, work.within))
         each = (
-            _distribute_role_over_domains(work.inside(domain), part, own)
+            _distribute_role_over_domains(work.restricted_to_domain(domain), part, own)
             for domain in _required_domains_fullest_first(around, role.constraint.required)
         )
         shares = next(filter(None, each), None)
@@ -234,13 +236,13 @@ def _try_pinning_pods_to_domains(
             (
                 rule,
                 level,
-                counter.with_added_pods(_sum_pods_by_ancestor_domain(search.tree, level, shares))
+                counter.with_added_pods(_sum_pods_by_ancestor_domain(search.topology_tree, level, shares))
                 if rule.applies_to_role(role.name)
                 else counter,
             )
             for rule, level, counter in rules
         ]
-        places = tuple(gangs.Place(search.tree.names[vertex], pods) for vertex, pods in shares)
+        places = tuple(gangs.Place(search.topology_tree.names[vertex], pods) for vertex, pods in shares)
         bound[role.name] = replace(part, places=places)
         if role is not needed[-1] and not _try_allocating_role(work, gang, bound[role.name]):
             return None
@@ -261,24 +263,26 @@ def _do_new_pods_exceed_limit(before: RulesWithCounts, after: RulesWithCounts) -
     )
 
 
-def _count_usable_domains(search: searches.Search, role: gangs.Role, level: int) -> int:
+def _count_usable_domains(search: searches.PlacementSearch, role: gangs.Role, level: int) -> int:
     """Return how many domains of a level have a node that the pods of a role may use."""
     usable = node_masks.admitted(search.snapshot.topology, role.request.nodes).both
-    return len(np.unique(search.tree.ancestor[level][usable]))
+    return len(np.unique(search.topology_tree.ancestor[level][usable]))
 
 
-def _domain_choices_for_colocated_roles(search: searches.Search, gang: gangs.Gang) -> Iterator[dict[str, int]]:
+def _domain_choices_for_colocated_roles(search: searches.PlacementSearch, gang: gangs.Gang) -> Iterator[dict[str, int]]:
     """Yield role-to-domain mappings that give each group of co-located roles a domain with enough capacity.
 
     A gang without such groups yields one empty mapping.
     """
-    several, least = [], dict(zip(gang.roles, refusals.smallest(gang), strict=True))
+    several, least = [], dict(zip(gang.roles, refusals.minimum_pod_counts_by_role(gang), strict=True))
     for group in gang.colocated_role_groups:
-        wanted = [search.score.demand(role.request) for role in group]
-        sums = list(refusals.sums(search.snapshot, wanted, [least[role] for role in group]))
-        domains = _required_domains_fullest_first(search, domain_capacity.shared(search.tree, group).required)
+        wanted = [search.score.compile_request(role.request) for role in group]
+        sums = list(refusals.list_free_and_needed_totals(search.snapshot, wanted, [least[role] for role in group]))
+        domains = _required_domains_fullest_first(
+            search, domain_capacity.constraint_of_role_group(search.topology_tree, group).required
+        )
         several.append([domain for domain in domains if all(free[domain] >= need for _, _, free, need in sums)])
-    for choice in itertools.islice(itertools.product(*several), several_roles.TRIES):
+    for choice in itertools.islice(itertools.product(*several), several_roles.MAX_DOMAINS):
         yield {
             role.name: domain
             for group, domain in zip(gang.colocated_role_groups, choice, strict=True)
@@ -286,7 +290,7 @@ def _domain_choices_for_colocated_roles(search: searches.Search, gang: gangs.Gan
         }
 
 
-def _try_allocating_role(work: searches.Search, gang: gangs.Gang, role: gangs.Role) -> bool:
+def _try_allocating_role(work: searches.PlacementSearch, gang: gangs.Gang, role: gangs.Role) -> bool:
     """Place a role whose pods have assigned domains, and allocate it in the scratch snapshot; return whether it fit."""
     alone = replace(gang, roles=(role,), min_member=0, constraint=gangs.TopologyConstraint())
     answer = engine.place(work.snapshot, alone, work.score, work.tiers)
@@ -297,10 +301,10 @@ def _try_allocating_role(work: searches.Search, gang: gangs.Gang, role: gangs.Ro
 
 
 def _distribute_role_over_domains(
-    search: searches.Search, role: gangs.Role, spreads: Sequence[spread_distribution.Spread]
+    search: searches.PlacementSearch, role: gangs.Role, spreads: Sequence[spread_distribution.Spread]
 ) -> list[tuple[int, int]]:
     """Return (domain, pod count) pairs that distribute a role within its spread constraints, or [] if none exist."""
-    tree, finest = search.tree, max(level for level, _ in spreads)
+    tree, finest = search.topology_tree, max(level for level, _ in spreads)
     runs = [
         spread_distribution.SegmentRule(tree.level_index(segment.level) or 0, segment.size)
         for segment in role.nested_segments
@@ -308,8 +312,10 @@ def _distribute_role_over_domains(
     finer = (segment for segment, run in zip(role.nested_segments, runs, strict=True) if run.level > finest)
     inside = gangs.build_nested_segment((segment.level, segment.size) for segment in finer)
     inner = replace(role, constraint=gangs.TopologyConstraint(), segment=inside)
-    limit = domain_capacity.bounds(tree, gangs.TopologyConstraint(), inner)
-    free = role_choice.capacity_within(search, search.score.demand(role.request), limit).whole
+    limit = domain_capacity.resolve_role_constraints(tree, gangs.TopologyConstraint(), inner)
+    free = role_choice.capacity_in_search_domain(
+        search, search.score.compile_request(role.request), limit
+    ).in_whole_segments
     return (
         []
         if free[search.within] < role.count

@@ -19,7 +19,7 @@ MAX_MOVED_PODS = 16
 
 
 def rebalance_new_pods(
-    search: searches.Search,
+    search: searches.PlacementSearch,
     gang: gangs.Gang,
     running: replacements.RunningGrants,
     first: placements.Placement,
@@ -55,7 +55,7 @@ def rebalance_new_pods(
     return spread_placement.build_spread_rejection(gang, next(broken), len(first.grants) - len(running))
 
 
-def build_missing_pod_placer(search: searches.Search) -> Fill:
+def build_missing_pod_placer(search: searches.PlacementSearch) -> Fill:
     """Return a function that places a running gang's missing pods, with the scoring and link bandwidths of `search`."""
 
     def fill(
@@ -67,7 +67,7 @@ def build_missing_pod_placer(search: searches.Search) -> Fill:
 
 
 def _move_pods_from_overfull_domains(
-    search: searches.Search,
+    search: searches.PlacementSearch,
     gang: gangs.Gang,
     running: replacements.RunningGrants,
     answer: placements.Placement,
@@ -104,13 +104,13 @@ def _move_pods_from_overfull_domains(
 
 
 def _variants_with_missing_pods_pinned(
-    search: searches.Search,
+    search: searches.PlacementSearch,
     gang: gangs.Gang,
     running: replacements.RunningGrants,
     placed_gangs: Sequence[holdings.PlacedGang],
 ) -> Iterator[gangs.Gang]:
     """Yield variants of `gang` with the missing pods pinned to domains that satisfy its spread, counting running pods."""
-    fleet, tree = search.snapshot.topology, search.tree
+    fleet, tree = search.snapshot.topology, search.topology_tree
     rules = (
         replace(rule, there=(*rule.there, *((tree.names[vertex], 1) for vertex in own.values())))
         for rule, _, own in _required_rules_counting_own_pods(fleet, gang, running, placed_gangs)
@@ -120,7 +120,9 @@ def _variants_with_missing_pods_pinned(
     new = gangs.Gang(gang.name, roles, balances=tuple(rules))
     level = tree.level_index(gang.constraint.required) or 0
     around = max(searches.ROOT, int(tree.ancestor[level][running[min(running)].node]))
-    for variant in spread_placement.pinned_variants_satisfying_spread(search.inside(around), new, placed_gangs):
+    for variant in spread_placement.pinned_variants_satisfying_spread(
+        search.restricted_to_domain(around), new, placed_gangs
+    ):
         bound, whole = {role.name: role for role in variant.roles if role.places}, []
         for role in gang.roles:
             if role.name in bound and not role.places:

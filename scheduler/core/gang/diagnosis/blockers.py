@@ -125,7 +125,7 @@ class FitCheck:
         free = state.capacity.free_capacity_after_terminations(
             self.gang, [grant for each in ended_gangs for grant in each.grants], staying_pods=listed
         )
-        if not engine.fits(free, asked, state.scoring, state.tiers):
+        if not engine.minimum_size_fits(free, asked, state.scoring, state.tiers):
             return None
         answer = one_model.place_preferring_one_model(
             state, asked, lambda variant: refilling.place_missing_pods(state, free, variant, {}, evicted_gangs=names)
@@ -158,6 +158,6 @@ def _minimize_blockers(check: FitCheck, found: Blockers) -> Blockers:
         [each for each in every if nodes.isdisjoint(grant.node for grant in each.grants) is is_elsewhere]
         for is_elsewhere in (False, True)
     )
-    return victim_search.spare_by_halves(
+    return victim_search.drop_victims_by_bisection(
         every, groups, found, lambda rest, _: check.try_fit_without(rest) if rest else None, MAX_SPARING_ATTEMPTS
     )[1]

@@ -82,7 +82,7 @@ def correct_unusable_closest_domain(probe: GrowthProbe, refusal: Rejection) -> R
     if not named or not roles or tree.sums(probe.pod_capacity_of_empty_nodes(*pod_requests))[named]:
         return refusal
     role, top = roles[0], tree.level_index(asked.constraint.required) or 0
-    inside = short_resources.inside(
+    inside = short_resources.node_mask_of_domain(
         probe.free_capacity, int(tree.ancestor[top][next(iter(probe.running_grants_by_rank.values())).node])
     )
     fit = probe.pod_capacity_of_empty_nodes(role.request)
@@ -119,7 +119,11 @@ def recount_shortage_for_all_new_pods(probe: GrowthProbe, refusal: Rejection) ->
     """Recompute a shortage for all new pods together. The engine only reports the first role, segment or pod."""
     tree, asked = probe.fleet.tree, probe.effective_request
     vertex = trees.vertices(tree).get(refusal.nearest)
-    if vertex is None or not 0 < len(probe.running_grants_by_rank) < asked.size - 1 or alternatives.exist(asked):
+    if (
+        vertex is None
+        or not 0 < len(probe.running_grants_by_rank) < asked.size - 1
+        or alternatives.has_alternative_requests(asked)
+    ):
         return refusal
     if vertex and tree.level_index(asked.constraint.required) != tree.level[vertex]:
         return refusal
@@ -158,7 +162,7 @@ def restate_too_large_as_shortage(probe: GrowthProbe, refusal: Rejection) -> Rej
 
 def add_oversized_pod_cause(probe: GrowthProbe, refusal: Rejection) -> Rejection:
     """Extend a quota rejection if a pod is also too large for every node, which the earlier quota check would hide."""
-    never = engine.permanent_rejection(replace(probe.gang, min_member=0), probe.machine.scoring)
+    never = engine.find_permanent_rejection(replace(probe.gang, min_member=0), probe.machine.scoring)
     if never is None or never.reason is not Reason.POD_TOO_LARGE:
         return refusal
     return refusal.with_causes_appended(Cause.from_facts("QuotaAndSize", causes=never.causes))

@@ -61,7 +61,7 @@ def victims_if_nothing_were_protected(machine: decision_machine.MachineView, gan
         if each.is_terminating or each.gang.name == gang.name
     }
     free = machine.capacity.free_capacity_for(gang, [grant for grants in freed_grants.values() for grant in grants])
-    return set(victims) if engine.fits(free, gang, machine.scoring, machine.tiers) else set()
+    return set(victims) if engine.minimum_size_fits(free, gang, machine.scoring, machine.tiers) else set()
 
 
 def capacity_after_all_preemptions(
@@ -91,7 +91,7 @@ def could_start_by_preempting(machine: decision_machine.MachineView, gang: gangs
         or eventual_preemption_rights(machine, gang).entitlement.reclaimable_models
     ):
         return False
-    return engine.fits(
+    return engine.minimum_size_fits(
         capacity_after_all_preemptions(machine, gang, gang.kube_preemption_priority_threshold),
         gang,
         machine.scoring,

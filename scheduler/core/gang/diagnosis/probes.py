@@ -50,18 +50,20 @@ class PlacementProbe:
     @property
     def capacity_if_cluster_idle(self) -> snapshots.Snapshot:
         """The capacity that the gang could use if nothing were running."""
-        return self.machine.capacity.empty_cluster_with_outages(self.gang) or node_capacity.empty_fleet(self.fleet)
+        return self.machine.capacity.empty_cluster_with_outages(self.gang) or node_capacity.empty_cluster_snapshot(
+            self.fleet
+        )
 
     def fits_now(self, gang: gangs.Gang) -> bool:
         """Return whether `gang`, a variant of the probed gang, fits now."""
-        return engine.fits(self.free_capacity, gang, self.machine.scoring, self.machine.tiers)
+        return engine.minimum_size_fits(self.free_capacity, gang, self.machine.scoring, self.machine.tiers)
 
     def find_shortage_by_counting(
         self, gang: gangs.Gang, free: snapshots.Snapshot | None = None, within: int = 0
     ) -> reasons.Rejection:
         """Return the shortage that counting resources proves for `gang`, or a `SEARCH_LIMIT` rejection if it proves none."""
-        wanted = [self.machine.scoring.demand(role.request) for role in gang.roles]
-        return refusals.refuse(free or self.free_capacity, gang, wanted, within)
+        wanted = [self.machine.scoring.compile_request(role.request) for role in gang.roles]
+        return refusals.diagnose_rejection(free or self.free_capacity, gang, wanted, within)
 
     def may_fit_when_idle(self, gang: gangs.Gang) -> bool:
         """Return whether counting resources leaves it possible that `gang` fits once nothing else runs."""
@@ -69,10 +71,15 @@ class PlacementProbe:
 
     def find_shortage_on_usable_nodes(self, gang: gangs.Gang, within: int = 0) -> reasons.Rejection | None:
         """Return the combined shortage of the gang's roles on their usable nodes, whichever alternatives they get, or None."""
-        wanted = [role_pools.least(role.request, self.machine.scoring.demand) for role in gang.roles]
-        return role_pools.short(self.free_capacity, gang, wanted, within)
+        wanted = [
+            role_pools.smallest_demand_of_alternatives(role.request, self.machine.scoring.compile_request)
+            for role in gang.roles
+        ]
+        return role_pools.find_shared_pool_shortage(self.free_capacity, gang, wanted, within)
 
     def pod_capacity_of_empty_nodes(self, *pod_requests: requests.PodRequest) -> NDArray[np.int64]:
         """Return how many pods each node could hold if it were empty, summed over the given requests."""
-        empty, demand = node_capacity.empty_fleet(self.fleet), self.machine.scoring.demand
-        return np.asarray(sum(node_capacity.pods_that_fit(empty, demand(pod)).astype(np.int64) for pod in pod_requests))
+        empty, demand = node_capacity.empty_cluster_snapshot(self.fleet), self.machine.scoring.compile_request
+        return np.asarray(
+            sum(node_capacity.count_fitting_pods_by_node(empty, demand(pod)).astype(np.int64) for pod in pod_requests)
+        )

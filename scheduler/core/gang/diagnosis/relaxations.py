@@ -89,7 +89,7 @@ def blame_taints_or_unschedulable_nodes(probe: probes.PlacementProbe, refusal: R
     Otherwise the reason stays a shortage, because tainted nodes are usually meant for other users.
     """
     gang = probe.gang
-    if alternatives.exist(gang) or (
+    if alternatives.has_alternative_requests(gang) or (
         probe.machine.capacity.empty_cluster_with_outages(gang) is None and not node_masks.tainted(probe.fleet)
     ):
         return refusal
@@ -101,7 +101,11 @@ def blame_taints_or_unschedulable_nodes(probe: probes.PlacementProbe, refusal: R
     tolerating = replace(gang, roles=tuple(map(_drop_transient_rules_except_taints, gang.roles)))
     if may_fit(tolerating):
         return refusal
-    reason = Reason.TAINTS if first_relaxation_that_fits(tolerating, may_fit, refusals.lasting) else Reason.CLOSED
+    reason = (
+        Reason.TAINTS
+        if first_relaxation_that_fits(tolerating, may_fit, refusals.without_transient_constraints)
+        else Reason.CLOSED
+    )
     return replace(refusal, reason=reason).with_causes_prepended(causes.TOO_FEW_NODES)
 
 
@@ -117,7 +121,9 @@ def remove_irrelevant_spread_causes(probe: probes.PlacementProbe, refusal: Rejec
     if node_masks.may_use(fleet, asked, full):
         return refusal
     return refusal.without_causes(
-        *unsuited_nodes.balances(fleet.tree, asked, probe.machine.scoring.demand(asked.roles[0].request))
+        *unsuited_nodes.list_spread_rule_causes(
+            fleet.tree, asked, probe.machine.scoring.compile_request(asked.roles[0].request)
+        )
     )
 
 

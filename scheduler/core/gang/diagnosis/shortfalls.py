@@ -62,8 +62,10 @@ def add_later_stages_cause(probe: probes.PlacementProbe, refusal: Rejection) -> 
 def prove_shortage_on_usable_nodes(probe: probes.PlacementProbe, refusal: Rejection) -> Rejection:
     """Try to prove a shortage by summing capacity over only the nodes that the roles may use. The engine sums all nodes."""
     summed = probe.find_shortage_on_usable_nodes(probe.effective_request)
-    if summed is None and alternatives.exist(probe.effective_request):
-        summed = probe.find_shortage_on_usable_nodes(next(alternatives.alike(probe.effective_request)).gang)
+    if summed is None and alternatives.has_alternative_requests(probe.effective_request):
+        summed = probe.find_shortage_on_usable_nodes(
+            next(alternatives.list_uniform_variants(probe.effective_request)).gang
+        )
         summed = summed and summed.with_causes_prepended(Cause("FirstAlternatives"))
     if summed is None:
         return refusal
@@ -77,7 +79,7 @@ def recount_shortage_over_all_alternatives(probe: probes.PlacementProbe, refusal
     """Recompute the GPU shortage so that it holds for any request alternatives. The engine counts one combination."""
     summed = (
         probe.find_shortage_on_usable_nodes(probe.effective_request)
-        if probe.gang.size > 1 and alternatives.exist(probe.gang)
+        if probe.gang.size > 1 and alternatives.has_alternative_requests(probe.gang)
         else None
     )
     alike = summed and (summed.reason, summed.level) == (refusal.reason, refusal.level)
@@ -88,10 +90,12 @@ def add_non_device_shortages_in_domain(probe: probes.PlacementProbe, refusal: Re
     """Add to a rejection the resources, such as CPU, that the domain closest to fitting lacks despite enough devices."""
     tree, asked = probe.fleet.tree, probe.effective_request
     nearest = trees.vertices(tree).get(refusal.nearest)
-    if nearest is None or len(asked.roles) > 1 or not asked.gpus or alternatives.exist(asked):
+    if nearest is None or len(asked.roles) > 1 or not asked.gpus or alternatives.has_alternative_requests(asked):
         return refusal
     part = slice(int(tree.first_node[nearest]), int(tree.last_node[nearest]))
-    devices, *others = node_capacity.limits(probe.free_capacity, probe.machine.scoring.demand(asked.roles[0].request))
+    devices, *others = node_capacity.pod_limits_by_resource(
+        probe.free_capacity, probe.machine.scoring.compile_request(asked.roles[0].request)
+    )
     pods = devices.pods[part]
     short = tuple(
         each.unit for each in others if np.minimum(each.pods[part], pods).sum() < asked.min_pods_to_start <= pods.sum()
@@ -101,15 +105,17 @@ def add_non_device_shortages_in_domain(probe: probes.PlacementProbe, refusal: Re
 
 def add_other_lacking_resources(probe: probes.PlacementProbe, refusal: Rejection) -> Rejection:
     """Add to a rejection every other resource whose shortage alone would block the gang. The engine names only one."""
-    asked, of_gpus = probe.effective_request, short_resources.DEVICES
-    if alternatives.exist(asked) or refusal.level:
+    asked, of_gpus = probe.effective_request, short_resources.DEVICE_REASONS
+    if alternatives.has_alternative_requests(asked) or refusal.level:
         return refusal
     named = (refusal.resource, *(unit for cause in refusal.causes for unit in cause.get_fact("units", ())))
     units = dict.fromkeys(
         requests.normalize_host_port_resource(limit.unit)
         for role in asked.roles
-        for limit in short_resources.decisive(
-            probe.free_capacity, probe.machine.scoring.demand(role.request), min(role.count, asked.min_pods_to_start)
+        for limit in short_resources.resources_whose_freeing_suffices(
+            probe.free_capacity,
+            probe.machine.scoring.compile_request(role.request),
+            min(role.count, asked.min_pods_to_start),
         )
         if not (limit.reason in of_gpus and refusal.reason in of_gpus)
     )

@@ -448,7 +448,7 @@ class _VerdictBuilder:
     def _find_shortage_in_idle_cluster(self) -> Rejection | None:
         """Return the shortage that remains when the nodes that a waiting gang may use are idle."""
         probe = probes.PlacementProbe(self.machine, self.gang, self.machine.queue.waiting.get(self.gang.name))
-        if probe.entry is None or alternatives.exist(probe.effective_request):
+        if probe.entry is None or alternatives.has_alternative_requests(probe.effective_request):
             return None
         answer = probe.find_shortage_by_counting(probe.effective_request, probe.capacity_if_cluster_idle)
         return None if answer.reason is Reason.SEARCH_LIMIT else answer

@@ -49,7 +49,7 @@ def try_commit_proposal(state: machine_state.MachineState, proposal: Proposal) -
 def _must_wait_for_next_event(state: machine_state.MachineState, proposal: Proposal) -> bool:
     """Return whether a proposal shrinks a gang that has got new pods during this event, or evicts a new preemptor."""
     shrinks_again = any(
-        each.keeps and each.gang.name in state.outbox.gangs_given_new_pods()
+        each.kept_ranks and each.gang.name in state.outbox.gangs_given_new_pods()
         for each in proposal.victims_and_moved_gangs
     )
     return shrinks_again or evicts_new_preemptor(state, proposal)
@@ -69,7 +69,7 @@ def evicts_new_preemptor(state: machine_state.MachineState, proposal: Proposal) 
 def _preempt_victims(state: machine_state.MachineState, proposal: Proposal) -> None:
     """Evict or shrink a proposal's victims. If this event has started a victim, its `Start` is withdrawn instead."""
     gang, reason, context = proposal.request, proposal.reason, demands.build_eviction_context(state, proposal.demand)
-    left = {each.gang.name: each.keeps for each in proposal.victims}
+    left = {each.gang.name: each.kept_ranks for each in proposal.victims}
     rivals = eviction_search.select_useful_candidates(state.snapshot.topology, gang, proposal.candidates)
     why = {name: eviction_search.why_cheaper_were_spared(name, left, rivals, context) for name in left}
     reclaim = rights.PreemptionRights(gang, context) if reason is effects.Eviction.RECLAIMED else None

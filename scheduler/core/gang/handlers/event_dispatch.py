@@ -236,7 +236,7 @@ def _apply_configuration_event(state: MachineState, event: events.ConfigurationE
             state.set_scoring_policies(assignment)
             return True
         case events.PodMixChanged(mix):
-            state.scoring = state.scoring.with_mix(mix)
+            state.scoring = state.scoring.with_learned_pod_mix(mix)
             state.best_pace_cache.clear()
             return False
         case events.CalendarChanged(wanted, epoch_s):

@@ -27,7 +27,7 @@ def start_gang(
     gang = entry.gang
     if gang.stateful:
         placement = spread_placement.order_elastic_pods_round_robin(state.scoring.topology, gang, placement)
-    placement = replace(placement, policy=state.scoring.for_gang(gang).policy.metadata.name)
+    placement = replace(placement, policy=state.scoring.with_policy_of_gang(gang).policy.metadata.name)
     state.gang_history.set_backfilled_reservation_owners(
         gang.name, exclusions.find_hosts_of_placement(state, entry, placement)
     )
@@ -147,7 +147,8 @@ def reserve_for_followers(
         [nodes] = short_gangs.find_nodes_for_missing_pods(state.placement_search_inputs, [(asked, by_rank)])
     if not nodes and state.foreign.terminating:  # The workers of the group that it replaces may still be terminating.
         [nodes] = short_gangs.find_nodes_for_missing_pods(
-            state.placement_search_inputs.on(state.capacity.free_capacity_after_terminations(whole)), [(asked, by_rank)]
+            state.placement_search_inputs.with_snapshot(state.capacity.free_capacity_after_terminations(whole)),
+            [(asked, by_rank)],
         )
     nodes = nodes or _nodes_after_preempting_unplanned_pods(state, asked, by_rank)
     key, until = reserved_capacity.key_at_front_of_priority(gang), now + short_gangs.LEADER_S

@@ -50,7 +50,7 @@ def give_notice_and_postpone_eviction(
     state: machine_state.MachineState,
     gang: gangs.Gang,
     reason: effects.Eviction,
-    victims: Sequence[victim_search.Running],
+    victims: Sequence[victim_search.CandidateVictim],
     grants: Sequence[snapshots.Grant],
 ) -> bool:
     """Give notice to the victims of a waiting or growing gang, and return whether their eviction has to wait.
@@ -208,7 +208,7 @@ def _notice_period_s(state: machine_state.MachineState, placed: holdings.PlacedG
 def _reserve_free_capacity_for_preemptor(
     state: machine_state.MachineState,
     gang: gangs.Gang,
-    victims: Sequence[victim_search.Running],
+    victims: Sequence[victim_search.CandidateVictim],
     grants: Sequence[snapshots.Grant],
 ) -> None:
     """Reserve the nodes on which a preemptor needs free capacity in addition to that of its victims.

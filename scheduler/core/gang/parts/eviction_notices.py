@@ -41,7 +41,7 @@ class PostponedPreemption:
 
     since: float
     decided_at: float
-    victims: tuple[victim_search.Running, ...]
+    victims: tuple[victim_search.CandidateVictim, ...]
     grants: tuple[snapshots.Grant, ...]
 
 
@@ -99,7 +99,7 @@ class Notices:
             unconfirmed=set(self.unconfirmed),
         )
 
-    def victims_of_postponed_preemptions(self) -> dict[str, victim_search.Running]:
+    def victims_of_postponed_preemptions(self) -> dict[str, victim_search.CandidateVictim]:
         """Return, by name, the running gangs that queued gangs will preempt once the notice periods are over."""
         return {victim.gang.name: victim for each in self.postponed.values() for victim in each.victims}
 

@@ -726,7 +726,7 @@ def _min_free_whole_gpus_needed(gang: gangs.Gang) -> int:
     """
     if any(_tolerates_device_or_lifecycle_taints(role.request) for role in gang.roles):
         return 0
-    least = zip(gang.roles, refusals.smallest(gang), strict=True)
+    least = zip(gang.roles, refusals.minimum_pod_counts_by_role(gang), strict=True)
     return sum(
         count * min(map(_whole_gpus_of_pod, (role.request, *role.request.alternatives))) for role, count in least
     )

@@ -66,7 +66,7 @@ def find_wait_for_faster_placement(
     is_exempt = gang.serves or not gang.communicates or (gang.gpus < 2 and not placement.grants[0].nic_mask)
     if is_exempt or not config.may_wait_for_faster_placement or added_nodes.uses_autoscaled_node_type(state, placement):
         return None
-    free = paces.of(placement, state.scoring, state.tiers)
+    free = paces.speed_factors_of_placement(placement, state.scoring, state.tiers)
     by_hardware, by_crossing = _estimate_slowdowns(state, gang, free, state.best_possible_pace(gang))
     if (
         max(by_hardware, by_crossing) <= 0
@@ -83,12 +83,12 @@ def find_wait_for_faster_placement(
     )
     if horizon <= state.now or (later := _predict_placement_at_time(state, entry, horizon)) is None:
         return None
-    then = paces.of(later, state.scoring, state.tiers)
-    if max(_estimate_slowdowns(state, gang, free, then)) <= 0 or free.by_all(then) <= 1:
+    then = paces.speed_factors_of_placement(later, state.scoring, state.tiers)
+    if max(_estimate_slowdowns(state, gang, free, then)) <= 0 or free.total_run_time_ratio(then) <= 1:
         return None
     assumed, crosses = placement.links_assumed or later.links_assumed, free.crossing > then.crossing
     percent = (
-        max(1, round(100 * (free.by_all(then) - 1)))
+        max(1, round(100 * (free.total_run_time_ratio(then) - 1)))
         if crosses or not _has_much_less_bandwidth(state, free, then)
         else 0
     )
@@ -108,27 +108,33 @@ def _wait_deadline_under_kueue(entry: queues.QueueEntry, gain_s: float, now: flo
     return entry.since if admission.is_timed else min(entry.declined_at, now) + gain_s
 
 
-def _has_much_less_bandwidth(state: machine_state.MachineState, own: paces.Pace, other: paces.Pace) -> bool:
+def _has_much_less_bandwidth(
+    state: machine_state.MachineState, own: paces.SpeedFactors, other: paces.SpeedFactors
+) -> bool:
     """Return whether the bandwidth of `own` is known, and is below the configured percentage of that of `other`."""
     return 0 < own.mb_s * 100 < other.mb_s * state.config.least_bandwidth
 
 
-def _has_much_slower_nic(state: machine_state.MachineState, own: paces.Pace, other: paces.Pace) -> bool:
+def _has_much_slower_nic(state: machine_state.MachineState, own: paces.SpeedFactors, other: paces.SpeedFactors) -> bool:
     """Return whether the NIC throughput of `own` is known, and is below the configured percentage of that of `other`."""
     return 0 < own.nic_percent * 100 < other.nic_percent * state.config.least_bandwidth
 
 
 def _estimate_slowdowns(
-    state: machine_state.MachineState, gang: gangs.Gang, own: paces.Pace, other: paces.Pace
+    state: machine_state.MachineState, gang: gangs.Gang, own: paces.SpeedFactors, other: paces.SpeedFactors
 ) -> tuple[float, float]:
     """Return the fractions of run time that `own` adds to the `other` pace: by hardware, and by domain crossings.
 
     Small differences of bandwidth, and speeds from data sheets, are left out, since they are too uncertain to wait for.
     """
-    links = own.by_links(other) if _has_much_less_bandwidth(state, own, other) else 1.0
-    gpus = own.by_gpus(other) if state.scoring.for_gang(gang).policy.spec.run_time.speeds else 1.0
-    nics = own.by_nics(other) if _has_much_slower_nic(state, own, other) else 1.0
-    return links * gpus * nics - 1, own.by_crossing(other) - 1
+    links = own.run_time_ratio_from_bandwidth(other) if _has_much_less_bandwidth(state, own, other) else 1.0
+    gpus = (
+        own.run_time_ratio_from_gpu_speed(other)
+        if state.scoring.with_policy_of_gang(gang).policy.spec.run_time.sorted_gpu_speeds
+        else 1.0
+    )
+    nics = own.run_time_ratio_from_nics(other) if _has_much_slower_nic(state, own, other) else 1.0
+    return links * gpus * nics - 1, own.run_time_ratio_from_crossing(other) - 1
 
 
 def _predict_placement_at_time(
@@ -141,7 +147,9 @@ def _predict_placement_at_time(
         for placed in soon
         if state.run_time_history.estimate_total_run_time_s(placed.gang) is not None
     }
-    trial = TrialState(state, [victim_search.Running(each.gang, each.placement.grants) for each in ended.values()])
+    trial = TrialState(
+        state, [victim_search.CandidateVictim(each.gang, each.placement.grants) for each in ended.values()]
+    )
     request = placing.build_restricted_request(state, entry.gang, entry.key, evicted_gangs=ended)
     answer = placing.place_demand(trial.simulated_state, demands.build_for_waiting_gang(entry), request)
     return answer if isinstance(answer, placements.Placement) else None

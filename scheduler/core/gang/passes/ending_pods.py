@@ -62,7 +62,7 @@ class ClusterAfterTermination:
     @cached_property
     def _simulated_state(self) -> StateView:
         terminating = [
-            victim_search.Running(each.gang, each.placement.grants) for each in self.terminating_gangs.values()
+            victim_search.CandidateVictim(each.gang, each.placement.grants) for each in self.terminating_gangs.values()
         ]
         return TrialState(self.state, terminating, frozenset(self.state.foreign.terminating)).simulated_state
 
@@ -155,7 +155,12 @@ def _is_worse_placement(
         return len(own.grants) < len(other.grants)
     if list(_count_domains_by_level(state, own)) > list(_count_domains_by_level(state, other)):
         return True
-    return paces.of(own, state.scoring, state.tiers).by_all(paces.of(other, state.scoring, state.tiers)) > 1
+    return (
+        paces.speed_factors_of_placement(own, state.scoring, state.tiers).total_run_time_ratio(
+            paces.speed_factors_of_placement(other, state.scoring, state.tiers)
+        )
+        > 1
+    )
 
 
 def _count_domains_by_level(state: StateView, placement: placements.Placement) -> Iterator[int]:

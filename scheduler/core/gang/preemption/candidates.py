@@ -28,7 +28,7 @@ Eviction = Literal[
 ]
 
 
-Candidates = list[victim_search.Running]
+Candidates = list[victim_search.CandidateVictim]
 
 
 def generate_candidate_sets(
@@ -38,7 +38,7 @@ def generate_candidate_sets(
     shrink: bool = False,
     without_preemption: bool = False,
     counts: gpu_counts.GpuCountCheck | None = None,
-) -> Iterator[tuple[Eviction, Sequence[victim_search.Running]]]:
+) -> Iterator[tuple[Eviction, Sequence[victim_search.CandidateVictim]]]:
     """Yield sets of the gangs that `gang` has a right to preempt, each with its eviction reason, in the order to try them.
 
     Gangs past a time limit and backfillers come first, then placeholders. A gang that needs the quota of lower
@@ -59,7 +59,7 @@ def generate_candidate_sets(
 
 def _generate_sets_in_order(
     able: _CandidatesByGround, gang: gangs.Gang, context: EvictionContext, without_preemption: bool
-) -> Iterator[tuple[Eviction, Sequence[victim_search.Running]]]:
+) -> Iterator[tuple[Eviction, Sequence[victim_search.CandidateVictim]]]:
     """Yield the sets of `generate_candidate_sets`, including those that free too few GPUs."""
     if first := able.candidates_with_ground(PreemptionGround.TIME_LIMIT) + able.candidates_with_ground(
         PreemptionGround.BACKFILL
@@ -109,7 +109,7 @@ class _CandidatesByGround:
         self._rights, self._gang, self._context = own, own.gang, own.context
         self._by_ground = defaultdict[PreemptionGround, list[holdings.PlacedGang]](list)
         self._kept_pod_counts: dict[str, int] = {}
-        self._described: dict[str, victim_search.Running | None] = {}
+        self._described: dict[str, victim_search.CandidateVictim | None] = {}
         for placed, right in own.iterate_preemptible_gangs():
             self._by_ground[right.ground].append(placed)
             self._kept_pod_counts[placed.gang.name] = right.keeps
@@ -169,8 +169,8 @@ class _CandidatesByGround:
                 if need <= quota_cover.max_displaceable_milli(quotas.gang_cost_milli(each.gang))
             )
             spared = {each.name for each in large}.intersection(own.covered_pods_after_start)
-            dearest = max((each.price for each in lower_priorities if each.gang.name not in spared), default=0)
-            return [each for each in lower_priorities if each.price <= dearest]
+            dearest = max((each.eviction_cost for each in lower_priorities if each.gang.name not in spared), default=0)
+            return [each for each in lower_priorities if each.eviction_cost <= dearest]
         return lower_priorities
 
     def borrowers_outside_department(self) -> Candidates:
@@ -242,7 +242,9 @@ class _CandidatesByGround:
             found.append(self._described[name])
         return list(filter(None, found))
 
-    def _build_candidate(self, placed: holdings.PlacedGang, kept_pod_count: int) -> victim_search.Running | None:
+    def _build_candidate(
+        self, placed: holdings.PlacedGang, kept_pod_count: int
+    ) -> victim_search.CandidateVictim | None:
         """Describe a gang as a candidate that keeps `kept_pod_count` pods, or return None if it cannot shrink now."""
         other, as_if = placed.gang, None
         if not other.preemptible or other.priority >= self._gang.priority:  # The engine would spare it.
@@ -250,12 +252,12 @@ class _CandidatesByGround:
         whole = self._context.build_candidate(other, as_if)
         if not kept_pod_count:
             return whole
-        divisible = self._context.find_shrink_options(replace(whole, least_pods=kept_pod_count))
-        return divisible.most() if divisible else None
+        divisible = self._context.find_shrink_options(replace(whole, protected_pod_count=kept_pod_count))
+        return divisible.victim_losing_most_pods() if divisible else None
 
 
 def may_preempt_victims_together(
-    gang: gangs.Gang, victims: Sequence[victim_search.Running], context: EvictionContext
+    gang: gangs.Gang, victims: Sequence[victim_search.CandidateVictim], context: EvictionContext
 ) -> bool:
     """Return whether `gang` may preempt some of its candidates together.
 
@@ -323,7 +325,7 @@ def _uncharge_victims_while_borrowing(
 def may_fair_share_victims_suffice(
     free: snapshots.Snapshot,
     gang: gangs.Gang,
-    victim_candidates: Sequence[victim_search.Running],
+    victim_candidates: Sequence[victim_search.CandidateVictim],
     context: EvictionContext,
 ) -> bool:
     """Return False if counting whole GPUs proves that `gang` cannot fit without taking more than fair sharing allows."""
@@ -353,7 +355,7 @@ def may_fair_share_victims_suffice(
         on_node[grant.node, sides[tenant]] += grant.mask.bit_count()
     most = claim.take_max_fair_gpus(gpus_by_tenant, models.pop())
     usable = node_masks.admitted(free.topology, replace(pod.nodes, selector=())).both
-    milli, pods = free.gpu_free.sum(axis=1), refusals.smallest(gang)[0]
+    milli, pods = free.gpu_free.sum(axis=1), refusals.minimum_pod_counts_by_role(gang)[0]
     if milli[usable].sum() + sum(most.values()) * quotas.WHOLE < pods * pod.total_gpu_milli:
         return False
     for (node, side), gpus in on_node.items():

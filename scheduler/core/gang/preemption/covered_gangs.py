@@ -184,6 +184,6 @@ def _list_working_sizes(gang: gangs.Gang) -> list[tuple[int, int]]:
     requests = [role.request for role in gang.roles]
     sizes = (
         (sum(counts), sum(map(quotas.pods_cost_milli, counts, requests, strict=False)))
-        for counts in refusals.parts(gang)
+        for counts in refusals.list_partial_gang_sizes(gang)
     )
     return sorted((each for each in sizes if each[0] >= least), key=lambda each: each[0] < gang.min_pods_to_start)

@@ -97,19 +97,19 @@ class EvictionContext:
             self.ledger.milli_over_quota_file_total(self.quota_blocked) if self.quota_blocked else 0,
         )
 
-    def build_candidate(self, gang: gangs.Gang, as_if: gangs.Gang | None = None) -> victim_search.Running:
+    def build_candidate(self, gang: gangs.Gang, as_if: gangs.Gang | None = None) -> victim_search.CandidateVictim:
         """Describe a running gang as a preemption candidate, with its grants, eviction cost and the quota that it frees.
 
         `as_if` is a copy of the gang with the priority that the search should use instead.
         """
         broken = 0 if self.placed_gangs[gang.name].is_terminating else self.broken.get(gang.name, 0)
         cost = self.eviction_cost_gpu_s(gang.name) + broken * BUDGET_GPU_S
-        own = victim_search.Running(
+        own = victim_search.CandidateVictim(
             gang, self.placed_gangs[gang.name].placement.grants, cost, broken, self._quota_freed_by_eviction(gang)
         )
         if self.placed_gangs[gang.name].past_soft_or_idle_limit:
             as_if = replace(as_if or gang, preemptible=True)
-        return own if as_if is None else replace(own, gang=as_if, cost=own.price)
+        return own if as_if is None else replace(own, gang=as_if, cost=own.eviction_cost)
 
     def eviction_reason_for_victim(
         self, victim: gangs.Gang, gang: gangs.Gang, set_reason: effects.Eviction
@@ -169,12 +169,12 @@ class EvictionContext:
         path = self.ledger.tree[node].path if node else ()
         return next((name for name in path if self.ledger.use.used_milli(name, model) >= milli), node)
 
-    def min_pods_to_keep(self, victim: victim_search.Running) -> int:
+    def min_pods_to_keep(self, victim: victim_search.CandidateVictim) -> int:
         """Return how many pods a candidate must keep, unless it is evicted whole."""
         placed = self.placed_gangs[victim.gang.name]
-        return max(placed.min_pods_after_shrinking, placed.gang.protected_pods, victim.least_pods)
+        return max(placed.min_pods_after_shrinking, placed.gang.protected_pods, victim.protected_pod_count)
 
-    def find_shrink_options(self, victim: victim_search.Running) -> spare_pods.Divisible | None:
+    def find_shrink_options(self, victim: victim_search.CandidateVictim) -> spare_pods.ShrinkableVictim | None:
         """Return the pods that a candidate can lose while its others keep running, or None if it can only be evicted whole.
 
         A candidate with only some of its gang's grants may lose other pods instead, but never all.
@@ -184,56 +184,60 @@ class EvictionContext:
             return None
         gang, grants = placed.gang_with_allocated_pods_only(), placed.placement.grants
         whole = (
-            replace(self.build_candidate(placed.gang), gang=victim.gang, least_pods=victim.least_pods)
+            replace(self.build_candidate(placed.gang), gang=victim.gang, protected_pod_count=victim.protected_pod_count)
             if self.count_remaining_pods(victim)
             else victim
         )
         division = divisions.DEFAULT if placed.must_minimize_lost_pods else gang.division
         # A quota covers the first pods. Others can stand in for them only if they are as large.
-        covered = victim.least_pods if len({grant.gpu_milli for grant in grants}) > 1 else 0
-        divisible = spare_pods.Divisible(
+        covered = victim.protected_pod_count if len({grant.gpu_milli for grant in grants}) > 1 else 0
+        divisible = spare_pods.ShrinkableVictim(
             whole,
             gang,
-            units=tuple(spare_pods.units(gang, max(gang.protected_pods, division.leaders, covered)))[::-1],
+            units=tuple(spare_pods.list_eviction_units(gang, max(gang.protected_pods, division.leaders, covered)))[
+                ::-1
+            ],
             spare=len(grants) - self.min_pods_to_keep(victim),
             minimums=division.minimums,
-            may_end=whole is victim and not victim.least_pods,
+            may_end=whole is victim and not victim.protected_pod_count,
             stalls=len(grants) <= gang.min_pods_to_keep_running,
             quota_of=self._quota_freed_by_pods,
         )
-        return divisible if divisible.affordable(divisible.units) else None
+        return divisible if divisible.filter_losable_units(divisible.units) else None
 
-    def prorate_lost_work(self, victim: victim_search.Running, gpu_s: int) -> int:
+    def prorate_lost_work(self, victim: victim_search.CandidateVictim, gpu_s: int) -> int:
         """Return how much of the work `gpu_s` a victim loses: all, or the lost pods' share if the others continue."""
         placed = self.placed_gangs[victim.gang.name]
         if self.count_remaining_pods(victim) < placed.gang.min_pods_to_keep_running:
             return gpu_s
-        return spare_pods.share(gpu_s, victim.weight, replace(victim, grants=placed.placement.grants).weight)
+        return spare_pods.proportional_share_rounded_up(
+            gpu_s, victim.freed_gpu_milli, replace(victim, grants=placed.placement.grants).freed_gpu_milli
+        )
 
-    def quota_to_free_milli(self, victim_candidates: Sequence[victim_search.Running]) -> int:
+    def quota_to_free_milli(self, victim_candidates: Sequence[victim_search.CandidateVictim]) -> int:
         """Return how many milli-GPUs of quota the victims must free, so that no limit blocks the preemptor."""
         from_pool = self._pool_deficit_milli and any(each.gang.tenant != self.scope.node for each in victim_candidates)
         return self._pool_deficit_milli if from_pool else self.scope.milli
 
-    def is_other_tenants_work(self, victim: victim_search.Running, gang: gangs.Gang) -> bool:
+    def is_other_tenants_work(self, victim: victim_search.CandidateVictim, gang: gangs.Gang) -> bool:
         """Return whether a victim is another tenant's, and is not idle, a placeholder or a backfiller."""
         placed = self.placed_gangs[victim.gang.name]
         exempt = placed.past_idle_limit or self.ledger.is_placeholder_preemptible_by(placed.gang, gang)
         return victim.gang.tenant != gang.tenant and not (exempt or victim.gang.name in self.backfillers)
 
-    def count_remaining_pods(self, victim: victim_search.Running) -> int:
+    def count_remaining_pods(self, victim: victim_search.CandidateVictim) -> int:
         """Return how many pods a victim keeps, or 0 if the whole gang is evicted."""
         return len(self.placed_gangs[victim.gang.name].placement.grants) - len(victim.grants)
 
-    def gang_before_and_after_preemption(self, victim: victim_search.Running) -> borrowers.VictimLoss:
+    def gang_before_and_after_preemption(self, victim: victim_search.CandidateVictim) -> borrowers.VictimLoss:
         """Return the victim's gang as charged to quota before and after preemption; the latter is None if no pod remains."""
         placed = self.placed_gangs[victim.gang.name]
         return borrowers.VictimLoss(
             placed.gang_with_allocated_pods_only(),
-            gangs.subset_by_ranks(placed.gang, victim.keeps) if victim.keeps else None,
+            gangs.subset_by_ranks(placed.gang, victim.kept_ranks) if victim.kept_ranks else None,
         )
 
-    def ledger_after_preempting(self, victims: Iterable[victim_search.Running]) -> quotas.Ledger:
+    def ledger_after_preempting(self, victims: Iterable[victim_search.CandidateVictim]) -> quotas.Ledger:
         """Return a scratch copy of the quota ledger as it would be after preempting `victims`."""
         trial = self.ledger.what_if_copy()
         for before, after in map(self.gang_before_and_after_preemption, victims):
@@ -248,7 +252,7 @@ class EvictionContext:
             name, len(self.placed_gangs[name].placement.grants)
         )
 
-    def partial_eviction_cost_gpu_s(self, victim: victim_search.Running) -> int:
+    def partial_eviction_cost_gpu_s(self, victim: victim_search.CandidateVictim) -> int:
         """Return `eviction_cost_gpu_s` for a victim that may keep some pods."""
         name = victim.gang.name
         return self.prorate_lost_work(victim, self.work_since_start_gpu_s(name)) + self.restart_cost_gpu_s(

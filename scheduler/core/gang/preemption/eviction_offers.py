@@ -38,7 +38,7 @@ class EvictionOffer:
 
 def build_offer(
     context: EvictionContext,
-    evicted: Sequence[victim_search.Running],
+    evicted: Sequence[victim_search.CandidateVictim],
     moves: Sequence[defragmentation.Move],
     placement: placements.Placement,
 ) -> EvictionOffer:

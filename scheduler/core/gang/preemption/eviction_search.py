@@ -35,16 +35,16 @@ class Loss(NamedTuple):
 
 
 def choose_victims(
-    search: searches.Search,
+    search: searches.PlacementSearch,
     gang: gangs.Gang,
-    victim_candidates: Sequence[victim_search.Running],
+    victim_candidates: Sequence[victim_search.CandidateVictim],
     context: EvictionContext,
-) -> preemption.Preemption | reasons.Rejection:
+) -> preemption.PreemptionPlan | reasons.Rejection:
     """Choose victims among some candidates so that `gang` fits, minimizing first their highest priority, then their cost.
 
     As in kube-scheduler, disruption budgets come before priority: protected gangs are spared if the others suffice.
     """
-    free = [victim for victim in victim_candidates if not victim.broken]
+    free = [victim for victim in victim_candidates if not victim.violated_budgets]
     if 0 < len(free) < len(victim_candidates):
         plan = _choose_lowest_priority_victims(search, gang, free, context)
         if not _count_pods_over_budgets(plan, context.shared):
@@ -61,58 +61,60 @@ def choose_victims(
     return first if _count_pods_over_budgets(plan, context.shared) else plan
 
 
-def compute_loss(victims: Sequence[victim_search.Running], gang: gangs.Gang, context: EvictionContext) -> Loss:
+def compute_loss(victims: Sequence[victim_search.CandidateVictim], gang: gangs.Gang, context: EvictionContext) -> Loss:
     """Return what a preemption loses, for ranking the results of several searches as `choose_victims` does."""
     names = [each.gang.name for each in victims]
-    lost = {each.gang.name: len(each.grants) for each in victims if each.keeps}
+    lost = {each.gang.name: len(each.grants) for each in victims if each.kept_ranks}
     breaks = (
-        any(each.broken and not each.keeps for each in victims)
+        any(each.violated_budgets and not each.kept_ranks for each in victims)
         or context.shared.count_pods_over_budget(names, lost) > 0
     )
     highest = max((context.victim_importance(name, gang) for name in names), default=0)
-    return Loss(breaks, highest, sum(each.price for each in victims))
+    return Loss(breaks, highest, sum(each.eviction_cost for each in victims))
 
 
 def _choose_lowest_priority_victims(
-    search: searches.Search,
+    search: searches.PlacementSearch,
     gang: gangs.Gang,
-    victim_candidates: Sequence[victim_search.Running],
+    victim_candidates: Sequence[victim_search.CandidateVictim],
     context: EvictionContext,
-) -> preemption.Preemption | reasons.Rejection:
+) -> preemption.PreemptionPlan | reasons.Rejection:
     """Choose victims from the lowest priorities that free enough capacity and quota; disruption budgets break ties."""
     known = {victim.gang.name: victim for victim in victim_candidates if victim.gang.preemptible}
     if not known:
-        return preemption.preempt(search.snapshot, gang, search.score, victim_candidates, search.tiers)
+        return preemption.plan_preemption(search.snapshot, gang, search.score, victim_candidates, search.tiers)
     priority = {name: context.victim_importance(name, gang) for name in known}
     steps, quota = sorted(set(priority.values())), context.quota_to_free_milli(victim_candidates)
     low, high = 0, len(steps) - 1
     while low < high:
         middle = (low + high) // 2
         leaving = [known[name] for name in known if priority[name] <= steps[middle]]
-        free = victim_search.without(search.snapshot, leaving)
-        suffice = victim_search.quota(leaving) >= quota and engine.fits(free, gang, search.score, search.tiers)
+        free = victim_search.snapshot_without_victims(search.snapshot, leaving)
+        suffice = victim_search.total_freed_quota(leaving) >= quota and engine.minimum_size_fits(
+            free, gang, search.score, search.tiers
+        )
         low, high = (low, middle) if suffice else (middle + 1, high)
     loses_own = any(context.is_own_quota_protected_work(name, gang) for name in known if priority[name] == steps[low])
 
-    def choose(protected: Collection[str]) -> preemption.Preemption | reasons.Rejection:
+    def choose(protected: Collection[str]) -> preemption.PreemptionPlan | reasons.Rejection:
         """Run one victim search, adding the cost of a budget violation to the gangs named in `protected`."""
         able = []
         for name, victim in known.items():
             if priority[name] <= steps[low]:
-                price = victim.price + (eviction_contexts.BUDGET_GPU_S if name in protected else 0)
+                price = victim.eviction_cost + (eviction_contexts.BUDGET_GPU_S if name in protected else 0)
                 if loses_own and victim.gang.tenant != gang.tenant:  # A borrower's cost never outweighs the owner's.
                     price = 1 + price // eviction_contexts.BUDGET_GPU_S * eviction_contexts.BUDGET_GPU_S
                 first = primary_cost(
                     price, context.restart_cost_gpu_s(name, len(victim.grants)), steps[low], priority[name]
                 )
                 able.append(replace(victim, cost=first * TOP_PRIORITY_COST_FACTOR + price - first))
-        plan = preemption.preempt(search.snapshot, gang, search.score, able, search.tiers)
-        plan = preemption.with_quota(search, gang, able, plan, quota)
+        plan = preemption.plan_preemption(search.snapshot, gang, search.score, able, search.tiers)
+        plan = preemption.add_victims_to_free_quota(search, gang, able, plan, quota)
         if isinstance(plan, reasons.Rejection) or not plan.victims:
             return plan
-        plan = least_loss.least(search, gang, able, plan, least_loss.TRIALS, quota)
+        plan = least_loss.find_cheapest_plan(search, gang, able, plan, least_loss.MAX_FIT_CHECKS, quota)
         victims = tuple(known[victim.gang.name] for victim in plan.victims)
-        return replace(plan, victims=victims, cost=sum(victim.price for victim in victims))
+        return replace(plan, victims=victims, cost=sum(victim.eviction_cost for victim in victims))
 
     return _retry_until_within_budgets(choose, context.shared)
 
@@ -129,8 +131,9 @@ def primary_cost(cost: int, restart_cost: int, highest_importance: float, import
 
 
 def _retry_until_within_budgets(
-    choose: Callable[[Collection[str]], preemption.Preemption | reasons.Rejection], shared: shared_budgets.SharedBudgets
-) -> preemption.Preemption | reasons.Rejection:
+    choose: Callable[[Collection[str]], preemption.PreemptionPlan | reasons.Rejection],
+    shared: shared_budgets.SharedBudgets,
+) -> preemption.PreemptionPlan | reasons.Rejection:
     """Retry `choose` until its victims violate no shared disruption budget, or return the attempt that violates least."""
     best = latest = choose(())
     protected: set[str] = set()
@@ -144,7 +147,7 @@ def _retry_until_within_budgets(
 
 
 def _count_pods_over_budgets(
-    plan: preemption.Preemption | reasons.Rejection, shared: shared_budgets.SharedBudgets
+    plan: preemption.PreemptionPlan | reasons.Rejection, shared: shared_budgets.SharedBudgets
 ) -> float:
     """Return by how many pods a preemption exceeds the shared disruption budgets, or infinity for a rejection."""
     if isinstance(plan, reasons.Rejection):
@@ -153,15 +156,18 @@ def _count_pods_over_budgets(
 
 
 def select_useful_candidates(
-    fleet: topologies.Topology, gang: gangs.Gang, victim_candidates: Sequence[victim_search.Running]
-) -> list[victim_search.Running]:
+    fleet: topologies.Topology, gang: gangs.Gang, victim_candidates: Sequence[victim_search.CandidateVictim]
+) -> list[victim_search.CandidateVictim]:
     """Return the preemption candidates that would free quota for `gang`, or that run on a node its pods can use."""
     usable = node_masks.of_any_pod(fleet, gang).lasting
     return [other for other in victim_candidates if other.quota or any(usable[grant.node] for grant in other.grants)]
 
 
 def why_cheaper_were_spared(
-    victim: str, leaving: Collection[str], victim_candidates: Sequence[victim_search.Running], context: EvictionContext
+    victim: str,
+    leaving: Collection[str],
+    victim_candidates: Sequence[victim_search.CandidateVictim],
+    context: EvictionContext,
 ) -> str:
     """Return a keyword for why `victim` was preempted instead of cheaper gangs; "" if there were none.
 
@@ -170,7 +176,7 @@ def why_cheaper_were_spared(
     """
     lost, own = context.eviction_cost_gpu_s(victim), context.placed_gangs[victim].gang
     cheaper = [
-        (context.placed_gangs[other.gang.name].gang, other.broken)
+        (context.placed_gangs[other.gang.name].gang, other.violated_budgets)
         for other in victim_candidates
         if other.gang.name not in leaving and context.eviction_cost_gpu_s(other.gang.name) < lost
     ]
@@ -190,13 +196,16 @@ def why_cheaper_were_spared(
 
 
 def violates_inter_pod_constraints(
-    search: searches.Search, gang: gangs.Gang, plan: preemption.Preemption | reasons.Rejection, context: EvictionContext
+    search: searches.PlacementSearch,
+    gang: gangs.Gang,
+    plan: preemption.PreemptionPlan | reasons.Rejection,
+    context: EvictionContext,
 ) -> bool:
     """Return whether the placement in a preemption plan violates the gang's spread or pod (anti-)affinity constraints."""
     if isinstance(plan, reasons.Rejection) or not (gang.has_inter_pod_rules or gang.companions):
         return False
     if not mixed_gangs.leaves_capacity_for_companions(
-        victim_search.without(search.snapshot, plan.victims), gang, plan.placement
+        victim_search.snapshot_without_victims(search.snapshot, plan.victims), gang, plan.placement
     ):
         return True
     return separate_roles.violates_any_hard_rule(
@@ -205,19 +214,19 @@ def violates_inter_pod_constraints(
 
 
 def choose_victims_under_pod_constraints(
-    search: searches.Search,
+    search: searches.PlacementSearch,
     gang: gangs.Gang,
-    victim_candidates: Sequence[victim_search.Running],
+    victim_candidates: Sequence[victim_search.CandidateVictim],
     context: EvictionContext,
-) -> preemption.Preemption | reasons.Rejection:
+) -> preemption.PreemptionPlan | reasons.Rejection:
     """Choose victims for a gang with inter-pod constraints, such as topology spread.
 
     The gang is first placed as if all candidates were gone. Victims are then chosen on exactly those nodes. If its
     pods must share a label value, each value is searched instead, which makes use of its free nodes.
     """
-    free, emptied = search.snapshot, victim_search.without(search.snapshot, victim_candidates)
+    free, emptied = search.snapshot, victim_search.snapshot_without_victims(search.snapshot, victim_candidates)
     answer = separate_roles.place_under_all_hard_rules(
-        search.on(emptied), gang, _list_surviving_gangs(victim_candidates, context)
+        search.with_snapshot(emptied), gang, _list_surviving_gangs(victim_candidates, context)
     )
     if isinstance(answer, reasons.Rejection):
         return answer
@@ -225,9 +234,11 @@ def choose_victims_under_pod_constraints(
         return min(on_one_value, key=lambda plan: compute_loss(plan.victims, gang, context))
     bound = spread_placement.pin_pods_to_placement_nodes(free.topology, gang, answer)
     whole = mixed_gangs.add_companions_as_pinned_roles(free, emptied, bound, answer)
-    plan = preemption.preempt(free, whole, search.score, victim_candidates, search.tiers)
-    plan = preemption.with_quota(search, whole, victim_candidates, plan, context.quota_to_free_milli(victim_candidates))
-    if whole is not bound and isinstance(plan, preemption.Preemption):
+    plan = preemption.plan_preemption(free, whole, search.score, victim_candidates, search.tiers)
+    plan = preemption.add_victims_to_free_quota(
+        search, whole, victim_candidates, plan, context.quota_to_free_milli(victim_candidates)
+    )
+    if whole is not bound and isinstance(plan, preemption.PreemptionPlan):
         plan = replace(
             plan,
             placement=followed_gangs.remove_followers_from_placement(bound, plan.placement, search.score, search.tiers),
@@ -240,23 +251,25 @@ def choose_victims_under_pod_constraints(
 
 
 def _generate_plan_per_label_value(
-    search: searches.Search,
+    search: searches.PlacementSearch,
     gang: gangs.Gang,
-    victim_candidates: Sequence[victim_search.Running],
+    victim_candidates: Sequence[victim_search.CandidateVictim],
     context: EvictionContext,
-) -> Iterator[preemption.Preemption]:
+) -> Iterator[preemption.PreemptionPlan]:
     """Yield a valid preemption for each value of the node label that the gang's pods must share, where there is one."""
     for confined in label_values.confine_to_each_label_value(search.snapshot.topology, gang):
-        plan = preemption.preempt(search.snapshot, confined, search.score, victim_candidates, search.tiers)
-        plan = preemption.with_quota(
+        plan = preemption.plan_preemption(search.snapshot, confined, search.score, victim_candidates, search.tiers)
+        plan = preemption.add_victims_to_free_quota(
             search, confined, victim_candidates, plan, context.quota_to_free_milli(victim_candidates)
         )
-        if isinstance(plan, preemption.Preemption) and not violates_inter_pod_constraints(search, gang, plan, context):
+        if isinstance(plan, preemption.PreemptionPlan) and not violates_inter_pod_constraints(
+            search, gang, plan, context
+        ):
             yield plan
 
 
 def _list_surviving_gangs(
-    victims: Sequence[victim_search.Running], context: EvictionContext
+    victims: Sequence[victim_search.CandidateVictim], context: EvictionContext
 ) -> list[holdings.PlacedGang]:
     names = {victim.gang.name for victim in victims if not context.count_remaining_pods(victim)}
     return [placed for placed in context.placed_gangs if placed.gang.name not in names]

@@ -17,7 +17,7 @@ from scheduler.core.gang.tenants import quota_cover, quotas
 from scheduler.core.model import gangs
 from scheduler.core.placement.evictions import victim_search
 
-Victims = Sequence[victim_search.Running]
+Victims = Sequence[victim_search.CandidateVictim]
 
 
 @dataclass(eq=False)
@@ -81,11 +81,11 @@ class CoveredJobExchanges:
         """
         if (tenant := self.find_tenant_losing_guarantee(victims, exchanged)) is None:
             return set()
-        on_node = defaultdict[int, list[victim_search.Running]](list)
+        on_node = defaultdict[int, list[victim_search.CandidateVictim]](list)
         for each in (each for each in victims if each.gang.tenant == tenant):
             on_node[each.grants[0].node].append(each)
         runs = Counter[int]()
-        for grant in victim_search.grants_of(each for each in candidates if each.gang.tenant == tenant):
+        for grant in victim_search.grants_of_victims(each for each in candidates if each.gang.tenant == tenant):
             runs[grant.node] += grant.gpu_milli
         affordable: list[int] = []
         for row in sorted(on_node, key=lambda row: (runs[row], row)):

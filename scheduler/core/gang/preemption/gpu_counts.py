@@ -59,12 +59,12 @@ class GpuCountCheck:
         """The free milli-GPUs of each node, and the roles that they cannot hold."""
         snapshot, found = self.free(), []
         free = snapshot.gpu_free.sum(axis=1)
-        for role, count in zip(self.request.roles, refusals.smallest(self.request), strict=True):
+        for role, count in zip(self.request.roles, refusals.minimum_pod_counts_by_role(self.request), strict=True):
             pod, usable = role.request, snapshot.up
             if not (milli := min(each.total_gpu_milli for each in (pod, *pod.alternatives))):
                 continue
             if not (self.may_open_nodes or pod.alternatives):
-                usable = usable & (self.scoring.demand(pod).eligible > 0)
+                usable = usable & (self.scoring.compile_request(pod).eligible > 0)
             if (pods := count - int((free // milli) @ usable)) > 0:
                 found.append(_Shortage(pods, milli, usable.tolist()))
         return free.tolist(), found

@@ -22,12 +22,12 @@ MAX_SEARCHES_PER_PASS = 2
 
 
 def find_moves(
-    search: searches.Search,
+    search: searches.PlacementSearch,
     gang: gangs.Gang,
     context: EvictionContext,
-    among: Sequence[victim_search.Running] | None = None,
+    among: Sequence[victim_search.CandidateVictim] | None = None,
     restrict: defragmentation.Restriction | None = None,
-) -> defragmentation.Defragmentation | None:
+) -> defragmentation.DefragmentationPlan | None:
     """Find whole gangs to move to other nodes so that `gang` fits, or return None. They keep their current sizes.
 
     The search is `among` the given gangs, or else among all that `gang` may move.
@@ -42,4 +42,4 @@ def find_moves(
             for each in able
         ]
     plan = defragmentation.find_moves(search, gang, among, MAX_MOVED_GANGS, trials, restrict)
-    return plan if isinstance(plan, defragmentation.Defragmentation) and plan.moves else None
+    return plan if isinstance(plan, defragmentation.DefragmentationPlan) and plan.moves else None

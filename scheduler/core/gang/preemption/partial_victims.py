@@ -16,8 +16,8 @@ from scheduler.core.gang.preemption.eviction_contexts import EvictionContext
 from scheduler.core.model import gangs, reasons
 from scheduler.core.placement import engine, placements, searches
 from scheduler.core.placement.evictions import least_loss, preemption, spare_pods, victim_search
-from scheduler.core.placement.evictions.spare_pods import Divisible, Unit
-from scheduler.core.placement.evictions.victim_search import Running
+from scheduler.core.placement.evictions.spare_pods import EvictionUnit, ShrinkableVictim
+from scheduler.core.placement.evictions.victim_search import CandidateVictim
 
 MAX_SHRUNK_GANGS = 32
 """The maximum number of gangs besides the first victims that are divided, lowest priority and cost per GPU first."""
@@ -37,14 +37,14 @@ TIE_BREAK_FACTOR = 1024
 COST_BITS = 22
 """Lost work is scaled down to this many bits, so that sums of costs fit in the search's 64-bit integers."""
 
-Plan = preemption.Preemption
+Plan = preemption.PreemptionPlan
 
 
 def minimize_pod_losses(
-    search: searches.Search,
+    search: searches.PlacementSearch,
     gang: gangs.Gang,
     plan: Plan | reasons.Rejection,
-    victim_candidates: Sequence[Running],
+    victim_candidates: Sequence[CandidateVictim],
     context: EvictionContext,
 ) -> Plan | reasons.Rejection:
     """Return the preemption that loses least if gangs can lose single pods, or `plan` if none is better.
@@ -52,7 +52,7 @@ def minimize_pod_losses(
     A rejection can become a plan too, if a candidate that may lose only some pods has offered the wrong ones.
     """
     victims = plan.victims if isinstance(plan, Plan) else ()
-    if not (victims if isinstance(plan, Plan) else any(each.keeps for each in victim_candidates)):
+    if not (victims if isinstance(plan, Plan) else any(each.kept_ranks for each in victim_candidates)):
         return plan
     if not any(context.placed_gangs[each.gang.name].can_shrink for each in victim_candidates):
         return plan
@@ -74,10 +74,10 @@ def minimize_pod_losses(
 class _PartialEvictionSearch:
     """One search for a preemption that loses less than the `first_victims` do, by taking only some pods of a gang."""
 
-    search: searches.Search
+    search: searches.PlacementSearch
     gang: gangs.Gang
-    first_victims: Sequence[Running]
-    victim_candidates: Sequence[Running]
+    first_victims: Sequence[CandidateVictim]
+    victim_candidates: Sequence[CandidateVictim]
     context: EvictionContext
     _importance: dict[str, float] = field(init=False)
     _highest_importance: float = field(init=False)
@@ -101,17 +101,20 @@ class _PartialEvictionSearch:
             ):
                 return
             answer = engine.place(
-                victim_search.without(search.snapshot, victims), self.gang, search.score, search.tiers
+                victim_search.snapshot_without_victims(search.snapshot, victims), self.gang, search.score, search.tiers
             )
-            if isinstance(answer, placements.Placement) and victim_search.quota(victims) >= self._quota_to_free:
-                yield Plan(tuple(victims), answer, sum(each.price for each in victims))
+            if (
+                isinstance(answer, placements.Placement)
+                and victim_search.total_freed_quota(victims) >= self._quota_to_free
+            ):
+                yield Plan(tuple(victims), answer, sum(each.eviction_cost for each in victims))
 
-    def _loss_sort_key(self, victims: Sequence[Running]) -> tuple[int, ...]:
+    def _loss_sort_key(self, victims: Sequence[CandidateVictim]) -> tuple[int, ...]:
         """Return the sort key of a set of victims: disruption budgets, costs, pods, and whole gangs."""
         context = self.context
         costs = [(each, context.partial_eviction_cost_gpu_s(each)) for each in victims]
         first = sum(self._primary_cost(each.gang.name, each, cost) for each, cost in costs)
-        pods = {each.gang.name: len(each.grants) for each in victims if each.keeps}
+        pods = {each.gang.name: len(each.grants) for each in victims if each.kept_ranks}
         excess = context.shared.count_pods_over_budget((each.gang.name for each in victims), pods)
         return (
             excess,
@@ -121,12 +124,12 @@ class _PartialEvictionSearch:
             len(victims) - len(pods),
         )
 
-    def _primary_cost(self, name: str, part: Running, cost: int) -> int:
+    def _primary_cost(self, name: str, part: CandidateVictim, cost: int) -> int:
         """Return the part of a `cost` that is compared first; see `eviction_search.primary_cost`."""
         restarts = self.context.restart_cost_gpu_s(name, len(part.grants))
         return eviction_search.primary_cost(cost, restarts, self._highest_importance, self._importance[name])
 
-    def _min_primary_cost(self, victim: Running) -> int:
+    def _min_primary_cost(self, victim: CandidateVictim) -> int:
         """Return a lower bound of `_primary_cost` for any loss of a candidate.
 
         Most cost more than all first victims.
@@ -135,30 +138,36 @@ class _PartialEvictionSearch:
         if not context.placed_gangs[name].can_shrink:
             return self._primary_cost(name, victim, context.partial_eviction_cost_gpu_s(victim))
         grants = context.placed_gangs[name].placement.grants
-        pod = Running(victim.gang, (min(grants, key=lambda grant: grant.gpu_milli),))
-        work = context.work_since_start_gpu_s(name) * pod.weight // Running(victim.gang, grants).weight
+        pod = CandidateVictim(victim.gang, (min(grants, key=lambda grant: grant.gpu_milli),))
+        work = (
+            context.work_since_start_gpu_s(name)
+            * pod.freed_gpu_milli
+            // CandidateVictim(victim.gang, grants).freed_gpu_milli
+        )
         return self._primary_cost(name, pod, work + context.restart_cost_gpu_s(name, 1))
 
-    def _trim_first_victims(self) -> list[Running]:
+    def _trim_first_victims(self) -> list[CandidateVictim]:
         """Return the first victims, each without the pods that need not go. The most important keep theirs first."""
         victims, search = {each.gang.name: each for each in self.first_victims}, self.search
 
-        def suffices(name: str, part: Running) -> bool:
+        def suffices(name: str, part: CandidateVictim) -> bool:
             leaving = list((victims | {name: part}).values())
-            free = victim_search.without(search.snapshot, leaving)
-            return victim_search.quota(leaving) >= self._quota_to_free and engine.fits(
+            free = victim_search.snapshot_without_victims(search.snapshot, leaving)
+            return victim_search.total_freed_quota(leaving) >= self._quota_to_free and engine.minimum_size_fits(
                 free, self.gang, search.score, search.tiers
             )
 
         for victim in sorted(self.first_victims, key=self._cheapest_first_sort_key, reverse=True):
             if divisible := self.context.find_shrink_options(victim):
-                victims[victim.gang.name] = divisible.least_loss(partial(suffices, victim.gang.name)) or victim
+                victims[victim.gang.name] = (
+                    divisible.find_smallest_sufficient_loss(partial(suffices, victim.gang.name)) or victim
+                )
         return list(victims.values())
 
-    def _cheapest_first_sort_key(self, victim: Running) -> tuple[float, float, str]:
-        return self._importance[victim.gang.name], victim.price / victim.weight, victim.gang.name
+    def _cheapest_first_sort_key(self, victim: CandidateVictim) -> tuple[float, float, str]:
+        return self._importance[victim.gang.name], victim.eviction_cost / victim.freed_gpu_milli, victim.gang.name
 
-    def _generate_pod_level_victims(self) -> Iterator[list[Running]]:
+    def _generate_pod_level_victims(self) -> Iterator[list[CandidateVictim]]:
         """Yield lists of victims, chosen among single pods or segments of gangs that can shrink, and among all other gangs.
 
         A failed search yields an empty list. The search knows no minimum sizes. If it takes too much of a gang, that
@@ -170,14 +179,14 @@ class _PartialEvictionSearch:
             able = [each for each in able if self._min_primary_cost(each) <= most]
         able = eviction_search.select_useful_candidates(self.search.snapshot.topology, self.gang, able)
         divided = self._select_shrinkable_candidates([each for each in able if each.gang.preemptible])
-        whole = [each for each in able if each.gang.name not in divided and not each.broken]
+        whole = [each for each in able if each.gang.name not in divided and not each.violated_budgets]
         for _ in range(MAX_ROUNDS if divided else 0):
             victims, lost = self._choose_cheapest_gangs_and_units(
                 whole, divided, {name: list(each.units) for name, each in divided.items()}
             )
-            overdrawn = [name for name, units in lost.items() if not divided[name].can_lose(units)]
+            overdrawn = [name for name, units in lost.items() if not divided[name].can_lose_units(units)]
             if not overdrawn:
-                yield victims + [divided[name].losing(units) for name, units in lost.items()]
+                yield victims + [divided[name].victim_losing_units(units) for name, units in lost.items()]
                 return
             yield self._choose_victims_within_minimums(whole, divided)
             whole += [each.whole for each in map(divided.pop, overdrawn) if each.may_end]
@@ -185,40 +194,45 @@ class _PartialEvictionSearch:
                 return
 
     def _choose_victims_within_minimums(
-        self, whole: Sequence[Running], divided: Mapping[str, Divisible]
-    ) -> list[Running]:
+        self, whole: Sequence[CandidateVictim], divided: Mapping[str, ShrinkableVictim]
+    ) -> list[CandidateVictim]:
         """Choose victims so that none of the `divided` gangs loses more than it can afford."""
         offered = {name: _losable_units_per_node(each) for name, each in divided.items()}
         for _ in range(MAX_ROUNDS):
             victims, lost = self._choose_cheapest_gangs_and_units(whole, divided, offered)
-            overdrawn = [name for name, units in lost.items() if not divided[name].can_lose(units)]
+            overdrawn = [name for name, units in lost.items() if not divided[name].can_lose_units(units)]
             if not overdrawn:
-                return victims + [divided[name].losing(units) for name, units in lost.items()]
+                return victims + [divided[name].victim_losing_units(units) for name, units in lost.items()]
             for name in overdrawn:
-                offered[name] = divided[name].affordable(dict.fromkeys((*lost[name], *offered[name])))
+                offered[name] = divided[name].filter_losable_units(dict.fromkeys((*lost[name], *offered[name])))
         return []
 
-    def _select_shrinkable_candidates(self, victim_candidates: Sequence[Running]) -> dict[str, Divisible]:
+    def _select_shrinkable_candidates(
+        self, victim_candidates: Sequence[CandidateVictim]
+    ) -> dict[str, ShrinkableVictim]:
         """Return the candidates that keep working with fewer pods, each limited to what its disruption budgets allow."""
-        chosen, divided = {each.gang.name for each in self.first_victims}, dict[str, Divisible]()
+        chosen, divided = {each.gang.name for each in self.first_victims}, dict[str, ShrinkableVictim]()
         for victim in sorted(victim_candidates, key=self._cheapest_first_sort_key):
             name = victim.gang.name
             is_few = len(divided) < MAX_SHRUNK_GANGS and sum(len(other.units) for other in divided.values()) < MAX_UNITS
             each = self.context.find_shrink_options(victim) if name in chosen or is_few else None
             if each is not None and not each.stalls:
                 spare = min(each.spare, self.context.shared.allowed_disruptions_of_gang(name))
-                divided[name] = replace(each, spare=spare, may_end=False) if victim.broken else each
+                divided[name] = replace(each, spare=spare, may_end=False) if victim.violated_budgets else each
         return divided
 
     def _choose_cheapest_gangs_and_units(
-        self, whole: Sequence[Running], divided: Mapping[str, Divisible], offered: Mapping[str, list[Unit]]
-    ) -> tuple[list[Running], dict[str, list[Unit]]]:
+        self,
+        whole: Sequence[CandidateVictim],
+        divided: Mapping[str, ShrinkableVictim],
+        offered: Mapping[str, list[EvictionUnit]],
+    ) -> tuple[list[CandidateVictim], dict[str, list[EvictionUnit]]]:
         """Return the cheapest of the `whole` candidates and of the `offered` units with which the gang fits."""
         search, gang, context = self.search, self.gang, self.context
         undivided = {each.gang.name: each for each in whole}
         shift = max(0, max(map(context.eviction_cost_gpu_s, (*undivided, *divided))).bit_length() - COST_BITS)
 
-        def priced(name: str, part: Running, cost: int, tie: int) -> Running:
+        def priced(name: str, part: CandidateVictim, cost: int, tie: int) -> CandidateVictim:
             first = (self._primary_cost(name, part, cost) >> shift) * TIE_BREAK_FACTOR + tie * (
                 self._importance[name] == self._highest_importance
             )
@@ -230,42 +244,53 @@ class _PartialEvictionSearch:
             priced(name, each, context.partial_eviction_cost_gpu_s(each), TIE_BREAK_FACTOR - 1)
             for name, each in undivided.items()
         ]
-        units: dict[str, tuple[str, Unit]] = {}
+        units: dict[str, tuple[str, EvictionUnit]] = {}
         for name, each in divided.items():
             for unit, part in _build_unit_candidates(each, offered[name], context.work_since_start_gpu_s(name)):
                 tie = (
                     TIE_BREAK_FACTOR
                     - 2
-                    - spare_pods.share(TIE_BREAK_FACTOR // 4, unit.ranks.start, len(each.whole.grants))
+                    - spare_pods.proportional_share_rounded_up(
+                        TIE_BREAK_FACTOR // 4, unit.ranks.start, len(each.whole.grants)
+                    )
                 )
                 units[part.gang.name] = name, unit
                 pool.append(priced(name, part, part.cost + context.restart_cost_gpu_s(name, len(part.grants)), tie))
-        plan = preemption.preempt(search.snapshot, gang, search.score, pool, search.tiers)
-        plan = preemption.with_quota(search, gang, pool, plan, self._quota_to_free)
+        plan = preemption.plan_preemption(search.snapshot, gang, search.score, pool, search.tiers)
+        plan = preemption.add_victims_to_free_quota(search, gang, pool, plan, self._quota_to_free)
         if not (isinstance(plan, Plan) and plan.victims):
             return [], {}
-        plan = least_loss.least(search, gang, pool, plan, least_loss.TRIALS, self._quota_to_free)
+        plan = least_loss.find_cheapest_plan(search, gang, pool, plan, least_loss.MAX_FIT_CHECKS, self._quota_to_free)
         chosen, lost = {each.gang.name for each in plan.victims}, defaultdict(list)
         for name, unit in (owned for key, owned in units.items() if key in chosen):
             lost[name].append(unit)
         return [each for name, each in undivided.items() if name in chosen], lost
 
 
-def _losable_units_per_node(victim: Divisible) -> list[Unit]:
+def _losable_units_per_node(victim: ShrinkableVictim) -> list[EvictionUnit]:
     """Return the units to offer first: on each node, as many as the gang could lose if it lost no others."""
     on_node = defaultdict(list)
     for unit in victim.units:
         on_node[victim.whole.grants[unit.ranks.start].node].append(unit)
-    able = {unit for some in on_node.values() for unit in (some if victim.can_lose(some) else victim.affordable(some))}
-    able.update(victim.affordable(victim.units) if any(each.optional for each in victim.minimums) else ())
+    able = {
+        unit
+        for some in on_node.values()
+        for unit in (some if victim.can_lose_units(some) else victim.filter_losable_units(some))
+    }
+    able.update(victim.filter_losable_units(victim.units) if any(each.optional for each in victim.minimums) else ())
     return [unit for unit in victim.units if unit in able]
 
 
-def _build_unit_candidates(victim: Divisible, units: Sequence[Unit], cost: int) -> Iterator[tuple[Unit, Running]]:
+def _build_unit_candidates(
+    victim: ShrinkableVictim, units: Sequence[EvictionUnit], cost: int
+) -> Iterator[tuple[EvictionUnit, CandidateVictim]]:
     """Yield each unit as a candidate with a name of its own, and with its share of the gang's `cost` and quota."""
-    whole, weight = victim.whole, victim.whole.weight
+    whole, weight = victim.whole, victim.whole.freed_gpu_milli
     for unit in units:
         gang = gangs.Gang(f"{whole.gang.name} {unit.ranks.start}", whole.gang.roles[:1], priority=whole.gang.priority)
-        part = Running(gang, whole.grants[unit.ranks.start : unit.ranks.stop])
-        own_cost, quota = (spare_pods.share(amount, part.weight, weight) for amount in (cost, whole.quota))
+        part = CandidateVictim(gang, whole.grants[unit.ranks.start : unit.ranks.stop])
+        own_cost, quota = (
+            spare_pods.proportional_share_rounded_up(amount, part.freed_gpu_milli, weight)
+            for amount in (cost, whole.quota)
+        )
         yield unit, replace(part, cost=own_cost, quota=quota)

@@ -154,7 +154,7 @@ class PreemptionRights:
         able = (each for each in placed_gangs if each.gang.tenant in tenants or each.past_soft_or_idle_limit)
         return ((each, right) for each in able if (right := self.find_right_to_preempt(each)))
 
-    def victims_needing_exchange(self, victims: Iterable[victim_search.Running]) -> set[str]:
+    def victims_needing_exchange(self, victims: Iterable[victim_search.CandidateVictim]) -> set[str]:
         """Return the names of those victims that the gang may preempt only in exchange for borrowers."""
         every = (self.context.placed_gangs[each.gang.name] for each in victims)
         covered = (
@@ -329,7 +329,8 @@ class PreemptionRights:
         context = self.context
         return (
             self.shrink
-            and context.find_shrink_options(replace(context.build_candidate(victim.gang), least_pods=pods)) is not None
+            and context.find_shrink_options(replace(context.build_candidate(victim.gang), protected_pod_count=pods))
+            is not None
         )
 
     def may_reclaim_from_borrower(self, borrower: gangs.Gang) -> bool:
@@ -395,7 +396,7 @@ class PreemptionRights:
             context.find_shrink_options(context.build_candidate(gang)) if self.shrink and victim.can_shrink else None
         )
         return (
-            context.gang_before_and_after_preemption(divisible.smallest())
+            context.gang_before_and_after_preemption(divisible.victim_losing_one_unit())
             if divisible
             else borrowers.VictimLoss(gang, None)
         )

@@ -49,7 +49,7 @@ def compute_head_reservation(
         # In a large cluster one of the first ends usually suffices, and freeing half of all gangs is slow.
         middle = min((low + high) // 2, 4 * low + NEAR_ENDS)
         trial = _copy_with_grants_released(before_low, ends[low : middle + 1])
-        if engine.fits(trial, head, scored, tiers):
+        if engine.minimum_size_fits(trial, head, scored, tiers):
             high, with_high = middle, trial
         else:
             low, before_low = middle + 1, trial
@@ -106,7 +106,7 @@ def does_head_fit_beside_placement(
     """Return whether the head of the queue still fits at its expected start time if `placement` is allocated too."""
     trial = head_reservation.free_at_start.copy()
     bulk.take_all(trial, placement.grants)
-    return engine.fits(trial, head_reservation.head, scored, tiers)
+    return engine.minimum_size_fits(trial, head_reservation.head, scored, tiers)
 
 
 def _copy_with_grants_released(

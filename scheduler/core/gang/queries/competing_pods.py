@@ -33,7 +33,7 @@ def find_competitors_and_nodes(state: state_views.StateView, gang: gangs.Gang) -
     fleet = state.scoring.topology
     for each in _list_competitors(state, gang):
         both = (
-            _count_fitting_pods_per_node(state, node_capacity.empty_fleet(fleet), each) > 0
+            _count_fitting_pods_per_node(state, node_capacity.empty_cluster_snapshot(fleet), each) > 0
         ) & state.usable_capacity_for(gang).nodes
         if nodes := {fleet.nodes[row].name for row in np.flatnonzero(both & state.snapshot.up).tolist()}:
             yield each, nodes
@@ -98,7 +98,7 @@ def _list_competitors(state: state_views.StateView, gang: gangs.Gang) -> list[Co
 def _count_fitting_pods_per_node(
     state: state_views.StateView, free: snapshots.Snapshot, competitor: Competitor
 ) -> node_capacity.Counts:
-    return node_capacity.pods_at_most(free, competitor.request, state.scoring.demand)
+    return node_capacity.max_pods_over_alternatives(free, competitor.request, state.scoring.compile_request)
 
 
 def _copy_with_grants_taken(free: snapshots.Snapshot, grants: Grants) -> snapshots.Snapshot | None:

@@ -169,7 +169,7 @@ def _explain_idle_gpus_for_growing(
 
 def _iterate_gpu_pod_demands(state: state_views.StateView, gang: gangs.Gang) -> Iterator[demands.Demand]:
     asked = (each for role in gang.roles for each in (role.request, *role.request.alternatives))
-    return (state.scoring.demand(each) for each in asked if each.gpus)
+    return (state.scoring.compile_request(each) for each in asked if each.gpus)
 
 
 def _nodes_with_suitable_free_gpu(state: state_views.StateView, gang: gangs.Gang) -> Mask:
@@ -183,7 +183,7 @@ def _nodes_with_suitable_free_gpu(state: state_views.StateView, gang: gangs.Gang
 def _nodes_that_fit_a_pod(state: state_views.StateView, gang: gangs.Gang) -> Mask:
     found = np.zeros_like(state.snapshot.up)
     for pod in _iterate_gpu_pod_demands(state, gang):
-        found |= node_capacity.pods_that_fit(state.snapshot, pod) > 0
+        found |= node_capacity.count_fitting_pods_by_node(state.snapshot, pod) > 0
     return found
 
 

@@ -46,7 +46,7 @@ def move_to_healthiest_nodes(
         gangs.with_excluded_domains(gang, confirmed.difference(state.capacity.node_names_of(placement.grants))),
         placement,
     )
-    search = state.placement_search_inputs.on(state.capacity.free_capacity_for(gang))
+    search = state.placement_search_inputs.with_snapshot(state.capacity.free_capacity_for(gang))
 
     def score_redundancy(option: RequestAndPlacement) -> list[int]:
         request, answer = option
@@ -73,7 +73,7 @@ def _find_healthiest_placement(
     def place_no_slower(gang: gangs.Gang) -> placements.Placement | None:
         """Accept no slower placement: most such nodes do not fail, but a lower bandwidth costs for sure."""
         other, levels = place_as_many_pods(gang), fleet.tree.levels
-        if other is None or other.choices != answer.choices or not other.is_as_well_linked(answer):
+        if other is None or other.choices != answer.choices or not other.has_links_as_good_as(answer):
             return None
         wanted = min(levels.index(answer.level), fleet.tree.level_index(gang.constraint.preferred) or 0)
         return other if levels.index(other.level) >= wanted else None

@@ -148,7 +148,7 @@ def _place_only_on_nodes(
 
 def has_capacity(state: StateView, free: snapshots.Snapshot, request: gangs.Gang) -> bool:
     """Return whether `free` has the resources for all pods of a request. Rules between pods may still keep it out."""
-    return engine.fits(free, request, state.scoring, state.tiers)
+    return engine.minimum_size_fits(free, request, state.scoring, state.tiers)
 
 
 def fits_under_hard_constraints(
@@ -247,6 +247,6 @@ def estimate_head_reservation(state: StateView, head: queues.QueueEntry) -> back
         ends = [(at, ended), *(each for each in ends if each[0] > at)]
 
 
-def build_search_on_free_capacity(state: StateView, gang: gangs.Gang) -> searches.Search:
+def build_search_on_free_capacity(state: StateView, gang: gangs.Gang) -> searches.PlacementSearch:
     """Return the inputs of a placement search on the free capacity that this gang may use now."""
-    return state.placement_search_inputs.on(state.capacity.free_capacity_for(gang))
+    return state.placement_search_inputs.with_snapshot(state.capacity.free_capacity_for(gang))

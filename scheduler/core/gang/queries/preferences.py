@@ -36,8 +36,8 @@ class PlacementContext:
     evicted_gangs: Collection[str] = ()
 
     @property
-    def search_on_free_capacity(self) -> searches.Search:
-        return self.state.placement_search_inputs.on(self.free)
+    def search_on_free_capacity(self) -> searches.PlacementSearch:
+        return self.state.placement_search_inputs.with_snapshot(self.free)
 
     def place_under_hard_constraints(self, request: gangs.Gang) -> Answer:
         """Place a variant of the demand's gang under the hard constraints alone, with the best score."""
@@ -136,7 +136,7 @@ def _prefer_fast_links_to_kept_pods(
 def _prefer_separate_gpus_for_shares(
     choice: PlacementContext, request: gangs.Gang, answer: placements.Placement
 ) -> RequestAndPlacement:
-    return request, separate_shares.preferred(choice.place_under_hard_constraints, request, answer)
+    return request, separate_shares.retry_on_separate_gpus(choice.place_under_hard_constraints, request, answer)
 
 
 def prefer_faster_nodes(

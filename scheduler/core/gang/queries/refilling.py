@@ -51,7 +51,8 @@ def find_ranks_irreplaceable_in_place(
 
     def count(row: int, options: Iterable[requests.PodRequest]) -> int:
         return sum(
-            int(node_capacity.pods_that_fit(free, state.scoring.demand(option), row, row + 1)[0]) for option in options
+            int(node_capacity.count_fitting_pods_by_node(free, state.scoring.compile_request(option), row, row + 1)[0])
+            for option in options
         )
 
     surplus: list[int] = []
@@ -127,7 +128,9 @@ def place_missing_pods(
         else state.placed_gangs
     )
     if not kept:
-        return separate_roles.place_under_all_hard_rules(state.placement_search_inputs.on(available), asked, others)
+        return separate_roles.place_under_all_hard_rules(
+            state.placement_search_inputs.with_snapshot(available), asked, others
+        )
     attempt = partial(
         replacements.place_missing_pods, available, kept=kept, score=state.scoring, tiers=state.tiers, chosen=chosen
     )
@@ -135,5 +138,5 @@ def place_missing_pods(
     if isinstance(first, reasons.Rejection) or not asked.balances:
         return first
     return spread_replacements.rebalance_new_pods(
-        state.placement_search_inputs.on(available), asked, kept, first, list(others)
+        state.placement_search_inputs.with_snapshot(available), asked, kept, first, list(others)
     )

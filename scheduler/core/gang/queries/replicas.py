@@ -8,7 +8,7 @@ from scheduler.core.placement import placements, searches
 
 def improve_replica_placement(
     state: state_views.StateView,
-    search: searches.Search,
+    search: searches.PlacementSearch,
     gang: gangs.Gang,
     answer: placements.Placement,
     place: pool_replicas.Placer,
@@ -52,7 +52,7 @@ def _should_avoid_idle_nodes(state: state_views.StateView, gang: gangs.Gang) -> 
     A service does. Where nodes are guaranteed to tenants, so does what may be a notebook, which nobody can move.
     """
     stays = gang.serves or (state.ledger.quotas and not (gang.movable and gang.preemptible))
-    return bool(stays) and state.scoring.for_gang(gang).policy.spec.pods.rule == "opportunity-cost"
+    return bool(stays) and state.scoring.with_policy_of_gang(gang).policy.spec.pods.rule == "opportunity-cost"
 
 
 def score_redundancy(state: state_views.StateView, placement: placements.Placement) -> list[int]:

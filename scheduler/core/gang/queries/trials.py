@@ -21,7 +21,7 @@ class TrialState:
     """
 
     state: StateView
-    victims: Sequence[victim_search.Running] = ()
+    victims: Sequence[victim_search.CandidateVictim] = ()
     removed_pods: frozenset[str] = frozenset()
     taken: Sequence[snapshots.Grant] = ()
 
@@ -47,7 +47,7 @@ class TrialState:
             # The non-gang pods are slow to copy, and usually get nothing of what is freed.
             changes_pods = self.taken or capacity.foreign.overcommitted_nodes or capacity.health.tainted_gpus
             capacity = capacity.copy() if changes_pods else replace(capacity, snapshot=capacity.snapshot.copy())
-            capacity.release_grants(victim_search.grants_of(self.victims))
+            capacity.release_grants(victim_search.grants_of_victims(self.victims))
             capacity.reallocate_freed_grants(self.taken)
         return capacity
 
@@ -55,7 +55,7 @@ class TrialState:
         placed_gangs = self.state.placed_gangs.copy()
         for victim in self.victims:
             before = placed_gangs.remove(victim.gang.name)
-            if keeps := victim.keeps:
+            if keeps := victim.kept_ranks:
                 gang, grants = (
                     gangs.gang_after_shrinking(before.gang, keeps),
                     tuple(before.placement.grants[rank] for rank in keeps),

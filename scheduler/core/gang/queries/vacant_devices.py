@@ -76,10 +76,12 @@ def _place_replacements(
     found = []
     for gang in (blocking_gangs.drop_exclusions_caused_by(each, ended) for each in new):
         answer = separate_roles.place_under_all_hard_rules(
-            state.placement_search_inputs.on(free), gangs.with_excluded_domains(gang, elsewhere), staying
+            state.placement_search_inputs.with_snapshot(free), gangs.with_excluded_domains(gang, elsewhere), staying
         )
         if not isinstance(answer, placements.Placement):
-            answer = separate_roles.place_under_all_hard_rules(state.placement_search_inputs.on(free), gang, staying)
+            answer = separate_roles.place_under_all_hard_rules(
+                state.placement_search_inputs.with_snapshot(free), gang, staying
+            )
         if not isinstance(answer, placements.Placement):
             break
         bulk.take_all(free, answer.grants)

@@ -237,7 +237,7 @@ class EndlessGangs:
         ends = [(turn, own[name]) for turn, name in enumerate(order, 1)]
         free = node_choice.free_capacity_after_gangs_end(state, gang, staying, victims)
         nodes, ended_count = node_choice.find_nodes_with_earliest_start(
-            state.placement_search_inputs.on(free), gang, ends, 0
+            state.placement_search_inputs.with_snapshot(free), gang, ends, 0
         )
         ended = order[: int(ended_count)] if nodes else []
         there = ((name, node) for name in ended for node in nodes.intersection(state.capacity.node_names_of(own[name])))

@@ -169,7 +169,9 @@ class NearestNodes:
 
     def _compute_node_ranking(self, gang: gangs.Gang, free: dict[int, snapshots.Snapshot]) -> NodeRanking | None:
         state = self.state
-        first = next((stage for stage in free if engine.fits(free[stage], gang, state.scoring, state.tiers)), None)
+        first = next(
+            (stage for stage in free if engine.minimum_size_fits(free[stage], gang, state.scoring, state.tiers)), None
+        )
         if first is None:
             return None
         roles = sorted(filter(quotas.role_cost_milli, gang.roles), key=quotas.role_cost_milli, reverse=True)
@@ -181,7 +183,9 @@ class NearestNodes:
                 there = gangs.with_excluded_domains(there, self._node_names_in_mask(~best), role.name)
             tries = itertools.product((there, gang), dict.fromkeys((first, max(free))))
             answers = (
-                separate_roles.place_ignoring_other_gangs(state.placement_search_inputs.on(free[stage]), each)
+                separate_roles.place_ignoring_other_gangs(
+                    state.placement_search_inputs.with_snapshot(free[stage]), each
+                )
                 for each, stage in tries
             )
             found = next((each for each in answers if isinstance(each, placements.Placement)), None)
@@ -195,12 +199,15 @@ class NearestNodes:
 
     def _build_pod_slots_for_role(self, role: gangs.Role, free: dict[int, snapshots.Snapshot]) -> PodSlots:
         """Return how many more pods of a role each node can take in each stage, and at what cost."""
-        alternatives = [self.state.scoring.demand(pod) for pod in (role.request, *role.request.alternatives)]
+        alternatives = [self.state.scoring.compile_request(pod) for pod in (role.request, *role.request.alternatives)]
         before, parts = np.zeros(len(self._taken), dtype=np.int64), []
         for stage, snapshot in free.items():
             pods = np.maximum(
                 before,
-                np.max([node_capacity.pods_that_fit(snapshot, alternative) for alternative in alternatives], axis=0),
+                np.max(
+                    [node_capacity.count_fitting_pods_by_node(snapshot, alternative) for alternative in alternatives],
+                    axis=0,
+                ),
             )
             rows = np.flatnonzero(pods > before)
             parts.append(

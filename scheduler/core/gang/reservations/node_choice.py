@@ -71,7 +71,7 @@ def free_capacity_after_gangs_end(
 
 
 def find_nodes_with_earliest_start(
-    search: searches.Search, gang: gangs.Gang, ends: Sequence[End], now: float
+    search: searches.PlacementSearch, gang: gangs.Gang, ends: Sequence[End], now: float
 ) -> NodesAndStart:
     """Return the nodes on which a gang can start soonest, and that time; or no nodes and infinity."""
     ends = [(now, ()), *ends]  # It may fit already.
@@ -79,7 +79,7 @@ def find_nodes_with_earliest_start(
     def place(time: float) -> label_values.Answer:
         free = search.snapshot.copy()
         bulk.release_all(free, [grant for end, grants in ends if end <= time for grant in grants])
-        return separate_roles.place_ignoring_other_gangs(search.on(free), gang)
+        return separate_roles.place_ignoring_other_gangs(search.with_snapshot(free), gang)
 
     if gang.label_rules or gang.roles_apart or gang.companions:  # The engine ignores the rules among a gang's pods.
         times = [*sorted({end for end, _ in ends if end < math.inf}), math.inf]
@@ -96,7 +96,9 @@ def find_nodes_with_earliest_start(
 
 
 def find_nodes_with_fewest_busy_gpus(
-    search: searches.Search, gang: gangs.Gang, running: Iterable[tuple[gangs.Gang, tuple[snapshots.Grant, ...]]]
+    search: searches.PlacementSearch,
+    gang: gangs.Gang,
+    running: Iterable[tuple[gangs.Gang, tuple[snapshots.Grant, ...]]],
 ) -> frozenset[str]:
     """Return the nodes on which a gang would fit after the fewest running GPUs are freed.
 
@@ -104,25 +106,27 @@ def find_nodes_with_fewest_busy_gpus(
     """
     lower = gang.priority - 1  # This makes every running gang a possible victim.
     victims = [
-        victim_search.Running(replace(other, priority=lower, preemptible=True), grants, max(1, other.gpus))
+        victim_search.CandidateVictim(replace(other, priority=lower, preemptible=True), grants, max(1, other.gpus))
         for other, grants in running
     ]
-    plan = preemption.preempt(search.snapshot, gang, search.score, victims, search.tiers, MAX_FIT_CHECKS)
+    plan = preemption.plan_preemption(search.snapshot, gang, search.score, victims, search.tiers, MAX_FIT_CHECKS)
     if isinstance(plan, reasons.Rejection):
         return frozenset()
     answer: label_values.Answer = plan.placement
     if label_values.violates_label_rules(search.snapshot.topology, gang, plan.placement):
-        answer = label_values.place_under_label_rules(search.on(victim_search.without(search.snapshot, victims)), gang)
+        answer = label_values.place_under_label_rules(
+            search.with_snapshot(victim_search.snapshot_without_victims(search.snapshot, victims)), gang
+        )
     if gang.roles_apart and isinstance(answer, placements.Placement):
         answer = separate_roles.place_again_if_roles_collide(
-            search.on(victim_search.without(search.snapshot, victims)), gang, answer
+            search.with_snapshot(victim_search.snapshot_without_victims(search.snapshot, victims)), gang, answer
         )
     if gang.companions and isinstance(answer, placements.Placement):
-        emptied = victim_search.without(search.snapshot, victims)
+        emptied = victim_search.snapshot_without_victims(search.snapshot, victims)
         if not mixed_gangs.leaves_capacity_for_companions(emptied, gang, answer):
-            answer = separate_roles.place_ignoring_other_gangs(search.on(emptied), gang)
+            answer = separate_roles.place_ignoring_other_gangs(search.with_snapshot(emptied), gang)
     return _node_names_of_placement(search, answer) if isinstance(answer, placements.Placement) else frozenset()
 
 
-def _node_names_of_placement(search: searches.Search, placement: placements.Placement) -> frozenset[str]:
+def _node_names_of_placement(search: searches.PlacementSearch, placement: placements.Placement) -> frozenset[str]:
     return frozenset(search.snapshot.topology.nodes[node].name for node in placement.nodes)

@@ -429,8 +429,8 @@ def _is_blocked_by_advance_reservations(state: state_views.StateView, gang: gang
     own = state.reservations.with_purpose(Purpose.STARVING).get(gang.name)
     if not nodes or (own is not None and own.owner is gang and own.nodes and own.nodes.isdisjoint(nodes)):
         return False
-    idle = node_capacity.empty_fleet(state.scoring.topology)
-    return not engine.fits(idle, gangs.with_excluded_domains(gang, nodes), state.scoring, state.tiers)
+    idle = node_capacity.empty_cluster_snapshot(state.scoring.topology)
+    return not engine.minimum_size_fits(idle, gangs.with_excluded_domains(gang, nodes), state.scoring, state.tiers)
 
 
 def has_quota_but_lacks_capacity(state: state_views.StateView, entry: queues.QueueEntry) -> bool:
@@ -507,7 +507,9 @@ def _choose_nodes_to_reserve(
     if not state.config.mode_rules.by_deadline:
         # Nodes with terminating pods become free first, and would go to later gangs.
         search = (
-            state.placement_search_inputs.on(node_choice.free_capacity_after_releasing(state, gang, lent, victims))
+            state.placement_search_inputs.with_snapshot(
+                node_choice.free_capacity_after_releasing(state, gang, lent, victims)
+            )
             if state.foreign.terminating or lent or victims
             else state.placement_search_inputs
         )

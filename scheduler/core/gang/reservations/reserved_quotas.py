@@ -129,9 +129,9 @@ def _check_fit_in_idle_cluster(state: state_views.StateView, entry: queues.Queue
     fits, until = entry.request_group.fits_alone
     if until <= state.now:
         fleet, booked = state.scoring.topology, exclusions.find_exclusions(state, entry.gang).nodes
-        idle = state.capacity.empty_cluster_with_outages(entry.gang) or node_capacity.empty_fleet(fleet)
+        idle = state.capacity.empty_cluster_with_outages(entry.gang) or node_capacity.empty_cluster_snapshot(fleet)
         gang = followed_gangs.add_all_future_followers(gangs.with_excluded_domains(entry.gang, booked), fleet)
-        fits = engine.fits(idle, gang, state.scoring, state.tiers)
+        fits = engine.minimum_size_fits(idle, gang, state.scoring, state.tiers)
         if caches_results:
             entry.request_group.fits_alone = fits, state.now + endless_gangs.CACHE_TTL_S
     return fits

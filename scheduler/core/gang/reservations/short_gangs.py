@@ -18,7 +18,7 @@ LEADER_S = 600.0
 
 
 def find_nodes_for_missing_pods(
-    search: searches.Search,
+    search: searches.PlacementSearch,
     incomplete_gangs: Iterable[tuple[gangs.Gang, dict[int, snapshots.Grant]]],
     fill: Fill | None = None,
 ) -> list[frozenset[str]]:
@@ -28,7 +28,7 @@ def find_nodes_for_missing_pods(
     left unchanged.
     """
     fill = fill or functools.partial(replacements.place_missing_pods, score=search.score, tiers=search.tiers)
-    trial, names = transactions.Plan(search.snapshot), []
+    trial, names = transactions.SnapshotTransaction(search.snapshot), []
     try:
         for gang, kept in incomplete_gangs:
             answer = fill(search.snapshot, gang, kept)
@@ -36,7 +36,7 @@ def find_nodes_for_missing_pods(
             if isinstance(answer, placements.Placement):
                 new = [grant for rank, grant in enumerate(answer.grants) if rank not in kept]
             for grant in new:
-                trial.take(grant)
+                trial.allocate(grant)
             names.append(frozenset(search.snapshot.topology.nodes[grant.node].name for grant in new))
     finally:
         trial.rollback()

@@ -48,4 +48,8 @@ def is_waiting_despite_free_capacity(state: state_views.StateView, name: str) ->
 def _fits_with_followers(state: state_views.StateView, gang: gangs.Gang, free: snapshots.Snapshot) -> bool:
     if gang.min_pods_to_start == gang.size:
         gang = followed_gangs.add_all_future_followers(gang, state.scoring.topology)
-    return bool(node_choice.find_nodes_with_earliest_start(state.placement_search_inputs.on(free), gang, (), 0.0).nodes)
+    return bool(
+        node_choice.find_nodes_with_earliest_start(
+            state.placement_search_inputs.with_snapshot(free), gang, (), 0.0
+        ).nodes
+    )

@@ -50,7 +50,7 @@ def minimum_size_cost_milli(gang: gangs.Gang) -> int:
     if gang.min_member and gang.min_member < gang.size:
         return sum(
             pods_cost_milli(count, role.request)
-            for role, count in zip(gang.roles, refusals.smallest(gang), strict=True)
+            for role, count in zip(gang.roles, refusals.minimum_pod_counts_by_role(gang), strict=True)
         )
     return gang_cost_milli(smallest_startable_gang(gang) if len(gang.roles) > 1 or gang.roles[0].followers else gang)
 
@@ -503,7 +503,7 @@ class Ledger:
         """
         if not self.quotas or gang.min_pods_to_start == gang.size:
             return self.restrict_to_models_with_quota(gang, within_nominal)
-        sizes = [size for size in map(sum, refusals.parts(gang)) if size >= gang.min_pods_to_start]
+        sizes = [size for size in map(sum, refusals.list_partial_gang_sizes(gang)) if size >= gang.min_pods_to_start]
 
         is_confined = self.must_stay_within_nominal_quota(gang)
 
@@ -928,7 +928,7 @@ class Ledger:
 def smallest_startable_gang(gang: gangs.Gang) -> gangs.Gang:
     """Return the pods for which a gang needs quota to start: an elastic gang's minimum, or all with their followers."""
     if 0 < gang.min_member < gang.size:
-        return gangs.truncate_to_first_pods(gang, sum(refusals.smallest(gang)))
+        return gangs.truncate_to_first_pods(gang, sum(refusals.minimum_pod_counts_by_role(gang)))
     later = gang.later_stage_roles or tuple(
         gangs.Role(f"after {role.name}", role.count * followers.count, followers.asks or role.request)
         for role in gang.roles

@@ -109,7 +109,7 @@ def _check_competing_pods(trial: TrialState, proposal: Proposal) -> Objection | 
         return None
     before, freed = (
         TrialState(state, removed_pods=proposal.removed_pods).simulated_state,
-        victim_search.grants_of(trial.victims),
+        victim_search.grants_of_victims(trial.victims),
     )
     lost = competing_pods.find_nodes_lost_to_competitors(before, proposal.request, freed, proposal.needed_grants)
     return Objection(COMPETITORS, lost) if lost else None
@@ -156,7 +156,7 @@ def _check_moved_gangs(trial: TrialState, proposal: Proposal) -> Objection | Non
     for new in (each.placement for each in proposal.moves):
         old = state.placed_gangs[new.gang.name].placement
         mixes_more = len(one_model.unwanted_model_mix(state, new)) > len(one_model.unwanted_model_mix(state, old))
-        if mixes_more or new.crossing > slowdowns.of_gang(state.scoring, old.gang, old.grants):
+        if mixes_more or new.crossing > slowdowns.crossing_slowdown_of_gang(state.scoring, old.gang, old.grants):
             return Objection("speed")
     shared = (
         state.build_eviction_context(state.now).shared if proposal.strategy is Strategy.MOVE else None

@@ -149,7 +149,7 @@ class MoveSearcher:
         if free[usable].sum() < entry.request_group.whole_gpus * quotas.WHOLE:
             return []
         sizes = (quotas.requested_pods_milli(1, role.request) for role in gang.roles)
-        pod, pods = max(each for each in zip(sizes, refusals.smallest(gang), strict=True) if each[1])
+        pod, pods = max(each for each in zip(sizes, refusals.minimum_pod_counts_by_role(gang), strict=True) if each[1])
 
         def select_blocking(some: list[holdings.PlacedGang]) -> list[holdings.PlacedGang]:
             after = free.tolist()
@@ -188,14 +188,16 @@ def build_move_candidate(
     placed: holdings.PlacedGang,
     excluded_nodes: frozenset[str],
     restart_constraints: node_constraints.NodeConstraints | None,
-) -> victim_search.Running:
+) -> victim_search.CandidateVictim:
     """Describe a placed gang as a candidate for the move search, restricted to nodes on which it runs no slower.
 
     It loses no work by the move, so its cost is its size, or 1 once it has notice.
     """
     name, fleet = placed.gang.name, state.scoring.topology
     excluded_nodes |= exclusions.find_exclusions(state, replace(placed.gang, name="")).nodes
-    speed = gpu_speeds.of_nodes(fleet, state.scoring.for_gang(placed.gang).policy.spec.run_time.speeds)
+    speed = gpu_speeds.relative_speed_by_node(
+        fleet, state.scoring.with_policy_of_gang(placed.gang).policy.spec.run_time.sorted_gpu_speeds
+    )
     own = min((speed[grant.node] for grant in placed.placement.grants if grant.mask), default=0)
     excluded_nodes |= {fleet.nodes[row].name for row in np.flatnonzero((speed < own) & (fleet.gpus > 0))}
     if restart_constraints is not None:
@@ -206,11 +208,11 @@ def build_move_candidate(
         state.ledger.restrict_to_current_models(placed.gang_with_allocated_pods_only()), excluded_nodes
     )
     cost = 1 if name in state.notices.given else quotas.requested_gpu_milli(gang)
-    return victim_search.Running(gang, placed.placement.grants, cost)
+    return victim_search.CandidateVictim(gang, placed.placement.grants, cost)
 
 
 def propose_cheapest_moves(
-    state: StateView, entry: queues.QueueEntry, among: Sequence[victim_search.Running] | None = None
+    state: StateView, entry: queues.QueueEntry, among: Sequence[victim_search.CandidateVictim] | None = None
 ) -> Proposal | None:
     """Propose the cheapest moves for a waiting gang, by default among all gangs that it may move."""
     demand, context = demands.build_for_waiting_gang(entry), state.build_eviction_context(state.now)

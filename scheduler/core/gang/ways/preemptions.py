@@ -74,7 +74,9 @@ def _generate_proposals_removing_more_pods(search: VictimSearch) -> Iterator[Pro
     if pods := _find_preemptible_foreign_pods(search):
         yield VictimSearch(state, demand, pods).propose_cheapest_victims()
     if state.foreign.members and not search.has_followers:
-        victim_candidates = {each.gang.name for _, able in search.candidate_sets() for each in able if not each.keeps}
+        victim_candidates = {
+            each.gang.name for _, able in search.candidate_sets() for each in able if not each.kept_ranks
+        }
         if members := {pod: name for pod, name in state.foreign.members.items() if name in victim_candidates}:
             yield _SearchCountingCompanionPods(state, demand, pods, members).propose_cheapest_victims()
             yield _SearchEvictingForCompanionPods(state, demand, pods, members).propose_cheapest_victims()
@@ -171,7 +173,7 @@ class _SearchCountingCompanionPods(VictimSearch):
         return None
 
     def companion_pods_of_victims(self, victims: Candidates) -> set[str]:
-        whole = {each.gang.name for each in victims if not each.keeps}
+        whole = {each.gang.name for each in victims if not each.kept_ranks}
         return {pod for pod, name in self.gang_by_pod.items() if name in whole}
 
 
@@ -185,10 +187,10 @@ class _SearchEvictingForCompanionPods(_SearchCountingCompanionPods):
         for pod, name in self.gang_by_pod.items():
             if pod not in removed_pods and (taken := state.foreign.grant_charged_to(pod)):
                 theirs[name].append(taken)
-        whole = {each.gang.name: each for each in victim_candidates if not each.keeps}
+        whole = {each.gang.name: each for each in victim_candidates if not each.kept_ranks}
         larger = [replace(each, grants=(*each.grants, *theirs[name])) for name, each in whole.items()]
         plan = eviction_search.choose_victims(
-            state.placement_search_inputs.on(self.free_capacity_without_pods(removed_pods)),
+            state.placement_search_inputs.with_snapshot(self.free_capacity_without_pods(removed_pods)),
             self.select_new_pods(request),
             larger,
             self.context,
@@ -236,7 +238,9 @@ class _SearchPreemptingUnplannedPods(VictimSearch):
 
     def _unplanned_candidates_after_evicting(self, victims: Candidates) -> frozenset[str]:
         return frozenset(
-            unplanned_victims.find_candidate_pods(self.state, self.request, set(victim_search.grants_of(victims)))
+            unplanned_victims.find_candidate_pods(
+                self.state, self.request, set(victim_search.grants_of_victims(victims))
+            )
         )
 
     def _add_victims_on_same_nodes(self, found: Proposal, victim_candidates: Candidates) -> Candidates:
@@ -245,12 +249,12 @@ class _SearchPreemptingUnplannedPods(VictimSearch):
         Returns none if even these free too little.
         """
 
-        def suffice(*some: victim_search.Running) -> bool:
+        def suffice(*some: victim_search.CandidateVictim) -> bool:
             free = self.free_capacity_without_pods(
                 self._unplanned_candidates_after_evicting(some) | self.state.foreign.terminating,
-                victim_search.grants_of(some),
+                victim_search.grants_of_victims(some),
             )
-            may_fit = victim_search.quota(some) >= self.context.quota_to_free_milli(
+            may_fit = victim_search.total_freed_quota(some) >= self.context.quota_to_free_milli(
                 victim_candidates
             ) and self.has_acceptable_placement(free)
             return may_fit and isinstance(self.place_under_hard_constraints(found.request, free), placements.Placement)
@@ -266,5 +270,7 @@ class _SearchPreemptingUnplannedPods(VictimSearch):
             del victims[each.gang.name]
             if not suffice(*victims.values()):
                 parts = self.context.find_shrink_options(each) if self.state.config.shrink else None
-                victims[each.gang.name] = (parts and parts.least_loss(partial(suffice, *victims.values()))) or each
+                victims[each.gang.name] = (
+                    parts and parts.find_smallest_sufficient_loss(partial(suffice, *victims.values()))
+                ) or each
         return [*victims.values()]

@@ -55,16 +55,16 @@ class Proposal:
     request: gangs.Gang
     placement: placements.Placement
     removed_pods: frozenset[str] = frozenset()
-    victims: Sequence[victim_search.Running] = ()
+    victims: Sequence[victim_search.CandidateVictim] = ()
     reason: effects.Eviction = effects.Eviction.MOVED
-    candidates: Sequence[victim_search.Running] = ()
+    candidates: Sequence[victim_search.CandidateVictim] = ()
     moves: Sequence[defragmentation.Move] = ()
     ignores_competitors: bool = False
     later_moves: tuple[str, ...] | None = None
     _exchanged: set[str] | None = field(default=None, init=False, repr=False)
 
     @property
-    def victims_and_moved_gangs(self) -> list[victim_search.Running]:
+    def victims_and_moved_gangs(self) -> list[victim_search.CandidateVictim]:
         """The victims and the moved gangs."""
         return [*self.victims, *(each.running for each in self.moves)]
 

@@ -196,7 +196,9 @@ def find_grants_after_pod_loss(
 def does_whole_gang_fit_anew(state: StateView, demand: Demand) -> bool:
     """Return whether the whole gang could be placed from scratch if it gave up the pods that it keeps."""
     gang = demand.gang
-    if engine.permanent_rejection(gang, state.scoring):  # `engine.fits` raises for a level that the cluster lacks.
+    if engine.find_permanent_rejection(
+        gang, state.scoring
+    ):  # `engine.minimum_size_fits` raises for a level that the cluster lacks.
         return False
     free, asked = (
         state.capacity.free_capacity_for(gang, demand.vacated).copy(),

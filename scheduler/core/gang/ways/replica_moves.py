@@ -143,7 +143,7 @@ def _plan_moves_after_preemption(
     """Plan the moves with which a gang fits once the `preempted_gangs` are evicted. No replica moves to their nodes."""
     context, demand = state.build_eviction_context(state.now), demands.build_for_waiting_gang(entry)
     preempted = [context.build_candidate(each.gang) for each in preempted_gangs]
-    free = state.capacity.free_capacity_after_terminations(gang, freed := victim_search.grants_of(preempted))
+    free = state.capacity.free_capacity_after_terminations(gang, freed := victim_search.grants_of_victims(preempted))
     if free.free_gpus < entry.request_group.whole_gpus or not context.ledger_after_preempting(preempted).has_quota_for(
         entry.gang
     ):
@@ -162,7 +162,7 @@ def _plan_moves_after_preemption(
 
     for _ in range(MAX_SEARCHES_PER_PLAN):
         tried.clear()
-        plan = move_search.find_moves(state.placement_search_inputs.on(free), gang, context, among, restrict)
+        plan = move_search.find_moves(state.placement_search_inputs.with_snapshot(free), gang, context, among, restrict)
         if plan or not tried:
             break
         among = [each for each in among if each.gang.name != tried[-1]]
@@ -192,7 +192,7 @@ def _exclude_nodes_of_other_moves(
 
 def _build_replica_move_candidate(
     state: StateView, placed: holdings.PlacedGang, free: snapshots.Snapshot, excluded_nodes: frozenset[str]
-) -> victim_search.Running | None:
+) -> victim_search.CandidateVictim | None:
     """Describe a replica for the search, or return None if no other node has capacity for it."""
     grants, rows = placed.placement.grants, list(placed.placement.nodes)
     ties = state.disruptions.movable[_get_service_name(placed.gang)][placed.gang.name]
@@ -203,7 +203,7 @@ def _build_replica_move_candidate(
         return None
     # The emptiest nodes are cleared first, so a new leader continues where this plan has begun.
     used = sum(int(free.topology.gpus[row]) - int(free.free_mask[row]).bit_count() for row in rows)
-    return victim_search.Running(running.gang, grants, running.price * max(1, used))
+    return victim_search.CandidateVictim(running.gang, grants, running.eviction_cost * max(1, used))
 
 
 def _exclude_less_redundant_domains(state: StateView, gang: gangs.Gang, earlier_moves: Moves) -> gangs.Gang:
@@ -219,7 +219,7 @@ def _exclude_less_redundant_domains(state: StateView, gang: gangs.Gang, earlier_
 
 
 def _does_pod_fit_any_node(state: StateView, pod: requests.PodRequest) -> bool:
-    return bool(node_capacity.pods_at_most(state.snapshot, pod, state.scoring.demand).any())
+    return bool(node_capacity.max_pods_over_alternatives(state.snapshot, pod, state.scoring.compile_request).any())
 
 
 def _get_service_name(gang: gangs.Gang) -> gangs.ServiceName:

@@ -24,8 +24,8 @@ from scheduler.core.snapshot import snapshots
 MAX_VICTIM_SEARCHES = 8
 """The maximum number of victim searches for one gang. Each retry excludes the nodes on which the last one failed."""
 
-Candidates = Sequence[victim_search.Running]
-Plan = preemption.Preemption
+Candidates = Sequence[victim_search.CandidateVictim]
+Plan = preemption.PreemptionPlan
 
 
 @dataclass(eq=False)
@@ -119,7 +119,7 @@ class VictimSearch:
         choice = preferences.PlacementContext(
             self.state,
             self.demand,
-            self.free_capacity_without_pods(found.removed_pods, victim_search.grants_of(rivals)),
+            self.free_capacity_without_pods(found.removed_pods, victim_search.grants_of_victims(rivals)),
         )
         for preference in (*preferences.PREFERENCES, preferences.prefer_faster_nodes):
             narrower, better = preference(choice, request, found.placement)
@@ -134,9 +134,17 @@ class VictimSearch:
     def _find_equally_cheap_candidates(self, proposal: Proposal) -> Candidates:
         """Return the candidates that could lose as little as a proposal's victims, or none without an alternative."""
         (_, highest, cost), placed_gangs = self._compute_loss(proposal), self.state.placed_gangs
-        cheap = (each for each in proposal.candidates if each.price <= cost or placed_gangs[each.gang.name].can_shrink)
+        cheap = (
+            each
+            for each in proposal.candidates
+            if each.eviction_cost <= cost or placed_gangs[each.gang.name].can_shrink
+        )
         able = [each for each in cheap if self._victim_importance(each) <= highest]
-        return able if len(victim_search.grants_of(able)) > len(victim_search.grants_of(proposal.victims)) > 0 else ()
+        return (
+            able
+            if len(victim_search.grants_of_victims(able)) > len(victim_search.grants_of_victims(proposal.victims)) > 0
+            else ()
+        )
 
     def _choose_victims_passing_checks(
         self, reason: effects.Eviction, victim_candidates: Candidates, request: gangs.Gang
@@ -177,11 +185,11 @@ class VictimSearch:
         It assumes that the `removed_pods` are gone, and that everything allocated to the victims becomes free.
         """
         removed_pods = self.add_terminating_pods_if_needed(removed_pods)
-        search = self.state.placement_search_inputs.on(self.free_capacity_without_pods(removed_pods))
+        search = self.state.placement_search_inputs.with_snapshot(self.free_capacity_without_pods(removed_pods))
         plan = self.choose_cheapest_victims(search, request, victim_candidates)
         # Victims may also keep the gang off nodes by anti-affinity or spread. A narrowed request has tried that already.
         may_open = request is self.request and blocking_gangs.may_be_excluded_by_other_gangs(self.demand.gang)
-        whole = [each for each in victim_candidates if not each.keeps] if may_open else []
+        whole = [each for each in victim_candidates if not each.kept_ranks] if may_open else []
         opening = (
             self._build_trial_placement_search(
                 search, self.build_request_after_evicting, whole
@@ -198,7 +206,7 @@ class VictimSearch:
         )
 
     def choose_cheapest_victims(
-        self, search: searches.Search, request: gangs.Gang, victim_candidates: Candidates
+        self, search: searches.PlacementSearch, request: gangs.Gang, victim_candidates: Candidates
     ) -> Plan | None:
         """Choose the victims that lose least, so that the demand's new pods fit."""
         new = self.select_new_pods(request)
@@ -228,7 +236,11 @@ class VictimSearch:
         )
 
     def _shrink_victims_if_allowed(
-        self, search: searches.Search, new: gangs.Gang, plan: Plan | reasons.Rejection, victim_candidates: Candidates
+        self,
+        search: searches.PlacementSearch,
+        new: gangs.Gang,
+        plan: Plan | reasons.Rejection,
+        victim_candidates: Candidates,
     ) -> Plan | None:
         """Return a plan whose victims lose only the pods that are needed, if shrinking is enabled.
 
@@ -241,23 +253,29 @@ class VictimSearch:
         )
         return less if isinstance(less, Plan) else None
 
-    def _place_beside_kept_pods(self, search: searches.Search, request: gangs.Gang, plan: Plan) -> Plan | None:
+    def _place_beside_kept_pods(self, search: searches.PlacementSearch, request: gangs.Gang, plan: Plan) -> Plan | None:
         """Return a plan with a placement for the whole gang, including the pods that it keeps, or None if there is none."""
-        evicted_gangs = {each.gang.name for each in plan.victims if not each.keeps}
+        evicted_gangs = {each.gang.name for each in plan.victims if not each.kept_ranks}
         answer = self.place_under_hard_constraints(
-            request, victim_search.without(search.snapshot, plan.victims), evicted_gangs
+            request, victim_search.snapshot_without_victims(search.snapshot, plan.victims), evicted_gangs
         )
         return replace(plan, placement=answer) if isinstance(answer, placements.Placement) else None
 
     def _build_trial_placement_search(
-        self, search: searches.Search, asked: blocking_gangs.RequestAfterEvictions, victim_candidates: Candidates
+        self,
+        search: searches.PlacementSearch,
+        asked: blocking_gangs.RequestAfterEvictions,
+        victim_candidates: Candidates,
     ) -> blocking_gangs.BlockingGangSearch:
         """Prepare a victim search that tries full placements, for constraints that the engine's search does not know.
 
         Gangs with a disruption budget come last.
         """
         last = 4 * holdings.PRIORITY_RANGE
-        order = {each.gang.name: self._victim_importance(each) + last * bool(each.broken) for each in victim_candidates}
+        order = {
+            each.gang.name: self._victim_importance(each) + last * bool(each.violated_budgets)
+            for each in victim_candidates
+        }
         return blocking_gangs.BlockingGangSearch(
             search,
             asked,
@@ -267,7 +285,7 @@ class VictimSearch:
             self.place_under_hard_constraints,
         )
 
-    def _victim_importance(self, victim: victim_search.Running) -> float:
+    def _victim_importance(self, victim: victim_search.CandidateVictim) -> float:
         return self.context.victim_importance(victim.gang.name, self.request)
 
     def _compute_loss(self, found: Plan | Proposal) -> eviction_search.Loss:
@@ -292,7 +310,7 @@ class VictimSearch:
         ):
             return False
         victims = {each.gang.name: each for each in draft.victims}
-        on_node: dict[int, dict[str, victim_search.Running]] = {}
+        on_node: dict[int, dict[str, victim_search.CandidateVictim]] = {}
         for each in draft.candidates:
             for grant in each.grants:
                 on_node.setdefault(grant.node, {})[each.gang.name] = each
@@ -301,7 +319,7 @@ class VictimSearch:
                 self.request, [*(victims | on_node[row]).values()], self.context
             ):
                 victims |= on_node[row]
-        freed = victim_search.grants_of(victims.values())
+        freed = victim_search.grants_of_victims(victims.values())
         return not competing_pods.find_nodes_lost_to_competitors(self.state, self.request, freed, draft.needed_grants)
 
     def _search_avoiding_unlent_gpus(self, found: Proposal, reason: effects.Eviction) -> Proposal:

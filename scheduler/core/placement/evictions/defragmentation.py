@@ -15,12 +15,12 @@ from scheduler.core.snapshot import bulk
 class Move:
     """A running gang and the new placement that it moves to."""
 
-    running: victim_search.Running
+    running: victim_search.CandidateVictim
     placement: placements.Placement
 
 
 @dataclass(frozen=True, slots=True)
-class Defragmentation:
+class DefragmentationPlan:
     """A gang's placement once some gangs have moved.
 
     Attributes
@@ -42,13 +42,13 @@ Restriction = Callable[[gangs.Gang, Sequence[Move]], gangs.Gang]
 
 
 def find_moves(
-    search: searches.Search,
+    search: searches.PlacementSearch,
     gang: gangs.Gang,
-    running: Sequence[victim_search.Running],
+    running: Sequence[victim_search.CandidateVictim],
     most: int = victim_search.NO_LIMIT,
     trials: int = victim_search.NO_LIMIT,
     restrict: Restriction | None = None,
-) -> Defragmentation | reasons.Rejection:
+) -> DefragmentationPlan | reasons.Rejection:
     """Plan moves of running gangs, regardless of priority, that let `gang` fit.
 
     Parameters
@@ -75,48 +75,57 @@ def find_moves(
     snapshot, score, tiers = search.snapshot, search.score, search.tiers
     answer = engine.place(snapshot, gang, score, tiers)
     if isinstance(answer, placements.Placement):
-        return Defragmentation((), answer, 0)
+        return DefragmentationPlan((), answer, 0)
     movable = [candidate for candidate in running if candidate.gang.preemptible]
-    movable.sort(key=lambda candidate: (candidate.burden, candidate.gang.name))
+    movable.sort(key=lambda candidate: (candidate.cost_with_pdb_tie_break, candidate.gang.name))
     if answer.permanent or not movable:
         return answer
-    emptied = victim_search.without(snapshot, movable)
-    pool = victim_search.pool(movable)
-    best: Defragmentation | None = None
-    ceiling = sum(candidate.burden for candidate in movable) + 1
-    budget = victim_search.Budget(trials)
-    least = victim_search.LeastBurden(snapshot, pool, gang) if trials == victim_search.NO_LIMIT else None
-    need = pod_counts.need(snapshot, emptied, gang, score) if least else None
-    for domain in victim_search.candidates(snapshot, emptied, gang, score):
-        if least and least.reaches(domain, ceiling):
+    emptied = victim_search.snapshot_without_victims(snapshot, movable)
+    pool = victim_search.build_victim_table(movable)
+    best: DefragmentationPlan | None = None
+    ceiling = sum(candidate.cost_with_pdb_tie_break for candidate in movable) + 1
+    budget = victim_search.FitCheckBudget(trials)
+    least = victim_search.VictimCostBounds(snapshot, pool, gang) if trials == victim_search.NO_LIMIT else None
+    need = pod_counts.compute_minimum_gpu_need(snapshot, emptied, gang, score) if least else None
+    for domain in victim_search.candidate_domains(snapshot, emptied, gang, score):
+        if least and least.must_cost_at_least(domain, ceiling):
             continue
-        fits = budget.counting(partial(engine.fits, gang=gang, score=score, tiers=tiers, within=domain))
+        fits = budget.wrap_fit_check(
+            partial(engine.minimum_size_fits, gang=gang, score=score, tiers=tiers, within=domain)
+        )
         try:
-            gone = victim_search.clear(snapshot, pool, domain, fits, ceiling, need)
-        except victim_search.SearchLimit:
+            moved_gangs = victim_search.find_victims_in_domain(snapshot, pool, domain, fits, ceiling, need)
+        except victim_search.SearchLimitReached:
             break
-        plan = None if gone is None or len(gone) > most else _resettle(search.inside(domain), gone, gang, restrict)
+        plan = (
+            None
+            if moved_gangs is None or len(moved_gangs) > most
+            else _place_gang_and_relocate_victims(search.restricted_to_domain(domain), moved_gangs, gang, restrict)
+        )
         if plan is not None:
             best = plan
-            ceiling = sum(move.running.burden for move in plan.moves)
+            ceiling = sum(move.running.cost_with_pdb_tie_break for move in plan.moves)
     return best or answer.with_causes_appended(Cause("NoMoves"))
 
 
-def _resettle(
-    search: searches.Search, gone: Sequence[victim_search.Running], gang: gangs.Gang, restrict: Restriction | None
-) -> Defragmentation | None:
+def _place_gang_and_relocate_victims(
+    search: searches.PlacementSearch,
+    moved_gangs: Sequence[victim_search.CandidateVictim],
+    gang: gangs.Gang,
+    restrict: Restriction | None,
+) -> DefragmentationPlan | None:
     """Plan to place `gang` without the `moved_gangs`, and then to place those. Return None if any does not fit."""
-    available = victim_search.without(search.snapshot, gone)
+    available = victim_search.snapshot_without_victims(search.snapshot, moved_gangs)
     placement = engine.place(available, gang, search.score, search.tiers, search.within)
     if not isinstance(placement, placements.Placement):
         return None
     bulk.take_all(available, placement.grants)
     moves: list[Move] = []
-    for moved in sorted(gone, key=lambda moved: (-moved.gang.gpus, moved.gang.name)):
+    for moved in sorted(moved_gangs, key=lambda moved: (-moved.gang.gpus, moved.gang.name)):
         request = restrict(moved.gang, moves) if restrict else moved.gang
         elsewhere = engine.place(available, request, search.score, search.tiers)
         if not isinstance(elsewhere, placements.Placement) or len(elsewhere.grants) < len(moved.grants):
             return None
         bulk.take_all(available, elsewhere.grants)
         moves.append(Move(moved, elsewhere))
-    return Defragmentation(tuple(moves), placement, sum(move.running.price for move in moves))
+    return DefragmentationPlan(tuple(moves), placement, sum(move.running.eviction_cost for move in moves))

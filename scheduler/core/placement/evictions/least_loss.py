@@ -14,100 +14,117 @@ from scheduler.core.placement.feasibility import domain_capacity, node_capacity,
 
 Ints = domain_capacity.Ints
 
-MOST = 14
+MAX_CANDIDATES = 14
 """The maximum number of candidate victims whose subsets are all compared (16,383 subsets)."""
 
-CELLS = 1 << 22
+MAX_TABLE_CELLS = 1 << 22
 """The limit on subsets times nodes evaluated at once. Candidates are dropped to stay within it."""
 
-TRIALS = 100
+MAX_FIT_CHECKS = 100
 """The maximum number of victim sets that are checked with the engine."""
 
 
-def least(
-    search: searches.Search,
+def find_cheapest_plan(
+    search: searches.PlacementSearch,
     gang: gangs.Gang,
-    weaker: Sequence[victim_search.Running],
-    plan: preemption.Preemption,
-    trials: int = TRIALS,
+    candidates: Sequence[victim_search.CandidateVictim],
+    plan: preemption.PreemptionPlan,
+    trials: int = MAX_FIT_CHECKS,
     quota: int = 0,
-) -> preemption.Preemption:
+) -> preemption.PreemptionPlan:
     """Return the cheapest preemption plan found, or `plan` if none is cheaper.
 
-    It considers GPUs, shares, partitions, CPU and memory. For a single role and at most `MOST` candidates, the result
+    It considers GPUs, shares, partitions, CPU and memory. For a single role and at most `MAX_CANDIDATES` candidates, the result
     is optimal.
 
     Parameters
     ----------
     candidates : sequence of Running
-        The candidate victims, including those of `plan`. Of more than `MOST`, only the plan's victims and the gangs
+        The candidate victims, including those of `plan`. Of more than `MAX_CANDIDATES`, only the plan's victims and the gangs
         with the lowest cost per milli-GPU are compared.
     trials : int
         The maximum number of fit checks.
     quota : int
-        As in `preemption.with_quota`.
+        As in `preemption.add_victims_to_free_quota`.
     """
-    bounds = victim_search.LeastBurden(search.snapshot, victim_search.pool(weaker), gang)
-    if bounds.reaches(searches.ROOT, _burden(plan)):
+    bounds = victim_search.VictimCostBounds(search.snapshot, victim_search.build_victim_table(candidates), gang)
+    if bounds.must_cost_at_least(searches.ROOT, _total_victim_cost(plan)):
         return plan
-    useful = bounds.nodes_below(_burden(plan))
-    if len(weaker) > MOST and (victims := cheapest_places.find(search, gang, weaker, plan, trials, useful)):
-        other = preemption.with_quota(search, gang, weaker, _first(search, gang, iter([victims]), plan), quota)
-        if isinstance(other, preemption.Preemption) and _burden(other) < _burden(plan):
+    useful = bounds.nodes_that_may_cost_less(_total_victim_cost(plan))
+    if len(candidates) > MAX_CANDIDATES and (
+        victims := cheapest_places.find_victims_greedily(search, gang, candidates, plan, trials, useful)
+    ):
+        other = preemption.add_victims_to_free_quota(
+            search, gang, candidates, _plan_for_first_sufficient_set(search, gang, iter([victims]), plan), quota
+        )
+        if isinstance(other, preemption.PreemptionPlan) and _total_victim_cost(other) < _total_victim_cost(plan):
             plan = other
-    movable = [each for each in _considered(weaker, plan) if each.burden < _burden(plan)]
-    sets = _cheaper(movable, _burden(plan), quota, partial(_roles_could_fit, search, gang, movable))
-    return _first(search, gang, itertools.islice(sets, trials), plan)
+    movable = [
+        each for each in _shortlist_victims(candidates, plan) if each.cost_with_pdb_tie_break < _total_victim_cost(plan)
+    ]
+    sets = _list_cheaper_victim_sets(
+        movable, _total_victim_cost(plan), quota, partial(_victim_sets_that_might_suffice, search, gang, movable)
+    )
+    return _plan_for_first_sufficient_set(search, gang, itertools.islice(sets, trials), plan)
 
 
-def _burden(plan: preemption.Preemption) -> int:
+def _total_victim_cost(plan: preemption.PreemptionPlan) -> int:
     """Return the eviction cost of a plan's victims, with violated PodDisruptionBudgets as a tie-break."""
-    return sum(victim.burden for victim in plan.victims)
+    return sum(victim.cost_with_pdb_tie_break for victim in plan.victims)
 
 
-def _first(
-    search: searches.Search,
+def _plan_for_first_sufficient_set(
+    search: searches.PlacementSearch,
     gang: gangs.Gang,
-    sets: Iterator[tuple[victim_search.Running, ...]],
-    plan: preemption.Preemption,
-) -> preemption.Preemption:
+    sets: Iterator[tuple[victim_search.CandidateVictim, ...]],
+    plan: preemption.PreemptionPlan,
+) -> preemption.PreemptionPlan:
     """Return a plan for the first victim set whose eviction lets the gang fit, or `plan` if there is none."""
     for subset in sets:
-        if engine.fits(victim_search.without(search.snapshot, subset), gang, search.score, search.tiers):
-            placement = engine.place(victim_search.without(search.snapshot, subset), gang, search.score, search.tiers)
+        if engine.minimum_size_fits(
+            victim_search.snapshot_without_victims(search.snapshot, subset), gang, search.score, search.tiers
+        ):
+            placement = engine.place(
+                victim_search.snapshot_without_victims(search.snapshot, subset), gang, search.score, search.tiers
+            )
             if isinstance(placement, placements.Placement):
-                return preemption.Preemption(subset, placement, sum(victim.price for victim in subset))
+                return preemption.PreemptionPlan(subset, placement, sum(victim.eviction_cost for victim in subset))
     return plan
 
 
-def _considered(
-    weaker: Sequence[victim_search.Running], plan: preemption.Preemption
-) -> tuple[victim_search.Running, ...]:
-    """Return at most `MOST` candidate victims: those of `plan`, then the gangs with the lowest cost per milli-GPU."""
+def _shortlist_victims(
+    candidates: Sequence[victim_search.CandidateVictim], plan: preemption.PreemptionPlan
+) -> tuple[victim_search.CandidateVictim, ...]:
+    """Return at most `MAX_CANDIDATES` candidate victims: those of `plan`, then the gangs with the lowest cost per milli-GPU."""
     victims = {victim.gang.name for victim in plan.victims}
 
-    def order(candidate: victim_search.Running) -> tuple[bool, float, str]:
+    def order(candidate: victim_search.CandidateVictim) -> tuple[bool, float, str]:
         held = sum(max(1, grant.gpu_milli) for grant in candidate.grants)
-        return candidate.gang.name not in victims, candidate.price / held, candidate.gang.name
+        return candidate.gang.name not in victims, candidate.eviction_cost / held, candidate.gang.name
 
-    movable = sorted((candidate for candidate in weaker if candidate.gang.preemptible), key=order)[:MOST]
-    while len(movable) > 1 and len({grant.node for other in movable for grant in other.grants}) << len(movable) > CELLS:
+    movable = sorted((candidate for candidate in candidates if candidate.gang.preemptible), key=order)[:MAX_CANDIDATES]
+    while (
+        len(movable) > 1
+        and len({grant.node for other in movable for grant in other.grants}) << len(movable) > MAX_TABLE_CELLS
+    ):
         movable.pop()
     return tuple(movable)
 
 
-def _cheaper(
-    movable: Sequence[victim_search.Running],
+def _list_cheaper_victim_sets(
+    movable: Sequence[victim_search.CandidateVictim],
     ceiling: int,
     quota: int,
     could_fit: Callable[[Ints], NDArray[np.bool_]],
-) -> Iterator[tuple[victim_search.Running, ...]]:
+) -> Iterator[tuple[victim_search.CandidateVictim, ...]]:
     """Yield, cheapest first, the victim sets that cost less than `ceiling`, free `quota` and pass `could_fit`."""
-    sets = node_headroom.every_set(len(movable))[1:]
-    price = sets @ np.array([victim.price for victim in movable], dtype=np.int64)
-    broken = sets @ np.array([min(victim.broken, victim_search.BUDGETS // 1000) for victim in movable], dtype=np.int64)
-    most = ceiling // victim_search.BUDGETS
-    cheap = np.flatnonzero((price < most) | ((price == most) & (broken < ceiling % victim_search.BUDGETS)))
+    sets = node_headroom.all_subsets_matrix(len(movable))[1:]
+    price = sets @ np.array([victim.eviction_cost for victim in movable], dtype=np.int64)
+    broken = sets @ np.array(
+        [min(victim.violated_budgets, victim_search.COST_SCALE // 1000) for victim in movable], dtype=np.int64
+    )
+    most = ceiling // victim_search.COST_SCALE
+    cheap = np.flatnonzero((price < most) | ((price == most) & (broken < ceiling % victim_search.COST_SCALE)))
     if quota:
         cheap = cheap[sets[cheap] @ np.array([victim.quota for victim in movable], dtype=np.int64) >= quota]
     if len(cheap):
@@ -116,31 +133,38 @@ def _cheaper(
         yield tuple(movable[turn] for turn in np.flatnonzero(sets[row]).tolist())
 
 
-def _roles_could_fit(
-    search: searches.Search, gang: gangs.Gang, movable: Sequence[victim_search.Running], sets: Ints
+def _victim_sets_that_might_suffice(
+    search: searches.PlacementSearch, gang: gangs.Gang, movable: Sequence[victim_search.CandidateVictim], sets: Ints
 ) -> NDArray[np.bool_]:
     """Return for each victim set whether each role, on its own, might fit. It is True unless counts rule that out."""
-    snapshot, emptied = search.snapshot, victim_search.without(search.snapshot, movable)
+    snapshot, emptied = search.snapshot, victim_search.snapshot_without_victims(search.snapshot, movable)
     rows = {grant.node for victim in movable for grant in victim.grants}
     able = np.ones(len(sets), dtype=np.bool_)
-    for role, count in zip(gang.roles, refusals.smallest(gang), strict=True):
+    for role, count in zip(gang.roles, refusals.minimum_pod_counts_by_role(gang), strict=True):
         if not count or role.request.alternatives:
             continue
-        pod = search.score.demand(role.request)
-        now, most = node_capacity.pods_that_fit(snapshot, pod), node_capacity.pods_that_fit(emptied, pod)
-        above = search.tree.ancestor[domain_capacity.bounds(search.tree, gang.constraint, role).required]
-        held = np.bincount(above[above >= 0], now[above >= 0]).astype(np.int64)
-        if held.max(initial=0) >= count:
+        pod = search.score.compile_request(role.request)
+        now, most = (
+            node_capacity.count_fitting_pods_by_node(snapshot, pod),
+            node_capacity.count_fitting_pods_by_node(emptied, pod),
+        )
+        above = search.topology_tree.ancestor[
+            domain_capacity.resolve_role_constraints(search.topology_tree, gang.constraint, role).required
+        ]
+        pods_by_domain = np.bincount(above[above >= 0], now[above >= 0]).astype(np.int64)
+        if pods_by_domain.max(initial=0) >= count:
             continue
         gains: dict[int, Ints] = {}
         gaining = [row for row in rows if most[row] > now[row] and above[row] >= 0]
-        for headroom in node_headroom.of(snapshot, pod, movable, gaining, most):
+        for headroom in node_headroom.build_node_headrooms(snapshot, pod, movable, gaining, most):
             table, domain = (
-                headroom.pods(node_headroom.every_set(len(headroom.turns))) - now[headroom.row],
+                headroom.max_pods_after_evictions(node_headroom.all_subsets_matrix(len(headroom.victim_indices)))
+                - now[headroom.row],
                 int(above[headroom.row]),
             )
             gains[domain] = (
-                gains.get(domain, 0) + table[sets[:, headroom.turns] @ (1 << np.arange(len(headroom.turns)))]
+                gains.get(domain, 0)
+                + table[sets[:, headroom.victim_indices] @ (1 << np.arange(len(headroom.victim_indices)))]
             )
-        able &= np.any([held[domain] + gain >= count for domain, gain in gains.items()], axis=0)
+        able &= np.any([pods_by_domain[domain] + gain >= count for domain, gain in gains.items()], axis=0)
     return able

@@ -37,7 +37,7 @@ class NodeHeadroom:
     snapshot: snapshots.Snapshot
     pod: demands.Demand
     row: int
-    turns: Ints
+    victim_indices: Ints
     milli: Ints
     slices: Ints
     amounts: Ints
@@ -46,12 +46,12 @@ class NodeHeadroom:
     most: int
     other_modes: Ints | None = None
 
-    def pods(self, sets: Ints) -> Ints:
+    def max_pods_after_evictions(self, sets: Ints) -> Ints:
         """Return an upper bound on the pods that fit after evicting each set. A row of `sets` has 1 for each victim."""
         others = ((self.free + sets @ self.amounts) // self.each).min(axis=1)
-        return np.asarray(np.maximum(0, np.minimum(self.by_gpus(sets), others)))
+        return np.asarray(np.maximum(0, np.minimum(self.pods_fitting_gpus_after_evictions(sets), others)))
 
-    def by_gpus(self, sets: Ints) -> Ints:
+    def pods_fitting_gpus_after_evictions(self, sets: Ints) -> Ints:
         """Return how many pods fit after evicting each victim set, considering only GPUs."""
         snapshot, pod, row = self.snapshot, self.pod, self.row
         if pod.kind is requests.RequestKind.CPU:
@@ -60,14 +60,14 @@ class NodeHeadroom:
         used = cut - sets @ self.slices
         free = np.where((cut > 0) & (used == 0), snapshots.FULL, snapshot.gpu_free[row] + sets @ self.milli)
         if pod.kind is requests.RequestKind.SHARE and self.other_modes is not None:
-            in_the_way = snapshot.held_otherwise(pod.request.sharing, row) > sets @ self.other_modes
-            free = np.where(in_the_way & (free < snapshots.FULL), 0, free)
+            has_blocking_share = snapshot.held_otherwise(pod.request.sharing, row) > sets @ self.other_modes
+            free = np.where(has_blocking_share & (free < snapshots.FULL), 0, free)
         if pod.parts:
-            fit = device_capacity.parts_that_fit(free // pod.gpu_milli, pod, slice(row, row + 1))
+            fit = device_capacity.count_fitting_multipart_pods(free // pod.gpu_milli, pod, slice(row, row + 1))
             return np.minimum(fit.astype(np.int64), self.most)
-        usable = device_capacity.usable_gpus(pod, snapshot.topology.width, slice(row, row + 1))
+        usable = device_capacity.eligible_gpu_matrix(pod, snapshot.topology.width, slice(row, row + 1))
         if pod.kind is requests.RequestKind.MIG:
-            tables = partitions.capacity_by_gpu(pod.layouts[snapshot.topology.shape[row]], len(cut))
+            tables = partitions.tabulate_fitting_instances_by_gpu(pod.layouts[snapshot.topology.shape[row]], len(cut))
             headroom = tables[np.arange(len(cut)), used]
             places = np.where((used > 0) | (free == snapshots.FULL), headroom, 0)
         else:
@@ -76,15 +76,15 @@ class NodeHeadroom:
 
 
 @cache
-def every_set(size: int) -> Ints:
+def all_subsets_matrix(size: int) -> Ints:
     """Return all subsets of `size` items as a 0/1 matrix, in which row i holds the bits of i."""
     return np.arange(1 << size)[:, None] >> np.arange(size) & 1
 
 
-def of(
+def build_node_headrooms(
     snapshot: snapshots.Snapshot,
     pod: demands.Demand,
-    movable: Sequence[victim_search.Running],
+    movable: Sequence[victim_search.CandidateVictim],
     rows: Collection[int],
     most: device_capacity.Counts,
 ) -> list[NodeHeadroom]:
@@ -92,15 +92,19 @@ def of(
 
     `most` gives the pods that fit on each node if all those gangs are evicted.
     """
-    held: dict[int, dict[int, list[snapshots.Grant]]] = {row: {} for row in sorted(rows)}
+    grants_by_node: dict[int, dict[int, list[snapshots.Grant]]] = {row: {} for row in sorted(rows)}
     for turn, holder in enumerate(movable):
         for grant in holder.grants:
-            if grant.node in held:
-                held[grant.node].setdefault(turn, []).append(grant)
-    return [_headroom(snapshot, pod, row, there, int(most[row])) for row, there in held.items() if there]
+            if grant.node in grants_by_node:
+                grants_by_node[grant.node].setdefault(turn, []).append(grant)
+    return [
+        _build_headroom_of_node(snapshot, pod, row, there, int(most[row]))
+        for row, there in grants_by_node.items()
+        if there
+    ]
 
 
-def _headroom(
+def _build_headroom_of_node(
     snapshot: snapshots.Snapshot, pod: demands.Demand, row: int, there: dict[int, list[snapshots.Grant]], most: int
 ) -> NodeHeadroom:
     """Tabulate one node's free resources and those of its candidate victims. `there` has the grants of each victim."""

@@ -11,7 +11,7 @@ from scheduler.core.snapshot import snapshots
 
 
 @dataclass(frozen=True, slots=True)
-class Need:
+class MinimumGpuNeed:
     """A necessary condition for a gang to fit: `pods` pods of `milli` milli-GPUs each.
 
     By node, `free` has the free milli-GPUs, and `most` the pods that fit if all candidate victims are evicted.
@@ -22,48 +22,50 @@ class Need:
     free: Sequence[int]
     most: Sequence[int]
 
-    def pods_on(self, node: int, freed: int) -> int:
+    def count_pods_fitting_on_node(self, node: int, freed: int) -> int:
         """Return an upper bound on the pods that fit on a node once evictions have `freed` so many milli-GPUs there."""
         return min(self.most[node], (self.free[node] + freed) // self.milli)
 
 
-def need(
+def compute_minimum_gpu_need(
     snapshot: snapshots.Snapshot, emptied: snapshots.Snapshot, gang: gangs.Gang, score: scorings.Scoring
-) -> Need | None:
+) -> MinimumGpuNeed | None:
     """Return the pod count and the GPUs per pod that a gang needs at least.
 
     The result is None if the gang has several roles, or if a count of GPUs does not tell whether it fits.
     """
-    counts, pod = refusals.smallest(gang), gang.roles[0].request
+    counts, pod = refusals.minimum_pod_counts_by_role(gang), gang.roles[0].request
     # The last partition of a GPU frees all of it.
     frees_partitions = (snapshot.slices_used != emptied.slices_used).any()
     if any(counts[1:]) or pod.alternatives or pod.mig or not pod.total_gpu_milli or frees_partitions:
         return None
-    most = node_capacity.pods_that_fit(emptied, score.demand(pod))
-    return Need(counts[0], pod.total_gpu_milli, snapshot.gpu_free.sum(axis=1).tolist(), most.tolist())
+    most = node_capacity.count_fitting_pods_by_node(emptied, score.compile_request(pod))
+    return MinimumGpuNeed(counts[0], pod.total_gpu_milli, snapshot.gpu_free.sum(axis=1).tolist(), most.tolist())
 
 
 @dataclass(slots=True)
-class Tally:
+class MissingPodCounter:
     """Counts the pods that do not fit yet on some `nodes`, while a search adds and removes victims."""
 
-    need: Need
+    need: MinimumGpuNeed
     nodes: range
-    lacking: int = field(init=False)
+    missing_pods: int = field(init=False)
     _freed: dict[int, int] = field(default_factory=dict)
 
     def __post_init__(self) -> None:
-        self.lacking = self.need.pods - sum(self.need.pods_on(node, 0) for node in self.nodes)
+        self.missing_pods = self.need.pods - sum(self.need.count_pods_fitting_on_node(node, 0) for node in self.nodes)
 
-    def free(self, grants: Iterable[snapshots.Grant], sign: int = 1) -> None:
+    def count_grants_as_freed(self, grants: Iterable[snapshots.Grant], sign: int = 1) -> None:
         """Count grants as free, or with a `sign` of -1 as taken again."""
         for grant in grants:
             if grant.node in self.nodes:
                 before = self._freed.get(grant.node, 0)
                 after = self._freed[grant.node] = before + sign * grant.gpu_milli
-                self.lacking -= self.need.pods_on(grant.node, after) - self.need.pods_on(grant.node, before)
+                self.missing_pods -= self.need.count_pods_fitting_on_node(
+                    grant.node, after
+                ) - self.need.count_pods_fitting_on_node(grant.node, before)
 
-    def would_suffice(self, grants: Sequence[snapshots.Grant]) -> bool:
+    def would_fit_after_freeing(self, grants: Sequence[snapshots.Grant]) -> bool:
         """Return whether all pods would fit if these grants were free too."""
         more = Counter[int]()
         for grant in grants:
@@ -72,5 +74,7 @@ class Tally:
         gained = 0
         for node, milli in more.items():
             before = self._freed.get(node, 0)
-            gained += self.need.pods_on(node, before + milli) - self.need.pods_on(node, before)
-        return gained >= self.lacking
+            gained += self.need.count_pods_fitting_on_node(node, before + milli) - self.need.count_pods_fitting_on_node(
+                node, before
+            )
+        return gained >= self.missing_pods

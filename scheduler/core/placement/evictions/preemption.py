@@ -12,7 +12,7 @@ from scheduler.core.snapshot import snapshots
 
 
 @dataclass(frozen=True, slots=True)
-class Preemption:
+class PreemptionPlan:
     """A gang's placement once its victims have been evicted.
 
     Attributes
@@ -25,19 +25,19 @@ class Preemption:
         Sum of the victims' costs.
     """
 
-    victims: tuple[victim_search.Running, ...]
+    victims: tuple[victim_search.CandidateVictim, ...]
     placement: placements.Placement
     cost: int
 
 
-def preempt(
+def plan_preemption(
     snapshot: snapshots.Snapshot,
     gang: gangs.Gang,
     score: scorings.Scoring,
-    running: Sequence[victim_search.Running],
+    running: Sequence[victim_search.CandidateVictim],
     tiers: bandwidths.Tiers = bandwidths.DEFAULT,
     trials: int = victim_search.NO_LIMIT,
-) -> Preemption | reasons.Rejection:
+) -> PreemptionPlan | reasons.Rejection:
     """Choose the cheapest lower-priority gangs to preempt so that `gang` fits.
 
     Parameters
@@ -57,98 +57,112 @@ def preempt(
 
     Notes
     -----
-    The cheapest victim set of any domain in `victim_search.candidates` wins. Ties go to fewer victims, then to the
-    domain tried first. The set is always minimal, and optimal if a domain has at most `victim_search.EXACT` candidates.
+    The cheapest victim set of any domain in `victim_search.candidate_domains` wins. Ties go to fewer victims, then to the
+    domain tried first. The set is always minimal, and optimal if a domain has at most `victim_search.MAX_EXHAUSTIVE_CANDIDATES` candidates.
     """
     # Explaining a rejection is slow, and the explanation is only needed if the search fails too.
     place = cache(partial(engine.place, snapshot, gang, score, tiers))
 
-    def without_victims(*causes: Cause) -> Preemption | reasons.Rejection:
+    def without_victims(*causes: Cause) -> PreemptionPlan | reasons.Rejection:
         answer = place()
         if isinstance(answer, placements.Placement):
-            return Preemption((), answer, 0)
+            return PreemptionPlan((), answer, 0)
         return answer if answer.permanent else answer.with_causes_appended(*causes)
 
     if (
         not gangs.is_simple_single_role_gang(gang)
-        or engine.permanent_rejection(gang, score)
-        or engine.fits(snapshot, gang, score, tiers)
+        or engine.find_permanent_rejection(gang, score)
+        or engine.minimum_size_fits(snapshot, gang, score, tiers)
     ):
         plan = without_victims()
-        if isinstance(plan, Preemption) or plan.permanent:
+        if isinstance(plan, PreemptionPlan) or plan.permanent:
             return plan
-    weaker = _weaker(gang, running)
-    weaker.sort(key=lambda victim: (victim.burden, victim.gang.priority, victim.gang.name))
-    emptied = victim_search.without(snapshot, weaker)
-    if not weaker or not engine.fits(emptied, gang, score, tiers):
-        return without_victims(_too_few(len(weaker), proven=True))
-    movable = victim_search.pool(weaker)
-    best: tuple[victim_search.Running, ...] | None = None
-    ceiling = sum(victim.burden for victim in weaker) + 1
-    budget = victim_search.Budget(trials)
+    weaker = _preemptible_lower_priority_gangs(gang, running)
+    weaker.sort(key=lambda victim: (victim.cost_with_pdb_tie_break, victim.gang.priority, victim.gang.name))
+    emptied = victim_search.snapshot_without_victims(snapshot, weaker)
+    if not weaker or not engine.minimum_size_fits(emptied, gang, score, tiers):
+        return without_victims(_too_few_victims_cause(len(weaker), proven=True))
+    movable = victim_search.build_victim_table(weaker)
+    best: tuple[victim_search.CandidateVictim, ...] | None = None
+    ceiling = sum(victim.cost_with_pdb_tie_break for victim in weaker) + 1
+    budget = victim_search.FitCheckBudget(trials)
     victims = tuple(weaker)
-    least = victim_search.LeastBurden(snapshot, movable, gang) if trials == victim_search.NO_LIMIT else None
-    need = pod_counts.need(snapshot, emptied, gang, score) if least else None
+    least = victim_search.VictimCostBounds(snapshot, movable, gang) if trials == victim_search.NO_LIMIT else None
+    need = pod_counts.compute_minimum_gpu_need(snapshot, emptied, gang, score) if least else None
     try:
-        for domain in victim_search.candidates(snapshot, emptied, gang, score):
-            if least and least.reaches(domain, ceiling):
+        for domain in victim_search.candidate_domains(snapshot, emptied, gang, score):
+            if least and least.must_cost_at_least(domain, ceiling):
                 continue
-            fits = budget.counting(partial(engine.fits, gang=gang, score=score, tiers=tiers, within=domain))
-            cleared = victim_search.clear(snapshot, movable, domain, fits, ceiling, need)
+            fits = budget.wrap_fit_check(
+                partial(engine.minimum_size_fits, gang=gang, score=score, tiers=tiers, within=domain)
+            )
+            cleared = victim_search.find_victims_in_domain(snapshot, movable, domain, fits, ceiling, need)
             if cleared is not None:
                 best = victims = cleared
-                ceiling = sum(victim.burden for victim in cleared)
+                ceiling = sum(victim.cost_with_pdb_tie_break for victim in cleared)
         # All victims are needed within their domain, but some may not be once the gang can use the whole cluster.
-        anywhere = budget.counting(partial(engine.fits, gang=gang, score=score, tiers=tiers))
-        victims = victim_search.prune(snapshot, victims, anywhere)
-    except victim_search.SearchLimit:
+        anywhere = budget.wrap_fit_check(partial(engine.minimum_size_fits, gang=gang, score=score, tiers=tiers))
+        victims = victim_search.drop_unneeded_victims(snapshot, victims, anywhere)
+    except victim_search.SearchLimitReached:
         if best is None:
-            return without_victims(_too_few(len(weaker), proven=False))
-    return _placed(searches.Search(snapshot, score, tiers), gang, victims)
+            return without_victims(_too_few_victims_cause(len(weaker), proven=False))
+    return _build_plan_for_victims(searches.PlacementSearch(snapshot, score, tiers), gang, victims)
 
 
-def with_quota(
-    search: searches.Search,
+def add_victims_to_free_quota(
+    search: searches.PlacementSearch,
     gang: gangs.Gang,
-    running: Sequence[victim_search.Running],
-    plan: Preemption | reasons.Rejection,
+    running: Sequence[victim_search.CandidateVictim],
+    plan: PreemptionPlan | reasons.Rejection,
     quota: int,
-) -> Preemption | reasons.Rejection:
+) -> PreemptionPlan | reasons.Rejection:
     """Extend a preemption plan until its victims also free `quota` milli-GPUs of quota, or return a rejection.
 
     The gangs with the lowest cost per unit of quota are added first, and then unnecessary victims are dropped.
     """
-    if isinstance(plan, reasons.Rejection) or victim_search.quota(plan.victims) >= quota:
+    if isinstance(plan, reasons.Rejection) or victim_search.total_freed_quota(plan.victims) >= quota:
         return plan
     names = {victim.gang.name for victim in plan.victims}
-    others = [other for other in _weaker(gang, running) if other.quota and other.gang.name not in names]
-    others.sort(key=lambda other: (other.burden / other.quota, other.gang.name))
+    others = [
+        other
+        for other in _preemptible_lower_priority_gangs(gang, running)
+        if other.quota and other.gang.name not in names
+    ]
+    others.sort(key=lambda other: (other.cost_with_pdb_tie_break / other.quota, other.gang.name))
     victims = list(plan.victims)
-    while victim_search.quota(victims) < quota:
+    while victim_search.total_freed_quota(victims) < quota:
         if not others:
             return reasons.Rejection(gang.name, reasons.Reason.QUOTA, nearest=f"tenant {gang.tenant}")
         victims.append(others.pop(0))
-    for spared in sorted(victims, key=lambda victim: (-victim.burden, victim.gang.name)):
+    for spared in sorted(victims, key=lambda victim: (-victim.cost_with_pdb_tie_break, victim.gang.name)):
         rest = [victim for victim in victims if victim is not spared]
-        available = victim_search.without(search.snapshot, rest)
-        if victim_search.quota(rest) >= quota and engine.fits(available, gang, search.score, search.tiers):
+        available = victim_search.snapshot_without_victims(search.snapshot, rest)
+        if victim_search.total_freed_quota(rest) >= quota and engine.minimum_size_fits(
+            available, gang, search.score, search.tiers
+        ):
             victims = rest
-    return _placed(search, gang, victims)
+    return _build_plan_for_victims(search, gang, victims)
 
 
-def _weaker(gang: gangs.Gang, running: Sequence[victim_search.Running]) -> list[victim_search.Running]:
+def _preemptible_lower_priority_gangs(
+    gang: gangs.Gang, running: Sequence[victim_search.CandidateVictim]
+) -> list[victim_search.CandidateVictim]:
     """Return the preemptible running gangs whose priority is lower than that of `gang`."""
     return [other for other in running if other.gang.preemptible and other.gang.priority < gang.priority]
 
 
-def _placed(search: searches.Search, gang: gangs.Gang, victims: Sequence[victim_search.Running]) -> Preemption:
-    """Build the `Preemption` for victims whose eviction has already been shown to let the gang fit."""
-    final = engine.place(victim_search.without(search.snapshot, victims), gang, search.score, search.tiers)
+def _build_plan_for_victims(
+    search: searches.PlacementSearch, gang: gangs.Gang, victims: Sequence[victim_search.CandidateVictim]
+) -> PreemptionPlan:
+    """Build the `PreemptionPlan` for victims whose eviction has already been shown to let the gang fit."""
+    final = engine.place(
+        victim_search.snapshot_without_victims(search.snapshot, victims), gang, search.score, search.tiers
+    )
     if not isinstance(final, placements.Placement):
         raise snapshots.InvariantError(f"gang {gang.name} fits without its victims by counts, but has no placement")
-    return Preemption(tuple(victims), final, sum(victim.price for victim in victims))
+    return PreemptionPlan(tuple(victims), final, sum(victim.eviction_cost for victim in victims))
 
 
-def _too_few(victims: int, proven: bool) -> Cause:
+def _too_few_victims_cause(victims: int, proven: bool) -> Cause:
     """Return the cause that there are no possible victims, or that evicting all of them would not be enough."""
     return Cause.from_facts("TooFewVictims", count=victims, proven=proven) if victims else Cause("NoVictims")

@@ -9,14 +9,14 @@ from scheduler.core.model import divisions, gangs
 from scheduler.core.placement.evictions import victim_search
 
 
-class Unit(NamedTuple):
+class EvictionUnit(NamedTuple):
     """The pods that can only be evicted together: one pod, or the pods of one segment."""
 
     role: str
     ranks: range
 
 
-def units(gang: gangs.Gang, staying: int) -> Iterator[Unit]:
+def list_eviction_units(gang: gangs.Gang, staying: int) -> Iterator[EvictionUnit]:
     """Yield a gang's units in rank order, without those that contain one of its first `staying` pods."""
     first, sizes = 0, dict(gang.division.segments)
     for role in gang.roles:
@@ -24,12 +24,12 @@ def units(gang: gangs.Gang, staying: int) -> Iterator[Unit]:
         if role.count % step:  # Pods are missing, so the borders of its segments are unknown.
             step = role.count
         starts = range(first, first + role.count, step)
-        yield from (Unit(role.name, range(start, start + step)) for start in starts if start >= staying)
+        yield from (EvictionUnit(role.name, range(start, start + step)) for start in starts if start >= staying)
         first += role.count
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class Divisible:
+class ShrinkableVictim:
     """A candidate victim that can keep running with fewer pods.
 
     Attributes
@@ -38,7 +38,7 @@ class Divisible:
         The candidate with all its grants.
     gang : Gang
         Its pods that have grants.
-    units : tuple of Unit
+    units : tuple of EvictionUnit
         What it can lose, highest ranks first.
     spare : int
         How many pods it can lose in all.
@@ -50,16 +50,16 @@ class Divisible:
         Returns `Running.quota` for some of its pods.
     """
 
-    whole: victim_search.Running
+    whole: victim_search.CandidateVictim
     gang: gangs.Gang
-    units: tuple[Unit, ...]
+    units: tuple[EvictionUnit, ...]
     spare: int
     minimums: tuple[divisions.RoleMinimum, ...]
     may_end: bool
     stalls: bool
     quota_of: Callable[[gangs.Gang], int]
 
-    def affordable(self, wanted: Iterable[Unit]) -> list[Unit]:
+    def filter_losable_units(self, wanted: Iterable[EvictionUnit]) -> list[EvictionUnit]:
         """Return those of `wanted` that the gang can lose together. Earlier ones take precedence."""
         counts = Counter({role.name: role.count for role in self.gang.roles})
         minimums = {role: each for each in self.minimums for role in each.roles}
@@ -77,55 +77,61 @@ class Divisible:
             spare -= pods
         return taken
 
-    def can_lose(self, lost: Sequence[Unit]) -> bool:
+    def can_lose_units(self, lost: Sequence[EvictionUnit]) -> bool:
         """Return whether losing these units, highest ranks first, takes no further pod with them."""
         is_all = sum(len(unit.ranks) for unit in lost) == len(self.whole.grants)
-        return self.may_end if is_all else len(self.affordable(lost)) == len(lost)
+        return self.may_end if is_all else len(self.filter_losable_units(lost)) == len(lost)
 
-    def losing(self, lost: Iterable[Unit]) -> victim_search.Running:
+    def victim_losing_units(self, lost: Iterable[EvictionUnit]) -> victim_search.CandidateVictim:
         """Return the victim that loses just these units."""
         whole, ranks = self.whole, {rank for unit in lost for rank in unit.ranks}
         keeps = tuple(rank for rank in range(len(whole.grants)) if rank not in ranks)
         if not keeps:
             return whole
-        part = replace(whole, grants=tuple(whole.grants[rank] for rank in sorted(ranks)), keeps=keeps)
-        cost = whole.price if self.stalls else share(whole.price, part.weight, whole.weight)
+        part = replace(whole, grants=tuple(whole.grants[rank] for rank in sorted(ranks)), kept_ranks=keeps)
+        cost = (
+            whole.eviction_cost
+            if self.stalls
+            else proportional_share_rounded_up(whole.eviction_cost, part.freed_gpu_milli, whole.freed_gpu_milli)
+        )
         return replace(
             part,
             cost=cost,
             quota=whole.quota and whole.quota - self.quota_of(gangs.subset_without_role_layout(self.gang, set(keeps))),
         )
 
-    def most(self) -> victim_search.Running:
+    def victim_losing_most_pods(self) -> victim_search.CandidateVictim:
         """Return the victim that loses as many pods as it can, from its highest rank down."""
-        return self.losing(self.affordable(self.units))
+        return self.victim_losing_units(self.filter_losable_units(self.units))
 
-    def smallest(self) -> victim_search.Running:
+    def victim_losing_one_unit(self) -> victim_search.CandidateVictim:
         """Return the victim that loses only its last unit."""
-        return self.losing(self.affordable(self.units)[:1])
+        return self.victim_losing_units(self.filter_losable_units(self.units)[:1])
 
-    def least_loss(self, suffices: Callable[[victim_search.Running], bool]) -> victim_search.Running | None:
+    def find_smallest_sufficient_loss(
+        self, suffices: Callable[[victim_search.CandidateVictim], bool]
+    ) -> victim_search.CandidateVictim | None:
         """Return the victim that loses only the units that `suffices` needs, or None if the gang cannot afford that."""
 
-        def needed(certain: list[Unit], some: list[Unit]) -> list[Unit]:
+        def needed(certain: list[EvictionUnit], some: list[EvictionUnit]) -> list[EvictionUnit]:
             """Halving takes few checks if few units are needed. `certain` suffices with `some`, and not without."""
             if len(some) == 1:
                 return some
             high, low = some[: len(some) // 2], some[len(some) // 2 :]
-            if suffices(self.losing(certain + high)):
+            if suffices(self.victim_losing_units(certain + high)):
                 return needed(certain, high)
             low = needed(certain + high, low)
-            return low if suffices(self.losing(certain + low)) else needed(certain + low, high) + low
+            return low if suffices(self.victim_losing_units(certain + low)) else needed(certain + low, high) + low
 
-        if not suffices(self.losing(self.units)):
+        if not suffices(self.victim_losing_units(self.units)):
             return None
         lost = needed([], list(self.units))
-        if not self.can_lose(lost):
-            others = self.affordable(dict.fromkeys((*lost, *self.units)))
-            lost = needed([], others) if suffices(self.losing(others)) else []
-        return self.losing(lost) if lost and self.can_lose(lost) else None
+        if not self.can_lose_units(lost):
+            others = self.filter_losable_units(dict.fromkeys((*lost, *self.units)))
+            lost = needed([], others) if suffices(self.victim_losing_units(others)) else []
+        return self.victim_losing_units(lost) if lost and self.can_lose_units(lost) else None
 
 
-def share(amount: int, part: int, whole: int) -> int:
+def proportional_share_rounded_up(amount: int, part: int, whole: int) -> int:
     """Return the share `part` / `whole` of an amount, rounded up."""
     return -(-amount * part // whole)

@@ -16,13 +16,13 @@ from scheduler.core.snapshot import bulk, snapshots
 
 Ints = domain_capacity.Ints
 
-DOMAINS = 16
+MAX_DOMAINS_PER_LEVEL = 16
 """The maximum number of domains to try at each level."""
 
-EXACT = 8
+MAX_EXHAUSTIVE_CANDIDATES = 8
 """With at most this many candidates in a domain, all (255) subsets are tried. With more, the search is greedy."""
 
-BUDGETS = 1 << 30
+COST_SCALE = 1 << 30
 """The weight of one unit of price relative to one violated PodDisruptionBudget.
 
 It is so large that the violations of a thousand victims only break ties.
@@ -34,22 +34,22 @@ Fits = Callable[[snapshots.Snapshot], bool]
 NO_LIMIT = 1 << 30
 
 
-class SearchLimit(Exception):
+class SearchLimitReached(Exception):
     """The search has used up its budget of fit checks."""
 
 
 @dataclass(slots=True)
-class Budget:
+class FitCheckBudget:
     """The number of fit checks that a search has left, which bounds its running time."""
 
     left: int = NO_LIMIT
 
-    def counting(self, fits: Fits) -> Fits:
-        """Wrap `fits` so that each call uses up one unit of the budget, and raises `SearchLimit` if none is left."""
+    def wrap_fit_check(self, fits: Fits) -> Fits:
+        """Wrap `fits` so that each call uses up one unit of the budget, and raises `SearchLimitReached` if none is left."""
 
         def ask(snapshot: snapshots.Snapshot) -> bool:
             if self.left <= 0:
-                raise SearchLimit
+                raise SearchLimitReached
             self.left -= 1
             return fits(snapshot)
 
@@ -57,7 +57,7 @@ class Budget:
 
 
 @dataclass(frozen=True, slots=True)
-class Running:
+class CandidateVictim:
     """A running gang as a candidate victim.
 
     Attributes
@@ -65,7 +65,7 @@ class Running:
     grants : tuple of Grant
         The allocations that it would lose.
     cost : int
-        The cost of evicting it, such as the GPU-seconds since its start. -1 selects the default of `price`.
+        The cost of evicting it, such as the GPU-seconds since its start. -1 selects the default of `eviction_cost`.
     violated_budgets : int
         The number of PodDisruptionBudgets that its eviction would violate. This breaks ties between equal costs.
     quota : int
@@ -79,66 +79,66 @@ class Running:
     gang: gangs.Gang
     grants: tuple[snapshots.Grant, ...]
     cost: int = -1
-    broken: int = 0
+    violated_budgets: int = 0
     quota: int = 0
-    least_pods: int = 0
-    keeps: tuple[int, ...] = ()
+    protected_pod_count: int = 0
+    kept_ranks: tuple[int, ...] = ()
 
     @property
-    def weight(self) -> int:
+    def freed_gpu_milli(self) -> int:
         """The milli-GPUs of its grants, at least 1 for each."""
         return sum(max(1, grant.gpu_milli) for grant in self.grants)
 
     @property
-    def price(self) -> int:
+    def eviction_cost(self) -> int:
         """Return the eviction cost. It defaults to GPUs times (priority + 1), and then is at least 1, so it is never free."""
         return self.cost if self.cost >= 0 else max(1, self.gang.gpus) * max(1, self.gang.priority + 1)
 
     @property
-    def burden(self) -> int:
+    def cost_with_pdb_tie_break(self) -> int:
         """Return an integer that orders victims by eviction cost, then by the number of violated PodDisruptionBudgets."""
-        return self.price * BUDGETS + min(self.broken, BUDGETS // 1000)
+        return self.eviction_cost * COST_SCALE + min(self.violated_budgets, COST_SCALE // 1000)
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class Pool:
+class VictimTable:
     """The running gangs that may be evicted, with the node and GPU amount of each of their pods as arrays.
 
     Attributes
     ----------
-    gangs : tuple of Running
+    gangs : tuple of CandidateVictim
         In the order that breaks ties.
     node, weight, owner : ndarray of int64
         For each grant: its node, the milli-GPUs that it frees (at least 1), and its gang's index in `gangs`.
     """
 
-    gangs: tuple[Running, ...]
+    gangs: tuple[CandidateVictim, ...]
     node: Ints
     weight: Ints
     owner: Ints
 
 
-def quota(victims: Iterable[Running]) -> int:
+def total_freed_quota(victims: Iterable[CandidateVictim]) -> int:
     """Return the milli-GPUs that evicting the victims frees in the preemptor's quota."""
     return sum(victim.quota for victim in victims)
 
 
-def pool(movable: Sequence[Running]) -> Pool:
+def build_victim_table(movable: Sequence[CandidateVictim]) -> VictimTable:
     rows = [
         (grant.node, max(1, grant.gpu_milli), turn) for turn, holder in enumerate(movable) for grant in holder.grants
     ]
     node, weight, owner = np.array(rows, dtype=np.int64).reshape(-1, 3).T
-    return Pool(tuple(movable), node, weight, owner)
+    return VictimTable(tuple(movable), node, weight, owner)
 
 
-def without(snapshot: snapshots.Snapshot, gone: Sequence[Running]) -> snapshots.Snapshot:
+def snapshot_without_victims(snapshot: snapshots.Snapshot, victims: Sequence[CandidateVictim]) -> snapshots.Snapshot:
     """Return a copy of the snapshot in which all resources of the `victims` are free."""
     available = snapshot.copy()
-    bulk.release_all(available, grants_of(gone))
+    bulk.release_all(available, grants_of_victims(victims))
     return available
 
 
-def candidates(
+def candidate_domains(
     snapshot: snapshots.Snapshot, emptied: snapshots.Snapshot, gang: gangs.Gang, score: scorings.Scoring
 ) -> list[int]:
     """Return the domains in which evictions could let the gang fit, finest level and smallest shortfall first.
@@ -150,32 +150,39 @@ def candidates(
 
     Notes
     -----
-    Each level up to the required one contributes the `DOMAINS` domains that fit the most pods now, among those that fit
+    Each level up to the required one contributes the `MAX_DOMAINS_PER_LEVEL` domains that fit the most pods now, among those that fit
     the role in `emptied`. Of several roles, only the first that has pods is considered.
     """
     fabric_tree = snapshot.topology.tree
-    counts = refusals.smallest(gang)
+    counts = refusals.minimum_pod_counts_by_role(gang)
     row = next(row for row, count in enumerate(counts) if count)
-    limit = domain_capacity.bounds(fabric_tree, gang.constraint, gang.roles[row])
-    wanted = score.demand(gang.roles[row].request)
-    able = domain_capacity.capacity(fabric_tree, node_capacity.pods_that_fit(emptied, wanted), limit)
-    current = domain_capacity.capacity(fabric_tree, node_capacity.pods_that_fit(snapshot, wanted), limit)
+    limit = domain_capacity.resolve_role_constraints(fabric_tree, gang.constraint, gang.roles[row])
+    wanted = score.compile_request(gang.roles[row].request)
+    able = domain_capacity.count_pods_per_domain(
+        fabric_tree, node_capacity.count_fitting_pods_by_node(emptied, wanted), limit
+    )
+    current = domain_capacity.count_pods_per_domain(
+        fabric_tree, node_capacity.count_fitting_pods_by_node(snapshot, wanted), limit
+    )
     required = fabric_tree.level_index(gang.constraint.required) if gang.constraint.required else 0
     domains: list[int] = []
     for level in range(len(fabric_tree.levels) - 1, (required or 0) - 1, -1):
-        vertices = np.flatnonzero((fabric_tree.level == level) & (able.whole >= counts[row]))
-        order = np.lexsort((vertices, -current.whole[vertices]))[:DOMAINS]
+        vertices = np.flatnonzero((fabric_tree.level == level) & (able.in_whole_segments >= counts[row]))
+        order = np.lexsort((vertices, -current.in_whole_segments[vertices]))[:MAX_DOMAINS_PER_LEVEL]
         domains += vertices[order].tolist()
     return domains
 
 
-class LeastBurden:
-    """Lower bounds on the `burden` of any set of one or more victims that lets a gang fit, from counts of GPUs."""
+class VictimCostBounds:
+    """Lower bounds on the `cost_with_pdb_tie_break` of any set of one or more victims that lets a gang fit, from counts of GPUs."""
 
-    def __init__(self, snapshot: snapshots.Snapshot, movable: Pool, gang: gangs.Gang) -> None:
+    def __init__(self, snapshot: snapshots.Snapshot, movable: VictimTable, gang: gangs.Gang) -> None:
         self._snapshot, self._movable = snapshot, movable
-        self._burdens, self._free = [each.burden for each in movable.gangs], snapshot.gpu_free.sum(axis=1).tolist()
-        counts = refusals.smallest(gang)
+        self._victim_costs, self._free = (
+            [each.cost_with_pdb_tie_break for each in movable.gangs],
+            snapshot.gpu_free.sum(axis=1).tolist(),
+        )
+        counts = refusals.minimum_pod_counts_by_role(gang)
         pods = [min(pod.total_gpu_milli for pod in (role.request, *role.request.alternatives)) for role in gang.roles]
         if any(grant.partitions for each in movable.gangs for grant in each.grants):
             pods = [0] * len(pods)  # The last partition of a GPU frees all of it.
@@ -185,48 +192,52 @@ class LeastBurden:
             movable.node.tolist(), movable.weight.tolist(), movable.owner.tolist(), strict=True
         ):
             on_node[node][turn] = on_node[node].get(turn, 0) + milli
-        self._of_first_pod = [0 if free >= pods[0] else math.inf for free in self._free]
+        self._min_cost_by_node = [0 if free >= pods[0] else math.inf for free in self._free]
         for node, freed in on_node.items():
             if self._free[node] < pods[0]:
-                self._of_first_pod[node] = self._to_free(pods[0] - self._free[node], freed)
+                self._min_cost_by_node[node] = self._min_cost_to_free(pods[0] - self._free[node], freed)
 
-    def reaches(self, domain: int, ceiling: int) -> bool:
+    def must_cost_at_least(self, domain: int, ceiling: int) -> bool:
         """Return True only if all victims that let the gang fit in a domain are sure to cost `ceiling` or more."""
         tree = self._snapshot.topology.tree
         rows = slice(tree.first_node[domain], tree.last_node[domain])
-        if min(self._of_first_pod[rows]) >= ceiling:
+        if min(self._min_cost_by_node[rows]) >= ceiling:
             return True
         return (
-            self._to_free(self._need - sum(self._free[rows]), _freed(self._snapshot, self._movable, domain)) >= ceiling
+            self._min_cost_to_free(
+                self._need - sum(self._free[rows]),
+                _gpu_milli_by_victim_in_domain(self._snapshot, self._movable, domain),
+            )
+            >= ceiling
         )
 
-    def nodes_below(self, ceiling: int) -> set[int]:
+    def nodes_that_may_cost_less(self, ceiling: int) -> set[int]:
         """Return the nodes on which victims that cost less than `ceiling` might let a pod of the first role fit."""
-        return {node for node, burden in enumerate(self._of_first_pod) if burden < ceiling}
+        return {node for node, burden in enumerate(self._min_cost_by_node) if burden < ceiling}
 
-    def _to_free(self, lacking: int, freed: dict[int, int]) -> float:
+    def _min_cost_to_free(self, lacking: int, freed: dict[int, int]) -> float:
         """Return a lower bound on the cost of victims that free `lacking` milli-GPUs.
 
         The most expensive victim costs at least as much as the one with which the cheapest gangs reach that amount. And
         all victims together cost no less than fractions of the gangs with the lowest cost per GPU.
         """
-        inside = sorted((self._burdens[turn], milli) for turn, milli in freed.items())
+        inside = sorted((self._victim_costs[turn], milli) for turn, milli in freed.items())
         reached = zip(inside, accumulate(milli for _, milli in inside), strict=True)
         dearest, in_parts = next((burden for (burden, _), milli in reached if milli >= lacking), math.inf), 0
-        for burden, milli in sorted(inside, key=lambda each: each[0] * BUDGETS // each[1]):
+        for burden, milli in sorted(inside, key=lambda each: each[0] * COST_SCALE // each[1]):
             in_parts += burden * max(0, min(milli, lacking)) // milli
             lacking -= milli
         return max(dearest, in_parts)
 
 
-def clear(
+def find_victims_in_domain(
     snapshot: snapshots.Snapshot,
-    movable: Pool,
+    movable: VictimTable,
     domain: int,
     fits: Fits,
     ceiling: int,
-    need: pod_counts.Need | None = None,
-) -> tuple[Running, ...] | None:
+    need: pod_counts.MinimumGpuNeed | None = None,
+) -> tuple[CandidateVictim, ...] | None:
     """Find a cheap set of victims in a domain whose removal makes `fits` true.
 
     Parameters
@@ -236,7 +247,7 @@ def clear(
     fits : callable
         Returns whether the preemptor fits a snapshot. Freeing more capacity must never make it false.
     ceiling : int
-        The total `burden` of the set must be below this.
+        The total `cost_with_pdb_tie_break` of the set must be below this.
     need : Need, optional
         A condition without which `fits` is false. It saves most calls of `fits`, and does not change the result.
 
@@ -248,72 +259,78 @@ def clear(
     Notes
     -----
     Gangs are sorted by cost per milli-GPU freed in the domain, and bisection finds the shortest prefix that suffices.
-    Unnecessary victims are then dropped, most expensive first. With at most `EXACT` candidates, all cheaper sets are
+    Unnecessary victims are then dropped, most expensive first. With at most `MAX_EXHAUSTIVE_CANDIDATES` candidates, all cheaper sets are
     tried too, cheapest first. Every trial uses a copy of the snapshot, so nothing needs undoing.
     """
-    inside = _inside(snapshot, movable, domain)
+    inside = _sorted_victims_in_domain(snapshot, movable, domain)
     if not inside:
         return None
     tree = snapshot.topology.tree
-    tally = pod_counts.Tally(need, range(tree.first_node[domain], tree.last_node[domain])) if need else None
+    tally = pod_counts.MissingPodCounter(need, range(tree.first_node[domain], tree.last_node[domain])) if need else None
     # If the counted set fits, so do the larger ones on the way to it, and the engine would have led to the same set.
-    chosen = _by_counts(inside, tally) if tally else ()
-    if not (chosen and fits(without(snapshot, chosen))):
-        if not fits(without(snapshot, inside)):
+    chosen = _choose_victims_by_gpu_counts(inside, tally) if tally else ()
+    if not (chosen and fits(snapshot_without_victims(snapshot, chosen))):
+        if not fits(snapshot_without_victims(snapshot, inside)):
             return None
-        chosen = prune(snapshot, _shortest(snapshot, inside, fits), fits)
-    best = sum(victim.burden for victim in chosen)
-    if len(inside) <= EXACT:
-        for subset in _cheaper(inside, min(best, ceiling)):
-            if (tally is None or tally.would_suffice(grants_of(subset))) and fits(without(snapshot, subset)):
-                return prune(snapshot, subset, fits)
+        chosen = drop_unneeded_victims(snapshot, _shortest_sufficient_prefix(snapshot, inside, fits), fits)
+    best = sum(victim.cost_with_pdb_tie_break for victim in chosen)
+    if len(inside) <= MAX_EXHAUSTIVE_CANDIDATES:
+        for subset in _list_cheaper_victim_sets(inside, min(best, ceiling)):
+            if (tally is None or tally.would_fit_after_freeing(grants_of_victims(subset))) and fits(
+                snapshot_without_victims(snapshot, subset)
+            ):
+                return drop_unneeded_victims(snapshot, subset, fits)
     return chosen if best < ceiling else None
 
 
-def _by_counts(inside: Sequence[Running], tally: pod_counts.Tally) -> tuple[Running, ...]:
+def _choose_victims_by_gpu_counts(
+    inside: Sequence[CandidateVictim], tally: pod_counts.MissingPodCounter
+) -> tuple[CandidateVictim, ...]:
     """Return a minimal set of victims going by GPU counts alone, without asking the engine.
 
     The steps are those of `_shortest_sufficient_prefix` and `drop_unneeded_victims`. `tally` ends as it began.
     """
     chosen = {}
     for victim in inside:
-        if tally.lacking <= 0:
+        if tally.missing_pods <= 0:
             break
-        tally.free(victim.grants)
+        tally.count_grants_as_freed(victim.grants)
         chosen[id(victim)] = victim
-    for spared in sorted(chosen.values(), key=_dearest_first):
-        tally.free(spared.grants, -1)
-        if tally.lacking > 0:
-            tally.free(spared.grants)
+    for spared in sorted(chosen.values(), key=_most_expensive_first_key):
+        tally.count_grants_as_freed(spared.grants, -1)
+        if tally.missing_pods > 0:
+            tally.count_grants_as_freed(spared.grants)
         else:
             del chosen[id(spared)]
-    tally.free(grants_of(chosen.values()), -1)
+    tally.count_grants_as_freed(grants_of_victims(chosen.values()), -1)
     return tuple(chosen.values())
 
 
-def _dearest_first(victim: Running) -> tuple[int, str]:
-    return -victim.burden, victim.gang.name
+def _most_expensive_first_key(victim: CandidateVictim) -> tuple[int, str]:
+    return -victim.cost_with_pdb_tie_break, victim.gang.name
 
 
-def grants_of(victims: Iterable[Running]) -> list[snapshots.Grant]:
+def grants_of_victims(victims: Iterable[CandidateVictim]) -> list[snapshots.Grant]:
     return [grant for victim in victims for grant in victim.grants]
 
 
-def prune(snapshot: snapshots.Snapshot, chosen: Sequence[Running], fits: Fits) -> tuple[Running, ...]:
+def drop_unneeded_victims(
+    snapshot: snapshots.Snapshot, chosen: Sequence[CandidateVictim], fits: Fits
+) -> tuple[CandidateVictim, ...]:
     """Return `chosen` without the victims that `fits` does not need, sparing the most expensive first."""
-    work = without(snapshot, chosen)
+    work = snapshot_without_victims(snapshot, chosen)
     kept = list(chosen)
-    for spared in sorted(chosen, key=_dearest_first):
+    for spared in sorted(chosen, key=_most_expensive_first_key):
         trial = work.copy()
         # Grants on unschedulable nodes free no usable capacity, and `take_all` would reject them.
-        _stay(trial, [grant for grant in spared.grants if trial.up[grant.node]])
+        _restore_victim_grants(trial, [grant for grant in spared.grants if trial.up[grant.node]])
         if fits(trial):
             work = trial
             kept = [other for other in kept if other is not spared]
     return tuple(kept)
 
 
-def spare_by_halves[T, R](
+def drop_victims_by_bisection[T, R](
     chosen: Sequence[T],
     groups: Iterable[Sequence[T]],
     answer: R,
@@ -337,7 +354,7 @@ def spare_by_halves[T, R](
     return chosen, answer
 
 
-def _stay(snapshot: snapshots.Snapshot, grants: Sequence[snapshots.Grant]) -> None:
+def _restore_victim_grants(snapshot: snapshots.Snapshot, grants: Sequence[snapshots.Grant]) -> None:
     """Allocate a spared victim's grants again, even if that overcommits the CPU of its nodes."""
     try:
         bulk.take_all(snapshot, grants)
@@ -346,13 +363,15 @@ def _stay(snapshot: snapshots.Snapshot, grants: Sequence[snapshots.Grant]) -> No
             snapshot.hold(grant)
 
 
-def _shortest(snapshot: snapshots.Snapshot, inside: Sequence[Running], fits: Fits) -> Sequence[Running]:
+def _shortest_sufficient_prefix(
+    snapshot: snapshots.Snapshot, inside: Sequence[CandidateVictim], fits: Fits
+) -> Sequence[CandidateVictim]:
     """Return the shortest prefix of `inside` whose removal makes `fits` true. Removing the whole list must suffice."""
     low, high = 0, len(inside)
     without_low = snapshot
     while low + 1 < high:
         middle = (low + high) // 2
-        trial = without(without_low, inside[low:middle])
+        trial = snapshot_without_victims(without_low, inside[low:middle])
         if fits(trial):
             high = middle
         else:
@@ -360,14 +379,14 @@ def _shortest(snapshot: snapshots.Snapshot, inside: Sequence[Running], fits: Fit
     return inside[:high]
 
 
-def _inside(snapshot: snapshots.Snapshot, movable: Pool, domain: int) -> list[Running]:
+def _sorted_victims_in_domain(snapshot: snapshots.Snapshot, movable: VictimTable, domain: int) -> list[CandidateVictim]:
     """Return the candidate victims with a pod in the domain, sorted by cost per milli-GPU freed there."""
-    freed = _freed(snapshot, movable, domain)
-    rates = {turn: movable.gangs[turn].price * 1_000_000 // milli for turn, milli in freed.items()}
+    freed = _gpu_milli_by_victim_in_domain(snapshot, movable, domain)
+    rates = {turn: movable.gangs[turn].eviction_cost * 1_000_000 // milli for turn, milli in freed.items()}
     return [movable.gangs[turn] for turn in sorted(rates, key=lambda turn: (rates[turn], turn))]
 
 
-def _freed(snapshot: snapshots.Snapshot, movable: Pool, domain: int) -> dict[int, int]:
+def _gpu_milli_by_victim_in_domain(snapshot: snapshots.Snapshot, movable: VictimTable, domain: int) -> dict[int, int]:
     """Return the milli-GPUs that the candidates with a pod in the domain hold there, by their index."""
     low, high = snapshot.topology.tree.first_node[domain], snapshot.topology.tree.last_node[domain]
     rows = (movable.node >= low) & (movable.node < high)
@@ -376,10 +395,10 @@ def _freed(snapshot: snapshots.Snapshot, movable: Pool, domain: int) -> dict[int
     return {turn: milli for turn, milli in enumerate(freed.tolist()) if milli}
 
 
-def _cheaper(inside: Sequence[Running], ceiling: int) -> Iterator[tuple[Running, ...]]:
+def _list_cheaper_victim_sets(inside: Sequence[CandidateVictim], ceiling: int) -> Iterator[tuple[CandidateVictim, ...]]:
     """Yield the victim sets with an eviction cost below `ceiling`: cheapest first, then smallest, then in order."""
-    inside = [victim for victim in inside if victim.burden < ceiling]
-    burdens = [victim.burden for victim in inside]
+    inside = [victim for victim in inside if victim.cost_with_pdb_tie_break < ceiling]
+    burdens = [victim.cost_with_pdb_tie_break for victim in inside]
     sets = [
         (sum(costs), size, chosen)
         for size in range(1, len(inside) + 1)

@@ -12,7 +12,7 @@ from scheduler.core.snapshot import demands, snapshots, topologies
 
 Counts = NDArray[np.int32]
 
-Part = slice | NDArray[np.int64]
+NodeSelection = slice | NDArray[np.int64]
 """A selection of node rows, as a slice or an index array."""
 
 UNLIMITED = 1 << 30
@@ -21,31 +21,35 @@ UNLIMITED = 1 << 30
 ALL = slice(None)
 
 
-def devices_that_fit(snapshot: snapshots.Snapshot, pod: demands.Demand, part: Part = ALL) -> Counts:
+def count_pods_fitting_free_gpus(
+    snapshot: snapshots.Snapshot, pod: demands.Demand, part: NodeSelection = ALL
+) -> Counts:
     """Return how many pods fit on each node of `part`, considering only GPUs. Unschedulable nodes may be counted."""
     if pod.parts:
-        return parts_that_fit(snapshot.free_for(pod.request.sharing, part) // np.int32(pod.gpu_milli), pod, part)
+        return count_fitting_multipart_pods(
+            snapshot.free_for(pod.request.sharing, part) // np.int32(pod.gpu_milli), pod, part
+        )
     match pod.kind:
         case requests.RequestKind.CPU:
             return np.full(len(snapshot.up[part]), UNLIMITED, dtype=np.int32)
         case requests.RequestKind.WHOLE:
             free = np.bitwise_count(snapshot.free_mask[part] & pod.eligible[part])
-            return np.asarray(whole_sets(free, pod.gpus), dtype=np.int32)
+            return np.asarray(count_pods_from_free_devices(free, pod.gpus), dtype=np.int32)
         case requests.RequestKind.SHARE:
             shares = snapshot.free_for(pod.request.sharing, part) // np.int32(pod.gpu_milli)
-            if not _all_eligible(snapshot.topology, pod, part):
-                shares *= usable_gpus(pod, snapshot.topology.width, part)
+            if not _are_all_gpus_eligible(snapshot.topology, pod, part):
+                shares *= eligible_gpu_matrix(pod, snapshot.topology.width, part)
             return np.asarray(shares.sum(axis=1, dtype=np.int32))
         case requests.RequestKind.MIG:
-            return np.asarray(partitions_that_fit(snapshot, pod, part) // np.int32(pod.gpus))
+            return np.asarray(count_fitting_mig_partitions(snapshot, pod, part) // np.int32(pod.gpus))
 
 
-def whole_sets(free: NDArray[np.uint8], each: int) -> NDArray[np.uint8]:
+def count_pods_from_free_devices(free: NDArray[np.uint8], each: int) -> NDArray[np.uint8]:
     """Divide the nodes' free devices by a pod's request. A node has far fewer than 255, but a pod may request more."""
     return free // np.uint8(min(each, 255))
 
 
-def parts_that_fit(places: NDArray[np.integer], pod: demands.Demand, part: Part) -> Counts:
+def count_fitting_multipart_pods(places: NDArray[np.integer], pod: demands.Demand, part: NodeSelection) -> Counts:
     """Return how many pods with a multi-part GPU request fit, if each requested GPU must be a distinct matching device.
 
     Parameters
@@ -69,27 +73,31 @@ def parts_that_fit(places: NDArray[np.integer], pod: demands.Demand, part: Part)
     return fit.astype(np.int32)
 
 
-def partitions_that_fit(snapshot: snapshots.Snapshot, pod: demands.Demand, part: Part = ALL) -> Counts:
+def count_fitting_mig_partitions(
+    snapshot: snapshots.Snapshot, pod: demands.Demand, part: NodeSelection = ALL
+) -> Counts:
     """Return how many more partitions of the pod's profile every node holds, in the best order of placing them."""
     used = snapshot.slices_used[part]
     usable = (used > 0) | (snapshot.gpu_free[part] == snapshots.FULL)
-    usable &= usable_gpus(pod, snapshot.topology.width, part)
-    capacity = partitions.capacity_left(pod, snapshot.topology.shape[part], used)
+    usable &= eligible_gpu_matrix(pod, snapshot.topology.width, part)
+    capacity = partitions.count_fitting_instances_per_gpu(pod, snapshot.topology.shape[part], used)
     return np.asarray(np.where(usable, capacity, 0).sum(axis=1, dtype=np.int32))
 
 
-def usable_gpus(pod: demands.Demand, width: int, part: Part = ALL) -> NDArray[np.bool_]:
+def eligible_gpu_matrix(pod: demands.Demand, width: int, part: NodeSelection = ALL) -> NDArray[np.bool_]:
     """Return the eligible GPUs of every node as a row of flags, shape (N, width)."""
     columns = np.arange(width, dtype=np.uint32)
     return (pod.eligible[part, None] >> columns & np.uint32(1)).astype(np.bool_)
 
 
-def _all_eligible(fleet: topologies.Topology, pod: demands.Demand, part: Part) -> bool:
+def _are_all_gpus_eligible(fleet: topologies.Topology, pod: demands.Demand, part: NodeSelection) -> bool:
     """Return whether every GPU of the nodes matches the request. In that common case no masking is needed."""
     return bool((pod.eligible[part] == fleet.all_gpus[part]).all())
 
 
-def sets_that_fit(snapshot: snapshots.Snapshot, pod: demands.Demand, part: Part = ALL) -> Counts:
+def count_pods_under_device_constraints(
+    snapshot: snapshots.Snapshot, pod: demands.Demand, part: NodeSelection = ALL
+) -> Counts:
     """Return how many pods fit on each node under the pod's device constraints. Unschedulable nodes may be counted.
 
     Notes
@@ -99,18 +107,18 @@ def sets_that_fit(snapshot: snapshots.Snapshot, pod: demands.Demand, part: Part 
     """
     assert pod.groups is not None
     if pod.groups.parts_kinds:
-        return pods_apart(*devices_by_group(snapshot, pod, part), pod.gpus, pod.nics)
-    held = sets_by_group(snapshot, pod, part)
+        return count_pods_with_distinct_groups(*count_free_devices_by_group(snapshot, pod, part), pod.gpus, pod.nics)
+    sets_per_group = count_device_sets_by_group(snapshot, pod, part)
     if not pod.groups.rule.distinct:
-        return np.asarray(held.sum(axis=1, dtype=np.int32) // np.int32(pod.groups.rule.sets))
+        return np.asarray(sets_per_group.sum(axis=1, dtype=np.int32) // np.int32(pod.groups.rule.sets))
     each = pod.gpus if pod.groups.rule.gpus else pod.nics
-    fit = np.zeros(len(held), dtype=np.int32)
-    for pods in range(1, int(held.sum(axis=1).max(initial=0)) // each + 1):
-        fit[np.minimum(held, pods).sum(axis=1) >= pods * each] = pods
+    fit = np.zeros(len(sets_per_group), dtype=np.int32)
+    for pods in range(1, int(sets_per_group.sum(axis=1).max(initial=0)) // each + 1):
+        fit[np.minimum(sets_per_group, pods).sum(axis=1) >= pods * each] = pods
     return fit
 
 
-def pods_apart(gpus: Counts, nics: Counts, own_gpus: int, own_nics: int) -> Counts:
+def count_pods_with_distinct_groups(gpus: Counts, nics: Counts, own_gpus: int, own_nics: int) -> Counts:
     """Return how many pods fit on each node if no pod may have two devices from the same attribute group.
 
     An attribute group is the devices of a node with one value of the constrained attribute, such as one NUMA node.
@@ -124,56 +132,65 @@ def pods_apart(gpus: Counts, nics: Counts, own_gpus: int, own_nics: int) -> Coun
     fit = np.zeros(len(gpus), dtype=np.int32)
     cuts = (gpus, own_gpus), (nics, own_nics), (gpus + nics, own_gpus + own_nics)
     for pods in range(1, int(gpus.sum(axis=1).max(initial=0)) // own_gpus + 1):
-        fit[np.all([np.minimum(held, pods).sum(axis=1) >= pods * each for held, each in cuts], axis=0)] = pods
+        fit[
+            np.all([np.minimum(free_devices, pods).sum(axis=1) >= pods * each for free_devices, each in cuts], axis=0)
+        ] = pods
     return fit
 
 
-def devices_by_group(snapshot: snapshots.Snapshot, pod: demands.Demand, part: Part) -> tuple[Counts, Counts]:
+def count_free_devices_by_group(
+    snapshot: snapshots.Snapshot, pod: demands.Demand, part: NodeSelection
+) -> tuple[Counts, Counts]:
     """Count the available GPUs and NICs separately, by node and attribute group, for a pod with a distinct constraint.
 
     An attribute group is the devices of a node with one value of the constrained attribute, such as one NUMA node.
     """
     assert pod.groups is not None
     rules = replace(pod.groups.rule, nics=False), replace(pod.groups.rule, gpus=False)
-    gpus, nics = (sets_by_group(snapshot, replace(pod, groups=replace(pod.groups, rule=rule)), part) for rule in rules)
+    gpus, nics = (
+        count_device_sets_by_group(snapshot, replace(pod, groups=replace(pod.groups, rule=rule)), part)
+        for rule in rules
+    )
     return gpus, nics
 
 
-def sets_by_group(snapshot: snapshots.Snapshot, pod: demands.Demand, part: Part = ALL) -> Counts:
+def count_device_sets_by_group(snapshot: snapshots.Snapshot, pod: demands.Demand, part: NodeSelection = ALL) -> Counts:
     """Count how many of a pod's sets of matching devices fit, by node of `part` and by attribute group.
 
     An attribute group is the devices of a node with one value of the constrained attribute, such as one NUMA node.
     Under a distinct constraint, single devices are counted instead of sets.
     """
     assert pod.groups is not None
-    rule, shape = pod.groups.rule, snapshot.topology.shape[part]
-    held = np.zeros((len(shape), pod.groups.gpus.shape[1]), dtype=np.int32)
-    for group in range(held.shape[1]):
-        sets = np.full(len(shape), UNLIMITED, dtype=np.int32)
+    rule, layout_indices = pod.groups.rule, snapshot.topology.shape[part]
+    sets_per_group = np.zeros((len(layout_indices), pod.groups.gpus.shape[1]), dtype=np.int32)
+    for group in range(sets_per_group.shape[1]):
+        sets = np.full(len(layout_indices), UNLIMITED, dtype=np.int32)
         if rule.gpus and pod.gpus:
             eligible = np.zeros_like(pod.eligible)
-            eligible[part] = pod.eligible[part] & pod.groups.gpus[shape, group]
+            eligible[part] = pod.eligible[part] & pod.groups.gpus[layout_indices, group]
             gpus = 1 if rule.distinct else pod.gpus // rule.sets
-            sets = np.minimum(sets, devices_that_fit(snapshot, replace(pod, gpus=gpus, eligible=eligible), part))
+            sets = np.minimum(
+                sets, count_pods_fitting_free_gpus(snapshot, replace(pod, gpus=gpus, eligible=eligible), part)
+            )
         if rule.nics and pod.nics:
             nics = 1 if rule.distinct else pod.nics // rule.sets
-            suiting = pod.suiting_nics(snapshot.nic_mask, part) & pod.groups.nics[shape, group]
+            suiting = pod.suiting_nics(snapshot.nic_mask, part) & pod.groups.nics[layout_indices, group]
             free = np.bitwise_count(suiting).astype(np.int32)
             sets = np.minimum(sets, free // np.int32(nics))
-        held[:, group] = sets
+        sets_per_group[:, group] = sets
     for (
         numa,
         resource,
         amount,
     ) in rule.takes:  # The groups of one NUMA node share its resource, so the first ones get it.
-        there = pod.groups.numa[shape] == numa
+        there = pod.groups.numa[layout_indices] == numa
         left = np.maximum(snapshot.resource_free(resource)[part], 0) // amount
-        served = np.minimum((held * there).cumsum(axis=1), left[:, None])
-        held = np.where(there, np.diff(served, axis=1, prepend=0), held).astype(np.int32)
-    return held
+        served = np.minimum((sets_per_group * there).cumsum(axis=1), left[:, None])
+        sets_per_group = np.where(there, np.diff(served, axis=1, prepend=0), sets_per_group).astype(np.int32)
+    return sets_per_group
 
 
-def spelled(pod: demands.Demand) -> str:
+def describe_device_constraints(pod: demands.Demand) -> str:
     """Describe the pod's device constraints for a message, such as "sets of devices that agree in numa"."""
     rules = pod.request.device_constraints
     verb = "differ" if rules[0].distinct else "agree"

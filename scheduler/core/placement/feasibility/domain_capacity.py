@@ -1,7 +1,7 @@
 """How many pods of a role every domain of the fabric can hold, under all of its topology constraints.
 
 The domains form a tree and the pods of a role are equal, so these capacities are exact: a role fits into a domain if
-and only if the domain's `whole` capacity reaches its count. That is how infeasibility is proved from counts.
+and only if the domain's `in_whole_segments` capacity reaches its count. That is how infeasibility is proved from counts.
 """
 
 from collections.abc import Sequence
@@ -22,7 +22,7 @@ NO_LEVEL = -1
 
 
 @dataclass(frozen=True, slots=True)
-class Bounds:
+class RoleConstraints:
     """One role's topology constraints as level indices. A missing constraint is -1, or 0 (the root) for `required`.
 
     Attributes
@@ -51,32 +51,32 @@ class Bounds:
     inner: tuple[tuple[int, int], ...] = ()
 
     @property
-    def levels(self) -> tuple[int, ...]:
+    def hard_constraint_levels(self) -> tuple[int, ...]:
         """Return the levels of all hard constraints. A node is usable only if it has a domain at each of them."""
         more = [level for level, _ in (*self.caps, *self.inner)]
         return tuple(level for level in (self.required, self.segment, self.spread, *more) if level > 0)
 
     @property
-    def spreads(self) -> tuple[tuple[int, int], ...]:
+    def pod_limits_by_level(self) -> tuple[tuple[int, int], ...]:
         """The role's limits on pods per domain, as ``(level, maximum pods)`` pairs."""
         return self.caps if self.spread == NO_LEVEL else ((self.spread, self.max_pods), *self.caps)
 
     @property
-    def segments(self) -> tuple[tuple[int, int], ...]:
+    def segment_levels_and_sizes(self) -> tuple[tuple[int, int], ...]:
         """Return the level and size of all segments, the largest first.
 
         A segment is a group of consecutive pods of a role that must share one domain.
         """
         return ((self.segment, self.segment_size), *self.inner)
 
-    def unit(self, level: int) -> int:
+    def indivisible_pod_count(self, level: int) -> int:
         """Return the size of the largest segment that cannot be split across domains of `level`, or 1 if there is none.
 
         A segment is a group of consecutive pods of a role that must share one domain.
         """
-        return max((size for own, size in self.segments if own >= level), default=1)
+        return max((size for own, size in self.segment_levels_and_sizes if own >= level), default=1)
 
-    def with_segments(self, segments: Sequence[tuple[int, int]]) -> Bounds:
+    def with_segments(self, segments: Sequence[tuple[int, int]]) -> RoleConstraints:
         """Return a copy with the given ``(level, size)`` segments, largest first. An empty sequence removes them.
 
         A segment is a group of consecutive pods of a role that must share one domain.
@@ -84,12 +84,14 @@ class Bounds:
         (level, size), *inner = segments or ((NO_LEVEL, 1),)
         return replace(self, segment=level, segment_size=size, inner=tuple(inner))
 
-    def without_spreads(self) -> Bounds:
+    def without_pod_limits(self) -> RoleConstraints:
         """Return a copy without any limit on the pods per domain."""
         return replace(self, spread=NO_LEVEL, max_pods=node_capacity.UNLIMITED, caps=())
 
 
-def bounds(fabric_tree: trees.CompiledTree, whole: gangs.TopologyConstraint, role: gangs.Role) -> Bounds:
+def resolve_role_constraints(
+    fabric_tree: trees.CompiledTree, gang_constraint: gangs.TopologyConstraint, role: gangs.Role
+) -> RoleConstraints:
     """Translate the constraints of a role, and its gang's `gang_constraint`, into level indices.
 
     Raises
@@ -105,9 +107,9 @@ def bounds(fabric_tree: trees.CompiledTree, whole: gangs.TopologyConstraint, rol
         return level
 
     own = role.constraint
-    required = [index(name) for name in (own.required, whole.required) if name]
-    preferred = [index(name) for name in (own.preferred, whole.preferred) if name in fabric_tree.levels]
-    return Bounds(
+    required = [index(name) for name in (own.required, gang_constraint.required) if name]
+    preferred = [index(name) for name in (own.preferred, gang_constraint.preferred) if name in fabric_tree.levels]
+    return RoleConstraints(
         required=max(required, default=0),
         preferred=max(preferred, default=NO_LEVEL),
         segment=index(role.segment.level) if role.segment else NO_LEVEL,
@@ -119,13 +121,13 @@ def bounds(fabric_tree: trees.CompiledTree, whole: gangs.TopologyConstraint, rol
     )
 
 
-def shared(fabric_tree: trees.CompiledTree, group: Sequence[gangs.Role]) -> gangs.TopologyConstraint:
+def constraint_of_role_group(fabric_tree: trees.CompiledTree, group: Sequence[gangs.Role]) -> gangs.TopologyConstraint:
     """Return the topology constraint of a group of roles, which is that of the role with the coarsest required level."""
     return min((role.constraint for role in group), key=lambda own: fabric_tree.level_index(own.required) or 0)
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class Capacity:
+class RoleCapacity:
     """Pods of one role that nodes and domains can hold.
 
     Attributes
@@ -142,14 +144,16 @@ class Capacity:
         ``in_whole_segments >= count``.
     """
 
-    bounds: Bounds
+    constraints: RoleConstraints
     pods: Ints
-    before: Ints
+    prefix_sums: Ints
     per_domain: Ints
-    whole: Ints
+    in_whole_segments: Ints
 
 
-def capacity(fabric_tree: trees.CompiledTree, counts: node_capacity.Counts | Ints, limit: Bounds) -> Capacity:
+def count_pods_per_domain(
+    fabric_tree: trees.CompiledTree, counts: node_capacity.Counts | Ints, limit: RoleConstraints
+) -> RoleCapacity:
     """Compute how many pods of a role fit in every domain, applying spread limits and segments to per-node counts.
 
     A segment is a group of consecutive pods of a role that must share one domain.
@@ -157,7 +161,7 @@ def capacity(fabric_tree: trees.CompiledTree, counts: node_capacity.Counts | Int
     Parameters
     ----------
     counts : ndarray of int32, shape (N,)
-        The result of `node_capacity.pods_that_fit`, with 0 for nodes that are not considered.
+        The result of `node_capacity.count_fitting_pods_by_node`, with 0 for nodes that are not considered.
 
     Notes
     -----
@@ -165,38 +169,38 @@ def capacity(fabric_tree: trees.CompiledTree, counts: node_capacity.Counts | Int
     segment rounds those of its level down to whole segments, and higher domains sum the results. This is exact because
     both domains and segments nest. Without constraints it is one prefix sum.
     """
-    pods = _only_within(fabric_tree, counts.astype(np.int64), limit)
+    pods = _zero_nodes_without_required_levels(fabric_tree, counts.astype(np.int64), limit)
     before = np.zeros(len(pods) + 1, dtype=np.int64)
     pods.cumsum(out=before[1:])
     per_domain = before[fabric_tree.last_node] - before[fabric_tree.first_node]
     size = limit.segment_size
-    steps = [(level, 0, pods) for level, pods in limit.spreads]
+    steps = [(level, 0, pods) for level, pods in limit.pod_limits_by_level]
     if size > 1:
-        steps += [(level, 1, pods) for level, pods in limit.segments]
+        steps += [(level, 1, pods) for level, pods in limit.segment_levels_and_sizes]
     for level, rounds, number in sorted(steps, key=lambda step: (-step[0], step[1])):
         if not rounds:
             below = fabric_tree.level >= level
-            per_domain[below] = np.minimum(per_domain[below], number - number % limit.unit(level))
+            per_domain[below] = np.minimum(per_domain[below], number - number % limit.indivisible_pod_count(level))
         else:
             at = fabric_tree.level == level
             per_domain[at] -= per_domain[at] % number
-        _sum_upwards(fabric_tree, per_domain, level)
+        _recompute_ancestor_capacities(fabric_tree, per_domain, level)
     whole = per_domain
     if size > 1:
         whole = np.where(fabric_tree.level > limit.segment, per_domain - per_domain % size, per_domain)
-    return Capacity(limit, pods, before, per_domain, whole)
+    return RoleCapacity(limit, pods, before, per_domain, whole)
 
 
-def _only_within(fabric_tree: trees.CompiledTree, pods: Ints, limit: Bounds) -> Ints:
+def _zero_nodes_without_required_levels(fabric_tree: trees.CompiledTree, pods: Ints, limit: RoleConstraints) -> Ints:
     """Set `pods` to 0, in place, for the nodes that have no domain at a constrained level."""
-    for level in limit.levels:
+    for level in limit.hard_constraint_levels:
         above = fabric_tree.ancestor[level]
         if above.min(initial=0) < 0:
             pods[above < 0] = 0
     return pods
 
 
-def _sum_upwards(fabric_tree: trees.CompiledTree, per_domain: Ints, level: int) -> None:
+def _recompute_ancestor_capacities(fabric_tree: trees.CompiledTree, per_domain: Ints, level: int) -> None:
     """Recompute, in place, the capacity of each domain above `level` as the sum of its descendants at that level."""
     prefix = np.zeros(len(per_domain) + 1, dtype=np.int64)
     np.cumsum(np.where(fabric_tree.level == level, per_domain, 0), out=prefix[1:])
@@ -204,7 +208,9 @@ def _sum_upwards(fabric_tree: trees.CompiledTree, per_domain: Ints, level: int) 
     per_domain[above] = prefix[fabric_tree.end[above]] - prefix[above]
 
 
-def tightest(fabric_tree: trees.CompiledTree, held: Capacity, need: int, within: int = 0) -> NDArray[np.intp]:
+def finest_fitting_domains(
+    fabric_tree: trees.CompiledTree, capacity: RoleCapacity, need: int, within: int = 0
+) -> NDArray[np.intp]:
     """Return the domains of the finest level at which a whole role fits, in preorder; empty when there is none.
 
     Parameters
@@ -214,7 +220,7 @@ def tightest(fabric_tree: trees.CompiledTree, held: Capacity, need: int, within:
     """
     end = int(fabric_tree.end[within])
     level = fabric_tree.level[within:end]
-    able = np.flatnonzero((held.whole[within:end] >= need) & (level >= held.bounds.required))
+    able = np.flatnonzero((capacity.in_whole_segments[within:end] >= need) & (level >= capacity.constraints.required))
     if len(able):
         levels = level[able]
         able = able[levels == levels.max()]
@@ -228,23 +234,25 @@ class LargestDomain(NamedTuple):
     pods: int
 
 
-def largest(fabric_tree: trees.CompiledTree, held: Capacity, within: int = 0) -> LargestDomain:
+def find_domain_fitting_most_pods(
+    fabric_tree: trees.CompiledTree, capacity: RoleCapacity, within: int = 0
+) -> LargestDomain:
     """Return the vertex and pod capacity of the domain at the required level that fits the most pods.
 
     Ties go to the first domain. The vertex is -1 if the level has no domain.
     """
-    if held.bounds.required <= fabric_tree.level.item(within):
-        return LargestDomain(within, held.whole.item(within))
+    if capacity.constraints.required <= fabric_tree.level.item(within):
+        return LargestDomain(within, capacity.in_whole_segments.item(within))
     level = fabric_tree.level[within : fabric_tree.end[within]]
-    vertices = np.flatnonzero(level == held.bounds.required) + within
+    vertices = np.flatnonzero(level == capacity.constraints.required) + within
     if not len(vertices):
         return LargestDomain(-1, 0)
-    best = int(vertices[np.argmax(held.whole[vertices])])
-    return LargestDomain(best, int(held.whole[best]))
+    best = int(vertices[np.argmax(capacity.in_whole_segments[vertices])])
+    return LargestDomain(best, int(capacity.in_whole_segments[best]))
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class Family:
+class TreeIndex:
     """Lookup tables for the topology tree: each domain's children, alphabetical rank and node index.
 
     Attributes
@@ -263,13 +271,13 @@ class Family:
 
     children: tuple[tuple[int, ...], ...]
     rows: tuple[Ints, ...]
-    above_nodes: tuple[bool, ...]
-    alphabet: Ints
+    has_only_node_children: tuple[bool, ...]
+    alphabetical_rank: Ints
     node: Ints
 
 
 @lru_cache(maxsize=8)
-def family(fabric_tree: trees.CompiledTree) -> Family:
+def build_tree_index(fabric_tree: trees.CompiledTree) -> TreeIndex:
     """Return the child lists and the alphabetical ranks of a tree's domains, cached per tree."""
     names = fabric_tree.names
     size = fabric_tree.end - np.arange(len(names))
@@ -292,10 +300,10 @@ def family(fabric_tree: trees.CompiledTree) -> Family:
     node[fabric_tree.vertex] = np.arange(len(fabric_tree.vertex))
     above_nodes = np.ones(len(names), dtype=np.bool_)
     above_nodes[fabric_tree.parent[1:][node[1:] < 0]] = False
-    return Family(tuple(own), tuple(rows), tuple(above_nodes.tolist()), alphabet, node)
+    return TreeIndex(tuple(own), tuple(rows), tuple(above_nodes.tolist()), alphabet, node)
 
 
-def common(fabric_tree: trees.CompiledTree, first: int, last: int) -> int:
+def smallest_common_domain(fabric_tree: trees.CompiledTree, first: int, last: int) -> int:
     """Return the smallest domain that contains the nodes `first` and `last`, and hence all between them.
 
     `first` must not be greater than `last`.

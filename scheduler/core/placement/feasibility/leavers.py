@@ -10,10 +10,10 @@ from scheduler.core.placement.feasibility import domain_capacity
 from scheduler.core.snapshot import demands, snapshots
 
 
-def least(
+def count_gangs_that_must_finish(
     snapshot: snapshots.Snapshot,
     pod: demands.Demand,
-    held: domain_capacity.Capacity,
+    role_capacity: domain_capacity.RoleCapacity,
     need: int,
     leaving: Iterable[Sequence[snapshots.Grant]],
 ) -> int:
@@ -30,7 +30,7 @@ def least(
     """
     if pod.kind is not requests.RequestKind.WHOLE:
         return 1
-    domains, number = snapshot.topology.tree.ancestor[held.bounds.required], 0
+    domains, number = snapshot.topology.tree.ancestor[role_capacity.constraints.required], 0
     free: dict[int, int] = {}
     pods: dict[int, int] = {}
     capacity: dict[int, int] = {}
@@ -39,8 +39,8 @@ def least(
             node = grant.node
             domain = int(domains[node])
             if node not in free:
-                free[node], pods[node] = int(snapshot.free_mask[node]), int(held.pods[node])
-                capacity.setdefault(domain, int(held.whole[domain]) % need)
+                free[node], pods[node] = int(snapshot.free_mask[node]), int(role_capacity.pods[node])
+                capacity.setdefault(domain, int(role_capacity.in_whole_segments[domain]) % need)
             free[node] |= grant.mask
             fit = (free[node] & int(pod.eligible[node])).bit_count() // pod.gpus
             capacity[domain] += fit - pods[node]

@@ -3,11 +3,13 @@
 from collections import deque
 from collections.abc import Sequence
 
-Slot = tuple[int, int]
+PodAndRequest = tuple[int, int]
 """The index of a pod and the index of one of its GPU requests."""
 
 
-def match(wishes: Sequence[Sequence[int]], pods: int, places: Sequence[int]) -> list[list[int]] | None:
+def match_requests_to_gpus(
+    acceptable_gpus: Sequence[Sequence[int]], pods: int, gpu_capacities: Sequence[int]
+) -> list[list[int]] | None:
     """Return, for each of `pods` identical pods, the GPU assigned to each request, or None if no assignment exists.
 
     Parameters
@@ -19,29 +21,38 @@ def match(wishes: Sequence[Sequence[int]], pods: int, places: Sequence[int]) -> 
 
     Examples
     --------
-    >>> match([(0, 1), (0,)], 1, [1, 1]), match([(0, 1, 2)] * 2, 2, [1, 1, 2])
+    >>> match_requests_to_gpus([(0, 1), (0,)], 1, [1, 1]), match_requests_to_gpus([(0, 1, 2)] * 2, 2, [1, 1, 2])
     ([[1, 0]], [[2, 1], [2, 0]])
     """
-    assigned: list[dict[int, int]] = [{} for _ in places]
-    if not all(_assign((pod, wish), wishes, places, assigned) for pod in range(pods) for wish in range(len(wishes))):
+    assigned: list[dict[int, int]] = [{} for _ in gpu_capacities]
+    if not all(
+        _try_assigning_gpu((pod, wish), acceptable_gpus, gpu_capacities, assigned)
+        for pod in range(pods)
+        for wish in range(len(acceptable_gpus))
+    ):
         return None
     gpus = {slot: gpu for gpu, there in enumerate(assigned) for slot in there.items()}
-    return [[gpus[pod, wish] for wish in range(len(wishes))] for pod in range(pods)]
+    return [[gpus[pod, wish] for wish in range(len(acceptable_gpus))] for pod in range(pods)]
 
 
-def _assign(new: Slot, wishes: Sequence[Sequence[int]], places: Sequence[int], assigned: list[dict[int, int]]) -> bool:
+def _try_assigning_gpu(
+    new: PodAndRequest,
+    acceptable_gpus: Sequence[Sequence[int]],
+    gpu_capacities: Sequence[int],
+    assigned: list[dict[int, int]],
+) -> bool:
     """Assign a GPU to the request `new` along a shortest augmenting path, and return whether that succeeded.
 
     For each GPU, `assigned` maps the pods that use it to their request. It is updated in place.
     """
-    yields: dict[Slot, tuple[int, Slot]] = {}
+    yields: dict[PodAndRequest, tuple[int, PodAndRequest]] = {}
     queue = deque([new])
     while queue:
         slot = queue.popleft()
         pod, request = slot
-        for gpu in wishes[request]:
+        for gpu in acceptable_gpus[request]:
             there = assigned[gpu]
-            if pod not in there and len(there) < places[gpu]:
+            if pod not in there and len(there) < gpu_capacities[gpu]:
                 there[pod] = request
                 while slot != new:
                     gpu, follower = yields[slot]

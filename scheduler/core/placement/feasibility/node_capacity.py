@@ -20,7 +20,7 @@ ALL = device_capacity.ALL
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class Limit:
+class ResourceLimit:
     """How many pods one resource, considered alone, allows on each node.
 
     Attributes
@@ -44,7 +44,9 @@ class Limit:
     pods: Counts
 
 
-def pods_that_fit(snapshot: snapshots.Snapshot, pod: demands.Demand, lo: int = 0, hi: int | None = None) -> Counts:
+def count_fitting_pods_by_node(
+    snapshot: snapshots.Snapshot, pod: demands.Demand, lo: int = 0, hi: int | None = None
+) -> Counts:
     """Return how many pods of one request every node of an interval can take now.
 
     Parameters
@@ -65,7 +67,7 @@ def pods_that_fit(snapshot: snapshots.Snapshot, pod: demands.Demand, lo: int = 0
     part = slice(lo, hi)
     fit = np.minimum(snapshot.pods_free[part], UNLIMITED)
     if pod.kind is not requests.RequestKind.CPU:
-        np.minimum(fit, device_capacity.devices_that_fit(snapshot, pod, part), out=fit)
+        np.minimum(fit, device_capacity.count_pods_fitting_free_gpus(snapshot, pod, part), out=fit)
     elif pod.admitted is not None:
         fit *= pod.eligible[part] > 0
     if pod.cpu_milli:
@@ -74,11 +76,11 @@ def pods_that_fit(snapshot: snapshots.Snapshot, pod: demands.Demand, lo: int = 0
         np.minimum(fit, snapshot.memory_free[part] // pod.memory_mib, out=fit)
     if pod.nics:
         free = np.bitwise_count(pod.suiting_nics(snapshot.nic_mask, part))
-        np.minimum(fit, device_capacity.whole_sets(free, pod.nics), out=fit)
+        np.minimum(fit, device_capacity.count_pods_from_free_devices(free, pod.nics), out=fit)
     if pod.groups is not None:
-        np.minimum(fit, device_capacity.sets_that_fit(snapshot, pod, part), out=fit)
+        np.minimum(fit, device_capacity.count_pods_under_device_constraints(snapshot, pod, part), out=fit)
     for kind, count in pod.request.accelerators:
-        np.minimum(fit, _accelerators(snapshot, kind)[part] // count, out=fit)
+        np.minimum(fit, _free_accelerators_by_node(snapshot, kind)[part] // count, out=fit)
     for name, amount in pod.request.resources:
         np.minimum(fit, snapshot.resource_free(name)[part] // amount, out=fit)
     np.maximum(fit, 0, out=fit)
@@ -86,26 +88,34 @@ def pods_that_fit(snapshot: snapshots.Snapshot, pod: demands.Demand, lo: int = 0
     return fit.astype(np.int32)
 
 
-def pods_at_most(
+def max_pods_over_alternatives(
     snapshot: snapshots.Snapshot, pod: requests.PodRequest, compiled: Callable[[requests.PodRequest], demands.Demand]
 ) -> Counts:
     """Return an upper bound on the pods that fit on each node, by summing over the request and its alternatives."""
-    first, *others = (pods_that_fit(snapshot, compiled(way)) for way in (pod, *pod.alternatives))
+    first, *others = (count_fitting_pods_by_node(snapshot, compiled(variant)) for variant in (pod, *pod.alternatives))
     return sum(others, first)
 
 
-def limits(snapshot: snapshots.Snapshot, pod: demands.Demand) -> Iterator[Limit]:
-    """Yield a `Limit` for each requested resource, GPUs first, with the pods per node that this resource alone allows.
+def pod_limits_by_resource(snapshot: snapshots.Snapshot, pod: demands.Demand) -> Iterator[ResourceLimit]:
+    """Yield a `ResourceLimit` for each requested resource, GPUs first, with the pods per node that this resource alone allows.
 
-    `pods_that_fit` equals the minimum of their `pods`. The limits are computed only to explain a rejection.
+    `count_fitting_pods_by_node` equals the minimum of their `pods`. The limits are computed only to explain a rejection.
     """
     up = snapshot.up
     if pod.kind is not requests.RequestKind.CPU:
-        free = _devices_free(snapshot, pod) * up
-        yield Limit(_reason(pod), _unit(pod), _each(pod), free, device_capacity.devices_that_fit(snapshot, pod) * up)
+        free = _free_gpu_units_by_node(snapshot, pod) * up
+        yield ResourceLimit(
+            _gpu_shortage_reason(pod),
+            _gpu_unit_name(pod),
+            _gpu_units_per_pod(pod),
+            free,
+            device_capacity.count_pods_fitting_free_gpus(snapshot, pod) * up,
+        )
     if pod.groups is not None:
-        sets = device_capacity.sets_that_fit(snapshot, pod) * up
-        yield Limit(reasons.Reason.SHAPE, device_capacity.spelled(pod), 1, sets.astype(np.int64), sets)
+        sets = device_capacity.count_pods_under_device_constraints(snapshot, pod) * up
+        yield ResourceLimit(
+            reasons.Reason.SHAPE, device_capacity.describe_device_constraints(pod), 1, sets.astype(np.int64), sets
+        )
     plain = [
         (reasons.Reason.CPU, "milli-CPU", pod.cpu_milli, snapshot.cpu_free),
         (reasons.Reason.MEMORY, "MiB of memory", pod.memory_mib, snapshot.memory_free),
@@ -115,34 +125,36 @@ def limits(snapshot: snapshots.Snapshot, pod: demands.Demand) -> Iterator[Limit]
         plain.append((reasons.Reason.NICS, "NICs", pod.nics, nics))
     plain.append((reasons.Reason.PODS, "pod slots", 1, snapshot.pods_free))
     for kind, count in pod.request.accelerators:
-        plain.append((reasons.Reason.ACCELERATORS, kind, count, _accelerators(snapshot, kind)))
+        plain.append((reasons.Reason.ACCELERATORS, kind, count, _free_accelerators_by_node(snapshot, kind)))
     for name, count in pod.request.resources:
         plain.append((reasons.Reason.RESOURCE, name, count, snapshot.resource_free(name)))
     is_open = np.logical_and(pod.eligible, up).astype(np.int64)
     for reason, unit, each, amount in plain:
         if each:
             usable = np.maximum(amount, 0) * is_open
-            yield Limit(reason, unit, each, usable, np.minimum(usable // each, UNLIMITED).astype(np.int32))
+            yield ResourceLimit(reason, unit, each, usable, np.minimum(usable // each, UNLIMITED).astype(np.int32))
 
 
-def _devices_free(snapshot: snapshots.Snapshot, pod: demands.Demand) -> NDArray[np.int64]:
+def _free_gpu_units_by_node(snapshot: snapshots.Snapshot, pod: demands.Demand) -> NDArray[np.int64]:
     """Return each node's free GPU capacity in the unit of the request: whole GPUs, milli-GPUs or MIG partitions."""
     match pod.kind:
         case requests.RequestKind.WHOLE:
             return np.asarray(np.bitwise_count(snapshot.free_mask & pod.eligible), dtype=np.int64)
         case requests.RequestKind.SHARE:
-            milli = snapshot.free_for(pod.request.sharing) * device_capacity.usable_gpus(pod, snapshot.topology.width)
+            milli = snapshot.free_for(pod.request.sharing) * device_capacity.eligible_gpu_matrix(
+                pod, snapshot.topology.width
+            )
             return np.asarray(milli.sum(axis=1, dtype=np.int64))
         case _:
-            return device_capacity.partitions_that_fit(snapshot, pod).astype(np.int64)
+            return device_capacity.count_fitting_mig_partitions(snapshot, pod).astype(np.int64)
 
 
-def _each(pod: demands.Demand) -> int:
+def _gpu_units_per_pod(pod: demands.Demand) -> int:
     """Return a pod's GPU request in its own unit: whole GPUs, milli-GPUs or MIG partitions."""
     return pod.total_gpu_milli if pod.kind is requests.RequestKind.SHARE else pod.gpus
 
 
-def _unit(pod: demands.Demand) -> str:
+def _gpu_unit_name(pod: demands.Demand) -> str:
     """Return the unit of a pod's GPU request for messages, such as "GPUs" or "GPU milli"."""
     if pod.kind is requests.RequestKind.SHARE:
         return "GPU milli"
@@ -151,18 +163,18 @@ def _unit(pod: demands.Demand) -> str:
     return f"{pod.request.mig} partitions" if pod.kind is requests.RequestKind.MIG else "GPUs"
 
 
-def _reason(pod: demands.Demand) -> reasons.Reason:
+def _gpu_shortage_reason(pod: demands.Demand) -> reasons.Reason:
     """Return the reason code for a pod that lacks GPUs or MIG partitions."""
     return reasons.Reason.PARTITION if pod.kind is requests.RequestKind.MIG else reasons.Reason.GPUS
 
 
-def _accelerators(snapshot: snapshots.Snapshot, kind: str) -> NDArray[np.int64]:
+def _free_accelerators_by_node(snapshot: snapshots.Snapshot, kind: str) -> NDArray[np.int64]:
     """Return each node's number of free accelerators of a kind, or zeros if the cluster has none."""
     free = snapshot.accelerators_free.get(kind)
     return np.zeros(len(snapshot.up), dtype=np.int64) if free is None else free
 
 
 @lru_cache(maxsize=4)
-def empty_fleet(fleet: topologies.Topology) -> snapshots.Snapshot:
+def empty_cluster_snapshot(fleet: topologies.Topology) -> snapshots.Snapshot:
     """Return a cached snapshot of the empty cluster. It is shared, so callers must not modify it."""
     return snapshots.empty(fleet)

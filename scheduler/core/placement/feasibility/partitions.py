@@ -12,12 +12,12 @@ from numpy.typing import NDArray
 from scheduler.core.model import devices
 from scheduler.core.snapshot import demands, shapes, snapshots
 
-STATES = devices.MEDIA_BIT << 1
+SLICE_MASK_COUNT = devices.MEDIA_BIT << 1
 """The number of possible masks of used slices: eight memory slices and the media engine."""
 
 
 @lru_cache(maxsize=512)
-def capacity_table(placements: tuple[int, ...]) -> NDArray[np.int32]:
+def fitting_instances_by_used_slices(placements: tuple[int, ...]) -> NDArray[np.int32]:
     """Return how many MIG instances of one profile still fit on a GPU, for every mask of used slices.
 
     Parameters
@@ -30,8 +30,8 @@ def capacity_table(placements: tuple[int, ...]) -> NDArray[np.int32]:
     ndarray of int32, shape (512,)
         The largest number over all orders of placing them, not what some greedy order reaches.
     """
-    most = np.zeros(STATES, dtype=np.int32)
-    for used in range(STATES - 1, -1, -1):  # a superset is a larger number, so its entry is ready
+    most = np.zeros(SLICE_MASK_COUNT, dtype=np.int32)
+    for used in range(SLICE_MASK_COUNT - 1, -1, -1):  # a superset is a larger number, so its entry is ready
         for mask in placements:
             if not used & mask:
                 most[used] = max(most[used], 1 + most[used | mask])
@@ -39,51 +39,57 @@ def capacity_table(placements: tuple[int, ...]) -> NDArray[np.int32]:
 
 
 @lru_cache(maxsize=512)
-def capacity_by_gpu(layouts: demands.Layouts, width: int) -> NDArray[np.int32]:
+def tabulate_fitting_instances_by_gpu(layouts: demands.Layouts, width: int) -> NDArray[np.int32]:
     """Tabulate how many MIG instances of a profile still fit, by GPU and by mask of used slices, shape (width, 512).
 
     GPUs without the profile have 0.
     """
-    tables = np.zeros((width, STATES), dtype=np.int32)
+    tables = np.zeros((width, SLICE_MASK_COUNT), dtype=np.int32)
     for among, placements in layouts:
-        tables[[gpu for gpu in range(width) if among >> gpu & 1]] = capacity_table(placements)
+        tables[[gpu for gpu in range(width) if among >> gpu & 1]] = fitting_instances_by_used_slices(placements)
     return tables
 
 
-def capacity_left(pod: demands.Demand, shape: NDArray[np.integer], used: NDArray[np.integer]) -> NDArray[np.int32]:
+def count_fitting_instances_per_gpu(
+    pod: demands.Demand, layout_indices: NDArray[np.integer], used: NDArray[np.integer]
+) -> NDArray[np.int32]:
     """Return how many MIG instances of the pod's profile still fit on each GPU of some nodes.
 
     `layout_indices` has the hardware layout index of each node, and `used` the mask of used slices of each GPU.
     """
     if all(len(layouts) < 2 for layouts in pod.layouts):  # In this common case, one table per layout is faster.
-        return np.asarray(np.stack([capacity_table(placements) for placements in pod.partitions])[shape[:, None], used])
+        return np.asarray(
+            np.stack([fitting_instances_by_used_slices(placements) for placements in pod.partitions])[
+                layout_indices[:, None], used
+            ]
+        )
     width = used.shape[1]
-    tables = np.stack([capacity_by_gpu(layouts, width) for layouts in pod.layouts])
-    return np.asarray(tables[shape[:, None], np.arange(width), used])
+    tables = np.stack([tabulate_fitting_instances_by_gpu(layouts, width) for layouts in pod.layouts])
+    return np.asarray(tables[layout_indices[:, None], np.arange(width), used])
 
 
 @lru_cache(maxsize=64)
-def worth(model: devices.GpuModel) -> NDArray[np.int32]:
+def remaining_capacity_scores(model: devices.GpuModel) -> NDArray[np.int32]:
     """Score the remaining MIG capacity of a GPU for each of the 512 masks of used slices.
 
     The score sums, over all profiles, the instances that still fit times their memory slices. A full-size profile
     counts as much as a GPU full of small ones, so blocking the last position of a large profile costs most.
     """
-    total = np.zeros(STATES, dtype=np.int32)
+    total = np.zeros(SLICE_MASK_COUNT, dtype=np.int32)
     for profile in model.mig:
         placements = tuple(model.partition_slice_mask(profile, start) for start in profile.starts)
-        total += profile.memory_slices * capacity_table(placements)
+        total += profile.memory_slices * fitting_instances_by_used_slices(placements)
     return total
 
 
 @lru_cache(maxsize=512)
-def worths(shape: shapes.NodeShape) -> tuple[tuple[int, ...], ...]:
+def remaining_capacity_scores_by_gpu(hardware_layout: shapes.NodeShape) -> tuple[tuple[int, ...], ...]:
     """Return, for each GPU of a node type, a table that scores its remaining MIG capacity by the mask of used slices."""
-    return tuple(tuple(worth(gpu.model).tolist()) for gpu in shape.machine.gpus)
+    return tuple(tuple(remaining_capacity_scores(gpu.model).tolist()) for gpu in hardware_layout.machine.gpus)
 
 
-def choose(
-    shape: shapes.NodeShape, used: Sequence[int], usable: int, placements: tuple[int, ...]
+def choose_least_fragmenting_position(
+    hardware_layout: shapes.NodeShape, used: Sequence[int], usable: int, placements: tuple[int, ...]
 ) -> tuple[int, int] | None:
     """Return the ``(GPU, slice mask)`` for one MIG instance that fragments the node least, or None if none fits.
 
@@ -98,14 +104,14 @@ def choose(
 
     Notes
     -----
-    The criteria, in order, are an already partitioned GPU, the least loss of `worth`, the lowest GPU, and the first
+    The criteria, in order, are an already partitioned GPU, the least loss of `remaining_capacity_scores`, the lowest GPU, and the first
     placement. Positions that would block a further instance of the same profile are skipped, so repeated calls place as
-    many instances as `capacity_table` counts.
+    many instances as `fitting_instances_by_used_slices` counts.
     """
-    mine = capacity_table(placements)
+    mine = fitting_instances_by_used_slices(placements)
     keys = [
         (not used[gpu], table[used[gpu]] - table[used[gpu] | mask], gpu, turn)
-        for gpu, table in enumerate(worths(shape))
+        for gpu, table in enumerate(remaining_capacity_scores_by_gpu(hardware_layout))
         if usable >> gpu & 1
         for turn, mask in enumerate(placements)
         if not used[gpu] & mask and mine[used[gpu] | mask] == mine[used[gpu]] - 1
@@ -116,22 +122,24 @@ def choose(
     return gpu, placements[turn]
 
 
-def cost(shape: shapes.NodeShape, used: Sequence[int], place: tuple[int, int]) -> tuple[bool, int, int]:
+def position_sort_key(
+    hardware_layout: shapes.NodeShape, used: Sequence[int], place: tuple[int, int]
+) -> tuple[bool, int, int]:
     """Return the sort key of a ``(GPU, slice mask)`` position for a MIG instance. Lower is better.
 
     Already partitioned GPUs come first, then the least loss of remaining MIG capacity, then the lowest GPU.
     """
     gpu, mask = place
-    table = worths(shape)[gpu]
+    table = remaining_capacity_scores_by_gpu(hardware_layout)[gpu]
     return not used[gpu], table[used[gpu]] - table[used[gpu] | mask], gpu
 
 
-def first(used: Sequence[int], usable: int, placements: tuple[int, ...]) -> tuple[int, int] | None:
+def choose_first_fit_position(used: Sequence[int], usable: int, placements: tuple[int, ...]) -> tuple[int, int] | None:
     """Return the first-fit ``(GPU, slice mask)`` for a MIG instance: lowest GPU, then lowest free slice; or None.
 
-    As in `choose`, a start that would spoil a second instance of the profile is passed over.
+    As in `choose_least_fragmenting_position`, a start that would spoil a second instance of the profile is passed over.
     """
-    mine = capacity_table(placements)
+    mine = fitting_instances_by_used_slices(placements)
     for gpu, before in enumerate(used):
         if usable >> gpu & 1:
             for mask in sorted(placements, key=lambda m: m & -m):
@@ -140,7 +148,7 @@ def first(used: Sequence[int], usable: int, placements: tuple[int, ...]) -> tupl
     return None
 
 
-def usable(snapshot: snapshots.Snapshot, node: int, eligible: int) -> int:
+def partitionable_gpu_mask(snapshot: snapshots.Snapshot, node: int, eligible: int) -> int:
     """Return the mask of the node's GPUs on which a partition may be put: partitioned already, or wholly free."""
     mask = 0
     free = snapshot.gpu_free[node].tolist()

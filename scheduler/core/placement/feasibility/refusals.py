@@ -16,13 +16,15 @@ Ints = NDArray[np.int64]
 ALL_ROLES = Cause.from_facts("Roles", roles=())
 
 
-def no_such_level(gang: gangs.Gang, level: str, fields: Sequence[str], levels: Sequence[str]) -> reasons.Rejection:
+def unknown_level_rejection(
+    gang: gangs.Gang, level: str, fields: Sequence[str], levels: Sequence[str]
+) -> reasons.Rejection:
     """Return the permanent rejection of a gang whose `fields` refer to a topology level that the cluster lacks."""
     cause = Cause.from_facts("UnknownLevel", fields=tuple(fields), levels=tuple(levels))
     return reasons.Rejection(gang.name, reasons.Reason.NO_SUCH_LEVEL, level, permanent=True, causes=(cause,))
 
 
-def refuse(
+def diagnose_rejection(
     snapshot: snapshots.Snapshot, gang: gangs.Gang, wanted: Sequence[demands.Demand], within: int = 0
 ) -> reasons.Rejection:
     """Diagnose why the engine found no placement for a gang, and return the rejection.
@@ -48,38 +50,38 @@ def refuse(
     5. If the roles fit separately but not together, the shortage of their identical pods or of their total resources.
     6. `SEARCH_LIMIT`, the only reason that does not prove infeasibility.
     """
-    impossible = permanent_rejection(snapshot.topology, gang)
+    impossible = find_permanent_rejection(snapshot.topology, gang)
     if impossible is not None:
         return impossible
-    block = _block(snapshot, gang, wanted, within)
+    block = _find_rejection_by_counts(snapshot, gang, wanted, within)
     if block is None:
         block = reasons.Rejection("", reasons.Reason.SEARCH_LIMIT, gang.constraint.required, causes=(causes.UNPROVEN,))
     return block.for_gang(gang)
 
 
-def permanent_rejection(fleet: topologies.Topology, gang: gangs.Gang) -> reasons.Rejection | None:
+def find_permanent_rejection(fleet: topologies.Topology, gang: gangs.Gang) -> reasons.Rejection | None:
     """Return a permanent rejection if the gang provably does not fit the empty cluster, otherwise None."""
     roles = gang.roles
-    if node_masks.tainted(fleet) or any(_passes(role.request.nodes) for role in roles):
+    if node_masks.tainted(fleet) or any(_has_transient_constraints(role.request.nodes) for role in roles):
         roles = tuple(
             replace(role, request=role.request.map_node_constraints(lambda nodes: nodes.permanent_constraints))
             for role in roles
         )
-    block = _never(fleet, roles, gang.constraint, gang.min_member, gang.balances)
+    block = _rejection_in_empty_cluster(fleet, roles, gang.constraint, gang.min_member, gang.balances)
     return None if block is None else block.for_gang(gang, permanent=True)
 
 
-def _passes(nodes: node_constraints.NodeConstraints) -> bool:
+def _has_transient_constraints(nodes: node_constraints.NodeConstraints) -> bool:
     """Return whether node constraints exclude domains, or have a requirement that applies only for the time being."""
     return bool(nodes.closed) or any(requirement.passing for requirement in nodes.selector)
 
 
-def lasting(gang: gangs.Gang) -> gangs.Gang:
+def without_transient_constraints(gang: gangs.Gang) -> gangs.Gang:
     """Return a copy of the gang that ignores transient node constraints: taints, excluded domains and inter-pod rules."""
     return gangs.map_node_constraints(gang, lambda nodes: nodes.permanent_constraints)
 
 
-def sums(
+def list_free_and_needed_totals(
     snapshot: snapshots.Snapshot, wanted: Sequence[demands.Demand], counts: Sequence[int]
 ) -> Iterator[tuple[reasons.Reason, str, Ints, int]]:
     """Yield ``(reason, unit, free amount per domain, total needed by all roles)`` for GPUs, CPU, memory and pod slots."""
@@ -97,7 +99,7 @@ def sums(
             yield reason, unit, tree.sums(np.maximum(free, 0) * up), need
 
 
-def smallest(gang: gangs.Gang) -> list[int]:
+def minimum_pod_counts_by_role(gang: gangs.Gang) -> list[int]:
     """Return the pod count of each role at the gang's minimum size, rounded up to whole segments.
 
     A segment is a group of consecutive pods of a role that must share one domain.
@@ -111,7 +113,7 @@ def smallest(gang: gangs.Gang) -> list[int]:
     return counts
 
 
-def parts(gang: gangs.Gang) -> Iterator[list[int]]:
+def list_partial_gang_sizes(gang: gangs.Gang) -> Iterator[list[int]]:
     """Yield the pod counts per role for each size to which a gang can be cut from its highest ranks, smallest first.
 
     A segment, a group of pods that must share one domain, is never split.
@@ -125,7 +127,7 @@ def parts(gang: gangs.Gang) -> Iterator[list[int]]:
 
 
 @fleet_caches.per_fleet(4096)
-def _never(
+def _rejection_in_empty_cluster(
     fleet: topologies.Topology,
     roles: tuple[gangs.Role, ...],
     constraint: gangs.TopologyConstraint,
@@ -135,58 +137,70 @@ def _never(
     """Return why a gang does not fit the empty cluster, or None if counts do not rule it out."""
     gang = gangs.Gang("", roles, constraint=constraint, min_member=min_member, balances=balances)
     wanted = [demands.compile_demand(fleet, role.request) for role in gang.roles]
-    block = _block(node_capacity.empty_fleet(fleet), gang, wanted)
+    block = _find_rejection_by_counts(node_capacity.empty_cluster_snapshot(fleet), gang, wanted)
     if block and not block.level and block.reason in reasons.COUNTABLE_SHORTAGES and block.resource != "pods":
         return replace(block, reason=reasons.Reason.TOO_LARGE)
     return block
 
 
-def _block(
+def _find_rejection_by_counts(
     snapshot: snapshots.Snapshot, gang: gangs.Gang, wanted: Sequence[demands.Demand], within: int = 0
 ) -> reasons.Rejection | None:
     """Return why the gang's minimum size does not fit the snapshot, or None if counts do not rule it out."""
-    counts = smallest(gang)
+    counts = minimum_pod_counts_by_role(gang)
     for role, pod, count in zip(gang.roles, wanted, counts, strict=True):
         if not count:
             continue
-        limit = domain_capacity.bounds(snapshot.topology.tree, gang.constraint, role)
-        block = role_block(snapshot, pod, limit, count, within)
+        limit = domain_capacity.resolve_role_constraints(snapshot.topology.tree, gang.constraint, role)
+        block = find_rejection_for_role(snapshot, pod, limit, count, within)
         if block:
-            all_roles = _common_block(snapshot, gang, wanted, counts, within) if len(gang.roles) > 1 else None
-            if all_roles and _is_worse(all_roles, block):
+            all_roles = (
+                _rejection_for_roles_together(snapshot, gang, wanted, counts, within) if len(gang.roles) > 1 else None
+            )
+            if all_roles and _has_larger_shortfall(all_roles, block):
                 return all_roles.with_causes_prepended(ALL_ROLES)
             block = (
                 block.with_causes_prepended(Cause.from_facts("Role", role=role.name)) if len(gang.roles) > 1 else block
             )
-            return block.with_causes_appended(*unsuited_nodes.balances(snapshot.topology.tree, gang, pod))
+            return block.with_causes_appended(
+                *unsuited_nodes.list_spread_rule_causes(snapshot.topology.tree, gang, pod)
+            )
     if len(gang.roles) < 2:
         return None
     for group in gang.colocated_role_groups:
         rows = [gang.roles.index(role) for role in group]
         free = tuple(replace(role, constraint=gangs.TopologyConstraint()) for role in group)
-        part = replace(gang, roles=free, min_member=0, constraint=domain_capacity.shared(snapshot.topology.tree, group))
+        part = replace(
+            gang,
+            roles=free,
+            min_member=0,
+            constraint=domain_capacity.constraint_of_role_group(snapshot.topology.tree, group),
+        )
         own = [wanted[row] for row in rows], [counts[row] for row in rows]
-        block = _common_block(snapshot, part, *own, within)
+        block = _rejection_for_roles_together(snapshot, part, *own, within)
         if block:
             return block.with_causes_prepended(Cause.from_facts("Roles", roles=tuple(role.name for role in group)))
-    block = _common_block(snapshot, gang, wanted, counts, within)
+    block = _rejection_for_roles_together(snapshot, gang, wanted, counts, within)
     return block and block.with_causes_prepended(ALL_ROLES)
 
 
-def _is_worse(block: reasons.Rejection, other: reasons.Rejection) -> bool:
+def _has_larger_shortfall(block: reasons.Rejection, other: reasons.Rejection) -> bool:
     """Return whether `block` reports a larger shortfall than `other`, of the same resource in the same domain."""
     return block.missing > other.missing and replace(block, missing=other.missing, causes=other.causes) == other
 
 
-def _common_block(
+def _rejection_for_roles_together(
     snapshot: snapshots.Snapshot, gang: gangs.Gang, wanted: Sequence[demands.Demand], counts: Sequence[int], within: int
 ) -> reasons.Rejection | None:
     """Return why the roles do not fit in one domain together, or None if counts do not rule that out."""
-    alike, summed = (block(snapshot, gang, wanted, counts, within) for block in (_alike_block, _sum_block))
-    return summed if alike is None or (summed and _is_worse(summed, alike)) else alike
+    alike, summed = (
+        block(snapshot, gang, wanted, counts, within)
+        for block in (_rejection_for_identical_roles, _rejection_for_total_resources)
+    )
+    return summed if alike is None or (summed and _has_larger_shortfall(summed, alike)) else alike
 
 
-def _alike_block(
+def _rejection_for_identical_roles(
     snapshot: snapshots.Snapshot, gang: gangs.Gang, wanted: Sequence[demands.Demand], counts: Sequence[int], within: int
 ) -> reasons.Rejection | None:
     """Merge the unconstrained roles with identical requests, and return a rejection if their combined pods do not fit."""
@@ -197,17 +211,17 @@ def _alike_block(
             _, earlier_pods = together.get(unnamed, (pod, 0))
             together[unnamed] = pod, earlier_pods + count
     for role, (pod, need) in together.items():
-        limit = domain_capacity.bounds(snapshot.topology.tree, gang.constraint, role)
-        block = role_block(snapshot, pod, limit, need, within) if need else None
+        limit = domain_capacity.resolve_role_constraints(snapshot.topology.tree, gang.constraint, role)
+        block = find_rejection_for_role(snapshot, pod, limit, need, within) if need else None
         if block:
             return block
     return None
 
 
-def role_block(
+def find_rejection_for_role(
     snapshot: snapshots.Snapshot,
     pod: demands.Demand,
-    limit: domain_capacity.Bounds,
+    limit: domain_capacity.RoleConstraints,
     need: int,
     within: int = 0,
     before: Ints | None = None,
@@ -224,29 +238,31 @@ def role_block(
     The result is exact: the role on its own has a placement if and only if this returns None.
     """
     fabric_tree = snapshot.topology.tree
-    counts = node_capacity.pods_that_fit(snapshot, pod)
+    counts = node_capacity.count_fitting_pods_by_node(snapshot, pod)
     if within:
-        counts *= short_resources.inside(snapshot, within)
+        counts *= short_resources.node_mask_of_domain(snapshot, within)
     if before is not None:
         counts = (counts - before).astype(np.int32)
-    held = domain_capacity.capacity(fabric_tree, counts, limit)
-    vertex, most = domain_capacity.largest(fabric_tree, held, within)
+    capacity = domain_capacity.count_pods_per_domain(fabric_tree, counts, limit)
+    vertex, most = domain_capacity.find_domain_fitting_most_pods(fabric_tree, capacity, within)
     if most >= need:
         return None
     level = fabric_tree.levels[limit.required] if limit.required else ""
     if not pod.eligible.any():
-        return unsuited_nodes.refused(snapshot.topology, pod, level, need)
+        return unsuited_nodes.no_eligible_node_rejection(snapshot.topology, pod, level, need)
     nearest = fabric_tree.names[vertex] if vertex >= 0 else ""
     if int(counts.sum(dtype=np.int64)) < need:
-        block = short_resources.short(snapshot, pod, need, vertex, within, before)
+        block = short_resources.resource_shortage_rejection(snapshot, pod, need, vertex, within, before)
         block = block if block.level == level else replace(block, level=level)
     else:
-        block = reasons.Rejection("", _topology_reason(snapshot, counts, limit, need), level, nearest, need - most)
-    return block.with_causes_appended(*unsuited_nodes.exclusions(snapshot.topology, pod))
+        block = reasons.Rejection(
+            "", _blocking_topology_reason(snapshot, counts, limit, need), level, nearest, need - most
+        )
+    return block.with_causes_appended(*unsuited_nodes.list_node_exclusion_causes(snapshot.topology, pod))
 
 
-def _topology_reason(
-    snapshot: snapshots.Snapshot, counts: node_capacity.Counts, limit: domain_capacity.Bounds, need: int
+def _blocking_topology_reason(
+    snapshot: snapshots.Snapshot, counts: node_capacity.Counts, limit: domain_capacity.RoleConstraints, need: int
 ) -> reasons.Reason:
     """Return which topology constraint blocks a role for which the cluster has enough total capacity.
 
@@ -255,20 +271,25 @@ def _topology_reason(
     """
     fabric_tree = snapshot.topology.tree
 
-    def holds(without: domain_capacity.Bounds) -> bool:
-        return domain_capacity.largest(fabric_tree, domain_capacity.capacity(fabric_tree, counts, without)).pods >= need
+    def holds(without: domain_capacity.RoleConstraints) -> bool:
+        return (
+            domain_capacity.find_domain_fitting_most_pods(
+                fabric_tree, domain_capacity.count_pods_per_domain(fabric_tree, counts, without)
+            ).pods
+            >= need
+        )
 
-    no_spread = limit.without_spreads()
+    no_spread = limit.without_pod_limits()
     if not holds(no_spread.with_segments(())):
         return reasons.Reason.DOMAIN
     if limit.segment == domain_capacity.NO_LEVEL:
         return reasons.Reason.SPREAD
-    if not limit.spreads or not holds(no_spread):
+    if not limit.pod_limits_by_level or not holds(no_spread):
         return reasons.Reason.SEGMENT
     return reasons.Reason.SPREAD
 
 
-def _sum_block(
+def _rejection_for_total_resources(
     snapshot: snapshots.Snapshot, gang: gangs.Gang, wanted: Sequence[demands.Demand], counts: Sequence[int], within: int
 ) -> reasons.Rejection | None:
     """Return a rejection if no domain of the required level has enough of some resource for all roles together."""
@@ -276,7 +297,7 @@ def _sum_block(
     end, top = int(fabric_tree.end[within]), int(fabric_tree.level[within])
     level = fabric_tree.level_index(gang.constraint.required) if gang.constraint.required else 0
     vertices = np.flatnonzero(fabric_tree.level[within:end] == max(level or 0, top)) + within
-    for reason, unit, free, need in sums(snapshot, wanted, counts) if len(vertices) else ():
+    for reason, unit, free, need in list_free_and_needed_totals(snapshot, wanted, counts) if len(vertices) else ():
         best = int(vertices[np.argmax(free[vertices])])
         lacking = need - int(free[best])
         if lacking > 0:

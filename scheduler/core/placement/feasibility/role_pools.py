@@ -16,24 +16,28 @@ Gpus = NDArray[np.uint32]
 """A mask of GPUs for each node."""
 
 
-def permanent_rejection(fleet: topologies.Topology, gang: gangs.Gang) -> reasons.Rejection | None:
+def find_permanent_rejection(fleet: topologies.Topology, gang: gangs.Gang) -> reasons.Rejection | None:
     """Return a permanent rejection if the roles together exceed their eligible nodes even when those are empty."""
     if gang.size < 2 or not (len(gang.roles) > 1 or gang.roles[0].request.alternatives):
         return None
     asks = gangs.Gang("", gang.roles, constraint=gang.constraint, min_member=gang.min_member)
-    block = _never(fleet, refusals.lasting(asks))
+    block = _rejection_in_empty_cluster(fleet, refusals.without_transient_constraints(asks))
     return None if block is None else block.for_gang(gang, permanent=True)
 
 
 @fleet_caches.per_fleet(4096)
-def _never(fleet: topologies.Topology, gang: gangs.Gang) -> reasons.Rejection | None:
+def _rejection_in_empty_cluster(fleet: topologies.Topology, gang: gangs.Gang) -> reasons.Rejection | None:
     """Return a rejection if the roles together exceed their eligible nodes in the empty cluster, otherwise None."""
-    wanted = [least(role.request, partial(demands.compile_demand, fleet)) for role in gang.roles]
-    block = short(node_capacity.empty_fleet(fleet), gang, wanted)
+    wanted = [
+        smallest_demand_of_alternatives(role.request, partial(demands.compile_demand, fleet)) for role in gang.roles
+    ]
+    block = find_shared_pool_shortage(node_capacity.empty_cluster_snapshot(fleet), gang, wanted)
     return replace(block, reason=reasons.Reason.TOO_LARGE) if block and not block.level else block
 
 
-def least(request: requests.PodRequest, compiled: Callable[[requests.PodRequest], demands.Demand]) -> demands.Demand:
+def smallest_demand_of_alternatives(
+    request: requests.PodRequest, compiled: Callable[[requests.PodRequest], demands.Demand]
+) -> demands.Demand:
     """Merge a pod's alternative requests into a lower bound: the smallest amounts, and every GPU that any accepts."""
     each = [compiled(pod) for pod in (request, *request.alternatives)]
     return replace(
@@ -45,7 +49,7 @@ def least(request: requests.PodRequest, compiled: Callable[[requests.PodRequest]
     )
 
 
-def short(
+def find_shared_pool_shortage(
     snapshot: snapshots.Snapshot, gang: gangs.Gang, wanted: Sequence[demands.Demand], within: int = 0
 ) -> reasons.Rejection | None:
     """Return a rejection if the roles' total needs exceed a pool of nodes that they are limited to, otherwise None.
@@ -55,13 +59,15 @@ def short(
     """
     tree, level = snapshot.topology.tree, gang.constraint.required
     domains = np.array([within]) if within else tree.domains_at(tree.level_index(level) or 0)
-    every_role = zip(gang.roles, wanted, refusals.smallest(gang), strict=True)
+    every_role = zip(gang.roles, wanted, refusals.minimum_pod_counts_by_role(gang), strict=True)
     roles = [(role, pod, count) for role, pod, count in every_role if count]
     suiting = [pod.eligible for _, pod, _ in roles]
     pools = {pool.tobytes(): pool for pool in (np.bitwise_or.reduce(suiting), *suiting)}
     for pool in pools.values() if len(domains) else ():
         inside = [(role, pod, count) for role, pod, count in roles if not (pod.eligible & ~pool).any()]
-        for reason, unit, free, need in _sums(snapshot, pool, [(pod, count) for _, pod, count in inside]):
+        for reason, unit, free, need in _list_free_and_needed_in_pool(
+            snapshot, pool, [(pod, count) for _, pod, count in inside]
+        ):
             capacity = tree.sums(np.maximum(free, 0).astype(np.int64) * (pool > 0) * snapshot.up)[domains]
             if need > capacity.max():
                 some = () if len(inside) == len(roles) else tuple(role.name for role, _, _ in inside)
@@ -73,7 +79,7 @@ def short(
     return None
 
 
-def _sums(
+def _list_free_and_needed_in_pool(
     snapshot: snapshots.Snapshot, pool: Gpus, pods: Sequence[tuple[demands.Demand, int]]
 ) -> Iterator[tuple[reasons.Reason, str, NDArray[np.integer], int]]:
     """Yield ``(reason, unit, free amount per node, total needed)`` for each resource of the ``(demand, count)`` pairs."""

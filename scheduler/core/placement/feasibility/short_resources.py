@@ -11,12 +11,12 @@ from scheduler.core.model.causes import Cause
 from scheduler.core.placement.feasibility import node_capacity
 from scheduler.core.snapshot import demands, fleet_caches, snapshots, topologies
 
-Limits = Sequence[node_capacity.Limit]
+Limits = Sequence[node_capacity.ResourceLimit]
 
-DEVICES = (reasons.Reason.GPUS, reasons.Reason.PARTITION, reasons.Reason.SHAPE)
+DEVICE_REASONS = (reasons.Reason.GPUS, reasons.Reason.PARTITION, reasons.Reason.SHAPE)
 
 
-def short(
+def resource_shortage_rejection(
     snapshot: snapshots.Snapshot,
     pod: demands.Demand,
     need: int,
@@ -42,27 +42,31 @@ def short(
     over the domain. For other resources in use, the rejection names the node that is closest to fitting one more pod.
     """
     tree = snapshot.topology.tree
-    free_limits = _limits(snapshot, pod, within)
+    free_limits = _resource_limits_in_domain(snapshot, pod, within)
     if before is not None:
         free_limits = [
             replace(each, free=each.free - before * each.each, pods=(each.pods - before).astype(np.int32))
             for each in free_limits
         ]
-    empty, oversized = _when_empty(snapshot.topology, pod, within)
+    empty, oversized = _limits_in_empty_cluster(snapshot.topology, pod, within)
     if oversized:
         return oversized
     alone = [int(limit.pods.sum(dtype=np.int64)) for limit in free_limits]
     enough = min(alone) >= need
-    row = _best_to_free(free_limits, empty) if enough else alone.index(min(alone))
+    row = _most_helpful_resource_index(free_limits, empty) if enough else alone.index(min(alone))
     limit, nearest = free_limits[row], tree.names[domain] if domain >= 0 else ""
-    held = None if limit.reason in DEVICES else _short_node(snapshot, free_limits, empty, row, domain)
+    node_rejection = (
+        None
+        if limit.reason in DEVICE_REASONS
+        else _rejection_for_closest_node(snapshot, free_limits, empty, row, domain)
+    )
     rows = slice(tree.first_node[domain], tree.last_node[domain]) if domain >= 0 else slice(0)
     together = int(np.minimum.reduce([each.pods[rows] for each in free_limits]).sum(dtype=np.int64))
-    if held is not None:
+    if node_rejection is not None:
         return (
-            held.with_causes_appended(Cause.from_facts("MorePods", pods=need - together))
+            node_rejection.with_causes_appended(Cause.from_facts("MorePods", pods=need - together))
             if need - together > 1
-            else held
+            else node_rejection
         )
     if enough:
         others = [other.unit for other in free_limits if (other.pods < limit.pods).any()]
@@ -70,7 +74,7 @@ def short(
         return reasons.Rejection("", limit.reason, nearest=nearest, missing=need - together, causes=causes)
     free, pods = int(limit.free[rows].sum()), int(limit.pods[rows].sum(dtype=np.int64))
     if limit.reason is reasons.Reason.GPUS and int(limit.free.sum()) >= need * limit.each:
-        causes = () if pods else (_scattered(pod, limit),)
+        causes = () if pods else (_fragmented_gpus_cause(pod, limit),)
         return reasons.Rejection("", reasons.Reason.SHAPE, nearest=nearest, missing=need - pods, causes=causes)
     if free < need * limit.each:
         return reasons.Rejection(
@@ -79,12 +83,14 @@ def short(
     return reasons.Rejection("", limit.reason, nearest=nearest, missing=need - pods)
 
 
-def decisive(snapshot: snapshots.Snapshot, pod: demands.Demand, need: int) -> Iterator[node_capacity.Limit]:
+def resources_whose_freeing_suffices(
+    snapshot: snapshots.Snapshot, pod: demands.Demand, need: int
+) -> Iterator[node_capacity.ResourceLimit]:
     """Yield each resource that, if entirely freed, would let `need` pods fit. Yield nothing if they already fit."""
-    now = list(node_capacity.limits(snapshot, pod))
+    now = list(node_capacity.pod_limits_by_resource(snapshot, pod))
     if np.minimum.reduce([limit.pods for limit in now]).sum(dtype=np.int64) >= need:
         return
-    empty = list(node_capacity.limits(node_capacity.empty_fleet(snapshot.topology), pod))
+    empty = list(node_capacity.pod_limits_by_resource(node_capacity.empty_cluster_snapshot(snapshot.topology), pod))
     for name, limit in {requests.normalize_host_port_resource(limit.unit): limit for limit in now}.items():
         freed = [
             (idle if requests.normalize_host_port_resource(each.unit) == name else each).pods
@@ -94,7 +100,7 @@ def decisive(snapshot: snapshots.Snapshot, pod: demands.Demand, need: int) -> It
             yield limit
 
 
-def _scattered(pod: demands.Demand, limit: node_capacity.Limit) -> Cause:
+def _fragmented_gpus_cause(pod: demands.Demand, limit: node_capacity.ResourceLimit) -> Cause:
     """Return the cause for a pod that fits on no node because the free GPU capacity is fragmented."""
     is_share = pod.kind is requests.RequestKind.SHARE
     if pod.parts and pod.gpus > 1:
@@ -105,16 +111,16 @@ def _scattered(pod: demands.Demand, limit: node_capacity.Limit) -> Cause:
 
 
 @fleet_caches.per_fleet(16)
-def _when_empty(
+def _limits_in_empty_cluster(
     fleet: topologies.Topology, pod: demands.Demand, within: int
 ) -> tuple[Limits, reasons.Rejection | None]:
     """Return a pod's limits in the empty cluster, which callers must not change, and why it fits no node at all."""
-    idle = node_capacity.empty_fleet(fleet)
-    limits = _limits(idle, pod, within)
-    return limits, None if within else _oversized(idle, limits)
+    idle = node_capacity.empty_cluster_snapshot(fleet)
+    limits = _resource_limits_in_domain(idle, pod, within)
+    return limits, None if within else _rejection_for_oversized_pod(idle, limits)
 
 
-def _oversized(snapshot: snapshots.Snapshot, empty: Limits) -> reasons.Rejection | None:
+def _rejection_for_oversized_pod(snapshot: snapshots.Snapshot, empty: Limits) -> reasons.Rejection | None:
     """Return a rejection if one pod requests more of a resource than the largest node has, otherwise None."""
     for limit in empty:
         node = int(limit.free.argmax())
@@ -126,7 +132,7 @@ def _oversized(snapshot: snapshots.Snapshot, empty: Limits) -> reasons.Rejection
     return None
 
 
-def inside(snapshot: snapshots.Snapshot, domain: int) -> NDArray[np.int32]:
+def node_mask_of_domain(snapshot: snapshots.Snapshot, domain: int) -> NDArray[np.int32]:
     """Return 1 for the nodes of a domain and 0 for all others."""
     tree = snapshot.topology.tree
     mask = np.zeros(len(snapshot.up), dtype=np.int32)
@@ -135,16 +141,16 @@ def inside(snapshot: snapshots.Snapshot, domain: int) -> NDArray[np.int32]:
     return mask
 
 
-def _limits(snapshot: snapshots.Snapshot, pod: demands.Demand, domain: int) -> Limits:
+def _resource_limits_in_domain(snapshot: snapshots.Snapshot, pod: demands.Demand, domain: int) -> Limits:
     """Return, for each requested resource, how many such pods it allows on each node, with zeros outside `domain`."""
-    every = node_capacity.limits(snapshot, pod)
+    every = node_capacity.pod_limits_by_resource(snapshot, pod)
     if not domain:
         return list(every)
-    mask = inside(snapshot, domain)
+    mask = node_mask_of_domain(snapshot, domain)
     return [replace(limit, free=limit.free * mask, pods=limit.pods * mask) for limit in every]
 
 
-def _best_to_free(now: Limits, empty: Limits) -> int:
+def _most_helpful_resource_index(now: Limits, empty: Limits) -> int:
     """Return the index of the resource whose freeing would let the most pods fit.
 
     Ties go to the resource that would allow the most pods if it were unlimited, then to the first.
@@ -157,7 +163,7 @@ def _best_to_free(now: Limits, empty: Limits) -> int:
     return totals.index(max(totals))
 
 
-def _short_node(
+def _rejection_for_closest_node(
     snapshot: snapshots.Snapshot, now: Limits, empty: Limits, row: int, domain: int
 ) -> reasons.Rejection | None:
     """Return a rejection naming the node with the smallest shortfall of resource `row` for one more pod.
@@ -166,7 +172,7 @@ def _short_node(
     """
     limit = now[row]
     others = [other.pods for i, other in enumerate(now) if i != row]
-    could = np.minimum.reduce([empty[row].pods, *others]) * inside(snapshot, domain)
+    could = np.minimum.reduce([empty[row].pods, *others]) * node_mask_of_domain(snapshot, domain)
     nodes = np.flatnonzero(could > limit.pods)
     if not len(nodes):
         return None

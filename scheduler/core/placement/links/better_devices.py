@@ -21,7 +21,7 @@ FASTER_PERCENT = 110
 """Bandwidth counts as higher from this percentage on. Smaller differences rest on assumed losses in PCIe switches."""
 
 
-class Option(NamedTuple):
+class DeviceOption(NamedTuple):
     """Devices of one node for a pod. `mb_s` is the bandwidth among its whole GPUs, or 0 if that is unknown."""
 
     node: int
@@ -29,15 +29,15 @@ class Option(NamedTuple):
     mb_s: int
 
 
-def option(fleet: topologies.Topology, grant: snapshots.Grant) -> Option:
+def describe_grant_as_option(fleet: topologies.Topology, grant: snapshots.Grant) -> DeviceOption:
     """Return how the devices of a grant are connected, and their bandwidth, for comparison with other devices."""
-    links, shape = gang_links.of_grant(fleet, grant), fleet.shapes[fleet.shape[grant.node]]
+    links, hardware_layout = gang_links.describe_links_of_grant(fleet, grant), fleet.shapes[fleet.shape[grant.node]]
     is_known = links.path in PATHS and grant.milli == snapshots.FULL and not links.by_kubelet
-    mb_s = shape.bandwidth(grant.mask) if is_known else 0
-    return Option(grant.node, links, mb_s)
+    mb_s = hardware_layout.bandwidth(grant.mask) if is_known else 0
+    return DeviceOption(grant.node, links, mb_s)
 
 
-def gains(own: Option, other: Option) -> tuple[Gain, ...]:
+def list_link_improvements(own: DeviceOption, other: DeviceOption) -> tuple[Gain, ...]:
     """Return in what `other` is better, or () if it is not better as a whole.
 
     More NVLink outweighs everything else. Otherwise `other` must be worse in nothing. It may have any GPU model that the
@@ -62,32 +62,36 @@ def gains(own: Option, other: Option) -> tuple[Gain, ...]:
     return () if min(signs.values(), default=0) < 0 else tuple(gain for gain, sign in signs.items() if sign > 0)
 
 
-def best_when_empty(fleet: topologies.Topology, pod: demands.Demand, own: Option) -> Option | None:
+def best_devices_in_empty_cluster(
+    fleet: topologies.Topology, pod: demands.Demand, own: DeviceOption
+) -> DeviceOption | None:
     """Return the best devices that the empty cluster has for a pod, or None if none are better than its `own`."""
     best = None
-    for other in _when_empty(fleet, pod):
-        if gains(own, other) and (best is None or gains(best, other)):
+    for other in _options_in_empty_cluster(fleet, pod):
+        if list_link_improvements(own, other) and (best is None or list_link_improvements(best, other)):
             best = other
     return best
 
 
-def free_option(
-    snapshot: snapshots.Snapshot, pod: demands.Demand, own: Option, among: NDArray[np.bool_] | None = None
-) -> Option | None:
+def find_better_free_devices(
+    snapshot: snapshots.Snapshot, pod: demands.Demand, own: DeviceOption, among: NDArray[np.bool_] | None = None
+) -> DeviceOption | None:
     """Return free devices that are better than a pod's `own`, on one of the nodes `among`, or None."""
-    return next((other for other in _options(snapshot, pod, among) if gains(own, other)), None)
+    return next(
+        (other for other in _list_free_device_options(snapshot, pod, among) if list_link_improvements(own, other)), None
+    )
 
 
 @fleet_caches.per_fleet(256)
-def _when_empty(fleet: topologies.Topology, pod: demands.Demand) -> tuple[Option, ...]:
-    return tuple(_options(node_capacity.empty_fleet(fleet), pod))
+def _options_in_empty_cluster(fleet: topologies.Topology, pod: demands.Demand) -> tuple[DeviceOption, ...]:
+    return tuple(_list_free_device_options(node_capacity.empty_cluster_snapshot(fleet), pod))
 
 
-def _options(
+def _list_free_device_options(
     snapshot: snapshots.Snapshot, pod: demands.Demand, among: NDArray[np.bool_] | None = None
-) -> Iterator[Option]:
+) -> Iterator[DeviceOption]:
     """Yield free devices for a pod on one node of each kind and state, the engine's choice first."""
-    fleet, fits = snapshot.topology, node_capacity.pods_that_fit(snapshot, pod) > 0
+    fleet, fits = snapshot.topology, node_capacity.count_fitting_pods_by_node(snapshot, pod) > 0
     rows = np.flatnonzero(fits if among is None else fits & among)
     columns = [
         fleet.shape[rows],
@@ -101,23 +105,27 @@ def _options(
     order = np.lexsort(states)
     is_first = np.diff(states[:, order], prepend=-1).any(axis=0)
     for row in np.sort(rows[order[is_first]]).tolist():
-        yield option(fleet, device_choice.grants(snapshot, pod, row, 1, "best-subset")[0])
+        yield describe_grant_as_option(
+            fleet, device_choice.choose_devices_on_node(snapshot, pod, row, 1, "best-subset")[0]
+        )
         if pod.kind is requests.RequestKind.WHOLE and pod.groups is None and not pod.parts:
             gpus = int(snapshot.free_mask[row] & pod.eligible[row])
             nics = int(pod.suiting_nics(snapshot.nic_mask, slice(row, row + 1))[0])
-            subsets_of_row = _subsets(
+            subsets_of_row = _options_for_all_gpu_subsets(
                 fleet, int(fleet.shape[row]), (pod.gpus, gpus), (pod.nics, nics if pod.nics else 0)
             )
             yield from (each._replace(node=row) for each in subsets_of_row)
 
 
 @fleet_caches.per_fleet(1 << 12)
-def _subsets(fleet: topologies.Topology, row: int, gpus: tuple[int, int], nics: tuple[int, int]) -> tuple[Option, ...]:
+def _options_for_all_gpu_subsets(
+    fleet: topologies.Topology, row: int, gpus: tuple[int, int], nics: tuple[int, int]
+) -> tuple[DeviceOption, ...]:
     """Return the distinct options on the hardware layout `row` for (count, free mask) of whole GPUs and of NICs.
 
     The engine's choice may trade a socket for a closer NIC, so it alone does not prove that nothing better is free.
     """
-    shape, node = fleet.shapes[row], int(np.argmax(fleet.shape == row))
-    masks = shape.tables.within(*gpus).tolist() if shape.gpus <= subsets.DENSE_GPUS else []
-    grants = (snapshots.Grant(node, mask, snapshots.FULL, nic_mask=shape.nics(mask, *nics)) for mask in masks)
-    return tuple(dict.fromkeys(option(fleet, grant) for grant in grants))
+    hardware_layout, node = fleet.shapes[row], int(np.argmax(fleet.shape == row))
+    masks = hardware_layout.tables.within(*gpus).tolist() if hardware_layout.gpus <= subsets.DENSE_GPUS else []
+    grants = (snapshots.Grant(node, mask, snapshots.FULL, nic_mask=hardware_layout.nics(mask, *nics)) for mask in masks)
+    return tuple(dict.fromkeys(describe_grant_as_option(fleet, grant) for grant in grants))

@@ -61,7 +61,7 @@ class Comparison(
 
 
 @dataclass(frozen=True, slots=True)
-class Moment:
+class ClusterAtPlacement:
     """The cluster just after a gang was placed.
 
     Attributes
@@ -78,76 +78,76 @@ class Moment:
     had_running_pods: bool = False
 
     @property
-    def reserved(self) -> set[str]:
+    def reserved_nodes(self) -> set[str]:
         return set[str]().union(*self.reservations)
 
 
-def compare(
+def compare_links_with_best(
     gang: gangs.Gang,
     placement: placements.Placement,
     score: scorings.Scoring,
     tiers: bandwidths.Tiers = bandwidths.DEFAULT,
-    moment: Moment | None = None,
+    moment: ClusterAtPlacement | None = None,
 ) -> Comparison:
     """Compare a placement with the best for `gang`, as it was submitted. Without `moment`, no reasons are known."""
     fleet, grants = score.topology, placement.grants
     is_joint = gang.communicates and sum(bool(grant.mask) for grant in grants) > 1
-    linked = [rank for rank, grant in enumerate(grants) if _has_links(grant)]
+    linked = [rank for rank, grant in enumerate(grants) if _has_communicating_devices(grant)]
     if not (linked or is_joint):
         return Comparison(quality="single")
-    search = _Search(gang, placement, score, tiers, moment)
-    shortfalls = (*search.of_pods(linked), *(search.of_gang() if is_joint else ()))
+    search = _ShortfallFinder(gang, placement, score, tiers, moment)
+    shortfalls = (*search.shortfalls_inside_pods(linked), *(search.shortfalls_between_pods() if is_joint else ()))
     if shortfalls:
         return Comparison(quality="worse", shortfalls=shortfalls)
-    is_open = any(_is_uncertain(fleet, grants[rank]) for rank in linked) or (
-        is_joint and search.is_closer_on_other_models()
+    is_open = any(_has_uncertain_links(fleet, grants[rank]) for rank in linked) or (
+        is_joint and search.fits_smaller_domain_on_any_model()
     )
     return Comparison(quality="unknown" if is_open else "best")
 
 
-def _is_uncertain(fleet: topologies.Topology, grant: snapshots.Grant) -> bool:
+def _has_uncertain_links(fleet: topologies.Topology, grant: snapshots.Grant) -> bool:
     """Return whether Muster knows too little about a pod's devices to rule out that others are better."""
-    links = gang_links.of_grant(fleet, grant)
+    links = gang_links.describe_links_of_grant(fleet, grant)
     lacks_numa = links.source != "discovered" and not links.numa_nodes and links.gpus < fleet.gpus[grant.node]
     return bool(lacks_numa) or links.path == "unknown" or "unknown" in links.nics
 
 
-def _has_links(grant: snapshots.Grant) -> bool:
+def _has_communicating_devices(grant: snapshots.Grant) -> bool:
     """Return whether a pod has two devices that communicate. MIG partitions are isolated from each other."""
     return bool(grant.mask and (grant.nic_mask or (grant.mask.bit_count() > 1 and not grant.partitions)))
 
 
 @dataclass(frozen=True, slots=True)
-class _Search:
+class _ShortfallFinder:
     """Finds the respects in which a placement's links are worse than the best in the cluster, and the reasons."""
 
     gang: gangs.Gang
     placement: placements.Placement
     score: scorings.Scoring
     tiers: bandwidths.Tiers
-    moment: Moment | None
+    moment: ClusterAtPlacement | None
 
     @property
-    def fleet(self) -> topologies.Topology:
+    def topology(self) -> topologies.Topology:
         return self.score.topology
 
-    def of_pods(self, ranks: Collection[int]) -> Iterator[Shortfall]:
+    def shortfalls_inside_pods(self, ranks: Collection[int]) -> Iterator[Shortfall]:
         """Yield the shortfalls inside the pods. The reason of each is that of the first pod that has it."""
-        grants, wanted = self.placement.grants, self._demands()
+        grants, wanted = self.placement.grants, self._demands_by_rank()
         counts, first = Counter[tuple[object, ...]](), dict[tuple[object, ...], int]()
         for rank in (rank for rank in ranks if rank < len(wanted) and wanted[rank].gpus):
             grant = grants[rank]
-            alike: tuple[object, ...] = wanted[rank], self.fleet.shape[grant.node], grant.mask, grant.nic_mask
+            alike: tuple[object, ...] = wanted[rank], self.topology.shape[grant.node], grant.mask, grant.nic_mask
             counts[alike] += 1
             first.setdefault(alike, rank)
         found: dict[Kind, Shortfall] = {}
         for alike, rank in first.items():
-            own = better_devices.option(self.fleet, grants[rank])
-            if (best := better_devices.best_when_empty(self.fleet, wanted[rank], own)) is None:
+            own = better_devices.describe_grant_as_option(self.topology, grants[rank])
+            if (best := better_devices.best_devices_in_empty_cluster(self.topology, wanted[rank], own)) is None:
                 continue
-            kinds = better_devices.gains(own, best)
+            kinds = better_devices.list_link_improvements(own, best)
             if new := [kind for kind in kinds if kind not in found]:
-                reason, node = self._why_devices(grants[rank], wanted[rank], own)
+                reason, node = self._reason_for_worse_devices(grants[rank], wanted[rank], own)
                 for kind in new:
                     mb_s = best.mb_s if kind in ("nvlink", "bandwidth") else 0
                     found[kind] = Shortfall(kind=kind, reason=reason, best_mb_s=mb_s, node=node)
@@ -155,27 +155,27 @@ class _Search:
                 found[kind] = msgspec.structs.replace(found[kind], pods=found[kind].pods + counts[alike])
         return iter(found.values())
 
-    def of_gang(self) -> Iterator[Shortfall]:
+    def shortfalls_between_pods(self) -> Iterator[Shortfall]:
         """Yield the shortfalls between the pods."""
-        if spread := self._spread():
+        if spread := self._find_spread_shortfall():
             yield spread
-        if gang_links.between(self.fleet, self.placement.grants) == "network":
-            yield from filter(None, (self._rails(), self._separate_pods()))
+        if gang_links.interconnect_between_pods(self.topology, self.placement.grants) == "network":
+            yield from filter(None, (self._find_rail_shortfall(), self._find_separate_pods_shortfall()))
 
-    def _demands(self) -> list[demands.Demand]:
+    def _demands_by_rank(self) -> list[demands.Demand]:
         """Return what each pod requested. Of alternative requests, it is the one that the pod got."""
         choices = self.placement.choices or (0,) * len(self.placement.grants)
         known: dict[tuple[str, int], demands.Demand] = {}
         for (_, role, _), choice in zip(self.gang.pods_in_rank_order(), choices, strict=False):
             if (role.name, choice) not in known:
                 request: requests.PodRequest = (role.request, *role.request.alternatives)[choice]
-                known[role.name, choice] = self.score.demand(request)
+                known[role.name, choice] = self.score.compile_request(request)
         return [
             known[role.name, choice]
             for (_, role, _), choice in zip(self.gang.pods_in_rank_order(), choices, strict=False)
         ]
 
-    def _without(self, grants: Collection[snapshots.Grant]) -> snapshots.Snapshot:
+    def _snapshot_without_grants(self, grants: Collection[snapshots.Grant]) -> snapshots.Snapshot:
         """Return a copy of the snapshot from the time of the placement, in which these grants are free."""
         assert self.moment is not None
         free = self.moment.snapshot.copy()
@@ -183,104 +183,110 @@ class _Search:
             free.release(grant)
         return free
 
-    def _why_devices(
-        self, grant: snapshots.Grant, pod: demands.Demand, own: better_devices.Option
+    def _reason_for_worse_devices(
+        self, grant: snapshots.Grant, pod: demands.Demand, own: better_devices.DeviceOption
     ) -> tuple[Reason, str]:
         """Return why a pod did not get better devices, and a node on which some were free."""
         if self.moment is None or self.moment.had_running_pods:
             return "running" if self.moment else "unrecorded", ""
-        free, is_reserved = self._without([grant]), np.zeros(len(self.fleet.nodes), dtype=np.bool_)
-        is_reserved[[self.fleet.row[node] for node in self.moment.reserved if node in self.fleet.row]] = True
-        if other := better_devices.free_option(free, pod, own, ~is_reserved):
-            return "outweighed", self.fleet.nodes[other.node].name
-        return "reserved" if is_reserved.any() and better_devices.free_option(
+        free, is_reserved = self._snapshot_without_grants([grant]), np.zeros(len(self.topology.nodes), dtype=np.bool_)
+        is_reserved[[self.topology.row[node] for node in self.moment.reserved_nodes if node in self.topology.row]] = (
+            True
+        )
+        if other := better_devices.find_better_free_devices(free, pod, own, ~is_reserved):
+            return "outweighed", self.topology.nodes[other.node].name
+        return "reserved" if is_reserved.any() and better_devices.find_better_free_devices(
             free, pod, own, is_reserved
         ) else "taken", ""
 
-    def is_closer_on_other_models(self) -> bool:
+    def fits_smaller_domain_on_any_model(self) -> bool:
         """Return whether a smaller domain could hold the gang on any GPU model. Its links may be better or worse."""
         placed = gangs.truncate_to_first_pods(self.gang, len(self.placement.grants))
         return any(
-            self._fits(node_capacity.empty_fleet(self.fleet), placed, level) for level in self._finer_levels()[:1]
+            self._fits_in_one_domain(node_capacity.empty_cluster_snapshot(self.topology), placed, level)
+            for level in self._levels_below_placement()[:1]
         )
 
-    def _finer_levels(self) -> Sequence[str]:
+    def _levels_below_placement(self) -> Sequence[str]:
         """Return the levels between that of the placement and the node, widest first."""
-        levels = self.fleet.tree.levels
-        is_known = {self.placement.level, *engine.levels(self.gang)} <= set(levels)
+        levels = self.topology.tree.levels
+        is_known = {self.placement.level, *engine.hard_constraint_levels(self.gang)} <= set(levels)
         return levels[levels.index(self.placement.level) + 1 : -1] if is_known else ()
 
-    def _spread(self) -> Shortfall | None:
+    def _find_spread_shortfall(self) -> Shortfall | None:
         """Return a shortfall if the gang spans several domains of a level although one could hold it, otherwise None.
 
         The shortfall names the finest such level above the node.
         """
-        if not (finer := self._finer_levels()):
+        if not (finer := self._levels_below_placement()):
             return None
-        placed = self._on_own_models()
+        placed = self._gang_restricted_to_granted_models()
         # A gang that fits into one domain also fits into the domains above it, so most gangs need only the first trial.
-        empty, best = node_capacity.empty_fleet(self.fleet), ""
+        empty, best = node_capacity.empty_cluster_snapshot(self.topology), ""
         for level in finer:
-            if not self._fits(empty, placed, level):
+            if not self._fits_in_one_domain(empty, placed, level):
                 break
             best = level
-        return Shortfall(kind="spread", reason=self._why_spread(placed, best), level=best) if best else None
+        return Shortfall(kind="spread", reason=self._reason_for_spread(placed, best), level=best) if best else None
 
-    def _on_own_models(self) -> gangs.Gang:
+    def _gang_restricted_to_granted_models(self) -> gangs.Gang:
         """Return the placed pods, restricted to the GPU models that they got. Other machines need not be better."""
         placed, roles = gangs.truncate_to_first_pods(self.gang, len(self.placement.grants)), []
         models = {
-            self.fleet.nodes[each.node].gpus[gpu].model.name for each in self.placement.grants for gpu in each.gpus[:1]
+            self.topology.nodes[each.node].gpus[gpu].model.name
+            for each in self.placement.grants
+            for gpu in each.gpus[:1]
         }
         for role in placed.roles:
             own = tuple(sorted(models.intersection(role.request.gpu_models or models))) if role.request.gpus else ()
             roles.append(replace(role, request=replace(role.request, gpu_models=own)) if own else role)
         return replace(placed, roles=tuple(roles))
 
-    def _why_spread(self, placed: gangs.Gang, level: str) -> Reason:
+    def _reason_for_spread(self, placed: gangs.Gang, level: str) -> Reason:
         """Return why the gang was not placed in a single domain of `level`."""
         if self.moment is None or self.moment.had_running_pods:
             return "running" if self.moment else "unrecorded"
-        free = self._without(self.placement.grants)
-        if not self._fits(free, placed, level):
+        free = self._snapshot_without_grants(self.placement.grants)
+        if not self._fits_in_one_domain(free, placed, level):
             return "taken"
-        is_open = not self.moment.reservations or self._fits(
-            free, gangs.with_excluded_domains(placed, self.moment.reserved), level
+        is_open = not self.moment.reservations or self._fits_in_one_domain(
+            free, gangs.with_excluded_domains(placed, self.moment.reserved_nodes), level
         )
         return "outweighed" if is_open else "reserved"
 
-    def _fits(self, snapshot: snapshots.Snapshot, gang: gangs.Gang, level: str) -> bool:
+    def _fits_in_one_domain(self, snapshot: snapshots.Snapshot, gang: gangs.Gang, level: str) -> bool:
         """Return whether all pods of a gang fit in a single domain of `level`."""
         whole = replace(gang, min_member=0, constraint=replace(gang.constraint, required=level))
-        return engine.fits(snapshot, whole, self.score, self.tiers)
+        return engine.minimum_size_fits(snapshot, whole, self.score, self.tiers)
 
-    def _rails(self) -> Shortfall | None:
+    def _find_rail_shortfall(self) -> Shortfall | None:
         """Return a shortfall if identically wired nodes use NICs on different rails, so traffic must change rails."""
-        held: dict[int, int] = {}
+        nics_by_node: dict[int, int] = {}
         for grant in self.placement.grants:
             if grant.mask and grant.nic_mask:
-                held[grant.node] = held.get(grant.node, 0) | grant.nic_mask
-        masks = sorted(set(held.values()), key=int.bit_count)
-        if len({self.fleet.shape[node] for node in held}) > 1 or all(not a & ~b for a, b in pairwise(masks)):
+                nics_by_node[grant.node] = nics_by_node.get(grant.node, 0) | grant.nic_mask
+        masks = sorted(set(nics_by_node.values()), key=int.bit_count)
+        if len({self.topology.shape[node] for node in nics_by_node}) > 1 or all(not a & ~b for a, b in pairwise(masks)):
             return None
         if self.moment is None or self.moment.had_running_pods:
             return Shortfall(kind="rails", reason="running" if self.moment else "unrecorded")
         common = demands.ALL_GPUS
-        for node, mask in held.items():
+        for node, mask in nics_by_node.items():
             common &= mask | int(self.moment.snapshot.nic_mask[node])
         return Shortfall(kind="rails", reason="taken" if common.bit_count() < masks[-1].bit_count() else "outweighed")
 
-    def _separate_pods(self) -> Shortfall | None:
+    def _find_separate_pods_shortfall(self) -> Shortfall | None:
         """Return a shortfall if pods that share a node would be faster as one pod, which could use its NVLinks."""
         grants, unions = self.placement.grants, dict[int, int]()
         for grant in grants:
             unions[grant.node] = unions.get(grant.node, 0) | grant.mask
         shared = {grant.node for grant in grants if grant.mask and grant.mask != unions[grant.node]}
         joined = (
-            gang_links.of_grant(self.fleet, snapshots.Grant(node, unions[node], snapshots.FULL)) for node in shared
+            gang_links.describe_links_of_grant(self.topology, snapshots.Grant(node, unions[node], snapshots.FULL))
+            for node in shared
         )
         if not any(links.path in ("nvlink", "mixed") for links in joined):
             return None
-        mb_s = role_choice.link_bandwidth(self.fleet, grants, self.score, self.tiers)
+        mb_s = role_choice.bandwidth_ignoring_pod_isolation(self.topology, grants, self.score, self.tiers)
         is_slower = 100 * mb_s >= better_devices.FASTER_PERCENT * self.placement.bandwidth_mb_s > 0
         return Shortfall(kind="separate-pods", reason="request", best_mb_s=mb_s) if is_slower else None

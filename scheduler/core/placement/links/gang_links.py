@@ -33,20 +33,22 @@ class GangLinks(msgspec.Struct, frozen=True, kw_only=True, rename="camel", forbi
     source: pod_links.Source
 
 
-def describe(fleet: topologies.Topology, placement: placements.Placement) -> GangLinks:
+def describe_gang_links(fleet: topologies.Topology, placement: placements.Placement) -> GangLinks:
     """Return how the devices of a placement are connected."""
-    counts = Counter(of_grant(fleet, grant) for grant in placement.grants if grant.mask or grant.nic_mask)
+    counts = Counter(
+        describe_links_of_grant(fleet, grant) for grant in placement.grants if grant.mask or grant.nic_mask
+    )
     sources = {links.source for links in counts}
     ordered = list(pod_links.SOURCES.values())
     return GangLinks(
         groups=tuple(LinkedPods(pods=pods, links=links) for links, pods in counts.most_common()),
-        between=between(fleet, placement.grants) if placement.gang.communicates else "none",
+        between=interconnect_between_pods(fleet, placement.grants) if placement.gang.communicates else "none",
         source=max(sources, key=ordered.index, default="unknown"),
     )
 
 
-def between(fleet: topologies.Topology, grants: Sequence[snapshots.Grant]) -> Between:
-    """Return how the GPUs of different pods reach each other; see `bandwidths.between_pods`."""
+def interconnect_between_pods(fleet: topologies.Topology, grants: Sequence[snapshots.Grant]) -> Between:
+    """Return how the GPUs of different pods reach each other; see `bandwidths.bandwidth_between_colocated_pods`."""
     with_gpus = [grant for grant in grants if grant.mask]
     if len(with_gpus) < 2:
         return "none"
@@ -57,15 +59,22 @@ def between(fleet: topologies.Topology, grants: Sequence[snapshots.Grant]) -> Be
     return "network" if any(gpu.stays_in_mig_mode for gpu in gpus) else "nvlink"
 
 
-def of_grant(fleet: topologies.Topology, grant: snapshots.Grant) -> pod_links.PodLinks:
-    """Return `pod_links.describe` for a grant. Nodes with the same wiring share the result."""
-    return _of_shape(fleet, int(fleet.shape[grant.node]), grant.mask, grant.milli, grant.partitions, grant.nic_mask)
+def describe_links_of_grant(fleet: topologies.Topology, grant: snapshots.Grant) -> pod_links.PodLinks:
+    """Return `pod_links.describe_pod_links` for a grant. Nodes with the same wiring share the result."""
+    return _describe_links_cached(
+        fleet, int(fleet.shape[grant.node]), grant.mask, grant.milli, grant.partitions, grant.nic_mask
+    )
 
 
 @fleet_caches.per_fleet(1 << 12)
-def _of_shape(
-    fleet: topologies.Topology, shape: int, mask: int, milli: int, partitions: tuple[tuple[int, int], ...], nics: int
+def _describe_links_cached(
+    fleet: topologies.Topology,
+    layout_index: int,
+    mask: int,
+    milli: int,
+    partitions: tuple[tuple[int, int], ...],
+    nics: int,
 ) -> pod_links.PodLinks:
     """Return how some devices are connected on nodes of one hardware layout."""
     grant = snapshots.Grant(0, mask, milli, partitions=partitions, nic_mask=nics)
-    return pod_links.describe(fleet.shapes[shape].machine, grant)
+    return pod_links.describe_pod_links(fleet.shapes[layout_index].machine, grant)

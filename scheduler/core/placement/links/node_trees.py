@@ -74,11 +74,11 @@ class NodeTree(_Value, frozen=True):
     by_kubelet: bool = False
     unlocated: tuple[DeviceHolder, ...] = ()
 
-    def leaves(self) -> list[TreeDevice]:
+    def all_devices(self) -> list[TreeDevice]:
         return [device for socket in self.sockets for branch in socket.branches for device in branch.devices]
 
 
-def build(
+def build_node_tree(
     machine: nodes.NodeTopology, holders: Mapping[str, Sequence[DeviceHolder]] | None = None, failed: Iterable[str] = ()
 ) -> NodeTree:
     """Return the tree of a node. `holders` and `failed` name whole GPUs and NICs as the ResourceSlices do."""
@@ -88,27 +88,29 @@ def build(
     every: list[devices.Gpu | devices.Nic] = [*machine.gpus, *machine.nics]
     for device in every:
         branch = device.pcie_root, device.pcie_switch.partition("/")[0]
-        leaf = _leaf(device)
+        leaf = _to_tree_device(device)
         has_failed = not by_kubelet and (leaf.failed or leaf.name in failed)
         leaf = msgspec.structs.replace(leaf, holders=tuple(located.get(leaf.name, ())), failed=has_failed)
-        parts.setdefault(pod_links.socket(machine, device), {}).setdefault(branch, []).append(leaf)
-    kind: Literal["socket", "numa"] = "socket" if pod_links.has_sockets(machine) else "numa"
+        parts.setdefault(pod_links.socket_of_device(machine, device), {}).setdefault(branch, []).append(leaf)
+    kind: Literal["socket", "numa"] = "socket" if pod_links.reports_all_sockets(machine) else "numa"
     return NodeTree(
         node=machine.name,
         machine=machine.machine,
         source=pod_links.SOURCES[machine.links],
         sockets=tuple(
-            TreeSocket(kind=kind if number >= 0 else "unknown", number=number, branches=_branches(parts[number]))
+            TreeSocket(
+                kind=kind if number >= 0 else "unknown", number=number, branches=_build_pcie_branches(parts[number])
+            )
             for number in sorted(parts)
         ),
-        nvlinks=_nvlink_groups(machine),
+        nvlinks=_nvlink_connected_gpu_groups(machine),
         fabric=next((gpu.fabric_id for gpu in machine.gpus if gpu.fabric_id), ""),
         by_kubelet=by_kubelet,
         unlocated=tuple(holder for own in holders.values() for holder in own) if by_kubelet else (),
     )
 
 
-def selecting(names: Iterable[str]) -> dict[str, list[DeviceHolder]]:
+def holders_selecting_devices(names: Iterable[str]) -> dict[str, list[DeviceHolder]]:
     """Return `holders` for `build_node_tree` that mark the named GPUs, MIG partitions and NICs as selected."""
     holders: dict[str, list[DeviceHolder]] = {}
     for name in names:
@@ -117,7 +119,7 @@ def selecting(names: Iterable[str]) -> dict[str, list[DeviceHolder]]:
     return holders
 
 
-def _leaf(device: devices.Gpu | devices.Nic) -> TreeDevice:
+def _to_tree_device(device: devices.Gpu | devices.Nic) -> TreeDevice:
     if isinstance(device, devices.Gpu):
         model = device.model.name.removeprefix(f"{plugin_resources.resource_prefix_of_model(device.model.name)}:")
         return TreeDevice(name=device.name, kind="gpu", model=model, numa=device.numa)
@@ -125,16 +127,16 @@ def _leaf(device: devices.Gpu | devices.Nic) -> TreeDevice:
     return TreeDevice(name=device.device_name, kind="nic", model=model, numa=device.numa, failed=device.link_down)
 
 
-def _branches(parts: Mapping[tuple[str, str], Sequence[TreeDevice]]) -> tuple[TreeBranch, ...]:
+def _build_pcie_branches(parts: Mapping[tuple[str, str], Sequence[TreeDevice]]) -> tuple[TreeBranch, ...]:
     return tuple(
         TreeBranch(kind="switch" if switch else "root" if root else "unknown", devices=tuple(own))
         for (root, switch), own in parts.items()
     )
 
 
-def _nvlink_groups(machine: nodes.NodeTopology) -> tuple[tuple[str, ...], ...]:
+def _nvlink_connected_gpu_groups(machine: nodes.NodeTopology) -> tuple[tuple[str, ...], ...]:
     """Return the groups of GPU names for `NodeTree.nvlinks`."""
-    links = pod_links.nvlinked_pairs(machine, machine.gpus)
+    links = pod_links.working_nvlinks_among(machine, machine.gpus)
     peers: dict[int, set[int]] = {}
     for link in links:
         peers.setdefault(link.a, {link.a}).add(link.b)

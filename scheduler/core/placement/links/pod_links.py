@@ -50,17 +50,17 @@ class PodLinks(msgspec.Struct, frozen=True, kw_only=True, rename="camel", forbid
     by_kubelet: bool = False
 
 
-def describe(machine: nodes.NodeTopology, grant: snapshots.Grant) -> PodLinks:
+def describe_pod_links(machine: nodes.NodeTopology, grant: snapshots.Grant) -> PodLinks:
     """Return how the devices of `grant` are connected on `machine`."""
     gpus = [machine.gpus[index] for index in grant.gpus]
     is_exact = not plugin_resources.is_device_plugin_node(machine) or len(gpus) == len(machine.gpus)
     candidates = gpus if is_exact else machine.gpus
-    path = _path(machine, candidates) if len(gpus) > 1 and not grant.partitions else "none"
+    path = _gpu_interconnect_type(machine, candidates) if len(gpus) > 1 and not grant.partitions else "none"
     if path == "mixed" and not is_exact:
         path = "unknown"
     located = gpus if is_exact and all(gpu.numa >= 0 for gpu in gpus) else []
-    pairs = {"nvlink": math.comb(len(gpus), 2), "mixed": len(nvlinked_pairs(machine, gpus))}
-    reaches = [reach(machine, a, b) for a, b in combinations(gpus, 2) if is_exact]
+    pairs = {"nvlink": math.comb(len(gpus), 2), "mixed": len(working_nvlinks_among(machine, gpus))}
+    reaches = [nearest_shared_component(machine, a, b) for a, b in combinations(gpus, 2) if is_exact]
     return PodLinks(
         source=SOURCES[machine.links],
         gpus=len(gpus),
@@ -68,16 +68,18 @@ def describe(machine: nodes.NodeTopology, grant: snapshots.Grant) -> PodLinks:
         milli=grant.milli,
         path=path,
         nvlink_pairs=pairs.get(path, 0),
-        sockets=len({socket(machine, gpu) for gpu in located}) if has_sockets(machine) else 0,
+        sockets=len({socket_of_device(machine, gpu) for gpu in located}) if reports_all_sockets(machine) else 0,
         numa_nodes=len({gpu.numa for gpu in located}),
-        has_sockets=has_sockets(machine),
+        has_sockets=reports_all_sockets(machine),
         gpu_reach=max(reaches, key=REACHES.index, default="unknown"),
-        nics=_nic_reaches(machine, gpus if is_exact else [], grant.nic_mask),
+        nics=_nic_proximities_to_gpus(machine, gpus if is_exact else [], grant.nic_mask),
         by_kubelet=not is_exact,
     )
 
 
-def grant_of(machine: nodes.NodeTopology, names: Iterable[str], milli: int = snapshots.FULL) -> snapshots.Grant:
+def grant_from_device_names(
+    machine: nodes.NodeTopology, names: Iterable[str], milli: int = snapshots.FULL
+) -> snapshots.Grant:
     """Return the GPUs, MIG partitions and NICs of `machine` that have these names in its ResourceSlices, as a grant."""
     wanted = set(names)
     parents = {devices.parent_device_name(name) for name in wanted}
@@ -98,18 +100,18 @@ def grant_of(machine: nodes.NodeTopology, names: Iterable[str], milli: int = sna
     )
 
 
-def has_sockets(machine: nodes.NodeTopology) -> bool:
+def reports_all_sockets(machine: nodes.NodeTopology) -> bool:
     """Return whether the node reports the socket of every NUMA node that has a GPU or NIC."""
     located = (device for group in (machine.gpus, machine.nics) for device in group)
     return bool(machine.sockets) and all(device.numa < len(machine.sockets) for device in located)
 
 
-def socket(machine: nodes.NodeTopology, device: distances.Position) -> int:
+def socket_of_device(machine: nodes.NodeTopology, device: distances.Position) -> int:
     """Return a device's socket, or its NUMA node if the node reports no sockets, or -1 if that is unknown too."""
-    return machine.sockets[device.numa] if device.numa >= 0 and has_sockets(machine) else device.numa
+    return machine.sockets[device.numa] if device.numa >= 0 and reports_all_sockets(machine) else device.numa
 
 
-def reach(machine: nodes.NodeTopology, a: distances.Position, b: distances.Position) -> Reach:
+def nearest_shared_component(machine: nodes.NodeTopology, a: distances.Position, b: distances.Position) -> Reach:
     """Return the nearest part of the node that two devices share."""
     distance = distances.pcie_distance(a, b)
     if distance <= distances.Distance.PXB:
@@ -118,26 +120,28 @@ def reach(machine: nodes.NodeTopology, a: distances.Position, b: distances.Posit
         return "root"
     if min(a.numa, b.numa) < 0:
         return "unknown"
-    return "socket" if socket(machine, a) == socket(machine, b) else "remote"
+    return "socket" if socket_of_device(machine, a) == socket_of_device(machine, b) else "remote"
 
 
-def nvlinked_pairs(machine: nodes.NodeTopology, gpus: Iterable[devices.Gpu]) -> list[nodes.NvLink]:
+def working_nvlinks_among(machine: nodes.NodeTopology, gpus: Iterable[devices.Gpu]) -> list[nodes.NvLink]:
     """Return the NVLinks among `gpus` that work. A GPU in MIG mode has none."""
     usable = {gpu.index for gpu in gpus if not gpu.stays_in_mig_mode}
     return [link for link in machine.nvlinks if link.a in usable and link.b in usable]
 
 
-def _path(machine: nodes.NodeTopology, gpus: Sequence[devices.Gpu]) -> Path:
+def _gpu_interconnect_type(machine: nodes.NodeTopology, gpus: Sequence[devices.Gpu]) -> Path:
     """Return whether NVLink connects all GPU pairs ("nvlink"), some ("mixed") or none ("pcie"), or "unknown"."""
     if machine.links is nodes.Links.UNKNOWN:
         return "unknown"
-    linked = len(nvlinked_pairs(machine, gpus))
+    linked = len(working_nvlinks_among(machine, gpus))
     if not linked:
         return "pcie"
     return "nvlink" if linked == math.comb(len(gpus), 2) else "mixed"
 
 
-def _nic_reaches(machine: nodes.NodeTopology, gpus: Sequence[devices.Gpu], nic_mask: int) -> tuple[Reach, ...]:
+def _nic_proximities_to_gpus(
+    machine: nodes.NodeTopology, gpus: Sequence[devices.Gpu], nic_mask: int
+) -> tuple[Reach, ...]:
     """Divide the NICs evenly among the GPUs, and return how near each is to its GPU, nearest first.
 
     PCIe is a tree, so matching the nearest pairs first gives the best division.
@@ -145,7 +149,11 @@ def _nic_reaches(machine: nodes.NodeTopology, gpus: Sequence[devices.Gpu], nic_m
     nics = [nic for nic in machine.nics if nic_mask >> nic.index & 1]
     if not gpus:
         return REACHES[-1:] * len(nics)
-    pairs = sorted((REACHES.index(reach(machine, gpu, nic)), gpu.index, nic.index) for gpu in gpus for nic in nics)
+    pairs = sorted(
+        (REACHES.index(nearest_shared_component(machine, gpu, nic)), gpu.index, nic.index)
+        for gpu in gpus
+        for nic in nics
+    )
     share, served = math.ceil(len(nics) / len(gpus)), Counter[int]()
     matched: dict[int, int] = {}
     for rank, gpu, nic in pairs:

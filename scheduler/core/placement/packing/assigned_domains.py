@@ -20,7 +20,7 @@ Ints = NDArray[np.int64]
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class Places:
+class AssignedDomains:
     """A role's preassigned domains as tree vertices, with the number of pods in each.
 
     Attributes
@@ -34,21 +34,21 @@ class Places:
     nodes: Ints | None
 
 
-def places(fabric_tree: trees.CompiledTree, role: gangs.Role, within: int) -> Places | str:
+def resolve_assigned_domains(fabric_tree: trees.CompiledTree, role: gangs.Role, within: int) -> AssignedDomains | str:
     """Resolve a role's preassigned domains, or return the name of the first that is missing or outside `within`."""
     numbers = vertices(fabric_tree)
     rows = []
     for place in role.places:
-        vertex = inside(fabric_tree, numbers.get(place.domain, -1), within)
+        vertex = inner_of_nested_domains(fabric_tree, numbers.get(place.domain, -1), within)
         if vertex < 0:
             return place.domain
         rows.append(vertex)
-    nodes = domain_capacity.family(fabric_tree).node[rows]
+    nodes = domain_capacity.build_tree_index(fabric_tree).node[rows]
     single = bool((nodes >= 0).all()) and len(set(rows)) == len(rows)
-    return Places(tuple(rows), tuple(place.count for place in role.places), nodes if single else None)
+    return AssignedDomains(tuple(rows), tuple(place.count for place in role.places), nodes if single else None)
 
 
-def inside(fabric_tree: trees.CompiledTree, vertex: int, within: int) -> int:
+def inner_of_nested_domains(fabric_tree: trees.CompiledTree, vertex: int, within: int) -> int:
     """Return the inner of two nested domains, or -1 if they are disjoint or `vertex` is negative."""
     if vertex < 0:
         return -1
@@ -60,23 +60,23 @@ def inside(fabric_tree: trees.CompiledTree, vertex: int, within: int) -> int:
 vertices = trees.vertices
 
 
-def short(snapshot: snapshots.Snapshot, pod: demands.Demand, where: Places) -> Ints:
+def count_unfitting_pods_by_node(snapshot: snapshots.Snapshot, pod: demands.Demand, where: AssignedDomains) -> Ints:
     """Return, for each preassigned node, how many of its assigned pods do not fit."""
     assert where.nodes is not None
-    capacity = node_capacity.pods_that_fit(snapshot, pod)[where.nodes]
+    capacity = node_capacity.count_fitting_pods_by_node(snapshot, pod)[where.nodes]
     return np.asarray(np.maximum(np.array(where.counts, dtype=np.int64) - capacity, 0))
 
 
-def no_capacity(
+def no_capacity_rejection(
     snapshot: snapshots.Snapshot, gang: gangs.Gang, role: gangs.Role, pod: demands.Demand, vertex: int, need: int
 ) -> reasons.Rejection:
     """Return the rejection for a role whose `need` pods do not fit in its preassigned domain `vertex`."""
     tree = snapshot.topology.tree
     low, high = int(tree.first_node[vertex]), int(tree.last_node[vertex])
-    free = node_capacity.pods_that_fit(snapshot, pod, low, high)
+    free = node_capacity.count_fitting_pods_by_node(snapshot, pod, low, high)
     level = int(tree.level[vertex])
-    limit = domain_capacity.Bounds(required=level)
-    blocked = refusals.role_block(snapshot, pod, limit, need, vertex)
+    limit = domain_capacity.RoleConstraints(required=level)
+    blocked = refusals.find_rejection_for_role(snapshot, pod, limit, need, vertex)
     if blocked is None:  # The domain has the capacity, so another constraint of the role must be the limit.
         blocked = reasons.Rejection("", reasons.Reason.DOMAIN, missing=max(1, need - int(free.sum())))
     assigned = Cause.from_facts("Assigned", pods=int(need), role=role.name if len(gang.roles) > 1 else "")
@@ -84,7 +84,7 @@ def no_capacity(
     return there.with_causes_prepended(assigned).for_gang(gang)
 
 
-def not_there(gang: gangs.Gang, name: str) -> reasons.Rejection:
+def missing_domain_rejection(gang: gangs.Gang, name: str) -> reasons.Rejection:
     """Return the rejection for a gang that is assigned to a domain which the cluster currently lacks."""
     cause = Cause.from_facts("AssignedDomainGone", domain=name)
     return reasons.Rejection(
@@ -92,36 +92,40 @@ def not_there(gang: gangs.Gang, name: str) -> reasons.Rejection:
     )
 
 
-def broken(fleet: topologies.Topology, gang: gangs.Gang, grants: Sequence[snapshots.Grant]) -> reasons.Rejection | None:
+def find_constraint_violation(
+    fleet: topologies.Topology, gang: gangs.Gang, grants: Sequence[snapshots.Grant]
+) -> reasons.Rejection | None:
     """Return a rejection if the grants violate the gang's required levels, segments or spread limits, otherwise None."""
     everyone = np.array([grant.node for grant in grants], dtype=np.int64)
-    problem = _torn(fleet.tree, gang.constraint.required, everyone, len(everyone))
+    problem = _find_same_domain_violation(fleet.tree, gang.constraint.required, everyone, len(everyone))
     first, own = 0, dict[str, Ints]()
     for role in gang.roles:
         nodes = own[role.name] = everyone[first : first + role.count]
         first += role.count
-        problem = problem or _torn(fleet.tree, role.constraint.required, nodes, max(1, len(nodes)))
+        problem = problem or _find_same_domain_violation(
+            fleet.tree, role.constraint.required, nodes, max(1, len(nodes))
+        )
         for segment in role.nested_segments:
-            torn = _torn(fleet.tree, segment.level, nodes, segment.size)
+            torn = _find_same_domain_violation(fleet.tree, segment.level, nodes, segment.size)
             problem = problem or (torn and torn._replace(reason=reasons.Reason.SEGMENT))
-        for spread in spreads(role):
-            problem = problem or _crowded(fleet.tree, spread, nodes)
+        for spread in pod_limits_of_role(role):
+            problem = problem or _find_spread_violation(fleet.tree, spread, nodes)
     for group in gang.colocated_role_groups:
         nodes = np.concatenate([own[role.name] for role in group])
-        required = domain_capacity.shared(fleet.tree, group).required
-        problem = problem or _torn(fleet.tree, required, nodes, max(1, len(nodes)))
+        required = domain_capacity.constraint_of_role_group(fleet.tree, group).required
+        problem = problem or _find_same_domain_violation(fleet.tree, required, nodes, max(1, len(nodes)))
     if problem is None:
         return None
     return reasons.Rejection(gang.name, problem.reason, problem.level, missing=1, causes=(problem.cause,))
 
 
-def spreads(role: gangs.Role) -> list[gangs.Spread]:
+def pod_limits_of_role(role: gangs.Role) -> list[gangs.Spread]:
     """Return all of a role's limits on pods per domain: its spread constraint and the caps of its request."""
     own = [role.spread] if role.spread else []
     return own + [gangs.Spread(level, pods) for level, pods in role.request.caps]
 
 
-class _Problem(NamedTuple):
+class _Violation(NamedTuple):
     """A topology constraint that the assigned domains violate."""
 
     reason: reasons.Reason
@@ -129,7 +133,9 @@ class _Problem(NamedTuple):
     cause: Cause
 
 
-def _torn(fabric_tree: trees.CompiledTree, level: str, nodes: Ints, size: int) -> _Problem | None:
+def _find_same_domain_violation(
+    fabric_tree: trees.CompiledTree, level: str, nodes: Ints, size: int
+) -> _Violation | None:
     """Return the violation if any run of `size` consecutive pods is not within one domain of `level`, otherwise None."""
     index = fabric_tree.level_index(level) if level else None
     if index is None:
@@ -140,11 +146,11 @@ def _torn(fabric_tree: trees.CompiledTree, level: str, nodes: Ints, size: int) -
         if (group != group[0]).any() or group[0] < 0:
             names = sorted({fabric_tree.names[vertex] for vertex in group.tolist() if vertex >= 0})
             cause = Cause.from_facts("AssignedApart", domains=tuple(names[:4]), level=level)
-            return _Problem(reasons.Reason.DOMAIN, level, cause)
+            return _Violation(reasons.Reason.DOMAIN, level, cause)
     return None
 
 
-def _crowded(fabric_tree: trees.CompiledTree, spread: gangs.Spread, nodes: Ints) -> _Problem | None:
+def _find_spread_violation(fabric_tree: trees.CompiledTree, spread: gangs.Spread, nodes: Ints) -> _Violation | None:
     """Return the violation if any domain has more pods than `spread` allows, otherwise None."""
     index = fabric_tree.level_index(spread.level)
     if index is None or not len(nodes):
@@ -156,4 +162,4 @@ def _crowded(fabric_tree: trees.CompiledTree, spread: gangs.Spread, nodes: Ints)
     cause = Cause.from_facts(
         "AssignedTooMany", pods=int(counts[worst]), domain=fabric_tree.names[vertex[worst]], most=spread.max_pods
     )
-    return _Problem(reasons.Reason.SPREAD, spread.level, cause)
+    return _Violation(reasons.Reason.SPREAD, spread.level, cause)

@@ -11,67 +11,77 @@ from scheduler.core.placement.feasibility import domain_capacity, node_capacity
 from scheduler.core.placement.packing import assigned_domains, packs, role_choice
 from scheduler.core.snapshot import bulk, snapshots, trees
 
-Others = Callable[[searches.Search, gangs.Gang], placements.Placement | reasons.Rejection]
+PlaceOtherRoles = Callable[[searches.PlacementSearch, gangs.Gang], placements.Placement | reasons.Rejection]
 """A function that places a gang without preassigned domains."""
 
 
-def place_beside(search: searches.Search, gang: gangs.Gang, others: Others) -> placements.Placement | reasons.Rejection:
+def place_preassigned_roles_first(
+    search: searches.PlacementSearch, gang: gangs.Gang, others: PlaceOtherRoles
+) -> placements.Placement | reasons.Rejection:
     """Place all pods of a gang: first the roles with preassigned domains, then the remaining roles through `others`."""
-    work, chosen = search.on(search.snapshot.copy()), dict[str, role_choice.Chosen]()
+    work, chosen = search.with_snapshot(search.snapshot.copy()), dict[str, role_choice.RolePlacement]()
     for role in gang.roles:
         if role.places:
-            filled = _fill_places(work, gang, role)
+            filled = _place_role_in_assigned_domains(work, gang, role)
             if isinstance(filled, reasons.Rejection):
                 return filled
             chosen[role.name] = filled
             bulk.take_all(work.snapshot, filled.grants)
-    for roles, domain in _left(search, gang, chosen):
-        answer = others(work.inside(domain), replace(gang, roles=roles, min_member=0))
+    for roles, domain in _remaining_roles_with_domains(search, gang, chosen):
+        answer = others(work.restricted_to_domain(domain), replace(gang, roles=roles, min_member=0))
         if isinstance(answer, reasons.Rejection):
             return answer
-        chosen |= _by_role(answer)
+        chosen |= _split_placement_by_role(answer)
         bulk.take_all(work.snapshot, answer.grants)
     every = [chosen[role.name] for role in gang.roles]
     grants = [grant for role in every for grant in role.grants]
-    broken = assigned_domains.broken(search.snapshot.topology, gang, grants)
-    return broken or role_choice.answer(search.snapshot, gang, every, search.score, search.tiers)
+    broken = assigned_domains.find_constraint_violation(search.snapshot.topology, gang, grants)
+    return broken or role_choice.build_gang_placement(search.snapshot, gang, every, search.score, search.tiers)
 
 
-def _fill_places(search: searches.Search, gang: gangs.Gang, role: gangs.Role) -> role_choice.Chosen | reasons.Rejection:
+def _place_role_in_assigned_domains(
+    search: searches.PlacementSearch, gang: gangs.Gang, role: gangs.Role
+) -> role_choice.RolePlacement | reasons.Rejection:
     """Choose nodes and devices for a role inside its preassigned domains."""
-    fabric_tree, work, pod = search.tree, search.snapshot, search.score.demand(role.request)
-    places = assigned_domains.places(fabric_tree, role, search.within)
+    fabric_tree, work, pod = search.topology_tree, search.snapshot, search.score.compile_request(role.request)
+    places = assigned_domains.resolve_assigned_domains(fabric_tree, role, search.within)
     if isinstance(places, str):
-        return assigned_domains.not_there(gang, places)
+        return assigned_domains.missing_domain_rejection(gang, places)
     if places.nodes is not None:
-        lacking = np.flatnonzero(assigned_domains.short(work, pod, places))
+        lacking = np.flatnonzero(assigned_domains.count_unfitting_pods_by_node(work, pod, places))
         if len(lacking):
             turn = int(lacking[0])
-            return assigned_domains.no_capacity(work, gang, role, pod, places.vertices[turn], places.counts[turn])
+            return assigned_domains.no_capacity_rejection(
+                work, gang, role, pod, places.vertices[turn], places.counts[turn]
+            )
         rule = search.score.policy.spec.gangs.devices
-        given = device_choice.grants_of_role(work, pod, places.nodes.tolist(), places.counts, rule)
-        return _fixed(fabric_tree, given)
+        given = device_choice.choose_devices_for_role(work, pod, places.nodes.tolist(), places.counts, rule)
+        return _role_placement_from_grants(fabric_tree, given)
     grants: list[snapshots.Grant] = []
-    available = search.on(work.copy())
+    available = search.with_snapshot(work.copy())
     for vertex, count in zip(places.vertices, places.counts, strict=True):
-        place = available.inside(vertex)
-        held = role_choice.capacity_within(place, pod, _inner(fabric_tree, role, vertex, count))
-        chosen = role_choice.choose(place, pod, held, count)
+        place = available.restricted_to_domain(vertex)
+        capacity = role_choice.capacity_in_search_domain(
+            place, pod, _constraints_inside_domain(fabric_tree, role, vertex, count)
+        )
+        chosen = role_choice.choose_nodes_for_role(place, pod, capacity, count)
         if chosen is None:
-            return assigned_domains.no_capacity(available.snapshot, gang, role, pod, vertex, count)
-        new = role_choice.with_grants(place, pod, chosen).grants
+            return assigned_domains.no_capacity_rejection(available.snapshot, gang, role, pod, vertex, count)
+        new = role_choice.with_devices_chosen(place, pod, chosen).grants
         bulk.take_all(available.snapshot, new)
         grants += new
-    return _fixed(fabric_tree, tuple(grants))
+    return _role_placement_from_grants(fabric_tree, tuple(grants))
 
 
-def _inner(fabric_tree: trees.CompiledTree, role: gangs.Role, vertex: int, count: int) -> domain_capacity.Bounds:
+def _constraints_inside_domain(
+    fabric_tree: trees.CompiledTree, role: gangs.Role, vertex: int, count: int
+) -> domain_capacity.RoleConstraints:
     """Return the role's topology constraints that can be enforced for `count` pods inside the domain `vertex`."""
     level = int(fabric_tree.level[vertex])
-    limit = domain_capacity.bounds(fabric_tree, gangs.TopologyConstraint(), role)
-    segments = [(own, size) for own, size in limit.segments if own > level and count % size == 0]
+    limit = domain_capacity.resolve_role_constraints(fabric_tree, gangs.TopologyConstraint(), role)
+    segments = [(own, size) for own, size in limit.segment_levels_and_sizes if own > level and count % size == 0]
     spread = limit.spread > level
-    inner = domain_capacity.Bounds(
+    inner = domain_capacity.RoleConstraints(
         preferred=limit.preferred,
         spread=limit.spread if spread else domain_capacity.NO_LEVEL,
         max_pods=limit.max_pods if spread else node_capacity.UNLIMITED,
@@ -80,47 +90,52 @@ def _inner(fabric_tree: trees.CompiledTree, role: gangs.Role, vertex: int, count
     return inner.with_segments(segments)
 
 
-def _fixed(fabric_tree: trees.CompiledTree, grants: tuple[snapshots.Grant, ...]) -> role_choice.Chosen:
+def _role_placement_from_grants(
+    fabric_tree: trees.CompiledTree, grants: tuple[snapshots.Grant, ...]
+) -> role_choice.RolePlacement:
     """Wrap pod allocations in preassigned domains as a role's placement result, without scores or runners-up."""
     nodes, pods = np.unique([grant.node for grant in grants], return_counts=True)
-    return role_choice.Chosen(
-        packs.Pack(domain_capacity.common(fabric_tree, int(nodes[0]), int(nodes[-1])), nodes, pods), grants
+    return role_choice.RolePlacement(
+        packs.PodDistribution(
+            domain_capacity.smallest_common_domain(fabric_tree, int(nodes[0]), int(nodes[-1])), nodes, pods
+        ),
+        grants,
     )
 
 
-def _left(
-    search: searches.Search, gang: gangs.Gang, chosen: Mapping[str, role_choice.Chosen]
+def _remaining_roles_with_domains(
+    search: searches.PlacementSearch, gang: gangs.Gang, chosen: Mapping[str, role_choice.RolePlacement]
 ) -> list[tuple[tuple[gangs.Role, ...], int]]:
     """Return the roles that are not placed yet, in batches, each with the domain that it must go to.
 
     Roles that are grouped with an already placed role come first.
     """
     nodes = [grant.node for given in chosen.values() for grant in given.grants]
-    beside = _beside(search.tree, gang.constraint.required, min(nodes), search.within)
+    beside = _required_domain_around_node(search.topology_tree, gang.constraint.required, min(nodes), search.within)
     left = {role.name: role for role in gang.roles if role.name not in chosen}
     parts: list[tuple[tuple[gangs.Role, ...], int]] = []
     for group in gang.colocated_role_groups:
         near = [grant.node for role in group if role.name in chosen for grant in chosen[role.name].grants]
         if near and any(role.name in left for role in group):
-            required = domain_capacity.shared(search.tree, group).required
+            required = domain_capacity.constraint_of_role_group(search.topology_tree, group).required
             roles = tuple(left.pop(role.name) for role in group if role.name in left)
-            parts.append((roles, _beside(search.tree, required, near[0], beside)))
+            parts.append((roles, _required_domain_around_node(search.topology_tree, required, near[0], beside)))
     return [*parts, (tuple(left.values()), beside)] if left else parts
 
 
-def _beside(fabric_tree: trees.CompiledTree, required: str, node: int, within: int) -> int:
+def _required_domain_around_node(fabric_tree: trees.CompiledTree, required: str, node: int, within: int) -> int:
     """Return the node's domain at the `required` level, or `within` if that is smaller or no level is required."""
     index = fabric_tree.level_index(required) if required else None
     vertex = int(fabric_tree.ancestor[index][node]) if index is not None else within
-    return max(assigned_domains.inside(fabric_tree, vertex, within), within)
+    return max(assigned_domains.inner_of_nested_domains(fabric_tree, vertex, within), within)
 
 
-def _by_role(answer: placements.Placement) -> dict[str, role_choice.Chosen]:
+def _split_placement_by_role(answer: placements.Placement) -> dict[str, role_choice.RolePlacement]:
     """Split a gang's placement into the nodes and devices of each role, by role name."""
     roles, first = {}, 0
     for role in answer.gang.roles:
         grants = answer.grants[first : first + role.count]
         first += role.count
         nodes, pods = np.unique([grant.node for grant in grants], return_counts=True)
-        roles[role.name] = role_choice.Chosen(packs.Pack(0, nodes, pods), grants)
+        roles[role.name] = role_choice.RolePlacement(packs.PodDistribution(0, nodes, pods), grants)
     return roles

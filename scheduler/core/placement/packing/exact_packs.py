@@ -10,10 +10,10 @@ from scheduler.core.model import gangs, requests
 from scheduler.core.placement import alternatives, searches
 from scheduler.core.placement.feasibility import node_capacity, refusals
 
-PODS = 64
+MAX_PODS = 64
 """The search is skipped for gangs with more pods than this."""
 
-STEPS = 10_000
+MAX_STEPS = 10_000
 """The maximum number of search steps per gang. The search blocks the control loop."""
 
 Counts = tuple[int, ...]
@@ -26,43 +26,45 @@ GPUS = 0
 """The position of the GPUs in `Amounts`."""
 
 
-def ways(search: searches.Search, gang: gangs.Gang) -> Iterator[gangs.Gang]:
+def list_bin_packed_variants(search: searches.PlacementSearch, gang: gangs.Gang) -> Iterator[gangs.Gang]:
     """Yield copies of the gang at its minimum size, with each pod preassigned to a node by bin packing.
 
     Only GPUs, CPU, memory and pod slots are packed. The engine checks everything else.
     """
-    counts = tuple(refusals.smallest(gang))
+    counts = tuple(refusals.minimum_pod_counts_by_role(gang))
     if (
-        sum(counts) > PODS
+        sum(counts) > MAX_PODS
         or gang.colocated_role_groups
-        or alternatives.exist(gang)
-        or not all(map(_is_plain, gang.roles))
+        or alternatives.has_alternative_requests(gang)
+        or not all(map(_is_unconstrained_whole_gpu_role, gang.roles))
     ):
         return
-    snapshot, tree = search.snapshot, search.tree
-    wanted = [search.score.demand(role.request) for role in gang.roles]
-    most = np.array([node_capacity.pods_that_fit(snapshot, pod) for pod in wanted]).T
+    snapshot, tree = search.snapshot, search.topology_tree
+    wanted = [search.score.compile_request(role.request) for role in gang.roles]
+    most = np.array([node_capacity.count_fitting_pods_by_node(snapshot, pod) for pod in wanted]).T
     gpus = np.bitwise_count(snapshot.free_mask & np.bitwise_or.reduce([pod.eligible for pod in wanted]))
     free = np.array([gpus, snapshot.cpu_free, snapshot.memory_free, snapshot.pods_free], dtype=np.int64).T
-    packer = _Packer([(pod.gpus, pod.cpu_milli, pod.memory_mib, 1) for pod in wanted])
+    packer = _BinPacker([(pod.gpus, pod.cpu_milli, pod.memory_mib, 1) for pod in wanted])
     for domain in tree.domains_at(tree.level_index(gang.constraint.required) or 0):
         rows = np.arange(tree.first_node[domain], tree.last_node[domain])
         rows = rows[most[rows].any(axis=1)]
-        rows = rows[np.argsort(-free[rows, GPUS], kind="stable")][: PODS * 2]
-        fillings = packer.pack([(tuple(most[row].tolist()), tuple(free[row].tolist())) for row in rows], counts)
+        rows = rows[np.argsort(-free[rows, GPUS], kind="stable")][: MAX_PODS * 2]
+        fillings = packer.pack_pods_onto_nodes(
+            [(tuple(most[row].tolist()), tuple(free[row].tolist())) for row in rows], counts
+        )
         if fillings is not None:
-            yield _bound(gang, [snapshot.topology.nodes[row].name for row in rows], fillings)
-        if packer.steps <= 0:
+            yield _assign_pods_to_nodes(gang, [snapshot.topology.nodes[row].name for row in rows], fillings)
+        if packer.steps_left <= 0:
             return
 
 
-def _is_plain(role: gangs.Role) -> bool:
+def _is_unconstrained_whole_gpu_role(role: gangs.Role) -> bool:
     """Return whether a role requests whole GPUs and has no constraint on the relative placement of its pods."""
     rules = role.constraint.required, role.segment, role.spread, role.places, role.followers, role.request.caps
     return role.request.kind is requests.RequestKind.WHOLE and not any(rules)
 
 
-def _bound(gang: gangs.Gang, nodes: Sequence[str], fillings: Sequence[Counts]) -> gangs.Gang:
+def _assign_pods_to_nodes(gang: gangs.Gang, nodes: Sequence[str], fillings: Sequence[Counts]) -> gangs.Gang:
     """Return a copy of the gang whose pods are preassigned to `nodes`. `fillings` has each node's pods per role."""
     roles = []
     for row, role in enumerate(gang.roles):
@@ -73,14 +75,14 @@ def _bound(gang: gangs.Gang, nodes: Sequence[str], fillings: Sequence[Counts]) -
 
 
 @dataclass(slots=True, eq=False)
-class _Packer:
+class _BinPacker:
     """A bin packer that tries every maximal filling of each node in turn, and backtracks on failure."""
 
     sizes: Sequence[Amounts]
-    steps: int = STEPS
+    steps_left: int = MAX_STEPS
     _failed: set[tuple[int, Counts]] = field(default_factory=set)
 
-    def pack(self, nodes: Sequence[tuple[Counts, Amounts]], pods: Counts) -> list[Counts] | None:
+    def pack_pods_onto_nodes(self, nodes: Sequence[tuple[Counts, Amounts]], pods: Counts) -> list[Counts] | None:
         """Return the pod counts per role for a prefix of `nodes` that holds all `pods`, or None if no packing is found.
 
         Each node is given as its maximum pod count per role and its free resources.
@@ -95,7 +97,7 @@ class _Packer:
             if first == len(nodes) or gpus > later[first] or (first, left) in self._failed:
                 return None
             most, free = nodes[first]
-            for filling in self._fillings(tuple(map(min, most, left, strict=False)), free, ()):
+            for filling in self._list_maximal_node_fillings(tuple(map(min, most, left, strict=False)), free, ()):
                 others = rest(first + 1, tuple(had - now for had, now in zip(left, filling, strict=True)))
                 if others is not None:
                     return [filling, *others]
@@ -104,23 +106,24 @@ class _Packer:
 
         return rest(0, pods)
 
-    def _fillings(self, most: Counts, free: Amounts, begun: Counts) -> Iterator[Counts]:
+    def _list_maximal_node_fillings(self, most: Counts, free: Amounts, begun: Counts) -> Iterator[Counts]:
         """Yield every maximal filling of a node that extends `begun`, the pod counts of the first roles, within `free`."""
-        self.steps -= 1
-        if self.steps <= 0:
+        self.steps_left -= 1
+        if self.steps_left <= 0:
             return
         if len(begun) == len(most):
             if not any(
-                has < may and _times(size, free) for has, may, size in zip(begun, most, self.sizes, strict=True)
+                has < may and _count_fitting_pods(size, free)
+                for has, may, size in zip(begun, most, self.sizes, strict=True)
             ):
                 yield begun
             return
         size = self.sizes[len(begun)]
-        for count in range(min(most[len(begun)], _times(size, free)), -1, -1):
+        for count in range(min(most[len(begun)], _count_fitting_pods(size, free)), -1, -1):
             left = tuple(has - count * each for has, each in zip(free, size, strict=True))
-            yield from self._fillings(most, left, (*begun, count))
+            yield from self._list_maximal_node_fillings(most, left, (*begun, count))
 
 
-def _times(size: Amounts, free: Amounts) -> int:
+def _count_fitting_pods(size: Amounts, free: Amounts) -> int:
     """Return how many pods of one `size` fit into the `free` resources."""
     return max(0, min(has // each for has, each in zip(free, size, strict=True) if each))

@@ -30,7 +30,7 @@ LOST_TIME_SCALE = 2.5
 
 
 @dataclass(frozen=True, slots=True)
-class Price:
+class PlacementCost:
     """The cost of one distribution of pods over nodes: weighted total, components, and predicted bandwidth in MB/s."""
 
     total: int
@@ -39,7 +39,7 @@ class Price:
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class FreePrices:
+class FreeCapacityValues:
     """Tables of the value that free GPUs and empty nodes have for later gangs, for one topology.
 
     Attributes
@@ -56,11 +56,11 @@ class FreePrices:
     node: Ints
     domain: Ints
     start: Ints
-    between: tuple[int, ...]
+    intermediate_levels: tuple[int, ...]
 
 
 @lru_cache(maxsize=4096)
-def buddy(size: int, unit: int) -> Ints:
+def tabulate_value_of_free_units(size: int, unit: int) -> Ints:
     """Tabulate the value to later gangs of having 0..`size` free pieces (GPUs or nodes) in a domain of `size` pieces.
 
     Parameters
@@ -84,27 +84,27 @@ def buddy(size: int, unit: int) -> Ints:
 
 
 @lru_cache(maxsize=16)
-def worth(fleet: topologies.Topology) -> FreePrices:
+def build_free_capacity_values(fleet: topologies.Topology) -> FreeCapacityValues:
     """Return the cached tables that value the free GPUs of each node and the empty nodes of each domain."""
     node = np.zeros((fleet.width + 1, fleet.width + 1), dtype=np.int64)
     for gpus in range(1, fleet.width + 1):
-        node[gpus, : gpus + 1] = buddy(gpus, 1000)
+        node[gpus, : gpus + 1] = tabulate_value_of_free_units(gpus, 1000)
     nodes = fleet.tree.sums((fleet.gpus > 0).astype(np.int64))
     gpus_in = fleet.tree.sums(fleet.gpus.astype(np.int64))
     units = 1000 * gpus_in // np.maximum(nodes, 1)
     _, firsts, table_of = np.unique(nodes * (units.max() + 1) + units, return_index=True, return_inverse=True)
-    tables = [buddy(int(nodes[vertex]), int(units[vertex])) for vertex in firsts]
+    tables = [tabulate_value_of_free_units(int(nodes[vertex]), int(units[vertex])) for vertex in firsts]
     start = np.cumsum([0, *(len(table) for table in tables[:-1])], dtype=np.int64)[table_of]
-    return FreePrices(node, np.concatenate(tables), start, tuple(range(1, len(fleet.tree.levels) - 1)))
+    return FreeCapacityValues(node, np.concatenate(tables), start, tuple(range(1, len(fleet.tree.levels) - 1)))
 
 
-def prices(
+def price_pod_distributions(
     snapshot: snapshots.Snapshot,
     pod: demands.Demand,
-    packs: Sequence[packs.Pack],
+    packs: Sequence[packs.PodDistribution],
     gangs: scoring_policies.GangScoring,
     tiers: bandwidths.Tiers,
-) -> list[Price]:
+) -> list[PlacementCost]:
     """Score several candidate distributions ("packs") of one role's pods over nodes. A lower cost is better.
 
     Notes
@@ -112,9 +112,9 @@ def prices(
     The terms, all milli-GPU, summed over the nodes and domains that the pack touches:
 
     * ``bandwidth``: GPUs of the pack times the per mille by which its predicted bandwidth falls short of
-      `best_possible`. Leaving an NVLink domain is left to `with_crossings`.
-    * ``nodes``: loss of `FreePrices.node`, from the free GPUs before to those after.
-    * ``domains``: for every domain strictly between root and node, loss of `FreePrices.domain`, from its untouched
+      `best_possible_bandwidth`. Leaving an NVLink domain is left to `price_with_crossing_costs`.
+    * ``nodes``: loss of `FreeCapacityValues.node`, from the free GPUs before to those after.
+    * ``domains``: for every domain strictly between root and node, loss of `FreeCapacityValues.domain`, from its untouched
       nodes
       before to those after.
     * ``span``: 1000 for each node and for each domain strictly between root and node.
@@ -123,79 +123,102 @@ def prices(
     The price is the sum of weight times term, without any rounding. Shares and partitions have only ``span``.
     """
     fleet = snapshot.topology
-    nodes, pods, starts = _flat(packs)
+    nodes, pods, starts = _concatenate_distributions(packs)
     whole = pod.kind is requests.RequestKind.WHOLE
     gpus = pods * (pod.gpus if whole else 0)
     eligible = pod.eligible if whole else np.zeros_like(pod.eligible)
-    masks = bandwidths.unions(snapshot, gangs.devices, eligible, nodes, gpus)
+    masks = bandwidths.choose_gpu_masks_by_node(snapshot, gangs.devices, eligible, nodes, gpus)
     nics, worst = [], np.zeros(len(packs), dtype=np.int64)
-    if localities.can_lose(fleet, pod):
-        choices = _device_choices(snapshot, pod, packs, masks if gangs.devices == "first-fit" else None)
+    if localities.can_lose_speed_to_distance(fleet, pod):
+        choices = _choose_devices_for_distributions(
+            snapshot, pod, packs, masks if gangs.devices == "first-fit" else None
+        )
         masks = np.array([choice.gpus for choice in choices], dtype=np.int64)
         nics = [choice.nics for choice in choices] if pod.nics else []
         worst = np.maximum.reduceat([choice.loss for choice in choices], starts)
-    speed = bandwidths.predict(fleet, gangs.devices, tiers, nodes, masks, starts, joined=True, nics=nics)
+    speed = bandwidths.predict_gang_bandwidths(
+        fleet, gangs.devices, tiers, nodes, masks, starts, as_one_fabric=True, nics=nics
+    )
     total = np.add.reduceat(gpus, starts)
     terms = np.zeros((len(TERMS), len(packs)), dtype=np.int64)
-    unknown = np.logical_or.reduceat(bandwidths.unknown_links(fleet)[nodes], starts)
-    terms[0] = total * _shortfall(fleet, pod, gangs.devices, int(total[0]), speed, unknown)
+    unknown = np.logical_or.reduceat(bandwidths.nodes_with_unknown_links(fleet)[nodes], starts)
+    terms[0] = total * _bandwidth_shortfall_per_mille(fleet, pod, gangs.devices, int(total[0]), speed, unknown)
     speed = np.where(unknown, 0, speed)
-    terms[1:3] = _losses(snapshot, nodes, gpus, starts)
-    terms[3] = 1000 * _span(fleet, nodes, starts)
-    weights = scoring_policies.gang_weights(gangs)
+    terms[1:3] = _fragmentation_costs(snapshot, nodes, gpus, starts)
+    terms[3] = 1000 * _count_nodes_and_domains_used(fleet, nodes, starts)
+    weights = scoring_policies.effective_gang_weights(gangs)
     totals = np.array([weights[name] for name in TERMS], dtype=np.int64) @ terms
     columns = zip(totals.tolist(), terms.T.tolist(), speed.tolist(), strict=True)
-    priced = [Price(cost, tuple(zip(TERMS, column, strict=True)), mb_s) for cost, column, mb_s in columns]
-    return [with_distance(price, own, gangs) for price, own in zip(priced, (total * worst).tolist(), strict=True)]
+    priced = [PlacementCost(cost, tuple(zip(TERMS, column, strict=True)), mb_s) for cost, column, mb_s in columns]
+    return [
+        add_device_distance_cost(price, own, gangs) for price, own in zip(priced, (total * worst).tolist(), strict=True)
+    ]
 
 
-def with_distance(price: Price, lost: int, gangs: scoring_policies.GangScoring) -> Price:
+def add_device_distance_cost(price: PlacementCost, lost: int, gangs: scoring_policies.GangScoring) -> PlacementCost:
     """Return the cost with the term ``distance`` added, for the milli-GPUs `lost` to distant devices."""
-    return with_terms(price, ((DISTANCE, lost),), [lost_time_weight(gangs)]) if lost else price
+    return add_weighted_terms(price, ((DISTANCE, lost),), [weight_of_lost_run_time(gangs)]) if lost else price
 
 
-def _device_choices(
-    snapshot: snapshots.Snapshot, pod: demands.Demand, packs: Sequence[packs.Pack], fixed: Ints | None
-) -> list[localities.Choice]:
+def _choose_devices_for_distributions(
+    snapshot: snapshots.Snapshot, pod: demands.Demand, packs: Sequence[packs.PodDistribution], fixed: Ints | None
+) -> list[localities.DeviceChoice]:
     """Return the devices on each node of each pack. If the GPU masks are `fixed`, only the NICs are chosen."""
-    choices: list[localities.Choice] = []
+    choices: list[localities.DeviceChoice] = []
     for pack in packs:
         if fixed is not None:
             pod = replace(pod, eligible=np.zeros_like(pod.eligible))
             pod.eligible[pack.nodes] = fixed[len(choices) : len(choices) + len(pack.nodes)]
-        choices += localities.for_role(snapshot, pod, pack.nodes, pack.pods)
+        choices += localities.choose_rail_aligned_devices(snapshot, pod, pack.nodes, pack.pods)
     return choices
 
 
-def with_crossings(search: searches.Search, pod: demands.Demand, candidates: Sequence[packs.Pack]) -> list[Price]:
+def price_with_crossing_costs(
+    search: searches.PlacementSearch, pod: demands.Demand, candidates: Sequence[packs.PodDistribution]
+) -> list[PlacementCost]:
     """Price candidate distributions of pods over nodes, including the run time lost by spanning several domains.
 
     This is `price_pod_distributions` plus the term ``crossing``: the GPUs times their slowdown from `slowdowns`.
     """
     fleet, spec = search.score.topology, search.score.policy.spec
-    stated = spec.run_time.crossings
-    priced = prices(search.snapshot, pod, candidates, spec.gangs, slowdowns.unpriced_tiers(fleet, stated, search.tiers))
-    if not (search.communicates and pod.kind is requests.RequestKind.WHOLE and slowdowns.is_any(fleet, stated)):
+    stated = spec.run_time.crossing_costs_by_level
+    priced = price_pod_distributions(
+        search.snapshot,
+        pod,
+        candidates,
+        spec.gangs,
+        slowdowns.oversubscription_without_configured_levels(fleet, stated, search.tiers),
+    )
+    if not (
+        search.communicates
+        and pod.kind is requests.RequestKind.WHOLE
+        and slowdowns.has_any_crossing_cost(fleet, stated)
+    ):
         return priced
-    nodes, pods, starts = _flat(candidates)
-    lost = np.add.reduceat(pods, starts) * pod.gpus * slowdowns.of_packs(fleet, stated, nodes, starts)
-    weight = [lost_time_weight(spec.gangs)]
-    return [with_terms(price, (("crossing", own),), weight) for price, own in zip(priced, lost.tolist(), strict=True)]
+    nodes, pods, starts = _concatenate_distributions(candidates)
+    lost = (
+        np.add.reduceat(pods, starts) * pod.gpus * slowdowns.crossing_slowdowns_of_gangs(fleet, stated, nodes, starts)
+    )
+    weight = [weight_of_lost_run_time(spec.gangs)]
+    return [
+        add_weighted_terms(price, (("crossing", own),), weight)
+        for price, own in zip(priced, lost.tolist(), strict=True)
+    ]
 
 
-def lost_time_weight(gangs: scoring_policies.GangScoring) -> int:
+def weight_of_lost_run_time(gangs: scoring_policies.GangScoring) -> int:
     """Return the weight of the terms that measure lost run time. It follows from the policy's weight ``bandwidth``."""
-    return round(LOST_TIME_SCALE * scoring_policies.gang_weights(gangs).get("bandwidth", 0))
+    return round(LOST_TIME_SCALE * scoring_policies.effective_gang_weights(gangs).get("bandwidth", 0))
 
 
-def with_terms(price: Price, more: placements.Terms, weights: Sequence[int]) -> Price:
+def add_weighted_terms(price: PlacementCost, more: placements.Terms, weights: Sequence[int]) -> PlacementCost:
     """Return a placement's cost with the weighted components in `more` added. Zero components are not listed."""
     extra = sum(weight * term for weight, (_, term) in zip(weights, more, strict=True))
     named = tuple((name, term) for name, term in more if term)
-    return Price(price.total + extra, price.terms + named, price.bandwidth_mb_s)
+    return PlacementCost(price.total + extra, price.terms + named, price.bandwidth_mb_s)
 
 
-def _flat(packs: Sequence[packs.Pack]) -> tuple[Ints, Ints, Ints]:
+def _concatenate_distributions(packs: Sequence[packs.PodDistribution]) -> tuple[Ints, Ints, Ints]:
     """Concatenate the packs into arrays of nodes and pod counts, and return those with each pack's start offset.
 
     A pack is a candidate distribution of the pods of one role over nodes.
@@ -206,7 +229,7 @@ def _flat(packs: Sequence[packs.Pack]) -> tuple[Ints, Ints, Ints]:
     return nodes, pods, starts
 
 
-def _shortfall(
+def _bandwidth_shortfall_per_mille(
     fleet: topologies.Topology,
     pod: demands.Demand,
     rule: scoring_policies.DeviceRule,
@@ -219,12 +242,16 @@ def _shortfall(
     Entries marked `unknown` are compared only with nodes whose links are unknown too.
     """
     models = pod.request.gpu_models
-    best = np.where(unknown, best_possible(fleet, models, rule, gpus, True), best_possible(fleet, models, rule, gpus))
+    best = np.where(
+        unknown,
+        best_possible_bandwidth(fleet, models, rule, gpus, True),
+        best_possible_bandwidth(fleet, models, rule, gpus),
+    )
     return np.where(best > 0, np.clip(1000 - 1000 * speed // np.maximum(best, 1), 0, 1000), 0)
 
 
 @fleet_caches.per_fleet(4096)
-def best_possible(
+def best_possible_bandwidth(
     fleet: topologies.Topology,
     models: tuple[str, ...],
     rule: scoring_policies.DeviceRule,
@@ -236,54 +263,56 @@ def best_possible(
     It is the best of a single node, a multi-node NVLink fabric, and a whole node's NICs without oversubscription. If
     `unknown` is set, only nodes with unknown links count, and otherwise only the others.
     """
-    table = bandwidths.rates(fleet, rule)
+    table = bandwidths.build_bandwidth_tables(fleet, rule)
     best = 0
     fabric_gpus = np.bincount(table.fabric[table.fabric >= 0], fleet.gpus[table.fabric >= 0]).astype(np.int64)
     fabrics = set(np.flatnonzero(fabric_gpus >= gpus).tolist())
-    for row, shape in enumerate(fleet.shapes):
-        names = {gpu.model.name for gpu in shape.machine.gpus}
+    for row, hardware_layout in enumerate(fleet.shapes):
+        names = {gpu.model.name for gpu in hardware_layout.machine.gpus}
         if gpus < 2 or not names or (models and not names & set(models)):
             continue
-        if (shape.machine.links is Links.UNKNOWN) != unknown:
+        if (hardware_layout.machine.links is Links.UNKNOWN) != unknown:
             continue
-        alone = int(shape.peak_table[gpus, -1]) if gpus <= shape.gpus else 0
+        alone = int(hardware_layout.peak_table[gpus, -1]) if gpus <= hardware_layout.gpus else 0
         linked = bool(fabrics & set(table.fabric[fleet.shape == row].tolist()))
-        outward = bandwidths.outward(shape, (1 << shape.gpus) - 1)
+        outward = bandwidths.network_bandwidth_of_gpus(hardware_layout, (1 << hardware_layout.gpus) - 1)
         best = max(best, alone, int(table.link[row]) if linked else 0, outward)
     return best
 
 
-def _losses(snapshot: snapshots.Snapshot, nodes: Ints, gpus: Ints, starts: Ints) -> Ints:
+def _fragmentation_costs(snapshot: snapshots.Snapshot, nodes: Ints, gpus: Ints, starts: Ints) -> Ints:
     """Return each pack's fragmentation cost in milli-GPUs: row 0 for its nodes, and row 1 for the domains above them.
 
     A pack is a candidate distribution of the pods of one role over nodes.
     """
     fleet = snapshot.topology
-    value = worth(fleet)
+    value = build_free_capacity_values(fleet)
     size = fleet.gpus[nodes]
     free = np.bitwise_count(snapshot.free_mask[nodes]).astype(np.int64)
     losses = np.zeros((2, len(starts)), dtype=np.int64)
     losses[0] = np.add.reduceat(value.node[size, free] - value.node[size, free - gpus], starts)
     opened = ((free == size) & (gpus > 0)).astype(np.int64)
-    intact = fleet.tree.sums(packs.untouched(fleet, snapshot).astype(np.int64))
-    for level in value.between:
-        vertex, run, owner = _runs(fleet, level, nodes, starts)
+    intact = fleet.tree.sums(packs.nodes_with_all_gpus_free(fleet, snapshot).astype(np.int64))
+    for level in value.intermediate_levels:
+        vertex, run, owner = _group_nodes_by_domain(fleet, level, nodes, starts)
         broken = np.add.reduceat(opened, run) * (vertex >= 0)
         before = value.start[vertex] + intact[vertex]
         np.add.at(losses[1], owner, value.domain[before] - value.domain[before - broken])
     return losses
 
 
-def _span(fleet: topologies.Topology, nodes: Ints, starts: Ints) -> Ints:
+def _count_nodes_and_domains_used(fleet: topologies.Topology, nodes: Ints, starts: Ints) -> Ints:
     """Count the nodes plus the intermediate domains, such as racks, that each candidate placement uses."""
     span = np.diff(np.append(starts, len(nodes)))
-    for level in worth(fleet).between:
-        vertex, _, owner = _runs(fleet, level, nodes, starts)
+    for level in build_free_capacity_values(fleet).intermediate_levels:
+        vertex, _, owner = _group_nodes_by_domain(fleet, level, nodes, starts)
         np.add.at(span, owner, (vertex >= 0).astype(np.int64))
     return span
 
 
-def _runs(fleet: topologies.Topology, level: int, nodes: Ints, starts: Ints) -> tuple[Ints, Ints, Ints]:
+def _group_nodes_by_domain(
+    fleet: topologies.Topology, level: int, nodes: Ints, starts: Ints
+) -> tuple[Ints, Ints, Ints]:
     """Group the nodes of each pack by their domain at `level`; return each group's domain, first index and pack.
 
     A pack is a candidate distribution of the pods of one role over nodes. Nodes ascend inside a pack and the nodes of a

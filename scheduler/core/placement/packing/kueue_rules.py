@@ -15,9 +15,9 @@ from scheduler.core.snapshot import snapshots, trees
 Ints = NDArray[np.int64]
 
 
-def choose(
-    fabric_tree: trees.CompiledTree, held: domain_capacity.Capacity, need: int, least_free: bool, within: int
-) -> packs.Pack | None:
+def distribute_pods_like_kueue(
+    fabric_tree: trees.CompiledTree, capacity: domain_capacity.RoleCapacity, need: int, least_free: bool, within: int
+) -> packs.PodDistribution | None:
     """Distribute `need` pods over nodes as Kueue's topology-aware scheduling would, or return None if they do not fit.
 
     Parameters
@@ -38,65 +38,67 @@ def choose(
     3. When no domain does: a required level refuses; a preferred one climbs to the next coarser level and repeats;
        otherwise the domains are taken in order until all pods fit.
     4. Down to the segments' level (the nodes, without segments) the children of all chosen domains are pooled, and
-       `_minimise` chooses among the pool. Below it, and below the level of a spread limit, each domain's pods are dealt
+       `_fill_domains_in_kueue_order` chooses among the pool. Below it, and below the level of a spread limit, each domain's pods are dealt
        to its own children: in segments of the next layer down to its level, below all layers one by one.
     """
-    domain_level, chosen = _level_that_fits(fabric_tree, held, need, least_free, within)
+    domain_level, chosen = _find_fitting_level_and_domains(fabric_tree, capacity, need, least_free, within)
     if not chosen:
         return None
-    nodes, size = len(fabric_tree.levels) - 1, held.bounds.segment_size
-    segments = held.bounds.segment if size > 1 else nodes
-    pooled = min([segments, *(level for level, _ in held.bounds.spreads if level > 0)])
-    shares = _minimise(fabric_tree, held, chosen, need, least_free, size)
+    nodes, size = len(fabric_tree.levels) - 1, capacity.constraints.segment_size
+    segments = capacity.constraints.segment if size > 1 else nodes
+    pooled = min([segments, *(level for level, _ in capacity.constraints.pod_limits_by_level if level > 0)])
+    shares = _fill_domains_in_kueue_order(fabric_tree, capacity, chosen, need, least_free, size)
     for level in range(domain_level, nodes):
         if level < pooled:
             groups = [([vertex for vertex, _ in shares], need)]
         else:
             groups = [([vertex], pods) for vertex, pods in shares]
-        together = held.bounds.unit(level + 1)
+        together = capacity.constraints.indivisible_pod_count(level + 1)
         shares = [
             share
             for parents, pods in groups
-            for share in _minimise(
-                fabric_tree, held, _children(fabric_tree, parents, level), pods, least_free, together
+            for share in _fill_domains_in_kueue_order(
+                fabric_tree, capacity, _child_domains(fabric_tree, parents, level), pods, least_free, together
             )
         ]
     numbers = np.array([int(fabric_tree.first_node[vertex]) for vertex, _ in shares], dtype=np.int64)
     pods_on = np.array([pods for _, pods in shares], dtype=np.int64)
     order = np.argsort(numbers)
-    common = domain_capacity.common(fabric_tree, int(numbers[order[0]]), int(numbers[order[-1]]))
-    return packs.Pack(common, numbers[order], pods_on[order])
+    common = domain_capacity.smallest_common_domain(fabric_tree, int(numbers[order[0]]), int(numbers[order[-1]]))
+    return packs.PodDistribution(common, numbers[order], pods_on[order])
 
 
-def ranks(fabric_tree: trees.CompiledTree, nodes: Ints) -> NDArray[np.intp]:
+def node_rank_order(fabric_tree: trees.CompiledTree, nodes: Ints) -> NDArray[np.intp]:
     """Return the order in which Kueue's ungater gives ranks to nodes: by the names on their paths, as strings."""
-    return np.argsort(domain_capacity.family(fabric_tree).alphabet[fabric_tree.vertex[nodes]])
+    return np.argsort(domain_capacity.build_tree_index(fabric_tree).alphabetical_rank[fabric_tree.vertex[nodes]])
 
 
-def _level_that_fits(
-    fabric_tree: trees.CompiledTree, held: domain_capacity.Capacity, need: int, least_free: bool, within: int
+def _find_fitting_level_and_domains(
+    fabric_tree: trees.CompiledTree, capacity: domain_capacity.RoleCapacity, need: int, least_free: bool, within: int
 ) -> tuple[int, list[int]]:
     """Return the level at which the search ends and the domains chosen there; none when the pods do not fit."""
-    limit = held.bounds
+    limit = capacity.constraints
     nodes = len(fabric_tree.levels) - 1
     floor = int(fabric_tree.level[within])
     constrained = limit.required > 0 or limit.preferred > 0
-    capped = min((level for level, _ in limit.spreads if level > 0), default=nodes)
+    capped = min((level for level, _ in limit.pod_limits_by_level if level > 0), default=nodes)
     unconstrained = min(1, nodes) if limit.segment_size > 1 else capped
     level = max(floor, limit.required or max(limit.preferred, 0) or unconstrained)
     while True:
-        order = _sorted(held, _at(fabric_tree, level, within), least_free, limit.segment_size, fabric_tree)
-        for vertex in order if least_free else _tightest_first(held, order):
-            if held.whole[vertex] >= need:
+        order = _sort_domains_like_kueue(
+            capacity, _domains_at_level(fabric_tree, level, within), least_free, limit.segment_size, fabric_tree
+        )
+        for vertex in order if least_free else _sort_smallest_capacity_first(capacity, order):
+            if capacity.in_whole_segments[vertex] >= need:
                 return level, [vertex]
         if limit.required > 0 and level <= max(limit.required, floor):
             return level, []
         if not constrained or level <= floor:
-            return level, _until_held(held, order, need, least_free)
+            return level, _take_domains_until_pods_fit(capacity, order, need, least_free)
         level -= 1
 
 
-def _at(fabric_tree: trees.CompiledTree, level: int, within: int) -> list[int]:
+def _domains_at_level(fabric_tree: trees.CompiledTree, level: int, within: int) -> list[int]:
     """Return the domains of a level inside a domain, and the tops of branches that leave the level out."""
     end = int(fabric_tree.end[within])
     fine = fabric_tree.level[within:end] >= level
@@ -105,12 +107,14 @@ def _at(fabric_tree: trees.CompiledTree, level: int, within: int) -> list[int]:
     return [int(vertex) + within for vertex in np.flatnonzero(fine & top)]
 
 
-def _tightest_first(held: domain_capacity.Capacity, order: list[int]) -> list[int]:
+def _sort_smallest_capacity_first(capacity: domain_capacity.RoleCapacity, order: list[int]) -> list[int]:
     """Stably sort domains by their capacity in whole segments (Kueue's pod set slices), smallest first."""
-    return sorted(order, key=lambda vertex: int(held.whole[vertex]))
+    return sorted(order, key=lambda vertex: int(capacity.in_whole_segments[vertex]))
 
 
-def _until_held(held: domain_capacity.Capacity, order: list[int], need: int, least_free: bool) -> list[int]:
+def _take_domains_until_pods_fit(
+    capacity: domain_capacity.RoleCapacity, order: list[int], need: int, least_free: bool
+) -> list[int]:
     """Take domains in order until they fit `need` pods together, or return [] if they cannot.
 
     With best fit, the last domain is the smallest that fits the remainder.
@@ -119,55 +123,67 @@ def _until_held(held: domain_capacity.Capacity, order: list[int], need: int, lea
     left = need
     for turn, vertex in enumerate(order):
         last = vertex
-        if not least_free and held.whole[vertex] >= left:
-            last = next(v for v in _tightest_first(held, order[turn:]) if held.whole[v] >= left)
+        if not least_free and capacity.in_whole_segments[vertex] >= left:
+            last = next(
+                v
+                for v in _sort_smallest_capacity_first(capacity, order[turn:])
+                if capacity.in_whole_segments[v] >= left
+            )
         chosen.append(last)
-        left -= int(held.whole[last])
+        left -= int(capacity.in_whole_segments[last])
         if left <= 0:
             return chosen
     return []
 
 
-def _sorted(
-    held: domain_capacity.Capacity, vertices: list[int], least_free: bool, size: int, fabric_tree: trees.CompiledTree
+def _sort_domains_like_kueue(
+    capacity: domain_capacity.RoleCapacity,
+    vertices: list[int],
+    least_free: bool,
+    size: int,
+    fabric_tree: trees.CompiledTree,
 ) -> list[int]:
     """Sort domains by capacity as Kueue's topology-aware scheduling does, counting in groups of `size` pods."""
     rows = np.array(vertices, dtype=np.int64)
     if not len(rows):
         return []
-    units = _units(held, rows, size)
-    if held.bounds.inner and fabric_tree.level[rows].min() > held.bounds.segment:
+    units = _count_fitting_pod_groups(capacity, rows, size)
+    if capacity.constraints.inner and fabric_tree.level[rows].min() > capacity.constraints.segment:
         # Kueue counts the outermost slices here. With one layer, recorded decision logs rely on another order.
         units[:] = 0
     keys = (
-        domain_capacity.family(fabric_tree).alphabet[rows],
-        _pods(fabric_tree, held, rows),
+        domain_capacity.build_tree_index(fabric_tree).alphabetical_rank[rows],
+        _pod_capacity_of_domains(fabric_tree, capacity, rows),
         units if least_free else -units,
     )
     return [int(row) for row in rows[np.lexsort(keys)]]
 
 
-def _pods(fabric_tree: trees.CompiledTree, held: domain_capacity.Capacity, rows: Ints) -> Ints:
+def _pod_capacity_of_domains(
+    fabric_tree: trees.CompiledTree, capacity: domain_capacity.RoleCapacity, rows: Ints
+) -> Ints:
     """Return each domain's pod capacity, rounded down to whole inner segments of the finer levels.
 
     A segment is a group of consecutive pods of a role that must share one domain.
     """
-    if held.bounds.inner:
+    if capacity.constraints.inner:
         level = int(fabric_tree.level[rows].min())
-        finer = [(own, size) for own, size in held.bounds.inner if own > level]
-        limit = held.bounds.without_spreads().with_segments(finer)
-        return domain_capacity.capacity(fabric_tree, held.pods, limit).per_domain[rows]
-    return held.before[fabric_tree.last_node[rows]] - held.before[fabric_tree.first_node[rows]]
+        finer = [(own, size) for own, size in capacity.constraints.inner if own > level]
+        limit = capacity.constraints.without_pod_limits().with_segments(finer)
+        return domain_capacity.count_pods_per_domain(fabric_tree, capacity.pods, limit).per_domain[rows]
+    return capacity.prefix_sums[fabric_tree.last_node[rows]] - capacity.prefix_sums[fabric_tree.first_node[rows]]
 
 
-def _units(held: domain_capacity.Capacity, rows: Ints, size: int) -> Ints:
+def _count_fitting_pod_groups(capacity: domain_capacity.RoleCapacity, rows: Ints, size: int) -> Ints:
     """Return how many indivisible groups of `size` pods fit in each of the domains `rows`."""
-    return (held.whole if size == held.bounds.segment_size > 1 else held.per_domain)[rows] // size
+    return (capacity.in_whole_segments if size == capacity.constraints.segment_size > 1 else capacity.per_domain)[
+        rows
+    ] // size
 
 
-def _children(fabric_tree: trees.CompiledTree, vertices: list[int], level: int) -> list[int]:
+def _child_domains(fabric_tree: trees.CompiledTree, vertices: list[int], level: int) -> list[int]:
     """Return the children of the domains of a level; domains that are finer already stay as they are."""
-    children = domain_capacity.family(fabric_tree).children
+    children = domain_capacity.build_tree_index(fabric_tree).children
     return [
         child
         for vertex in vertices
@@ -175,9 +191,9 @@ def _children(fabric_tree: trees.CompiledTree, vertices: list[int], level: int) 
     ]
 
 
-def _minimise(
+def _fill_domains_in_kueue_order(
     fabric_tree: trees.CompiledTree,
-    held: domain_capacity.Capacity,
+    capacity: domain_capacity.RoleCapacity,
     pool: list[int],
     need: int,
     least_free: bool,
@@ -187,8 +203,10 @@ def _minimise(
 
     With best fit, the last domain is the smallest that fits the remainder.
     """
-    order = _sorted(held, pool, least_free, size, fabric_tree)
-    units = dict(zip(order, _units(held, np.array(order, dtype=np.int64), size).tolist(), strict=True))
+    order = _sort_domains_like_kueue(capacity, pool, least_free, size, fabric_tree)
+    units = dict(
+        zip(order, _count_fitting_pod_groups(capacity, np.array(order, dtype=np.int64), size).tolist(), strict=True)
+    )
     shares: list[tuple[int, int]] = []
     left = need // size
     for turn, vertex in enumerate(order):

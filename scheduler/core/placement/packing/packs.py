@@ -18,12 +18,12 @@ from scheduler.core.snapshot import snapshots, topologies, trees
 
 Ints = NDArray[np.int64]
 
-Manner = Literal["fewest", "even", "fullest", "in-order"]
-"""A strategy for distributing a domain's pods over its children. See `fill`."""
+FillStrategy = Literal["fewest", "even", "fullest", "in-order"]
+"""A strategy for distributing a domain's pods over its children. See `distribute_pods_over_nodes`."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class Pack:
+class PodDistribution:
     """A distribution of one role's pods over nodes, called a pack for short.
 
     Attributes
@@ -41,9 +41,14 @@ class Pack:
     pods: Ints
 
 
-def fill(
-    fabric_tree: trees.CompiledTree, held: domain_capacity.Capacity, domain: int, need: int, manner: Manner, dear: Ints
-) -> Pack:
+def distribute_pods_over_nodes(
+    fabric_tree: trees.CompiledTree,
+    capacity: domain_capacity.RoleCapacity,
+    domain: int,
+    need: int,
+    strategy: FillStrategy,
+    tie_keys: Ints,
+) -> PodDistribution:
     """Distribute `need` pods over the nodes of a domain.
 
     Parameters
@@ -51,7 +56,7 @@ def fill(
     need : int
         At most ``capacity.whole[domain]``.
     strategy : {"fewest", "even", "fullest", "in-order"}
-        * ``fewest`` uses as few children of each domain as possible. See `fewest`.
+        * ``fewest`` uses as few children of each domain as possible. See `choose_fewest_domains`.
         * ``even`` is like ``fewest``, but gives the chosen nodes of a domain equal numbers of pods.
         * ``fullest`` is like ``fewest`` above the nodes, and fills the nodes with the lowest `tie_keys` first.
         * ``in-order`` fills the children in preorder.
@@ -63,31 +68,37 @@ def fill(
     A domain that gets exactly its capacity is filled without descending into it. That holds for nearly all racks of a
     large gang, so only the last rack takes time.
     """
-    family = domain_capacity.family(fabric_tree)
+    family = domain_capacity.build_tree_index(fabric_tree)
     first, last = int(fabric_tree.first_node[domain]), int(fabric_tree.last_node[domain])
     counts = np.zeros(last - first, dtype=np.int64)
-    unit = held.bounds.unit(len(fabric_tree.levels) - 1)
+    unit = capacity.constraints.indivisible_pod_count(len(fabric_tree.levels) - 1)
     pending = [(domain, need)]
     while pending:
         vertex, wanted = pending.pop()
         low, high = int(fabric_tree.first_node[vertex]), int(fabric_tree.last_node[vertex])
-        if wanted == held.before[high] - held.before[low]:
-            counts[low - first : high - first] = held.pods[low:high]
+        if wanted == capacity.prefix_sums[high] - capacity.prefix_sums[low]:
+            counts[low - first : high - first] = capacity.pods[low:high]
         elif high - low == 1:
             counts[low - first] = wanted
         else:
-            rows, leaves = family.rows[vertex], family.above_nodes[vertex]
-            shares = deal(held.per_domain[rows], wanted, manner if leaves else _above(manner), dear[rows], unit)
+            rows, leaves = family.rows[vertex], family.has_only_node_children[vertex]
+            shares = divide_pods_among_domains(
+                capacity.per_domain[rows],
+                wanted,
+                strategy if leaves else _strategy_above_nodes(strategy),
+                tie_keys[rows],
+                unit,
+            )
             if leaves:
                 counts[low - first : high - first] = shares
             else:
                 chosen = np.flatnonzero(shares)
                 pending += zip(rows[chosen].tolist(), shares[chosen].tolist(), strict=True)
     nodes = np.flatnonzero(counts)
-    return Pack(domain, nodes + first, counts[nodes])
+    return PodDistribution(domain, nodes + first, counts[nodes])
 
 
-def deal(capacity: Ints, need: int, manner: Manner, dear: Ints, unit: int = 1) -> Ints:
+def divide_pods_among_domains(capacity: Ints, need: int, strategy: FillStrategy, tie_keys: Ints, unit: int = 1) -> Ints:
     """Return how many of `need` pods each of several domains gets.
 
     Parameters
@@ -96,19 +107,21 @@ def deal(capacity: Ints, need: int, manner: Manner, dear: Ints, unit: int = 1) -
     unit : int
         Shares of ``even`` are multiples of it.
     """
-    match manner:
+    match strategy:
         case "fewest" | "even":
-            chosen = fewest(capacity, need, dear)
+            chosen = choose_fewest_domains(capacity, need, tie_keys)
             return (
-                _even(capacity, need, chosen, unit) if manner == "even" else _fill_all_but_first(capacity, need, chosen)
+                _split_pods_evenly(capacity, need, chosen, unit)
+                if strategy == "even"
+                else _fill_all_but_first(capacity, need, chosen)
             )
         case "fullest":
-            return _in_turn(capacity, need, np.lexsort((dear,)))
+            return _fill_domains_in_order(capacity, need, np.lexsort((tie_keys,)))
         case "in-order":
-            return _in_turn(capacity, need, np.arange(len(capacity)))
+            return _fill_domains_in_order(capacity, need, np.arange(len(capacity)))
 
 
-def fewest(capacity: Ints, need: int, dear: Ints) -> list[int]:
+def choose_fewest_domains(capacity: Ints, need: int, tie_keys: Ints) -> list[int]:
     """Return the indices of the fewest domains that fit `need` pods with little spare capacity, largest first.
 
     Notes
@@ -120,7 +133,7 @@ def fewest(capacity: Ints, need: int, dear: Ints) -> list[int]:
 
     If one domain suffices, this is best fit.
     """
-    order = np.lexsort((dear, -capacity))
+    order = np.lexsort((tie_keys, -capacity))
     sizes = capacity[order]
     count = int(np.searchsorted(np.cumsum(sizes), need)) + 1
     chosen: list[int] = order[:count].tolist()
@@ -139,7 +152,7 @@ def fewest(capacity: Ints, need: int, dear: Ints) -> list[int]:
         chosen[turn] = outside.pop(swap)
         if not spare:
             break
-    return sorted(chosen, key=lambda i: (-int(capacity[i]), int(dear[i]), i))
+    return sorted(chosen, key=lambda i: (-int(capacity[i]), int(tie_keys[i]), i))
 
 
 def _fill_all_but_first(capacity: Ints, need: int, chosen: Sequence[int]) -> Ints:
@@ -151,7 +164,7 @@ def _fill_all_but_first(capacity: Ints, need: int, chosen: Sequence[int]) -> Int
     return shares
 
 
-def _even(capacity: Ints, need: int, chosen: Sequence[int], unit: int) -> Ints:
+def _split_pods_evenly(capacity: Ints, need: int, chosen: Sequence[int], unit: int) -> Ints:
     """Split `need` pods as evenly as capacities allow, in multiples of `unit`. Larger domains get the remainder."""
     shares = np.zeros_like(capacity)
     left = need // unit
@@ -162,7 +175,7 @@ def _even(capacity: Ints, need: int, chosen: Sequence[int], unit: int) -> Ints:
     return shares
 
 
-def _in_turn(capacity: Ints, need: int, order: NDArray[np.intp]) -> Ints:
+def _fill_domains_in_order(capacity: Ints, need: int, order: NDArray[np.intp]) -> Ints:
     """Return the pod count of each domain when they are filled in `order` until `need` pods are placed."""
     shares = np.zeros_like(capacity)
     total = np.cumsum(capacity[order])
@@ -170,23 +183,23 @@ def _in_turn(capacity: Ints, need: int, order: NDArray[np.intp]) -> Ints:
     return shares
 
 
-def _above(manner: Manner) -> Manner:
+def _strategy_above_nodes(manner: FillStrategy) -> FillStrategy:
     """Return the packing strategy that `manner` implies for dividing pods among racks or other domains above the nodes."""
     return "in-order" if manner == "in-order" else "fewest"
 
 
-def dearness(snapshot: snapshots.Snapshot) -> Ints:
+def emptiness_tie_keys(snapshot: snapshots.Snapshot) -> Ints:
     """Return a tie-breaking key per domain, shape (V,), that sorts partly used domains before empty ones.
 
     The key is the number of entirely free GPUs for a node, and the number of entirely free nodes for a larger domain.
     """
     fleet = snapshot.topology
     free = np.bitwise_count(snapshot.free_mask).astype(np.int64)
-    dear = fleet.tree.sums(untouched(fleet, snapshot).astype(np.int64))
+    dear = fleet.tree.sums(nodes_with_all_gpus_free(fleet, snapshot).astype(np.int64))
     dear[fleet.tree.vertex] = free
     return dear
 
 
-def untouched(fleet: topologies.Topology, snapshot: snapshots.Snapshot) -> NDArray[np.bool_]:
+def nodes_with_all_gpus_free(fleet: topologies.Topology, snapshot: snapshots.Snapshot) -> NDArray[np.bool_]:
     """Return which nodes have GPUs and all of them free."""
     return np.asarray((snapshot.free_mask == fleet.all_gpus) & (fleet.gpus > 0))

@@ -11,87 +11,97 @@ from scheduler.core.placement.feasibility import domain_capacity, node_capacity
 from scheduler.core.placement.packing import default_rule, kueue_rules, packs
 from scheduler.core.snapshot import demands, snapshots, topologies
 
-RUNNERS_UP = 3
+MAX_RUNNERS_UP = 3
 """How many runner-up domains or nodes a placement lists."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class Chosen:
+class RolePlacement:
     """The nodes and devices chosen for one role, with the score terms and the candidates that lost."""
 
-    pack: packs.Pack
+    pack: packs.PodDistribution
     grants: tuple[snapshots.Grant, ...] = ()
     terms: placements.Terms = ()
-    others: tuple[default_rule.Scored, ...] = ()
+    runners_up: tuple[default_rule.ScoredDistribution, ...] = ()
 
 
-def capacity(
-    snapshot: snapshots.Snapshot, pod: demands.Demand, limit: domain_capacity.Bounds
-) -> domain_capacity.Capacity:
+def capacity_in_cluster(
+    snapshot: snapshots.Snapshot, pod: demands.Demand, limit: domain_capacity.RoleConstraints
+) -> domain_capacity.RoleCapacity:
     """Return how many pods of a role every node and domain can take now."""
-    return domain_capacity.capacity(snapshot.topology.tree, node_capacity.pods_that_fit(snapshot, pod), limit)
+    return domain_capacity.count_pods_per_domain(
+        snapshot.topology.tree, node_capacity.count_fitting_pods_by_node(snapshot, pod), limit
+    )
 
 
-def capacity_within(
-    search: searches.Search, pod: demands.Demand, limit: domain_capacity.Bounds
-) -> domain_capacity.Capacity:
+def capacity_in_search_domain(
+    search: searches.PlacementSearch, pod: demands.Demand, limit: domain_capacity.RoleConstraints
+) -> domain_capacity.RoleCapacity:
     """Return how many pods of a role the nodes of the search's domain, and the domains in it, can take now."""
-    low, high = search.interval
+    low, high = search.node_index_range
     counts = np.zeros(len(search.snapshot.up), dtype=np.int32)
-    counts[low:high] = node_capacity.pods_that_fit(search.snapshot, pod, low, high)
-    return domain_capacity.capacity(search.tree, counts, limit)
+    counts[low:high] = node_capacity.count_fitting_pods_by_node(search.snapshot, pod, low, high)
+    return domain_capacity.count_pods_per_domain(search.topology_tree, counts, limit)
 
 
-def choose(search: searches.Search, pod: demands.Demand, held: domain_capacity.Capacity, need: int) -> Chosen | None:
+def choose_nodes_for_role(
+    search: searches.PlacementSearch, pod: demands.Demand, capacity: domain_capacity.RoleCapacity, need: int
+) -> RolePlacement | None:
     """Choose nodes for `need` pods of one role, with the packing algorithm that the ScoringPolicy selects.
 
     The result is None exactly when no domain has the capacity for them.
     """
     rule = search.score.policy.spec.gangs.domains
-    pack: packs.Pack | None
+    pack: packs.PodDistribution | None
     match rule:
         case "opportunity-cost":
-            ranked = default_rule.ranked(search, pod, held, need)
-            return Chosen(ranked[0].pack, (), ranked[0].price.terms, tuple(ranked[1:])) if ranked else None
+            ranked = default_rule.rank_pod_distributions(search, pod, capacity, need)
+            return RolePlacement(ranked[0].pack, (), ranked[0].price.terms, tuple(ranked[1:])) if ranked else None
         case "tas-best-fit" | "tas-least-free":
-            pack = kueue_rules.choose(search.tree, held, need, rule == "tas-least-free", search.within)
+            pack = kueue_rules.distribute_pods_like_kueue(
+                search.topology_tree, capacity, need, rule == "tas-least-free", search.within
+            )
         case "first-fit":
-            pack = _first_fit(search, held, need)
-    return None if pack is None else Chosen(pack)
+            pack = _choose_first_fit_nodes(search, capacity, need)
+    return None if pack is None else RolePlacement(pack)
 
 
-def _first_fit(search: searches.Search, held: domain_capacity.Capacity, need: int) -> packs.Pack | None:
+def _choose_first_fit_nodes(
+    search: searches.PlacementSearch, capacity: domain_capacity.RoleCapacity, need: int
+) -> packs.PodDistribution | None:
     """Fill the nodes in their order inside the first domain of the required level that holds all pods."""
-    fabric_tree, within = search.tree, search.within
+    fabric_tree, within = search.topology_tree, search.within
     end = int(fabric_tree.end[within])
-    level = max(held.bounds.required, int(fabric_tree.level[within]))
-    able = np.flatnonzero((held.whole[within:end] >= need) & (fabric_tree.level[within:end] == level))
+    level = max(capacity.constraints.required, int(fabric_tree.level[within]))
+    able = np.flatnonzero((capacity.in_whole_segments[within:end] >= need) & (fabric_tree.level[within:end] == level))
     if not len(able):
         return None
-    return packs.fill(fabric_tree, held, int(able[0]) + within, need, "in-order", np.zeros_like(held.per_domain))
+    return packs.distribute_pods_over_nodes(
+        fabric_tree, capacity, int(able[0]) + within, need, "in-order", np.zeros_like(capacity.per_domain)
+    )
 
 
-def with_grants(search: searches.Search, pod: demands.Demand, chosen: Chosen) -> Chosen:
+def with_devices_chosen(search: searches.PlacementSearch, pod: demands.Demand, chosen: RolePlacement) -> RolePlacement:
     """Choose devices on the nodes of `chosen`, and return a copy that includes their grants."""
-    return replace(chosen, grants=grants(search.snapshot, pod, chosen.pack, search.score))
+    return replace(chosen, grants=choose_device_grants(search.snapshot, pod, chosen.pack, search.score))
 
 
-def grants(
-    snapshot: snapshots.Snapshot, pod: demands.Demand, chosen: packs.Pack, score: scorings.Scoring
+def choose_device_grants(
+    snapshot: snapshots.Snapshot, pod: demands.Demand, chosen: packs.PodDistribution, score: scorings.Scoring
 ) -> tuple[snapshots.Grant, ...]:
     """Choose devices for one role's pods on their chosen nodes, and return each pod's allocation in rank order."""
     rules = score.policy.spec.gangs
     nodes, pods = chosen.nodes, chosen.pods
     if rules.domains in ("tas-best-fit", "tas-least-free"):
-        order = kueue_rules.ranks(snapshot.topology.tree, nodes)
+        order = kueue_rules.node_rank_order(snapshot.topology.tree, nodes)
         nodes, pods = nodes[order], pods[order]
-    return device_choice.grants_of_role(snapshot, pod, nodes.tolist(), pods.tolist(), rules.devices)
+    return device_choice.choose_devices_for_role(snapshot, pod, nodes.tolist(), pods.tolist(), rules.devices)
 
 
-def answer(
+def build_gang_placement(
     snapshot: snapshots.Snapshot,
     gang: gangs.Gang,
-    chosen: Sequence[Chosen],
+    chosen: Sequence[RolePlacement],
     score: scorings.Scoring,
     tiers: bandwidths.Tiers,
 ) -> placements.Placement:
@@ -99,21 +109,21 @@ def answer(
     fleet = snapshot.topology
     grants = tuple(grant for role in chosen for grant in role.grants)
     nodes = [grant.node for grant in grants]
-    domain = domain_capacity.common(fleet.tree, min(nodes), max(nodes))
+    domain = domain_capacity.smallest_common_domain(fleet.tree, min(nodes), max(nodes))
     return placements.Placement(
         gang=gang,
         grants=grants,
         domain=fleet.tree.names[domain],
         level=fleet.tree.levels[int(fleet.tree.level[domain])],
-        bandwidth_mb_s=predict(fleet, grants, score, tiers),
-        terms=_sum_terms(chosen),
-        runners_up=_runners_up(fleet, chosen[0]),
-        links_assumed=bandwidths.are_assumed(fleet, grants),
-        crossing=slowdowns.of_gang(score, gang, grants),
+        bandwidth_mb_s=predict_bandwidth_of_grants(fleet, grants, score, tiers),
+        terms=_sum_score_terms(chosen),
+        runners_up=_runner_up_domains(fleet, chosen[0]),
+        links_assumed=bandwidths.are_links_assumed(fleet, grants),
+        crossing=slowdowns.crossing_slowdown_of_gang(score, gang, grants),
     )
 
 
-def _sum_terms(chosen: Sequence[Chosen]) -> placements.Terms:
+def _sum_score_terms(chosen: Sequence[RolePlacement]) -> placements.Terms:
     """Add the score terms of all roles, by name."""
     sums: dict[str, int] = {}
     for role in chosen:
@@ -122,22 +132,25 @@ def _sum_terms(chosen: Sequence[Chosen]) -> placements.Terms:
     return tuple(sums.items())
 
 
-def predict(
+def predict_bandwidth_of_grants(
     fleet: topologies.Topology, grants: Sequence[snapshots.Grant], score: scorings.Scoring, tiers: bandwidths.Tiers
 ) -> int:
     """Predict the bandwidth of the collective over the whole GPUs of some grants, MB/s.
 
     It is 0 with shares or partitions, and where the links of a node are unknown.
     """
-    return min(link_bandwidth(fleet, grants, score, tiers), bandwidths.between_pods(fleet, grants))
+    return min(
+        bandwidth_ignoring_pod_isolation(fleet, grants, score, tiers),
+        bandwidths.bandwidth_between_colocated_pods(fleet, grants),
+    )
 
 
-def link_bandwidth(
+def bandwidth_ignoring_pod_isolation(
     fleet: topologies.Topology,
     grants: Sequence[snapshots.Grant],
     score: scorings.Scoring,
     tiers: bandwidths.Tiers,
-    joined: bool = False,
+    as_one_fabric: bool = False,
 ) -> int:
     """Predict the MB/s of a collective over some grants, if pods on one node could use the links between them."""
     if any(grant.mask and grant.milli != snapshots.FULL for grant in grants):
@@ -150,21 +163,25 @@ def link_bandwidth(
             nics[grant.node] = nics.get(grant.node, 0) | grant.nic_mask
     nodes = np.array(sorted(masks), dtype=np.int64)
     used = np.array([masks[node] for node in sorted(masks)], dtype=np.int64)
-    if bandwidths.unknown_links(fleet)[nodes[used > 0]].any():
+    if bandwidths.nodes_with_unknown_links(fleet)[nodes[used > 0]].any():
         return 0
     start = np.zeros(1, dtype=np.int64)
-    held = [nics.get(node, 0) for node in sorted(masks)] if nics else []
-    return int(bandwidths.predict(fleet, score.policy.spec.gangs.devices, tiers, nodes, used, start, joined, held)[0])
+    nic_masks = [nics.get(node, 0) for node in sorted(masks)] if nics else []
+    return int(
+        bandwidths.predict_gang_bandwidths(
+            fleet, score.policy.spec.gangs.devices, tiers, nodes, used, start, as_one_fabric, nic_masks
+        )[0]
+    )
 
 
-def _runners_up(fleet: topologies.Topology, chosen: Chosen) -> tuple[placements.Candidate, ...]:
+def _runner_up_domains(fleet: topologies.Topology, chosen: RolePlacement) -> tuple[placements.Candidate, ...]:
     """Return the best domains that were not chosen for a role, each with the score of its best candidate placement."""
     best: dict[int, placements.Terms] = {}
-    for other in chosen.others:
+    for other in chosen.runners_up:
         if other.pack.domain != chosen.pack.domain:
             best.setdefault(other.pack.domain, other.price.terms)
     names, levels = fleet.tree.names, fleet.tree.levels
     return tuple(
         placements.Candidate(names[domain], levels[int(fleet.tree.level[domain])], terms)
-        for domain, terms in list(best.items())[:RUNNERS_UP]
+        for domain, terms in list(best.items())[:MAX_RUNNERS_UP]
     )

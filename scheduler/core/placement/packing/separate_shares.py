@@ -18,20 +18,24 @@ OVER_HALF = devices.WHOLE_GPU_MILLI // 2 + 1
 Place = Callable[[gangs.Gang], placements.Placement | reasons.Rejection]
 
 
-def overlap(answer: placements.Placement) -> bool:
+def do_pods_share_a_gpu(answer: placements.Placement) -> bool:
     """Return whether two pods of a placement have shares of one GPU."""
     shares = (grant for grant in answer.grants if 0 < grant.milli < devices.WHOLE_GPU_MILLI)
     return any(pods > 1 for pods in Counter((grant.node, gpu) for grant in shares for gpu in grant.gpus).values())
 
 
-def preferred(place: Place, gang: gangs.Gang, answer: placements.Placement) -> placements.Placement:
+def retry_on_separate_gpus(place: Place, gang: gangs.Gang, answer: placements.Placement) -> placements.Placement:
     """Place the gang again with every pod on a different GPU, if it prefers that and pods share a GPU in `answer`.
 
     Otherwise, or if fewer pods fit that way, return `answer`.
     """
-    if not (gang.separate_gpus and overlap(answer)):
+    if not (gang.separate_gpus and do_pods_share_a_gpu(answer)):
         return answer
-    other = place(replace(gang, roles=tuple(replace(role, request=_larger(role.request)) for role in gang.roles)))
+    other = place(
+        replace(
+            gang, roles=tuple(replace(role, request=_enlarge_share_to_over_half(role.request)) for role in gang.roles)
+        )
+    )
     if isinstance(other, reasons.Rejection) or len(other.grants) < len(answer.grants):
         return answer
     grants = []
@@ -43,7 +47,7 @@ def preferred(place: Place, gang: gangs.Gang, answer: placements.Placement) -> p
     return replace(other, gang=answer.gang, grants=tuple(grants), wish=answer.wish)
 
 
-def _larger(request: requests.PodRequest) -> requests.PodRequest:
+def _enlarge_share_to_over_half(request: requests.PodRequest) -> requests.PodRequest:
     """Return the request, and its alternatives, with any share enlarged to more than half a GPU."""
-    others = tuple(map(_larger, request.alternatives))
+    others = tuple(map(_enlarge_share_to_over_half, request.alternatives))
     return replace(request, gpu_milli=max(request.gpu_milli, OVER_HALF), alternatives=others)

@@ -11,10 +11,10 @@ from scheduler.core.model import gangs, requests
 from scheduler.core.placement import localities, searches
 from scheduler.core.placement.feasibility import domain_capacity, refusals
 from scheduler.core.placement.packing import default_rule, gang_prices, model_prices, packs, role_choice, role_parts
-from scheduler.core.placement.packing.role_parts import ByRole, Part
+from scheduler.core.placement.packing.role_parts import ByRole, RolePart
 from scheduler.core.snapshot import bulk, topologies
 
-TRIES = 32
+MAX_DOMAINS = 32
 """The maximum number of domains to try for a multi-role gang. A single role always fits in the first candidate."""
 
 
@@ -25,182 +25,235 @@ class _Candidate(NamedTuple):
     roles: ByRole
 
 
-def choose(search: searches.Search, gang: gangs.Gang, counts: Sequence[int]) -> list[role_choice.Chosen] | None:
+def choose_placement_for_roles(
+    search: searches.PlacementSearch, gang: gangs.Gang, counts: Sequence[int]
+) -> list[role_choice.RolePlacement] | None:
     """Choose nodes and devices for `counts` pods of each role, or return None. Roles without pods are left out."""
-    limit, parts = _limit(search, gang), role_parts.of_gang(search, gang, counts)
-    chosen = _cheapest(search, limit, parts, list(_of_gang(search, limit, parts)))
+    limit, parts = _gang_level_constraints(search, gang), role_parts.build_parts_for_roles(search, gang, counts)
+    chosen = _choose_cheapest_placement(
+        search, limit, parts, list(_list_placements_merging_equal_roles(search, limit, parts))
+    )
     return None if chosen is None else [chosen[part.row] for part in parts]
 
 
-def fits(search: searches.Search, gang: gangs.Gang, counts: Sequence[int]) -> bool:
+def do_all_roles_fit(search: searches.PlacementSearch, gang: gangs.Gang, counts: Sequence[int]) -> bool:
     """Return whether a placement is found for `counts` pods of each role."""
-    return any(_of_gang(search, _limit(search, gang), role_parts.of_gang(search, gang, counts)))
+    return any(
+        _list_placements_merging_equal_roles(
+            search, _gang_level_constraints(search, gang), role_parts.build_parts_for_roles(search, gang, counts)
+        )
+    )
 
 
-def _limit(search: searches.Search, gang: gangs.Gang) -> domain_capacity.Bounds:
+def _gang_level_constraints(search: searches.PlacementSearch, gang: gangs.Gang) -> domain_capacity.RoleConstraints:
     """Return the required and the preferred level of the gang as a whole."""
-    return domain_capacity.bounds(search.tree, gang.constraint, gangs.Role("", 1, requests.PodRequest()))
+    return domain_capacity.resolve_role_constraints(
+        search.topology_tree, gang.constraint, gangs.Role("", 1, requests.PodRequest())
+    )
 
 
-def _has_prices(search: searches.Search) -> bool:
+def _uses_opportunity_cost_rule(search: searches.PlacementSearch) -> bool:
     return search.score.policy.spec.gangs.domains == "opportunity-cost"
 
 
-def _of_gang(search: searches.Search, limit: domain_capacity.Bounds, parts: Sequence[Part]) -> Iterator[_Candidate]:
+def _list_placements_merging_equal_roles(
+    search: searches.PlacementSearch, limit: domain_capacity.RoleConstraints, parts: Sequence[RolePart]
+) -> Iterator[_Candidate]:
     """Yield placements with equal roles merged: at their smallest request, at their largest, and then not merged.
 
     The first variant excludes no node that a member could use. If it succeeds, the others are needed only if it is
     stricter, or splits a role that prefers a domain of its own.
     """
-    for _, members in itertools.groupby(_joined(parts), lambda part: part.unit):
+    for _, members in itertools.groupby(_order_with_groups_adjacent(parts), lambda part: part.domain_group_key):
         group = list(members)
-        if len(group) > 1 and not _common_domains(search, _shared_limit(search, group), group):
+        if len(group) > 1 and not _domains_fitting_all_roles(search, _constraints_of_role_group(search, group), group):
             return
-    if not _common_domains(search, limit, parts):
+    if not _domains_fitting_all_roles(search, limit, parts):
         return
-    if _has_prices(search) and len(least := role_parts.merged(search, parts, min)) < len(parts):
+    if _uses_opportunity_cost_rule(search) and len(least := role_parts.merge_similar_roles(search, parts, min)) < len(
+        parts
+    ):
         found = None
-        for found in _candidates(search, limit, least):
+        for found in _list_candidate_placements(search, limit, least):
             yield found
-        if found and not any(part.is_stricter for part in least) and not _split_roles(search, parts, found):
+        if (
+            found
+            and not any(part.is_stricter_than_members for part in least)
+            and not _count_roles_missing_preferred_level(search, parts, found)
+        ):
             return
-        most = role_parts.merged(search, parts, max)
+        most = role_parts.merge_similar_roles(search, parts, max)
         if [part.pod.request for part in most] != [part.pod.request for part in least]:
-            yield from _candidates(search, limit, most)
-    yield from _candidates(search, limit, parts)
+            yield from _list_candidate_placements(search, limit, most)
+    yield from _list_candidate_placements(search, limit, parts)
 
 
-def _candidates(search: searches.Search, limit: domain_capacity.Bounds, parts: Sequence[Part]) -> Iterator[_Candidate]:
+def _list_candidate_placements(
+    search: searches.PlacementSearch, limit: domain_capacity.RoleConstraints, parts: Sequence[RolePart]
+) -> Iterator[_Candidate]:
     """Yield placements: around the only part with GPUs, in the tightest domains, and in those of each GPU model."""
-    if not _has_prices(search):
-        yield from _in_tightest(search, limit, parts, 1)
+    if not _uses_opportunity_cost_rule(search):
+        yield from _placements_in_smallest_domains(search, limit, parts, 1)
         return
     main = [part for part in parts if part.pod.gpus] or parts
-    if len(main) == 1 and sum(part.unit == main[0].unit for part in parts) == 1:
-        if found := _around(search, limit, main[0], [part for part in parts if part is not main[0]]):
+    if len(main) == 1 and sum(part.domain_group_key == main[0].domain_group_key for part in parts) == 1:
+        if found := _place_around_main_role(search, limit, main[0], [part for part in parts if part is not main[0]]):
             yield found
-        if len(parts) == 1 or (found and search.tree.level[found.domain] >= limit.preferred):
+        if len(parts) == 1 or (found and search.topology_tree.level[found.domain] >= limit.preferred):
             return
-    yield from _in_tightest(search, limit, parts, default_rule.BEAM)
-    if any(any(model_prices.weights(search, part.pod)) for part in main):
+    yield from _placements_in_smallest_domains(search, limit, parts, default_rule.MAX_DOMAINS_TO_PRICE)
+    if any(any(model_prices.applicable_term_weights(search, part.pod)) for part in main):
         usable = search.snapshot.topology.gpus.astype(np.int64) * np.all([part.pod.eligible for part in main], axis=0)
-        for gpus in model_prices.alone(search.snapshot.topology, usable):
+        for gpus in model_prices.split_capacity_by_gpu_model(search.snapshot.topology, usable):
             own = {part: replace(part, pod=replace(part.pod, eligible=part.pod.eligible * (gpus > 0))) for part in main}
-            yield from _in_tightest(search, limit, [own.get(part, part) for part in parts], default_rule.BEAM)
+            yield from _placements_in_smallest_domains(
+                search, limit, [own.get(part, part) for part in parts], default_rule.MAX_DOMAINS_TO_PRICE
+            )
 
 
-def _around(
-    search: searches.Search, limit: domain_capacity.Bounds, main: Part, rest: Sequence[Part]
+def _place_around_main_role(
+    search: searches.PlacementSearch, limit: domain_capacity.RoleConstraints, main: RolePart, rest: Sequence[RolePart]
 ) -> _Candidate | None:
     """Place one part as if it were the whole gang, and the rest in the smallest domain around it that holds them."""
     required, preferred = max(limit.required, main.limit.required), max(limit.preferred, main.limit.preferred)
-    chosen = role_parts.place(search, replace(main, limit=replace(main.limit, required=required, preferred=preferred)))
+    chosen = role_parts.choose_placement_for_part(
+        search, replace(main, limit=replace(main.limit, required=required, preferred=preferred))
+    )
     if chosen is None:
         return None
     domain = chosen[main.row].pack.domain
     if not rest:
         return _Candidate(domain, chosen)
-    beside = search.on(search.snapshot.copy())
+    beside = search.with_snapshot(search.snapshot.copy())
     bulk.take_all(beside.snapshot, [grant for role in chosen.values() for grant in role.grants])
-    while domain >= search.within and search.tree.level[domain] >= limit.required:
-        if others := _fill_domain(beside.inside(domain), rest):
+    while domain >= search.within and search.topology_tree.level[domain] >= limit.required:
+        if others := _place_roles_in_any_order(beside.restricted_to_domain(domain), rest):
             return _Candidate(domain, chosen | others)
-        domain = int(search.tree.parent[domain])
+        domain = int(search.topology_tree.parent[domain])
     return None
 
 
-def _in_tightest(
-    search: searches.Search, limit: domain_capacity.Bounds, parts: Sequence[Part], most: int
+def _placements_in_smallest_domains(
+    search: searches.PlacementSearch, limit: domain_capacity.RoleConstraints, parts: Sequence[RolePart], most: int
 ) -> Iterator[_Candidate]:
     """Yield placements in the first `most` domains of the finest level at which there is one."""
     levels: list[int] = []
-    for domain in _common_domains(search, limit, parts)[:TRIES]:
-        if len(levels) == most or (levels and search.tree.level[domain] < levels[0]):
+    for domain in _domains_fitting_all_roles(search, limit, parts)[:MAX_DOMAINS]:
+        if len(levels) == most or (levels and search.topology_tree.level[domain] < levels[0]):
             return
-        if chosen := _fill_domain(search.inside(domain), parts):
-            levels.append(search.tree.level[domain])
+        if chosen := _place_roles_in_any_order(search.restricted_to_domain(domain), parts):
+            levels.append(search.topology_tree.level[domain])
             yield _Candidate(domain, chosen)
 
 
-def _cheapest(
-    search: searches.Search, limit: domain_capacity.Bounds, parts: Sequence[Part], found: Sequence[_Candidate]
+def _choose_cheapest_placement(
+    search: searches.PlacementSearch,
+    limit: domain_capacity.RoleConstraints,
+    parts: Sequence[RolePart],
+    found: Sequence[_Candidate],
 ) -> ByRole | None:
     """Return the first of the cheapest placements, among those that best meet the preferred levels.
 
     Its first role carries the terms and the runners-up of the whole gang.
     """
-    missed = [(search.tree.level[each.domain] < limit.preferred, _split_roles(search, parts, each)) for each in found]
+    missed = [
+        (
+            search.topology_tree.level[each.domain] < limit.preferred,
+            _count_roles_missing_preferred_level(search, parts, each),
+        )
+        for each in found
+    ]
     found = [each for each, own in zip(found, missed, strict=True) if own == min(missed)]
     whole = [part for part in parts if part.pod.kind is requests.RequestKind.WHOLE]
-    if not found or not whole or not _has_prices(search):
+    if not found or not whole or not _uses_opportunity_cost_rule(search):
         return found[0].roles if found else None
-    scored = [(_scored(search, whole, each), each.roles) for each in found]
+    scored = [(_score_candidate_placement(search, whole, each), each.roles) for each in found]
     (best, roles), *others = sorted(scored, key=lambda pair: pair[0].price.total)
-    lost = tuple(other for other, _ in others) or (roles[whole[0].row].others if _are_one(roles, whole) else ())
-    first = role_choice.Chosen(best.pack, roles[min(roles)].grants, best.price.terms, lost)
+    lost = tuple(other for other, _ in others) or (
+        roles[whole[0].row].runners_up if _were_placed_as_one(roles, whole) else ()
+    )
+    first = role_choice.RolePlacement(best.pack, roles[min(roles)].grants, best.price.terms, lost)
     return {row: replace(role, terms=()) for row, role in roles.items()} | {min(roles): first}
 
 
-def _split_roles(search: searches.Search, parts: Sequence[Part], candidate: _Candidate) -> int:
+def _count_roles_missing_preferred_level(
+    search: searches.PlacementSearch, parts: Sequence[RolePart], candidate: _Candidate
+) -> int:
     """Count the roles that are not in one domain of the level that they prefer."""
     split = 0
     for part in parts:
         nodes = [grant.node for grant in candidate.roles[part.row].grants]
         split += int(
-            search.tree.level[domain_capacity.common(search.tree, min(nodes), max(nodes))] < part.limit.preferred
+            search.topology_tree.level[
+                domain_capacity.smallest_common_domain(search.topology_tree, min(nodes), max(nodes))
+            ]
+            < part.limit.preferred
         )
     return split
 
 
-def _are_one(roles: ByRole, parts: Sequence[Part]) -> bool:
+def _were_placed_as_one(roles: ByRole, parts: Sequence[RolePart]) -> bool:
     """Return whether the parts were placed as one, so that the runners-up of each are those of all."""
     return len({roles[part.row].pack for part in parts}) == 1
 
 
-def _scored(search: searches.Search, parts: Sequence[Part], candidate: _Candidate) -> default_rule.Scored:
+def _score_candidate_placement(
+    search: searches.PlacementSearch, parts: Sequence[RolePart], candidate: _Candidate
+) -> default_rule.ScoredDistribution:
     """Price the GPUs that some parts got, as if one role had requested exactly those."""
     grants = [grant for part in parts for role in part.members or (part,) for grant in candidate.roles[role.row].grants]
     masks = np.zeros_like(search.snapshot.free_mask)
     np.bitwise_or.at(masks, [grant.node for grant in grants], np.array([grant.mask for grant in grants], masks.dtype))
     nodes = np.flatnonzero(masks)
-    pack = packs.Pack(candidate.domain, nodes, np.bitwise_count(masks[nodes]).astype(np.int64))
-    [scored] = default_rule.by_price(search, replace(parts[0].pod, gpus=1, nics=0, eligible=masks), [pack])
-    lost = localities.lost_by(search.snapshot.topology, grants)
-    return replace(scored, price=gang_prices.with_distance(scored.price, lost, search.score.policy.spec.gangs))
+    pack = packs.PodDistribution(candidate.domain, nodes, np.bitwise_count(masks[nodes]).astype(np.int64))
+    [scored] = default_rule.score_and_sort_distributions(
+        search, replace(parts[0].pod, gpus=1, nics=0, eligible=masks), [pack]
+    )
+    lost = localities.gpu_milli_lost_to_distance(search.snapshot.topology, grants)
+    return replace(
+        scored, price=gang_prices.add_device_distance_cost(scored.price, lost, search.score.policy.spec.gangs)
+    )
 
 
-def _fill_domain(search: searches.Search, parts: Sequence[Part]) -> ByRole | None:
+def _place_roles_in_any_order(search: searches.PlacementSearch, parts: Sequence[RolePart]) -> ByRole | None:
     """Place the parts one by one in the searched domain, in the first order that succeeds, or return None."""
-    tries = (_fill_roles(search.on(search.snapshot.copy()), order) for order in _orders(search, parts))
+    tries = (
+        _allocate_roles_in_order(search.with_snapshot(search.snapshot.copy()), order)
+        for order in _list_role_orders(search, parts)
+    )
     return next(filter(None, tries), None)
 
 
-def _orders(search: searches.Search, parts: Sequence[Part]) -> Iterator[Sequence[Part]]:
+def _list_role_orders(search: searches.PlacementSearch, parts: Sequence[RolePart]) -> Iterator[Sequence[RolePart]]:
     """Yield the role orders to try: largest request first, the reverse, then fewest feasible nodes first.
 
     The last order matters if some roles are limited to a few nodes, which the others would otherwise take. The roles of
     a group stay adjacent.
     """
-    hardest = _joined(sorted(parts, key=lambda part: (-part.pod.gpus, -part.pod.cpu_milli, part.row)))
+    hardest = _order_with_groups_adjacent(
+        sorted(parts, key=lambda part: (-part.pod.gpus, -part.pod.cpu_milli, part.row))
+    )
     yield hardest
     yield hardest[::-1]
-    capacity = {part.row: role_choice.capacity_within(search, part.pod, part.limit).per_domain for part in parts}
-    scarcest = _joined(sorted(hardest, key=lambda part: int(np.count_nonzero(capacity[part.row]))))
+    capacity = {
+        part.row: role_choice.capacity_in_search_domain(search, part.pod, part.limit).per_domain for part in parts
+    }
+    scarcest = _order_with_groups_adjacent(sorted(hardest, key=lambda part: int(np.count_nonzero(capacity[part.row]))))
     if scarcest not in (hardest, hardest[::-1]):
         yield scarcest
 
 
-def _joined(parts: Sequence[Part]) -> list[Part]:
+def _order_with_groups_adjacent(parts: Sequence[RolePart]) -> list[RolePart]:
     """Reorder the roles so that roles which must share a domain directly follow the first of them."""
-    turns = {unit: turn for turn, unit in enumerate(dict.fromkeys(part.unit for part in parts))}
-    return sorted(parts, key=lambda part: turns[part.unit])
+    turns = {unit: turn for turn, unit in enumerate(dict.fromkeys(part.domain_group_key for part in parts))}
+    return sorted(parts, key=lambda part: turns[part.domain_group_key])
 
 
-def _fill_roles(search: searches.Search, order: Sequence[Part]) -> ByRole | None:
+def _allocate_roles_in_order(search: searches.PlacementSearch, order: Sequence[RolePart]) -> ByRole | None:
     """Place the roles in the given order, allocating in `search.snapshot` along the way. Return None if one fails."""
     chosen: ByRole = {}
-    for _, parts in itertools.groupby(order, lambda part: part.unit):
-        new = _fill_unit(search, list(parts))
+    for _, parts in itertools.groupby(order, lambda part: part.domain_group_key):
+        new = _place_role_or_group(search, list(parts))
         if new is None:
             return None
         chosen |= new
@@ -210,22 +263,24 @@ def _fill_roles(search: searches.Search, order: Sequence[Part]) -> ByRole | None
     return chosen
 
 
-def _fill_unit(search: searches.Search, parts: Sequence[Part]) -> ByRole | None:
+def _place_role_or_group(search: searches.PlacementSearch, parts: Sequence[RolePart]) -> ByRole | None:
     """Place one role in the searched domain, or several roles that must stay together in one domain inside it."""
     if len(parts) == 1:
-        return role_parts.place(search, parts[0])
-    limit, parts = _shared_limit(search, parts), [replace(part, shared=None) for part in parts]
-    return _cheapest(search, limit, parts, list(_candidates(search, limit, parts)))
+        return role_parts.choose_placement_for_part(search, parts[0])
+    limit, parts = _constraints_of_role_group(search, parts), [replace(part, shared=None) for part in parts]
+    return _choose_cheapest_placement(search, limit, parts, list(_list_candidate_placements(search, limit, parts)))
 
 
-def _shared_limit(search: searches.Search, group: Sequence[Part]) -> domain_capacity.Bounds:
+def _constraints_of_role_group(
+    search: searches.PlacementSearch, group: Sequence[RolePart]
+) -> domain_capacity.RoleConstraints:
     """Return the topology bounds of a group of roles that must share a domain inside the searched domain."""
-    here = gangs.TopologyConstraint(search.tree.levels[search.tree.level[search.within]])
+    here = gangs.TopologyConstraint(search.topology_tree.levels[search.topology_tree.level[search.within]])
     role = gangs.Role("", 1, requests.PodRequest(), here)
-    return domain_capacity.bounds(search.tree, group[0].shared or here, role)
+    return domain_capacity.resolve_role_constraints(search.topology_tree, group[0].shared or here, role)
 
 
-def _need_own_nodes(fleet: topologies.Topology, parts: Sequence[Part]) -> bool:
+def _needs_one_node_per_pod(fleet: topologies.Topology, parts: Sequence[RolePart]) -> bool:
     """Return whether every pod needs its own node, because no node has enough GPUs for any two of them."""
     whole = (
         part.pod.gpus * (part.pod.kind is requests.RequestKind.WHOLE)
@@ -235,19 +290,25 @@ def _need_own_nodes(fleet: topologies.Topology, parts: Sequence[Part]) -> bool:
     return sum(sorted(whole)[:2]) > int(fleet.gpus.max(initial=0))
 
 
-def _common_domains(search: searches.Search, limit: domain_capacity.Bounds, parts: Sequence[Part]) -> list[int]:
+def _domains_fitting_all_roles(
+    search: searches.PlacementSearch, limit: domain_capacity.RoleConstraints, parts: Sequence[RolePart]
+) -> list[int]:
     """Return the domains that fit each role separately and the roles' total resources, in the order to try them."""
-    snapshot, fabric_tree, rule = search.snapshot, search.tree, search.score.policy.spec.gangs.domains
+    snapshot, fabric_tree, rule = search.snapshot, search.topology_tree, search.score.policy.spec.gangs.domains
     nodes = np.minimum(fabric_tree.first_node, len(snapshot.up) - 1)
     able = (fabric_tree.level >= limit.required) & (fabric_tree.ancestor[limit.required][nodes] >= 0)
     able[: search.within] = able[fabric_tree.end[search.within] :] = False
-    held = [role_choice.capacity(snapshot, part.pod, part.limit) for part in parts]
-    for part, capacity in zip(parts, held, strict=True):
-        able &= capacity.whole >= part.count
-    if _need_own_nodes(snapshot.topology, parts):  # Otherwise domains with scattered GPUs would exhaust `TRIES`.
-        usable = np.any([capacity.pods for capacity in held], axis=0).astype(np.int64)
+    capacities = [role_choice.capacity_in_cluster(snapshot, part.pod, part.limit) for part in parts]
+    for part, capacity in zip(parts, capacities, strict=True):
+        able &= capacity.in_whole_segments >= part.count
+    if _needs_one_node_per_pod(
+        snapshot.topology, parts
+    ):  # Otherwise domains with scattered GPUs would exhaust `MAX_DOMAINS`.
+        usable = np.any([capacity.pods for capacity in capacities], axis=0).astype(np.int64)
         able &= fabric_tree.sums(usable) >= sum(part.count for part in parts)
-    for _, _, free, need in refusals.sums(snapshot, [part.pod for part in parts], [part.count for part in parts]):
+    for _, _, free, need in refusals.list_free_and_needed_totals(
+        snapshot, [part.pod for part in parts], [part.count for part in parts]
+    ):
         able &= free >= need
     vertices = np.flatnonzero(able)
     if rule == "first-fit":
@@ -255,5 +316,10 @@ def _common_domains(search: searches.Search, limit: domain_capacity.Bounds, part
     if rule != "opportunity-cost":
         level = max(limit.required, limit.preferred, 0)
         vertices = vertices[fabric_tree.level[vertices] <= level]
-    keys = (vertices, held[0].whole[vertices], snapshot.free_in[vertices], -fabric_tree.level[vertices])
+    keys = (
+        vertices,
+        capacities[0].in_whole_segments[vertices],
+        snapshot.free_in[vertices],
+        -fabric_tree.level[vertices],
+    )
     return [int(vertex) for vertex in vertices[np.lexsort(keys)]]

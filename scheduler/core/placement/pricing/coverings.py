@@ -17,7 +17,7 @@ TOLERANCE = 1e-9
 
 
 @dataclass(slots=True, eq=False)
-class Covering:
+class CoveringProgram:
     """The program for fixed kinds of request, solved by column generation.
 
     Parameters
@@ -32,18 +32,18 @@ class Covering:
     patterns: list[Ints] = field(default_factory=list)
     _optima: list[tuple[Floats, Floats]] = field(default_factory=list, init=False)
 
-    def duals(self, pods: Ints) -> Floats:
+    def solve_for_request_prices(self, pods: Ints) -> Floats:
         """Return what one request of each kind is worth, in GPUs, or 0 if there is none. No filling is worth over 1."""
         # A slight, uneven excess breaks all ties between pivots, so that the method cannot cycle.
         demand = np.where(pods > 0, pods, -1) + 1e-5 * np.log(np.arange(len(pods)) + np.pi)
         for inverse, duals in self._optima:
             if (inverse @ demand).min() >= 0:
                 return duals
-        inverse, duals = self._solve(demand)
+        inverse, duals = self._run_simplex(demand)
         self._optima.append((inverse, duals))
         return duals
 
-    def _solve(self, demand: Floats) -> tuple[Floats, Floats]:
+    def _run_simplex(self, demand: Floats) -> tuple[Floats, Floats]:
         """Return the inverse of an optimal basis, and its duals. The first basis gives each request a GPU of its own."""
         kinds = len(demand)
         inverse, paid = np.diag(np.sign(demand)), (demand > 0).astype(np.float64)

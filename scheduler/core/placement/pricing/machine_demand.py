@@ -15,7 +15,7 @@ from scheduler.core.snapshot import fabrics, rings, topologies
 
 Ints = NDArray[np.int64]
 
-MAX_SPREAD = 500
+MAX_PRESSURE_DIFFERENCE = 500
 """The most that size and links add to the pressure of one machine over another, in thousandths.
 
 Prices also hold in an idle cluster, so this must stay well below what a pod of several GPUs loses on PCIe.
@@ -25,38 +25,43 @@ FABRIC_FACTOR = 2
 """How much more a multi-node NVLink fabric draws of the pods that fill its nodes, as those of gangs do."""
 
 
-def combined(required: Ints, unselected: Ints | int) -> Ints:
+def combine_required_and_implied_demand(required: Ints, unselected: Ints | int) -> Ints:
     """Return each node's pressure: the demand that requires the node, plus the result of `demand_for_size_and_links`.
 
-    Beyond `MAX_SPREAD` both parts are scaled down alike, which keeps the order of the machines.
+    Beyond `MAX_PRESSURE_DIFFERENCE` both parts are scaled down alike, which keeps the order of the machines.
     """
-    return (required + unselected) * MAX_SPREAD // int(np.max(unselected, initial=MAX_SPREAD))
+    return (required + unselected) * MAX_PRESSURE_DIFFERENCE // int(np.max(unselected, initial=MAX_PRESSURE_DIFFERENCE))
 
 
-def blocked_by_one_gpu(fleet: topologies.Topology, unselected: Ints | int) -> Ints:
+def extra_pressure_for_single_gpu_pod(fleet: topologies.Topology, unselected: Ints | int) -> Ints:
     """Return the extra cost, on each node, of a single-GPU pod that keeps larger pods from using the whole node.
 
     It is the demand for the node's other GPUs. Such a pod loses nothing on slow links. If it paid for its own GPU only,
     it would rather fill a gap on a machine with NVLink than use an empty PCIe machine, which large pods should avoid.
     """
-    return combined(np.zeros(len(fleet.nodes), dtype=np.int64), unselected) * np.maximum(fleet.gpus - 1, 0)
+    return combine_required_and_implied_demand(np.zeros(len(fleet.nodes), dtype=np.int64), unselected) * np.maximum(
+        fleet.gpus - 1, 0
+    )
 
 
-def for_partitions(fleet: topologies.Topology, wanted: targets.TargetWorkload) -> Ints:
+def demand_for_mig_nodes(fleet: topologies.Topology, wanted: targets.TargetWorkload) -> Ints:
     """Return the demand of MIG pods for the nodes that have a GPU in MIG mode, in thousandths of their capacity.
 
     A partition counts as a GPU, because it cannot start on one that another pod uses whole.
     """
     partitions = sum(item.count * item.pod.gpus for item in wanted.items if item.pod.mig) * devices.WHOLE_GPU_MILLI
-    able = np.array([any(gpu.mig_enabled for gpu in shape.machine.gpus) for shape in fleet.shapes], dtype=np.int64)
+    able = np.array(
+        [any(gpu.mig_enabled for gpu in hardware_layout.machine.gpus) for hardware_layout in fleet.shapes],
+        dtype=np.int64,
+    )
     capacity = int(able[fleet.shape] @ fleet.gpus)
     if not partitions or capacity in (0, fleet.total_gpus):
         return np.zeros(len(fleet.nodes), dtype=np.int64)
     total = partitions + sum(item.count * item.pod.total_gpu_milli for item in wanted.items)
-    return able[fleet.shape] * min(MAX_SPREAD, 1000 * partitions * fleet.total_gpus // (total * capacity))
+    return able[fleet.shape] * min(MAX_PRESSURE_DIFFERENCE, 1000 * partitions * fleet.total_gpus // (total * capacity))
 
 
-def for_size_and_links(fleet: topologies.Topology, wanted: targets.TargetWorkload) -> Ints:
+def demand_for_size_and_links(fleet: topologies.Topology, wanted: targets.TargetWorkload) -> Ints:
     """Return the expected demand for each node because of its GPU count and links.
 
     The unit is thousandths of the node's capacity, above the least demand for any node. Pods of several GPUs are
@@ -64,7 +69,7 @@ def for_size_and_links(fleet: topologies.Topology, wanted: targets.TargetWorkloa
     links keep an even part. On equal machines the result is zero.
     """
     shifted = np.zeros(len(fleet.nodes), dtype=np.int64)
-    known = _known(fleet)
+    known = _nodes_with_known_links(fleet)
     demand: Counter[tuple[int, tuple[str, ...]]] = Counter()
     for item in wanted.items:
         if item.pod.kind is requests.RequestKind.WHOLE and item.pod.gpus > 1:
@@ -72,10 +77,13 @@ def for_size_and_links(fleet: topologies.Topology, wanted: targets.TargetWorkloa
     if not demand or not known.any():
         return shifted
     total = sum(item.count * item.pod.total_gpu_milli for item in wanted.items)
-    on_fabric = _on_fabric(fleet)
+    on_fabric = _nodes_on_multi_node_nvlink(fleet)
     for (gpus, models), milli in demand.items():
         allowed = np.array([not models or name in models for name in topologies.shape_models(fleet)])[fleet.shape]
-        mb_s = [int(shape.peak_table[-1, -1]) if gpus <= shape.gpus else 0 for shape in fleet.shapes]
+        mb_s = [
+            int(hardware_layout.peak_table[-1, -1]) if gpus <= hardware_layout.gpus else 0
+            for hardware_layout in fleet.shapes
+        ]
         factor = np.where(on_fabric & (fleet.gpus == gpus), FABRIC_FACTOR, 1)
         among = allowed & known
         draw = (rings.pace(np.array(mb_s, dtype=np.int64))[fleet.shape] * factor)[among]
@@ -86,8 +94,10 @@ def for_size_and_links(fleet: topologies.Topology, wanted: targets.TargetWorkloa
     return np.where(fleet.gpus > 0, shifted - shifted[fleet.gpus > 0].min(), 0)
 
 
-def _known(fleet: topologies.Topology) -> NDArray[np.bool_]:
-    return np.array([_has_known_links(shape.machine) for shape in fleet.shapes], dtype=np.bool_)[fleet.shape]
+def _nodes_with_known_links(fleet: topologies.Topology) -> NDArray[np.bool_]:
+    return np.array([_has_known_links(hardware_layout.machine) for hardware_layout in fleet.shapes], dtype=np.bool_)[
+        fleet.shape
+    ]
 
 
 def _has_known_links(machine: nodes.NodeTopology) -> bool:
@@ -97,7 +107,7 @@ def _has_known_links(machine: nodes.NodeTopology) -> bool:
     return machine.links is nodes.Links.ASSUMED and bool(machine.gpus)
 
 
-def _on_fabric(fleet: topologies.Topology) -> NDArray[np.bool_]:
+def _nodes_on_multi_node_nvlink(fleet: topologies.Topology) -> NDArray[np.bool_]:
     """Return which nodes share an NVLink fabric with another node; a single HGX machine may report one too."""
     fabric = fabrics.fabric_numbers(fleet) + 1
     return np.asarray((fabric > 0) & (np.bincount(fabric)[fabric] > 1))

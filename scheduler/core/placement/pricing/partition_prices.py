@@ -22,58 +22,62 @@ Ints = NDArray[np.int64]
 
 
 @lru_cache(maxsize=64)
-def values(model: devices.GpuModel, wanted: targets.TargetWorkload) -> Ints:
+def gpu_value_by_used_slices(model: devices.GpuModel, wanted: targets.TargetWorkload) -> Ints:
     """Return a MIG GPU's remaining value to the expected workload, in micro-GPUs, for all 512 masks of used slices.
 
-    If the workload requests no partitions of this model, every profile counts by its slices, as in `partitions.worth`.
+    If the workload requests no partitions of this model, every profile counts by its slices, as in `partitions.remaining_capacity_scores`.
     """
-    total, demand = np.zeros(partitions.STATES), 0
+    total, demand = np.zeros(partitions.SLICE_MASK_COUNT), 0
     for profile in model.mig:
-        if slices := _instances(model, profile, wanted) * profile.memory_slices:
-            fitting = partitions.capacity_table(
+        if slices := _count_expected_instances(model, profile, wanted) * profile.memory_slices:
+            fitting = partitions.fitting_instances_by_used_slices(
                 tuple(model.partition_slice_mask(profile, start) for start in profile.starts)
             )
             total += slices * (fitting / fitting[0])
             demand += slices
     if not demand:
-        plain = partitions.worth(model).astype(np.int64)
+        plain = partitions.remaining_capacity_scores(model).astype(np.int64)
         return np.asarray(plain * price_tables.MICRO // max(1, int(plain[0])))
     return np.asarray(np.rint(total / demand * price_tables.MICRO), dtype=np.int64)
 
 
-def _instances(model: devices.GpuModel, profile: devices.MigProfile, wanted: targets.TargetWorkload) -> int:
+def _count_expected_instances(
+    model: devices.GpuModel, profile: devices.MigProfile, wanted: targets.TargetWorkload
+) -> int:
     """Return how many instances of a profile the workload requests that may run on GPUs of `model`."""
     suited = (item for item in wanted.items if not item.pod.gpu_models or model.name in item.pod.gpu_models)
     return sum(item.count * item.pod.gpus for item in suited if item.pod.mig == profile.name)
 
 
-def of_fleet(fleet: topologies.Topology, wanted: targets.TargetWorkload) -> Ints:
+def tabulate_mig_gpu_values(fleet: topologies.Topology, wanted: targets.TargetWorkload) -> Ints:
     """Tabulate each MIG-enabled GPU's remaining value to the expected workload, in micro-GPUs. Other GPUs have 0.
 
     The array is indexed by node type, GPU and mask of used slices, and has shape (S, G, 512).
     """
-    table = np.zeros((len(fleet.shapes), fleet.width, partitions.STATES), dtype=np.int64)
-    for row, shape in enumerate(fleet.shapes):
-        for gpu in shape.machine.gpus:
+    table = np.zeros((len(fleet.shapes), fleet.width, partitions.SLICE_MASK_COUNT), dtype=np.int64)
+    for row, hardware_layout in enumerate(fleet.shapes):
+        for gpu in hardware_layout.machine.gpus:
             if gpu.mig_enabled:
-                table[row, gpu.index] = values(gpu.model, wanted)
+                table[row, gpu.index] = gpu_value_by_used_slices(gpu.model, wanted)
     return table
 
 
 @lru_cache(maxsize=256)
-def steps(shape: shapes.NodeShape, width: int, placements: tuple[int, ...]) -> tuple[Ints, Ints]:
+def tabulate_next_instance_positions(
+    hardware_layout: shapes.NodeShape, width: int, placements: tuple[int, ...]
+) -> tuple[Ints, Ints]:
     """Tabulate the slices that the next MIG instance takes on each GPU of a node type, and the MIG capacity score lost.
 
     Returns
     -------
     masks, losses : ndarray of int64, shape (width, 512)
-        By GPU and used slices; mask 0 if no instance fits. The same choice as in `partitions.choose`.
+        By GPU and used slices; mask 0 if no instance fits. The same choice as in `partitions.choose_least_fragmenting_position`.
     """
-    capacity = partitions.capacity_table(placements)
-    masks = np.zeros((width, partitions.STATES), dtype=np.int64)
-    losses = np.zeros((width, partitions.STATES), dtype=np.int64)
-    for gpu, worth in enumerate(partitions.worths(shape)):
-        for used in range(partitions.STATES):
+    capacity = partitions.fitting_instances_by_used_slices(placements)
+    masks = np.zeros((width, partitions.SLICE_MASK_COUNT), dtype=np.int64)
+    losses = np.zeros((width, partitions.SLICE_MASK_COUNT), dtype=np.int64)
+    for gpu, worth in enumerate(partitions.remaining_capacity_scores_by_gpu(hardware_layout)):
+        for used in range(partitions.SLICE_MASK_COUNT):
             able = [m for m in placements if not used & m and capacity[used | m] == capacity[used] - 1]
             if able:
                 chosen = min(able, key=lambda m: worth[used] - worth[used | m])
@@ -82,10 +86,14 @@ def steps(shape: shapes.NodeShape, width: int, placements: tuple[int, ...]) -> t
 
 
 @lru_cache(maxsize=256)
-def steps_by_layout(shape: shapes.NodeShape, width: int, layouts: demands.Layouts) -> tuple[Ints, Ints]:
+def tabulate_next_positions_across_layouts(
+    hardware_layout: shapes.NodeShape, width: int, layouts: demands.Layouts
+) -> tuple[Ints, Ints]:
     """Tabulate the next MIG instance's slices and the capacity score lost, for GPUs that may differ in MIG layout."""
-    masks, losses = np.zeros((2, width, partitions.STATES), dtype=np.int64)
+    masks, losses = np.zeros((2, width, partitions.SLICE_MASK_COUNT), dtype=np.int64)
     for among, placements in layouts:
         gpus = [gpu for gpu in range(width) if among >> gpu & 1]
-        masks[gpus], losses[gpus] = (table[gpus] for table in steps(shape, width, placements))
+        masks[gpus], losses[gpus] = (
+            table[gpus] for table in tabulate_next_instance_positions(hardware_layout, width, placements)
+        )
     return masks, losses

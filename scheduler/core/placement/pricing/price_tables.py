@@ -33,7 +33,7 @@ STRANDED_SCALE = 1024
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class Prices:
+class CapacityPrices:
     """Tables for node scoring that estimate how valuable free GPU and CPU capacity is to the expected workload.
 
     Attributes
@@ -56,37 +56,41 @@ class Prices:
     """
 
     residual: NDArray[np.int64]
-    kappa: NDArray[np.int64]
+    gpu_per_cpu: NDArray[np.int64]
     pressure: NDArray[np.int64]
-    whole: dict[int, int]
-    unselected: NDArray[np.int64] | int = 0
+    whole_node_shares: dict[int, int]
+    implied_demand: NDArray[np.int64] | int = 0
     pod_pressure: NDArray[np.int64] = field(init=False)
     machines_differ: bool = field(init=False)
 
     def __post_init__(self) -> None:
-        object.__setattr__(self, "pod_pressure", machine_demand.combined(self.pressure, self.unselected))
-        object.__setattr__(self, "machines_differ", bool(np.any(self.unselected)))
+        object.__setattr__(
+            self, "pod_pressure", machine_demand.combine_required_and_implied_demand(self.pressure, self.implied_demand)
+        )
+        object.__setattr__(self, "machines_differ", bool(np.any(self.implied_demand)))
 
 
-def compile_prices(fleet: topologies.Topology, wanted: targets.TargetWorkload) -> Prices:
+def compile_capacity_prices(fleet: topologies.Topology, wanted: targets.TargetWorkload) -> CapacityPrices:
     """Compute the tables by which scoring values free GPU and CPU capacity for the expected workload.
 
     A hundred sizes of fractional GPU requests take a second or two, and that part is cached per workload.
     """
-    kappa = kappas(wanted) * 1000 // cpu_burden(fleet, wanted)
-    pressure = pressures(fleet, wanted) + machine_demand.for_partitions(fleet, wanted)
-    unselected = machine_demand.for_size_and_links(fleet, wanted)
-    return Prices(residual_values(wanted), kappa, pressure, whole_machine_shares(wanted), unselected)
+    kappa = gpu_per_cpu_at_quantiles(wanted) * 1000 // cpu_only_pod_cost_factor(fleet, wanted)
+    pressure = gpu_model_demand_by_node(fleet, wanted) + machine_demand.demand_for_mig_nodes(fleet, wanted)
+    unselected = machine_demand.demand_for_size_and_links(fleet, wanted)
+    return CapacityPrices(
+        value_by_free_gpu_milli(wanted), kappa, pressure, demand_fraction_by_pod_size(wanted), unselected
+    )
 
 
-def unpriced(fleet: topologies.Topology) -> Prices:
+def build_zero_prices(fleet: topologies.Topology) -> CapacityPrices:
     """Return tables that value all free capacity at zero, for scoring rules that do not read them."""
     nothing = np.zeros(0, dtype=np.int64)
-    return Prices(np.zeros(WHOLE + 1, dtype=np.int64), nothing, np.zeros(len(fleet.nodes), dtype=np.int64), {})
+    return CapacityPrices(np.zeros(WHOLE + 1, dtype=np.int64), nothing, np.zeros(len(fleet.nodes), dtype=np.int64), {})
 
 
 @lru_cache(maxsize=32)
-def residual_values(wanted: targets.TargetWorkload, seed: int = 0) -> NDArray[np.int64]:
+def value_by_free_gpu_milli(wanted: targets.TargetWorkload, seed: int = 0) -> NDArray[np.int64]:
     """Tabulate the value of a GPU with 0 to 1000 thousandths free, by the expected fractional requests that still fit.
 
     Returns
@@ -100,17 +104,20 @@ def residual_values(wanted: targets.TargetWorkload, seed: int = 0) -> NDArray[np
     request size is what one such request is worth; a knapsack over those duals prices every residual. Demands are
     resampled and the tables averaged, since the duals of one demand are degenerate.
     """
-    sizes, weights = _shared_sizes(wanted)
+    sizes, weights = _gpu_share_sizes_and_counts(wanted)
     if not len(sizes):
         return np.where(np.arange(WHOLE + 1) == WHOLE, MICRO, 0).astype(np.int64)
-    program = _covering(sizes)
-    mean = sum(share * _knapsack(sizes, program.duals(pods)) for pods, share in resampled(weights, seed))
+    program = _build_covering_program(sizes)
+    mean = sum(
+        share * _best_value_by_free_capacity(sizes, program.solve_for_request_prices(pods))
+        for pods, share in resample_pod_counts(weights, seed)
+    )
     table: NDArray[np.int64] = np.rint(np.asarray(mean) * MICRO).astype(np.int64)
     table.flags.writeable = False
     return table
 
 
-def _shared_sizes(wanted: targets.TargetWorkload) -> tuple[NDArray[np.int64], NDArray[np.float64]]:
+def _gpu_share_sizes_and_counts(wanted: targets.TargetWorkload) -> tuple[NDArray[np.int64], NDArray[np.float64]]:
     """Return the distinct request sizes below a whole GPU, ascending, and their counts."""
     counts: dict[int, int] = {}
     for item in wanted.items:
@@ -120,19 +127,19 @@ def _shared_sizes(wanted: targets.TargetWorkload) -> tuple[NDArray[np.int64], ND
     return np.array(sizes, dtype=np.int64), np.array([counts[s] for s in sizes], dtype=np.float64)
 
 
-def _covering(sizes: NDArray[np.int64]) -> coverings.Covering:
+def _build_covering_program(sizes: NDArray[np.int64]) -> coverings.CoveringProgram:
     """Return the linear program that serves fractional requests of these sizes with the fewest GPUs."""
-    return coverings.Covering(partial(_best_pattern, sizes), list(np.diag(WHOLE // sizes)))
+    return coverings.CoveringProgram(partial(_most_valuable_gpu_filling, sizes), list(np.diag(WHOLE // sizes)))
 
 
-def resampled(weights: NDArray[np.float64], seed: int) -> Iterator[tuple[NDArray[np.int64], float]]:
+def resample_pod_counts(weights: NDArray[np.float64], seed: int) -> Iterator[tuple[NDArray[np.int64], float]]:
     """Yield random samples of pod counts per kind, drawn from `weights`, each with its fraction of all draws."""
     draws = np.random.default_rng(seed).multinomial(RESAMPLED_PODS, weights / weights.sum(), size=RESAMPLES)
     for pods, count in zip(*np.unique(draws, axis=0, return_counts=True), strict=True):
         yield pods, count / RESAMPLES
 
 
-def _knapsack(sizes: NDArray[np.int64], values: NDArray[np.float64]) -> NDArray[np.float64]:
+def _best_value_by_free_capacity(sizes: NDArray[np.int64], values: NDArray[np.float64]) -> NDArray[np.float64]:
     """Return the highest total value of fractional requests that fit on a GPU with 0 to 1000 thousandths free.
 
     Notes
@@ -150,9 +157,9 @@ def _knapsack(sizes: NDArray[np.int64], values: NDArray[np.float64]) -> NDArray[
     return np.maximum.accumulate(best)
 
 
-def _best_pattern(sizes: NDArray[np.int64], values: NDArray[np.float64]) -> NDArray[np.int64]:
+def _most_valuable_gpu_filling(sizes: NDArray[np.int64], values: NDArray[np.float64]) -> NDArray[np.int64]:
     """Return how many requests of each size make the most valuable filling of one GPU."""
-    best = _knapsack(sizes, values)
+    best = _best_value_by_free_capacity(sizes, values)
     pattern = np.zeros(len(sizes), dtype=np.int64)
     capacity = WHOLE
     while capacity >= sizes[0] and best[capacity] > 0:
@@ -167,7 +174,7 @@ def _best_pattern(sizes: NDArray[np.int64], values: NDArray[np.float64]) -> NDAr
     return pattern
 
 
-def kappas(wanted: targets.TargetWorkload) -> NDArray[np.int64]:
+def gpu_per_cpu_at_quantiles(wanted: targets.TargetWorkload) -> NDArray[np.int64]:
     """Return the GPU capacity that one milli-CPU supports, at each of `QUANTILES` of the workload's CPU per GPU.
 
     The unit is micro-GPUs times 1024. The array is empty if no expected pod requests both CPU and GPUs.
@@ -187,7 +194,7 @@ def kappas(wanted: targets.TargetWorkload) -> NDArray[np.int64]:
     return np.asarray(np.rint(WHOLE * STRANDED_SCALE / kept), dtype=np.int64)
 
 
-def cpu_burden(fleet: topologies.Topology, wanted: targets.TargetWorkload) -> int:
+def cpu_only_pod_cost_factor(fleet: topologies.Topology, wanted: targets.TargetWorkload) -> int:
     """Return the factor, in thousandths and at least 1000, by which CPU-only pods raise the cost of CPU in scoring.
 
     While the workload requests less CPU per GPU than the cluster has, CPU-only pods use what GPU pods leave over.
@@ -204,7 +211,7 @@ def cpu_burden(fleet: topologies.Topology, wanted: targets.TargetWorkload) -> in
     return 1000 + ramp * (1000 * cpu // beside_gpus - 1000) // 1000
 
 
-def pressures(fleet: topologies.Topology, wanted: targets.TargetWorkload) -> NDArray[np.int64]:
+def gpu_model_demand_by_node(fleet: topologies.Topology, wanted: targets.TargetWorkload) -> NDArray[np.int64]:
     """Return, for each node, the expected demand that requires its GPU model, in thousandths of that model's capacity.
 
     A request that allows several models is divided among them in proportion to their capacity.
@@ -224,7 +231,7 @@ def pressures(fleet: topologies.Topology, wanted: targets.TargetWorkload) -> NDA
     return np.array([round(1000 * price.get(str(name), 0.0)) for name in model], dtype=np.int64)
 
 
-def whole_machine_shares(wanted: targets.TargetWorkload) -> dict[int, int]:
+def demand_fraction_by_pod_size(wanted: targets.TargetWorkload) -> dict[int, int]:
     """Return, for each pod size above one whole GPU, its fraction (of 1024) of the workload's total GPU demand."""
     total = sum(item.count * item.pod.total_gpu_milli for item in wanted.items)
     demand: dict[int, int] = {}

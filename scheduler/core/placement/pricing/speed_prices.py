@@ -13,10 +13,10 @@ from scheduler.core.snapshot import fleet_caches, snapshots, topologies
 
 Ints = NDArray[np.int64]
 
-STEPS = 16
+UTILIZATION_STEPS = 16
 """The use of a GPU model, and that of the cluster, are each measured in this many steps. Prices go by their sum."""
 
-PROTECTION = np.clip(250 * (np.arange(2 * STEPS + 1) - STEPS), 0, 1000)
+PROTECTION = np.clip(250 * (np.arange(2 * UTILIZATION_STEPS + 1) - UTILIZATION_STEPS), 0, 1000)
 """By step, the thousandths of its full pressure that a fast model has: none up to half use, and all from five eighths."""
 
 LEVERAGE = 16
@@ -24,12 +24,12 @@ LEVERAGE = 16
 
 
 @fleet_caches.per_fleet(16)
-def slower(fleet: topologies.Topology, stated: gpu_speeds.Stated) -> Ints:
+def log_slowdown_by_node(fleet: topologies.Topology, stated: gpu_speeds.ConfiguredSpeeds) -> Ints:
     """Return how much longer a job runs on each node than on the fastest, as 1000 times the logarithm of the ratio.
 
     With the logarithm, the choice between two models does not depend on a third. An unknown model pays nothing.
     """
-    speed = gpu_speeds.of_nodes(fleet, stated)
+    speed = gpu_speeds.relative_speed_by_node(fleet, stated)
     speed = np.where(speed > 0, speed, 1000)
     return np.asarray(np.rint(1000 * np.log(1000 / speed)), dtype=np.int64)
 
@@ -42,25 +42,27 @@ class NumberedModels(NamedTuple):
 
 
 @fleet_caches.per_fleet(1)
-def models(fleet: topologies.Topology) -> NumberedModels:
+def number_gpu_models(fleet: topologies.Topology) -> NumberedModels:
     """Give each GPU model a number, and return the number of each node's model and the GPU count of each model."""
     of_shapes = np.unique([name or "" for name in topologies.shape_models(fleet)], return_inverse=True)[1]
     model = of_shapes.astype(np.int64)[fleet.shape]
     return NumberedModels(model, np.bincount(model, fleet.gpus).astype(np.int64))
 
 
-def use(snapshot: snapshots.Snapshot) -> Ints:
+def utilization_steps(snapshot: snapshots.Snapshot) -> Ints:
     """Return for each node the utilization of its GPU model plus that of all GPUs, each from 0 to `UTILIZATION_STEPS`.
 
     A GPU counts as used unless it is entirely free. The whole cluster counts because the pods that need a model come
     more often when it is busy.
     """
-    model, gpus = models(snapshot.topology)
+    model, gpus = number_gpu_models(snapshot.topology)
     used = gpus - np.bincount(model, np.bitwise_count(snapshot.free_mask)).astype(np.int64)
-    return (STEPS * used // np.maximum(gpus, 1) + STEPS * int(used.sum()) // max(1, int(gpus.sum())))[model]
+    return (
+        UTILIZATION_STEPS * used // np.maximum(gpus, 1) + UTILIZATION_STEPS * int(used.sum()) // max(1, int(gpus.sum()))
+    )[model]
 
 
-def pressure_at(steps: Ints, pressure: Ints, slow: Ints, speed_weight: int, pressure_weight: int) -> Ints:
+def pressure_at_utilization(steps: Ints, pressure: Ints, slow: Ints, speed_weight: int, pressure_weight: int) -> Ints:
     """Return each node's pressure, the cost of taking a GPU model that other pods need, at the utilization `steps`.
 
     `pressure` is the constant part, and `slow` the result of `log_slowdown_by_node`. An idle fast model has no
@@ -69,9 +71,9 @@ def pressure_at(steps: Ints, pressure: Ints, slow: Ints, speed_weight: int, pres
     """
     lead = speed_weight * (slow.max(initial=0) - slow)
     full = pressure + np.minimum(lead // max(1, pressure_weight), LEVERAGE * pressure)
-    return in_force(steps, full, slow * bool(speed_weight))
+    return scale_pressure_by_utilization(steps, full, slow * bool(speed_weight))
 
 
-def in_force(steps: Ints, pressure: Ints, slow: Ints) -> Ints:
+def scale_pressure_by_utilization(steps: Ints, pressure: Ints, slow: Ints) -> Ints:
     """Return the part of each node's `pressure` that applies at utilization `steps`: all for the slowest model."""
     return np.where(slow < slow.max(initial=0), pressure * PROTECTION[steps] // 1000, pressure)

@@ -34,27 +34,27 @@ class TargetWorkload:
     items: tuple[TargetItem, ...]
 
     @property
-    def total(self) -> int:
+    def total_pod_count(self) -> int:
         """Return the number of pods."""
         return sum(item.count for item in self.items)
 
-    def popular(self, share_milli: int = 950) -> TargetWorkload:
+    def keep_most_frequent_requests(self, share_milli: int = 950) -> TargetWorkload:
         """Return the expected workload reduced to its most frequent requests, which cover `share_milli` thousandths of pods.
 
         Notes
         -----
         The published order (FGD, ATC'23): count, then CPU, then GPU milli, then GPUs, then GPU models, all descending.
         """
-        ranked = sorted(self.items, key=_popularity, reverse=True)
+        ranked = sorted(self.items, key=_frequency_sort_key, reverse=True)
         kept, pods = [], 0
         for item in ranked:
             kept.append(item)
             pods += item.count
-            if pods * 1000 >= share_milli * self.total:
+            if pods * 1000 >= share_milli * self.total_pod_count:
                 break
         return TargetWorkload(tuple(kept))
 
-    def condensed(self) -> TargetWorkload:
+    def with_rare_kinds_merged(self) -> TargetWorkload:
         """Return the mix with at most `MAX_KINDS` kinds, in which each rare kind counts as the most similar other one.
 
         Every set of GPU models and every size keeps a kind if possible, because dropping one would hide its demand.
@@ -67,12 +67,14 @@ class TargetWorkload:
         needed = {*of_models.values(), *of_size.values()}
         ranked[MAX_KINDS // 4 :] = sorted(ranked[MAX_KINDS // 4 :], key=lambda item: item not in needed)
         counts = [item.count for item in ranked[:MAX_KINDS]]
-        for item, similar in zip(ranked[MAX_KINDS:], _most_similar([item.pod for item in ranked]), strict=True):
+        for item, similar in zip(
+            ranked[MAX_KINDS:], _most_similar_kept_kinds([item.pod for item in ranked]), strict=True
+        ):
             counts[similar] += item.count
-        return from_requests(zip((item.pod for item in ranked), counts, strict=False))
+        return build_workload_from_requests(zip((item.pod for item in ranked), counts, strict=False))
 
 
-def _most_similar(pods: list[requests.PodRequest]) -> list[int]:
+def _most_similar_kept_kinds(pods: list[requests.PodRequest]) -> list[int]:
     """Return, for each pod after the first `MAX_KINDS`, the index of the nearest of those. GPU models matter most."""
     numbers: dict[object, int] = {}
     names = [[numbers.setdefault(name, len(numbers)) for name in (pod.mig, pod.gpu_models)] for pod in pods]
@@ -82,12 +84,12 @@ def _most_similar(pods: list[requests.PodRequest]) -> list[int]:
     return [int(index) for index in np.lexsort(distances)[:, 0]]
 
 
-def _popularity(item: TargetItem) -> tuple[int, int, int, int, str]:
+def _frequency_sort_key(item: TargetItem) -> tuple[int, int, int, int, str]:
     pod = item.pod
     return item.count, pod.cpu_milli, pod.gpu_milli if pod.gpus else 0, pod.gpus, "|".join(pod.gpu_models)
 
 
-def from_requests(pods: Iterable[tuple[requests.PodRequest, int]]) -> TargetWorkload:
+def build_workload_from_requests(pods: Iterable[tuple[requests.PodRequest, int]]) -> TargetWorkload:
     """Build the expected workload from (pod request, count) pairs, sorted, merging requests that differ at most in memory."""
     counts: dict[requests.PodRequest, int] = {}
     for pod, count in pods:

@@ -13,7 +13,7 @@ RADIX = 1 << 20
 """More than the GPUs or nodes of any cluster."""
 
 
-class Runs(NamedTuple):
+class SiblingNodeGroups(NamedTuple):
     """The runs of consecutive nodes that share all their domains.
 
     Attributes
@@ -32,24 +32,24 @@ class Runs(NamedTuple):
 
 
 @fleet_caches.per_fleet(1)
-def runs(fleet: topologies.Topology) -> Runs:
+def group_sibling_nodes(fleet: topologies.Topology) -> SiblingNodeGroups:
     """Return the groups of consecutive nodes that share all their domains, such as the nodes of each rack."""
     tree = fleet.tree
     begins = np.diff(tree.parent[tree.vertex], prepend=-1) != 0
     first = np.flatnonzero(begins)
     above = np.ascontiguousarray(np.maximum(tree.ancestor[1:-1, first].T, 0), dtype=np.int64)
     gpus = np.where(above > 0, tree.sums(fleet.gpus.astype(np.int64))[above], -1)
-    return Runs(np.append(first, len(begins)), above, gpus, np.cumsum(begins) - 1)
+    return SiblingNodeGroups(np.append(first, len(begins)), above, gpus, np.cumsum(begins) - 1)
 
 
-def keys(snapshot: snapshots.Snapshot, nodes: Ints) -> Ints:
+def empty_node_sort_keys(snapshot: snapshots.Snapshot, nodes: Ints) -> Ints:
     """Return a sort key for each of `nodes` that puts empty nodes in partly used domains before those in idle ones.
 
     The key is 0 for a node in use and in a cluster without racks. Empty nodes go by the GPUs of the idle domains above
     them, then by the free GPUs of the nearest domain in use, then by the order of the domains.
     """
     fleet = snapshot.topology
-    known = runs(fleet)
+    known = group_sibling_nodes(fleet)
     empty = snapshot.free_mask[nodes] == fleet.all_gpus[nodes]
     if len(known.above) < 2 or not empty.any():
         return np.zeros(len(nodes), dtype=np.int64)

@@ -21,7 +21,7 @@ CHUNK = 1 << 21
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class Fragmentation:
+class FragmentationMeasure:
     """The expected workload as arrays, for computing how much of each node's free GPU capacity it cannot use.
 
     Attributes
@@ -45,11 +45,11 @@ class Fragmentation:
     def __post_init__(self) -> None:
         object.__setattr__(self, "_sizes", np.unique(self.milli, return_inverse=True))
 
-    def per_gpu(self) -> Fragmentation:
+    def with_single_gpu_pods(self) -> FragmentationMeasure:
         """Return the measure for a workload in which each pod of several GPUs requests one, with its share of the CPU."""
         return replace(self, cpu=self.cpu // np.maximum(self.gpus, 1), gpus=np.minimum(self.gpus, 1))
 
-    def of(self, gpu_free: Ints, cpu_free: Ints, nodes: Ints) -> Ints:
+    def unusable_gpu_capacity(self, gpu_free: Ints, cpu_free: Ints, nodes: Ints) -> Ints:
         """Return each node's free GPU capacity that the expected pods cannot use, in milli-GPUs times `total`.
 
         Parameters
@@ -60,14 +60,16 @@ class Fragmentation:
         """
         step = max(1, CHUNK // max(1, len(self.cpu) * gpu_free.shape[1]))
         if len(nodes) <= step:
-            return self._of(gpu_free, cpu_free, nodes)
+            return self._unusable_capacity_of_chunk(gpu_free, cpu_free, nodes)
         values = np.zeros(len(nodes), dtype=np.int64)
         for low in range(0, len(nodes), step):
             part = slice(low, low + step)
-            values[part] = self._of(gpu_free[part], cpu_free[part], nodes[part])
+            values[part] = self._unusable_capacity_of_chunk(gpu_free[part], cpu_free[part], nodes[part])
         return values
 
-    def growth(self, gpu_free: Ints, cpu_free: Ints, gpu_after: Ints, cpu_after: Ints, nodes: Ints) -> Ints:
+    def increase_after_allocation(
+        self, gpu_free: Ints, cpu_free: Ints, gpu_after: Ints, cpu_after: Ints, nodes: Ints
+    ) -> Ints:
         """Return by how much each candidate allocation increases a node's free GPU capacity that expected pods cannot use.
 
         Parameters
@@ -81,14 +83,16 @@ class Fragmentation:
         -------
         ndarray of int64, shape (n, W)
         """
-        ways = gpu_after.shape[1] + 1
+        states_per_node = gpu_after.shape[1] + 1
         states = np.concatenate([gpu_after, gpu_free[:, None, :]], axis=1).reshape(-1, gpu_free.shape[1])
-        cpu = np.repeat(cpu_after, ways)
-        cpu[ways - 1 :: ways] = cpu_free
-        unusable = self.of(states, cpu, np.repeat(nodes, ways)).reshape(-1, ways)
+        cpu = np.repeat(cpu_after, states_per_node)
+        cpu[states_per_node - 1 :: states_per_node] = cpu_free
+        unusable = self.unusable_gpu_capacity(states, cpu, np.repeat(nodes, states_per_node)).reshape(
+            -1, states_per_node
+        )
         return unusable[:, :-1] - unusable[:, -1:]
 
-    def _of(self, gpu_free: Ints, cpu_free: Ints, nodes: Ints) -> Ints:
+    def _unusable_capacity_of_chunk(self, gpu_free: Ints, cpu_free: Ints, nodes: Ints) -> Ints:
         """Compute `unusable_gpu_capacity` for few enough nodes that the temporary arrays stay small."""
         sizes, of_kind = self._sizes  # Most kinds differ only in CPU or in their number of GPUs.
         by_gpu = np.ascontiguousarray(gpu_free.T)
@@ -100,7 +104,7 @@ class Fragmentation:
         return np.asarray(self.count @ wasted)
 
 
-def compile_fragmentation(fleet: topologies.Topology, wanted: targets.TargetWorkload) -> Fragmentation:
+def compile_fragmentation_measure(fleet: topologies.Topology, wanted: targets.TargetWorkload) -> FragmentationMeasure:
     """Compile the expected workload for a topology, merging equal requests and omitting MIG requests."""
     counts: dict[requests.PodRequest, int] = {}
     for item in wanted.items:
@@ -109,7 +113,7 @@ def compile_fragmentation(fleet: topologies.Topology, wanted: targets.TargetWork
     pods = sorted(counts)
     models = [name or "" for name in topologies.shape_models(fleet)]
     access = [[name in p.gpu_models if p.gpu_models else p.gpus > 0 for name in models] for p in pods]
-    return Fragmentation(
+    return FragmentationMeasure(
         cpu=np.array([p.cpu_milli for p in pods], dtype=np.int64),
         milli=np.array([p.gpu_milli if p.gpus else 0 for p in pods], dtype=np.int64),
         gpus=np.array([p.gpus for p in pods], dtype=np.int64),
@@ -119,7 +123,7 @@ def compile_fragmentation(fleet: topologies.Topology, wanted: targets.TargetWork
     )
 
 
-def states_after(gpu_free: Ints, milli: int, gpus: int) -> Ints:
+def free_milli_after_whole_gpus(gpu_free: Ints, milli: int, gpus: int) -> Ints:
     """Return the free thousandths of each node's GPUs after a pod takes `gpus` whole GPUs there, lowest index first.
 
     Parameters
@@ -138,7 +142,7 @@ def states_after(gpu_free: Ints, milli: int, gpus: int) -> Ints:
     return np.where(taken, 0, gpu_free)
 
 
-def states_after_share(gpu_free: Ints, milli: int) -> Ints:
+def free_milli_after_share(gpu_free: Ints, milli: int) -> Ints:
     """Return the free milli-GPUs that result from putting a share on each GPU of each node, shape (n, G, G)."""
     width = gpu_free.shape[1]
     return gpu_free[:, None, :] - milli * np.eye(width, dtype=np.int64)[None, :, :]

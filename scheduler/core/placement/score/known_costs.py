@@ -11,7 +11,7 @@ from scheduler.core.model import requests
 from scheduler.core.placement.score import cost_rows, opportunity, tables
 from scheduler.core.snapshot import demands, topologies
 
-FEW = 128
+MAX_NODES_TO_LOOK_UP = 128
 """The most changed nodes that are looked up. More are scored faster together."""
 
 MAX_COSTS, MAX_DEMANDS = 8192, 64
@@ -26,46 +26,59 @@ class KnownCosts:
     """
 
     _costs: dict[tuple[object, ...], int] = field(default_factory=dict)
-    _pods: dict[demands.Demand, tuple[int, ...] | None] = field(default_factory=dict)
+    _keys_by_demand: dict[demands.Demand, tuple[int, ...] | None] = field(default_factory=dict)
 
-    def refresh(self, row: cost_rows.Row, t: tables.Tables) -> None:
+    def rescore_changed_nodes(self, row: cost_rows.NodeCostCache, scoring_tables: tables.ScoringTables) -> None:
         """Update a request's opportunity costs on the changed nodes, computing only those of new node states."""
-        s, w = row.snapshot, row.wanted
-        if row.version == s.version:
+        snapshot, demand = row.snapshot, row.wanted
+        if row.version == snapshot.version:
             return
         changed = row.changed_nodes()
-        if len(changed) > FEW or (pod := self._pod(t, s.topology, w)) is None:
-            row.refresh(opportunity.opportunity_cost, t)
+        if (
+            len(changed) > MAX_NODES_TO_LOOK_UP
+            or (pod := self._cache_key_of_request(scoring_tables, snapshot.topology, demand)) is None
+        ):
+            row.rescore_changed_nodes(opportunity.score_by_opportunity_cost, scoring_tables)
             return
         if len(self._costs) + len(changed) > MAX_COSTS:
             self._costs.clear()
         new: dict[int, tuple[object, ...]] = {}
         for n in changed.tolist():
-            if (usable := s.free_mask.item(n) & w.eligible.item(n)).bit_count() < w.gpus:
+            if (usable := snapshot.free_mask.item(n) & demand.eligible.item(n)).bit_count() < demand.gpus:
                 row.cost[n] = cost_rows.INFEASIBLE
                 continue
-            kind = s.topology.shape.item(n), t.prices.pod_pressure.item(n)
-            has_rest = s.pods_free.item(n) > 0 and max(0, s.memory_free.item(n)) >= w.memory_mib
-            key = pod, kind, usable, s.gpu_free[n].tobytes(), s.cpu_free.item(n), has_rest
+            kind = snapshot.topology.shape.item(n), scoring_tables.prices.pod_pressure.item(n)
+            has_rest = snapshot.pods_free.item(n) > 0 and max(0, snapshot.memory_free.item(n)) >= demand.memory_mib
+            key = pod, kind, usable, snapshot.gpu_free[n].tobytes(), snapshot.cpu_free.item(n), has_rest
             if (cost := self._costs.get(key)) is None:
                 new[n] = key
             else:
                 row.cost[n] = cost
         if new:
-            row.score(opportunity.opportunity_cost, t, np.array([*new]))
+            row.rescore_nodes(opportunity.score_by_opportunity_cost, scoring_tables, np.array([*new]))
             self._costs.update((key, row.cost.item(n)) for n, key in new.items())
-        row.version = s.version
+        row.version = snapshot.version
 
-    def _pod(self, t: tables.Tables, fleet: topologies.Topology, w: demands.Demand) -> tuple[int, ...] | None:
+    def _cache_key_of_request(
+        self, scoring_tables: tables.ScoringTables, fleet: topologies.Topology, demand: demands.Demand
+    ) -> tuple[int, ...] | None:
         """Return what the rule reads of a request, or None unless it is only for whole GPUs, CPU and memory.
 
         Its node constraints matter for the best speeds that they allow.
         """
-        if w not in self._pods:
-            if len(self._pods) >= MAX_DEMANDS:
-                self._pods.clear()
-            has_more = w.nics or w.parts or w.groups is not None or w.request.accelerators or w.request.resources
-            best = (t.rings.best(w, fleet, unknown) for unknown in (False, True))
-            is_plain = w.kind is requests.RequestKind.WHOLE and not has_more
-            self._pods[w] = (w.gpus, w.cpu_milli, *best) if is_plain else None
-        return self._pods[w]
+        if demand not in self._keys_by_demand:
+            if len(self._keys_by_demand) >= MAX_DEMANDS:
+                self._keys_by_demand.clear()
+            has_more = (
+                demand.nics
+                or demand.parts
+                or demand.groups is not None
+                or demand.request.accelerators
+                or demand.request.resources
+            )
+            best = (
+                scoring_tables.rings.best_speed_in_empty_cluster(demand, fleet, unknown) for unknown in (False, True)
+            )
+            is_plain = demand.kind is requests.RequestKind.WHOLE and not has_more
+            self._keys_by_demand[demand] = (demand.gpus, demand.cpu_milli, *best) if is_plain else None
+        return self._keys_by_demand[demand]

@@ -14,40 +14,48 @@ from scheduler.core.snapshot import demands, snapshots
 Ints = NDArray[np.int64]
 
 
-def least_allocated(t: tables.Tables, s: snapshots.Snapshot, w: demands.Demand, nodes: Ints) -> published.Costs:
+def score_by_least_allocated(
+    scoring_tables: tables.ScoringTables, snapshot: snapshots.Snapshot, demand: demands.Demand, nodes: Ints
+) -> published.Costs:
     """Prefer the nodes with the highest mean percentage of resources left free after placing the pod."""
     total = np.zeros(len(nodes), dtype=np.int64)
-    resources = _resources(s, w, nodes)
+    resources = _capacity_and_free_after_placing(snapshot, demand, nodes)
     for capacity, left in resources:
         total += np.where(capacity > 0, left * 100 // np.maximum(capacity, 1), 0)
-    return -(total // len(resources)), published.best_fit_gpu(s, w, nodes)
+    return -(total // len(resources)), published.best_fit_gpu(snapshot, demand, nodes)
 
 
-def most_allocated(t: tables.Tables, s: snapshots.Snapshot, w: demands.Demand, nodes: Ints) -> published.Costs:
+def score_by_most_allocated(
+    scoring_tables: tables.ScoringTables, snapshot: snapshots.Snapshot, demand: demands.Demand, nodes: Ints
+) -> published.Costs:
     """Prefer the nodes with the highest mean percentage of resources allocated after placing the pod."""
     total = np.zeros(len(nodes), dtype=np.int64)
-    resources = _resources(s, w, nodes)
+    resources = _capacity_and_free_after_placing(snapshot, demand, nodes)
     for capacity, left in resources:
         total += np.where(capacity > 0, (capacity - left) * 100 // np.maximum(capacity, 1), 0)
-    return -(total // len(resources)), published.best_fit_gpu(s, w, nodes)
+    return -(total // len(resources)), published.best_fit_gpu(snapshot, demand, nodes)
 
 
-def first_fit(t: tables.Tables, s: snapshots.Snapshot, w: demands.Demand, nodes: Ints) -> published.Costs:
+def score_by_first_fit(
+    scoring_tables: tables.ScoringTables, snapshot: snapshots.Snapshot, demand: demands.Demand, nodes: Ints
+) -> published.Costs:
     """Prefer the first node, and for a share its first GPU that fits, as DRA's structured allocator does."""
-    if w.kind is not requests.RequestKind.SHARE:
+    if demand.kind is not requests.RequestKind.SHARE:
         return nodes.astype(np.int64), np.full(len(nodes), -1, dtype=np.int8)
-    enough = feasible.fits_share(s, w, nodes)
+    enough = feasible.gpus_that_fit_share(snapshot, demand, nodes)
     return nodes.astype(np.int64), enough.argmax(axis=1).astype(np.int8)
 
 
-def _resources(s: snapshots.Snapshot, w: demands.Demand, nodes: Ints) -> list[tuple[Ints, Ints]]:
+def _capacity_and_free_after_placing(
+    snapshot: snapshots.Snapshot, demand: demands.Demand, nodes: Ints
+) -> list[tuple[Ints, Ints]]:
     """Return per-node ``(capacity, free after placing the pod)`` for CPU, memory and, if requested, GPUs."""
-    fleet = s.topology
+    fleet = snapshot.topology
     rows = [
-        (fleet.cpu_milli[nodes], s.cpu_free[nodes] - w.cpu_milli),
-        (fleet.memory_mib[nodes], s.memory_free[nodes] - w.memory_mib),
+        (fleet.cpu_milli[nodes], snapshot.cpu_free[nodes] - demand.cpu_milli),
+        (fleet.memory_mib[nodes], snapshot.memory_free[nodes] - demand.memory_mib),
     ]
-    if w.total_gpu_milli:
-        free = s.gpu_free[nodes].sum(axis=1, dtype=np.int64)
-        rows.append((fleet.gpus[nodes].astype(np.int64) * snapshots.FULL, free - w.total_gpu_milli))
+    if demand.total_gpu_milli:
+        free = snapshot.gpu_free[nodes].sum(axis=1, dtype=np.int64)
+        rows.append((fleet.gpus[nodes].astype(np.int64) * snapshots.FULL, free - demand.total_gpu_milli))
     return rows

@@ -11,11 +11,11 @@ gpu_left       the fraction left free on a shared GPU
 pressure       the use of a machine that other pods need for its GPU model, size or links
 left_cpu       for pods without GPUs, the node's free GPUs divided by 8
 bandwidth      a pod's GPUs, times the fraction of its speed that it loses to slow links, a second socket or distant NICs
-scarcity       grows as empty nodes run short (`opening_prices`)
+scarcity       grows as empty nodes run short (`empty_node_penalties_by_size`)
 speed          the pod's GPUs, times how much longer it runs on their model (`speed_prices`)
 
 `Scoring` adds the last two, and adjusts `pressure` to the use of each model, as these depend on the whole cluster. It also
-adds `machine_demand.blocked_by_one_gpu`.
+adds `machine_demand.extra_pressure_for_single_gpu_pod`.
 
 FGD measures what a node can no longer run, whereas the prices measure what else the capacity could have been used for.
 The scarcity price makes the weights robust. Without it the weight `open` must be exact, and with it any weight can vary
@@ -36,46 +36,53 @@ Ints = NDArray[np.int64]
 MICRO = price_tables.MICRO
 
 
-def opportunity_cost(t: tables.Tables, s: snapshots.Snapshot, w: demands.Demand, nodes: Ints) -> published.Costs:
+def score_by_opportunity_cost(
+    scoring_tables: tables.ScoringTables, snapshot: snapshots.Snapshot, demand: demands.Demand, nodes: Ints
+) -> published.Costs:
     """Score each node for a pod by the capacity that later pods would lose; return the costs and any shared GPU chosen.
 
     Lower is better. The caller adds the penalty for using one of the last empty nodes. Whatever this reads for a pod
     of whole GPUs without NICs must be part of the keys of `known_costs`.
     """
-    if w.kind is requests.RequestKind.CPU:
-        return _cpu_only(t, s, w, nodes), np.full(len(nodes), -1, dtype=np.int8)
-    if w.kind is requests.RequestKind.MIG:
-        return _partition(t, s, w, nodes), np.full(len(nodes), -1, dtype=np.int8)
-    free = s.gpu_free[nodes].astype(np.int64)
+    if demand.kind is requests.RequestKind.CPU:
+        return _cpu_only_pod_costs(scoring_tables, snapshot, demand, nodes), np.full(len(nodes), -1, dtype=np.int8)
+    if demand.kind is requests.RequestKind.MIG:
+        return _mig_pod_costs(scoring_tables, snapshot, demand, nodes), np.full(len(nodes), -1, dtype=np.int8)
+    free = snapshot.gpu_free[nodes].astype(np.int64)
     total = free.sum(axis=1)
-    cpu = s.cpu_free[nodes]
-    need = w.total_gpu_milli
-    cost = t.weights["stranded"] * (stranded(t, cpu - w.cpu_milli, total - need) - stranded(t, cpu, total))
-    cost += t.weights["left"] * 125 * (total - need)
-    cost += t.weights["pressure"] * t.prices.pod_pressure[nodes] * need
-    cost += t.weights["open"] * MICRO * untouched(s, nodes)
-    if w.kind is requests.RequestKind.WHOLE:
-        return cost + _whole(t, s, w, free, cpu, nodes), np.full(len(nodes), -1, dtype=np.int8)
-    share, gpu = _share(t, s, w, free, cpu, nodes)
+    cpu = snapshot.cpu_free[nodes]
+    need = demand.total_gpu_milli
+    cost = scoring_tables.weights["stranded"] * (
+        gpus_stranded_without_cpu(scoring_tables, cpu - demand.cpu_milli, total - need)
+        - gpus_stranded_without_cpu(scoring_tables, cpu, total)
+    )
+    cost += scoring_tables.weights["left"] * 125 * (total - need)
+    cost += scoring_tables.weights["pressure"] * scoring_tables.prices.pod_pressure[nodes] * need
+    cost += scoring_tables.weights["open"] * MICRO * nodes_with_all_gpus_free(snapshot, nodes)
+    if demand.kind is requests.RequestKind.WHOLE:
+        return cost + _whole_gpu_pod_costs(scoring_tables, snapshot, demand, free, cpu, nodes), np.full(
+            len(nodes), -1, dtype=np.int8
+        )
+    share, gpu = _gpu_share_pod_costs(scoring_tables, snapshot, demand, free, cpu, nodes)
     return cost + share, gpu
 
 
-def stranded(t: tables.Tables, cpu: Ints, free: Ints) -> Ints:
+def gpus_stranded_without_cpu(scoring_tables: tables.ScoringTables, cpu: Ints, free: Ints) -> Ints:
     """Return each node's free micro-GPUs for which it has too little free CPU, averaged over the workload's quantiles."""
-    kappa = t.prices.kappa
+    kappa = scoring_tables.prices.gpu_per_cpu
     if not len(kappa):
         return np.zeros_like(free)
     over = 1000 * price_tables.STRANDED_SCALE * free[:, None] - cpu[:, None] * kappa[None, :]
     return np.asarray(np.maximum(over, 0).sum(axis=1) // (len(kappa) * price_tables.STRANDED_SCALE))
 
 
-def untouched(s: snapshots.Snapshot, nodes: Ints | slice = slice(None)) -> NDArray[np.bool_]:
+def nodes_with_all_gpus_free(snapshot: snapshots.Snapshot, nodes: Ints | slice = slice(None)) -> NDArray[np.bool_]:
     """Return which nodes have GPUs and all of them wholly free."""
-    every = s.topology.all_gpus[nodes]
-    return np.asarray((s.free_mask[nodes] == every) & (every > 0))
+    every = snapshot.topology.all_gpus[nodes]
+    return np.asarray((snapshot.free_mask[nodes] == every) & (every > 0))
 
 
-def opening_prices(t: tables.Tables, s: snapshots.Snapshot) -> dict[int, int]:
+def empty_node_penalties_by_size(scoring_tables: tables.ScoringTables, snapshot: snapshots.Snapshot) -> dict[int, int]:
     """Return the scoring penalty ("price") for using a scarce empty node, in nano-GPUs, by the node's GPU count.
 
     Notes
@@ -85,16 +92,21 @@ def opening_prices(t: tables.Tables, s: snapshots.Snapshot) -> dict[int, int]:
     later whole-node pod. The price is ``(D F / E) ** 4`` GPUs times the weight, so it is negligible while empty nodes
     are plentiful and rises smoothly but steeply as they run short.
     """
-    if not t.prices.whole or not t.weights["scarcity"]:
+    if not scoring_tables.prices.whole_node_shares or not scoring_tables.weights["scarcity"]:
         return {}
-    free, whole = int(s.gpu_free.sum()), np.bincount(s.topology.gpus[untouched(s)], minlength=33)
+    free, whole = (
+        int(snapshot.gpu_free.sum()),
+        np.bincount(snapshot.topology.gpus[nodes_with_all_gpus_free(snapshot)], minlength=33),
+    )
     return {
-        size: opening_price(t.weights["scarcity"], share, free, size * snapshots.FULL * int(whole[size]))
-        for size, share in t.prices.whole.items()
+        size: empty_node_penalty(
+            scoring_tables.weights["scarcity"], share, free, size * snapshots.FULL * int(whole[size])
+        )
+        for size, share in scoring_tables.prices.whole_node_shares.items()
     }
 
 
-def opening_price(weight: int, share: int, free: int, untouched_milli: int) -> int:
+def empty_node_penalty(weight: int, share: int, free: int, untouched_milli: int) -> int:
     """Return the scoring penalty for using an empty node, in nano-GPUs. It rises steeply as empty nodes run short.
 
     `share` is the part of the GPU demand, out of 1024, that needs whole nodes. `free` and `untouched_milli` are the
@@ -104,88 +116,150 @@ def opening_price(weight: int, share: int, free: int, untouched_milli: int) -> i
     return int(weight * (scarcity**4 * MICRO >> 40))
 
 
-def _fragmentation(t: tables.Tables, free: Ints, cpu: Ints, after: Ints, w: demands.Demand, nodes: Ints) -> Ints:
+def _fragmentation_cost(
+    scoring_tables: tables.ScoringTables, free: Ints, cpu: Ints, after: Ints, demand: demands.Demand, nodes: Ints
+) -> Ints:
     """Return the weighted growth of fragmentation in nano-GPUs, by node and state in `after`, shape (n, W)."""
-    if not t.weights["fragmentation"]:
+    if not scoring_tables.weights["fragmentation"]:
         return np.zeros(after.shape[:2], dtype=np.int64)
-    growth = t.whole.growth(free, cpu, after, cpu - w.cpu_milli, nodes)
-    return np.asarray(t.weights["fragmentation"] * (1000 * growth // max(1, t.whole.total)))
+    growth = scoring_tables.whole.increase_after_allocation(free, cpu, after, cpu - demand.cpu_milli, nodes)
+    return np.asarray(scoring_tables.weights["fragmentation"] * (1000 * growth // max(1, scoring_tables.whole.total)))
 
 
-def _shortfall(t: tables.Tables, s: snapshots.Snapshot, w: demands.Demand, nodes: Ints) -> Ints:
+def _speed_shortfall_per_mille(
+    scoring_tables: tables.ScoringTables, snapshot: snapshots.Snapshot, demand: demands.Demand, nodes: Ints
+) -> Ints:
     """Return how much slower the pod runs on each node than on the cluster's best devices, in thousandths."""
-    if w.gpus < 2 and not w.nics:
+    if demand.gpus < 2 and not demand.nics:
         return np.zeros(len(nodes), dtype=np.int64)
-    best = np.full(len(nodes), t.rings.best(w, s.topology), dtype=np.int64)
-    if (unknown := bandwidths.unknown_links(s.topology)[nodes]).any():
-        best[unknown] = t.rings.best(w, s.topology, unknown=True)
-    return np.where(best > 0, 1000 - np.minimum(1000, 1000 * t.rings.speed(s, w, nodes) // np.maximum(best, 1)), 0)
+    best = np.full(
+        len(nodes), scoring_tables.rings.best_speed_in_empty_cluster(demand, snapshot.topology), dtype=np.int64
+    )
+    if (unknown := bandwidths.nodes_with_unknown_links(snapshot.topology)[nodes]).any():
+        best[unknown] = scoring_tables.rings.best_speed_in_empty_cluster(demand, snapshot.topology, unknown=True)
+    return np.where(
+        best > 0,
+        1000
+        - np.minimum(
+            1000, 1000 * scoring_tables.rings.pod_speed_on_nodes(snapshot, demand, nodes) // np.maximum(best, 1)
+        ),
+        0,
+    )
 
 
-def _whole(t: tables.Tables, s: snapshots.Snapshot, w: demands.Demand, free: Ints, cpu: Ints, nodes: Ints) -> Ints:
+def _whole_gpu_pod_costs(
+    scoring_tables: tables.ScoringTables,
+    snapshot: snapshots.Snapshot,
+    demand: demands.Demand,
+    free: Ints,
+    cpu: Ints,
+    nodes: Ints,
+) -> Ints:
     """Return a whole-GPU pod's weighted cost on each node for slow links, fragmentation and the GPUs that it uses up."""
-    value = t.prices.residual
-    cost = np.full(len(nodes), t.weights["value"] * w.gpus * int(value[snapshots.FULL] - value[0]), dtype=np.int64)
-    cost += t.weights["bandwidth"] * 1000 * w.gpus * _shortfall(t, s, w, nodes)
-    after = fragmentation.states_after(free, snapshots.FULL, w.gpus)[:, None]
-    return np.asarray(cost + _fragmentation(t, free, cpu, after, w, nodes)[:, 0])
+    value = scoring_tables.prices.residual
+    cost = np.full(
+        len(nodes),
+        scoring_tables.weights["value"] * demand.gpus * int(value[snapshots.FULL] - value[0]),
+        dtype=np.int64,
+    )
+    cost += (
+        scoring_tables.weights["bandwidth"]
+        * 1000
+        * demand.gpus
+        * _speed_shortfall_per_mille(scoring_tables, snapshot, demand, nodes)
+    )
+    after = fragmentation.free_milli_after_whole_gpus(free, snapshots.FULL, demand.gpus)[:, None]
+    return np.asarray(cost + _fragmentation_cost(scoring_tables, free, cpu, after, demand, nodes)[:, 0])
 
 
-def _share(
-    t: tables.Tables, s: snapshots.Snapshot, w: demands.Demand, free: Ints, cpu: Ints, nodes: Ints
+def _gpu_share_pod_costs(
+    scoring_tables: tables.ScoringTables,
+    snapshot: snapshots.Snapshot,
+    demand: demands.Demand,
+    free: Ints,
+    cpu: Ints,
+    nodes: Ints,
 ) -> published.Costs:
     """Return the cost and index of each node's best GPU for a fractional request. Ties go to the lowest index."""
-    left = np.maximum(free - w.gpu_milli, 0)
-    value = t.prices.residual
-    per_gpu = t.weights["value"] * (value[free] - value[left]) + t.weights["gpu_left"] * 1000 * left
-    per_gpu += _fragmentation(t, free, cpu, fragmentation.states_after_share(free, w.gpu_milli), w, nodes)
-    if w.nics:
-        per_gpu += t.weights["bandwidth"] * w.gpu_milli * localities.nic_losses_on(s, w, nodes)
-    enough = feasible.fits_share(s, w, nodes)
+    left = np.maximum(free - demand.gpu_milli, 0)
+    value = scoring_tables.prices.residual
+    per_gpu = (
+        scoring_tables.weights["value"] * (value[free] - value[left]) + scoring_tables.weights["gpu_left"] * 1000 * left
+    )
+    per_gpu += _fragmentation_cost(
+        scoring_tables, free, cpu, fragmentation.free_milli_after_share(free, demand.gpu_milli), demand, nodes
+    )
+    if demand.nics:
+        per_gpu += (
+            scoring_tables.weights["bandwidth"]
+            * demand.gpu_milli
+            * localities.nic_distance_losses_on_nodes(snapshot, demand, nodes)
+        )
+    enough = feasible.gpus_that_fit_share(snapshot, demand, nodes)
     per_gpu = np.where(enough, per_gpu, np.iinfo(np.int64).max // 4)
     gpu = per_gpu.argmin(axis=1)
     return per_gpu[np.arange(len(nodes)), gpu], gpu.astype(np.int8)
 
 
-def _cpu_only(t: tables.Tables, s: snapshots.Snapshot, w: demands.Demand, nodes: Ints) -> Ints:
+def _cpu_only_pod_costs(
+    scoring_tables: tables.ScoringTables, snapshot: snapshots.Snapshot, demand: demands.Demand, nodes: Ints
+) -> Ints:
     """Return the cost of a CPU-only pod on each node, based on the free GPUs that it would leave short of CPU."""
-    free = s.gpu_free[nodes].astype(np.int64)
-    total, cpu = free.sum(axis=1), s.cpu_free[nodes]
-    cost = t.weights["stranded"] * (stranded(t, cpu - w.cpu_milli, total) - stranded(t, cpu, total))
-    cost += t.weights["left_cpu"] * 125 * total
-    return np.asarray(cost + _fragmentation(t, free, cpu, free[:, None], w, nodes)[:, 0])
+    free = snapshot.gpu_free[nodes].astype(np.int64)
+    total, cpu = free.sum(axis=1), snapshot.cpu_free[nodes]
+    cost = scoring_tables.weights["stranded"] * (
+        gpus_stranded_without_cpu(scoring_tables, cpu - demand.cpu_milli, total)
+        - gpus_stranded_without_cpu(scoring_tables, cpu, total)
+    )
+    cost += scoring_tables.weights["left_cpu"] * 125 * total
+    return np.asarray(cost + _fragmentation_cost(scoring_tables, free, cpu, free[:, None], demand, nodes)[:, 0])
 
 
-def _partition(t: tables.Tables, s: snapshots.Snapshot, w: demands.Demand, nodes: Ints) -> Ints:
+def _mig_pod_costs(
+    scoring_tables: tables.ScoringTables, snapshot: snapshots.Snapshot, demand: demands.Demand, nodes: Ints
+) -> Ints:
     """Return the cost of a MIG pod on each node, including the value lost by the GPUs that would carry its partitions."""
     lost, cut, slowed = np.zeros((3, len(nodes)), dtype=np.int64)
-    for number, shape in enumerate(s.topology.shapes):
-        here = np.flatnonzero(s.topology.shape[nodes] == number)
-        if len(here) and w.partitions[number]:
-            masks, losses = partition_prices.steps_by_layout(shape, s.topology.width, w.layouts[number])
-            lost[here], cut[here], slowed[here] = _instances(t.partitions[number], masks, losses, s, w, nodes[here])
-    total, cpu = s.gpu_free[nodes].sum(axis=1, dtype=np.int64), s.cpu_free[nodes]
+    for number, hardware_layout in enumerate(snapshot.topology.shapes):
+        here = np.flatnonzero(snapshot.topology.shape[nodes] == number)
+        if len(here) and demand.partitions[number]:
+            masks, losses = partition_prices.tabulate_next_positions_across_layouts(
+                hardware_layout, snapshot.topology.width, demand.layouts[number]
+            )
+            lost[here], cut[here], slowed[here] = _simulate_mig_placement(
+                scoring_tables.partitions[number], masks, losses, snapshot, demand, nodes[here]
+            )
+    total, cpu = snapshot.gpu_free[nodes].sum(axis=1, dtype=np.int64), snapshot.cpu_free[nodes]
     left = total - cut * snapshots.FULL
-    cost = t.weights["stranded"] * (stranded(t, cpu - w.cpu_milli, left) - stranded(t, cpu, total))
-    cost += t.weights["left"] * 125 * left + t.weights["value"] * lost + t.weights["bandwidth"] * slowed
-    return np.asarray(cost + t.weights["open"] * MICRO * untouched(s, nodes))
+    cost = scoring_tables.weights["stranded"] * (
+        gpus_stranded_without_cpu(scoring_tables, cpu - demand.cpu_milli, left)
+        - gpus_stranded_without_cpu(scoring_tables, cpu, total)
+    )
+    cost += (
+        scoring_tables.weights["left"] * 125 * left
+        + scoring_tables.weights["value"] * lost
+        + scoring_tables.weights["bandwidth"] * slowed
+    )
+    return np.asarray(cost + scoring_tables.weights["open"] * MICRO * nodes_with_all_gpus_free(snapshot, nodes))
 
 
-def _instances(
-    worth: Ints, masks: Ints, losses: Ints, s: snapshots.Snapshot, w: demands.Demand, nodes: Ints
+def _simulate_mig_placement(
+    worth: Ints, masks: Ints, losses: Ints, snapshot: snapshots.Snapshot, demand: demands.Demand, nodes: Ints
 ) -> tuple[Ints, Ints, Ints]:
     """Simulate placing a pod's MIG instances on nodes of one hardware type, each where it fragments the GPUs least.
 
     Return, per node, the value lost in micro-GPUs, the number of newly partitioned GPUs, and the part of that value
     that distant NICs waste. The order of the GPUs is that of `device_choice`.
     """
-    used = s.slices_used[nodes].astype(np.int64)
+    used = snapshot.slices_used[nodes].astype(np.int64)
     gpus, every = np.arange(used.shape[1])[None, :], np.arange(len(nodes))
-    able = feasible.usable(w, nodes, used.shape[1]) & ((s.gpu_free[nodes] == snapshots.FULL) | (used != 0))
+    able = feasible.eligible_gpu_matrix(demand, nodes, used.shape[1]) & (
+        (snapshot.gpu_free[nodes] == snapshots.FULL) | (used != 0)
+    )
     lost, cut, slowed = np.zeros((3, len(nodes)), dtype=np.int64)
-    to_nics = localities.nic_losses_on(s, w, nodes)
+    to_nics = localities.nic_distance_losses_on_nodes(snapshot, demand, nodes)
     by_nics = (to_nics >= distance_losses.NIC_ON_OTHER_SOCKET) * (1 << 51) + to_nics
-    for _ in range(w.gpus):
+    for _ in range(demand.gpus):
         key = losses[gpus, used].astype(np.int64) * 1024 + (used == 0) * (1 << 50) + by_nics
         gpu = np.where(able & (masks[gpus, used] > 0), key, 1 << 60).argmin(axis=1)
         before = used[every, gpu]

@@ -13,7 +13,7 @@ Ints = NDArray[np.int64]
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class Rings:
+class PodSpeedTables:
     """Lookup tables of `Subsets.peak_speed`, by hardware layout, GPU count and set of free GPUs.
 
     Attributes
@@ -31,7 +31,9 @@ class Rings:
     masks: Ints
     sizes: Ints
 
-    def best(self, wanted: demands.Demand, fleet: topologies.Topology, unknown: bool = False) -> int:
+    def best_speed_in_empty_cluster(
+        self, wanted: demands.Demand, fleet: topologies.Topology, unknown: bool = False
+    ) -> int:
         """Return the best speed for one pod in the empty cluster, or 0 for a single GPU without NICs.
 
         One node per layout is checked, because all allowed nodes of a layout have the same eligible GPUs. If `unknown`
@@ -41,33 +43,38 @@ class Rings:
             return 0
         nodes = np.arange(len(fleet.nodes)) if wanted.admitted is None else np.flatnonzero(wanted.admitted.both)
         first = nodes[np.unique(fleet.shape[nodes], return_index=True)[1]]
-        first = first[bandwidths.unknown_links(fleet)[first] == unknown]
-        return int(self._fastest(node_capacity.empty_fleet(fleet), wanted, first).max(initial=0))
+        first = first[bandwidths.nodes_with_unknown_links(fleet)[first] == unknown]
+        return int(
+            self._speed_on_best_free_devices(node_capacity.empty_cluster_snapshot(fleet), wanted, first).max(initial=0)
+        )
 
-    def speed(self, s: snapshots.Snapshot, wanted: demands.Demand, nodes: Ints) -> Ints:
+    def pod_speed_on_nodes(self, snapshot: snapshots.Snapshot, wanted: demands.Demand, nodes: Ints) -> Ints:
         """Return the pod's speed on the devices that it would get on each of `nodes`, or 0 where too few are free."""
-        return self._fastest(s, wanted, nodes)
+        return self._speed_on_best_free_devices(snapshot, wanted, nodes)
 
-    def _fastest(self, s: snapshots.Snapshot, wanted: demands.Demand, nodes: Ints) -> Ints:
+    def _speed_on_best_free_devices(self, snapshot: snapshots.Snapshot, wanted: demands.Demand, nodes: Ints) -> Ints:
         if wanted.nics:
-            choices = localities.on_each_node(s, wanted, nodes, np.ones_like(nodes))
+            choices = localities.choose_devices_per_node(snapshot, wanted, nodes, np.ones_like(nodes))
             return np.array([choice.speed for choice in choices], dtype=np.int64)
-        fleet = s.topology
-        shape = fleet.shape[nodes]
-        free = (s.free_mask[nodes] & wanted.eligible[nodes] & fleet.all_gpus[nodes]).astype(np.int64)
-        row = self.start[shape] + wanted.gpus * self.masks[shape] + free
-        return self.peak[np.where(wanted.gpus <= self.sizes[shape], row, 0)]
+        fleet = snapshot.topology
+        layout_indices = fleet.shape[nodes]
+        free = (snapshot.free_mask[nodes] & wanted.eligible[nodes] & fleet.all_gpus[nodes]).astype(np.int64)
+        row = self.start[layout_indices] + wanted.gpus * self.masks[layout_indices] + free
+        return self.peak[np.where(wanted.gpus <= self.sizes[layout_indices], row, 0)]
 
 
-def compile_rings(fleet: topologies.Topology) -> Rings:
+def compile_pod_speed_tables(fleet: topologies.Topology) -> PodSpeedTables:
     """Concatenate the speed tables of all hardware layouts. A layout without GPUs has the single entry 0.
 
     A hardware layout is the devices and links that nodes of the same type share.
     """
-    tables = [shape.tables.peak_speed.ravel() if shape.gpus else np.zeros(1, dtype=np.int64) for shape in fleet.shapes]
-    return Rings(
+    tables = [
+        hardware_layout.tables.peak_speed.ravel() if hardware_layout.gpus else np.zeros(1, dtype=np.int64)
+        for hardware_layout in fleet.shapes
+    ]
+    return PodSpeedTables(
         peak=np.concatenate([*tables, np.zeros(1, dtype=np.int64)]),
         start=np.cumsum([0, *(len(table) for table in tables[:-1])], dtype=np.int64)[: max(1, len(tables))],
-        masks=np.array([1 << shape.gpus for shape in fleet.shapes], dtype=np.int64),
-        sizes=np.array([shape.gpus for shape in fleet.shapes], dtype=np.int64),
+        masks=np.array([1 << hardware_layout.gpus for hardware_layout in fleet.shapes], dtype=np.int64),
+        sizes=np.array([hardware_layout.gpus for hardware_layout in fleet.shapes], dtype=np.int64),
     )

@@ -17,37 +17,37 @@ SPEED_SCALE = 3.75
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class Tables:
+class ScoringTables:
     """The precomputed integer tables that scoring rules read, for one policy, expected workload and topology.
 
     Attributes
     ----------
-    popular : Fragmentation
+    popular : FragmentationMeasure
         Over the most popular 95 % of the target, as FGD publishes it.
-    whole : Fragmentation
+    whole : FragmentationMeasure
         Over the whole target, `per_gpu`, for scoring. If sizes counted, a small pod would spare a node's last two or
         four free GPUs and go to an emptier node, which then does not drain for the pods that need all of it.
-    reported : Fragmentation
+    reported : FragmentationMeasure
         Over the whole target as it is, for metrics and reports.
     partitions : ndarray of int64, shape (S, G, 512)
         Worth of every GPU in MIG mode by its used slices, micro-GPU.
-    rings : Rings
+    rings : PodSpeedTables
         How fast a pod runs on the best GPUs of every free mask; see `Subsets.speed`.
     thresholds : ndarray of int64, shape (99,)
         Least fall of fragmentation (times ``popular.total``) that scores 1, 2, ... 99 in FGD.
     """
 
-    popular: fragmentation.Fragmentation
-    whole: fragmentation.Fragmentation
-    reported: fragmentation.Fragmentation
+    popular: fragmentation.FragmentationMeasure
+    whole: fragmentation.FragmentationMeasure
+    reported: fragmentation.FragmentationMeasure
     thresholds: Ints
-    prices: price_tables.Prices
+    prices: price_tables.CapacityPrices
     partitions: Ints
-    rings: rings.Rings
+    rings: rings.PodSpeedTables
     weights: Mapping[str, int]
     seed: int
 
-    def sigmoid(self, fall: Ints) -> Ints:
+    def fragmentation_decrease_to_score(self, fall: Ints) -> Ints:
         """Convert a decrease in GPU fragmentation to the node score of Fragmentation Gradient Descent (FGD).
 
         The score is ``trunc(100 / (1 + exp(-fall / 1000)))``.
@@ -55,30 +55,34 @@ class Tables:
         return np.asarray(np.searchsorted(self.thresholds, fall, side="right"), dtype=np.int64)
 
 
-def multipliers(weights: Mapping[str, int]) -> dict[str, int]:
+def scale_policy_weights(weights: Mapping[str, int]) -> dict[str, int]:
     """Return the `ScoringTables.weights` for a policy's pod weights. Only ``bandwidth`` changes, by `SPEED_SCALE`."""
     return {name: round(SPEED_SCALE * weight) if name == "bandwidth" else weight for name, weight in weights.items()}
 
 
-def compile_tables(
+def compile_scoring_tables(
     fleet: topologies.Topology, wanted: targets.TargetWorkload, weights: Mapping[str, int], seed: int
-) -> Tables:
-    popular = fragmentation.compile_fragmentation(fleet, wanted.popular())
-    reported = fragmentation.compile_fragmentation(fleet, wanted)
-    return Tables(
+) -> ScoringTables:
+    popular = fragmentation.compile_fragmentation_measure(fleet, wanted.keep_most_frequent_requests())
+    reported = fragmentation.compile_fragmentation_measure(fleet, wanted)
+    return ScoringTables(
         popular=popular,
-        whole=reported.per_gpu(),
+        whole=reported.with_single_gpu_pods(),
         reported=reported,
-        thresholds=sigmoid_thresholds(popular.total),
-        prices=price_tables.compile_prices(fleet, wanted) if any(weights.values()) else price_tables.unpriced(fleet),
-        partitions=partition_prices.of_fleet(fleet, wanted if any(weights.values()) else targets.TargetWorkload(())),
-        rings=rings.compile_rings(fleet),
+        thresholds=fragmentation_score_thresholds(popular.total),
+        prices=price_tables.compile_capacity_prices(fleet, wanted)
+        if any(weights.values())
+        else price_tables.build_zero_prices(fleet),
+        partitions=partition_prices.tabulate_mig_gpu_values(
+            fleet, wanted if any(weights.values()) else targets.TargetWorkload(())
+        ),
+        rings=rings.compile_pod_speed_tables(fleet),
         weights=weights,
         seed=seed,
     )
 
 
-def sigmoid_thresholds(total: int) -> Ints:
+def fragmentation_score_thresholds(total: int) -> Ints:
     """Return the least decrease in GPU fragmentation, times `total`, that earns each node score from 1 to 99.
 
     This inverts the sigmoid of Fragmentation Gradient Descent, so that scoring only compares integers.
@@ -87,7 +91,7 @@ def sigmoid_thresholds(total: int) -> Ints:
     return np.asarray(np.ceil(-1000.0 * total * np.log(100.0 / scores - 1.0)), dtype=np.int64)
 
 
-def mix(seed: int, version: int, nodes: Ints) -> NDArray[np.uint64]:
+def hash_node_indices(seed: int, version: int, nodes: Ints) -> NDArray[np.uint64]:
     """Return a pseudo-random number for each of `nodes`, equal on every platform. It uses splitmix64's finaliser."""
     with np.errstate(over="ignore"):
         x = nodes.astype(np.uint64) + np.uint64((seed * 0x9E3779B97F4A7C15 + version * 0xBF58476D1CE4E5B9) % (1 << 64))

@@ -35,7 +35,7 @@ class MixUpdates:
         The latest mix, while a background task has yet to price it and send it. `unpriced` wakes that task.
     """
 
-    learner: learned_mixes.Learner = field(default_factory=learned_mixes.Learner)
+    learner: learned_mixes.PodMixLearner = field(default_factory=learned_mixes.PodMixLearner)
     pending: targets.TargetWorkload | None = None
     unpriced: asyncio.Event = field(default_factory=asyncio.Event)
     _inherited_us: int = 0
@@ -43,14 +43,14 @@ class MixUpdates:
 
     def restore(self, past: Record, wall_s: float) -> events.PodMixChanged | None:
         """Continue from an earlier leader's record, and return the event to send now, if any."""
-        self.learner = learned_mixes.Learner.restored(past.history)
+        self.learner = learned_mixes.PodMixLearner.from_history(past.history)
         self._inherited_us = min(past.counted_until_us, int(wall_s * queue_places.MICROS))
-        return self._update(self.learner.mix()) if past.history.published else None
+        return self._update(self.learner.last_published_mix()) if past.history.published else None
 
     def record(self) -> Record:
         # The next leader knows only the second in which a standalone pod was created.
         until_s = max(self._counted, default=0) // queue_places.MICROS + 1
-        return Record(self.learner.history(), max(self._inherited_us, until_s * queue_places.MICROS))
+        return Record(self.learner.export_history(), max(self._inherited_us, until_s * queue_places.MICROS))
 
     def after(self, event: events.Event, fleet: topologies.Topology) -> events.PodMixChanged | None:
         """Learn from an event that the machine has handled, and return the event to send now, if any."""
@@ -58,7 +58,7 @@ class MixUpdates:
             case events.PodMixChanged(mix) if mix is self.pending:
                 self.pending = None
             case events.GangSubmitted(gang, queued_us=at_us, instead_of="") | events.Adopted(gang, queued_us=at_us):
-                if self._is_new(at_us) and (learned := self.learner.observe(gang, fleet)):
+                if self._is_new(at_us) and (learned := self.learner.observe_submitted_gang(gang, fleet)):
                     return self._update(learned)
         return None
 

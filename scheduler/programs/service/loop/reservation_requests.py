@@ -194,7 +194,11 @@ class ReservationRequests:
         if offer is None or refusal is None:
             return answer
         summary = self.core.reporter.summary(gang, refusal, offer)
-        gist = offer.strategy, offer.placement.where, *sorted(entry.gang.name for entry in offer.evicted_gangs)
+        gist = (
+            offer.strategy,
+            offer.placement.domain_description,
+            *sorted(entry.gang.name for entry in offer.evicted_gangs),
+        )
         self.core.executor.reports.report_offered(gang, summary, offer, quiet=self._offered.get(gang.reserver) == gist)
         self._offered[gang.reserver] = gist
         return replace(answer, message=summary.text)

@@ -24,7 +24,7 @@ class Waste:
     """
 
     _key: tuple[topologies.Topology, targets.TargetWorkload] | None = None
-    _measure: fragmentation.Fragmentation | None = None
+    _measure: fragmentation.FragmentationMeasure | None = None
     _version: int = -1
     _gpus: float = 0.0
 
@@ -56,18 +56,18 @@ class Waste:
         snapshot = core.snapshot
         if self._version != snapshot.version:
             nodes = np.arange(len(snapshot.up))
-            wasted = measure.of(snapshot.gpu_free.astype(np.int64), snapshot.cpu_free, nodes)
+            wasted = measure.unusable_gpu_capacity(snapshot.gpu_free.astype(np.int64), snapshot.cpu_free, nodes)
             self._gpus, self._version = float(wasted.sum()) / measure.total / snapshots.FULL, snapshot.version
         return self._gpus
 
-    def _compiled(self, core: decision_machine.MachineView) -> fragmentation.Fragmentation:
+    def _compiled(self, core: decision_machine.MachineView) -> fragmentation.FragmentationMeasure:
         """Return the fragmentation measure for the policy's target workload, or else for the current gangs."""
         if core.scoring.target.items and not core.scoring.learned:  # A learned mix includes gangs that have ended.
             return core.scoring.tables.reported
         wanted = observed(core)
         key = core.scoring.topology, wanted
         if self._measure is None or self._key is None or self._key[0] is not key[0] or self._key[1] != wanted:
-            self._measure, self._key, self._version = fragmentation.compile_fragmentation(*key), key, -1
+            self._measure, self._key, self._version = fragmentation.compile_fragmentation_measure(*key), key, -1
         return self._measure
 
 
@@ -75,7 +75,7 @@ def observed(core: decision_machine.MachineView) -> targets.TargetWorkload:
     """Return the `MAX_ITEMS` most frequent GPU pod requests of the running and waiting gangs, with their counts."""
     roles = [role for gang in core.placed_gangs for role in gang.gang.roles]
     roles += [role for entry in core.queue.waiting.values() for role in entry.gang.roles]
-    workload = targets.from_requests((role.request, role.count) for role in roles if role.request.gpus)
+    workload = targets.build_workload_from_requests((role.request, role.count) for role in roles if role.request.gpus)
     most = sorted(workload.items, key=lambda item: -item.count)[:MAX_ITEMS]
     return targets.TargetWorkload(tuple(most))
 

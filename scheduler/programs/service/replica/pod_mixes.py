@@ -56,7 +56,7 @@ async def price(loop: control_loop.ControlLoop) -> None:
     while await mixes.unpriced.wait():
         mixes.unpriced.clear()
         if mix := mixes.pending:
-            await asyncio.to_thread(price_tables.residual_values, mix)
+            await asyncio.to_thread(price_tables.value_by_free_gpu_milli, mix)
             loop.send(events.PodMixChanged(mix))
 
 

@@ -241,7 +241,7 @@ def test_the_charge_keeps_no_job_off_gpus_that_are_lent(seed):
         machine.check_invariants()
         assert machine.snapshot.free_gpus >= 1
         for entry in machine.queue.waiting.values():
-            fits = engine.fits(machine.snapshot, entry.gang, machine.scoring) and not machine.reservations
+            fits = engine.minimum_size_fits(machine.snapshot, entry.gang, machine.scoring) and not machine.reservations
             assert not fits or entry.gang.gpus >= machine.snapshot.free_gpus, entry.gang
 
 

@@ -45,12 +45,12 @@ def without_shortcuts():
     with (
         mock.patch.object(rights, "GROUNDS_KNOWN_TO_SHORTCUTS", set()),  # As after adding a ground for preemption.
         mock.patch.object(reserved_nodes, "_overdue_gangs_in_reservation_order", every_late_gang),
-        mock.patch.object(victim_search.LeastBurden, "reaches", return_value=False),
-        mock.patch.object(pod_counts, "need", return_value=None),
+        mock.patch.object(victim_search.VictimCostBounds, "must_cost_at_least", return_value=False),
+        mock.patch.object(pod_counts, "compute_minimum_gpu_need", return_value=None),
         mock.patch.object(gang_times, "VECTORIZE_FROM_GANGS", 10**6),
         mock.patch.object(gpu_counts.GpuCountCheck, "may_fit_after_evictions", return_value=True),
         mock.patch.object(blocking_gangs, "may_be_excluded_by_other_gangs", return_value=True),
-        mock.patch.object(known_costs, "FEW", -1),
+        mock.patch.object(known_costs, "MAX_NODES_TO_LOOK_UP", -1),
     ):
         yield
 

@@ -8,10 +8,10 @@ from scheduler.core.snapshot import snapshots
 
 def start(
     snapshot: snapshots.Snapshot, score: scorings.Scoring, gang: gangs.Gang, cost: int = -1, within: int = 0
-) -> victim_search.Running:
+) -> victim_search.CandidateVictim:
     """Place a gang and take its devices."""
     answer = engine.place(snapshot, gang, score, within=within)
     assert isinstance(answer, placements.Placement), str(answer)
     for grant in answer.grants:
         snapshot.take(grant)
-    return victim_search.Running(gang, answer.grants, cost)
+    return victim_search.CandidateVictim(gang, answer.grants, cost)

@@ -14,9 +14,9 @@ from tests.core.placement import fleets
 from tests.core.placement.evictions.running_gangs import start
 
 
-def carry_out(snapshot: snapshots.Snapshot, plan: defragmentation.Defragmentation) -> snapshots.Snapshot:
+def carry_out(snapshot: snapshots.Snapshot, plan: defragmentation.DefragmentationPlan) -> snapshots.Snapshot:
     """Carry the moves out on a copy, in the order that the plan asks for; what is not free raises."""
-    work = victim_search.without(snapshot, [move.running for move in plan.moves])
+    work = victim_search.snapshot_without_victims(snapshot, [move.running for move in plan.moves])
     work = fleets.take_all(work, plan.placement.grants)
     for move in plan.moves:
         work = fleets.take_all(work, move.placement.grants)
@@ -34,9 +34,9 @@ def test_small_gangs_on_every_node_move_together() -> None:
     before = fleets.image(snapshot)
     gang = fleets.workers(2, "new", required="rack", gpus=4)
     assert isinstance(engine.place(snapshot, gang, score), reasons.Rejection)
-    plan = defragmentation.find_moves(searches.Search(snapshot, score), gang, running)
+    plan = defragmentation.find_moves(searches.PlacementSearch(snapshot, score), gang, running)
     assert fleets.image(snapshot) == before
-    assert isinstance(plan, defragmentation.Defragmentation)
+    assert isinstance(plan, defragmentation.DefragmentationPlan)
     assert {move.running.gang.name for move in plan.moves} == {"g2", "g3"} and plan.cost == 8 + 7
     carry_out(snapshot, plan)
 
@@ -44,8 +44,10 @@ def test_small_gangs_on_every_node_move_together() -> None:
 def test_nothing_moves_for_a_gang_that_fits() -> None:
     fleet = fleets.racks(2)
     score = fleets.compiled(fleet)
-    plan = defragmentation.find_moves(searches.Search(snapshots.empty(fleet), score), fleets.workers(1, gpus=4), ())
-    assert isinstance(plan, defragmentation.Defragmentation) and plan.moves == ()
+    plan = defragmentation.find_moves(
+        searches.PlacementSearch(snapshots.empty(fleet), score), fleets.workers(1, gpus=4), ()
+    )
+    assert isinstance(plan, defragmentation.DefragmentationPlan) and plan.moves == ()
 
 
 def test_no_moves_without_capacity_elsewhere() -> None:
@@ -54,13 +56,17 @@ def test_no_moves_without_capacity_elsewhere() -> None:
     running = [
         start(snapshot, score, fleets.workers(3, f"g{i}", gpus=1), within=int(fleet.tree.vertex[i])) for i in range(2)
     ]
-    answer = defragmentation.find_moves(searches.Search(snapshot, score), fleets.workers(1, "new", gpus=4), running)
+    answer = defragmentation.find_moves(
+        searches.PlacementSearch(snapshot, score), fleets.workers(1, "new", gpus=4), running
+    )
     assert isinstance(
         answer, reasons.Rejection
     ) and "no running workloads that it could move" in refusal_messages.detail(answer)
 
 
-def cheapest(fleet: topologies.Topology, new: gangs.Gang, running: Sequence[victim_search.Running]) -> int | None:
+def cheapest(
+    fleet: topologies.Topology, new: gangs.Gang, running: Sequence[victim_search.CandidateVictim]
+) -> int | None:
     """Return what the cheapest moves cost that empty a node for each pod of a gang, None if no moves can.
 
     For pods of one GPU, each gang on one node, and new pods that take whole nodes: whatever leaves a node fits elsewhere
@@ -73,7 +79,7 @@ def cheapest(fleet: topologies.Topology, new: gangs.Gang, running: Sequence[vict
         racks = {fleet.nodes[node].name[:-1] for node in chosen}
         together = len(racks) == 1 or not new.constraint.required
         if together and free >= 0 and all(gang.gang.preemptible for gang in moved):
-            costs.append(sum(gang.price for gang in moved))
+            costs.append(sum(gang.eviction_cost for gang in moved))
     return min(costs, default=None)
 
 
@@ -95,7 +101,7 @@ def test_the_cheapest_moves_are_found_and_lose_no_gang(data: strategies.DataObje
         data.draw(strategies.integers(1, 3)), "new", gpus=4, required=data.draw(strategies.sampled_from(("", "rack")))
     )
     before = fleets.image(snapshot)
-    plan = defragmentation.find_moves(searches.Search(snapshot, score), new, running)
+    plan = defragmentation.find_moves(searches.PlacementSearch(snapshot, score), new, running)
     assert fleets.image(snapshot) == before
     least = cheapest(fleet, new, running)
     if isinstance(plan, reasons.Rejection):

@@ -83,9 +83,9 @@ def test_a_gang_gets_admitted_nodes_only_and_all_that_it_can_use(
         assert set(names(answer, fleet)) <= able
     else:
         assert len(able) * (4 // gpus if gpus else 32) < pods
-    assert engine.fits(snapshots.empty(fleet), asked, fleets.compiled(fleet), bandwidths.DEFAULT) == isinstance(
-        answer, placements.Placement
-    )
+    assert engine.minimum_size_fits(
+        snapshots.empty(fleet), asked, fleets.compiled(fleet), bandwidths.DEFAULT
+    ) == isinstance(answer, placements.Placement)
 
 
 @pytest.mark.parametrize("kind", [{"gpus": 1, "gpu_milli": 300}, {"gpus": 2}, {"gpus": 0}])

@@ -10,7 +10,7 @@ from scheduler.core.gang.constraints import replacements
 from scheduler.core.model import gangs, reasons, requests
 from scheduler.core.placement import bandwidths, engine, placements
 from scheduler.core.placement.evictions import preemption
-from scheduler.core.placement.evictions.victim_search import Running
+from scheduler.core.placement.evictions.victim_search import CandidateVictim
 from scheduler.core.snapshot import snapshots, topologies
 from tests.core.placement import fleets
 
@@ -33,7 +33,9 @@ def place(
     before = fleets.image(snapshot)
     answer = engine.place(snapshot, gang, score, bandwidths.DEFAULT, within)
     assert fleets.image(snapshot) == before
-    assert engine.fits(snapshot, gang, score, bandwidths.DEFAULT, within) == isinstance(answer, placements.Placement)
+    assert engine.minimum_size_fits(snapshot, gang, score, bandwidths.DEFAULT, within) == isinstance(
+        answer, placements.Placement
+    )
     if isinstance(answer, placements.Placement):
         fleets.take_all(snapshot, answer.grants)
         assert len(answer.grants) == gang.size
@@ -145,9 +147,9 @@ def test_victims_are_those_in_the_places() -> None:
     for name in ("n00", "n01", "n10"):
         grant = snapshots.Grant(FLEET.row[name], 0b1111, snapshots.FULL)
         snapshot.take(grant)
-        running.append(Running(replace(gang((name, 1)), name=name), (grant,)))
-    answer = preemption.preempt(snapshot, gang(("n01", 1), ("n11", 1), priority=5), score, running)
-    assert isinstance(answer, preemption.Preemption)
+        running.append(CandidateVictim(replace(gang((name, 1)), name=name), (grant,)))
+    answer = preemption.plan_preemption(snapshot, gang(("n01", 1), ("n11", 1), priority=5), score, running)
+    assert isinstance(answer, preemption.PreemptionPlan)
     assert [victim.gang.name for victim in answer.victims] == ["n01"] and names(answer.placement) == ["n01", "n11"]
 
 

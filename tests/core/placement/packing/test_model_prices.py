@@ -42,12 +42,12 @@ SLOW_ONES = requests.PodRequest(gpus=4, gpu_models=(SLOW.name,))
 @pytest.mark.parametrize(("priced", "expected"), [(True, FAST), (False, SLOW)])
 def test_a_gang_keeps_off_a_model_on_which_others_insist(priced: bool, expected: devices.GpuModel) -> None:
     topology = fleet([[SLOW, SLOW], [FAST] * 4])
-    wanted = targets.from_requests([(SLOW_ONES, 1), (ANYTHING, 1)])
+    wanted = targets.build_workload_from_requests([(SLOW_ONES, 1), (ANYTHING, 1)])
     assert models(topology, wanted, priced) == [expected.name]
 
 
 @pytest.mark.parametrize(("priced", "expected"), [(True, [FAST]), (False, [SLOW, FAST])])
 def test_a_gang_does_not_mix_models_where_one_suffices(priced: bool, expected: list[devices.GpuModel]) -> None:
     topology = fleet([[SLOW, FAST], [FAST] * 4])
-    wanted = targets.from_requests([(ANYTHING, 1)])
+    wanted = targets.build_workload_from_requests([(ANYTHING, 1)])
     assert models(topology, wanted, priced) == sorted(model.name for model in expected)

@@ -31,11 +31,11 @@ def array(values: list[int]) -> np.ndarray:
     ],
 )
 def test_fewest_domains_with_least_to_spare(room: list[int], need: int, expected: list[int]) -> None:
-    assert sorted(packs.fewest(array(room), need, np.zeros(len(room), dtype=np.int64))) == expected
+    assert sorted(packs.choose_fewest_domains(array(room), need, np.zeros(len(room), dtype=np.int64))) == expected
 
 
 def test_ties_go_to_what_is_broken_into_already() -> None:
-    assert packs.fewest(array([4, 4, 4]), 4, array([2, 1, 3])) == [1]
+    assert packs.choose_fewest_domains(array([4, 4, 4]), 4, array([2, 1, 3])) == [1]
 
 
 @settings(max_examples=300, deadline=None)
@@ -43,7 +43,7 @@ def test_ties_go_to_what_is_broken_into_already() -> None:
 def test_no_fewer_domains_hold_the_pods(room: list[int], part: float) -> None:
     need = max(1, int(sum(room) * part))
     assume(sum(room) >= need)
-    chosen = packs.fewest(array(room), need, np.zeros(len(room), dtype=np.int64))
+    chosen = packs.choose_fewest_domains(array(room), need, np.zeros(len(room), dtype=np.int64))
     assert sum(room[i] for i in chosen) >= need and len(set(chosen)) == len(chosen)
     assert not any(sum(some) >= need for some in combinations(room, len(chosen) - 1))
 
@@ -54,38 +54,42 @@ def test_no_fewer_domains_hold_the_pods(room: list[int], part: float) -> None:
     part=strategies.floats(0.01, 1.0),
     manner=strategies.sampled_from(MANNERS),
 )
-def test_every_manner_deals_all_pods_within_the_capacity(room: list[int], part: float, manner: packs.Manner) -> None:
+def test_every_manner_deals_all_pods_within_the_capacity(
+    room: list[int], part: float, manner: packs.FillStrategy
+) -> None:
     need = max(1, int(sum(room) * part))
     assume(sum(room) >= need)
-    shares = packs.deal(array(room), need, manner, np.zeros(len(room), dtype=np.int64))
+    shares = packs.divide_pods_among_domains(array(room), need, manner, np.zeros(len(room), dtype=np.int64))
     assert shares.sum() == need and (shares >= 0).all() and (shares <= array(room)).all()
 
 
 def test_even_levels_what_fewest_leaves_lopsided() -> None:
     dear = np.zeros(3, dtype=np.int64)
-    assert sorted(packs.deal(array([8, 8, 8]), 17, "fewest", dear).tolist()) == [1, 8, 8]
-    assert sorted(packs.deal(array([8, 8, 8]), 17, "even", dear).tolist()) == [5, 6, 6]
-    assert sorted(packs.deal(array([8, 8, 8]), 18, "even", dear, unit=3).tolist()) == [6, 6, 6]
-    assert sorted(packs.deal(array([2, 8, 8]), 17, "even", dear).tolist()) == [2, 7, 8]
+    assert sorted(packs.divide_pods_among_domains(array([8, 8, 8]), 17, "fewest", dear).tolist()) == [1, 8, 8]
+    assert sorted(packs.divide_pods_among_domains(array([8, 8, 8]), 17, "even", dear).tolist()) == [5, 6, 6]
+    assert sorted(packs.divide_pods_among_domains(array([8, 8, 8]), 18, "even", dear, unit=3).tolist()) == [6, 6, 6]
+    assert sorted(packs.divide_pods_among_domains(array([2, 8, 8]), 17, "even", dear).tolist()) == [2, 7, 8]
 
 
 def test_fullest_uses_up_the_least_dear_first() -> None:
-    assert packs.deal(array([8, 2, 8]), 9, "fullest", array([8, 2, 7])).tolist() == [0, 2, 7]
+    assert packs.divide_pods_among_domains(array([8, 2, 8]), 9, "fullest", array([8, 2, 7])).tolist() == [0, 2, 7]
 
 
 @settings(max_examples=150, deadline=None)
 @given(fleet=fleets.fleets(), gang=fleets.gangs(), data=strategies.data(), manner=strategies.sampled_from(MANNERS))
 def test_a_filled_domain_obeys_every_constraint(
-    fleet: topologies.Topology, gang: gangs.Gang, data: strategies.DataObject, manner: packs.Manner
+    fleet: topologies.Topology, gang: gangs.Gang, data: strategies.DataObject, manner: packs.FillStrategy
 ) -> None:
     role = gang.roles[0]
     counts = data.draw(
         strategies.lists(strategies.integers(0, 4), min_size=len(fleet.nodes), max_size=len(fleet.nodes))
     )
-    limit = domain_capacity.bounds(fleet.tree, gang.constraint, role)
-    held = domain_capacity.capacity(fleet.tree, np.array(counts, dtype=np.int32), limit)
-    for vertex in domain_capacity.tightest(fleet.tree, held, role.count).tolist():
-        filled = packs.fill(fleet.tree, held, vertex, role.count, manner, packs.dearness(snapshots.empty(fleet)))
+    limit = domain_capacity.resolve_role_constraints(fleet.tree, gang.constraint, role)
+    held = domain_capacity.count_pods_per_domain(fleet.tree, np.array(counts, dtype=np.int32), limit)
+    for vertex in domain_capacity.finest_fitting_domains(fleet.tree, held, role.count).tolist():
+        filled = packs.distribute_pods_over_nodes(
+            fleet.tree, held, vertex, role.count, manner, packs.emptiness_tie_keys(snapshots.empty(fleet))
+        )
         every = [0] * len(counts)
         for node, pods in zip(filled.nodes.tolist(), filled.pods.tolist(), strict=True):
             every[node] = pods
@@ -99,7 +103,11 @@ def test_a_filled_domain_obeys_every_constraint(
 
 def test_few_racks_are_used_and_the_last_one_is_the_tightest() -> None:
     fleet = fleets.racks(4, 3, 1, 2)
-    held = domain_capacity.capacity(fleet.tree, np.full(10, 1, dtype=np.int32), domain_capacity.Bounds())
-    filled = packs.fill(fleet.tree, held, 0, 6, "fewest", packs.dearness(snapshots.empty(fleet)))
+    held = domain_capacity.count_pods_per_domain(
+        fleet.tree, np.full(10, 1, dtype=np.int32), domain_capacity.RoleConstraints()
+    )
+    filled = packs.distribute_pods_over_nodes(
+        fleet.tree, held, 0, 6, "fewest", packs.emptiness_tie_keys(snapshots.empty(fleet))
+    )
     racks = {fleets.domain_of(fleet, node, "rack") for node in filled.nodes.tolist()}
     assert racks == {"b0/r0", "b0/r3"}

@@ -29,7 +29,7 @@ def fleet(*kinds):
 
 
 def mix(*pods):
-    return targets.from_requests((pod, 1) for pod in pods)
+    return targets.build_workload_from_requests((pod, 1) for pod in pods)
 
 
 def scheduler(cluster, expected):
@@ -63,13 +63,13 @@ def test_nothing_is_charged_without_demand_or_known_differences():
     counted = of_machines(*(catalog.build_node_without_links(f"n{gpus}", gpus, "G2", 1000, 1000) for gpus in (2, 8)))
     cases = (fleet(HGX, TRAY, TRAY), SINGLE), (fleet(HGX, HGX), NODE), (counted, NODE), (of_machines(), NODE)
     for cluster, pod in cases:
-        assert not price_tables.compile_prices(cluster, mix(pod)).pod_pressure.any()
+        assert not price_tables.compile_capacity_prices(cluster, mix(pod)).pod_pressure.any()
 
 
 def test_gangs_and_pods_pay_for_the_only_node_in_mig_mode():
     plain, other = (catalog.build_node_of_model("dgx-a100", name) for name in "ab")
     cluster = of_machines(plain, replace(other, gpus=tuple(replace(gpu, mig_enabled=True) for gpu in other.gpus)))
-    prices = price_tables.compile_prices(cluster, mix(NODE, SINGLE, PodRequest(gpus=1, mig="2g.20gb")))
+    prices = price_tables.compile_capacity_prices(cluster, mix(NODE, SINGLE, PodRequest(gpus=1, mig="2g.20gb")))
     assert prices.pressure.tolist() == prices.pod_pressure.tolist() == [0, 200]
 
 
@@ -91,7 +91,7 @@ def test_a_pair_waits_for_a_bridge_if_all_machines_have_one():
 
 def test_the_first_replicas_of_a_new_installation_leave_the_large_nodes_whole():
     cluster, first = fleet(HGX, HGX, PAIRS, PAIRS), gangs.build_single_pod_gang("first", PodRequest(gpus=4))
-    learned = learned_mixes.Learner().observe(first, cluster)
-    assert list(learned_mixes.schedule([first], np.array([0]), cluster)) == [(1, learned)]
+    learned = learned_mixes.PodMixLearner().observe_submitted_gang(first, cluster)
+    assert list(learned_mixes.precompute_mix_updates([first], np.array([0]), cluster)) == [(1, learned)]
     assert started_on(scheduler(cluster, learned), gang("replica", 1, 2)) == PAIRS
     assert started_on(scheduler(cluster, mix(PodRequest(gpus=4))), gang("replica", 1, 2)) == HGX

@@ -23,7 +23,7 @@ def mig(name: str, count: int = 1, cpu: int = 0) -> requests.PodRequest:
 def wants(**counts: int) -> targets.TargetWorkload:
     """Return a target of A100 partitions, for example ``wants(_1g=7)``."""
     by_compute = {f"_{p.compute}g": p.name for p in reversed(A100.mig) if "+me" not in p.name and p.profile_id != 15}
-    return targets.from_requests([(mig(by_compute[key]), count) for key, count in counts.items()])
+    return targets.build_workload_from_requests([(mig(by_compute[key]), count) for key, count in counts.items()])
 
 
 def profile(compute: int) -> devices.MigProfile:
@@ -37,7 +37,7 @@ def machine(name: str, gpus: int = 2) -> nodes.NodeTopology:
 
 
 def test_a_gpu_for_small_partitions_is_worth_the_ones_that_still_fit() -> None:
-    table = partition_prices.values(A100, wants(_1g=10))
+    table = partition_prices.gpu_value_by_used_slices(A100, wants(_1g=10))
     assert table[0] == 1_000_000
     assert [int(table[used]) for used in (0b1, 0b11, 0b1111111)] == [857_143, 714_286, 0]
     assert table[A100.partition_slice_mask(profile(4), 0)] == 428_571  # three singles beside a 4g
@@ -45,29 +45,38 @@ def test_a_gpu_for_small_partitions_is_worth_the_ones_that_still_fit() -> None:
 
 def test_a_gpu_that_can_no_longer_be_whole_has_lost_what_whole_ones_are_worth() -> None:
     """Only full-size partitions are asked for: the first slice takes everything."""
-    table = partition_prices.values(A100, wants(_7g=3))
+    table = partition_prices.gpu_value_by_used_slices(A100, wants(_7g=3))
     assert table[0] == 1_000_000
     assert not table[1:].any()
 
 
 def test_the_middle_of_a_gpu_is_dear_where_halves_are_wanted() -> None:
     """Only 3g is asked for: a slice in a half that is gone already costs nothing more."""
-    table = partition_prices.values(A100, wants(_3g=5))
+    table = partition_prices.gpu_value_by_used_slices(A100, wants(_3g=5))
     assert [int(table[used]) for used in (0, 0b1, 0b1000, 0b10000, 0b11, 0b10001)] == [
         *(1_000_000, 500_000, 500_000, 500_000, 500_000, 0)
     ]
 
 
 def test_what_the_target_does_not_ask_for_is_valued_by_its_slices() -> None:
-    table = partition_prices.values(A100, targets.from_requests([(requests.PodRequest(gpus=1), 5)]))
-    assert table.tolist() == (partitions.worth(A100).astype(np.int64) * 1_000_000 // partitions.worth(A100)[0]).tolist()
-    other = targets.from_requests([(requests.PodRequest(gpus=1, mig=NAMES[0], gpu_models=("H100",)), 5)])
-    assert partition_prices.values(A100, other).tolist() == table.tolist()
+    table = partition_prices.gpu_value_by_used_slices(
+        A100, targets.build_workload_from_requests([(requests.PodRequest(gpus=1), 5)])
+    )
+    assert (
+        table.tolist()
+        == (
+            partitions.remaining_capacity_scores(A100).astype(np.int64)
+            * 1_000_000
+            // partitions.remaining_capacity_scores(A100)[0]
+        ).tolist()
+    )
+    other = targets.build_workload_from_requests([(requests.PodRequest(gpus=1, mig=NAMES[0], gpu_models=("H100",)), 5)])
+    assert partition_prices.gpu_value_by_used_slices(A100, other).tolist() == table.tolist()
 
 
 def test_small_partitions_have_a_price_where_large_ones_dominate() -> None:
     """Each 4g leaves three slices, which is more than the 1g and 3g need on average. They still compete for them."""
-    table = partition_prices.values(A100, wants(_1g=5, _3g=10, _4g=50, _7g=30))
+    table = partition_prices.gpu_value_by_used_slices(A100, wants(_1g=5, _3g=10, _4g=50, _7g=30))
     large = A100.partition_slice_mask(profile(4), 0)
     first, second = (A100.partition_slice_mask(profile(1), start) for start in (4, 5))
     spoils_a_half = table[large] - table[large | first]
@@ -78,7 +87,9 @@ def test_small_partitions_have_a_price_where_large_ones_dominate() -> None:
 @settings(max_examples=20)
 @given(strategies.dictionaries(strategies.sampled_from(NAMES), strategies.integers(1, 20), min_size=1))
 def test_slices_in_use_never_add_worth(counts: dict[str, int]) -> None:
-    table = partition_prices.values(A100, targets.from_requests([(mig(name), n) for name, n in counts.items()]))
+    table = partition_prices.gpu_value_by_used_slices(
+        A100, targets.build_workload_from_requests([(mig(name), n) for name, n in counts.items()])
+    )
     assert abs(int(table[0]) - 1_000_000) <= 1 and table.min() >= 0
     for bit in range(9):
         without = np.array([used for used in range(512) if not used >> bit & 1])
@@ -96,9 +107,9 @@ def cut_fleets(draw: strategies.DrawFn) -> snapshots.Snapshot:
         strategies.lists(strategies.tuples(strategies.sampled_from(NAMES), strategies.integers(0, 2)), max_size=10)
     ):
         wanted = demands.compile_demand(snapshot.topology, mig(name))
-        if row < len(machines) and feasible.feasible(snapshot, wanted, np.array([row]))[0]:
+        if row < len(machines) and feasible.nodes_that_fit_pod(snapshot, wanted, np.array([row]))[0]:
             rule = draw(strategies.sampled_from(("best-subset", "first-fit")))
-            for grant in device_choice.grants(snapshot, wanted, row, 1, rule):  # type: ignore[arg-type]
+            for grant in device_choice.choose_devices_on_node(snapshot, wanted, row, 1, rule):  # type: ignore[arg-type]
                 snapshot.take(grant)
     return snapshot
 
@@ -106,7 +117,7 @@ def cut_fleets(draw: strategies.DrawFn) -> snapshots.Snapshot:
 def fits(snapshot: snapshots.Snapshot, wanted: demands.Demand, row: int) -> bool:
     """Return whether the device rule finds all instances of a pod."""
     try:
-        return len(device_choice.grants(snapshot, wanted, row, 1, "best-subset")) == 1
+        return len(device_choice.choose_devices_on_node(snapshot, wanted, row, 1, "best-subset")) == 1
     except snapshots.InvariantError:
         return False
 
@@ -117,7 +128,9 @@ def test_a_node_is_feasible_exactly_when_the_device_rule_finds_capacity(
 ) -> None:
     wanted = demands.compile_demand(snapshot.topology, mig(name, count))
     rows = np.arange(len(snapshot.up))
-    assert feasible.feasible(snapshot, wanted, rows).tolist() == [fits(snapshot, wanted, row) for row in rows.tolist()]
+    assert feasible.nodes_that_fit_pod(snapshot, wanted, rows).tolist() == [
+        fits(snapshot, wanted, row) for row in rows.tolist()
+    ]
 
 
 def test_two_media_engines_need_two_gpus() -> None:
@@ -125,12 +138,12 @@ def test_two_media_engines_need_two_gpus() -> None:
     media = next(p.name for p in A100.mig if "+me" in p.name)
     snapshot = snapshots.empty(states.fleet([machine("a", 1), machine("b", 2)]))
     wanted = demands.compile_demand(snapshot.topology, mig(media, 2))
-    assert feasible.feasible(snapshot, wanted, np.array([0, 1])).tolist() == [False, True]
+    assert feasible.nodes_that_fit_pod(snapshot, wanted, np.array([0, 1])).tolist() == [False, True]
 
 
 def worth_of(fleet: topologies.Topology, snapshot: snapshots.Snapshot, row: int, wanted: targets.TargetWorkload) -> int:
     """Return what a node's GPUs in MIG mode are worth, micro-GPU."""
-    table = partition_prices.values(A100, wanted)
+    table = partition_prices.gpu_value_by_used_slices(A100, wanted)
     own = fleet.nodes[row].gpus
     return sum(int(table[snapshot.slices_used[row, gpu.index]]) for gpu in own if gpu.mig_enabled)
 
@@ -139,14 +152,14 @@ def worth_of(fleet: topologies.Topology, snapshot: snapshots.Snapshot, row: int,
 def test_the_price_is_the_worth_lost_where_the_device_rule_puts_the_partitions(
     snapshot: snapshots.Snapshot, name: str, count: int
 ) -> None:
-    wanted = targets.from_requests([(mig(NAMES[0]), 5), (mig(NAMES[-1]), 2), (mig(NAMES[4]), 3)])
+    wanted = targets.build_workload_from_requests([(mig(NAMES[0]), 5), (mig(NAMES[-1]), 2), (mig(NAMES[4]), 3)])
     weights = dict.fromkeys(states.scoring_policies.POD_WEIGHTS["opportunity-cost"], 0) | {"value": 1000}
     scoring = states.compiled("opportunity-cost", snapshot.topology, wanted, **weights)
-    pod = scoring.demand(mig(name, count))
-    row = scoring.row(snapshot, pod)
-    for at in np.flatnonzero(feasible.feasible(snapshot, pod, np.arange(len(snapshot.up)))).tolist():
+    pod = scoring.compile_request(mig(name, count))
+    row = scoring.refresh_cost_cache(snapshot, pod)
+    for at in np.flatnonzero(feasible.nodes_that_fit_pod(snapshot, pod, np.arange(len(snapshot.up)))).tolist():
         work = snapshot.copy()
-        for grant in device_choice.grants(snapshot, pod, at, 1, "best-subset"):
+        for grant in device_choice.choose_devices_on_node(snapshot, pod, at, 1, "best-subset"):
             work.take(grant)
         fleet = snapshot.topology
         lost = worth_of(fleet, snapshot, at, wanted) - worth_of(fleet, work, at, wanted)
@@ -159,7 +172,7 @@ def test_a_small_partition_goes_where_the_large_one_is_lost_already() -> None:
     scoring = states.compiled("opportunity-cost", fleet, wants(_1g=7, _7g=3))
     snapshot = snapshots.empty(fleet)
     snapshot.take(snapshots.Grant(1, 1, partitions=((0, 1 << 6),)))
-    chosen = scoring.choose(snapshot, scoring.demand(mig(profile(1).name)))
+    chosen = scoring.choose_best_node(snapshot, scoring.compile_request(mig(profile(1).name)))
     assert chosen is not None and chosen.node == 1
-    terms = dict(scoring.terms(snapshot, scoring.demand(mig(profile(1).name)), chosen))
+    terms = dict(scoring.break_down_cost(snapshot, scoring.compile_request(mig(profile(1).name)), chosen))
     assert sum(terms.values()) == chosen.cost and "value" in terms

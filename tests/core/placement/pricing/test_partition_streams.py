@@ -29,7 +29,7 @@ def refused_percent(weights, seed):
         fabrics.build_from_domain_paths({f"n{i}": node(f"n{i}") for i in range(8)}, {}, ())
     )
     scoring, snapshot = scorings.compile_scoring(policies.load("muster"), fleet), snapshots.empty(fleet)
-    learner, dice, ends, now, lost, asked = learned_mixes.Learner(), random.Random(seed), [], 0.0, 0, 0
+    learner, dice, ends, now, lost, asked = learned_mixes.PodMixLearner(), random.Random(seed), [], 0.0, 0, 0
     gpus_each = sum(weight * SLICES[name] for weight, name in zip(weights, NAMES, strict=True)) / sum(weights) / 8
     for number in range(PODS):
         now += dice.expovariate(BUSY_GPUS / gpus_each / math.exp(0.5))
@@ -43,8 +43,8 @@ def refused_percent(weights, seed):
         if fits := isinstance(answer, placements.Placement):
             snapshot.take(answer.grants[0])
             heapq.heappush(ends, (now + lasts, number, answer.grants[0]))
-        if mix := learner.observe(gang, fleet):
-            scoring = scoring.with_mix(mix)
+        if mix := learner.observe_submitted_gang(gang, fleet):
+            scoring = scoring.with_learned_pod_mix(mix)
         if number > PODS // 5:
             asked, lost = asked + SLICES[name], lost + (0 if fits else SLICES[name])
     return 100 * lost / asked

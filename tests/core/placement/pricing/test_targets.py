@@ -16,9 +16,9 @@ EIGHT = requests.PodRequest(cpu_milli=4000, gpus=8)
 
 def test_equal_requests_are_added_up_whatever_their_memory() -> None:
     more = requests.PodRequest(cpu_milli=4000, memory_mib=77, gpus=1)
-    made = targets.from_requests([(ONE, 2), (more, 3), (CPU, 1)])
+    made = targets.build_workload_from_requests([(ONE, 2), (more, 3), (CPU, 1)])
     assert {item.pod: item.count for item in made.items} == {ONE: 5, CPU: 1}
-    assert made.total == 6
+    assert made.total_pod_count == 6
 
 
 @given(
@@ -30,17 +30,17 @@ def test_a_target_does_not_depend_on_the_order_of_the_requests(
 ) -> None:
     mixed = list(pods)
     shuffle.shuffle(mixed)
-    assert targets.from_requests(mixed) == targets.from_requests(pods)
-    assert hash(targets.from_requests(mixed)) == hash(targets.from_requests(pods))
+    assert targets.build_workload_from_requests(mixed) == targets.build_workload_from_requests(pods)
+    assert hash(targets.build_workload_from_requests(mixed)) == hash(targets.build_workload_from_requests(pods))
 
 
 def test_the_cut_takes_the_shortest_prefix_that_reaches_the_share() -> None:
-    made = targets.from_requests([(ONE, 90), (SHARE, 5), (CPU, 4), (EIGHT, 1)])
-    assert [item.pod for item in made.popular().items] == [ONE, SHARE]  # exactly 95 %
-    assert [item.pod for item in made.popular(951).items] == [ONE, SHARE, CPU]
-    assert [item.pod for item in made.popular(900).items] == [ONE]
-    assert len(made.popular(1000).items) == 4
-    assert targets.TargetWorkload(()).popular().items == ()
+    made = targets.build_workload_from_requests([(ONE, 90), (SHARE, 5), (CPU, 4), (EIGHT, 1)])
+    assert [item.pod for item in made.keep_most_frequent_requests().items] == [ONE, SHARE]  # exactly 95 %
+    assert [item.pod for item in made.keep_most_frequent_requests(951).items] == [ONE, SHARE, CPU]
+    assert [item.pod for item in made.keep_most_frequent_requests(900).items] == [ONE]
+    assert len(made.keep_most_frequent_requests(1000).items) == 4
+    assert targets.TargetWorkload(()).keep_most_frequent_requests().items == ()
 
 
 def test_ties_of_popularity_are_broken_as_published() -> None:
@@ -56,5 +56,5 @@ def test_ties_of_popularity_are_broken_as_published() -> None:
         requests.PodRequest(cpu_milli=8000),
         requests.PodRequest(cpu_milli=7000, gpus=8),
     ]
-    made = targets.from_requests([(pod, 3 if place == 0 else 2) for place, pod in enumerate(ranked)])
-    assert [item.pod for item in made.popular(1000).items] == ranked
+    made = targets.build_workload_from_requests([(pod, 3 if place == 0 else 2) for place, pod in enumerate(ranked)])
+    assert [item.pod for item in made.keep_most_frequent_requests(1000).items] == ranked

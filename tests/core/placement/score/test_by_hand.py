@@ -39,7 +39,7 @@ def used(score: scorings.Scoring, *grants: snapshots.Grant) -> snapshots.Snapsho
 def costs(score: scorings.Scoring, snapshot: snapshots.Snapshot, pod: requests.PodRequest) -> list[int]:
     """Return the pod's cost on every node."""
     nodes = np.arange(len(score.topology.nodes))
-    return [int(cost) for cost in score.costs(snapshot, score.demand(pod), nodes)]
+    return [int(cost) for cost in score.pod_costs_on_nodes(snapshot, score.compile_request(pod), nodes)]
 
 
 def test_best_fit_adds_what_is_left_of_cpu_and_gpus() -> None:
@@ -54,8 +54,8 @@ def test_best_fit_takes_the_gpu_with_the_least_sufficient_residual() -> None:
     snapshot = used(
         score, snapshots.Grant(0, 0b0010, 600), snapshots.Grant(0, 0b0100, 500), snapshots.Grant(0, 0b1000, 500)
     )
-    assert score.row(snapshot, score.demand(HALF)).gpu.tolist()[0] == 2
-    assert score.row(snapshot, score.demand(replace(HALF, gpu_milli=600))).gpu.tolist()[0] == 0
+    assert score.refresh_cost_cache(snapshot, score.compile_request(HALF)).gpu.tolist()[0] == 2
+    assert score.refresh_cost_cache(snapshot, score.compile_request(replace(HALF, gpu_milli=600))).gpu.tolist()[0] == 0
 
 
 def test_dot_product_prefers_the_smaller_product() -> None:
@@ -100,20 +100,20 @@ def test_least_and_most_allocated_mirror_each_other() -> None:
 def test_first_fit_goes_by_node_and_gpu() -> None:
     score = scored("first-fit")
     snapshot = used(score, snapshots.Grant(0, 0b1111, 1000), snapshots.Grant(1, 0b0001, 600))
-    choice = score.choose(snapshot, score.demand(HALF))
+    choice = score.choose_best_node(snapshot, score.compile_request(HALF))
     assert choice is not None and (choice.node, choice.gpu) == (1, 1)
 
 
 def test_random_is_a_function_of_seed_and_state() -> None:
     score = scored("random", sizes=(4,) * 40)
     snapshot = used(score)
-    first = score.choose(snapshot, score.demand(HALF))
-    assert first == score.choose(snapshot, score.demand(HALF))
+    first = score.choose_best_node(snapshot, score.compile_request(HALF))
+    assert first == score.choose_best_node(snapshot, score.compile_request(HALF))
     assert first is not None
     seen, shared = set(), set()
     for _ in range(30):
         snapshot.take(snapshots.Grant(0, 0, 0, 1))
-        choice = score.choose(snapshot, score.demand(HALF))
+        choice = score.choose_best_node(snapshot, score.compile_request(HALF))
         assert choice is not None
         seen.add(choice.node)
         shared.add(choice.gpu)
@@ -122,16 +122,16 @@ def test_random_is_a_function_of_seed_and_state() -> None:
 
 def test_fgd_scores_the_fall_of_fragmentation() -> None:
     # One whole GPU is all that anybody wants: slivers below 1000 are fragments, everything is without CPU.
-    wanted = targets.from_requests([(ONE, 10)])
+    wanted = targets.build_workload_from_requests([(ONE, 10)])
     score = scored("fgd", wanted)
     snapshot = used(score, snapshots.Grant(1, 0b0001, 500))
     # n0: 500 milli become a sliver: 100 / (1 + e^0.5) = 37.8. n1: the sliver of 500 goes: 100 / (1 + e^-0.5) = 62.2.
     assert costs(score, snapshot, HALF) == [-37, -62, -37]
-    assert score.row(snapshot, score.demand(HALF)).gpu.tolist() == [0, 0, 0]
+    assert score.refresh_cost_cache(snapshot, score.compile_request(HALF)).gpu.tolist() == [0, 0, 0]
 
 
 def test_fgd_sees_gpus_without_cpu() -> None:
-    wanted = targets.from_requests([(ONE, 10)])
+    wanted = targets.build_workload_from_requests([(ONE, 10)])
     score = scored("fgd", wanted)
     # 30 of 32 cores leave less than the 8 that anybody needs: all four GPUs become fragments.
     assert costs(score, used(score), requests.PodRequest(cpu_milli=30_000)) == [-1, -1, -1]
@@ -139,9 +139,9 @@ def test_fgd_sees_gpus_without_cpu() -> None:
 
 def test_sigmoid_of_integers_is_the_published_one() -> None:
     total = 7
-    score = scored("fgd", targets.from_requests([(ONE, total)]))
+    score = scored("fgd", targets.build_workload_from_requests([(ONE, total)]))
     falls = np.arange(-8000 * total, 8000 * total, 37)
-    ours = score.tables.sigmoid(falls)
+    ours = score.tables.fragmentation_decrease_to_score(falls)
     assert ours.tolist() == np.trunc(100 / (1 + np.exp(-falls / 1000 / total))).astype(int).tolist()
 
 
@@ -151,15 +151,17 @@ def test_access_counts_everything_as_fragment() -> None:
     free = np.full((1, 4), 1000)
     at, cpu = np.array([0]), np.array([32_000])
     for pod, expected in ((ONE, 0), (other, 4000), (CPU, 4000), (replace(ONE, gpus=5), 4000)):
-        compiled = fragmentation.compile_fragmentation(fleet, targets.from_requests([(pod, 3)]))
-        assert compiled.of(free, cpu, at).tolist() == [3 * expected]
+        compiled = fragmentation.compile_fragmentation_measure(fleet, targets.build_workload_from_requests([(pod, 3)]))
+        assert compiled.unusable_gpu_capacity(free, cpu, at).tolist() == [3 * expected]
 
 
 def test_fragmentation_in_parts_is_the_whole(monkeypatch: pytest.MonkeyPatch) -> None:
     fleet = scored("fgd", sizes=(4,) * 30).topology
-    compiled = fragmentation.compile_fragmentation(fleet, targets.from_requests([(ONE, 3), (HALF, 5)]))
+    compiled = fragmentation.compile_fragmentation_measure(
+        fleet, targets.build_workload_from_requests([(ONE, 3), (HALF, 5)])
+    )
     draws = np.random.default_rng(0)
     free, cpu = draws.integers(0, 1001, (30, 4)), draws.integers(0, 32_000, 30)
-    whole = compiled.of(free, cpu, np.arange(30))
+    whole = compiled.unusable_gpu_capacity(free, cpu, np.arange(30))
     monkeypatch.setattr(fragmentation, "CHUNK", 1)
-    assert compiled.of(free, cpu, np.arange(30)).tolist() == whole.tolist()
+    assert compiled.unusable_gpu_capacity(free, cpu, np.arange(30)).tolist() == whole.tolist()

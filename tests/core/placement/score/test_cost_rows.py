@@ -11,7 +11,9 @@ from scheduler.core.placement.score import cost_rows, published, tables
 from scheduler.core.snapshot import demands, snapshots
 from tests.core.placement import states
 
-OTHERS = targets.from_requests([(requests.PodRequest(cpu_milli=8000, gpus=n, gpu_milli=1000), 5) for n in (1, 8)])
+OTHERS = targets.build_workload_from_requests(
+    [(requests.PodRequest(cpu_milli=8000, gpus=n, gpu_milli=1000), 5) for n in (1, 8)]
+)
 
 
 @strategies.composite
@@ -47,19 +49,22 @@ def test_incremental_is_naive(
     held: list[snapshots.Grant] = []
     for turn, (pod, pick) in enumerate(events):
         step(snapshot, held, pod, pick)
-        wanted = kept.demand(asked[turn % len(asked)])
+        wanted = kept.compile_request(asked[turn % len(asked)])
         naive = scorings.Scoring(kept.policy, kept.topology, kept.target, kept.tables, kept.seed)
-        mine, fresh = kept.row(snapshot, wanted), naive.row(snapshot, wanted)
+        mine, fresh = kept.refresh_cost_cache(snapshot, wanted), naive.refresh_cost_cache(snapshot, wanted)
         assert mine.cost.tolist() == fresh.cost.tolist()
         assert mine.gpu.tolist() == fresh.gpu.tolist()
-        assert kept.choose(snapshot, wanted) == naive.choose(snapshot, wanted)
+        assert kept.choose_best_node(snapshot, wanted) == naive.choose_best_node(snapshot, wanted)
 
 
 def counted(scored: list[int]) -> cost_rows.Rule:
     """Return a rule that writes down the nodes that it scores; the cost is the node's free CPU."""
 
     def rule(
-        t: tables.Tables, s: snapshots.Snapshot, w: demands.Demand, nodes: np.ndarray[tuple[int], np.dtype[np.int64]]
+        t: tables.ScoringTables,
+        s: snapshots.Snapshot,
+        w: demands.Demand,
+        nodes: np.ndarray[tuple[int], np.dtype[np.int64]],
     ) -> published.Costs:
         scored.extend(nodes.tolist())
         return s.cpu_free[nodes], np.full(len(nodes), -1, dtype=np.int8)
@@ -70,17 +75,17 @@ def counted(scored: list[int]) -> cost_rows.Rule:
 def test_only_what_changed_is_scored_again() -> None:
     fleet = states.fleet([states.machine(f"n{i}", 1) for i in range(4)])
     snapshot, scoring = snapshots.empty(fleet), states.compiled("best-fit", fleet)
-    row = cost_rows.new_row(snapshot, scoring.demand(requests.PodRequest(cpu_milli=1)))
+    row = cost_rows.create_cost_cache(snapshot, scoring.compile_request(requests.PodRequest(cpu_milli=1)))
     scored: list[int] = []
-    row.refresh(counted(scored), scoring.tables)
+    row.rescore_changed_nodes(counted(scored), scoring.tables)
     assert scored == [0, 1, 2, 3]
-    row.refresh(counted(scored), scoring.tables)
+    row.rescore_changed_nodes(counted(scored), scoring.tables)
     assert scored == [0, 1, 2, 3]
     states.loads(snapshot, 2, (0, 0, 500))
     states.loads(snapshot, 0, (0, 0, 500))
     states.loads(snapshot, 2, (0, 0, 500))
     scored.clear()
-    row.refresh(counted(scored), scoring.tables)
+    row.rescore_changed_nodes(counted(scored), scoring.tables)
     assert scored == [0, 2]
     assert row.cost.tolist() == [31_500, 32_000, 31_000, 32_000]
 
@@ -88,36 +93,38 @@ def test_only_what_changed_is_scored_again() -> None:
 def test_a_node_that_can_no_longer_take_the_pod_is_struck_off_and_comes_back() -> None:
     fleet = states.fleet([states.machine("a", 1), states.machine("b", 1)])
     snapshot, scoring = snapshots.empty(fleet), states.compiled("first-fit", fleet)
-    wanted = scoring.demand(requests.PodRequest(gpus=1, gpu_milli=600))
-    assert scoring.row(snapshot, wanted).gpu.tolist() == [0, 0]
+    wanted = scoring.compile_request(requests.PodRequest(gpus=1, gpu_milli=600))
+    assert scoring.refresh_cost_cache(snapshot, wanted).gpu.tolist() == [0, 0]
     held = snapshots.Grant(0, 1, 500)
     snapshot.take(held)
-    row = scoring.row(snapshot, wanted)
+    row = scoring.refresh_cost_cache(snapshot, wanted)
     assert (row.cost.tolist(), row.gpu.tolist()) == ([cost_rows.INFEASIBLE, 1], [-1, 0])
     snapshot.release(held)
-    assert scoring.row(snapshot, wanted).cost.tolist() == [0, 1]
+    assert scoring.refresh_cost_cache(snapshot, wanted).cost.tolist() == [0, 1]
 
 
 def test_a_copy_is_never_answered_from_the_row_of_its_original() -> None:
     """Original and copy reach the same version by different ways."""
     fleet = states.fleet([states.machine("a", 1), states.machine("b", 1)])
     original, scoring = snapshots.empty(fleet), states.compiled("first-fit", fleet)
-    wanted = scoring.demand(requests.PodRequest(gpus=1))
-    scoring.choose(original, wanted)
+    wanted = scoring.compile_request(requests.PodRequest(gpus=1))
+    scoring.choose_best_node(original, wanted)
     copy = original.copy()
     copy.take(snapshots.Grant(0, 1, 1000))
     original.take(snapshots.Grant(1, 1, 1000))
     assert original.version == copy.version
-    choices = [scoring.choose(snapshot, wanted) for snapshot in (copy, original, copy)]
+    choices = [scoring.choose_best_node(snapshot, wanted) for snapshot in (copy, original, copy)]
     assert [choice.node for choice in choices if choice] == [1, 0, 1]
 
 
 def test_no_cost_of_any_rule_comes_near_that_of_an_infeasible_node() -> None:
     """The largest fleet that is meant: costs stay a thousandfold below, so that prices can be added."""
     fleet = states.fleet([states.machine("a", 16, 512_000)])
-    wanted = targets.from_requests([(requests.PodRequest(cpu_milli=1, gpus=16), 10**6)])
+    wanted = targets.build_workload_from_requests([(requests.PodRequest(cpu_milli=1, gpus=16), 10**6)])
     snapshot = snapshots.empty(fleet)
     for rule in states.RULES:
         scoring = states.compiled(rule, fleet, wanted)
-        cost = scoring.costs(snapshot, scoring.demand(requests.PodRequest(cpu_milli=512_000, gpus=16)), np.array([0]))
+        cost = scoring.pod_costs_on_nodes(
+            snapshot, scoring.compile_request(requests.PodRequest(cpu_milli=512_000, gpus=16)), np.array([0])
+        )
         assert abs(int(cost[0])) < cost_rows.INFEASIBLE // (1 if rule == "random" else 1000)

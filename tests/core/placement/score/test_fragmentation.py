@@ -17,52 +17,52 @@ from tests.core.placement.score.references import expected, published
 @given(states.snapshots(), states.targets())
 def test_the_measure_is_the_published_definition(snapshot: snapshots.Snapshot, wanted: targets.TargetWorkload) -> None:
     rows = np.arange(len(snapshot.up))
-    measure = fragmentation.compile_fragmentation(snapshot.topology, wanted)
-    measured = measure.of(snapshot.gpu_free.astype(np.int64), snapshot.cpu_free, rows)
+    measure = fragmentation.compile_fragmentation_measure(snapshot.topology, wanted)
+    measured = measure.unusable_gpu_capacity(snapshot.gpu_free.astype(np.int64), snapshot.cpu_free, rows)
     assert measured.tolist() == [expected(snapshot, row, wanted) for row in rows.tolist()]
-    assert measure.total == wanted.total
+    assert measure.total == wanted.total_pod_count
 
 
 @given(states.snapshots(), states.targets())
 def test_large_fleets_are_measured_in_pieces(snapshot: snapshots.Snapshot, wanted: targets.TargetWorkload) -> None:
     rows = np.arange(len(snapshot.up))
-    measure = fragmentation.compile_fragmentation(snapshot.topology, wanted)
+    measure = fragmentation.compile_fragmentation_measure(snapshot.topology, wanted)
     gpu, cpu = snapshot.gpu_free.astype(np.int64), snapshot.cpu_free
-    whole = measure.of(gpu, cpu, rows)
+    whole = measure.unusable_gpu_capacity(gpu, cpu, rows)
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(fragmentation, "CHUNK", 1)
-        assert measure.of(gpu, cpu, rows).tolist() == whole.tolist()
+        assert measure.unusable_gpu_capacity(gpu, cpu, rows).tolist() == whole.tolist()
     some = rows[::2]
-    assert measure.of(gpu[some], cpu[some], some).tolist() == whole[some].tolist()
+    assert measure.unusable_gpu_capacity(gpu[some], cpu[some], some).tolist() == whole[some].tolist()
 
 
 def test_partitions_do_not_count() -> None:
     """MIG pods have no milli-shares."""
     fleet = states.fleet([states.machine("a", 2)])
     whole, cut = requests.PodRequest(gpus=1), requests.PodRequest(gpus=1, mig="1g.5gb")
-    wanted = targets.from_requests([(whole, 2), (cut, 5), (whole, 3)])
-    measure = fragmentation.compile_fragmentation(fleet, wanted)
+    wanted = targets.build_workload_from_requests([(whole, 2), (cut, 5), (whole, 3)])
+    measure = fragmentation.compile_fragmentation_measure(fleet, wanted)
     assert (measure.count.tolist(), measure.total) == ([5], 5)
 
 
 def test_whole_gpus_are_taken_from_the_lowest_index() -> None:
     free = np.array([[1000, 400, 1000, 1000], [0, 1000, 0, 0], [1000, 1000, 1000, 1000]])
-    assert fragmentation.states_after(free, 1000, 2).tolist() == [
+    assert fragmentation.free_milli_after_whole_gpus(free, 1000, 2).tolist() == [
         [0, 400, 0, 1000],
         [0, 0, 0, 0],
         [0, 0, 1000, 1000],
     ]
-    assert fragmentation.states_after(free, 1000, 0) is free
+    assert fragmentation.free_milli_after_whole_gpus(free, 1000, 0) is free
 
 
 def test_a_share_is_tried_on_every_gpu() -> None:
     free = np.array([[1000, 400]])
-    assert fragmentation.states_after_share(free, 300).tolist() == [[[700, 400], [1000, 100]]]
+    assert fragmentation.free_milli_after_share(free, 300).tolist() == [[[700, 400], [1000, 100]]]
 
 
 @pytest.mark.parametrize("total", [1, 7, 5537, 7748, 1_000_003])
 def test_scores_equal_the_sigmoid_on_both_sides_of_every_step(total: int) -> None:
-    steps = tables.sigmoid_thresholds(total)
+    steps = tables.fragmentation_score_thresholds(total)
     assert len(steps) == 99 and (np.diff(steps) > 0).all()
     for score, step in enumerate(steps.tolist(), start=1):
         assert published(step, total) == score
@@ -73,10 +73,10 @@ def test_scores_equal_the_sigmoid_on_both_sides_of_every_step(total: int) -> Non
 def test_the_score_is_the_sigmoid(fall_milli: int, total: int) -> None:
     fall = fall_milli * total + fall_milli % 7
     table = states.tables_of(
-        states.fleet([states.machine("a", 1)]), targets.from_requests([(requests.PodRequest(), total)])
+        states.fleet([states.machine("a", 1)]), targets.build_workload_from_requests([(requests.PodRequest(), total)])
     )
     assert table.popular.total == total
-    assert table.sigmoid(np.array([fall])).tolist() == [published(fall, total)]
+    assert table.fragmentation_decrease_to_score(np.array([fall])).tolist() == [published(fall, total)]
 
 
 def test_a_score_near_zero_is_worth_forty_milli() -> None:

@@ -16,7 +16,9 @@ from tests.core.placement import states
 KINDS = "hgx-h100", "hgx-h100", "dgx-1v", "a100-pcie-pairs", "a100-pcie-pairs"
 MACHINES = [catalog.build_node_of_model(kind, f"n{row}") for row, kind in enumerate(KINDS * 2)]
 FLEET = states.fleet([replace(each, max_pods=2 if row == 1 else 100) for row, each in enumerate(MACHINES)])
-MIX = targets.from_requests((requests.PodRequest(cpu_milli=12_000 * gpus, gpus=gpus), 5) for gpus in (1, 2, 8))
+MIX = targets.build_workload_from_requests(
+    (requests.PodRequest(cpu_milli=12_000 * gpus, gpus=gpus), 5) for gpus in (1, 2, 8)
+)
 
 
 def draw_pod(dice: random.Random) -> requests.PodRequest:
@@ -44,18 +46,18 @@ def test_remembered_costs_are_those_of_the_rule(seed, most, monkeypatch):
             snapshot.release(held.pop(dice.randrange(len(held))))
         elif grant := states.place(snapshot, draw_pod(dice), dice.randrange(1 << 16)):
             held.append(grant)
-        wanted = scoring.demand(draw_pod(dice))
-        expected, found = cost_rows.new_row(snapshot, wanted), scoring.row(snapshot, wanted)
-        expected.refresh(opportunity.opportunity_cost, scoring.tables)
+        wanted = scoring.compile_request(draw_pod(dice))
+        expected, found = cost_rows.create_cost_cache(snapshot, wanted), scoring.refresh_cost_cache(snapshot, wanted)
+        expected.rescore_changed_nodes(opportunity.score_by_opportunity_cost, scoring.tables)
         assert (found.cost.tolist(), found.gpu.tolist()) == (expected.cost.tolist(), expected.gpu.tolist())
-        assert len(scoring._known._costs) <= most
+        assert len(scoring._known_costs._costs) <= most
 
 
 def test_a_state_is_scored_once_for_all_snapshots():
     scoring, snapshot = states.compiled("opportunity-cost", FLEET, MIX), snapshots.empty(FLEET)
-    wanted = scoring.demand(requests.PodRequest(gpus=2))
+    wanted = scoring.compile_request(requests.PodRequest(gpus=2))
     states.loads(snapshot, 0, (0b11, 1000, 8000))
-    scoring.row(snapshot, wanted)
+    scoring.refresh_cost_cache(snapshot, wanted)
     states.loads(other := snapshot.copy(), 5, (0b11, 1000, 8000))
-    with mock.patch.object(opportunity, "opportunity_cost", side_effect=AssertionError):
-        assert scoring.row(other, wanted).cost[5] == scoring.row(snapshot, wanted).cost[0]
+    with mock.patch.object(opportunity, "score_by_opportunity_cost", side_effect=AssertionError):
+        assert scoring.refresh_cost_cache(other, wanted).cost[5] == scoring.refresh_cost_cache(snapshot, wanted).cost[0]

@@ -25,7 +25,7 @@ def fleet(*machines):
 
 
 def mix(gpus: int) -> targets.TargetWorkload:
-    return targets.from_requests([(requests.PodRequest(gpus=gpus), 1)])
+    return targets.build_workload_from_requests([(requests.PodRequest(gpus=gpus), 1)])
 
 
 def filled(gpus: int) -> decision_machine.Machine:
@@ -55,5 +55,5 @@ def test_a_pod_takes_a_tray_rather_than_wait():
 
 def test_a_fabric_of_one_node_costs_nothing():
     alone = replace(OTHERS[0], gpus=tuple(replace(gpu, fabric_id="own.0") for gpu in OTHERS[0].gpus))
-    prices = price_tables.compile_prices(fleet(alone, OTHERS[1]), mix(8))
+    prices = price_tables.compile_capacity_prices(fleet(alone, OTHERS[1]), mix(8))
     assert not prices.pod_pressure.any()

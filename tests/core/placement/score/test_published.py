@@ -101,8 +101,8 @@ def scored(
     snapshot: snapshots.Snapshot, pod: requests.PodRequest, scoring: scorings.Scoring
 ) -> dict[int, tuple[int, int]]:
     """Return ``(-cost, GPU)`` of every node where the pod fits, by the rule itself."""
-    wanted = scoring.demand(pod)
-    rows = np.flatnonzero(feasible.feasible(snapshot, wanted, np.arange(len(snapshot.up))))
+    wanted = scoring.compile_request(pod)
+    rows = np.flatnonzero(feasible.nodes_that_fit_pod(snapshot, wanted, np.arange(len(snapshot.up))))
     cost, gpu = scorings.RULES[scoring.policy.spec.pods.rule](scoring.tables, snapshot, wanted, rows)
     return dict(zip(rows.tolist(), zip((-cost).tolist(), gpu.tolist(), strict=True), strict=True))
 
@@ -148,13 +148,13 @@ def test_fgd_is_the_published_score(
     snapshot: snapshots.Snapshot, pod: requests.PodRequest, wanted: targets.TargetWorkload
 ) -> None:
     """The score of the fall of fragmentation over the popular part; for shares the first GPU that reaches the best."""
-    popular = wanted.popular()
+    popular = wanted.keep_most_frequent_requests()
     costs = scored(snapshot, pod, states.compiled("fgd", snapshot.topology, wanted))
     for row, answer in costs.items():
         before = expected(snapshot, row, popular)
         tries = able(snapshot, row, pod) if is_share(pod) else [-1]
         falls = [(g, before - expected(after(snapshot, row, pod, g), row, popular)) for g in tries]
-        scores = [(published(fall, popular.total) if popular.total else 99, g) for g, fall in falls]
+        scores = [(published(fall, popular.total_pod_count) if popular.total_pod_count else 99, g) for g, fall in falls]
         best = max(score for score, _ in scores)
         assert answer == (best, next(g for score, g in scores if score == best))
 
@@ -183,7 +183,7 @@ def test_random_spreads_evenly_over_nodes_and_gpus() -> None:
     scoring = states.compiled("random", fleet, seed=3)
     count = np.zeros((4, 4), dtype=np.int64)
     for _ in range(1000):
-        chosen = scoring.choose(snapshot, scoring.demand(pod))
+        chosen = scoring.choose_best_node(snapshot, scoring.compile_request(pod))
         assert chosen is not None
         count[chosen.node, chosen.gpu] += 1
         snapshot.set_up(0, True)  # a new version, nothing else
@@ -197,11 +197,11 @@ def test_random_chooses_wherever_anything_fits() -> None:
     snapshot = snapshots.empty(fleet)
     for seed in range(64):
         scoring = states.compiled("random", fleet, seed=seed)
-        assert scoring.choose(snapshot, scoring.demand(requests.PodRequest(gpus=1))) is not None
+        assert scoring.choose_best_node(snapshot, scoring.compile_request(requests.PodRequest(gpus=1))) is not None
 
 
 def test_the_hash_is_splitmix64() -> None:
     """First output of the reference generator for seed 0, and its avalanche: one bit in, about half of them out."""
-    assert int(tables.mix(1, 0, np.array([0]))[0]) == 0xE220A8397B1DCDAF
-    first, other = (int(tables.mix(5, 9, np.array([n]))[0]) for n in (1, 2))
+    assert int(tables.hash_node_indices(1, 0, np.array([0]))[0]) == 0xE220A8397B1DCDAF
+    first, other = (int(tables.hash_node_indices(5, 9, np.array([n]))[0]) for n in (1, 2))
     assert 16 < (first ^ other).bit_count() < 48

@@ -154,13 +154,15 @@ def test_fragmentation_is_what_the_workload_can_not_use() -> None:
 
 
 def test_fragmentation_is_the_simulators_where_the_policy_has_a_target() -> None:
-    wanted = targets.from_requests([(requests.PodRequest(gpus=n), n) for n in (1, 2, 4, 8)])
+    wanted = targets.build_workload_from_requests([(requests.PodRequest(gpus=n), n) for n in (1, 2, 4, 8)])
     machine = core(["hgx-h100"] * 4, wanted)
     for i in range(5):
         machine.handle(events.GangSubmitted(gang(f"g{i}", 1, 3)), float(i))
-    measure = fragmentation.compile_fragmentation(machine.snapshot.topology, wanted)
+    measure = fragmentation.compile_fragmentation_measure(machine.snapshot.topology, wanted)
     nodes = range(len(machine.snapshot.up))
-    unusable = measure.of(machine.snapshot.gpu_free.astype("int64"), machine.snapshot.cpu_free, list(nodes))
+    unusable = measure.unusable_gpu_capacity(
+        machine.snapshot.gpu_free.astype("int64"), machine.snapshot.cpu_free, list(nodes)
+    )
     assert waste.Waste().gpus(machine) == pytest.approx(unusable.sum() / measure.total / 1000)
 
 

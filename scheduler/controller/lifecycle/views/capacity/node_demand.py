@@ -103,11 +103,14 @@ def suits_present_nodes(machine: decision_machine.MachineView, pending: gangs.Ga
     idle = machine.capacity.free_capacity_after_terminations(
         pending, [grant for each in machine.placed_gangs for grant in each.placement.grants]
     )
-    empty = node_capacity.empty_fleet(idle.topology)
+    empty = node_capacity.empty_cluster_snapshot(idle.topology)
     is_unknown = ~idle.up | (idle.free_mask != empty.free_mask)
 
     def suits(request: requests.PodRequest) -> bool:
-        beside, alone = (node_capacity.pods_at_most(each, request, machine.scoring.demand) for each in (idle, empty))
+        beside, alone = (
+            node_capacity.max_pods_over_alternatives(each, request, machine.scoring.compile_request)
+            for each in (idle, empty)
+        )
         return bool(np.where(is_unknown, alone, beside).any())
 
     return all(map(suits, {role.request for role in pending.roles if role.request.gpus or role.request.accelerators}))
@@ -117,8 +120,10 @@ def capacity(
     machine: decision_machine.MachineView, request: requests.PodRequest
 ) -> tuple[NDArray[np.int64], NDArray[np.int64]]:
     """Return by node how many pods with this request fit now, and how many would fit if the node were empty."""
-    states = machine.snapshot, node_capacity.empty_fleet(machine.snapshot.topology)
-    free, total = (node_capacity.pods_at_most(each, request, machine.scoring.demand) for each in states)
+    states = machine.snapshot, node_capacity.empty_cluster_snapshot(machine.snapshot.topology)
+    free, total = (
+        node_capacity.max_pods_over_alternatives(each, request, machine.scoring.compile_request) for each in states
+    )
     return free.astype(np.int64), total.astype(np.int64)
 
 
@@ -126,6 +131,6 @@ def supply(machine: decision_machine.MachineView, gang: gangs.Gang) -> Supply:
     """Count the nodes for the gang's pods. Each node counts for the role of which it holds the most."""
     roles = [role for role in gang.roles if role.request.gpus] or gang.roles
     free, total = np.max([capacity(machine, request) for request in {role.request for role in roles}], axis=0)
-    now, unused = machine.snapshot, node_capacity.empty_fleet(machine.snapshot.topology)
+    now, unused = machine.snapshot, node_capacity.empty_cluster_snapshot(machine.snapshot.topology)
     empty = (free > 0) & (free == total) & (now.free_mask == unused.free_mask)
     return Supply(*(int(each.sum()) for each in (total > 0, free > 0, empty, free, (total - free) * now.up)))

@@ -182,6 +182,6 @@ def _needed(seen: observed_gangs.ObservedGang, several: list[observed_gangs.Memb
     if seen.gang is None or not operators.of(seen.identity).nested:
         return len(several)
     names = {member.role for member in several}
-    counts = zip(seen.gang.roles, refusals.smallest(seen.gang), strict=True)
+    counts = zip(seen.gang.roles, refusals.minimum_pod_counts_by_role(seen.gang), strict=True)
     whole = _whole_roles(seen.gang)
     return max(1, sum(whole.get(role.name, count) for role, count in counts if role.name in names))

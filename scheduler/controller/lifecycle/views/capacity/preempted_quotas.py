@@ -24,7 +24,7 @@ def count_pods(machine: decision_machine.MachineView, ledger: quotas.Ledger, gan
         return 0
     now, after = (
         machine.capacity.free_capacity_after_terminations(gang, freed)
-        for freed in ((), victim_search.grants_of(victims))
+        for freed in ((), victim_search.grants_of_victims(victims))
     )
     if not any(added_nodes.find_requests_lacking_nodes(machine, after, least)):
         return 0
@@ -34,13 +34,16 @@ def count_pods(machine: decision_machine.MachineView, ledger: quotas.Ledger, gan
     )
     if others or is_tied:
         return gang.min_pods_to_start
-    fit_now, fit_after = (node_capacity.pods_at_most(free, pod, machine.scoring.demand).sum() for free in (now, after))
+    fit_now, fit_after = (
+        node_capacity.max_pods_over_alternatives(free, pod, machine.scoring.compile_request).sum()
+        for free in (now, after)
+    )
     return gang.min_pods_to_start - int(fit_after - fit_now)
 
 
 def _victims(
     machine: decision_machine.MachineView, ledger: quotas.Ledger, gang: gangs.Gang
-) -> Sequence[victim_search.Running]:
+) -> Sequence[victim_search.CandidateVictim]:
     """Return the cheapest gangs that a gang may preempt, and without which it would be within its limits, or none."""
     if not (machine.config.preempt and gang.preempts) or machine.ledger.is_within_tenant_limits(gang):
         return ()
@@ -51,7 +54,7 @@ def _victims(
     context = machine.build_eviction_context(machine.now, gang)
     for _, able in candidates.generate_candidate_sets(gang, context, shrink=machine.config.shrink):
         trial, victims = ledger.what_if_copy(), []
-        for each in sorted((each for each in able if each.quota), key=lambda each: each.price):
+        for each in sorted((each for each in able if each.quota), key=lambda each: each.eviction_cost):
             before, after = context.gang_before_and_after_preemption(each)
             trial.adjust_usage_by_gang(before, -1)
             if after is not None:

@@ -76,7 +76,9 @@ def build(
         level=placement.level,
         bandwidth_mb_s=placement.bandwidth_mb_s,
         terms=placement.terms,
-        runners_up=tuple(f"{other.domain} ({other.level}): {_terms(other.terms)}" for other in placement.rivals),
+        runners_up=tuple(
+            f"{other.domain} ({other.level}): {_terms(other.terms)}" for other in placement.comparable_runners_up
+        ),
         because=gang.because,
         links_assumed=placement.links_assumed,
         policy=placement.policy,
