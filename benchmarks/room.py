@@ -50,12 +50,12 @@ def busy(fleet: str, share: float, seed: int) -> decision_machine.Machine:
     scoring = scorings.compile_scoring(policies.load("muster"), topology, TARGET)
     machine = decision_machine.Machine(scoring, queue_config.QueueConfig())
     running, number = [], 0
-    while machine.snapshot.free_gpus > (1 - share) * topology.total_gpus or number < len(topology.nodes):
+    while machine.snapshot.free_gpu_count > (1 - share) * topology.total_gpus or number < len(topology.nodes):
         number += 1
         gpus = dice.choice((1, 1, 2, 4, 8, 8))
         running.append(gang(f"g{number}", dice.choice((1, 2, 4)) if gpus == 8 else 1, gpus))
         machine.handle(events.GangSubmitted(running[-1]), number)
-        if machine.snapshot.free_gpus < (1 - share) * topology.total_gpus or dice.random() < 0.3:
+        if machine.snapshot.free_gpu_count < (1 - share) * topology.total_gpus or dice.random() < 0.3:
             ended = running.pop(dice.randrange(len(running)))
             machine.handle(events.GangFinished(ended.name), number)
     return machine
@@ -78,7 +78,7 @@ def right() -> Right:
         machine, asked = busy("80x8", random.Random(seed).uniform(0.5, 0.98), seed), REPLICAS[seed % len(REPLICAS)]
         answer, guess = (
             capacities.count_copies_startable_now(machine, asked, MOST),
-            machine.snapshot.free_gpus // asked.gpus,
+            machine.snapshot.free_gpu_count // asked.gpus,
         )
         started = 0
         while started < MOST:

@@ -122,7 +122,10 @@ def _can_span_sockets(empty: snapshots.Snapshot, pod: demands.Demand) -> bool:
     """Return whether the GPUs of a pod could be on different CPU sockets, on any kind of node on which it fits."""
     fleet = empty.topology
     shapes = np.unique(fleet.shape[node_capacity.count_fitting_pods_by_node(empty, pod) > 0]).tolist()
-    return any(distance_losses.can_span(fleet.shapes[shape].tables.wires.sockets, pod.gpus) for shape in shapes)
+    return any(
+        distance_losses.fits_one_socket_but_may_span(fleet.shapes[shape].tables.wires.sockets, pod.gpus)
+        for shape in shapes
+    )
 
 
 def _gang_refusal(gang: Gang, scored: scorings.Scoring, empty: snapshots.Snapshot) -> str:
@@ -140,7 +143,11 @@ def _gang_refusal(gang: Gang, scored: scorings.Scoring, empty: snapshots.Snapsho
         return "it knows several roles only as equal workers and a smaller last pod, each on a node of its own"
     if not arrays.supported(role.request):
         return "it knows no MIG partitions, NICs or other accelerators"
-    if gang.size > 1 and demands.has_mig_mode(scored.topology) and any(each.request.gpus == 1 for each in gang.roles):
+    if (
+        gang.size > 1
+        and demands.has_gpu_fixed_in_mig_mode(scored.topology)
+        and any(each.request.gpus == 1 for each in gang.roles)
+    ):
         return "it does not keep a gang's single GPUs off those in MIG mode"
     levels = scored.topology.tree.levels
     unknown = [level for level in engine.hard_constraint_levels(gang) if level not in levels]

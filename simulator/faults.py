@@ -238,7 +238,7 @@ class Breakage:
             raise ValueError(
                 f"domain_level {faults.domain_level!r} is no level of the fleet: {', '.join(fleet.tree.levels)}"
             )
-        self.domains = [fleet.tree.names[v] for v in fleet.tree.domains_at(level)] if level is not None else []
+        self.domains = [fleet.tree.names[v] for v in fleet.tree.domains_at_level(level)] if level is not None else []
         self.rates = (
             len(self.gpus) / faults.gpu_mtbf_s if faults.gpu_mtbf_s else 0.0,
             len(fleet.nodes) / faults.node_mtbf_s if faults.node_mtbf_s else 0.0,

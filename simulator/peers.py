@@ -88,7 +88,7 @@ def _with_flavors(role: gangs.Role, scored: scorings.Scoring, slowest_first: boo
     return replace(role, request=replace(first, alternatives=tuple(others)))
 
 
-@fleet_caches.per_fleet(1)
+@fleet_caches.cache_per_topology(1)
 def _flavors(fleet: topologies.Topology) -> dict[str, list[int]]:
     """Return the nodes of each GPU model, the fastest model first."""
     found: dict[str, list[int]] = {}

@@ -403,7 +403,7 @@ class Replay:
             account = accounts.Account(self._clock.now, self._clock.now, hourly=False)
             self._usage = gpu_meters.Meter(self.machine, account)
         self._arrived += 1
-        gang = demands.with_mig_rule(self.scored.topology, self._submitted.gang(row))
+        gang = demands.apply_mig_mode_restriction(self.scored.topology, self._submitted.gang(row))
         self._row[gang.name] = row
         self._remaining_s[row] = float(self.trace.duration_s[row])
         self._queued_s[row] = self._clock.now
@@ -797,13 +797,13 @@ class Pace:
         return self.speeds.stretch(shape, speed) * collectives * crossing
 
 
-@fleet_caches.per_fleet(1)
+@fleet_caches.cache_per_topology(1)
 def _default_scoring(fleet: topologies.Topology) -> scorings.Scoring:
     default = scoring_policies.ScoringPolicy(metadata=scoring_policies.Metadata(name="reference"))
     return scorings.compile_scoring(default, fleet)
 
 
-@fleet_caches.per_fleet(1024)
+@fleet_caches.cache_per_topology(1024)
 def _reference(fleet: topologies.Topology, tiers: bandwidths.Tiers, gang: gangs.Gang) -> Reference:
     """Find a gang's best placement on the empty cluster: the highest bandwidth, then the fewest networked nodes.
 

@@ -239,7 +239,7 @@ def optimal(kind: str, ours: bool) -> tuple[float, str]:
         if ours
         else first_fit.by_index(node_slices.encode_node_as_slices(topology))
     )
-    tables = subsets.subsets(wiring.wiring(topology))
+    tables = subsets.tables_for_wiring(wiring.build_wiring(topology))
     mean = sum(first_fit.share(tables, items, 500, seed) for seed in SEEDS) / len(SEEDS)
     return 100 * mean, "500 fills and drains, three seeds; claims of two GPUs and more"
 

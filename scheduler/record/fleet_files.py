@@ -100,11 +100,11 @@ def dump_difference(
     Return None if there are more than `most` of those, if the levels changed, or if `after` does not break ties by
     name.
     """
-    tree, unchanged = after.tree, topologies.unchanged_rows(before, after.nodes)
+    tree, unchanged = after.tree, topologies.previous_rows_of_unchanged_nodes(before, after.nodes)
     by_tie = [after.nodes[row].name for row in np.argsort(after.tie).tolist()]
     if tree.levels != before.tree.levels or by_tie != sorted(by_tie):
         return None
-    known = trees.vertices(before.tree)
+    known = trees.vertex_index_by_name(before.tree)
     old = np.array([known.get(name, -1) for name in tree.names])
     old_parent = np.where(tree.parent < 0, -1, old[tree.parent])
     same = (old >= 0) & (before.tree.level[old] == tree.level) & (before.tree.parent[old] == old_parent)

@@ -36,7 +36,7 @@ def uncrossed(
     """Return the links that a job with `gpus` on its nodes would have in one domain; None if no cost replaces any."""
     if not costs or len(gpus) < 2:
         return None
-    level = fleet.tree.common_level(np.array([min(gpus)]), np.array([max(gpus)]))[0]
+    level = fleet.tree.lowest_common_domain_levels(np.array([min(gpus)]), np.array([max(gpus)]))[0]
     if level >= _finest(fleet) and not _cost(fleet, costs, gpus):
         return None
     slowest = min(gpus, key=link_ranks(fleet).__getitem__)
@@ -46,7 +46,7 @@ def uncrossed(
     return recordings.on(machine, [min(count, machine.gpus) for count in filled], gang.roles)
 
 
-@fleet_caches.per_fleet(1)
+@fleet_caches.cache_per_topology(1)
 def link_ranks(fleet: topologies.Topology) -> slowdowns.Ints:
     """Rank the nodes by the bandwidth between two of their machine shape. Only equal shapes have equal ranks."""
     pairs = [recordings.on(shape, [shape.gpus] * 2).bandwidth_mb_s for shape in fleet.shapes]
@@ -66,7 +66,7 @@ def unsplit_level(fleet: topologies.Topology, gang: gangs.Gang) -> int:
     return min(fleet.tree.levels.index(best.level), _finest(fleet)) if best else 0
 
 
-@fleet_caches.per_fleet(1024)
+@fleet_caches.cache_per_topology(1024)
 def tightest(fleet: topologies.Topology, gang: gangs.Gang) -> placements.Placement | None:
     """Place all pods of a gang in one domain of the finest possible level of the empty cluster."""
     empty, scoring = snapshots.empty(fleet), _scoring(fleet)
@@ -79,7 +79,7 @@ def tightest(fleet: topologies.Topology, gang: gangs.Gang) -> placements.Placeme
     return None
 
 
-@fleet_caches.per_fleet(1)
+@fleet_caches.cache_per_topology(1)
 def _scoring(fleet: topologies.Topology) -> scorings.Scoring:
     return scorings.compile_scoring(policies.load(policies.DEFAULT), fleet)
 

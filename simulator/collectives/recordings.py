@@ -56,7 +56,9 @@ def guessed_mb_s(fleet: topologies.Topology) -> frozenset[int]:
         for factor in bandwidths.DEFAULT.oversubscription_by_level(fleet.tree)
     }
     for shape in fleet.shapes:
-        rings = set(map(int, np.unique(shape.bandwidth_table))) if shape.gpus <= subsets.DENSE_GPUS else set()
+        rings = (
+            set(map(int, np.unique(shape.all_reduce_bandwidth_table))) if shape.gpus <= subsets.DENSE_GPUS else set()
+        )
         if is_wired(shape.machine):
             known |= rings
         else:
@@ -97,16 +99,21 @@ def on(machine: shapes.NodeShape, filled: Sequence[int], roles: Sequence[gangs.R
     """
     if sum(filled) < 2:
         return UNKNOWN
-    masks = [machine.best(gpus, (1 << machine.gpus) - 1) for gpus in sorted(set(filled))]
-    ring = min((machine.bandwidth(mask) for mask in masks if mask.bit_count() > 1), default=bandwidths.NO_LIMIT)
+    masks = [machine.best_free_gpu_mask(gpus, (1 << machine.gpus) - 1) for gpus in sorted(set(filled))]
+    ring = min((machine.all_reduce_mb_s(mask) for mask in masks if mask.bit_count() > 1), default=bandwidths.NO_LIMIT)
     workers = [role for role in roles if role.request.gpus]
     if sum(role.count for role in workers) > len(filled) and not machine.machine.gpus[0].fabric_id:
         smallest = min(machine.gpus, *(role.request.gpus for role in workers))
-        ring = min(ring, bandwidths.network_bandwidth_of_gpus(machine, machine.best(smallest, (1 << machine.gpus) - 1)))
+        ring = min(
+            ring,
+            bandwidths.network_bandwidth_of_gpus(
+                machine, machine.best_free_gpu_mask(smallest, (1 << machine.gpus) - 1)
+            ),
+        )
     if len(filled) == 1:
         return Recording(ring, 1)
     if machine.machine.gpus[0].fabric_id:
-        link, racks = int(machine.bandwidth_table.max()), math.ceil(len(filled) / catalog.TRAYS_PER_RACK)
+        link, racks = int(machine.all_reduce_bandwidth_table.max()), math.ceil(len(filled) / catalog.TRAYS_PER_RACK)
         if racks == 1:
             return Recording(min(ring, link), 1)
         nics = catalog.TRAYS_PER_RACK * bandwidths.network_bandwidth_of_gpus(machine, masks[0])
@@ -133,7 +140,7 @@ def packed(pods: Sequence[int], gpus: int) -> list[int]:
 
 @functools.cache
 def _shape(kind: str) -> shapes.NodeShape:
-    (shape,), _ = shapes.classify((catalog.build_node_of_model(kind, "recorded"),))
+    (shape,), _ = shapes.group_nodes_by_hardware((catalog.build_node_of_model(kind, "recorded"),))
     return shape
 
 

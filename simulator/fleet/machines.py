@@ -56,7 +56,12 @@ def kind_of(machine: nodes.NodeTopology) -> str:
         return machine.machine
     gpus = tuple(replace(gpu, mig_enabled=False) for gpu in machine.gpus)
     plain = replace(machine, gpus=gpus, links=nodes.Links.STATED)
-    own = wiring.identity(plain)
+    own = wiring.hardware_layout_key(plain)
     return next(
-        (kind for kind in catalog.KINDS if wiring.identity(catalog.build_node_of_model(kind, "kind")) == own), ""
+        (
+            kind
+            for kind in catalog.KINDS
+            if wiring.hardware_layout_key(catalog.build_node_of_model(kind, "kind")) == own
+        ),
+        "",
     )

@@ -109,7 +109,7 @@ def tree_of(
     weights = scoring_policies.effective_gang_weights(gangs)
     row = np.empty(len(fleet.nodes), dtype=np.int64)
     row[np.argsort(fleet.tie)] = np.arange(len(fleet.nodes))
-    by_level = [compiled.domains_at(level) for level in range(len(compiled.levels))]
+    by_level = [compiled.domains_at_level(level) for level in range(len(compiled.levels))]
     (model, model_gpus), runs = speed_prices.number_gpu_models(fleet), broken_domains.group_sibling_nodes(fleet)
     return Tree(
         level=compiled.level.astype(np.int64),
@@ -138,7 +138,7 @@ def tree_of(
         factor=tiers.oversubscription_by_level(compiled),
         crossing=slowdowns.build_slowdown_table(fleet, stated),
         crossing_weight=gang_prices.weight_of_lost_run_time(gangs),
-        joined=fabrics.joined_numbers(fleet),
+        joined=fabrics.merged_multi_node_fabric_indices(fleet),
         unpriced_factor=slowdowns.oversubscription_without_configured_levels(
             fleet, stated, tiers
         ).oversubscription_by_level(compiled),
@@ -171,7 +171,9 @@ def counts_of(fleet: topologies.Topology) -> Counts:
     """Return the counts of the empty fleet."""
     gpus = fleet.gpus.astype(np.int64)
     used = np.zeros_like(speed_prices.number_gpu_models(fleet).gpus_of_model)
-    return Counts(gpus.copy(), fleet.tree.sums(gpus), fleet.tree.sums((gpus > 0).astype(np.int64)), used)
+    return Counts(
+        gpus.copy(), fleet.tree.sum_by_domain(gpus), fleet.tree.sum_by_domain((gpus > 0).astype(np.int64)), used
+    )
 
 
 @jit.inner

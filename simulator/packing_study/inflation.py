@@ -207,7 +207,7 @@ def experiment(
     machines = {node.name: node for node in source.nodes()}
     if len(broken_domains.group_sibling_nodes(fleet := topologies.compile_topology(source)).above) > 1:
         fleet = topologies.compile_topology(fabrics.build_from_domain_paths(machines, dict.fromkeys(machines, ()), ()))
-    equal = dict.fromkeys(filter(None, topologies.shape_models(fleet)), 1.0)
+    equal = dict.fromkeys(filter(None, topologies.first_gpu_model_by_node_shape(fleet)), 1.0)
     chosen = scoring_policies.with_run_time_settings(chosen, scoring_policies.RunTime(gpu_speeds=equal))
     learns = learns and chosen.spec.pods.rule == "opportunity-cost" and not chosen.spec.expected
     return Experiment(fleet, work, chosen, scorings.compile_scoring(chosen, fleet, work.target()).tables, learns)

@@ -83,10 +83,12 @@ def test_the_machine_decides_as_one_that_takes_everything_again(steps):
     quick, thorough = (decision_machine.Machine(scoring_of(FIRST)) for _ in range(2))
     for now, event in enumerate(events_of(steps)):
         done = quick.handle(event, now)
-        with mock.patch.object(topologies, "unchanged_rows", lambda _, machines: np.full(len(machines), -1)):
+        with mock.patch.object(
+            topologies, "previous_rows_of_unchanged_nodes", lambda _, machines: np.full(len(machines), -1)
+        ):
             assert done == thorough.handle(event, now)
         quick.check_invariants()
-        snapshots.compare(quick.snapshot, thorough.snapshot)
+        snapshots.check_same_occupancy(quick.snapshot, thorough.snapshot)
         for row in range(len(quick.snapshot.up)):
             assert (
                 len({tuple(each.gang.name for each in one.placed_gangs.on_node(row)) for one in (quick, thorough)}) == 1
@@ -95,9 +97,9 @@ def test_the_machine_decides_as_one_that_takes_everything_again(steps):
 
 def test_a_grant_on_another_row_is_a_frozen_grant_with_every_field():
     grant = snapshots.Grant(*range(len(fields(snapshots.Grant))))
-    assert grant.on(99) == replace(grant, node=99)
+    assert grant.copy_for_node(99) == replace(grant, node=99)
     with pytest.raises(FrozenInstanceError):
-        grant.on(99).mask = 0
+        grant.copy_for_node(99).mask = 0
 
 
 def logged(folder, steps):

@@ -20,8 +20,8 @@ from scheduler.core.snapshot import wiring
 
 def use_former_links(monkeypatch: pytest.MonkeyPatch) -> None:
     """Direct NVLinks ran a single ring, and the pods on one node could use the links between their GPUs."""
-    today = wiring.wiring
-    monkeypatch.setattr(wiring, "wiring", lambda machine: dataclasses.replace(today(machine), switched=True))
+    today = wiring.build_wiring
+    monkeypatch.setattr(wiring, "build_wiring", lambda machine: dataclasses.replace(today(machine), switched=True))
     monkeypatch.setattr(bandwidths, "bandwidth_between_colocated_pods", lambda *_: bandwidths.NO_LIMIT)
 
 
@@ -30,7 +30,7 @@ def use_former_devices(monkeypatch: pytest.MonkeyPatch) -> None:
 
     Small pods also spared the last two or four free GPUs of a node.
     """
-    today, fastest = wiring.wiring, rings.PodSpeedTables._speed_on_best_free_devices
+    today, fastest = wiring.build_wiring, rings.PodSpeedTables._speed_on_best_free_devices
 
     def without_losses(machine):
         return dataclasses.replace(today(machine), sockets=(), nic_loss=((0,) * len(machine.nics),) * len(machine.gpus))
@@ -49,7 +49,7 @@ def use_former_devices(monkeypatch: pytest.MonkeyPatch) -> None:
     def beside_gpus(fleet, shape, mask, _):
         return bandwidths.network_bandwidth_of_gpus(fleet.shapes[shape], mask)
 
-    monkeypatch.setattr(wiring, "wiring", without_losses)
+    monkeypatch.setattr(wiring, "build_wiring", without_losses)
     monkeypatch.setattr(fragmentation.FragmentationMeasure, "with_single_gpu_pods", lambda measure: measure)
     monkeypatch.setattr(device_choice, "_choose_whole_gpus_with_nics", gpus_first)
     monkeypatch.setattr(device_choice, "_fastest_gpus_in_attribute_group", lambda *_: localities.DeviceChoice())

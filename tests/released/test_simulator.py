@@ -60,7 +60,9 @@ def use_former_prices(monkeypatch: pytest.MonkeyPatch, tray: int) -> None:
     """Undo intended changes: a pod paid for lost bandwidth, and a fixed price for an NVL72 tray whatever the demand."""
     monkeypatch.setattr(tables, "SPEED_SCALE", 1)
     monkeypatch.setattr(
-        subsets.Subsets, "peak_speed", property(lambda own: own.peak_bandwidth.astype(np.int64).clip(0))
+        subsets.GpuSubsetTables,
+        "best_speed_by_count_and_mask",
+        property(lambda own: own.best_bandwidth_by_count_and_mask.astype(np.int64).clip(0)),
     )
     monkeypatch.setattr(machine_demand, "demand_for_mig_nodes", lambda fleet, _: 0)
     monkeypatch.setattr(

@@ -126,7 +126,7 @@ def test_after_all_repairs_everything_is_back(seed: int) -> None:
         if isinstance(item, faults.Incident):
             driven._happen(item)
     assert driven.machine.snapshot.up.all() and not driven.machine.snapshot.failed_gpus.any()
-    assert driven.machine.snapshot.free_gpus == driven.scored.topology.total_gpus
+    assert driven.machine.snapshot.free_gpu_count == driven.scored.topology.total_gpus
     assert not +driven._broken and driven._repairs == 0
 
 

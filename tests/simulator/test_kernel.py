@@ -133,7 +133,7 @@ def test_choices_and_costs_are_the_engine_s(
             both.copy_node(grant.node)
         elif pick % 7 == 0:
             node = pick % len(snapshot.up)
-            snapshot.set_up(node, not snapshot.up[node])
+            snapshot.set_schedulable(node, not snapshot.up[node])
             both.copy_node(node)
         elif (taken := states.place(snapshot, pod, pick)) is not None:
             held.append(taken)

@@ -33,7 +33,7 @@ def status(home: live.Cluster, gang: str, text: str, whole: bool = False) -> Any
 def free_gpus(home: live.Cluster) -> int:
     assert home.scheduler and home.scheduler.loop
     home.scheduler.loop.machine.check_invariants()
-    return home.scheduler.loop.machine.snapshot.free_gpus
+    return home.scheduler.loop.machine.snapshot.free_gpu_count
 
 
 async def event_counts(home: live.Cluster, pod: str) -> dict[str, int]:

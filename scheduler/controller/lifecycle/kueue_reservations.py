@@ -124,13 +124,16 @@ def _suits(held: placements.Placement, asked: gangs.Gang, available: snapshots.S
     fleet = available.topology
     if _devices(held.gang) != _devices(asked) or assigned_domains.find_constraint_violation(fleet, asked, held.grants):
         return False
-    fit = {wanted: node_masks.admitted(fleet, wanted).lasting & available.up for wanted in node_masks.asked_by(asked)}
+    fit = {
+        wanted: node_masks.find_eligible_nodes(fleet, wanted).passing_permanent_constraints & available.up
+        for wanted in node_masks.node_constraints_of_gang(asked)
+    }
     picks = held.choices or (0,) * len(held.grants)
     for (_, role, _), grant, pick, place in zip(
         asked.pods_in_rank_order(), held.grants, picks, _places(asked), strict=False
     ):
         request = (role.request, *role.request.alternatives)[pick]
-        assigned = (node_masks.rows_of(fleet, domain) for domain in (asked.within, place) if domain)
+        assigned = (node_masks.node_rows_of_domain(fleet, domain) for domain in (asked.within, place) if domain)
         if not (fit[request.nodes][grant.node] and all(at and at.start <= grant.node < at.stop for at in assigned)):
             return False
     return True

@@ -84,7 +84,9 @@ class NodeLimits:
         return self._sizes[group]
 
     def has_starting_nodes(self, group: NodeGroup) -> bool:
-        return bool(node_masks.admitted(self.ctx.compiled.topology, group.nodes).selected[self._starting].any())
+        return bool(
+            node_masks.find_eligible_nodes(self.ctx.compiled.topology, group.nodes).selected[self._starting].any()
+        )
 
     def add_limit(self, group: NodeGroup, more: int) -> None:
         """Record that a group does not grow. An empty one has nothing to reclaim, and its pods may just be wrong."""
@@ -145,4 +147,7 @@ def _models_of(gpus: Iterable[Gpu]) -> frozenset[str]:
 def _members(topology: topologies.Topology, group: NodeGroup) -> NDArray[np.bool_]:
     has_gpus = (any(group.accepts_gpu_model(gpu.model.name) for gpu in shape.machine.gpus) for shape in topology.shapes)
     suits = [each or bool(group.accelerators) for each in has_gpus]
-    return node_masks.admitted(topology, group.nodes).lasting & np.array(suits, dtype=np.bool_)[topology.shape]
+    return (
+        node_masks.find_eligible_nodes(topology, group.nodes).passing_permanent_constraints
+        & np.array(suits, dtype=np.bool_)[topology.shape]
+    )

@@ -130,7 +130,7 @@ class OverduePods:
         """
         if not self._late:
             return []
-        chosen = node_masks.of_any_pod(fleet, gang).selected
+        chosen = node_masks.nodes_eligible_for_any_pod(fleet, gang).selected
         late = filter(None, map(self.cache.pod, self._late))
         return [pod for pod in late if pod.node not in fleet.row or chosen[fleet.row[pod.node]]]
 

@@ -134,15 +134,19 @@ def _candidates(ctx: Context, pod: pods.Pod, failed: Mapping[str, int]) -> Itera
     fleet, free = ctx.compiled.topology, ctx.machine.snapshot
     fits = (free.cpu_free >= pod.cpu_milli) & (free.memory_free >= pod.memory_mib) & (free.pods_free > 0)
     for resource, amount in (*pod.resources, *pod.extended):
-        fits &= free.resource_free(resource) >= amount
+        fits &= free.free_amount_by_node(resource) >= amount
     if (own := ctx.cache.plans.set_aside.get(pod.uid, "")) in fleet.row:
         fits[fleet.row[own]] = True
     usable = fits | shared_claims.is_counted(pod, ctx.cache.plans.holders, ctx.cache)
-    usable &= node_masks.admitted(fleet, framework.requiring(pod.nodes, _requirements(ctx, pod))).both
+    usable &= node_masks.find_eligible_nodes(
+        fleet, framework.requiring(pod.nodes, _requirements(ctx, pod))
+    ).passing_all_constraints
     liked = np.zeros(len(fleet.nodes))
     for weight, term in pod.nodes.preferred:
-        liked += weight * node_masks.admitted(fleet, node_constraints.NodeConstraints(terms=(term,))).selected
-    taints = node_masks.labelled(fleet, node_constraints.AVOIDED_TAINTS_LABEL)
+        liked += (
+            weight * node_masks.find_eligible_nodes(fleet, node_constraints.NodeConstraints(terms=(term,))).selected
+        )
+    taints = node_masks.label_values_by_node(fleet, node_constraints.AVOIDED_TAINTS_LABEL)
     avoided = [
         bool(each and node_constraints.should_avoid_taints(each, pod.nodes.tolerations)) for each in taints.values
     ]

@@ -136,7 +136,7 @@ class UnschedulableNodes:
         holding, topology = self.ctx.holding(gang), self.ctx.compiled.topology
         if holding is None:
             return set()
-        suiting = node_masks.of_any_pod(topology, holding.gang).lasting
+        suiting = node_masks.nodes_eligible_for_any_pod(topology, holding.gang).passing_permanent_constraints
         return {topology.nodes[grant.node].name for grant in holding.placement.grants if not suiting[grant.node]}
 
     def _spoilt(self, gang: TrackedGang) -> bool:

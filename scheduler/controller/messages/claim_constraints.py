@@ -28,7 +28,9 @@ def without_attribute(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     topology, store = wait.compiled.topology, wait.cache.store
     pods = {member.role: member.pod for member in wait.workload.members}
     for role in (role for role in gang.roles if role.name in pods):
-        rows = np.flatnonzero(node_masks.admitted(topology, role.request.nodes).selected & (topology.gpus > 0))
+        rows = np.flatnonzero(
+            node_masks.find_eligible_nodes(topology, role.request.nodes).selected & (topology.gpus > 0)
+        )
         nodes = tuple(topology.nodes[row].name for row in rows)
         with contextlib.suppress(needs.RequestError):  # The claim has been deleted since.
             specs = pod_requests.asked(pods[role.name], store["claims"], store["templates"]) if nodes else {}

@@ -179,7 +179,10 @@ def reserved(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     # The admission check's message outlasts the terminating pods.
     ending = map(machine.foreign.grant_charged_to, machine.foreign.terminating) if wait.for_kueue else ()
     if grants := [grant for grant in ending if grant and grant.mask]:
-        suiting = _suiting(machine, gang) * node_masks.of_any_pod(machine.scoring.topology, gang).lasting
+        suiting = (
+            _suiting(machine, gang)
+            * node_masks.nodes_eligible_for_any_pod(machine.scoring.topology, gang).passing_permanent_constraints
+        )
         if any(grant.mask & int(suiting[grant.node]) for grant in grants):
             yield Cause("TerminatingCounted")
 

@@ -102,7 +102,9 @@ def emptiest(
             .pods
         )
         skewed = topology_spread.SpreadCounter(counts, rule.skew)  # the emptiest domains don't set the other limits
-        if refusal.reason is not reasons.Reason.SPREAD and not node_masks.may_use(fleet, gang, skewed.full_domains()):
+        if refusal.reason is not reasons.Reason.SPREAD and not node_masks.is_gang_allowed_in_any_domain(
+            fleet, gang, skewed.full_domains()
+        ):
             continue
         least = skewed.pods_in_emptiest_domain
         empty = (vertex for vertex, pods in counts.items() if pods == least)
@@ -140,7 +142,7 @@ def _of_label(machine: decision_machine.MachineView, gang: gangs.Gang, refusal: 
         for rule in gang.label_rules
         if rule.kind == "even" and rule.label == refusal.get_fact_of_cause("LabelRule", "label")
     ):
-        column = node_masks.compared(machine.snapshot.topology, rule.label)
+        column = node_masks.topology_key_values_by_node(machine.snapshot.topology, rule.label)
         with_capacity = {column.values[code] for code in column.code[_fitting(machine, gang) > 0].tolist()}
         if full := [value for value, _ in sorted(rule.there, key=lambda each: each[1]) if value not in with_capacity]:
             return Cause.from_facts("FullLabelValues", Source.TOPOLOGY_SPREAD, label=rule.label, values=tuple(full))
@@ -174,7 +176,7 @@ def pinned(machine: decision_machine.MachineView, gang: gangs.Gang) -> Cause | N
 
 def _full(machine: decision_machine.MachineView, gang: gangs.Gang, counts: Mapping[int, int], least: int) -> list[int]:
     """Return up to `NAMED` domains that have `least` matching pods and no capacity for any pod of the gang."""
-    held = machine.snapshot.topology.tree.sums(_fitting(machine, gang))
+    held = machine.snapshot.topology.tree.sum_by_domain(_fitting(machine, gang))
     return [vertex for vertex, pods in counts.items() if pods == least and not held[vertex]][:NAMED]
 
 

@@ -306,7 +306,9 @@ def _on_its_nodes(
     """Return the gangs in `others` with a pod on a node that `gang` may use. With `up`, only schedulable nodes count."""
     if not (others := list(others)):
         return []
-    usable = node_masks.of_any_pod(machine.scoring.topology, gang).both & (machine.snapshot.up if up else True)
+    usable = node_masks.nodes_eligible_for_any_pod(machine.scoring.topology, gang).passing_all_constraints & (
+        machine.snapshot.up if up else True
+    )
     return [each.gang for each in others if any(usable[grant.node] for grant in each.placement.grants)]
 
 

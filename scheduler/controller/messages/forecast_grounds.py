@@ -26,9 +26,11 @@ def founded(state: state_views.StateView, waiting: Iterable[str], ending: Mappin
 
     def has_grounds(name: str) -> bool:
         gang = state.queue.waiting[name].gang
-        asked = node_masks.asked_by(gang)
+        asked = node_masks.node_constraints_of_gang(gang)
         if asked not in judged:
-            judged[asked] = int(lead[node_masks.of_any_pod(fleet, gang).lasting].sum()) >= 0
+            judged[asked] = (
+                int(lead[node_masks.nodes_eligible_for_any_pod(fleet, gang).passing_permanent_constraints].sum()) >= 0
+            )
         return judged[asked]
 
     return set(filter(has_grounds, waiting))

@@ -26,7 +26,7 @@ wording.define(
 def in_mig_mode(wait: waits.Wait) -> Iterator[Cause]:
     """Report the GPUs that would suit a gang if they were not in MIG mode, on nodes that have the rest of a pod's request."""
     gang, scoring = wait.workload.gang, wait.machine.scoring
-    if gang is None or not demands.has_mig_mode(scoring.topology):
+    if gang is None or not demands.has_gpu_fixed_in_mig_mode(scoring.topology):
         return
     snapshot = (
         node_capacity.empty_cluster_snapshot(scoring.topology) if wait.refusal.permanent else wait.machine.snapshot
@@ -50,7 +50,9 @@ def shared_otherwise(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     snapshot = wait.machine.snapshot
     for pod in (role.request for role in gang.roles if role.request.kind is requests.RequestKind.SHARE):
         usable = device_capacity.eligible_gpu_matrix(wait.machine.scoring.compile_request(pod), snapshot.topology.width)
-        barred = usable & (snapshot.gpu_free >= pod.gpu_milli) & (snapshot.free_for(pod.sharing) == 0)
+        barred = (
+            usable & (snapshot.gpu_free >= pod.gpu_milli) & (snapshot.free_milli_for_sharing_mode(pod.sharing) == 0)
+        )
         if barred.any():
             yield Cause.from_facts(
                 "OtherSharingMode", count=int(barred.sum()), mode=pod.sharing or "default time slices"

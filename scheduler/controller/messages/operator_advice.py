@@ -61,9 +61,9 @@ def idle_drivers(wait: waits.Wait) -> Iterator[Cause]:
         return
     members = (each.pod for each in wait.workload.members)
     executor = next((pod for pod in members if any(each.is_executor(pod) for each in operators.registry().all)), None)
-    if executor is None or (there := node_masks.rows_of(fleet, refusal.nearest)) is None:
+    if executor is None or (there := node_masks.node_rows_of_domain(fleet, refusal.nearest)) is None:
         return
-    usable = node_masks.admitted(fleet, executor.nodes).lasting[there]
+    usable = node_masks.find_eligible_nodes(fleet, executor.nodes).passing_permanent_constraints[there]
     nodes = (node for node, is_usable in zip(fleet.nodes[there], usable, strict=True) if is_usable)
     running = [pod for node in nodes for pod in cache.indexed.on_node(node.name)]
     if of_gpus and any(pod.has_devices and not (pod.finished or _is_idle_driver(cache, pod)) for pod in running):

@@ -101,6 +101,7 @@ def _is_missing(fleet: topologies.Topology, pod: pods.Pod, label: str) -> bool:
     """Return whether some node is excluded for the pod only because it lacks `label`."""
     others = tuple(each for each in pod.nodes.selector if each != node_constraints.Requirement(label, "Exists"))
     without, selected = (
-        node_masks.admitted(fleet, replace(pod.nodes, selector=each)).selected for each in (others, pod.nodes.selector)
+        node_masks.find_eligible_nodes(fleet, replace(pod.nodes, selector=each)).selected
+        for each in (others, pod.nodes.selector)
     )
     return bool((without & ~selected).any())

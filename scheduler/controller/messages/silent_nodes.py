@@ -47,7 +47,7 @@ def without_devices(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     live, topology = wait.cache.live, wait.compiled.topology
     if all(role.request.kind is requests.RequestKind.CPU for role in gang.roles):
         return
-    selected = node_masks.of_any_pod(topology, gang).selected
+    selected = node_masks.nodes_eligible_for_any_pod(topology, gang).selected
     # These nodes advertise a resource that the webhook converts to claims, so they look free to the user.
     offers = () if any(member.pod.plugin_devices for member in wait.workload.members) else _offers(live, topology)
     plugged = {topology.nodes[row].name: resource for row, resource in offers if selected[row]}
@@ -69,7 +69,7 @@ def _selected_in_vain(live: fleet.Fleet, topology: topologies.Topology, gang: ga
     partitions.
     """
     for role in (role for role in gang.roles if role.request.gpus):
-        selected = node_masks.admitted(topology, role.request.nodes).selected
+        selected = node_masks.find_eligible_nodes(topology, role.request.nodes).selected
         nodes = tuple(filter(live.node, (topology.nodes[row].name for row in np.flatnonzero(selected))))
         if nodes and not topology.gpus[selected].any():
             yield Cause.from_facts("SelectedWithoutGPUs", nodes=nodes)

@@ -59,13 +59,16 @@ def _of_roles(wait: waits.Wait, roles: Sequence[gangs.Role], required: str, node
     roles = [
         role for role in roles if role.request.kind is requests.RequestKind.WHOLE and not role.request.alternatives
     ]
-    needed, usable = sum(role.count * role.request.gpus for role in roles), tree.sums(_usable_gpus(wait, roles))
+    needed, usable = (
+        sum(role.count * role.request.gpus for role in roles),
+        tree.sum_by_domain(_usable_gpus(wait, roles)),
+    )
     if usable[0] < needed:
         return
     if node is not None:
         if usable[tree.ancestor[level][node]] < needed:
             yield Cause.from_facts("OwnDomainTooSmall", level=required)
-    elif not wait.cache.admission.autoscaler and usable[tree.domains_at(level)].max(initial=0) < needed:
+    elif not wait.cache.admission.autoscaler and usable[tree.domains_at_level(level)].max(initial=0) < needed:
         yield Cause.from_facts("DomainsTooSmall", level=required)
 
 

@@ -97,7 +97,10 @@ def of_waiting(wait: waits.Wait) -> Iterator[Cause]:
         return
     if gang is not None and (compiled.closed or compiled.closed_gpus_at):
         row = compiled.topology.row
-        masks = [node_masks.admitted(compiled.topology, each).selected for each in node_masks.asked_by(gang)]
+        masks = [
+            node_masks.find_eligible_nodes(compiled.topology, each).selected
+            for each in node_masks.node_constraints_of_gang(gang)
+        ]
         yield from _of_nodes(wait, gang, selected_by(gang, compiled))
         yield from _of_gpus(wait, (at for at in compiled.closed_gpus_at if any(mask[row[at[0]]] for mask in masks)))
     yield from _ignored(compiled)
@@ -106,7 +109,10 @@ def of_waiting(wait: waits.Wait) -> Iterator[Cause]:
 def selected_by(gang: gangs.Gang, compiled: fleet.Compiled) -> list[str]:
     """Return the nodes with GPUs that a gang selects, but that are unschedulable for it."""
     topology, row = compiled.topology, compiled.topology.row
-    selected = {each: node_masks.admitted(topology, each).selected for each in node_masks.asked_by(gang)}
+    selected = {
+        each: node_masks.find_eligible_nodes(topology, each).selected
+        for each in node_masks.node_constraints_of_gang(gang)
+    }
     return [
         node
         for node in compiled.closed
@@ -152,7 +158,7 @@ def _of_nodes(wait: waits.Wait, gang: gangs.Gang, closed: Sequence[str]) -> Iter
         cure = remedy(own or nodes, kind, wait.machine, live)
         if kind in (Exclusion.NOT_READY, Exclusion.NO_DEVICES) and are_starting(wait, own or nodes):
             cure = STARTING
-        if kind is Exclusion.CORDONED and all(map(_has_only_wildcard, node_masks.asked_by(gang))):
+        if kind is Exclusion.CORDONED and all(map(_has_only_wildcard, node_masks.node_constraints_of_gang(gang))):
             cure += f", or tolerate {node_constraints.CORDON} by its key"
         if not own:
             yield Cause.from_facts("OtherNodesUnschedulable", nodes=nodes, why=why, kind=kind, cure=cure, only="")
@@ -226,11 +232,11 @@ def _fits_with(wait: waits.Wait, gang: gangs.Gang, nodes: Sequence[str]) -> bool
         return False
     free = machine.capacity.free_capacity_for(gang, wait.loans).copy()
     for row in rows:
-        free.set_up(row, True)
+        free.set_schedulable(row, True)
     if entry is not None:
         return placing.has_capacity(machine, free, probes.PlacementProbe(machine, entry.gang, entry).effective_request)
     # The running pods may tie the gang to the domain that its rejection names.
-    domain = node_masks.rows_of(topology, refusal.nearest) or slice(None)
+    domain = node_masks.node_rows_of_domain(topology, refusal.nearest) or slice(None)
     within = np.intersect1d(rows, np.arange(len(topology.nodes))[domain])
     demands = (machine.scoring.compile_request(role.request) for role in gang.roles)
     return any(node_capacity.count_fitting_pods_by_node(free, pod)[within].any() for pod in demands)

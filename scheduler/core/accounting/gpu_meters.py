@@ -205,7 +205,7 @@ class Meter:
             self._stale.update(before.topology.nodes[row].name for row in rows)
             self._version = before.version
         if after is not before:
-            self._stale |= topologies.changed_nodes(before.topology, after.topology)
+            self._stale |= topologies.changed_node_names(before.topology, after.topology)
             self._snapshot, self._version = after, 0
             self._mark_changed_nodes_stale()
 
@@ -306,7 +306,7 @@ class Meter:
         return rates
 
 
-@fleet_caches.per_fleet(8192)
+@fleet_caches.cache_per_topology(8192)
 def _cached_gpu_masks_by_model(fleet: topologies.Topology, row: int) -> Mapping[str, int]:
     return _gpu_masks_by_model(fleet.nodes[row])
 

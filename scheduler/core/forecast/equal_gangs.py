@@ -83,7 +83,9 @@ def find_fitting_copies(machine: decision_machine.MachineView, gang: gangs.Gang)
         machine.queue.find_request_group(gang, lasts_s),
     )
     return _count_fitting_copies(
-        machine, asked, is_known_not_to_fit=refused is not None and refused.is_still_refused(machine.snapshot.free_gpus)
+        machine,
+        asked,
+        is_known_not_to_fit=refused is not None and refused.is_still_refused(machine.snapshot.free_gpu_count),
     )
 
 
@@ -187,5 +189,5 @@ def _would_next_pass_change_nothing(machine: decision_machine.MachineView) -> bo
         machine, now
     ) or quota != reserved_quotas.compute_needed_reservations(machine):
         return False
-    open_ = (group.first_entry() for _, _, group in queue.heads_of_groups_that_may_fit(machine.snapshot.free_gpus))
+    open_ = (group.first_entry() for _, _, group in queue.heads_of_groups_that_may_fit(machine.snapshot.free_gpu_count))
     return not any(entry is not None and exclusions.has_unreserved_quota(machine, entry) for entry in open_)

@@ -134,7 +134,7 @@ def extrapolate_start_times(future: futures.QueueSimulation, overtaking: float) 
 def _queue_key_of_gang(machine: decision_machine.MachineView, gang: gangs.Gang) -> Hashable:
     """Return a key that is equal for gangs which compete for the same GPUs: by tenant, models and node selection."""
     models = frozenset((role.request.gpu_models, role.request.mig) for role in gang.roles)
-    nodes = frozenset((each.selector, each.terms) for each in node_masks.asked_by(gang))
+    nodes = frozenset((each.selector, each.terms) for each in node_masks.node_constraints_of_gang(gang))
     return gang.tenant if machine.ledger.quotas else "", models, nodes
 
 

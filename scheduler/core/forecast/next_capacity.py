@@ -85,7 +85,7 @@ def could_waiting_gang_take_capacity(machine: decision_machine.MachineView, open
     able = {
         id(entry.request_group): entry.gang
         for entry in waiting
-        if entry.request_group.whole_gpus <= opening.free.free_gpus
+        if entry.request_group.whole_gpus <= opening.free.free_gpu_count
     }
     if starving or not able:
         return starving

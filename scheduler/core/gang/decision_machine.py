@@ -97,7 +97,7 @@ class Machine(machine_state.MachineState):
         freed |= self._apply_event(event, now)
         calendars.update_bookings_after_event(self, event, free_gpus)
         if freed:
-            self.queue.unblock_groups_that_may_fit(self.snapshot.free_gpus)
+            self.queue.unblock_groups_that_may_fit(self.snapshot.free_gpu_count)
         if replica_handovers.defer_pass_if_handover_open(self):
             return self.outbox.emitted
         if self.backlog is not None:

@@ -622,11 +622,11 @@ class MachineState:
             if not placed.gang.min_pods_to_start <= len(placed.placement.grants) <= placed.gang.size:
                 raise snapshots.InvariantError(f"gang {placed.gang.name} holds part of itself")
             for grant in placed.placement.grants:
-                fresh.hold(grant)
+                fresh.take_allowing_overcommit(grant)
         self.capacity.health.apply_outages_to_snapshot(fresh)
         for grant in self.foreign.all_charged_grants():
-            fresh.hold(grant)
-        snapshots.compare(self.snapshot, fresh)
+            fresh.take_allowing_overcommit(grant)
+        snapshots.check_same_occupancy(self.snapshot, fresh)
         used: dict[str, int] = {}
         hidden = (each.gang for each in self.gang_history.hidden_gangs.values())
         for counted in (*(placed.gang_with_allocated_pods_only() for placed in self.placed_gangs), *hidden):

@@ -107,7 +107,7 @@ class BandwidthTables:
     ring, nic : ndarray of int64
         ``[start[layout] + mask]``: bandwidth of the best ring inside, and of the NICs beside the mask.
     socket_loss : ndarray of int64
-        ``[start[layout] + mask]``: see `Subsets.socket_loss`.
+        ``[start[layout] + mask]``: see `GpuSubsetTables.cross_socket_loss_by_mask`.
     dense : ndarray of bool, shape (S,)
         False for layouts with too many GPUs for tables; `BandwidthTables` has no valid entries for them.
     link : ndarray of int64, shape (S,)
@@ -142,7 +142,9 @@ def build_bandwidth_tables(fleet: topologies.Topology, rule: scoring_policies.De
             if tabulated
             else np.zeros(0, dtype=np.int64)
         )
-        rings.append(hardware_layout.bandwidth_table.astype(np.int64) if tabulated else np.zeros(0, dtype=np.int64))
+        rings.append(
+            hardware_layout.all_reduce_bandwidth_table.astype(np.int64) if tabulated else np.zeros(0, dtype=np.int64)
+        )
         nics.append(
             _tabulate_network_bandwidths(
                 hardware_layout.tables, hardware_layout.gpus, *_network_speed_and_nic_presence(hardware_layout)
@@ -157,12 +159,12 @@ def build_bandwidth_tables(fleet: topologies.Topology, rule: scoring_policies.De
         ring=np.concatenate([*rings, TABLE_SENTINEL]),
         nic=np.concatenate([*nics, TABLE_SENTINEL]),
         socket_loss=np.concatenate(
-            [*(each.tables.socket_loss for each in compress(fleet.shapes, dense)), TABLE_SENTINEL]
+            [*(each.tables.cross_socket_loss_by_mask for each in compress(fleet.shapes, dense)), TABLE_SENTINEL]
         ),
         start=_concatenation_offsets(rings),
         dense=dense,
-        link=np.array([int(s.bandwidth_table.max(initial=0)) for s in fleet.shapes], dtype=np.int64),
-        fabric=fabrics.fabric_numbers(fleet),
+        link=np.array([int(s.all_reduce_bandwidth_table.max(initial=0)) for s in fleet.shapes], dtype=np.int64),
+        fabric=fabrics.nvlink_fabric_index_by_node(fleet),
     )
 
 
@@ -219,7 +221,7 @@ def predict_gang_bandwidths(  # noqa: PLR0913
     outside = np.full(len(starts), NO_LIMIT, dtype=np.int64)
     if (count > 1).any():
         if as_one_fabric:
-            table = replace(table, fabric=fabrics.joined_numbers(snapshot_fleet))
+            table = replace(table, fabric=fabrics.merged_multi_node_fabric_indices(snapshot_fleet))
         outside = _inter_node_bandwidths(snapshot_fleet, table, tiers, nodes, np.where(used, nic, -1), starts)
     answer = np.where(count > 1, np.minimum(inside, outside), inside)
     return np.where(total > 1, answer, 0)
@@ -248,7 +250,7 @@ def _inter_node_bandwidths(
     first = np.searchsorted(gang, np.arange(len(starts)))
     last = np.searchsorted(gang, np.arange(len(starts)), side="right") - 1
     factor = tiers.oversubscription_by_level(fleet.tree)[
-        fleet.tree.common_level(nodes[np.minimum(first, len(nodes) - 1)], nodes[last])
+        fleet.tree.lowest_common_domain_levels(nodes[np.minimum(first, len(nodes) - 1)], nodes[last])
     ]
     network = 1000 * np.minimum(slowest, NO_LIMIT // 1000) // factor
     staged = (parts > 1) & (parts <= last - first)
@@ -271,7 +273,7 @@ def bandwidth_between_colocated_pods(fleet: topologies.Topology, grants: Sequenc
     NVLink fabric (``ncclTopoCheckP2p`` in its paths.cc). `predict_gang_bandwidths` leaves this out, so placements are still ranked by
     their links. Pods that share the host's namespaces and devices can use those.
     """
-    pods, fabric = Counter(grant.node for grant in grants if grant.mask), fabrics.fabric_numbers(fleet)
+    pods, fabric = Counter(grant.node for grant in grants if grant.mask), fabrics.nvlink_fabric_index_by_node(fleet)
     layout_indices = {node: int(fleet.shape[node]) for node, count in pods.items() if count > 1 and fabric[node] < 0}
     isolated = {
         (layout_indices[each.node], each.mask, each.nic_mask)
@@ -301,14 +303,16 @@ def _look_up_ring_and_nic_bandwidths(
     return ring, nic
 
 
-@fleet_caches.per_fleet(1 << 14)
+@fleet_caches.cache_per_topology(1 << 14)
 def _compute_untabulated_bandwidths(fleet: topologies.Topology, layout_index: int, mask: int) -> tuple[int, int]:
     """Compute the ring collective and NIC bandwidth of a set of GPUs, on a node type too large for lookup tables."""
-    return fleet.shapes[layout_index].bandwidth(mask), network_bandwidth_of_gpus(fleet.shapes[layout_index], mask)
+    return fleet.shapes[layout_index].all_reduce_mb_s(mask), network_bandwidth_of_gpus(fleet.shapes[layout_index], mask)
 
 
 @lru_cache(maxsize=256)
-def _tabulate_network_bandwidths(tables: subsets.Subsets, gpus: int, network_mb_s: int, has_working_nic: bool) -> Ints:
+def _tabulate_network_bandwidths(
+    tables: subsets.GpuSubsetTables, gpus: int, network_mb_s: int, has_working_nic: bool
+) -> Ints:
     """Tabulate, for every subset of a node's GPUs, the bandwidth at which those GPUs reach other nodes.
 
     The cache is keyed by `tables`, because a `NodeShape` is recreated whenever its first node changes.
@@ -324,7 +328,7 @@ def network_bandwidth_of_gpus(hardware_layout: shapes.NodeShape, mask: int) -> i
     return _compute_network_bandwidth(hardware_layout.tables, *_network_speed_and_nic_presence(hardware_layout), mask)
 
 
-@fleet_caches.per_fleet(1 << 14)
+@fleet_caches.cache_per_topology(1 << 14)
 def _bandwidth_through_nics(fleet: topologies.Topology, layout_index: int, mask: int, nics: int) -> int:
     """Return the bandwidth at which the GPUs of a mask reach other nodes through the NICs of the mask `nics`."""
     machine, wires, total = fleet.shapes[layout_index].machine, fleet.shapes[layout_index].tables.wires, 0
@@ -359,17 +363,19 @@ def _network_speed_and_nic_presence(hardware_layout: shapes.NodeShape) -> tuple[
     return hardware_layout.machine.network_mb_s, linked
 
 
-def _compute_network_bandwidth(tables: subsets.Subsets, network_mb_s: int, has_working_nic: bool, mask: int) -> int:
+def _compute_network_bandwidth(
+    tables: subsets.GpuSubsetTables, network_mb_s: int, has_working_nic: bool, mask: int
+) -> int:
     """Return the MB/s at which the GPUs of a mask reach other nodes.
 
     A configured speed per GPU takes precedence over that of the NICs. Without either, `HOST_NETWORK_MB_S` is assumed.
     """
     if network_mb_s:
         return mask.bit_count() * min(network_mb_s, *tables.wires.slot_mbps)
-    return tables.nic_bandwidth(mask) if has_working_nic or not mask else HOST_NETWORK_MB_S
+    return tables.inter_node_mb_s(mask) if has_working_nic or not mask else HOST_NETWORK_MB_S
 
 
-@fleet_caches.per_fleet(1)
+@fleet_caches.cache_per_topology(1)
 def nodes_with_unknown_links(fleet: topologies.Topology) -> NDArray[np.bool_]:
     """Return for each node whether the links between its GPUs are unknown."""
     return np.array(
@@ -414,7 +420,7 @@ def choose_gpu_masks_by_node(
 def _tabulate_gpu_choices(fleet: topologies.Topology, gpus: int, rule: scoring_policies.DeviceRule, row: int) -> Ints:
     """Tabulate which GPUs pods would get on one node type, for every GPU count and set of free GPUs, as a flat array."""
     if rule == "best-subset":
-        return fleet.shapes[row].best_table.astype(np.int64).ravel()
+        return fleet.shapes[row].best_gpu_mask_table.astype(np.int64).ravel()
     table = np.zeros((gpus + 1, 1 << gpus), dtype=np.int64)
     for free in range(1 << gpus):
         mask = 0

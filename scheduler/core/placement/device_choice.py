@@ -110,7 +110,7 @@ def choose_devices_for_role(
         ]
         for row, count, free_gpus in set(keys)
     }
-    return tuple([grant.on(node) for node, key in zip(nodes, keys, strict=True) for grant in alike[key]])
+    return tuple([grant.copy_for_node(node) for node, key in zip(nodes, keys, strict=True) for grant in alike[key]])
 
 
 def _choose_whole_gpus_with_nics(
@@ -146,7 +146,7 @@ def divide_gpus_among_pods(
 
 @lru_cache(maxsize=1 << 16)  # Not keyed by the layout, which is recreated whenever its first node changes.
 def _divide_gpus_cached(
-    tables: subsets.Subsets, gpus: int, count: int, free: int, rule: scoring_policies.DeviceRule
+    tables: subsets.GpuSubsetTables, gpus: int, count: int, free: int, rule: scoring_policies.DeviceRule
 ) -> GpusByPod:
     """Do the work of `divide_gpus_among_pods`, and cache the result."""
     if free.bit_count() < gpus * count:
@@ -154,7 +154,7 @@ def _divide_gpus_cached(
     if rule == "first-fit":
         return tuple((mask, ()) for mask in _first_fit_gpu_masks(free, gpus, count))
     if gpus == 1:
-        return tuple((1 << index, ()) for index in tables.ring(tables.best_of(count, free)))
+        return tuple((1 << index, ()) for index in tables.gpus_in_ring_order(tables.best_free_gpu_mask(count, free)))
     return tuple(
         (mask, _gpu_ring_order(tables, mask))
         for mask, _ in localities.choose_fastest_devices(tables, gpus, 0, count, free, 0).parts
@@ -165,7 +165,11 @@ def choose_combined_gpu_mask(
     hardware_layout: shapes.NodeShape, gpus: int, free: int, rule: scoring_policies.DeviceRule
 ) -> int:
     """Return the bitmask of the `gpus` GPUs that a node's pods would get from `free`, all together."""
-    return hardware_layout.best(gpus, free) if rule == "best-subset" else _first_fit_gpu_masks(free, gpus, 1)[0]
+    return (
+        hardware_layout.best_free_gpu_mask(gpus, free)
+        if rule == "best-subset"
+        else _first_fit_gpu_masks(free, gpus, 1)[0]
+    )
 
 
 def _first_fit_gpu_masks(free: int, gpus: int, count: int) -> list[int]:
@@ -174,9 +178,9 @@ def _first_fit_gpu_masks(free: int, gpus: int, count: int) -> list[int]:
     return [sum(1 << i for i in indices[p * gpus : (p + 1) * gpus]) for p in range(count)]
 
 
-def _gpu_ring_order(tables: subsets.Subsets, mask: int) -> tuple[int, ...]:
+def _gpu_ring_order(tables: subsets.GpuSubsetTables, mask: int) -> tuple[int, ...]:
     """Return the GPUs of a bitmask in the order of their fastest ring for collectives, or () if that order is ascending."""
-    ring = tables.ring(mask)
+    ring = tables.gpus_in_ring_order(mask)
     return () if list(ring) == sorted(ring) else ring
 
 
@@ -193,7 +197,7 @@ def _choose_gpus_for_shares(
     gpu: int,
 ) -> list[tuple[int, tuple[int, ...]]]:
     """Choose a GPU for each of `count` pods that request a fraction of one. The preselected `gpu` is only for the first."""
-    free: list[int] = snapshot.free_for(pod.request.sharing, node).tolist()
+    free: list[int] = snapshot.free_milli_for_sharing_mode(pod.request.sharing, node).tolist()
     suits = [g for g in range(len(free)) if int(pod.eligible[node]) >> g & 1]
     parts: list[tuple[int, tuple[int, ...]]] = []
     hardware_layout, free_nics = (
@@ -211,7 +215,7 @@ def _choose_gpus_for_shares(
         else:
             loss = localities.nic_distance_loss_by_gpu(hardware_layout.tables, pod.nics, free_nics)
             *_, chosen = min((loss[g] >= distance_losses.NIC_ON_OTHER_SOCKET, free[g], loss[g], g) for g in fitting)
-        free_nics ^= hardware_layout.nics(1 << chosen, pod.nics, free_nics)
+        free_nics ^= hardware_layout.best_free_nic_mask(1 << chosen, pod.nics, free_nics)
         free[chosen] -= pod.gpu_milli
         parts.append((1 << chosen, ()))
         gpu = -1
@@ -232,7 +236,7 @@ def _choose_gpus_for_multipart_requests(
     """
     hardware_layout, free, eligible = (
         _hardware_layout_of_node(snapshot, node),
-        snapshot.free_for(pod.request.sharing, node).tolist(),
+        snapshot.free_milli_for_sharing_mode(pod.request.sharing, node).tolist(),
         int(pod.eligible[node]),
     )
     liked = [g for g in range(len(free)) if eligible >> g & 1 and free[g] >= pod.gpu_milli]
@@ -240,7 +244,7 @@ def _choose_gpus_for_multipart_requests(
     if whole and len(liked) >= pod.gpus * count:
         usable, nics = _union_of_masks(1 << g for g in liked), _free_eligible_nic_mask(snapshot, pod, node)
         best = localities.choose_fastest_devices(hardware_layout.tables, pod.gpus, pod.nics, count, usable, nics).gpus
-        liked = list(dict.fromkeys((*hardware_layout.ring(best), *liked)))
+        liked = list(dict.fromkeys((*hardware_layout.gpus_in_ring_order(best), *liked)))
     else:
         liked.sort(key=lambda g: (g != gpu, 0 if rule == "first-fit" else free[g]))
     wishes = [[g for g in liked if int(suiting[node]) >> g & 1] for gpus, suiting in pod.parts for _ in range(gpus)]
@@ -268,7 +272,9 @@ def _choose_mig_devices(
     for _ in range(count):
         loss = localities.nic_distance_loss_by_gpu(hardware_layout.tables, pod.nics, free_nics)
         partitions_by_pod.append(_allocate_mig_slices(hardware_layout, pod.gpus, used, layouts, rule, loss))
-        free_nics ^= hardware_layout.nics(_gpu_mask_of_partitions(partitions_by_pod[-1]), pod.nics, free_nics)
+        free_nics ^= hardware_layout.best_free_nic_mask(
+            _gpu_mask_of_partitions(partitions_by_pod[-1]), pod.nics, free_nics
+        )
     if devices.PROFILE_SEPARATOR in pod.request.mig:
         partitions_by_pod = [
             _split_combined_partitions(hardware_layout, pod.request.mig, instances) for instances in partitions_by_pod
@@ -294,7 +300,11 @@ def _choose_under_attribute_constraints(
     snapshot: snapshots.Snapshot, pod: demands.Demand, node: int, count: int, rule: scoring_policies.DeviceRule
 ) -> list[snapshots.Grant]:
     """Choose devices on a node for `count` pods with ``matchAttribute`` or ``distinctAttribute`` constraints, in turn."""
-    work, given, apart = snapshot.copy(), [], pod.groups is not None and pod.groups.parts_kinds
+    work, given, apart = (
+        snapshot.copy(),
+        [],
+        pod.groups is not None and pod.groups.requires_distinct_across_gpus_and_nics,
+    )
     for left in range(count, 0, -1):
         if apart:
             parts = tuple(_allocate_from_distinct_groups(work, pod, node, rule))
@@ -342,7 +352,9 @@ def _allocate_from_distinct_groups(
         parts.append(replace(choose_devices_on_node(work, there, node, 1, rule)[0], pods=0))
     mask, free = _union_of_masks(part.mask for part in parts), _free_eligible_nic_mask(work, pod, node)
     nics = (
-        _hardware_layout_of_node(work, node).nics(mask, 1, free & int(pod.groups.nics[layout_index, group]))
+        _hardware_layout_of_node(work, node).best_free_nic_mask(
+            mask, 1, free & int(pod.groups.nics[layout_index, group])
+        )
         for group in of_nics
     )
     for part in (*parts, snapshots.Grant(node, nic_mask=_union_of_masks(nics), pods=0)):
@@ -364,7 +376,9 @@ def _choose_distinct_attribute_groups(
     order = np.argsort(-(gpus + nics)[0], kind="stable").tolist()
     assert pod.groups is not None
     free, members = _free_eligible_nic_mask(work, pod, node), pod.groups.nics[int(work.topology.shape[node])].tolist()
-    by_grade = sorted(order, key=lambda group: _hardware_layout_of_node(work, node).nic_grade(free & members[group]))
+    by_grade = sorted(
+        order, key=lambda group: _hardware_layout_of_node(work, node).best_free_nic_grade(free & members[group])
+    )
     for of_gpus in combinations([group for group in order if gpus[0, group]], pod.gpus) if pods else ():
         for of_nics in combinations([group for group in by_grade if nics[0, group] and group not in of_gpus], pod.nics):
             left = gpus - np.isin(every, of_gpus), nics - np.isin(every, of_nics)
@@ -403,7 +417,8 @@ def _allocate_constrained_device_sets(
         usable = [free_nics & members for members in pod.groups.nics[int(work.topology.shape[node])].tolist()]
         best = {group: _fastest_gpus_in_attribute_group(work, pod, node, group, rule) for _, group in able}
         *_, group = min(
-            (hardware_layout.nic_grade(usable[group]), -best[group].speed, sets, group) for sets, group in able
+            (hardware_layout.best_free_nic_grade(usable[group]), -best[group].speed, sets, group)
+            for sets, group in able
         )
         mask, nics = 0, 0
         part = snapshots.Grant(node, pods=0)
@@ -414,7 +429,7 @@ def _allocate_constrained_device_sets(
             part = replace(choose_devices_on_node(work, one_set, node, min(pods, capacity[group]), rule)[0], pods=0)
             mask = part.mask
         if wanted.nics and pod.nics:
-            nics = hardware_layout.nics(mask, pod.nics // turns, usable[group])
+            nics = hardware_layout.best_free_nic_mask(mask, pod.nics // turns, usable[group])
         if wanted.distinct:
             used.add(group)
         numa = int(pod.groups.numa[int(work.topology.shape[node]), group])
@@ -504,7 +519,7 @@ def _choose_nearest_nics(
     hardware_layout, free = _hardware_layout_of_node(snapshot, node), _free_eligible_nic_mask(snapshot, pod, node)
     dealt = []
     for mask in masks:
-        nics = hardware_layout.nics(mask, pod.nics, free)
+        nics = hardware_layout.best_free_nic_mask(mask, pod.nics, free)
         if not nics:
             raise snapshots.InvariantError(f"fewer than {pod.nics} NICs are left on node {node}")
         free ^= nics
@@ -514,4 +529,4 @@ def _choose_nearest_nics(
 
 def _free_eligible_nic_mask(snapshot: snapshots.Snapshot, pod: demands.Demand, node: int) -> int:
     """Return the mask of the free NICs of a node that suit a pod."""
-    return int(pod.suiting_nics(snapshot.nic_mask, slice(node, node + 1))[0])
+    return int(pod.free_matching_nic_masks(snapshot.nic_mask, slice(node, node + 1))[0])

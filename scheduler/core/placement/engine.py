@@ -247,7 +247,7 @@ def _place_standalone_pod(
         and wanted.gpus > 1
         and not bandwidths.nodes_with_unknown_links(fleet)[choice.node]
     ):
-        mb_s = fleet.shapes[int(fleet.shape[choice.node])].bandwidth(grants[0].mask)
+        mb_s = fleet.shapes[int(fleet.shape[choice.node])].all_reduce_mb_s(grants[0].mask)
     cost = (("cost", choice.cost),)  # `explanations.explain_placement` breaks the cost down into terms.
     node, assumed = fleet.nodes[choice.node].name, bandwidths.are_links_assumed(fleet, grants)
     return placements.Placement(gang, grants, node, fleet.tree.levels[-1], mb_s, cost, links_assumed=assumed)

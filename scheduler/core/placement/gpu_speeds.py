@@ -45,7 +45,7 @@ GENERATIONS = {"7.0": "V100", "7.5": "T4", "8.0": "A100", "8.6": "A40", "8.9": "
 """By compute capability, the model whose speed is assumed for a product without figures of its own."""
 
 
-@fleet_caches.per_fleet(16)
+@fleet_caches.cache_per_topology(16)
 def relative_speed_by_node(fleet: topologies.Topology, stated: ConfiguredSpeeds = ()) -> Ints:
     """Return the speed of each node's first GPU, in thousandths of the cluster's fastest model, or 0 if it is unknown."""
     models = [

@@ -165,13 +165,13 @@ def pod_weights_of_gang(gang: gangs.Gang, fleet: topologies.Topology) -> Weights
     return tuple((kind, NEW_POD_WEIGHT * min(count, MAX_PODS)) for kind, count in kinds if kind and count)
 
 
-@fleet_caches.per_fleet(256)
+@fleet_caches.cache_per_topology(256)
 def _pod_kind_of_request(fleet: topologies.Topology, pod: requests.PodRequest) -> Kind | None:
     """Reduce a request to its kind. Node selectors and taints count by the GPU models that they leave."""
-    allowed = node_masks.admitted(fleet, pod.nodes).lasting
+    allowed = node_masks.find_eligible_nodes(fleet, pod.nodes).passing_permanent_constraints
     capacity = _mig_capacity_by_node(pod, fleet) if pod.mig else fleet.gpus
     large = (capacity >= max(1, pod.gpus)) & (fleet.cpu_milli >= pod.cpu_milli)
-    by_shape = topologies.shape_models(fleet)
+    by_shape = topologies.first_gpu_model_by_node_shape(fleet)
     present = set(filter(None, by_shape))
     reached = {by_shape[layout_index] for layout_index in np.flatnonzero(np.bincount(fleet.shape[allowed])).tolist()}
     models = present.intersection(reached, pod.gpu_models or present)
@@ -185,7 +185,7 @@ def _mig_capacity_by_node(pod: requests.PodRequest, fleet: topologies.Topology) 
     """Return how many of a pod's MIG partitions each node holds when it is empty."""
     by_shape = [
         sum(gpus.bit_count() * int(partitions.fitting_instances_by_used_slices(masks)[0]) for gpus, masks in layouts)
-        for layouts in demands.compile_demand(fleet, pod).layouts
+        for layouts in demands.compile_pod_request(fleet, pod).layouts
     ]
     return np.array(by_shape, dtype=np.int64)[fleet.shape]
 

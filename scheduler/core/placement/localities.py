@@ -1,7 +1,7 @@
 """Chooses whole GPUs and NICs together, so that a pod runs as fast as the free devices of a node allow.
 
 One figure compares all choices, on a node and between nodes: the speed that the links between the GPUs allow, less the
-`distance_losses` for a second socket and for distant NICs. Without NICs, `Subsets.speed` has it as a table.
+`distance_losses` for a second socket and for distant NICs. Without NICs, `GpuSubsetTables.pod_speed_by_mask` has it as a table.
 """
 
 from collections import Counter
@@ -25,7 +25,7 @@ RAIL_TRIES = 4
 class DeviceChoice(NamedTuple):
     """The masks of the GPUs and NICs for some pods on a node.
 
-    `loss` is the pods' mean loss to distances in thousandths, and `speed` their mean in the unit of `Subsets.speed`.
+    `loss` is the pods' mean loss to distances in thousandths, and `speed` their mean in the unit of `GpuSubsetTables.pod_speed_by_mask`.
     `parts` has the GPU and NIC mask of each pod, in the order in which the ring of all their GPUs meets them.
     """
 
@@ -39,7 +39,7 @@ class DeviceChoice(NamedTuple):
 class _NodeDeviceState(NamedTuple):
     """What a choice on one node depends on, beside the request."""
 
-    tables: subsets.Subsets
+    tables: subsets.GpuSubsetTables
     pods: int
     free: int
     free_nics: int
@@ -47,7 +47,7 @@ class _NodeDeviceState(NamedTuple):
 
 @lru_cache(maxsize=1 << 16)
 def choose_fastest_devices(
-    tables: subsets.Subsets, gpus: int, nics: int, pods: int, free: int, free_nics: int
+    tables: subsets.GpuSubsetTables, gpus: int, nics: int, pods: int, free: int, free_nics: int
 ) -> DeviceChoice:
     """Return the fastest devices for `pods` pods with `gpus` GPUs and `nics` NICs each, or none if too few are free.
 
@@ -64,7 +64,7 @@ def choose_fastest_devices(
 
 
 def _choose_pod_by_pod(
-    tables: subsets.Subsets, gpus: int, nics: int, pods: int, free: int, free_nics: int
+    tables: subsets.GpuSubsetTables, gpus: int, nics: int, pods: int, free: int, free_nics: int
 ) -> DeviceChoice:
     """Give each pod the fastest of the devices that the earlier pods left."""
     each, left, nics_left = [], free, free_nics
@@ -72,44 +72,54 @@ def _choose_pod_by_pod(
         each.append(choose_fastest_devices(tables, gpus, nics, 1, left, nics_left))
         left, nics_left = left ^ each[-1].gpus, nics_left ^ each[-1].nics
     mask, loss = free ^ left, sum(own.loss for own in each) // pods
-    each.sort(key=lambda own: next(turn for turn, gpu in enumerate(tables.ring(mask)) if own.gpus >> gpu & 1))
+    each.sort(
+        key=lambda own: next(turn for turn, gpu in enumerate(tables.gpus_in_ring_order(mask)) if own.gpus >> gpu & 1)
+    )
     speed = sum(own.speed for own in each) // pods
     return DeviceChoice(mask, free_nics ^ nics_left, loss, speed, tuple((own.gpus, own.nics) for own in each))
 
 
 def _choose_for_pods_together(
-    tables: subsets.Subsets, gpus: int, nics: int, pods: int, free: int, free_nics: int
+    tables: subsets.GpuSubsetTables, gpus: int, nics: int, pods: int, free: int, free_nics: int
 ) -> DeviceChoice:
     """Return the fastest GPUs and NICs for all pods together, by comparing all sets of free GPUs.
 
-    Ties go to GPUs whose own rails are free, and then as in `NodeShape.best`.
+    Ties go to GPUs whose own rails are free, and then as in `NodeShape.best_free_gpu_mask`.
     """
     wires, all_gpus, all_nics = tables.wires, gpus * pods, nics * pods
-    masks = tables.within(all_gpus, free)
-    loss = distance_losses.of_sockets(wires.sockets, masks, gpus, pods)
+    masks = tables.free_subsets_of_size(all_gpus, free)
+    loss = distance_losses.mean_cross_socket_loss(wires.sockets, masks, gpus, pods)
     on_own_rail = np.zeros_like(masks)
     if nics:
-        usable = wires.best_nics(all_nics, free_nics)
-        loss = loss + distance_losses.of_nics(wires.nic_loss, masks, all_gpus, all_nics, usable)
+        usable = wires.without_unneeded_worse_nics(all_nics, free_nics)
+        loss = loss + distance_losses.mean_nic_distance_loss(wires.nic_loss, masks, all_gpus, all_nics, usable)
         served = sum(1 << gpu for gpu, own in enumerate(wires.paired_nics) if any(usable >> nic & 1 for nic in own))
         on_own_rail = np.minimum(np.bitwise_count(masks & served).astype(np.int64), all_nics)
-    speed = tables.pace[masks] * (1000 - loss) // 1000
-    best = np.lexsort((-masks, tables.promise[free ^ masks], tables.quality[masks], on_own_rail, speed))[-1]
+    speed = tables.link_speed_factor_by_mask[masks] * (1000 - loss) // 1000
+    best = np.lexsort(
+        (
+            -masks,
+            tables.future_usefulness_by_free_mask[free ^ masks],
+            tables.interconnect_score_by_mask[masks],
+            on_own_rail,
+            speed,
+        )
+    )[-1]
     mask = int(masks[best])
-    taken = tables.nics(mask, all_nics, free_nics)
+    taken = tables.best_free_nic_mask(mask, all_nics, free_nics)
     return DeviceChoice(mask, taken, int(loss[best]), int(speed[best]), ((mask, taken),))
 
 
 @lru_cache(maxsize=1 << 12)
-def nic_distance_loss_by_gpu(tables: subsets.Subsets, nics: int, free_nics: int) -> tuple[int, ...]:
+def nic_distance_loss_by_gpu(tables: subsets.GpuSubsetTables, nics: int, free_nics: int) -> tuple[int, ...]:
     """Return for each GPU the thousandths of speed that a pod on it loses to the distance of the best `nics` free NICs.
 
     This is for pods with a share or a partition of a GPU.
     """
     if not 0 < nics <= free_nics.bit_count():
         return (0,) * tables.gpus
-    gpus, usable = 1 << np.arange(tables.gpus), tables.wires.best_nics(nics, free_nics)
-    return tuple(distance_losses.of_nics(tables.wires.nic_loss, gpus, 1, nics, usable).tolist())
+    gpus, usable = 1 << np.arange(tables.gpus), tables.wires.without_unneeded_worse_nics(nics, free_nics)
+    return tuple(distance_losses.mean_nic_distance_loss(tables.wires.nic_loss, gpus, 1, nics, usable).tolist())
 
 
 def nic_distance_losses_on_nodes(snapshot: snapshots.Snapshot, pod: demands.Demand, nodes: Ints) -> Ints:
@@ -126,7 +136,9 @@ def can_lose_speed_to_distance(fleet: topologies.Topology, pod: demands.Demand) 
     """Return whether any choice of devices in the cluster could slow the pod, by a second socket or a distant NIC."""
     if pod.kind is not requests.RequestKind.WHOLE:
         return False
-    return bool(pod.nics) or any(distance_losses.can_span(each.tables.wires.sockets, pod.gpus) for each in fleet.shapes)
+    return bool(pod.nics) or any(
+        distance_losses.fits_one_socket_but_may_span(each.tables.wires.sockets, pod.gpus) for each in fleet.shapes
+    )
 
 
 def choose_devices_per_node(
@@ -182,7 +194,7 @@ def _collect_node_device_states(
     fleet = snapshot.topology
     tables = [fleet.shapes[layout_index].tables for layout_index in fleet.shape[nodes].tolist()]
     free = snapshot.free_mask[nodes] & pod.eligible[nodes]
-    free_nics = pod.suiting_nics(snapshot.nic_mask, nodes) if pod.nics else np.zeros_like(free)
+    free_nics = pod.free_matching_nic_masks(snapshot.nic_mask, nodes) if pod.nics else np.zeros_like(free)
     return list(map(_NodeDeviceState, tables, pods.tolist(), free.tolist(), free_nics.tolist(), strict=False))
 
 
@@ -205,7 +217,7 @@ def _candidate_rail_masks(repeats: Counter[_NodeDeviceState], pod: demands.Deman
 
 def _choose_preferring_rails(node: _NodeDeviceState, pod: demands.Demand, rails: int) -> DeviceChoice:
     """Return a node's best devices if each NIC outside the mask `rails` costs speed. It takes no worse grade of NIC."""
-    usable = node.tables.wires.best_nics(pod.nics * node.pods, node.free_nics)
+    usable = node.tables.wires.without_unneeded_worse_nics(pod.nics * node.pods, node.free_nics)
 
     def with_loss(choice: DeviceChoice) -> DeviceChoice:
         loss = choice.loss + _loss_for_other_rails(choice.nics, rails)

@@ -173,7 +173,7 @@ class Scoring:
         if demand is None:
             if len(self._demands) >= MAX_DEMANDS:
                 del self._demands[next(iter(self._demands))]
-            demand = self._demands[pod] = demands.compile_demand(self.topology, pod)
+            demand = self._demands[pod] = demands.compile_pod_request(self.topology, pod)
         return demand
 
     def choose_best_node(

@@ -33,7 +33,7 @@ def domains_of_configured_level(tree: trees.CompiledTree, level: str) -> NDArray
     return np.asarray((tree.crossing > 0) & (name == levels.NVLINK_LEVEL))
 
 
-@fleet_caches.per_fleet(16)
+@fleet_caches.cache_per_topology(16)
 def build_slowdown_table(fleet: topologies.Topology, stated: ConfiguredCrossings) -> Ints:
     """Tabulate ``[level, node]``: the slowdown of a gang on the node, if its smallest common domain is of the level."""
     tree = fleet.tree
@@ -53,7 +53,7 @@ def crossing_slowdowns_of_gangs(
     `nodes` has the nodes of one gang after the other, ascending inside each. `starts` says where each gang begins.
     """
     ends = np.append(starts[1:], len(nodes))
-    common = fleet.tree.common_level(nodes[starts], nodes[ends - 1])
+    common = fleet.tree.lowest_common_domain_levels(nodes[starts], nodes[ends - 1])
     return np.maximum.reduceat(build_slowdown_table(fleet, stated)[np.repeat(common, ends - starts), nodes], starts)
 
 
@@ -80,13 +80,13 @@ def crossing_slowdown_of_gang(score: scorings.Scoring, gang: gangs.Gang, grants:
     )
 
 
-@fleet_caches.per_fleet(16)
+@fleet_caches.cache_per_topology(16)
 def has_any_crossing_cost(fleet: topologies.Topology, stated: ConfiguredCrossings) -> bool:
     """Return whether spanning several domains slows a gang at any level of the topology."""
     return bool(build_slowdown_table(fleet, stated).any())
 
 
-@fleet_caches.per_fleet(16)
+@fleet_caches.cache_per_topology(16)
 def oversubscription_without_configured_levels(
     fleet: topologies.Topology, stated: ConfiguredCrossings, tiers: bandwidths.Tiers
 ) -> bandwidths.Tiers:

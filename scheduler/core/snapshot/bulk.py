@@ -14,12 +14,12 @@ from scheduler.core.snapshot import snapshots, topologies
 
 Ints = NDArray[np.int64]
 
-FEW = 16
+MIN_GRANTS_TO_VECTORIZE = 16
 """With fewer grants than this, a loop is as fast as the vectorised code."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class _Sums:
+class _NodeTotals:
     """Per-node totals of the resources allocated to several pods, and whether no two use the same GPU or NIC."""
 
     nodes: Ints
@@ -28,7 +28,7 @@ class _Sums:
     memory: Ints
     gpus: NDArray[np.uint32]
     nics: NDArray[np.uint32]
-    once: bool
+    are_devices_distinct: bool
 
 
 def take_all(snapshot: snapshots.Snapshot, grants: Sequence[snapshots.Grant]) -> None:
@@ -44,14 +44,14 @@ def take_all(snapshot: snapshots.Snapshot, grants: Sequence[snapshots.Grant]) ->
     0.4 ms for 512 pods with whole GPUs, where allocating them one by one costs 3.5 ms. GPU fractions, partitions,
     accelerators and other resources go one by one.
     """
-    if not _plain(grants):
-        _take_each(snapshot, grants)
+    if not _should_vectorize(grants):
+        _take_one_by_one_or_roll_back(snapshot, grants)
         return
-    sums = _sums(grants)
-    if not _free(snapshot, sums):
+    sums = _sum_grants_by_node(grants)
+    if not _are_totals_free(snapshot, sums):
         raise snapshots.InvariantError(f"{len(grants)} grants are not all free together")
-    _apply(snapshot, sums, -1)
-    _tag(snapshot, grants, +1)
+    _adjust_free_resources(snapshot, sums, -1)
+    _adjust_pod_counts_by_size(snapshot, grants, +1)
 
 
 def release_all(snapshot: snapshots.Snapshot, grants: Sequence[snapshots.Grant]) -> None:
@@ -66,21 +66,23 @@ def release_all(snapshot: snapshots.Snapshot, grants: Sequence[snapshots.Grant])
     -----
     GPU fractions, partitions, accelerators, other resources and pods on unschedulable nodes go one by one.
     """
-    plain = [g for g in grants if _is_plain(g) and snapshot.up[g.node]]
-    plain = plain if len(plain) >= FEW else []
+    plain = [g for g in grants if _is_vectorizable_grant(g) and snapshot.up[g.node]]
+    plain = plain if len(plain) >= MIN_GRANTS_TO_VECTORIZE else []
     taken = set(map(id, plain))
     for grant in grants:
         if id(grant) not in taken:
             snapshot.release(grant)
     if plain:
-        sums = _sums(plain)
-        if not _held(snapshot, sums):
+        sums = _sum_grants_by_node(plain)
+        if not _are_totals_allocated(snapshot, sums):
             raise snapshots.InvariantError(f"{len(plain)} grants are not all held")
-        _apply(snapshot, sums, +1)
-        _tag(snapshot, plain, -1)
+        _adjust_free_resources(snapshot, sums, +1)
+        _adjust_pod_counts_by_size(snapshot, plain, -1)
 
 
-def carry_over(before: snapshots.Snapshot, fleet: topologies.Topology, source: NDArray[np.intp]) -> snapshots.Snapshot:
+def copy_occupancy_to_new_topology(
+    before: snapshots.Snapshot, fleet: topologies.Topology, old_rows: NDArray[np.intp]
+) -> snapshots.Snapshot:
     """Return a snapshot of the new topology `fleet` that keeps the occupancy of the unchanged nodes in `before`.
 
     Parameters
@@ -90,8 +92,8 @@ def carry_over(before: snapshots.Snapshot, fleet: topologies.Topology, source: N
         schedulable.
     """
     after = snapshots.empty(fleet)
-    new = np.flatnonzero(source >= 0)
-    old, width = source[new], min(fleet.width, before.topology.width)
+    new = np.flatnonzero(old_rows >= 0)
+    old, width = old_rows[new], min(fleet.width, before.topology.width)
     for name in ("free_mask", "cpu_free", "memory_free", "pods_free", "nic_mask", "up", "failed_gpus", "tags"):
         getattr(after, name)[new] = getattr(before, name)[old]
     after.gpu_free[new, :width] = before.gpu_free[old, :width]
@@ -100,17 +102,17 @@ def carry_over(before: snapshots.Snapshot, fleet: topologies.Topology, source: N
         after.accelerators_free[kind][new] = before.accelerators_free[kind][old]
     for name, used in before.resources_used.items():
         if used[old].any():
-            after.resources_used[name] = np.zeros(len(source), dtype=np.int64)
+            after.resources_used[name] = np.zeros(len(old_rows), dtype=np.int64)
             after.resources_used[name][new] = used[old]
     for mode, milli in before.shared.items():
         after.shared[mode] = np.zeros_like(after.gpu_free)
         after.shared[mode][new, :width] = milli[old, :width]
-    after.free_in[:] = fleet.tree.sums(np.bitwise_count(after.free_mask).astype(np.int64))
+    after.free_in[:] = fleet.tree.sum_by_domain(np.bitwise_count(after.free_mask).astype(np.int64))
     after.version = before.version + 1
     return after
 
 
-def hold_copies(
+def take_copies_where_they_fit(
     snapshot: snapshots.Snapshot, grant: snapshots.Grant, nodes: Sequence[int], counts: Sequence[int]
 ) -> list[bool]:
     """Allocate the CPU, memory and pod slots of `grant` `counts[i]` times on each of the distinct `nodes[i]`.
@@ -131,18 +133,18 @@ def hold_copies(
     return list(fits.tolist())
 
 
-def _plain(grants: Sequence[snapshots.Grant]) -> bool:
+def _should_vectorize(grants: Sequence[snapshots.Grant]) -> bool:
     """Return whether these pod allocations can be applied vectorised: there are many, and all GPUs in them are whole."""
-    return len(grants) >= FEW and all(map(_is_plain, grants))
+    return len(grants) >= MIN_GRANTS_TO_VECTORIZE and all(map(_is_vectorizable_grant, grants))
 
 
-def _is_plain(grant: snapshots.Grant) -> bool:
+def _is_vectorizable_grant(grant: snapshots.Grant) -> bool:
     """Return whether the vectorised code can apply a grant: one pod with only whole GPUs, NICs, CPU and memory."""
     counted = grant.partitions or grant.accelerators or grant.resources or grant.sharing
     return grant.milli in (0, snapshots.FULL) and not counted and grant.pods == 1
 
 
-def _take_each(snapshot: snapshots.Snapshot, grants: Sequence[snapshots.Grant]) -> None:
+def _take_one_by_one_or_roll_back(snapshot: snapshots.Snapshot, grants: Sequence[snapshots.Grant]) -> None:
     """Allocate each pod's resources in the snapshot in turn. If one does not fit, undo the earlier ones and raise."""
     for turn, grant in enumerate(grants):
         try:
@@ -153,7 +155,7 @@ def _take_each(snapshot: snapshots.Snapshot, grants: Sequence[snapshots.Grant]) 
             raise
 
 
-def _sums(grants: Sequence[snapshots.Grant]) -> _Sums:
+def _sum_grants_by_node(grants: Sequence[snapshots.Grant]) -> _NodeTotals:
     columns = np.array([(g.node, g.cpu_milli, g.memory_mib, g.mask, g.nic_mask) for g in grants], dtype=np.int64)
     nodes, row = np.unique(columns[:, 0], return_inverse=True)
     cpu, memory = np.zeros(len(nodes), dtype=np.int64), np.zeros(len(nodes), dtype=np.int64)
@@ -164,14 +166,14 @@ def _sums(grants: Sequence[snapshots.Grant]) -> _Sums:
     np.bitwise_or.at(masks[1], row, columns[:, 4])
     gpus, nics = masks.astype(np.uint32)
     once = int(np.bitwise_count(masks).sum()) == int(np.bitwise_count(columns[:, 3:]).sum())
-    return _Sums(nodes, np.bincount(row), cpu, memory, gpus, nics, once)
+    return _NodeTotals(nodes, np.bincount(row), cpu, memory, gpus, nics, once)
 
 
-def _free(snapshot: snapshots.Snapshot, sums: _Sums) -> bool:
+def _are_totals_free(snapshot: snapshots.Snapshot, sums: _NodeTotals) -> bool:
     """Return whether all resources in `sums` are free, on schedulable nodes."""
     rows = sums.nodes
     return bool(
-        sums.once
+        sums.are_devices_distinct
         and snapshot.up[rows].all()
         and (snapshot.pods_free[rows] >= sums.pods).all()
         and (np.maximum(snapshot.cpu_free[rows], 0) >= sums.cpu).all()
@@ -181,28 +183,28 @@ def _free(snapshot: snapshots.Snapshot, sums: _Sums) -> bool:
     )
 
 
-def _held(snapshot: snapshots.Snapshot, sums: _Sums) -> bool:
+def _are_totals_allocated(snapshot: snapshots.Snapshot, sums: _NodeTotals) -> bool:
     """Return whether all resources in `sums` are allocated in the snapshot, so that they can be freed."""
     rows, fleet = sums.nodes, snapshot.topology
     return bool(
-        sums.once
+        sums.are_devices_distinct
         and (snapshot.pods_free[rows] + sums.pods <= fleet.max_pods[rows]).all()
         and (snapshot.cpu_free[rows] + sums.cpu <= fleet.cpu_milli[rows]).all()
         and (snapshot.memory_free[rows] + sums.memory <= fleet.memory_mib[rows]).all()
         and not (sums.gpus & (snapshot.free_mask[rows] | snapshot.failed_gpus[rows] | ~fleet.all_gpus[rows])).any()
         and not (sums.nics & snapshot.nic_mask[rows]).any()
-        and not (snapshot.gpu_free[rows] * _bits(snapshot, sums)).any()
-        and not (snapshot.slices_used[rows] * _bits(snapshot, sums)).any()
+        and not (snapshot.gpu_free[rows] * _gpu_masks_as_matrix(snapshot, sums)).any()
+        and not (snapshot.slices_used[rows] * _gpu_masks_as_matrix(snapshot, sums)).any()
     )
 
 
-def _bits(snapshot: snapshots.Snapshot, sums: _Sums) -> NDArray[np.int32]:
+def _gpu_masks_as_matrix(snapshot: snapshots.Snapshot, sums: _NodeTotals) -> NDArray[np.int32]:
     """Expand the GPU masks of `sums` into a 0/1 matrix of shape (nodes, GPUs)."""
     columns = np.arange(snapshot.topology.width, dtype=np.uint32)
     return (sums.gpus[:, None] >> columns & np.uint32(1)).astype(np.int32)
 
 
-def _apply(snapshot: snapshots.Snapshot, sums: _Sums, sign: int) -> None:
+def _adjust_free_resources(snapshot: snapshots.Snapshot, sums: _NodeTotals, sign: int) -> None:
     """Add `sums` to the free resources if `sign` is +1, or subtract them if it is -1."""
     rows = sums.nodes
     snapshot.pods_free[rows] += sign * sums.pods
@@ -210,7 +212,7 @@ def _apply(snapshot: snapshots.Snapshot, sums: _Sums, sign: int) -> None:
     snapshot.memory_free[rows] += sign * sums.memory
     snapshot.nic_mask[rows] ^= sums.nics
     snapshot.free_mask[rows] ^= sums.gpus
-    snapshot.gpu_free[rows] += sign * snapshots.FULL * _bits(snapshot, sums)
+    snapshot.gpu_free[rows] += sign * snapshots.FULL * _gpu_masks_as_matrix(snapshot, sums)
     count = sign * np.bitwise_count(sums.gpus).astype(np.int32)
     for above in snapshot.topology.tree.ancestor:
         domain = above[rows]
@@ -219,16 +221,16 @@ def _apply(snapshot: snapshots.Snapshot, sums: _Sums, sign: int) -> None:
     snapshot.changed[rows] = snapshot.version
 
 
-def _tag(snapshot: snapshots.Snapshot, grants: Sequence[snapshots.Grant], sign: int) -> None:
+def _adjust_pod_counts_by_size(snapshot: snapshots.Snapshot, grants: Sequence[snapshots.Grant], sign: int) -> None:
     """Add `sign` for each grant to `Snapshot.tags`, the per-node pod counts by GPU count. Skip pods without GPUs."""
     where = np.array([(g.node, g.mask.bit_count()) for g in grants if g.mask], dtype=np.int64).reshape(-1, 2)
     np.add.at(snapshot.tags, (where[:, 0], where[:, 1]), sign)
 
 
-def are_free(free: snapshots.Snapshot, grants: Sequence[snapshots.Grant]) -> bool:
+def can_take_all(free: snapshots.Snapshot, grants: Sequence[snapshots.Grant]) -> bool:
     """Return whether all `grants` can be allocated in the snapshot, without changing it."""
     try:
         take_all(free.copy(), grants)
     except snapshots.InvariantError:
         return False
-    return not any(map(free.mixes_modes, grants))
+    return not any(map(free.would_mix_sharing_modes, grants))

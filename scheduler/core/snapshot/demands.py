@@ -64,7 +64,7 @@ class Demand:
     parts: tuple[tuple[int, NDArray[np.uint32]], ...] = ()
     layouts: tuple[Layouts, ...] = ()
 
-    def suiting_nics(self, free: NDArray[np.uint32], nodes: slice | NDArray[np.int64]) -> NDArray[np.uint32]:
+    def free_matching_nic_masks(self, free: NDArray[np.uint32], nodes: slice | NDArray[np.int64]) -> NDArray[np.uint32]:
         """Return, for each of `nodes`, the mask of the free NICs that match the request."""
         return free[nodes] if self.eligible_nics is None else free[nodes] & self.eligible_nics[nodes]
 
@@ -74,17 +74,17 @@ class Demand:
         return self.request.total_gpu_milli
 
 
-def compile_demand(fleet: topologies.Topology, pod: requests.PodRequest) -> Demand:
+def compile_pod_request(fleet: topologies.Topology, pod: requests.PodRequest) -> Demand:
     """Precompute which GPUs and NICs of each node match a pod's request. The caller caches it by request and topology."""
-    compiled = [_compile(shape.machine.gpus, pod) for shape in fleet.shapes]
+    compiled = [_matching_gpus_and_mig_layouts(shape.machine.gpus, pod) for shape in fleet.shapes]
     eligible = np.array([mask for mask, _ in compiled], dtype=np.uint32)[fleet.shape]
-    nics = _close(fleet, pod, pod.nodes.closed, eligible)
-    parts = tuple((part.count, _suiting(fleet, part) & eligible) for part in pod.gpu_parts)
+    nics = _mask_out_excluded_devices(fleet, pod, pod.nodes.closed, eligible)
+    parts = tuple((part.count, _gpu_masks_matching_part(fleet, part) & eligible) for part in pod.gpu_parts)
     if parts:
         masks = np.stack([mask for _, mask in parts])
         eligible = np.bitwise_or.reduce(masks) * masks.all(axis=0)
-    nodes: node_masks.EligibleNodes | None = node_masks.admitted(fleet, pod.nodes)
-    if nodes is not None and nodes.both.all():
+    nodes: node_masks.EligibleNodes | None = node_masks.find_eligible_nodes(fleet, pod.nodes)
+    if nodes is not None and nodes.passing_all_constraints.all():
         nodes = None
     mig_layouts = tuple(layouts for _, layouts in compiled) if pod.mig else ()
     return Demand(
@@ -95,38 +95,40 @@ def compile_demand(fleet: topologies.Topology, pod: requests.PodRequest) -> Dema
         gpus=pod.gpus,
         gpu_milli=pod.gpu_milli,
         nics=pod.nics,
-        eligible=eligible if nodes is None else np.where(nodes.both, eligible, np.uint32(0)),
+        eligible=eligible if nodes is None else np.where(nodes.passing_all_constraints, eligible, np.uint32(0)),
         partitions=tuple(layouts[0].slice_masks if layouts else () for layouts in mig_layouts),
         admitted=nodes,
-        groups=device_groups.groups(fleet, pod),
+        groups=device_groups.group_devices_for_constraints(fleet, pod),
         eligible_nics=nics,
         parts=parts,
         layouts=mig_layouts,
     )
 
 
-@fleet_caches.per_fleet(1)
-def has_mig_mode(fleet: topologies.Topology) -> bool:
+@fleet_caches.cache_per_topology(1)
+def has_gpu_fixed_in_mig_mode(fleet: topologies.Topology) -> bool:
     """Return whether any GPU of the cluster stays in MIG mode."""
     return any(gpu.stays_in_mig_mode for shape in fleet.shapes for gpu in shape.machine.gpus)
 
 
-def with_mig_rule(fleet: topologies.Topology, gang: gangs.Gang) -> gangs.Gang:
+def apply_mig_mode_restriction(fleet: topologies.Topology, gang: gangs.Gang) -> gangs.Gang:
     """Return the gang, kept off GPUs that stay in MIG mode if it needs several GPUs and the cluster has such GPUs."""
-    return mig_modes.forbid_mig_mode_if_multi_gpu(gang) if has_mig_mode(fleet) else gang
+    return mig_modes.forbid_mig_mode_if_multi_gpu(gang) if has_gpu_fixed_in_mig_mode(fleet) else gang
 
 
-def _suiting(fleet: topologies.Topology, part: requests.GpuPart) -> NDArray[np.uint32]:
+def _gpu_masks_matching_part(fleet: topologies.Topology, part: requests.GpuPart) -> NDArray[np.uint32]:
     """Return, for each node, the mask of the GPUs that match one part of a pod's GPU request."""
     single = requests.PodRequest(
         gpus=1, gpu_milli=1 if part.shared else devices.WHOLE_GPU_MILLI, gpu_models=part.models
     )
-    masks = np.array([_compile(shape.machine.gpus, single)[0] for shape in fleet.shapes], dtype=np.uint32)[fleet.shape]
-    _close(fleet, single, part.closed, masks)
+    masks = np.array(
+        [_matching_gpus_and_mig_layouts(shape.machine.gpus, single)[0] for shape in fleet.shapes], dtype=np.uint32
+    )[fleet.shape]
+    _mask_out_excluded_devices(fleet, single, part.closed, masks)
     return masks
 
 
-def _close(
+def _mask_out_excluded_devices(
     fleet: topologies.Topology, pod: requests.PodRequest, names: Iterable[str], eligible: NDArray[np.uint32]
 ) -> NDArray[np.uint32] | None:
     """Clear the excluded GPUs in `names` from `eligible`, in place, and return per-node masks of the allowed NICs.
@@ -149,7 +151,7 @@ def _close(
     return nics
 
 
-def _compile(gpus: tuple[devices.Gpu, ...], pod: requests.PodRequest) -> tuple[int, Layouts]:
+def _matching_gpus_and_mig_layouts(gpus: tuple[devices.Gpu, ...], pod: requests.PodRequest) -> tuple[int, Layouts]:
     """Return the bitmask of a node's `gpus` that match a pod's request, and where on them its MIG profile can be placed."""
     if pod.kind is requests.RequestKind.CPU:
         return ALL_GPUS, ()

@@ -34,23 +34,25 @@ class DeviceGroups:
     numa: NDArray[np.int64]
 
     @property
-    def parts_kinds(self) -> bool:
+    def requires_distinct_across_gpus_and_nics(self) -> bool:
         """Whether a `distinctAttribute` constraint spans GPUs and NICs, so that no GPU may have the same value as a NIC."""
         return self.rule.distinct and self.rule.gpus and self.rule.nics
 
 
-def groups(fleet: topologies.Topology, pod: requests.PodRequest) -> DeviceGroups | None:
+def group_devices_for_constraints(fleet: topologies.Topology, pod: requests.PodRequest) -> DeviceGroups | None:
     """Group the devices of each node hardware layout by the attributes in a pod's DRA constraints, or return None if none."""
     if not pod.device_constraints:
         return None
     attributes = tuple(rule.attribute for rule in pod.device_constraints)
-    return DeviceGroups(pod.device_constraints[0], *_tables(fleet, attributes))
+    return DeviceGroups(pod.device_constraints[0], *_build_group_mask_tables(fleet, attributes))
 
 
-@fleet_caches.per_fleet(64)
-def _tables(fleet: topologies.Topology, attributes: tuple[str, ...]) -> tuple[Masks, Masks, NDArray[np.int64]]:
+@fleet_caches.cache_per_topology(64)
+def _build_group_mask_tables(
+    fleet: topologies.Topology, attributes: tuple[str, ...]
+) -> tuple[Masks, Masks, NDArray[np.int64]]:
     """Return the tables of `DeviceGroups` for the devices with equal `attributes`."""
-    by_shape = [_grouped(shape.machine, attributes) for shape in fleet.shapes]
+    by_shape = [_group_node_devices_by_attributes(shape.machine, attributes) for shape in fleet.shapes]
     width = max((len(groups) for groups in by_shape), default=0) or 1
     tables = np.zeros((2, len(by_shape), width), dtype=np.uint32)
     numa = np.full((len(by_shape), width), -1, dtype=np.int64)
@@ -63,7 +65,7 @@ def _tables(fleet: topologies.Topology, attributes: tuple[str, ...]) -> tuple[Ma
     return tables[0], tables[1], numa
 
 
-def _grouped(machine: nodes.NodeTopology, attributes: Sequence[str]) -> list[tuple[int, int]]:
+def _group_node_devices_by_attributes(machine: nodes.NodeTopology, attributes: Sequence[str]) -> list[tuple[int, int]]:
     """Return ``(GPU mask, NIC mask)`` for each group of devices with equal `attributes`, in order of first device."""
     masks: dict[tuple[object, ...], list[int]] = {}
     every: tuple[devices.Gpu | devices.Nic, ...] = (*machine.gpus, *machine.nics)
@@ -71,21 +73,25 @@ def _grouped(machine: nodes.NodeTopology, attributes: Sequence[str]) -> list[tup
     own = replace(machine, nics=tuple(nic for nic in machine.nics if not nic.driver))
     known = device_attributes.build_node_context(own, lists=False, shares=False)
     for device in every:
-        values = tuple(_value(known, device, attribute) for attribute in attributes)
+        values = tuple(_device_attribute_value(known, device, attribute) for attribute in attributes)
         if None not in values:
             masks.setdefault(values, [0, 0])[isinstance(device, devices.Nic)] |= 1 << device.index
     return [(gpus, nics) for gpus, nics in masks.values()]
 
 
-def _value(known: device_attributes.NodeContext, device: devices.Gpu | devices.Nic, attribute: str) -> object:
+def _device_attribute_value(
+    context: device_attributes.NodeContext, device: devices.Gpu | devices.Nic, attribute: str
+) -> object:
     """Return an attribute of a device, None if it has none."""
     match attribute:
         case "nvlink_island" if isinstance(device, devices.Gpu):
-            return known.island.get(device.index)
+            return context.island.get(device.index)
         case "nvlink_pair" if isinstance(device, devices.Gpu):
-            return known.pair.get(device.index)
+            return context.pair.get(device.index)
         case "rail":
-            return known.machine.nic_paired_with_gpu(device.index) if isinstance(device, devices.Gpu) else device.index
+            return (
+                context.machine.nic_paired_with_gpu(device.index) if isinstance(device, devices.Gpu) else device.index
+            )
         case "pcie_switch":
             return device.pcie_switch or None
         case "pcie_root":

@@ -34,27 +34,27 @@ NIC_ON_OTHER_RAIL = 200
 """The loss for a NIC whose rail the rest of the gang does not use. Its traffic crosses the spine, if there is one."""
 
 
-def of_sockets(sockets: Sequence[int], masks: Ints, gpus: int, pods: int) -> Ints:
+def mean_cross_socket_loss(sockets: Sequence[int], masks: Ints, gpus: int, pods: int) -> Ints:
     """Return the mean slowdown, in thousandths, that pods suffer from having GPUs on more than one CPU socket.
 
     There is one result for each of the GPU `masks`, which `pods` pods with `gpus` GPUs each divide among them.
     `sockets` has the mask of each socket's GPUs.
 
-    >>> of_sockets((0x0F, 0xF0), np.array([0b0011_0011, 0b0001_0111]), gpus=2, pods=2).tolist()
+    >>> mean_cross_socket_loss((0x0F, 0xF0), np.array([0b0011_0011, 0b0001_0111]), gpus=2, pods=2).tolist()
     [0, 50]
     """
-    if not can_span(sockets, gpus):
+    if not fits_one_socket_but_may_span(sockets, gpus):
         return np.zeros_like(masks)
-    on_one_socket = (_counts(masks, sockets) // gpus).sum(axis=1)
+    on_one_socket = (_count_gpus_per_group(masks, sockets) // gpus).sum(axis=1)
     return np.asarray(GPUS_ACROSS_SOCKETS * (pods - on_one_socket) // pods)
 
 
-def can_span(sockets: Sequence[int], gpus: int) -> bool:
+def fits_one_socket_but_may_span(sockets: Sequence[int], gpus: int) -> bool:
     """Return whether a pod with so many GPUs fits on one socket, and could also get GPUs on several."""
     return len(sockets) > 1 and 1 < gpus <= max(socket.bit_count() for socket in sockets)
 
 
-def of_nics(losses: Sequence[Sequence[int]], masks: Ints, gpus: int, nics: int, free: int) -> Ints:
+def mean_nic_distance_loss(losses: Sequence[Sequence[int]], masks: Ints, gpus: int, nics: int, free: int) -> Ints:
     """Return the mean slowdown, in thousandths, that a pod suffers from the distance between its GPUs and its NICs.
 
     There is one result for each of the `masks` of `gpus` GPUs, which gets the best `nics` NICs in the mask `free`.
@@ -73,11 +73,11 @@ def of_nics(losses: Sequence[Sequence[int]], masks: Ints, gpus: int, nics: int, 
         for gpu, row in enumerate(losses):
             gpus_by_nics[sum(1 << nic for nic, loss in enumerate(row) if loss <= level) & free] |= 1 << gpu
         near = [group.bit_count() for group in gpus_by_nics]
-        matched = np.minimum(share * _counts(masks, list(gpus_by_nics.values())), near).sum(axis=1)
+        matched = np.minimum(share * _count_gpus_per_group(masks, list(gpus_by_nics.values())), near).sum(axis=1)
         total += (above - level) * np.maximum(0, nics - matched)
     return np.asarray(total // nics)
 
 
-def _counts(masks: Ints, groups: Sequence[int]) -> Ints:
+def _count_gpus_per_group(masks: Ints, groups: Sequence[int]) -> Ints:
     """Count the GPUs that each mask has in each group, shape (masks, groups)."""
     return np.asarray(np.bitwise_count(masks[:, None] & np.array(groups, dtype=np.int64)), dtype=np.int64)

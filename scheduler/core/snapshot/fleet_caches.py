@@ -9,15 +9,15 @@ from typing import Any, cast
 
 from scheduler.core.snapshot import topologies
 
-FLEETS = 8
+MAX_CACHED_TOPOLOGIES = 8
 """How many topologies are cached: enough for the decision machine's and for those of what-if queries."""
 
 
-def per_fleet[Function: Callable[..., Any]](size: int) -> Callable[[Function], Function]:
+def cache_per_topology[Function: Callable[..., Any]](size: int) -> Callable[[Function], Function]:
     """Return a decorator that caches `size` results per topology, for a function whose first parameter is `fleet`."""
 
     def decorate(function: Function) -> Function:
-        @lru_cache(maxsize=FLEETS)
+        @lru_cache(maxsize=MAX_CACHED_TOPOLOGIES)
         def bound(fleet: topologies.Topology) -> Callable[..., Any]:
             return lru_cache(maxsize=size)(partial(function, fleet))
 

@@ -11,24 +11,24 @@ from scheduler.core.model import plugin_resources
 from scheduler.core.snapshot import snapshots
 
 
-def are_on_plugin_node(snapshot: snapshots.Snapshot, grant: snapshots.Grant) -> bool:
+def uses_device_plugin_devices(snapshot: snapshots.Snapshot, grant: snapshots.Grant) -> bool:
     """Return whether the devices allocated to a pod come from a device plugin rather than a DRA driver."""
     has_devices = grant.mask or grant.accelerators
     return bool(has_devices) and plugin_resources.is_device_plugin_node(snapshot.topology.nodes[grant.node])
 
 
-def on_free(snapshot: snapshots.Snapshot, grant: snapshots.Grant) -> snapshots.Grant:
+def renumber_to_free_gpus(snapshot: snapshots.Snapshot, grant: snapshots.Grant) -> snapshots.Grant:
     """Renumber a pod's GPUs to free indices on a device-plugin node, where only their count is known.
 
     An allocation on any other node is returned unchanged.
     """
-    if not (grant.mask and are_on_plugin_node(snapshot, grant)):
+    if not (grant.mask and uses_device_plugin_devices(snapshot, grant)):
         return grant
-    return _moved(grant, _free(snapshot, grant.node))
+    return _renumber_to_lowest_free_gpus(grant, _unallocated_gpu_mask(snapshot, grant.node))
 
 
-def all_on_free(
-    snapshot: snapshots.Snapshot, grants: Sequence[snapshots.Grant], yielding: Callable[[int], int]
+def renumber_all_to_free_gpus(
+    snapshot: snapshots.Snapshot, grants: Sequence[snapshots.Grant], gpus_being_released: Callable[[int], int]
 ) -> tuple[snapshots.Grant, ...]:
     """Renumber the pods' GPUs on device-plugin nodes, where only their count is known, to distinct free indices.
 
@@ -41,29 +41,29 @@ def all_on_free(
     free: dict[int, int] = {}
     moved = list(grants)
     for rank, grant in enumerate(grants):
-        if grant.mask and are_on_plugin_node(snapshot, grant):
+        if grant.mask and uses_device_plugin_devices(snapshot, grant):
             if grant.node not in free:
-                free[grant.node] = _free(snapshot, grant.node) | yielding(grant.node)
-            moved[rank] = _moved(grant, free[grant.node])
+                free[grant.node] = _unallocated_gpu_mask(snapshot, grant.node) | gpus_being_released(grant.node)
+            moved[rank] = _renumber_to_lowest_free_gpus(grant, free[grant.node])
             free[grant.node] &= ~moved[rank].mask
     return tuple(moved)
 
 
-def overlap(snapshot: snapshots.Snapshot, grants: Iterable[snapshots.Grant]) -> bool:
+def has_gpu_index_conflict(snapshot: snapshots.Snapshot, grants: Iterable[snapshots.Grant]) -> bool:
     """Return whether any of these pod allocations on a device-plugin node uses GPU indices that are no longer free.
 
     The indices are only nominal there, and other pods may have been renumbered to them in the meantime.
     """
-    with_gpus = (grant for grant in grants if grant.mask and are_on_plugin_node(snapshot, grant))
+    with_gpus = (grant for grant in grants if grant.mask and uses_device_plugin_devices(snapshot, grant))
     return any(grant.mask & ~int(snapshot.free_mask[grant.node]) for grant in with_gpus)
 
 
-def _free(snapshot: snapshots.Snapshot, row: int) -> int:
+def _unallocated_gpu_mask(snapshot: snapshots.Snapshot, row: int) -> int:
     """Return the mask of a node's unallocated GPUs, even if the node is unschedulable."""
     return sum(1 << gpu for gpu, left in enumerate(snapshot.gpu_free[row].tolist()) if left == snapshots.FULL)
 
 
-def _moved(grant: snapshots.Grant, free: int) -> snapshots.Grant:
+def _renumber_to_lowest_free_gpus(grant: snapshots.Grant, free: int) -> snapshots.Grant:
     """Renumber a pod's GPUs to the lowest indices in the bitmask `free`. If too few are free, the result will not fit."""
     count = grant.mask.bit_count()
     indices = sorted(range(max(count, free.bit_length())), key=lambda gpu: not free >> gpu & 1)

@@ -21,18 +21,18 @@ HALF_PACE_MB_S = 50_000
 """The ring bandwidth at which a pod is assumed to spend half its time communicating. On an HGX H100 that makes 9 %."""
 
 
-def pace(mb_s: Ints) -> Ints:
+def relative_speed_at_bandwidth(mb_s: Ints) -> Ints:
     """Return how fast a pod runs on rings of these bandwidths, in millionths of its speed without any communication.
 
     Only the time spent communicating shrinks with bandwidth. So generations of NVLink differ little, and PCIe much:
 
-    >>> (pace(np.array([956_000, 478_000, 300_000, 24_000])) // 10_000).tolist()
+    >>> (relative_speed_at_bandwidth(np.array([956_000, 478_000, 300_000, 24_000])) // 10_000).tolist()
     [95, 90, 85, 32]
     """
     return np.asarray(1_000_000 * mb_s // (mb_s + HALF_PACE_MB_S))
 
 
-def popcounts(bits: int) -> Ints:
+def bit_counts_of_all_masks(bits: int) -> Ints:
     """Return the number of set bits of every mask below ``1 << bits``."""
     counts = np.zeros(1 << bits, dtype=np.int64)
     for bit in range(bits):
@@ -40,7 +40,7 @@ def popcounts(bits: int) -> Ints:
     return counts
 
 
-def paths(edges: Ints) -> Ints:
+def best_path_bottlenecks(edges: Ints) -> Ints:
     """Return the bandwidth of the slowest link on the best path through each subset of GPUs, by the path's last GPU.
 
     Parameters
@@ -60,7 +60,7 @@ def paths(edges: Ints) -> Ints:
     """
     gpus = len(edges)
     masks = np.arange(1 << gpus, dtype=np.int64)
-    size = popcounts(gpus)
+    size = bit_counts_of_all_masks(gpus)
     lowest = masks & -masks
     best = np.full((1 << gpus, gpus), IMPOSSIBLE, dtype=np.int64)
     best[1 << np.arange(gpus), np.arange(gpus)] = np.iinfo(np.int64).max
@@ -73,7 +73,7 @@ def paths(edges: Ints) -> Ints:
     return best
 
 
-def bandwidths(edges: Ints) -> NDArray[np.int32]:
+def best_ring_bandwidth_by_subset(edges: Ints) -> NDArray[np.int32]:
     """Return, for every subset of a node's GPUs, the bandwidth of the slowest link in its best all-reduce ring.
 
     Returns
@@ -84,17 +84,17 @@ def bandwidths(edges: Ints) -> NDArray[np.int32]:
     gpus = len(edges)
     if not gpus:
         return np.zeros(1, dtype=np.int32)
-    if _uniform(edges):
+    if _are_all_edges_equal(edges):
         edge = int(edges[0, 1]) if gpus > 1 else 0
-        return np.where(popcounts(gpus) > 1, edge, 0).astype(np.int32)
+        return np.where(bit_counts_of_all_masks(gpus) > 1, edge, 0).astype(np.int32)
     start = np.zeros(1 << gpus, dtype=np.int64)
     for v in range(gpus):
         start[1 << v :: 2 << v] = v  # masks whose lowest bit is v
-    closed = np.minimum(paths(edges), edges[start]).max(axis=1)
-    return np.where(popcounts(gpus) > 1, closed, 0).astype(np.int32)
+    closed = np.minimum(best_path_bottlenecks(edges), edges[start]).max(axis=1)
+    return np.where(bit_counts_of_all_masks(gpus) > 1, closed, 0).astype(np.int32)
 
 
-def ring(edges: Ints) -> tuple[int, ...]:
+def best_ring_order(edges: Ints) -> tuple[int, ...]:
     """Return the GPUs in the order of the fastest ring through all of them, given their bandwidth matrix `edges`.
 
     Of the cycles with the widest bottleneck, the one with the largest sum of edges; of those the first in the order
@@ -105,26 +105,26 @@ def ring(edges: Ints) -> tuple[int, ...]:
     Exact for any matrix: one Held-Karp pass for the bottleneck, one for the sum above it.
     """
     count = len(edges)
-    if count < 4 or _uniform(edges):
+    if count < 4 or _are_all_edges_equal(edges):
         return tuple(range(count))
-    bottleneck = int(bandwidths(edges)[-1])
+    bottleneck = int(best_ring_bandwidth_by_subset(edges)[-1])
     forbidden = np.iinfo(np.int64).min // 4
     weight = np.where(edges >= bottleneck, edges, forbidden)
-    sums = _sums(weight, forbidden)
-    return _trace(weight, sums)
+    sums = _best_path_weight_sums(weight, forbidden)
+    return _reconstruct_best_cycle(weight, sums)
 
 
-def _uniform(edges: Ints) -> bool:
+def _are_all_edges_equal(edges: Ints) -> bool:
     """Return whether all edges are equal, as behind NVSwitches: then every order is as good."""
     off_diagonal = edges[~np.eye(len(edges), dtype=np.bool_)]
     return not len(off_diagonal) or bool((off_diagonal == off_diagonal[0]).all())
 
 
-def _sums(weight: Ints, forbidden: int) -> Ints:
+def _best_path_weight_sums(weight: Ints, forbidden: int) -> Ints:
     """Return the largest sum of a path from vertex 0 over every subset, by its last vertex, shape (2**G, G)."""
     count = len(weight)
     masks = np.arange(1 << count, dtype=np.int64)
-    size = popcounts(count)
+    size = bit_counts_of_all_masks(count)
     best = np.full((1 << count, count), forbidden, dtype=np.int64)
     best[1, 0] = 0
     for members in range(1, count):
@@ -136,7 +136,7 @@ def _sums(weight: Ints, forbidden: int) -> Ints:
     return best
 
 
-def _trace(weight: Ints, sums: Ints) -> tuple[int, ...]:
+def _reconstruct_best_cycle(weight: Ints, sums: Ints) -> tuple[int, ...]:
     """Reconstruct the vertex order of the best cycle by backtracking through the table `sums`."""
     mask = len(sums) - 1
     order = [int(np.argmax(sums[mask] + weight[:, 0]))]

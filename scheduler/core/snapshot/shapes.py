@@ -28,7 +28,7 @@ class NodeShape:
     Examples
     --------
     >>> from scheduler.core.model.machine_models import catalog
-    >>> (shape,), _ = classify((catalog.build_node_of_model("dgx-1v", "node-0"),))
+    >>> (shape,), _ = group_nodes_by_hardware((catalog.build_node_of_model("dgx-1v", "node-0"),))
     >>> shape.bandwidth(0b1111), shape.ring(0b1111_1111)
     (100000, (0, 3, 2, 1, 5, 6, 7, 4))
     >>> bin(shape.best(2, 0b0001_0111))
@@ -37,9 +37,9 @@ class NodeShape:
 
     machine: nodes.NodeTopology
     gpus: int
-    tables: subsets.Subsets
+    tables: subsets.GpuSubsetTables
 
-    def best(self, k: int, free: int) -> int:
+    def best_free_gpu_mask(self, k: int, free: int) -> int:
         """Return the mask of the best `k` GPUs in the mask `free`, or 0 if there are fewer or `k` is 0.
 
         Notes
@@ -48,61 +48,63 @@ class NodeShape:
         locality, the quality of the GPUs left free (to keep NVLink pairs and islands intact), and the lowest mask.
         Nodes with up to 8 GPUs need one lookup. Larger nodes need a memoised search of at most 12,870 subsets.
         """
-        return self.tables.best_of(k, free)
+        return self.tables.best_free_gpu_mask(k, free)
 
-    def bandwidth(self, mask: int) -> int:
+    def all_reduce_mb_s(self, mask: int) -> int:
         """Return the MB/s of an all-reduce among the GPUs of `mask`; 0 for a single GPU."""
-        return int(self.tables.bandwidth[mask])
+        return int(self.tables.all_reduce_mb_s_by_mask[mask])
 
-    def ring(self, mask: int) -> tuple[int, ...]:
+    def gpus_in_ring_order(self, mask: int) -> tuple[int, ...]:
         """Return the GPUs of `mask` in the order of their fastest all-reduce ring, starting at the lowest index."""
-        return self.tables.ring(mask)
+        return self.tables.gpus_in_ring_order(mask)
 
-    def alignment(self, mask: int) -> int:
+    def pcie_locality_score(self, mask: int) -> int:
         """Return how near the GPUs of `mask` are to each other and to NICs on PCIe and NUMA, 0..1000."""
         k = mask.bit_count()
         links = k * (k - 1) // 2 + (k if self.machine.nics else 0)
         if not links:
             return FULL_ALIGNMENT
-        return FULL_ALIGNMENT * int(self.tables.points[mask]) // (wiring.FULL_CLOSENESS * links)
+        return FULL_ALIGNMENT * int(self.tables.locality_score_by_mask[mask]) // (wiring.FULL_CLOSENESS * links)
 
-    def nics(self, mask: int, count: int, free: int) -> int:
+    def best_free_nic_mask(self, mask: int, count: int, free: int) -> int:
         """Return the bitmask of the `count` NICs in `free` that are best for the GPUs of `mask`.
 
         It is 0 if fewer are free, or `count` is 0. NICs of the GPU interconnect (rails) go before other NICs, and the
         nearest ones are divided evenly among the GPUs.
         """
-        return self.tables.nics(mask, count, free)
+        return self.tables.best_free_nic_mask(mask, count, free)
 
-    def nic_grade(self, free: int) -> int:
+    def best_free_nic_grade(self, free: int) -> int:
         """Return the quality rank of the best NIC in the bitmask `free`. It is 0 for the node's best NICs or an empty mask."""
         grades = self.tables.wires.nic_grade
         return min((grade for nic, grade in enumerate(grades) if free >> nic & 1), default=0)
 
-    def nic_bandwidth(self, mask: int) -> int:
+    def inter_node_mb_s(self, mask: int) -> int:
         """Return the MB/s at which the GPUs of `mask` reach other nodes, through the NICs nearest to each of them.
 
         Never more than their PCIe slots carry; 0 without GPUs or NICs.
         """
-        return self.tables.nic_bandwidth(mask)
+        return self.tables.inter_node_mb_s(mask)
 
     @property
-    def best_table(self) -> NDArray[np.uint16]:
+    def best_gpu_mask_table(self) -> NDArray[np.uint16]:
         """A table ``[k, free GPU mask] -> mask`` of the `k` best-connected free GPUs, shape (G + 1, 2**G); up to 8 GPUs."""
-        return self.tables.best
+        return self.tables.best_gpus_by_count_and_mask
 
     @property
-    def bandwidth_table(self) -> NDArray[np.int32]:
+    def all_reduce_bandwidth_table(self) -> NDArray[np.int32]:
         """A table ``[GPU mask] -> MB/s`` of an all-reduce among those GPUs, shape (2**G,)."""
-        return self.tables.bandwidth
+        return self.tables.all_reduce_mb_s_by_mask
 
     @property
-    def peak_table(self) -> NDArray[np.int32]:
+    def best_achievable_bandwidth_table(self) -> NDArray[np.int32]:
         """A table ``[k, free GPU mask] -> MB/s`` of the best all-reduce ring of `k` free GPUs, or -1; shape (G + 1, 2**G)."""
-        return self.tables.peak_bandwidth
+        return self.tables.best_bandwidth_by_count_and_mask
 
 
-def classify(machines: tuple[nodes.NodeTopology, ...]) -> tuple[tuple[NodeShape, ...], NDArray[np.int32]]:
+def group_nodes_by_hardware(
+    machines: tuple[nodes.NodeTopology, ...],
+) -> tuple[tuple[NodeShape, ...], NDArray[np.int32]]:
     """Group nodes by hardware layout: the same GPUs, NICs and links.
 
     Returns
@@ -112,10 +114,10 @@ def classify(machines: tuple[nodes.NodeTopology, ...]) -> tuple[tuple[NodeShape,
     shape : ndarray of int32, shape (N,)
         Index into `shapes` for every machine.
     """
-    return reclassify(machines, (), np.full(len(machines), -1))
+    return regroup_nodes_by_hardware(machines, (), np.full(len(machines), -1))
 
 
-def reclassify(
+def regroup_nodes_by_hardware(
     machines: tuple[nodes.NodeTopology, ...], before: Sequence[NodeShape], known: NDArray[np.int64]
 ) -> tuple[tuple[NodeShape, ...], NDArray[np.int32]]:
     """Group nodes by hardware layout, inspecting only new nodes. Return the layouts, and each node's index into them.
@@ -128,15 +130,17 @@ def reclassify(
     known : ndarray of int64, shape (N,)
         Each machine's index into `before`, or -1 for a new machine.
     """
-    numbers = {wiring.identity(shape.machine): number for number, shape in enumerate(before)}
+    numbers = {wiring.hardware_layout_key(shape.machine): number for number, shape in enumerate(before)}
     number = known.copy()
     for row in np.flatnonzero(known < 0).tolist():
-        number[row] = numbers.setdefault(wiring.identity(machines[row]), len(numbers))
+        number[row] = numbers.setdefault(wiring.hardware_layout_key(machines[row]), len(numbers))
     firsts = np.sort(np.unique(number, return_index=True)[1])
     shapes = []
     for machine, had in ((machines[row], int(number[row])) for row in firsts.tolist()):
         if had >= len(before):
-            shapes.append(NodeShape(machine, len(machine.gpus), subsets.subsets(wiring.wiring(machine))))
+            shapes.append(
+                NodeShape(machine, len(machine.gpus), subsets.tables_for_wiring(wiring.build_wiring(machine)))
+            )
         else:
             shapes.append(before[had] if before[had].machine is machine else replace(before[had], machine=machine))
     index = np.zeros(len(numbers), dtype=np.int32)

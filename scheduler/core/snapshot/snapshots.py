@@ -63,7 +63,7 @@ class Grant:
     @property
     def gpus(self) -> tuple[int, ...]:
         """The indices of the pod's GPUs in the order of its local ranks, or ascending if no order was chosen."""
-        return self.order or _indices(self.mask)
+        return self.order or _set_bit_indices(self.mask)
 
     @property
     def gpu_milli(self) -> int:
@@ -71,7 +71,7 @@ class Grant:
         milli = self.milli * self.mask.bit_count()
         return milli + 125 * sum(slices.bit_count() for _, slices in self.partitions) if self.partitions else milli
 
-    def on(self, node: int) -> Grant:
+    def copy_for_node(self, node: int) -> Grant:
         """Return a copy of this pod allocation for another node.
 
         This bypasses the frozen constructor, which is six times slower and took a third of the time to place a large
@@ -91,7 +91,7 @@ class Grant:
 
 
 @lru_cache(maxsize=1024)
-def _indices(mask: int) -> tuple[int, ...]:
+def _set_bit_indices(mask: int) -> tuple[int, ...]:
     return tuple(i for i in range(mask.bit_length()) if mask >> i & 1)
 
 
@@ -174,15 +174,17 @@ class Snapshot:
             {mode: milli.copy() for mode, milli in self.shared.items()},
         )
 
-    def free_for(self, sharing: str, nodes: int | slice | NDArray[np.int64] = slice(None)) -> NDArray[np.int32]:
+    def free_milli_for_sharing_mode(
+        self, sharing: str, nodes: int | slice | NDArray[np.int64] = slice(None)
+    ) -> NDArray[np.int32]:
         """Return the thousandths of each GPU of `nodes` that a fractional request with this sharing mode can use.
 
         It is 0 for a GPU that has shares of another mode.
         """
         free: NDArray[np.int32] = self.gpu_free[nodes]
-        return np.where(self.held_otherwise(sharing, nodes), 0, free) if sharing or self.shared else free
+        return np.where(self.milli_used_by_other_modes(sharing, nodes), 0, free) if sharing or self.shared else free
 
-    def held_otherwise(self, sharing: str, nodes: int | slice | NDArray[np.int64]) -> NDArray[np.int32]:
+    def milli_used_by_other_modes(self, sharing: str, nodes: int | slice | NDArray[np.int64]) -> NDArray[np.int32]:
         """Return the thousandths of each GPU of `nodes` that are used by anything but shares of this sharing mode.
 
         They must be freed before a share of this mode can use the GPU.
@@ -192,20 +194,22 @@ class Snapshot:
             return sum((milli[nodes] for milli in self.shared.values()), np.zeros_like(used))
         return used - self.shared[sharing][nodes] if sharing in self.shared else used
 
-    def mixes_modes(self, grant: Grant) -> bool:
+    def would_mix_sharing_modes(self, grant: Grant) -> bool:
         """Return whether `grant` is a fraction of a GPU that already has shares with another sharing mode.
 
         `take` accepts that, because other schedulers and earlier releases allocate such claims.
         """
-        return 0 < grant.milli < FULL and bool(self.held_otherwise(grant.sharing, grant.node)[list(grant.gpus)].any())
+        return 0 < grant.milli < FULL and bool(
+            self.milli_used_by_other_modes(grant.sharing, grant.node)[list(grant.gpus)].any()
+        )
 
-    def resource_free(self, name: str) -> NDArray[np.int64]:
+    def free_amount_by_node(self, name: str) -> NDArray[np.int64]:
         """Return each node's free amount of a resource other than CPU, memory, pod slots and devices."""
-        amounts, used = self.topology.resource(name), self.resources_used.get(name)
+        amounts, used = self.topology.resource_capacity_by_node(name), self.resources_used.get(name)
         return amounts if used is None else amounts - used
 
     @property
-    def free_gpus(self) -> int:
+    def free_gpu_count(self) -> int:
         """Return the number of wholly free GPUs."""
         return self.free_in.item(0)
 
@@ -217,10 +221,10 @@ class Snapshot:
         InvariantError
             Something in the grant is not free; the snapshot is unchanged then.
         """
-        self._check_free(grant)
-        self._apply(grant, -1)
+        self._raise_unless_free(grant)
+        self._adjust_free_resources(grant, -1)
 
-    def hold(self, grant: Grant) -> None:
+    def take_allowing_overcommit(self, grant: Grant) -> None:
         """Account for a running pod's resources, even if its node is unschedulable or short of non-device resources.
 
         Free CPU, memory and similar amounts may become negative.
@@ -232,14 +236,14 @@ class Snapshot:
         """
         up = bool(self.up[grant.node])
         if not up:
-            self.set_up(grant.node, True)
+            self.set_schedulable(grant.node, True)
         try:
-            if not self._devices_free(grant):
-                raise self._not_free(grant)
-            self._apply(grant, -1)
+            if not self._are_devices_free(grant):
+                raise self._build_not_free_error(grant)
+            self._adjust_free_resources(grant, -1)
         finally:
             if not up:
-                self.set_up(grant.node, False)
+                self.set_schedulable(grant.node, False)
 
     def release(self, grant: Grant) -> None:
         """Mark a pod's devices and other resources as free, exactly undoing their allocation.
@@ -249,15 +253,15 @@ class Snapshot:
         InvariantError
             The grant was not allocated. The snapshot is left unchanged.
         """
-        self._check_held(grant)
-        self._apply(grant, +1)
+        self._raise_unless_allocated(grant)
+        self._adjust_free_resources(grant, +1)
 
-    def set_up(self, node: int, up: bool) -> None:
+    def set_schedulable(self, node: int, is_schedulable: bool) -> None:
         """Mark a node schedulable or unschedulable. Existing allocations are not affected."""
-        self.up[node] = up
-        self._refresh(node)
+        self.up[node] = is_schedulable
+        self._recompute_free_gpus_of_node(node)
 
-    def is_free(self, node: int, gpu: int) -> bool:
+    def is_gpu_free(self, node: int, gpu: int) -> bool:
         """Return whether a GPU is healthy and entirely unallocated."""
         return bool(self.gpu_free[node, gpu] == FULL and not self.slices_used[node, gpu])
 
@@ -277,35 +281,35 @@ class Snapshot:
             raise InvariantError(f"GPU {gpu} of {self.topology.nodes[node].name} fails while a pod holds it")
         self.gpu_free[node, gpu] = 0 if failed else FULL
         self.failed_gpus[node] = int(self.failed_gpus[node]) ^ bit
-        self._refresh(node)
+        self._recompute_free_gpus_of_node(node)
 
-    def _check_free(self, grant: Grant) -> None:
+    def _raise_unless_free(self, grant: Grant) -> None:
         """Raise `InvariantError` unless a pod's allocation fits. Zero CPU or memory fits even an overcommitted node."""
         n = grant.node
         free = (
             (self.cpu_free[n] >= grant.cpu_milli or not grant.cpu_milli)
             and (self.memory_free[n] >= grant.memory_mib or not grant.memory_mib)
             and self.pods_free[n] >= grant.pods
-            and all(self.resource_free(name)[n] >= amount for name, amount in grant.resources)
-            and self._devices_free(grant)
+            and all(self.free_amount_by_node(name)[n] >= amount for name, amount in grant.resources)
+            and self._are_devices_free(grant)
         )
         if not free or not self.up[n]:
-            raise self._not_free(grant)
+            raise self._build_not_free_error(grant)
 
-    def _not_free(self, grant: Grant) -> InvariantError:
+    def _build_not_free_error(self, grant: Grant) -> InvariantError:
         return InvariantError(f"{grant} is not free on {self.topology.nodes[grant.node].name}")
 
-    def _devices_free(self, grant: Grant) -> bool:
+    def _are_devices_free(self, grant: Grant) -> bool:
         n, whole = grant.node, grant.milli == FULL
         return (
             grant.nic_mask & ~int(self.nic_mask[n]) == 0
-            and all(self._accelerators(kind, n) >= count for kind, count in grant.accelerators)
+            and all(self._free_accelerator_count(kind, n) >= count for kind, count in grant.accelerators)
             and (not whole or grant.mask & ~int(self.free_mask[n]) == 0)
             and (whole or not grant.milli or all(self.gpu_free[n, g] >= grant.milli for g in grant.gpus))
-            and self._partitions_free(grant)
+            and self._are_mig_partitions_free(grant)
         )
 
-    def _partitions_free(self, grant: Grant) -> bool:
+    def _are_mig_partitions_free(self, grant: Grant) -> bool:
         """Return whether the grant's MIG slices are all free, on GPUs that are empty or hold only partitions."""
         used: dict[int, int] = {}
         for gpu, slices in grant.partitions:
@@ -315,45 +319,45 @@ class Snapshot:
             used[gpu] = before | slices
         return True
 
-    def _accelerators(self, kind: str, n: int) -> int:
+    def _free_accelerator_count(self, kind: str, n: int) -> int:
         """Return the number of free accelerators of a kind on node `n`, or 0 if the cluster has no such kind."""
         return int(self.accelerators_free[kind][n]) if kind in self.accelerators_free else 0
 
-    def _check_held(self, grant: Grant) -> None:
+    def _raise_unless_allocated(self, grant: Grant) -> None:
         n = grant.node
         machine = self.topology.nodes[n]
-        held = (
+        is_allocated = (
             self.cpu_free[n] + grant.cpu_milli <= machine.cpu_milli
             and self.memory_free[n] + grant.memory_mib <= machine.memory_mib
             and self.pods_free[n] + grant.pods <= machine.max_pods
             and grant.nic_mask & int(self.nic_mask[n]) == 0
             and grant.nic_mask >> len(machine.nics) == 0
             and all(
-                self._accelerators(kind, n) + count <= self._all_accelerators(kind, n)
+                self._free_accelerator_count(kind, n) + count <= self._total_accelerator_count(kind, n)
                 for kind, count in grant.accelerators
             )
-            and all(self._resource_used(name, n) >= amount for name, amount in grant.resources)
-            and (not grant.milli or self._are_gpus_held(grant))
+            and all(self._used_amount_on_node(name, n) >= amount for name, amount in grant.resources)
+            and (not grant.milli or self._are_gpus_allocated(grant))
             and all(int(self.slices_used[n, gpu]) & slices == slices for gpu, slices in grant.partitions)
         )
-        if not held:
+        if not is_allocated:
             raise InvariantError(f"{grant} is not held on {machine.name}")
 
-    def _all_accelerators(self, kind: str, n: int) -> int:
+    def _total_accelerator_count(self, kind: str, n: int) -> int:
         """Return how many accelerators of a kind a node has."""
         return sum(a.kind == kind for a in self.topology.nodes[n].accelerators)
 
-    def _resource_used(self, name: str, n: int) -> int:
+    def _used_amount_on_node(self, name: str, n: int) -> int:
         return int(self.resources_used[name][n]) if name in self.resources_used else 0
 
-    def _are_gpus_held(self, grant: Grant) -> bool:
+    def _are_gpus_allocated(self, grant: Grant) -> bool:
         """Return whether the grant's thousandths are allocated on its GPUs, none being missing, failed or partitioned."""
         n = grant.node
         free, slices = self.gpu_free[n].tolist(), self.slices_used[n].tolist()
         working = self.topology.all_gpus.item(n) & ~self.failed_gpus.item(n)
         return all(working >> g & 1 and not slices[g] and FULL - free[g] >= grant.milli for g in grant.gpus)
 
-    def _apply(self, grant: Grant, sign: int) -> None:
+    def _adjust_free_resources(self, grant: Grant, sign: int) -> None:
         """Add a pod's allocation to the free resources if `sign` is +1, or subtract it if `sign` is -1."""
         n = grant.node
         self.cpu_free[n] += sign * grant.cpu_milli
@@ -377,12 +381,12 @@ class Snapshot:
         for gpu, slices in grant.partitions:
             self.slices_used[n, gpu] ^= np.uint16(slices)
             self.gpu_free[n, gpu] = 0 if self.slices_used[n, gpu] else FULL
-        tag = _tag(grant)
+        tag = _pod_size_bucket(grant)
         if tag >= 0:
             self.tags[n, tag] -= sign
-        self._refresh(n)
+        self._recompute_free_gpus_of_node(n)
 
-    def _refresh(self, n: int) -> None:
+    def _recompute_free_gpus_of_node(self, n: int) -> None:
         """Recompute node `n`'s bitmask of free GPUs and its domains' free GPU counts, and mark it as changed for caches."""
         mask = 0
         if self.up[n]:
@@ -404,7 +408,7 @@ TAG_COLUMNS = 18
 TAG_PARTITION = 17
 
 
-def _tag(grant: Grant) -> int:
+def _pod_size_bucket(grant: Grant) -> int:
     """Return the bucket in which a pod is counted on its node: its number of whole GPUs.
 
     It is 0 for a fraction of a GPU, `TAG_PARTITION` for MIG partitions, and -1 for a pod without GPUs.
@@ -418,11 +422,11 @@ def _tag(grant: Grant) -> int:
 
 def empty(fleet: topologies.Topology) -> Snapshot:
     """Return a new snapshot in which all resources are free and all nodes are schedulable."""
-    return _empty(fleet).copy()
+    return _cached_empty_snapshot(fleet).copy()
 
 
 @lru_cache(maxsize=4)
-def _empty(fleet: topologies.Topology) -> Snapshot:
+def _cached_empty_snapshot(fleet: topologies.Topology) -> Snapshot:
     nodes, width = len(fleet.nodes), fleet.width
     gpu_free = np.where(np.arange(width)[None, :] < fleet.gpus[:, None], FULL, 0).astype(np.int32)
     return Snapshot(
@@ -438,12 +442,12 @@ def _empty(fleet: topologies.Topology) -> Snapshot:
         up=np.ones(nodes, dtype=np.bool_),
         failed_gpus=np.zeros(nodes, dtype=np.uint32),
         tags=np.zeros((nodes, TAG_COLUMNS), dtype=np.int16),
-        free_in=fleet.tree.sums(fleet.gpus.astype(np.int64)).astype(np.int32),
+        free_in=fleet.tree.sum_by_domain(fleet.gpus.astype(np.int64)).astype(np.int32),
         changed=np.zeros(nodes, dtype=np.int64),
     )
 
 
-def compare(snapshot: Snapshot, other: Snapshot) -> None:
+def check_same_occupancy(snapshot: Snapshot, other: Snapshot) -> None:
     """Check that two snapshots of one topology have the same occupancy, ignoring their versions.
 
     Raises
@@ -460,7 +464,7 @@ def compare(snapshot: Snapshot, other: Snapshot) -> None:
         if not np.array_equal(free, other.accelerators_free[kind]):
             raise InvariantError(f"free {kind} accelerators are not what the gangs' grants leave")
     for name in sorted(snapshot.resources_used.keys() | other.resources_used.keys()):
-        if not np.array_equal(snapshot.resource_free(name), other.resource_free(name)):
+        if not np.array_equal(snapshot.free_amount_by_node(name), other.free_amount_by_node(name)):
             raise InvariantError(f"free {name} is not what the gangs' grants leave")
     for mode in sorted(snapshot.shared.keys() | other.shared.keys()):
         if np.any(snapshot.shared.get(mode, 0) != other.shared.get(mode, 0)):

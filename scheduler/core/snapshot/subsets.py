@@ -20,11 +20,11 @@ LINKS_SHIFT = 12
 BANDWIDTH_SHIFT = 40
 """An interconnect score packs, from high to low bits: ring MB/s, total NVLink MB/s (28 bits), alignment (12 bits)."""
 
-PROMISE_SHIFT = 20
+USEFULNESS_SHIFT = 20
 """A usefulness score packs ring bandwidth into the high bits, and alignment into the low 20 bits."""
 
 
-class Subsets:
+class GpuSubsetTables:
     """Lookup tables of how well each subset of a node's GPUs is interconnected, used to choose the best free GPUs.
 
     All numbers are integers and all orders total, so that equal input gives equal choices on every platform.
@@ -38,96 +38,115 @@ class Subsets:
         self._nics: dict[tuple[int, int, int], int] = {}
         self._nic_bandwidths: dict[int, int] = {}
 
-    def __reduce__(self) -> tuple[Callable[[wiring.Wiring], Subsets], tuple[wiring.Wiring]]:
+    def __reduce__(self) -> tuple[Callable[[wiring.Wiring], GpuSubsetTables], tuple[wiring.Wiring]]:
         """Unpickle so that identically wired nodes still share one instance, because caches are keyed by its identity."""
-        return subsets, (self.wires,)
+        return tables_for_wiring, (self.wires,)
 
     @cached_property
-    def sizes(self) -> Ints:
+    def gpu_count_by_mask(self) -> Ints:
         """The number of GPUs in each mask, shape (2**G,)."""
-        return rings.popcounts(self.gpus)
+        return rings.bit_counts_of_all_masks(self.gpus)
 
     @cached_property
-    def bandwidth(self) -> NDArray[np.int32]:
+    def all_reduce_mb_s_by_mask(self) -> NDArray[np.int32]:
         """For each bitmask of GPUs, the bus bandwidth of their all-reduce in MB/s, shape (2**G,).
 
         Behind switches, or on PCIe alone, one ring fills each GPU's port. Direct NVLinks are ports of their own, so
         rings run side by side. If the NVLinks close a ring, the narrowest cut through them is the limit. If they only
         give each GPU a partner, a ring takes one direction of each PCIe slot, and a second ring takes the other.
         """
-        single, nvlinks = rings.bandwidths(_square(self.wires.edge_mbps)), _square(self.wires.nvlink_mbps)
+        single, nvlinks = (
+            rings.best_ring_bandwidth_by_subset(_to_square_array(self.wires.edge_mbps)),
+            _to_square_array(self.wires.nvlink_mbps),
+        )
         if self.wires.switched or not nvlinks.any():
             return single
-        masks, inside = np.arange(1 << self.gpus), _pair_sums(self.wires.nvlink_mbps)
-        alone = _narrowest_cuts(inside, 1 << np.arange(self.gpus))
-        cuts = _narrowest_cuts(inside, masks) if self.gpus <= DENSE_GPUS else alone  # All cuts take 4**G steps.
-        both_ways = np.where((alone > 0) & (self.sizes > 2), 2 * single, single)
-        return np.maximum(both_ways, np.where(rings.bandwidths(nvlinks) > 0, cuts, 0)).astype(np.int32)
+        masks, inside = np.arange(1 << self.gpus), _sum_pair_values_by_mask(self.wires.nvlink_mbps)
+        alone = _min_cut_bandwidth_by_mask(inside, 1 << np.arange(self.gpus))
+        cuts = (
+            _min_cut_bandwidth_by_mask(inside, masks) if self.gpus <= DENSE_GPUS else alone
+        )  # All cuts take 4**G steps.
+        both_ways = np.where((alone > 0) & (self.gpu_count_by_mask > 2), 2 * single, single)
+        return np.maximum(both_ways, np.where(rings.best_ring_bandwidth_by_subset(nvlinks) > 0, cuts, 0)).astype(
+            np.int32
+        )
 
     @cached_property
-    def pace(self) -> Ints:
+    def link_speed_factor_by_mask(self) -> Ints:
         """For each bitmask of GPUs, a pod's speed at their all-reduce bandwidth, in millionths of the maximum."""
-        return np.where(self.sizes == 1, 1_000_000, rings.pace(self.bandwidth.astype(np.int64)))
+        return np.where(
+            self.gpu_count_by_mask == 1,
+            1_000_000,
+            rings.relative_speed_at_bandwidth(self.all_reduce_mb_s_by_mask.astype(np.int64)),
+        )
 
     @cached_property
-    def socket_loss(self) -> Ints:
+    def cross_socket_loss_by_mask(self) -> Ints:
         """For each bitmask of GPUs, the thousandths of its speed that a pod loses if they span several CPU sockets."""
         loss = np.zeros(1 << self.gpus, dtype=np.int64)
         for size in range(2, self.gpus):
-            masks = np.flatnonzero(self.sizes == size)
-            loss[masks] = distance_losses.of_sockets(self.wires.sockets, masks, size, pods=1)
+            masks = np.flatnonzero(self.gpu_count_by_mask == size)
+            loss[masks] = distance_losses.mean_cross_socket_loss(self.wires.sockets, masks, size, pods=1)
         return loss
 
     @cached_property
-    def speed(self) -> Ints:
+    def pod_speed_by_mask(self) -> Ints:
         """For each bitmask of GPUs, the relative speed in millionths of one pod without NICs that runs on them.
 
         It accounts for their all-reduce bandwidth, and for the loss from spanning CPU sockets.
         """
-        return self.pace * (1000 - self.socket_loss) // 1000
+        return self.link_speed_factor_by_mask * (1000 - self.cross_socket_loss_by_mask) // 1000
 
     @cached_property
-    def peak_speed(self) -> Ints:
+    def best_speed_by_count_and_mask(self) -> Ints:
         """A pod's relative speed on the best k GPUs in each GPU bitmask, or 0 if it has fewer, shape (G + 1, 2**G)."""
-        return np.maximum(self._peaks(self.speed), 0)
+        return np.maximum(self._max_over_subsets_by_size(self.pod_speed_by_mask), 0)
 
     @cached_property
-    def points(self) -> Ints:
+    def locality_score_by_mask(self) -> Ints:
         """For each bitmask of GPUs, a score of their PCIe and NUMA locality to each other and to their nearest NICs."""
-        return _pair_sums(self.wires.closeness) + _sums(self.wires.nic_closeness or (0,) * self.gpus)
+        return _sum_pair_values_by_mask(self.wires.closeness) + _sum_gpu_values_by_mask(
+            self.wires.nic_closeness or (0,) * self.gpus
+        )
 
     @cached_property
-    def quality(self) -> Ints:
+    def interconnect_score_by_mask(self) -> Ints:
         """A score per GPU bitmask that ranks sets of equal size by ring bandwidth, NVLink total, then PCIe/NUMA locality."""
-        links = _pair_sums(self.wires.nvlink_mbps)
-        quality: Ints = (self.bandwidth.astype(np.int64) << BANDWIDTH_SHIFT) + (links << LINKS_SHIFT) + self.points
+        links = _sum_pair_values_by_mask(self.wires.nvlink_mbps)
+        quality: Ints = (
+            (self.all_reduce_mb_s_by_mask.astype(np.int64) << BANDWIDTH_SHIFT)
+            + (links << LINKS_SHIFT)
+            + self.locality_score_by_mask
+        )
         return quality
 
     @cached_property
-    def peak_quality(self) -> Ints:
+    def best_score_by_count_and_mask(self) -> Ints:
         """The interconnect score of the best k GPUs in each GPU bitmask, or -1 if it has fewer, shape (G + 1, 2**G)."""
-        return self._peaks(self.quality)
+        return self._max_over_subsets_by_size(self.interconnect_score_by_mask)
 
     @cached_property
-    def peak_bandwidth(self) -> NDArray[np.int32]:
+    def best_bandwidth_by_count_and_mask(self) -> NDArray[np.int32]:
         """The all-reduce ring bandwidth, in MB/s, of the best k GPUs in each GPU bitmask, or -1 if it has fewer."""
-        return np.where(self.peak_quality < 0, -1, self.peak_quality >> BANDWIDTH_SHIFT).astype(np.int32)
+        return np.where(
+            self.best_score_by_count_and_mask < 0, -1, self.best_score_by_count_and_mask >> BANDWIDTH_SHIFT
+        ).astype(np.int32)
 
     @cached_property
-    def promise(self) -> Ints:
+    def future_usefulness_by_free_mask(self) -> Ints:
         """A score of how useful each bitmask of free GPUs is to later pods, shape (2**G,).
 
         It sums, over all pod sizes, the best all-reduce ring bandwidth that those GPUs offer. Ties are broken by the
         GPUs' PCIe and NUMA locality to each other and to NICs.
         """
-        peaks = np.maximum(self.peak_quality, 0)
+        peaks = np.maximum(self.best_score_by_count_and_mask, 0)
         rings_offered = (peaks >> BANDWIDTH_SHIFT).sum(axis=0)
         points_offered = (peaks & (1 << LINKS_SHIFT) - 1).sum(axis=0)
-        promise: Ints = (rings_offered << PROMISE_SHIFT) + points_offered
+        promise: Ints = (rings_offered << USEFULNESS_SHIFT) + points_offered
         return promise
 
     @cached_property
-    def best(self) -> NDArray[np.uint16]:
+    def best_gpus_by_count_and_mask(self) -> NDArray[np.uint16]:
         """The k best-connected GPUs in each bitmask of free GPUs, or 0 if there is none, shape (G + 1, 2**G).
 
         Raises
@@ -139,28 +158,35 @@ class Subsets:
             raise ValueError(f"no dense table for {self.gpus} GPUs, only up to {DENSE_GPUS}")
         masks = np.arange(1 << self.gpus, dtype=np.int64)
         free, subset = np.nonzero(masks[None, :] & ~masks[:, None] == 0)
-        order = np.lexsort((-subset, self.promise[free ^ subset], self.quality[subset], self.speed[subset]))
+        order = np.lexsort(
+            (
+                -subset,
+                self.future_usefulness_by_free_mask[free ^ subset],
+                self.interconnect_score_by_mask[subset],
+                self.pod_speed_by_mask[subset],
+            )
+        )
         table = np.zeros((self.gpus + 1, 1 << self.gpus), dtype=np.uint16)
         # Ascending quality: of several writes to one cell NumPy keeps the last, which is the best.
-        table[self.sizes[subset[order]], free[order]] = subset[order]
+        table[self.gpu_count_by_mask[subset[order]], free[order]] = subset[order]
         return table
 
-    def best_of(self, k: int, free: int) -> int:
+    def best_free_gpu_mask(self, k: int, free: int) -> int:
         """Return the bitmask of the `k` best-connected GPUs in the bitmask `free`, or 0 if there are too few."""
         if not 0 < k <= free.bit_count():
             return 0
         if self.gpus <= DENSE_GPUS:
-            return int(self.best[k, free])
+            return int(self.best_gpus_by_count_and_mask[k, free])
         if (k, free) not in self._best:
-            self._best[k, free] = self._search(k, free)
+            self._best[k, free] = self._search_best_free_gpus(k, free)
         return self._best[k, free]
 
-    def within(self, k: int, free: int) -> Ints:
+    def free_subsets_of_size(self, k: int, free: int) -> Ints:
         """Return all bitmasks of `k` GPUs in the bitmask `free`, ascending."""
-        masks = np.flatnonzero(self.sizes == k)
+        masks = np.flatnonzero(self.gpu_count_by_mask == k)
         return np.asarray(masks[masks & ~free == 0])
 
-    def nic_bandwidth(self, mask: int) -> int:
+    def inter_node_mb_s(self, mask: int) -> int:
         """Return the MB/s of the NICs nearest to the GPUs of a mask, at most what their PCIe slots carry."""
         if mask not in self._nic_bandwidths:
             wires, gpus = self.wires, [gpu for gpu in range(self.gpus) if mask >> gpu & 1]
@@ -172,36 +198,36 @@ class Subsets:
             self._nic_bandwidths[mask] = min(slots, sum(wires.nic_mbps[n] for n in near))
         return self._nic_bandwidths[mask]
 
-    def ring(self, mask: int) -> tuple[int, ...]:
+    def gpus_in_ring_order(self, mask: int) -> tuple[int, ...]:
         """Return the GPUs of `mask` in the order of their fastest all-reduce ring."""
         if mask not in self._rings:
             members = np.flatnonzero(mask >> np.arange(self.gpus) & 1)
-            order = rings.ring(_square(self.wires.edge_mbps)[np.ix_(members, members)])
+            order = rings.best_ring_order(_to_square_array(self.wires.edge_mbps)[np.ix_(members, members)])
             self._rings[mask] = tuple(int(members[i]) for i in order)
         return self._rings[mask]
 
-    def nics(self, mask: int, count: int, free: int) -> int:
+    def best_free_nic_mask(self, mask: int, count: int, free: int) -> int:
         """Return the `count` NICs of the mask `free` that suit the GPUs of `mask` best, 0 if there are fewer."""
         if not 0 < count <= free.bit_count():
             return 0
         key = mask, count, free
         if key not in self._nics:
-            self._nics[key] = _nearest_nics(self.wires, mask, count, free)
+            self._nics[key] = _choose_nearest_free_nics(self.wires, mask, count, free)
         return self._nics[key]
 
-    def _search(self, k: int, free: int) -> int:
+    def _search_best_free_gpus(self, k: int, free: int) -> int:
         """Return the best `k` GPUs of the mask `free` by a vectorised search of all subsets of that size."""
-        masks = self.within(k, free)
-        masks = masks[self.speed[masks] == self.speed[masks].max()]
-        masks = masks[self.quality[masks] == self.quality[masks].max()]
-        return int(masks[np.argmax(self.promise[free ^ masks])])
+        masks = self.free_subsets_of_size(k, free)
+        masks = masks[self.pod_speed_by_mask[masks] == self.pod_speed_by_mask[masks].max()]
+        masks = masks[self.interconnect_score_by_mask[masks] == self.interconnect_score_by_mask[masks].max()]
+        return int(masks[np.argmax(self.future_usefulness_by_free_mask[free ^ masks])])
 
-    def _peaks(self, value: Ints) -> Ints:
+    def _max_over_subsets_by_size(self, value: Ints) -> Ints:
         """Return the maximum of `value` over the subsets of each size of every mask; -1 without any."""
         gpus = self.gpus
         peaks = np.full((gpus + 1, 1 << gpus), -1, dtype=np.int64)
         masks = np.arange(1 << gpus)
-        peaks[self.sizes, masks] = value
+        peaks[self.gpu_count_by_mask, masks] = value
         for bit in range(gpus):  # fold in one GPU at a time: a mask inherits the maxima of the mask without it
             halves = peaks.reshape(gpus + 1, -1, 2, 1 << bit)
             np.maximum(halves[:, :, 1], halves[:, :, 0], out=halves[:, :, 1])
@@ -209,16 +235,16 @@ class Subsets:
 
 
 @lru_cache(maxsize=512)
-def subsets(wires: wiring.Wiring) -> Subsets:
+def tables_for_wiring(wires: wiring.Wiring) -> GpuSubsetTables:
     """Return the GPU selection tables for a node's GPU and NIC interconnect. Identically wired nodes share them."""
-    return Subsets(wires)
+    return GpuSubsetTables(wires)
 
 
-def _square(matrix: wiring.Matrix) -> Ints:
+def _to_square_array(matrix: wiring.Matrix) -> Ints:
     return np.array(matrix, dtype=np.int64).reshape(len(matrix), len(matrix))
 
 
-def _sums(values: tuple[int, ...]) -> Ints:
+def _sum_gpu_values_by_mask(values: tuple[int, ...]) -> Ints:
     """Sum one value per GPU over every mask, shape (2**G,)."""
     sums = np.zeros(1 << len(values), dtype=np.int64)
     for bit, value in enumerate(values):
@@ -226,15 +252,15 @@ def _sums(values: tuple[int, ...]) -> Ints:
     return sums
 
 
-def _pair_sums(matrix: wiring.Matrix) -> Ints:
+def _sum_pair_values_by_mask(matrix: wiring.Matrix) -> Ints:
     """Sum one value per pair of GPUs over every mask, shape (2**G,)."""
     sums = np.zeros(1 << len(matrix), dtype=np.int64)
     for bit, row in enumerate(matrix):
-        sums[1 << bit : 2 << bit] = sums[: 1 << bit] + _sums(row[:bit])
+        sums[1 << bit : 2 << bit] = sums[: 1 << bit] + _sum_gpu_values_by_mask(row[:bit])
     return sums
 
 
-def _narrowest_cuts(inside: Ints, sides: Ints) -> Ints:
+def _min_cut_bandwidth_by_mask(inside: Ints, sides: Ints) -> Ints:
     """Return, for every GPU bitmask, the lowest total link bandwidth between two parts into which it can be split.
 
     Each mask in `sides` defines one split. `inside` has the sum of the links within each mask.
@@ -244,25 +270,33 @@ def _narrowest_cuts(inside: Ints, sides: Ints) -> Ints:
     return np.asarray(np.where((near > 0) & (far > 0), inside - inside[near] - inside[far], inside).min(axis=0))
 
 
-def _nearest_nics(wires: wiring.Wiring, mask: int, count: int, free: int) -> int:
+def _choose_nearest_free_nics(wires: wiring.Wiring, mask: int, count: int, free: int) -> int:
     """Return the mask of `count` NICs from `free` that are nearest to the GPUs of `mask` on PCIe.
 
     The node's best class of NICs is assigned first, nearest pairs first, and no GPU gets more than its share, rounded
-    up. That gives the least `distance_losses.of_nics`. At equal loss, GPUs with fewer NICs go first, and a GPU prefers
+    up. That gives the least `distance_losses.mean_nic_distance_loss`. At equal loss, GPUs with fewer NICs go first, and a GPU prefers
     the NICs paired with it (its rails). Without GPUs, the fastest NICs are chosen. Ties go to the lowest GPU, then the
     lowest NIC.
     """
     gpus = [g for g in range(len(wires.slot_mbps)) if mask >> g & 1]
-    held = dict.fromkeys(gpus, 0)
+    nic_count_by_gpu = dict.fromkeys(gpus, 0)
     left = [n for n in range(len(wires.nic_mbps)) if free >> n & 1]
     taken = 0
     for _ in range(count):
-        grade = min(map(wires.grade, left))
-        best = [n for n in left if wires.grade(n) == grade]
+        grade = min(map(wires.nic_quality_rank, left))
+        best = [n for n in left if wires.nic_quality_rank(n) == grade]
         pairs = [
-            (wires.nic_loss[g][n], held[g], wires.nic_distance[g][n], wires.turn(g, n), -wires.nic_mbps[n], g, n)
+            (
+                wires.nic_loss[g][n],
+                nic_count_by_gpu[g],
+                wires.nic_distance[g][n],
+                wires.nic_preference_rank(g, n),
+                -wires.nic_mbps[n],
+                g,
+                n,
+            )
             for g in gpus
-            if held[g] * len(gpus) < count
+            if nic_count_by_gpu[g] * len(gpus) < count
             for n in best
         ]
         pairs = pairs or [(0, 0, 0, 0, -wires.nic_mbps[n], -1, n) for n in best]
@@ -270,5 +304,5 @@ def _nearest_nics(wires: wiring.Wiring, mask: int, count: int, free: int) -> int
         left.remove(nic)
         taken |= 1 << nic
         if gpu >= 0:
-            held[gpu] += 1
+            nic_count_by_gpu[gpu] += 1
     return taken

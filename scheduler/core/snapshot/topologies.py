@@ -60,7 +60,7 @@ class Topology:
     def total_gpus(self) -> int:
         return int(self.gpus.sum())
 
-    def resource(self, name: str) -> NDArray[np.int64]:
+    def resource_capacity_by_node(self, name: str) -> NDArray[np.int64]:
         """Return each node's capacity of a resource. If no node lists it, `requests.default_node_capacity` gives the default."""
         amounts = self.resources.get(name)
         if amounts is None:
@@ -79,23 +79,25 @@ def compile_topology(source: fabrics.Fabric, generation: int = 0, tie: Sequence[
         Permutation of the nodes that breaks ties last; by default the order of the nodes' names.
     """
     machines = tuple(source.nodes())
-    return _compiled(trees.compile_tree(source), [each.name for each in machines], machines, None, generation, tie)
+    return _build_topology(
+        trees.compile_tree(source), [each.name for each in machines], machines, None, generation, tie
+    )
 
 
-def recompile(
+def recompile_reusing_unchanged_nodes(
     before: Topology | None, tree: trees.CompiledTree, machines: Mapping[str, NodeTopology], generation: int
 ) -> Topology:
     """Build the cluster's per-node arrays, copying unchanged nodes' entries from `before`, which only saves time."""
     names = list(map(tree.names.__getitem__, tree.vertex.tolist()))
-    return _compiled(tree, names, tuple(map(machines.__getitem__, names)), before, generation, None)
+    return _build_topology(tree, names, tuple(map(machines.__getitem__, names)), before, generation, None)
 
 
-def unchanged_rows(before: Topology, machines: Sequence[NodeTopology]) -> NDArray[np.intp]:
+def previous_rows_of_unchanged_nodes(before: Topology, machines: Sequence[NodeTopology]) -> NDArray[np.intp]:
     """Return each machine's row in `before`, or -1 if the machine is new or has changed.
 
     Machines are compared by value, not identity, because a replay of a decision log reads each topology from a file.
     """
-    same = map(_rows_by_id(before).get, map(id, machines), itertools.repeat(-1))
+    same = map(_node_rows_by_object_id(before).get, map(id, machines), itertools.repeat(-1))
     rows = np.fromiter(same, dtype=np.intp, count=len(machines))
     for new in np.flatnonzero(rows < 0).tolist():
         old = before.row.get(machines[new].name)
@@ -105,28 +107,28 @@ def unchanged_rows(before: Topology, machines: Sequence[NodeTopology]) -> NDArra
 
 
 @lru_cache(maxsize=1)  # Called four times per topology change. `fleet_caches` would keep eight of these tables.
-def _rows_by_id(fleet: Topology) -> dict[int, int]:
+def _node_rows_by_object_id(fleet: Topology) -> dict[int, int]:
     return dict(zip(map(id, fleet.nodes), itertools.count()))
 
 
-def shape_models(fleet: Topology) -> list[str | None]:
+def first_gpu_model_by_node_shape(fleet: Topology) -> list[str | None]:
     """Return the model of the first GPU of each distinct node hardware layout, or None for a layout without GPUs."""
     return [shape.machine.gpus[0].model.name if shape.gpus else None for shape in fleet.shapes]
 
 
-def first_models(fleet: Topology) -> NDArray[np.str_]:
+def first_gpu_model_by_node(fleet: Topology) -> NDArray[np.str_]:
     """Return the model of the first GPU of each node, "" for a node without GPUs."""
-    return np.array([name or "" for name in shape_models(fleet)], dtype=np.str_)[fleet.shape]
+    return np.array([name or "" for name in first_gpu_model_by_node_shape(fleet)], dtype=np.str_)[fleet.shape]
 
 
-def changed_nodes(before: Topology, after: Topology) -> set[str]:
+def changed_node_names(before: Topology, after: Topology) -> set[str]:
     """Return the names of the nodes that were added, removed or changed."""
-    changed = np.flatnonzero(unchanged_rows(before, after.nodes) < 0).tolist()
+    changed = np.flatnonzero(previous_rows_of_unchanged_nodes(before, after.nodes) < 0).tolist()
     return {after.nodes[row].name for row in changed} | (before.row.keys() - after.row.keys())
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class _Splice:
+class _IncrementalColumnBuilder:
     """Builds a topology's per-node arrays from those of the previous topology, reading only new or changed nodes.
 
     Attributes
@@ -143,7 +145,7 @@ class _Splice:
     source: NDArray[np.intp]
     new: list[NodeTopology]
 
-    def column(
+    def build_column(
         self,
         previous: Callable[[Topology], NDArray[np.integer] | None],
         read: Callable[[NodeTopology], int],
@@ -160,7 +162,7 @@ class _Splice:
         return values
 
 
-def _compiled(
+def _build_topology(
     tree: trees.CompiledTree,
     names: list[str],
     machines: tuple[NodeTopology, ...],
@@ -168,10 +170,10 @@ def _compiled(
     generation: int,
     tie: Sequence[int] | None,
 ) -> Topology:
-    source = unchanged_rows(before, machines) if before else np.full(len(machines), -1)
-    splice = _Splice(before, source, [machines[row] for row in np.flatnonzero(source < 0).tolist()])
-    known = splice.column(lambda old: old.shape, lambda _: -1)
-    table, shape = shapes.reclassify(machines, before.shapes if before else (), known)
+    source = previous_rows_of_unchanged_nodes(before, machines) if before else np.full(len(machines), -1)
+    splice = _IncrementalColumnBuilder(before, source, [machines[row] for row in np.flatnonzero(source < 0).tolist()])
+    known = splice.build_column(lambda old: old.shape, lambda _: -1)
+    table, shape = shapes.regroup_nodes_by_hardware(machines, before.shapes if before else (), known)
     gpus = np.array([each.gpus for each in table], dtype=np.int32)[shape]
     return Topology(
         tree=tree,
@@ -181,33 +183,33 @@ def _compiled(
         gpus=gpus,
         all_gpus=((np.uint64(1) << gpus.astype(np.uint64)) - np.uint64(1)).astype(np.uint32),
         width=max(1, int(gpus.max(initial=0))),
-        cpu_milli=splice.column(lambda old: old.cpu_milli, lambda machine: machine.cpu_milli),
-        memory_mib=splice.column(lambda old: old.memory_mib, lambda machine: machine.memory_mib),
+        cpu_milli=splice.build_column(lambda old: old.cpu_milli, lambda machine: machine.cpu_milli),
+        memory_mib=splice.build_column(lambda old: old.memory_mib, lambda machine: machine.memory_mib),
         nics=np.array([len(each.machine.nics) for each in table], dtype=np.int64)[shape],
-        max_pods=splice.column(lambda old: old.max_pods, lambda machine: machine.max_pods),
-        accelerators=_count_accelerators(splice),
-        tie=_name_order(names) if tie is None else np.asarray(tie, dtype=np.int32),
+        max_pods=splice.build_column(lambda old: old.max_pods, lambda machine: machine.max_pods),
+        accelerators=_accelerator_counts_by_kind(splice),
+        tie=_rank_by_name(names) if tie is None else np.asarray(tie, dtype=np.int32),
         row=dict(zip(names, itertools.count())),
         generation=generation,
-        resources=_resources(splice, machines),
+        resources=_extra_resource_capacities(splice, machines),
     )
 
 
-def _name_order(names: list[str]) -> NDArray[np.int32]:
+def _rank_by_name(names: list[str]) -> NDArray[np.int32]:
     """Return each node's rank in name order, which does not depend on the order of the rows."""
     rank = np.empty(len(names), dtype=np.int32)
     rank[sorted(range(len(names)), key=names.__getitem__)] = np.arange(len(names), dtype=np.int32)
     return rank
 
 
-def _count_accelerators(splice: _Splice) -> Columns:
+def _accelerator_counts_by_kind(splice: _IncrementalColumnBuilder) -> Columns:
     """Return, for each kind of non-GPU accelerator, its count on every node."""
     # Identical nodes share one tuple, which can have a thousand slices.
     lists = {id(m.accelerators): m.accelerators for m in splice.new}
     counts = {key: Counter(a.kind for a in own) for key, own in lists.items()}
 
     def column(kind: str) -> NDArray[np.int64]:
-        return splice.column(
+        return splice.build_column(
             lambda old: old.accelerators.get(kind), lambda machine: counts[id(machine.accelerators)][kind]
         )
 
@@ -215,12 +217,12 @@ def _count_accelerators(splice: _Splice) -> Columns:
     return {kind: own for kind in sorted(set(before).union(*counts.values())) if (own := column(kind)).any()}
 
 
-def _resources(splice: _Splice, machines: Sequence[NodeTopology]) -> Columns:
+def _extra_resource_capacities(splice: _IncrementalColumnBuilder, machines: Sequence[NodeTopology]) -> Columns:
     """Return the per-node capacities of each additional resource (not CPU, memory or devices) that any node lists."""
 
     def column(name: str) -> NDArray[np.int64]:
         unstated = requests.default_node_capacity(name)
-        return splice.column(
+        return splice.build_column(
             lambda old: old.resources.get(name), lambda machine: dict(machine.resources).get(name, unstated), unstated
         )
 

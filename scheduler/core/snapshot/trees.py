@@ -54,7 +54,7 @@ class CompiledTree:
         for name in ("crossing", "oversubscription"):  # A default is one value for all edges.
             object.__setattr__(self, name, np.full(len(self.names), getattr(self, name)))
 
-    def domains_at(self, level: int) -> Ints:
+    def domains_at_level(self, level: int) -> Ints:
         """Return the indices of all domains of one topology level, such as all racks, in depth-first order."""
         return np.flatnonzero(self.level == level).astype(np.int32)
 
@@ -62,13 +62,13 @@ class CompiledTree:
         """Return the index of a level by name, or None."""
         return self.levels.index(name) if name in self.levels else None
 
-    def common_level(self, first: NDArray[np.int64], last: NDArray[np.int64]) -> NDArray[np.int64]:
+    def lowest_common_domain_levels(self, first: NDArray[np.int64], last: NDArray[np.int64]) -> NDArray[np.int64]:
         """Return the level of the tightest domain that holds both nodes of every pair."""
         above = self.ancestor[:, first]
         same = (above == self.ancestor[:, last]) & (above >= 0)
         return np.asarray((same * np.arange(len(self.levels))[:, None]).max(axis=0))
 
-    def sums(self, per_node: NDArray[np.int64]) -> NDArray[np.int64]:
+    def sum_by_domain(self, per_node: NDArray[np.int64]) -> NDArray[np.int64]:
         """Sum a value of every node over every domain.
 
         Parameters
@@ -89,23 +89,23 @@ class CompiledTree:
 
 
 @lru_cache(maxsize=8)
-def vertices(tree: CompiledTree) -> dict[str, int]:
+def vertex_index_by_name(tree: CompiledTree) -> dict[str, int]:
     """Map each domain or node name to its index in the topology tree's arrays."""
     return dict(zip(tree.names, itertools.count()))
 
 
-Part = tuple[list[str], NDArray[np.int64]]
+FlatSubtree = tuple[list[str], NDArray[np.int64]]
 """The vertices below a domain in preorder, each with a row: level, rows back to its parent, crossing, oversubscription."""
 
 
-def compile_tree(source: fabrics.Fabric, parts: dict[str, Part] | None = None) -> CompiledTree:
+def compile_tree(source: fabrics.Fabric, subtree_cache: dict[str, FlatSubtree] | None = None) -> CompiledTree:
     """Flatten the graph of a cluster's topology domains and nodes into arrays, in depth-first order.
 
     Node numbers follow the cluster's rank order. `subtree_cache` is a cache by domain, from which the caller removes
     every domain below which the graph has changed.
     """
     levels, root = source.levels, source.root
-    below, rows = _part(source, root, {} if parts is None else parts)
+    below, rows = _flatten_subtree(source, root, {} if subtree_cache is None else subtree_cache)
     order = [root, *below]
     level, back, crossing, oversubscription = np.vstack([(levels.index(source.level_of(root)), 1, 0, 1000), rows]).T
     level, parent = level.astype(np.int32), (np.arange(len(order)) - back).astype(np.int32)
@@ -124,15 +124,15 @@ def compile_tree(source: fabrics.Fabric, parts: dict[str, Part] | None = None) -
         first_node=np.searchsorted(vertex, np.arange(len(order))).astype(np.int32),
         last_node=np.searchsorted(vertex, end).astype(np.int32),
         vertex=vertex,
-        ancestor=_ancestors(len(levels), level, parent, vertex),
+        ancestor=_build_ancestor_matrix(len(levels), level, parent, vertex),
         crossing=crossing,
         oversubscription=oversubscription,
     )
 
 
-def _part(source: fabrics.Fabric, domain: str, parts: dict[str, Part]) -> Part:
+def _flatten_subtree(source: fabrics.Fabric, domain: str, subtree_cache: dict[str, FlatSubtree]) -> FlatSubtree:
     """Return the domains and nodes below `domain` in depth-first order, with a row of numbers for each."""
-    if domain not in parts:
+    if domain not in subtree_cache:
         names: list[str] = []
         rows, edges = array.array("q"), source.graph.succ[domain]
         for child in source.children(domain):
@@ -140,14 +140,14 @@ def _part(source: fabrics.Fabric, domain: str, parts: dict[str, Part]) -> Part:
             names.append(child)
             rows.extend((source.levels.index(level), len(names), edge["crossing"], edge["oversubscription"]))
             if level != fabrics.NODE_LEVEL:
-                below, own = _part(source, child, parts)
+                below, own = _flatten_subtree(source, child, subtree_cache)
                 names += below
                 rows.frombytes(own.tobytes())
-        parts[domain] = names, np.array(rows, dtype=np.int64).reshape(-1, 4)
-    return parts[domain]
+        subtree_cache[domain] = names, np.array(rows, dtype=np.int64).reshape(-1, 4)
+    return subtree_cache[domain]
 
 
-def _ancestors(depth: int, level: Ints, parent: Ints, vertex: Ints) -> Ints:
+def _build_ancestor_matrix(depth: int, level: Ints, parent: Ints, vertex: Ints) -> Ints:
     """Return the matrix of each node's ancestor domain at each level, with -1 where it has none."""
     ancestor = np.full((depth, len(vertex)), -1, dtype=np.int32)
     current = vertex.copy()

@@ -76,22 +76,22 @@ class Wiring:
     paired_nics: Matrix = ()
     switched: bool = True
 
-    def grade(self, nic: int) -> int:
+    def nic_quality_rank(self, nic: int) -> int:
         """Return a NIC's quality rank among its node's NICs, 0 for the best."""
         return self.nic_grade[nic] if self.nic_grade else 0
 
-    def best_nics(self, count: int, free: int) -> int:
+    def without_unneeded_worse_nics(self, count: int, free: int) -> int:
         """Return the bitmask `free` without its lower-quality NICs, as far as `count` better NICs are free."""
         grades = sorted(grade for nic, grade in enumerate(self.nic_grade) if free >> nic & 1)[:count]
         return free & ~sum(1 << nic for nic, grade in enumerate(self.nic_grade) if grade > max(grades, default=0))
 
-    def turn(self, gpu: int, nic: int) -> int:
+    def nic_preference_rank(self, gpu: int, nic: int) -> int:
         """Return a NIC's position among the NICs paired with a GPU, in order of preference. Any other NIC sorts last."""
         own = self.paired_nics[gpu] if self.paired_nics else ()
         return own.index(nic) if nic in own else len(self.nic_mbps)
 
 
-def wiring(machine: nodes.NodeTopology) -> Wiring:
+def build_wiring(machine: nodes.NodeTopology) -> Wiring:
     """Build a node's graph, and tabulate the routes between its devices."""
     routes = node_graphs.DeviceRoutes(node_graphs.build_device_graph(machine))
     gpus, nics = routes.vertices_of_kind("gpu"), routes.vertices_of_kind("nic")
@@ -128,22 +128,26 @@ def wiring(machine: nodes.NodeTopology) -> Wiring:
     )
 
 
-def identity(machine: nodes.NodeTopology) -> tuple[object, ...]:
+def hardware_layout_key(machine: nodes.NodeTopology) -> tuple[object, ...]:
     """Return a hashable key that is equal exactly for nodes with the same GPUs, NICs and interconnect layout."""
-    places = _numbers(d for group in (machine.gpus, machine.nics) for d in group)
+    places = _anonymized_pcie_paths(d for group in (machine.gpus, machine.nics) for d in group)
     gpus = tuple((g.model, g.numa, g.mig_enabled, g.mig_on_demand, g.shareable) for g in machine.gpus)
     nics = tuple((nic.gbps, nic.numa, nic.rdma, nic.link_layer, nic.link_down, nic.driver) for nic in machine.nics)
-    paired = (_by_address(machine.gpus), _by_address(machine.nics)) if machine.has_nic_port_state else ()
+    paired = (
+        (_indices_by_pci_address(machine.gpus), _indices_by_pci_address(machine.nics))
+        if machine.has_nic_port_state
+        else ()
+    )
     links = tuple(sorted((min(x.a, x.b), max(x.a, x.b), x.links, x.gbps) for x in machine.nvlinks))
     whole = machine.nvswitches, machine.numa_distances, machine.sockets, machine.links, machine.network_mb_s
     return gpus, nics, paired, places, links, *whole
 
 
-def _by_address(group: Iterable[devices.Gpu | devices.Nic]) -> tuple[int, ...]:
+def _indices_by_pci_address(group: Iterable[devices.Gpu | devices.Nic]) -> tuple[int, ...]:
     return tuple(device.index for device in sorted(group, key=rails.pci_address_sort_key))
 
 
-def _numbers(devices: Iterable[distances.Position]) -> tuple[object, ...]:
+def _anonymized_pcie_paths(devices: Iterable[distances.Position]) -> tuple[object, ...]:
     """Describe each device's PCIe root and switches by numbers in order of first appearance, so that names do not matter."""
     seen: dict[tuple[str, str], int] = {}
     places: list[tuple[int, ...]] = []

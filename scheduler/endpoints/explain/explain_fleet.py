@@ -148,8 +148,8 @@ def domains(
     """Describe the given domains of the topology tree, with their node counts and GPU counts by state."""
     tree, counted = snapshot.topology.tree, counted or use(snapshot)
     parts = counted.gpus, counted.free, counted.used, counted.failed, counted.held_by_plugin, counted.held_by_driver
-    sums = [tree.sums(part) for part in (*parts, counted.in_maintenance)]
-    closed = tree.sums((~snapshot.up).astype(np.int64))
+    sums = [tree.sum_by_domain(part) for part in (*parts, counted.in_maintenance)]
+    closed = tree.sum_by_domain((~snapshot.up).astype(np.int64))
     return [
         answer_types.Domain(
             name=tree.names[v],
@@ -238,9 +238,9 @@ def _others(explainer: explain_gangs.Explain, unavailable: Masks) -> int:
 def _largest(snapshot: snapshots.Snapshot, counted: GpuUse) -> Iterator[int]:
     """Yield the domains of each level that have most wholly free GPUs, coarsest level first."""
     tree = snapshot.topology.tree
-    free = tree.sums(counted.free)
+    free = tree.sum_by_domain(counted.free)
     for level in range(1, len(tree.levels)):
-        vertices = tree.domains_at(level)
+        vertices = tree.domains_at_level(level)
         order = np.lexsort((vertices, -free[vertices]))
         yield from vertices[order][:LARGEST].tolist()
 

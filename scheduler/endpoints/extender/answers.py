@@ -177,7 +177,7 @@ class Answers:
         if queued:
             # Nodes without a cost, such as those with time slices, share rank 1. Those that are down have rank 0.
             places = np.where(order.row.cost[nodes] < cost_rows.INFEASIBLE, places, self.snapshot.up[nodes])
-            taints = node_masks.avoided_taints(self.snapshot.topology, queued.tolerations)[nodes] * known
+            taints = node_masks.count_avoided_taints_by_node(self.snapshot.topology, queued.tolerations)[nodes] * known
             places[taints > taints.min()] = 0
         return np.where(known, places, 0)
 

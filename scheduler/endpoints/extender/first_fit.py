@@ -53,7 +53,7 @@ class FirstFitRings(rings.PodSpeedTables):
         """Return, for each of `nodes`, the pod's speed on the devices that kube-scheduler would allocate."""
         first_free = replace(s, free_mask=_put(s.free_mask, nodes, given(s, wanted, nodes, self.orders)))
         if wanted.nics and wanted.groups is None:  # Under a constraint, the allocator skips the NICs that break it.
-            free = wanted.suiting_nics(s.nic_mask, nodes).tolist()
+            free = wanted.free_matching_nic_masks(s.nic_mask, nodes).tolist()
             nics = np.array([first(NIC_ORDER, mask, wanted.nics) for mask in free], dtype=np.uint32)
             first_free = replace(first_free, nic_mask=_put(s.nic_mask, nodes, nics))
         return rings.PodSpeedTables.pod_speed_on_nodes(self, first_free, wanted, nodes)

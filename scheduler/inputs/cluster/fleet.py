@@ -138,7 +138,7 @@ class Compiled:
     def closes_within(self, domain: str, pod: node_constraints.NodeConstraints) -> bool:
         """Return whether a domain, which may be a single node, contains a GPU node that is unschedulable for the pod."""
         topology, tree = self.topology, self.topology.tree
-        vertex = trees.vertices(tree).get(domain)
+        vertex = trees.vertex_index_by_name(tree).get(domain)
         rows = range(0) if vertex is None else range(tree.first_node[vertex], tree.last_node[vertex])
         inside = (node for node in self.closed if topology.row.get(node, -1) in rows)
         return any(topology.gpus[topology.row[node]] and self.closes(node, pod) for node in inside)
@@ -680,7 +680,9 @@ class Fleet:
         if self._fabric is None or self._fabric.levels[1:-1] != named:
             self._fabric = live_fabric.LiveFabric(named)
         self._fabric.follow(machines, self._places.paths)
-        return topologies.recompile(self._topology, self._fabric.tree, machines, self.generation)
+        return topologies.recompile_reusing_unchanged_nodes(
+            self._topology, self._fabric.tree, machines, self.generation
+        )
 
     def _tainted(self) -> list[tuple[str, str, resource_slices.DeviceTaint]]:
         """Return all tainted devices as (node, device, taint), sorted by node.

@@ -22,7 +22,7 @@ class LiveFabric(fabrics.Fabric):
         self._machines: dict[str, NodeTopology] = {}
         self._paths: Mapping[str, tuple[str, ...]] = {}
         self._first_node: dict[str, str] = {}
-        self._parts: dict[str, trees.Part] = {}
+        self._parts: dict[str, trees.FlatSubtree] = {}
         empty = fabrics.build_from_domain_paths({}, {}, levels)
         super().__init__(empty.graph, empty.levels)
         self.tree = trees.compile_tree(self)

@@ -43,7 +43,7 @@ def confined(
     within = [
         each
         for each in observed.within
-        if each.domain or not node_masks.is_label(fleet, level_of(each.level, spellings))
+        if each.domain or not node_masks.is_label_but_not_level(fleet, level_of(each.level, spellings))
     ]
     if not within or observed.gang is None:
         return observed
@@ -73,10 +73,10 @@ def confined(
 def advice(observed: observed_gangs.ObservedGang, fleet: topologies.Topology, spellings: Mapping[str, str]) -> str:
     """Return a message suffix with a remedy if pods are allowed on no node of their assigned domain, otherwise ""."""
     roles = observed.gang.roles if observed.gang and observed.within else ()
-    admitted = {role.name: node_masks.admitted(fleet, role.request.nodes) for role in roles}
+    admitted = {role.name: node_masks.find_eligible_nodes(fleet, role.request.nodes) for role in roles}
     for assigned in observed.within:
         name = _domain(assigned, fleet, spellings) if assigned.role in admitted else ""
-        there = node_masks.rows_of(fleet, name) if name else None
+        there = node_masks.node_rows_of_domain(fleet, name) if name else None
         if there is None:
             continue
         own = admitted[assigned.role]
@@ -86,7 +86,9 @@ def advice(observed: observed_gangs.ObservedGang, fleet: topologies.Topology, sp
                     f"; free GPUs do not help: its leader runs in {name}, and its pods select no node there: delete "
                     "them if they were created for an earlier leader, else correct their selector"
                 )
-        elif not own.lasting[there].any() and any(other.lasting[there].any() for other in admitted.values()):
+        elif not own.passing_permanent_constraints[there].any() and any(
+            other.passing_permanent_constraints[there].any() for other in admitted.values()
+        ):
             return (
                 f"; free GPUs do not help: Kueue has assigned {name} to role {assigned.role}, whose pods select or "
                 f"tolerate no node there; for pod sets with one {well_known.KUEUE_SET_GROUP} it considers only the "
@@ -105,7 +107,7 @@ def _capped(gang: gangs.Gang, fleet: topologies.Topology, spellings: Mapping[str
     if (
         apart is not None
         and fleet.tree.level_index(apart.level) is None
-        and not node_masks.is_label(fleet, apart.level)
+        and not node_masks.is_label_but_not_level(fleet, apart.level)
     ):
         apart = None
     levelled = (replace(rule, level=level_of(rule.level, spellings)) for rule in gang.balances)
@@ -134,7 +136,7 @@ def _caps(
         if index is None:
             continue
         if label.startswith(pod_spreading.BALANCED):
-            open_to = node_masks.admitted(fleet, replace(pod.nodes, closed=())).selected
+            open_to = node_masks.find_eligible_nodes(fleet, replace(pod.nodes, closed=())).selected
             domains = np.unique(fleet.tree.ancestor[index][open_to])
             most = max(most, -(-count // max(1, int((domains >= 0).sum()))))
         by_level[level] = min(most, by_level.get(level, most))
@@ -146,10 +148,10 @@ def level_of(label: str, spellings: Mapping[str, str]) -> str:
     return fabrics.NODE_LEVEL if label in ("", levels.HOSTNAME) else spellings.get(label, label)
 
 
-@fleet_caches.per_fleet(256)
+@fleet_caches.cache_per_topology(256)
 def _are_alike(fleet: topologies.Topology, label: str, level: int) -> bool:
     """Return whether a label's values correspond one-to-one to a level's domains, on the nodes that have the label."""
-    column = node_masks.labelled(fleet, label)
+    column = node_masks.label_values_by_node(fleet, label)
     pairs = set(zip(column.code.tolist(), fleet.tree.ancestor[level].tolist(), strict=True))
     named = [(code, vertex) for code, vertex in pairs if column.values[code] is not None]
     return len(named) == len(dict(named)) == len({vertex for _, vertex in named if vertex >= 0})
@@ -195,7 +197,7 @@ def _by_hostname(fleet: topologies.Topology) -> dict[str, str]:
 def _called(compiled: trees.CompiledTree, level: int) -> dict[str, list[int]]:
     """Index a level's vertices by their full name and by its last component, which is their label value."""
     by_name: dict[str, list[int]] = {}
-    for vertex in compiled.domains_at(level):
+    for vertex in compiled.domains_at_level(level):
         name = compiled.names[vertex]
         for called in dict.fromkeys((name, name.rpartition("/")[2])):
             by_name.setdefault(called, []).append(int(vertex))

@@ -13,7 +13,7 @@ class Imex(framework.NodeRule):
 
     def constrain(self, seen: observed_gangs.ObservedGang, context: framework.Context) -> observed_gangs.ObservedGang:
         gang, fleet = seen.gang, context.compiled.topology
-        isolated = sorted(filter(None, node_masks.compared(fleet, levels.IMEX_REACH).values))
+        isolated = sorted(filter(None, node_masks.topology_key_values_by_node(fleet, levels.IMEX_REACH).values))
         if gang is None or not isolated or not any(map(_may_get_whole_gpus, gang.roles)):
             return seen
         places = [member.pod.place for member in seen.members if not member.pod.gone]

@@ -29,7 +29,9 @@ class LabelDomains(framework.NodeRule):
         if not labels:
             return seen
         seen = replace(seen, gang=_beside_leaders(_converted(gang, labels), seen, labels, context))
-        is_loading = cache.pending.fleet_changed and not all(node_masks.is_label(compiled.topology, k) for k in labels)
+        is_loading = cache.pending.fleet_changed and not all(
+            node_masks.is_label_but_not_level(compiled.topology, k) for k in labels
+        )
         first = cache.pod_of(seen.members[0].pod.uid) if is_loading and seen.members else None
         if first is None or first.place or (identity := cache.gang_of(first)) is None:
             return seen  # For templates, the caller waits for the labels.

@@ -39,7 +39,7 @@ class SharedVolumes(framework.NodeRule):
             if level := _level(keys, compiled):
                 gang = framework.in_one_domain(gang, roles, level, tree)
             for key in keys:
-                parts_nodes = len(node_masks.labelled(compiled.topology, key).values) > 1
+                parts_nodes = len(node_masks.label_values_by_node(compiled.topology, key).values) > 1
                 if parts_nodes and not assigned_domains.is_level(key, compiled.topology, compiled.spellings):
                     gang = framework.on_one_value(gang, roles, key)
         return replace(seen, gang=gang)

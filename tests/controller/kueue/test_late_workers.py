@@ -280,5 +280,5 @@ async def test_nothing_is_kept_for_the_lost_pod_of_a_job_that_has_ended(
         finished = {"type": "Finished", "status": "True", "reason": reason}
         await cluster.api.patch(workload_path("t"), {"status": {"conditions": [finished]}})
         await asyncio.sleep(2)
-        assert shell(cluster).machine.snapshot.free_gpus == (0 if kept else 8)
+        assert shell(cluster).machine.snapshot.free_gpu_count == (0 if kept else 8)
         assert ("the job has finished" in (await cluster.placement("gang-t"))["status"]["message"]) != kept

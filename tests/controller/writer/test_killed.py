@@ -66,7 +66,7 @@ async def home(
         await delete(home, *await home.pods())
         await asyncio.sleep(5)
         assert home.scheduler and home.scheduler.loop and not await home.claims()
-        assert home.scheduler.loop.machine.snapshot.free_gpus == 8 * len(now.nodes) > 0
+        assert home.scheduler.loop.machine.snapshot.free_gpu_count == 8 * len(now.nodes) > 0
 
 
 async def create(home: live.Cluster, *names: str) -> None:

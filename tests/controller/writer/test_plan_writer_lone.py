@@ -172,6 +172,6 @@ async def test_a_whole_scheduler_places_a_lone_pod_without_a_record(tmp_path: Pa
 
         async def free() -> bool:
             assert home.scheduler and home.scheduler.loop
-            return home.scheduler.loop.machine.snapshot.free_gpus == 32 and not await home.claims()
+            return home.scheduler.loop.machine.snapshot.free_gpu_count == 32 and not await home.claims()
 
         await home.until(free)

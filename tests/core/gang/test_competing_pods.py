@@ -43,7 +43,7 @@ def full_cluster(dice: random.Random) -> tuple[decision_machine.Machine, dict[st
     quotas = tuple(queue_config.Quota(*each) for each in (("lent", 0, 32), ("safe", 16, 0), ("owner", 16, 0)))
     machine = decision_machine.Machine(scoring(), installed.queue(preempt=True, quotas=quotas))
     closed, lent = dice.choice([*NODES, *[""] * 8]), {}
-    while machine.snapshot.free_gpus:
+    while machine.snapshot.free_gpu_count:
         name, gpus, tenant = f"g{dice.random()}", dice.choice([2, 4, 8, 8]), dice.choice(["lent"] * 3 + ["safe"])
         machine.handle(events.GangSubmitted(gang(name, dice.randint(1, 2), gpus, tenant=tenant, preempts=False)), 0)
         machine.handle((events.Bound if name in machine.placed_gangs else events.GangCancelled)(name), 0)

@@ -111,7 +111,7 @@ def test_the_wait_counts_from_when_the_gang_fits():
             events.GangChanged(gangs.truncate_to_first_pods(machine.placed_gangs["large"].gang, left), stays), at
         )
     machine.handle(events.Tick(), 150)
-    assert not racks(machine) and machine.snapshot.free_gpus == 32
+    assert not racks(machine) and machine.snapshot.free_gpu_count == 32
 
 
 def test_nobody_is_evicted_while_a_gang_ends():

@@ -75,7 +75,7 @@ def test_no_search_runs_while_each_node_has_a_gang_that_stays(yields):
         machine.handle(events.Occupied(f"daemon-{row}", node, snapshots.Grant(0, cpu_milli=100), yields=yields), 0)
         for name, mask, priority in ((f"low-{row}", 0b0111, 0), (f"high-{row}", 0b1000, 100)):
             gang = small_core.gang(name, 1, mask.bit_count(), priority=priority)
-            machine.handle(events.Adopted(gang, (small_core.gpus(mask, cpu_milli=1000).on(row),)), 0)
+            machine.handle(events.Adopted(gang, (small_core.gpus(mask, cpu_milli=1000).copy_for_node(row),)), 0)
     with mock.patch.object(eviction_search, "choose_victims", wraps=eviction_search.choose_victims) as search:
         machine.handle(events.GangSubmitted(small_core.gang("whole", 1, priority=50)), 10)
         assert not search.called

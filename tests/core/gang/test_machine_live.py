@@ -137,7 +137,7 @@ def test_a_gang_keeps_its_devices_when_another_comes_back_before_them() -> None:
     machine.check_invariants()
     [after] = machine.placed_gangs["first"].placement.grants
     assert node.gpus[after.gpus[0]].name == rest[before.gpus[0]].name
-    free = [gpu.name for gpu in node.gpus if machine.snapshot.is_free(0, gpu.index)]
+    free = [gpu.name for gpu in node.gpus if machine.snapshot.is_gpu_free(0, gpu.index)]
     assert len(free) == 2 and rest[broken].name not in free and "gpu-0" in free
 
 
@@ -249,7 +249,7 @@ def test_a_gang_that_was_found_is_known_and_not_started_again() -> None:
     assert machine.handle(events.GangSubmitted(asked), 1) == []
     assert machine.placed_gangs["g"].placement.domain == "r1n1"
     machine.handle(events.GangFinished("g"), 2)
-    assert machine.snapshot.free_gpus == 24
+    assert machine.snapshot.free_gpu_count == 24
 
 
 def test_a_plan_that_was_found_written_expires_like_any_other() -> None:
@@ -523,7 +523,7 @@ def test_a_running_gang_grows_beside_itself_and_shrinks_from_the_end() -> None:
     assert grown.ranks == (2,) and grown.placement.grants[:2] == first.placement.grants
     assert machine.handle(events.GangChanged(gang("g", 3, required="rack"), (0, 1, 2)), 2) == []
     shrunk = only(machine.handle(events.GangChanged(gang("g", 1, required="rack"), (0,)), 3), effects.Refill)
-    assert shrunk.ranks == () and machine.snapshot.free_gpus == 20
+    assert shrunk.ranks == () and machine.snapshot.free_gpu_count == 20
     machine.check_invariants()
 
 

@@ -496,7 +496,7 @@ class Fleet(RuleBasedStateMachine):
             free_nics = (1 << len(self.book.nodes[node].nics)) - 1 & ~self.book.nics(node)
             assert int(snapshot.nic_mask[snapshot.topology.row[node]]) == free_nics
         whole = sum(left == 1000 and not self.book.down[node] for (node, _), left in gpus.items())
-        assert snapshot.free_gpus == whole
+        assert snapshot.free_gpu_count == whole
 
     @invariant()
     def every_gang_is_in_one_place(self) -> None:
@@ -585,7 +585,7 @@ class Fleet(RuleBasedStateMachine):
         room = self.core.snapshot.copy()
         for name, node in self.book.nodes.items():
             if (name in kept or not ledger.takes(node, request)) and room.up[room.topology.row[name]]:
-                room.set_up(room.topology.row[name], False)
+                room.set_schedulable(room.topology.row[name], False)
         return room
 
 

@@ -29,7 +29,7 @@ def state(machine):
 @given(
     groups=strategies.lists(
         strategies.tuples(
-            strategies.lists(NODES, min_size=bulk.FEW, max_size=30),
+            strategies.lists(NODES, min_size=bulk.MIN_GRANTS_TO_VECTORIZE, max_size=30),
             strategies.sampled_from((0, 500, 4000)),
             strategies.sampled_from((None, 0, 7)),
             strategies.sampled_from("abc"),

@@ -212,7 +212,7 @@ def test_a_reservation_at_short_notice_gives_what_is_left_and_its_deletion_withd
 def test_a_move_has_notice_too():
     machine = core(defragment=True, move_after_s=0.0)
     for node in range(6):
-        machine.handle(events.Adopted(gang(f"g{node}", 1, 1, cpu=0, notice_s=60), (gpus(1).on(node),)), 0)
+        machine.handle(events.Adopted(gang(f"g{node}", 1, 1, cpu=0, notice_s=60), (gpus(1).copy_for_node(node),)), 0)
     *_, notice = machine.handle(events.GangSubmitted(gang("whole", 1)), 100)
     assert (notice.reason, machine.next_eviction_check_at()) == (Eviction.MOVED, 160)
     evicted, *started = machine.handle(events.Tick(), 160)

@@ -127,7 +127,7 @@ def test_a_service_that_grows_ends_the_reservation_that_it_makes_futile():
     days.until(200)
     assert days.reserved_for() == "large"
     days.send(events.GangChanged(gang("chat", 2, 1, serves=True, priority=1, min_member=1), (0, -1)))
-    assert days.machine.snapshot.free_gpus == 1 and not days.reserved_for()
+    assert days.machine.snapshot.free_gpu_count == 1 and not days.reserved_for()
 
 
 def test_a_service_that_takes_the_quota_elsewhere_ends_the_reservation():

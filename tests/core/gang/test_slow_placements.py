@@ -338,7 +338,7 @@ def test_a_gang_mixes_models_exactly_if_it_has_no_prospect_on_one(seed):
             if isinstance(start, effects.Start) and racks(machine, start.gang.name) == "ab":
                 assert start.gang.size > prospect()
         for name, entry in machine.queue.waiting.items():
-            if 8 * entry.gang.size <= machine.snapshot.free_gpus:
+            if 8 * entry.gang.size <= machine.snapshot.free_gpu_count:
                 assert entry.gang.size <= prospect() and machine.wait_reason(name).reason is reasons.Reason.SLOW
 
 

@@ -44,7 +44,7 @@ class Site:
 
     def grant(self, node, gpus):
         row = self.machine.scoring.topology.row[node]
-        free = [gpu for gpu in range(8) if self.machine.snapshot.is_free(row, gpu)]
+        free = [gpu for gpu in range(8) if self.machine.snapshot.is_gpu_free(row, gpu)]
         return snapshots.Grant(row, sum(1 << gpu for gpu in free[:gpus]), snapshots.FULL, cpu_milli=1000)
 
     def run(self, own, nodes):

@@ -82,7 +82,7 @@ def compiled(
 
 def equally_fast(fleet_topology: topologies.Topology, name: str = "muster") -> scoring_policies.ScoringPolicy:
     """Return a built-in policy that states one speed for all GPU models of a fleet."""
-    speeds = dict.fromkeys(filter(None, topologies.shape_models(fleet_topology)), 1)
+    speeds = dict.fromkeys(filter(None, topologies.first_gpu_model_by_node_shape(fleet_topology)), 1)
     return scoring_policies.with_run_time_settings(policies.load(name), scoring_policies.RunTime(gpuSpeeds=speeds))
 
 
@@ -152,7 +152,7 @@ def snapshots(draw: strategies.DrawFn, disks: bool = False) -> Snapshot:
         if draw(strategies.booleans()):
             snapshot.take(Grant(row, mask, milli if mask else 0, cpu, 0, (), (), nics))
         if draw(strategies.integers(0, 7)) == 0:
-            snapshot.set_up(row, False)
+            snapshot.set_schedulable(row, False)
     return snapshot
 
 

@@ -80,7 +80,7 @@ def targets() -> strategies.SearchStrategy[TargetWorkload]:
 
 def place(snapshot: Snapshot, pod: requests.PodRequest, pick: int) -> Grant | None:
     """Put a pod on the feasible node that `pick` says, devices as `pick` says; None where it fits nowhere."""
-    wanted = demands.compile_demand(snapshot.topology, pod)
+    wanted = demands.compile_pod_request(snapshot.topology, pod)
     able = np.flatnonzero(feasible.nodes_that_fit_pod(snapshot, wanted, np.arange(len(snapshot.up))))
     if not len(able):
         return None
@@ -107,7 +107,7 @@ def snapshots(draw: strategies.DrawFn, most: int = 7) -> Snapshot:
             held.append(grant)
     for row, node in enumerate(snapshot.topology.nodes):
         if draw(strategies.integers(0, 9)) == 0:
-            snapshot.set_up(row, False)
+            snapshot.set_schedulable(row, False)
         if node.gpus and draw(strategies.integers(0, 9)) == 0 and snapshot.gpu_free[row, 0] == FULL:
             snapshot.set_gpu_failed(row, 0, True)
     return snapshot

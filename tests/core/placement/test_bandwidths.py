@@ -39,7 +39,7 @@ def hopper() -> topologies.Topology:
 
 
 def test_one_node_runs_at_its_ring(hopper: topologies.Topology) -> None:
-    assert predict(hopper, {"n0": 0xFF}) == hopper.shapes[0].bandwidth(0xFF) == 478_116
+    assert predict(hopper, {"n0": 0xFF}) == hopper.shapes[0].all_reduce_mb_s(0xFF) == 478_116
     assert predict(hopper, {"n0": 0b1}) == 0
 
 
@@ -65,14 +65,14 @@ def test_default_tiers_go_by_the_height_above_the_nodes(hopper: topologies.Topol
 def test_a_rack_of_one_nvlink_fabric_is_one_large_node() -> None:
     built = {m.name: m for rack in ("a", "b") for m in catalog.build_nvl72_rack(rack, f"uuid-{rack}")}
     fleet = fleets.fleet({name: ("b", name.split("-")[0]) for name in built}, built)
-    pair = fleet.shapes[0].bandwidth(0b11)
+    pair = fleet.shapes[0].all_reduce_mb_s(0b11)
     inside = {f"a-tray-{i:02d}": 0b1111 for i in range(18)}
     assert predict(fleet, inside) == pair
     assert predict(fleet, {"a-tray-00": 0b1, "a-tray-05": 0b1}) == pair
     across = inside | {"b-tray-00": 0b1111}
-    assert predict(fleet, across) == min(pair, fleet.shapes[0].nic_bandwidth(0b1111))
+    assert predict(fleet, across) == min(pair, fleet.shapes[0].inter_node_mb_s(0b1111))
     balanced = {f"{rack}-tray-{i:02d}": 0b1111 for rack in "ab" for i in range(3)}
-    assert predict(fleet, balanced) == 3 * fleet.shapes[0].nic_bandwidth(0b1111)
+    assert predict(fleet, balanced) == 3 * fleet.shapes[0].inter_node_mb_s(0b1111)
     assert predict(fleet, across, joined=True) == pair
 
 

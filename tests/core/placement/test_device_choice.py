@@ -15,7 +15,7 @@ from tests.core.placement import fleets
 
 def shape(kind: str) -> shapes.NodeShape:
     """Return the shape of a real machine."""
-    return shapes.classify((catalog.build_node_of_model(kind, "n"),))[0][0]
+    return shapes.group_nodes_by_hardware((catalog.build_node_of_model(kind, "n"),))[0][0]
 
 
 def given(
@@ -26,7 +26,7 @@ def given(
     snapshot = snapshots.empty(fleet)
     if taken:
         snapshot.take(snapshots.Grant(0, taken, 1000))
-    wanted = demands.compile_demand(fleet, requests.PodRequest(**fields))  # type: ignore[arg-type]
+    wanted = demands.compile_pod_request(fleet, requests.PodRequest(**fields))  # type: ignore[arg-type]
     return device_choice.choose_devices_on_node(snapshot, wanted, 0, count, rule)
 
 
@@ -36,14 +36,14 @@ def test_best_subset_takes_a_bridged_pair_where_first_fit_breaks_two() -> None:
     (ours,) = given("a100-pcie-pairs", gpus=2, taken=0b0001)
     (first,) = given("a100-pcie-pairs", "first-fit", gpus=2, taken=0b0001)
     assert first.mask == 0b0110
-    assert bridged.bandwidth(ours.mask) > bridged.bandwidth(first.mask)
+    assert bridged.all_reduce_mb_s(ours.mask) > bridged.all_reduce_mb_s(first.mask)
 
 
 def test_single_gpus_of_a_gang_follow_the_ring() -> None:
     dgx = shape("dgx-1v")
     grants = given("dgx-1v", gpus=1, count=8)
     order = [grant.gpus[0] for grant in grants]
-    assert tuple(order) == dgx.ring(0xFF)
+    assert tuple(order) == dgx.gpus_in_ring_order(0xFF)
     assert [g.gpus[0] for g in given("dgx-1v", "first-fit", gpus=1, count=8)] == list(range(8))
 
 
@@ -52,14 +52,14 @@ def test_pods_of_several_gpus_are_disjoint_best_subsets_inside_the_best_union() 
     grants = given("dgx-1v", gpus=2, count=2, taken=0b1100_0000)
     masks = [grant.mask for grant in grants]
     assert masks[0] & masks[1] == 0
-    assert masks[0] | masks[1] == dgx.best(4, 0b0011_1111)
+    assert masks[0] | masks[1] == dgx.best_free_gpu_mask(4, 0b0011_1111)
     for grant in grants:
         assert set(grant.gpus) == {i for i in range(8) if grant.mask >> i & 1}
 
 
 def test_the_order_is_that_of_the_ring_and_empty_where_it_ascends() -> None:
     (whole,) = given("dgx-1v", gpus=8)
-    assert whole.order == shape("dgx-1v").ring(0xFF) == whole.gpus
+    assert whole.order == shape("dgx-1v").gpus_in_ring_order(0xFF) == whole.gpus
     (switched,) = given("hgx-h100", gpus=8)
     assert switched.order == ()
 
@@ -70,7 +70,9 @@ def test_nics_are_the_nearest_and_given_once() -> None:
     seen = 0
     for grant in grants:
         assert grant.nic_mask.bit_count() == 2 and not grant.nic_mask & seen
-        assert grant.nic_mask == hgx.nics(grant.mask, 2, 0xFFFF_FFFF & ~seen & (1 << len(hgx.machine.nics)) - 1)
+        assert grant.nic_mask == hgx.best_free_nic_mask(
+            grant.mask, 2, 0xFFFF_FFFF & ~seen & (1 << len(hgx.machine.nics)) - 1
+        )
         seen |= grant.nic_mask
     with pytest.raises(snapshots.InvariantError):
         given("hgx-h100", gpus=1, count=3, nics=4)
@@ -81,7 +83,7 @@ def test_shares_take_the_fullest_gpu_that_holds_them() -> None:
     snapshot = snapshots.empty(fleet)
     snapshot.take(snapshots.Grant(0, 0b0001, 500))
     snapshot.take(snapshots.Grant(0, 0b0010, 700))
-    wanted = demands.compile_demand(fleet, requests.PodRequest(gpus=1, gpu_milli=300))
+    wanted = demands.compile_pod_request(fleet, requests.PodRequest(gpus=1, gpu_milli=300))
     assert [g.mask for g in device_choice.choose_devices_on_node(snapshot, wanted, 0, 3, "best-subset")] == [
         0b0010,
         0b0001,
@@ -109,7 +111,7 @@ def partitioned(
         profile = model.find_mig_profile(name)
         assert profile
         snapshot.take(snapshots.Grant(0, 1 << gpu, partitions=((gpu, model.partition_slice_mask(profile, start)),)))
-    wanted = demands.compile_demand(fleet, requests.PodRequest(gpus=1, mig=mig))
+    wanted = demands.compile_pod_request(fleet, requests.PodRequest(gpus=1, mig=mig))
     return [grant.partitions[0] for grant in device_choice.choose_devices_on_node(snapshot, wanted, 0, count, rule)]
 
 
@@ -133,7 +135,7 @@ def test_a_request_without_gpus_gets_none() -> None:
     fleet = fleets.fleet(
         {"n": ("", "")}, {"n": nodes.NodeTopology("n", cpu_milli=4000, gpus=(devices.Gpu(0, fleets.SMALL),))}
     )
-    wanted = demands.compile_demand(fleet, requests.PodRequest(cpu_milli=1000))
+    wanted = demands.compile_pod_request(fleet, requests.PodRequest(cpu_milli=1000))
     (grant,) = device_choice.choose_devices_on_node(snapshots.empty(fleet), wanted, 0, 1, "best-subset")
     assert grant == snapshots.Grant(0, cpu_milli=1000)
 
@@ -149,7 +151,7 @@ def test_grants_of_a_role_are_those_of_its_nodes(kind: str) -> None:
         requests.PodRequest(gpus=1, gpu_milli=400),
         requests.PodRequest(cpu_milli=5),
     ):
-        wanted = demands.compile_demand(fleet, pod)
+        wanted = demands.compile_pod_request(fleet, pod)
         together = device_choice.choose_devices_for_role(snapshot, wanted, [0, 1, 2], [1, 1, 2], "best-subset")
         apart = [
             g
@@ -171,7 +173,7 @@ def test_gpus_and_nics_that_differ_serve_as_many_pods_as_any_choice(gpus: int, n
         own = (tuple(replace(each, numa=draw.randrange(5)) for each in kind) for kind in (made.gpus, made.nics))
         machine = replace(made, **dict(zip(("gpus", "nics"), own, strict=True)))
         fleet = fleets.fleet({"n": ("", "")}, {"n": machine})
-        snapshot, wanted = snapshots.empty(fleet), demands.compile_demand(fleet, pod)
+        snapshot, wanted = snapshots.empty(fleet), demands.compile_pod_request(fleet, pod)
         snapshot.take(snapshots.Grant(0, 0b11, 1000, nic_mask=draw.randrange(256) | 0b11))
         [count] = node_capacity.count_fitting_pods_by_node(snapshot, wanted)
         assert count == fleets.room(snapshot, 0, pod)

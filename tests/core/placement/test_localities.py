@@ -78,13 +78,13 @@ def speed_by_brute_force(shape, gpus, nics):
         places = gpus * -(-len(nics) // len(gpus))
         pairings = set(itertools.permutations(places, len(nics)))
         loss += min(sum(map(nic_loss, served, nics, strict=False)) for served in pairings) // len(nics)
-    pace = int(rings.pace(shape.bandwidth(mask_of(gpus)))) if len(gpus) > 1 else 1_000_000
+    pace = int(rings.relative_speed_at_bandwidth(shape.all_reduce_mb_s(mask_of(gpus)))) if len(gpus) > 1 else 1_000_000
     return pace * (1000 - loss) // 1000
 
 
 @pytest.mark.parametrize("kind", catalog.KINDS)
 def test_no_free_devices_are_faster_than_the_chosen_ones(kind):
-    [shape], _ = shapes.classify((catalog.build_node_of_model(kind, "n"),))
+    [shape], _ = shapes.group_nodes_by_hardware((catalog.build_node_of_model(kind, "n"),))
     dice, nic_count = random.Random(kind), len(shape.machine.nics)
     for _ in range(40):
         free = dice.sample(range(shape.gpus), dice.randint(1, min(6, shape.gpus)))
@@ -97,8 +97,8 @@ def test_no_free_devices_are_faster_than_the_chosen_ones(kind):
         best = max(speed_by_brute_force(shape, *each) for each in every)
         assert speed_by_brute_force(shape, got, got_nics) == choice.speed == best, (free, free_nics, gpus, nics)
         if not nics:  # The tables that the compiled engine reads say the same.
-            assert shape.best(gpus, mask_of(free)) == choice.gpus
-            assert shape.tables.peak_speed[gpus, mask_of(free)] == best
+            assert shape.best_free_gpu_mask(gpus, mask_of(free)) == choice.gpus
+            assert shape.tables.best_speed_by_count_and_mask[gpus, mask_of(free)] == best
 
 
 @pytest.mark.parametrize("kind", ["l40s-8", "aws-p4d"])

@@ -42,7 +42,7 @@ def test_without_spread_each_size_takes_the_fewest_nodes(nodes):
 def test_services_that_share_full_nodes_leave_the_same_ones():
     full, rows = snapshots.empty(FLEET), [FLEET.row[node] for node in ("a0", "a1", "b0", "b1")] * 2
     for row in set(rows):
-        full.hold(snapshots.Grant(row, 0xFF, snapshots.FULL))
+        full.take_allowing_overcommit(snapshots.Grant(row, 0xFF, snapshots.FULL))
     order = scale_downs.replica_removal_order(full, [scale_downs.Replica(row, 2, False) for row in rows], "redundant")
     left = {FLEET.nodes[rows[index]].name for index in order[4:]}
     assert len(left) == len({node[0] for node in left}) == 2

@@ -58,7 +58,7 @@ def test_commit_keeps_the_changes() -> None:
     trial.allocate(snapshots.Grant(0, 0b0011, 1000))
     trial.commit()
     trial.rollback()
-    assert snapshot.free_gpus == 2
+    assert snapshot.free_gpu_count == 2
 
 
 @settings(max_examples=100, deadline=None)
@@ -92,24 +92,24 @@ def test_all_grants_at_once_are_the_grants_one_by_one(
                 continue
             with pytest.raises(snapshots.InvariantError):
                 bulk.take_all(snapshot, [*grants, grant] * 8)
-            snapshots.compare(snapshot, _without(one_by_one, grants))
+            snapshots.check_same_occupancy(snapshot, _without(one_by_one, grants))
             return
         grants.append(grant)
-    filler = [snapshots.Grant(0, cpu_milli=0)] * bulk.FEW
+    filler = [snapshots.Grant(0, cpu_milli=0)] * bulk.MIN_GRANTS_TO_VECTORIZE
     if all(_takes(one_by_one, grant) for grant in filler):
         before = snapshot.copy()
         bulk.take_all(snapshot, [*grants, *filler])
-        snapshots.compare(snapshot, one_by_one)
+        snapshots.check_same_occupancy(snapshot, one_by_one)
         for row in range(0, len(snapshot.up), 2):
-            snapshot.set_up(row, False)
-            one_by_one.set_up(row, False)
+            snapshot.set_schedulable(row, False)
+            one_by_one.set_schedulable(row, False)
         bulk.release_all(snapshot, [*grants, *filler])
-        snapshots.compare(snapshot, _without(one_by_one, [*grants, *filler]))
+        snapshots.check_same_occupancy(snapshot, _without(one_by_one, [*grants, *filler]))
         for row in range(0, len(snapshot.up), 2):
-            snapshot.set_up(row, bool(before.up[row]))
-        snapshots.compare(snapshot, before)
+            snapshot.set_schedulable(row, bool(before.up[row]))
+        snapshots.check_same_occupancy(snapshot, before)
         with pytest.raises(snapshots.InvariantError):
-            bulk.release_all(snapshot, [snapshots.Grant(0, memory_mib=64_001)] * bulk.FEW)
+            bulk.release_all(snapshot, [snapshots.Grant(0, memory_mib=64_001)] * bulk.MIN_GRANTS_TO_VECTORIZE)
 
 
 def _takes(snapshot: snapshots.Snapshot, grant: snapshots.Grant) -> bool:

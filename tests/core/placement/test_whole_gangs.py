@@ -113,7 +113,7 @@ def test_renaming_nodes_changes_neither_bandwidths_nor_what_racks_have_left(name
         for pods, gpus in jobs:
             placed = cluster.place((pods, PodRequest(gpus=gpus)))
             after = cluster.snapshot = fleets.take_all(cluster.snapshot, placed.grants)
-            racks = after.topology.tree.domains_at(1)
+            racks = after.topology.tree.domains_at_level(1)
             seen.append((placed.bandwidth_mb_s, placed.level, int((after.free_in[racks] == 32).sum())))
         return seen
 

@@ -27,7 +27,7 @@ def mixed() -> NodeTopology:
 
 
 def eligible(pod: requests.PodRequest, *nodes: NodeTopology) -> list[int]:
-    mask: list[int] = demands.compile_demand(fleet(*nodes), pod).eligible.tolist()
+    mask: list[int] = demands.compile_pod_request(fleet(*nodes), pod).eligible.tolist()
     return mask
 
 
@@ -62,7 +62,7 @@ def test_each_node_is_judged_by_its_own_shape() -> None:
 
 
 def placements(name: str) -> tuple[int, ...]:
-    compiled = demands.compile_demand(fleet(mixed()), requests.PodRequest(gpus=1, mig=name))
+    compiled = demands.compile_pod_request(fleet(mixed()), requests.PodRequest(gpus=1, mig=name))
     return compiled.partitions[0]
 
 
@@ -85,13 +85,15 @@ def test_one_name_for_two_shapes_offers_only_one_of_them_on_a_node() -> None:
         devices.Gpu(1, gpu_models.A100_SXM4_40, mig_enabled=True),
         devices.Gpu(2, gpu_models.A100_SXM4_80, mig_enabled=True),
     )
-    compiled = demands.compile_demand(fleet(NodeTopology("n", gpus=gpus)), requests.PodRequest(gpus=1, mig="1g.10gb"))
+    compiled = demands.compile_pod_request(
+        fleet(NodeTopology("n", gpus=gpus)), requests.PodRequest(gpus=1, mig="1g.10gb")
+    )
     assert compiled.eligible.tolist() == [0b101]
     assert all(mask.bit_count() == 1 for mask in compiled.partitions[0])
 
 
 def test_numbers_are_copied_from_the_request() -> None:
     pod = requests.PodRequest(cpu_milli=2000, memory_mib=512, gpus=3, nics=2)
-    compiled = demands.compile_demand(fleet(mixed()), pod)
+    compiled = demands.compile_pod_request(fleet(mixed()), pod)
     assert (compiled.cpu_milli, compiled.memory_mib, compiled.gpus, compiled.nics) == (2000, 512, 3, 2)
     assert (compiled.kind, compiled.total_gpu_milli, compiled.partitions) == (requests.RequestKind.WHOLE, 3000, ())

@@ -19,14 +19,14 @@ def test_former_fleets_are_not_kept() -> None:
     for _ in range(GENERATIONS):
         scoring = compiled()
         assert engine.find_permanent_rejection(gang("large", 7), scoring) is not None
-        node_masks.labelled(scoring.topology, "pool")
+        node_masks.label_values_by_node(scoring.topology, "pool")
     assert alive() - before < GENERATIONS / 2
 
 
 def test_each_fleet_has_its_own_answers_and_is_asked_once() -> None:
     asked = []
 
-    @fleet_caches.per_fleet(4)
+    @fleet_caches.cache_per_topology(4)
     def nodes(fleet: topologies.Topology, times: int) -> int:
         asked.append(times)
         return len(fleet.nodes) * times

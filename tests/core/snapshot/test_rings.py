@@ -28,7 +28,7 @@ def widths(cycle: tuple[int, ...], edges: rings.Ints) -> list[int]:
 def test_the_ring_is_widest_first_and_heaviest_second(edges: rings.Ints) -> None:
     cycles = [(0, *rest) for rest in permutations(range(1, len(edges)))]
     best = max((min(widths(c, edges)), sum(widths(c, edges))) for c in cycles)
-    ring = rings.ring(edges)
+    ring = rings.best_ring_order(edges)
     assert (min(widths(ring, edges)), sum(widths(ring, edges))) == best
     assert ring[0] == 0 and ring[1] < ring[-1]
     assert sorted(ring) == list(range(len(edges)))
@@ -37,7 +37,7 @@ def test_the_ring_is_widest_first_and_heaviest_second(edges: rings.Ints) -> None
 @settings(max_examples=60, deadline=None)
 @given(matrices())
 def test_bandwidths_of_all_subsets_are_those_of_all_cycles(edges: rings.Ints) -> None:
-    table = rings.bandwidths(edges)
+    table = rings.best_ring_bandwidth_by_subset(edges)
     assert table.shape == (1 << len(edges),)
     for mask in range(1 << len(edges)):
         members = [v for v in range(len(edges)) if mask >> v & 1]
@@ -48,11 +48,11 @@ def test_bandwidths_of_all_subsets_are_those_of_all_cycles(edges: rings.Ints) ->
 
 
 def test_small_and_uniform_graphs_keep_ascending_order() -> None:
-    assert rings.ring(np.zeros((0, 0), dtype=np.int64)) == ()
-    assert rings.ring(np.array([[0, 1, 9], [1, 0, 2], [9, 2, 0]])) == (0, 1, 2)
-    assert rings.ring(np.full((16, 16), 7)) == tuple(range(16))
+    assert rings.best_ring_order(np.zeros((0, 0), dtype=np.int64)) == ()
+    assert rings.best_ring_order(np.array([[0, 1, 9], [1, 0, 2], [9, 2, 0]])) == (0, 1, 2)
+    assert rings.best_ring_order(np.full((16, 16), 7)) == tuple(range(16))
 
 
 def test_popcounts() -> None:
-    assert rings.popcounts(0).tolist() == [0]
-    assert rings.popcounts(10).tolist() == [mask.bit_count() for mask in range(1024)]
+    assert rings.bit_counts_of_all_masks(0).tolist() == [0]
+    assert rings.bit_counts_of_all_masks(10).tolist() == [mask.bit_count() for mask in range(1024)]

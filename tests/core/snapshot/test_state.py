@@ -150,7 +150,7 @@ class Occupancy(RuleBasedStateMachine):
 
     @rule(row=strategies.integers(0, 3), up=strategies.booleans())
     def cordon(self, row: int, up: bool) -> None:
-        self.snapshot.set_up(row, up)
+        self.snapshot.set_schedulable(row, up)
         (self.book.down.discard if up else self.book.down.add)(row)
 
     @rule(
@@ -207,7 +207,7 @@ class Occupancy(RuleBasedStateMachine):
         for vertex in range(len(tree.names)):
             below = slice(int(tree.first_node[vertex]), int(tree.last_node[vertex]))
             assert self.snapshot.free_in[vertex] == sum(free[below])
-        assert self.snapshot.free_gpus == sum(free)
+        assert self.snapshot.free_gpu_count == sum(free)
 
     @invariant()
     def tags_count_the_pods_by_kind(self) -> None:
@@ -224,7 +224,7 @@ class Occupancy(RuleBasedStateMachine):
         for grant in self.book.held:
             self.snapshot.release(grant)
         for row in range(len(self.book.fleet.nodes)):
-            self.snapshot.set_up(row, True)
+            self.snapshot.set_schedulable(row, True)
         for row, gpu in self.book.failed:
             self.snapshot.set_gpu_failed(row, gpu, False)
         assert content(self.snapshot) == content(snapshots.empty(self.book.fleet))

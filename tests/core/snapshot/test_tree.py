@@ -42,7 +42,7 @@ def test_sums_are_those_over_the_machines_below(source: fabrics.Fabric, data: hy
     values = data.draw(
         hypothesis.strategies.lists(hypothesis.strategies.integers(-1000, 1000), min_size=count, max_size=count)
     )
-    sums = compiled.sums(np.array(values, dtype=np.int64))
+    sums = compiled.sum_by_domain(np.array(values, dtype=np.int64))
     by_name = {machine.name: value for machine, value in zip(source.nodes(), values, strict=True)}
     for i, name in enumerate(compiled.names):
         below = {name, *nx.descendants(source.graph, name)}
@@ -54,7 +54,7 @@ def test_levels_are_found_by_name_and_partition_the_vertices(source: fabrics.Fab
     compiled = trees.compile_tree(source)
     assert [compiled.level_index(name) for name in source.levels] == list(range(len(source.levels)))
     assert compiled.level_index("galaxy") is None
-    domains = np.concatenate([compiled.domains_at(level) for level in range(len(compiled.levels))])
+    domains = np.concatenate([compiled.domains_at_level(level) for level in range(len(compiled.levels))])
     assert sorted(domains.tolist()) == list(range(len(compiled.names)))
 
 

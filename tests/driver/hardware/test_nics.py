@@ -40,11 +40,11 @@ def entries(machine: nodes.NodeTopology, form: node_slices.SliceFeatures | None 
 
 
 def shape_of(machine: nodes.NodeTopology) -> shapes.NodeShape:
-    return shapes.classify((machine,))[0][0]
+    return shapes.group_nodes_by_hardware((machine,))[0][0]
 
 
 def planned(machine: nodes.NodeTopology, gpus: int, count: int = 1, taken: int = 0) -> list[str]:
-    mask = shape_of(machine).nics(gpus, count, (1 << len(machine.nics)) - 1 & ~taken)
+    mask = shape_of(machine).best_free_nic_mask(gpus, count, (1 << len(machine.nics)) - 1 & ~taken)
     return [nic.name for nic in machine.nics if mask >> nic.index & 1]
 
 
@@ -106,7 +106,7 @@ def test_a_slower_nic_is_given_only_when_no_rail_is_free(node: hosts.Host) -> No
     machine = scheduled(node)
     assert rails(machine) == ["mlx5_1"] * 4
     assert planned(machine, 0b1, taken=0b10) == ["mlx5_0"]
-    assert shape_of(machine).nic_bandwidth(0b1) == 24_000, "the rail, through the slot"
+    assert shape_of(machine).inter_node_mb_s(0b1) == 24_000, "the rail, through the slot"
 
 
 @pytest.mark.parametrize("distinct", [False, True])
@@ -118,7 +118,9 @@ def test_a_constraint_is_met_with_a_rail_where_it_can_be(node: hosts.Host, disti
     snapshot = snapshots.empty(fleet)
     snapshot.take(snapshots.Grant(0, 0b1010 if distinct else 0b0101, 1000))
     pod = requests.PodRequest(gpus=1, nics=1, device_constraints=(requests.DeviceConstraint("pcie_root", distinct),))
-    [grant] = device_choice.choose_devices_on_node(snapshot, demands.compile_demand(fleet, pod), 0, 1, "best-subset")
+    [grant] = device_choice.choose_devices_on_node(
+        snapshot, demands.compile_pod_request(fleet, pod), 0, 1, "best-subset"
+    )
     assert grant.nic_mask == 0b10
 
 
@@ -201,7 +203,7 @@ def test_machines_that_pair_differently_have_different_shapes(node: hosts.Host) 
     a, b = machine.nics[1:3]
     swapped = (replace(a, pci_bus_id=b.pci_bus_id), replace(b, pci_bus_id=a.pci_bus_id))
     other = replace(machine, nics=(machine.nics[0], *swapped, *machine.nics[3:]))
-    assert len(shapes.classify((machine, other))[0]) == 2
+    assert len(shapes.group_nodes_by_hardware((machine, other))[0]) == 2
 
 
 @pytest.mark.parametrize("kind", catalog.KINDS)

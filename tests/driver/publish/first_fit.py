@@ -128,12 +128,14 @@ def fills(allocator: Allocator, rounds: int, seed: int) -> Iterator[tuple[int, i
             allocator.release(claims.pop())
 
 
-def share(tables: subsets.Subsets, slices: Sequence[Mapping[str, Any]], rounds: int = 500, seed: int = 1) -> float:
+def share(
+    tables: subsets.GpuSubsetTables, slices: Sequence[Mapping[str, Any]], rounds: int = 500, seed: int = 1
+) -> float:
     """Return how often first fit took GPUs with the widest ring that the free ones had; claims of one GPU are left out."""
     right = total = 0
     for free, taken in fills(Allocator(slices), rounds, seed):
         if (count := taken.bit_count()) > 1:
-            right += bool(tables.bandwidth[taken] == tables.peak_bandwidth[count, free])
+            right += bool(tables.all_reduce_mb_s_by_mask[taken] == tables.best_bandwidth_by_count_and_mask[count, free])
             total += 1
     return right / total
 

@@ -25,7 +25,7 @@ order beats the index.
 
 def shares(kind: str, seed: int) -> tuple[float, float]:
     machine = catalog.build_node_of_model(kind, "n")
-    tables, ours = subsets.subsets(wiring.wiring(machine)), node_slices.encode_node_as_slices(machine)
+    tables, ours = subsets.tables_for_wiring(wiring.build_wiring(machine)), node_slices.encode_node_as_slices(machine)
     return first_fit.share(tables, ours, 500, seed), first_fit.share(tables, first_fit.by_index(ours), 500, seed)
 
 
@@ -38,14 +38,14 @@ def test_our_order_is_never_worse_than_the_index_and_better_where_that_is_possib
 @pytest.mark.parametrize("kind", ["a100-pcie-pairs", "a100-pcie-pairs-crossed", "h100-pcie-pairs", "hgx-h100-4"])
 def test_no_order_of_four_gpus_beats_ours(kind: str) -> None:
     machine = catalog.build_node_of_model(kind, "n")
-    tables, ours = subsets.subsets(wiring.wiring(machine)), node_slices.encode_node_as_slices(machine)
+    tables, ours = subsets.tables_for_wiring(wiring.build_wiring(machine)), node_slices.encode_node_as_slices(machine)
     best = max(first_fit.share(tables, _ordered(ours, order), 100) for order in permutations(range(4)))
     assert first_fit.share(tables, ours, 100) >= best - 0.02
 
 
 def test_no_sampled_order_of_a_cube_mesh_beats_ours() -> None:
     machine = catalog.build_node_of_model("dgx-1v", "n")
-    tables, ours = subsets.subsets(wiring.wiring(machine)), node_slices.encode_node_as_slices(machine)
+    tables, ours = subsets.tables_for_wiring(wiring.build_wiring(machine)), node_slices.encode_node_as_slices(machine)
     chance = random.Random(5)
     others = [_ordered(ours, chance.sample(range(8), 8)) for _ in range(150)]
     assert first_fit.share(tables, ours, 60) >= max(first_fit.share(tables, other, 60) for other in others)

@@ -32,7 +32,7 @@ async def test_5000_nodes_are_drawn_at_once_and_stay_smooth_while_gangs_start(pa
         for number in range(5):
             large_fleets.start(core, f"ml/late-{number}", 64)
         frame_ms = await page.run(FRAMES)
-        await page.shows(f"{core.snapshot.free_gpus:,} free", "#use")
+        await page.shows(f"{core.snapshot.free_gpu_count:,} free", "#use")
         await page.click("Running (45)")
         await page.shows("512\t64", "#list")
         await pictures.take(page, "fleet")

@@ -53,7 +53,7 @@ def test_a_pod_that_asks_nothing_of_us_passes_through() -> None:
 def test_every_node_that_falls_has_its_reason() -> None:
     decided = given.decided(4)
     decided.snapshot.take(snapshots.Grant(0, 0b0111, 1000))
-    decided.snapshot.set_up(2, False)
+    decided.snapshot.set_schedulable(2, False)
     verdict = decided.filter(given.pod(2), [*NAMES, "n-3", "cpu-node"])
     assert verdict.feasible == ["n-1", "n-3"]
     assert verdict.failed == {"n-0": answers.TAKEN}
@@ -67,7 +67,7 @@ def test_a_preemptor_gets_its_node_although_muster_still_counts_the_victim() -> 
         decided.snapshot.take(snapshots.Grant(row, 0b0111, 1000))
     pod.status = extender_messages.PodStatus(nominated_node_name="n-1")
     assert decided.filter(pod, NAMES).feasible == ["n-1"]
-    decided.snapshot.set_up(1, False)
+    decided.snapshot.set_schedulable(1, False)
     assert decided.filter(pod, NAMES).feasible == []
 
 
@@ -265,7 +265,7 @@ def test_a_queued_pod_with_claims_is_refused_only_the_devices_that_others_have()
     queued = answers.QueuedPod(has_claims=True, has_preferences=False, tolerations=(), yields_on=lambda _: False)
     decided, offered = dataclasses.replace(given.decided(), queued=lambda _: queued), [*NAMES, "unknown"]
     decided.snapshot.take(snapshots.Grant(0, 0b0111, 1000))
-    decided.snapshot.set_up(1, False)
+    decided.snapshot.set_schedulable(1, False)
     assert decided.filter(given.pod(2), offered).feasible == offered[1:]
     assert list(decided.preempt(given.pod(2), dict.fromkeys(offered, ("v",)))) == offered[1:]
     two_or_one = requests.PodRequest(gpus=2, alternatives=(requests.PodRequest(gpus=1),))

@@ -23,7 +23,7 @@ def test_a_request_for_any_profile_gets_that_of_another_request() -> None:
     assert own is not None and (wanted.mig, wanted.gpus) == ("3g.40gb", 2)
     snapshot = snapshots.empty(fleet.compile(MUSTER).topology)
     [grant] = device_choice.choose_devices_on_node(
-        snapshot, demands.compile_demand(snapshot.topology, wanted), 0, 1, "first-fit"
+        snapshot, demands.compile_pod_request(snapshot.topology, wanted), 0, 1, "first-fit"
     )
     granted = device_assignment.Granted(grant, [])
     rows = device_assignment.assign(specs, fleets.device_classes(), fleet.catalog(), own, granted)["c"]

@@ -77,7 +77,7 @@ def test_the_nics_of_a_network_driver_do_not_change_the_rails():
     machine = catalog.build_node_of_model("l40s-8", "n")
     first = machine.gpus[0]
     near = devices.Nic(2, "eth", 0, pcie_root=first.pcie_root, pcie_switch=first.pcie_switch, numa=0, driver="dra.net")
-    groups = device_groups._grouped(replace(machine, nics=(*machine.nics, near)), ["rail"])
+    groups = device_groups._group_node_devices_by_attributes(replace(machine, nics=(*machine.nics, near)), ["rail"])
     assert groups[:2] == [(0x0F, 0b01), (0xF0, 0b10)]
 
 

@@ -43,7 +43,7 @@ def test_as_many_pods_as_fit_get_their_profiles_on_one_gpu_each(
     own = fleet.machine("a0")
     assert own is not None
     snapshot = snapshots.empty(fleet.compile(MUSTER).topology)
-    demand = demands.compile_demand(snapshot.topology, asks(claim(profiles), of=fleet))
+    demand = demands.compile_pod_request(snapshot.topology, asks(claim(profiles), of=fleet))
     assert device_capacity.count_pods_fitting_free_gpus(snapshot, demand).tolist() == [each * gpus]
     for grant in device_choice.choose_devices_on_node(snapshot, demand, 0, each * gpus, rule):
         snapshot.take(grant)
@@ -77,7 +77,7 @@ def test_a_request_that_names_no_profile_gets_the_smallest_that_suits_or_another
     assert (wanted.mig, wanted.alternatives[-1].mig) == (first, "7g.80gb")
     snapshot = snapshots.empty(fleet.compile(MUSTER).topology)
     for way in (wanted, *wanted.alternatives):
-        demand = demands.compile_demand(snapshot.topology, replace(way, alternatives=(), mixes=False))
+        demand = demands.compile_pod_request(snapshot.topology, replace(way, alternatives=(), mixes=False))
         [grant] = device_choice.choose_devices_on_node(snapshot, demand, 0, 1, "first-fit")
         granted = device_assignment.Granted(grant, [])
         rows = device_assignment.assign(specs, fleets.device_classes(), fleet.catalog(), own, granted)["c"]
@@ -89,7 +89,7 @@ def test_all_partitions_of_a_node_are_those_of_each_profile() -> None:
     wanted, given = asks(EVERY, of=fleet), []
     snapshot = snapshots.empty(fleet.compile(MUSTER).topology)
     for way in (wanted, *wanted.alternatives):
-        demand = demands.compile_demand(snapshot.topology, replace(way, alternatives=(), mixes=False))
+        demand = demands.compile_pod_request(snapshot.topology, replace(way, alternatives=(), mixes=False))
         for row, node in enumerate(snapshot.topology.nodes):
             if node.name not in way.nodes.closed and (own := fleet.machine(node.name)):
                 assert device_capacity.count_pods_fitting_free_gpus(snapshot, demand)[row] == 1
@@ -117,7 +117,7 @@ def test_each_gpu_of_a_node_may_be_partitioned_in_its_own_way_or_be_whole(
     that = f"device.attributes['gpu.nvidia.com'].profile == '{profile}'"
     request = fleets.exactly("m", "mig.nvidia.com", 1, that) if profile else fleets.exactly("g", "gpu.nvidia.com")
     specs, snapshot = {"c": fleets.spec(request)}, snapshots.empty(compiled.topology)
-    demand = demands.compile_demand(snapshot.topology, asks(specs["c"], of=fleet))
+    demand = demands.compile_pod_request(snapshot.topology, asks(specs["c"], of=fleet))
     assert device_capacity.count_pods_fitting_free_gpus(snapshot, demand).tolist() == [count]
     grants = (
         device_assignment.Granted(each, [])

@@ -106,7 +106,7 @@ def arrays(topology):
     owners = (topology, topology.tree)
     values = [getattr(owner, part.name) for owner in owners for part in fields(owner)]
     values += [*topology.resources.values(), *topology.accelerators.values()]
-    shapes = [(shape.machine.name, wiring.identity(shape.machine)) for shape in topology.shapes]
+    shapes = [(shape.machine.name, wiring.hardware_layout_key(shape.machine)) for shape in topology.shapes]
     return fleet_files.dump(topology), shapes, [each.tolist() for each in values if isinstance(each, np.ndarray)]
 
 
@@ -137,8 +137,8 @@ def test_one_node_costs_the_wiring_of_no_other_and_wakes_no_gang(monkeypatch):
     for number in range(20):
         cluster.change("add", f"n{number}", "dgx-a100", {RACK: "r"})
     cluster.live.compile(fleets.MUSTER)
-    cluster.live.notify, identity = new_kinds.append, wiring.identity
-    monkeypatch.setattr(wiring, "identity", lambda machine: read.append(machine.name) or identity(machine))
+    cluster.live.notify, identity = new_kinds.append, wiring.hardware_layout_key
+    monkeypatch.setattr(wiring, "hardware_layout_key", lambda machine: read.append(machine.name) or identity(machine))
     cluster.change("add", "new", "dgx-a100", {RACK: "r"})
     assert len(cluster.live.compile(fleets.MUSTER).topology.nodes) == 21
     assert set(read) == {"new", "n0"} and not any(new_kinds)
@@ -173,7 +173,7 @@ def test_only_the_nodes_that_may_contradict_each_other_need_a_check(changes):
         live = live if live.levels == graph.levels else live_fabric.LiveFabric(named)
         live.follow(machines, after.paths)
         assert list(live.nodes()) == list(graph.nodes())
-        quick = topologies.recompile(None, live.tree, machines, 0)
+        quick = topologies.recompile_reusing_unchanged_nodes(None, live.tree, machines, 0)
         assert arrays(quick) == arrays(topologies.compile_topology(graph))
         tree = quick.tree
         paths = [[tree.names[0]]]

@@ -129,7 +129,7 @@ def gpus(home: live.Cluster) -> int:
     """Return the GPUs that the machine counts as wholly free."""
     assert home.scheduler and home.scheduler.loop
     home.scheduler.loop.machine.check_invariants()
-    return home.scheduler.loop.machine.snapshot.free_gpus
+    return home.scheduler.loop.machine.snapshot.free_gpu_count
 
 
 async def runs(home: live.Cluster, gang: str) -> bool:

@@ -77,7 +77,7 @@ class Site:
         used = sum(len(devices) for devices in claims.values())
         stored = {pod.uid for pod in cache.store["pods"].values()}
         return (
-            machine.snapshot.free_gpus == 32 - used
+            machine.snapshot.free_gpu_count == 32 - used
             and stored == {pod["metadata"]["uid"] for pod in pods.values()}
             and any(f"{name}-0" in claims for name in self.alive)
         )
@@ -144,7 +144,7 @@ async def test_it_converges_when_the_faults_are_over(site: Site, kind: str) -> N
 
     async def empty() -> bool:
         assert site.home.scheduler and site.home.scheduler.loop
-        return not await site.home.claims() and site.home.scheduler.loop.machine.snapshot.free_gpus == 32
+        return not await site.home.claims() and site.home.scheduler.loop.machine.snapshot.free_gpu_count == 32
 
     await site.home.until(empty, CONVERGED_S)
 

@@ -30,7 +30,7 @@ def test_it_counts_the_same_gpus_and_gives_the_same_reason(resource, tmp_path, m
         ]
         (tmp_path / "dump.json").write_text(json.dumps(items))
         found, loop = runs.assess([tmp_path / "dump.json"]), cluster.home.scheduler.loop
-        assert (found.gpus.other_in_use, found.gpus.stranded) == (12, loop.machine.snapshot.free_gpus) == (12, 12)
+        assert (found.gpus.other_in_use, found.gpus.stranded) == (12, loop.machine.snapshot.free_gpu_count) == (12, 12)
         [waiting], [key] = found.pending, loop.machine.queue.waiting
         assert f"{waiting.reason}: {waiting.message}" == refusal_messages.text(loop.why(key))
 

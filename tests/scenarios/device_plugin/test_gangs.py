@@ -27,7 +27,7 @@ def test_a_gang_starts_whole_or_waits_whole_and_no_claim_is_written(tmp_path, mo
         assert all(names.PLANNED_DEVICES not in pod["metadata"]["annotations"] for pod in cluster.pods())
         cluster.end("first")
         await asyncio.sleep(5)
-        assert count_running(cluster, "second") == 2 and machine(cluster).snapshot.free_gpus == 8
+        assert count_running(cluster, "second") == 2 and machine(cluster).snapshot.free_gpu_count == 8
 
     scenarios.run(tmp_path, monkeypatch, play, fleet(3))
 

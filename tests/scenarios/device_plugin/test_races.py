@@ -226,7 +226,7 @@ def test_a_replacement_that_missed_the_gate_is_counted_where_it_was_bound(tmp_pa
         )
         await asyncio.sleep(20)
         held = scenarios.machine(cluster)
-        assert held.snapshot.free_gpus == 8 and not held.snapshot.free_mask[held.scoring.topology.row[spare]]
+        assert held.snapshot.free_gpu_count == 8 and not held.snapshot.free_mask[held.scoring.topology.row[spare]]
         assert invariants.records(cluster)["job-train"] == ("Running", "Running", "")
 
     scenarios.run(tmp_path, monkeypatch, play, fleet(3))

@@ -58,7 +58,7 @@ async def replicas_are_apart_and_go_back_to_the_gpus_that_had_their_model(home: 
     machine = home.scheduler.loop.machine
 
     async def given_back() -> bool:
-        return machine.snapshot.free_gpus == 3 * 8 - 2 * 2
+        return machine.snapshot.free_gpu_count == 3 * 8 - 2 * 2
 
     await home.until(given_back)
     await home.create(labelled("c-3", "two", app="chat"))

@@ -163,7 +163,7 @@ def test_only_the_pods_that_kube_scheduler_would_evict_leave_capacity(
     machine = catalog.build_node_of_model("hgx-h100", "a")
     snapshot, others = snapshots.empty(told(machine).compile(MUSTER).topology), foreign_pods.ForeignPods()
     grant = snapshots.Grant(0, cpu_milli=machine.cpu_milli * 6 // 10)
-    snapshot.hold(grant)
+    snapshot.take_allowing_overcommit(grant)
     others.add_or_update_holder(snapshot, "small", "a", grant)
     others.set_preemptible_priority("small", 50)
     gang = gangs.Gang("big", (gangs.Role("all", 1, requests.PodRequest(gpus=8)),), priority=100, **standing)

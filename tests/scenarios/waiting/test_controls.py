@@ -372,7 +372,7 @@ def test_a_sweep_runs_out_under_a_stop(notes):
         assert running(site) == ["sweep"]
         await site.wait(60)
         assert not running(site)
-        assert site.cluster.home.scheduler.loop.machine.snapshot.free_gpus == 24
+        assert site.cluster.home.scheduler.loop.machine.snapshot.free_gpu_count == 24
         await use(site, controls.resume, "default")
         assert running(site) == ["sweep"] * 3
 

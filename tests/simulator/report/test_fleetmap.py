@@ -30,7 +30,7 @@ def test_every_gpu_is_drawn_once_in_its_state() -> None:
     snapshot.take(snapshots.Grant(0, 0b1111, snapshots.FULL))
     snapshot.take(snapshots.Grant(1, 0b1, 300))
     snapshot.set_gpu_failed(2, 7, True)
-    snapshot.set_up(3, False)
+    snapshot.set_schedulable(3, False)
     assert cells(fleetmap.draw(snapshot)) == {"g-free": 18, "g-shared": 1, "g-busy": 4, "g-failed": 9}
 
 

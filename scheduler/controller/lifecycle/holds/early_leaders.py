@@ -77,7 +77,10 @@ def _small_domains(ctx: Context, gang: gangs.Gang) -> Iterator[str]:
     tree = ctx.machine.snapshot.topology.tree
     for role in gang.roles:
         if role.followers and (level := tree.level_index(_level(gang, role))):
-            domains, total = tree.domains_at(level), tree.sums(node_demand.capacity(ctx.machine, role.request)[1])
+            domains, total = (
+                tree.domains_at_level(level),
+                tree.sum_by_domain(node_demand.capacity(ctx.machine, role.request)[1]),
+            )
             pods = role.followers.count + (1 if role.followers.level else gang.size)
             enough = min(pods, total[domains].max(initial=0))
             yield from (tree.names[domain] for domain in domains if total[domain] < enough)

@@ -168,10 +168,10 @@ def _kept_for_followers_s(ctx: Context, gang: TrackedGang) -> float:
         if role.followers is None:
             continue
         level = role.followers.level
-        if (domain := node_masks.domain_of(fleet, level, leader.node)) is None:
+        if (domain := node_masks.domain_or_label_value_of_node(fleet, level, leader.node)) is None:
             elsewhere = machine.reservations.with_purpose(Purpose.FOLLOWERS).get(leaders.gang.name)
             return 0.0 if elsewhere is not None and elsewhere.nodes else short_gangs.LEADER_S
-        if domain == node_masks.domain_of(fleet, level, gang.placement.grants[0].node):
+        if domain == node_masks.domain_or_label_value_of_node(fleet, level, gang.placement.grants[0].node):
             return short_gangs.LEADER_S
     return patience.REMAKE_S
 

@@ -89,7 +89,7 @@ class ClusterCapacity:
         """
         free = self.foreign.snapshot_without_holders(self.snapshot, removed_pods, freed_grants)
         for node, gpu in self.health.tainted_gpus_in_use() if freed_grants else ():
-            if free.is_free(free.topology.row[node], gpu):
+            if free.is_gpu_free(free.topology.row[node], gpu):
                 free.set_gpu_failed(free.topology.row[node], gpu, True)
         return free
 
@@ -109,7 +109,7 @@ class ClusterCapacity:
         if nodes and free is self.snapshot:
             free = free.copy()
         for node in nodes:
-            free.set_up(free.topology.row[node], True)
+            free.set_schedulable(free.topology.row[node], True)
         return free
 
     def preemptible_foreign_pods(
@@ -139,14 +139,16 @@ class ClusterCapacity:
         contested = (
             self.foreign.nominated
             or self.foreign.terminating
-            or (preempts and not bulk.are_free(self.snapshot, grants))
+            or (preempts and not bulk.can_take_all(self.snapshot, grants))
         )
         contested = (
             contested or self.foreign.lowest_priority_with_plugin_devices < gang.kube_preemption_priority_threshold
         )
         tolerates = self.foreign.profiles or common_device_tolerations(gang)
         nodes = (
-            self.node_names_of(grants) if contested or tolerates or plugin_gpus.overlap(self.snapshot, grants) else ()
+            self.node_names_of(grants)
+            if contested or tolerates or plugin_gpus.has_gpu_index_conflict(self.snapshot, grants)
+            else ()
         )
         for node in nodes:
             self.foreign.release_usage_on_node(self.snapshot, node)
@@ -156,10 +158,10 @@ class ClusterCapacity:
             else []
         )
         for row in down:
-            self.snapshot.set_up(row, True)
+            self.snapshot.set_schedulable(row, True)
         bulk.take_all(self.snapshot, grants)
         for row in down:
-            self.snapshot.set_up(row, False)
+            self.snapshot.set_schedulable(row, False)
         for node in nodes:
             self.foreign.charge_usage_on_node(self.snapshot, node)
 
@@ -204,7 +206,7 @@ class ClusterCapacity:
     def remap_grants_to_free_gpus(self, grants: Sequence[snapshots.Grant]) -> tuple[snapshots.Grant, ...]:
         """Remap the grants of running pods on device-plugin nodes to GPU indexes that no other gang has."""
         nodes = self.snapshot.topology.nodes
-        return plugin_gpus.all_on_free(
+        return plugin_gpus.renumber_all_to_free_gpus(
             self.snapshot, grants, lambda row: self.foreign.occupied_gpu_mask(nodes[row].name)
         )
 
@@ -234,7 +236,7 @@ class ClusterCapacity:
     def take_node_out_of_service(self, node: str, why: node_health.Outage) -> None:
         """Take a node out of service."""
         self.health.set_node_outage(node, why, True)
-        self.snapshot.set_up(self.snapshot.topology.row[node], False)
+        self.snapshot.set_schedulable(self.snapshot.topology.row[node], False)
 
     def end_node_outage(self, node: str, why: node_health.Outage) -> bool:
         """End one outage of a node; return whether that has put the node back in service."""
@@ -243,7 +245,7 @@ class ClusterCapacity:
         self.health.set_node_outage(node, why, False)
         if node in self.health.down:
             return False
-        self.snapshot.set_up(self.snapshot.topology.row[node], True)
+        self.snapshot.set_schedulable(self.snapshot.topology.row[node], True)
         return True
 
     def begin_topology_change(self, fleet: topologies.Topology, source: NDArray[np.intp], changed: Set[str]) -> None:
@@ -252,7 +254,7 @@ class ClusterCapacity:
         `source` has each node's index in the old topology, or -1 if the node is new or has changed.
         """
         self.health.translate_to_new_topology(self.snapshot.topology, fleet, changed)
-        self.snapshot = bulk.carry_over(self.snapshot, fleet, source)
+        self.snapshot = bulk.copy_occupancy_to_new_topology(self.snapshot, fleet, source)
         self.health.apply_outages_to_snapshot(self.snapshot, nodes=False)
 
     def finish_topology_change(self, changed: Set[str]) -> None:
@@ -277,7 +279,7 @@ class ClusterCapacity:
         for name, gpu in sorted(self.health.tainted_gpus_in_use()):
             if name == node:
                 self.foreign.release_usage_on_node(self.snapshot, node)
-                free = self.snapshot.is_free(self.snapshot.topology.row[node], gpu)
+                free = self.snapshot.is_gpu_free(self.snapshot.topology.row[node], gpu)
                 self.foreign.charge_usage_on_node(self.snapshot, node)
                 if free:
                     self.set_gpu_failed(node, gpu, True)

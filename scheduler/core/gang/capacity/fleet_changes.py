@@ -30,7 +30,7 @@ def migrate_allocations_to_new_topology(
     Returns the gangs and nodes that the caller must allocate again.
     """
     before = capacity.snapshot.topology
-    source = topologies.unchanged_rows(before, fleet.nodes)
+    source = topologies.previous_rows_of_unchanged_nodes(before, fleet.nodes)
     source[[fleet.row[node] for node in capacity.foreign.overcommitted_nodes if node in fleet.row]] = -1
     target = np.full(len(before.nodes), -1)
     target[source[source >= 0]] = np.flatnonzero(source >= 0)

@@ -178,7 +178,7 @@ class ForeignPods:
         Only nodes where order does not matter are handled: all the pods fit, and no pod is nominated there.
         """
         if (
-            len(places) < bulk.FEW
+            len(places) < bulk.MIN_GRANTS_TO_VECTORIZE
             or not _is_cpu_and_memory_only(use)
             or use.node
             or min(use.cpu_milli, use.memory_mib, use.pods) < 0
@@ -191,7 +191,9 @@ class ForeignPods:
         self._rows = self._rows or rows
         counts = Counter(node for _, node in places)
         nodes = [node for node in counts if node not in busy and self._rows.get(node, -1) == rows.get(node)]
-        fits = bulk.hold_copies(snapshot, use, [rows[node] for node in nodes], [counts[node] for node in nodes])
+        fits = bulk.take_copies_where_they_fit(
+            snapshot, use, [rows[node] for node in nodes], [counts[node] for node in nodes]
+        )
         served = {
             node: ForeignPod(node, use, use, (), None, preemptible_priority) for node in itertools.compress(nodes, fits)
         }
@@ -353,7 +355,7 @@ class ForeignPods:
         staying = {
             holder: pod for holder, pod in there.items() if holder not in ignored_holders and should_count(holder)
         }
-        free = {name: snapshot.resource_free(name) for name, _ in grant.resources}
+        free = {name: snapshot.free_amount_by_node(name) for name, _ in grant.resources}
         free |= {"cpu": snapshot.cpu_free, "memory": snapshot.memory_free, "pods": snapshot.pods_free}
         left = Counter({name: max(0, int(amounts[grant.node])) for name, amounts in free.items()})
         for holder, pod in there.items():
@@ -385,7 +387,7 @@ class ForeignPods:
             bulk.release_all(free, list(self._iterate_charged_grants(staying)))
             for holder in staying:
                 wanted = replace(self._by_holder[holder].wanted, node=free.topology.row[node])
-                _allocate_free_part(free, plugin_gpus.on_free(free, wanted))
+                _allocate_free_part(free, plugin_gpus.renumber_to_free_gpus(free, wanted))
         return free
 
     def remove_holder(self, snapshot: snapshots.Snapshot, holder: str) -> bool:
@@ -419,7 +421,7 @@ class ForeignPods:
         if pod is None or pod.taken is None:
             return None
         if (row := self._rows.get(pod.node, pod.taken.node)) != pod.taken.node:
-            pod = self._by_holder[holder] = pod.with_charge_and_priority(pod.taken.on(row), pod.yields)
+            pod = self._by_holder[holder] = pod.with_charge_and_priority(pod.taken.copy_for_node(row), pod.yields)
         return pod.taken
 
     def occupied_gpu_mask(self, node: str, in_use: bool = False) -> int:
@@ -494,7 +496,7 @@ class ForeignPods:
         whole = _sum_grants_without_devices(self._rows[node], plain)
         if not plain or _free_part_of_grant(snapshot, whole) != whole:
             return holders
-        snapshot.hold(whole)
+        snapshot.take_allowing_overcommit(whole)
         return others
 
     def all_charged_grants(self) -> Iterator[snapshots.Grant]:
@@ -529,7 +531,7 @@ class ForeignPods:
         row = snapshot.topology.row.get(pod.node)
         if row is None:
             return
-        wanted = plugin_gpus.on_free(snapshot, _with_node_index(pod.wanted, row))
+        wanted = plugin_gpus.renumber_to_free_gpus(snapshot, _with_node_index(pod.wanted, row))
         taken = _allocate_free_part(snapshot, wanted)
         self._by_holder[holder] = pod.with_charge_and_priority(taken, pod.yields)
         if taken is not wanted and taken != wanted:
@@ -571,11 +573,11 @@ def _allocate_free_part(snapshot: snapshots.Snapshot, wanted: snapshots.Grant) -
     row = wanted.node
     up = bool(snapshot.up[row])
     if not up:
-        snapshot.set_up(row, True)
+        snapshot.set_schedulable(row, True)
     possible = _free_part_of_grant(snapshot, wanted)
-    snapshot.hold(possible)  # Running gangs may already overcommit the node's CPU.
+    snapshot.take_allowing_overcommit(possible)  # Running gangs may already overcommit the node's CPU.
     if not up:
-        snapshot.set_up(row, False)
+        snapshot.set_schedulable(row, False)
     return possible
 
 
@@ -612,7 +614,7 @@ def _free_part_of_grant(snapshot: snapshots.Snapshot, wanted: snapshots.Grant) -
         resources=tuple(
             (name, most)
             for name, amount in wanted.resources
-            if (most := min(amount, int(snapshot.resource_free(name)[row]))) > 0
+            if (most := min(amount, int(snapshot.free_amount_by_node(name)[row]))) > 0
         ),
     )
 

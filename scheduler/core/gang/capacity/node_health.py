@@ -92,7 +92,7 @@ class NodeHealth:
         for node, gpu in sorted(self.failed_gpus):
             snapshot.set_gpu_failed(rows[node], gpu, True)
         for node in sorted(self.down) if nodes else ():
-            snapshot.set_up(rows[node], False)
+            snapshot.set_schedulable(rows[node], False)
 
     def translate_to_new_topology(
         self, before: topologies.Topology, after: topologies.Topology, changed: Set[str]

@@ -23,7 +23,7 @@ Victims = Sequence[victim_search.CandidateVictim]
 
 def may_be_excluded_by_other_gangs(gang: gangs.Gang) -> bool:
     """Return whether other gangs might exclude `gang` from some nodes, so that their eviction would open those."""
-    rules = (rule for nodes in node_masks.asked_by(gang) for rule in nodes.selector)
+    rules = (rule for nodes in node_masks.node_constraints_of_gang(gang) for rule in nodes.selector)
     return bool(gang.apart or gang.balances) or any(rule.kept_by for rule in rules)
 
 

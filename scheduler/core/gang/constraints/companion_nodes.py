@@ -87,14 +87,14 @@ def requested_resource_amounts(request: requests.PodRequest) -> Counter[str]:
 def free_amount_per_node(free: snapshots.Snapshot, resource: str) -> NDArray[np.int64]:
     """Return a copy of each node's free amount of a resource, named as in `requested_resource_amounts`."""
     usual = {"cpu": free.cpu_free, "memory": free.memory_free, "pods": free.pods_free}
-    return np.array(usual[resource] if resource in usual else free.resource_free(resource), dtype=np.int64)
+    return np.array(usual[resource] if resource in usual else free.free_amount_by_node(resource), dtype=np.int64)
 
 
 def count_pods_by_label_value(
     free: snapshots.Snapshot, label: str, pods: Iterable[tuple[str, int]], roles: Collection[str]
 ) -> Counter[str]:
     """Count the pods of `roles` by their node's value of `label`."""
-    column = node_masks.compared(free.topology, label)
+    column = node_masks.topology_key_values_by_node(free.topology, label)
     found = (column.values[column.code[node]] for role, node in pods if role in roles)
     return Counter(value for value in found if value is not None)
 
@@ -103,7 +103,7 @@ def mask_nodes_with_label_values(
     free: snapshots.Snapshot, label: str, label_values: Collection[str]
 ) -> node_masks.Mask:
     """Return a mask of the nodes with one of these values of `label`."""
-    column = node_masks.compared(free.topology, label)
+    column = node_masks.topology_key_values_by_node(free.topology, label)
     return np.array([value in label_values for value in column.values], dtype=np.bool_)[column.code]
 
 
@@ -178,7 +178,10 @@ class _CompanionSearch:
 
     def _mask_usable_nodes(self, role: gangs.Role, placed: Pods) -> node_masks.Mask:
         """Return a mask of the nodes that have capacity for one more pod of a role, and that its rules allow."""
-        mask = node_masks.admitted(self.free.topology, role.request.nodes).both & self.free.up
+        mask = (
+            node_masks.find_eligible_nodes(self.free.topology, role.request.nodes).passing_all_constraints
+            & self.free.up
+        )
         for resource, amount in self._needs[role.name].items():
             left = free_amount_per_node(self.free, resource)
             for other, node in placed:
@@ -212,7 +215,10 @@ class _CompanionSearch:
         ties = [tie for tie in self.companions.ties if role == tie.role or role in tie.others]
         costs = (self._node_costs_for_rule(tie, placed, gpus) for tie in ties)
         rows = np.lexsort((-free.cpu_free, gpus, free.topology.gpus > 0, *costs))
-        codes = [node_masks.compared(free.topology, label).code for label in sorted({tie.label for tie in ties})]
+        codes = [
+            node_masks.topology_key_values_by_node(free.topology, label).code
+            for label in sorted({tie.label for tie in ties})
+        ]
         by_domain: dict[tuple[int, ...], list[int]] = {}
         for row in rows[mask[rows]][: None if ties else NODES_TRIED_PER_DOMAIN].tolist():
             by_domain.setdefault(tuple(code[row] for code in codes), []).append(row)
@@ -223,7 +229,7 @@ class _CompanionSearch:
 
     def _node_costs_for_rule(self, tie: gangs.Tie, placed: Pods, gpus: NDArray[np.int64]) -> NDArray[np.float64]:
         """Rank the nodes by how likely the pods with devices satisfy a rule if a companion goes there. Lower is better."""
-        column = node_masks.compared(self.free.topology, tie.label)
+        column = node_masks.topology_key_values_by_node(self.free.topology, tie.label)
         if not self.workers:
             in_domain = np.bincount(column.code, gpus).astype(np.float64)[column.code]
             return -in_domain if tie.kind == "near" else in_domain

@@ -24,7 +24,7 @@ def count_matching_pods_by_domain(
     [wanted] = rule.counted or (replace(first.request.nodes, closed=()),)
     eligible, pods = mask_nodes_counted_for_spread(fleet, rule, wanted), Counter[int]()
     for name, count in rule.there:
-        pods[trees.vertices(fleet.tree).get(name, -1)] += count
+        pods[trees.vertex_index_by_name(fleet.tree).get(name, -1)] += count
     for placed in placed_gangs:
         if placed.gang.name != gang.name and (its := _find_same_spread_rule(placed.gang, rule)):
             # Topology spread ignores pods on ineligible nodes of a domain, but anti-affinity counts them.
@@ -68,8 +68,8 @@ def mask_nodes_counted_for_spread(
     fleet: topologies.Topology, rule: gangs.Balance, wanted: node_constraints.NodeConstraints
 ) -> node_masks.Mask:
     """Return a mask of the nodes that count for a spread constraint, by node selector and ``nodeTaintsPolicy``."""
-    nodes = node_masks.admitted(fleet, wanted)
-    return nodes.selected if rule.tainted else nodes.both
+    nodes = node_masks.find_eligible_nodes(fleet, wanted)
+    return nodes.selected if rule.tainted else nodes.passing_all_constraints
 
 
 def _find_same_spread_rule(gang: gangs.Gang, rule: gangs.Balance) -> gangs.Balance | None:

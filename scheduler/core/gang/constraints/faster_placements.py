@@ -152,7 +152,7 @@ def _add_best_connected_gpus(
     """
 
     def speed(mask: int) -> tuple[int, int]:
-        ring = node_shape.bandwidth(mask) if mask.bit_count() > 1 else bandwidths.NO_LIMIT
+        ring = node_shape.all_reduce_mb_s(mask) if mask.bit_count() > 1 else bandwidths.NO_LIMIT
         return min(ring, bandwidths.network_bandwidth_of_gpus(node_shape, mask)) if spans_nodes else ring, ring
 
     bits = [1 << gpu for gpu in range(node_shape.gpus) if free_mask >> gpu & 1]

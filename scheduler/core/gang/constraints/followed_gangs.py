@@ -125,7 +125,9 @@ def _build_gang_of_missing_leaders(
         nodes = [others[rank].node for rank, own, _ in gang.pods_in_rank_order() if own is role and rank in others]
         avoiding = {(level, name) for level, pair in apart if role.name in pair for name in pair if name != role.name}
         for level, name in avoiding | ({(role.followers.level, role.name)} if role.followers else set()):
-            part = gangs.with_excluded_domains(part, node_masks.around(fleet, level, nodes), name)
+            part = gangs.with_excluded_domains(
+                part, node_masks.domains_or_label_peers_of_nodes(fleet, level, nodes), name
+            )
     return part
 
 
@@ -144,7 +146,7 @@ def _pin_leaders_to_granted_domains(
             domain for grant in own if (domain := _domain_shared_with_followers(role, grant, fleet)) is not None
         )
         if role.followers and _has_colocated_followers(role, fleet) and len(domains) == role.count and not role.places:
-            if node_masks.is_label(fleet, role.followers.level):
+            if node_masks.is_label_but_not_level(fleet, role.followers.level):
                 rules.add(gangs.LabelRule(role.followers.level, "segments", (role.name,), values=domains))
             else:
                 role = replace(role, places=gangs.run_length_encode_domains(domains))
@@ -154,7 +156,7 @@ def _pin_leaders_to_granted_domains(
 
 def _domain_shared_with_followers(role: gangs.Role, grant: snapshots.Grant, fleet: topologies.Topology) -> str | None:
     """Return a grant's domain at the level that a role's leaders share with their followers, or None if there is none."""
-    return node_masks.domain_of(fleet, role.followers.level, grant.node) if role.followers else None
+    return node_masks.domain_or_label_value_of_node(fleet, role.followers.level, grant.node) if role.followers else None
 
 
 def _add_followers_with_different_request(gang: gangs.Gang, fleet: topologies.Topology) -> gangs.Gang:
@@ -173,7 +175,7 @@ def _add_followers_with_different_request(gang: gangs.Gang, fleet: topologies.To
         places = (replace(leader.places[0], count=followers.count),)
         return replace(gang, roles=(leader, replace(later, places=places)), min_member=0)
     whole = replace(gang, roles=(leader, later), min_member=0)
-    if node_masks.is_label(fleet, followers.level):
+    if node_masks.is_label_but_not_level(fleet, followers.level):
         rule = gangs.LabelRule(followers.level, "together", (leader.name, later.name))
         whole = replace(whole, label_rules=(*gang.label_rules, rule))
     else:
@@ -280,7 +282,9 @@ def _has_colocated_followers(role: gangs.Role, fleet: topologies.Topology) -> bo
     """Return whether a role has followers that must share a topology domain or a label value with their leader."""
     if role.followers is None or role.request.alternatives:
         return False
-    return fleet.tree.level_index(role.followers.level) is not None or node_masks.is_label(fleet, role.followers.level)
+    return fleet.tree.level_index(role.followers.level) is not None or node_masks.is_label_but_not_level(
+        fleet, role.followers.level
+    )
 
 
 def _add_followers_of_role(gang: gangs.Gang, role: gangs.Role, fleet: topologies.Topology) -> gangs.Gang:
@@ -291,7 +295,7 @@ def _add_followers_of_role(gang: gangs.Gang, role: gangs.Role, fleet: topologies
     assert role.followers is not None
     whole, rules = _enlarge_role_by_followers(role), gang.label_rules
     label, size, own = role.followers.level, role.followers.count + 1, (role.name,)
-    if node_masks.is_label(fleet, label):
+    if node_masks.is_label_but_not_level(fleet, label):
         former = [rule for rule in rules if (rule.label, rule.roles) == (label, own)]
         values = next((rule.values for rule in former if rule.values), ())
         whole = replace(whole, segment=None, spread=None)

@@ -57,7 +57,7 @@ def propose_pod_counts_by_node(
     The first result uses the values with the least capacity. The second prefers the values of the `chosen` nodes, which
     the engine gave to the role's pods. `fit` is how many pods each node can take, and `limits` how many each value may.
     """
-    column = node_masks.compared(fleet, rule.label)
+    column = node_masks.topology_key_values_by_node(fleet, rule.label)
     rows = {value: np.flatnonzero((column.code == code) & (fit > 0)) for code, value in enumerate(column.values)}
     free = {value: int(fit[own].sum()) for value, own in rows.items() if value is not None}
     slots = Counter({value: min(pods, limits.get(value, pods)) // rule.size for value, pods in free.items()})
@@ -89,5 +89,5 @@ def narrow_rule_to_missing_pods(
 
 
 def _label_values_of_nodes(fleet: topologies.Topology, rule: gangs.LabelRule, nodes: Sequence[int]) -> list[str]:
-    column = node_masks.compared(fleet, rule.label)
+    column = node_masks.topology_key_values_by_node(fleet, rule.label)
     return [column.values[column.code[node]] or "" for node in nodes]

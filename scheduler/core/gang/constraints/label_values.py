@@ -102,8 +102,13 @@ def confine_to_each_label_value(fleet: topologies.Topology, gang: gangs.Gang) ->
     )
     if rule is None:
         return []
-    column = node_masks.compared(fleet, rule.label)
-    usable = (column.values[code] for code in np.unique(column.code[node_masks.of_any_pod(fleet, gang).lasting]))
+    column = node_masks.topology_key_values_by_node(fleet, rule.label)
+    usable = (
+        column.values[code]
+        for code in np.unique(
+            column.code[node_masks.nodes_eligible_for_any_pod(fleet, gang).passing_permanent_constraints]
+        )
+    )
     values = sorted(value for value in usable if value is not None)
     return [
         rules.confine_to_label_value(_PlacementAttempt(gang), rule, value).gang for value in values[:MAX_ENGINE_CALLS]
@@ -141,7 +146,7 @@ class _PlacementAttempt:
         }
         for roles, name in names.items():
             for node, pods in self.capacity[roles].items():
-                free.hold(snapshots.Grant(node, pods=0, resources=((name, size - pods),)))
+                free.take_allowing_overcommit(snapshots.Grant(node, pods=0, resources=((name, size - pods),)))
             parts = (
                 replace(r, request=_add_resource_to_request(r.request, name)) if r.name in roles else r
                 for r in gang.roles
@@ -223,7 +228,7 @@ class _LabelRuleChecker:
         self, rule: gangs.LabelRule, pods: Pods, roles: Collection[str] = ()
     ) -> Counter[str]:
         """Count the pods of the rule's roles, or of `roles`, by their node's label value. Unlabelled nodes are ignored."""
-        column = node_masks.compared(self.fleet, rule.label)
+        column = node_masks.topology_key_values_by_node(self.fleet, rule.label)
         values = (column.values[column.code[node]] for role, node in pods if role in (roles or rule.roles))
         return Counter(value for value in values if value is not None)
 
@@ -276,7 +281,10 @@ class _LabelRuleChecker:
         """
         if before := self._count_pods_by_label_value(rule, self.running):
             return list(before)
-        column, liked = node_masks.compared(self.fleet, rule.label), self._count_pods_by_label_value(rule, new)
+        column, liked = (
+            node_masks.topology_key_values_by_node(self.fleet, rule.label),
+            self._count_pods_by_label_value(rule, new),
+        )
         milli = np.bincount(column.code, free.gpu_free.sum(axis=1))
         least = gangs.truncate_to_first_pods(self.gang, self.gang.min_pods_to_start).roles
         fixed = (role for role in least if role.name in rule.roles and not role.request.alternatives)
@@ -308,7 +316,11 @@ class _LabelRuleChecker:
             self._count_pods_by_label_value(rule, self.running),
             self._count_pods_by_label_value(rule, self.running, others) if others else {},
         )
-        values = (value for value in node_masks.compared(self.fleet, rule.label).values if value is not None)
+        values = (
+            value
+            for value in node_masks.topology_key_values_by_node(self.fleet, rule.label).values
+            if value is not None
+        )
         limits = {value: 0 if value in theirs else most - own[value] for value in values}
         rows, tree = np.arange(len(self.fleet.nodes)), self.fleet.tree
         inside = (tree.first_node[search.within] <= rows) & (rows < tree.last_node[search.within])
@@ -390,7 +402,7 @@ class _LabelRuleChecker:
         return above or {fullest: added[fullest] - 1}
 
     def _mask_nodes_with_label_values(self, rule: gangs.LabelRule, values: Collection[str | None]) -> node_masks.Mask:
-        column = node_masks.compared(self.fleet, rule.label)
+        column = node_masks.topology_key_values_by_node(self.fleet, rule.label)
         return np.array([value in values for value in column.values], dtype=np.bool_)[column.code]
 
     def _exclude_roles_from_nodes(

@@ -96,7 +96,7 @@ def subtract_non_device_resources(free: snapshots.Snapshot, answer: placements.P
     """Return a copy of `free` in which a placement's CPU, memory and other non-device resources are allocated."""
     left = free.copy()
     for each in answer.grants:
-        left.hold(
+        left.take_allowing_overcommit(
             snapshots.Grant(each.node, cpu_milli=each.cpu_milli, memory_mib=each.memory_mib, resources=each.resources)
         )
     return left
@@ -136,7 +136,7 @@ def _attempts_around_assigned_companions(
     """
     left, every, own = free.copy(), (*found.early, *found.late), [role.name for role in gang.roles]
     for grant in companion_nodes.build_companion_grants(companions, every):
-        left.hold(grant)
+        left.take_allowing_overcommit(grant)
     for tie in (tie for tie in companions.ties if tie.role in own):
         if tie.spread is not None and tie.role in tie.others:
             there = tuple(sorted(companion_nodes.build_spread_counter(free, tie, found.early).pods.items()))

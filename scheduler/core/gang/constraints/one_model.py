@@ -216,14 +216,14 @@ def _group_roles_by_usable_models(score: scorings.Scoring, gang: gangs.Gang) -> 
     return groups
 
 
-@fleet_caches.per_fleet(MAX_MODEL_COMBINATIONS)
+@fleet_caches.cache_per_topology(MAX_MODEL_COMBINATIONS)
 def _nodes_with_other_models(fleet: topologies.Topology, model: int) -> frozenset[str]:
     """Return the names of the nodes whose GPUs are not of the model with the index `model`."""
     numbers = _model_index_of_each_node(fleet)
     return frozenset(fleet.nodes[row].name for row in np.flatnonzero((numbers != model) & (numbers >= 0)).tolist())
 
 
-@fleet_caches.per_fleet(1)
+@fleet_caches.cache_per_topology(1)
 def _model_index_of_each_node(fleet: topologies.Topology) -> NDArray[np.int64]:
     """Return the index of each node's GPU model, or -1 for a node without GPUs."""
     return np.where(fleet.gpus > 0, speed_prices.number_gpu_models(fleet).model_of_node, -1)

@@ -64,7 +64,7 @@ def _smallest_enclosing_levels(
         yield int(fleet.tree.level[domain_capacity.smallest_common_domain(fleet.tree, min(own), max(own))])
 
 
-@fleet_caches.per_fleet(1)
+@fleet_caches.cache_per_topology(1)
 def _exclusions_for_mig_gpus(fleet: topologies.Topology) -> frozenset[str]:
     """Return the MIG-enabled GPUs as per-node exclusion strings; empty unless a GPU model exists with and without MIG."""
     modes = {(gpu.model.name, gpu.mig_enabled) for shape in fleet.shapes for gpu in shape.machine.gpus}

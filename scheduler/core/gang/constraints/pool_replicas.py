@@ -403,7 +403,7 @@ def _score_nodes_by_model_cache(
         if row is not None and (returns or not spared[row]):
             gpus = [gpu.index for gpu in fleet.nodes[row].gpus if gpu.name in place.gpus]
             same = asked.kind is requests.RequestKind.WHOLE and len(gpus) == asked.gpus
-            free = returns and same and all(snapshot.is_free(row, gpu) for gpu in gpus)
+            free = returns and same and all(snapshot.is_gpu_free(row, gpu) for gpu in gpus)
             loaded[row] = max(int(loaded[row]), LOADED if free else CACHED)
     return loaded
 
@@ -456,7 +456,7 @@ def _describe_met_preferences(
             yield f"near {' and '.join(names)} in {_describe_domain_of_node(tree, level, node)}"
             break
     if own and replica.spread:
-        level = next((at for at in range(1, len(tree.levels)) if len(tree.domains_at(at)) > 1), 0)
+        level = next((at for at in range(1, len(tree.levels)) if len(tree.domains_at_level(at)) > 1), 0)
         beside = int(own.count_replicas_in_each_nodes_domain(tree, level)[node])
         yield f"{_describe_domain_of_node(tree, level, node)} has {beside or 'none'} of the service's other replicas"
     if any(answer.grants[0].mask and place.node == fleet.nodes[node].name for place in past):

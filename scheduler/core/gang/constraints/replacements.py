@@ -118,7 +118,7 @@ def build_gang_of_missing_pods(fleet: topologies.Topology, gang: gangs.Gang, kep
     tied = [(role.name, role.constraint.required, _nodes_of_role(gang, role, kept)) for role in gang.roles]
     for role, required, nodes in ("", gang.constraint.required, [grant.node for grant in kept.values()]), *tied:
         if nodes and (level := tree.level_index(required)):
-            others = (vertex for vertex in tree.domains_at(level) if vertex != tree.ancestor[level][nodes[0]])
+            others = (vertex for vertex in tree.domains_at_level(level) if vertex != tree.ancestor[level][nodes[0]])
             new = gangs.with_excluded_domains(new, (tree.names[vertex] for vertex in others), role)
     return new
 
@@ -153,7 +153,7 @@ def try_allocating_all_grants(snapshot: snapshots.Snapshot, grants: Sequence[sna
     taken: list[snapshots.Grant] = []
     for grant in grants:
         try:
-            snapshot.hold(grant)
+            snapshot.take_allowing_overcommit(grant)
         except snapshots.InvariantError as error:
             for allocated in reversed(taken):
                 snapshot.release(allocated)

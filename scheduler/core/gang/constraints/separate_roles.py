@@ -85,7 +85,7 @@ def find_permanent_rejection(search: searches.PlacementSearch, gang: gangs.Gang)
     return _build_anti_affinity_rejection(rules).for_gang(gang, permanent=True) if rules else None
 
 
-@fleet_caches.per_fleet(1024)
+@fleet_caches.cache_per_topology(1024)
 def _find_unsatisfiable_rules(
     fleet: topologies.Topology, gang: gangs.Gang, score: scorings.Scoring, tiers: bandwidths.Tiers
 ) -> tuple[gangs.RolesApart, ...]:
@@ -197,7 +197,7 @@ def _pin_first_role_exclude_second(
     assert level is not None
     placed = zip(answer.gang.pods_in_rank_order(), answer.grants, strict=False)
     own = {int(tree.ancestor[level][grant.node]) for (_, role, _), grant in placed if role.name == first}
-    every = [int(vertex) for vertex in tree.domains_at(level)]
+    every = [int(vertex) for vertex in tree.domains_at_level(level)]
     gang = gangs.with_excluded_domains(gang, (tree.names[vertex] for vertex in every if vertex not in own), first)
     return gangs.with_excluded_domains(gang, (tree.names[vertex] for vertex in every if vertex in own), second)
 

@@ -372,8 +372,8 @@ def _node_sets_by_affinity_score(fleet: topologies.Topology, pod: requests.PodRe
     grades = np.zeros(len(fleet.nodes), dtype=np.int64)
     for weight, term in pod.nodes.preferred:
         fulfilled = node_constraints.NodeConstraints(terms=(term,), tolerations=node_constraints.TOLERATE_ALL_TAINTS)
-        grades += weight * node_masks.admitted(fleet, fulfilled).selected
-    able = node_masks.admitted(fleet, pod.nodes).both
+        grades += weight * node_masks.find_eligible_nodes(fleet, fulfilled).selected
+    able = node_masks.find_eligible_nodes(fleet, pod.nodes).passing_all_constraints
     best = np.unique(grades[able])[:0:-1]
     for grade in _sample_geometrically(best):
         yield _node_names_in_mask(fleet, grades < grade)
@@ -388,7 +388,7 @@ def _node_sets_by_penalty_count(
     A node gets a penalty for each untolerated PreferNoSchedule taint, and for each level in `spread` at which it has no
     domain.
     """
-    counts = node_masks.avoided_taints(fleet, tolerations)
+    counts = node_masks.count_avoided_taints_by_node(fleet, tolerations)
     for level in filter(None, map(fleet.tree.level_index, spread)):
         counts += fleet.tree.ancestor[level] < 0
     return tuple(_node_names_in_mask(fleet, counts > most) for most in _sample_geometrically(np.union1d(counts, [0])))

@@ -265,7 +265,7 @@ def _do_new_pods_exceed_limit(before: RulesWithCounts, after: RulesWithCounts) -
 
 def _count_usable_domains(search: searches.PlacementSearch, role: gangs.Role, level: int) -> int:
     """Return how many domains of a level have a node that the pods of a role may use."""
-    usable = node_masks.admitted(search.snapshot.topology, role.request.nodes).both
+    usable = node_masks.find_eligible_nodes(search.snapshot.topology, role.request.nodes).passing_all_constraints
     return len(np.unique(search.topology_tree.ancestor[level][usable]))
 
 

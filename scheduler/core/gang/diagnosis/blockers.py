@@ -52,8 +52,8 @@ def find_blockers_for_rejection(
     if postponed and (found := find_gangs_that_must_end(state, gang, {each.gang.name for each in postponed.victims})):
         return found
     tree = state.scoring.topology.tree
-    named = trees.vertices(tree).get(refusal.nearest, 0) if refusal and refusal.level else 0
-    others = (tree.names[each] for each in tree.domains_at(int(tree.level[named])).tolist() if each != named)
+    named = trees.vertex_index_by_name(tree).get(refusal.nearest, 0) if refusal and refusal.level else 0
+    others = (tree.names[each] for each in tree.domains_at_level(int(tree.level[named])).tolist() if each != named)
     return (
         find_gangs_that_must_end(state, gangs.with_excluded_domains(gang, others)) if named else None
     ) or find_gangs_that_must_end(state, gang)

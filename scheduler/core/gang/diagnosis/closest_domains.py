@@ -39,7 +39,7 @@ def name_domain_that_frees_sooner(probe: probes.PlacementProbe, refusal: Rejecti
 
     Another domain is better if the one that the engine named never becomes free, or if known run times free it earlier.
     """
-    named = trees.vertices(probe.fleet.tree).get(refusal.nearest, 0) if refusal.level else 0
+    named = trees.vertex_index_by_name(probe.fleet.tree).get(refusal.nearest, 0) if refusal.level else 0
     if (
         not named
         or not probe.effective_request.gpus
@@ -82,8 +82,8 @@ def _estimate_when_domains_fit(probe: probes.PlacementProbe, named: int) -> Iter
     size, most = request.gpus, probe.pod_capacity_of_empty_nodes(request)
     need = asked.min_pods_to_start if len(asked.roles) == 1 else -(-asked.gpus // size)
     free = (probe.free_capacity.gpu_free == WHOLE_GPU_MILLI).sum(axis=1) * probe.free_capacity.up
-    pods, gpus = tree.sums(np.minimum(most, free // size)), tree.sums(free)
-    others = np.flatnonzero((tree.level == tree.level[named]) & (tree.sums(most) >= need) & (pods < need))
+    pods, gpus = tree.sum_by_domain(np.minimum(most, free // size)), tree.sum_by_domain(free)
+    others = np.flatnonzero((tree.level == tree.level[named]) & (tree.sum_by_domain(most) >= need) & (pods < need))
     order = others[np.argsort(-pods[others], kind="stable")].tolist()
     read = 0
     for vertex in itertools.chain((named,), (each for each in order if each != named)):

@@ -76,17 +76,17 @@ def correct_unusable_closest_domain(probe: GrowthProbe, refusal: Rejection) -> R
     if not probe.running_grants_by_rank:
         return shortfalls.correct_unusable_closest_domain(probes.PlacementProbe(probe.machine, probe.gang), refusal)
     tree, asked = probe.fleet.tree, probe.effective_request
-    named = trees.vertices(tree).get(refusal.nearest, 0) if refusal.level else 0
+    named = trees.vertex_index_by_name(tree).get(refusal.nearest, 0) if refusal.level else 0
     roles = [role for role, _ in probe.unplaced_pod_counts]
     pod_requests = {request for role in roles for request in (role.request, *role.request.alternatives)}
-    if not named or not roles or tree.sums(probe.pod_capacity_of_empty_nodes(*pod_requests))[named]:
+    if not named or not roles or tree.sum_by_domain(probe.pod_capacity_of_empty_nodes(*pod_requests))[named]:
         return refusal
     role, top = roles[0], tree.level_index(asked.constraint.required) or 0
     inside = short_resources.node_mask_of_domain(
         probe.free_capacity, int(tree.ancestor[top][next(iter(probe.running_grants_by_rank.values())).node])
     )
     fit = probe.pod_capacity_of_empty_nodes(role.request)
-    domain_capacity = tree.sums(fit * inside) * (tree.level == tree.level[named])
+    domain_capacity = tree.sum_by_domain(fit * inside) * (tree.level == tree.level[named])
     segment = role.segment if role.segment and role.segment.level == refusal.level else None
     if (
         any(each.request != role.request for each in roles)
@@ -95,7 +95,7 @@ def correct_unusable_closest_domain(probe: GrowthProbe, refusal: Rejection) -> R
         or role.constraint.required
     ):
         return replace(refusal, nearest="")  # The engine does not report which new pod failed.
-    gpus = tree.sums(np.bitwise_count(probe.free_capacity.free_mask).astype(np.int64) * (fit > 0))
+    gpus = tree.sum_by_domain(np.bitwise_count(probe.free_capacity.free_mask).astype(np.int64) * (fit > 0))
     vertex = int(np.where(domain_capacity > 0, gpus, -1).argmax())
     there = probe.find_shortage_by_counting(
         gangs.Gang(asked.name, (gangs.Role(role.name, segment.size, role.request),)), within=vertex
@@ -118,7 +118,7 @@ def replace_shortage_with_blocking_rule(probe: GrowthProbe, refusal: Rejection) 
 def recount_shortage_for_all_new_pods(probe: GrowthProbe, refusal: Rejection) -> Rejection:
     """Recompute a shortage for all new pods together. The engine only reports the first role, segment or pod."""
     tree, asked = probe.fleet.tree, probe.effective_request
-    vertex = trees.vertices(tree).get(refusal.nearest)
+    vertex = trees.vertex_index_by_name(tree).get(refusal.nearest)
     if (
         vertex is None
         or not 0 < len(probe.running_grants_by_rank) < asked.size - 1

@@ -103,4 +103,4 @@ def can_use_any_of_nodes(machine: decision_machine.MachineView, gang: gangs.Gang
     """Return whether the selectors and tolerations of any pod of the gang allow one of `nodes`."""
     fleet = machine.scoring.topology
     rows = [fleet.row[name] for name in nodes if name in fleet.row]
-    return bool(node_masks.of_any_pod(fleet, gang).lasting[rows].any())
+    return bool(node_masks.nodes_eligible_for_any_pod(fleet, gang).passing_permanent_constraints[rows].any())

@@ -90,7 +90,7 @@ def blame_taints_or_unschedulable_nodes(probe: probes.PlacementProbe, refusal: R
     """
     gang = probe.gang
     if alternatives.has_alternative_requests(gang) or (
-        probe.machine.capacity.empty_cluster_with_outages(gang) is None and not node_masks.tainted(probe.fleet)
+        probe.machine.capacity.empty_cluster_with_outages(gang) is None and not node_masks.has_tainted_node(probe.fleet)
     ):
         return refusal
 
@@ -118,7 +118,7 @@ def remove_irrelevant_spread_causes(probe: probes.PlacementProbe, refusal: Rejec
         vertex
         for vertex, _ in excluded_domains.spread_excess_by_domain(asked, probe.machine.placed_gangs, fleet, soft=False)
     )
-    if node_masks.may_use(fleet, asked, full):
+    if node_masks.is_gang_allowed_in_any_domain(fleet, asked, full):
         return refusal
     return refusal.without_causes(
         *unsuited_nodes.list_spread_rule_causes(

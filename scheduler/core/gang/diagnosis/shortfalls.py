@@ -21,10 +21,10 @@ def correct_unusable_closest_domain(probe: probes.PlacementProbe, refusal: Rejec
     When no domain has capacity, the engine just names the first.
     """
     tree = probe.fleet.tree
-    named = trees.vertices(tree).get(refusal.nearest, 0) if refusal.level else 0
+    named = trees.vertex_index_by_name(tree).get(refusal.nearest, 0) if refusal.level else 0
     if not named:
         return refusal
-    domain_capacity = tree.sums(
+    domain_capacity = tree.sum_by_domain(
         probe.pod_capacity_of_empty_nodes(*(role.request for role in probe.effective_request.roles))
     ) * (tree.level == tree.level[named])
     if domain_capacity[named] or not domain_capacity.any():
@@ -89,7 +89,7 @@ def recount_shortage_over_all_alternatives(probe: probes.PlacementProbe, refusal
 def add_non_device_shortages_in_domain(probe: probes.PlacementProbe, refusal: Rejection) -> Rejection:
     """Add to a rejection the resources, such as CPU, that the domain closest to fitting lacks despite enough devices."""
     tree, asked = probe.fleet.tree, probe.effective_request
-    nearest = trees.vertices(tree).get(refusal.nearest)
+    nearest = trees.vertex_index_by_name(tree).get(refusal.nearest)
     if nearest is None or len(asked.roles) > 1 or not asked.gpus or alternatives.has_alternative_requests(asked):
         return refusal
     part = slice(int(tree.first_node[nearest]), int(tree.last_node[nearest]))

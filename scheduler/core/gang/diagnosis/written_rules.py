@@ -23,8 +23,15 @@ def blame_selectors_or_taints(probe: probes.PlacementProbe, refusal: Rejection) 
         return refusal
     for role in gang.roles:
         for name in filter(None, [place.domain for place in role.places] or [gang.within]):
-            there, own = node_masks.rows_of(fleet, name), node_masks.admitted(fleet, role.request.nodes)
-            if there is not None and own.lasting.any() and not own.lasting[there].any():
+            there, own = (
+                node_masks.node_rows_of_domain(fleet, name),
+                node_masks.find_eligible_nodes(fleet, role.request.nodes),
+            )
+            if (
+                there is not None
+                and own.passing_permanent_constraints.any()
+                and not own.passing_permanent_constraints[there].any()
+            ):
                 tainted = bool(own.selected[there].any())
                 cause = Cause.from_facts("NoNodeInDomain", role=role.name, domain=name, tainted=tainted)
                 reason = Reason.TAINTS if tainted else Reason.NO_SUCH_NODE

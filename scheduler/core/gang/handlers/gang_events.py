@@ -294,7 +294,9 @@ def adopt_running_gang(state: machine_state.MachineState, event: events.Adopted,
     placement = replacements.build_placement_from_grants(
         state.snapshot.topology, gang, grants, state.scoring, state.tiers
     )
-    first = [grant for grant in grants if event.crowded or plugin_gpus.are_on_plugin_node(state.snapshot, grant)]
+    first = [
+        grant for grant in grants if event.crowded or plugin_gpus.uses_device_plugin_devices(state.snapshot, grant)
+    ]
     taken = state.capacity.try_allocate_before_foreign_pods(grants, state.capacity.node_names_of(first))
     if taken:
         state.outbox.emit(effects.Conflict(gang, taken, state.outbox.because))

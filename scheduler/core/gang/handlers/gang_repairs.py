@@ -112,7 +112,7 @@ def restore_devices_of_lost_pods(state: machine_state.MachineState, event: event
         return
     free, kept = state.snapshot.copy(), refilling.grants_of_kept_pods(state, gang, event.stays)
     for node in rows.keys() & event.nodes:
-        free.set_up(rows[node], True)
+        free.set_schedulable(rows[node], True)
     answer = refilling.place_missing_pods(
         state, free, gangs.with_excluded_domains(gang, rows.keys() - event.nodes), kept
     )

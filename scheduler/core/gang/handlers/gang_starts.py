@@ -34,7 +34,7 @@ def start_gang(
     state.queue.remove(gang.name)
     for purpose in (Purpose.ABSENT, Purpose.RECOVERY):
         if state.reservations.remove(purpose, gang.name):
-            state.queue.unblock_groups_that_may_fit(state.snapshot.free_gpus)
+            state.queue.unblock_groups_that_may_fit(state.snapshot.free_gpu_count)
     state.capacity.allocate_grants(gang, placement.grants)
     state.increment_decision_count()
     state.register_placed_gang(

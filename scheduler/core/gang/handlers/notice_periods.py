@@ -115,7 +115,7 @@ def try_sharing_victims(state: machine_state.MachineState, entry: queues.QueueEn
     for name in notices.postponed:
         ledger.adjust_usage_by_gang(state.queue.waiting[name].gang, +1)
     taken = [grant for each in notices.postponed.values() for grant in each.grants]
-    if not (ledger.has_quota_for(entry.gang) and bulk.are_free(free, taken)):
+    if not (ledger.has_quota_for(entry.gang) and bulk.can_take_all(free, taken)):
         return False
     answer = placing.place_demand(
         replace(trial, taken=taken).simulated_state,
@@ -234,7 +234,7 @@ def reset_postponed_preemptions(state: machine_state.MachineState) -> None:
         notices.from_earlier_passes, notices.postponed = notices.from_earlier_passes | notices.postponed, {}
         if state.reservations.with_purpose(Purpose.NOTICE):
             state.reservations.replace_all_with_purpose(Purpose.NOTICE)
-            state.queue.unblock_groups_that_may_fit(state.snapshot.free_gpus)
+            state.queue.unblock_groups_that_may_fit(state.snapshot.free_gpu_count)
 
 
 def restore_notice(state: machine_state.MachineState, event: events.NoticeRestored, now: float) -> None:

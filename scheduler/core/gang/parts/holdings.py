@@ -466,7 +466,7 @@ class PlacedGangs:
         for name, placed in self._by_name.items():
             grants, own = placed.placement.grants, {name: None}
             if name not in skipped_gangs and any(rows[grant.node] != grant.node for grant in grants):
-                grants = tuple([grant.on(rows[grant.node]) for grant in grants])
+                grants = tuple([grant.copy_for_node(rows[grant.node]) for grant in grants])
                 self._store_and_invalidate_caches(replace(placed, placement=replace(placed.placement, grants=grants)))
             for grant in grants:
                 by_node[grant.node] = by_node[grant.node] | own if grant.node in by_node else own

@@ -9,13 +9,13 @@ REPAIR_MEMORY_S = 30 * 86_400.0
 """How long a node is used last after its repair. In the InfiniteHBD trace, 43 % fail again within this time."""
 
 
-@fleet_caches.per_fleet(1)
+@fleet_caches.cache_per_topology(1)
 def _count_accelerator_nodes(fleet: topologies.Topology) -> int:
     """Return the number of nodes that have GPUs or other accelerators."""
     return sum(bool(node.gpus or node.accelerators) for node in fleet.nodes)
 
 
-@fleet_caches.per_fleet(1)
+@fleet_caches.cache_per_topology(1)
 def _group_nodes_by_gpu_model(fleet: topologies.Topology) -> list[set[str]]:
     """Return the nodes of each GPU model. An agent that misreads a model does so on all of them."""
     by_model: dict[str, set[str]] = {}

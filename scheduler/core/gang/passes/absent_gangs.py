@@ -23,7 +23,9 @@ def update_node_reservations(state: machine_state.MachineState) -> None:
         return
     before = state.reservations.with_purpose(Purpose.ABSENT)
     state.reservations.replace_all_with_purpose(Purpose.ABSENT)
-    for entry in _find_gangs_needing_reservation(state) if state.snapshot.free_gpus and state.queue.waiting else ():
+    for entry in (
+        _find_gangs_needing_reservation(state) if state.snapshot.free_gpu_count and state.queue.waiting else ()
+    ):
         if proposal := _propose_start_with_new_pods(state, entry):
             behind_equals, nodes = (
                 (-entry.gang.priority, math.inf, 1 << 63),
@@ -31,7 +33,7 @@ def update_node_reservations(state: machine_state.MachineState) -> None:
             )
             state.reservations.add(Reservation(Purpose.ABSENT, entry.gang, behind_equals, frozenset(nodes)))
     if before and before != state.reservations.with_purpose(Purpose.ABSENT):
-        state.queue.unblock_groups_that_may_fit(state.snapshot.free_gpus)
+        state.queue.unblock_groups_that_may_fit(state.snapshot.free_gpu_count)
 
 
 def _find_gangs_needing_reservation(state: machine_state.MachineState) -> list[queues.QueueEntry]:

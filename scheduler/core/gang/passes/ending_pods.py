@@ -106,7 +106,7 @@ class ClusterAfterTermination:
     def _next_startable_entries(self) -> list[queues.QueueEntry]:
         """The first waiting gangs that have quota and enough free GPUs once the terminating pods are gone."""
         view = self._simulated_state
-        free_gpus = view.snapshot.free_gpus + sum(
+        free_gpus = view.snapshot.free_gpu_count + sum(
             each.mask.bit_count() for each in view.foreign.grants_charged_to(view.foreign.terminating)
         )
         small = (each for each in view.queue.entries_in_order() if each.request_group.whole_gpus <= free_gpus)
@@ -122,11 +122,11 @@ class ClusterAfterTermination:
         """
         view, found = self._simulated_state, {}
         free, ledger = view.capacity.free_capacity_for(entry.gang).copy(), view.ledger.what_if_copy()
-        if started is not None and bulk.are_free(free, started.grants):
+        if started is not None and bulk.can_take_all(free, started.grants):
             bulk.take_all(free, started.grants)
             ledger.adjust_usage_by_gang(entry.gang, +1)
         for other in (each for each in self._next_startable_entries if started is None or each is not entry):
-            may_fit = other.request_group.whole_gpus <= free.free_gpus and ledger.has_quota_for(other.gang)
+            may_fit = other.request_group.whole_gpus <= free.free_gpu_count and ledger.has_quota_for(other.gang)
             if may_fit and (placement := _place_with_followers(view, other, free)):
                 bulk.take_all(free, placement.grants)
                 ledger.adjust_usage_by_gang(other.gang, +1)

@@ -188,7 +188,7 @@ class QueueWalk:
         self, tenant_queue: queues.TenantQueue
     ) -> tuple[set[queues.RequestGroup], set[queues.RequestGroup]]:
         """Return the request groups of a tenant's queue that may start or evict, and those that quota does not allow."""
-        free_gpus, over_quota = self.state.snapshot.free_gpus, self._request_groups_over_quota(tenant_queue)
+        free_gpus, over_quota = self.state.snapshot.free_gpu_count, self._request_groups_over_quota(tenant_queue)
         hopeful = {group for group in tenant_queue.request_groups if not group.is_still_refused(free_gpus)} - over_quota
         if self.may_evict(tenant_queue, tenant_queue.least_milli):
             needs = sorted({group.least_milli for group in tenant_queue.request_groups})

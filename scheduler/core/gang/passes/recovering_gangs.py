@@ -25,4 +25,4 @@ def update_node_reservations(state: machine_state.MachineState) -> None:
             needed[name] = Reservation(Purpose.RECOVERY, gang, key, frozenset(recovery.awaited_nodes))
     if needed != state.reservations.with_purpose(Purpose.RECOVERY):
         state.reservations.replace_all_with_purpose(Purpose.RECOVERY, needed)
-        state.queue.unblock_groups_that_may_fit(state.snapshot.free_gpus)
+        state.queue.unblock_groups_that_may_fit(state.snapshot.free_gpu_count)

@@ -99,7 +99,7 @@ class SchedulingPass:
             # 2. Order the queue, and let each gang try the strategies in turn.
             if self._try_waiting_gangs(may_evict=True):
                 # 3. Hand out what victims have freed beyond the need. They may also fit elsewhere themselves.
-                state.queue.unblock_groups_that_may_fit(state.snapshot.free_gpus)
+                state.queue.unblock_groups_that_may_fit(state.snapshot.free_gpu_count)
                 self._try_waiting_gangs(may_evict=False)
             if state.decision_count >= self._decision_limit:
                 return False
@@ -191,7 +191,7 @@ class SchedulingPass:
         state = self.state
         # A rejection stands until the queue is unblocked, so what victims leave over goes to the first gangs in step 3.
         if entry.request_group.is_still_refused(
-            state.snapshot.free_gpus
+            state.snapshot.free_gpu_count
         ) or self.shortcuts.block_if_too_few_borrowable_gpus(entry):
             return None
         if self._would_be_evicted_next(entry):
@@ -407,13 +407,15 @@ class SchedulingPass:
         rows = [row for node in reserved if (row := state.scoring.topology.row.get(node)) is not None]
         if not (rows and state.snapshot.gpu_free[rows].any()):
             return
-        groups = (each for each in state.queue.request_groups.values() if each.whole_gpus <= state.snapshot.free_gpus)
+        groups = (
+            each for each in state.queue.request_groups.values() if each.whole_gpus <= state.snapshot.free_gpu_count
+        )
         small = (entry for group in groups for _, _, entry in group.heap if not entry.has_left_queue)
         able = (each for each in small if evictable_backfill.is_evictable_as_backfiller(state, each.gang))
         for entry in queue_order.in_scheduling_order(
             state, sorted(able, key=lambda each: (each.attempt_order_key, each.entry_id))
         ):
-            if entry.request_group.whole_gpus > state.snapshot.free_gpus:
+            if entry.request_group.whole_gpus > state.snapshot.free_gpu_count:
                 continue
             is_resumable = resumable_gangs.is_resumable(state, entry.gang)  # Such a job can have more hosts.
             same = (

@@ -161,7 +161,7 @@ class PassShortcuts:
             return False
         if (key := (free.version, withheld)) not in self._lent_gpus:
             rows = [free.topology.row[node] for node in withheld if node in free.topology.row]
-            self._lent_gpus[key] = free.free_gpus - sum(mask.bit_count() for mask in free.free_mask[rows].tolist())
+            self._lent_gpus[key] = free.free_gpu_count - sum(mask.bit_count() for mask in free.free_mask[rows].tolist())
         if group.whole_gpus > self._lent_gpus[key]:
             group.block_with_rejection(group.refusal, -1, withheld)
         return group.blocked
@@ -325,7 +325,7 @@ class PassShortcuts:
             )
             if gpus and (
                 self._may_evict_non_resumable_gangs()
-                or entry.request_group.whole_gpus <= state.snapshot.free_gpus + gpus
+                or entry.request_group.whole_gpus <= state.snapshot.free_gpu_count + gpus
             ):
                 return True
         return self._may_preempt_longer_jobs(entry) or bool(self.mover.find_movable_gangs(entry))

@@ -354,7 +354,7 @@ def may_fair_share_victims_suffice(
         gpus_by_tenant[tenant] += grant.mask.bit_count()
         on_node[grant.node, sides[tenant]] += grant.mask.bit_count()
     most = claim.take_max_fair_gpus(gpus_by_tenant, models.pop())
-    usable = node_masks.admitted(free.topology, replace(pod.nodes, selector=())).both
+    usable = node_masks.find_eligible_nodes(free.topology, replace(pod.nodes, selector=())).passing_all_constraints
     milli, pods = free.gpu_free.sum(axis=1), refusals.minimum_pod_counts_by_role(gang)[0]
     if milli[usable].sum() + sum(most.values()) * quotas.WHOLE < pods * pod.total_gpu_milli:
         return False

@@ -159,7 +159,7 @@ def select_useful_candidates(
     fleet: topologies.Topology, gang: gangs.Gang, victim_candidates: Sequence[victim_search.CandidateVictim]
 ) -> list[victim_search.CandidateVictim]:
     """Return the preemption candidates that would free quota for `gang`, or that run on a node its pods can use."""
-    usable = node_masks.of_any_pod(fleet, gang).lasting
+    usable = node_masks.nodes_eligible_for_any_pod(fleet, gang).passing_permanent_constraints
     return [other for other in victim_candidates if other.quota or any(usable[grant.node] for grant in other.grants)]
 
 

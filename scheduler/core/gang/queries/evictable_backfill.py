@@ -62,7 +62,7 @@ def find_own_tenant_hosts(state: state_views.StateView, entry: queues.QueueEntry
 
 def may_start_on_reserved_nodes(state: state_views.StateView, entry: queues.QueueEntry) -> bool:
     """Return False if the nodes of its hosts cannot let a waiting job start now."""
-    is_small = entry.request_group.whole_gpus <= state.snapshot.free_gpus
+    is_small = entry.request_group.whole_gpus <= state.snapshot.free_gpu_count
     return bool(find_backfill_hosts(state, entry) if is_small else find_own_tenant_hosts(state, entry))
 
 

@@ -110,7 +110,7 @@ def _should_take_repaired_node(state: state_views.StateView, placed: RequestAndP
     if len(answer.nodes) > 1 or is_long:
         return False
     fleet = state.scoring.topology
-    is_busy = state.snapshot.free_gpus <= (1 - BUSY_GPU_FRACTION) * int(fleet.gpus.sum())
+    is_busy = state.snapshot.free_gpu_count <= (1 - BUSY_GPU_FRACTION) * int(fleet.gpus.sum())
     return is_busy and not any(
         soft_constraints.variants_without_non_preferred_nodes(gang, gang, state.placed_gangs, fleet)
     )

@@ -21,7 +21,7 @@ def usable_node_mask(state: state_views.StateView, group: queues.RequestGroup) -
         nodes = int.from_bytes(
             np.packbits(state.usable_capacity_for(head.gang).nodes, bitorder="little").tobytes(), "little"
         )
-        if head.gang.within and (rows := node_masks.rows_of(state.scoring.topology, head.gang.within)):
+        if head.gang.within and (rows := node_masks.node_rows_of_domain(state.scoring.topology, head.gang.within)):
             nodes &= (1 << int(rows.stop)) - (1 << int(rows.start))
         group.usable = nodes or ALL_NODES
     return group.usable

@@ -118,13 +118,13 @@ def _iterate_gangs_within_quota(
 
 def iterate_request_group_heads(state: state_views.StateView) -> Iterator[queues.QueueEntry]:
     """Yield gangs as `in_scheduling_order` does, but skip the rest of a request group once one of them has not started."""
-    heads = state.queue.heads_of_groups_that_may_fit(state.snapshot.free_gpus)
+    heads = state.queue.heads_of_groups_that_may_fit(state.snapshot.free_gpu_count)
 
     def pop_entries(own: list[queues.GroupHead], priority: int) -> Iterator[queues.QueueEntry]:
         while own and _first_negated_priority(own) == priority:
             group = heapq.heappop(own)[-1]
             entry = group.first_entry()
-            if entry is not None and not group.is_still_refused(state.snapshot.free_gpus):
+            if entry is not None and not group.is_still_refused(state.snapshot.free_gpu_count):
                 yield entry
                 if entry.has_left_queue and (following := group.first_entry()) is not None:
                     place = following.attempt_order_key, following.entry_id, group

@@ -40,7 +40,10 @@ def find_candidate_pods(
         return {}
     foreign, fleet, below = state.foreign, state.scoring.topology, gang.kube_preemption_priority_threshold
     nodes = {foreign.node_of(holder) for holder, pod in foreign.on_plugins.items() if pod.priority < below}
-    usable, covered = node_masks.of_any_pod(fleet, gang).both, find_quota_protected_pods(state, gang)
+    usable, covered = (
+        node_masks.nodes_eligible_for_any_pod(fleet, gang).passing_all_constraints,
+        find_quota_protected_pods(state, gang),
+    )
     own = (node for node in sorted(nodes) if node in fleet.row and usable[fleet.row[node]])
     return dict(each for node in own for each in _find_candidates_on_node(state, gang, node, covered, evicted))
 

@@ -55,7 +55,7 @@ def advance_reservation_causes(state: state_views.StateView, gang: gangs.Gang) -
     """Yield the advance reservations that keep a gang off nodes which it could use otherwise."""
     fleet = state.scoring.topology
     for each in exclusions.find_exclusions(state, gang).reservations_with_purpose(Purpose.CALENDAR):
-        name, usable = each.owner.name, node_masks.of_any_pod(fleet, gang).lasting
+        name, usable = each.owner.name, node_masks.nodes_eligible_for_any_pod(fleet, gang).passing_permanent_constraints
         booking, nodes = (
             state.calendar.entries[name].booking,
             sum(bool(usable[fleet.row[node]]) for node in each.nodes if node in fleet.row),
@@ -79,7 +79,9 @@ def withheld_gpu_causes(
     against, fleet = exclusions.find_exclusions(state, gang, key).withheld, state.scoring.topology
     if not against.nodes:
         return
-    idle = node_masks.of_any_pod(fleet, gang).lasting & state.snapshot.gpu_free.any(axis=1)
+    idle = node_masks.nodes_eligible_for_any_pod(
+        fleet, gang
+    ).passing_permanent_constraints & state.snapshot.gpu_free.any(axis=1)
     for each in against.reservations:
         if nodes := sorted(node for node in each.nodes if node in fleet.row and idle[fleet.row[node]]):
             yield Cause.from_facts("OwnerWaits", gang=each.owner.name, tenant=each.guarantor, nodes=tuple(nodes))

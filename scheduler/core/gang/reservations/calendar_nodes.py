@@ -106,7 +106,7 @@ def choose_nodes_to_book(
 
 def _find_domains_by_name(name: str, fleet: topologies.Topology) -> tuple[str, ...]:
     """Return the domain with exactly this name, or else all domains whose path ends with it."""
-    known = trees.vertices(fleet.tree)
+    known = trees.vertex_index_by_name(fleet.tree)
     return (name,) if name in known else tuple(path for path in known if path.endswith(f"/{name}"))
 
 
@@ -114,10 +114,10 @@ def _gpu_counts_of_selected_nodes(
     wanted: AdvanceReservation, fleet: topologies.Topology, domains: list[str]
 ) -> dict[int, int]:
     """Map the index of each node that a reservation selects to its number of GPUs of the requested model."""
-    mask = node_masks.admitted(fleet, node_constraints.NodeConstraints(wanted.selector)).selected
+    mask = node_masks.find_eligible_nodes(fleet, node_constraints.NodeConstraints(wanted.selector)).selected
     if wanted.domains:
         inside = np.zeros_like(mask)
-        for rows in filter(None, (node_masks.rows_of(fleet, name) for name in domains)):
+        for rows in filter(None, (node_masks.node_rows_of_domain(fleet, name) for name in domains)):
             inside[rows] = True
         mask &= inside
     product = (

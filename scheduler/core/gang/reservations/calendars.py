@@ -288,7 +288,7 @@ def free_gpus_before_event(state: state_views.StateView) -> float:
 
     If the event raises the count, reservations that lack idle nodes are tried again.
     """
-    return state.snapshot.free_gpus if state.calendar.entries else math.inf
+    return state.snapshot.free_gpu_count if state.calendar.entries else math.inf
 
 
 def update_bookings_after_event(state: machine_state.MachineState, event: events.Event, free_gpus: float) -> None:
@@ -301,7 +301,7 @@ def update_bookings_after_event(state: machine_state.MachineState, event: events
     if isinstance(event, EVENTS_THAT_MAY_ALLOW_EVICTIONS):
         _schedule_eviction_check(state)
     short = (each.refusal and each.refusal.reason == "NoIdleNodes" for each in state.calendar.entries.values())
-    if state.snapshot.free_gpus > free_gpus and any(short):
+    if state.snapshot.free_gpu_count > free_gpus and any(short):
         rebook_all_reservations(state)
     # A booking can begin before its tick arrives, and new quotas come with a new ledger.
     if state.calendar.check_at <= state.now or isinstance(event, events.QuotasChanged | events.TenantsChanged):

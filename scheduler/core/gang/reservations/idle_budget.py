@@ -161,7 +161,7 @@ def idle_gpus_by_reservation(state: state_views.StateView) -> dict[drain_debts.K
             found[number, ""] = max(0, idle - unlent)
     for entry in filter(None, map(state.queue.waiting.get, state.reservations.with_purpose(Purpose.QUOTA))):
         if state.reservation_debts.has_active_reservation(*(key := (entry.submission_number, entry.gang.tenant))):
-            found[key] = min(free.free_gpus, _unused_milli_of_needed_quota(state, entry) // quotas.WHOLE)
+            found[key] = min(free.free_gpu_count, _unused_milli_of_needed_quota(state, entry) // quotas.WHOLE)
     return found
 
 

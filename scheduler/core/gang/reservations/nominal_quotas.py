@@ -44,7 +44,7 @@ def refresh_reservations(state: machine_state.MachineState) -> bool:
     for group in state.queue.request_groups.values():
         if (
             group.blocked
-            and group.whole_gpus <= state.snapshot.free_gpus
+            and group.whole_gpus <= state.snapshot.free_gpu_count
             and group.excluded_reserved_nodes
             and (entry := group.first_entry()) is not None
         ):

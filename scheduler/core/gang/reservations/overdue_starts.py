@@ -26,7 +26,7 @@ def refresh_backfill_deadline(state: machine_state.MachineState, reserved: Reser
     if _count_run_time_buckets_within(limit - state.now) > _count_run_time_buckets_within(
         reserved.needed_at - state.now
     ):
-        state.queue.unblock_groups_that_may_fit(state.snapshot.free_gpus)
+        state.queue.unblock_groups_that_may_fit(state.snapshot.free_gpu_count)
     state.reservations.add(extended := replace(reserved, needed_at=limit))
     return extended
 

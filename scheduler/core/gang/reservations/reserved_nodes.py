@@ -170,7 +170,7 @@ def _release_reservations(state: machine_state.MachineState, ended: Iterable[Res
     for each in ended:
         state.reservations.remove(Purpose.STARVING, each.owner.name)
         state.queue.unblock_groups_that_may_fit(
-            state.snapshot.free_gpus
+            state.snapshot.free_gpu_count
         )  # Gangs may have been rejected only because of it.
 
 

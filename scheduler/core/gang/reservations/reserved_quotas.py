@@ -170,7 +170,8 @@ def _choose_gangs_to_reserve_for(
             # Reserved quota is only useful if the gang has nodes reserved, or was not rejected since capacity was
             # freed.
             lacks_capacity = (
-                not group.is_still_refused(state.snapshot.free_gpus) or _find_node_reservation(state, entry) is not None
+                not group.is_still_refused(state.snapshot.free_gpu_count)
+                or _find_node_reservation(state, entry) is not None
             )
             if lacks_capacity:
                 yield entry

@@ -34,7 +34,10 @@ def add_nodes_for_unlent_gpus(
     taken = exclusions.find_exclusions(state, gang).nodes.union(
         *(each.nodes for each in state.reservations.of_starving_gangs if not each.is_reserved_for(gang))
     )
-    rows, usable = [fleet.row[node] for node in nodes], node_masks.of_any_pod(fleet, gang).lasting
+    rows, usable = (
+        [fleet.row[node] for node in nodes],
+        node_masks.nodes_eligible_for_any_pod(fleet, gang).passing_permanent_constraints,
+    )
     requested = quotas.requested_gpu_milli(quotas.smallest_startable_gang(gang))
     at_once, soon, ever = (
         _expected_free_milli_by_node(state, gang, staying, time) for time in (-math.inf, start, math.inf)
@@ -91,7 +94,10 @@ def choose_least_useful_free_gpus(state: state_views.StateView, request: gangs.G
     GPUs that cannot hold a pod of `request` are chosen first, and then those on the nodes with the fewest free GPUs.
     """
     free, grants = state.snapshot, list[snapshots.Grant]()
-    masks, usable = free.free_mask * free.up, node_masks.of_any_pod(free.topology, request).both
+    masks, usable = (
+        free.free_mask * free.up,
+        node_masks.nodes_eligible_for_any_pod(free.topology, request).passing_all_constraints,
+    )
     pod_gpus = max(1, quotas.largest_pod_request_milli(request) // quotas.WHOLE)
     for model in sorted(state.ledger.tree.withheld_models, reverse=True):  # Those of a model count for `ANY` too.
         count = count_free_unlent_milli(state, request, model) // quotas.WHOLE - len(grants) * (model == ANY)

@@ -107,7 +107,7 @@ def gpus_blocked_by_pod(
     )
 
 
-@fleet_caches.per_fleet(CACHE_SIZE)
+@fleet_caches.cache_per_topology(CACHE_SIZE)
 def _median_or_least_blocked_gpus(
     fleet: topologies.Topology, pod: requests.PodRequest, takes_least: bool
 ) -> BlockedGpus | None:
@@ -176,7 +176,7 @@ def _constraints_from_pod_spec_only(nodes: node_constraints.NodeConstraints) -> 
     return node_constraints.NodeConstraints(own(nodes.selector), terms if all(terms) else (), nodes.tolerations)
 
 
-@fleet_caches.per_fleet(1)
+@fleet_caches.cache_per_topology(1)
 def _gpu_milli_by_node(fleet: topologies.Topology) -> NDArray[np.int64]:
     """Return each node's devices in milli-GPUs, including time slices and the MIG partitions of a device plugin."""
     milli = fleet.gpus.astype(np.int64) * quotas.WHOLE
@@ -187,7 +187,7 @@ def _gpu_milli_by_node(fleet: topologies.Topology) -> NDArray[np.int64]:
     return milli
 
 
-@fleet_caches.per_fleet(1)
+@fleet_caches.cache_per_topology(1)
 def _least_cpu_and_memory_per_milli(fleet: topologies.Topology) -> tuple[float, float]:
     """Return the least CPU and memory that a node has for a milli-GPU. Most pods are within both."""
     milli = _gpu_milli_by_node(fleet)
@@ -198,7 +198,7 @@ def _least_cpu_and_memory_per_milli(fleet: topologies.Topology) -> tuple[float, 
     return cpu, memory
 
 
-@fleet_caches.per_fleet(CACHE_SIZE)
+@fleet_caches.cache_per_topology(CACHE_SIZE)
 def _count_suitable_nodes_by_size(
     fleet: topologies.Topology,
     needs_gpus: bool,
@@ -208,7 +208,7 @@ def _count_suitable_nodes_by_size(
 ) -> tuple[tuple[NodeSize, int], ...]:
     """Count by size the nodes that suit a pod, whether or not they are free, cordoned or healthy."""
     has_model = [any(not models or gpu.model.name in models for gpu in shape.machine.gpus) for shape in fleet.shapes]
-    eligible = node_masks.admitted(fleet, nodes)
+    eligible = node_masks.find_eligible_nodes(fleet, nodes)
     suits = eligible.selected & (np.array(has_model, dtype=np.bool_)[fleet.shape] | (not needs_gpus))
     for kind, count in accelerators:
         suits &= fleet.accelerators.get(kind, 0) >= count

@@ -79,7 +79,9 @@ class ClusterModels:
         key = pod.gpu_models, nodes
         found = self._usable.get(key)
         if found is None and self.fleet is not None:
-            shapes = np.unique(self.fleet.shape[node_masks.admitted(self.fleet, nodes).lasting]).tolist()
+            shapes = np.unique(
+                self.fleet.shape[node_masks.find_eligible_nodes(self.fleet, nodes).passing_permanent_constraints]
+            ).tolist()
             there = frozenset(gpu.model.name for shape in shapes for gpu in self.fleet.shapes[shape].machine.gpus)
             if len(self._usable) >= CACHE_SIZE:
                 self._usable.clear()

@@ -126,7 +126,7 @@ def _check_freed_capacity(trial: TrialState, proposal: Proposal) -> Objection | 
 
 def is_needed_capacity_free(trial: TrialState, proposal: Proposal) -> bool:
     """Return whether all grants that a proposal needs are free in `trial`, and available to its gang."""
-    return bulk.are_free(
+    return bulk.can_take_all(
         trial.simulated_state.capacity.free_capacity_for(proposal.demand.gang, proposal.demand.vacated),
         proposal.needed_grants,
     )

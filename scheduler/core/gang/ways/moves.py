@@ -59,7 +59,7 @@ class MoveSearcher:
         If time alone may change the answer, `retry_at` is set to that time.
         """
         state, gang, group = self.state, entry.gang, entry.request_group
-        if not (state.placed_gangs.resumable and 1 < group.whole_gpus <= state.snapshot.free_gpus):
+        if not (state.placed_gangs.resumable and 1 < group.whole_gpus <= state.snapshot.free_gpu_count):
             return []
         if (
             entry.awaits_new_pods
@@ -202,7 +202,10 @@ def build_move_candidate(
     excluded_nodes |= {fleet.nodes[row].name for row in np.flatnonzero((speed < own) & (fleet.gpus > 0))}
     if restart_constraints is not None:
         excluded_nodes |= {
-            fleet.nodes[row].name for row in np.flatnonzero(~node_masks.admitted(fleet, restart_constraints).both)
+            fleet.nodes[row].name
+            for row in np.flatnonzero(
+                ~node_masks.find_eligible_nodes(fleet, restart_constraints).passing_all_constraints
+            )
         }
     gang = gangs.with_excluded_domains(
         state.ledger.restrict_to_current_models(placed.gang_with_allocated_pods_only()), excluded_nodes

@@ -165,8 +165,8 @@ def find_grants_after_pod_loss(
     gang, grants = placed.gang_with_allocated_pods_only(), placed.placement.grants
     free = state.capacity.free_capacity_for(gang).copy()
     for grant in promised:
-        if bulk.are_free(free, (grant,)):
-            free.hold(grant)
+        if bulk.can_take_all(free, (grant,)):
+            free.take_allowing_overcommit(grant)
     kept = {rank: grant for rank, grant in enumerate(grants) if rank not in ranks}
     closed = exclusions.find_exclusions(state, gang).nodes
     asked = gangs.with_excluded_domains(

@@ -56,7 +56,7 @@ def propose_next_moves(
         exceeds_budget = step and preemptor.context.shared.count_pods_over_budget(
             other.running.gang.name for other in together
         )
-        if not exceeds_budget and bulk.are_free(state.snapshot, _destination_grants(together)):
+        if not exceeds_budget and bulk.can_take_all(state.snapshot, _destination_grants(together)):
             step.setdefault(_get_service_name(each.running.gang), each)
     if not (chosen := [*step.values()]):
         return None
@@ -144,9 +144,9 @@ def _plan_moves_after_preemption(
     context, demand = state.build_eviction_context(state.now), demands.build_for_waiting_gang(entry)
     preempted = [context.build_candidate(each.gang) for each in preempted_gangs]
     free = state.capacity.free_capacity_after_terminations(gang, freed := victim_search.grants_of_victims(preempted))
-    if free.free_gpus < entry.request_group.whole_gpus or not context.ledger_after_preempting(preempted).has_quota_for(
-        entry.gang
-    ):
+    if free.free_gpu_count < entry.request_group.whole_gpus or not context.ledger_after_preempting(
+        preempted
+    ).has_quota_for(entry.gang):
         return None
     closed = exclusions.excluded_nodes_for_resumable_moves(state, entry).union(
         state.capacity.node_names_of(freed), state.faults.signals

@@ -60,7 +60,7 @@ class NodeHeadroom:
         used = cut - sets @ self.slices
         free = np.where((cut > 0) & (used == 0), snapshots.FULL, snapshot.gpu_free[row] + sets @ self.milli)
         if pod.kind is requests.RequestKind.SHARE and self.other_modes is not None:
-            has_blocking_share = snapshot.held_otherwise(pod.request.sharing, row) > sets @ self.other_modes
+            has_blocking_share = snapshot.milli_used_by_other_modes(pod.request.sharing, row) > sets @ self.other_modes
             free = np.where(has_blocking_share & (free < snapshots.FULL), 0, free)
         if pod.parts:
             fit = device_capacity.count_fitting_multipart_pods(free // pod.gpu_milli, pod, slice(row, row + 1))
@@ -111,7 +111,7 @@ def _build_headroom_of_node(
     names = [name for name, _ in pod.request.resources]
     each = np.array([1, pod.cpu_milli, pod.memory_mib, pod.nics, *(amount for _, amount in pod.request.resources)])
     free = [snapshot.pods_free[row], snapshot.cpu_free[row], snapshot.memory_free[row]]
-    free += [int(snapshot.nic_mask[row]).bit_count(), *(snapshot.resource_free(name)[row] for name in names)]
+    free += [int(snapshot.nic_mask[row]).bit_count(), *(snapshot.free_amount_by_node(name)[row] for name in names)]
     milli, other_modes, slices = np.zeros((3, len(there), snapshot.topology.width), dtype=np.int64)
     amounts = np.zeros((len(there), len(each)), dtype=np.int64)
     for place, grants in enumerate(there.values()):

@@ -360,7 +360,7 @@ def _restore_victim_grants(snapshot: snapshots.Snapshot, grants: Sequence[snapsh
         bulk.take_all(snapshot, grants)
     except snapshots.InvariantError:
         for grant in grants:
-            snapshot.hold(grant)
+            snapshot.take_allowing_overcommit(grant)
 
 
 def _shortest_sufficient_prefix(

@@ -27,7 +27,7 @@ def count_pods_fitting_free_gpus(
     """Return how many pods fit on each node of `part`, considering only GPUs. Unschedulable nodes may be counted."""
     if pod.parts:
         return count_fitting_multipart_pods(
-            snapshot.free_for(pod.request.sharing, part) // np.int32(pod.gpu_milli), pod, part
+            snapshot.free_milli_for_sharing_mode(pod.request.sharing, part) // np.int32(pod.gpu_milli), pod, part
         )
     match pod.kind:
         case requests.RequestKind.CPU:
@@ -36,7 +36,7 @@ def count_pods_fitting_free_gpus(
             free = np.bitwise_count(snapshot.free_mask[part] & pod.eligible[part])
             return np.asarray(count_pods_from_free_devices(free, pod.gpus), dtype=np.int32)
         case requests.RequestKind.SHARE:
-            shares = snapshot.free_for(pod.request.sharing, part) // np.int32(pod.gpu_milli)
+            shares = snapshot.free_milli_for_sharing_mode(pod.request.sharing, part) // np.int32(pod.gpu_milli)
             if not _are_all_gpus_eligible(snapshot.topology, pod, part):
                 shares *= eligible_gpu_matrix(pod, snapshot.topology.width, part)
             return np.asarray(shares.sum(axis=1, dtype=np.int32))
@@ -106,7 +106,7 @@ def count_pods_under_device_constraints(
     get g devices each if and only if the groups, counted with at most p devices each, have p * g.
     """
     assert pod.groups is not None
-    if pod.groups.parts_kinds:
+    if pod.groups.requires_distinct_across_gpus_and_nics:
         return count_pods_with_distinct_groups(*count_free_devices_by_group(snapshot, pod, part), pod.gpus, pod.nics)
     sets_per_group = count_device_sets_by_group(snapshot, pod, part)
     if not pod.groups.rule.distinct:
@@ -174,7 +174,7 @@ def count_device_sets_by_group(snapshot: snapshots.Snapshot, pod: demands.Demand
             )
         if rule.nics and pod.nics:
             nics = 1 if rule.distinct else pod.nics // rule.sets
-            suiting = pod.suiting_nics(snapshot.nic_mask, part) & pod.groups.nics[layout_indices, group]
+            suiting = pod.free_matching_nic_masks(snapshot.nic_mask, part) & pod.groups.nics[layout_indices, group]
             free = np.bitwise_count(suiting).astype(np.int32)
             sets = np.minimum(sets, free // np.int32(nics))
         sets_per_group[:, group] = sets
@@ -184,7 +184,7 @@ def count_device_sets_by_group(snapshot: snapshots.Snapshot, pod: demands.Demand
         amount,
     ) in rule.takes:  # The groups of one NUMA node share its resource, so the first ones get it.
         there = pod.groups.numa[layout_indices] == numa
-        left = np.maximum(snapshot.resource_free(resource)[part], 0) // amount
+        left = np.maximum(snapshot.free_amount_by_node(resource)[part], 0) // amount
         served = np.minimum((sets_per_group * there).cumsum(axis=1), left[:, None])
         sets_per_group = np.where(there, np.diff(served, axis=1, prepend=0), sets_per_group).astype(np.int32)
     return sets_per_group

@@ -75,14 +75,14 @@ def count_fitting_pods_by_node(
     if pod.memory_mib:
         np.minimum(fit, snapshot.memory_free[part] // pod.memory_mib, out=fit)
     if pod.nics:
-        free = np.bitwise_count(pod.suiting_nics(snapshot.nic_mask, part))
+        free = np.bitwise_count(pod.free_matching_nic_masks(snapshot.nic_mask, part))
         np.minimum(fit, device_capacity.count_pods_from_free_devices(free, pod.nics), out=fit)
     if pod.groups is not None:
         np.minimum(fit, device_capacity.count_pods_under_device_constraints(snapshot, pod, part), out=fit)
     for kind, count in pod.request.accelerators:
         np.minimum(fit, _free_accelerators_by_node(snapshot, kind)[part] // count, out=fit)
     for name, amount in pod.request.resources:
-        np.minimum(fit, snapshot.resource_free(name)[part] // amount, out=fit)
+        np.minimum(fit, snapshot.free_amount_by_node(name)[part] // amount, out=fit)
     np.maximum(fit, 0, out=fit)
     fit *= snapshot.up[part]
     return fit.astype(np.int32)
@@ -121,13 +121,13 @@ def pod_limits_by_resource(snapshot: snapshots.Snapshot, pod: demands.Demand) ->
         (reasons.Reason.MEMORY, "MiB of memory", pod.memory_mib, snapshot.memory_free),
     ]
     if pod.nics:
-        nics = np.bitwise_count(pod.suiting_nics(snapshot.nic_mask, ALL)).astype(np.int64)
+        nics = np.bitwise_count(pod.free_matching_nic_masks(snapshot.nic_mask, ALL)).astype(np.int64)
         plain.append((reasons.Reason.NICS, "NICs", pod.nics, nics))
     plain.append((reasons.Reason.PODS, "pod slots", 1, snapshot.pods_free))
     for kind, count in pod.request.accelerators:
         plain.append((reasons.Reason.ACCELERATORS, kind, count, _free_accelerators_by_node(snapshot, kind)))
     for name, count in pod.request.resources:
-        plain.append((reasons.Reason.RESOURCE, name, count, snapshot.resource_free(name)))
+        plain.append((reasons.Reason.RESOURCE, name, count, snapshot.free_amount_by_node(name)))
     is_open = np.logical_and(pod.eligible, up).astype(np.int64)
     for reason, unit, each, amount in plain:
         if each:
@@ -141,7 +141,7 @@ def _free_gpu_units_by_node(snapshot: snapshots.Snapshot, pod: demands.Demand) -
         case requests.RequestKind.WHOLE:
             return np.asarray(np.bitwise_count(snapshot.free_mask & pod.eligible), dtype=np.int64)
         case requests.RequestKind.SHARE:
-            milli = snapshot.free_for(pod.request.sharing) * device_capacity.eligible_gpu_matrix(
+            milli = snapshot.free_milli_for_sharing_mode(pod.request.sharing) * device_capacity.eligible_gpu_matrix(
                 pod, snapshot.topology.width
             )
             return np.asarray(milli.sum(axis=1, dtype=np.int64))

@@ -62,7 +62,7 @@ def diagnose_rejection(
 def find_permanent_rejection(fleet: topologies.Topology, gang: gangs.Gang) -> reasons.Rejection | None:
     """Return a permanent rejection if the gang provably does not fit the empty cluster, otherwise None."""
     roles = gang.roles
-    if node_masks.tainted(fleet) or any(_has_transient_constraints(role.request.nodes) for role in roles):
+    if node_masks.has_tainted_node(fleet) or any(_has_transient_constraints(role.request.nodes) for role in roles):
         roles = tuple(
             replace(role, request=role.request.map_node_constraints(lambda nodes: nodes.permanent_constraints))
             for role in roles
@@ -96,7 +96,7 @@ def list_free_and_needed_totals(
     for reason, unit, each, free in per_pod:
         need = sum(count * units for count, units in zip(counts, each, strict=True))
         if need:
-            yield reason, unit, tree.sums(np.maximum(free, 0) * up), need
+            yield reason, unit, tree.sum_by_domain(np.maximum(free, 0) * up), need
 
 
 def minimum_pod_counts_by_role(gang: gangs.Gang) -> list[int]:
@@ -126,7 +126,7 @@ def list_partial_gang_sizes(gang: gangs.Gang) -> Iterator[list[int]]:
             yield list(counts)
 
 
-@fleet_caches.per_fleet(4096)
+@fleet_caches.cache_per_topology(4096)
 def _rejection_in_empty_cluster(
     fleet: topologies.Topology,
     roles: tuple[gangs.Role, ...],
@@ -136,7 +136,7 @@ def _rejection_in_empty_cluster(
 ) -> reasons.Rejection | None:
     """Return why a gang does not fit the empty cluster, or None if counts do not rule it out."""
     gang = gangs.Gang("", roles, constraint=constraint, min_member=min_member, balances=balances)
-    wanted = [demands.compile_demand(fleet, role.request) for role in gang.roles]
+    wanted = [demands.compile_pod_request(fleet, role.request) for role in gang.roles]
     block = _find_rejection_by_counts(node_capacity.empty_cluster_snapshot(fleet), gang, wanted)
     if block and not block.level and block.reason in reasons.COUNTABLE_SHORTAGES and block.resource != "pods":
         return replace(block, reason=reasons.Reason.TOO_LARGE)

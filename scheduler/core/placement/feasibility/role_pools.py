@@ -25,11 +25,12 @@ def find_permanent_rejection(fleet: topologies.Topology, gang: gangs.Gang) -> re
     return None if block is None else block.for_gang(gang, permanent=True)
 
 
-@fleet_caches.per_fleet(4096)
+@fleet_caches.cache_per_topology(4096)
 def _rejection_in_empty_cluster(fleet: topologies.Topology, gang: gangs.Gang) -> reasons.Rejection | None:
     """Return a rejection if the roles together exceed their eligible nodes in the empty cluster, otherwise None."""
     wanted = [
-        smallest_demand_of_alternatives(role.request, partial(demands.compile_demand, fleet)) for role in gang.roles
+        smallest_demand_of_alternatives(role.request, partial(demands.compile_pod_request, fleet))
+        for role in gang.roles
     ]
     block = find_shared_pool_shortage(node_capacity.empty_cluster_snapshot(fleet), gang, wanted)
     return replace(block, reason=reasons.Reason.TOO_LARGE) if block and not block.level else block
@@ -58,7 +59,7 @@ def find_shared_pool_shortage(
     must fit into it together. If `within` is given, only that domain is considered.
     """
     tree, level = snapshot.topology.tree, gang.constraint.required
-    domains = np.array([within]) if within else tree.domains_at(tree.level_index(level) or 0)
+    domains = np.array([within]) if within else tree.domains_at_level(tree.level_index(level) or 0)
     every_role = zip(gang.roles, wanted, refusals.minimum_pod_counts_by_role(gang), strict=True)
     roles = [(role, pod, count) for role, pod, count in every_role if count]
     suiting = [pod.eligible for _, pod, _ in roles]
@@ -68,7 +69,7 @@ def find_shared_pool_shortage(
         for reason, unit, free, need in _list_free_and_needed_in_pool(
             snapshot, pool, [(pod, count) for _, pod, count in inside]
         ):
-            capacity = tree.sums(np.maximum(free, 0).astype(np.int64) * (pool > 0) * snapshot.up)[domains]
+            capacity = tree.sum_by_domain(np.maximum(free, 0).astype(np.int64) * (pool > 0) * snapshot.up)[domains]
             if need > capacity.max():
                 some = () if len(inside) == len(roles) else tuple(role.name for role, _, _ in inside)
                 cause, nearest = (

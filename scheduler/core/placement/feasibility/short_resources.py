@@ -110,7 +110,7 @@ def _fragmented_gpus_cause(pod: demands.Demand, limit: node_capacity.ResourceLim
     return Cause.from_facts("ScatteredGPUs", each=limit.each, most=int(limit.free.max()))
 
 
-@fleet_caches.per_fleet(16)
+@fleet_caches.cache_per_topology(16)
 def _limits_in_empty_cluster(
     fleet: topologies.Topology, pod: demands.Demand, within: int
 ) -> tuple[Limits, reasons.Rejection | None]:

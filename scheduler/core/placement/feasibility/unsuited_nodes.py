@@ -26,7 +26,7 @@ def no_eligible_node_rejection(
         return reasons.Rejection(
             "", reasons.Reason.NO_SUCH_DEVICE, level, missing=need * pod.gpus, resource=_describe_requested_devices(pod)
         )
-    admitted, gpus = pod.admitted or node_masks.admitted(fleet, pod.request.nodes), bool(pod.gpus)
+    admitted, gpus = pod.admitted or node_masks.find_eligible_nodes(fleet, pod.request.nodes), bool(pod.gpus)
     chosen, nodes = suits & admitted.selected, pod.request.nodes.user_declared_constraints
     able = chosen & admitted.tolerated
     total, selected, tolerated = int(suits.sum()), int(chosen.sum()), int(able.sum())
@@ -78,7 +78,7 @@ def list_node_exclusion_causes(fleet: topologies.Topology, pod: demands.Demand) 
 
 def list_spread_rule_causes(tree: trees.CompiledTree, gang: gangs.Gang, pod: demands.Demand) -> Iterable[Cause]:
     """Return a cause for each of the gang's hard spread rules at a level where the pod has excluded domains."""
-    vertices = trees.vertices(tree)
+    vertices = trees.vertex_index_by_name(tree)
     levels = {int(tree.level[vertices[name]]) for name in pod.request.nodes.closed if name in vertices}
     return dict.fromkeys(
         _cause_for_spread_rule(rule)
@@ -91,7 +91,7 @@ def _excluded_domains_and_causes(
     fleet: topologies.Topology, pod: demands.Demand, able: node_masks.Mask
 ) -> tuple[tuple[str, ...], tuple[Cause, ...]]:
     """Return the pod's excluded domains that contain nodes of `able`, and a cause for each transient requirement."""
-    vertices, first, last = trees.vertices(fleet.tree), fleet.tree.first_node, fleet.tree.last_node
+    vertices, first, last = trees.vertex_index_by_name(fleet.tree), fleet.tree.first_node, fleet.tree.last_node
     there = ((name, vertices[name]) for name in pod.request.nodes.closed if name in vertices)
     passing = [each for each in pod.request.nodes.selector if each.passing]
     explained = {name for each in passing if each.field and each.operator == "NotIn" for name in each.values}
@@ -126,10 +126,10 @@ def _nodes_with_matching_devices(fleet: topologies.Topology, pod: demands.Demand
     return _eligible_node_mask_cached(fleet, replace(pod.request, nodes=node_constraints.EVERYWHERE))
 
 
-@fleet_caches.per_fleet(64)
+@fleet_caches.cache_per_topology(64)
 def _eligible_node_mask_cached(fleet: topologies.Topology, pod: requests.PodRequest) -> node_masks.Mask:
     """Return a mask of the nodes that are eligible for a request. It is shared, so callers must not change it."""
-    return np.asarray(demands.compile_demand(fleet, pod).eligible > 0)
+    return np.asarray(demands.compile_pod_request(fleet, pod).eligible > 0)
 
 
 def _count_untolerated_taints(

@@ -33,7 +33,7 @@ def describe_grant_as_option(fleet: topologies.Topology, grant: snapshots.Grant)
     """Return how the devices of a grant are connected, and their bandwidth, for comparison with other devices."""
     links, hardware_layout = gang_links.describe_links_of_grant(fleet, grant), fleet.shapes[fleet.shape[grant.node]]
     is_known = links.path in PATHS and grant.milli == snapshots.FULL and not links.by_kubelet
-    mb_s = hardware_layout.bandwidth(grant.mask) if is_known else 0
+    mb_s = hardware_layout.all_reduce_mb_s(grant.mask) if is_known else 0
     return DeviceOption(grant.node, links, mb_s)
 
 
@@ -82,7 +82,7 @@ def find_better_free_devices(
     )
 
 
-@fleet_caches.per_fleet(256)
+@fleet_caches.cache_per_topology(256)
 def _options_in_empty_cluster(fleet: topologies.Topology, pod: demands.Demand) -> tuple[DeviceOption, ...]:
     return tuple(_list_free_device_options(node_capacity.empty_cluster_snapshot(fleet), pod))
 
@@ -96,7 +96,7 @@ def _list_free_device_options(
     columns = [
         fleet.shape[rows],
         pod.eligible[rows],
-        pod.suiting_nics(snapshot.nic_mask, rows),
+        pod.free_matching_nic_masks(snapshot.nic_mask, rows),
         snapshot.free_mask[rows],
     ]
     if pod.kind is not requests.RequestKind.WHOLE:
@@ -110,14 +110,14 @@ def _list_free_device_options(
         )
         if pod.kind is requests.RequestKind.WHOLE and pod.groups is None and not pod.parts:
             gpus = int(snapshot.free_mask[row] & pod.eligible[row])
-            nics = int(pod.suiting_nics(snapshot.nic_mask, slice(row, row + 1))[0])
+            nics = int(pod.free_matching_nic_masks(snapshot.nic_mask, slice(row, row + 1))[0])
             subsets_of_row = _options_for_all_gpu_subsets(
                 fleet, int(fleet.shape[row]), (pod.gpus, gpus), (pod.nics, nics if pod.nics else 0)
             )
             yield from (each._replace(node=row) for each in subsets_of_row)
 
 
-@fleet_caches.per_fleet(1 << 12)
+@fleet_caches.cache_per_topology(1 << 12)
 def _options_for_all_gpu_subsets(
     fleet: topologies.Topology, row: int, gpus: tuple[int, int], nics: tuple[int, int]
 ) -> tuple[DeviceOption, ...]:
@@ -126,6 +126,13 @@ def _options_for_all_gpu_subsets(
     The engine's choice may trade a socket for a closer NIC, so it alone does not prove that nothing better is free.
     """
     hardware_layout, node = fleet.shapes[row], int(np.argmax(fleet.shape == row))
-    masks = hardware_layout.tables.within(*gpus).tolist() if hardware_layout.gpus <= subsets.DENSE_GPUS else []
-    grants = (snapshots.Grant(node, mask, snapshots.FULL, nic_mask=hardware_layout.nics(mask, *nics)) for mask in masks)
+    masks = (
+        hardware_layout.tables.free_subsets_of_size(*gpus).tolist()
+        if hardware_layout.gpus <= subsets.DENSE_GPUS
+        else []
+    )
+    grants = (
+        snapshots.Grant(node, mask, snapshots.FULL, nic_mask=hardware_layout.best_free_nic_mask(mask, *nics))
+        for mask in masks
+    )
     return tuple(dict.fromkeys(describe_grant_as_option(fleet, grant) for grant in grants))

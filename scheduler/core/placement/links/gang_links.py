@@ -52,7 +52,7 @@ def interconnect_between_pods(fleet: topologies.Topology, grants: Sequence[snaps
     with_gpus = [grant for grant in grants if grant.mask]
     if len(with_gpus) < 2:
         return "none"
-    domains = set(fabrics.fabric_numbers(fleet)[[grant.node for grant in with_gpus]].tolist())
+    domains = set(fabrics.nvlink_fabric_index_by_node(fleet)[[grant.node for grant in with_gpus]].tolist())
     if len(domains) > 1 or -1 in domains or any(grant.partitions for grant in with_gpus):
         return "network"
     gpus = (fleet.nodes[grant.node].gpus[index] for grant in with_gpus for index in grant.gpus)
@@ -66,7 +66,7 @@ def describe_links_of_grant(fleet: topologies.Topology, grant: snapshots.Grant) 
     )
 
 
-@fleet_caches.per_fleet(1 << 12)
+@fleet_caches.cache_per_topology(1 << 12)
 def _describe_links_cached(
     fleet: topologies.Topology,
     layout_index: int,

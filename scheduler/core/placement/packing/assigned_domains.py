@@ -57,7 +57,7 @@ def inner_of_nested_domains(fabric_tree: trees.CompiledTree, vertex: int, within
     return within if vertex <= within < fabric_tree.end[vertex] else -1
 
 
-vertices = trees.vertices
+vertices = trees.vertex_index_by_name
 
 
 def count_unfitting_pods_by_node(snapshot: snapshots.Snapshot, pod: demands.Demand, where: AssignedDomains) -> Ints:

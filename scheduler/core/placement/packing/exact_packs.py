@@ -45,7 +45,7 @@ def list_bin_packed_variants(search: searches.PlacementSearch, gang: gangs.Gang)
     gpus = np.bitwise_count(snapshot.free_mask & np.bitwise_or.reduce([pod.eligible for pod in wanted]))
     free = np.array([gpus, snapshot.cpu_free, snapshot.memory_free, snapshot.pods_free], dtype=np.int64).T
     packer = _BinPacker([(pod.gpus, pod.cpu_milli, pod.memory_mib, 1) for pod in wanted])
-    for domain in tree.domains_at(tree.level_index(gang.constraint.required) or 0):
+    for domain in tree.domains_at_level(tree.level_index(gang.constraint.required) or 0):
         rows = np.arange(tree.first_node[domain], tree.last_node[domain])
         rows = rows[most[rows].any(axis=1)]
         rows = rows[np.argsort(-free[rows, GPUS], kind="stable")][: MAX_PODS * 2]

@@ -89,8 +89,8 @@ def build_free_capacity_values(fleet: topologies.Topology) -> FreeCapacityValues
     node = np.zeros((fleet.width + 1, fleet.width + 1), dtype=np.int64)
     for gpus in range(1, fleet.width + 1):
         node[gpus, : gpus + 1] = tabulate_value_of_free_units(gpus, 1000)
-    nodes = fleet.tree.sums((fleet.gpus > 0).astype(np.int64))
-    gpus_in = fleet.tree.sums(fleet.gpus.astype(np.int64))
+    nodes = fleet.tree.sum_by_domain((fleet.gpus > 0).astype(np.int64))
+    gpus_in = fleet.tree.sum_by_domain(fleet.gpus.astype(np.int64))
     units = 1000 * gpus_in // np.maximum(nodes, 1)
     _, firsts, table_of = np.unique(nodes * (units.max() + 1) + units, return_index=True, return_inverse=True)
     tables = [tabulate_value_of_free_units(int(nodes[vertex]), int(units[vertex])) for vertex in firsts]
@@ -250,7 +250,7 @@ def _bandwidth_shortfall_per_mille(
     return np.where(best > 0, np.clip(1000 - 1000 * speed // np.maximum(best, 1), 0, 1000), 0)
 
 
-@fleet_caches.per_fleet(4096)
+@fleet_caches.cache_per_topology(4096)
 def best_possible_bandwidth(
     fleet: topologies.Topology,
     models: tuple[str, ...],
@@ -273,7 +273,7 @@ def best_possible_bandwidth(
             continue
         if (hardware_layout.machine.links is Links.UNKNOWN) != unknown:
             continue
-        alone = int(hardware_layout.peak_table[gpus, -1]) if gpus <= hardware_layout.gpus else 0
+        alone = int(hardware_layout.best_achievable_bandwidth_table[gpus, -1]) if gpus <= hardware_layout.gpus else 0
         linked = bool(fabrics & set(table.fabric[fleet.shape == row].tolist()))
         outward = bandwidths.network_bandwidth_of_gpus(hardware_layout, (1 << hardware_layout.gpus) - 1)
         best = max(best, alone, int(table.link[row]) if linked else 0, outward)
@@ -292,7 +292,7 @@ def _fragmentation_costs(snapshot: snapshots.Snapshot, nodes: Ints, gpus: Ints, 
     losses = np.zeros((2, len(starts)), dtype=np.int64)
     losses[0] = np.add.reduceat(value.node[size, free] - value.node[size, free - gpus], starts)
     opened = ((free == size) & (gpus > 0)).astype(np.int64)
-    intact = fleet.tree.sums(packs.nodes_with_all_gpus_free(fleet, snapshot).astype(np.int64))
+    intact = fleet.tree.sum_by_domain(packs.nodes_with_all_gpus_free(fleet, snapshot).astype(np.int64))
     for level in value.intermediate_levels:
         vertex, run, owner = _group_nodes_by_domain(fleet, level, nodes, starts)
         broken = np.add.reduceat(opened, run) * (vertex >= 0)

@@ -82,4 +82,4 @@ def split_capacity_by_gpu_model(fleet: topologies.Topology, pods: Ints) -> Itera
 @lru_cache(maxsize=16)
 def gpu_model_names(fleet: topologies.Topology) -> tuple[str, ...]:
     """Return the sorted names of the cluster's GPU models, going by each node's first GPU."""
-    return tuple(sorted({name for name in topologies.shape_models(fleet) if name is not None}))
+    return tuple(sorted({name for name in topologies.first_gpu_model_by_node_shape(fleet) if name is not None}))

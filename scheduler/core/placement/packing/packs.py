@@ -195,7 +195,7 @@ def emptiness_tie_keys(snapshot: snapshots.Snapshot) -> Ints:
     """
     fleet = snapshot.topology
     free = np.bitwise_count(snapshot.free_mask).astype(np.int64)
-    dear = fleet.tree.sums(nodes_with_all_gpus_free(fleet, snapshot).astype(np.int64))
+    dear = fleet.tree.sum_by_domain(nodes_with_all_gpus_free(fleet, snapshot).astype(np.int64))
     dear[fleet.tree.vertex] = free
     return dear
 

@@ -305,7 +305,7 @@ def _domains_fitting_all_roles(
         snapshot.topology, parts
     ):  # Otherwise domains with scattered GPUs would exhaust `MAX_DOMAINS`.
         usable = np.any([capacity.pods for capacity in capacities], axis=0).astype(np.int64)
-        able &= fabric_tree.sums(usable) >= sum(part.count for part in parts)
+        able &= fabric_tree.sum_by_domain(usable) >= sum(part.count for part in parts)
     for _, _, free, need in refusals.list_free_and_needed_totals(
         snapshot, [part.pod for part in parts], [part.count for part in parts]
     ):

@@ -79,14 +79,16 @@ def demand_for_size_and_links(fleet: topologies.Topology, wanted: targets.Target
     total = sum(item.count * item.pod.total_gpu_milli for item in wanted.items)
     on_fabric = _nodes_on_multi_node_nvlink(fleet)
     for (gpus, models), milli in demand.items():
-        allowed = np.array([not models or name in models for name in topologies.shape_models(fleet)])[fleet.shape]
+        allowed = np.array([not models or name in models for name in topologies.first_gpu_model_by_node_shape(fleet)])[
+            fleet.shape
+        ]
         mb_s = [
-            int(hardware_layout.peak_table[-1, -1]) if gpus <= hardware_layout.gpus else 0
+            int(hardware_layout.best_achievable_bandwidth_table[-1, -1]) if gpus <= hardware_layout.gpus else 0
             for hardware_layout in fleet.shapes
         ]
         factor = np.where(on_fabric & (fleet.gpus == gpus), FABRIC_FACTOR, 1)
         among = allowed & known
-        draw = (rings.pace(np.array(mb_s, dtype=np.int64))[fleet.shape] * factor)[among]
+        draw = (rings.relative_speed_at_bandwidth(np.array(mb_s, dtype=np.int64))[fleet.shape] * factor)[among]
         if draw.any():
             even = 1000 * milli * fleet.total_gpus // (total * int(fleet.gpus[allowed].sum()))
             capacity = fleet.gpus[among].astype(np.int64)
@@ -109,5 +111,5 @@ def _has_known_links(machine: nodes.NodeTopology) -> bool:
 
 def _nodes_on_multi_node_nvlink(fleet: topologies.Topology) -> NDArray[np.bool_]:
     """Return which nodes share an NVLink fabric with another node; a single HGX machine may report one too."""
-    fabric = fabrics.fabric_numbers(fleet) + 1
+    fabric = fabrics.nvlink_fabric_index_by_node(fleet) + 1
     return np.asarray((fabric > 0) & (np.bincount(fabric)[fabric] > 1))

@@ -218,7 +218,7 @@ def gpu_model_demand_by_node(fleet: topologies.Topology, wanted: targets.TargetW
     """
     if not any(item.pod.gpu_models for item in wanted.items):
         return np.zeros(len(fleet.nodes), dtype=np.int64)
-    model = topologies.first_models(fleet)
+    model = topologies.first_gpu_model_by_node(fleet)
     capacity = {str(name): int(fleet.gpus[model == name].sum()) for name in np.unique(model) if name}
     total = sum(item.count * item.pod.total_gpu_milli for item in wanted.items)
     price = dict.fromkeys(capacity, 0.0)

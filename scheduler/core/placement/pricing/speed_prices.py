@@ -23,7 +23,7 @@ LEVERAGE = 16
 """How many times its own pressure a model may gain to offset its speed. Rare pods thus protect little."""
 
 
-@fleet_caches.per_fleet(16)
+@fleet_caches.cache_per_topology(16)
 def log_slowdown_by_node(fleet: topologies.Topology, stated: gpu_speeds.ConfiguredSpeeds) -> Ints:
     """Return how much longer a job runs on each node than on the fastest, as 1000 times the logarithm of the ratio.
 
@@ -41,10 +41,12 @@ class NumberedModels(NamedTuple):
     gpus_of_model: Ints
 
 
-@fleet_caches.per_fleet(1)
+@fleet_caches.cache_per_topology(1)
 def number_gpu_models(fleet: topologies.Topology) -> NumberedModels:
     """Give each GPU model a number, and return the number of each node's model and the GPU count of each model."""
-    of_shapes = np.unique([name or "" for name in topologies.shape_models(fleet)], return_inverse=True)[1]
+    of_shapes = np.unique(
+        [name or "" for name in topologies.first_gpu_model_by_node_shape(fleet)], return_inverse=True
+    )[1]
     model = of_shapes.astype(np.int64)[fleet.shape]
     return NumberedModels(model, np.bincount(model, fleet.gpus).astype(np.int64))
 

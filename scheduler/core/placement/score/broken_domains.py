@@ -31,14 +31,14 @@ class SiblingNodeGroups(NamedTuple):
     of_node: Ints
 
 
-@fleet_caches.per_fleet(1)
+@fleet_caches.cache_per_topology(1)
 def group_sibling_nodes(fleet: topologies.Topology) -> SiblingNodeGroups:
     """Return the groups of consecutive nodes that share all their domains, such as the nodes of each rack."""
     tree = fleet.tree
     begins = np.diff(tree.parent[tree.vertex], prepend=-1) != 0
     first = np.flatnonzero(begins)
     above = np.ascontiguousarray(np.maximum(tree.ancestor[1:-1, first].T, 0), dtype=np.int64)
-    gpus = np.where(above > 0, tree.sums(fleet.gpus.astype(np.int64))[above], -1)
+    gpus = np.where(above > 0, tree.sum_by_domain(fleet.gpus.astype(np.int64))[above], -1)
     return SiblingNodeGroups(np.append(first, len(begins)), above, gpus, np.cumsum(begins) - 1)
 
 

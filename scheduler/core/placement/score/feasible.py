@@ -21,12 +21,12 @@ def nodes_that_fit_pod(
     if demand.memory_mib:
         ok &= snapshot.memory_free[nodes] >= demand.memory_mib
     if demand.nics:
-        ok &= np.bitwise_count(demand.suiting_nics(snapshot.nic_mask, nodes)) >= demand.nics
+        ok &= np.bitwise_count(demand.free_matching_nic_masks(snapshot.nic_mask, nodes)) >= demand.nics
     for kind, count in demand.request.accelerators:
         free = snapshot.accelerators_free.get(kind)
         ok &= np.zeros(len(nodes), np.bool_) if free is None else free[nodes] >= count
     for name, amount in demand.request.resources:
-        ok &= snapshot.resource_free(name)[nodes] >= amount
+        ok &= snapshot.free_amount_by_node(name)[nodes] >= amount
     if demand.groups is not None:
         ok &= device_capacity.count_pods_under_device_constraints(snapshot, demand, nodes) >= 1
     if demand.parts:
@@ -48,7 +48,7 @@ def gpus_that_fit_share(
 ) -> NDArray[np.bool_]:
     """Return which GPUs of `nodes` can take the pod's share, shape (n, G)."""
     return eligible_gpu_matrix(demand, nodes, snapshot.gpu_free.shape[1]) & (
-        snapshot.free_for(demand.request.sharing, nodes) >= demand.gpu_milli
+        snapshot.free_milli_for_sharing_mode(demand.request.sharing, nodes) >= demand.gpu_milli
     )
 
 

@@ -111,7 +111,7 @@ def compile_fragmentation_measure(fleet: topologies.Topology, wanted: targets.Ta
         if item.pod.kind is not requests.RequestKind.MIG:
             counts[item.pod] = counts.get(item.pod, 0) + item.count
     pods = sorted(counts)
-    models = [name or "" for name in topologies.shape_models(fleet)]
+    models = [name or "" for name in topologies.first_gpu_model_by_node_shape(fleet)]
     access = [[name in p.gpu_models if p.gpu_models else p.gpus > 0 for name in models] for p in pods]
     return FragmentationMeasure(
         cpu=np.array([p.cpu_milli for p in pods], dtype=np.int64),

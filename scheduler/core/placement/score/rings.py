@@ -14,7 +14,7 @@ Ints = NDArray[np.int64]
 
 @dataclass(frozen=True, slots=True, eq=False)
 class PodSpeedTables:
-    """Lookup tables of `Subsets.peak_speed`, by hardware layout, GPU count and set of free GPUs.
+    """Lookup tables of `GpuSubsetTables.best_speed_by_count_and_mask`, by hardware layout, GPU count and set of free GPUs.
 
     Attributes
     ----------
@@ -41,7 +41,11 @@ class PodSpeedTables:
         """
         if wanted.gpus < 2 and not wanted.nics:
             return 0
-        nodes = np.arange(len(fleet.nodes)) if wanted.admitted is None else np.flatnonzero(wanted.admitted.both)
+        nodes = (
+            np.arange(len(fleet.nodes))
+            if wanted.admitted is None
+            else np.flatnonzero(wanted.admitted.passing_all_constraints)
+        )
         first = nodes[np.unique(fleet.shape[nodes], return_index=True)[1]]
         first = first[bandwidths.nodes_with_unknown_links(fleet)[first] == unknown]
         return int(
@@ -69,7 +73,9 @@ def compile_pod_speed_tables(fleet: topologies.Topology) -> PodSpeedTables:
     A hardware layout is the devices and links that nodes of the same type share.
     """
     tables = [
-        hardware_layout.tables.peak_speed.ravel() if hardware_layout.gpus else np.zeros(1, dtype=np.int64)
+        hardware_layout.tables.best_speed_by_count_and_mask.ravel()
+        if hardware_layout.gpus
+        else np.zeros(1, dtype=np.int64)
         for hardware_layout in fleet.shapes
     ]
     return PodSpeedTables(

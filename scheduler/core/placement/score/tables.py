@@ -32,7 +32,7 @@ class ScoringTables:
     partitions : ndarray of int64, shape (S, G, 512)
         Worth of every GPU in MIG mode by its used slices, micro-GPU.
     rings : PodSpeedTables
-        How fast a pod runs on the best GPUs of every free mask; see `Subsets.speed`.
+        How fast a pod runs on the best GPUs of every free mask; see `GpuSubsetTables.pod_speed_by_mask`.
     thresholds : ndarray of int64, shape (99,)
         Least fall of fragmentation (times ``popular.total``) that scores 1, 2, ... 99 in FGD.
     """

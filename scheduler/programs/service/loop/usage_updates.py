@@ -68,7 +68,7 @@ class UsageUpdates:
         before = self.core.compiled
         compiled = self.core.compiled = self.cache.compile(self.policy, self.target)
         if compiled.scoring is not before.scoring:
-            changed = topologies.changed_nodes(before.topology, compiled.topology)
+            changed = topologies.changed_node_names(before.topology, compiled.topology)
             for event in self.foreign.uncounted(self._returned_in_use(before.topology, compiled.topology, changed)):
                 self.core.decide(event, now)
             self._expect_daemons(_opened(before.topology, compiled.topology, changed), self._nodes, now)

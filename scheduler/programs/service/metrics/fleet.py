@@ -147,7 +147,7 @@ def _free_domains(snapshot: snapshots.Snapshot, kinds: Models) -> Iterator[metri
         )
     )
     for level, name in enumerate(tree.levels):
-        at = tree.domains_at(level)
+        at = tree.domains_at_level(level)
         for m, model in enumerate(kinds.names):
             has = at[kinds.gpus[m, at] > 0]
             domains.add_metric([name, model], len(has))
@@ -159,6 +159,6 @@ def _free_domains(snapshot: snapshots.Snapshot, kinds: Models) -> Iterator[metri
 def _by_domain(fleet: topologies.Topology, of: NDArray[np.int16], which: NDArray[np.bool_], count: int) -> Counts:
     """Count GPUs in an array with one row for each GPU model and one column for each topology domain."""
     per_node = [((of == m) & which).sum(axis=1).astype(np.int64) for m in range(count)]
-    return np.array([fleet.tree.sums(counts) for counts in per_node], dtype=np.int64).reshape(
+    return np.array([fleet.tree.sum_by_domain(counts) for counts in per_node], dtype=np.int64).reshape(
         count, len(fleet.tree.names)
     )

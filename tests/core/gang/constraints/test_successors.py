@@ -71,7 +71,7 @@ def test_gpus_that_are_closed_count_as_those_that_are_taken(shut: tuple[int, ...
         core.handle(events.GangChanged(gang, (0, -1)), 1)
         assert not core.placed_gangs["g"].placement.grants[1].mask & mask
         used = sum(grant.mask for grant in core.placed_gangs["g"].placement.grants)
-        speeds.append(core.scoring.topology.shapes[0].bandwidth(used))
+        speeds.append(core.scoring.topology.shapes[0].all_reduce_mb_s(used))
     assert speeds[0] == speeds[1]
 
 

@@ -239,10 +239,10 @@ def test_the_charge_keeps_no_job_off_gpus_that_are_lent(seed):
         running = [each.gang.name for each in machine.placed_gangs]
         machine.handle(events.GangFinished(dice.choice(running)) if running and dice.random() < 0.3 else event, step)
         machine.check_invariants()
-        assert machine.snapshot.free_gpus >= 1
+        assert machine.snapshot.free_gpu_count >= 1
         for entry in machine.queue.waiting.values():
             fits = engine.minimum_size_fits(machine.snapshot, entry.gang, machine.scoring) and not machine.reservations
-            assert not fits or entry.gang.gpus >= machine.snapshot.free_gpus, entry.gang
+            assert not fits or entry.gang.gpus >= machine.snapshot.free_gpu_count, entry.gang
 
 
 @pytest.mark.regression

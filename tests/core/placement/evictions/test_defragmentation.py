@@ -111,4 +111,4 @@ def test_the_cheapest_moves_are_found_and_lose_no_gang(data: strategies.DataObje
     assert all(move.running.gang.preemptible for move in plan.moves)
     after = carry_out(snapshot, plan)
     used = sum(holder.gang.gpus for holder in running) + new.gpus
-    assert after.free_gpus == fleet.total_gpus - used
+    assert after.free_gpu_count == fleet.total_gpus - used

@@ -72,7 +72,7 @@ def test_of_many_small_gangs_only_those_of_one_node_go() -> None:
     answer = preemption.plan_preemption(snapshot, gang, score, running)
     assert isinstance(answer, preemption.PreemptionPlan)
     assert [v.gang.name for v in answer.victims] == ["g0", "g1", "g2", "g3"]
-    snapshot.set_up(0, False)
+    snapshot.set_schedulable(0, False)
     wide = preemption.plan_preemption(snapshot, fleets.workers(2, "new", gpus=4, priority=1), score, running)
     assert isinstance(wide, preemption.PreemptionPlan) and len(wide.victims) == 8
     assert {grant.node for victim in wide.victims for grant in victim.grants} == {1, 2}
@@ -97,7 +97,7 @@ def test_a_gang_that_no_eviction_helps_is_refused() -> None:
     _, snapshot, score, running = busy((4, 4, 4, 4), (1, 1, 1, 1))
     answer = preemption.plan_preemption(snapshot, fleets.workers(5, "new", gpus=4, priority=9), score, running)
     assert isinstance(answer, reasons.Rejection) and answer.permanent
-    snapshot.set_up(3, False)
+    snapshot.set_schedulable(3, False)
     less = preemption.plan_preemption(snapshot, fleets.workers(4, "new", gpus=4, priority=9), score, running)
     assert (
         isinstance(less, reasons.Rejection) and not less.permanent and "would not help" in refusal_messages.detail(less)

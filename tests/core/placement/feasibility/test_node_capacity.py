@@ -20,7 +20,7 @@ PROFILES = [profile.name for profile in gpu_models.A100_SXM4_80.mig]
 @given(snapshot=fleets.snapshots(), gang=fleets.gangs())
 def test_counts_are_what_fits_one_after_the_other(snapshot: snapshots.Snapshot, gang: gangs.Gang) -> None:
     pod = gang.roles[0].request
-    wanted = demands.compile_demand(snapshot.topology, pod)
+    wanted = demands.compile_pod_request(snapshot.topology, pod)
     counts = node_capacity.count_fitting_pods_by_node(snapshot, wanted)
     capped = np.minimum(counts, 200)
     for row in range(len(snapshot.up)):
@@ -33,7 +33,7 @@ def test_counts_are_what_fits_one_after_the_other(snapshot: snapshots.Snapshot, 
 @settings(max_examples=200, deadline=None)
 @given(snapshot=fleets.snapshots(), gang=fleets.gangs(), rule=strategies.sampled_from(("best-subset", "first-fit")))
 def test_exactly_the_counted_pods_get_devices(snapshot: snapshots.Snapshot, gang: gangs.Gang, rule: str) -> None:
-    wanted = demands.compile_demand(snapshot.topology, gang.roles[0].request)
+    wanted = demands.compile_pod_request(snapshot.topology, gang.roles[0].request)
     for row, count in enumerate(node_capacity.count_fitting_pods_by_node(snapshot, wanted).tolist()):
         grants = device_choice.choose_devices_on_node(snapshot, wanted, row, min(count, 20), rule)  # type: ignore[arg-type]
         full = fleets.take_all(snapshot, grants)
@@ -57,7 +57,7 @@ def test_models_sharing_and_accelerators_are_respected() -> None:
 
     def count(**fields: object) -> int:
         pod = requests.PodRequest(**fields)  # type: ignore[arg-type]
-        return int(node_capacity.count_fitting_pods_by_node(snapshot, demands.compile_demand(fleet, pod))[0])
+        return int(node_capacity.count_fitting_pods_by_node(snapshot, demands.compile_pod_request(fleet, pod))[0])
 
     assert count(gpus=1) == 3
     assert count(gpus=2, gpu_models=("OTHER",)) == 1
@@ -75,7 +75,7 @@ def test_the_count_of_partitions_is_the_best_over_all_orders(name: str, held: li
     fleet = fleets.fleet({"m": ("", "")}, {"m": fleets.mig_node("m", 1)})
     snapshot = snapshots.empty(fleet)
     for other in held:
-        wanted = demands.compile_demand(fleet, requests.PodRequest(gpus=1, mig=other))
+        wanted = demands.compile_pod_request(fleet, requests.PodRequest(gpus=1, mig=other))
         if node_capacity.count_fitting_pods_by_node(snapshot, wanted)[0]:
             snapshot.take(device_choice.choose_devices_on_node(snapshot, wanted, 0, 1, "first-fit")[0])
     profile = gpu_models.A100_SXM4_80.find_mig_profile(name)
@@ -89,7 +89,7 @@ def test_the_count_of_partitions_is_the_best_over_all_orders(name: str, held: li
             if not mask & place:
                 mask, count = mask | place, count + 1
         most = max(most, count)
-    wanted = demands.compile_demand(fleet, requests.PodRequest(gpus=1, mig=name))
+    wanted = demands.compile_pod_request(fleet, requests.PodRequest(gpus=1, mig=name))
     assert node_capacity.count_fitting_pods_by_node(snapshot, wanted)[0] == most
     for rule in ("best-subset", "first-fit"):
         fleets.take_all(snapshot, device_choice.choose_devices_on_node(snapshot, wanted, 0, most, rule))
@@ -100,7 +100,7 @@ def test_a_gpu_with_shares_or_a_failure_carries_no_partitions() -> None:
     snapshot = snapshots.empty(fleet)
     snapshot.take(snapshots.Grant(0, 0b001, 1000))
     snapshot.set_gpu_failed(0, 1, True)
-    wanted = demands.compile_demand(fleet, requests.PodRequest(gpus=1, mig="7g.80gb"))
+    wanted = demands.compile_pod_request(fleet, requests.PodRequest(gpus=1, mig="7g.80gb"))
     assert node_capacity.count_fitting_pods_by_node(snapshot, wanted)[0] == 1
     assert partitions.partitionable_gpu_mask(snapshot, 0, 0b111) == 0b100
 
@@ -112,7 +112,7 @@ def test_partitions_in_an_interval_are_those_of_its_nodes() -> None:
     fleet = fleets.fleet(dict.fromkeys(built, ("b0", "r0")), built)
     snapshot = snapshots.empty(fleet)
     snapshot.take(snapshots.Grant(1, 0b010, 1000))
-    wanted = demands.compile_demand(fleet, requests.PodRequest(gpus=1, mig="3g.40gb"))
+    wanted = demands.compile_pod_request(fleet, requests.PodRequest(gpus=1, mig="3g.40gb"))
     assert node_capacity.count_fitting_pods_by_node(snapshot, wanted).tolist() == [2, 4, 4, 8, 0]
     assert node_capacity.count_fitting_pods_by_node(snapshot, wanted, 1, 4).tolist() == [4, 4, 8]
     assert node_capacity.count_fitting_pods_by_node(snapshot, wanted, 3).tolist() == [8, 0]
@@ -122,7 +122,7 @@ def test_limits_tell_units_and_pods_apart() -> None:
     fleet = fleets.racks(2)
     snapshot = snapshots.empty(fleet)
     snapshot.take(snapshots.Grant(0, 0b0111, 1000))
-    wanted = demands.compile_demand(fleet, requests.PodRequest(gpus=2, cpu_milli=10_000))
+    wanted = demands.compile_pod_request(fleet, requests.PodRequest(gpus=2, cpu_milli=10_000))
     limits = {limit.reason: limit for limit in node_capacity.pod_limits_by_resource(snapshot, wanted)}
     gpus = limits[reasons.Reason.GPUS]
     assert gpus.free.tolist() == [1, 4] and gpus.pods.tolist() == [0, 2]

@@ -65,8 +65,8 @@ MASKS: list[tuple[NodeConstraints, str]] = [
 
 @pytest.mark.parametrize(("wanted", "mask"), MASKS)
 def test_masks(wanted: NodeConstraints, mask: str) -> None:
-    admitted = node_masks.admitted(pools(DEDICATED), wanted)
-    assert "".join("1" if side else "0" for side in admitted.both) == mask
+    admitted = node_masks.find_eligible_nodes(pools(DEDICATED), wanted)
+    assert "".join("1" if side else "0" for side in admitted.passing_all_constraints) == mask
 
 
 @pytest.mark.parametrize(("wanted", "mask"), MASKS)
@@ -184,7 +184,7 @@ def test_a_mask_is_the_same_as_a_fleet_without_the_other_nodes(
     down = snapshot.copy()
     for row, ok in enumerate(able):
         if not ok:
-            down.set_up(row, False)
+            down.set_schedulable(row, False)
     score: scorings.Scoring = fleets.compiled(fleet)
     answer, expected = engine.place(snapshot, bound, score), engine.place(down, gang, score)
     assert isinstance(answer, placements.Placement) == isinstance(expected, placements.Placement)

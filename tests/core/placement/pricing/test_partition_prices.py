@@ -106,7 +106,7 @@ def cut_fleets(draw: strategies.DrawFn) -> snapshots.Snapshot:
     for name, row in draw(
         strategies.lists(strategies.tuples(strategies.sampled_from(NAMES), strategies.integers(0, 2)), max_size=10)
     ):
-        wanted = demands.compile_demand(snapshot.topology, mig(name))
+        wanted = demands.compile_pod_request(snapshot.topology, mig(name))
         if row < len(machines) and feasible.nodes_that_fit_pod(snapshot, wanted, np.array([row]))[0]:
             rule = draw(strategies.sampled_from(("best-subset", "first-fit")))
             for grant in device_choice.choose_devices_on_node(snapshot, wanted, row, 1, rule):  # type: ignore[arg-type]
@@ -126,7 +126,7 @@ def fits(snapshot: snapshots.Snapshot, wanted: demands.Demand, row: int) -> bool
 def test_a_node_is_feasible_exactly_when_the_device_rule_finds_capacity(
     snapshot: snapshots.Snapshot, name: str, count: int
 ) -> None:
-    wanted = demands.compile_demand(snapshot.topology, mig(name, count))
+    wanted = demands.compile_pod_request(snapshot.topology, mig(name, count))
     rows = np.arange(len(snapshot.up))
     assert feasible.nodes_that_fit_pod(snapshot, wanted, rows).tolist() == [
         fits(snapshot, wanted, row) for row in rows.tolist()
@@ -137,7 +137,7 @@ def test_two_media_engines_need_two_gpus() -> None:
     """Seven places of a slice with the media engine are free, but a GPU has one engine."""
     media = next(p.name for p in A100.mig if "+me" in p.name)
     snapshot = snapshots.empty(states.fleet([machine("a", 1), machine("b", 2)]))
-    wanted = demands.compile_demand(snapshot.topology, mig(media, 2))
+    wanted = demands.compile_pod_request(snapshot.topology, mig(media, 2))
     assert feasible.nodes_that_fit_pod(snapshot, wanted, np.array([0, 1])).tolist() == [False, True]
 
 

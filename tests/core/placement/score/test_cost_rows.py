@@ -30,7 +30,7 @@ def step(snapshot: snapshots.Snapshot, held: list[snapshots.Grant], pod: request
         snapshot.release(held.pop(pick % len(held)))
     elif pick % 7 == 0:
         row = pick % len(snapshot.up)
-        snapshot.set_up(row, not snapshot.up[row])
+        snapshot.set_schedulable(row, not snapshot.up[row])
     elif (grant := states.place(snapshot, pod, pick)) is not None:
         held.append(grant)
 

@@ -41,7 +41,7 @@ def test_remembered_costs_are_those_of_the_rule(seed, most, monkeypatch):
     snapshot, held = snapshots.empty(FLEET), list[snapshots.Grant]()
     for _ in range(400):
         if dice.random() < 0.05:
-            snapshot.set_up(row := dice.randrange(len(MACHINES)), not snapshot.up[row])
+            snapshot.set_schedulable(row := dice.randrange(len(MACHINES)), not snapshot.up[row])
         elif dice.random() < len(held) / 24:
             snapshot.release(held.pop(dice.randrange(len(held))))
         elif grant := states.place(snapshot, draw_pod(dice), dice.randrange(1 << 16)):

@@ -146,7 +146,7 @@ def test_opening_prices_count_untouched_machines_by_size() -> None:
         4: opportunity.empty_node_penalty(1000, 256, 19_500, 4000),
         8: opportunity.empty_node_penalty(1000, 128, 19_500, 8000),
     }
-    snapshot.set_up(0, False)
+    snapshot.set_schedulable(0, False)
     assert opportunity.empty_node_penalties_by_size(tables, snapshot)[8] == opportunity.empty_node_penalty(
         1000, 128, 19_500, 0
     )
@@ -193,7 +193,7 @@ def bridged() -> topologies.Topology:
 def test_a_pair_goes_where_it_is_bridged() -> None:
     """Machine a has halves of two pairs left, machine b a whole pair; without the bandwidth term they are equal."""
     fleet = bridged()
-    peak = fleet.shapes[0].peak_table[2]
+    peak = fleet.shapes[0].best_achievable_bandwidth_table[2]
     halves, pair = 0b0101, 0b0011
     assert peak[pair] == peak.max() > peak[halves] > 0
     snapshot = snapshots.empty(fleet)

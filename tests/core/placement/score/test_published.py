@@ -186,7 +186,7 @@ def test_random_spreads_evenly_over_nodes_and_gpus() -> None:
         chosen = scoring.choose_best_node(snapshot, scoring.compile_request(pod))
         assert chosen is not None
         count[chosen.node, chosen.gpu] += 1
-        snapshot.set_up(0, True)  # a new version, nothing else
+        snapshot.set_schedulable(0, True)  # a new version, nothing else
     spread = 5 * (1000 / 16 * 15 / 16) ** 0.5
     assert (abs(count - 1000 / 16) < spread).all()
 

@@ -54,7 +54,7 @@ def test_a_choice_can_be_granted_and_nothing_is_chosen_only_where_nothing_fits(
     before, version = snapshot.copy(), snapshot.version
     chosen = scored.choose_best_node(snapshot, wanted)
     assert snapshot.version == version
-    snapshots.compare(snapshot, before)
+    snapshots.check_same_occupancy(snapshot, before)
     if chosen is None:
         assert states.place(snapshot, pod, 0) is None
         return

@@ -80,7 +80,7 @@ class _Choice:
         }
         for member in self.waiting(gang.workload.members):
             name = assigned.get((member.role, member.index), asked.within)
-            self._within[member.pod.uid] = trees.vertices(fleet.tree).get(name, 0)
+            self._within[member.pod.uid] = trees.vertex_index_by_name(fleet.tree).get(name, 0)
 
     def waiting(self, members: Sequence[Member]) -> list[Member]:
         return [member for member in members if member.pod.uid not in self._rows and member.role in self._requests]
@@ -94,7 +94,7 @@ class _Choice:
         if index is None or not waiting:
             return
         largest = max(waiting, key=lambda member: self._requests[member.role].gpus)
-        free, total = map(tree.sums, self._capacity(largest.role))
+        free, total = map(tree.sum_by_domain, self._capacity(largest.role))
         running = self._running(members, index)
         candidates = list(running) or self._candidates(largest, index)
         if level == fabrics.NODE_LEVEL:  # a node can't grow, and the autoscaler would split the pods over used ones
@@ -117,7 +117,7 @@ class _Choice:
         index, waiting = self._tree.level_index(rule.level), self.waiting(members)
         if index is None or not waiting:
             return
-        counts, free = self._running(members, index), self._tree.sums(self._capacity(waiting[0].role)[0])
+        counts, free = self._running(members, index), self._tree.sum_by_domain(self._capacity(waiting[0].role)[0])
         by_domain = defaultdict(list)
         for member in waiting:
             by_domain[self._within[member.pod.uid]].append(member)
@@ -180,7 +180,7 @@ class _Choice:
     def _candidates(self, member: Member, level: int) -> list[int]:
         """Return the domains of a level in which the pod may request a node, whatever nodes they have now."""
         tree, outer = self._tree, self._within[member.pod.uid]
-        domains = tree.domains_at(level)
+        domains = tree.domains_at_level(level)
         domains = domains[(domains >= outer) & (domains < tree.end[outer])]
         if tree.levels[level] == fabrics.NODE_LEVEL:
             usable = np.flatnonzero(self._capacity(member.role)[0])

@@ -71,7 +71,11 @@ def _outdated(view: gang_views.GangView, gang: tracked_gangs.TrackedGang, compil
         if identity.key in view.cache.pending.gangs and any(name.startswith(requests.VOLUMES) for name in uncounted):
             return True
         choices = [choice.nodes for choice in (asked, *asked.alternatives)]
-        able |= {nodes: node_masks.admitted(compiled.topology, nodes).both for nodes in choices if nodes not in able}
+        able |= {
+            nodes: node_masks.find_eligible_nodes(compiled.topology, nodes).passing_all_constraints
+            for nodes in choices
+            if nodes not in able
+        }
         if not any(able[nodes][grant.node] for nodes in choices):
             return True
     return False

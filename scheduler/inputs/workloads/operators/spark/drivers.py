@@ -55,7 +55,11 @@ def hold_for_earlier_executors(
 
     def in_own_nodes(milli: int) -> bool:
         fleet = machine.scoring.topology
-        return milli <= int(fleet.gpus[node_masks.admitted(fleet, own.nodes).both].sum()) * quotas.WHOLE
+        return (
+            milli
+            <= int(fleet.gpus[node_masks.find_eligible_nodes(fleet, own.nodes).passing_all_constraints].sum())
+            * quotas.WHOLE
+        )
 
     limits = (
         (of_tenant if machine.ledger.quotas else [], in_quota, f"quota of tenant {asked.tenant}"),
