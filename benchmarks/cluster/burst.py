@@ -136,7 +136,7 @@ class Shape:
 async def run(
     api: client.Client,
     namespace: str,
-    shape: Shape = Shape(),
+    group: Shape = Shape(),
     watched: psutil.Process | None = None,
     settled: Callable[[], Awaitable[None]] | None = None,
 ) -> Burst:
@@ -154,7 +154,7 @@ async def run(
     Unbound
     """
     try:
-        done = await bind(api, namespace, shape, watched)
+        done = await bind(api, namespace, group, watched)
         if settled is not None:
             await settled()
         return done
@@ -165,15 +165,15 @@ async def run(
 async def bind(
     api: client.Client,
     namespace: str,
-    shape: Shape,
+    group: Shape,
     watched: psutil.Process | None = None,
     now: Callable[[], float] = time.monotonic,
 ) -> Burst:
     """Do as `run` by the clock `now`, and leave the pods where they are."""
-    times = Clock(shape.pods, load=round(os.getloadavg()[0], 2), now=now)
-    await _prepare(api, namespace, shape.managed, template(shape.gpus, shape.tolerant) if shape.gpus else None)
+    times = Clock(group.pods, load=round(os.getloadavg()[0], 2), now=now)
+    await _prepare(api, namespace, group.managed, template(group.gpus, group.tolerant) if group.gpus else None)
     before = _processor(watched)
-    await _timed(api, f"{NAMESPACES}/{namespace}/pods", times, shape)
+    await _timed(api, f"{NAMESPACES}/{namespace}/pods", times, group)
     times.cpu_s = _processor(watched) - before
     return times.burst()
 
@@ -186,14 +186,14 @@ def _processor(watched: psutil.Process | None) -> float:
     return float(used.user + used.system)
 
 
-async def _timed(api: client.Client, path: str, times: Clock, shape: Shape) -> None:
+async def _timed(api: client.Client, path: str, times: Clock, group: Shape) -> None:
     """Create the pods and return when the last is bound."""
     listening = asyncio.Event()
     watching = asyncio.create_task(_watch(api, path, times, listening))
     try:
         async with asyncio.timeout(BOUND_S):
             await listening.wait()
-            await _create(api, path, times, shape)
+            await _create(api, path, times, group)
             await watching
     except TimeoutError as error:
         raise Unbound(times.left()) from error
@@ -217,8 +217,8 @@ async def _watch(api: client.Client, path: str, times: Clock, listening: asyncio
                 return
 
 
-async def _create(api: client.Client, path: str, times: Clock, shape: Shape) -> None:
-    bodies = iter([(name := f"pod-{number:04d}", orjson.dumps(_pod(name, shape))) for number in range(times.pods)])
+async def _create(api: client.Client, path: str, times: Clock, group: Shape) -> None:
+    bodies = iter([(name := f"pod-{number:04d}", orjson.dumps(_pod(name, group))) for number in range(times.pods)])
 
     async def work() -> None:
         for name, body in bodies:
@@ -288,15 +288,15 @@ def template(gpus: int, tolerant: bool = False) -> dict[str, Any]:
     }
 
 
-def _pod(name: str, shape: Shape) -> dict[str, Any]:
+def _pod(name: str, group: Shape) -> dict[str, Any]:
     resources: dict[str, Any] = {"requests": {"cpu": "1", "memory": "1Gi"}}
     spec: dict[str, Any] = {"containers": [{"name": "main", "image": "none", "resources": resources}]}
-    if shape.gpus:
+    if group.gpus:
         resources["claims"] = [{"name": "gpus"}]
         spec["resourceClaims"] = [{"name": "gpus", "resourceClaimTemplateName": TEMPLATE}]
     metadata: dict[str, Any] = {"name": name}
-    if shape.gang:
-        metadata["annotations"] = {names.GANG_NAME: "burst", names.GANG_SIZE: str(shape.pods)}
+    if group.gang:
+        metadata["annotations"] = {names.GANG_NAME: "burst", names.GANG_SIZE: str(group.pods)}
     return {"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec}
 
 

@@ -67,12 +67,12 @@ class Run:
             for name, expected in self.loop.expected.items():
                 self.said.setdefault(name, expected)
             now = self.loop.clock()
-            for holding in list(self.loop.machine.placed_gangs):
-                name = holding.gang.name
+            for placed in list(self.loop.machine.placed_gangs):
+                name = placed.gang.name
                 if name not in self._met:
                     self._met.add(name)
                     self._ends[name] = now + LASTS_S * self.dice.lognormvariate(0, SPREAD)
-                    self._judge(name, holding.since)
+                    self._judge(name, placed.since)
             for name in [name for name, end in self._ends.items() if end <= now]:
                 del self._ends[name]
                 job = name.rpartition("/")[2].removeprefix("gang-")

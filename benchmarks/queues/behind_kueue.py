@@ -50,7 +50,7 @@ class BehindKueue(replay.Replay):
         given = (each.name for each in fields(plain) if each.init and not each.name.startswith("_"))
         return cls(**{name: getattr(plain, name) for name in given}, quota_share=quota_share)
 
-    def _handle(self, event: events.Event) -> None:
+    def _process_event_and_sample(self, event: events.Event) -> None:
         if isinstance(event, events.GangSubmitted):
             self._reserve_quota([replace(event, gang=replace(event.gang, admitted_by=ADMISSION))])
         elif isinstance(event, events.GangFinished):
@@ -60,10 +60,10 @@ class BehindKueue(replay.Replay):
             replay.Replay._handle(self, event)
         self._yield_overdue()
 
-    def _alive(self) -> bool:
+    def _can_any_job_progress(self) -> bool:
         return bool(self._retrying) or replay.Replay._alive(self)
 
-    def _happen(self, incident: faults.Incident) -> None:
+    def _handle_incident(self, incident: faults.Incident) -> None:
         if not isinstance(incident, _Review):
             replay.Replay._happen(self, incident)
             return

@@ -112,10 +112,10 @@ class Muster:
         }
 
     def removal_order(self, newest_first: list[Work]) -> list[Work]:
-        held, candidates = self._machine.placed_gangs, []
+        placed_gangs, candidates = self._machine.placed_gangs, []
         for work in newest_first:
-            [node] = held[work.name].placement.nodes
-            alone = all(self._work[each.gang.name].service == work.service for each in held.on_node(node))
+            [node] = placed_gangs[work.name].placement.nodes
+            alone = all(self._work[each.gang.name].service == work.service for each in placed_gangs.on_node(node))
             candidates.append(scale_downs.Replica(node, work.gpus, alone))
         return [
             newest_first[index]

@@ -60,8 +60,8 @@ def under_muster(week: demand.Week) -> Replayed:
         machine, nodes = made.machine, made.scored.topology.nodes
         evictions = (each for each in decided if isinstance(each, effects.Evict))
         waits.count_evictions(each.gang.name for each in evictions if each.reason is not effects.Eviction.NODE_FAILED)
-        held = machine.placed_gangs if machine.queue.waiting else ()
-        running = {each.gang.name: [nodes[grant.node].name for grant in each.placement.grants] for each in held}
+        placed_gangs = machine.placed_gangs if machine.queue.waiting else ()
+        running = {each.gang.name: [nodes[grant.node].name for grant in each.placement.grants] for each in placed_gangs}
         unusable = {node.name for node, is_up in zip(nodes, machine.snapshot.up, strict=True) if not is_up}
         waits.observe(now, machine.queue.waiting, running, unusable)
 
