@@ -64,7 +64,7 @@ class Node:
         Returns namespace and name of the claims of pods with their own user namespace.
     """
 
-    machine: claim_owner.Machine
+    machine: claim_owner.TopologySource
     hardware: mig_instances.Hardware
     driver_version: Callable[[], str]
     events: node_events.NodeEvents
@@ -80,7 +80,7 @@ class Node:
     user_namespace_claims: Callable[[], frozenset[tuple[str, str]]] = frozenset
 
 
-def parts(config: config.Config, node: Node, claims: claim_owner.Claims) -> claim_owner.Collaborators:
+def parts(config: config.Config, node: Node, claims: claim_owner.ClaimReader) -> claim_owner.Collaborators:
     """Return what a state works with; an instance makes the folders."""
     folder, backend = config.folder, backends.of(config)
     files, daemons = backend.files(), backend.daemons()
@@ -161,8 +161,10 @@ async def serve(
             tasks = [group.create_task(work()) for work in (status.run, node.events.run, *node.services)]
             if node.offering is not None:
                 owner = running.state
-                listing = owner.foreign_instances if config.dynamic_mig else owner.static_instances
-                offering = node.offering.run(listing, owner.modes.unreachable, owner.lacks, owner.unusable.check)
+                listing = owner.list_foreign_mig_instances if config.dynamic_mig else owner.list_static_mig_instances
+                offering = node.offering.run(
+                    listing, owner.modes.unreachable, owner.check_for_missing_programs, owner.unusable.check
+                )
                 tasks.append(group.create_task(offering))
             if await _started(running, stopped):
                 tasks.append(group.create_task(running.run()))
@@ -207,7 +209,7 @@ async def run(config: config.Config, probe: probes.Probe) -> None:
         with contextlib.suppress(OSError):  # the instance records it and tries again
             config.folder.mkdir(parents=True, exist_ok=True)
         store, backend = checkpoints.Store(config.folder), backends.of(config)
-        names = known_devices.File(backend.names_folder, lambda: known_devices.held(store))
+        names = known_devices.File(backend.names_folder, lambda: known_devices.prepared_device_names(store))
         cdi = cdi_files.CdiFolder(config.cdi, config.driver)
         has_claims = functools.partial(hardware_access.may_have_claims, checkpoints.Store(config.folder), cdi)
         async with contextlib.AsyncExitStack() as stack:
@@ -317,7 +319,7 @@ async def _started_early(service: Service) -> AsyncIterator[Service]:
 
 async def _let_go(probe: probes.Probe, reading: threads.Threads) -> None:
     """End the session with the library, but not below calls that are still in it; nor wait for those that hang."""
-    if await reading.close() and not threads.under_way():
+    if await reading.close() and not threads.calls_in_progress():
         closing = asyncio.get_running_loop().run_in_executor(threads.Threads(1, "closing"), probe.close)
         for closed in (await asyncio.wait((closing,), timeout=threads.LEAVE_S))[0]:
             closed.result()

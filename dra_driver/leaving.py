@@ -22,10 +22,10 @@ def whatever_hangs() -> Iterator[None]:
     try:
         yield
     except BaseException as error:
-        if threads.under_way():
+        if threads.calls_in_progress():
             _leave(_print_error(error))
         raise
-    if threads.under_way():
+    if threads.calls_in_progress():
         _leave(0)
 
 
@@ -40,7 +40,7 @@ def _print_error(error: BaseException) -> int:
 
 def _leave(code: int) -> None:
     """End the process below the calls; sockets are closed and records written."""
-    log.error("calls into the hardware do not return; the process ends without them", calls=threads.under_way())
+    log.error("calls into the hardware do not return; the process ends without them", calls=threads.calls_in_progress())
     sys.stdout.flush()
     sys.stderr.flush()
     os._exit(code)

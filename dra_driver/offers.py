@@ -182,10 +182,10 @@ class Offers:
             return
         found = self._lacks or ()
         if lacks is not None:
-            with contextlib.suppress(*claim_owner.EXPECTED):  # the last answer stays
+            with contextlib.suppress(*claim_owner.EXPECTED_ERRORS):  # the last answer stays
                 found = await lacks(self._devices.machine)
         if unusable is not None:
-            with contextlib.suppress(*claim_owner.EXPECTED):
+            with contextlib.suppress(*claim_owner.EXPECTED_ERRORS):
                 self._take(await unusable(self._devices.machine))
         self._lacks = found
 
@@ -210,7 +210,7 @@ class Offers:
                 found = self._listing.pop(gpu.uuid).result()
                 if self._static:
                     self._existing[gpu.uuid], found = found, ()
-            except claim_owner.EXPECTED as error:
+            except claim_owner.EXPECTED_ERRORS as error:
                 log.debug("the MIG instances of a GPU can't be listed", gpu=gpu.uuid, error=str(error))
         self._foreign[gpu.uuid] = found
         if found:

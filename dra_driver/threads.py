@@ -1,7 +1,7 @@
 """Threads for calls into the hardware, any of which may never return.
 
 Each kind of work has its own, so that a GPU driver that hangs takes none from those who write files. The interpreter
-would wait for them at its end; so the end of the process asks what is `under_way`.
+would wait for them at its end; so the end of the process asks what is `calls_in_progress`.
 """
 
 from __future__ import annotations
@@ -55,6 +55,6 @@ def _text(call: Callable[..., Any], args: Sequence[Any]) -> str:
     )
 
 
-def under_way() -> list[str]:
+def calls_in_progress() -> list[str]:
     """Return the calls of this process that have not returned, each with the GPU that it is about."""
     return sorted(text for future, text in _CALLS.copy().items() if not future.done())

@@ -34,16 +34,16 @@ Step = preparation.Step  # inside the class, `prepare` is a method for the type 
 log = structlog.get_logger()
 
 
-MAX_PODS = 16
+MAX_PODS_PER_CLAIM = 16
 """The most pods of one claim whose other claims are looked up. The GPUs of a claim with more pods are not ordered."""
 
 HARDWARE_THREADS = 64
 """More threads than a node has GPUs, so that a GPU whose calls hang does not delay the others."""
 
 
-LINKS_S = 0.5
+NVLINK_POLL_S = 0.5
 
-UNDO_S = 20.0
+UNDO_TIMEOUT_S = 20.0
 """The timeout for destroying a MIG instance, or asking whether a GPU is usable. The GPU then counts as hanging."""
 
 
@@ -55,7 +55,7 @@ class StandingByError(RuntimeError):
     """The driver is in stand-by, because another program may serve the node's GPUs. The message has the remedy."""
 
 
-EXPECTED = (
+EXPECTED_ERRORS = (
     checkpoints.CheckpointError,
     allocated_claims.ClaimError,
     host_files.HostFileError,
@@ -68,7 +68,7 @@ EXPECTED = (
 """The errors that are reported for a single claim. Any other exception is a bug in the driver."""
 
 
-class Claims(Protocol):
+class ClaimReader(Protocol):
     """The interface for reading ResourceClaims from the API server."""
 
     async def get(self, reference: allocated_claims.Reference) -> JsonObject:
@@ -82,37 +82,37 @@ class Claims(Protocol):
             The API server did not answer.
         """
 
-    async def allocated(self) -> list[JsonObject]:
+    async def list_allocated_claims(self) -> list[JsonObject]:
         """Return all claims that are allocated and reserved for a pod; raises `UnreachableError`."""
 
-    async def of_pod(self, namespace: str, pod: str) -> frozenset[str]:
+    async def claim_names_of_pod(self, namespace: str, pod: str) -> frozenset[str]:
         """Return the names of a pod's claims, or an empty set if the pod does not exist.
 
         May raise `UnreachableError`.
         """
 
 
-class Machine(Protocol):
+class TopologySource(Protocol):
     """The interface for getting the node's current devices."""
 
     def current(self) -> nodes.NodeTopology:
         """Return the node's current devices. Raise `HardwareError` if they have not been discovered yet."""
 
 
-async def _unknown() -> None:
+async def _claims_in_use_unknown() -> None:
     """Return None, because it is unknown which claims are in use. This is the default for `Collaborators`."""
 
 
-async def _unchanged() -> None:
+async def _skip_rediscovery() -> None:
     """Do nothing. This is the default for `Collaborators`."""
 
 
-async def _shared_channel(namespace: str, count: int) -> int:
+async def _default_imex_channel(namespace: str, count: int) -> int:
     """Give all namespaces the same IMEX channel."""
     return 0
 
 
-async def _uncontested() -> ownership.Ownership:
+async def _default_ownership() -> ownership.Ownership:
     """Return the ownership decision for a node on which no other program manages the GPUs."""
     return ownership.Ownership()
 
@@ -152,20 +152,20 @@ class Collaborators:
     hardware: mig_instances.Hardware
     daemons: mps_daemons.Daemons
     programs: driver_programs.Programs
-    machine: Machine
-    claims: Claims
+    machine: TopologySource
+    claims: ClaimReader
     dynamic_mig: bool = True
-    in_use: Callable[[], Awaitable[Collection[tuple[str, str]] | None]] = _unknown
-    decision: Callable[[], Awaitable[ownership.Ownership]] = _uncontested
-    rediscover: Callable[[], Awaitable[None]] = _unchanged
+    in_use: Callable[[], Awaitable[Collection[tuple[str, str]] | None]] = _claims_in_use_unknown
+    decision: Callable[[], Awaitable[ownership.Ownership]] = _default_ownership
+    rediscover: Callable[[], Awaitable[None]] = _skip_rediscovery
     released: Callable[[], bool] = lambda: False
     warn: Callable[[str, str], None] = lambda reason, message: None
     checks: unusable_gpus.Checks = lambda gpus, modprobe_failed: ()
     user_namespace_claims: Callable[[], frozenset[tuple[str, str]]] = frozenset
-    imex_channel: Callable[[str, int], Awaitable[int]] = _shared_channel
+    imex_channel: Callable[[str, int], Awaitable[int]] = _default_imex_channel
 
     @property
-    def unfinished(self) -> unfinished_gpus.UnfinishedGpus:
+    def gpus_needing_cleanup(self) -> unfinished_gpus.UnfinishedGpus:
         """The on-disk list of GPUs whose settings still have to be restored. It is stored next to the checkpoint."""
         return unfinished_gpus.UnfinishedGpus(self.store.path.parent / unfinished_gpus.FOLDER, self.programs)
 
@@ -189,11 +189,11 @@ class ClaimOwner:
         self._closed = True
         await self._threads.close()
 
-    async def in_thread[T](self, call: Callable[..., T], *args: Any) -> T:
+    async def run_in_hardware_thread[T](self, call: Callable[..., T], *args: Any) -> T:
         """Run a blocking call into the GPU driver or its files in a hardware thread, and return its result."""
         return await asyncio.get_running_loop().run_in_executor(self._threads, call, *args)
 
-    async def wanted(self, reference: allocated_claims.Reference) -> allocated_claims.ResourceClaim | None:
+    async def fetch_claim(self, reference: allocated_claims.Reference) -> allocated_claims.ResourceClaim | None:
         """Read a ResourceClaim from the API server.
 
         Return None if that is unreachable but the claim is already prepared.
@@ -210,7 +210,7 @@ class ClaimOwner:
             raise
         return allocated_claims.read(obj, reference, self.parts.driver)
 
-    def may_have_gpus(self, wanted: allocated_claims.ResourceClaim | None) -> bool:
+    def claim_may_have_gpus(self, wanted: allocated_claims.ResourceClaim | None) -> bool:
         """Return whether a claim has GPUs or parts of GPUs.
 
         Return True if the claim or the node's devices are unknown.
@@ -223,7 +223,9 @@ class ClaimOwner:
         others |= {other.device_name for other in machine.accelerators}
         return wanted is None or any(result.device not in others for result in wanted.results)
 
-    async def company(self, wanted: allocated_claims.ResourceClaim) -> list[prepared_claims.Claim]:
+    async def find_other_gpu_claims_of_pods(
+        self, wanted: allocated_claims.ResourceClaim
+    ) -> list[prepared_claims.Claim]:
         """Return the other prepared GPU claims of the pods that use this claim.
 
         Raises
@@ -232,22 +234,22 @@ class ClaimOwner:
             The other claims of its pods are not known.
         """
         reference = wanted.reference
-        if wanted.pods is None or len(wanted.pods) > MAX_PODS:
+        if wanted.pods is None or len(wanted.pods) > MAX_PODS_PER_CLAIM:
             raise UnreachableError(f"{reference}: not every pod that uses it is known")
         others = [
             entry
             for entry in self.parts.store.read().claims.values()
             if (entry.namespace == reference.namespace and entry.name != reference.name)
-            if any(held.gpu_uuid for held in entry.devices)
+            if any(device.gpu_uuid for device in entry.devices)
         ]
         if not others:
             return []
         claims = self.parts.claims
-        used = await asyncio.gather(*(claims.of_pod(reference.namespace, pod) for pod in wanted.pods))
+        used = await asyncio.gather(*(claims.claim_names_of_pod(reference.namespace, pod) for pod in wanted.pods))
         names = frozenset[str]().union(*used)
         return [entry for entry in others if entry.name in names]
 
-    async def leave_order(self, uid: ClaimUid) -> None:
+    async def disable_gpu_ordering(self, uid: ClaimUid) -> None:
         """Stop setting the order in which new containers see the GPUs of a prepared claim.
 
         Raises the errors of `prepare`. The claim's files are checked even if its record already has no order, because
@@ -260,11 +262,11 @@ class ClaimOwner:
                 return
             left = replace(entry, ordered=False)
             if entry.phase is not prepared_claims.Phase.COMPLETED:
-                await self._record(left)
+                await self._save_to_checkpoint(left)
                 return
             machine = parts.machine.current()
             async with parts.locks.devices(entry.locks):
-                await self._bring_about(left, machine)
+                await self._reconcile_claim(left, machine)
 
     async def prepare(
         self,
@@ -295,32 +297,32 @@ class ClaimOwner:
         parts = self.parts
         async with parts.locks.claim(reference.uid):
             entry = parts.store.read().claims.get(reference.uid)
-            if entry is not None and wanted is not None and not preparation.same_devices(entry, wanted):
+            if entry is not None and wanted is not None and not preparation.record_matches_allocation(entry, wanted):
                 log.warning("the claim was allocated again without an unprepare", claim=str(reference))
                 async with parts.locks.devices(entry.locks):
-                    await self._release(entry)
+                    await self._tear_down_claim(entry)
                 entry = None
             if entry is None and not rebuilt and (decision := await parts.decision()).stands_by:
                 raise StandingByError(decision.message)  # the devices may not even be known
             machine = parts.machine.current()
-            if entry is not None and wanted is not None and preparation.is_replaced(entry, machine):
+            if entry is not None and wanted is not None and preparation.has_replaced_gpu(entry, machine):
                 log.warning("a GPU of the claim was replaced; its pods get the new one", claim=str(reference))
                 async with parts.locks.devices(entry.locks):
-                    await self._release(entry)
+                    await self._tear_down_claim(entry)
                 entry = None
             if entry is None:
                 if wanted is None:
                     raise UnreachableError(
                         f"{reference}: the API server cannot be reached, and the claim is not prepared yet"
                     )
-                entry = await self._new_entry(wanted, machine, alone=alone, rebuilt=rebuilt)
-                if entry.mps is not None or any(held.time_slices is not None for held in entry.devices):
+                entry = await self._create_claim_record(wanted, machine, alone=alone, rebuilt=rebuilt)
+                if entry.mps is not None or any(device.time_slices is not None for device in entry.devices):
                     await asyncio.to_thread(driver_programs.refuse_missing, parts.programs, mps=entry.mps is not None)
-            preparation.refuse_missing(entry, machine)
+            preparation.raise_if_device_missing(entry, machine)
             async with parts.locks.devices(entry.locks):
-                return await self._bring_about(entry, machine)
+                return await self._reconcile_claim(entry, machine)
 
-    async def _new_entry(
+    async def _create_claim_record(
         self, wanted: allocated_claims.ResourceClaim, machine: nodes.NodeTopology, *, alone: bool, rebuilt: bool
     ) -> prepared_claims.Claim:
         """Check that a new claim can be prepared, assign its IMEX channel, and return its record.
@@ -328,14 +330,14 @@ class ClaimOwner:
         If the claim has a CDI file, it had a record before, perhaps from an earlier release, and the checks are
         skipped.
         """
-        entry = preparation.decide(wanted, machine, self.parts.store.read(), alone=alone)
+        entry = preparation.build_claim_record(wanted, machine, self.parts.store.read(), alone=alone)
         had_record = rebuilt and entry.uid in self.parts.cdi.claims()
         has_channel = self.parts.container.has_imex_channel(entry, machine)
         if not had_record:
-            preparation.refuse_mig_among_several(entry)
+            preparation.raise_if_multi_gpu_claim_has_mig(entry)
             await self.unusable.refuse(entry, machine)
             spans_nodes = wanted.place is not None and wanted.place.size > 1 and not wanted.single_node
-            if spans_nodes and has_channel and (why := await self._imex_problem()):
+            if spans_nodes and has_channel and (why := await self._check_imex_and_warn()):
                 raise preparation.DeviceError(why)
         if had_record and (await self.parts.decision()).stands_by:
             entry = replace(entry, phase=prepared_claims.Phase.COMPLETED)
@@ -344,83 +346,91 @@ class ClaimOwner:
             channel = await self.parts.imex_channel(entry.namespace, self.parts.container.files.imex_channel_count())
         return replace(entry, rebuilt=rebuilt, mig_recorded=not had_record, imex_channel=channel)
 
-    async def lacks(self, machine: nodes.NodeTopology) -> tuple[str, ...]:
+    async def check_for_missing_programs(self, machine: nodes.NodeTopology) -> tuple[str, ...]:
         """Return the missing host programs that some claims need, and warn if IMEX is not ready.
 
         Raises one of `EXPECTED_ERRORS`.
         """
         missing = await asyncio.to_thread(driver_programs.missing, self.parts.programs, mps=True)
-        if await asyncio.to_thread(self.parts.container.needs_imex, machine) and await self._imex_problem():
+        if await asyncio.to_thread(self.parts.container.needs_imex, machine) and await self._check_imex_and_warn():
             missing.append(nodes.IMEX)
         return tuple(missing)
 
-    async def _imex_problem(self) -> str:
+    async def _check_imex_and_warn(self) -> str:
         """Return why an IMEX channel would not work, or "" if it would. A problem is also reported as a warning."""
         if problem := await imex_daemons.problem(self.parts.container.files.root, self.parts.programs):
             problem += f", so NCCL can't use NVLink between nodes; {imex_daemons.REMEDY}"
             self.parts.warn(event_reasons.IMEX_NOT_READY, problem)
         return problem
 
-    async def restore(self, uid: ClaimUid) -> prepared_claims.Claim | None:
+    async def restore_prepared_claim(self, uid: ClaimUid) -> prepared_claims.Claim | None:
         """Set up a claim again that the checkpoint lists as prepared, from local state only.
 
         Raises the errors of `prepare`. Returns the claim's record, or None if the claim is not completely prepared or
         one of its GPUs was replaced.
         """
         parts = self.parts
-        if not _is_completed(parts.store.read(), uid):
+        if not _is_claim_prepared(parts.store.read(), uid):
             return None  # another instance may be at work on it, and a start must not wait for its hardware
         async with parts.locks.claim(uid):
-            if not _is_completed(parts.store.read(), uid):
+            if not _is_claim_prepared(parts.store.read(), uid):
                 return None
             entry = parts.store.read().claims[uid]
             machine = parts.machine.current()
-            if preparation.is_replaced(entry, machine):
+            if preparation.has_replaced_gpu(entry, machine):
                 return None  # The kubelet calls again for pods that restart, and the claim itself is needed then.
-            preparation.refuse_missing(entry, machine)
+            preparation.raise_if_device_missing(entry, machine)
             async with parts.locks.devices(entry.locks):
-                return await self._bring_about(entry, machine)
+                return await self._reconcile_claim(entry, machine)
 
-    async def _bring_about(self, entry: prepared_claims.Claim, machine: nodes.NodeTopology) -> prepared_claims.Claim:
+    async def _reconcile_claim(
+        self, entry: prepared_claims.Claim, machine: nodes.NodeTopology
+    ) -> prepared_claims.Claim:
         """Make the hardware, the checkpoint and the files match a claim's record. The caller has locked its devices."""
         decision = await self.parts.decision()
         if not decision.stands_by:
-            await self.unusable.make_nodes(sorted({held.pci_bus_id for held in entry.devices if held.gpu_uuid}))
-            machine = await self._in_mode(entry, machine)
-        made = await (self._confirmed(entry, decision) if decision.stands_by else self._made(entry, decision))
+            await self.unusable.make_nodes(sorted({device.pci_bus_id for device in entry.devices if device.gpu_uuid}))
+            machine = await self._ensure_mig_modes(entry, machine)
+        made = await (
+            self._confirm_in_standby(entry, decision) if decision.stands_by else self._set_up_devices(entry, decision)
+        )
         if made != self.parts.store.read().claims.get(entry.uid):
-            await self._record(made)
-        await self.in_thread(self._write_files, made, machine)
+            await self._save_to_checkpoint(made)
+        await self.run_in_hardware_thread(self._write_files, made, machine)
         return made
 
-    async def _in_mode(self, entry: prepared_claims.Claim, machine: nodes.NodeTopology) -> nodes.NodeTopology:
+    async def _ensure_mig_modes(self, entry: prepared_claims.Claim, machine: nodes.NodeTopology) -> nodes.NodeTopology:
         """Switch a claim's GPUs to the MIG mode that it needs, and return the node's devices after the switch."""
         for gpu, on in mode_owner.needed(entry, machine):
-            if await self.in_thread(self.modes.differs, gpu, on):
-                await self.clean(gpu.uuid)
-                await self.in_thread(self.modes.switch_for, entry, gpu, on)
-                self._note_mode(gpu, f"{'on' if on else 'off'} for {entry.reference}")
+            if await self.run_in_hardware_thread(self.modes.differs, gpu, on):
+                await self.clean_up_gpu(gpu.uuid)
+                await self.run_in_hardware_thread(self.modes.switch_for, entry, gpu, on)
+                self._report_mig_mode_change(gpu, f"{'on' if on else 'off'} for {entry.reference}")
             if gpu.mig_enabled != on and not gpu.mig_on_demand:  # restored, and still published in the other mode
                 with contextlib.suppress(TimeoutError):
-                    await asyncio.wait_for(self.parts.rediscover(), UNDO_S)
+                    await asyncio.wait_for(self.parts.rediscover(), UNDO_TIMEOUT_S)
                 machine = self.parts.machine.current()
         for gpu in mode_owner.linked(entry, machine):
-            while entry.phase is prepared_claims.Phase.STARTED and await self.in_thread(self.modes.awaits_links, gpu):
-                await asyncio.sleep(LINKS_S)
+            while entry.phase is prepared_claims.Phase.STARTED and await self.run_in_hardware_thread(
+                self.modes.awaits_links, gpu
+            ):
+                await asyncio.sleep(NVLINK_POLL_S)
         return machine
 
-    async def switch_off_if_idle(self, gpu: devices.Gpu) -> None:
+    async def disable_mig_if_idle(self, gpu: devices.Gpu) -> None:
         """Turn MIG mode off on an on-demand GPU if nothing uses it.
 
         The caller has locked the GPU. May raise `HardwareError`.
         """
-        if await self.in_thread(self.modes.switch_off_if_idle, gpu):
-            self._note_mode(gpu, "off, because it has no partitions")
+        if await self.run_in_hardware_thread(self.modes.switch_off_if_idle, gpu):
+            self._report_mig_mode_change(gpu, "off, because it has no partitions")
 
-    def _note_mode(self, gpu: devices.Gpu, how: str) -> None:
+    def _report_mig_mode_change(self, gpu: devices.Gpu, how: str) -> None:
         self._note(event_reasons.MIG_MODE_CHANGED, f"{gpu.name} ({gpu.uuid}): MIG mode was switched {how}")
 
-    async def _confirmed(self, entry: prepared_claims.Claim, decision: ownership.Ownership) -> prepared_claims.Claim:
+    async def _confirm_in_standby(
+        self, entry: prepared_claims.Claim, decision: ownership.Ownership
+    ) -> prepared_claims.Claim:
         """In stand-by, check that a claim's devices are still set up, keep its MPS daemon, and return its record.
 
         Raise `StandingByError` if the hardware would have to be changed.
@@ -430,80 +440,84 @@ class ClaimOwner:
         if entry.phase is not prepared_claims.Phase.COMPLETED or (entry.mps and entry.uid not in parts.cdi.claims()):
             raise StandingByError(decision.message)
         devices = []
-        for held in entry.devices:
-            uuid = held.uuid
-            if held.partition is not None and not held.admin_access:
-                instance = await self.in_thread(mig_instances.find, parts.hardware, held.gpu_uuid, held.partition)
+        for device in entry.devices:
+            uuid = device.uuid
+            if device.partition is not None and not device.admin_access:
+                instance = await self.run_in_hardware_thread(
+                    mig_instances.find, parts.hardware, device.gpu_uuid, device.partition
+                )
                 if instance is None or not instance.uuid or uuid not in ("", instance.uuid):
-                    raise StandingByError(f"the MIG instance of {held.name} is gone, and {decision.message}")
+                    raise StandingByError(f"the MIG instance of {device.name} is gone, and {decision.message}")
                 uuid = instance.uuid
-            devices.append(replace(held, uuid=uuid))
+            devices.append(replace(device, uuid=uuid))
         if entry.mps is not None:
-            names = list(dict.fromkeys(held.uuid for held in devices if held.mps))
-            settings = preparation.daemon_settings(entry.mps, entry)
-            parts.daemons.keep(settings, names, _serve_many_users(parts.machine.current(), names))
+            names = list(dict.fromkeys(device.uuid for device in devices if device.mps))
+            settings = preparation.mps_daemon_settings(entry.mps, entry)
+            parts.daemons.keep(settings, names, _supports_multi_user_mps(parts.machine.current(), names))
         return replace(entry, devices=tuple(devices))
 
-    async def _made(self, entry: prepared_claims.Claim, decision: ownership.Ownership) -> prepared_claims.Claim:
+    async def _set_up_devices(
+        self, entry: prepared_claims.Claim, decision: ownership.Ownership
+    ) -> prepared_claims.Claim:
         """Set up the devices of a claim, and return its record in phase ``COMPLETED``."""
-        for gpu in sorted(self.parts.unfinished.gpus() & {held.gpu_uuid for held in entry.devices}):
-            await self.clean(gpu)
+        for gpu in sorted(self.parts.gpus_needing_cleanup.gpus() & {device.gpu_uuid for device in entry.devices}):
+            await self.clean_up_gpu(gpu)
         if self.parts.dynamic_mig and entry.mig_recorded:
-            await self.mig.refuse_foreign(entry, adopt=self._may_adopt(decision))
+            await self.mig.refuse_foreign(entry, adopt=self._may_adopt_mig_instances(decision))
         made = entry
-        if preparation.steps(entry):
+        if preparation.plan_prepare_steps(entry):
             if entry.phase is prepared_claims.Phase.STARTED:
-                await self._record(entry)
-            made = await self._change_hardware(entry)
+                await self._save_to_checkpoint(entry)
+            made = await self._apply_hardware_steps(entry)
             if entry.phase is prepared_claims.Phase.COMPLETED and made != entry:  # A reboot removed MIG devices.
                 made = replace(made, metadata_generation=entry.metadata_generation + 1)
         return replace(made, phase=prepared_claims.Phase.COMPLETED)
 
-    def _may_adopt(self, decision: ownership.Ownership) -> bool:
+    def _may_adopt_mig_instances(self, decision: ownership.Ownership) -> bool:
         return decision.adopts_mig_instances and not self.parts.store.read().rebuilding
 
-    async def _record(self, entry: prepared_claims.Claim) -> None:
+    async def _save_to_checkpoint(self, entry: prepared_claims.Claim) -> None:
         """Write a claim's record, or raise `DeviceError` if another claim has taken one of its devices in the meantime.
 
         That claim may have been prepared by another instance of the driver.
         """
 
         def add(checkpoint: prepared_claims.Checkpoint) -> prepared_claims.Checkpoint:
-            preparation.refuse_conflicts(entry, checkpoint)
+            preparation.raise_on_device_conflict(entry, checkpoint)
             return checkpoint.having(entry)
 
         await self.parts.store.change(add)
 
-    async def _change_hardware(self, entry: prepared_claims.Claim) -> prepared_claims.Claim:
+    async def _apply_hardware_steps(self, entry: prepared_claims.Claim) -> prepared_claims.Claim:
         """Run the steps that prepare a claim's hardware, and return its record with the UUIDs of its MIG devices."""
         uuids: dict[prepared_claims.Device, str] = {}
-        for step in preparation.steps(entry):
+        for step in preparation.plan_prepare_steps(entry):
             match step:
-                case preparation.EnsurePartition(held, place):
+                case preparation.EnsurePartition(device, place):
                     try:
-                        uuids[held] = await self._partition(held, place)
-                    except mig_instances.InTheWayError:  # left over
-                        await self.clean(held.gpu_uuid)
-                        uuids[held] = await self._partition(held, place)
+                        uuids[device] = await self._ensure_mig_instance(device, place)
+                    except mig_instances.SlicesOccupiedError:  # left over
+                        await self.clean_up_gpu(device.gpu_uuid)
+                        uuids[device] = await self._ensure_mig_instance(device, place)
                 case preparation.SetTimeSlices(gpu_uuid, interval):
                     await driver_programs.set_time_slices(self.parts.programs, gpu_uuid, interval)
                 case preparation.EnsureMps(settings, served):
-                    names = [uuids.get(held, held.uuid) for held in served]
-                    preparation.refuse_unknown_limits((uuid for uuid, _ in settings.pinned_mib_of), names)
-                    many = _serve_many_users(self.parts.machine.current(), names)
+                    names = [uuids.get(device, device.uuid) for device in served]
+                    preparation.validate_pinned_memory_limits((uuid for uuid, _ in settings.pinned_mib_of), names)
+                    many = _supports_multi_user_mps(self.parts.machine.current(), names)
                     await self.parts.daemons.ensure(settings, list(dict.fromkeys(names)), many)
             faultpoint.reach("hardware-changed")
-        devices = tuple(replace(held, uuid=uuids.get(held, held.uuid)) for held in entry.devices)
+        devices = tuple(replace(device, uuid=uuids.get(device, device.uuid)) for device in entry.devices)
         return replace(entry, devices=devices)
 
-    async def _partition(self, held: prepared_claims.Device, place: prepared_claims.Partition) -> str:
+    async def _ensure_mig_instance(self, device: prepared_claims.Device, place: prepared_claims.Partition) -> str:
         """Return the UUID of a device's MIG instance. With dynamic MIG, create the instance if it does not exist."""
         if self.parts.dynamic_mig:
-            return await self.mig.ensure(held, place)
-        instance = await self.in_thread(mig_instances.find, self.parts.hardware, held.gpu_uuid, place)
+            return await self.mig.ensure(device, place)
+        instance = await self.run_in_hardware_thread(mig_instances.find, self.parts.hardware, device.gpu_uuid, place)
         if instance is None or not instance.uuid:
             raise preparation.DeviceError(
-                f"device {held.pool}/{held.name}: its MIG instance does not exist, and dynamic MIG is off; create it with"
+                f"device {device.pool}/{device.name}: its MIG instance does not exist, and dynamic MIG is off; create it with"
                 f" nvidia-smi mig -cgi {place.profile_id}:{place.start} -C"
             )
         return instance.uuid
@@ -528,18 +542,18 @@ class ClaimOwner:
         async with parts.locks.claim(uid):
             entry = parts.store.read().claims.get(uid)
             if entry is None:
-                await asyncio.to_thread(self.remove_files, uid)
+                await asyncio.to_thread(self.remove_claim_files, uid)
                 return
             async with parts.locks.devices(entry.locks):
-                await self._release(entry)
+                await self._tear_down_claim(entry)
 
-    async def _release(self, entry: prepared_claims.Claim) -> None:
+    async def _tear_down_claim(self, entry: prepared_claims.Claim) -> None:
         """Undo a claim's hardware changes, and remove its files and its checkpoint record.
 
         The caller has locked its devices, or no other claim uses them.
         """
         store = self.parts.store
-        steps = preparation.undo(entry, store.read())
+        steps = preparation.plan_unprepare_steps(entry, store.read())
         if steps:
             if self.parts.dynamic_mig:
                 self.mig.record_earlier(entry)
@@ -547,67 +561,71 @@ class ClaimOwner:
                 started = replace(entry, phase=prepared_claims.Phase.STARTED)
                 await store.change(lambda checkpoint: checkpoint.having(started))
             for step in steps:
-                await self._undo(entry, step)
-        await asyncio.to_thread(self.remove_files, entry.uid)
+                await self._run_or_defer_undo_step(entry, step)
+        await asyncio.to_thread(self.remove_claim_files, entry.uid)
         await store.change(lambda checkpoint: checkpoint.lacking(entry.uid))
 
-    async def _undo(self, entry: prepared_claims.Claim, step: Step) -> None:
+    async def _run_or_defer_undo_step(self, entry: prepared_claims.Claim, step: Step) -> None:
         """Run one step of an unprepare.
 
         If it fails on an unusable GPU, record it for later, so that the pods can terminate.
         """
         try:
-            await self._undone(entry, step)
+            await self._run_undo_step(entry, step)
         except (mig_instances.HardwareError, driver_programs.SharingError, TimeoutError) as error:
-            gpus = _gpus(step)
-            unusable = [gpu for gpu in gpus if not await self._is_usable(gpu)]
-            if isinstance(error, driver_programs.SharingError) and await self._lacks_programs():
+            gpus = _gpu_uuids_of_step(step)
+            unusable = [gpu for gpu in gpus if not await self._is_gpu_usable(gpu)]
+            if isinstance(error, driver_programs.SharingError) and await self._are_driver_programs_missing():
                 unusable = gpus
             if not unusable:
                 raise
             log.warning("a GPU that cannot be used is unprepared without a clean-up", gpus=unusable, error=str(error))
             match step:
                 case preparation.DestroyPartition():
-                    self.parts.unfinished.add(gpus[0])
+                    self.parts.gpus_needing_cleanup.add(gpus[0])
                 case preparation.SetTimeSlices():
-                    self.parts.unfinished.add(gpus[0], unfinished_gpus.SLICES)
+                    self.parts.gpus_needing_cleanup.add(gpus[0], unfinished_gpus.SLICES)
                 case preparation.StopMps(daemon, _):
                     for gpu in gpus:
-                        self.parts.unfinished.add(gpu, unfinished_gpus.MODE)
+                        self.parts.gpus_needing_cleanup.add(gpu, unfinished_gpus.MODE)
                     try:
                         await self.parts.daemons.stop(daemon, unusable)
                     except driver_programs.SharingError as stays:
                         log.warning("an MPS control daemon is left to the next sweep", daemon=daemon, error=str(stays))
 
-    async def _undone(self, entry: prepared_claims.Claim, step: Step) -> None:
+    async def _run_undo_step(self, entry: prepared_claims.Claim, step: Step) -> None:
         """Run one step of an unprepare: destroy a MIG instance, reset the time slices, or stop an MPS daemon."""
         match step:
-            case preparation.DestroyPartition(held, place):
+            case preparation.DestroyPartition(device, place):
                 if self.parts.dynamic_mig:
-                    async with asyncio.timeout(UNDO_S):
-                        await self.mig.release(entry, held.gpu_uuid, place)
+                    async with asyncio.timeout(UNDO_TIMEOUT_S):
+                        await self.mig.release(entry, device.gpu_uuid, place)
             case preparation.SetTimeSlices(gpu_uuid, interval):
                 await driver_programs.set_time_slices(self.parts.programs, gpu_uuid, interval)
             case preparation.StopMps(daemon, _):
                 await self.parts.daemons.stop(daemon)
 
-    async def _is_usable(self, gpu_uuid: str) -> bool:
+    async def _is_gpu_usable(self, gpu_uuid: str) -> bool:
         """Return whether retrying a step on a GPU can succeed, which it cannot if the GPU is missing or needs a reset.
 
         It also cannot without a GPU driver: the GPU Operator installs one only after the pods with GPUs have
         terminated.
         """
         try:
-            async with asyncio.timeout(UNDO_S):
-                return await self.in_thread(self.parts.hardware.is_usable, gpu_uuid)
+            async with asyncio.timeout(UNDO_TIMEOUT_S):
+                return await self.run_in_hardware_thread(self.parts.hardware.is_usable, gpu_uuid)
         except TimeoutError, mig_instances.HardwareError:
             return False
 
-    async def _lacks_programs(self) -> bool:
+    async def _are_driver_programs_missing(self) -> bool:
         """Return whether the GPU driver's programs are missing, for example while its container is being replaced."""
-        return bool(await self.in_thread(functools.partial(driver_programs.missing, self.parts.programs, mps=False)))
+        return bool(
+            await self.run_in_hardware_thread(
+                functools.partial(driver_programs.missing, self.parts.programs, mps=False)
+            )
+        )
 
-    async def clean(self, gpu_uuid: str) -> None:
+    async def clean_up_gpu(self, gpu_uuid: str) -> None:
         """Remove this driver's unclaimed MIG instances from a GPU, and finish deferred undo steps.
 
         The caller has locked it.
@@ -623,60 +641,62 @@ class ClaimOwner:
             return
         if parts.dynamic_mig:
             await self.mig.clean(gpu_uuid, adopt=decision.adopts_mig_instances)
-        if gpu_uuid in parts.unfinished.gpus():
-            await parts.unfinished.finish(gpu_uuid)
+        if gpu_uuid in parts.gpus_needing_cleanup.gpus():
+            await parts.gpus_needing_cleanup.finish(gpu_uuid)
 
-    async def foreign_instances(self, gpu_uuid: str) -> Sequence[mig_instances.Instance]:
+    async def list_foreign_mig_instances(self, gpu_uuid: str) -> Sequence[mig_instances.Instance]:
         """Return the MIG instances that others have created on a GPU, and that claims can't use.
 
         Without dynamic MIG there are none, because claims then use the instances that the administrator has created.
         """
-        self._refuse_closed()
+        self._raise_if_gpus_closed()
         return await self.mig.foreign(gpu_uuid) if self.parts.dynamic_mig else ()
 
-    async def static_instances(self, gpu_uuid: str) -> Sequence[mig_instances.Instance]:
+    async def list_static_mig_instances(self, gpu_uuid: str) -> Sequence[mig_instances.Instance]:
         """Return the MIG instances that claims can use without dynamic MIG.
 
         Those of prepared claims count even if a reboot has removed them, because the administrator may restore them.
         """
-        self._refuse_closed()
-        listed = await self.in_thread(self.parts.hardware.instances, gpu_uuid)
-        held = (each for entry in self.parts.store.read().claims.values() for each in entry.devices)
-        places = (each.partition for each in held if each.partition and each.gpu_uuid == gpu_uuid and each.uuid)
+        self._raise_if_gpus_closed()
+        listed = await self.run_in_hardware_thread(self.parts.hardware.instances, gpu_uuid)
+        claimed_devices = (each for entry in self.parts.store.read().claims.values() for each in entry.devices)
+        places = (
+            each.partition for each in claimed_devices if each.partition and each.gpu_uuid == gpu_uuid and each.uuid
+        )
         return [
             *(instance for instance in listed if instance.uuid),
             *(mig_instances.Instance(gpu_uuid, place.profile_id, place.start, place.size, -1) for place in places),
         ]
 
-    def _refuse_closed(self) -> None:
+    def _raise_if_gpus_closed(self) -> None:
         """Raise `HardwareError` if the driver is stopping, or has released the GPUs for an administrator."""
         if self._closed:
             raise mig_instances.HardwareError("the driver is stopping")
         if self.parts.released():
             raise mig_instances.HardwareError("the GPUs are released")
 
-    def remove_files(self, uid: ClaimUid) -> None:
+    def remove_claim_files(self, uid: ClaimUid) -> None:
         """Remove the CDI file and the device metadata that were written for a claim's containers."""
         self.parts.cdi.remove(uid)
         self.parts.metadata.remove(uid)
 
 
-def _gpus(step: Step) -> list[str]:
+def _gpu_uuids_of_step(step: Step) -> list[str]:
     """Return the UUIDs of the GPUs that a step of an unprepare changes."""
     match step:
-        case preparation.DestroyPartition(held, _):
-            return [held.gpu_uuid]
+        case preparation.DestroyPartition(device, _):
+            return [device.gpu_uuid]
         case preparation.SetTimeSlices(gpu_uuid, _):
             return [gpu_uuid]
         case preparation.StopMps(_, served):
-            return list(dict.fromkeys(held.gpu_uuid for held in served))
+            return list(dict.fromkeys(device.gpu_uuid for device in served))
     return []
 
 
-def _is_completed(checkpoint: prepared_claims.Checkpoint, uid: ClaimUid) -> bool:
+def _is_claim_prepared(checkpoint: prepared_claims.Checkpoint, uid: ClaimUid) -> bool:
     return uid in checkpoint.claims and checkpoint.claims[uid].phase is prepared_claims.Phase.COMPLETED
 
 
-def _serve_many_users(machine: nodes.NodeTopology, uuids: Collection[str]) -> bool:
+def _supports_multi_user_mps(machine: nodes.NodeTopology, uuids: Collection[str]) -> bool:
     """Return whether MPS can serve different users on these devices at once: GPUs from Volta on can, and so can partitions."""
     return not any(gpu.model.is_older_than(devices.VOLTA) for gpu in machine.gpus if gpu.uuid in uuids)

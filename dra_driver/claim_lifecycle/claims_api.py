@@ -61,7 +61,7 @@ async def asked(what: str, request: Awaitable[Any], limit_s: float | None = None
 
 
 class ApiClaims:
-    """Implements `claim_owner.Claims`. Given a `pool`, it lists only the claims with a device of that pool."""
+    """Implements `claim_owner.ClaimReader`. Given a `pool`, it lists only the claims with a device of that pool."""
 
     def __init__(self, api: client.Client, pool: str = "") -> None:
         self._api, self._pool = api, pool
@@ -70,7 +70,7 @@ class ApiClaims:
         claim: JsonObject = await asked(str(reference), self._api.get(path(reference)))
         return claim
 
-    async def allocated(self) -> list[JsonObject]:
+    async def list_allocated_claims(self) -> list[JsonObject]:
         items, _ = await asked("list of claims", self._api.projected(f"{GROUP}/resourceclaims", self._in_use), LIST_S)
         return list(items)
 
@@ -81,7 +81,7 @@ class ApiClaims:
         rows = (status["allocation"].get("devices") or {}).get("results") or ()
         return claim if not self._pool or any(row.get("pool") == self._pool for row in rows) else None
 
-    async def of_pod(self, namespace: str, pod: str) -> frozenset[str]:
+    async def claim_names_of_pod(self, namespace: str, pod: str) -> frozenset[str]:
         path = f"/api/v1/namespaces/{namespace}/pods/{pod}"
         try:
             obj = await asked(f"pod {namespace}/{pod}", self._api.get(path))
@@ -128,9 +128,9 @@ def status(entry: Outcome, driver: str, machine: nodes.NodeTopology, now: str) -
         rows = [_row(driver, each.pool, each.device, each.share_id, condition) for each in entry.results]
     else:
         condition |= {"status": "True", "reason": "Prepared", "message": f"prepared on node {machine.name}"}
-        rows = [_row(driver, held.pool, held.name, held.share_id, condition) for held in entry.devices]
-        for row, held, ids in zip(rows, entry.devices, cdi_files.ids(entry, driver), strict=True):
-            data = _data(held, machine) | {"cdiDevices": ids}
+        rows = [_row(driver, device.pool, device.name, device.share_id, condition) for device in entry.devices]
+        for row, device, ids in zip(rows, entry.devices, cdi_files.ids(entry, driver), strict=True):
+            data = _data(device, machine) | {"cdiDevices": ids}
             if len(orjson.dumps(data)) <= MAX_DATA:
                 row["data"] = data
     return {
@@ -147,20 +147,20 @@ def _row(driver: str, pool: str, device: str, share_id: str, condition: Mapping[
     return {"driver": driver, "pool": pool, "device": device, **share, "conditions": [dict(condition)]}
 
 
-def _data(held: prepared_claims.Device, machine: nodes.NodeTopology) -> dict[str, Any]:
+def _data(device: prepared_claims.Device, machine: nodes.NodeTopology) -> dict[str, Any]:
     """Return facts about a device for people and for other programs."""
-    data: dict[str, Any] = {"kind": held.kind.value}
-    for name, value in (("uuid", held.uuid), ("pciBusID", held.pci_bus_id)):
+    data: dict[str, Any] = {"kind": device.kind.value}
+    for name, value in (("uuid", device.uuid), ("pciBusID", device.pci_bus_id)):
         if value:
             data[name] = value
-    if held.partition is not None:
-        place = held.partition
-        data |= {"parentUUID": held.gpu_uuid, "profile": place.profile}
+    if device.partition is not None:
+        place = device.partition
+        data |= {"parentUUID": device.gpu_uuid, "profile": place.profile}
         data["placement"] = {"start": place.start, "size": place.size}
-    elif held.gpu_uuid:
-        data["nvlinkPeers"] = _peers(held.gpu_uuid, machine)
-    if held.is_share:
-        data["milli"] = held.milli
+    elif device.gpu_uuid:
+        data["nvlinkPeers"] = _peers(device.gpu_uuid, machine)
+    if device.is_share:
+        data["milli"] = device.milli
     return data
 
 
@@ -209,7 +209,9 @@ class StatusWriter:
     A write that fails is tried again after others, for as long as the claim is prepared.
     """
 
-    def __init__(self, api: client.Client, driver: str, machine: claim_owner.Machine, pause_s: float = PAUSE_S) -> None:
+    def __init__(
+        self, api: client.Client, driver: str, machine: claim_owner.TopologySource, pause_s: float = PAUSE_S
+    ) -> None:
         self._api = api
         self._driver = driver
         self._machine = machine
@@ -252,7 +254,7 @@ class StatusWriter:
             try:
                 await self._write(entry)
             except allocated_claims.ClaimError as gone:
-                log.debug("the status of a claim is not needed", claim=str(entry.reference), why=str(gone))
+                log.debug("the status of a claim is not needed", claim=str(entry.reference), why=str(claim_error))
             except (claim_owner.UnreachableError, mig_instances.HardwareError) as error:
                 self._try_again(entry, error)
             else:

@@ -48,7 +48,7 @@ class LastingConditions:
         """
         try:
             await work
-        except claim_owner.EXPECTED as error:
+        except claim_owner.EXPECTED_ERRORS as error:
             self.begin(what, reason, text.replace("{}", str(error) or type(error).__name__))
             return False
         self.end(what)

@@ -61,7 +61,7 @@ class MigOwner:
         own = self._own()  # before and after the listing, during which a claim may come or go
         listed = await self._instances(gpu_uuid)
         own |= self._own()
-        used = {held.uuid for entry in self._store.read().claims.values() for held in entry.devices if held.uuid}
+        used = {device.uuid for entry in self._store.read().claims.values() for device in entry.devices if device.uuid}
         return [
             instance
             for instance in listed
@@ -70,26 +70,26 @@ class MigOwner:
 
     async def refuse_foreign(self, entry: prepared_claims.Claim, *, adopt: bool) -> None:
         """Raise `DeviceError` if a foreign instance overlaps a device of a claim; with `adopt`, remove it instead."""
-        for held in mig_records.of_claim(entry).values():
-            for instance in await self.foreign(held.gpu_uuid):
-                if held.partition is None or not mig_instances.overlaps(instance, held.partition):
+        for device in mig_records.of_claim(entry).values():
+            for instance in await self.foreign(device.gpu_uuid):
+                if device.partition is None or not mig_instances.overlaps(instance, device.partition):
                     continue
                 if not adopt:
                     raise preparation.DeviceError(
-                        f"device {held.pool}/{held.name}: {instance} occupies its slices, and Muster did not create "
+                        f"device {device.pool}/{device.name}: {instance} occupies its slices, and Muster did not create "
                         f"it; {FOREIGN_REMEDY}"
                     )
                 await self._remove(instance, f"the node has the annotation {ownership.ADOPT_MIG_INSTANCES}")
 
-    async def ensure(self, held: prepared_claims.Device, place: prepared_claims.Partition) -> str:
+    async def ensure(self, device: prepared_claims.Device, place: prepared_claims.Partition) -> str:
         """Return the UUID of the MIG device at a placement, which is created if need be; errors as `mig_instances.ensure`."""
-        return await self._in_thread(self._partition, held, place)
+        return await self._in_thread(self._partition, device, place)
 
-    def _partition(self, held: prepared_claims.Device, place: prepared_claims.Partition) -> str:
-        placement = mig_records.Placement(held.gpu_uuid, place.profile_id, place.start)
-        instance = mig_instances.ensure(self._hardware, held.gpu_uuid, place, lambda: self.records.add(placement))
+    def _partition(self, device: prepared_claims.Device, place: prepared_claims.Partition) -> str:
+        placement = mig_records.Placement(device.gpu_uuid, place.profile_id, place.start)
+        instance = mig_instances.ensure(self._hardware, device.gpu_uuid, place, lambda: self.records.add(placement))
         # A node that is itself a container gets a new boot ID while its GPUs keep their instances.
-        if instance.uuid == held.uuid:
+        if instance.uuid == device.uuid:
             self.records.add(placement)
         return instance.uuid
 

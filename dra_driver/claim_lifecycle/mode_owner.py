@@ -23,7 +23,7 @@ STUCK_S = 900.0
 
 def needed(entry: prepared_claims.Claim, machine: nodes.NodeTopology) -> Iterator[tuple[devices.Gpu, bool]]:
     """Yield the GPUs of a claim that may be in the wrong mode, and whether the claim needs MIG mode on each."""
-    modes = {held.gpu_uuid: held.partition is not None for held in entry.devices if not held.admin_access}
+    modes = {device.gpu_uuid: device.partition is not None for device in entry.devices if not device.admin_access}
     for gpu in machine.gpus:
         if gpu.uuid in modes and (modes[gpu.uuid] or gpu.mig_enabled):
             yield gpu, modes[gpu.uuid]
@@ -60,7 +60,7 @@ class ModeOwner:
     def switch_for(self, entry: prepared_claims.Claim, gpu: devices.Gpu, on: bool) -> None:
         """Give a GPU the mode that a claim needs; raises `DeviceError` or `HardwareError`."""
         checkpoint = self._store.read()
-        preparation.refuse_conflicts(entry, checkpoint)
+        preparation.raise_on_device_conflict(entry, checkpoint)
         if not gpu.mig_on_demand and not (gpu.model.switches_mig_mode_without_reset and entry.uid in checkpoint.claims):
             raise preparation.DeviceError(
                 f"{gpu.name} is {'no longer' if on else 'now'} in MIG mode; run nvidia-smi -i {gpu.uuid} -mig {on:d}"
@@ -75,8 +75,10 @@ class ModeOwner:
 
     def switch_off_if_idle(self, gpu: devices.Gpu) -> bool:
         """End the MIG mode of an unused on-demand GPU, which hides its NVLinks; return whether it was switched."""
-        held = (each for entry in self._store.read().claims.values() for each in entry.devices)
-        if not gpu.mig_on_demand or any(each.gpu_uuid == gpu.uuid and not each.admin_access for each in held):
+        prepared_devices = (each for entry in self._store.read().claims.values() for each in entry.devices)
+        if not gpu.mig_on_demand or any(
+            each.gpu_uuid == gpu.uuid and not each.admin_access for each in prepared_devices
+        ):
             return False
         if not self.differs(gpu, False) or self._hardware.instances(gpu.uuid):
             return False

@@ -50,7 +50,9 @@ class Recovery:
         self._stood_by = False  # when the claims were restored last, so that their settings were not applied
         self._read_before = False
         self._failures = self._pause = 0  # of rebuilding
-        self._gone: set[ClaimUid] = set()  # prepared claims that the API server did not have at the last sweep
+        self._deleted_claims: set[ClaimUid] = (
+            set()
+        )  # prepared claims that the API server did not have at the last sweep
 
     async def start(self) -> bool:
         """Read the checkpoint, or set it aside, and make all prepared claims so again, as far as it is possible now.
@@ -133,7 +135,7 @@ class Recovery:
             return
         checkpoint = self.state.parts.store.read()
         files = self.state.parts.container.files
-        hooks = await self.state.in_thread(lambda: (files.hook(), replace(files, bundled=None).hook()))
+        hooks = await self.state.run_in_hardware_thread(lambda: (files.hook(), replace(files, bundled=None).hook()))
         stands_by = bool(checkpoint.claims) and (await self.state.parts.decision()).stands_by
         # No container can restart while it refers to a hook program that is gone.
         if self._left is None or hooks != self._hooks or (self._stood_by and not stands_by):
@@ -180,7 +182,7 @@ class Recovery:
 
     async def _restored(self, uid: ClaimUid) -> bool:
         async def restore() -> None:
-            entry = await self.state.restore(uid)
+            entry = await self.state.restore_prepared_claim(uid)
             if entry is not None:
                 self._prepared(entry)
 
@@ -194,11 +196,11 @@ class Recovery:
         Raises
         ------
         Exception
-            One of `claim_owner.EXPECTED`; to be called again.
+            One of `claim_owner.EXPECTED_ERRORS`; to be called again.
         """
         if not self.state.parts.store.read().rebuilding:
             return
-        objects = await self.state.parts.claims.allocated()
+        objects = await self.state.parts.claims.list_allocated_claims()
         # If two claims name one device, the one with a CDI file had it before.
         had = self.state.parts.cdi.claims()
         ours = self._ours(objects)
@@ -227,7 +229,7 @@ class Recovery:
 
     async def _taken_over(self, reference: allocated_claims.Reference) -> bool:
         async def take_over() -> None:
-            self._prepared(await self.state.prepare(reference, await self.state.wanted(reference), rebuilt=True))
+            self._prepared(await self.state.prepare(reference, await self.state.fetch_claim(reference), rebuilt=True))
 
         text = f"{reference}: {{}}"
         return await self.troubles.attempt(f"claim {reference.uid}", event_reasons.REBUILD_FAILED, take_over(), text)
@@ -243,7 +245,7 @@ class Recovery:
         await self._part("sweep of MPS control daemons", self._sweep_daemons)
         if await self._hardware() and not self.state.parts.released():
             parts = self.state.parts
-            unfinished = parts.unfinished.gpus()
+            unfinished = parts.gpus_needing_cleanup.gpus()
             for gpu in parts.machine.current().gpus:
                 if (gpu.mig_enabled and parts.dynamic_mig) or gpu.uuid in unfinished:
                     await self._part(f"sweep of GPU {gpu.uuid}", functools.partial(self._sweep_gpu, gpu))
@@ -263,7 +265,7 @@ class Recovery:
                     await self.state.parts.claims.get(entry.reference), entry.reference, self.state.parts.driver
                 )
             except allocated_claims.ClaimError as gone:
-                log.info("a half prepared claim is gone", claim=str(entry.reference), why=str(gone))
+                log.info("a half prepared claim is gone", claim=str(entry.reference), why=str(claim_error))
                 text = f"claim {entry.uid}: {{}}"
                 await self.troubles.attempt(
                     f"claim {entry.uid}", event_reasons.SWEEP_FAILED, self.state.unprepare(entry.uid), text
@@ -277,18 +279,18 @@ class Recovery:
 
         A pod that was deleted by force may still run. So a claim has to be gone at two sweeps, and no container may use it.
         """
-        before, self._gone = self._gone, set()
+        before, self._deleted_claims = self._deleted_claims, set()
         for entry in entries:
             try:
                 obj = await self.state.parts.claims.get(entry.reference)
                 if (obj.get("metadata") or {}).get("uid") != entry.uid:
-                    self._gone.add(entry.uid)
+                    self._deleted_claims.add(entry.uid)
             except allocated_claims.ClaimError:
-                self._gone.add(entry.uid)
+                self._deleted_claims.add(entry.uid)
             except claim_owner.UnreachableError as error:
                 log.info("prepared claims are not swept: the API server does not answer", error=str(error))
                 return
-        forgotten = [entry for entry in entries if entry.uid in self._gone & before]
+        forgotten = [entry for entry in entries if entry.uid in self._deleted_claims & before]
         used = await self.state.parts.in_use() if forgotten else ()
         for entry in forgotten:
             if used is not None and (entry.namespace, entry.name) not in used:
@@ -309,7 +311,7 @@ class Recovery:
                     continue
                 log.info("files of no prepared claim are removed", claim=uid)
                 try:
-                    await asyncio.to_thread(self.state.remove_files, uid)
+                    await asyncio.to_thread(self.state.remove_claim_files, uid)
                 except OSError as error:
                     failed.append(error)
         if failed:
@@ -337,8 +339,8 @@ class Recovery:
     async def _sweep_gpu(self, gpu: devices.Gpu) -> None:
         """Undo what no record asks for; with the GPU's lock held no record can be about to be written."""
         async with self.state.parts.locks.devices([gpu.uuid]):
-            await self.state.clean(gpu.uuid)
-            await self.state.switch_off_if_idle(gpu)
+            await self.state.clean_up_gpu(gpu.uuid)
+            await self.state.disable_mig_if_idle(gpu)
 
 
 def _is_for_the_kubelet(entry: prepared_claims.Claim) -> bool:

@@ -40,11 +40,11 @@ class UnusableGpus:
 
         The checks take longer than a prepare, so they are repeated only before a refusal.
         """
-        wanted = {held.gpu_uuid: held for held in entry.devices if not held.admin_access}
+        wanted = {device.gpu_uuid: device for device in entry.devices if not device.admin_access}
         if any(gpu.uuid in wanted for result in self._failed for gpu in result.excluded):
             for result in await self.check(machine):
-                for held in (wanted[gpu.uuid] for gpu in result.excluded if gpu.uuid in wanted):
-                    raise preparation.DeviceError(f"device {held.pool}/{held.name}: {result.message}")
+                for device in (wanted[gpu.uuid] for gpu in result.excluded if gpu.uuid in wanted):
+                    raise preparation.DeviceError(f"device {device.pool}/{device.name}: {result.message}")
 
     async def make_nodes(self, gpus: Sequence[str]) -> None:
         """Make the device nodes for GPUs, by PCI address, that a fresh boot left out; what stays missing is refused later."""

@@ -28,7 +28,7 @@ class Locks:
     @contextlib.asynccontextmanager
     async def claim(self, uid: str) -> AsyncIterator[None]:
         """Hold a claim; take it before its devices."""
-        async with self._held(f"claim-{zlib.crc32(uid.encode()) % CLAIM_FILES:03d}"):
+        async with self._hold_lock(f"claim-{zlib.crc32(uid.encode()) % CLAIM_FILES:03d}"):
             yield
 
     @contextlib.asynccontextmanager
@@ -36,11 +36,11 @@ class Locks:
         """Hold several devices; they are taken in sorted order, so that two holders never wait for each other."""
         async with contextlib.AsyncExitStack() as stack:
             for name in sorted(set(names)):
-                await stack.enter_async_context(self._held(f"device-{_file_name(name)}"))
+                await stack.enter_async_context(self._hold_lock(f"device-{_file_name(name)}"))
             yield
 
     @contextlib.asynccontextmanager
-    async def _held(self, name: str) -> AsyncIterator[None]:
+    async def _hold_lock(self, name: str) -> AsyncIterator[None]:
         async with self._here.setdefault(name, asyncio.Lock()):
             descriptor = await self._locked(name)
             try:

@@ -14,7 +14,7 @@ from dra_driver.claims import allocated_claims, device_configs, prepared_claims
 from scheduler.core.model import claims, devices, mig_modes, nodes, quantities
 from scheduler.inputs.objects import sharing_configs
 
-OTHER_GPUS = 'switch MIG mode off, or select GPUs with !device.attributes["gpu.muster.dev"].migEnabled'
+MIG_MODE_REMEDY = 'switch MIG mode off, or select GPUs with !device.attributes["gpu.muster.dev"].migEnabled'
 
 
 class DeviceError(allocated_claims.ClaimError):
@@ -64,7 +64,7 @@ class StopMps:
 Step = EnsurePartition | DestroyPartition | SetTimeSlices | EnsureMps | StopMps
 
 
-def decide(
+def build_claim_record(
     wanted: allocated_claims.ResourceClaim,
     machine: nodes.NodeTopology,
     checkpoint: prepared_claims.Checkpoint,
@@ -90,9 +90,9 @@ def decide(
     known = claims.devices_by_name(machine)
     devices, settings = [], []
     for result in wanted.results:
-        made = _device(result, machine, known)
+        made = _build_device_record(result, machine, known)
         config = device_configs.effective(result, decoded, sharing_configs.kinds_of(known[result.device]))
-        devices.append(_shared(made, config))
+        devices.append(_with_sharing_config(made, config))
         settings.append(config)
     entry = prepared_claims.Claim(
         wanted.reference.namespace,
@@ -102,89 +102,93 @@ def decide(
         wanted.pod_claim_name,
         prepared_claims.Phase.STARTED,
         tuple(devices),
-        _mps(wanted, devices, settings),
-        alone and _ordered(devices, settings),
+        _build_mps_settings(wanted, devices, settings),
+        alone and _should_order_gpus(devices, settings),
         place=wanted.place,
     )
-    refuse_conflicts(entry, checkpoint)
+    raise_on_device_conflict(entry, checkpoint)
     return entry
 
 
-def refuse_conflicts(entry: prepared_claims.Claim, checkpoint: prepared_claims.Checkpoint) -> None:
+def raise_on_device_conflict(entry: prepared_claims.Claim, checkpoint: prepared_claims.Checkpoint) -> None:
     """Raise `DeviceError` if another claim has one of this claim's devices, or the shares of a GPU are incompatible."""
-    _refuse_held(entry, checkpoint)
+    _raise_if_device_taken(entry, checkpoint)
     for other in checkpoint.claims.values():
         if other.uid != entry.uid:
-            _refuse_other_sharing(entry, other)
-    for gpu in {held.gpu_uuid for held in _shares(entry)}:
-        _refuse_too_much(entry, gpu, checkpoint)
+            _raise_if_sharing_modes_differ(entry, other)
+    for gpu in {device.gpu_uuid for device in _fractional_gpus_of_claim(entry)}:
+        _raise_if_gpu_overcommitted(entry, gpu, checkpoint)
 
 
-def refuse_mig_among_several(entry: prepared_claims.Claim) -> None:
+def raise_if_multi_gpu_claim_has_mig(entry: prepared_claims.Claim) -> None:
     """Raise `DeviceError` if one of a claim's whole GPUs is in MIG mode, and so could not work with the others."""
-    whole = [held for held in entry.devices if held.gpu_uuid and held.name == devices.parent_device_name(held.name)]
-    for held in whole:
-        if held.partition is not None and not mig_modes.is_mig_mode_acceptable(len(whole)):
+    whole = [
+        device for device in entry.devices if device.gpu_uuid and device.name == devices.parent_device_name(device.name)
+    ]
+    for device in whole:
+        if device.partition is not None and not mig_modes.is_mig_mode_acceptable(len(whole)):
             raise DeviceError(
-                f"device {held.pool}/{held.name} is in MIG mode, and can't be one of {len(whole)} GPUs; {OTHER_GPUS}"
+                f"device {device.pool}/{device.name} is in MIG mode, and can't be one of {len(whole)} GPUs; {MIG_MODE_REMEDY}"
             )
 
 
-def same_devices(entry: prepared_claims.Claim, wanted: allocated_claims.ResourceClaim) -> bool:
+def record_matches_allocation(entry: prepared_claims.Claim, wanted: allocated_claims.ResourceClaim) -> bool:
     """Return whether a checkpoint record lists the same devices as the claim's current allocation."""
     return [(d.request, d.pool, d.name, d.share_id) for d in entry.devices] == [
         (r.request, r.pool, r.device, r.share_id) for r in wanted.results
     ]
 
 
-def refuse_missing(entry: prepared_claims.Claim, machine: nodes.NodeTopology) -> None:
+def raise_if_device_missing(entry: prepared_claims.Claim, machine: nodes.NodeTopology) -> None:
     """Raise `DeviceError` if a device in a claim's record no longer exists on the node."""
     uuids = {gpu.uuid for gpu in machine.gpus}
     others = {nic.pci_bus_id or nic.name for nic in machine.nics} | {other.pci_bus_id for other in machine.accelerators}
-    for held in entry.devices:
-        is_missing = held.gpu_uuid not in uuids if held.gpu_uuid else held.pci_bus_id not in others
+    for device in entry.devices:
+        is_missing = device.gpu_uuid not in uuids if device.gpu_uuid else device.pci_bus_id not in others
         if is_missing:
             raise DeviceError(
-                f"device {held.pool}/{held.name} ({held.gpu_uuid or held.pci_bus_id}) does not exist any more; delete the"
+                f"device {device.pool}/{device.name} ({device.gpu_uuid or device.pci_bus_id}) does not exist any more; delete the"
                 " pods of the claim"
             )
 
 
-def is_replaced(entry: prepared_claims.Claim, machine: nodes.NodeTopology) -> bool:
+def has_replaced_gpu(entry: prepared_claims.Claim, machine: nodes.NodeTopology) -> bool:
     """Return whether one of a claim's GPUs was replaced by another at the same PCI address, and so with the same name.
 
     A card was changed, or the virtual machine started on another host: no container can use the old GPU any more.
     """
     uuids = {gpu.pci_bus_id: gpu.uuid for gpu in machine.gpus}
     here = set(uuids.values())
-    return any(held.gpu_uuid and held.gpu_uuid not in here and held.pci_bus_id in uuids for held in entry.devices)
+    return any(
+        device.gpu_uuid and device.gpu_uuid not in here and device.pci_bus_id in uuids for device in entry.devices
+    )
 
 
-def steps(entry: prepared_claims.Claim) -> tuple[Step, ...]:
+def plan_prepare_steps(entry: prepared_claims.Claim) -> tuple[Step, ...]:
     """Return the hardware changes that prepare a claim, in order.
 
     MIG comes first, because MPS serves the new instances.
     """
     steps: list[Step] = []
-    for held in entry.devices:
-        if held.partition is not None and not held.admin_access:
-            steps.append(EnsurePartition(held, held.partition))
-        if held.time_slices is not None:
-            steps.append(SetTimeSlices(held.gpu_uuid, held.time_slices.interval))
+    for device in entry.devices:
+        if device.partition is not None and not device.admin_access:
+            steps.append(EnsurePartition(device, device.partition))
+        if device.time_slices is not None:
+            steps.append(SetTimeSlices(device.gpu_uuid, device.time_slices.interval))
     if entry.mps is not None:
-        steps.append(EnsureMps(daemon_settings(entry.mps, entry), served(entry)))
+        steps.append(EnsureMps(mps_daemon_settings(entry.mps, entry), devices_under_mps(entry)))
     return tuple(dict.fromkeys(steps))
 
 
-def daemon_settings(mps: prepared_claims.Mps, entry: prepared_claims.Claim) -> prepared_claims.Mps:
+def mps_daemon_settings(mps: prepared_claims.Mps, entry: prepared_claims.Claim) -> prepared_claims.Mps:
     """Return the settings for a claim's MPS control daemon.
 
     The daemon of a shared GPU gets none, because it serves others too.
     """
-    return prepared_claims.Mps(mps.daemon) if any(held.is_share for held in served(entry)) else mps
+    return prepared_claims.Mps(mps.daemon) if any(device.is_share for device in devices_under_mps(entry)) else mps
 
 
-def undo(entry: prepared_claims.Claim, rest: prepared_claims.Checkpoint) -> tuple[Step, ...]:
+def plan_unprepare_steps(entry: prepared_claims.Claim, rest: prepared_claims.Checkpoint) -> tuple[Step, ...]:
     """Return the hardware changes that release a claim's devices, keeping what the other claims in `rest` still need.
 
     The order is the reverse of `plan_prepare_steps`.
@@ -192,16 +196,18 @@ def undo(entry: prepared_claims.Claim, rest: prepared_claims.Checkpoint) -> tupl
     steps: list[Step] = []
     others = [other for other in rest.claims.values() if other.uid != entry.uid]
     if entry.mps is not None and not any(other.mps and other.mps.daemon == entry.mps.daemon for other in others):
-        steps.append(StopMps(entry.mps.daemon, served(entry)))
-    for held in entry.devices:
-        if held.time_slices is not None and not any(_slices(other, held.gpu_uuid) for other in others):
-            steps.append(SetTimeSlices(held.gpu_uuid, 0))
-        if held.partition is not None and not held.admin_access:
-            steps.append(DestroyPartition(held, held.partition))
+        steps.append(StopMps(entry.mps.daemon, devices_under_mps(entry)))
+    for device in entry.devices:
+        if device.time_slices is not None and not any(
+            _sets_time_slices_on_gpu(other, device.gpu_uuid) for other in others
+        ):
+            steps.append(SetTimeSlices(device.gpu_uuid, 0))
+        if device.partition is not None and not device.admin_access:
+            steps.append(DestroyPartition(device, device.partition))
     return tuple(dict.fromkeys(steps))
 
 
-def refuse_unknown_limits(limited: Iterable[str], uuids: Collection[str]) -> None:
+def validate_pinned_memory_limits(limited: Iterable[str], uuids: Collection[str]) -> None:
     """Raise `OpaqueError` if a limit of pinned memory is for a device that the daemon does not serve."""
     unknown = sorted(set(limited) - {*uuids, *map(str, range(len(uuids)))})
     if unknown:
@@ -211,12 +217,12 @@ def refuse_unknown_limits(limited: Iterable[str], uuids: Collection[str]) -> Non
         )
 
 
-def served(entry: prepared_claims.Claim) -> tuple[prepared_claims.Device, ...]:
+def devices_under_mps(entry: prepared_claims.Claim) -> tuple[prepared_claims.Device, ...]:
     """Return the devices that the MPS control daemon of a claim serves."""
-    return tuple(held for held in entry.devices if held.mps)
+    return tuple(device for device in entry.devices if device.mps)
 
 
-def _device(
+def _build_device_record(
     result: allocated_claims.Result, machine: nodes.NodeTopology, known: dict[str, claims.Device]
 ) -> prepared_claims.Device:
     """Return the record of an allocated device."""
@@ -231,24 +237,24 @@ def _device(
         result.pool,
         result.device,
         share_id=result.share_id,
-        milli=_consumed(result, claims.MILLI, devices.WHOLE_GPU_MILLI),
-        memory_mib=_consumed(result, "memory", 0) >> 20,
+        milli=_consumed_capacity(result, claims.MILLI, devices.WHOLE_GPU_MILLI),
+        memory_mib=_consumed_capacity(result, "memory", 0) >> 20,
         admin_access=result.admin_access,
     )
     match device:
         case devices.Gpu():
             if made.is_share and not device.can_be_shared:
                 raise DeviceError(f"device {result.pool}/{result.device} is in MIG mode and cannot be shared")
-            return _gpu(made, device)
+            return _build_gpu_record(made, device)
         case claims.Partition():
-            return _partition(made, device)
+            return _build_mig_device_record(made, device)
         case devices.Nic():
             return replace(made, kind=prepared_claims.Kind.NIC, pci_bus_id=device.pci_bus_id or device.name)
         case devices.Accelerator():
             return replace(made, kind=prepared_claims.Kind.ACCELERATOR, pci_bus_id=device.pci_bus_id)
 
 
-def _gpu(made: prepared_claims.Device, gpu: devices.Gpu) -> prepared_claims.Device:
+def _build_gpu_record(made: prepared_claims.Device, gpu: devices.Gpu) -> prepared_claims.Device:
     """Return the record of a whole GPU; if it stays in MIG mode, that is its full-size instance."""
     if not gpu.uuid:
         raise DeviceError(f"device {made.pool}/{made.name} has no UUID; the GPU does not answer")
@@ -259,10 +265,10 @@ def _gpu(made: prepared_claims.Device, gpu: devices.Gpu) -> prepared_claims.Devi
             f"device {made.pool}/{made.name} is in MIG mode but names no profile; reset it or disable MIG"
         )
     largest = max(gpu.model.mig, key=lambda profile: (profile.memory_slices, profile.compute))
-    return _partition(made, claims.Partition(gpu, largest, largest.starts[0]))
+    return _build_mig_device_record(made, claims.Partition(gpu, largest, largest.starts[0]))
 
 
-def _partition(made: prepared_claims.Device, part: claims.Partition) -> prepared_claims.Device:
+def _build_mig_device_record(made: prepared_claims.Device, part: claims.Partition) -> prepared_claims.Device:
     """Return the record of a MIG device, whose own UUID is not known yet."""
     place = prepared_claims.Partition(
         part.profile.name, part.profile.profile_id, part.start, part.profile.memory_slices
@@ -272,7 +278,7 @@ def _partition(made: prepared_claims.Device, part: claims.Partition) -> prepared
     )
 
 
-def _consumed(result: allocated_claims.Result, capacity: str, default: int) -> int:
+def _consumed_capacity(result: allocated_claims.Result, capacity: str, default: int) -> int:
     """Return how much of the named capacity of a GPU an allocation consumes, or `default` if it does not say."""
     for name, amount in result.consumed:
         if name.rpartition("/")[2] == capacity:
@@ -280,7 +286,7 @@ def _consumed(result: allocated_claims.Result, capacity: str, default: int) -> i
     return default
 
 
-def _shared(made: prepared_claims.Device, config: sharing_configs.Config | None) -> prepared_claims.Device:
+def _with_sharing_config(made: prepared_claims.Device, config: sharing_configs.Config | None) -> prepared_claims.Device:
     """Return a device's record with MPS or time slicing set as configured. Admin access changes no settings."""
     if made.admin_access:
         return made
@@ -288,11 +294,11 @@ def _shared(made: prepared_claims.Device, config: sharing_configs.Config | None)
         return replace(made, mps=True)
     interval = sharing_configs.interval_of(config)
     if interval and made.kind is prepared_claims.Kind.MIG:
-        raise DeviceError(f"device {made.pool}/{made.name} is in MIG mode, which has no time slices; {OTHER_GPUS}")
+        raise DeviceError(f"device {made.pool}/{made.name} is in MIG mode, which has no time slices; {MIG_MODE_REMEDY}")
     return replace(made, time_slices=prepared_claims.TimeSlices(interval)) if interval else made
 
 
-def _mps(
+def _build_mps_settings(
     wanted: allocated_claims.ResourceClaim,
     devices: Sequence[prepared_claims.Device],
     settings: Sequence[sharing_configs.Config | None],
@@ -302,7 +308,7 @@ def _mps(
     A process can reach only one daemon.
     """
     pairs = zip(devices, settings, strict=True)
-    uses = [(config, held.gpu_uuid if held.is_share else "") for held, config in pairs if held.mps]
+    uses = [(config, device.gpu_uuid if device.is_share else "") for device, config in pairs if device.mps]
     with device_configs.checked():
         mps = sharing_configs.one_daemon(uses)
     if mps is None:
@@ -310,9 +316,9 @@ def _mps(
     _, shared_gpu = uses[0]
     daemon = shared_gpu or wanted.reference.uid
     limit = mps.default_pinned_device_memory_limit
-    served = [held for held in devices if held.mps]
-    if all(held.uuid for held in served):  # else it is checked once the MIG devices exist
-        refuse_unknown_limits(mps.pinned_device_memory_limits, [held.uuid for held in served])
+    served = [device for device in devices if device.mps]
+    if all(device.uuid for device in served):  # else it is checked once the MIG devices exist
+        validate_pinned_memory_limits(mps.pinned_device_memory_limits, [device.uuid for device in served])
     return prepared_claims.Mps(
         daemon,
         mps.default_active_thread_percentage or 0,
@@ -321,21 +327,23 @@ def _mps(
     )
 
 
-def _ordered(devices: Sequence[prepared_claims.Device], settings: Sequence[sharing_configs.Config | None]) -> bool:
+def _should_order_gpus(
+    devices: Sequence[prepared_claims.Device], settings: Sequence[sharing_configs.Config | None]
+) -> bool:
     """Return whether containers should see the GPUs in the claim's order.
 
     This requires that one request has all the GPUs, and that no configuration asks for another order.
     """
-    requests = {held.base_request for held in devices if held.gpu_uuid}
+    requests = {device.base_request for device in devices if device.gpu_uuid}
     return len(requests) == 1 and all(config is None or config.device_order == "Plan" for config in settings)
 
 
-def _shares(entry: prepared_claims.Claim) -> list[prepared_claims.Device]:
+def _fractional_gpus_of_claim(entry: prepared_claims.Claim) -> list[prepared_claims.Device]:
     """Return the fractions of GPUs that a claim takes; admin access takes nothing."""
-    return [held for held in entry.devices if held.gpu_uuid and held.is_share and not held.admin_access]
+    return [device for device in entry.devices if device.gpu_uuid and device.is_share and not device.admin_access]
 
 
-def _refuse_held(entry: prepared_claims.Claim, checkpoint: prepared_claims.Checkpoint) -> None:
+def _raise_if_device_taken(entry: prepared_claims.Claim, checkpoint: prepared_claims.Checkpoint) -> None:
     """Raise `DeviceError` if another claim has one of this claim's devices, unless both have only a share of it."""
     for mine, other, theirs in checkpoint.conflicts(entry):
         raise DeviceError(
@@ -344,10 +352,10 @@ def _refuse_held(entry: prepared_claims.Claim, checkpoint: prepared_claims.Check
         )
 
 
-def _refuse_too_much(entry: prepared_claims.Claim, gpu: str, checkpoint: prepared_claims.Checkpoint) -> None:
+def _raise_if_gpu_overcommitted(entry: prepared_claims.Claim, gpu: str, checkpoint: prepared_claims.Checkpoint) -> None:
     """Raise `DeviceError` if the shares of all claims on a GPU would add up to more than the whole GPU."""
-    mine = [held for held in _shares(entry) if held.gpu_uuid == gpu]
-    asked, taken = sum(held.milli for held in mine), checkpoint.taken_milli(gpu, entry.uid)
+    mine = [device for device in _fractional_gpus_of_claim(entry) if device.gpu_uuid == gpu]
+    asked, taken = sum(device.milli for device in mine), checkpoint.taken_milli(gpu, entry.uid)
     if asked + taken > devices.WHOLE_GPU_MILLI:
         raise DeviceError(
             f"device {mine[0].pool}/{mine[0].name}: {asked} thousandths asked, but other claims hold {taken} of"
@@ -355,18 +363,18 @@ def _refuse_too_much(entry: prepared_claims.Claim, gpu: str, checkpoint: prepare
         )
 
 
-def _slices(other: prepared_claims.Claim, gpu_uuid: str) -> bool:
-    return any(held.gpu_uuid == gpu_uuid and held.time_slices is not None for held in other.devices)
+def _sets_time_slices_on_gpu(other: prepared_claims.Claim, gpu_uuid: str) -> bool:
+    return any(device.gpu_uuid == gpu_uuid and device.time_slices is not None for device in other.devices)
 
 
-def _refuse_other_sharing(entry: prepared_claims.Claim, other: prepared_claims.Claim) -> None:
+def _raise_if_sharing_modes_differ(entry: prepared_claims.Claim, other: prepared_claims.Claim) -> None:
     """Raise `DeviceError` if two claims share a GPU with different sharing modes. A GPU has only one such setting."""
-    theirs = {held.gpu_uuid: held for held in _shares(other)}
-    for mine in _shares(entry):
-        held = theirs.get(mine.gpu_uuid)
-        if held is None:
+    theirs = {other_share.gpu_uuid: other_share for other_share in _fractional_gpus_of_claim(other)}
+    for mine in _fractional_gpus_of_claim(entry):
+        other_share = theirs.get(mine.gpu_uuid)
+        if other_share is None:
             continue
-        if mine.sharing_mode != held.sharing_mode:
+        if mine.sharing_mode != other_share.sharing_mode:
             raise DeviceError(
                 f"device {mine.pool}/{mine.name} is shared with {other.reference.shown_to(entry.namespace)}, whose"
                 " sharing configuration differs; all claims on one GPU need the same strategy and interval"

@@ -246,8 +246,8 @@ class Checkpoint:
     def taken_milli(self, gpu_uuid: str, without: ClaimUid) -> int:
         """Return how much of a shared GPU the other claims have, in thousandths."""
         return sum(
-            held.milli
+            device.milli
             for entry in self.claims.values()
-            for held in entry.devices
-            if entry.uid != without and held.gpu_uuid == gpu_uuid and held.is_share and not held.admin_access
+            for device in entry.devices
+            if entry.uid != without and device.gpu_uuid == gpu_uuid and device.is_share and not device.admin_access
         )

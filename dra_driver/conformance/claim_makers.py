@@ -130,11 +130,11 @@ async def free_devices(api: client.Client, driver: str, specs: Sequence[Mapping[
     ------
     TooFewDevices
     """
-    held = {place async for place in _held(api, driver)}
-    used = {name for spec in specs for device, name in _counters(spec) if (spec["pool"]["name"], device) in held}
+    allocated = {place async for place in _allocated_devices(api, driver)}
+    used = {name for spec in specs for device, name in _counters(spec) if (spec["pool"]["name"], device) in allocated}
     chosen: list[Device] = []
     for _, device, counters in sorted(_ranked(specs), key=lambda ranked: ranked[0]):
-        if (device.pool, device.name) not in held and not counters & used and len(chosen) < most:
+        if (device.pool, device.name) not in allocated and not counters & used and len(chosen) < most:
             chosen.append(device)
             used |= counters
     if not chosen:
@@ -161,7 +161,7 @@ def _counters(spec: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
             yield device["name"], f"{spec['pool']['name']}/{taken['counterSet']}"
 
 
-async def _held(api: client.Client, driver: str) -> AsyncIterator[tuple[str, str]]:
+async def _allocated_devices(api: client.Client, driver: str) -> AsyncIterator[tuple[str, str]]:
     items, _ = await api.list(paths.of(paths.RESOURCE, "resourceclaims"))
     for item in items:
         allocation = (item.get("status") or {}).get("allocation") or {}

@@ -69,14 +69,14 @@ class Source:
         mounts: Mapping[str, container_edits.Mount],
         machine: nodes.NodeTopology | None,
     ) -> Contents:
-        of_device = {held.key: self._device(held) for held in entry.devices}
+        of_device = {device.key: self._device(device) for device in entry.devices}
         of_request = {name: self._request(entry, name, mounts, machine) for name in entry.requests}
-        has_gpus = any(held.gpu_uuid for held in entry.devices)
+        has_gpus = any(device.gpu_uuid for device in entry.devices)
         common = container_edits.Edits()
         if has_gpus:
             self.files.refuse_missing_nodes()
             release = self.driver_version()
-            if not all(held.admin_access for held in entry.devices):
+            if not all(device.admin_access for device in entry.devices):
                 self.files.refuse_missing_libraries(release)
             common = of_gpus(self.files, release)
         if machine is not None and entry.imex_channel is not None and self.has_imex_channel(entry, machine):
@@ -93,32 +93,32 @@ class Source:
             any(gpu.fabric_id for gpu in machine.gpus) and self.gives_imex_channel() and bool(self.files.imex_nodes())
         )
 
-    def _device(self, held: prepared_claims.Device) -> container_edits.Edits:
-        env: tuple[str, ...] = (f"MUSTER_DEVICE_{variable(held.name)}={identity(held)}",)
-        if held.admin_access:
+    def _device(self, device: prepared_claims.Device) -> container_edits.Edits:
+        env: tuple[str, ...] = (f"MUSTER_DEVICE_{variable(device.name)}={identity(device)}",)
+        if device.admin_access:
             env += ("DRA_ADMIN_ACCESS=true",)
-        match held.kind:
+        match device.kind:
             case prepared_claims.Kind.GPU:
-                own = self.files.gpu_nodes(self.files.minor(held.pci_bus_id))
-                return container_edits.Edits(env, own + graphics_files.nodes(self.files, held.pci_bus_id))
+                own = self.files.gpu_nodes(self.files.minor(device.pci_bus_id))
+                return container_edits.Edits(env, own + graphics_files.nodes(self.files, device.pci_bus_id))
             case prepared_claims.Kind.MIG:
-                return container_edits.Edits(env, self._mig_nodes(held))
+                return container_edits.Edits(env, self._mig_nodes(device))
             case prepared_claims.Kind.NIC:
-                return container_edits.Edits(env, self.files.function_nodes(held.pci_bus_id))
+                return container_edits.Edits(env, self.files.function_nodes(device.pci_bus_id))
             case prepared_claims.Kind.ACCELERATOR:
-                return container_edits.Edits(env, self.files.accelerator_nodes(held.pci_bus_id))
+                return container_edits.Edits(env, self.files.accelerator_nodes(device.pci_bus_id))
 
-    def _mig_nodes(self, held: prepared_claims.Device) -> tuple[container_edits.DeviceNode, ...]:
-        place = held.partition
-        instance = mig_instances.find(self.hardware, held.gpu_uuid, place) if place else None
+    def _mig_nodes(self, device: prepared_claims.Device) -> tuple[container_edits.DeviceNode, ...]:
+        place = device.partition
+        instance = mig_instances.find(self.hardware, device.gpu_uuid, place) if place else None
         if instance is None or instance.compute_instance < 0:
             raise preparation.DeviceError(
-                f"device {held.pool}/{held.name}: its MIG instance does not exist on {held.gpu_uuid}"
+                f"device {device.pool}/{device.name}: its MIG instance does not exist on {device.gpu_uuid}"
             )
-        minor = self.files.minor(held.pci_bus_id)
+        minor = self.files.minor(device.pci_bus_id)
         own = self.files.mig_nodes(minor, instance.gpu_instance, instance.compute_instance)
         draws = place is not None and place.profile.endswith("+gfx")
-        return own + graphics_files.nodes(self.files, held.pci_bus_id) if draws else own
+        return own + graphics_files.nodes(self.files, device.pci_bus_id) if draws else own
 
     def _request(
         self,
@@ -128,25 +128,25 @@ class Source:
         machine: nodes.NodeTopology | None,
     ) -> container_edits.Edits:
         """Return what the devices of a request have in common."""
-        devices = [held for held in entry.devices if held.base_request == name]
-        names = list(dict.fromkeys(identity(held) for held in devices))
+        devices = [device for device in entry.devices if device.base_request == name]
+        names = list(dict.fromkeys(identity(device) for device in devices))
         env = [f"MUSTER_DEVICES_{variable(name)}={','.join(names)}"]
         if entry.ordered:
             env += cuda_order(devices)
         edits = container_edits.Edits(tuple(env), (), (mounts[name],) if name in mounts else ())
-        served = [held for held in devices if held.mps]
+        served = [device for device in devices if device.mps]
         if entry.mps is not None and served:
             edits += self.daemons.edits(entry.mps, served[0].milli, _limit_mib(served[0], entry.mps, machine))
         return edits
 
 
-def _limit_mib(held: prepared_claims.Device, mps: prepared_claims.Mps, machine: nodes.NodeTopology | None) -> int:
+def _limit_mib(device: prepared_claims.Device, mps: prepared_claims.Mps, machine: nodes.NodeTopology | None) -> int:
     """Return the memory limit of a share under MPS, which its configuration can only lower; 0 for any other device."""
-    if not held.is_share:
+    if not device.is_share:
         return 0
-    total = next((gpu.model.memory_mib for gpu in (machine.gpus if machine else ()) if gpu.uuid == held.uuid), 0)
-    size = held.memory_mib or total * held.milli // devices.WHOLE_GPU_MILLI
-    return min(filter(None, (size, mps.limit_mib(held.uuid, 0))), default=0)
+    total = next((gpu.model.memory_mib for gpu in (machine.gpus if machine else ()) if gpu.uuid == device.uuid), 0)
+    size = device.memory_mib or total * device.milli // devices.WHOLE_GPU_MILLI
+    return min(filter(None, (size, mps.limit_mib(device.uuid, 0))), default=0)
 
 
 @searches.kept
@@ -163,8 +163,12 @@ def cuda_order(devices: Sequence[prepared_claims.Device]) -> tuple[str, ...]:
     They have numbers, which count PCI addresses, since programs such as vLLM read the variable as numbers. A partition has no
     number, and under MPS the control daemon has the order already.
     """
-    whole = [held for held in devices if held.kind is prepared_claims.Kind.GPU and not (held.admin_access or held.mps)]
-    addresses = list(dict.fromkeys(held.pci_bus_id for held in whole))
+    whole = [
+        device
+        for device in devices
+        if device.kind is prepared_claims.Kind.GPU and not (device.admin_access or device.mps)
+    ]
+    addresses = list(dict.fromkeys(device.pci_bus_id for device in whole))
     if len(whole) < len(devices) or len(addresses) < 2:
         return ()
     places = sorted(addresses, key=lambda address: (len(address), address))
@@ -176,7 +180,7 @@ def cuda_order(devices: Sequence[prepared_claims.Device]) -> tuple[str, ...]:
 def _reaches_other_nodes(entry: prepared_claims.Claim, machine: nodes.NodeTopology) -> bool:
     """Return whether a claim has a whole GPU whose NVLinks lead to other nodes; parts and shares have no peers."""
     joined = {gpu.uuid for gpu in machine.gpus if gpu.fabric_id}
-    return any(held.uuid in joined and not held.is_share for held in entry.devices)
+    return any(device.uuid in joined and not device.is_share for device in entry.devices)
 
 
 def _place(entry: prepared_claims.Claim) -> tuple[str, ...]:
@@ -196,9 +200,9 @@ def variable(name: str) -> str:
     return "".join(c if c.isalnum() else "_" for c in name).upper()
 
 
-def identity(held: prepared_claims.Device) -> str:
+def identity(device: prepared_claims.Device) -> str:
     """Return what names a device for programs: the UUID of a GPU or MIG device, the PCI address of others."""
-    return held.uuid or held.pci_bus_id
+    return device.uuid or device.pci_bus_id
 
 
 def described(entry: prepared_claims.Claim, machine: nodes.NodeTopology) -> dict[str, device_metadata.Attributes]:
@@ -206,11 +210,11 @@ def described(entry: prepared_claims.Claim, machine: nodes.NodeTopology) -> dict
     known = device_attributes.build_node_context(machine, lists=False, shares=True)
     devices = claims.devices_by_name(machine)
     attributes = {}
-    for held in entry.devices:
-        listed = _attributes(known, devices.get(held.name))
-        if held.kind is prepared_claims.Kind.MIG and held.uuid:
-            listed = {**listed, "uuid": {"string": held.uuid}}
-        attributes[held.key] = listed
+    for device in entry.devices:
+        listed = _attributes(known, devices.get(device.name))
+        if device.kind is prepared_claims.Kind.MIG and device.uuid:
+            listed = {**listed, "uuid": {"string": device.uuid}}
+        attributes[device.key] = listed
     return attributes
 
 

@@ -51,7 +51,7 @@ def present(root: Path, pci_bus_id: str) -> list[str]:
     return [*names, *(name for name in needed if _exists(root, name)), *_vfio_group(root, pci_bus_id)]
 
 
-def absent(root: Path, pci_bus_id: str) -> list[str]:
+def missing_device_nodes(root: Path, pci_bus_id: str) -> list[str]:
     """Return the nodes that an accelerator needs and the kernel has registered, but that are not in ``/dev``."""
     return [name for name in _registered(root, pci_bus_id) if not (name.startswith(OPTIONAL) or _exists(root, name))]
 

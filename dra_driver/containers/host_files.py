@@ -157,9 +157,9 @@ class HostFiles:
 
     def accelerator_lack(self, pci_bus_id: str) -> tuple[str, str] | None:
         """Return why no container can use an accelerator, and the remedy; None if it has its nodes."""
-        absent = function_nodes.absent(self.root, pci_bus_id)
-        if absent:
-            return f"has no device node {self.root / 'dev' / absent[0]}", "reload its kernel driver"
+        missing = function_nodes.missing_device_nodes(self.root, pci_bus_id)
+        if missing:
+            return f"has no device node {self.root / 'dev' / missing[0]}", "reload its kernel driver"
         if not function_nodes.present(self.root, pci_bus_id):
             return (
                 f"has no device node below {self.root / 'dev'}",

@@ -15,7 +15,7 @@ from dra_driver.device_sharing.mig_hardware import Hardware, HardwareError, Inst
 __all__ = ["Hardware", "HardwareError", "InTheWayError", "Instance", "destroy", "ensure", "find", "orphans"]
 
 
-class InTheWayError(preparation.DeviceError):
+class SlicesOccupiedError(preparation.DeviceError):
     """An instance that belongs to no claim occupies memory slices of the requested one."""
 
 
@@ -42,7 +42,7 @@ def ensure(
     if instance is None:
         for other in hardware.instances(gpu_uuid):
             if overlaps(other, place):
-                raise InTheWayError(
+                raise SlicesOccupiedError(
                     f"{place.profile} at slice {place.start} of {gpu_uuid}: {other} occupies these slices, and no "
                     "Muster claim holds it; remove it with nvidia-smi mig -dci and -dgi"
                 )
@@ -78,10 +78,10 @@ def remove(hardware: Hardware, instance: Instance) -> None:
 def orphans(instances: Iterable[Instance], checkpoint: prepared_claims.Checkpoint) -> Iterator[Instance]:
     """Yield the instances that no claim asks for, and that can be removed."""
     wanted = {
-        (held.gpu_uuid, held.partition.profile_id, held.partition.start)
+        (device.gpu_uuid, device.partition.profile_id, device.partition.start)
         for entry in checkpoint.claims.values()
-        for held in entry.devices
-        if held.partition is not None
+        for device in entry.devices
+        if device.partition is not None
     }
     for instance in instances:
         if not instance.fixed and (instance.gpu_uuid, instance.profile_id, instance.start) not in wanted:

@@ -34,9 +34,9 @@ def of_instance(instance: Instance) -> Placement:
 def of_claim(entry: prepared_claims.Claim) -> dict[Placement, prepared_claims.Device]:
     """Return the devices of a claim that are MIG instances; admin access holds none."""
     return {
-        Placement(held.gpu_uuid, held.partition.profile_id, held.partition.start): held
-        for held in entry.devices
-        if held.partition is not None and not held.admin_access
+        Placement(device.gpu_uuid, device.partition.profile_id, device.partition.start): device
+        for device in entry.devices
+        if device.partition is not None and not device.admin_access
     }
 
 

@@ -367,10 +367,10 @@ class Daemon:
         except TimeoutError:
             log.warning("MPS control daemon does not quit; it is killed", daemon=self.name)
             await self._kill(child)
-            if child is None and not await self._is_gone():
+            if child is None and not await self._has_stopped_answering():
                 raise SharingError(f"{self.programs.now().mps_control}: the daemon {self.name} does not quit") from None
 
-    async def _is_gone(self) -> bool:
+    async def _has_stopped_answering(self) -> bool:
         """Return whether a daemon that was killed has stopped answering; on a busy machine it takes a moment to end."""
         for _ in range(LOOKS):
             if not await self._answers():

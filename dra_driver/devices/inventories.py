@@ -33,7 +33,7 @@ NOT_DISCOVERED = "the devices are not discovered yet: the driver does that when 
 
 
 class Inventory:
-    """The devices that a probe found, under their stable names. It implements `claim_owner.Machine`.
+    """The devices that a probe found, under their stable names. It implements `claim_owner.TopologySource`.
 
     Attributes
     ----------
@@ -55,7 +55,7 @@ class Inventory:
         self._threads: futures.Executor | None = None
         self._asking: asyncio.Future[probes.Discovered] | None = None
         self._listeners: list[Callable[[nodes.NodeTopology], None]] = []
-        self._raw = self._with_held(discovered)
+        self._raw = self._with_prepared_nics(discovered)
         self.discovered, self.published = (discovered, discovered.topology) if problem else self._named(self._raw)
 
     @classmethod
@@ -87,11 +87,11 @@ class Inventory:
             if nic.link_down and nic.pci_bus_id not in was_down:
                 log.warning("a NIC has no link, and is not offered", device=nic.device_name, interface=nic.name)
 
-    def _with_held(self, raw: probes.Discovered) -> probes.Discovered:
+    def _with_prepared_nics(self, raw: probes.Discovered) -> probes.Discovered:
         """Return a discovery with those left-out NICs that prepared claims have, as from an earlier release."""
         spare = [each.nic for each in raw.left_out if each.nic is not None]
-        held = self._file.held() if spare else {}
-        nics = [*raw.topology.nics, *(nic for nic in spare if nic.pci_bus_id in held)][: nodes.MAX_NICS]
+        prepared_names = self._file.prepared_device_names() if spare else {}
+        nics = [*raw.topology.nics, *(nic for nic in spare if nic.pci_bus_id in prepared_names)][: nodes.MAX_NICS]
         if len(nics) == len(raw.topology.nics):
             return raw
         addresses = {nic.pci_bus_id for nic in nics}
@@ -177,7 +177,7 @@ class Inventory:
     async def refresh(self) -> None:
         """Discover again; what a failing probe found last stays."""
         try:
-            raw = await asyncio.to_thread(self._with_held, await self._discovered())
+            raw = await asyncio.to_thread(self._with_prepared_nics, await self._discovered())
             if raw == self._raw and not self.problem:
                 return
             discovered, published = await asyncio.to_thread(self._named, raw)

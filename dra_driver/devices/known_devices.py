@@ -57,15 +57,15 @@ class File:
         Returns the names that prepared claims have, for a file that is missing or cannot be read.
     """
 
-    def __init__(self, folder: Path | None = None, held: Callable[[], Names] = dict) -> None:
+    def __init__(self, folder: Path | None = None, prepared_names: Callable[[], Names] = dict) -> None:
         self._path = folder / FILE if folder is not None else None
-        self._held = held
+        self._prepared_names = prepared_names
         self._last: KnownNode | None = None
 
     def change(self, change: Callable[[KnownNode], KnownNode]) -> KnownNode:
         """Apply a change to what is known and keep the result; a disk that takes nothing is logged."""
         if self._path is None:
-            self._last = change(self._last or KnownNode(None, dict(self._held())))
+            self._last = change(self._last or KnownNode(None, dict(self._prepared_names())))
             return self._last
         try:
             with files.locked(self._path.with_suffix(".lock")):
@@ -75,25 +75,25 @@ class File:
                     checkpoints.replace_file(self._path, msgspec.json.encode(after), "devices")
         except OSError as error:
             log.error("names of devices are not kept over a restart", file=str(self._path), error=str(error))
-            after = change(self._last or KnownNode(None, dict(self._held())))
+            after = change(self._last or KnownNode(None, dict(self._prepared_names())))
         self._last = after
         return after
 
-    def held(self) -> Names:
+    def prepared_device_names(self) -> Names:
         """Return the names that prepared claims have."""
-        return self._held()
+        return self._prepared_names()
 
     def _read(self, path: Path) -> KnownNode:
         try:
             data = path.read_bytes()
         except FileNotFoundError:
-            return self._last or KnownNode(None, dict(self._held()))
+            return self._last or KnownNode(None, dict(self._prepared_names()))
         try:
             return _decoded(data)
         except ValueError as error:
             log.error("the file of known devices is unreadable and is set aside", file=str(path), error=str(error))
             path.replace(path.with_suffix(".corrupt"))
-            return self._last or KnownNode(None, dict(self._held()))
+            return self._last or KnownNode(None, dict(self._prepared_names()))
 
 
 def published(folder: Path) -> nodes.NodeTopology | None:
@@ -113,7 +113,7 @@ def _decoded(data: bytes) -> KnownNode:
     return msgspec.json.decode(data, type=KnownNode)
 
 
-def held(store: checkpoints.Store) -> Names:
+def prepared_device_names(store: checkpoints.Store) -> Names:
     """Return the names of the devices of prepared claims; none if the checkpoint cannot be read."""
     try:
         claims = store.read().claims.values()

@@ -30,23 +30,23 @@ def merged(
     places = {gpu.pci_bus_id: gpu.uuid for gpu in discovered.gpus if gpu.pci_bus_id}
     # A new GPU in the slot of one that is gone stands for it: a card was changed.
     heirs = {places[gpu.pci_bus_id]: gpu.uuid for gpu in old if gpu.uuid not in here and gpu.pci_bus_id in places}
-    heirs = {new: gone for new, gone in heirs.items() if new not in before.names}
+    heirs = {new: replaced for new, replaced in heirs.items() if new not in before.names}
     names = {key: name for key, name in before.names.items() if key not in heirs.values()}
-    names |= {new: before.names[gone] for new, gone in heirs.items() if gone in before.names}
+    names |= {new: before.names[replaced] for new, replaced in heirs.items() if replaced in before.names}
     names |= _named(((gpu.uuid, gpu.name) for gpu in discovered.gpus), names, "gpu")
     names |= _named(((nic.pci_bus_id, nic.device_name) for nic in discovered.nics), names, "nic")
     others = ((accelerator.pci_bus_id, accelerator.device_name) for accelerator in discovered.accelerators)
     names |= _named(others, names, "accelerator")
-    gone = [gpu for gpu in old if gpu.uuid not in here and gpu.uuid not in heirs.values() and gpu.uuid in names]
-    gone = _as_now(gone[: max(0, nodes.MAX_GPUS - len(discovered.gpus))], discovered.gpus)
+    replaced = [gpu for gpu in old if gpu.uuid not in here and gpu.uuid not in heirs.values() and gpu.uuid in names]
+    replaced = _as_now(replaced[: max(0, nodes.MAX_GPUS - len(discovered.gpus))], discovered.gpus)
     machine = replace(
         discovered,
-        gpus=_gpus([*_in_fabrics(discovered.gpus, old, unlinked), *gone], names),
+        gpus=_gpus([*_in_fabrics(discovered.gpus, old, unlinked), *replaced], names),
         nics=_others(discovered.nics, names, "nic"),
         accelerators=_others(discovered.accelerators, names, "accelerator"),
         nvlinks=(),
     )
-    unsure = {gpu.uuid for gpu in gone} | (set(unlinked) & {gpu.uuid for gpu in old})
+    unsure = {gpu.uuid for gpu in replaced} | (set(unlinked) & {gpu.uuid for gpu in old})
     machine = _linked(machine, discovered, before.machine, unsure)
     return known_devices.KnownNode(machine, _bounded(names, machine))
 
@@ -110,10 +110,10 @@ def _in_fabrics(
     ]
 
 
-def _as_now(gone: Sequence[devices.Gpu], here: Sequence[devices.Gpu]) -> list[devices.Gpu]:
+def _as_now(missing: Sequence[devices.Gpu], here: Sequence[devices.Gpu]) -> list[devices.Gpu]:
     """Return GPUs that are gone with the model that others of their product have now: GPU drivers differ in it."""
     models = {gpu.model.name: gpu.model for gpu in here}
-    return [replace(gpu, model=models.get(gpu.model.name, gpu.model)) for gpu in gone]
+    return [replace(gpu, model=models.get(gpu.model.name, gpu.model)) for gpu in missing]
 
 
 def _linked(

@@ -206,8 +206,8 @@ def links_down(health: Health, seen: probes.Reading) -> tuple[int, ...]:
     """Return the NVLinks that are down: other GPUs have them, or this one had them earlier in this boot."""
     if seen.links_active is None:
         return seen.links_down
-    gone = health.links - set(seen.links_active) - set(seen.links_excused)
-    return tuple(sorted(gone | set(seen.links_down)))
+    lost_links = health.links - set(seen.links_active) - set(seen.links_excused)
+    return tuple(sorted(lost_links | set(seen.links_down)))
 
 
 def _with(health: Health, fault: Fault) -> Health:

@@ -84,7 +84,7 @@ class HealthWatcher:
         self.read_at: dict[str, float] = {}
         self.instances: dict[str, Sequence[mig_instances.Instance]] = {}
         self.xids = _xids(self.known)
-        self.gone: dict[str, devices.Gpu] = {}
+        self.missing_gpus: dict[str, devices.Gpu] = {}
         self._polls, self._detached = 0, False
         self.released: frozenset[str] = frozenset()
         self._containing = True
@@ -120,22 +120,22 @@ class HealthWatcher:
     def update_devices(self, machine: nodes.NodeTopology) -> None:
         """Take over another list of devices; listeners are notified with the next poll. A GPU missing from the list is lost."""
         here = {gpu.uuid for gpu in machine.gpus}
-        before = self.gone | {gpu.uuid: gpu for gpu in self._machine.gpus}
-        self.gone = {uuid: gpu for uuid, gpu in before.items() if uuid not in here}
+        before = self.missing_gpus | {gpu.uuid: gpu for gpu in self._machine.gpus}
+        self.missing_gpus = {uuid: gpu for uuid, gpu in before.items() if uuid not in here}
         self._machine = machine
-        for uuid in self.gone:
+        for uuid in self.missing_gpus:
             self.readings[uuid], self.instances[uuid] = probes.Reading(uuid, lost=True), ()
             old = self.known.get(uuid) or model.Health(uuid, {})
             self.known[uuid] = model.event(old, probes.Event(uuid, "unavailable"), time.time())
 
     def names(self) -> dict[str, str]:
         """Return the names of the GPUs by UUID, lost ones included."""
-        return {gpu.uuid: gpu.name for gpu in (*self._machine.gpus, *self.gone.values())}
+        return {gpu.uuid: gpu.name for gpu in (*self._machine.gpus, *self.missing_gpus.values())}
 
     def forget_devices(self) -> None:
         """Have no devices until `update_devices`, and take none for lost; faults are kept as over a restart."""
         self._machine, self._detached, self.released = nodes.NodeTopology(self._machine.name), False, frozenset()
-        for by_uuid in (self.gone, self.readings, self.before, self.read_at, self.instances):
+        for by_uuid in (self.missing_gpus, self.readings, self.before, self.read_at, self.instances):
             by_uuid.clear()
         self._notify_stream()
 
@@ -160,7 +160,7 @@ class HealthWatcher:
         """Read the GPUs; one that does not answer keeps what is known of it, and gets a fault once that lasts."""
         self._polls += 1
         if self._detached:
-            await self._make_way()
+            await self._detach_from_released_gpus()
         if self.released or (self._detached and self._polls % SELDOM):
             return
         try:
@@ -172,9 +172,9 @@ class HealthWatcher:
             if age_s > health_stream.TIMEOUT_S:
                 reason = f"no answer for more than {health_stream.TIMEOUT_S} s"
                 self._judge(probes.Reading(uuid, failing={"reading": reason}))
-        await self._make_way()
+        await self._detach_from_released_gpus()
 
-    async def _make_way(self) -> None:
+    async def _detach_from_released_gpus(self) -> None:
         """Let go of the GPUs that an administrator needs."""
         if not isinstance(self._probe, probes.Detachable):
             return
@@ -210,7 +210,7 @@ class HealthWatcher:
 
     def _took(self, gpu: devices.Gpu, seen: probes.Reading, made: Sequence[mig_instances.Instance] | None) -> None:
         """Take over a reading; a GPU whose MIG instances cannot be read keeps those that are known."""
-        if gpu.uuid in self.gone:
+        if gpu.uuid in self.missing_gpus:
             return
         old = self.readings.get(gpu.uuid)
         if old is not None and old.nvlink_kib is not None:

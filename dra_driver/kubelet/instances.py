@@ -176,7 +176,7 @@ class DriverInstance:
                     except claim_owner.UnreachableError as error:
                         log.warning("the checkpoint cannot be rebuilt yet", error=str(error))
                         await asyncio.sleep(self._mend_s)
-        except claim_owner.EXPECTED as error:  # the time is over, or something that waiting does not mend
+        except claim_owner.EXPECTED_ERRORS as error:  # the time is over, or something that waiting does not mend
             log.warning("the checkpoint is not rebuilt yet", error=str(error))
 
     async def _close(self) -> None:

@@ -95,7 +95,7 @@ class Plugin:
     ) -> prepared_claims.Claim:
         try:
             return await self._state.prepare(reference, wanted, alone=alone)
-        except claim_owner.EXPECTED as error:
+        except claim_owner.EXPECTED_ERRORS as error:
             if wanted is not None:
                 self.refused(wanted, error)
             raise
@@ -131,14 +131,16 @@ class Plugin:
     ) -> list[prepared_claims.Claim] | None:
         """Return None if a pod has one claim with GPUs at most, else those of its other claims that are prepared."""
         # A claim that cannot be read now may be prepared by the pod's next call.
-        with_gpus = [wanted for wanted in claims if isinstance(wanted, str) or self._state.may_have_gpus(wanted)]
+        with_gpus = [wanted for wanted in claims if isinstance(wanted, str) or self._state.claim_may_have_gpus(wanted)]
         asked = [
-            self._state.company(wanted) for wanted in with_gpus if isinstance(wanted, allocated_claims.ResourceClaim)
+            self._state.find_other_gpu_claims_of_pods(wanted)
+            for wanted in with_gpus
+            if isinstance(wanted, allocated_claims.ResourceClaim)
         ]
         try:
             async with asyncio.timeout(max(0.1, deadline - time.monotonic())):
                 others = [entry for some in await asyncio.gather(*asked) for entry in some]
-        except (*claim_owner.EXPECTED, TimeoutError) as error:
+        except (*claim_owner.EXPECTED_ERRORS, TimeoutError) as error:
             log.warning("GPUs are given in no order: the pod's claims are not known", error=str(error))
             return []
         return others if others or len(with_gpus) > 1 else None
@@ -153,8 +155,8 @@ class Plugin:
         for other in {entry.uid: entry for entry in (*ordered, *company)}.values():
             try:
                 async with asyncio.timeout(max(0.1, deadline - time.monotonic())):
-                    await self._state.leave_order(other.uid)
-            except (*claim_owner.EXPECTED, TimeoutError) as error:
+                    await self._state.disable_gpu_ordering(other.uid)
+            except (*claim_owner.EXPECTED_ERRORS, TimeoutError) as error:
                 why = f"the order of GPUs of {other.reference}, which hides those of its pod's other claims, stays: {error}"
                 failed |= {entry.uid: f"{entry.reference}: {why}" for entry in batch}
         return failed
@@ -165,7 +167,7 @@ class Plugin:
         """Return the claim as it stands, or what is wrong with it."""
         try:
             async with asyncio.timeout(max(0.1, deadline - time.monotonic())):
-                return await self._state.wanted(reference)
+                return await self._state.fetch_claim(reference)
         except TimeoutError:
             return f"{reference}: the API server did not answer in time"
         except Exception as error:  # one claim that cannot be read must not fail the others of its pod
@@ -238,12 +240,12 @@ class _Servicer:
         return response
 
     def _devices(self, entry: prepared_claims.Claim) -> Iterable[Any]:
-        for held, ids in zip(entry.devices, cdi_files.ids(entry, self._plugin.driver), strict=True):
+        for device, ids in zip(entry.devices, cdi_files.ids(entry, self._plugin.driver), strict=True):
             message = self._messages.Device(
-                request_names=[held.base_request], pool_name=held.pool, device_name=held.name, cdi_device_ids=ids
+                request_names=[device.base_request], pool_name=device.pool, device_name=device.name, cdi_device_ids=ids
             )
-            if self._shares and held.share_id:
-                message.share_id = held.share_id
+            if self._shares and device.share_id:
+                message.share_id = device.share_id
             yield message
 
 
@@ -281,7 +283,7 @@ def _answer(reference: allocated_claims.Reference, task: asyncio.Task[Any], verb
 
 def _error_text(reference: allocated_claims.Reference, error: BaseException) -> str:
     """Return the text of an error, which begins with the name of the claim."""
-    if not isinstance(error, claim_owner.EXPECTED):
+    if not isinstance(error, claim_owner.EXPECTED_ERRORS):
         log.error("internal error in the driver", claim=str(reference), exc_info=error)
         return f"{reference}: internal error in the driver: {type(error).__name__}: {error}"
     text = str(error) or type(error).__name__

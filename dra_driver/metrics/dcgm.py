@@ -207,7 +207,11 @@ def labels(row: rows.Row, node_name: str, driver: str, release: str) -> dict[str
         *(row.number, row.gpu.uuid, bus_id, f"nvidia{minor}", row.product, node_name, release),
         *(str(part.gpu_instance) if part else "", profile),
         *((user.container.name, user.container.namespace, user.container.pod) if user else ("", "", "")),
-        *((user.held.claim, user.held.namespace, driver, user.held.pool, user.held.device) if user else ("",) * 5),
+        *(
+            (user.device.claim, user.device.namespace, driver, user.device.pool, user.device.device)
+            if user
+            else ("",) * 5
+        ),
         *((profile, part.uuid) if part else ("", "")),
         row.tenant,
     )

@@ -78,9 +78,9 @@ class Service:
         """From now on the sockets must answer."""
         self._started = True
 
-    def _state(self, held: prepared_claims.Checkpoint) -> own.Driver:
+    def _state(self, checkpoint: prepared_claims.Checkpoint) -> own.Driver:
         registered = self._registration.registered is True
-        return own.Driver(len(held.claims), registered, self._slices_problem(), self._decision().stands_by)
+        return own.Driver(len(checkpoint.claims), registered, self._slices_problem(), self._decision().stands_by)
 
     def _slices_problem(self) -> str:
         if not self._decision().known:

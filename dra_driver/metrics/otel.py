@@ -114,9 +114,9 @@ def labels(row: Row, node_name: str, release: str) -> dict[str, str]:
         "k8s_namespace_name": user.container.namespace if user else "",
         "k8s_pod_name": user.container.pod if user else "",
         "k8s_container_name": user.container.name if user else "",
-        "dra_claim_name": user.held.claim if user else "",
-        "dra_claim_namespace": user.held.namespace if user else "",
-        "dra_device_name": user.held.device if user else "",
+        "dra_claim_name": user.device.claim if user else "",
+        "dra_claim_namespace": user.device.namespace if user else "",
+        "dra_device_name": user.device.device if user else "",
         "tenant": row.tenant,
     }
     return {name: value for name, value in values.items() if value}

@@ -38,7 +38,7 @@ class NodeReadings:
     xids: Mapping[str, int] = field(default_factory=dict)
     used: Mapping[users.Place, Sequence[users.User]] = field(default_factory=dict)
     tenants: Mapping[tuple[str, str], str] = field(default_factory=dict)
-    gone: Mapping[str, devices.Gpu] = field(default_factory=dict)
+    missing_gpus: Mapping[str, devices.Gpu] = field(default_factory=dict)
     ages: Mapping[str, float] = field(default_factory=dict)
     before: Mapping[str, probes.Reading] = field(default_factory=dict)
 
@@ -112,7 +112,7 @@ class Row:
 def rows(seen: NodeReadings) -> Iterator[Row]:
     """Yield the rows; GPUs without a reading yet are left out."""
     here = {gpu.uuid for gpu in seen.discovered.topology.gpus}
-    for gpu in (*seen.discovered.topology.gpus, *(gpu for uuid, gpu in seen.gone.items() if uuid not in here)):
+    for gpu in (*seen.discovered.topology.gpus, *(gpu for uuid, gpu in seen.missing_gpus.items() if uuid not in here)):
         reading = seen.readings.get(gpu.uuid)
         if reading is None:
             continue

@@ -88,7 +88,7 @@ class Scraper:
                 self._said[view, kind] = time.monotonic(), body
             return self._said[view, kind][1], kind
 
-    def _held(self) -> prepared_claims.Checkpoint:
+    def _read_checkpoint(self) -> prepared_claims.Checkpoint:
         """Return what is prepared; the state of the GPUs is exported without it too."""
         try:
             return self._sources.store.read()
@@ -98,8 +98,8 @@ class Scraper:
 
     async def _gather(self, view: metric_access.View) -> None:
         """Take the readings. The public view has each device once, as if nobody used it."""
-        held, has_names = self._held(), view is metric_access.View.ALL
-        used = users.users(held, await self._sources.kubelet.containers()) if has_names else {}
+        checkpoint, has_names = self._read_checkpoint(), view is metric_access.View.ALL
+        used = users.users(checkpoint, await self._sources.kubelet.containers()) if has_names else {}
         pods = {(u.container.namespace, u.container.pod) for known in used.values() for u in known if u.container.pod}
         watching = self._watching
         seen = rows.NodeReadings(
@@ -110,8 +110,8 @@ class Scraper:
             watching.xids,
             used,
             self._sources.tenants.of(pods) if has_names else {},
-            watching.gone,
+            watching.missing_gpus,
             {uuid: time.monotonic() - at for uuid, at in watching.read_at.items()},
             watching.before,
         )
-        self._devices.take(seen, self._state(held))
+        self._devices.take(seen, self._state(checkpoint))

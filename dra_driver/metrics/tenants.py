@@ -38,9 +38,9 @@ class Tenants:
 
     def of(self, pods: Collection[Pod]) -> Mapping[Pod, str]:
         """Return what is known of these pods and forget all others; what is missing will be asked."""
-        for gone in self._asked_at.keys() - set(pods):
-            self._asked_at.pop(gone)
-            self._known.pop(gone, None)
+        for forgotten in self._asked_at.keys() - set(pods):
+            self._asked_at.pop(forgotten)
+            self._known.pop(forgotten, None)
         for pod in set(pods) - self._asked_at.keys():
             self._asked_at[pod] = float("-inf")
         if self._due():

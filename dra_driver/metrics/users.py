@@ -52,7 +52,7 @@ class User:
     Several shares of one device in one claim are one user, and have no share id here.
     """
 
-    held: ClaimedDevice
+    device: ClaimedDevice
     container: Container = Container()
 
 
@@ -95,7 +95,7 @@ class Kubelet:
             await self._ask()
             if self._said_at < begun:
                 return None
-            return frozenset((held.namespace, held.claim) for held in self._containers)
+            return frozenset((device.namespace, device.claim) for device in self._containers)
 
     async def _ask(self) -> None:
         try:
@@ -140,15 +140,15 @@ def containers(answer: podresources_v1_pb2.ListPodResourcesResponse, driver: str
             for resource in container.dynamic_resources:
                 for device in resource.claim_resources:
                     if device.driver_name == driver:
-                        held = ClaimedDevice(
+                        claimed = ClaimedDevice(
                             resource.claim_namespace,
                             resource.claim_name,
                             device.pool_name,
                             device.device_name,
                             device.share_id,
                         )
-                        by_device[held].add(Container(pod.namespace, pod.name, container.name))
-    return {held: sorted(used) for held, used in by_device.items()}
+                        by_device[claimed].add(Container(pod.namespace, pod.name, container.name))
+    return {claimed: sorted(used) for claimed, used in by_device.items()}
 
 
 def users(checkpoint: prepared_claims.Checkpoint, used: Containers) -> dict[Place, list[User]]:
@@ -156,9 +156,9 @@ def users(checkpoint: prepared_claims.Checkpoint, used: Containers) -> dict[Plac
     by_place: dict[Place, set[User]] = defaultdict(set)
     for entry in checkpoint.claims.values():
         if entry.phase is prepared_claims.Phase.COMPLETED:
-            for place, held in _places(entry):
-                whole_held = replace(held, share_id="")
-                known = used.get(held) or used.get(whole_held)  # older kubelets report no share ids
+            for place, device in _places(entry):
+                whole_held = replace(device, share_id="")
+                known = used.get(device) or used.get(whole_held)  # older kubelets report no share ids
                 by_place[place] |= {User(whole_held, each) for each in known or (Container(),)}
     return {place: sorted(known) if len(known) <= MAX_USERS else [] for place, known in by_place.items()}
 

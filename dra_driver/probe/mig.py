@@ -171,7 +171,7 @@ def _instance(gi: Any, gpu_uuid: str, uuids: Mapping[tuple[int, int], str]) -> m
     return instance
 
 
-def _shapes(gi: Any) -> Iterator[Any]:
+def _compute_instance_profiles(gi: Any) -> Iterator[Any]:
     for number in range(pynvml.NVML_COMPUTE_INSTANCE_PROFILE_COUNT):
         try:
             yield pynvml.nvmlGpuInstanceGetComputeInstanceProfileInfo(gi, number, 0, version=1)
@@ -181,9 +181,9 @@ def _shapes(gi: Any) -> Iterator[Any]:
 
 
 def _compute_instances(gi: Any) -> Iterator[Any]:
-    for shape in _shapes(gi):
+    for compute_profile in _compute_instance_profiles(gi):
         call = pynvml.nvmlGpuInstanceGetComputeInstances
-        yield from _listed(pynvml.c_nvmlComputeInstance_t, shape.instanceCount, call)(gi, shape.id)
+        yield from _listed(pynvml.c_nvmlComputeInstance_t, compute_profile.instanceCount, call)(gi, compute_profile.id)
 
 
 def create_gpu_instance(handle: Any, gpu_uuid: str, profile_id: int, start: int) -> mig_instances.Instance:
@@ -201,11 +201,13 @@ def create_gpu_instance(handle: Any, gpu_uuid: str, profile_id: int, start: int)
 def create_compute_instance(handle: Any, instance: mig_instances.Instance) -> mig_instances.Instance:
     """Make the compute instance with all of a GPU instance: of the profiles with all slices, some have fewer processors."""
     gi = pynvml.nvmlDeviceGetGpuInstanceById(handle, instance.gpu_instance)
-    shapes = list(_shapes(gi))
-    if not shapes:
+    compute_profiles = list(_compute_instance_profiles(gi))
+    if not compute_profiles:
         raise mig_instances.HardwareError(f"GPU {instance.gpu_uuid}: {instance} can have no compute instance")
-    shape = max(shapes, key=lambda shape: (shape.sliceCount, shape.multiprocessorCount))
-    pynvml.nvmlGpuInstanceCreateComputeInstance(gi, shape.id)
+    compute_profile = max(
+        compute_profiles, key=lambda compute_profile: (compute_profile.sliceCount, compute_profile.multiprocessorCount)
+    )
+    pynvml.nvmlGpuInstanceCreateComputeInstance(gi, compute_profile.id)
     return _instance(gi, instance.gpu_uuid, _uuids(handle))
 
 

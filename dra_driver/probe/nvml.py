@@ -67,13 +67,13 @@ class NvmlProbe:
         self._switched_at: dict[str, float] = {}
         self._before: dict[str, devices.Gpu] = {}
         self._numbers: dict[str, int] = {}
-        self._absent: frozenset[str] = frozenset()
+        self._missing_gpus: frozenset[str] = frozenset()
         self._neighbours = neighbours.Neighbours()
         self._profiler = profiling.Profiler()
         self._uncounted_since: float | None = None
         if library is not None:
             ctypes.CDLL(str(library), mode=ctypes.RTLD_GLOBAL)
-        self._held = self._open()
+        self._is_session_open = self._open()
 
     def _open(self) -> bool:
         """Begin to use the library; True. Where that is not possible, only a library that does not fit needs a new process."""
@@ -103,13 +103,13 @@ class NvmlProbe:
             self._events.close()
             self._hold(False)
 
-    def _hold(self, held: bool) -> None:
+    def _hold(self, keep_open: bool) -> None:
         """Keep the session open between calls, or not; for the thread that waits for events, and the last one."""
-        if held and not self._held:
-            self._held = self._open()
+        if keep_open and not self._is_session_open:
+            self._is_session_open = self._open()
             self._profiler.enable(True)
-        elif self._held and not held:
-            self._held = False
+        elif self._is_session_open and not keep_open:
+            self._is_session_open = False
             self._profiler.enable(False)
             sessions.end()
 
@@ -160,7 +160,7 @@ class NvmlProbe:
             release, cuda = self._versions()
         self._before = self._before | {gpu.uuid: gpu for gpu in survey.gpus}
         self._numbers = self._numbers | survey.numbers
-        self._absent = frozenset(set(self._numbers) - set(survey.numbers))
+        self._missing_gpus = frozenset(set(self._numbers) - set(survey.numbers))
         self._neighbours.discovered(survey, switches=sysfs.has_nvswitches(self._root))
         self._neighbours.expect(sysfs.plugged_in(self._root))
         self._events.here({gpu.uuid for gpu in survey.gpus})
@@ -211,7 +211,7 @@ class NvmlProbe:
 
     def _others(self) -> tuple[bool, set[str]]:
         """Return whether any GPU of the node is in MIG mode, and the UUIDs of those that are lost."""
-        cut, lost = bool(self._settling()), set(self._absent)
+        cut, lost = bool(self._settling()), set(self._missing_gpus)
         for uuid, number in self._numbers.items():
             try:
                 cut |= mig.is_cut(pynvml.nvmlDeviceGetHandleByIndex(number))
@@ -258,7 +258,7 @@ class NvmlProbe:
         return events
 
     def _wait_detached(self, timeout_s: float) -> list[probes.Event]:
-        if not self._held:
+        if not self._is_session_open:
             time.sleep(min(timeout_s, LOG_S))
             return self._logged()
         try:

@@ -61,14 +61,14 @@ def plan(
     fresh = [item for item in wanted if fields.slice_name(item) not in by_name]
     kept = [(item, by_name[fields.slice_name(item)]) for item in wanted if fields.slice_name(item) in by_name]
     changed = [(new, old) for new, old in kept if not same(new, old) or _generation(old) != current]
-    gone = [item for item in existing if fields.slice_name(item) not in names]
-    if not fresh and len(changed) <= 1 and not any(_generation(item) == current for item in gone):
-        return Plan(updates=tuple(_updated(new, old, current) for new, old in changed), deletes=tuple(gone))
+    obsolete = [item for item in existing if fields.slice_name(item) not in names]
+    if not fresh and len(changed) <= 1 and not any(_generation(item) == current for item in obsolete):
+        return Plan(updates=tuple(_updated(new, old, current) for new, old in changed), deletes=tuple(obsolete))
     generation = max(current, floor) + 1
     return Plan(
         tuple(_created(item, generation, owner) for item in fresh),
         tuple(_updated(new, old, generation) for new, old in kept),
-        tuple(gone),
+        tuple(obsolete),
     )
 
 

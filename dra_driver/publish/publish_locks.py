@@ -27,7 +27,7 @@ class PublishLock:
     def __init__(self, folder: Path, gained: Callable[[], None] = lambda: None) -> None:
         self._right = folder / "publish.lock"
         self._asking = folder / "publish.next"
-        self._held: int | None = None
+        self._locked_descriptor: int | None = None
         self._asked: int | None = None
         self._new = True
         self._busy = asyncio.Lock()
@@ -61,11 +61,11 @@ class PublishLock:
             self._leave()
 
     def _look(self) -> None:
-        if self._held is None:
+        if self._locked_descriptor is None:
             self._try()
         elif _is_locked(self._asking):
-            os.close(self._held)
-            self._held = None
+            os.close(self._locked_descriptor)
+            self._locked_descriptor = None
             self._new = False
             self._mine.clear()
             log.info("another instance of the driver publishes from now on")
@@ -83,8 +83,8 @@ class PublishLock:
             self._asked = _locked(self._asking)
         if self._asked is None and _is_locked(self._asking):
             return
-        self._held = _locked(self._right)
-        if self._held is not None:
+        self._locked_descriptor = _locked(self._right)
+        if self._locked_descriptor is not None:
             self._forget_asking()
             self._mine.set()
             log.info("this instance of the driver publishes")
@@ -98,9 +98,9 @@ class PublishLock:
 
     def _leave(self) -> None:
         self._forget_asking()
-        if self._held is not None:
-            os.close(self._held)
-        self._held = None
+        if self._locked_descriptor is not None:
+            os.close(self._locked_descriptor)
+        self._locked_descriptor = None
         self._mine.clear()
 
 

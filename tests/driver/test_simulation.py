@@ -141,7 +141,7 @@ async def test_a_container_can_list_its_gpus_and_gets_nothing_of_the_host(
     node = app.Node(inventory, inventory.probe, lambda: simulated_probe.RELEASE, None)
     owner = claim_owner.ClaimOwner(app.parts(given, node, claims))
     reference = claims.add(objects.claim(1, *devices, configs=configs))
-    await owner.prepare(reference, await owner.wanted(reference))
+    await owner.prepare(reference, await owner.fetch_claim(reference))
 
     spec = json.loads(owner.parts.cdi.file(reference.uid).read_text())
     edits = [spec["containerEdits"], *(device["containerEdits"] for device in spec["devices"])]

@@ -58,7 +58,7 @@ def run(config: config.Config, named: str) -> list[Finding]:
             if not os.path.isdir(config.plugins):  # no driver has run here, and nothing is to remain
                 config = config.model_copy(update={"plugins": Path(spare)})
             return asyncio.run(_run(config, probe, named))
-    except (TrialError, ValueError, *claim_owner.EXPECTED) as error:
+    except (TrialError, ValueError, *claim_owner.EXPECTED_ERRORS) as error:
         return [
             Finding(
                 "trials",
@@ -164,7 +164,7 @@ class _Trials:
         began = time.monotonic()
         try:
             state = await trial()
-        except (TrialError, *claim_owner.EXPECTED) as error:
+        except (TrialError, *claim_owner.EXPECTED_ERRORS) as error:
             self.findings.append(Finding(what, Verdict.FAIL, str(error), assumptions.REPORT))
             return False
         self.findings.append(Finding(what, Verdict.OK, f"{state} ({time.monotonic() - began:.1f} s)"))

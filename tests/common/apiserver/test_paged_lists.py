@@ -38,7 +38,9 @@ async def test_a_driver_keeps_the_claims_in_use_of_its_pool(home: live.Cluster, 
     await claim(home, "c", "there", "here")
     await claim(home, "d", "here", used=False)
     await claim(home, "e")
-    assert [each["metadata"]["name"] for each in await claims_api.ApiClaims(home.api, pool).allocated()] == list(kept)
+    assert [
+        each["metadata"]["name"] for each in await claims_api.ApiClaims(home.api, pool).list_allocated_claims()
+    ] == list(kept)
 
 
 async def test_a_list_whose_token_expires_begins_anew(home: live.Cluster, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -22,7 +22,7 @@ with_shares = pytest.mark.parametrize("minor", [36, 37])
 
 def decided(claim: dict[str, Any], checkpoint: Any = EMPTY, machine: Any = TRAY) -> prepared_claims.Claim:
     wanted = allocated_claims.read(claim, host.Claims().add(claim), host.DRIVER)
-    return preparation.decide(wanted, machine, checkpoint)
+    return preparation.build_claim_record(wanted, machine, checkpoint)
 
 
 @each_scheduler

@@ -46,15 +46,15 @@ async def test_only_a_gang_that_spans_nodes_needs_the_daemon(root: Path, problem
     api, warnings = host.Claims(), []
     owner = claim_owner.ClaimOwner(replace(host.parts(root, TRAY, api), warn=lambda reason, _: warnings.append(reason)))
     single = api.add(objects.claim(1, "gpu-0"))
-    await owner.prepare(single, await owner.wanted(single))
-    assert ("nvidia-imex" in await owner.lacks(TRAY)) == bool(problem)
+    await owner.prepare(single, await owner.fetch_claim(single))
+    assert ("nvidia-imex" in await owner.check_for_missing_programs(TRAY)) == bool(problem)
     assert warnings == ["ImexNotReady"] * bool(problem)
     place = {names.GANG: "train", names.PLANNED_RANK: "0", names.PLANNED_SIZE: "2"}
     local = api.add(objects.claim(3, "gpu-2", annotations=place | {names.SINGLE_NODE: "true"}))
-    await owner.prepare(local, await owner.wanted(local))
+    await owner.prepare(local, await owner.fetch_claim(local))
     member = api.add(objects.claim(2, "gpu-1", annotations=place))
     with pytest.raises(preparation.DeviceError, match=problem) if problem else contextlib.nullcontext():
-        await owner.prepare(member, await owner.wanted(member))
+        await owner.prepare(member, await owner.fetch_claim(member))
     await owner.close()
 
 
@@ -87,10 +87,10 @@ async def channels_on_node(root: Path, api: client.Client, namespaces: str) -> d
             claim = objects.claim(number, f"gpu-{number}")
             claim["metadata"]["namespace"] = namespace
             reference = claims.add(claim)
-            await owner.prepare(reference, await owner.wanted(reference))
+            await owner.prepare(reference, await owner.fetch_claim(reference))
             [file] = (root / "var/run/cdi").glob(f"*{reference.uid}*")
             file.unlink()  # as in a reboot, after which the checkpoint has to be enough
-            await owner.restore(reference.uid)
+            await owner.restore_prepared_claim(reference.uid)
             found[namespace] = [int(each) for each in re.findall(r"imex-channels/channel(\d+)", file.read_text())]
     return found
 

@@ -96,7 +96,7 @@ async def test_a_foreign_instance_survives_sweep_prepare_and_unprepare(rig, devi
     assert await rig.prepare(2, APART) == ""
     assert (await rig.unprepare(1), await rig.unprepare(2)) == ("", "")
     await rig.restart()
-    assert rig.instances() == [foreign] == await rig.driver.state.foreign_instances(rig.gpu.uuid)
+    assert rig.instances() == [foreign] == await rig.driver.state.list_foreign_mig_instances(rig.gpu.uuid)
     assert not rig.removals, "the end of a claim's own instance is routine"
 
 
@@ -128,7 +128,7 @@ async def test_the_instances_of_an_earlier_release_s_claims_stay_musters(rig, lo
         (rig.node.plugins / "checkpoint.json").unlink()
     await rig.restart()
     assert await rig.prepare(1, SMALL) == "" and rig.instances() == before
-    assert await rig.driver.state.foreign_instances(rig.gpu.uuid) == []
+    assert await rig.driver.state.list_foreign_mig_instances(rig.gpu.uuid) == []
     assert await rig.unprepare(1) == "" and rig.instances() == []
 
 

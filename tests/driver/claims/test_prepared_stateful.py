@@ -48,7 +48,7 @@ class Crash(BaseException):
 
 def error_text(answer: Any) -> str:
     """Return the error of a call, "" for success; what nobody expects is raised."""
-    if isinstance(answer, BaseException) and not isinstance(answer, claim_owner.EXPECTED):
+    if isinstance(answer, BaseException) and not isinstance(answer, claim_owner.EXPECTED_ERRORS):
         raise answer
     return str(answer) if isinstance(answer, BaseException) else ""
 
@@ -190,7 +190,7 @@ class Driver(RuleBasedStateMachine):
 
     async def prepare_as_plugin(self, uid: str) -> None:
         reference = self.references[uid]
-        await self.state.prepare(reference, await self.state.wanted(reference))
+        await self.state.prepare(reference, await self.state.fetch_claim(reference))
 
     async def unprepare_as_plugin(self, uid: str) -> None:
         await self.state.unprepare(allocated_claims.ClaimUid(uid))

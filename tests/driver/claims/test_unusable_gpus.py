@@ -86,7 +86,7 @@ async def test_a_partition_of_a_lost_gpu_is_given_back(make_node: MakeNode) -> N
 
 
 async def test_a_partition_whose_gpu_hangs_is_given_back(make_node: MakeNode, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(claim_owner, "UNDO_S", 0.2)
+    monkeypatch.setattr(claim_owner, "UNDO_TIMEOUT_S", 0.2)
     node, gate = make_node(mig_gpus=(7,)), threading.Event()
     async with node.driver(), node.kubelet() as calls:
         wanted = node.claims.add(objects.claim(1, "gpu-7-mig-1g10gb-19-6"))
@@ -143,7 +143,7 @@ async def test_pods_end_after_a_boot_before_the_gpu_driver_is_installed(make_nod
             running.state.parts = parts
             later = node.claims.add(objects.claim(2, device))
             assert (await calls.prepare(later))[later.uid].error == ""
-            assert parts.unfinished.gpus() == frozenset()
+            assert parts.gpus_needing_cleanup.gpus() == frozenset()
     finally:
         await running.stop()
 
@@ -166,11 +166,11 @@ async def test_what_is_left_is_not_undone_while_claims_may_be_unknown(make_node:
         wanted = node.claims.add(objects.claim(1, "gpu-7-mig-1g10gb-19-6"))
         assert (await calls.prepare(wanted))[wanted.uid].error == ""
         uuid = node.machine.gpus[7].uuid
-        running.state.parts.unfinished.add(uuid)
+        running.state.parts.gpus_needing_cleanup.add(uuid)
         store = running.state.parts.store
         checkpoint = store.read()
         await store.change(lambda _: type(checkpoint)(checkpoint.boot_id, rebuilding=True))
-        await running.state.clean(uuid)
+        await running.state.clean_up_gpu(uuid)
         assert len(node.hardware.instances(uuid)) == 1
 
 

@@ -36,7 +36,7 @@ async def prepared(
     """Prepare a claim and return the device nodes of its devices."""
     configs = [objects.config(objects.gpu_config(sharing=sharing))] if sharing else []
     reference = api.add(objects.claim(number, *devices, configs=configs))
-    await owner.prepare(reference, await owner.wanted(reference))
+    await owner.prepare(reference, await owner.fetch_claim(reference))
     (path,) = (root / "var/run/cdi").glob(f"*{reference.uid}*")
     edits = [device["containerEdits"] for device in json.loads(path.read_text())["devices"]]
     return sorted(node["path"] for edit in edits for node in edit.get("deviceNodes", ()))

@@ -86,7 +86,7 @@ class Placements(RuleBasedStateMachine):
         asyncio.run(self.prepare(reference))
 
     async def prepare(self, reference: allocated_claims.Reference) -> None:
-        await self.state.prepare(reference, await self.state.wanted(reference))
+        await self.state.prepare(reference, await self.state.fetch_claim(reference))
 
     @rule(pick=strategies.floats(0, 1, exclude_max=True))
     def give_back(self, pick: float) -> None:

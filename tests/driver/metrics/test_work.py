@@ -168,7 +168,7 @@ async def test_a_gpu_that_discovery_finds_no_more_is_told_as_lost_until_it_is_ba
             watched.readings,
             watched.known,
             watched.instances,
-            gone=watched.gone,
+            missing_gpus=watched.missing_gpus,
         )
         return text(seen)
 
@@ -183,7 +183,9 @@ async def test_a_gpu_that_discovery_finds_no_more_is_told_as_lost_until_it_is_ba
         assert uuids == {str(i): machine.gpus[i].uuid for i in range(1, 8)}, "numbers stay"
     watched.update_devices(machine)
     await watched.poll()
-    assert samples.value(exported(machine), "hw_status", hw_id=gone.uuid, hw_state="ok") == 1 and not watched.gone
+    assert (
+        samples.value(exported(machine), "hw_status", hw_id=gone.uuid, hw_state="ok") == 1 and not watched.missing_gpus
+    )
 
 
 async def test_the_kubelet_is_asked_seldom_and_may_be_gone(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

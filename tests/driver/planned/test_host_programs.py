@@ -47,8 +47,8 @@ class Driver:
         self.offered: list[publisher.NodeState] = []
         offering = offers.Offers(self.offered.append, ownership.Ownership, lambda *_: None, EVERY_S, static)
         offering.update(machine, {})
-        listing = owner.static_instances if static else owner.foreign_instances
-        self.task = asyncio.create_task(offering.run(listing, lacks=owner.lacks))
+        listing = owner.list_static_mig_instances if static else owner.list_foreign_mig_instances
+        self.task = asyncio.create_task(offering.run(listing, lacks=owner.check_for_missing_programs))
 
     def lack(self, *programs: str) -> None:
         host.with_files(self.root, {path: name for name, path in FILES.items()})

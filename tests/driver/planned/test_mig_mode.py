@@ -63,7 +63,7 @@ async def test_a_gpu_that_others_use_is_not_switched(tmp_path: Path, user: str) 
         else:
             machine.partition(node.state, node.inventory.published.gpus[0], ["1g.10gb"])
         before = node.modes()
-        with pytest.raises(claim_owner.EXPECTED, match=r"holds? it|is held by|can't leave MIG mode"):
+        with pytest.raises(claim_owner.EXPECTED_ERRORS, match=r"holds? it|is held by|can't leave MIG mode"):
             await node.prepare(objects.claim(1, "gpu-0" if user == "instance" else PART))
         await node.recovery.sweep()
         assert node.modes() == before
@@ -72,13 +72,13 @@ async def test_a_gpu_that_others_use_is_not_switched(tmp_path: Path, user: str) 
 @clocks.virtual
 async def test_without_permission_a_new_claim_switches_nothing(tmp_path: Path) -> None:
     async with sites.node(tmp_path, mig=(0,)) as node:
-        with pytest.raises(claim_owner.EXPECTED, match="can't be one of 2 GPUs"):
+        with pytest.raises(claim_owner.EXPECTED_ERRORS, match="can't be one of 2 GPUs"):
             await node.prepare(objects.claim(1, "gpu-0", "gpu-1"))
         await node.recovery.sweep()
         assert node.modes() == [True, False]
         node.probe.set_mig_mode(node.uuids[0], False)
         for _ in range(2):
-            with pytest.raises(claim_owner.EXPECTED, match="no longer in MIG mode"):
+            with pytest.raises(claim_owner.EXPECTED_ERRORS, match="no longer in MIG mode"):
                 await node.prepare(objects.claim(1, PART))
         assert node.modes() == [False, False]
 
@@ -127,7 +127,7 @@ async def test_a_gpu_that_could_not_be_switched_is_not_planned_again_for_a_while
     wanted = sites.partition("7g.80gb") if on else sites.whole()
     async with sites.site(tmp_path, mig=() if on else (0,), on_demand=True) as site:
         machine.change(site.node.state, 0, processes=1)
-        with pytest.raises(claim_owner.EXPECTED, match="switch MIG mode"):
+        with pytest.raises(claim_owner.EXPECTED_ERRORS, match="switch MIG mode"):
             await site.submit("refused", wanted)
         await site.publish()
         await site.delete("refused")

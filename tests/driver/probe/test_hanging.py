@@ -134,7 +134,7 @@ async def test_the_process_ends_as_it_would_without_them(
     assert said in capsys.readouterr().err
     gate.set()
     await asyncio.wrap_future(future)
-    await until(lambda: not threads.under_way())
+    await until(lambda: not threads.calls_in_progress())
     with contextlib.suppress(type(error)) if error is not None else contextlib.nullcontext():
         work()
         assert error is None
@@ -162,12 +162,12 @@ async def test_an_instance_whose_claim_hangs_leaves_and_the_next_one_goes_on(
         asked = asyncio.create_task(calls.prepare(wanted))
         assert await asyncio.to_thread(entered.wait, 20)
         await running.stop()
-        assert "partition GPU-node-a-7" in threads.under_way()
+        assert "partition GPU-node-a-7" in threads.calls_in_progress()
         assert not list(node.root.rglob("*.sock"))
         await asyncio.wait((asked,))  # cut off, or answered with an error
         assert asked.exception() is not None or (await asked)[wanted.uid].error
     gate.set()
-    await until(lambda: not threads.under_way())
+    await until(lambda: not threads.calls_in_progress())
     monkeypatch.setattr(node.hardware, "create_gpu_instance", create)
     async with node.driver(), node.kubelet() as calls:
         assert (await calls.prepare(wanted))[wanted.uid].error == ""
@@ -187,7 +187,7 @@ async def test_a_sweep_has_the_threads_of_hardware(
         monkeypatch.setattr(node.hardware, "instances", instances)
         sweep = asyncio.create_task(running.recovery.sweep())
         assert await asyncio.to_thread(entered.wait, 20)
-        assert threads.under_way() == ["instances GPU-node-a-7"]
+        assert threads.calls_in_progress() == ["instances GPU-node-a-7"]
         gate.set()
         await sweep
 
@@ -201,7 +201,7 @@ async def test_the_session_does_not_end_below_a_call(gate: threading.Event, monk
     await app._let_go(probe, own)
     assert closed == []
     gate.set()
-    await until(lambda: not threads.under_way())
+    await until(lambda: not threads.calls_in_progress())
     await app._let_go(probe, threads.Threads(1, "test"))
     assert closed == [True]
 

@@ -253,9 +253,9 @@ async def test_names_of_prepared_claims(tmp_path: Path) -> None:
     nic = prepared_claims.Device(prepared_claims.Kind.NIC, "r", "node-a", "nic-3", pci_bus_id="0000:1b:00.0")
     claim = prepared_claims.Claim("ns", "c", "uid", 1, "", prepared_claims.Phase.COMPLETED, (whole, part, nic))
     await store.change(lambda before: before.having(claim))
-    assert known_devices.held(store) == {"GPU-4": "gpu-4", "GPU-1": "gpu-1", "0000:1b:00.0": "nic-3"}
+    assert known_devices.prepared_device_names(store) == {"GPU-4": "gpu-4", "GPU-1": "gpu-1", "0000:1b:00.0": "nic-3"}
     store.path.write_text("{")
-    assert known_devices.held(store) == {}
+    assert known_devices.prepared_device_names(store) == {}
 
 
 def test_a_disk_that_takes_nothing_costs_the_memory_alone(tmp_path: Path) -> None:
