@@ -324,7 +324,7 @@ class _Case:
         if not self.verdict.missing_scopes:
             return refused
         shown = self.request.credentials.authorization
-        needed = (*scopes.held(self.principal), *self.verdict.missing_scopes)
+        needed = (*scopes.granted_scopes(self.principal), *self.verdict.missing_scopes)
         return dataclasses.replace(refused, challenges=headers.challenges(shown, "insufficient_scope"), scopes=needed)
 
     def unserved(self, cause: Cause, reason: str, retry_after_s: float = 0.0) -> Decision:

@@ -25,7 +25,7 @@ PROOF = "dpop"
 CHALLENGES = {"bearer": 'Bearer realm="muster-gateway"', "dpop": f'DPoP algs="{" ".join(sorted(key_sets.VERIFIERS))}"'}
 """By scheme. Without a parameter, a scheme is no challenge (RFC 6750, 3)."""
 
-GONE = "x-envoy-auth-headers-to-remove"
+HEADERS_TO_REMOVE = "x-envoy-auth-headers-to-remove"
 """Of an answer over HTTP: what Envoy takes from the client's headers, by their names."""
 
 TRACEPARENT = "x-muster-traceparent"

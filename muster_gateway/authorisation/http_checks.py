@@ -101,8 +101,12 @@ def answered(decision: Decision, sent: Mapping[str, str], traceparent: str) -> t
     if decision.outcome != "allowed":
         return headers.refused(decision), orjson.dumps(decision.explanation())
     ours = dict(headers.given(decision)) | {f"x-muster-{name}": text for name, text in decision.accounting().items()}
-    gone = ",".join((*headers.removed(sent, decision, ours), RECEIPT))
-    return ours | {headers.POOL: decision.pool, headers.TRACEPARENT: traceparent, headers.GONE: gone}, b""
+    to_remove = ",".join((*headers.removed(sent, decision, ours), RECEIPT))
+    return ours | {
+        headers.POOL: decision.pool,
+        headers.TRACEPARENT: traceparent,
+        headers.HEADERS_TO_REMOVE: to_remove,
+    }, b""
 
 
 def joined(fields: Iterable[tuple[bytes, bytes]]) -> dict[str, str]:

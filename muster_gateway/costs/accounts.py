@@ -158,7 +158,7 @@ def bookings(intervals: Iterable[Interval]) -> list[Booking]:
     sums: dict[tuple[str, str], int] = defaultdict(int)
     for interval in intervals:
         for name, server in interval.servers.items():
-            first, last = _held(server, interval)
+            first, last = _allocated_period(server, interval)
             asked = name if name in interval.busy else server.leader
             busy = sum(max(0, min(end, last) - max(start, first)) for start, end in interval.busy.get(asked, ()))
             for tenant, amount in _divided(busy, interval.weights.get(asked, {})).items():
@@ -167,7 +167,7 @@ def bookings(intervals: Iterable[Interval]) -> list[Booking]:
     return [Booking(pool, tenant, amount) for (pool, tenant), amount in sorted(sums.items()) if amount]
 
 
-def _held(server: Server, interval: Interval) -> tuple[int, int]:
+def _allocated_period(server: Server, interval: Interval) -> tuple[int, int]:
     """Return the part of an interval in which a pod held its GPUs, from the interval's start. It may be empty."""
     first = max(round(server.since * MICRO), interval.start)
     last = max(first, round(min(server.until * MICRO, interval.end)))
@@ -179,7 +179,7 @@ def _add_servers(interval: Interval, servers: Mapping[str, Server], is_current: 
     for name, server in servers.items():
         known = interval.servers.get(name)
         if known is None:
-            first, last = _held(server, interval)
+            first, last = _allocated_period(server, interval)
             if first < last and (server.since or is_current or name in interval.busy):
                 interval.servers[name] = server
         elif known != server:

@@ -22,7 +22,7 @@ VERSION = 1
 INTERVAL_S = 10.0
 """GPU time is shared out among tenants in intervals of this length. Each replica also writes at least this often."""
 
-ABSENT_S = 3 * INTERVAL_S
+WRITER_TIMEOUT_S = 3 * INTERVAL_S
 DAY_S = 86_400.0
 LARGEST = 700_000
 """Bytes; a ConfigMap holds 1 MiB."""
@@ -140,7 +140,7 @@ class Ledger(msgspec.Struct):
 
     def sign(self, writer: str, batch: str, now: float) -> None:
         """Note who writes."""
-        if self.writers and now - max(when for _, when in self.writers.values()) > ABSENT_S:
+        if self.writers and now - max(when for _, when in self.writers.values()) > WRITER_TIMEOUT_S:
             self.charge_from = now + INTERVAL_S
         self.writers = {name: last for name, last in self.writers.items() if now - last[1] < DAY_S}
         self.writers[writer] = (batch, now)
@@ -168,7 +168,7 @@ class Ledger(msgspec.Struct):
 
     def replicas(self, now: float) -> int:
         """Return how many replicas write, at least one."""
-        return max(1, sum(now - when < ABSENT_S for _, when in self.writers.values()))
+        return max(1, sum(now - when < WRITER_TIMEOUT_S for _, when in self.writers.values()))
 
     def view(self, tenants: list[policy_documents.Tenant], now: float) -> dict[str, Any]:
         """Return topic ``budgets``. GPU time and running requests count against a budget before they are charged."""
@@ -225,5 +225,5 @@ def decode(data: bytes) -> Ledger:
     if ledger.version != VERSION:
         raise ValueError(f"the ledger has version {ledger.version}, which is not known")
     if ledger.unsigned_until is None:
-        ledger.unsigned_until = max((when + ABSENT_S for _, when in ledger.writers.values()), default=0.0)
+        ledger.unsigned_until = max((when + WRITER_TIMEOUT_S for _, when in ledger.writers.values()), default=0.0)
     return ledger

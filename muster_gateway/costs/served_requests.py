@@ -140,12 +140,12 @@ class ServedRequests:
             request.is_successful and not request.is_running,
             request.tokens or token_counts.Tokens(),
         )
-        absent = {
+        is_missing_by_name = {
             "pool": endpoint is not UNKNOWN and not request.pool,
             "hint": request.pool and not request.has_hint,
             "tokens": request.tokens is None,
         }
-        missing = [name for name, is_absent in absent.items() if is_absent and is_successful]
+        missing = [name for name, is_absent in is_missing_by_name.items() if is_absent and is_successful]
         counted = (tokens.input, tokens.output, tokens.source, missing, request.slot, decision, request.is_running)
         return endpoint.uid, request.tenant, request.pool, start, end, is_successful, *counted
 

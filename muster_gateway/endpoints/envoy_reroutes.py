@@ -152,6 +152,9 @@ def _may_reroute(config: Part, by_our_headers: bool) -> bool:
     if kind.endswith(".ExternalProcessor"):
         if config.get("disable_clear_route_cache") or config.get("route_cache_action") == "RETAIN":
             return False
-        shared = (config.get("metadata_options", f"{way}_namespaces", "untyped") for way in ("forwarding", "receiving"))
+        shared = (
+            config.get("metadata_options", f"{direction}_namespaces", "untyped")
+            for direction in ("forwarding", "receiving")
+        )
         return by_our_headers or not any(envoy_configs.HINT in (names or ()) for names in shared)
     return not KEEP_THE_ROUTE.search(kind)

@@ -26,7 +26,7 @@ CONFIRM_S = 10.0
 LEASE_S = 30.0
 """What is published holds for so long without being published again, unless the server is away."""
 
-ABSENT_S = 60.0
+UNSERVED_KIND_RETRY_S = 60.0
 """After this a kind is asked for again that the server did not have, or that we might not read; earlier if the server has other
 API versions by then.
 """
@@ -83,7 +83,7 @@ class ClusterFileError(bad_input.BadInput):
 
 
 @dataclass(slots=True, eq=False)
-class _Mirror:
+class _InformerStore:
     """The objects of one kind.
 
     Attributes
@@ -128,7 +128,7 @@ class PoolWatches:
         devices_s: Callable[[], float] = lambda: DEVICES_S,
     ) -> None:
         self._api, self._publish, self._devices_s = api, publish, devices_s
-        self._mirrors = [_Mirror(kind) for kind in KINDS]
+        self._stores = [_InformerStore(kind) for kind in KINDS]
         self._ended = dict(ended or {})
         self._history = pool_pods.History()
         self._changed = asyncio.Event()
@@ -137,12 +137,12 @@ class PoolWatches:
     async def run(self) -> None:
         """Follow and publish until cancelled."""
         async with asyncio.TaskGroup() as tasks:
-            for mirror in self._mirrors:
+            for mirror in self._stores:
                 tasks.create_task(self._follow(mirror))
             tasks.create_task(self._publish_changes())
             tasks.create_task(self._versions.run())
 
-    async def _follow(self, mirror: _Mirror) -> None:
+    async def _follow(self, mirror: _InformerStore) -> None:
         """Follow one kind for ever; one that can't be had is logged once."""
         is_logged = False
         while True:
@@ -157,9 +157,9 @@ class PoolWatches:
             is_logged = True
             mirror.is_settled, mirror.stale_since, mirror.is_reported = True, None, False
             self._changed.set()
-            await self._versions.wait(ABSENT_S)
+            await self._versions.wait(UNSERVED_KIND_RETRY_S)
 
-    async def _served(self, mirror: _Mirror, is_logged: bool) -> str:
+    async def _served(self, mirror: _InformerStore, is_logged: bool) -> str:
         """Return the version in which the server has a kind and lets us read it, "" for none."""
         kind, cause = mirror.kind, ""
         for version in kind.versions:
@@ -177,7 +177,7 @@ class PoolWatches:
             log.warning("a kind is left out", kind=kind.plural, version=kind.versions[0], cause=cause)
         return ""
 
-    def _take(self, mirror: _Mirror, event: watch.Event, version: str) -> None:
+    def _take(self, mirror: _InformerStore, event: watch.Event, version: str) -> None:
         now = time.time()
         if isinstance(event, watch.Interrupted):
             mirror.stale_since = mirror.stale_since or now
@@ -195,15 +195,15 @@ class PoolWatches:
         if isinstance(event, watch.Listed):
             mirror.items = {_uid(item): _kept(item, mirror.kind, version) for item in event.items}
             mirror.is_settled = True
-            gone = before.keys() - mirror.items.keys()
+            deleted_uids = before.keys() - mirror.items.keys()
         elif isinstance(event, watch.Deleted):
             before.pop(_uid(event.item), None)
-            gone = {_uid(event.item)}
+            deleted_uids = {_uid(event.item)}
         else:
             before[_uid(event.item)] = _kept(event.item, mirror.kind, version)
-            gone = set()
+            deleted_uids = set()
         if mirror.kind.field == "pods":
-            self._ended |= dict.fromkeys(gone, now)
+            self._ended |= dict.fromkeys(deleted_uids, now)
         self._changed.set()
 
     async def _publish_changes(self) -> None:
@@ -213,12 +213,12 @@ class PoolWatches:
         while True:
             await wait_for_event(self._changed, CONFIRM_S)
             self._changed.clear()
-            if not all(mirror.is_settled for mirror in self._mirrors):
+            if not all(mirror.is_settled for mirror in self._stores):
                 continue
             began, now = time.monotonic(), time.time()
             if began >= until:
                 last, until = {}, began + CONFIRM_S
-            away = [mirror.stale_since or now for mirror in self._mirrors if mirror.is_needed and mirror.is_reported]
+            away = [mirror.stale_since or now for mirror in self._stores if mirror.is_needed and mirror.is_reported]
             confirmed = min(away, default=now + LEASE_S)
             try:
                 ended = self._recent(now)
@@ -233,7 +233,7 @@ class PoolWatches:
 
     def _objects(self, now: float) -> pool_views.ClusterObjects:
         items: dict[str, list[JsonDict]] = {}
-        for mirror in self._mirrors:
+        for mirror in self._stores:
             is_old = mirror.stale_since is not None and now - mirror.stale_since > self._devices_s()
             if mirror.is_needed or not is_old:
                 items.setdefault(mirror.kind.field, []).extend(mirror.items.values())

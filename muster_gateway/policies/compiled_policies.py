@@ -100,13 +100,13 @@ class CompiledPolicy:
         verdict = self._judged(principal, request)
         if not verdict.reason or principal.evidence != "user-token":  # nobody else can request a scope
             return verdict
-        held = scopes.held(principal)
+        granted_scopes = scopes.granted_scopes(principal)
 
         def allows(further: Sequence[str]) -> bool:
-            claims = {**principal.claims, "scopes": [*held, *further]}
+            claims = {**principal.claims, "scopes": [*granted_scopes, *further]}
             return not self._judged(replace(principal, claims=claims), request).reason
 
-        missing = [scope for scope in self.wanted_scopes if scope not in held]
+        missing = [scope for scope in self.wanted_scopes if scope not in granted_scopes]
         return replace(verdict, missing_scopes=scopes.sufficient(missing, allows))
 
     def _judged(self, principal: Principal, request: GatewayRequest) -> Verdict:
@@ -126,7 +126,9 @@ class CompiledPolicy:
                 if request.unread and rule.approval is not None and not request.is_whole:  # the approver sees the body
                     return _unread(rule, tenant, request)
                 denied = rule.effect == "deny"
-                if not denied and (missing := [scope for scope in rule.scopes if scope not in scopes.held(principal)]):
+                if not denied and (
+                    missing := [scope for scope in rule.scopes if scope not in scopes.granted_scopes(principal)]
+                ):
                     reason = rule.reason or f"this needs the scope {' and '.join(missing)}"
                     return Verdict(rule, tenant, reason, is_about_principal=True)
                 if not (denied or self.pools.admits(request.pool, tenant)):

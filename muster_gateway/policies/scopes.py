@@ -13,7 +13,7 @@ from muster_gateway.protocols.cel import cel_pb2
 _SCOPE = re.compile(trust_documents.SCOPE)
 
 
-def held(principal: Principal) -> list[str]:
+def granted_scopes(principal: Principal) -> list[str]:
     """Return the scopes of a principal that a header can name."""
     given = principal.claims.get("scopes")
     listed = given if isinstance(given, list | tuple) else ()  # AuthZEN's callers can send anything

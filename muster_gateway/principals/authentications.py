@@ -19,17 +19,17 @@ TOKEN_ERRORS = {"bad-scheme": "", "bad-proof": "invalid_dpop_proof"}
 """What OAuth calls a reason that is not ``invalid_token``. A client with another scheme has shown no token."""
 
 
-class Endings(Protocol):
+class Revocations(Protocol):
     """Reports credentials that are invalid before their expiry, such as the token of a terminated pod."""
 
-    def is_gone(self, uid: str) -> bool:
+    def has_pod_ended(self, uid: str) -> bool:
         """Whether a pod has ended; one that is not known yet has not."""
 
     def take(self, name: str, until: float, now: float) -> None:
         """Return if what counts once is used for the first time; raise `UnknownPrincipal` afterwards."""
 
 
-def authenticate(store: TrustStore, credentials: Credentials, endings: Endings, now: float) -> Principal:
+def authenticate(store: TrustStore, credentials: Credentials, revocations: Revocations, now: float) -> Principal:
     """Return who asks.
 
     1. The client certificate that the gateway has verified (`Credentials.peer`, over HTTP the last element of
@@ -52,33 +52,33 @@ def authenticate(store: TrustStore, credentials: Credentials, endings: Endings, 
     """
     workload = _workload(store, credentials, now)
     try:
-        return _with_token(store, credentials, endings, workload, now)
+        return _with_token(store, credentials, revocations, workload, now)
     except UnknownPrincipal as error:
         error.token_error = TOKEN_ERRORS.get(error.reason, "invalid_token")
         raise
 
 
 def _with_token(
-    store: TrustStore, credentials: Credentials, endings: Endings, workload: Proof | None, now: float
+    store: TrustStore, credentials: Credentials, revocations: Revocations, workload: Proof | None, now: float
 ) -> Principal:
     subject = _subject(store, credentials, now)
     if subject is None:
         return workload.principal if workload else ANONYMOUS
     if subject.audiences:
         audiences.check(subject.audiences, store.servers, credentials.target)
-    if subject.principal.pod_uid and endings.is_gone(subject.principal.pod_uid):
+    if subject.principal.pod_uid and revocations.has_pod_ended(subject.principal.pod_uid):
         raise UnknownPrincipal("pod-gone", "the pod to which the token is bound has ended")
     if subject.keys:
         key_proofs.check_certificate(subject.keys, workload.certificate if workload else "")
     principal = subject.principal if workload is None else _joined(workload.principal, subject)
     if key_proofs.SIGNER in subject.keys:
-        endings.take(*key_proofs.check_proof(subject.keys, credentials, now), now)
+        revocations.take(*key_proofs.check_proof(subject.keys, credentials, now), now)
     elif workload is None and subject.bearer != "always":
-        _take(subject, endings, now)
+        _take(subject, revocations, now)
     return principal
 
 
-def _take(subject: Proof, endings: Endings, now: float) -> None:
+def _take(subject: Proof, revocations: Revocations, now: float) -> None:
     """Return if a token that anybody could have stolen still counts."""
     if subject.bearer == "never":
         reason = "tokens of this issuer are valid only with the client's certificate, or with a proof (DPoP)"
@@ -87,7 +87,7 @@ def _take(subject: Proof, endings: Endings, now: float) -> None:
         raise UnknownPrincipal("bad-claim", "tokens of this issuer are single-use, and this one has no ID (jti)")
     # The proof may end sooner, with its keys, and begin again with new ones.
     until = subject.principal.expires + token_claims.SKEW_S
-    endings.take(f"{subject.principal.id} {subject.number}", until, now)
+    revocations.take(f"{subject.principal.id} {subject.number}", until, now)
 
 
 def _workload(store: TrustStore, credentials: Credentials, now: float) -> Proof | None:

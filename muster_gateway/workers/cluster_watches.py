@@ -18,7 +18,7 @@ KINDS = (
     ("ResourceClaim", "resource.k8s.io/v1", "resourceclaims"),
 )
 SAVE_S = 60.0
-ABSENT_S = 60.0
+UNSERVED_KIND_RETRY_S = 60.0
 """After this a kind is asked for again that the server did not have, or that we might not read; earlier if the server has other
 API versions by then.
 """
@@ -67,4 +67,4 @@ async def _follow(
                 problem = str(error)
                 log.warning("decisions about a kind are not logged", kind=kind, problem=problem)
         listed.set()
-        await versions.wait(ABSENT_S)
+        await versions.wait(UNSERVED_KIND_RETRY_S)

@@ -23,14 +23,14 @@ NO_KEYS: Mapping[str, Any] = {}
 
 
 @dataclass(slots=True, eq=False)
-class Endings:
+class Revocations:
     """Pods that have ended, whose tokens end with them, and tokens that are used up."""
 
     used: used_tokens.UsedTokens
     uids: frozenset[str] = frozenset()
     request_id: str = ""
 
-    def is_gone(self, uid: str) -> bool:
+    def has_pod_ended(self, uid: str) -> bool:
         """Return whether a pod has ended."""
         return uid in self.uids
 
@@ -52,7 +52,7 @@ class PublishedKnowledge:
     """
 
     hooks: webhooks.Webhooks
-    endings: Endings
+    revocations: Revocations
     known: knowledge.Knowledge = field(default_factory=knowledge.Knowledge)
     hints: hints.Hints | None = None
     keys_until: float = 0.0
@@ -108,7 +108,7 @@ class PublishedKnowledge:
         self._choose()
 
     def _take_pods(self, value: Mapping[str, Any]) -> None:
-        self.endings.uids = frozenset(value)
+        self.revocations.uids = frozenset(value)
 
     def _take_approvals(self, value: Mapping[str, Mapping[str, Any]]) -> None:
         self.known.approvals = approvals.Approvals.load(value)
@@ -117,13 +117,13 @@ class PublishedKnowledge:
         """Recognise by the present policy and keys."""
         if self.known.policy is None:
             return
-        store, endings = (
+        store, revocations = (
             trust_stores.TrustStore.load(self.known.policy.document.spec.trust, self._bundles),
-            self.endings,
+            self.revocations,
         )
 
         def authenticate(credentials: Credentials, now: float) -> Principal:
-            own = Endings(endings.used, endings.uids, credentials.request_id)
+            own = Revocations(revocations.used, revocations.uids, credentials.request_id)
             return authentications.authenticate(store, credentials, own, now)
 
         self.known.authenticate, self.keys_until = authenticate, store.until

@@ -69,7 +69,7 @@ class Worker:
         )
         hooks = webhooks.Webhooks(journal.append)
         used = used_tokens.UsedTokens(run_folder / "used-tokens")
-        published = published_knowledge.PublishedKnowledge(hooks, published_knowledge.Endings(used))
+        published = published_knowledge.PublishedKnowledge(hooks, published_knowledge.Revocations(used))
         states = state_files.StateFiles(run_folder, published.listeners(), published.known.confirmed)
         states.refresh()
         served = served_requests.ServedRequests(journal, lambda: published.hints, run_folder / served_requests.SOCKET)

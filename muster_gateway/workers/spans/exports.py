@@ -83,9 +83,9 @@ class SpanExports:
 
     def close(self) -> None:
         """Send what waits, for `span_exports.CLOSE_S` at most; a collector that does not answer keeps nobody from ending."""
-        ending = threading.Thread(target=self._provider.shutdown, name="spans end", daemon=True)
-        ending.start()
-        ending.join(span_exports.CLOSE_S)
+        shutdown_thread = threading.Thread(target=self._provider.shutdown, name="spans end", daemon=True)
+        shutdown_thread.start()
+        shutdown_thread.join(span_exports.CLOSE_S)
 
     def _is_sampled(self, place: Place) -> bool:
         """Return whether the spans of a trace are wanted: as whoever began it says, else as the sampler draws."""

@@ -296,4 +296,6 @@ async def test_only_the_write_of_an_earlier_release_lets_reports_without_a_recei
     site.store.data = base64.b64decode(was["object"]["binaryData"][ledger_stores.KEY])
     for after in (20, 40, 60):
         await replica.exchange(was["now"] + after, spec())
-    assert replica.unsigned_until == max(when for _, when in was["ledger"]["writers"].values()) + ledgers.ABSENT_S
+    assert (
+        replica.unsigned_until == max(when for _, when in was["ledger"]["writers"].values()) + ledgers.WRITER_TIMEOUT_S
+    )

@@ -7,5 +7,5 @@ from tests.gateway.authorisation import setups
 
 
 def published(folder) -> published_knowledge.PublishedKnowledge:
-    endings = published_knowledge.Endings(used_tokens.UsedTokens(folder / "used"))
+    endings = published_knowledge.Revocations(used_tokens.UsedTokens(folder / "used"))
     return published_knowledge.PublishedKnowledge(webhooks.Webhooks(setups.Records().append), endings)

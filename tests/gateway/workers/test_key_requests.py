@@ -43,7 +43,7 @@ async def test_an_unknown_key_id_causes_one_fetch(tmp_path, monkeypatch) -> None
     monkeypatch.setattr(key_requests, "WAIT_S", patience.patient(5))
     decider, endings = (
         setups.decider(tmp_path, POLICY),
-        published_knowledge.Endings(used_tokens.UsedTokens(tmp_path / "used")),
+        published_knowledge.Revocations(used_tokens.UsedTokens(tmp_path / "used")),
     )
     known = decider.knowledge
     published = published_knowledge.PublishedKnowledge(webhooks.Webhooks(decider.journal.append), endings, known)
