@@ -62,7 +62,7 @@ class OutputFolder:
         self.path.mkdir(parents=True, exist_ok=True)
         self._write_listing({*old.items(), *new.items()})  # After a crash, each file has one of its two digests.
         for name in old.keys() - new.keys():
-            if not outputs.is_input(self.path / name, self.inputs):
+            if not outputs.is_input_file(self.path / name, self.inputs):
                 (self.path / name).unlink()
         for name in sorted(new):
             (self.path / name).parent.mkdir(exist_ok=True)
@@ -72,7 +72,7 @@ class OutputFolder:
     def _check(self, names: Iterable[str], own: Collection[str]) -> None:
         """Raise `BadInput` if writing one of `names` would replace an input, or a file that is not in `own`."""
         for name in sorted(names):
-            outputs.check_not_input(self.path / name, self.inputs)
+            outputs.raise_if_output_is_input(self.path / name, self.inputs)
             path = self.path / name
             is_taken = os.path.lexists(path) or (os.path.lexists(path.parent) and not path.parent.is_dir())
             if name not in own and (is_taken or not self._is_inside(name)):

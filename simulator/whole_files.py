@@ -9,7 +9,7 @@ from scheduler.common import outputs
 def replacing(path: Path) -> AbstractContextManager[Path]:
     """Create the directory of `path`, and yield a temporary file that replaces `path` unless the block raises."""
     path.parent.mkdir(parents=True, exist_ok=True)
-    return outputs.replacing(path)
+    return outputs.replace_file_on_success(path)
 
 
 def write_text(path: Path, text: str) -> Path:

@@ -118,7 +118,7 @@ def verify(places: Sequence[str], key: Path | None, since: Path | None, quick: b
     could have replaced both. Keep the file from --save in a separate place.
     """
     if save and save.exists():  # It may be the file of --since, which then moves on.
-        outputs.check_not_input(
+        outputs.raise_if_output_is_input(
             save, [key, *(path for place in places for path in Path(place).rglob(glob.escape(save.name)))]
         )
     opened = _open(places)
@@ -142,7 +142,7 @@ def verify(places: Sequence[str], key: Path | None, since: Path | None, quick: b
         click.echo(f"{missing.origin}: the log of {missing.size} entries is missing")
         faults += 1
     if save and not faults:
-        with outputs.replacing(save) as fresh:
+        with outputs.replace_file_on_success(save) as fresh:
             fresh.write_text("\n".join(log.note for log in opened))
     return 1 if faults else 0
 

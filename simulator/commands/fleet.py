@@ -93,7 +93,7 @@ def export_(fleet: str, rack_nodes: int, form: str, output: Path | None) -> None
     \b
     muster-sim fleet export demo --format dot | dot -Tsvg > fleet.svg
     """
-    outputs.check_not_input(output, console.input_files())
+    outputs.raise_if_output_is_input(output, console.input_files())
     made = read(fleet, rack_nodes)
     match form:
         case "dot":

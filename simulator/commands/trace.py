@@ -66,7 +66,7 @@ def columns_(file: Path, columns: tuple[str, ...], output: Path | None) -> None:
     \b
     muster-sim trace columns jobs.csv --columns tenant=Team --output columns.yaml
     """
-    outputs.check_not_input(output, [file])  # The mapping in --columns may be updated in place.
+    outputs.raise_if_output_is_input(output, [file])  # The mapping in --columns may be updated in place.
     source, chosen = traces.columns_of(file, column_maps.parse(columns))
     if lacking := column_maps.missing(chosen):
         raise column_maps.refusal(source, lacking)
@@ -156,7 +156,7 @@ def generate(workload: str, output: Path, seed: int) -> None:
 
 def check_output(output: Path) -> None:
     """Refuse a name that stands for no format, or for an input."""
-    outputs.check_not_input(output, console.input_files())
+    outputs.raise_if_output_is_input(output, console.input_files())
     if output.suffix not in SUFFIXES:
         console.refuse(f"{output}: unknown suffix {output.suffix!r}; name the file *.csv or *.parquet")
 

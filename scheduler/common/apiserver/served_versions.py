@@ -51,7 +51,7 @@ class ServedVersions:
         """Return whether any of `versions`, such as `batch/v1`, is served. Return True while discovery has no result."""
         return self._versions is None or any(version == "v1" or version in self._versions for version in versions)
 
-    async def wait(self, absent_s: float) -> None:
+    async def wait(self, retry_s: float) -> None:
         """Wait until the served versions change, for at most `retry_s`, or `look_s` shortly after a change."""
         hurries = asyncio.get_running_loop().time() < self._hurry_until
-        await wait_for_event(self._installed, min(self.look_s, absent_s) if hurries else absent_s)
+        await wait_for_event(self._installed, min(self.look_s, retry_s) if hurries else retry_s)

@@ -320,7 +320,7 @@ def _read(line: bytes) -> tuple[str, Event | None]:
 
 async def _lines(response: aiohttp.ClientResponse, stall_s: float, gather_s: float) -> AsyncIterator[bytes]:
     """Yield whole lines; a line cut by the end of the stream is dropped, since the next watch sends it again."""
-    held, came = b"", deque[float](maxlen=BUSY)
+    buffered, came = b"", deque[float](maxlen=BUSY)
     while True:
         try:
             async with asyncio.timeout(stall_s):
@@ -329,16 +329,16 @@ async def _lines(response: aiohttp.ClientResponse, stall_s: float, gather_s: flo
             raise Stalled(f"not even a bookmark came for {stall_s:g} s") from None
         if not chunk:
             return
-        held += chunk
-        if len(held) > LINE_LIMIT:
+        buffered += chunk
+        if len(buffered) > LINE_LIMIT:
             raise aiohttp.ClientPayloadError(f"a watch event of more than {LINE_LIMIT} bytes")
         start, now = 0, time.monotonic()
-        while (end := held.find(b"\n", start)) >= 0:  # `split` compares byte by byte
+        while (end := buffered.find(b"\n", start)) >= 0:  # `split` compares byte by byte
             if end > start:
                 came.append(now)
-                yield held[start:end]
+                yield buffered[start:end]
             start = end + 1
-        held = held[start:]
+        buffered = buffered[start:]
         if gather_s and len(came) == BUSY and now - came[0] < 1.0 and len(chunk) < BACKLOG:
             await gather(response, gather_s)
 

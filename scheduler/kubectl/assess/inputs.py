@@ -48,7 +48,9 @@ class Input:
     def __enter__(self) -> Self:
         if self._dump is not None:
             with contextlib.ExitStack() as stack:
-                self._file = stack.enter_context(stack.enter_context(outputs.replacing(self._dump)).open("wb"))
+                self._file = stack.enter_context(
+                    stack.enter_context(outputs.replace_file_on_success(self._dump)).open("wb")
+                )
                 if self._dump.suffix == ".gz":
                     self._file = cast(IO[bytes], stack.enter_context(gzip.GzipFile("", "wb", fileobj=self._file)))
                 self._closing = stack.pop_all()

@@ -106,10 +106,10 @@ def assess(output: str | None, page: Path | None, limit: int, print_role: bool, 
         if path is not None and not path.parent.is_dir():
             raise click.UsageError(f"{option} {path}: there is no folder {path.parent}")
     try:
-        outputs.check_not_input(page, values["files"])
+        outputs.raise_if_output_is_input(page, values["files"])
         if dump := values["dump"]:  # A dump in a folder of dumps would be read too.
             found = (file for named in values["files"] for file in named.rglob(glob.escape(dump.name)))
-            outputs.check_not_input(dump, [*values["files"], *found])
+            outputs.raise_if_output_is_input(dump, [*values["files"], *found])
         assessment = runs.assess(values["files"] or where, labels, values["dump"])
     except bad_input.BadInput as problem:
         click.echo(f"kubectl-muster: {tables.clean(str(problem))}", err=True)
