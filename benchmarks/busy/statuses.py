@@ -130,7 +130,9 @@ def message(machine: decision_machine.Machine, cache: caches.ClusterCache, name:
         cooldown_end=lambda _: 0.0,
         overdue=lambda _: "",
     )
-    return wait_summaries.summarize(wait, cause_finders.find(wait, cause_finders.WAITING), lambda _: None).message
+    return wait_summaries.summarize(
+        wait, cause_finders.run_finders(wait, cause_finders.WAITING_GANG_FINDERS), lambda _: None
+    ).message
 
 
 def inside(

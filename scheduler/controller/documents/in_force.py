@@ -38,7 +38,7 @@ class Documents:
     def watch(self, cache: caches.ClusterCache) -> None:
         """Subscribe to the muster.dev custom resources. `cache` must not be running yet, or must already watch them."""
         kinds = cache.store.kinds
-        cache.store.set_kinds((*kinds, *(kind for kind in registry.WATCHED if kind not in kinds)))
+        cache.store.set_kinds((*kinds, *(kind for kind in registry.WATCHED_KINDS if kind not in kinds)))
         self.pending |= {kind for store, kind in _BY_STORE.items() if cache.store[store]}
         for suspect, entry in cache.quarantine.entries.items():
             if suspect.kind in _BY_STORE:

@@ -27,4 +27,4 @@ async def collect(api: fenced_client.FencedClient, cache: caches.ClusterCache, d
             try:
                 await errors.ignore_not_found(api.delete(RESOURCE.path(name), uid))
             except (*errors.FAILED, fenced_client.Fenced) as error:
-                log.warning("PriorityOverride not deleted", name=name, problem=fenced_client.in_words(error))
+                log.warning("PriorityOverride not deleted", name=name, problem=fenced_client.describe_error(error))

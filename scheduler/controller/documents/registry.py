@@ -27,5 +27,7 @@ KINDS: tuple[interfaces.Kind[Any], ...] = (
 
 RESOURCES = {kind: kind.resource for kind in KINDS if kind.resource is not None}
 
-WATCHED = tuple(mirror.Kind(each.name, (each.path(),), mirror.raw, withholds=False) for each in RESOURCES.values())
+WATCHED_KINDS = tuple(
+    mirror.Kind(each.name, (each.path(),), mirror.raw, withholds=False) for each in RESOURCES.values()
+)
 """These watches are optional, so that a scheduler upgraded before its CRDs and RBAC can still start."""

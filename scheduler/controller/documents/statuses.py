@@ -52,7 +52,7 @@ async def _write(api: fenced_client.FencedClient, path: str, kind: str, item: Js
     except errors.Conflict, errors.NotFound:
         return ""  # the watch brings the newer version
     except (*errors.FAILED, fenced_client.Fenced) as error:
-        return fenced_client.in_words(error)
+        return fenced_client.describe_error(error)
     return ""
 
 

@@ -197,7 +197,7 @@ class CheckedWorkloads:
     def check_changed(self, check: kueue.AdmissionCheck, now: float) -> list[Effect]:
         """Handle an added or updated AdmissionCheck. If it is a new Muster check, reprocess the Workloads already seen."""
         if check.controller != CONTROLLER:
-            effects = self.check_gone(check.name)
+            effects = self.forget_admission_check(check.name)
             if check.controller == PROVISIONING:
                 self.provisioning.add(check.name)
             return effects
@@ -209,7 +209,7 @@ class CheckedWorkloads:
             effects += self.changed(workload, now)
         return effects
 
-    def check_gone(self, name: str) -> list[Effect]:
+    def forget_admission_check(self, name: str) -> list[Effect]:
         """Forget a deleted AdmissionCheck. Reservations are freed later, when Kueue removes its entries from the Workloads."""
         self.checks.pop(name, None)
         self.provisioning.discard(name)
@@ -279,7 +279,7 @@ class CheckedWorkloads:
         kept = [case.workload for case in self._cases.values() if _is_kept(case)]
         return [effect for workload in filter(is_outdated, kept) for effect in self._open(workload, now)]
 
-    def gone(self, uid: str) -> list[Effect]:
+    def forget_workload(self, uid: str) -> list[Effect]:
         """Forget a deleted Workload and cancel its reservation."""
         self.workloads.pop(uid, None)
         self._lost.pop(uid, None)
@@ -288,7 +288,7 @@ class CheckedWorkloads:
     def listed(self, workloads: Iterable[kueue.Workload], now: float) -> list[Effect]:
         """Resynchronize with a full list of Workloads. Workloads missing from the list count as deleted."""
         there = {workload.uid: workload for workload in workloads}
-        effects = [effect for uid in set(self.workloads) - set(there) for effect in self.gone(uid)]
+        effects = [effect for uid in set(self.workloads) - set(there) for effect in self.forget_workload(uid)]
         return effects + [effect for workload in there.values() for effect in self.changed(workload, now)]
 
     def answered(self, uid: str, answer: reservation_answer.Answer, now: float) -> list[Effect]:

@@ -66,13 +66,13 @@ class Controller:
         workloads, now = self.workloads, self.clock()
         match change.kind, change.after:
             case kueue.WORKLOADS, None:
-                self._do(workloads.gone(change.before.uid))
+                self._do(workloads.forget_workload(change.before.uid))
             case kueue.WORKLOADS, workload:
                 if change.before is not None and change.before.uid != workload.uid:
-                    self._do(workloads.gone(change.before.uid))
+                    self._do(workloads.forget_workload(change.before.uid))
                 self._do(workloads.changed(workload, now))
             case kueue.CHECKS, None:
-                self._do(workloads.check_gone(change.before.name))
+                self._do(workloads.forget_admission_check(change.before.name))
             case kueue.CHECKS, check:
                 self._do(workloads.check_changed(check, now))
             case kueue.FLAVORS, flavor if flavor and change.before and change.before.nodes != flavor.nodes:
@@ -180,7 +180,7 @@ class Controller:
         conditions = {"conditions": list(effect.conditions)} if effect.conditions else {}
         body = _body(version, "Workload", metadata, {"admissionChecks": list(effect.entries), **conditions})
         path = paths.of(version, kueue.WORKLOADS, workload.namespace, workload.name, "status")
-        await self.api.apply(path, body, kueue.FIELD_MANAGER)
+        await self.api.server_side_apply(path, body, kueue.FIELD_MANAGER)
         faultpoint.reach("check-answered")
 
     async def _patch(self, workload: kueue.Workload, version: str, status: Mapping[str, Any]) -> None:
@@ -198,7 +198,9 @@ class Controller:
             "lastTransitionTime": timestamp(self.clock()),
         }
         body = _body(version, "AdmissionCheck", {"name": check.name}, {"conditions": [condition]})
-        await self.api.apply(paths.of(version, kueue.CHECKS, "", check.name, "status"), body, kueue.FIELD_MANAGER)
+        await self.api.server_side_apply(
+            paths.of(version, kueue.CHECKS, "", check.name, "status"), body, kueue.FIELD_MANAGER
+        )
         faultpoint.reach("check-activated")
 
 

@@ -61,7 +61,7 @@ class _Record:
     preemptor: str = ""
     until: float = 0.0
     due: float = math.inf
-    held_back: float | None = None
+    held_back_since_s: float | None = None
 
 
 class QuotaReleases:
@@ -79,7 +79,9 @@ class QuotaReleases:
         record.preemptor = workload.preemptor
         record.has_preempted &= not workload.admitted
         since_s = max((check.since_s for check in workload.checks if check.name in self._ours), default=None)
-        record.held_back = since_s if self._is_held_back(workload) or record.held_back == since_s else None
+        record.held_back_since_s = (
+            since_s if self._is_held_back(workload) or record.held_back_since_s == since_s else None
+        )
         record.due = self._due(workload, record)
         if record == _Record():  # most Workloads need no record, and every tick scans all records
             del self._records[workload.uid]
@@ -142,7 +144,7 @@ class QuotaReleases:
         if not retried or self._is_held_back(workload):
             return math.inf
         # A check change alone does not trigger Kueue, so Requeued is written after the last Retry has ended.
-        return 0.0 if record.held_back is not None or "Requeued" not in workload.true else math.inf
+        return 0.0 if record.held_back_since_s is not None or "Requeued" not in workload.true else math.inf
 
     def _is_held_back(self, workload: kueue.Workload) -> bool:
         return any(check.state == "Retry" and check.name not in self._ours for check in workload.checks)

@@ -17,12 +17,12 @@ from scheduler.core.model import names
 from scheduler.inputs.objects import kueue, pods
 from scheduler.inputs.workloads import identities, well_known
 
-KEEP_S = 30.0
+DEVICE_RESERVATION_S = 30.0
 """How long the new devices of a moved gang stay reserved until its Workload has quota again, which takes a second."""
 
 BEFORE_START = "before its pods started"
 
-_RESTARTING = frozenset(reason.value for reason in effects.Eviction if reason.rule.requeues)
+_REQUEUING_REASONS = frozenset(reason.value for reason in effects.Eviction if reason.rule.requeues)
 
 
 @dataclass(slots=True, eq=False)
@@ -41,64 +41,70 @@ class Requeues:
     tracked: dict[str, tracked_gangs.TrackedGang]
     check: check_controller.Controller
     others_lack_quota: Callable[[], bool]
-    moving: dict[str, asyncio.TimerHandle] = field(default_factory=dict)
+    reservation_timers: dict[str, asyncio.TimerHandle] = field(default_factory=dict)
 
-    def can_requeue(self, victims: Sequence[pods.Pod]) -> bool:
+    def can_requeue_job(self, victims: Sequence[pods.Pod]) -> bool:
         """Return whether the `victims` are all the running pods of a job that Muster's check has admitted."""
-        workload = self._workload_of(victims[0]) if victims else None
-        return workload is not None and self._stops_only(workload, victims)
+        workload = self._find_admitted_workload(victims[0]) if victims else None
+        return workload is not None and self._suspension_stops_only_victims(workload, victims)
 
-    def requeue(self, victims: Sequence[pods.Pod], reason: str) -> bool:
+    def try_requeue_job(self, victims: Sequence[pods.Pod], reason: str) -> bool:
         """Have Kueue suspend and requeue the job of the `victims`, and return whether it will."""
-        workload = self._workload_of(victims[0])
-        return workload is not None and self._requeue(workload, victims, reason)
+        workload = self._find_admitted_workload(victims[0])
+        return workload is not None and self._try_requeue_workload(workload, victims, reason)
 
-    def follow(self, pod: pods.Pod) -> None:
+    def requeue_after_pod_eviction(self, pod: pods.Pod) -> None:
         """Requeue the Workload of an evicted pod once none of its pods runs, unless it has got new quota since."""
-        workload = self._workload_of(pod) if pod.evicted in _RESTARTING else None
+        workload = self._find_admitted_workload(pod) if pod.evicted in _REQUEUING_REASONS else None
         if workload is not None and pod.created >= workload.quota.since:
-            self._requeue(workload, (), pod.evicted)
+            self._try_requeue_workload(workload, (), pod.evicted)
 
-    def displaced(self, uid: str) -> None:
+    def requeue_if_left_unplaced(self, uid: str) -> None:
         """Requeue a Workload whose gang was preempted before its pods could start, unless the gang gets other devices."""
 
         def requeue() -> None:
-            if (workload := self.check.workloads.workloads.get(uid)) and not self._placed(workload):
-                self._requeue(workload, (), BEFORE_START)
+            if (workload := self.check.workloads.workloads.get(uid)) and not self._placed_gangs_of_workload(workload):
+                self._try_requeue_workload(workload, (), BEFORE_START)
 
         if uid:
             asyncio.get_running_loop().call_soon(requeue)  # after the other effects of this decision
 
-    def has_quota(self, uid: str) -> None:
+    def record_quota_regained(self, uid: str) -> None:
         """Record that a Workload has quota again.
 
         From now on, its admission check decides about its reserved devices.
         """
-        if (timer := self.moving.pop(uid, None)) is not None:
+        if (timer := self.reservation_timers.pop(uid, None)) is not None:
             timer.cancel()
 
-    def awaits_old_pods(self, workload: kueue.Workload) -> bool:
+    def has_terminating_evicted_pods(self, workload: kueue.Workload) -> bool:
         """Return whether a Workload's evicted pods are still within their grace period.
 
         New pods would have to wait for them while Kueue's timeouts are already running.
         """
-        old = (pod for pod in self._members(workload) if pod.evicted and pod.node and pod.deleting and not pod.finished)
-        return any(devices_free.left_s(pod) > devices_free.WAIT_S for pod in old)
+        old = (
+            pod
+            for pod in self._pods_of_workload(workload)
+            if pod.evicted and pod.node and pod.deleting and not pod.finished
+        )
+        return any(devices_free.seconds_until_termination_timeout(pod) > devices_free.TERMINATION_WAIT_S for pod in old)
 
-    def _requeue(self, workload: kueue.Workload, victims: Sequence[pods.Pod], reason: str) -> bool:
+    def _try_requeue_workload(self, workload: kueue.Workload, victims: Sequence[pods.Pod], reason: str) -> bool:
         """Have Kueue requeue a Workload, keep its gang's new devices reserved, and return whether that was possible."""
-        if not self._stops_only(workload, victims):
+        if not self._suspension_stops_only_victims(workload, victims):
             return False
-        for gang in self._placed(workload):
-            if not self._can_keep_devices(gang, workload):
+        for gang in self._placed_gangs_of_workload(workload):
+            if not self._can_keep_devices_while_requeued(gang, workload):
                 return False
-            if workload.uid not in self.moving:
+            if workload.uid not in self.reservation_timers:
                 gang.reserved_by(workload.uid)
-                self.moving[workload.uid] = asyncio.get_running_loop().call_later(KEEP_S, self._give_up, workload.uid)
+                self.reservation_timers[workload.uid] = asyncio.get_running_loop().call_later(
+                    DEVICE_RESERVATION_S, self._expire_device_reservation, workload.uid
+                )
         self.check.requeue(workload.uid, reason)
         return True
 
-    def _can_keep_devices(self, gang: tracked_gangs.TrackedGang, workload: kueue.Workload) -> bool:
+    def _can_keep_devices_while_requeued(self, gang: tracked_gangs.TrackedGang, workload: kueue.Workload) -> bool:
         """Return whether a gang that has new devices would get them back. Otherwise a move would become a preemption.
 
         Another Workload could take its quota, and MultiKueue could send its job to another cluster. The check reserves
@@ -108,12 +114,12 @@ class Requeues:
         may_lose_quota = kueue.ORIGIN in workload.labels or self.others_lack_quota()
         return gang.plan is None and is_first_stage and not may_lose_quota
 
-    def _give_up(self, uid: str) -> None:
+    def _expire_device_reservation(self, uid: str) -> None:
         """Release the devices of a moved gang whose Workload has not got its quota back in time."""
-        del self.moving[uid]
+        del self.reservation_timers[uid]
         self.check.planner.cancel(uid)
 
-    def _workload_of(self, pod: pods.Pod) -> kueue.Workload | None:
+    def _find_admitted_workload(self, pod: pods.Pod) -> kueue.Workload | None:
         """Return the admitted Workload of a pod's gang, or None.
 
         A job in which each pod is a gang of its own has none.
@@ -128,18 +134,20 @@ class Requeues:
         is_member = identities.base(identity).key == key if identity else key in self.tracked
         return workload if is_member else None
 
-    def _stops_only(self, workload: kueue.Workload, victims: Sequence[pods.Pod]) -> bool:
+    def _suspension_stops_only_victims(self, workload: kueue.Workload, victims: Sequence[pods.Pod]) -> bool:
         """Return whether Kueue can suspend a job without stopping pods that should survive, like a RayJob's head."""
         if workload.of_plain_pods or not self.check.workloads.may_requeue(workload.uid):
             return False
         leaving = {pod.uid for pod in victims}
-        staying = (pod for pod in self._members(workload) if not (pod.gone or pod.deleting or pod.uid in leaving))
+        staying = (
+            pod for pod in self._pods_of_workload(workload) if not (pod.gone or pod.deleting or pod.uid in leaving)
+        )
         return not any(pod.node or (pod.has_devices and names.GATE not in pod.gates) for pod in staying)
 
-    def _members(self, workload: kueue.Workload) -> list[pods.Pod]:
+    def _pods_of_workload(self, workload: kueue.Workload) -> list[pods.Pod]:
         return self.view.cache.gangs.members(workload_gang.key(workload, self.view))
 
-    def _placed(self, workload: kueue.Workload) -> list[tracked_gangs.TrackedGang]:
+    def _placed_gangs_of_workload(self, workload: kueue.Workload) -> list[tracked_gangs.TrackedGang]:
         key = workload_gang.key(workload, self.view)
         placed = (gang for gang in self.tracked.values() if gang.placement is not None)
         return [gang for gang in placed if identities.base(gang.workload.identity).key == key]

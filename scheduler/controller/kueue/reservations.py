@@ -104,7 +104,7 @@ class Reservations:
         for change in sorted(present, key=lambda change: self._turn(change.after)):
             self.check.changed(change)
         for pod in self.cache.store["pods"].values() if present else ():
-            self.requeuer.follow(pod)
+            self.requeuer.requeue_after_pod_eviction(pod)
         self.cache.listen(self._changed)
 
     def _turn(self, workload: kueue.Workload) -> tuple[bool, int, float]:
@@ -122,7 +122,7 @@ class Reservations:
         Rejected deactivates a Workload permanently, so it is only used for self-contradictory specs. Anything else
         might fit future nodes or DeviceClasses.
         """
-        self.requeuer.has_quota(workload.uid)
+        self.requeuer.record_quota_regained(workload.uid)
         self._look(workload, asyncio.get_running_loop().time() + NOT_YET_S)
 
     def answer(self, uid: str, answer: reservation_answer.Answer) -> None:
@@ -130,7 +130,7 @@ class Reservations:
         workload = self.check.workloads.workloads.get(uid)
         is_requeued = workload is not None and workload.requeued_since_s < math.inf and not workload.admitted
         starts = isinstance(answer, reservation_answer.Start)
-        if workload and is_requeued and starts and self.requeuer.awaits_old_pods(workload):
+        if workload and is_requeued and starts and self.requeuer.has_terminating_evicted_pods(workload):
             answer = reservation_answer.Queued(reservation_answer.OLD_PODS, soon=True)
         self.check.answer(uid, answer)
 
@@ -173,7 +173,7 @@ class Reservations:
         return any(each.refusal and each.active and "Finished" not in each.true for each in workloads)
 
     def _blocks_admission(self, workload: kueue.Workload) -> bool:
-        if waiting_workloads.has_held_since(workload, self._blocked_at, self.check.clock()):
+        if waiting_workloads.has_had_quota_since(workload, self._blocked_at, self.check.clock()):
             return True
         return any(each.is_blocked and each.active for each in self.check.workloads.workloads.values())
 
@@ -272,7 +272,7 @@ class Reservations:
     def cancel(self, uid: str) -> None:
         """Stop planning a Workload, and free the devices reserved for its pods that do not exist yet."""
         assert self.loop is not None
-        if uid in self.requeuer.moving:
+        if uid in self.requeuer.reservation_timers:
             return
         if uid in self._looks:
             self._looks.pop(uid).cancel()
@@ -283,7 +283,7 @@ class Reservations:
         if change.kind == kueue.WORKLOADS and _was_blocked_and_left(change.before, change.after):
             self._blocked_at = self.check.clock()
         if change.kind == "pods" and (pod := change.after or change.before).evicted:
-            self.requeuer.follow(pod)
+            self.requeuer.requeue_after_pod_eviction(pod)
         elif change.kind in OF_KUEUE:
             self.check.changed(change)
         elif change.kind in GROUNDS and self._asked and self._renewal is None:

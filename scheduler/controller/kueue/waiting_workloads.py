@@ -100,7 +100,7 @@ def course(workload: kueue.Workload, setting: Setting, shortage: Shortage, now: 
         return Course.ADMIT if may_wait_as_pods(setting, shortage.is_queued) else Course.REFUSE
     if setting.awaits_checks or (setting.without_capacity == kueue.RETRY and not workload.is_copy):
         return Course.REFUSE
-    held_s = _held_s(workload, now)
+    held_s = _quota_age_s(workload, now)
     if _may_get_nodes(workload, setting, shortage) and shortage.needs_nodes():
         return _admit_soon(workload, shortage, held_s)
     prospect = shortage.prospect()
@@ -120,13 +120,13 @@ def may_wait_as_pods(setting: Setting, is_queued: bool) -> bool:
 
 def next_review(workload: kueue.Workload, now: float) -> float:
     """Return when to evaluate a waiting Workload again. It counts from the quota, so a new leader keeps the same times."""
-    held_s = _held_s(workload, now)
+    held_s = _quota_age_s(workload, now)
     return now + REVIEW_S - (held_s % REVIEW_S if held_s < math.inf else 0.0)
 
 
-def _admit_soon(workload: kueue.Workload, shortage: Shortage, held_s: float) -> Course:
+def _admit_soon(workload: kueue.Workload, shortage: Shortage, quota_age_s: float) -> Course:
     """Admit a Workload without devices, but first let jobs end, or let another cluster with capacity take a copy."""
-    is_early = held_s < REVIEW_S and (workload.is_copy or shortage.may_fit_soon())
+    is_early = quota_age_s < REVIEW_S and (workload.is_copy or shortage.may_fit_soon())
     return Course.QUEUE if is_early else Course.ADMIT
 
 
@@ -139,12 +139,12 @@ def _may_get_nodes(workload: kueue.Workload, setting: Setting, shortage: Shortag
     return not (workload.is_copy or shortage.is_queued) and setting.is_pool_empty()
 
 
-def has_held_since(workload: kueue.Workload, moment: float, now: float) -> bool:
+def has_had_quota_since(workload: kueue.Workload, moment: float, now: float) -> bool:
     """Return whether a Workload already had its present quota at the Unix time `moment`."""
-    return now - moment < _held_s(workload, now)
+    return now - moment < _quota_age_s(workload, now)
 
 
-def _held_s(workload: kueue.Workload, now: float) -> float:
+def _quota_age_s(workload: kueue.Workload, now: float) -> float:
     try:
         return max(0.0, now - timestamps.seconds(workload.quota.since))
     except ValueError:

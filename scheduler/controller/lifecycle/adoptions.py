@@ -96,12 +96,12 @@ def _take_over(
     percent, evictions = ctx.places.fix_deadline_percent(gang.key), ctx.places.evictions(gang.key)
     adopted = replace(adopted, deadline_percent=percent, is_unchecked=is_unchecked, evictions=evictions)
     yield Decide(replace(adopted, before_moves_s=_before_moves_s(ctx, running, ctx.epoch_s + now - adopted.ran_s)))
-    if (holding := ctx.holding(gang)) is not None:
-        gang.placement = holding.placement
+    if (placed := ctx.placed_gang(gang)) is not None:
+        gang.placement = placed.placement
         gang.links = link_records.restore(ctx.machine, gang)
         yield Report(gang, Topic.ADOPTED)
         yield from _restore_notice(ctx, gang)
-    _note_conflict(ctx, gang.key, holding is None, now)
+    _note_conflict(ctx, gang.key, placed is None, now)
     if gated or running is not workload:
         yield Postpone(gang, now)  # to ungate or place the remaining pods
     elif any(not pod.node for pod in gang.pods):
@@ -223,28 +223,28 @@ def _is_crowded(ctx: Context, running: ObservedGang) -> bool:
             for place in places.intersection((row.driver, row.pool, row.device) for row in claim.rows or ()):
                 users.setdefault(place, []).append(claim)
         for several in (several for several in users.values() if len(several) > 1):
-            held = sum(dict(_held_milli(ctx, claim, pool) for claim in several).values())
-            if held > devices.WHOLE_GPU_MILLI and not double_allocation.conflicts(several, cache.live):
+            allocated_milli = sum(dict(_allocated_milli(ctx, claim, pool) for claim in several).values())
+            if allocated_milli > devices.WHOLE_GPU_MILLI and not double_allocation.conflicts(several, cache.live):
                 return True
     return False
 
 
-def _held_milli(ctx: Context, claim: claims.Claim, pool: str) -> tuple[frozenset[str], int]:
+def _allocated_milli(ctx: Context, claim: claims.Claim, pool: str) -> tuple[frozenset[str], int]:
     """Return the UIDs of all claims of this claim's pod, and the milli-GPUs that a plan would hold per device in `pool`."""
     cache = ctx.cache
     pod = next(filter(None, map(cache.pod, sorted(cache.gangs.users(claim)))), None)
     together = {each.uid: each for each in (claim, *(held_devices.claims_of(ctx.cache, pod).values() if pod else ()))}
     machine, rows = cache.live.machine(pool), (row for each in together.values() for row in each.rows or ())
-    held = foreign_usage.devices(machine, rows) if machine else None
-    return frozenset(together), 0 if held is None else held.milli or devices.WHOLE_GPU_MILLI
+    allocated = foreign_usage.devices(machine, rows) if machine else None
+    return frozenset(together), 0 if allocated is None else allocated.milli or devices.WHOLE_GPU_MILLI
 
 
 def _has_left(ctx: Context, running: ObservedGang) -> bool:
     """Return whether all pods are already accounted as terminating, so that their devices may have been reassigned."""
     if not all(member.pod.deleting for member in running.members):
         return False
-    ending = {uid for holder in ctx.foreign.ending for uid in ctx.foreign.users_of(holder)}
-    return all(member.pod.uid in ending for member in running.members)
+    terminating = {uid for holder in ctx.foreign.ending for uid in ctx.foreign.users_of(holder)}
+    return all(member.pod.uid in terminating for member in running.members)
 
 
 def _wait_for(ctx: Context, gang: TrackedGang, node: str, now: float) -> Step[None]:
@@ -269,10 +269,10 @@ def _wait_for(ctx: Context, gang: TrackedGang, node: str, now: float) -> Step[No
 def _vacated(ctx: Context, namespace: str, planned: plans.PlannedPod) -> Iterator[str]:
     """Stop counting a pod and its claims as usage outside Muster's plans, and yield the names of those usage entries."""
     own = plan_members.pods_of(ctx.cache, namespace, [planned])
-    gone = [event for pod in own for event in ctx.foreign.pod(pod, ours=True)]
+    usage_events = [event for pod in own for event in ctx.foreign.pod(pod, ours=True)]
     for claim in plan_members.claims_of(ctx.cache, namespace, [planned]):
-        gone += ctx.foreign.claim(claim, True, ctx.cache.live)
-    yield from (event.holder for event in gone if isinstance(event, events.Vacated))
+        usage_events += ctx.foreign.claim(claim, True, ctx.cache.live)
+    yield from (event.holder for event in usage_events if isinstance(event, events.Vacated))
 
 
 def _is_ours(member: observed_gangs.Member) -> bool:

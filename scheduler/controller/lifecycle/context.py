@@ -147,10 +147,10 @@ class Context:
         gang = workload.gang and self.machine.with_current_quota_charge(workload.gang)
         return workload if gang is workload.gang else replace(workload, gang=gang)
 
-    def holding(self, gang: TrackedGang) -> holdings.PlacedGang | None:
+    def placed_gang(self, gang: TrackedGang) -> holdings.PlacedGang | None:
         """Return the gang's current allocation in the decision machine, or None."""
-        held = self.machine.placed_gangs
-        return held[gang.key] if gang.key in held else None
+        placed_gangs = self.machine.placed_gangs
+        return placed_gangs[gang.key] if gang.key in placed_gangs else None
 
     def running(self, gang: TrackedGang) -> set[str]:
         """Return the UIDs of the gang's pods that were assigned devices, still exist and have not finished."""

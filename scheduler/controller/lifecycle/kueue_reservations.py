@@ -32,10 +32,10 @@ def prepare(ctx: Context, workload: ObservedGang, reserver: str, now: float) -> 
         gang.reserved_by(reserver)
         gang.see(workload)
         yield Decide(events.GangChanged(workload.gang))
-        if holding := ctx.holding(gang):
-            if gang.placement is None or gang.placement.grants != holding.placement.grants:
+        if placed := ctx.placed_gang(gang):
+            if gang.placement is None or gang.placement.grants != placed.placement.grants:
                 gang.links = None
-            gang.placement = holding.placement
+            gang.placement = placed.placement
         yield Do(Task.DROP_ANSWER, gang)
     if not (_moves(ctx, gang, workload) or _is_superseded(gang, workload)):
         return gang, False
@@ -61,18 +61,18 @@ def _moves(ctx: Context, gang: TrackedGang, workload: ObservedGang) -> bool:
     """
     if gang.plan is None or gang.placement is None or workload.gang is None or gang.runs_in(gang.workload):
         return False
-    holding = ctx.holding(gang)
-    if holding is None or any(ctx.cache.live.node(pod.node) is None for pod in gang.plan.pods):
+    placed = ctx.placed_gang(gang)
+    if placed is None or any(ctx.cache.live.node(pod.node) is None for pod in gang.plan.pods):
         return True
-    return not _suits(holding.placement, workload.gang, ctx.machine.capacity.free_capacity_for(workload.gang))
+    return not _suits(placed.placement, workload.gang, ctx.machine.capacity.free_capacity_for(workload.gang))
 
 
 def count_growth(ctx: Context, gang: TrackedGang, workload: ObservedGang) -> int:
     """Return how many more pods `workload` requests than the gang has placed, or 0 if the gang is not running."""
-    holding = ctx.holding(gang)
-    if gang.plan is None or holding is None or workload.gang is None:
+    placed = ctx.placed_gang(gang)
+    if gang.plan is None or placed is None or workload.gang is None:
         return 0
-    return max(0, workload.gang.size - len(holding.placement.grants))
+    return max(0, workload.gang.size - len(placed.placement.grants))
 
 
 def refusal_to_grow(ctx: Context, gang: TrackedGang, workload: ObservedGang) -> reasons.Rejection | None:
@@ -115,22 +115,24 @@ def _is_superseded(gang: TrackedGang, workload: ObservedGang) -> bool:
     return bool(gang.reserver) and gang.plan is None and asked != workload.gang
 
 
-def _suits(held: placements.Placement, asked: gangs.Gang, available: snapshots.Snapshot) -> bool:
+def _suits(placement: placements.Placement, asked: gangs.Gang, available: snapshots.Snapshot) -> bool:
     """Return whether the existing `placement` satisfies the newly admitted gang, pod by pod.
 
     The two gangs can't be compared directly, because pods use node selectors while a Kueue admission uses flavors and
     domains.
     """
     fleet = available.topology
-    if _devices(held.gang) != _devices(asked) or assigned_domains.find_constraint_violation(fleet, asked, held.grants):
+    if _devices(placement.gang) != _devices(asked) or assigned_domains.find_constraint_violation(
+        fleet, asked, placement.grants
+    ):
         return False
     fit = {
         wanted: node_masks.find_eligible_nodes(fleet, wanted).passing_permanent_constraints & available.up
         for wanted in node_masks.node_constraints_of_gang(asked)
     }
-    picks = held.choices or (0,) * len(held.grants)
+    picks = placement.choices or (0,) * len(placement.grants)
     for (_, role, _), grant, pick, place in zip(
-        asked.pods_in_rank_order(), held.grants, picks, _places(asked), strict=False
+        asked.pods_in_rank_order(), placement.grants, picks, _places(asked), strict=False
     ):
         request = (role.request, *role.request.alternatives)[pick]
         assigned = (node_masks.node_rows_of_domain(fleet, domain) for domain in (asked.within, place) if domain)
@@ -141,8 +143,8 @@ def _suits(held: placements.Placement, asked: gangs.Gang, available: snapshots.S
 
 def _devices(gang: gangs.Gang) -> list[object]:
     """Return the device requests of each pod in rank order, including all alternatives."""
-    ways = ((role.request, *role.request.alternatives) for _, role, _ in gang.pods_in_rank_order())
-    return [[(way.gpus, way.gpu_milli, way.mig, way.nics) for way in own] for own in ways]
+    options_by_rank = ((role.request, *role.request.alternatives) for _, role, _ in gang.pods_in_rank_order())
+    return [[(option.gpus, option.gpu_milli, option.mig, option.nics) for option in own] for own in options_by_rank]
 
 
 def _places(gang: gangs.Gang) -> Iterator[str]:

@@ -25,23 +25,23 @@ from scheduler.inputs.workloads import identities, observed_gangs, operators
 
 REASON = effects.Eviction.NODE_UNREACHABLE
 
-LEAD_S = 3.0
+REMOVAL_LEAD_TIME_S = 3.0
 """How long before the end of its own toleration a pod is removed. Kubernetes' eviction would cost its Job a retry."""
 
 OUTAGE_SHARE, OUTAGE_NODES = 0.55, 3
 """With this share and this number of unready nodes, Kubernetes by default takes a zone's failures for a network fault."""
 
-UNCOUNTED = "node.kubernetes.io/exclude-disruption"
+EXCLUDE_DISRUPTION_LABEL = "node.kubernetes.io/exclude-disruption"
 """The label of nodes that Kubernetes leaves out of that count."""
 
-RETURN_S = 60.0
+RECENT_RETURN_S = 60.0
 """How long a node that has returned still counts towards an outage. The others need a moment to reconnect too."""
 
 HasPlace = Callable[[str, float, bool], bool]
 """See `spare_capacity.SpareCapacity`."""
 
 
-class Delay(enum.Enum):
+class RemovalDelay(enum.Enum):
     """Why Muster has not removed a pod on an unreachable node."""
 
     DISABLED = enum.auto()
@@ -63,10 +63,10 @@ class Delay(enum.Enum):
 
 
 @dataclass(frozen=True, slots=True)
-class Verdict:
+class RemovalSchedule:
     """When a pod is removed, in Unix time, and why not sooner."""
 
-    delay: Delay
+    delay: RemovalDelay
     at: float = math.inf
 
 
@@ -86,7 +86,7 @@ class LostPods:
         Nodes that were deleted while they were silent, until their pods are gone. A ready node may register again, so
         its pods are left to Kubernetes' garbage collector, as are those that a new leader finds.
     next_due : float
-        The loop time at which `step` must run next, or infinity.
+        The loop time at which `request_due_removals` must run next, or infinity.
     """
 
     cache: caches.ClusterCache
@@ -97,18 +97,18 @@ class LostPods:
     silent: set[str] = field(default_factory=set, init=False)
     _deleted: set[str] = field(default_factory=set, init=False)
     _unreachable: set[str] = field(default_factory=set, init=False)
-    _verdicts: dict[str, Verdict] = field(default_factory=dict, init=False)
+    _verdicts: dict[str, RemovalSchedule] = field(default_factory=dict, init=False)
     _requested: set[str] = field(default_factory=set, init=False)
     _interrupted: list[str] = field(default_factory=list, init=False)
 
     def __post_init__(self) -> None:
         store = self.cache.store
         self.silent = {node.name for node in store["nodes"].values() if node.silent or node.absent}
-        self._unreachable = {node.name for node in store["nodes"].values() if _is_declared_lost(node)}
+        self._unreachable = {node.name for node in store["nodes"].values() if _is_unreachable_or_off(node)}
         self._interrupted = [pod.uid for pod in store["pods"].values() if pod.disrupted == REASON.value]
-        self.cache.listen(self.take)
+        self.cache.listen(self.handle_watch_event)
 
-    def take(self, change: mirror.Change) -> None:
+    def handle_watch_event(self, change: mirror.Change) -> None:
         """Update the sets of unreachable nodes from a watch event, and evaluate their pods again if necessary."""
         if change.kind == "nodes":
             name, node = change.key[1], change.after
@@ -119,7 +119,7 @@ class LostPods:
             elif node is not None:
                 self._deleted.discard(name)
             (self.silent.add if node is not None and (node.silent or node.absent) else self.silent.discard)(name)
-            if change.after is not None and _is_declared_lost(change.after):
+            if change.after is not None and _is_unreachable_or_off(change.after):
                 self._unreachable.add(name)
                 self.next_due = -math.inf
             elif name in self._unreachable:
@@ -129,42 +129,46 @@ class LostPods:
         elif change.kind == "pods" and change.after is not None and change.after.node in self._unreachable:
             self.next_due = -math.inf
 
-    def verdict(self, pod: pods.Pod) -> Verdict:
+    def removal_schedule_of(self, pod: pods.Pod) -> RemovalSchedule:
         """Return when Muster will remove a pod whose node has stopped reporting, and why it does not do so sooner."""
-        return self._verdicts.get(pod.uid) or self._exemption(pod) or Verdict(Delay.UNDECLARED)
+        return (
+            self._verdicts.get(pod.uid) or self._find_removal_exemption(pod) or RemovalSchedule(RemovalDelay.UNDECLARED)
+        )
 
-    def may_remove(self, pod: pods.Pod) -> bool:
+    def may_remove_when_node_is_off(self, pod: pods.Pod) -> bool:
         """Return whether Muster would remove a pod, regardless of its tolerations, once its node is out of service."""
-        return bool(self.after_s) and self._is_in_gang(pod)
+        return bool(self.after_s) and self._is_pod_in_managed_gang(pod)
 
-    def without_consent(self) -> list[pods.Pod]:
+    def pods_awaiting_removal_consent(self) -> list[pods.Pod]:
         """Return the pods that stay on unreachable nodes until somebody agrees to their removal."""
-        waiting = (uid for uid, each in self._verdicts.items() if each.delay is Delay.NO_CONSENT)
+        waiting = (uid for uid, each in self._verdicts.items() if each.delay is RemovalDelay.NO_CONSENT)
         return list(filter(None, map(self.cache.pod_of, waiting)))
 
-    def step(self, now: float, has_place: HasPlace, returning: returning_nodes.ReturningNodes) -> Step[None]:
+    def request_due_removals(
+        self, now: float, has_place: HasPlace, returning: returning_nodes.ReturningNodes
+    ) -> Step[None]:
         """Request the eviction of the lost pods that are due, and have the other gangs report why they are waiting."""
         if now < self.next_due:
             return
-        today, before, lost = self.wall_clock(), self._verdicts, list(self._on_unreachable_nodes())
+        today, before, lost = self.wall_clock(), self._verdicts, list(self._pods_on_unreachable_nodes())
         outages = self._zones_in_outage(today) if lost else set()
         self._verdicts, places = {}, dict[tuple[str, bool], bool]()
         for pod, node in lost:
-            verdict = self._evaluate(pod, node, _zone(node) in outages, today)
+            verdict = self._compute_removal_schedule(pod, node, _zone_of_node(node) in outages, today)
             has_begun = pod.deleting or pod.disrupted == REASON.value or pod.uid in self._requested
-            if verdict.delay is Delay.TIMEOUT and not (node.is_off or has_begun):
-                key, is_due = self._key_of(pod), verdict.at <= today
+            if verdict.delay is RemovalDelay.TIMEOUT and not (node.is_off or has_begun):
+                key, is_due = self._gang_key_of_pod(pod), verdict.at <= today
                 if (key, is_due) not in places:
                     places[key, is_due] = has_place(key, now, is_due)
-                verdict = verdict if places[key, is_due] else self._without_place(node)
+                verdict = verdict if places[key, is_due] else self._schedule_without_spare_capacity(node)
             if verdict.at <= today and not node.is_off:
                 returning.note_removal(pod, node)
             self._verdicts[pod.uid] = verdict
-        orphans = self._on_deleted_nodes()
+        orphans = self._pods_on_deleted_nodes()
         self._deleted = {pod.node for pod in orphans}
         self._requested &= {*self._verdicts, *(pod.uid for pod in orphans)}
         due: dict[str, list[str]] = {}
-        for pod in [*self._take_interrupted(), *orphans, *(pod for pod, _ in lost)]:
+        for pod in [*self._pop_interrupted_removals(), *orphans, *(pod for pod, _ in lost)]:
             gang, own = self.cache.gang_of(pod), self._verdicts.get(pod.uid)
             if gang is None or pod.uid in self._requested:
                 continue
@@ -179,21 +183,21 @@ class LostPods:
         for key, uids in due.items():
             yield Decide(events.EvictionRequested(key, REASON, pods=tuple(uids)))
 
-    def _on_unreachable_nodes(self) -> Iterator[tuple[pods.Pod, nodes.Node]]:
+    def _pods_on_unreachable_nodes(self) -> Iterator[tuple[pods.Pod, nodes.Node]]:
         for node in (self.cache.store["nodes"]["", name] for name in sorted(self._unreachable)):
             left = (pod for pod in self.cache.indexed.on_node(node.name) if pod.deleting or not pod.finished)
-            yield from ((pod, node) for pod in left if self._is_in_gang(pod))
+            yield from ((pod, node) for pod in left if self._is_pod_in_managed_gang(pod))
 
-    def _on_deleted_nodes(self) -> list[pods.Pod]:
+    def _pods_on_deleted_nodes(self) -> list[pods.Pod]:
         there = (pod for name in sorted(self._deleted) for pod in self.cache.indexed.on_node(name))
-        return [pod for pod in there if (pod.deleting or not pod.finished) and self._is_in_gang(pod)]
+        return [pod for pod in there if (pod.deleting or not pod.finished) and self._is_pod_in_managed_gang(pod)]
 
-    def _key_of(self, pod: pods.Pod) -> str:
+    def _gang_key_of_pod(self, pod: pods.Pod) -> str:
         """Return the key of the gang that holds a pod's devices, which may be one stage of its workload."""
         gang = self.cache.gang_of(pod)
         return self.cache.plans.holders.get(pod.uid) or (gang.key if gang else "")
 
-    def _take_interrupted(self) -> list[pods.Pod]:
+    def _pop_interrupted_removals(self) -> list[pods.Pod]:
         """Return, once, the pods that an earlier leader began to remove before their node returned.
 
         Their Job may have stopped tracking them, and would not see them finish.
@@ -201,14 +205,18 @@ class LostPods:
         begun, self._interrupted = filter(None, map(self.cache.pod_of, self._interrupted)), []
         return [pod for pod in begun if self.after_s and not (pod.deleting or pod.node in self._unreachable)]
 
-    def _is_in_gang(self, pod: pods.Pod) -> bool:
+    def _is_pod_in_managed_gang(self, pod: pods.Pod) -> bool:
         """Return whether Muster has placed a pod, or schedules the devices of its workload, as for a launcher."""
         if pod.ungated:
             return True
         gang = self.cache.gang_of(pod)
-        return gang is not None and self.cache.managed(pod.namespace) and self._uses_devices(identities.base(gang))
+        return (
+            gang is not None
+            and self.cache.managed(pod.namespace)
+            and self._gang_uses_muster_devices(identities.base(gang))
+        )
 
-    def _uses_devices(self, gang: observed_gangs.Identity) -> bool:
+    def _gang_uses_muster_devices(self, gang: observed_gangs.Identity) -> bool:
         """Return whether Muster has placed a pod of the gang, or has yet to place the devices of its templates."""
         members = self.cache.gangs.members(gang.key)
         if any(pod.ungated or pod.uid in self.cache.plans.planned for pod in members):
@@ -221,39 +229,45 @@ class LostPods:
             return False
         return any(part.claims for stage in stages for part in stage.parts)
 
-    def _exemption(self, pod: pods.Pod) -> Verdict | None:
+    def _find_removal_exemption(self, pod: pods.Pod) -> RemovalSchedule | None:
         """Return why a pod is never removed from an unreachable node, or None if it may be removed."""
         if pod.tolerates_unreachable_s == math.inf:
-            return Verdict(Delay.TOLERATED)
+            return RemovalSchedule(RemovalDelay.TOLERATED)
         if not self.after_s:
-            return Verdict(Delay.DISABLED)
+            return RemovalSchedule(RemovalDelay.DISABLED)
         has_begun = pod.disrupted == REASON.value
         if has_begun or second_copies.are_allowed(pod, self.cache, self.deletes_all):
             return None
-        return Verdict(Delay.NO_CONSENT)
+        return RemovalSchedule(RemovalDelay.NO_CONSENT)
 
-    def _without_place(self, node: nodes.Node) -> Verdict:
+    def _schedule_without_spare_capacity(self, node: nodes.Node) -> RemovalSchedule:
         """Return the postponed removal time for a pod whose replacement would not fit anywhere else."""
-        wait_s = max(self.after_s, node_selection.DEFAULT_TOLERATION_S - LEAD_S)
-        return Verdict(Delay.NO_PLACE, timestamps.seconds(node.unreachable_since) + wait_s)
+        wait_s = max(self.after_s, node_selection.DEFAULT_TOLERATION_S - REMOVAL_LEAD_TIME_S)
+        return RemovalSchedule(RemovalDelay.NO_PLACE, timestamps.seconds(node.unreachable_since) + wait_s)
 
-    def _evaluate(self, pod: pods.Pod, node: nodes.Node, is_outage: bool, today: float) -> Verdict:
+    def _compute_removal_schedule(
+        self, pod: pods.Pod, node: nodes.Node, is_outage: bool, today: float
+    ) -> RemovalSchedule:
         """Return when a pod on an unreachable node is to be removed, and why not sooner. `today` is the Unix time."""
         is_irreplaceable = plan_members.is_lost_for_good(pod) and not pod.deleting
-        if node.is_off and self.may_remove(pod):  # A machine that was only shut down may restart an irreplaceable pod.
+        if node.is_off and self.may_remove_when_node_is_off(
+            pod
+        ):  # A machine that was only shut down may restart an irreplaceable pod.
             waits = is_irreplaceable and not node.out_of_service
-            return Verdict(Delay.IRREPLACEABLE) if waits else Verdict(Delay.TIMEOUT, today)
-        if exemption := self._exemption(pod):
+            return (
+                RemovalSchedule(RemovalDelay.IRREPLACEABLE) if waits else RemovalSchedule(RemovalDelay.TIMEOUT, today)
+            )
+        if exemption := self._find_removal_exemption(pod):
             return exemption
         since, tolerated_s = timestamps.seconds(node.unreachable_since), pod.tolerates_unreachable_s
         if is_outage:
             wait_s = max(self.after_s, node_selection.DEFAULT_TOLERATION_S if tolerated_s is None else tolerated_s)
-            return Verdict(Delay.OUTAGE, since + wait_s if pod.deleting else math.inf)
+            return RemovalSchedule(RemovalDelay.OUTAGE, since + wait_s if pod.deleting else math.inf)
         if is_irreplaceable:
-            return Verdict(Delay.IRREPLACEABLE)
+            return RemovalSchedule(RemovalDelay.IRREPLACEABLE)
         if tolerated_s is not None:
-            return Verdict(Delay.TOLERATED, since + max(0.0, tolerated_s - LEAD_S))
-        return Verdict(Delay.TIMEOUT, since + self.after_s)
+            return RemovalSchedule(RemovalDelay.TOLERATED, since + max(0.0, tolerated_s - REMOVAL_LEAD_TIME_S))
+        return RemovalSchedule(RemovalDelay.TIMEOUT, since + self.after_s)
 
     def _zones_in_outage(self, today: float) -> set[tuple[str, ...]]:
         """Return the zones in which so many nodes are unready that they are more likely cut off than dead.
@@ -262,28 +276,30 @@ class LostPods:
         survive if the fault ends within their toleration.
         """
         every = self.cache.store["nodes"].values()
-        counted = [node for node in every if UNCOUNTED not in dict(node.labels)]
-        sizes = Counter(map(_zone, counted))
-        unready = Counter(_zone(node) for node in counted if not node.ready or _has_just_returned(node, today))
+        counted = [node for node in every if EXCLUDE_DISRUPTION_LABEL not in dict(node.labels)]
+        sizes = Counter(map(_zone_of_node, counted))
+        unready = Counter(
+            _zone_of_node(node) for node in counted if not node.ready or _has_recently_recovered(node, today)
+        )
         if not any(node.ready for node in counted):
-            return set(map(_zone, every))
+            return set(map(_zone_of_node, every))
         return {zone for zone, count in unready.items() if count >= max(OUTAGE_NODES, OUTAGE_SHARE * sizes[zone])}
 
 
-def _is_declared_lost(node: nodes.Node) -> bool:
+def _is_unreachable_or_off(node: nodes.Node) -> bool:
     return bool(node.unreachable_since) or node.is_off
 
 
-def _zone(node: nodes.Node) -> tuple[str, ...]:
+def _zone_of_node(node: nodes.Node) -> tuple[str, ...]:
     labels = {volumes.ZONE_LABELS[key]: value for key, value in node.labels if key in volumes.ZONE_LABELS}
     return tuple(labels.get(key, "") for key in volumes.ZONES)
 
 
-def _has_just_returned(node: nodes.Node, today: float) -> bool:
+def _has_recently_recovered(node: nodes.Node, today: float) -> bool:
     """Return whether a node has recently become ready again.
 
     A new node that is ready for the first time does not count.
     """
-    if not node.ready_since or today >= timestamps.seconds(node.ready_since) + RETURN_S:
+    if not node.ready_since or today >= timestamps.seconds(node.ready_since) + RECENT_RETURN_S:
         return False
     return not node.created or timestamps.seconds(node.created) + patience.NODE_S < today

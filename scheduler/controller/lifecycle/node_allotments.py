@@ -32,7 +32,7 @@ class Allotments:
         for gang in ctx.registry.gangs.values():
             if gang.lacks_nodes_since is None and not _waits_for_quota(ctx, gang):
                 continue
-            if gang.scale_up.held is not None:
+            if gang.scale_up.supply_when_paused is not None:
                 gang.scale_up.allot(None, now)
             elif request_quotas.is_limited(ctx, gang):
                 limited.append(gang)

@@ -114,8 +114,8 @@ class NodeLimits:
         has_labels = live.has_label(well_known.KARPENTER_POOL)
         topology = self.ctx.compiled.topology
         by_shape = [_models_of(each.machine.gpus) for each in topology.shapes]
-        for each, shape in zip(topology.nodes, topology.shape.tolist(), strict=True):
-            if (models := by_shape[shape]) and (node := live.node(each.name)):
+        for each, layout_index in zip(topology.nodes, topology.shape.tolist(), strict=True):
+            if (models := by_shape[layout_index]) and (node := live.node(each.name)):
                 is_new = were_requested and before is not None and before.get(each.name) != models
                 if well_known.KARPENTER_POOL in dict(node.labels) if has_labels else is_new:
                     self._elastic |= models
@@ -126,8 +126,8 @@ class NodeLimits:
         may_grow = np.ones(len(topology.nodes), dtype=np.bool_)
         for group in full:
             may_grow &= ~(_members(topology, group) & self._counted)
-        shapes = (topology.shapes[shape] for shape in np.unique(topology.shape[may_grow]).tolist())
-        growing = self._elastic & _models_of(gpu for shape in shapes for gpu in shape.machine.gpus)
+        layouts = (topology.shapes[layout_index] for layout_index in np.unique(topology.shape[may_grow]).tolist())
+        growing = self._elastic & _models_of(gpu for layout_index in layouts for gpu in layout_index.machine.gpus)
         present = cluster_models.count_cluster_gpu_models(topology).gpus
         fixed = tuple(model for model in present if model not in growing)
         return (ANY, *fixed) if present and not growing else fixed
@@ -145,7 +145,9 @@ def _models_of(gpus: Iterable[Gpu]) -> frozenset[str]:
 
 
 def _members(topology: topologies.Topology, group: NodeGroup) -> NDArray[np.bool_]:
-    has_gpus = (any(group.accepts_gpu_model(gpu.model.name) for gpu in shape.machine.gpus) for shape in topology.shapes)
+    has_gpus = (
+        any(group.accepts_gpu_model(gpu.model.name) for gpu in layout.machine.gpus) for layout in topology.shapes
+    )
     suits = [each or bool(group.accelerators) for each in has_gpus]
     return (
         node_masks.find_eligible_nodes(topology, group.nodes).passing_permanent_constraints

@@ -101,7 +101,7 @@ def _ask_for_nodes(
             yield WakeAt(gang, since + SHOW_S)  # also if a previous leader has marked the pods
         elif unplanned:
             yield from _follow(ctx, gang, len(unplanned), now)
-        if gang.scale_up.held is None and not gang.scale_up.over_quota:
+        if gang.scale_up.supply_when_paused is None and not gang.scale_up.over_quota:
             if (allotted := _allotted(ctx, gang)) is None:
                 yield WakeAt(gang, now + patience.LOOK_S)
                 return
@@ -151,7 +151,7 @@ def _follow(ctx: Context, gang: TrackedGang, pending: int, now: float) -> Step[N
     asked, autoscaled, before = gang.workload.gang, bool(ctx.cache.admission.autoscaler), gang.scale_up.reported
     is_rejected = gang.state is State.REJECTED  # outside the queue, nothing wakes it when capacity or quota is freed
     allotted = _allotted(ctx, gang)
-    if allotted is None and gang.scale_up.held is None:
+    if allotted is None and gang.scale_up.supply_when_paused is None:
         return
     if allotted == 0 or (is_rejected and not autoscaled and not _is_within_quota(ctx, gang)):
         gang.scale_up, next_at = gang.scale_up.withheld(), math.inf if autoscaled else now + patience.RENEW_S

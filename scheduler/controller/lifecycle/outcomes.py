@@ -297,11 +297,11 @@ def _evict_nodeless_pods(ctx: Context, gang: TrackedGang) -> Step[None]:
         return  # they are evicted with their whole gang
     lost = {pod.uid for pod in gang.planned_pods if pod.node not in ctx.compiled.topology.row}
     alive = (pod for pod in gang.pods if not (pod.gone or pod.deleting))
-    gone = [pod for pod in alive if pod.uid in lost or held_devices.unplugged(ctx.cache, pod, ctx.compiled)]
-    if gone and retry_limits.against_replacement(ctx, gone):
-        gone = [pod for pod in gone if ctx.cache.live.node(pod.place) is None]  # the others' nodes may recover
-    if gone:
-        yield EvictPods(gang, gone, effects.Eviction.NODE_REMOVED)
+    nodeless = [pod for pod in alive if pod.uid in lost or held_devices.unplugged(ctx.cache, pod, ctx.compiled)]
+    if nodeless and retry_limits.against_replacement(ctx, nodeless):
+        nodeless = [pod for pod in nodeless if ctx.cache.live.node(pod.place) is None]  # the others' nodes may recover
+    if nodeless:
+        yield EvictPods(gang, nodeless, effects.Eviction.NODE_REMOVED)
 
 
 def _note_preemptor(ctx: Context, gang: TrackedGang, later: Sequence[effects.Effect]) -> None:

@@ -53,7 +53,7 @@ class OverduePods:
 
     cache: caches.ClusterCache
     next_due: float = math.inf
-    _ending: set[mirror.Key] = field(default_factory=set)
+    _terminating: set[mirror.Key] = field(default_factory=set)
     _late: dict[mirror.Key, Cause] = field(default_factory=dict)
     hanging: frozenset[str] = frozenset()
     wall_clock: Callable[[], float] = field(default=timestamps.now, kw_only=True)
@@ -70,14 +70,14 @@ class OverduePods:
             return
         pod = change.after
         if pod is not None and pod.ends and pod.node and pod.has_devices and not pod.finished:
-            self._ending.add(change.key)
+            self._terminating.add(change.key)
         else:
-            self._ending.discard(change.key)
+            self._terminating.discard(change.key)
 
     def update(self, now: float) -> list[mirror.Key]:
         """Recompute which pods are stuck terminating and why, and return the keys of the pods for which that changed."""
         before, self._late, self.next_due = self._late, {}, math.inf
-        for key in sorted(self._ending):
+        for key in sorted(self._terminating):
             pod = self.cache.store["pods"][key]
             left_s = timestamps.seconds(pod.ends) + LATE_S - self.wall_clock()
             if left_s > 0:

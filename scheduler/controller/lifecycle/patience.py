@@ -30,7 +30,7 @@ REMAKE_S = 20.0
 JOB_BACK_OFF_S = 10.0
 """The Job controller's pause after the first failed pod."""
 
-ENDING_S = 5.0
+TERMINATION_WAIT_S = 5.0
 """How long to wait for the pods of a deleted or suspended owner.
 
 After that, each terminating pod holds only its own devices.

@@ -182,7 +182,7 @@ class QueuePlaces:
             self._evictions[queued_us] = self._evictions[kept.queued_us]
         return replace(kept, queued_us=queued_us, held_at=math.inf)
 
-    def held_at(self, key: str) -> float:
+    def hold_start_time(self, key: str) -> float:
         """Return the Unix time at which a gang's hold began, or infinity."""
         return self._kept[key].held_at if key in self._kept else math.inf
 

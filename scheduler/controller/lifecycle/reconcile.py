@@ -43,7 +43,7 @@ from scheduler.inputs.workloads import identities, replacements
 from scheduler.inputs.workloads.groups import batch_pod_groups
 from scheduler.inputs.workloads.observed_gangs import Identity, ObservedGang
 
-STEPS: dict[type[gang_phases.Phase], Callable[[Context, TrackedGang, float], Step[None]]] = {
+STEPS_BY_PHASE: dict[type[gang_phases.Phase], Callable[[Context, TrackedGang, float], Step[None]]] = {
     gang_phases.Incomplete: incomplete_gangs.step_incomplete,
     gang_phases.Invalid: incomplete_gangs.step_invalid,
     gang_phases.New: starting_gangs.step_new,
@@ -58,9 +58,9 @@ STEPS: dict[type[gang_phases.Phase], Callable[[Context, TrackedGang, float], Ste
 DETECTORS = detectors.load()
 
 
-def phase_of(ctx: Context, gang: TrackedGang, terminating: bool) -> type[gang_phases.Phase]:
+def determine_gang_phase(ctx: Context, gang: TrackedGang, terminating: bool) -> type[gang_phases.Phase]:
     """Return the phase of the life cycle that a gang should be in now."""
-    if not _is_alive(gang.workload):
+    if not _has_live_pods(gang.workload):
         return gang_phases.Vanished
     if terminating and gang.plan is None:
         return gang_phases.Terminating
@@ -75,7 +75,7 @@ def phase_of(ctx: Context, gang: TrackedGang, terminating: bool) -> type[gang_ph
     return gang_phases.Reserved if gang.plan is None else gang_phases.Running
 
 
-def ungate_strays(ctx: Context, identity: Identity) -> Step[None]:
+def ungate_pods_needing_no_plan(ctx: Context, identity: Identity) -> Step[None]:
     """Ungate pods that need no plan, and remove the old placement from standalone pods whose claim was deallocated."""
     yield from map(Ungate, ctx.view.strays(identity))
     for pod in ctx.members(identity.key) if identity.kind == "Pod" else ():
@@ -83,16 +83,16 @@ def ungate_strays(ctx: Context, identity: Identity) -> Step[None]:
             yield Unplan(pod)
 
 
-def stages(ctx: Context, identity: Identity, seen: list[ObservedGang], now: float) -> Step[None]:
+def reconcile_all_stages(ctx: Context, identity: Identity, seen: list[ObservedGang], now: float) -> Step[None]:
     """Reconcile all stages of a gang, that is, the parts of its workload that are scheduled separately.
 
     A tracked stage that is missing from `seen` counts as vanished, unless some stage can't be read right now.
     """
     if len(seen) == 1 and seen[0].gang is None and seen[0].members:
-        seen = _split_by_stage(ctx, seen[0])
+        seen = _split_pods_by_stage(ctx, seen[0])
     tracked = ctx.registry.gangs
     for workload in seen:
-        step = stage(ctx, workload, now)
+        step = reconcile_stage(ctx, workload, now)
         if ended := replica_starts.absorbed_by(ctx, workload):
             step = replica_starts.grow(ctx, workload, ended, step, now)
         yield from step
@@ -112,59 +112,61 @@ def stages(ctx: Context, identity: Identity, seen: list[ObservedGang], now: floa
         yield from gang_ends.step_vanished(ctx, gang, now)
 
 
-def update_terms(ctx: Context, seen: list[ObservedGang]) -> Step[None]:
+def update_pod_group_annotations(ctx: Context, seen: list[ObservedGang]) -> Step[None]:
     """Refresh the annotation that copies the PodGroup's settings onto each ungated pod."""
     members = (member.pod for stage in seen for member in stage.members)
     for pod, terms in batch_pod_groups.outdated(members, ctx.objects):
         yield AnnotateTerms(pod, terms)
 
 
-def stage(ctx: Context, workload: ObservedGang, now: float) -> Step[None]:
+def reconcile_stage(ctx: Context, workload: ObservedGang, now: float) -> Step[None]:
     """Reconcile one separately scheduled part of a workload: track it, check its preconditions, and act on its phase."""
-    new_owner = yield from _end_if_superseded(ctx, workload, now)
+    new_owner = yield from _end_gang_if_superseded(ctx, workload, now)
     before = ctx.registry.gangs.get(workload.identity.key)
     terminating = gang_ends.is_terminating(ctx, workload, displaced=before is None or before.plan is None)
-    is_vacant = before is not None and _awaits_replacement(ctx, before, workload, terminating, now)
+    is_vacant = before is not None and _try_reserve_for_replacement(ctx, before, workload, terminating, now)
     terminating = terminating and not is_vacant
     since = before.phase.incomplete_since if before and isinstance(before.phase, gang_phases.Degraded) else None
-    if terminating and before is not None and _has_run(before):
+    if terminating and before is not None and _has_run_and_can_be_ended(before):
         yield from gang_ends.end(ctx, before, now, keep_record=True)
         before, new_owner = None, False
-    if before is None and not _is_alive(workload):
+    if before is None and not _has_live_pods(workload):
         return
     if before is not None and before.awaits_pod_deletion(workload):
         return  # wait until its preempted pods are deleted, or it would request new devices for them
     if before is not None:
         ctx.refused.learn_rejected(before, now)
-    workload = _adjusted(ctx, before, workload, now)
-    yield from _take_over_pods(ctx, workload, now)
+    workload = _with_quota_priority_and_exclusions(ctx, before, workload, now)
+    yield from _end_previous_gangs_of_pods(ctx, workload, now)
     if not ctx.writes.abandoned.isdisjoint(member.pod.uid for member in workload.members):
         return  # it is reconciled again when these pods' claims are deallocated
     gang = yield from transitions.track(ctx, workload)
-    yield from _observe(ctx, gang, workload, new_owner, now)
-    yield from _sync_admission(ctx, workload)
-    phase = gang.enter(phase_of(ctx, gang, terminating))
+    yield from _update_tracked_gang(ctx, gang, workload, new_owner, now)
+    yield from _sync_kueue_admission(ctx, workload)
+    phase = gang.enter(determine_gang_phase(ctx, gang, terminating))
     if isinstance(phase, gang_phases.Terminating):
         phase.start_incomplete(since or now)  # a second wait would leave an outdated message in its status
-    yield from STEPS[type(phase)](ctx, gang, now)
-    if not (is_vacant or isinstance(phase, gang_phases.Vanished)) and _is_queued_in_vain(ctx, gang):
+    yield from STEPS_BY_PHASE[type(phase)](ctx, gang, now)
+    if not (is_vacant or isinstance(phase, gang_phases.Vanished)) and _is_queued_without_future_pods(ctx, gang):
         ctx.places.keep(gang.key, now, now + ctx.patience.respawn_s)  # a user may recreate its pods
         yield from transitions.withdraw(ctx, gang, now)
 
 
-def _awaits_replacement(ctx: Context, gang: TrackedGang, workload: ObservedGang, terminating: bool, now: float) -> bool:
+def _try_reserve_for_replacement(
+    ctx: Context, gang: TrackedGang, workload: ObservedGang, terminating: bool, now: float
+) -> bool:
     """Reserve the devices of a terminating gang for its service's replacement, and return whether they are reserved.
 
     If the gang has live pods and is not terminating, release any such reservation.
     """
     if terminating or replacements.is_evicted_for_good(workload, ctx.objects):
         return vacancies.reserve_gang(ctx, gang, now)
-    if _is_alive(workload):
+    if _has_live_pods(workload):
         vacancies.release(ctx, gang.key)
     return False
 
 
-def _sync_admission(ctx: Context, workload: ObservedGang) -> Step[None]:
+def _sync_kueue_admission(ctx: Context, workload: ObservedGang) -> Step[None]:
     """Update in the decision machine which ClusterQueue has admitted a gang, and with which policy."""
     if not workload.members:
         return
@@ -174,7 +176,7 @@ def _sync_admission(ctx: Context, workload: ObservedGang) -> Step[None]:
         yield Decide(events.AdmissionChanged(key, admission))
 
 
-def _end_if_superseded(ctx: Context, workload: ObservedGang, now: float) -> Step[bool]:
+def _end_gang_if_superseded(ctx: Context, workload: ObservedGang, now: float) -> Step[bool]:
     """End the tracked gang of this name if a new workload has replaced it, or if its eviction was cancelled.
 
     Return whether its pods keep running under a recreated owner.
@@ -194,7 +196,9 @@ def _end_if_superseded(ctx: Context, workload: ObservedGang, now: float) -> Step
     return new_owner
 
 
-def _adjusted(ctx: Context, before: TrackedGang | None, workload: ObservedGang, now: float) -> ObservedGang:
+def _with_quota_priority_and_exclusions(
+    ctx: Context, before: TrackedGang | None, workload: ObservedGang, now: float
+) -> ObservedGang:
     """Return the gang reduced to its ResourceQuota, with its priority, and without nodes that have refused it."""
     if before is None or (before.plan is None and not before.reserver):
         queued = before is not None and before.workload.is_part
@@ -202,7 +206,7 @@ def _adjusted(ctx: Context, before: TrackedGang | None, workload: ObservedGang, 
     return self_affinity.prefer_capacity_for_peers(ctx, ctx.refused.apply(ctx.priorities.apply(workload), now))
 
 
-def _take_over_pods(ctx: Context, workload: ObservedGang, now: float) -> Step[None]:
+def _end_previous_gangs_of_pods(ctx: Context, workload: ObservedGang, now: float) -> Step[None]:
     """End any other gang whose plan contains pods of this workload. Its remaining pods are then adopted again.
 
     Pods change gangs when a Job is deleted with its pods orphaned, or when a label changes.
@@ -215,7 +219,9 @@ def _take_over_pods(ctx: Context, workload: ObservedGang, now: float) -> Step[No
             yield Requeue(other)
 
 
-def _observe(ctx: Context, gang: TrackedGang, workload: ObservedGang, new_owner: bool, now: float) -> Step[None]:
+def _update_tracked_gang(
+    ctx: Context, gang: TrackedGang, workload: ObservedGang, new_owner: bool, now: float
+) -> Step[None]:
     """Check the gang's preconditions, store its observed workload, and make the updates that are common to all phases."""
     ctx.places.discard_if_stale(workload, now)
     if workload.gang is not None:
@@ -223,8 +229,8 @@ def _observe(ctx: Context, gang: TrackedGang, workload: ObservedGang, new_owner:
             yield WakeAt(gang, now + delay_s + patience.BEHIND_S)
         yield WakeAt(gang, min(ctx.refused.opens_at(workload), ctx.refused.evicts_at(workload, now)))
     withheld_gangs.observe(ctx, gang, workload, now)
-    workload = yield from holds.apply(ctx, gang, workload, now)
-    new_owner = new_owner or _outlives_owner(gang, workload)
+    workload = yield from holds.apply_holds(ctx, gang, workload, now)
+    new_owner = new_owner or _pods_outlive_deleted_owner(gang, workload)
     gang.see(ctx.charged(workload))
     yield from withheld_gangs.withdraw(ctx, [gang], now)
     yield from adoptions.adopt_returned(ctx, gang, now)
@@ -232,14 +238,14 @@ def _observe(ctx: Context, gang: TrackedGang, workload: ObservedGang, new_owner:
     gang.status.avoided, gang.status.retry_at = ctx.refused.restrictions(workload, now)
     if new_owner:
         yield Do(Task.RESTORE_RECORD, gang)
-    if workload.complete and _is_alive(workload):
+    if workload.complete and _has_live_pods(workload):
         yield Do(Task.MARK_COMPLETE, gang)
     if workload.evicted and not gang.spared:
         yield Do(Task.RESUME_EVICTION, gang)  # ours, or begun by an earlier leader
     yield from running_gangs.sync_terminating(ctx, gang, now)
 
 
-def _split_by_stage(ctx: Context, workload: ObservedGang) -> list[ObservedGang]:
+def _split_pods_by_stage(ctx: Context, workload: ObservedGang) -> list[ObservedGang]:
     """Split a workload's pods by the separately scheduled part (stage) that each last belonged to.
 
     A suspended, finished or deleted owner no longer defines the stages, and no stage holds devices for another.
@@ -253,20 +259,20 @@ def _split_by_stage(ctx: Context, workload: ObservedGang) -> list[ObservedGang]:
     return [replace(workload, members=left), *parts] if parts else [workload]
 
 
-def _is_alive(workload: ObservedGang) -> bool:
+def _has_live_pods(workload: ObservedGang) -> bool:
     return any(not member.pod.gone for member in workload.members)
 
 
-def _has_run(gang: TrackedGang) -> bool:
+def _has_run_and_can_be_ended(gang: TrackedGang) -> bool:
     """Return whether a gang has or had a plan, and neither a write nor Kueue still needs it."""
     return (gang.plan is not None or gang.has_old_pods) and gang.settled and not gang.reserver
 
 
-def _is_queued_in_vain(ctx: Context, gang: TrackedGang) -> bool:
+def _is_queued_without_future_pods(ctx: Context, gang: TrackedGang) -> bool:
     """Return whether an evicted gang is queued although its pods will not be recreated, so that it would block devices."""
     return transitions.is_withdrawable(ctx, gang) and replacements.is_evicted_for_good(gang.workload, ctx.objects)
 
 
-def _outlives_owner(gang: TrackedGang, workload: ObservedGang) -> bool:
+def _pods_outlive_deleted_owner(gang: TrackedGang, workload: ObservedGang) -> bool:
     """Return whether the gang's pods keep running after the deletion of the object that owned them and the GangPlacement."""
     return gang.workload.owner.kind not in ("", "Pod") and workload.owner.kind == "Pod" and gang.runs_in(workload)

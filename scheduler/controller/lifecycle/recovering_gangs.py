@@ -23,8 +23,10 @@ def restore(ctx: Context, stored: Mapping[str, tuple[str, Iterable[str], Iterabl
     A GangPlacement is not written when a node fails, so a node of its plan may be lost too.
     """
     for key, (owner, lost, planned) in stored.items() if ctx.lost.after_s else ():
-        gone = (node for node in planned if node in ctx.lost.silent or ("", node) not in ctx.cache.store["nodes"])
-        if nodes := tuple(sorted({*lost, *gone})):
+        unavailable_nodes = (
+            node for node in planned if node in ctx.lost.silent or ("", node) not in ctx.cache.store["nodes"]
+        )
+        if nodes := tuple(sorted({*lost, *unavailable_nodes})):
             ctx.recoveries.by_key[key] = recoveries.Recovery(owner, nodes, nodes)
 
 
@@ -83,21 +85,21 @@ def _keep_position(ctx: Context, workload: ObservedGang, now: float) -> bool:
 
 def works(ctx: Context, gang: TrackedGang) -> bool:
     """Return whether enough pods of a gang are on nodes that still report, so that it makes progress."""
-    holding = ctx.holding(gang)
-    if holding is None or gang.plan is None:
+    placed = ctx.placed_gang(gang)
+    if placed is None or gang.plan is None:
         return False
     alive = (pod for pod in map(ctx.cache.pod_of, gang.ranked) if pod and not (pod.gone or pod.deleting))
     count = sum(pod.node not in ctx.lost.silent and ctx.cache.live.node(pod.node) is not None for pod in alive)
     if asked := gang.workload.gang:
         return count >= asked.min_pods_to_keep_running
-    return count >= holding.gang.min_pods_to_keep_running and not gang.workload.missing
+    return count >= placed.gang.min_pods_to_keep_running and not gang.workload.missing
 
 
 def _on_silent_nodes(ctx: Context) -> Iterator[tuple[TrackedGang, str]]:
     rows = ctx.machine.scoring.topology.row
     for node in sorted(ctx.lost.silent & rows.keys()) if ctx.lost.silent else ():
-        for holding in ctx.machine.placed_gangs.on_node(rows[node]):
-            gang = ctx.registry.gangs.get(holding.gang.name)
+        for placed in ctx.machine.placed_gangs.on_node(rows[node]):
+            gang = ctx.registry.gangs.get(placed.gang.name)
             if gang is not None and gang.plan is not None:
                 yield gang, node
 

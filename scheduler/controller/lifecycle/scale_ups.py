@@ -63,7 +63,7 @@ class ScaleUp:
     expected: bool = False
     over_quota: bool = False
     stalled: bool = False
-    held: Supply | None = None
+    supply_when_paused: Supply | None = None
     due_at: float = math.inf
     domains: dict[str, str] = field(default_factory=dict)
     tried: Counter[str] = field(default_factory=Counter)
@@ -82,7 +82,7 @@ class ScaleUp:
     @property
     def reported(self) -> tuple[object, ...]:
         """The fields that the gang's status depends on."""
-        return self.expected, self.over_quota, self.stalled, self.held
+        return self.expected, self.over_quota, self.stalled, self.supply_when_paused
 
     @property
     def settles(self) -> bool:
@@ -125,9 +125,11 @@ class ScaleUp:
         if now >= self._settled_at:
             self._settled_at = math.inf
         # Pods that have ended since the pause may have freed the rest of the pool's limit.
-        resumes = self.held and (now >= self.due_at or 0 < pods - self.held.free <= self.held.busy - supply.busy)
+        resumes = self.supply_when_paused and (
+            now >= self.due_at or 0 < pods - self.supply_when_paused.free <= self.supply_when_paused.busy - supply.busy
+        )
         if progress or resumes:
-            self.stalled, self.held, self._most_usable, self.due_at = False, None, usable, now + timeout_s
+            self.stalled, self.supply_when_paused, self._most_usable, self.due_at = False, None, usable, now + timeout_s
         if not autoscaled and not self.has_grown:
             return math.inf
         if now >= self.due_at:
@@ -137,7 +139,7 @@ class ScaleUp:
         return min(self.due_at, self._settled_at, now + timeout_s)
 
     def _pause(self, supply: Supply, timeout_s: float, now: float) -> None:
-        self.held, self.due_at = supply, now + timeout_s * PAUSES[min(self._pauses, len(PAUSES) - 1)]
+        self.supply_when_paused, self.due_at = supply, now + timeout_s * PAUSES[min(self._pauses, len(PAUSES) - 1)]
         self._pauses += 1
         self.tried.update(set(self.domains.values()))
         self.domains = {}

@@ -16,7 +16,7 @@ class Vacancy:
     service: ServiceName
     replica: str
     since: float
-    gone_at: float | None = None
+    pods_removed_at: float | None = None
     due_at: float | None = None
 
 

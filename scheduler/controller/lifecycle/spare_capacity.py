@@ -42,14 +42,14 @@ class SpareCapacity:
             return False
         if key in self._promises or not (ranks := self._lost_ranks(key)):
             return True
-        holding = ctx.machine.placed_gangs[key]
-        if gang.workload.gang and gang.workload.gang.size == holding.gang.size == len(gang.pods):
+        placed = ctx.machine.placed_gangs[key]
+        if gang.workload.gang and gang.workload.gang.size == placed.gang.size == len(gang.pods):
             # A volume may tie a replacement to the silent node.
-            holding = replace(
-                holding, gang=stale_gangs.as_recreated(gang.workload, holding.gang, ctx.cache) or holding.gang
+            placed = replace(
+                placed, gang=stale_gangs.as_recreated(gang.workload, placed.gang, ctx.cache) or placed.gang
             )
         promised = (grant for each in self._promises.values() for grant in each.grants)
-        grants = repairs.find_grants_after_pod_loss(ctx.machine, holding, ranks, promised)
+        grants = repairs.find_grants_after_pod_loss(ctx.machine, placed, ranks, promised)
         if grants and claims:
             self._promises[key] = _Promise(topology, grants, now + PROMISE_S)
         return bool(grants)

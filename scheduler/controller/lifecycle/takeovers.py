@@ -26,7 +26,7 @@ MOST_REPLICAS = 256
 """The most missing replicas that are queued for one service."""
 
 
-class Absent(NamedTuple):
+class GangAwaitingPods(NamedTuple):
     """A gang that waits for its pods. `pod` stands for those of a replica. `start` is that of a run that goes on."""
 
     workload: ObservedGang
@@ -35,7 +35,7 @@ class Absent(NamedTuple):
     start: str = ""
 
 
-def of_workloads(ctx: Context, recorded: Iterable[gang_histories.Recorded], now: float) -> Iterable[Absent]:
+def of_workloads(ctx: Context, recorded: Iterable[gang_histories.Recorded], now: float) -> Iterable[GangAwaitingPods]:
     """Yield the gangs that have a GangPlacement, but no pod, or a plan and only new pods."""
     for each in recorded:
         identity, had_plan = each.identity, bool(each.nodes)
@@ -47,10 +47,10 @@ def of_workloads(ctx: Context, recorded: Iterable[gang_histories.Recorded], now:
         if replacements.is_wanted(identity, ctx.objects) and (workload := expected_gangs.of_owner(ctx, identity)):
             ctx.places.discard_if_stale(workload, now)
             if ctx.places.is_inherited(identity.key) and not ctx.stopped.get(identity.key, workload.owner.uid):
-                yield Absent(ctx.priorities.overridden(workload), had_plan, start=each.start)
+                yield GangAwaitingPods(ctx.priorities.overridden(workload), had_plan, start=each.start)
 
 
-def of_service(ctx: Context, service: services.Service, now: float) -> Iterable[Absent]:
+def of_service(ctx: Context, service: services.Service, now: float) -> Iterable[GangAwaitingPods]:
     """Yield a gang for each replica that a service lacks, unless a terminating or queued pod already stands for it."""
     planned, spec = ctx.cache.plans.planned, service.spec
     if spec is None or not (lacking := service.lacking(planned)) or any(replica_positions.queued(service, planned)):
@@ -75,15 +75,15 @@ def of_service(ctx: Context, service: services.Service, now: float) -> Iterable[
             return
         position = spec.created + number / 1e6, frozenset[str](), None
         ctx.places.restore({gang.name: position}, now + patience.OWNER_S)
-        yield Absent(replace(workload, gang=gang), True, pod)
+        yield GangAwaitingPods(replace(workload, gang=gang), True, pod)
 
 
-def of_evicted(ctx: Context, workload: ObservedGang) -> Iterable[Absent]:
+def of_evicted(ctx: Context, workload: ObservedGang) -> Iterable[GangAwaitingPods]:
     """Yield a gang whose eviction has been carried out, and whose old pods are still terminating."""
     old = [member.pod for member in workload.members if member.pod.node and not member.pod.gone]
     is_stopped = ctx.stopped.get(workload.identity.key, workload.owner.uid)
     if workload.gang and workload.gang.movable and old and all(pod.deleting for pod in old) and not is_stopped:
-        yield Absent(workload, False)
+        yield GangAwaitingPods(workload, False)
 
 
 def only_waits(ctx: Context, identity: Identity) -> bool:
@@ -107,21 +107,23 @@ def has_yielded(ctx: Context, identity: Identity) -> bool:
     return any(pod.evicted in reasons and not pod.finished for pod in ctx.members(identity.key))
 
 
-def queue(ctx: Context, absent: Absent, now: float) -> Step[None]:
+def queue(ctx: Context, awaiting: GangAwaitingPods, now: float) -> Step[None]:
     """Queue a gang as if it had just been evicted. It gets free devices, but preempts nobody until it has pods."""
-    if ctx.machine.is_tracking_gang(absent.workload.identity.key):
+    if ctx.machine.is_tracking_gang(awaiting.workload.identity.key):
         return
-    gang = yield from transitions.track(ctx, absent.workload)
-    gang.see(absent.workload)
-    gang.awaits_pods(now, absent.had_devices, absent.pod)
-    withheld_gangs.observe(ctx, gang, absent.workload, now)
-    if gang.withheld and not (absent.had_devices or absent.workload.evicted == effects.Eviction.MOVED.value):
+    gang = yield from transitions.track(ctx, awaiting.workload)
+    gang.see(awaiting.workload)
+    gang.awaits_pods(now, awaiting.had_devices, awaiting.pod)
+    withheld_gangs.observe(ctx, gang, awaiting.workload, now)
+    if gang.withheld and not (awaiting.had_devices or awaiting.workload.evicted == effects.Eviction.MOVED.value):
         yield from withheld_gangs.wait(ctx, gang, now)
         return
-    yield from transitions.submit(ctx, absent.workload, now, absent=True)
+    yield from transitions.submit(ctx, awaiting.workload, now, awaits_new_pods=True)
     yield from withheld_gangs.withdraw(ctx, [gang], now)
-    if absent.pod and gang.placement:
+    if awaiting.pod and gang.placement:
         yield Decide(events.Bound(gang.key))  # `vacancies` has the timeout.
     if gang.placement:
         with contextlib.suppress(ValueError):
-            yield Decide(events.StartRestored(gang.key, max(0.0, ctx.epoch_s + now - timestamps.seconds(absent.start))))
+            yield Decide(
+                events.StartRestored(gang.key, max(0.0, ctx.epoch_s + now - timestamps.seconds(awaiting.start)))
+            )

@@ -459,7 +459,7 @@ class TrackedGang:
         self.ran_together = frozenset(member.pod.uid for member in self.workload.members if member.pod.node)
 
     @property
-    def under_way(self) -> bool:
+    def has_pod_from_earlier_start(self) -> bool:
         """Return whether a pod with devices still runs from an earlier start."""
         staying = (member.pod for member in self.workload.members if not (member.pod.gone or member.pod.deleting))
         return any(pod.has_devices and pod.uid in self.ran_together for pod in staying)

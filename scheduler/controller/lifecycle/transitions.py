@@ -43,7 +43,9 @@ def track(ctx: Context, workload: ObservedGang) -> Step[TrackedGang]:
     return gang
 
 
-def submit(ctx: Context, workload: ObservedGang, now: float, instead_of: str = "", absent: bool = False) -> Step[None]:
+def submit(
+    ctx: Context, workload: ObservedGang, now: float, instead_of: str = "", awaits_new_pods: bool = False
+) -> Step[None]:
     """Submit a gang to the decision machine at its queue position, with credit for the time that it has already waited.
 
     In mode `quick`, that time counts from when it got the position; otherwise from when its pods were created.
@@ -62,7 +64,7 @@ def submit(ctx: Context, workload: ObservedGang, now: float, instead_of: str = "
     else:
         waited_s = max(0.0, -ctx.seconds_until(created)) if predates_leader else 0.0
     percent = ctx.places.fix_deadline_percent(key, ctx.machine.deadline_delay_percent(workload.gang))
-    submitted = events.GangSubmitted(workload.gang, waited_s, queued_us, lasts_s, instead_of, absent)
+    submitted = events.GangSubmitted(workload.gang, waited_s, queued_us, lasts_s, instead_of, awaits_new_pods)
     yield Decide(replace(submitted, deadline_percent=percent, evictions=ctx.places.evictions(key)))
     if is_recovering or (waited_s and _lacks_its_nodes(ctx, key)):  # Only a scheduling pass reserves nodes.
         yield Decide(events.QueueAged())
@@ -115,7 +117,7 @@ def write(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
     """Assign the gang's chosen devices to its claims, and start allocating those claims and ungating the pods."""
     assert gang.placement is not None
     try:
-        plan = plan_builder.build(
+        plan = plan_builder.build_plan(
             ctx.view, gang, gang.placement, ctx.compiled, ctx.registry.plans_but(gang), ctx.victims
         )
     except plan_builder.Unplannable as problem:
@@ -123,20 +125,20 @@ def write(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
         yield from after_failed_write(ctx, gang, str(problem), now)
         return
     plan = ctx.pins.loosened(plan, gang.workload, ctx.machine.foreign.overcommitted_nodes)
-    if (holding := ctx.holding(gang)) is not None:
+    if (placed := ctx.placed_gang(gang)) is not None:
         own, keys = f"{plan.identity.namespace}/", ctx.machine.gang_history.history_of(gang.key).hosts
         hosts = " ".join(
             key if key.startswith(own) else ctx.seal.close(evictable_backfill.hash_gang_name(key)) for key in keys
         )
         start, first = (
             timestamps.micro_timestamp(ctx.epoch_s + at)
-            for at in (holding.started_at, holding.start_time_for_quota_order)
+            for at in (placed.started_at, placed.start_time_for_quota_order)
         )
         plan = plan.started(
             start, hosts, first if first != start else "", link_records.annotation(ctx.compiled.topology, gang)
         )
         if victims := unplanned_victims.find_pods_blocking_placed_gang(
-            ctx.machine, holding.gang, (pod.node for pod in plan.pods)
+            ctx.machine, placed.gang, (pod.node for pod in plan.pods)
         ):
             plan = replace(plan, displaces=frozenset(holder.removeprefix("pod/") for holder in victims))
     before = gang.plan
@@ -215,13 +217,13 @@ def hold_only(
     part = part and withheld_gangs.allowed_part(ctx, gang, part)
     if part is None or part.gang is None or gang.would_start_partly(part):
         return False
-    before = ctx.holding(gang)
+    before = ctx.placed_gang(gang)
     with gang.seen_as(part):
         yield Decide(events.GangChanged(part.gang, gang.stays(gang.uids), evicts=evicts))
-        holding = ctx.holding(gang)
-        if holding is None or holding.gang != part.gang:
+        placed = ctx.placed_gang(gang)
+        if placed is None or placed.gang != part.gang:
             return False
-        if before is not None and holding.decision != before.decision and gang.plan is not None:
+        if before is not None and placed.decision != before.decision and gang.plan is not None:
             # Do this even if no plan can be written yet, or the same part would be requested endlessly.
             gang.ranked = gang.uids
     return True

@@ -27,7 +27,7 @@ class UnschedulableNodes:
     ctx: Context
     _compiled: fleet.Compiled | None = None
     _closed: Mapping[str, str] = field(default_factory=dict)
-    _absent: frozenset[str] = frozenset()
+    _deleted_nodes: frozenset[str] = frozenset()
     _crowded: dict[str, frozenset[str]] = field(default_factory=dict)
 
     def step(self, now: float) -> Step[None]:
@@ -42,7 +42,7 @@ class UnschedulableNodes:
             elif gang.state is tracked_gangs.State.RESERVED and (unsuited := self._unsuited(gang)):
                 gang.waits()
                 yield Decide(events.BindFailed(gang.key), Cause.from_facts("ReservedNodeChanged", node=min(unsuited)))
-        yield from self._update_absent()
+        yield from self._update_deleted_nodes()
         closed = self.ctx.compiled.closed
         if closed == self._closed:
             return
@@ -76,15 +76,15 @@ class UnschedulableNodes:
 
     def _crowding(self, gang: TrackedGang) -> frozenset[str]:
         """Return the usage entry names of pods outside Muster's plans that take capacity which the gang's gated pods need."""
-        holding, machine = self.ctx.holding(gang), self.ctx.machine
-        if holding is None:
+        placed, machine = self.ctx.placed_gang(gang), self.ctx.machine
+        if placed is None:
             return frozenset()
         nodes, rows = {pod.node for pod in self._fresh(gang)}, machine.snapshot.topology.nodes
         if not any(map(machine.foreign.has_terminating_pods_on, nodes)):
             return frozenset()
-        grants = (grant for grant in holding.placement.grants if rows[grant.node].name in nodes)
+        grants = (grant for grant in placed.placement.grants if rows[grant.node].name in nodes)
         each = (
-            machine.foreign.pods_crowding_out_grant(machine.snapshot, holding.gang, grant, self._is_other)
+            machine.foreign.pods_crowding_out_grant(machine.snapshot, placed.gang, grant, self._is_other)
             for grant in grants
         )
         return frozenset().union(*each)
@@ -99,11 +99,11 @@ class UnschedulableNodes:
 
     def _shrunk(self, gang: TrackedGang) -> bool:
         """Return whether the planned node of a still gated pod now has less CPU or memory than is allocated on it."""
-        holding, free = self.ctx.holding(gang), self.ctx.machine.snapshot
+        placed, free = self.ctx.placed_gang(gang), self.ctx.machine.snapshot
         nodes = {pod.node for pod in self._fresh(gang)}
-        return holding is not None and any(
+        return placed is not None and any(
             free.cpu_free[grant.node] < 0 < grant.cpu_milli or free.memory_free[grant.node] < 0 < grant.memory_mib
-            for grant in holding.placement.grants
+            for grant in placed.placement.grants
             if free.topology.nodes[grant.node].name in nodes
         )
 
@@ -113,36 +113,36 @@ class UnschedulableNodes:
         written = {pod.uid for pod in stands.pods} if stands is not None else set()
         return [pod for pod in gang.plan.pods if pod.uid not in written] if gang.plan else []
 
-    def _update_absent(self) -> Step[None]:
+    def _update_deleted_nodes(self) -> Step[None]:
         """Requeue the gangs whose Node objects were deleted or have returned, so that their status is updated."""
-        before, self._absent = self._absent, frozenset(self.ctx.cache.live.absent())
-        changed = before ^ self._absent
+        before, self._deleted_nodes = self._deleted_nodes, frozenset(self.ctx.cache.live.absent())
+        changed = before ^ self._deleted_nodes
         for gang in self.ctx.registry.gangs.values() if changed else ():
             if gang.plan is not None and any(pod.node in changed for pod in gang.plan.pods):
                 yield Requeue(gang)
 
     def _lost(self, gang: TrackedGang) -> str:
         """Return an unschedulable node on which the gang has reserved devices, or ""."""
-        compiled, held = self.ctx.compiled, self.ctx.machine.placed_gangs
-        if gang.key not in held:
+        compiled, placed_gangs = self.ctx.compiled, self.ctx.machine.placed_gangs
+        if gang.key not in placed_gangs:
             return ""
-        asked = held[gang.key].gang.pods_in_rank_order()
-        kept = zip(held[gang.key].placement.grants, (role.request.nodes for _, role, _ in asked), strict=False)
+        asked = placed_gangs[gang.key].gang.pods_in_rank_order()
+        kept = zip(placed_gangs[gang.key].placement.grants, (role.request.nodes for _, role, _ in asked), strict=False)
         names = ((compiled.topology.nodes[grant.node].name, pod) for grant, pod in kept)
         return next((name for name, pod in names if compiled.closes(name, pod)), "")
 
     def _unsuited(self, gang: TrackedGang) -> set[str]:
         """Return the gang's assigned nodes whose labels or taints no longer admit any of its pods."""
-        holding, topology = self.ctx.holding(gang), self.ctx.compiled.topology
-        if holding is None:
+        placed, topology = self.ctx.placed_gang(gang), self.ctx.compiled.topology
+        if placed is None:
             return set()
-        suiting = node_masks.nodes_eligible_for_any_pod(topology, holding.gang).passing_permanent_constraints
-        return {topology.nodes[grant.node].name for grant in holding.placement.grants if not suiting[grant.node]}
+        suiting = node_masks.nodes_eligible_for_any_pod(topology, placed.gang).passing_permanent_constraints
+        return {topology.nodes[grant.node].name for grant in placed.placement.grants if not suiting[grant.node]}
 
     def _spoilt(self, gang: TrackedGang) -> bool:
         """Return whether a still gated pod can no longer use its planned node or devices."""
-        holding, fresh = self.ctx.holding(gang), self._fresh(gang)
-        if holding is None:
+        placed, fresh = self.ctx.placed_gang(gang), self._fresh(gang)
+        if placed is None:
             return False
         admitted = {member.pod.uid: member.pod.nodes for member in gang.workload.members}
         if any(pod.uid in admitted and self.ctx.compiled.closes(pod.node, admitted[pod.uid]) for pod in fresh):
@@ -152,7 +152,7 @@ class UnschedulableNodes:
         planned = {(row.pool, row.device) for pod in fresh for claim in pod.claims for row in claim.rows}
         tainted = planned & {(node, device) for node, device, _ in self.ctx.compiled.tainted}
         tolerated = node_constraints.NodeConstraints(
-            tolerations=cluster_capacity.common_device_tolerations(holding.gang)
+            tolerations=cluster_capacity.common_device_tolerations(placed.gang)
         )
         taints = (self.ctx.cache.live.device_taints(*device) for device in tainted)
         # A device without listed taints is unusable for every pod.

@@ -31,15 +31,17 @@ def cause(ctx: Context, gang: TrackedGang, workload: ObservedGang) -> Cause | No
         gang.key in ctx.machine.placed_gangs
     ):  # It is starting or being moved, and others may have been evicted for it.
         return None
-    held = next((each for each in control_targets.of_gang(ctx.cache, workload.identity) if each.hold == "true"), None)
+    on_hold = next(
+        (each for each in control_targets.of_gang(ctx.cache, workload.identity) if each.hold == "true"), None
+    )
     stops = _stops(ctx, workload)
-    if not (held or stops) or (gang.plan is None and _has_started(ctx, gang)):
+    if not (on_hold or stops) or (gang.plan is None and _has_started(ctx, gang)):
         return None
     pod = workload.members[0].pod if workload.members else gang.last_pod
     if pod and _is_running_service(ctx, gang, pod):
         return None
-    if held:
-        return Cause.from_facts("Held", target=held.target)
+    if on_hold:
+        return Cause.from_facts("Held", target=on_hold.target)
     return next(
         (Cause.from_facts("QueueStopped", stop=each) for each in stops if not (pod and _served_before(ctx, pod, each))),
         None,

@@ -28,13 +28,11 @@ def moment(at_s: float) -> str:
 def excluding(name: str, nodes: int, tenant: str, start: float | None, end: float) -> str:
     """Format the message that a Reservation excludes a gang from its nodes. `start` is None once it is active."""
     purpose = "another tenant" if tenant else "maintenance"
-    held = f"{wording.called('Reservation', name)} holds {reasons.format_count(nodes, 'node')} for {purpose}"
+    description = f"{wording.called('Reservation', name)} holds {reasons.format_count(nodes, 'node')} for {purpose}"
     if start is None:
-        return f"{held} until {moment(end)}: wait until then"
+        return f"{description} until {moment(end)}: wait until then"
     remedy = f"set {names.EXPECTED_S} or {names.TIME_LIMIT} if it will end earlier"
-    return (
-        f"{held} from {moment(start)} until {moment(end)} and the gang is not known to end before that starts: {remedy}"
-    )
+    return f"{description} from {moment(start)} until {moment(end)} and the gang is not known to end before that starts: {remedy}"
 
 
 def _reservations(reservations: Sequence[str]) -> str:

@@ -13,8 +13,8 @@ def named(refusal: reasons.Rejection, gang: gangs.Gang | None, live: fleet.Fleet
     """Return a rejection that counts in a unit such as "Gaudi3 cards", if all GPUs of the gang are cards."""
     if gang is None or refusal.resource != GPUS or refusal.reason is reasons.Reason.QUOTA:
         return refusal
-    ways = [way for role in gang.roles for way in (role.request, *role.request.alternatives) if way.gpus]
-    products = {product for way in ways for product in way.gpu_models or ("",)}
+    options = [option for role in gang.roles for option in (role.request, *role.request.alternatives) if option.gpus]
+    products = {product for option in options for product in option.gpu_models or ("",)}
     cards = {
         gpu.model.name for alike in live.catalog().machines for gpu in alike[0].topology.gpus if gpu.is_accelerator_card
     }

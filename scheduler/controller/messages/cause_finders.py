@@ -36,7 +36,7 @@ from scheduler.controller.messages import (
 )
 from scheduler.core.model.causes import Cause
 
-REMEDIES: tuple[waits.Finder, ...] = (
+CONSTRAINT_FINDERS: tuple[waits.Finder, ...] = (
     pod_rule_advice.rules,
     companion_advice.started_ahead,
     share_advice.shared_claim,
@@ -52,16 +52,16 @@ REMEDIES: tuple[waits.Finder, ...] = (
 """Finders for constraints that narrow a gang's nodes or enlarge its request, for waiting and rejected gangs."""
 
 
-def _remedies(wait: waits.Wait) -> tuple[Cause, ...]:
+def _find_constraint_causes(wait: waits.Wait) -> tuple[Cause, ...]:
     """Return the causes in a gang's own constraints and tenant label.
 
     An unknown tenant takes the place of the constraints.
     """
-    unknown = tuple(quota_advice.unknown_tenant(wait))  # without any quota nothing else helps
-    return *(unknown or find(wait, REMEDIES)), *quota_advice.ignored_label(wait)
+    unknown = tuple(quota_advice.explain_unknown_tenant(wait))  # without any quota nothing else helps
+    return *(unknown or run_finders(wait, CONSTRAINT_FINDERS)), *quota_advice.explain_ignored_tenant_label(wait)
 
 
-WAITING: tuple[waits.Finder, ...] = (
+WAITING_GANG_FINDERS: tuple[waits.Finder, ...] = (
     device_holders.few_suitable,
     device_holders.unused_claims,
     device_holders.reserved,
@@ -83,7 +83,7 @@ WAITING: tuple[waits.Finder, ...] = (
     unavailable_nodes.reserved,
     sweep_advice.behind_later_job,
     unavailable_nodes.booked,
-    quota_advice.over_share,
+    quota_advice.explain_exceeded_fair_share,
     activity_messages.paused,
     plugin_messages.bypassed,
     eviction_advice.not_preempted,
@@ -93,12 +93,16 @@ WAITING: tuple[waits.Finder, ...] = (
     retry_advice.not_moved,
     unschedulable_nodes.of_waiting,
     unavailable_nodes.stuck_pods,
-    _remedies,
+    _find_constraint_causes,
 )
 
-REJECTED: tuple[waits.Finder, ...] = (unschedulable_nodes.of_rejected, _remedies, empty_domains.of_rejection)
+REJECTED_GANG_FINDERS: tuple[waits.Finder, ...] = (
+    unschedulable_nodes.of_rejected,
+    _find_constraint_causes,
+    empty_domains.of_rejection,
+)
 
 
-def find(wait: waits.Wait, finders: Iterable[waits.Finder]) -> tuple[Cause, ...]:
+def run_finders(wait: waits.Wait, finders: Iterable[waits.Finder]) -> tuple[Cause, ...]:
     """Run the diagnostic functions `finders`, and return, in order, all causes that they find for a gang being pending."""
     return tuple(cause for finder in finders for cause in finder(wait))

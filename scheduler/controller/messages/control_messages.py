@@ -30,7 +30,7 @@ def _release_command(target: Target) -> str:
     return f"kubectl muster release {target.kind.lower()}/{target.name} -n {target.namespace}"
 
 
-def held(target: Target) -> str:
+def on_hold_message(target: Target) -> str:
     return f"{_called(target)} is on hold; to let it start, run {_release_command(target)}"
 
 
@@ -62,5 +62,6 @@ def waits(cause: Cause, runs: bool) -> str:
 
 
 wording.define(
-    Held=held, QueueStopped=lambda stop: f"{stopped(stop)}; an administrator can end that with {resume_command(stop)}"
+    Held=on_hold_message,
+    QueueStopped=lambda stop: f"{stopped(stop)}; an administrator can end that with {resume_command(stop)}",
 )

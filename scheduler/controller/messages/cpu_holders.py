@@ -38,9 +38,9 @@ def beside_free_gpus(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     amounts = {pod.key: pod.cpu_milli if lacks_cpu else pod.memory_mib for pod in holders.values()}
     if not any(amounts.values()):
         return
-    held = machine.placed_gangs[gang.name].placement.grants if gang.name in machine.placed_gangs else ()
+    own_grants = machine.placed_gangs[gang.name].placement.grants if gang.name in machine.placed_gangs else ()
     if placing.fits_under_hard_constraints(
-        machine, machine.foreign.snapshot_without_holders(machine.snapshot, holders, held), gang
+        machine, machine.foreign.snapshot_without_holders(machine.snapshot, holders, own_grants), gang
     ):
         largest = sorted(filter(amounts.get, amounts), key=lambda key: (-amounts[key], key))
         yield Cause.from_facts("HeldByPodsWithoutGPUs", resource="CPUs" if lacks_cpu else "memory", pods=tuple(largest))

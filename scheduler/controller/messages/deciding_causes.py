@@ -13,23 +13,23 @@ from scheduler.core.model.causes import Cause, Source
 from scheduler.core.model.reasons import Reason, Rejection
 from scheduler.inputs.workloads import observed_gangs, operators
 
-ANY = frozenset(Reason)
-OF_NODES = ANY - {Reason.QUOTA, Reason.QUEUED, Reason.SLOW}
-OF_CAPACITY = reasons.SHORTAGES | {Reason.DOMAIN, Reason.SEGMENT, Reason.SEARCH_LIMIT}
-OF_USE = OF_CAPACITY | {Reason.QUOTA}
+ALL_REASONS = frozenset(Reason)
+NODE_REASONS = ALL_REASONS - {Reason.QUOTA, Reason.QUEUED, Reason.SLOW}
+CAPACITY_REASONS = reasons.SHORTAGES | {Reason.DOMAIN, Reason.SEGMENT, Reason.SEARCH_LIMIT}
+CAPACITY_OR_QUOTA_REASONS = CAPACITY_REASONS | {Reason.QUOTA}
 
-OWN = ""
+REMEDY_IN_CAUSE = ""
 """The wording of the cause includes its remedy, or the time at which it ends."""
 
 WAIT = "wait for running workloads to end"
 WAIT_FOR_PROTECTED = "wait until the workloads that it cannot preempt have ended"
 
 MOVE_AHEAD = "have an administrator reorder the queue with kubectl muster priority"
-AFTER_IT = f"wait for that workload, or {MOVE_AHEAD}"
-AFTER_OWNER = "wait for that workload, or have an administrator raise the nominal quota of your tenant"
+WAIT_OR_REORDER = f"wait for that workload, or {MOVE_AHEAD}"
+WAIT_OR_RAISE_QUOTA = "wait for that workload, or have an administrator raise the nominal quota of your tenant"
 
 
-class Rule(NamedTuple):
+class CauseRule(NamedTuple):
     """How a cause appears in a message.
 
     The cause can be the deciding one only for the rejection reasons in `among`. With `alone`, the message omits which
@@ -37,130 +37,132 @@ class Rule(NamedTuple):
     for running gangs to end is offered as an alternative to the cause's own remedy.
     """
 
-    among: Container[Reason] = OF_NODES
-    remedy: str | None = OWN
+    among: Container[Reason] = NODE_REASONS
+    remedy: str | None = REMEDY_IN_CAUSE
     alone: bool = False
     or_wait: bool = False
 
 
 RULES = {
     # A search has proved that these remedies start the gang.
-    "Offer": Rule(ANY),
-    "NotMoved": Rule(ANY),
-    "RestartForbidden": Rule(ANY),
+    "Offer": CauseRule(ALL_REASONS),
+    "NotMoved": CauseRule(ALL_REASONS),
+    "RestartForbidden": CauseRule(ALL_REASONS),
     # The gang runs in part, and that part needs attention first.
-    "PodUnhealthy": Rule(ANY),
+    "PodUnhealthy": CauseRule(ALL_REASONS),
     # The gang starts next, unless the pods that it waits for are stuck.
-    "NoticeGiven": Rule(ANY),
-    "AwaitedPodsStuck": Rule(ANY, alone=True),
-    "PodsTerminating": Rule(ANY, "it will start when they are gone"),
-    "AffinityToTerminating": Rule(alone=True),
-    "DaemonsExpected": Rule(ANY),
-    "VolumesDetaching": Rule(ANY),
-    "NodesBeforeReclaim": Rule(),
+    "NoticeGiven": CauseRule(ALL_REASONS),
+    "AwaitedPodsStuck": CauseRule(ALL_REASONS, alone=True),
+    "PodsTerminating": CauseRule(ALL_REASONS, "it will start when they are gone"),
+    "AffinityToTerminating": CauseRule(alone=True),
+    "DaemonsExpected": CauseRule(ALL_REASONS),
+    "VolumesDetaching": CauseRule(ALL_REASONS),
+    "NodesBeforeReclaim": CauseRule(),
     # Waiting does not help.
-    "UnknownTenant": Rule(ANY, alone=True),
-    "TenantLabelIgnored": Rule({Reason.QUOTA}),
-    "NoQuota": Rule(ANY, alone=True),
-    "TenantHasChildren": Rule(ANY, alone=True),
-    "ScaleUpStalled": Rule(ANY),
-    "NodesBeyondLimit": Rule(),
-    "UnseenTopology": Rule(),
-    "OlderPods": Rule(ANY),
-    "EmptyTerm": Rule(alone=True),
-    "PluginBesideDriver": Rule(alone=True),
-    "NoDevicePlugin": Rule(alone=True),
-    "SelectedWithoutGPUs": Rule(alone=True),
-    "SelectedWithoutDriver": Rule(alone=True),
-    "SelectedWithoutAttribute": Rule(alone=True),
-    "PinnedSpread": Rule(alone=True),
-    "TooFewDomains": Rule(remedy="lower minDomains, or add nodes", alone=True),
-    "NeverEnoughDevices": Rule(remedy="correct the claims' selectors, or add such devices", alone=True),
+    "UnknownTenant": CauseRule(ALL_REASONS, alone=True),
+    "TenantLabelIgnored": CauseRule({Reason.QUOTA}),
+    "NoQuota": CauseRule(ALL_REASONS, alone=True),
+    "TenantHasChildren": CauseRule(ALL_REASONS, alone=True),
+    "ScaleUpStalled": CauseRule(ALL_REASONS),
+    "NodesBeyondLimit": CauseRule(),
+    "UnseenTopology": CauseRule(),
+    "OlderPods": CauseRule(ALL_REASONS),
+    "EmptyTerm": CauseRule(alone=True),
+    "PluginBesideDriver": CauseRule(alone=True),
+    "NoDevicePlugin": CauseRule(alone=True),
+    "SelectedWithoutGPUs": CauseRule(alone=True),
+    "SelectedWithoutDriver": CauseRule(alone=True),
+    "SelectedWithoutAttribute": CauseRule(alone=True),
+    "PinnedSpread": CauseRule(alone=True),
+    "TooFewDomains": CauseRule(remedy="lower minDomains, or add nodes", alone=True),
+    "NeverEnoughDevices": CauseRule(remedy="correct the claims' selectors, or add such devices", alone=True),
     # The gang needs nodes that it may not use. Their finders check that.
-    "NodesUnschedulable": Rule(alone=True),
-    "GPUsUnschedulable": Rule(alone=True),
-    "OwnDomainTooSmall": Rule(alone=True),
-    "DomainsTooSmall": Rule(alone=True),
-    "UnusableDomains": Rule(alone=True),
-    "VolumeNotProvisioned": Rule(alone=True),
-    "PodsKeptApart": Rule({Reason.RESOURCE}),
-    "NodesRefused": Rule(remedy="see the Events of its pods"),
-    "AdvanceReservation": Rule(alone=True),
-    "OwnerWaits": Rule(remedy=AFTER_OWNER, alone=True),
-    "ReservedForGang": Rule(remedy=AFTER_IT, alone=True),
-    "ReservedForPreemptor": Rule(remedy=AFTER_IT, alone=True),
-    "ReservedForMissingPods": Rule(remedy=AFTER_IT, alone=True),
-    "ReservedForFollowers": Rule(remedy=AFTER_IT, alone=True),
+    "NodesUnschedulable": CauseRule(alone=True),
+    "GPUsUnschedulable": CauseRule(alone=True),
+    "OwnDomainTooSmall": CauseRule(alone=True),
+    "DomainsTooSmall": CauseRule(alone=True),
+    "UnusableDomains": CauseRule(alone=True),
+    "VolumeNotProvisioned": CauseRule(alone=True),
+    "PodsKeptApart": CauseRule({Reason.RESOURCE}),
+    "NodesRefused": CauseRule(remedy="see the Events of its pods"),
+    "AdvanceReservation": CauseRule(alone=True),
+    "OwnerWaits": CauseRule(remedy=WAIT_OR_RAISE_QUOTA, alone=True),
+    "ReservedForGang": CauseRule(remedy=WAIT_OR_REORDER, alone=True),
+    "ReservedForPreemptor": CauseRule(remedy=WAIT_OR_REORDER, alone=True),
+    "ReservedForMissingPods": CauseRule(remedy=WAIT_OR_REORDER, alone=True),
+    "ReservedForFollowers": CauseRule(remedy=WAIT_OR_REORDER, alone=True),
     # Capacity exists, but somebody has to free it.
-    "Advice": Rule(),
-    "RolloutLacksCapacity": Rule(OF_USE, alone=True),
-    "OlderReplicas": Rule(),
-    "RolloutBlocked": Rule(),
-    "PlacedOneByOne": Rule(),
-    "IdleSparkDrivers": Rule(),
-    "PodsStuck": Rule(OF_CAPACITY | {Reason.CLOSED}),
-    "UnusedClaim": Rule(),
-    "UnreleasedClaim": Rule(),
-    "OwnPodOnNode": Rule(),
-    "DevicePluginNodes": Rule(alone=True),
-    "InstanceTypeWithGPUs": Rule(),
-    "NodesUnread": Rule({Reason.TOO_LARGE, Reason.NO_SUCH_DEVICE}),
-    "IgnoredNodes": Rule({Reason.TOO_LARGE, Reason.NO_SUCH_DEVICE, Reason.NO_SUCH_NODE}, "correct these nodes"),
-    "GPUsInMigMode": Rule(),
-    "OtherSharingMode": Rule(),
-    "FitsOnUnschedulable": Rule(or_wait=True),
-    "FitsOnUnschedulableGPUs": Rule(or_wait=True),
-    "QueueBypassed": Rule(OF_CAPACITY, "wait, or have that workload recreated in a managed namespace"),
-    "QueuePolicyForbids": Rule(OF_USE),
-    "HeldByUnplannedPods": Rule(),
-    "QuotaOfUnplannedPods": Rule({Reason.QUOTA}),
-    "NoProspect": Rule(OF_USE),
+    "Advice": CauseRule(),
+    "RolloutLacksCapacity": CauseRule(CAPACITY_OR_QUOTA_REASONS, alone=True),
+    "OlderReplicas": CauseRule(),
+    "RolloutBlocked": CauseRule(),
+    "PlacedOneByOne": CauseRule(),
+    "IdleSparkDrivers": CauseRule(),
+    "PodsStuck": CauseRule(CAPACITY_REASONS | {Reason.CLOSED}),
+    "UnusedClaim": CauseRule(),
+    "UnreleasedClaim": CauseRule(),
+    "OwnPodOnNode": CauseRule(),
+    "DevicePluginNodes": CauseRule(alone=True),
+    "InstanceTypeWithGPUs": CauseRule(),
+    "NodesUnread": CauseRule({Reason.TOO_LARGE, Reason.NO_SUCH_DEVICE}),
+    "IgnoredNodes": CauseRule({Reason.TOO_LARGE, Reason.NO_SUCH_DEVICE, Reason.NO_SUCH_NODE}, "correct these nodes"),
+    "GPUsInMigMode": CauseRule(),
+    "OtherSharingMode": CauseRule(),
+    "FitsOnUnschedulable": CauseRule(or_wait=True),
+    "FitsOnUnschedulableGPUs": CauseRule(or_wait=True),
+    "QueueBypassed": CauseRule(CAPACITY_REASONS, "wait, or have that workload recreated in a managed namespace"),
+    "QueuePolicyForbids": CauseRule(CAPACITY_OR_QUOTA_REASONS),
+    "HeldByUnplannedPods": CauseRule(),
+    "QuotaOfUnplannedPods": CauseRule({Reason.QUOTA}),
+    "NoProspect": CauseRule(CAPACITY_OR_QUOTA_REASONS),
     # The gang's own rules.
-    "AntiAffinityToTerminating": Rule(),
-    "FullDomains": Rule(remedy="free capacity there, or relax the topologySpreadConstraints", alone=True),
-    "FullLabelValues": Rule(remedy="free capacity there"),
-    "TopologyKeyMissing": Rule(remedy="label the nodes, or change that key"),
-    "OnePodPerDomain": Rule(remedy="add or free nodes with other values of that label, or relax the rule", alone=True),
-    "TiedToDomain": Rule(),
-    "TiedToCompanion": Rule(),
+    "AntiAffinityToTerminating": CauseRule(),
+    "FullDomains": CauseRule(remedy="free capacity there, or relax the topologySpreadConstraints", alone=True),
+    "FullLabelValues": CauseRule(remedy="free capacity there"),
+    "TopologyKeyMissing": CauseRule(remedy="label the nodes, or change that key"),
+    "OnePodPerDomain": CauseRule(
+        remedy="add or free nodes with other values of that label, or relax the rule", alone=True
+    ),
+    "TiedToDomain": CauseRule(),
+    "TiedToCompanion": CauseRule(),
     # Why it does not preempt, and what happens meanwhile.
-    "PodPriorityTooLow": Rule(),
-    "OnlyGangsPreempted": Rule(),
-    "NoPreemptionAboveMinimum": Rule(OF_USE),
-    "NoPreemptionWhileStalled": Rule(OF_USE),
-    "PreemptionFutile": Rule(remedy=None),
-    "MinRuntime": Rule(OF_USE),
-    "Cooldown": Rule(OF_USE),
-    "LongerJobsYield": Rule(OF_USE),
-    "PreemptionContested": Rule(OF_USE),
-    "ClaimOfSeveralGangs": Rule(remedy=WAIT_FOR_PROTECTED),
-    "LowerPriorityStays": Rule(OF_USE, WAIT_FOR_PROTECTED),
-    "BorrowersStay": Rule(OF_USE, WAIT_FOR_PROTECTED),
-    "EvictedAsIdle": Rule(OF_USE),
-    "HeldByPodsWithoutGPUs": Rule(remedy="move those pods and taint the GPU nodes, or request less CPU or memory"),
-    "ReservedGPUs": Rule(remedy="wait until that workload uses or releases them"),
-    "ReservedSlices": Rule(remedy="wait until that workload uses or releases them"),
-    "ShareRoundedUp": Rule(remedy=None),
-    "FewSuitableGPUs": Rule(remedy="wait, or relax its selector"),
-    "TerminatingCounted": Rule(),
-    "NextPodHasQuota": Rule({Reason.QUOTA}, "wait, or add nodes"),
-    "ChargedForBlocked": Rule({Reason.QUOTA}, remedy=None),
-    "QuotaOfBlocked": Rule({Reason.QUOTA}, remedy=None),
-    "BlockedByRequests": Rule(OF_USE),
-    "QuotaLent": Rule(OF_USE, remedy=None),
-    "CoveredInTheWay": Rule(OF_USE, WAIT_FOR_PROTECTED),
-    "MustBorrow": Rule({Reason.GPUS, Reason.QUOTA}, remedy=None),
-    "NodesReserved": Rule(OF_CAPACITY),
-    "QuotaReserved": Rule({Reason.QUOTA}, remedy=None),
-    "ReservationDebt": Rule(OF_USE),
-    "BehindLaterJob": Rule({Reason.QUEUED}, remedy=None),
-    "OverFairShare": Rule({Reason.QUEUED}, alone=True),
-    "BehindUnusedQuota": Rule({Reason.QUEUED}, alone=True),
+    "PodPriorityTooLow": CauseRule(),
+    "OnlyGangsPreempted": CauseRule(),
+    "NoPreemptionAboveMinimum": CauseRule(CAPACITY_OR_QUOTA_REASONS),
+    "NoPreemptionWhileStalled": CauseRule(CAPACITY_OR_QUOTA_REASONS),
+    "PreemptionFutile": CauseRule(remedy=None),
+    "MinRuntime": CauseRule(CAPACITY_OR_QUOTA_REASONS),
+    "Cooldown": CauseRule(CAPACITY_OR_QUOTA_REASONS),
+    "LongerJobsYield": CauseRule(CAPACITY_OR_QUOTA_REASONS),
+    "PreemptionContested": CauseRule(CAPACITY_OR_QUOTA_REASONS),
+    "ClaimOfSeveralGangs": CauseRule(remedy=WAIT_FOR_PROTECTED),
+    "LowerPriorityStays": CauseRule(CAPACITY_OR_QUOTA_REASONS, WAIT_FOR_PROTECTED),
+    "BorrowersStay": CauseRule(CAPACITY_OR_QUOTA_REASONS, WAIT_FOR_PROTECTED),
+    "EvictedAsIdle": CauseRule(CAPACITY_OR_QUOTA_REASONS),
+    "HeldByPodsWithoutGPUs": CauseRule(remedy="move those pods and taint the GPU nodes, or request less CPU or memory"),
+    "ReservedGPUs": CauseRule(remedy="wait until that workload uses or releases them"),
+    "ReservedSlices": CauseRule(remedy="wait until that workload uses or releases them"),
+    "ShareRoundedUp": CauseRule(remedy=None),
+    "FewSuitableGPUs": CauseRule(remedy="wait, or relax its selector"),
+    "TerminatingCounted": CauseRule(),
+    "NextPodHasQuota": CauseRule({Reason.QUOTA}, "wait, or add nodes"),
+    "ChargedForBlocked": CauseRule({Reason.QUOTA}, remedy=None),
+    "QuotaOfBlocked": CauseRule({Reason.QUOTA}, remedy=None),
+    "BlockedByRequests": CauseRule(CAPACITY_OR_QUOTA_REASONS),
+    "QuotaLent": CauseRule(CAPACITY_OR_QUOTA_REASONS, remedy=None),
+    "CoveredInTheWay": CauseRule(CAPACITY_OR_QUOTA_REASONS, WAIT_FOR_PROTECTED),
+    "MustBorrow": CauseRule({Reason.GPUS, Reason.QUOTA}, remedy=None),
+    "NodesReserved": CauseRule(CAPACITY_REASONS),
+    "QuotaReserved": CauseRule({Reason.QUOTA}, remedy=None),
+    "ReservationDebt": CauseRule(CAPACITY_OR_QUOTA_REASONS),
+    "BehindLaterJob": CauseRule({Reason.QUEUED}, remedy=None),
+    "OverFairShare": CauseRule({Reason.QUEUED}, alone=True),
+    "BehindUnusedQuota": CauseRule({Reason.QUEUED}, alone=True),
 }
 
 RANKS = {reason: rank for rank, reason in enumerate(RULES)}
 
-CONTINUES = {
+CONTINUED_CAUSES = {
     "NoticeEnds": "NoticeGiven",
     "HigherPriorityFirst": "NodesReserved",
     "BehindLaterJob": "ReservedForGang",
@@ -171,10 +173,10 @@ CONTINUES = {
 }
 """Causes that are no causes of their own, and the cause whose sentence each continues."""
 
-IN_PART = f"if the pods of the Job need not start together, set {names.MIN_MEMBER} on it"
-LEVEL = f"use {names.PREFERRED_LEVEL} instead of a required level"
+SET_MIN_MEMBER = f"if the pods of the Job need not start together, set {names.MIN_MEMBER} on it"
+USE_PREFERRED_LEVEL = f"use {names.PREFERRED_LEVEL} instead of a required level"
 
-LESS = {"GPUs": "fewer GPUs", "milli-CPU": "less CPU", "MiB of memory": "less memory", "pods": "fewer pods"}
+LESS_BY_RESOURCE = {"GPUs": "fewer GPUs", "milli-CPU": "less CPU", "MiB of memory": "less memory", "pods": "fewer pods"}
 """What "{less}" stands for in a remedy, by the resource that a gang lacks."""
 
 REMEDIES = {
@@ -188,7 +190,7 @@ REMEDIES = {
     Reason.SHAPE: f"{WAIT}, or use smaller pods",
     Reason.PARTITION: f"{WAIT}, or request a smaller MIG profile",
     Reason.PODS: "move other pods off these nodes, or raise the kubelet's maxPods",
-    Reason.DOMAIN: f"wait, or {LEVEL}",
+    Reason.DOMAIN: f"wait, or {USE_PREFERRED_LEVEL}",
     Reason.SEGMENT: f"{WAIT}, or use smaller segments or groups",
     Reason.SPREAD: "relax that rule, or free or add nodes in other domains",
     Reason.QUOTA: f"{WAIT}, or raise the quota",
@@ -200,57 +202,59 @@ REMEDIES = {
 PERMANENT_REMEDIES = REMEDIES | {
     Reason.SHAPE: "use smaller pods, or add nodes",
     Reason.PARTITION: "request fewer or smaller MIG partitions, or add GPUs",
-    Reason.DOMAIN: f"request {{less}}, or {LEVEL}",
+    Reason.DOMAIN: f"request {{less}}, or {USE_PREFERRED_LEVEL}",
     Reason.SEGMENT: "use smaller segments or groups, or a larger level",
     Reason.SPREAD: "relax that rule, or add nodes in other domains",
     Reason.QUOTA: "raise the quota, or request {less}",
 }
 
-ON_NODES = "if this persists, correct it on those nodes"
+CORRECT_NODES = "if this persists, correct it on those nodes"
 
-OF_SOURCES = {
+REMEDIES_BY_SOURCE = {
     Source.EXISTING_ANTI_AFFINITY: "wait for those pods to end, or move them",
     Source.EXCLUSIVE_PLACEMENT: "wait for that workload to end, or add nodes in another domain",
     Source.VOLUMES: "if this persists, check its volumes and their storage driver",
-    Source.NODE_FEATURES: ON_NODES,
-    Source.OWNERSHIP: ON_NODES,
-    Source.HOST_PROGRAMS: ON_NODES,
-    Source.ABSENT_LABELS: ON_NODES,
+    Source.NODE_FEATURES: CORRECT_NODES,
+    Source.OWNERSHIP: CORRECT_NODES,
+    Source.HOST_PROGRAMS: CORRECT_NODES,
+    Source.ABSENT_LABELS: CORRECT_NODES,
     Source.TOPOLOGY_MANAGER: "wait for pods on those nodes to end, or request fewer GPUs for each container",
 }
 """The remedies for exclusions that the gang's own user cannot relax."""
 
 
-def choose(refusal: Rejection, found: Iterable[Cause]) -> Cause | None:
+def choose_deciding_cause(refusal: Rejection, found: Iterable[Cause]) -> Cause | None:
     """Return the highest-ranking cause among those `found` that applies to the rejection, or None if none applies."""
     able = (each for each in found if each.reason in RULES and refusal.reason in RULES[each.reason].among)
     return min(able, key=lambda each: RANKS[each.reason], default=None)
 
 
-def could_start_in_part(refusal: Rejection, workload: observed_gangs.ObservedGang) -> bool:
+def is_too_large_only_as_gang(refusal: Rejection, workload: observed_gangs.ObservedGang) -> bool:
     """Return whether a Job is too large only as a gang. Without Muster its pods would start separately."""
     gang = workload.gang if operators.of(workload.identity).uniform else None
     return refusal.reason is Reason.TOO_LARGE and gang is not None and gang.min_pods_to_start == gang.size > 1
 
 
-def remedy(refusal: Rejection, workload: observed_gangs.ObservedGang | None = None) -> str:
+def remedy_for_rejection(refusal: Rejection, workload: observed_gangs.ObservedGang | None = None) -> str:
     """Return the advice that tells a user how to get a waiting or rejected gang started."""
     is_of_one_pod = refusal.reason is Reason.POD_TOO_LARGE and refusal.resource == "pods"
-    return _template(refusal, workload).format(less="less" if is_of_one_pod else LESS.get(refusal.resource, "less"))
+    return _choose_remedy_template(refusal, workload).format(
+        less="less" if is_of_one_pod else LESS_BY_RESOURCE.get(refusal.resource, "less")
+    )
 
 
-def without_waiting(remedy: str, instead: str) -> str:
+def replace_advice_to_wait(remedy: str, instead: str) -> str:
     """If a remedy begins with the advice to wait for running gangs, replace that with `instead`, which may be ""."""
     first, *others = remedy.split(", or ")
     return ", or ".join(filter(None, (instead, *others))) if first in (WAIT, WAIT_FOR_PROTECTED, "wait") else remedy
 
 
-def _template(refusal: Rejection, workload: observed_gangs.ObservedGang | None) -> str:
+def _choose_remedy_template(refusal: Rejection, workload: observed_gangs.ObservedGang | None) -> str:
     """Return the remedy for a rejection, in which "{less}" has yet to be filled in."""
     if refusal.get_fact_of_cause("Companions", "count"):
-        return OWN
-    if workload is not None and could_start_in_part(refusal, workload):
-        return f"{REMEDIES[Reason.TOO_LARGE]}, or {IN_PART}"
+        return REMEDY_IN_CAUSE
+    if workload is not None and is_too_large_only_as_gang(refusal, workload):
+        return f"{REMEDIES[Reason.TOO_LARGE]}, or {SET_MIN_MEMBER}"
     if refusal.permanent:
         return PERMANENT_REMEDIES.get(refusal.reason, REMEDIES[Reason.TOO_LARGE])
     if (
@@ -258,16 +262,16 @@ def _template(refusal: Rejection, workload: observed_gangs.ObservedGang | None) 
         and workload.gang
         and refusal.get_fact_of_cause("BehindQuota", "tenant") not in (None, workload.gang.tenant)
     ):
-        return AFTER_OWNER  # No priority takes another tenant's quota.
+        return WAIT_OR_RAISE_QUOTA  # No priority takes another tenant's quota.
     if refusal.reason is Reason.CLOSED:
-        return _of_exclusion(refusal)
+        return _remedy_for_excluded_nodes(refusal)
     return REMEDIES.get(refusal.reason, f"{WAIT}, or request {{less}}")
 
 
-def _of_exclusion(refusal: Rejection) -> str:
+def _remedy_for_excluded_nodes(refusal: Rejection) -> str:
     if causes.TOO_FEW_NODES in refusal.causes:
         return "restore or add nodes"
     if not any(cause.reason in ("Excluded", "AllExcluded") for cause in refusal.causes):
         return "wait, or free capacity on the nodes that it may use"
-    by_source = (words for source, words in OF_SOURCES.items() if refusal.has_cause_from_source(source))
+    by_source = (words for source, words in REMEDIES_BY_SOURCE.items() if refusal.has_cause_from_source(source))
     return next(by_source, REMEDIES[Reason.CLOSED])

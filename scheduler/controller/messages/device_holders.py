@@ -107,14 +107,14 @@ def few_suitable(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     count, total = int(np.bitwise_count(suiting).sum()), int(np.bitwise_count(present).sum())
     if not 0 < count <= FEW or count == total:
         return
-    held = []
+    gpus_in_use = []
     for row in np.flatnonzero(suiting).tolist():
         node = fleet.nodes[row]
         users = _users(wait.cache, node.name)
         gpus = (gpu.name for gpu in node.gpus if int(suiting[row]) >> gpu.index & 1)
-        held += [(gpu, node.name, tuple(sorted(users[gpu]))) for gpu in gpus if gpu in users]
-    if held:
-        yield Cause.from_facts("FewSuitableGPUs", count=count, total=total, held=tuple(held))
+        gpus_in_use += [(gpu, node.name, tuple(sorted(users[gpu]))) for gpu in gpus if gpu in users]
+    if gpus_in_use:
+        yield Cause.from_facts("FewSuitableGPUs", count=count, total=total, held=tuple(gpus_in_use))
 
 
 @waits.when()
@@ -174,11 +174,11 @@ def reserved(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     for_kueue = {
         key: machine.placed_gangs[key].placement.grants for _, key in sorted((at, key) for key, at in until.items())
     }
-    yield from itertools.islice(_holding(machine, gang, for_kueue, until), FEW)
-    yield from itertools.islice(_holding(machine, gang, _idle(wait), {}), FEW)
+    yield from itertools.islice(_reserved_gpu_causes(machine, gang, for_kueue, until), FEW)
+    yield from itertools.islice(_reserved_gpu_causes(machine, gang, _idle(wait), {}), FEW)
     # The admission check's message outlasts the terminating pods.
-    ending = map(machine.foreign.grant_charged_to, machine.foreign.terminating) if wait.for_kueue else ()
-    if grants := [grant for grant in ending if grant and grant.mask]:
+    terminating = map(machine.foreign.grant_charged_to, machine.foreign.terminating) if wait.for_kueue else ()
+    if grants := [grant for grant in terminating if grant and grant.mask]:
         suiting = (
             _suiting(machine, gang)
             * node_masks.nodes_eligible_for_any_pod(machine.scoring.topology, gang).passing_permanent_constraints
@@ -190,8 +190,8 @@ def reserved(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
 @waits.when(LACKING | {reasons.Reason.ACCELERATORS})
 def reserved_slices(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     """Yield causes for requested time slices, MIG devices and other accelerators that are reserved for missing pods."""
-    ways = (each for role in gang.roles for each in (role.request, *role.request.alternatives))
-    requested, counts = {kind for way in ways for kind, _ in way.accelerators}, Counter[tuple[str, str]]()
+    options = (each for role in gang.roles for each in (role.request, *role.request.alternatives))
+    requested, counts = {kind for option in options for kind, _ in option.accelerators}, Counter[tuple[str, str]]()
     for key, grants in _idle(wait).items() if requested else ():
         for grant in grants if key != gang.name else ():
             counts.update({(key, kind): count for kind, count in grant.accelerators if kind in requested})
@@ -217,21 +217,24 @@ def own_pods(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
 
 def _idle(wait: waits.Wait) -> dict[str, Grants]:
     """Return, by gang, what is reserved for missing pods on schedulable nodes."""
-    held, up = wait.machine.placed_gangs, wait.machine.snapshot.up
+    placed_gangs, up = wait.machine.placed_gangs, wait.machine.snapshot.up
     # The grants may be older than the last change of the topology.
     return {
         key: [grant for grant in wait.idle[key] if grant.node < len(up) and up[grant.node]]
         for key in sorted(wait.idle)
-        if key in held
+        if key in placed_gangs
     }
 
 
-def _holding(
-    machine: decision_machine.MachineView, gang: gangs.Gang, held: Mapping[str, Grants], until: Mapping[str, float]
+def _reserved_gpu_causes(
+    machine: decision_machine.MachineView,
+    gang: gangs.Gang,
+    reserved_grants: Mapping[str, Grants],
+    until: Mapping[str, float],
 ) -> Iterator[Cause]:
     """Explain why `gang` waits: report each other gang for which `reserved_grants` reserves GPUs that `gang` could use."""
-    suiting = _suiting(machine, gang) if held else ()
-    for key, grants in held.items():
+    suiting = _suiting(machine, gang) if reserved_grants else ()
+    for key, grants in reserved_grants.items():
         own = (grant for grant in grants if key != gang.name and grant.mask & int(suiting[grant.node]))
         if count := len({(grant.node, gpu) for grant in own for gpu in grant.gpus}):
             yield Cause.from_facts("ReservedGPUs", count=count, gang=key, until=until.get(key))
@@ -259,7 +262,7 @@ def _unreleased(cache: caches.ClusterCache, claim: claims.Claim) -> Cause | None
 
 def _retained(wait: waits.Wait, claim: claims.Claim, gang: gangs.Gang) -> Cause | None:
     """Return a cause if a claim stays allocated without pods, or is shared by gangs that cannot all be preempted."""
-    cache, held = wait.cache, wait.machine.placed_gangs
+    cache, placed_gangs = wait.cache, wait.machine.placed_gangs
     users = [pod for pod in map(cache.pod, cache.gangs.users(claim)) if pod is not None and not pod.gone]
     if not users:
         stays = not claim.reserved or any("/" in user for user in claim.reserved)
@@ -270,7 +273,7 @@ def _retained(wait: waits.Wait, claim: claims.Claim, gang: gangs.Gang) -> Cause 
     shared = len({cache.gangs.gang_of((pod.namespace, pod.name)) for pod in users}) > 1
     holders = filter(None, (cache.plans.holders.get(pod.uid) for pod in users))
     # A holder missing from the machine was evicted by the decision being reported.
-    leaves = any(name not in held or held[name].gang.preemptible for name in holders)
+    leaves = any(name not in placed_gangs or placed_gangs[name].gang.preemptible for name in holders)
     leaves |= any(pod.evicted or pod.uid in cache.plans.leaving for pod in users)
     if not shared or leaves or all(pod.priority >= gang.priority for pod in users):
         return None

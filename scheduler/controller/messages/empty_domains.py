@@ -176,8 +176,8 @@ def pinned(machine: decision_machine.MachineView, gang: gangs.Gang) -> Cause | N
 
 def _full(machine: decision_machine.MachineView, gang: gangs.Gang, counts: Mapping[int, int], least: int) -> list[int]:
     """Return up to `NAMED` domains that have `least` matching pods and no capacity for any pod of the gang."""
-    held = machine.snapshot.topology.tree.sum_by_domain(_fitting(machine, gang))
-    return [vertex for vertex, pods in counts.items() if pods == least and not held[vertex]][:NAMED]
+    fitting_pods = machine.snapshot.topology.tree.sum_by_domain(_fitting(machine, gang))
+    return [vertex for vertex, pods in counts.items() if pods == least and not fitting_pods[vertex]][:NAMED]
 
 
 def _fitting(machine: decision_machine.MachineView, gang: gangs.Gang) -> NDArray[np.int64]:

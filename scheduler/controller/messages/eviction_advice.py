@@ -244,7 +244,7 @@ def _lower_priority(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
         return right is not None and right.ground is rights.PreemptionGround.PRIORITY and not each.is_terminating
 
     exempt = (each for each in machine.placed_gangs if never or delayed or not each.gang.preemptible)
-    staying = _in_its_way(wait, gang, filter(has_lower_priority, exempt))
+    staying = _blocking_gangs(wait, gang, filter(has_lower_priority, exempt))
     if staying and preemptible_gangs.victims_if_nothing_were_protected(machine, gang):
         until = evicts_from if delayed and any(each.preemptible for each in staying) else None
         names, partly = tuple(sorted(each.name for each in staying)), any(each.protected_pods for each in staying)
@@ -258,7 +258,7 @@ def _protected(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     machine = wait.machine
     if not (machine.config.preempt and gang.preempts and _lacks_capacity_or_quota(wait, gang)):
         return
-    exempt = _in_its_way(
+    exempt = _blocking_gangs(
         wait, gang, (each for each in machine.placed_gangs if not (each.may_be_preempted or each.is_terminating))
     )
     names = preemptible_gangs.victims_if_nothing_were_protected(machine, gang) if exempt else set()
@@ -288,7 +288,7 @@ def _protected(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
         yield Cause.from_facts("MinRuntime", ends=until)
 
 
-def _in_its_way(wait: waits.Wait, gang: gangs.Gang, others: Iterable[holdings.PlacedGang]) -> list[gangs.Gang]:
+def _blocking_gangs(wait: waits.Wait, gang: gangs.Gang, others: Iterable[holdings.PlacedGang]) -> list[gangs.Gang]:
     """Return the gangs in `others` that hold what `gang` lacks. Quota is held on any node."""
     if wait.refusal.reason is Reason.QUOTA:
         return [each.gang for each in others]
@@ -314,8 +314,12 @@ def _on_its_nodes(
 
 def _lacks_capacity(wait: waits.Wait, gang: gangs.Gang) -> bool:
     """Return whether a gang was refused for lack of capacity and has not been fully placed since, as by preemption."""
-    held = wait.machine.placed_gangs
-    own = held[gang.name] if gang.name in held and not wait.machine.is_waiting_for_missing_pods(gang.name) else None
+    placed_gangs = wait.machine.placed_gangs
+    own = (
+        placed_gangs[gang.name]
+        if gang.name in placed_gangs and not wait.machine.is_waiting_for_missing_pods(gang.name)
+        else None
+    )
     return wait.refusal.reason in LACKS_CAPACITY and not (
         own and own.gang == gang and len(own.placement.grants) == gang.size
     )
@@ -323,6 +327,6 @@ def _lacks_capacity(wait: waits.Wait, gang: gangs.Gang) -> bool:
 
 def _fits_without(machine: decision_machine.MachineView, gang: gangs.Gang, names: Set[str]) -> bool:
     """Return whether a gang would fit if its own allocations and those of the gangs in `names` were freed."""
-    gone = (machine.placed_gangs[name] for name in sorted({*names, gang.name}) if name in machine.placed_gangs)
-    free = machine.capacity.free_capacity_for(gang, [grant for each in gone for grant in each.placement.grants])
+    freed_gangs = (machine.placed_gangs[name] for name in sorted({*names, gang.name}) if name in machine.placed_gangs)
+    free = machine.capacity.free_capacity_for(gang, [grant for each in freed_gangs for grant in each.placement.grants])
     return placing.fits_under_hard_constraints(machine, free, gang, evicted_gangs=names)

@@ -10,7 +10,7 @@ from scheduler.core.model import node_constraints
 from scheduler.core.snapshot import node_masks
 
 
-def founded(state: state_views.StateView, waiting: Iterable[str], ending: Mapping[str, float]) -> set[str]:
+def founded(state: state_views.StateView, waiting: Iterable[str], terminating_in_s: Mapping[str, float]) -> set[str]:
     """Return the waiting gangs whose start time forecast is reliable.
 
     That requires run time estimates for at least half of the gang pods on their eligible nodes. `terminating_in_s` has the
@@ -18,10 +18,10 @@ def founded(state: state_views.StateView, waiting: Iterable[str], ending: Mappin
     """
     fleet = state.scoring.topology
     lead = np.zeros(len(fleet.nodes), dtype=np.int64)
-    for holding in state.placed_gangs:
-        if ending.get(holding.gang.name) != math.inf:
-            known = holding.gang.name in ending or state.run_time_history.has_reliable_estimate(holding.gang)
-            np.add.at(lead, [grant.node for grant in holding.placement.grants], 1 if known else -1)
+    for placed in state.placed_gangs:
+        if terminating_in_s.get(placed.gang.name) != math.inf:
+            known = placed.gang.name in terminating_in_s or state.run_time_history.has_reliable_estimate(placed.gang)
+            np.add.at(lead, [grant.node for grant in placed.placement.grants], 1 if known else -1)
     judged: dict[frozenset[node_constraints.NodeConstraints], bool] = {}
 
     def has_grounds(name: str) -> bool:

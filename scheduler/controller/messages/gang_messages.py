@@ -142,7 +142,7 @@ def grows(gang: tracked_gangs.TrackedGang, more: int, refusal: reasons.Rejection
     lacking = "quota" if refusal.reason in (reasons.Reason.QUOTA, reasons.Reason.QUEUED) else "capacity"
     refusal = replace(refusal, gang=workload_names.of(gang.workload))
     why = refusal_messages.text(refusal) if named else refusal_messages.message(refusal)
-    return f"{runs}, and there is no {lacking} for {more} more: {why}; {deciding_causes.remedy(refusal)}"
+    return f"{runs}, and there is no {lacking} for {more} more: {why}; {deciding_causes.remedy_for_rejection(refusal)}"
 
 
 def not_ungated(waiting: list[pods.Pod], after_s: float, why: str) -> str:
@@ -469,7 +469,7 @@ def kept(gang: tracked_gangs.TrackedGang, lost: list[str], kept_s: float) -> str
     return f"; the devices of {_some(lost)} are reserved for a replacement {limit}" if lost else ""
 
 
-def absent(nodes: list[str], kept_s: float) -> str:
+def nodes_deleted_message(nodes: list[str], kept_s: float) -> str:
     """Format the message that a gang's Node objects were deleted while ready, and may register again."""
     waits = f"its pods there keep their devices for up to {kept_s:.0f} s, in case the node registers again"
     return f"{LOST_NODE} {_some(nodes)}, which was deleted while it was ready; {waits}"

@@ -20,7 +20,7 @@ def failed_without_group(
 ) -> str:
     """Return a message if a gang keeps running although a pod has failed and its PodGroup is deleted, else ""."""
     failed = sorted(pod.name for pod in everyone if pod.phase == "Failed")
-    if not failed or not missing_pods.is_group_gone(gang, list(everyone), objects):
+    if not failed or not missing_pods.is_pod_group_missing(gang, list(everyone), objects):
         return ""
     rest = "if its job has ended, delete the other pods, which keep their devices"
     return f"pod {failed[0]} has failed, and the gang continues without its PodGroup, which is gone; {rest}"

@@ -41,7 +41,7 @@ def state(workload: kueue.Workload) -> str:
     return f"has quota, and is waiting for its admission checks: {pending}" if pending and not workload.admitted else ""
 
 
-def held_by(members: Iterable[pods.Pod], workload: kueue.Workload | None, suspended: bool) -> str:
+def explain_unused_reservation(members: Iterable[pods.Pod], workload: kueue.Workload | None, suspended: bool) -> str:
     """Explain why a Kueue Workload's pods are not using their reserved devices: a gate, missing pods, or Kueue itself."""
     living = [pod for pod in members if not (pod.deleting or pod.finished)]
     for pod in living:

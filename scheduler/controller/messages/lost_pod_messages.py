@@ -5,21 +5,21 @@ from collections.abc import Sequence
 
 from scheduler.common.apiserver import timestamps
 from scheduler.controller.lifecycle.context import Context
-from scheduler.controller.lifecycle.lost_pods import Delay
+from scheduler.controller.lifecycle.lost_pods import RemovalDelay
 from scheduler.controller.lifecycle.reports import Report
 from scheduler.controller.messages import overdue_messages
 from scheduler.core.model import names
 from scheduler.inputs.objects import pods
 
 DELAYS = {
-    Delay.DISABLED: "; Muster does not remove the pod, because --dead-node-after is 0",
-    Delay.NO_CONSENT: "; the pod may still be running, so Muster does not replace it without consent",
-    Delay.UNDECLARED: "; Muster removes the pod only after Kubernetes has tainted the node for eviction",
-    Delay.TOLERATED: "; the pod has its own toleration for an unreachable node",
-    Delay.OUTAGE: "; many nodes are not ready, so Muster removes the pod only after Kubernetes has evicted it",
-    Delay.IRREPLACEABLE: "; the pod's work would be lost, so Muster removes it only after Kubernetes has evicted it",
-    Delay.NO_PLACE: "; the cluster has no free capacity for a replacement",
-    Delay.TIMEOUT: "",
+    RemovalDelay.DISABLED: "; Muster does not remove the pod, because --dead-node-after is 0",
+    RemovalDelay.NO_CONSENT: "; the pod may still be running, so Muster does not replace it without consent",
+    RemovalDelay.UNDECLARED: "; Muster removes the pod only after Kubernetes has tainted the node for eviction",
+    RemovalDelay.TOLERATED: "; the pod has its own toleration for an unreachable node",
+    RemovalDelay.OUTAGE: "; many nodes are not ready, so Muster removes the pod only after Kubernetes has evicted it",
+    RemovalDelay.IRREPLACEABLE: "; the pod's work would be lost, so Muster removes it only after Kubernetes has evicted it",
+    RemovalDelay.NO_PLACE: "; the cluster has no free capacity for a replacement",
+    RemovalDelay.TIMEOUT: "",
 }
 
 
@@ -38,7 +38,7 @@ def outlook(ctx: Context, pod: pods.Pod) -> str:
             f"containers may still be running; repair the fault that kubectl describe node {pod.node} shows, or turn "
             f"the machine off{_removal(ctx, pod, ' and run: ')}"
         )
-    verdict = ctx.lost.verdict(pod)
+    verdict = ctx.lost.removal_schedule_of(pod)
     why = DELAYS[verdict.delay]
     if verdict.at < math.inf:
         return f"{why}; unless the node returns, Muster will remove the pod at {timestamps.timestamp(verdict.at)}"
@@ -56,14 +56,14 @@ def stuck(ctx: Context, members: Sequence[pods.Pod]) -> str:
         return overdue
     is_unreachable = _is_unreachable(ctx, lost)
     if ctx.overdue.any_of([lost]):  # That text names the node and the remedy.
-        return overdue + (DELAYS[ctx.lost.verdict(lost).delay] + _consent(ctx, lost)) * is_unreachable
+        return overdue + (DELAYS[ctx.lost.removal_schedule_of(lost).delay] + _consent(ctx, lost)) * is_unreachable
     node = f"the unreachable node {lost.node}" if is_unreachable else f"node {lost.node}, which is not ready"
     return f"{overdue}; pod {lost.name} is on {node}{outlook(ctx, lost)}"
 
 
 def _consent(ctx: Context, pod: pods.Pod) -> str:
     """Return the command that lets Muster replace a pod, or "" if consent is not what it lacks."""
-    if ctx.lost.verdict(pod).delay is not Delay.NO_CONSENT:
+    if ctx.lost.removal_schedule_of(pod).delay is not RemovalDelay.NO_CONSENT:
         return ""
     command = f"kubectl annotate --overwrite -n {pod.namespace} pod {pod.name} {names.SAFE_TO_FORCE_DELETE}=true"
     return f"; if a second copy of the pod is safe, run: {command}"
@@ -94,6 +94,6 @@ def _removal(ctx: Context, pod: pods.Pod, introduction: str) -> str:
     node, commands = ctx.cache.live.node(pod.node), []
     if not (node and node.out_of_service):
         commands.append(f"kubectl taint node {pod.node} {overdue_messages.OUT_OF_SERVICE}")
-    if pod.tolerates_out_of_service and not (pod.deleting or ctx.lost.may_remove(pod)):
+    if pod.tolerates_out_of_service and not (pod.deleting or ctx.lost.may_remove_when_node_is_off(pod)):
         commands.append(f"kubectl delete pod -n {pod.namespace} {pod.name}")
     return introduction + " && ".join(commands) if commands else ""

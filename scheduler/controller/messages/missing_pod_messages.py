@@ -23,7 +23,7 @@ def incomplete(ctx: Context, gang: TrackedGang) -> str:
         why = blocked_names(ctx, gang) or remedy(ctx, gang)
         why = why or _clause(
             operators.of(gang.workload.identity).disagreement(gang.workload, ctx.objects)
-            or held_up(ctx, gang)
+            or explain_pods_not_created(ctx, gang)
             or gang_messages.unmade(gang)
         )
     kept = "; devices are reserved for it meanwhile" if gang.reserver and gang.placement is not None else ""
@@ -36,7 +36,7 @@ def _clause(words: str) -> str:
 
 def missing(ctx: Context, gang: TrackedGang, lost: list[str], kept_s: float) -> str:
     """Format the status of a planned gang with missing pods, including why they are not being created."""
-    hint = held_up(ctx, gang) or _vain_replacements(ctx, gang, lost)
+    hint = explain_pods_not_created(ctx, gang) or _vain_replacements(ctx, gang, lost)
     text = gang_messages.short(gang, lost, kept_s, _nodeless(ctx, gang), hint)
     full = used_quotas.Shortage() if gang.status.growth else used_quotas.shortage(ctx.view, gang.workload)
     cause = f"; {resource_quotas.advice(ctx.view, gang.workload, full)}" if full.cause else ""
@@ -68,7 +68,7 @@ def below_minimum(ctx: Context, gang: TrackedGang) -> str:
     return text + _never_created(ctx, gang)
 
 
-def ending(ctx: Context, gang: TrackedGang) -> str:
+def describe_remaining_pods(ctx: Context, gang: TrackedGang) -> str:
     """Describe the remaining pods of a gang whose owner has finished, is suspended or was deleted."""
     identity = gang.workload.identity
     left = [pod for pod in gang.pods if pod.node and not pod.gone]
@@ -89,8 +89,8 @@ def ending(ctx: Context, gang: TrackedGang) -> str:
 def kept_places(ctx: Context, gang: TrackedGang) -> str:
     """Return a message suffix on how long a gang with an invalid spec keeps its lost pods' devices for replacements, or ""."""
     nodeless = _nodeless(ctx, gang)
-    gone = [name for name in missing_pods.lost_pods(gang) if name not in nodeless]
-    return gang_messages.kept(gang, gone, missing_pods.unusable_s(ctx, gang))
+    lost_with_nodes = [name for name in missing_pods.lost_pods(gang) if name not in nodeless]
+    return gang_messages.kept(gang, lost_with_nodes, missing_pods.unusable_s(ctx, gang))
 
 
 def remedy(ctx: Context, gang: TrackedGang) -> str:
@@ -102,7 +102,7 @@ def _never_created(ctx: Context, gang: TrackedGang) -> str:
     return "".join(each.missing_pods_advice(gang.workload.identity, ctx.objects) for each in operators.registry().all)
 
 
-def held_up(ctx: Context, gang: TrackedGang) -> str:
+def explain_pods_not_created(ctx: Context, gang: TrackedGang) -> str:
     """Explain what prevents a gang's owner from creating the missing pods, or return "" if unknown."""
     identity = gang.workload.identity
     text = operators.of(identity).obstacle(identity, ctx.objects)
@@ -133,9 +133,11 @@ def _vain_replacements(ctx: Context, gang: TrackedGang, lost: list[str]) -> str:
     """Explain that the nodes of lost pods are unschedulable, or that replacements failed while unbound, or return ""."""
     if gang.plan is None or gang.placement is None or gang.last_pod is None or not (lost and gang.workload.missing):
         return ""
-    compiled, gone = ctx.compiled, set(lost) - _nodeless(ctx, gang)
+    compiled, lost_with_nodes = ctx.compiled, set(lost) - _nodeless(ctx, gang)
     asked = {role.name: role.request.nodes for role in gang.placement.gang.roles}
-    places = ((pod.node, asked[pod.role]) for pod in gang.plan.pods if pod.name in gone and pod.role in asked)
+    places = (
+        (pod.node, asked[pod.role]) for pod in gang.plan.pods if pod.name in lost_with_nodes and pod.role in asked
+    )
     closed = {node: compiled.closed[node] for node, wanted in places if compiled.closes(node, wanted)}
     everyone = ctx.all_stages(gang)
     failed = [pod for pod in everyone if pod.phase == "Failed" and not (pod.node or pod.ungated or pod.deleting)]

@@ -58,6 +58,8 @@ def text(overdue: OverduePods, namespace: str, members: Iterable[pods.Pod] | Non
     return words and f"; {words}"
 
 
-def in_the_way(overdue: OverduePods, namespace: str, gang: gangs.Gang | None, fleet: topologies.Topology) -> str:
+def describe_blocking_pods(
+    overdue: OverduePods, namespace: str, gang: gangs.Gang | None, fleet: topologies.Topology
+) -> str:
     """Return a message suffix about pods stuck terminating on nodes that `gang` may use, or on any node if it is None."""
     return text(overdue, namespace, overdue.on_nodes_of(gang, fleet) if gang else None)

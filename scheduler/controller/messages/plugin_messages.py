@@ -41,7 +41,7 @@ def unserved(wait: waits.Wait, _: gangs.Gang) -> Iterator[Cause]:
             yield Cause.from_facts("NoDevicePlugin", resource=resource)
 
 
-@waits.when(deciding_causes.OF_CAPACITY)
+@waits.when(deciding_causes.CAPACITY_REASONS)
 def bypassed(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     """Name the workloads whose pods wait in kube-scheduler's queue for the gang's nodes."""
     if workloads := tuple(

@@ -16,7 +16,7 @@ wording.define(
     UnknownTenant="--quotas names no tenant {tenant}: add it there, or choose another with the label " + names.TENANT,
 )
 
-OUTRANKED = reasons.SHORTAGES | {
+OUTRANKED_REASONS = reasons.SHORTAGES | {
     reasons.Reason.QUOTA,
     reasons.Reason.QUEUED,
     reasons.Reason.CLOSED,
@@ -26,7 +26,7 @@ OUTRANKED = reasons.SHORTAGES | {
 
 
 @waits.when({reasons.Reason.QUOTA})
-def unknown_tenant(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
+def explain_unknown_tenant(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     """Yield a cause if a `--quotas` file is used, and neither it nor a Tenant object defines the gang's tenant."""
     ledger = wait.machine.ledger
     if gang.tenant not in ledger.quotas and (
@@ -35,8 +35,8 @@ def unknown_tenant(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
         yield Cause.from_facts("UnknownTenant", tenant=gang.tenant)
 
 
-@waits.when(OUTRANKED)
-def ignored_label(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
+@waits.when(OUTRANKED_REASONS)
+def explain_ignored_tenant_label(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     """Yield a cause if the tenant label of the pods or their owner is ignored, because the namespace may not use it."""
     identity = wait.workload.identity
     namespace, owner = identity.namespace, operators.of(identity).described(identity, wait.objects)
@@ -47,8 +47,8 @@ def ignored_label(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
             yield Cause.from_facts("TenantLabelIgnored", label=label, namespace=namespace, tenant=gang.tenant)
 
 
-@waits.when(OUTRANKED)
-def over_share(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
+@waits.when(OUTRANKED_REASONS)
+def explain_exceeded_fair_share(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     """Report if a pending gang must borrow quota, and fair sharing puts another tenant first for the same GPU models."""
     machine, ledger = wait.machine, wait.machine.ledger
     if (
@@ -61,10 +61,10 @@ def over_share(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
         return
     if not ledger.has_quota_for(gang) and ledger.where_victims_must_free_quota(gang).node == gang.tenant:
         return
-    if _is_behind_own_tenant(machine, machine.queue.waiting[gang.name]):
+    if _is_behind_gang_of_same_tenant(machine, machine.queue.waiting[gang.name]):
         return
     heads = (
-        entry.gang for shape in machine.queue.request_groups.values() if (entry := shape.first_entry()) is not None
+        entry.gang for group in machine.queue.request_groups.values() if (entry := group.first_entry()) is not None
     )
     models = ledger.usable_gpu_models(gang)
     rivals = (each for each in heads if each.priority == gang.priority and each.tenant != gang.tenant)
@@ -87,7 +87,7 @@ def over_share(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
             return
 
 
-def _is_behind_own_tenant(state: state_views.StateView, entry: queues.QueueEntry) -> bool:
+def _is_behind_gang_of_same_tenant(state: state_views.StateView, entry: queues.QueueEntry) -> bool:
     """Return whether a gang is kept from nodes or quota that are reserved for a starving gang of its own tenant."""
     nodes = exclusions.find_exclusions(state, entry.gang, entry.key).reservations_with_purpose(Purpose.STARVING)
     quota = exclusions.find_blocking_starving_quota_reservation(state, entry)

@@ -167,8 +167,10 @@ def followers_reserved(ctx: Context, report: Report) -> str:
     return f"the gang is running, and {follow}; capacity is reserved on {nodes} until {until}"
 
 
-def ending(ctx: Context, report: Report) -> str:
-    return missing_pod_messages.ending(ctx, report.gang) + lost_pod_messages.stuck(ctx, report.gang.pods)
+def terminating(ctx: Context, report: Report) -> str:
+    return missing_pod_messages.describe_remaining_pods(ctx, report.gang) + lost_pod_messages.stuck(
+        ctx, report.gang.pods
+    )
 
 
 def invalid(ctx: Context, report: Report) -> str:
@@ -179,8 +181,8 @@ def class_unpublished(ctx: Context, report: Report) -> str:
     classes = report.gang.workload.unpublished
     why = "no node publishes such devices yet; if nodes have them, check that their driver is running"
     if MIG_CLASS in classes and any(
-        shape.driver == claims.DRIVER and any(each.kind == "gpu" for each in shape.devices.values())
-        for shape in ctx.cache.live.catalog().shapes
+        device_set.driver == claims.DRIVER and any(each.kind == "gpu" for each in device_set.devices.values())
+        for device_set in ctx.cache.live.catalog().shapes
     ):
         why = (
             "Muster's driver publishes GPUs, but no MIG partitions; enable MIG mode on a GPU that supports it, or set "
@@ -248,14 +250,14 @@ def displaced(_: Context, report: Report) -> str:
 
 
 def nodes_deleted(ctx: Context, report: Report) -> str:
-    return gang_messages.absent(report.names, ctx.cache.store.missing_s)
+    return gang_messages.nodes_deleted_message(report.names, ctx.cache.store.missing_s)
 
 
-def nodes_gone(_: Context, report: Report) -> str:
+def nodes_left_cluster(_: Context, report: Report) -> str:
     return gang_messages.departed(report.names)
 
 
-def driver_gone(ctx: Context, report: Report) -> str:
+def driver_missing(ctx: Context, report: Report) -> str:
     spared = retry_advice.not_deleted(retry_limits.against_replacement(ctx, report.pods))
     return gang_messages.driverless(report.pods, None if spared else ctx.patience.bind_s) + spared
 

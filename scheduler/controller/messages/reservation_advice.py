@@ -32,7 +32,7 @@ def is_waiting_futile(wait: waits.Wait, found: Sequence[Cause]) -> bool:
     machine, entry = wait.machine, wait.machine.queue.waiting.get(wait.refusal.gang)
     if (
         entry is None
-        or wait.refusal.reason not in deciding_causes.OF_USE
+        or wait.refusal.reason not in deciding_causes.CAPACITY_OR_QUOTA_REASONS
         or wait.refusal.is_capacity_free_soon
         or wait.is_far_back
     ):

@@ -56,12 +56,12 @@ def unseen_topology(scale_up: ScaleUp, gang: gangs.Gang | None, autoscaler: str)
 
 def stalled(scale_up: ScaleUp, rejection: reasons.Rejection, epoch_s: float) -> str:
     """Return a message suffix on a request that makes no progress, else "". `epoch_s` is the zero of the loop's clock."""
-    if scale_up.held is None:
+    if scale_up.supply_when_paused is None:
         return f"; the scale-up has stalled, and the pods still request nodes: {REMEDY}" * (
             scale_up.stalled and scale_up.expected and (rejection.permanent or rejection.confined)
         )
     layout = ", and select a node pool whose nodes meet the gang's topology" * (rejection.reason in OF_TOPOLOGY)
     return (
         f"; the scale-up has stalled, so the pods request no nodes until {timestamps.timestamp(epoch_s + scale_up.due_at)} "
-        f"and the autoscaler can remove {reasons.format_count(scale_up.held.empty, 'empty node')}: {REMEDY}{layout}"
+        f"and the autoscaler can remove {reasons.format_count(scale_up.supply_when_paused.empty, 'empty node')}: {REMEDY}{layout}"
     )

@@ -10,13 +10,13 @@ NOT_BINDING = (
 )
 
 
-def absent(scheduler: str) -> str:
+def inactive_scheduler_warning(scheduler: str) -> str:
     return f"schedulerName: {scheduler} has not bound or refused a pod lately; unless it is running, pods stay Pending"
 
 
 def ignored(scheduler: str) -> str:
     """Return the message of the Event about a pod that already waits."""
-    return f"{absent(scheduler)}. Start that scheduler, or recreate the workload and {REMEDY}"
+    return f"{inactive_scheduler_warning(scheduler)}. Start that scheduler, or recreate the workload and {REMEDY}"
 
 
 def bypasses(scheduler: str) -> str:

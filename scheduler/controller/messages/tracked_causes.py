@@ -27,8 +27,8 @@ wording.define(NodesBeforeReclaim=scale_up_messages.before_reclaim, NodesBeyondL
 def find(ctx: Context, gang: TrackedGang, wait: waits.Wait) -> Iterator[Cause]:
     """Yield what hinders a gang's scale-up, its pods of an older template, and the faults of its running pods."""
     if stalled := scale_up_messages.stalled(gang.scale_up, wait.refusal, wait.epoch_s):
-        if deciding_causes.could_start_in_part(wait.refusal, gang.workload):
-            stalled += f"; {deciding_causes.IN_PART}"
+        if deciding_causes.is_too_large_only_as_gang(wait.refusal, gang.workload):
+            stalled += f"; {deciding_causes.SET_MIN_MEMBER}"
         yield Cause.from_facts("ScaleUpStalled", text=wording.clause(stalled))
     if unseen := scale_up_messages.unseen_topology(gang.scale_up, gang.workload.gang, ctx.cache.admission.autoscaler):
         yield Cause.from_facts("UnseenTopology", text=wording.clause(unseen))

@@ -24,10 +24,10 @@ def find(cache: caches.ClusterCache, members: Sequence[pods.Pod]) -> tuple[pods.
         return None
     for pod in claiming:
         for claim, request in ownership.all_requests(pod, cache):
-            if not (way := next(iter(request.alternatives), request)).admin:
+            if not (option := next(iter(request.alternatives), request)).admin:
                 return pod, (
                     "Muster does not schedule this gang as a whole, so only some of its pods may start: claim "
-                    f"{claim} asks for class {way.device_class}, and {_why(way, cache)}"
+                    f"{claim} asks for class {option.device_class}, and {_why(option, cache)}"
                 )
     return None
 

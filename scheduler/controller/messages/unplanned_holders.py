@@ -44,8 +44,8 @@ def not_preempted(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     if wait.refusal.permanent or wait.refusal.is_capacity_free_soon or not (lower := dict(_lower_priority(wait, gang))):
         return
     own = machine.placed_gangs[gang.name].placement.grants if gang.name in machine.placed_gangs else ()
-    gone = {*lower, *(f"pod/{pod.uid}" for pod in lower.values()), *machine.foreign.terminating}
-    free = machine.capacity.free_capacity_without_pods(gang, gone, own)
+    freed_holders = {*lower, *(f"pod/{pod.uid}" for pod in lower.values()), *machine.foreign.terminating}
+    free = machine.capacity.free_capacity_without_pods(gang, freed_holders, own)
     if not placing.fits_under_hard_constraints(machine, free, gang):
         return
     able = unplanned_victims.find_candidate_pods(machine, gang).keys()

@@ -94,7 +94,7 @@ wording.define(
 )
 
 
-def _covered_in_the_way(tenant: str, borrowers: Sequence[str]) -> str:
+def _blocked_by_covered_gangs(tenant: str, borrowers: Sequence[str]) -> str:
     if not borrowers:
         return (
             f"tenant {tenant} has enough quota for it, but the nodes are used by other tenants' workloads that are "
@@ -113,7 +113,7 @@ wording.define(
         f"tenant {tenant} has enough quota for it, but {_tenants(borrowers)} {'have' if borrowers[1:] else 'has'} "
         "borrowed GPUs"
     ),
-    CoveredInTheWay=_covered_in_the_way,
+    CoveredInTheWay=_blocked_by_covered_gangs,
     BlockedByRequests=_blocked_by_requests,
     QuotaAndCapacity="more quota alone would not start it, because the nodes do not have enough free capacity for it either",
     WaitForEnds="wait for running workloads to end",

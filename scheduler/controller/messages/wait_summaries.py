@@ -15,7 +15,7 @@ from scheduler.controller.messages import (
     wording,
     workload_names,
 )
-from scheduler.controller.messages.deciding_causes import CONTINUES, RULES
+from scheduler.controller.messages.deciding_causes import CONTINUED_CAUSES, RULES
 from scheduler.core.model import causes, reasons
 from scheduler.core.model.causes import Cause
 from scheduler.core.model.reasons import Reason, Rejection
@@ -65,18 +65,18 @@ def summarize(
     others = [audience.cause(each) for each in (*separate, *found, *wait.further)]
     named = tuple(audience.cause(each) for each in details)
     refusal = replace(wait.refusal, gang=workload_names.of(wait.workload), causes=named)
-    deciding = deciding_causes.choose(refusal, unavailable_nodes.without_incidental(wait, others))
+    deciding = deciding_causes.choose_deciding_cause(refusal, unavailable_nodes.without_incidental(wait, others))
     present = {each.reason for each in others}
-    rest = (each for each in others if each != deciding and CONTINUES.get(each.reason) not in present)
+    rest = (each for each in others if each != deciding and CONTINUED_CAUSES.get(each.reason) not in present)
     is_futile = reservation_advice.is_waiting_futile(wait, others)
     further = list(dict.fromkeys(_aside(each, others, is_futile) for each in rest))
 
     checked = verdict_messages.remedies([audience.cause(each) for each in wait.remedies], others)
-    remedy = "" if outlook else checked or deciding_causes.remedy(wait.refusal, wait.workload)
+    remedy = "" if outlook else checked or deciding_causes.remedy_for_rejection(wait.refusal, wait.workload)
     headline = outlook or _headline
     words, remedy = _parts(deciding, others, is_futile, remedy) if deciding else ("", remedy)
     if is_futile:
-        remedy = deciding_causes.without_waiting(remedy, wording.describe([STOP]))
+        remedy = deciding_causes.replace_advice_to_wait(remedy, wording.describe([STOP]))
     if deciding is None:
         cause = headline(refusal)
     elif RULES[deciding.reason].alone and not outlook:
@@ -98,7 +98,7 @@ def summarize(
         is_long &= not (
             refusal_messages.is_told_by_causes(refusal) or refusal.get_fact_of_cause("FreeButNotLent", "gpus")
         )
-        if is_long and refusal.nearest and refusal.reason in deciding_causes.OF_USE:
+        if is_long and refusal.nearest and refusal.reason in deciding_causes.CAPACITY_OR_QUOTA_REASONS:
             cause = _joined(headline(replace(refusal, causes=())), words)
             further.insert(0, refusal_messages.detail(refusal))
     message = _joined(cause, remedy) + _counted(len(further))
@@ -116,7 +116,7 @@ def _split(wait: waits.Wait) -> tuple[list[Cause], list[Cause]]:
     for cause in _without_reserved(wait):
         after_quota |= cause.reason in ("QuotaAndNodes", "QuotaAndSize")  # The rest is about nodes.
         is_aside = cause.reason == "Tainted" and reason is not Reason.TAINTS
-        is_own = after_quota or is_aside or cause.reason in RULES or cause.reason in CONTINUES
+        is_own = after_quota or is_aside or cause.reason in RULES or cause.reason in CONTINUED_CAUSES
         (separate if is_own else details).append(cause)
     return details, separate
 
@@ -142,7 +142,7 @@ def _headline(refusal: Rejection) -> str:
         return f"{refusal.gang} requests {reasons.resource_display_name(refusal.resource)}, which no node has"
     if refusal.reason is Reason.NO_SUCH_LEVEL and refusal.causes:
         return f"{refusal.gang} names the unknown topology level {refusal.level} ({refusal_messages.detail(refusal)})"
-    of_rules = refusal.reason in deciding_causes.OF_NODES - {Reason.SEARCH_LIMIT, Reason.DOMAIN, Reason.SEGMENT}
+    of_rules = refusal.reason in deciding_causes.NODE_REASONS - {Reason.SEARCH_LIMIT, Reason.DOMAIN, Reason.SEGMENT}
     if of_rules and refusal.causes and not (refusal.nearest or refusal.confined):
         return refusal_messages.because(refusal, refusal_messages.detail(refusal))
     return refusal_messages.message(refusal.without_causes(causes.TOO_FEW_NODES))
@@ -151,13 +151,13 @@ def _headline(refusal: Rejection) -> str:
 def _aside(cause: Cause, others: Sequence[Cause], is_futile: bool) -> str:
     """Format a cause that does not decide the wait, with its remedy."""
     words, remedy = _parts(cause, others, is_futile)
-    return _joined(words, deciding_causes.without_waiting(remedy, "") if is_futile else remedy)
+    return _joined(words, deciding_causes.replace_advice_to_wait(remedy, "") if is_futile else remedy)
 
 
 def _parts(cause: Cause, others: Sequence[Cause], is_futile: bool, default: str = "") -> tuple[str, str]:
     """Format a cause with those of `others` that continue it, and return it with its own remedy or the `default`."""
-    words = wording.describe([cause, *(each for each in others if CONTINUES.get(each.reason) == cause.reason)])
-    rule = RULES.get(cause.reason, deciding_causes.Rule(remedy=None))
+    words = wording.describe([cause, *(each for each in others if CONTINUED_CAUSES.get(each.reason) == cause.reason)])
+    rule = RULES.get(cause.reason, deciding_causes.CauseRule(remedy=None))
     return words + ", or wait" * (rule.or_wait and not is_futile), default if rule.remedy is None else rule.remedy
 
 

@@ -15,7 +15,7 @@ class Job(NamedTuple):
     uid: str
 
 
-Mirrored = Callable[[], JsonDict | None]
+ReadCachedJob = Callable[[], JsonDict | None]
 """Returns the latest version of a job, or None once it is gone or has lost its annotation."""
 
 
@@ -27,11 +27,11 @@ def of(item: JsonObject, kind: watched_kinds.WatchedKind[JsonDict]) -> Job:
 async def follow(
     cache: caches.ClusterCache,
     is_annotated: Callable[[JsonObject], object],
-    undo: Callable[[Job, Mirrored], Awaitable[None]],
+    undo: Callable[[Job, ReadCachedJob], Awaitable[None]],
 ) -> None:
     """Run `undo` for every job that this or an earlier leader has annotated, until cancelled."""
     kinds = {store: kind for store, kind in operators.registry().stores.items() if kind.suspends}
-    found, under_way = asyncio.Queue[tuple[Job, str, mirror.Key]](), set[Job]()
+    found, in_progress = asyncio.Queue[tuple[Job, str, mirror.Key]](), set[Job]()
 
     def notice(store: str, key: mirror.Key, item: JsonDict | None) -> None:
         if store in kinds and item is not None and is_annotated(item):
@@ -43,7 +43,7 @@ async def follow(
             return item if item and item["metadata"]["uid"] == job.uid and is_annotated(item) else None
 
         await undo(job, mirrored)
-        under_way.remove(job)
+        in_progress.remove(job)
 
     cache.listen_in_task(lambda change: notice(change.kind, change.key, change.after))
     for store in kinds:
@@ -52,6 +52,6 @@ async def follow(
     async with asyncio.TaskGroup() as group:
         while True:
             job, store, key = await found.get()
-            if job not in under_way:
-                under_way.add(job)
+            if job not in in_progress:
+                in_progress.add(job)
                 group.create_task(finish(job, store, key))

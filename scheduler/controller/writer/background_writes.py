@@ -105,7 +105,7 @@ async def insist(name: str, job: Job, holds: Callable[[], bool]) -> None:
             await job()
             return
         except (*errors.FAILED, fenced_client.Contended) as error:
-            if fenced_client.refused(error):
+            if fenced_client.is_permanent_refusal(error):
                 raise
             log.warning("not written yet", what=name, problem=f"{type(error).__name__}: {error}")
         await asyncio.sleep(AGAIN_S)

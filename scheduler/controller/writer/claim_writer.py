@@ -55,7 +55,7 @@ class ClaimWriter:
             The first error, after all requests have finished.
         """
         uses = Counter(claim.uid for pod in whole.pods for claim in pod.claims)
-        await self.api.all(
+        await self.api.run_concurrently(
             self._allocate(whole.identity.namespace, pod, claim, _place(whole, pod) if uses[claim.uid] == 1 else {})
             for pod in planned
             for claim in pod.claims
@@ -73,14 +73,16 @@ class ClaimWriter:
         metadata = {"uid": claim.uid, "resourceVersion": seen.version, "finalizers": [names.CLAIM_FINALIZER]}
         notes = {fenced_client.TERM: str(self.api.term), **self._gpus(claim)}
         path = _path(namespace, claim)
-        for _ in range(fenced_client.TRIES):
+        for _ in range(fenced_client.MAX_CONFLICT_ATTEMPTS):
             with contextlib.suppress(errors.Conflict):
                 item = await self._protect(path, claim, {"metadata": metadata | {"annotations": notes}})
                 had = allocation_status.given(item) if (item.get("status") or {}).get("allocation") else claim.rows
                 if had == claim.rows or not await self._unused(namespace, item, pod):
                     return await self._write_allocation(path, item, pod, claim)
                 await self._free(path, item, replace(claim, rows=had))
-            metadata["resourceVersion"] = (await self.api.get_same(path, claim.uid))["metadata"]["resourceVersion"]
+            metadata["resourceVersion"] = (await self.api.get_for_update(path, claim.uid))["metadata"][
+                "resourceVersion"
+            ]
         raise fenced_client.Contended(f"claim {namespace}/{claim.name} was modified concurrently on every attempt")
 
     async def _allocate(
@@ -90,7 +92,7 @@ class ClaimWriter:
         change: JsonDict = {"metadata": {"uid": claim.uid, "finalizers": [names.CLAIM_FINALIZER]}}
         if notes := notes | self._gpus(claim):
             change["metadata"]["annotations"] = notes
-        for _ in range(fenced_client.TRIES):
+        for _ in range(fenced_client.MAX_CONFLICT_ATTEMPTS):
             with contextlib.suppress(errors.Conflict):
                 return await self._write_allocation(path, await self._protect(path, claim, change), pod, claim)
         raise fenced_client.Contended(f"claim {namespace}/{claim.name} was modified concurrently on every attempt")
@@ -107,8 +109,8 @@ class ClaimWriter:
         """
         item: JsonDict = await self.api.patch_claim(path, change, client.STRATEGIC)
         faultpoint.reach("claim-protected")
-        await self.api.drop_foreign_stamp(item)
-        self.api.same(path, item, claim.uid)
+        await self.api.drop_restored_term_annotation(item)
+        self.api.raise_unless_writable(path, item, claim.uid)
         return item
 
     async def _write_allocation(
@@ -139,17 +141,19 @@ class ClaimWriter:
 
     async def take_back(self, namespace: str, planned: Iterable[plans.PlannedPod]) -> None:
         """Deallocate the claims of the `planned` pods, except claims that a pod may be using."""
-        await self.api.all(self._take_back(namespace, pod, claim) for pod in planned for claim in pod.claims)
+        await self.api.run_concurrently(
+            self._take_back(namespace, pod, claim) for pod in planned for claim in pod.claims
+        )
 
     async def _take_back(self, namespace: str, pod: plans.PlannedPod, claim: plans.PlannedClaim) -> None:
         """Deallocate an unused claim and remove its finalizer. The new resourceVersion makes delayed allocation writes fail."""
         path = _path(namespace, claim)
-        for _ in range(fenced_client.TRIES):
+        for _ in range(fenced_client.MAX_CONFLICT_ATTEMPTS):
             with contextlib.suppress(errors.Conflict):
                 with contextlib.suppress(errors.NotFound):
                     item = await self.api.get(path)
-                    await self.api.drop_foreign_stamp(item)
-                    self.api.check(item)
+                    await self.api.drop_restored_term_annotation(item)
+                    self.api.raise_if_written_by_later_leader(item)
                     if item["metadata"]["uid"] == claim.uid and await self._unused(namespace, item, pod):
                         await self._free(path, item, claim)
                 return
@@ -168,7 +172,7 @@ class ClaimWriter:
             current = await self.api.get(paths.of("v1", "pods", namespace, pod.name))
         except errors.NotFound:
             return True
-        return current["metadata"]["uid"] != pod.uid or pod_patch.held(current)
+        return current["metadata"]["uid"] != pod.uid or pod_patch.is_gated_or_awaits_binding(current)
 
     async def _free(self, path: str, item: JsonDict, claim: plans.PlannedClaim) -> None:
         status = item.get("status") or {}

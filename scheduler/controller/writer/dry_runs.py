@@ -24,7 +24,7 @@ async def check(
     waiting = ((pod, place) for pod, place in starting if names.GATE in pod.gates)
     kinds = {_kind(pod, place.role): (pod, place) for pod, place in waiting}
     if len(kinds) > 1:
-        await api.all(_try(api, gang, pod, place, binds_labels) for pod, place in kinds.values())
+        await api.run_concurrently(_try(api, gang, pod, place, binds_labels) for pod, place in kinds.values())
 
 
 def _kind(pod: pods.Pod, role: str) -> Hashable:
@@ -40,11 +40,13 @@ async def _try(
     try:
         if pod.binds_directly:
             target = {"kind": "Node", "name": place.node}
-            await api.dry_bind(path, {"apiVersion": "v1", "kind": "Binding", "metadata": metadata, "target": target})
+            await api.dry_run_binding(
+                path, {"apiVersion": "v1", "kind": "Binding", "metadata": metadata, "target": target}
+            )
         if pod.has_devices and not pod.binds_directly:
-            await api.dry_patch(path, await _with_pin(api, path, gang, pod, place))
+            await api.dry_run_patch(path, await _with_pin(api, path, gang, pod, place))
         elif not pod.binds_directly or (pod.has_devices and not binds_labels):
-            await api.dry_patch(path, {"metadata": metadata, "spec": {"schedulingGates": []}})
+            await api.dry_run_patch(path, {"metadata": metadata, "spec": {"schedulingGates": []}})
     except errors.Conflict:
         return  # admission comes first, so the request has passed it
     except errors.ApiError as error:

@@ -25,34 +25,34 @@ from scheduler.core.gang import effects
 from scheduler.core.model import names
 from scheduler.inputs.objects import nodes, pods
 
-PAUSES = backoffs.Backoff(0.2, 30.0)
+RETRY_BACKOFF = backoffs.Backoff(0.2, 30.0)
 """The back-off between attempts to complete a failed eviction."""
 
-WHOLE = f"{names.EVICTED_BY}the gang of this pod is evicted"
+WHOLE_GANG_MESSAGE = f"{names.EVICTED_BY}the gang of this pod is evicted"
 """The condition message for the eviction of a whole gang. A new leader that finds it evicts the rest of the gang."""
 
 
-SPARE = "another gang needs the devices of this pod; its own gang continues with fewer pods"
-"""The condition message for a pod above its gang's minimum. Like any message but `WHOLE`, it evicts only that pod."""
+SPARE_POD_MESSAGE = "another gang needs the devices of this pod; its own gang continues with fewer pods"
+"""The condition message for a pod above its gang's minimum. Like any message but `WHOLE_GANG_MESSAGE`, it evicts only that pod."""
 
 
-SPARED = "the pod keeps running: it could not be deleted, and no other gang needs its devices any more"
+CANCELLED_MESSAGE = "the pod keeps running: it could not be deleted, and no other gang needs its devices any more"
 
-FOR_OTHERS = tuple(reason.value for reason in effects.Eviction if reason.rule.preempts)
+PREEMPTION_REASONS = tuple(reason.value for reason in effects.Eviction if reason.rule.preempts)
 """The eviction reasons that mean preemption for another gang."""
 
-CAPPED = frozenset(reason.value for reason in effects.Eviction if reason.rule.caps_grace)
+CAPPED_GRACE_REASONS = frozenset(reason.value for reason in effects.Eviction if reason.rule.caps_grace)
 
-ON_TIME = (effects.Eviction.TIME_LIMIT.value, effects.Eviction.RESERVED.value)
+UNDELAYED_REASONS = (effects.Eviction.TIME_LIMIT.value, effects.Eviction.RESERVED.value)
 """The evictions that a notice does not delay."""
 
-FAILING = frozenset(reason.value for reason in effects.Eviction if not reason.rule.requeues)
+NON_REQUEUING_REASONS = frozenset(reason.value for reason in effects.Eviction if not reason.rule.requeues)
 
 Condition = dict[str, str]
 Suspend = Callable[[list[pods.Pod]], Awaitable[list[pods.Pod]]]
 """Suspends the job of some pods, and returns those that its controller has not deleted."""
 
-Record = Callable[[kubernetes_events.Subject, kubernetes_events.Reason, str], None]
+RecordEvent = Callable[[kubernetes_events.Subject, kubernetes_events.Reason, str], None]
 
 
 log = structlog.get_logger()
@@ -69,18 +69,18 @@ class Evictor:
     """
 
     api: fenced_client.FencedClient
-    _going: set[str] = field(default_factory=set)
-    record: Record = field(default=lambda _subject, _reason, _note: None, kw_only=True)
+    _evicting_uids: set[str] = field(default_factory=set)
+    record: RecordEvent = field(default=lambda _subject, _reason, _note: None, kw_only=True)
     max_grace_s: int = field(default=0, kw_only=True)
     may_suspend: Callable[[], bool] = field(default=lambda: False, kw_only=True)
     delay_replacements: Callable[[list[pods.Pod]], Awaitable[None]] | None = field(default=None, kw_only=True)
-    _refusals: dict[str, str] = field(default_factory=dict, init=False)
+    _deletion_refusals: dict[str, str] = field(default_factory=dict, init=False)
 
-    async def evict(  # noqa: PLR0913
+    async def evict_pods(  # noqa: PLR0913
         self,
         members: Iterable[pods.Pod],
         reason: str,
-        why: str = WHOLE,
+        why: str = WHOLE_GANG_MESSAGE,
         politely: bool = False,
         is_spared: Callable[[], bool] = lambda: False,
         as_failure: bool = False,
@@ -107,60 +107,65 @@ class Evictor:
         ------
         Fenced
         """
-        fresh = [pod for pod in members if pod.uid not in self._going]
+        fresh = [pod for pod in members if pod.uid not in self._evicting_uids]
         if not fresh:
             return
         uids = {pod.uid for pod in fresh}
         log.info("evicting", pods=len(fresh), first=fresh[0].key, because=reason)
-        self._going |= uids
+        self._evicting_uids |= uids
         try:
-            await self._until_done(fresh, _condition(reason, why, as_failure), politely, is_spared, suspend)
+            await self._evict_with_retries(
+                fresh, _build_eviction_condition(reason, why, as_failure), politely, is_spared, suspend
+            )
         finally:
-            self._going -= uids
+            self._evicting_uids -= uids
             for uid in uids:
-                self._refusals.pop(uid, None)
+                self._deletion_refusals.pop(uid, None)
 
-    async def remove_lost(self, pod: pods.Pod, reason: effects.Eviction) -> None:
+    async def force_delete_lost_pod(self, pod: pods.Pod, reason: effects.Eviction) -> None:
         """Delete a pod on an unreachable node by force, so that its Job does not count it. Retry until that is done.
 
         Each attempt reads the node again, because the watch may be behind. If the node has returned, the pod is spared,
         unless its removal has begun. It then gets its grace period.
         """
-        mark, has_begun = _condition(reason.value, reason.rule.pod_condition, False), pod.disrupted == reason.value
+        mark, has_begun = (
+            _build_eviction_condition(reason.value, reason.rule.pod_condition, False),
+            pod.disrupted == reason.value,
+        )
         for failures in itertools.count(1):
             try:
-                listed = await self.api.listed(paths.of("v1", "nodes"), fieldSelector=f"metadata.name={pod.node}")
+                listed = await self.api.list_objects(paths.of("v1", "nodes"), fieldSelector=f"metadata.name={pod.node}")
                 is_lost = all(nodes.read(item).silent for item in listed)
                 if is_lost or has_begun:
-                    await self._mark(pod, mark)
+                    await self._set_eviction_condition(pod, mark)
                     has_begun = True
-                    await self._remove_marked(pod, is_lost)
+                    await self._delete_without_job_finalizer(pod, is_lost)
                 return
             except (*errors.FAILED, fenced_client.Contended) as error:
                 log.error("lost pod not removed yet", pod=pod.key, problem=f"{type(error).__name__}: {error}")
-            await asyncio.sleep(PAUSES.pause_s(failures))
+            await asyncio.sleep(RETRY_BACKOFF.pause_s(failures))
 
-    async def _remove_marked(self, pod: pods.Pod, by_force: bool) -> None:
+    async def _delete_without_job_finalizer(self, pod: pods.Pod, by_force: bool) -> None:
         """Delete a pod without its Job's finalizer, which a Job with a failure policy keeps until the kubelet reports."""
-        if await self.api.amend(_path(pod), pod.uid, _without_tracking):
+        if await self.api.read_and_patch(_pod_api_path(pod), pod.uid, _patch_removing_job_finalizer):
             faultpoint.reach("pod-untracked")
-        if not (await self._delete(pod, 0 if by_force else None) and by_force):
+        if not (await self._delete_pod(pod, 0 if by_force else None) and by_force):
             return
         # Another finalizer may retain the pod. Its owner then waits for a final phase, which no kubelet will write.
-        left = await errors.ignore_not_found(self.api.get(_path(pod)))
+        left = await errors.ignore_not_found(self.api.get(_pod_api_path(pod)))
         if left and left["metadata"]["uid"] == pod.uid and left["status"].get("phase") not in pods.FINISHED:
             change = {"metadata": {"uid": pod.uid}, "status": {"phase": "Failed"}}
-            await self._reaches(pod, self.api.patch(f"{_path(pod)}/status", change, client.STRATEGIC))
+            await self._try_pod_write(pod, self.api.patch(f"{_pod_api_path(pod)}/status", change, client.STRATEGIC))
 
-    def refusal(self, some: Iterable[pods.Pod], namespace: str) -> str:
+    def describe_undeletable_pod(self, some: Iterable[pods.Pod], namespace: str) -> str:
         """Return the message for the users of `namespace` about the first of the pods that can't be deleted, or ""."""
-        for pod in (pod for pod in some if pod.uid in self._refusals):
+        for pod in (pod for pod in some if pod.uid in self._deletion_refusals):
             if pod.namespace == namespace:
-                return self._refusals[pod.uid]
+                return self._deletion_refusals[pod.uid]
             return "a pod of another namespace can be neither evicted nor deleted; an administrator can see why in its Events"
         return ""
 
-    async def _until_done(
+    async def _evict_with_retries(
         self,
         members: list[pods.Pod],
         mark: Condition,
@@ -175,38 +180,44 @@ class Evictor:
         spared = False
         for failures in itertools.count(1):
             try:
-                if spared := spared or (all(pod.uid in self._refusals for pod in members) and is_spared()):
-                    await self.api.all(self._unmark(pod, mark) for pod in members)
+                if spared := spared or (all(pod.uid in self._deletion_refusals for pod in members) and is_spared()):
+                    await self.api.run_concurrently(self._clear_eviction_condition(pod, mark) for pod in members)
                     return
-                await self.api.all(self._mark(pod, mark) for pod in members if not pod.evicted)
-                if self.delay_replacements and self._is_uncounted(mark):
+                await self.api.run_concurrently(
+                    self._set_eviction_condition(pod, mark) for pod in members if not pod.evicted
+                )
+                if self.delay_replacements and self._should_hide_from_job_failures(mark):
                     await self.delay_replacements(members)
-                if suspend and not any(self._grace_s(pod, mark) for pod in members):
+                if suspend and not any(self._shortened_grace_period_s(pod, mark) for pod in members):
                     # A JobSet stops its Jobs one after another.
-                    if self._is_uncounted(mark) and len({pod.owner for pod in members}) > 1:
-                        await self.api.all(self._track(pod, False) for pod in members if pod.tracked)
+                    if self._should_hide_from_job_failures(mark) and len({pod.owner for pod in members}) > 1:
+                        await self.api.run_concurrently(
+                            self._set_job_tracking_finalizer(pod, False) for pod in members if pod.tracked
+                        )
                     members, suspend = await suspend(members), None
                 if politely and members:
-                    await self._uncounted(self._evict, members[:1], mark)
-                await self._uncounted(self._remove, members, mark)
+                    await self._remove_without_job_failures(self._call_eviction_api, members[:1], mark)
+                await self._remove_without_job_failures(self._evict_or_delete_pod, members, mark)
                 return
             except (*errors.FAILED, fenced_client.Contended) as error:
                 problem = f"{type(error).__name__}: {error}"
                 log.error("pods not evicted yet", pods=len(members), first=members[0].key, problem=problem)
-            await asyncio.sleep(PAUSES.pause_s(failures))
+            await asyncio.sleep(RETRY_BACKOFF.pause_s(failures))
 
-    async def _mark(self, pod: pods.Pod, mark: Condition) -> None:
-        keeps_record = pod.evicted and mark["message"] != WHOLE  # preserve an earlier eviction of the whole gang
+    async def _set_eviction_condition(self, pod: pods.Pod, mark: Condition) -> None:
+        keeps_record = (
+            pod.evicted and mark["message"] != WHOLE_GANG_MESSAGE
+        )  # preserve an earlier eviction of the whole gang
         marks = [mark] if keeps_record or mark["type"] == names.EVICTED else [mark, mark | {"type": names.EVICTED}]
         change = {"metadata": {"uid": pod.uid}, "status": {"conditions": marks}}
-        if await self._reaches(pod, self.api.patch(f"{_path(pod)}/status", change, client.STRATEGIC)):
+        if await self._try_pod_write(pod, self.api.patch(f"{_pod_api_path(pod)}/status", change, client.STRATEGIC)):
             faultpoint.reach("pod-marked")
 
-    def _is_uncounted(self, mark: Condition) -> bool:
+    def _should_hide_from_job_failures(self, mark: Condition) -> bool:
         """Return whether pods that are evicted with this condition must not count as failures of their Job."""
-        return self.may_suspend() and mark["reason"] not in FAILING
+        return self.may_suspend() and mark["reason"] not in NON_REQUEUING_REASONS
 
-    async def _uncounted(
+    async def _remove_without_job_failures(
         self, remove: Callable[[pods.Pod, Condition], Awaitable[None]], some: list[pods.Pod], mark: Condition
     ) -> None:
         """Remove pods so that their Jobs do not count them as failed, not even a rank that crashes without its peers.
@@ -214,15 +225,15 @@ class Evictor:
         If a removal is refused, the Job's finalizer is restored, because the Job must see when a remaining pod
         finishes.
         """
-        tracked = [pod for pod in some if pod.tracked] if self._is_uncounted(mark) else []
+        tracked = [pod for pod in some if pod.tracked] if self._should_hide_from_job_failures(mark) else []
         try:
-            await self.api.all(self._track(pod, False) for pod in tracked)
-            await self.api.all(remove(pod, mark) for pod in some)
+            await self.api.run_concurrently(self._set_job_tracking_finalizer(pod, False) for pod in tracked)
+            await self.api.run_concurrently(remove(pod, mark) for pod in some)
         except errors.ApiError:
-            await self.api.all(self._track(pod, True) for pod in tracked)
+            await self.api.run_concurrently(self._set_job_tracking_finalizer(pod, True) for pod in tracked)
             raise
 
-    async def _track(self, pod: pods.Pod, tracked: bool) -> None:
+    async def _set_job_tracking_finalizer(self, pod: pods.Pod, tracked: bool) -> None:
         """Add the finalizer with which a Job counts a pod or, if `tracked` is False, remove it."""
 
         def change(item: JsonDict) -> JsonDict | None:
@@ -233,93 +244,97 @@ class Evictor:
             return {"metadata": {"finalizers": [*others, pods.JOB_TRACKING] if tracked else others}}
 
         try:
-            if await self.api.amend(_path(pod), pod.uid, change):
+            if await self.api.read_and_patch(_pod_api_path(pod), pod.uid, change):
                 faultpoint.reach("pod-untracked")
         except errors.ApiError as error:
             if error.passing:
                 raise
             log.warning("the finalizer of a Job's pod can't be changed", pod=pod.key, problem=error.message)
 
-    async def _remove(self, pod: pods.Pod, mark: Condition) -> None:
+    async def _evict_or_delete_pod(self, pod: pods.Pod, mark: Condition) -> None:
         """Evict a pod, or delete it where that is refused: by a budget, or by a webhook that guards drains."""
         if mark["type"] != names.DISRUPTED:  # the Eviction API would add that condition
-            await self._delete(pod, self._grace_s(pod, mark))
+            await self._delete_pod(pod, self._shortened_grace_period_s(pod, mark))
             return
         try:
-            await self._evict(pod, mark)
+            await self._call_eviction_api(pod, mark)
         except errors.ApiError as error:
             against = "a PodDisruptionBudget" if error.budget else "a refusal of its eviction"
             log.warning(f"a pod is deleted despite {against}", pod=pod.key, problem=error.message)
-            if await self._delete(pod, self._grace_s(pod, mark)):
+            if await self._delete_pod(pod, self._shortened_grace_period_s(pod, mark)):
                 faultpoint.reach("pod-deleted")
-                note = _forced(mark, against, error.message)
+                note = _forced_deletion_message(mark, against, error.message)
                 self.record(kubernetes_events.Subject.pod(pod), kubernetes_events.Reason.EVICTION_FORCED, note)
 
-    def _grace_s(self, pod: pods.Pod, mark: Condition) -> int | None:
+    def _shortened_grace_period_s(self, pod: pods.Pod, mark: Condition) -> int | None:
         """Return a pod's shortened grace period, or None if it keeps its own.
 
         Time spent on an eviction notice is subtracted.
         """
-        if not self.max_grace_s or mark["reason"] not in CAPPED:
+        if not self.max_grace_s or mark["reason"] not in CAPPED_GRACE_REASONS:
             return None
         left_s = self.max_grace_s
-        if pod.notice and mark["reason"] not in ON_TIME:
+        if pod.notice and mark["reason"] not in UNDELAYED_REASONS:
             used_s = timestamps.seconds(mark["lastTransitionTime"]) - timestamps.seconds(pod.notice.since)
             left_s = max(1, left_s - max(0, round(used_s)))  # 0 would delete the pod before its containers stop
         return left_s if left_s < pod.grace_s else None
 
-    async def _delete(self, pod: pods.Pod, grace_s: int | None) -> bool:
+    async def _delete_pod(self, pod: pods.Pod, grace_s: int | None) -> bool:
         """Delete a pod and return whether it existed. If that is denied, record one Event and raise the error."""
         try:
-            was_there = await self._reaches(pod, self.api.delete(_path(pod), uid=pod.uid, grace_s=grace_s))
+            was_there = await self._try_pod_write(
+                pod, self.api.delete(_pod_api_path(pod), uid=pod.uid, grace_s=grace_s)
+            )
         except errors.ApiError as error:
             text = f"pod {pod.key} can be neither evicted nor deleted: {error.message}"
-            if not error.passing and text != self._refusals.get(pod.uid):
-                self._refusals[pod.uid] = text
+            if not error.passing and text != self._deletion_refusals.get(pod.uid):
+                self._deletion_refusals[pod.uid] = text
                 note = f"{text}; it keeps running, and Muster tries again"
                 self.record(kubernetes_events.Subject.pod(pod), kubernetes_events.Reason.GANG_EVICTED, note)
             raise
-        self._refusals.pop(pod.uid, None)
+        self._deletion_refusals.pop(pod.uid, None)
         return was_there
 
-    async def _unmark(self, pod: pods.Pod, mark: Condition) -> None:
-        over = mark | {"status": "False", "message": SPARED, "lastTransitionTime": timestamps.timestamp()}
+    async def _clear_eviction_condition(self, pod: pods.Pod, mark: Condition) -> None:
+        over = mark | {"status": "False", "message": CANCELLED_MESSAGE, "lastTransitionTime": timestamps.timestamp()}
         change = {"metadata": {"uid": pod.uid}, "status": {"conditions": [over, over | {"type": names.EVICTED}]}}
-        if await self._reaches(pod, self.api.patch(f"{_path(pod)}/status", change, client.STRATEGIC)):
-            self.record(kubernetes_events.Subject.pod(pod), kubernetes_events.Reason.GANG_EVICTED, SPARED)
+        if await self._try_pod_write(pod, self.api.patch(f"{_pod_api_path(pod)}/status", change, client.STRATEGIC)):
+            self.record(kubernetes_events.Subject.pod(pod), kubernetes_events.Reason.GANG_EVICTED, CANCELLED_MESSAGE)
 
-    async def _evict(self, pod: pods.Pod, mark: Condition) -> None:
+    async def _call_eviction_api(self, pod: pods.Pod, mark: Condition) -> None:
         """Evict a pod through the Eviction API, then restore Muster's condition, whose reason the API server overwrites."""
-        shorter = {"gracePeriodSeconds": grace_s} if (grace_s := self._grace_s(pod, mark)) else {}
+        shorter = {"gracePeriodSeconds": grace_s} if (grace_s := self._shortened_grace_period_s(pod, mark)) else {}
         eviction = {
             "apiVersion": "policy/v1",
             "kind": "Eviction",
             "metadata": {"name": pod.name, "namespace": pod.namespace},
             "deleteOptions": {"preconditions": {"uid": pod.uid}, **shorter},
         }
-        if await self._reaches(pod, self.api.create(f"{_path(pod)}/eviction", eviction)):
-            self._refusals.pop(pod.uid, None)
+        if await self._try_pod_write(pod, self.api.create(f"{_pod_api_path(pod)}/eviction", eviction)):
+            self._deletion_refusals.pop(pod.uid, None)
             faultpoint.reach("pod-deleted")
-            await self._mark(pod, mark)
+            await self._set_eviction_condition(pod, mark)
 
-    async def _reaches(self, pod: pods.Pod, request: Awaitable[Any]) -> bool:
+    async def _try_pod_write(self, pod: pods.Pod, request: Awaitable[Any]) -> bool:
         """Await a write to a pod. Return False if the pod is gone or was recreated under the same name, otherwise True."""
         try:
             await request
         except errors.NotFound:
             return False
         except errors.ApiError as error:
-            if error.status in (409, 422) and await self._is_gone(pod):  # the responses to a UID mismatch
+            if error.status in (409, 422) and await self._is_pod_deleted_or_recreated(
+                pod
+            ):  # the responses to a UID mismatch
                 return False
             raise
         return True
 
-    async def _is_gone(self, pod: pods.Pod) -> bool:
-        current = await errors.ignore_not_found(self.api.get(_path(pod)))
+    async def _is_pod_deleted_or_recreated(self, pod: pods.Pod) -> bool:
+        current = await errors.ignore_not_found(self.api.get(_pod_api_path(pod)))
         return current is None or current["metadata"]["uid"] != pod.uid
 
 
-def _without_tracking(item: JsonDict) -> JsonDict | None:
+def _patch_removing_job_finalizer(item: JsonDict) -> JsonDict | None:
     """Return the patch that removes the Job's finalizer from a pod, unless the pod has a result that the Job must count."""
     finalizers = item["metadata"].get("finalizers") or []
     if pods.JOB_TRACKING not in finalizers or item["status"].get("phase") in pods.FINISHED:
@@ -327,18 +342,18 @@ def _without_tracking(item: JsonDict) -> JsonDict | None:
     return {"metadata": {"finalizers": [each for each in finalizers if each != pods.JOB_TRACKING]}}
 
 
-def _forced(mark: Condition, against: str, refusal: str) -> str:
+def _forced_deletion_message(mark: Condition, against: str, refusal: str) -> str:
     """Return the Event message for a pod that was deleted despite a refused eviction, with advice if it was preempted."""
     text = f"the pod is being deleted despite {against} ({refusal})"
-    if mark["reason"] not in FOR_OTHERS or mark["reason"] in CAPPED:
+    if mark["reason"] not in PREEMPTION_REASONS or mark["reason"] in CAPPED_GRACE_REASONS:
         return text
     return f'{text}; the annotation {names.PREEMPTIBLE}: "false" protects a gang within its quota and time limits'
 
 
-def _condition(reason: str, why: str, as_failure: bool) -> Condition:
+def _build_eviction_condition(reason: str, why: str, as_failure: bool) -> Condition:
     kind, now = names.EVICTED if as_failure else names.DISRUPTED, timestamps.timestamp()
     return {"type": kind, "status": "True", "reason": reason, "message": why, "lastTransitionTime": now}
 
 
-def _path(pod: pods.Pod) -> str:
+def _pod_api_path(pod: pods.Pod) -> str:
     return paths.of("v1", "pods", pod.namespace, pod.name)

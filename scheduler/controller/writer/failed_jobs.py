@@ -42,7 +42,7 @@ async def fail(api: fenced_client.FencedClient, job: Job, reason: str, message: 
         has_ended = any(each["type"] in FINAL and each["status"] == "True" for each in conditions)
         return None if has_ended else {"status": _failed(conditions, job.failure, reason, message)}
 
-    await api.amend(job.status_path, job.uid, change)
+    await api.read_and_patch(job.status_path, job.uid, change)
 
 
 def _failed(conditions: list[JsonDict], failure: watched_kinds.Failure, reason: str, message: str) -> JsonDict:

@@ -5,12 +5,12 @@ It limits concurrency, retries transient errors, and refuses writes after the te
 A stamp is an annotation with the term number of the leader that wrote it. A paused leader can't write half a plan when
 it resumes, for these reasons:
 
-1. Every write first calls `leads`, which checks this process's own clock. After a pause, only the writes that had
-   passed this check are still sent, and there are at most `FLIGHT` + `BINDING_FLIGHT`.
+1. Every write first calls `is_leader`, which checks this process's own clock. After a pause, only the writes that had
+   passed this check are still sent, and there are at most `MAX_IN_FLIGHT` + `MAX_BINDINGS_IN_FLIGHT`.
 2. Such a write targets a GangPlacement, a claim or a pod. A claim is allocated only after the API server has confirmed
    that its plan is in a GangPlacement, or that the claim is stamped (for a standalone pod), so the next leader finds
    it. Before deciding anything, that leader stamps every such unallocated claim and every gated pod of a plan
-   (`recovery.recover`). This changes the resourceVersion, so the delayed write, which carries the old version, is
+   (`recovery.recover_unfinished_plans`). This changes the resourceVersion, so the delayed write, which carries the old version, is
    refused. Status updates and deletions of GangPlacements carry a version too. The next leader finds these claims and
    pods in lists, or in an informer store that is proven to be as fresh as a list (`watch.missed`). It decides only on
    data that it has read in this way after stamping.
@@ -38,17 +38,17 @@ from scheduler.core.model import names
 
 TERM = names.TERM
 
-FLIGHT = 32
+MAX_IN_FLIGHT = 32
 """The maximum number of concurrent requests. Each needs a connection, and a TLS handshake costs both ends milliseconds."""
 
-BINDING_FLIGHT = 128
+MAX_BINDINGS_IN_FLIGHT = 128
 """The separate limit for Bindings. With fewer, a gang's last pods queue behind the status updates of its first ones."""
 
-TRIES = 6
+MAX_CONFLICT_ATTEMPTS = 6
 """The maximum number of read-modify-write attempts after conflicts."""
 
-PATIENCE_S = 20.0
-PAUSES = backoffs.Backoff(0.1, 2.0, jitter=0.25)
+RETRY_TIMEOUT_S = 20.0
+RETRY_BACKOFF = backoffs.Backoff(0.1, 2.0, jitter=0.25)
 
 
 class Fenced(Exception):
@@ -60,14 +60,14 @@ class Refused(Exception):
 
 
 class Contended(Refused):
-    """All `TRIES` attempts to write an object hit a conflict. A later attempt may succeed."""
+    """All `MAX_CONFLICT_ATTEMPTS` attempts to write an object hit a conflict. A later attempt may succeed."""
 
 
-class Gone(Refused):
+class DeletedOrRecreated(Refused):
     """An object is being deleted, or another one has its name."""
 
 
-def in_words(error: BaseException) -> str:
+def describe_error(error: BaseException) -> str:
     """Return a user-facing message for a failed request, including timeouts, which have no message of their own."""
     if isinstance(error, errors.NotFound):
         named = error.details if isinstance(error.details, dict) else {}
@@ -78,37 +78,37 @@ def in_words(error: BaseException) -> str:
     return str(error)
 
 
-def refused(error: BaseException) -> bool:
+def is_permanent_refusal(error: BaseException) -> bool:
     """Return whether an error is a permanent refusal by the API server, so that retrying is pointless."""
     return isinstance(error, errors.ApiError) and not error.passing
 
 
-def _changes_spec(error: errors.ApiError) -> bool:
+def _is_immutable_spec_error(error: errors.ApiError) -> bool:
     """Return whether the API server rejected a metadata write because it saw a change of the immutable spec."""
     causes = error.details.get("causes") if isinstance(error.details, dict) else None
     return error.status == 422 and any(cause.get("field") == "spec" for cause in causes or ())
 
 
-def always() -> bool:
+def always_leader() -> bool:
     """Return True: without an election this process always leads."""
     return True
 
 
-Latest = Callable[[int], Awaitable[bool]]
+IsLatestTerm = Callable[[int], Awaitable[bool]]
 """A callback that returns whether the given term is still the latest, so that no later leader exists."""
 
 
-async def unknown(_: int) -> bool:
+async def assume_later_leader_exists(_: int) -> bool:
     """Return False, for "a later leader may exist". This is the default check when there is no Lease to read."""
     return False
 
 
-async def unopposed(_: int) -> bool:
+async def assume_no_later_leader(_: int) -> bool:
     """Return True, for "no later leader exists". This is the check when leader election is off."""
     return True
 
 
-def _stamp(item: Mapping[str, Any]) -> int:
+def _read_term_annotation(item: Mapping[str, Any]) -> int:
     """Return the leadership term with which an object is annotated, or 0 if it has no valid annotation."""
     stamp = (item["metadata"].get("annotations") or {}).get(TERM) or "0"
     return int(stamp) if stamp.isdecimal() else 0
@@ -132,60 +132,64 @@ class FencedClient:
 
     api: client.Client
     term: int
-    leads: Callable[[], bool] = always
-    patience_s: float = PATIENCE_S
-    fenced: Callable[[], None] = lambda: None
-    _gate: asyncio.Semaphore = field(default_factory=lambda: asyncio.Semaphore(FLIGHT))
-    latest: Latest = field(default=unknown, kw_only=True)
-    _binding_gate: asyncio.Semaphore = field(default_factory=lambda: asyncio.Semaphore(BINDING_FLIGHT), init=False)
+    is_leader: Callable[[], bool] = always_leader
+    retry_timeout_s: float = RETRY_TIMEOUT_S
+    on_fenced: Callable[[], None] = lambda: None
+    _request_slots: asyncio.Semaphore = field(default_factory=lambda: asyncio.Semaphore(MAX_IN_FLIGHT))
+    is_latest_term: IsLatestTerm = field(default=assume_later_leader_exists, kw_only=True)
+    _binding_slots: asyncio.Semaphore = field(
+        default_factory=lambda: asyncio.Semaphore(MAX_BINDINGS_IN_FLIGHT), init=False
+    )
 
     async def get(self, path: str, **params: str) -> Any:
-        return await self._ask(lambda: self.api.get(path, **params))
+        return await self._request_with_retries(lambda: self.api.get(path, **params))
 
-    async def get_same(self, path: str, uid: str) -> Any:
+    async def get_for_update(self, path: str, uid: str) -> Any:
         """Read an object for an update.
 
-        Raise `Gone` if it is terminating or has another UID, or `Fenced` if a later leader has annotated it.
+        Raise `DeletedOrRecreated` if it is terminating or has another UID, or `Fenced` if a later leader has annotated it.
         """
         item = await self.get(path)
-        await self.drop_foreign_stamp(item)
-        self.same(path, item, uid)
+        await self.drop_restored_term_annotation(item)
+        self.raise_unless_writable(path, item, uid)
         return item
 
-    async def listed(self, path: str, **params: str) -> list[Any]:
-        items, _ = await self._ask(lambda: self.api.list(path, **params))
+    async def list_objects(self, path: str, **params: str) -> list[Any]:
+        items, _ = await self._request_with_retries(lambda: self.api.list(path, **params))
         return list(items)
 
-    async def projected(self, path: str, project: Callable[[dict[str, Any]], Any]) -> list[Any]:
+    async def list_and_convert(self, path: str, project: Callable[[dict[str, Any]], Any]) -> list[Any]:
         """List the objects at `path`, and return the results of calling `project` on them."""
-        items, _ = await self._ask(lambda: self.api.projected(path, project))
+        items, _ = await self._request_with_retries(lambda: self.api.projected(path, project))
         return list(items)
 
     async def create(self, path: str, item: Mapping[str, Any]) -> Any:
-        return await self._write(lambda: self.api.create(path, item))
+        return await self._write_if_leader(lambda: self.api.create(path, item))
 
-    async def bind(self, pod_path: str, binding: Mapping[str, Any]) -> None:
-        await self._write(lambda: self.api.create(f"{pod_path}/binding", binding), self._binding_gate)
+    async def bind_pod(self, pod_path: str, binding: Mapping[str, Any]) -> None:
+        await self._write_if_leader(lambda: self.api.create(f"{pod_path}/binding", binding), self._binding_slots)
 
-    async def dry_bind(self, pod_path: str, binding: Mapping[str, Any]) -> None:
-        await self._ask(lambda: self.api.create(f"{pod_path}/binding", binding, dryRun="All"))
+    async def dry_run_binding(self, pod_path: str, binding: Mapping[str, Any]) -> None:
+        await self._request_with_retries(lambda: self.api.create(f"{pod_path}/binding", binding, dryRun="All"))
 
-    async def dry_patch(self, path: str, change: Any) -> None:
-        await self._ask(lambda: self.api.patch(path, change, client.MERGE, dryRun="All"))
+    async def dry_run_patch(self, path: str, change: Any) -> None:
+        await self._request_with_retries(lambda: self.api.patch(path, change, client.MERGE, dryRun="All"))
 
     async def replace(self, path: str, item: Mapping[str, Any]) -> Any:
         """Replace an object at its resourceVersion. A retry after a lost response fails with a conflict."""
-        return await self._write(lambda: self.api.replace(path, item))
+        return await self._write_if_leader(lambda: self.api.replace(path, item))
 
     async def patch(self, path: str, change: Any, content: str = client.MERGE) -> Any:
-        return await self._write(lambda: self.api.patch(path, change, content))
+        return await self._write_if_leader(lambda: self.api.patch(path, change, content))
 
-    async def amend(self, path: str, uid: str, change: Callable[[dict[str, Any]], dict[str, Any] | None]) -> bool:
+    async def read_and_patch(
+        self, path: str, uid: str, change: Callable[[dict[str, Any]], dict[str, Any] | None]
+    ) -> bool:
         """Read an object, apply the merge patch that `change` returns for it, and return whether a patch was written.
 
         Nothing is written if the object was deleted or recreated. Raise `Contended` if every attempt hits a conflict.
         """
-        for _ in range(TRIES):
+        for _ in range(MAX_CONFLICT_ATTEMPTS):
             item = await errors.ignore_not_found(self.get(path))
             if item is None or item["metadata"]["uid"] != uid or (patch := change(item)) is None:
                 return False
@@ -200,17 +204,19 @@ class FencedClient:
         try:
             return await self.patch(path, change, content)
         except errors.ApiError as error:
-            if not _changes_spec(error):
+            if not _is_immutable_spec_error(error):
                 raise
             refusal, wanted = error, change["metadata"]
-        for _ in range(TRIES):
+        for _ in range(MAX_CONFLICT_ATTEMPTS):
             metadata = (await self.get(path))["metadata"]
             if metadata["uid"] != wanted["uid"]:
                 raise refusal
             notes = (metadata.get("annotations") or {}) | wanted.get("annotations", {})
             finalizers = list(dict.fromkeys((*metadata.get("finalizers", ()), *wanted.get("finalizers", ()))))
             try:
-                return await self._rewrite(path, metadata | wanted | {"annotations": notes, "finalizers": finalizers})
+                return await self._update_metadata_as_protobuf(
+                    path, metadata | wanted | {"annotations": notes, "finalizers": finalizers}
+                )
             except errors.Conflict:
                 if "resourceVersion" in wanted:  # a patch that names no version has no conflict
                     raise
@@ -221,30 +227,30 @@ class FencedClient:
         try:
             return await self.replace(path, item)
         except errors.ApiError as error:
-            if not _changes_spec(error):
+            if not _is_immutable_spec_error(error):
                 raise
-        return await self._rewrite(path, item["metadata"])
+        return await self._update_metadata_as_protobuf(path, item["metadata"])
 
-    async def _rewrite(self, path: str, metadata: Mapping[str, Any]) -> Any:
+    async def _update_metadata_as_protobuf(self, path: str, metadata: Mapping[str, Any]) -> Any:
         """Update an object's annotations and finalizers in protobuf, conditional on the resourceVersion in `metadata`."""
-        body = await self._ask(lambda: self.api.request("GET", path, content=metadata_fields.CONTENT))
+        body = await self._request_with_retries(lambda: self.api.request("GET", path, content=metadata_fields.CONTENT))
         try:
             fields = metadata["resourceVersion"], metadata.get("annotations") or {}, metadata.get("finalizers") or ()
             body = metadata_fields.changed(body, *fields)
         except ValueError as problem:
             raise Refused(f"{path.rpartition('namespaces/')[2]} cannot be written as JSON, and {problem}") from problem
-        answer = await self._write(lambda: self.api.request("PUT", path, body, metadata_fields.CONTENT))
+        answer = await self._write_if_leader(lambda: self.api.request("PUT", path, body, metadata_fields.CONTENT))
         return object_json.loads(answer)
 
-    async def apply(self, path: str, item: Mapping[str, Any], manager: str) -> Any:
-        return await self._write(lambda: self.api.apply(path, item, manager))
+    async def server_side_apply(self, path: str, item: Mapping[str, Any], manager: str) -> Any:
+        return await self._write_if_leader(lambda: self.api.apply(path, item, manager))
 
     async def delete(
         self, path: str, uid: str | None = None, version: str | None = None, grace_s: int | None = None
     ) -> None:
-        await self._write(lambda: self.api.delete(path, uid=uid, version=version, grace_s=grace_s))
+        await self._write_if_leader(lambda: self.api.delete(path, uid=uid, version=version, grace_s=grace_s))
 
-    async def all(self, jobs: Iterable[Awaitable[None]]) -> None:
+    async def run_concurrently(self, jobs: Iterable[Awaitable[None]]) -> None:
         """Run all jobs concurrently, wait for all of them, and then raise the first error.
 
         Errors that leave the outcome of a write uncertain take precedence over definite refusals.
@@ -252,9 +258,9 @@ class FencedClient:
         results = await asyncio.gather(*jobs, return_exceptions=True)
         errors_of = [result for result in results if isinstance(result, BaseException)]
         if errors_of:
-            raise min(errors_of, key=refused)
+            raise min(errors_of, key=is_permanent_refusal)
 
-    async def is_foreign(self, term: int) -> bool:
+    async def is_term_from_restored_backup(self, term: int) -> bool:
         """Return whether a leadership term number is above this leader's although the Lease shows no later leader.
 
         That happens after a restore.
@@ -262,54 +268,56 @@ class FencedClient:
         if term <= self.term:
             return False
         try:
-            return bool(await self._ask(lambda: self.latest(self.term)))
+            return bool(await self._request_with_retries(lambda: self.is_latest_term(self.term)))
         except errors.FAILED:
             return False
 
-    async def drop_foreign_stamp(self, item: Mapping[str, Any]) -> None:
+    async def drop_restored_term_annotation(self, item: Mapping[str, Any]) -> None:
         """Remove a later leadership term's annotation from the in-memory object if no real leader wrote it.
 
         It would otherwise stop this leader's writes.
         """
-        if await self.is_foreign(_stamp(item)):
+        if await self.is_term_from_restored_backup(_read_term_annotation(item)):
             del item["metadata"]["annotations"][TERM]
 
-    def check(self, item: Mapping[str, Any]) -> None:
+    def raise_if_written_by_later_leader(self, item: Mapping[str, Any]) -> None:
         """Raise `Fenced`, to stop a former leader's write, if the object is annotated with a later leadership term."""
-        self.compare(_stamp(item))
+        self.raise_if_later_term(_read_term_annotation(item))
 
-    def compare(self, term: int) -> None:
+    def raise_if_later_term(self, term: int) -> None:
         """Raise `Fenced`, to stop a former leader's write, if `term` is later than this process's leadership term."""
         if term > self.term:
-            self.fenced()
+            self.on_fenced()
             raise Fenced(f"the leader of term {term} has taken over from that of term {self.term}")
 
-    def same(self, path: str, item: Mapping[str, Any], uid: str) -> None:
-        """Raise `Fenced` if a later leader has annotated the object, or `Gone` if it is terminating or has another UID."""
-        self.check(item)
+    def raise_unless_writable(self, path: str, item: Mapping[str, Any], uid: str) -> None:
+        """Raise `Fenced` if a later leader has annotated the object, or `DeletedOrRecreated` if it is terminating or has another UID."""
+        self.raise_if_written_by_later_leader(item)
         if item["metadata"]["uid"] != uid or "deletionTimestamp" in item["metadata"]:
-            raise Gone(f"{path.rpartition('namespaces/')[2]} has been recreated, or is being deleted")
+            raise DeletedOrRecreated(f"{path.rpartition('namespaces/')[2]} has been recreated, or is being deleted")
 
-    async def _write(self, ask: Callable[[], Awaitable[Any]], gate: asyncio.Semaphore | None = None) -> Any:
+    async def _write_if_leader(self, ask: Callable[[], Awaitable[Any]], gate: asyncio.Semaphore | None = None) -> Any:
         """Send a write with retries, but raise `Fenced` instead of any attempt after this process's term has ended."""
 
         async def once() -> Any:
-            if not self.leads():
-                self.fenced()
+            if not self.is_leader():
+                self.on_fenced()
                 raise Fenced(f"the term {self.term} of this process has ended")
             return await ask()
 
-        return await self._ask(once, gate)
+        return await self._request_with_retries(once, gate)
 
-    async def _ask(self, ask: Callable[[], Awaitable[Any]], gate: asyncio.Semaphore | None = None) -> Any:
-        """Send a request, retrying transient errors with back-off for up to `patience_s`."""
+    async def _request_with_retries(
+        self, ask: Callable[[], Awaitable[Any]], gate: asyncio.Semaphore | None = None
+    ) -> Any:
+        """Send a request, retrying transient errors with back-off for up to `retry_timeout_s`."""
         loop = asyncio.get_running_loop()
-        end, failures = loop.time() + self.patience_s, 0
+        end, failures = loop.time() + self.retry_timeout_s, 0
         while True:
             failures += 1
-            pause_s = PAUSES.pause_s(failures)
+            pause_s = RETRY_BACKOFF.pause_s(failures)
             try:
-                async with gate or self._gate:
+                async with gate or self._request_slots:
                     return await ask()
             except errors.ApiError as error:
                 pause_s = max(error.retry_after_s or 0.0, pause_s)

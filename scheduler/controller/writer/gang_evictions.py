@@ -39,7 +39,7 @@ class GangEvictions:
     evictor: evictors.Evictor
     reports: gang_reports.GangReports
     tasks: background_writes.BackgroundWrites
-    kueue: job_suspender.Kueue | None = None
+    kueue: job_suspender.KueueRequeuer | None = None
 
     def evict_gang(self, facts: EvictionFacts, may_stay: Callable[[], bool] = lambda: False) -> None:
         """Evict all pods of a gang. While no pod could be deleted, this is cancelled as soon as `may_stay` returns True."""
@@ -54,12 +54,20 @@ class GangEvictions:
         jobs = [] if rule.requeues or alone else failed_jobs.of(gang.workload)
         text = eviction_messages.of_gang(replace(facts, stopped=facts.stopped or bool(jobs), lookup=self._workload))
         is_free = rule.requeues and self.cache.admission.may_suspend
-        victims = job_suspender.with_leaders(self.cache, gang.workload, facts.pods) if is_free else facts.pods
+        victims = (
+            job_suspender.victims_with_leader_pods(self.cache, gang.workload, facts.pods) if is_free else facts.pods
+        )
         suspend = self._suspension(gang.workload, victims, facts.reason.value) if rule.requeues else None
 
         async def evict() -> None:
-            await self.evictor.evict(
-                victims, facts.reason.value, evictors.WHOLE, rule.waits_for_budget, is_spared, alone, suspend
+            await self.evictor.evict_pods(
+                victims,
+                facts.reason.value,
+                evictors.WHOLE_GANG_MESSAGE,
+                rule.waits_for_budget,
+                is_spared,
+                alone,
+                suspend,
             )
             # Only now, or the job's controller would delete the pods, with their whole grace period.
             self._fail(jobs, facts.reason.value, text)
@@ -76,10 +84,14 @@ class GangEvictions:
         """
         if disruption_budgets.select_any(self.cache.store["budgets"], victims):
             return None
-        if self.kueue and self.kueue.can_requeue(victims):
-            return functools.partial(job_suspender.suspend_by_kueue, self.kueue, self.cache, reason)
-        job = job_suspender.job_of(self.cache, workload, victims) if self.cache.admission.may_suspend else None
-        return job and functools.partial(job_suspender.suspend, self.evictor.api, self.cache, job, reason)
+        if self.kueue and self.kueue.can_requeue_job(victims):
+            return functools.partial(job_suspender.suspend_job_through_kueue, self.kueue, self.cache, reason)
+        job = (
+            job_suspender.find_suspendable_job(self.cache, workload, victims)
+            if self.cache.admission.may_suspend
+            else None
+        )
+        return job and functools.partial(job_suspender.suspend_job, self.evictor.api, self.cache, job, reason)
 
     def report_notice(self, gang: tracked_gangs.TrackedGang, notice: effects.Notice) -> None:
         """Record the Event that announces an eviction."""
@@ -100,7 +112,9 @@ class GangEvictions:
 
     def _fails_alone(self, workload: observed_gangs.ObservedGang, reason: str) -> bool:
         """Return whether only the pod fails instead of its job, whose failure policy then decides about the rest."""
-        return reason in evictors.FAILING and identities.is_independent(workload, self.cache.gangs.objects)
+        return reason in evictors.NON_REQUEUING_REASONS and identities.is_independent(
+            workload, self.cache.gangs.objects
+        )
 
     def _fail(self, jobs: Sequence[failed_jobs.Job], reason: str, text: str) -> None:
         for job in jobs:
@@ -145,7 +159,7 @@ class GangEvictions:
                 subject = kubernetes_events.Subject
                 about = subject.owner(pod.namespace, pod.owner) if pod.owner.uid else subject.pod(pod)
                 self.reports.recorder.record(about, event, eviction_messages.of_lost_pod(pod))
-            self.tasks.later(f"remove {pod.key}", self.evictor.remove_lost(pod, reason))
+            self.tasks.later(f"remove {pod.key}", self.evictor.force_delete_lost_pod(pod, reason))
 
     def shrink(
         self,
@@ -160,7 +174,7 @@ class GangEvictions:
             EvictionFacts(gang, reason, spare, by=by, lookup=self._workload), lacks_retries
         )
         self.reports.record(gang, kubernetes_events.Reason.GANG_SHRUNK, text)
-        self.tasks.later(f"shrink {gang.key}", self.evictor.evict(spare, reason.value, evictors.SPARE))
+        self.tasks.later(f"shrink {gang.key}", self.evictor.evict_pods(spare, reason.value, evictors.SPARE_POD_MESSAGE))
 
     def resume(self, workload: observed_gangs.ObservedGang) -> None:
         """Resume a gang's interrupted eviction, sparing replacement pods that are still gated.
@@ -176,11 +190,11 @@ class GangEvictions:
             whole = not workload.missing and unfinished <= {pod.uid for pod in left}
             politely = whole and workload.evicted in WAITING_FOR_BUDGETS
             alone = self._fails_alone(workload, workload.evicted)
-            rest = self.evictor.evict(left, workload.evicted, politely=politely, as_failure=alone)
+            rest = self.evictor.evict_pods(left, workload.evicted, politely=politely, as_failure=alone)
             self.tasks.later(f"evict the rest of {workload.identity.key}", rest)
 
     def _evict_alone(self, owner: str, some: Sequence[pods.Pod], reason: effects.Eviction) -> None:
-        eviction = self.evictor.evict(some, reason.value, reason.rule.pod_condition, reason.rule.waits_for_budget)
+        eviction = self.evictor.evict_pods(some, reason.value, reason.rule.pod_condition, reason.rule.waits_for_budget)
         self.tasks.later(f"evict pods of {owner}", eviction)
 
     def _report(self, gang: tracked_gangs.TrackedGang, event: str, status: str, text: str) -> None:

@@ -209,24 +209,24 @@ def start_stamps(expected: start_times.StartForecast, offset_s: float) -> dict[s
 
 def offer(offered: eviction_offers.EvictionOffer) -> JsonDict:
     """Build `status.offer`: where the gang could start, which gangs would be preempted or moved, and where to."""
-    moves = {holding.running.gang.name: holding.placement for holding in offered.moves}
-    gone: list[JsonDict] = []
-    for turn, holding in enumerate(offered.evicted_gangs[:VICTIMS]):
+    moves = {move.running.gang.name: move.placement for move in offered.moves}
+    victims: list[JsonDict] = []
+    for turn, move in enumerate(offered.evicted_gangs[:VICTIMS]):
         victim: JsonDict = {
-            "gang": holding.gang.name,
-            "priority": holding.gang.priority,
-            "domain": holding.placement.domain,
+            "gang": move.gang.name,
+            "priority": move.gang.priority,
+            "domain": move.placement.domain,
         }
-        if holding.gang.name in moves:
-            victim["movesTo"] = moves[holding.gang.name].domain
+        if move.gang.name in moves:
+            victim["movesTo"] = moves[move.gang.name].domain
         if offered.keeps and offered.keeps[turn]:
             victim["keepsPods"] = offered.keeps[turn]
-        gone.append(victim)
+        victims.append(victim)
     return {
         "way": offered.strategy,
         "level": offered.placement.level,
         "domain": offered.placement.domain,
-        "gangs": gone,
+        "gangs": victims,
     }
 
 
@@ -285,11 +285,11 @@ def read_deadline_percents(items: Iterable[Mapping[str, Any]]) -> dict[str, int]
 
 def read_holds(items: Iterable[Mapping[str, Any]]) -> dict[str, float]:
     """Return the Unix times at which gangs were held, by key."""
-    held = {}
+    hold_times = {}
     for item in items:
         with contextlib.suppress(KeyError, ValueError):
-            held["{namespace}/{name}".format_map(item["metadata"])] = timestamps.seconds(item["spec"]["heldAt"])
-    return held
+            hold_times["{namespace}/{name}".format_map(item["metadata"])] = timestamps.seconds(item["spec"]["heldAt"])
+    return hold_times
 
 
 def read_lost_nodes(items: Iterable[Mapping[str, Any]]) -> dict[str, tuple[str, list[str], list[str]]]:

@@ -421,7 +421,7 @@ class GangReports:
         if gang.lone:
             return
         records, phase = self.writer.records, gang_placement.Phase
-        with contextlib.suppress(*plan_writer.FAILED):
+        with contextlib.suppress(*plan_writer.WRITE_ERRORS):
             if grows:
                 await records.remark(gang.workload.identity, phase.RUNNING, status_reasons.DEVICES_IN_USE, text)
             else:
@@ -485,7 +485,7 @@ class GangReports:
         A `routine` Event goes to the owners and one pod only, because each Event costs the API server nearly as much as
         a binding. Nothing is recorded after leadership is lost.
         """
-        if not self.writer.leads():
+        if not self.writer.is_leader():
             return
         if reason in (kubernetes_events.Reason.GANG_WAITING, kubernetes_events.Reason.ROOM_OFFERED):
             gang.status.wait_event_pods = frozenset(gang.uids)

@@ -21,23 +21,23 @@ from scheduler.inputs.cluster import caches, suspended_owners
 from scheduler.inputs.objects import job_suspensions, pods
 from scheduler.inputs.workloads import gang_specs, identities, observed_gangs, operators
 
-CONTROLLER_S = 10.0
+CONTROLLER_TIMEOUT_S = 10.0
 """How long the controller gets to act on a suspension. Muster then deletes the remaining pods itself, and resumes."""
 
-LOOK_S = 0.2
+POLL_S = 0.2
 
 log = structlog.get_logger()
 
 
-class Kueue(Protocol):
+class KueueRequeuer(Protocol):
     """The part of the admission check that has Kueue suspend a job. `Requeues` documents the members."""
 
-    def can_requeue(self, victims: Sequence[pods.Pod]) -> bool: ...
+    def can_requeue_job(self, victims: Sequence[pods.Pod]) -> bool: ...
 
-    def requeue(self, victims: Sequence[pods.Pod], reason: str) -> bool: ...
+    def try_requeue_job(self, victims: Sequence[pods.Pod], reason: str) -> bool: ...
 
 
-def with_leaders(
+def victims_with_leader_pods(
     cache: caches.ClusterCache, workload: observed_gangs.ObservedGang, victims: Sequence[pods.Pod]
 ) -> list[pods.Pod]:
     """Add to the victims of a JobSet's later stage its other pods without devices, which may fail without their workers."""
@@ -48,7 +48,7 @@ def with_leaders(
     return list({pod.uid: pod for pod in (*victims, *leaders)}.values())
 
 
-def job_of(
+def find_suspendable_job(
     cache: caches.ClusterCache, workload: observed_gangs.ObservedGang, victims: Sequence[pods.Pod]
 ) -> Job | None:
     """Return the job whose suspension would evict the `victims` and no other running pod, or None.
@@ -60,7 +60,7 @@ def job_of(
     if not (kind and kind.suspends and any(pod.tracked for pod in victims)):
         return None
     item = cache.store[kind.store].get((identity.namespace, identity.owner))
-    if item is None or item["metadata"]["uid"] != workload.owner.uid or _is_suspended_by_others(cache, item):
+    if item is None or item["metadata"]["uid"] != workload.owner.uid or _is_suspension_managed_by_others(cache, item):
         return None
     leaving = {pod.uid for pod in victims}
     running = (pod for pod in cache.gangs.members(identity.key) if pod.node and not (pod.gone or pod.deleting))
@@ -69,59 +69,59 @@ def job_of(
     return annotated_jobs.of(item, kind)
 
 
-def _is_suspended_by_others(cache: caches.ClusterCache, item: JsonObject) -> bool:
+def _is_suspension_managed_by_others(cache: caches.ClusterCache, item: JsonObject) -> bool:
     """Return whether Kueue, or an operator that has created a job, decides on its ``spec.suspend``."""
     is_queued = suspended_owners.QUEUE_NAME in gang_specs.labels(item) or bool(suspended_owners.workloads(cache, item))
     return is_queued or pods.controller(item["metadata"]).kind not in ("", "CronJob")
 
 
-async def suspend(
+async def suspend_job(
     api: fenced_client.FencedClient, cache: caches.ClusterCache, job: Job, reason: str, victims: Sequence[pods.Pod]
 ) -> list[pods.Pod]:
     """Suspend a job, wait for its controller, and return the `victims` that the controller has not deleted."""
     try:
-        if await api.amend(job.path, job.uid, functools.partial(job_suspensions.suspension, reason)):
+        if await api.read_and_patch(job.path, job.uid, functools.partial(job_suspensions.suspension, reason)):
             faultpoint.reach("job-suspended")
     except (*errors.FAILED, fenced_client.Contended) as error:
         log.warning("job not suspended; its pods are evicted one by one", job=job.path, problem=str(error))
         return list(victims)
-    return await _await_controller(cache, victims)
+    return await _await_pod_deletion(cache, victims)
 
 
-async def suspend_by_kueue(
-    kueue: Kueue, cache: caches.ClusterCache, reason: str, victims: Sequence[pods.Pod]
+async def suspend_job_through_kueue(
+    kueue: KueueRequeuer, cache: caches.ClusterCache, reason: str, victims: Sequence[pods.Pod]
 ) -> list[pods.Pod]:
     """Have Kueue suspend a job, wait for its controller, and return the `victims` that the controller has not deleted."""
-    return await _await_controller(cache, victims) if kueue.requeue(victims, reason) else list(victims)
+    return await _await_pod_deletion(cache, victims) if kueue.try_requeue_job(victims, reason) else list(victims)
 
 
-async def _await_controller(cache: caches.ClusterCache, victims: Sequence[pods.Pod]) -> list[pods.Pod]:
+async def _await_pod_deletion(cache: caches.ClusterCache, victims: Sequence[pods.Pod]) -> list[pods.Pod]:
     """Wait up to `CONTROLLER_TIMEOUT_S` for the job's controller to delete the `victims`, and return the rest."""
-    left, end = list(victims), time.monotonic() + CONTROLLER_S
-    while (left := [pod for pod in left if _runs(cache.pod_of(pod.uid))]) and time.monotonic() < end:
-        await asyncio.sleep(LOOK_S)
+    left, end = list(victims), time.monotonic() + CONTROLLER_TIMEOUT_S
+    while (left := [pod for pod in left if _is_pod_active(cache.pod_of(pod.uid))]) and time.monotonic() < end:
+        await asyncio.sleep(POLL_S)
     return left
 
 
-def _runs(pod: pods.Pod | None) -> bool:
+def _is_pod_active(pod: pods.Pod | None) -> bool:
     return pod is not None and not (pod.deleting or pod.finished)
 
 
-async def resume_all(api: fenced_client.FencedClient, cache: caches.ClusterCache) -> None:
+async def keep_resuming_suspended_jobs(api: fenced_client.FencedClient, cache: caches.ClusterCache) -> None:
     """Resume every job that this or an earlier leader has suspended, until cancelled."""
-    await annotated_jobs.follow(cache, job_suspensions.is_annotated, functools.partial(_resume, api))
+    await annotated_jobs.follow(cache, job_suspensions.is_annotated, functools.partial(_resume_job, api))
 
 
-async def _resume(api: fenced_client.FencedClient, job: Job, mirrored: annotated_jobs.Mirrored) -> None:
+async def _resume_job(api: fenced_client.FencedClient, job: Job, read_stored_job: annotated_jobs.ReadCachedJob) -> None:
     """Resume a job once its suspension has taken effect, and return when the informer store shows it as resumed."""
-    end = time.monotonic() + CONTROLLER_S
-    while item := mirrored():
-        pause_s = LOOK_S
+    end = time.monotonic() + CONTROLLER_TIMEOUT_S
+    while item := read_stored_job():
+        pause_s = POLL_S
         if job_suspensions.has_taken_effect(item) or time.monotonic() >= end:
             try:
-                if await api.amend(job.path, job.uid, job_suspensions.resumption):
+                if await api.read_and_patch(job.path, job.uid, job_suspensions.resumption):
                     faultpoint.reach("job-resumed")
             except (*errors.FAILED, fenced_client.Contended) as error:
-                log.error("job not resumed yet", job=job.path, problem=fenced_client.in_words(error))
+                log.error("job not resumed yet", job=job.path, problem=fenced_client.describe_error(error))
                 pause_s = background_writes.AGAIN_S
         await asyncio.sleep(pause_s)

@@ -83,7 +83,7 @@ class Lease:
                 log.warning("lease not read", lease=f"{self.namespace}/{self.name}", problem=str(error))
             await self.sleep(self.retry_s)
 
-    def held(self) -> bool:
+    def is_held(self) -> bool:
         """Return whether this process still holds the Lease by its local clock, which keeps running while it is paused."""
         return self.clock() < self.until
 
@@ -138,13 +138,13 @@ class Lease:
         if self.holder != self.identity:
             return
         try:
-            await self.api.replace(self._path(), self._body(self.term, held=False))
+            await self.api.replace(self._path(), self._body(self.term, is_leader=False))
         except errors.Conflict:
             item = await self.api.get(self._path())
             spec = item.get("spec") or {}
             if (spec.get("holderIdentity"), spec.get("leaseTransitions")) == (self.identity, self.term):
                 self._version = item["metadata"]["resourceVersion"]
-                await self.api.replace(self._path(), self._body(self.term, held=False))
+                await self.api.replace(self._path(), self._body(self.term, is_leader=False))
         self.holder = ""
 
     async def _try(self, again: bool = False) -> bool:
@@ -193,18 +193,18 @@ class Lease:
         self.uid = item["metadata"].get("uid", "")
         return True
 
-    def _body(self, term: int, held: bool = True) -> dict[str, Any]:
+    def _body(self, term: int, is_leader: bool = True) -> dict[str, Any]:
         now = timestamps.micro_timestamp()
         metadata: dict[str, Any] = {"name": self.name, "namespace": self.namespace}
         if self._version:
             metadata["resourceVersion"] = self._version
         spec: dict[str, Any] = {
-            "holderIdentity": self.identity if held else "",
+            "holderIdentity": self.identity if is_leader else "",
             "leaseDurationSeconds": self.lease_s,
             "renewTime": now,
             "leaseTransitions": term,
         }
-        if held:
+        if is_leader:
             spec["acquireTime"] = now
         return {"apiVersion": "coordination.k8s.io/v1", "kind": "Lease", "metadata": metadata, "spec": spec}
 

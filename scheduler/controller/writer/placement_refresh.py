@@ -70,7 +70,7 @@ class PlacementRefresh:
     def _refresh(self, key: str) -> None:
         del self._timers[key]
         gang, records = self.tracked.get(key), self.writer.records
-        if gang is None or not gang.status.recorded or not self.writer.leads():
+        if gang is None or not gang.status.recorded or not self.writer.is_leader():
             self._events.pop(key, None)
             return
         shown = records.shown.get(key)

@@ -168,7 +168,7 @@ class PlacementWriter:
         """Discard the fingerprint of the previous leader's status, because this leader is about to overwrite it."""
         self._statuses.pop(key, None)
 
-    def forget_gone(self, gangs: Container[str]) -> None:
+    def forget_other_gangs(self, gangs: Container[str]) -> None:
         """Drop what is cached about the GangPlacements of all gangs that are not in `gangs`."""
         self._waiting = {key: record for key, record in self._waiting.items() if key in gangs}
         self._statuses = {key: status for key, status in self._statuses.items() if key in gangs}
@@ -225,7 +225,7 @@ class PlacementWriter:
         self.behind.discard(gang.identity.key)
         async with self._turn(gang.identity, parts=STATE + FORECAST):
             self.shown.pop(gang.identity.key, None)
-            for _ in range(fenced_client.TRIES):
+            for _ in range(fenced_client.MAX_CONFLICT_ATTEMPTS):
                 record = self._take_waiting(gang.identity) or await self.read(gang.identity)
                 if record is None:
                     return
@@ -249,8 +249,8 @@ class PlacementWriter:
         except errors.NotFound:
             return None
         term = gang_placement.term(record)
-        if not await self.api.is_foreign(term):
-            self.api.compare(term)
+        if not await self.api.is_term_from_restored_backup(term):
+            self.api.raise_if_later_term(term)
         return record
 
     async def remark(
@@ -295,7 +295,7 @@ class PlacementWriter:
     async def clear(self, identity: observed_gangs.Identity, why: str) -> None:
         """Remove the plan from a GangPlacement, and set its status to RolledBack with the message `why`."""
         async with self._turn(identity):
-            for _ in range(fenced_client.TRIES):
+            for _ in range(fenced_client.MAX_CONFLICT_ATTEMPTS):
                 record = await self.read(identity)
                 if record is None:
                     return
@@ -324,7 +324,7 @@ class PlacementWriter:
     async def _update_status(
         self, item: JsonDict, phase: gang_placement.Phase, reason: str, text: str, offered: JsonDict | None = None
     ) -> JsonDict:
-        for _ in range(fenced_client.TRIES):
+        for _ in range(fenced_client.MAX_CONFLICT_ATTEMPTS):
             try:
                 return await self._patch_status(item, gang_placement.status(item, phase, reason, text, offered))
             except errors.NotFound:
@@ -380,7 +380,7 @@ class PlacementWriter:
     async def _put(self, body: JsonDict, known: JsonDict | None) -> JsonDict:
         """Create or replace a GangPlacement. The first attempt skips the read, and uses the cached version if one is given."""
         identity = _identity(body)
-        for turn in range(fenced_client.TRIES):
+        for turn in range(fenced_client.MAX_CONFLICT_ATTEMPTS):
             record = await self.read(identity) if turn else known
             if record is None:
                 with contextlib.suppress(errors.AlreadyExists, errors.Conflict):

@@ -47,13 +47,13 @@ class StartFailed(Exception):
         Whether the API server refused to ungate every pod, possibly permanently.
     """
 
-    def __init__(self, detail: str, stands: plans.Plan | None = None, ungate_refused: bool = False) -> None:
+    def __init__(self, detail: str, plan_in_effect: plans.Plan | None = None, ungate_refused: bool = False) -> None:
         super().__init__(detail)
-        self.stands = stands
+        self.plan_in_effect = plan_in_effect
         self.ungate_refused = ungate_refused
 
 
-FAILED = (*errors.FAILED, fenced_client.Refused, StartFailed, LookupError)
+WRITE_ERRORS = (*errors.FAILED, fenced_client.Refused, StartFailed, LookupError)
 """The errors of a failed plan write. `fenced_client.Fenced` is excluded, because a former leader must not roll back."""
 
 
@@ -84,11 +84,11 @@ class PlanWriter:
     api: client.Client
     term: int
     device_class: Callable[[str], JsonDict | None]
-    leads: Callable[[], bool] = fenced_client.always
+    is_leader: Callable[[], bool] = fenced_client.always_leader
     seen: pod_writer.Seen = pod_writer.nothing
     observer: leader_listeners.Observer = field(default_factory=leader_listeners.Observer)
     conditions: allocation_status.Conditions = allocation_status.unconditional
-    latest: fenced_client.Latest = field(default=fenced_client.unknown, kw_only=True)
+    is_latest_term: fenced_client.IsLatestTerm = field(default=fenced_client.assume_later_leader_exists, kw_only=True)
     uuids: claim_writer.Uuids = field(default=claim_writer.no_uuids, kw_only=True)
     obstacle: Callable[[plans.Plan], str] = field(default=lambda _: "", kw_only=True)
     caught_up: Callable[[], Awaitable[mirror.Mirror]] | None = field(default=None, kw_only=True)
@@ -105,7 +105,7 @@ class PlanWriter:
 
     def __post_init__(self) -> None:
         self.fenced = fenced_client.FencedClient(
-            self.api, self.term, self.leads, fenced=self.observer.fenced, latest=self.latest
+            self.api, self.term, self.is_leader, on_fenced=self.observer.fenced, is_latest_term=self.is_latest_term
         )
         self.claims = claim_writer.ClaimWriter(self.fenced, self.device_class, self.conditions, self.uuids)
         self.pods = pod_writer.PodWriter(self.fenced, self.seen)
@@ -114,7 +114,7 @@ class PlanWriter:
             self.fenced, self.observer.trace, queued_s=self.queued_s, lasts_s=self.lasts_s, counts=self.counts
         )
 
-    async def start(
+    async def start_gang(
         self,
         gang: observed_gangs.ObservedGang,
         new: plans.Plan,
@@ -136,28 +136,30 @@ class PlanWriter:
             with self.observer.stage(new.identity.key, "record"):
                 item = await self.records.write(gang, new)
             with self.observer.stage(new.identity.key, "claims"):
-                item = await self._allocating(item, new, fresh)
+                item = await self._allocate_claims_and_set_phase(item, new, fresh)
             if obstacle := self.obstacle(new):
                 raise StartFailed(obstacle)
-            self.binder.check(fresh)
+            self.binder.raise_unless_pods_fit(fresh)
         except fenced_client.Fenced as error:
-            raise StartFailed(fenced_client.in_words(error), new) from error
-        except FAILED as error:
-            why = fenced_client.in_words(error)
-            await self._roll_back(gang, new, before, fresh, why)
+            raise StartFailed(fenced_client.describe_error(error), new) from error
+        except WRITE_ERRORS as error:
+            why = fenced_client.describe_error(error)
+            await self._revert_to_previous_plan(gang, new, before, fresh, why)
             raise StartFailed(why, before) from error
-        await self._ungate_all(new, fresh, functools.partial(self._roll_back, gang, new, before, fresh), before)
+        await self._ungate_or_bind_pods(
+            new, fresh, functools.partial(self._revert_to_previous_plan, gang, new, before, fresh), before
+        )
         if defer is not None and self.records.burst.starts > 1:
             defer(item)
         else:
-            await self.report_running(item)
+            await self.set_phase_running(item)
 
-    async def dry_run(self, gang: observed_gangs.Identity, planned: Iterable[plans.PlannedPod]) -> None:
+    async def dry_run_start(self, gang: observed_gangs.Identity, planned: Iterable[plans.PlannedPod]) -> None:
         """Raise `dry_runs.Denied` if the API server would let only some of the pods start."""
         found = ((pod, each) for each in planned if (pod := self.seen((gang.namespace, each.name))) is not None)
         await dry_runs.check(self.fenced, gang.name, found, self.binds_labels)
 
-    async def start_lone(self, new: plans.Plan, claim: Claim | None) -> None:
+    async def start_standalone_pod(self, new: plans.Plan, claim: Claim | None) -> None:
         """Allocate a standalone pod's claim, if it has one, and ungate the pod. No GangPlacement is written.
 
         `claim` is the informer store's copy of the claim.
@@ -172,16 +174,16 @@ class PlanWriter:
             if claim is not None:
                 with self.observer.stage(new.identity.key, "claims"):
                     await self.claims.allocate_lone(space, pod, claim)
-            self.binder.check(new.pods)
+            self.binder.raise_unless_pods_fit(new.pods)
         except fenced_client.Fenced as error:
-            raise StartFailed(fenced_client.in_words(error), new) from error
-        except FAILED as error:
-            why = fenced_client.in_words(error)
-            await self._take_back_lone(new, why)
+            raise StartFailed(fenced_client.describe_error(error), new) from error
+        except WRITE_ERRORS as error:
+            why = fenced_client.describe_error(error)
+            await self._roll_back_standalone_pod(new, why)
             raise StartFailed(why) from error
-        await self._ungate_all(new, new.pods, functools.partial(self._take_back_lone, new))
+        await self._ungate_or_bind_pods(new, new.pods, functools.partial(self._roll_back_standalone_pod, new))
 
-    async def resume(self, whole: plans.Plan, pending: Iterable[plans.PlannedPod]) -> None:
+    async def finish_partial_plan(self, whole: plans.Plan, pending: Iterable[plans.PlannedPod]) -> None:
         """Finish a partly written plan by allocating the claims of its `pending` pods and ungating them.
 
         Raises
@@ -192,37 +194,37 @@ class PlanWriter:
         """
         pending = list(pending)
         try:
-            self.binder.check(pending)
+            self.binder.raise_unless_pods_fit(pending)
         except pod_binder.Unbindable as error:
-            raise StartFailed(str(error), await self._resume_without(whole, pending, error)) from error
+            raise StartFailed(str(error), await self._finish_without_unbindable_pods(whole, pending, error)) from error
         try:
             await self.claims.allocate_all(whole, pending)
         except fenced_client.Fenced as error:
-            raise StartFailed(fenced_client.in_words(error), whole) from error
-        except FAILED as error:
-            why = fenced_client.in_words(error)
+            raise StartFailed(fenced_client.describe_error(error), whole) from error
+        except WRITE_ERRORS as error:
+            why = fenced_client.describe_error(error)
             if not await self.pods.any_ungated(whole):
-                await self.undo(whole, whole.pods, why)
+                await self.roll_back_plan(whole, whole.pods, why)
                 raise StartFailed(why) from error
             log.warning("a gang with running pods is incomplete", gang=whole.identity.key, problem=why)
-        await self._ungate_all(whole, pending, functools.partial(self.undo, whole, whole.pods))
+        await self._ungate_or_bind_pods(whole, pending, functools.partial(self.roll_back_plan, whole, whole.pods))
         item = await self.records.read(whole.identity)
         if item is not None:
-            await self.report_running(item)
+            await self.set_phase_running(item)
 
-    async def _resume_without(
+    async def _finish_without_unbindable_pods(
         self, whole: plans.Plan, pending: list[plans.PlannedPod], unfit: pod_binder.Unbindable
     ) -> plans.Plan | None:
         """Roll a plan back or, if a pod has started, finish it without the `unfit` pods. Return what is left of it."""
         if not await self.pods.any_ungated(whole):
-            await self.undo(whole, whole.pods, str(unfit))
+            await self.roll_back_plan(whole, whole.pods, str(unfit))
             return None
-        with _rolling_back(whole, str(unfit)):
+        with _wrap_rollback_errors(whole, str(unfit)):
             await self.claims.take_back(whole.identity.namespace, (pod for pod in pending if pod.uid in unfit.uids))
-        await self.resume(whole, (pod for pod in pending if pod.uid not in unfit.uids))
+        await self.finish_partial_plan(whole, (pod for pod in pending if pod.uid not in unfit.uids))
         return replace(whole, pods=tuple(pod for pod in whole.pods if pod.uid not in unfit.uids))
 
-    async def undo(self, whole: plans.Plan, planned: Iterable[plans.PlannedPod], why: str) -> None:
+    async def roll_back_plan(self, whole: plans.Plan, planned: Iterable[plans.PlannedPod], why: str) -> None:
         """Deallocate the unused claims of the `planned` pods, then remove the plan from its GangPlacement.
 
         Raises
@@ -230,15 +232,15 @@ class PlanWriter:
         StartFailed
             The rollback failed, so the plan still applies.
         """
-        with _rolling_back(whole, why):
+        with _wrap_rollback_errors(whole, why):
             await self.claims.take_back(whole.identity.namespace, planned)
             await self.records.clear(whole.identity, why)
 
-    async def _take_back_lone(self, new: plans.Plan, why: str) -> None:
-        with _rolling_back(new, why), self.observer.stage(new.identity.key, "rollback"):
+    async def _roll_back_standalone_pod(self, new: plans.Plan, why: str) -> None:
+        with _wrap_rollback_errors(new, why), self.observer.stage(new.identity.key, "rollback"):
             await self.claims.take_back(new.identity.namespace, new.pods)
 
-    async def _roll_back(
+    async def _revert_to_previous_plan(
         self,
         gang: observed_gangs.ObservedGang,
         new: plans.Plan,
@@ -249,14 +251,16 @@ class PlanWriter:
         """Deallocate the `fresh` pods' claims and revert the GangPlacement to `before`, so that no later leader resumes `new`."""
         with self.observer.stage(new.identity.key, "rollback"):
             if before is None:
-                await self.undo(new, fresh, why)
+                await self.roll_back_plan(new, fresh, why)
                 return
-            with _rolling_back(new, why):
+            with _wrap_rollback_errors(new, why):
                 await self.claims.take_back(new.identity.namespace, fresh)
                 record = await self.records.write(gang, before)
                 await self.records.update_status(record, gang_placement.Phase.RUNNING, "", why)
 
-    async def _allocating(self, item: JsonDict, new: plans.Plan, fresh: Iterable[plans.PlannedPod]) -> JsonDict:
+    async def _allocate_claims_and_set_phase(
+        self, item: JsonDict, new: plans.Plan, fresh: Iterable[plans.PlannedPod]
+    ) -> JsonDict:
         """Allocate the claims and concurrently set the phase to Allocating. Wait for both, even if one fails."""
         if not any(pod.claims for pod in new.pods):
             return item  # there is nothing to allocate, and the status that follows the ungating is moments away
@@ -271,7 +275,7 @@ class PlanWriter:
                 raise result
         return updated  # type: ignore[return-value]
 
-    async def _ungate_all(
+    async def _ungate_or_bind_pods(
         self,
         whole: plans.Plan,
         planned: Iterable[plans.PlannedPod],
@@ -280,36 +284,40 @@ class PlanWriter:
     ) -> None:
         """Ungate or bind the `planned` pods. If all are denied, call `undo`, so that the devices do not stay blocked."""
         planned = list(planned)
-        gated = [pod for pod in planned if not self.binder.is_own(pod)]
+        gated = [pod for pod in planned if not self.binder.is_bound_by_muster(pod)]
         binds = len(gated) < len(planned)
         try:
             with self.observer.stage(whole.identity.key, "release"):
                 if binds:
-                    await self.binder.bind_all(whole, planned)
+                    await self.binder.bind_pods(whole, planned)
                 await self.pods.ungate_all(whole, gated)
-        except (*FAILED, fenced_client.Fenced) as error:
-            why = f"not all pods were {'bound' if binds else 'ungated'}: {fenced_client.in_words(error)}"
-            if not fenced_client.refused(error) or await self.pods.any_ungated(whole):
+        except (*WRITE_ERRORS, fenced_client.Fenced) as error:
+            why = f"not all pods were {'bound' if binds else 'ungated'}: {fenced_client.describe_error(error)}"
+            if not fenced_client.is_permanent_refusal(error) or await self.pods.any_ungated(whole):
                 raise StartFailed(why, whole) from error
             await undo(why)
             raise StartFailed(why, before, ungate_refused=True) from error
 
-    async def report_running(self, item: JsonDict) -> None:
+    async def set_phase_running(self, item: JsonDict) -> None:
         """Set a GangPlacement's phase to Running. A failure is only noted for a later retry, since the gang runs anyway."""
         key, running = f"{item['metadata']['namespace']}/{item['metadata']['name']}", gang_placement.Phase.RUNNING
         try:
             with self.observer.stage(key, "status"):
                 item = await self.records.update_status(item, running, "", "")
-        except (*FAILED, fenced_client.Fenced) as error:
-            log.warning("status not written", placement=item["metadata"]["name"], problem=fenced_client.in_words(error))
+        except (*WRITE_ERRORS, fenced_client.Fenced) as error:
+            log.warning(
+                "status not written", placement=item["metadata"]["name"], problem=fenced_client.describe_error(error)
+            )
         if (item.get("status") or {}).get("phase") != running.value:
             self.records.mark_behind(key)
 
 
 @contextlib.contextmanager
-def _rolling_back(plan: plans.Plan, why: str) -> Iterator[None]:
+def _wrap_rollback_errors(plan: plans.Plan, why: str) -> Iterator[None]:
     """Turn an error during a rollback into a `StartFailed` that reports `plan` as still applying."""
     try:
         yield
-    except (*FAILED, fenced_client.Fenced) as error:
-        raise StartFailed(f"{why}; and it could not be rolled back: {fenced_client.in_words(error)}", plan) from error
+    except (*WRITE_ERRORS, fenced_client.Fenced) as error:
+        raise StartFailed(
+            f"{why}; and it could not be rolled back: {fenced_client.describe_error(error)}", plan
+        ) from error

@@ -33,11 +33,11 @@ from scheduler.inputs.workloads.plans import PlannedPod
 
 POLL_S = 0.5
 
-LABELS_SINCE = (1, 35)
+BINDING_LABELS_MIN_VERSION = (1, 35)
 """From this version of Kubernetes on, the API server copies a Binding's labels to the pod, as it does annotations."""
 
 
-class Target(NamedTuple):
+class BindTarget(NamedTuple):
     """An unbound pod, and its entry in the plan, which names its node."""
 
     pod: pods.Pod
@@ -62,11 +62,13 @@ class PodBinder:
     cache: caches.ClusterCache
     binds_labels: bool = True
 
-    def is_own(self, planned: PlannedPod) -> bool:
+    def is_bound_by_muster(self, planned: PlannedPod) -> bool:
         """Return whether Muster binds a planned pod itself, instead of ungating it for kube-scheduler."""
         return (pod := self.cache.pod_of(planned.uid)) is not None and pod.binds_directly
 
-    async def prepare(self, planned: Sequence[PlannedPod], report: Callable[[str], Awaitable[None]]) -> None:
+    async def wait_until_bindable(
+        self, planned: Sequence[PlannedPod], report: Callable[[str], Awaitable[None]]
+    ) -> None:
         """Have the pods' volumes provisioned, and wait for them and for terminating pods. A long wait is reported.
 
         Another scheduler does not see a Binding that is in progress, so its pending pods go first on a node that
@@ -76,31 +78,33 @@ class PodBinder:
         ------
         Unbindable, ApiError, Refused
         """
-        nominated: list[Target] = []
+        nominated: list[BindTarget] = []
         try:
-            await self._prepare(planned, report, nominated)
+            await self._provision_and_wait(planned, report, nominated)
         except (*errors.FAILED, fenced_client.Refused):
-            await self.api.all(self._nominate(pod, None) for pod, _ in nominated)
+            await self.api.run_concurrently(self._set_nominated_node(pod, None) for pod, _ in nominated)
             raise
 
-    async def _prepare(
-        self, planned: Sequence[PlannedPod], report: Callable[[str], Awaitable[None]], nominated: list[Target]
+    async def _provision_and_wait(
+        self, planned: Sequence[PlannedPod], report: Callable[[str], Awaitable[None]], nominated: list[BindTarget]
     ) -> None:
         """Do the work of `wait_until_bindable`. Pods whose ``nominatedNodeName`` is set are appended to `nominated`."""
         loop = asyncio.get_running_loop()
         began, selected, yields_until = loop.time(), set[str](), math.inf
-        while targets := self._targets(planned):
-            self._check_complete(planned)
-            waited_s, misfits = loop.time() - began, self._misfits(targets)
+        while targets := self._pods_to_bind(planned):
+            self._raise_if_pod_deleted(planned)
+            waited_s, misfits = loop.time() - began, self._refresh_and_find_unfit_pods(targets)
             overdue = waited_s >= bindings.PROVISION_S
-            if lasting := {pod: misfit for pod, misfit in misfits.items() if overdue or not _passes(misfit)}:
+            if lasting := {
+                pod: misfit for pod, misfit in misfits.items() if overdue or not _will_fit_after_terminations(misfit)
+            }:
                 raise Unbindable(lasting)
             waits = [
                 (pod, Cause.from_facts("TerminationAwaited", count=len(each.terminating)))
                 for pod, each in misfits.items()
             ]
-            unbound = {name: target for target in targets for name in self._unbound_claims(target.pod)}
-            if unbound and not self._binds_early(targets, unbound):
+            unbound = {name: target for target in targets for name in self._unbound_volume_claims(target.pod)}
+            if unbound and not self._must_bind_before_provisioning(targets, unbound):
                 waits += [
                     (place, Cause.from_facts("VolumeAwaited", claim=name)) for name, (_, place) in unbound.items()
                 ]
@@ -114,17 +118,20 @@ class PodBinder:
                 return
             if unbound and not nominated:
                 nominated += targets
-                await self.api.all(self._nominate(pod, place.node) for pod, place in targets)
-            await self.api.all(self._provision(name, each, name in selected, overdue) for name, each in unbound.items())
+                await self.api.run_concurrently(self._set_nominated_node(pod, place.node) for pod, place in targets)
+            await self.api.run_concurrently(
+                self._request_volume_provisioning(name, each, name in selected, overdue)
+                for name, each in unbound.items()
+            )
             selected.update(unbound)
             if waited_s >= patience.REPORT_S:
                 place, cause = waits[0]
                 await report(binding_messages.awaited(place.name, place.node, cause))
             await asyncio.sleep(POLL_S)
 
-    async def give_way(self, planned: Sequence[PlannedPod]) -> None:
+    async def yield_to_other_schedulers(self, planned: Sequence[PlannedPod]) -> None:
         """Give pending pods of other schedulers their turn on the planned nodes. Raise `Unbindable` if they fill one."""
-        loop, nodes = asyncio.get_running_loop(), {place.uid: place.node for _, place in self._targets(planned)}
+        loop, nodes = asyncio.get_running_loop(), {place.uid: place.node for _, place in self._pods_to_bind(planned)}
         until = loop.time() + patience.BACKOFF_S
         if not (nodes and NodeFilters(self.cache, nodes).contested_node(time.time())):
             return
@@ -132,30 +139,32 @@ class PodBinder:
             await asyncio.sleep(POLL_S)
             if not NodeFilters(self.cache, nodes).contested_node(time.time()):
                 break
-        misfits = self._misfits(self._targets(planned)).items()
+        misfits = self._refresh_and_find_unfit_pods(self._pods_to_bind(planned)).items()
         if full := {
-            pod: each for pod, each in misfits if each.cause.reason == "NodeLacksResource" and not _passes(each)
+            pod: each
+            for pod, each in misfits
+            if each.cause.reason == "NodeLacksResource" and not _will_fit_after_terminations(each)
         }:
             raise Unbindable(full)
 
-    def _binds_early(self, targets: Sequence[Target], unbound: Iterable[str]) -> bool:
+    def _must_bind_before_provisioning(self, targets: Sequence[BindTarget], unbound: Iterable[str]) -> bool:
         """Return whether a plan's pods must be bound now, to keep their nodes while their volumes are provisioned."""
         first, claims = targets[0].pod, self.cache.store["volumeclaims"]
-        under_way = all((claim := claims.get((first.namespace, name))) and claim.selected for name in unbound)
-        return under_way and first.uid in self.cache.plans.planned and not spare_nodes.exist(self.cache, targets)
+        in_progress = all((claim := claims.get((first.namespace, name))) and claim.selected for name in unbound)
+        return in_progress and first.uid in self.cache.plans.planned and not spare_nodes.exist(self.cache, targets)
 
-    async def _nominate(self, pod: pods.Pod, node: str | None) -> None:
+    async def _set_nominated_node(self, pod: pods.Pod, node: str | None) -> None:
         """Set a pod's ``nominatedNodeName`` for autoscalers and users, or clear it with None. A failure is ignored."""
         path = paths.of("v1", "pods", pod.namespace, pod.name, "status")
         with contextlib.suppress(*errors.FAILED):
             await self.api.patch(path, {"metadata": {"uid": pod.uid}, "status": {"nominatedNodeName": node}})
 
-    def check(self, planned: Iterable[PlannedPod]) -> None:
+    def raise_unless_pods_fit(self, planned: Iterable[PlannedPod]) -> None:
         """Raise `Unbindable` unless all the pods fit on their nodes now."""
-        if (targets := self._targets(planned)) and (misfits := self._misfits(targets)):
+        if (targets := self._pods_to_bind(planned)) and (misfits := self._refresh_and_find_unfit_pods(targets)):
             raise Unbindable(misfits)
 
-    async def bind_all(self, whole: plans.Plan | None, planned: Iterable[PlannedPod]) -> None:
+    async def bind_pods(self, whole: plans.Plan | None, planned: Iterable[PlannedPod]) -> None:
         """Reserve the pods' shared claims, and then bind them concurrently. `whole` is their plan, if they have one.
 
         Raises
@@ -163,35 +172,39 @@ class PodBinder:
         ApiError, Refused, Fenced
             The first error, after all requests have finished.
         """
-        targets = self._targets(planned)
+        targets = self._pods_to_bind(planned)
         unbound = {pod.uid for pod, _ in targets}
 
         async def bind(pod: pods.Pod, place: PlannedPod) -> None:
-            await self._bind(pod, place, whole)
+            await self._bind_pod(pod, place, whole)
             unbound.discard(pod.uid)
 
         for pod, place in targets:
             self.cache.assume(pod.uid, place.node)
         try:
-            if shared := _shared_claims(targets):
-                await self.api.all(self._reserve(name, users) for name, users in shared.items())
-            await self.api.all(bind(pod, place) for pod, place in targets)
+            if shared := _pods_by_unreserved_claim(targets):
+                await self.api.run_concurrently(
+                    self._reserve_claim_for_pods(name, users) for name, users in shared.items()
+                )
+            await self.api.run_concurrently(bind(pod, place) for pod, place in targets)
         finally:
             for uid in unbound:
                 self.cache.assume(uid, "")
 
-    def _check_complete(self, planned: Iterable[PlannedPod]) -> None:
+    def _raise_if_pod_deleted(self, planned: Iterable[PlannedPod]) -> None:
         """Raise `Refused` if a pod was deleted while the plan waited, because the others must not start without it."""
         for place in planned:
             if (pod := self.cache.pod_of(place.uid)) is None or (pod.deleting and not pod.node):
                 raise fenced_client.Refused(f"pod {place.name} was deleted")
 
-    def _targets(self, planned: Iterable[PlannedPod]) -> list[Target]:
+    def _pods_to_bind(self, planned: Iterable[PlannedPod]) -> list[BindTarget]:
         """Return the planned pods that Muster binds itself and that are still unbound."""
         found = ((self.cache.pod_of(place.uid), place) for place in planned)
-        return [Target(pod, place) for pod, place in found if pod is not None and pod.binds_directly and not pod.node]
+        return [
+            BindTarget(pod, place) for pod, place in found if pod is not None and pod.binds_directly and not pod.node
+        ]
 
-    def _misfits(self, targets: Sequence[Target]) -> dict[PlannedPod, Misfit]:
+    def _refresh_and_find_unfit_pods(self, targets: Sequence[BindTarget]) -> dict[PlannedPod, Misfit]:
         """Apply pending watch events, and return the pods that do not fit on their planned nodes, with the reasons."""
         self.cache.store.catch_up()
         filters, misfits = NodeFilters(self.cache, {place.uid: place.node for _, place in targets}), {}
@@ -203,14 +216,16 @@ class PodBinder:
                 misfits[place] = misfit
         return misfits
 
-    def _unbound_claims(self, pod: pods.Pod) -> Iterable[str]:
+    def _unbound_volume_claims(self, pod: pods.Pod) -> Iterable[str]:
         store = self.cache.store
         for volume in pod.volumes:
             claim = store["volumeclaims"].get((pod.namespace, volume.claim))
             if claim is None or not claim.bound or ("", claim.volume) not in store["volumes"]:
                 yield volume.claim
 
-    async def _provision(self, name: str, target: Target, was_selected: bool, overdue: bool) -> None:
+    async def _request_volume_provisioning(
+        self, name: str, target: BindTarget, was_selected: bool, overdue: bool
+    ) -> None:
         """Select the node of a PersistentVolumeClaim. A provisioner that gives up on the node removes the annotation."""
         pod, place = target
         failure = Unbindable({place: Misfit(Cause.from_facts("ProvisioningFailed", claim=name), repeats=True)})
@@ -221,12 +236,14 @@ class PodBinder:
             seen.volume or seen.selected or binding_limits.has_reserved_volume(pod.namespace, name, self.cache)
         ):
             return
-        await self.select_node(pod.namespace, name, place.node, failure if was_selected else None)
+        await self.set_selected_node_of_volume_claim(pod.namespace, name, place.node, failure if was_selected else None)
 
-    async def select_node(self, namespace: str, name: str, node: str, instead: Unbindable | None = None) -> None:
+    async def set_selected_node_of_volume_claim(
+        self, namespace: str, name: str, node: str, instead: Unbindable | None = None
+    ) -> None:
         """Write the node for which a claim's volume is provisioned, or raise `instead`, unless it has a node or volume."""
         path = paths.of("v1", "persistentvolumeclaims", namespace, name)
-        for _ in range(fenced_client.TRIES):
+        for _ in range(fenced_client.MAX_CONFLICT_ATTEMPTS):
             claim = volumes.read_claim(item := await self.api.get(path))
             if claim.volume or claim.selected:
                 return
@@ -236,12 +253,12 @@ class PodBinder:
             with contextlib.suppress(errors.Conflict):
                 await self.api.patch(path, {"metadata": {"resourceVersion": version, "annotations": notes}})
                 return
-        raise _contended(path)
+        raise _build_conflict_error(path)
 
-    async def _reserve(self, name: str, users: Sequence[pods.Pod]) -> None:
+    async def _reserve_claim_for_pods(self, name: str, users: Sequence[pods.Pod]) -> None:
         """Add pods to the `reservedFor` of an allocated claim, without which the kubelet does not start them."""
         path = paths.of(paths.RESOURCE, "resourceclaims", users[0].namespace, name)
-        for _ in range(fenced_client.TRIES):
+        for _ in range(fenced_client.MAX_CONFLICT_ATTEMPTS):
             item = await self.api.get(path)
             if "deletionTimestamp" in item["metadata"] or not (item.get("status") or {}).get("allocation"):
                 raise fenced_client.Refused(f"claim {users[0].namespace}/{name} has lost its devices")
@@ -253,16 +270,16 @@ class PodBinder:
             with contextlib.suppress(errors.Conflict):
                 await self.api.replace(f"{path}/status", item)
                 return
-        raise _contended(path)
+        raise _build_conflict_error(path)
 
-    async def _bind(self, pod: pods.Pod, place: PlannedPod, whole: plans.Plan | None) -> None:
+    async def _bind_pod(self, pod: pods.Pod, place: PlannedPod, whole: plans.Plan | None) -> None:
         """Bind a pod with one request. It is read first if it has changed, has a real gate, or has a leader's stamp."""
         path, version = paths.of("v1", "pods", pod.namespace, pod.name), pod.version
-        added = _metadata(pod, place, whole) if whole else {}
-        for attempt in range(fenced_client.TRIES):
+        added = _binding_metadata(pod, place, whole) if whole else {}
+        for attempt in range(fenced_client.MAX_CONFLICT_ATTEMPTS):
             change: JsonDict = {"metadata": {"labels": added["labels"]}} if added and not self.binds_labels else {}
             if attempt or names.TERM in pod.annotations:
-                item = await self.api.get_same(path, pod.uid)
+                item = await self.api.get_for_update(path, pod.uid)
                 if item["spec"].get("nodeName"):
                     return
                 version = item["metadata"]["resourceVersion"]
@@ -275,24 +292,26 @@ class PodBinder:
                     version = (await self.api.patch(path, change))["metadata"]["resourceVersion"]
                 metadata = {"name": pod.name, "uid": pod.uid, "resourceVersion": version, **added}
                 binding = {"metadata": metadata, "target": {"kind": "Node", "name": place.node}}
-                await self.api.bind(path, {"apiVersion": "v1", "kind": "Binding", **binding})
+                await self.api.bind_pod(path, {"apiVersion": "v1", "kind": "Binding", **binding})
                 faultpoint.reach("pod-released" if whole else "gate-dropped")
                 return
-        raise _contended(path)
+        raise _build_conflict_error(path)
 
 
-def _metadata(pod: pods.Pod, place: PlannedPod, whole: plans.Plan) -> JsonDict:
+def _binding_metadata(pod: pods.Pod, place: PlannedPod, whole: plans.Plan) -> JsonDict:
     """Return the label and the annotations that a gated pod gets when it is ungated."""
     notes = pod_patch.plan_annotations(whole, place, pod.annotations)
     return {"labels": {names.GANG: whole.identity.name}, "annotations": notes}
 
 
-def _passes(misfit: Misfit) -> bool:
+def _will_fit_after_terminations(misfit: Misfit) -> bool:
     """Return whether a pod is only waiting for terminating pods, none of which is overdue."""
-    return bool(misfit.terminating) and all(devices_free.left_s(pod) > 0 for pod in misfit.terminating)
+    return bool(misfit.terminating) and all(
+        devices_free.seconds_until_termination_timeout(pod) > 0 for pod in misfit.terminating
+    )
 
 
-def _shared_claims(targets: Iterable[Target]) -> dict[str, list[pods.Pod]]:
+def _pods_by_unreserved_claim(targets: Iterable[BindTarget]) -> dict[str, list[pods.Pod]]:
     """Return the users of each claim that was not certainly reserved for its pod when it was allocated."""
     users: dict[str, list[pods.Pod]] = {}
     for pod, place in targets:
@@ -302,5 +321,5 @@ def _shared_claims(targets: Iterable[Target]) -> dict[str, list[pods.Pod]]:
     return users
 
 
-def _contended(path: str) -> fenced_client.Contended:
+def _build_conflict_error(path: str) -> fenced_client.Contended:
     return fenced_client.Contended(f"{path.rpartition('namespaces/')[2]} was modified concurrently on every attempt")

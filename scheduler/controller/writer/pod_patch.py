@@ -85,7 +85,7 @@ def gated(pod: JsonDict) -> bool:
     return any(gate["name"] == names.GATE for gate in pod["spec"].get("schedulingGates") or ())
 
 
-def held(pod: JsonDict) -> bool:
+def is_gated_or_awaits_binding(pod: JsonDict) -> bool:
     """Return whether a pod object can't start before Muster ungates or binds it."""
     return gated(pod) or pods.awaits_binding(pod["spec"])
 

@@ -154,6 +154,6 @@ class PodReports:
         try:
             await self.writer.pods.set_hints(pod, hints)
         except errors.ApiError as error:
-            if not fenced_client.refused(error):
+            if not fenced_client.is_permanent_refusal(error):
                 raise
             log.warning("the node affinity for the autoscaler was denied", pod=pod.key, problem=str(error))

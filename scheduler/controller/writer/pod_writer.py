@@ -41,7 +41,7 @@ class PodWriter:
         ApiError, Refused, Fenced
             The first error, after all requests have finished.
         """
-        await self.api.all(self._ungate(whole, pod) for pod in planned)
+        await self.api.run_concurrently(self._ungate(whole, pod) for pod in planned)
 
     async def let_go(
         self, pod: pods.Pod, avoided: tuple[str, ...] = (), required: tuple[node_constraints.Requirement, ...] = ()
@@ -66,7 +66,7 @@ class PodWriter:
             pod_patch.ungate(item)
             return was_gated
 
-        with contextlib.suppress(fenced_client.Gone, errors.NotFound):
+        with contextlib.suppress(fenced_client.DeletedOrRecreated, errors.NotFound):
             if await self._change(paths.of("v1", "pods", pod.namespace, pod.name), pod.uid, change):
                 faultpoint.reach("gate-dropped")
 
@@ -103,7 +103,7 @@ class PodWriter:
             pod_patch.hint(item["spec"], terms)
             return pod_patch.gated(item)
 
-        with contextlib.suppress(fenced_client.Gone, errors.NotFound):
+        with contextlib.suppress(fenced_client.DeletedOrRecreated, errors.NotFound):
             await self._change(paths.of("v1", "pods", pod.namespace, pod.name), pod.uid, change)
 
     async def set_scheduled(self, pod: pods.Pod, reason: str, text: str, if_unchanged: bool = False) -> None:
@@ -159,7 +159,7 @@ class PodWriter:
                 continue
             except errors.FAILED:
                 return True
-            if pod["metadata"]["uid"] == planned.uid and not pod_patch.held(pod):
+            if pod["metadata"]["uid"] == planned.uid and not pod_patch.is_gated_or_awaits_binding(pod):
                 return True
         return False
 
@@ -191,8 +191,8 @@ class PodWriter:
 
     async def _change(self, path: str, uid: str, change: Callable[[JsonDict], bool]) -> bool:
         """Read, change and replace a pod until no other write came in between; return whether anything was written."""
-        for _ in range(fenced_client.TRIES):
-            pod = await self.api.get_same(path, uid)
+        for _ in range(fenced_client.MAX_CONFLICT_ATTEMPTS):
+            pod = await self.api.get_for_update(path, uid)
             if not change(pod):
                 return False
             with contextlib.suppress(errors.Conflict):

@@ -33,14 +33,14 @@ CLAIMS_PATH = paths.of(paths.RESOURCE, "resourceclaims")
 DEVICE_CLASSES_PATH = paths.of(paths.RESOURCE, "deviceclasses")
 
 
-Published = Mapping[tuple[str, str, str], JsonObject]
+PublishedDevices = Mapping[tuple[str, str, str], JsonObject]
 """The binding conditions of devices by driver, pool and name."""
 
 log = structlog.get_logger()
 
 
 @dataclass(frozen=True, slots=True)
-class KnownPlan:
+class RecordedPlan:
     """A plan that a previous leader stored in a GangPlacement, together with the current state of its pods and claims.
 
     Attributes
@@ -55,17 +55,17 @@ class KnownPlan:
     plan: plans.Plan
     pods: dict[str, pods.Pod]
     claims: dict[str, claims.Claim]
-    ending: frozenset[str] = frozenset()
+    terminating: frozenset[str] = frozenset()
 
     @property
-    def finished(self) -> bool:
+    def needs_no_recovery(self) -> bool:
         """Return whether the plan needs no recovery, because nothing remains to be written or deallocated."""
-        return not self.pending and not self.left
+        return not self.pods_left_to_start and not self.pods_with_leftover_claims
 
     @property
-    def pending(self) -> list[plans.PlannedPod]:
+    def pods_left_to_start(self) -> list[plans.PlannedPod]:
         """Return the existing unbound pods that are still gated or have an unallocated claim."""
-        lacking = {claim.uid for claim in self.unallocated}
+        lacking = {claim.uid for claim in self.unallocated_claims}
         there = [(planned, self.pods[planned.uid]) for planned in self.plan.pods if planned.uid in self.pods]
         return [
             planned
@@ -74,35 +74,42 @@ class KnownPlan:
         ]
 
     @property
-    def left(self) -> list[plans.PlannedPod]:
+    def pods_with_leftover_claims(self) -> list[plans.PlannedPod]:
         """Return the planned pods that no longer exist but have allocated, unused claims.
 
         Each lists only those claims.
         """
-        there = self.ending.union(self.pods)
+        there = self.terminating.union(self.pods)
         used = {claim.uid for pod in self.plan.pods if pod.uid in there for claim in pod.claims}
-        gone = (pod for pod in self.plan.pods if pod.uid not in there)
+        missing = (pod for pod in self.plan.pods if pod.uid not in there)
         candidates = (
-            (pod, tuple(claim for claim in pod.claims if claim.uid not in used and self._idle(pod, claim)))
-            for pod in gone
+            (
+                pod,
+                tuple(
+                    claim
+                    for claim in pod.claims
+                    if claim.uid not in used and self._is_claim_allocated_but_unused(pod, claim)
+                ),
+            )
+            for pod in missing
         )
         return [dataclasses.replace(pod, claims=idle) for pod, idle in candidates if idle]
 
-    def _idle(self, pod: plans.PlannedPod, planned: plans.PlannedClaim) -> bool:
+    def _is_claim_allocated_but_unused(self, pod: plans.PlannedPod, planned: plans.PlannedClaim) -> bool:
         """Return whether a claim has its planned devices, and is reserved for no other pod than `pod`."""
         claim = self.claims.get(planned.uid)
         return claim is not None and claim.rows == planned.rows and set(claim.reserved) <= {pod.uid}
 
-    def bound(self, planned: plans.PlannedPod) -> bool:
+    def is_pod_bound(self, planned: plans.PlannedPod) -> bool:
         return planned.uid in self.pods and bool(self.pods[planned.uid].node)
 
-    def unpublished(self, published: Published) -> list[str]:
-        """Return the nodes that no longer publish the planned devices of a `pending` pod."""
-        rows = (row for pod in self.pending for claim in pod.claims for row in claim.rows)
-        return sorted({row.pool for row in rows if _device(row) not in published})
+    def nodes_missing_planned_devices(self, published: PublishedDevices) -> list[str]:
+        """Return the nodes that no longer publish the planned devices of a `pods_left_to_start` pod."""
+        rows = (row for pod in self.pods_left_to_start for claim in pod.claims for row in claim.rows)
+        return sorted({row.pool for row in rows if _device_key(row) not in published})
 
     @property
-    def whole(self) -> bool:
+    def has_all_pods_and_claims(self) -> bool:
         """Return whether all pods and claims of the plan still exist."""
         claimed = [claim for pod in self.plan.pods for claim in pod.claims]
         return all(pod.uid in self.pods for pod in self.plan.pods) and all(
@@ -110,12 +117,12 @@ class KnownPlan:
         )
 
     @property
-    def ungated(self) -> bool:
+    def has_ungated_pod(self) -> bool:
         """Return whether any pod of the plan is already ungated."""
         return any(names.GATE not in pod.gates for pod in self.pods.values())
 
     @property
-    def unallocated(self) -> list[plans.PlannedClaim]:
+    def unallocated_claims(self) -> list[plans.PlannedClaim]:
         """Return the planned claims that are missing or do not have the planned devices."""
         claimed = [claim for pod in self.plan.pods for claim in pod.claims]
         return [claim for claim in claimed if claim.uid not in self.claims or self.claims[claim.uid].rows != claim.rows]
@@ -127,10 +134,10 @@ Claims = dict[str, claims.Claim]
 
 
 @dataclass(frozen=True, slots=True)
-class Cluster:
+class ClusterObjects:
     """The pods, claims and DeviceClasses from which a new leader finishes or undoes half-written plans.
 
-    `read` fills only the parsed forms of pods and claims.
+    `from_api_server` fills only the parsed forms of pods and claims.
     """
 
     pods: list[JsonDict]
@@ -144,50 +151,52 @@ class Cluster:
         self.read_claims.update((claim.uid, claim) for claim in map(claims.read, self.claims))
 
     @classmethod
-    async def read(cls, api: fenced_client.FencedClient, recorded: Sequence[plans.Plan]) -> Cluster:
+    async def from_api_server(cls, api: fenced_client.FencedClient, recorded: Sequence[plans.Plan]) -> ClusterObjects:
         """List from the API server the pods of the `recorded` plans, and all claims and DeviceClasses."""
         uids = {pod.uid for plan in recorded for pod in plan.pods}
 
         def planned(item: JsonDict) -> pods.Pod | None:
             return pods.read(item) if item["metadata"]["uid"] in uids else None
 
-        read_pods = {pod.uid: pod for pod in await api.projected(PODS_PATH, planned)} if uids else {}
-        read_claims = {claim.uid: claim for claim in await api.projected(CLAIMS_PATH, _readable_claim)}
-        return cls([], [], await api.listed(DEVICE_CLASSES_PATH), read_pods, read_claims)
+        read_pods = {pod.uid: pod for pod in await api.list_and_convert(PODS_PATH, planned)} if uids else {}
+        read_claims = {claim.uid: claim for claim in await api.list_and_convert(CLAIMS_PATH, _try_parse_claim)}
+        return cls([], [], await api.list_objects(DEVICE_CLASSES_PATH), read_pods, read_claims)
 
     @classmethod
-    async def mirrored(
+    async def from_informer_store(
         cls, api: fenced_client.FencedClient, recorded: Sequence[plans.Plan], store: mirror.Mirror
-    ) -> Cluster:
+    ) -> ClusterObjects:
         """Take the `recorded` plans' pods and all claims from an up-to-date watch cache, and list only the DeviceClasses."""
         named = (store["pods"].get((plan.identity.namespace, pod.name)) for plan in recorded for pod in plan.pods)
         read_pods = {pod.uid: pod for pod in named if pod is not None}
         read_claims = {claim.uid: claim for claim in store["claims"].values()}
-        return cls([], [], await api.listed(DEVICE_CLASSES_PATH), read_pods, read_claims)
+        return cls([], [], await api.list_objects(DEVICE_CLASSES_PATH), read_pods, read_claims)
 
-    def compare(self, plan: plans.Plan) -> KnownPlan:
+    def look_up_plan_objects(self, plan: plans.Plan) -> RecordedPlan:
         """Return the plan together with the current state of its pods and claims."""
         read = [self.read_pods[pod.uid] for pod in plan.pods if pod.uid in self.read_pods]
         have = filter(None, (self.read_claims.get(claim.uid) for pod in plan.pods for claim in pod.claims))
-        return KnownPlan(
+        return RecordedPlan(
             plan,
             {pod.uid: pod for pod in read if not pod.deleting and not pod.finished},
             {claim.uid: claim for claim in have},
             frozenset(pod.uid for pod in read if pod.deleting and pod.node and not pod.finished),
         )
 
-    def taken(self, plan: plans.Plan) -> list[str]:
+    def find_conflicting_claims(self, plan: plans.Plan) -> list[str]:
         """Return the keys of other claims that hold devices of the plan. Devices that the plan only shares are ignored."""
         own = {claim.uid for pod in plan.pods for claim in pod.claims}
-        wanted = {_device(row) for pod in plan.pods for claim in pod.claims for row in claim.rows if not row.share_id}
+        wanted = {
+            _device_key(row) for pod in plan.pods for claim in pod.claims for row in claim.rows if not row.share_id
+        }
         others = (claim for uid, claim in self.read_claims.items() if uid not in own)
-        return sorted(claim.key for claim in others if any(_device(row) in wanted for row in claim.rows or ()))
+        return sorted(claim.key for claim in others if any(_device_key(row) in wanted for row in claim.rows or ()))
 
-    def device_class(self, name: str) -> JsonDict | None:
+    def find_device_class(self, name: str) -> JsonDict | None:
         return next((item for item in self.classes if item["metadata"]["name"] == name), None)
 
 
-def _readable_claim(item: JsonDict) -> claims.Claim | None:
+def _try_parse_claim(item: JsonDict) -> claims.Claim | None:
     """Parse a claim, or return None if it is malformed. The informer store reports malformed claims."""
     try:
         return claims.read(item)
@@ -195,37 +204,45 @@ def _readable_claim(item: JsonDict) -> claims.Claim | None:
         return None
 
 
-async def recover(writer: plan_writer.PlanWriter) -> int:
+async def recover_unfinished_plans(writer: plan_writer.PlanWriter) -> int:
     """Finish or undo every gang start that a previous leader left half-written, and return how many there were."""
-    recorded = [(item, gang_placement.read_plan(item)) for item in await _records(writer.fenced)]
+    recorded = [(item, gang_placement.read_plan(item)) for item in await _list_gang_placements(writer.fenced)]
     writer.records.inherit([item for item, _ in recorded])
     writer.records.note_statuses(item for item, plan in recorded if plan is None)
     every = [plan for _, plan in recorded if plan is not None]
     store = await writer.caught_up() if writer.caught_up else None
-    there = await (Cluster.mirrored(writer.fenced, every, store) if store else Cluster.read(writer.fenced, every))
-    begun = await _touch_begun(writer.fenced, there.read_claims)
-    planned = [(item, there.compare(plan)) for item, plan in recorded if plan and not (store and _stays(plan, store))]
-    unfinished = [known for _, known in planned if not known.finished]
-    published = await _published(writer.fenced, unfinished)
+    there = await (
+        ClusterObjects.from_informer_store(writer.fenced, every, store)
+        if store
+        else ClusterObjects.from_api_server(writer.fenced, every)
+    )
+    begun = await _fence_standalone_pod_claims(writer.fenced, there.read_claims)
+    planned = [
+        (item, there.look_up_plan_objects(plan))
+        for item, plan in recorded
+        if plan and not (store and _should_skip_recovery(plan, store))
+    ]
+    unfinished = [known for _, known in planned if not known.needs_no_recovery]
+    published = await _list_published_devices(writer.fenced, unfinished)
     writer = dataclasses.replace(
         writer,
-        device_class=there.device_class,
-        conditions=lambda row: published.get(_device(row), {}),
+        device_class=there.find_device_class,
+        conditions=lambda row: published.get(_device_key(row), {}),
         seen=pod_writer.nothing,
     )
     for known in unfinished:
-        await _touch(writer.fenced, known)
+        await _fence_plan_objects(writer.fenced, known)
     for known in unfinished:
-        await _resolve(writer, known, there, published)
+        await _finish_or_roll_back_plan(writer, known, there, published)
     for item, known in planned:
-        if known.finished and known.pods and not _shows_running(item):
-            await writer.report_running(item)
+        if known.needs_no_recovery and known.pods and not _is_running_without_message(item):
+            await writer.set_phase_running(item)
     if store and (begun or unfinished):
         store.invalidate()  # The store lacks these writes, and any delayed writes that preceded a stamp.
     return len(unfinished)
 
 
-def _stays(plan: plans.Plan, store: mirror.Mirror) -> bool:
+def _should_skip_recovery(plan: plans.Plan, store: mirror.Mirror) -> bool:
     """Return whether a plan's recovery has failed before, or would mistake a left-out object for a deleted one."""
     space = plan.identity.namespace
     for pod in plan.pods if store.left_out else ():
@@ -235,14 +252,18 @@ def _stays(plan: plans.Plan, store: mirror.Mirror) -> bool:
     return store.quarantine.ignores(space, identities.base(plan.identity).name)
 
 
-async def _published(api: fenced_client.FencedClient, unfinished: Sequence[KnownPlan]) -> Published:
+async def _list_published_devices(
+    api: fenced_client.FencedClient, unfinished: Sequence[RecordedPlan]
+) -> PublishedDevices:
     """List the published devices and their binding conditions on the nodes of the pods that are left to start.
 
     This asks the API server, because there may be no informer store yet.
     """
-    nodes = {planned.node for known in unfinished for planned in known.pending}
+    nodes = {planned.node for known in unfinished for planned in known.pods_left_to_start}
     path = paths.of(paths.RESOURCE, "resourceslices")
-    listed = await asyncio.gather(*(api.listed(path, fieldSelector=f"spec.nodeName={node}") for node in sorted(nodes)))
+    listed = await asyncio.gather(
+        *(api.list_objects(path, fieldSelector=f"spec.nodeName={node}") for node in sorted(nodes))
+    )
     slices = sorted(
         (resource_slices.read(item) for items in listed for item in items), key=lambda part: part.generation
     )
@@ -253,13 +274,15 @@ async def _published(api: fenced_client.FencedClient, unfinished: Sequence[Known
     }
 
 
-def _shows_running(item: JsonDict) -> bool:
+def _is_running_without_message(item: JsonDict) -> bool:
     """Return whether a GangPlacement is Running and has no message. A previous leader's message may be outdated."""
     remark = (item.get("status") or {}).get("message")
     return gang_placement.phase(item) == gang_placement.Phase.RUNNING.value and not remark
 
 
-async def sweep(api: fenced_client.FencedClient, tracked: Container[str], listed: list[JsonDict] | None = None) -> None:
+async def delete_orphaned_gang_placements(
+    api: fenced_client.FencedClient, tracked: Container[str], listed: list[JsonDict] | None = None
+) -> None:
     """Delete the GangPlacements of untracked gangs, which ended while there was no leader or while writes failed.
 
     Parameters
@@ -270,15 +293,15 @@ async def sweep(api: fenced_client.FencedClient, tracked: Container[str], listed
         All GangPlacements, if the caller has just listed them.
     """
     try:
-        for item in await _records(api) if listed is None else listed:
+        for item in await _list_gang_placements(api) if listed is None else listed:
             metadata = item["metadata"]
             if f"{metadata['namespace']}/{metadata['name']}" not in tracked:
-                await _end(api, metadata)
+                await _delete_gang_placement(api, metadata)
     except (*errors.FAILED, fenced_client.Fenced) as error:
         log.warning("records of gangs that ended not deleted", problem=f"{type(error).__name__}: {error}")
 
 
-async def _end(api: fenced_client.FencedClient, metadata: JsonDict) -> None:
+async def _delete_gang_placement(api: fenced_client.FencedClient, metadata: JsonDict) -> None:
     """Delete a GangPlacement unless it has changed since it was listed, in which case a new gang uses it."""
     path = paths.of(names.API_VERSION, names.PLURAL, metadata["namespace"], metadata["name"])
     with contextlib.suppress(errors.NotFound, errors.Conflict):
@@ -286,37 +309,40 @@ async def _end(api: fenced_client.FencedClient, metadata: JsonDict) -> None:
         faultpoint.reach("record-deleted")
 
 
-async def _records(api: fenced_client.FencedClient) -> list[JsonDict]:
-    return await errors.ignore_not_found(api.listed(paths.of(names.API_VERSION, names.PLURAL))) or []
+async def _list_gang_placements(api: fenced_client.FencedClient) -> list[JsonDict]:
+    return await errors.ignore_not_found(api.list_objects(paths.of(names.API_VERSION, names.PLURAL))) or []
 
 
-async def _touch_begun(api: fenced_client.FencedClient, listed: Claims) -> int:
+async def _fence_standalone_pod_claims(api: fenced_client.FencedClient, listed: Claims) -> int:
     """Write this leadership term's number on standalone pods' claims that a leader began to allocate, and count them.
 
     This makes the previous leader's allocation fail if it is still in flight.
     """
     stamped = (claim for claim in listed.values() if fenced_client.TERM in (claim.annotations or {}))
     begun = [claim for claim in stamped if claim.rows is None and not claim.deleting]
-    await api.all(
-        _stamp(api, paths.of(paths.RESOURCE, "resourceclaims", claim.namespace, claim.name), claim) for claim in begun
+    await api.run_concurrently(
+        _annotate_with_term(api, paths.of(paths.RESOURCE, "resourceclaims", claim.namespace, claim.name), claim)
+        for claim in begun
     )
     return len(begun)
 
 
-async def _resolve(writer: plan_writer.PlanWriter, known: KnownPlan, there: Cluster, published: Published) -> None:
+async def _finish_or_roll_back_plan(
+    writer: plan_writer.PlanWriter, known: RecordedPlan, there: ClusterObjects, published: PublishedDevices
+) -> None:
     """Complete an unfinished plan if it is intact or a pod is already ungated, and otherwise roll it back.
 
     A plan whose devices have vanished is not intact, because its pods would be ungated for nodes where they can't
     start. If the writes fail, the plan stays in its GangPlacement. Its allocated claims keep their devices, but the
-    other devices may be reassigned, which the next leader detects (`Cluster.taken`).
+    other devices may be reassigned, which the next leader detects (`ClusterObjects.find_conflicting_claims`).
     """
     key = known.plan.identity.key
-    taken, lost = there.taken(known.plan), known.unpublished(published)
+    taken, lost = there.find_conflicting_claims(known.plan), known.nodes_missing_planned_devices(published)
     unreserved = any(pod.plugin_devices for pod in known.pods.values())
     try:
-        if (known.ungated or (known.whole and not (lost or unreserved))) and not taken:
-            await writer.resume(known.plan, known.pending)
-            await writer.claims.take_back(known.plan.identity.namespace, known.left)
+        if (known.has_ungated_pod or (known.has_all_pods_and_claims and not (lost or unreserved))) and not taken:
+            await writer.finish_partial_plan(known.plan, known.pods_left_to_start)
+            await writer.claims.take_back(known.plan.identity.namespace, known.pods_with_leftover_claims)
             log.info("plan of the previous leader finished", gang=key)
             return
         why = (
@@ -328,27 +354,32 @@ async def _resolve(writer: plan_writer.PlanWriter, known: KnownPlan, there: Clus
             why = f"its devices are now allocated to claim {taken[0]}"
         elif lost:
             why = f"node {lost[0]} does not publish its devices any more"
-        elif unreserved and known.whole:
+        elif unreserved and known.has_all_pods_and_claims:
             why = "its device plugin devices were not reserved while there was no leader"
-        await writer.undo(known.plan, [pod for pod in known.plan.pods if not known.bound(pod)], why)
+        await writer.roll_back_plan(known.plan, [pod for pod in known.plan.pods if not known.is_pod_bound(pod)], why)
         log.info("plan of the previous leader rolled back", gang=key, because=why)
-    except plan_writer.FAILED as error:
+    except plan_writer.WRITE_ERRORS as error:
         log.error("plan of the previous leader not resolved", gang=key, problem=str(error))
 
 
-async def _touch(api: fenced_client.FencedClient, known: KnownPlan) -> None:
+async def _fence_plan_objects(api: fenced_client.FencedClient, known: RecordedPlan) -> None:
     """Write this leadership term's number on a plan's unallocated claims and gated pods.
 
     The previous leader's writes then conflict.
     """
     space = known.plan.identity.namespace
-    planned = [known.claims[claim.uid] for claim in known.unallocated if claim.uid in known.claims]
+    planned = [known.claims[claim.uid] for claim in known.unallocated_claims if claim.uid in known.claims]
     gated = [pod for pod in known.pods.values() if names.GATE in pod.gates]
-    claimed = [_stamp(api, paths.of(paths.RESOURCE, "resourceclaims", space, claim.name), claim) for claim in planned]
-    await api.all([*claimed, *(_stamp(api, paths.of("v1", "pods", space, pod.name), pod) for pod in gated)])
+    claimed = [
+        _annotate_with_term(api, paths.of(paths.RESOURCE, "resourceclaims", space, claim.name), claim)
+        for claim in planned
+    ]
+    await api.run_concurrently(
+        [*claimed, *(_annotate_with_term(api, paths.of("v1", "pods", space, pod.name), pod) for pod in gated)]
+    )
 
 
-async def _stamp(api: fenced_client.FencedClient, path: str, seen: claims.Claim | pods.Pod) -> None:
+async def _annotate_with_term(api: fenced_client.FencedClient, path: str, seen: claims.Claim | pods.Pod) -> None:
     """Annotate a claim or pod with this leadership term, which changes its resourceVersion.
 
     A deleted object is ignored.
@@ -367,5 +398,5 @@ async def _stamp(api: fenced_client.FencedClient, path: str, seen: claims.Claim 
             raise
 
 
-def _device(row: Allocation) -> tuple[str, str, str]:
+def _device_key(row: Allocation) -> tuple[str, str, str]:
     return row.driver, row.pool, row.device

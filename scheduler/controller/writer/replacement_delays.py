@@ -18,7 +18,7 @@ from scheduler.inputs.cluster import caches, mirror
 from scheduler.inputs.objects import job_replacements, pods
 from scheduler.inputs.workloads import operators
 
-MIRROR_S = 10.0
+CACHE_LAG_S = 10.0
 """How long the conditions that were written before the delay may take to reach the informer store."""
 
 LOOK_S = 1.0
@@ -31,13 +31,15 @@ async def begin(api: fenced_client.FencedClient, cache: caches.ClusterCache, vic
 
     async def delay(job: annotated_jobs.Job) -> None:
         try:
-            await api.amend(job.path, job.uid, functools.partial(job_replacements.delay, timestamps.timestamp()))
+            await api.read_and_patch(
+                job.path, job.uid, functools.partial(job_replacements.delay, timestamps.timestamp())
+            )
         except (*errors.FAILED, fenced_client.Contended) as error:
             log.warning("the job may replace its pods while they terminate", job=job.path, problem=str(error))
 
     one_of_each = {pod.owner: pod for pod in victims if pod.node and pod.tracked}.values()
     jobs = filter(None, (_job_of(cache, pod) for pod in one_of_each))
-    await api.all(delay(job) for job, item in jobs if job_replacements.needs_delay(item))
+    await api.run_concurrently(delay(job) for job, item in jobs if job_replacements.needs_delay(item))
 
 
 async def end_all(api: fenced_client.FencedClient, cache: caches.ClusterCache) -> None:
@@ -77,18 +79,20 @@ async def _end(
     api: fenced_client.FencedClient,
     cache: caches.ClusterCache,
     job: annotated_jobs.Job,
-    mirrored: annotated_jobs.Mirrored,
+    read_cached_job: annotated_jobs.ReadCachedJob,
 ) -> None:
-    while item := mirrored():
+    while item := read_cached_job():
         since = job_replacements.delayed_since(item)
-        await asyncio.sleep(MIRROR_S)
+        await asyncio.sleep(CACHE_LAG_S)
         for uid in [pod.uid for pod in cache.store["pods"].values() if pod.owner.uid == job.uid and _is_leaving(pod)]:
             while _is_leaving(cache.pod_of(uid)):
                 await asyncio.sleep(LOOK_S)
         try:
-            await api.amend(job.path, job.uid, functools.partial(_restoration, since))
+            await api.read_and_patch(job.path, job.uid, functools.partial(_restoration, since))
         except (*errors.FAILED, fenced_client.Contended) as error:
-            log.error("podReplacementPolicy not restored yet", job=job.path, problem=fenced_client.in_words(error))
+            log.error(
+                "podReplacementPolicy not restored yet", job=job.path, problem=fenced_client.describe_error(error)
+            )
 
 
 def _restoration(since: str, item: JsonDict) -> JsonDict | None:
@@ -99,4 +103,4 @@ def _restoration(since: str, item: JsonDict) -> JsonDict | None:
 def _is_leaving(pod: pods.Pod | None) -> bool:
     if pod is None or pod.finished or not pod.node:
         return False
-    return devices_free.left_s(pod) > 0 if pod.deleting else bool(pod.disrupted)
+    return devices_free.seconds_until_termination_timeout(pod) > 0 if pod.deleting else bool(pod.disrupted)

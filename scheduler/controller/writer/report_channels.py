@@ -45,5 +45,5 @@ UNHEALTHY = Channel(Reason.GANG_UNHEALTHY, status_reasons.UNHEALTHY, Limit.INTER
 FOLLOWED = Channel(Reason.GANG_WAITING, status_reasons.RESERVED, Limit.NEWS)
 IDLE = Channel(None, status_reasons.IDLE)
 HUNG = Channel(None, status_reasons.HUNG)
-ENDING = Channel(None, status_reasons.ENDING)
+TERMINATING = Channel(None, status_reasons.ENDING)
 WITHHELD = {word: Channel(Reason.GANG_WAITING, word) for word in (status_reasons.HELD, status_reasons.QUEUE_STOPPED)}

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from scheduler.controller.writer import start_bursts
 
 AT_ONCE = 8
-"""The maximum number of concurrent non-urgent writes. The rest of `fenced_client.FLIGHT` stays free for plans."""
+"""The maximum number of concurrent non-urgent writes. The rest of `fenced_client.MAX_IN_FLIGHT` stays free for plans."""
 
 
 @dataclass(slots=True, eq=False)

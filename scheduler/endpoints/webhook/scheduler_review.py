@@ -20,7 +20,7 @@ def warnings(present: document_review.Present | None, spec: JsonObject) -> Itera
         yield scheduler_names.NOT_BINDING
     causes = []
     if loop.cache.schedulers.seems_absent(scheduler, timestamps.now()):
-        causes.append(scheduler_names.absent(scheduler))
+        causes.append(scheduler_names.inactive_scheduler_warning(scheduler))
     if scheduler in ownership.OTHER_SCHEDULERS and bypass_review.has_rules(loop.machine) and _requests_gpus(spec):
         causes.append(scheduler_names.bypasses(scheduler))
     if causes:

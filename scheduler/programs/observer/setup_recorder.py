@@ -17,7 +17,7 @@ TENANTS, POLICIES, STOPS = "tenants.muster.dev", "scoringpolicies.muster.dev", "
 SAVED = {TENANTS: ("Tenant", records.TENANTS), POLICIES: ("ScoringPolicy", records.POLICIES)}
 """The stores whose objects a record has, each with their kind and file."""
 
-KINDS = tuple(kind for kind in registry.WATCHED if kind.name in (*SAVED, STOPS))
+KINDS = tuple(kind for kind in registry.WATCHED_KINDS if kind.name in (*SAVED, STOPS))
 
 MOST_CHANGES = 100
 

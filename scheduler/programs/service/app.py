@@ -90,7 +90,7 @@ class Scheduler:
     past: history.History = field(default_factory=history.History)
     connect: side_threads.Connect | None = field(default=None, kw_only=True)
     _answers: extender_answers.ExtenderAnswers = field(init=False)
-    _latest: fenced_client.Latest = field(init=False)
+    _latest: fenced_client.IsLatestTerm = field(init=False)
     _lease: lease.Lease | None = field(default=None, init=False)
     _standby: control_loop.ControlLoop | None = field(default=None, init=False)
     _live_until: float = field(default=-math.inf, init=False)
@@ -103,7 +103,7 @@ class Scheduler:
         self.meters = metering.new(lambda: self.loop, lambda: self.leading, failed)
         self.tracing = startup.begin(self.config.otlp_endpoint, self.identity, self.meters.registry, os.environ)
         self._answers = extender_answers.ExtenderAnswers(lambda: self.loop)
-        self._latest = fenced_client.unopposed
+        self._latest = fenced_client.assume_no_later_leader
         self._mounted = files.Files.of(dict(self.config))
 
     async def run(self) -> None:
@@ -176,7 +176,7 @@ class Scheduler:
         if (loop := self.present()) is not None:
             await loop.catch_up()
 
-    async def _term(self, number: int, leads: Callable[[], bool] = fenced_client.always) -> None:
+    async def _term(self, number: int, leads: Callable[[], bool] = fenced_client.always_leader) -> None:
         """Run until leadership changes or this is cancelled: as the leader if `number` is positive, otherwise as a standby.
 
         After an exception, and to try quarantined objects again, a new term begins with a new cache. It keeps the Lease,

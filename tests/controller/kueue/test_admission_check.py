@@ -243,9 +243,9 @@ def test_what_ends_a_workload_gives_its_devices_back_once(
     desk.changed(workload(), 0)
     if answered:
         desk.answered("u", START, 1)
-    [cancel] = desk.changed(after, 2) if after else desk.gone("u")
+    [cancel] = desk.changed(after, 2) if after else desk.forget_workload("u")
     assert isinstance(cancel, admission_check.Cancel) and words in cancel.because and cancel.uid == "u"
-    assert (desk.changed(after, 3) if after else desk.gone("u")) == []
+    assert (desk.changed(after, 3) if after else desk.forget_workload("u")) == []
 
 
 def test_a_relist_without_the_workload_gives_its_devices_back(desk: admission_check.CheckedWorkloads) -> None:
@@ -260,7 +260,7 @@ def test_a_refused_question_is_taken_back_at_the_end_too(desk: admission_check.C
     desk.changed(workload(), 0)
     desk.answered("u", WAIT if refused == "wait" else REJECT, 1)
     assert [type(effect) for effect in desk.changed(workload(RETRY, frozenset()), 2)] == [admission_check.Cancel]
-    assert desk.gone("u") == []
+    assert desk.forget_workload("u") == []
 
 
 def test_an_answer_that_comes_too_late_is_given_back(desk: admission_check.CheckedWorkloads) -> None:
@@ -406,7 +406,7 @@ def test_whatever_happens_each_question_ends_and_nothing_is_held_unasked(steps: 
             case "pods":
                 effects = desk.pods_came("u")
             case "gone":
-                effects = desk.gone("u")
+                effects = desk.forget_workload("u")
             case _:
                 changed = workload(value[0], value[1], active=value[2])
                 others = (kueue.Check(OTHER, value[3]),) if value[3] else ()
@@ -419,7 +419,7 @@ def test_whatever_happens_each_question_ends_and_nothing_is_held_unasked(steps: 
                 holds = False
             elif isinstance(effect, admission_check.Report):
                 assert effect.workload.reserved
-    for effect in desk.gone("u"):
+    for effect in desk.forget_workload("u"):
         assert isinstance(effect, admission_check.Cancel)
         holds = False
     assert not holds and desk.open == ()

@@ -156,7 +156,7 @@ async def queue(kueued: clusters.Cluster) -> AsyncIterator[Queue]:
 async def checking(queue: Queue, planner: Planner, **desk: float) -> AsyncIterator[check_controller.Controller]:
     """Run the controller until the end of the block."""
     watched = mirror.Mirror(queue.muster, KUEUE_KINDS, lambda change: controller.changed(change))
-    pen = fenced_client.FencedClient(queue.muster, 1, patience_s=0.0)
+    pen = fenced_client.FencedClient(queue.muster, 1, retry_timeout_s=0.0)
     controller = check_controller.Controller(pen, watched.served, planner, admission_check.CheckedWorkloads(**desk))
     planner.controller, planner.namespace = controller, queue.here.namespace
     tasks = [asyncio.create_task(watched.run()), asyncio.create_task(controller.run())]

@@ -85,7 +85,7 @@ def test_a_workload_that_has_preempted_keeps_its_quota_until_it_is_admitted(desk
     desk.changed(preempted(), 0)
     kept = refused(desk)
     assert not kept.eviction and not kept.checks[0].delay_s
-    desk.gone("victim")
+    desk.forget_workload("victim")
     desk.changed(workload(true=frozenset()), 130)
     desk.tick(130)
     assert not refused(desk, 130).eviction

@@ -99,7 +99,7 @@ def test_a_preemption_does_not_wait_long_for_a_kueue_that_is_down():
         low = await kueue.submit("low", 2)
         kueue.is_down = True
         urgent = kueue.site.add_job(cases.Workload("urgent", (2,), **URGENT))
-        await kueue.wait(int(job_suspender.CONTROLLER_S) + sites.END_S + 10)
+        await kueue.wait(int(job_suspender.CONTROLLER_TIMEOUT_S) + sites.END_S + 10)
         assert len(urgent.running()) == 2
         kueue.is_down = False
         await kueue.wait(160)

@@ -211,7 +211,7 @@ async def test_a_workload_gives_up_its_quota_when_the_pod_of_a_victim_hangs(
 ) -> None:
     await preempted(home, monkeypatch, less_important=False)
     assert await fake_kueue.says(home, "top", "held by terminating pods") == "Pending"
-    await asyncio.sleep(live.LONG_S + devices_free.WAIT_S)
+    await asyncio.sleep(live.LONG_S + devices_free.TERMINATION_WAIT_S)
     assert "pod default/ring-0 should have terminated" in (await fake_kueue.state(home, "top", "Retry"))["message"]
 
 
@@ -225,7 +225,7 @@ async def test_the_capacity_of_a_victim_is_kept_at_once_from_less_important_gang
     await fake_kueue.come(home, owner, 4)
     await home.until(status(home, "job-top", "have terminated: pod ring-0"))
     assert set(await home.claims()) == {"ring-0"}
-    await asyncio.sleep(live.LONG_S + 2 * devices_free.WAIT_S)
+    await asyncio.sleep(live.LONG_S + 2 * devices_free.TERMINATION_WAIT_S)
     await home.until(status(home, "job-top", "pod default/ring-0 should have terminated"))
     await home.create(live.pod("small"))
     await home.bound("small")

@@ -80,7 +80,7 @@ def test_the_timer_of_an_incomplete_gang_outlasts_other_degraded_phases_only(ctx
 def test_the_phase_follows_the_pods_and_the_machine(ctx):
     def phase(workload):
         gang.see(workload)
-        return reconcile.phase_of(ctx, gang, terminating=False)
+        return reconcile.determine_gang_phase(ctx, gang, terminating=False)
 
     gang = tracked(ctx, observed())
     assert phase(observed(0)) is gang_phases.Vanished
@@ -113,7 +113,7 @@ def test_each_hold_sees_what_the_one_before_has_left(ctx, monkeypatch):
         return lambda _ctx, _gang, seen, _now: Verdict(replace(seen, waiting_for=seen.waiting_for + word), at)
 
     def step():
-        results.append((yield from holds.apply(ctx, gang, observed(), 0.0)))
+        results.append((yield from holds.apply_holds(ctx, gang, observed(), 0.0)))
 
     gang, results = tracked(ctx, observed()), []
     monkeypatch.setattr(holds, "HOLDS", (adds("a", 7.0), lambda *_: None, adds("b", 3.0)))

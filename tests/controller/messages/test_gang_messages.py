@@ -85,8 +85,10 @@ def test_a_gang_that_was_made_smaller_waits_for_nobody(uids: str, lost: tuple[st
 
 def test_who_names_a_label_that_is_no_level_hears_of_the_option() -> None:
     refusal = reasons.Rejection("g", reasons.Reason.NO_SUCH_LEVEL, "cloud.google.com/gke-nodepool", permanent=True)
-    assert "add it to the nodes as a label" in deciding_causes.remedy(refusal)
-    assert "as a label" not in deciding_causes.remedy(reasons.Rejection("g", reasons.Reason.GPUS, permanent=True))
+    assert "add it to the nodes as a label" in deciding_causes.remedy_for_rejection(refusal)
+    assert "as a label" not in deciding_causes.remedy_for_rejection(
+        reasons.Rejection("g", reasons.Reason.GPUS, permanent=True)
+    )
 
 
 def test_only_pods_of_a_controller_are_reported_to_be_made_anew() -> None:

@@ -164,12 +164,12 @@ async def test_a_plan_is_written_and_another_taken_back(
         observed, pods=(*observed.pods[:-1], dataclasses.replace(observed.pods[-1], claims=(gone(),)))
     )
     with pytest.raises(plan_writer.StartFailed, match="was deleted"):
-        await writer.start(gang, refused, None)
+        await writer.start_gang(gang, refused, None)
     claims, _ = await api.list(paths.of(paths.RESOURCE, "resourceclaims", space.name))
     assert not any((item.get("status") or {}).get("allocation") for item in claims)
     assert not any(names.CLAIM_FINALIZER in item["metadata"].get("finalizers", ()) for item in claims)
     began = time.monotonic()
-    await writer.start(gang, observed, None)
+    await writer.start_gang(gang, observed, None)
     record_property("seconds", time.monotonic() - began)
     print(f"\n{count} pods written in {time.monotonic() - began:.3f} s")
     claims, _ = await api.list(paths.of(paths.RESOURCE, "resourceclaims", space.name))
@@ -178,7 +178,7 @@ async def test_a_plan_is_written_and_another_taken_back(
     assert not any(item["spec"].get("schedulingGates") for item in items)
     assert {pods.read(item).pinned for item in items} == {f"n-{i}" for i in range(count)}
     with pytest.raises(plan_writer.StartFailed, match="field is immutable"):
-        await writer.start(gang, dataclasses.replace(observed, pods=(stranger(observed.pods[0]),)), None)
+        await writer.start_gang(gang, dataclasses.replace(observed, pods=(stranger(observed.pods[0]),)), None)
     await writer.claims.take_back(observed.identity.namespace, observed.pods)
     await api.delete(paths.of("v1", "pods", space.name), grace_s=0)
 

@@ -40,7 +40,7 @@ async def members(home: live.Cluster) -> list[pods.Pod]:
     return [pods.read(item) for _, item in sorted((await home.pods()).items())]
 
 
-async def evicts(home: live.Cluster, stop: int = 0, leads: Any = fenced_client.always) -> list[tuple[str, str]]:
+async def evicts(home: live.Cluster, stop: int = 0, leads: Any = fenced_client.always_leader) -> list[tuple[str, str]]:
     """Evict the gang as a leader that ends before a write of a number, and return what it wrote."""
     async with await writing.Touched.connect(home.kubeconfig) as api:
 
@@ -51,7 +51,7 @@ async def evicts(home: live.Cluster, stop: int = 0, leads: Any = fenced_client.a
         api.before = end
         evictor = evictors.Evictor(fenced_client.FencedClient(api, 1, leads))
         with contextlib.suppress(Stopped, fenced_client.Fenced):
-            await evictor.evict(await members(home), REASON)
+            await evictor.evict_pods(await members(home), REASON)
         return [(method, path) for method, path in api.asked if method in writing.WRITES]
 
 
@@ -141,7 +141,7 @@ async def test_marks_of_others_are_left_alone(home: live.Cluster) -> None:
 
 async def test_a_refusal_does_not_end_an_eviction(home: live.Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
     """Half a gang must not stay because the API server was busy for longer than a request is asked again."""
-    monkeypatch.setattr(evictors, "PAUSES", backoffs.Backoff(0.01, 0.01))
+    monkeypatch.setattr(evictors, "RETRY_BACKOFF", backoffs.Backoff(0.01, 0.01))
     refused = 0
     async with await writing.Touched.connect(home.kubeconfig) as api:
 
@@ -153,7 +153,7 @@ async def test_a_refusal_does_not_end_an_eviction(home: live.Cluster, monkeypatc
 
         api.before = lose
         async with asyncio.timeout(patient(20)):
-            await evictors.Evictor(fenced_client.FencedClient(api, 1, patience_s=0.0)).evict(
+            await evictors.Evictor(fenced_client.FencedClient(api, 1, retry_timeout_s=0.0)).evict_pods(
                 await members(home), REASON
             )
     assert refused == 3
@@ -165,7 +165,7 @@ async def test_a_refusal_does_not_end_an_eviction(home: live.Cluster, monkeypatc
 async def test_a_gang_that_only_moves_waits_for_a_disruption_budget(
     home: live.Cluster, monkeypatch: pytest.MonkeyPatch, moves: bool
 ) -> None:
-    monkeypatch.setattr(evictors, "PAUSES", backoffs.Backoff(0.01, 0.01))
+    monkeypatch.setattr(evictors, "RETRY_BACKOFF", backoffs.Backoff(0.01, 0.01))
     asked = 0
     async with await writing.Touched.connect(home.kubeconfig) as api:
 
@@ -180,7 +180,7 @@ async def test_a_gang_that_only_moves_waits_for_a_disruption_budget(
         api.before = refuse
         notes: list[str] = []
         evictor = evictors.Evictor(fenced_client.FencedClient(api, 1), record=lambda _, __, note: notes.append(note))
-        await evictor.evict(await members(home), effects.Eviction.PREEMPTED.value, politely=moves)
+        await evictor.evict_pods(await members(home), effects.Eviction.PREEMPTED.value, politely=moves)
     assert asked == (5 if moves else 3)
     assert len(notes) == (0 if moves else 3)
     assert all("despite a PodDisruptionBudget" in note and names.PREEMPTIBLE in note for note in notes)
@@ -206,7 +206,7 @@ async def test_a_pod_that_can_never_be_evicted_leaves_with_its_gang(home: live.C
                 raise REFUSALS[refusal]
 
         api.before = refuse
-        await evictors.Evictor(fenced_client.FencedClient(api, 1)).evict(await members(home), REASON)
+        await evictors.Evictor(fenced_client.FencedClient(api, 1)).evict_pods(await members(home), REASON)
     await home.until(lambda: gone(home))
 
 
@@ -227,7 +227,7 @@ async def test_a_mark_outlasts_what_kubernetes_writes(home: live.Cluster, writte
 
 
 def test_the_mark_of_an_earlier_release_counts() -> None:
-    condition = {"type": names.DISRUPTED, "status": "True", "reason": REASON, "message": evictors.WHOLE}
+    condition = {"type": names.DISRUPTED, "status": "True", "reason": REASON, "message": evictors.WHOLE_GANG_MESSAGE}
     item = live.pod("w-0") | {"status": {"conditions": [condition]}}
     item["metadata"] |= {"uid": "u", "namespace": "default", "resourceVersion": "1"}
     assert pods.read(item).evicted == REASON

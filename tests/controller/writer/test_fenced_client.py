@@ -39,24 +39,28 @@ async def until(ask: Any) -> None:
 async def test_no_more_requests_than_flight_are_on_their_way_of_lone_pods_either() -> None:
     api = Slow()
     writer = pen(api)
-    lone = [asyncio.create_task(writer.patch(f"/{i}", {})) for i in range(fenced_client.FLIGHT)]
-    gang = asyncio.create_task(writer.all(writer.patch(f"/g{i}", {}) for i in range(fenced_client.FLIGHT)))
-    await until(lambda: api.now == fenced_client.FLIGHT)
+    lone = [asyncio.create_task(writer.patch(f"/{i}", {})) for i in range(fenced_client.MAX_IN_FLIGHT)]
+    gang = asyncio.create_task(
+        writer.run_concurrently(writer.patch(f"/g{i}", {}) for i in range(fenced_client.MAX_IN_FLIGHT))
+    )
+    await until(lambda: api.now == fenced_client.MAX_IN_FLIGHT)
     for _ in range(10):
         await asyncio.sleep(0)
-    assert api.sent == fenced_client.FLIGHT
+    assert api.sent == fenced_client.MAX_IN_FLIGHT
     api.let.set()
     await asyncio.gather(gang, *lone)
-    assert (api.sent, api.most) == (2 * fenced_client.FLIGHT, fenced_client.FLIGHT)
+    assert (api.sent, api.most) == (2 * fenced_client.MAX_IN_FLIGHT, fenced_client.MAX_IN_FLIGHT)
 
 
 async def test_bindings_have_their_own_limit_and_end_with_the_term() -> None:
     api, terms = Slow(), [True]
     writer = pen(api, leads=lambda: terms[0])
-    *first, late = [asyncio.create_task(writer.bind(f"/{i}", {})) for i in range(fenced_client.BINDING_FLIGHT + 1)]
+    *first, late = [
+        asyncio.create_task(writer.bind_pod(f"/{i}", {})) for i in range(fenced_client.MAX_BINDINGS_IN_FLIGHT + 1)
+    ]
     other = asyncio.create_task(writer.patch("/other", {}))
     await asyncio.sleep(0)
-    assert api.sent == fenced_client.BINDING_FLIGHT + 1
+    assert api.sent == fenced_client.MAX_BINDINGS_IN_FLIGHT + 1
     terms[0] = False
     api.let.set()
     await asyncio.gather(other, *first)
@@ -67,15 +71,15 @@ async def test_bindings_have_their_own_limit_and_end_with_the_term() -> None:
 async def test_a_write_that_waits_for_its_turn_is_not_sent_after_the_term() -> None:
     api, terms = Slow(), [True]
     writer = pen(api, leads=lambda: terms[0])
-    first = [asyncio.create_task(writer.patch(f"/{i}", {})) for i in range(fenced_client.FLIGHT)]
+    first = [asyncio.create_task(writer.patch(f"/{i}", {})) for i in range(fenced_client.MAX_IN_FLIGHT)]
     late = asyncio.create_task(writer.patch("/late", {}))
-    await until(lambda: api.now == fenced_client.FLIGHT)
+    await until(lambda: api.now == fenced_client.MAX_IN_FLIGHT)
     terms[0] = False
     api.let.set()
     await asyncio.gather(*first)
     with pytest.raises(fenced_client.Fenced):
         await late
-    assert api.sent == fenced_client.FLIGHT
+    assert api.sent == fenced_client.MAX_IN_FLIGHT
 
 
 @pytest.mark.parametrize(
@@ -89,4 +93,4 @@ async def test_a_write_that_waits_for_its_turn_is_not_sent_after_the_term() -> N
     ],
 )
 def test_a_failure_is_reported_in_words(error: Exception, words: str) -> None:
-    assert fenced_client.in_words(error) == words
+    assert fenced_client.describe_error(error) == words

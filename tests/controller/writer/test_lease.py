@@ -58,7 +58,7 @@ async def test_a_leader_that_is_paused_learns_that_it_was_replaced(
     first, second = candidate(api, "first", time), candidate(api, "second", time)
     await first.acquire()
     assert await second.acquire() == 2
-    assert not first.held()
+    assert not first.is_held()
     with pytest.raises(lease.Lost, match="second holds"):
         await first.keep()
 
@@ -81,7 +81,7 @@ async def test_a_renewal_that_is_sent_twice_is_no_loss(
     monkeypatch.setattr(client.Client, "replace", twice)
     keeping = time.start(leader.keep())
     await time.sleep(lease.LEASE_S)
-    assert not keeping.done() and leader.held() and sent > 2
+    assert not keeping.done() and leader.is_held() and sent > 2
     await end(keeping)
 
 
@@ -121,7 +121,7 @@ async def test_a_busy_server_costs_nobody_the_lease(
     monkeypatch.setattr(client.Client, "request", refuse)
     keeping = time.start(leader.keep())
     await time.sleep(10 * lease.LEASE_S)
-    assert not keeping.done() and leader.held()
+    assert not keeping.done() and leader.is_held()
     await end(keeping)
 
 
@@ -138,7 +138,7 @@ async def test_a_leader_that_cannot_renew_stops_before_any_other_may_begin(
         cut.setattr(client.Client, "request", refused)
         with pytest.raises(lease.Lost, match="not renewed"):
             await first.keep()
-    assert not first.held() and time.now < lease.LEASE_S
+    assert not first.is_held() and time.now < lease.LEASE_S
     assert await second.acquire() == 2
     assert time.now > lease.LEASE_S
 
@@ -190,5 +190,5 @@ async def test_one_unanswered_renewal_does_not_lose_the_lease(
     keeping = asyncio.create_task(own.keep())
     for _ in range(lease.LEASE_S):
         await asyncio.sleep(1)
-        assert own.held()
+        assert own.is_held()
     await end(keeping)

@@ -141,13 +141,13 @@ async def test_a_gang_that_has_its_minimum_outlasts_a_pod_that_is_given_up(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The control loop sees the mark on that pod before the pod is gone."""
-    remove = evictors.Evictor._remove
+    remove = evictors.Evictor._evict_or_delete_pod
 
     async def slowly(self: evictors.Evictor, pod: pods.Pod, mark: evictors.Condition) -> None:
         await asyncio.sleep(1)
         await remove(self, pod, mark)
 
-    monkeypatch.setattr(evictors.Evictor, "_remove", slowly)
+    monkeypatch.setattr(evictors.Evictor, "_evict_or_delete_pod", slowly)
     async with live.cluster(tmp_path, "hgx-h100=3") as home:
         above = (await cluster_pods.owned(home, "p"))["metadata"]["ownerReferences"]
         first, second = (live.pod(name, "g", 2, min_member="1") for name in "qp")

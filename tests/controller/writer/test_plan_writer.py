@@ -22,7 +22,7 @@ async def site(tmp_path: Path) -> AsyncIterator[writing.Site]:
 
 
 async def test_a_plan_is_written_in_the_fewest_requests(site: writing.Site) -> None:
-    await site.writer().start(writing.GANG, site.plan, None)
+    await site.writer().start_gang(writing.GANG, site.plan, None)
     await site.whole()
     claims = [path for _, path in site.api.asked if "resourceclaims" in path]
     pods = [path for _, path in site.api.asked if "/pods/" in path]
@@ -47,7 +47,7 @@ async def test_a_plan_that_no_object_can_hold_is_refused_before_anything_is_writ
         plan_writer.StartFailed,
         match=r"plan for 20000 pods has \d+ bytes.*split the workload into several smaller gangs",
     ):
-        await site.writer().start(writing.GANG, replace(site.plan, pods=many), None)
+        await site.writer().start_gang(writing.GANG, replace(site.plan, pods=many), None)
     assert {method for method, _ in site.api.asked[written:]} <= {"GET"}
     await site.absent()
 
@@ -71,7 +71,7 @@ async def test_a_pod_keeps_its_own_affinity_and_other_gates(site: writing.Site) 
     fresh["spec"] = spec | {"affinity": {"nodeAffinity": needed}, "schedulingGates": gates}
     await site.home.create(fresh)
     plan = await writing.planned(site.home, writing.GANG)
-    await site.writer().start(writing.GANG, plan, None)
+    await site.writer().start_gang(writing.GANG, plan, None)
     spec = (await site.home.pods())["w-0"]["spec"]
     assert spec["schedulingGates"] == [{"name": "other.example.com/gate"}]
     affinity = spec["affinity"]["nodeAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"]
@@ -93,7 +93,7 @@ async def test_every_request_refused_once_costs_only_time(site: writing.Site, st
         site.api.before = lambda n, m, p: refuse(n, m, p) if not (m == "PATCH" and names.PLURAL in p) else _nothing()
     else:
         site.api.before = refuse
-    await site.writer().start(writing.GANG, site.plan, None)
+    await site.writer().start_gang(writing.GANG, site.plan, None)
     await site.whole()
     assert len(seen) >= 10
 
@@ -112,7 +112,7 @@ async def test_every_answer_lost_once_costs_only_time(site: writing.Site, error:
             raise error
 
     site.api.after = lose
-    await site.writer().start(writing.GANG, site.plan, None)
+    await site.writer().start_gang(writing.GANG, site.plan, None)
     await site.whole()
     assert len(seen) >= 11
 
@@ -127,8 +127,8 @@ async def test_a_write_that_is_refused_for_good_rolls_all_back(site: writing.Sit
 
     site.api.before = refuse
     with pytest.raises(plan_writer.StartFailed) as failed:
-        await site.writer().start(writing.GANG, site.plan, None)
-    assert failed.value.stands is None and "a fault on purpose" in str(failed.value)
+        await site.writer().start_gang(writing.GANG, site.plan, None)
+    assert failed.value.plan_in_effect is None and "a fault on purpose" in str(failed.value)
     await site.absent()
     assert all(finalizers == [] for finalizers in (await site.finalizers()).values())
 
@@ -147,7 +147,7 @@ async def test_an_answer_that_never_comes_is_rolled_back_and_a_late_write_is_ref
 
     site.api.replace = replace  # type: ignore[method-assign]
     with pytest.raises(plan_writer.StartFailed):
-        await site.writer().start(writing.GANG, site.plan, None)
+        await site.writer().start_gang(writing.GANG, site.plan, None)
     await site.absent()
     path, body = bodies[0]
     with pytest.raises(errors.ApiError) as refused:
@@ -168,11 +168,11 @@ async def test_a_pod_that_cannot_be_let_go_does_not_hold_the_others_back(site: w
     site.api.before = refuse
     writer = site.writer()
     with pytest.raises(plan_writer.StartFailed) as failed:
-        await writer.start(writing.GANG, site.plan, None)
-    assert failed.value.stands is site.plan and stuck
+        await writer.start_gang(writing.GANG, site.plan, None)
+    assert failed.value.plan_in_effect is site.plan and stuck
     assert len(await site.ungated()) == 2 and len(await site.home.claims()) == 3
     site.api.before = None
-    await writer.resume(site.plan, site.plan.pods)
+    await writer.finish_partial_plan(site.plan, site.plan.pods)
     await site.whole()
 
 
@@ -184,10 +184,13 @@ async def test_a_gang_of_which_no_pod_may_be_ungated_gives_its_devices_back(site
             raise errors.ApiError(422, "Invalid", "a fault on purpose")
 
     site.api.before = refuse
-    for start in (site.writer().start(writing.GANG, site.plan, None), site.writer().resume(site.plan, site.plan.pods)):
+    for start in (
+        site.writer().start_gang(writing.GANG, site.plan, None),
+        site.writer().finish_partial_plan(site.plan, site.plan.pods),
+    ):
         with pytest.raises(plan_writer.StartFailed, match="not all pods were ungated") as failed:
             await start
-        assert failed.value.stands is None
+        assert failed.value.plan_in_effect is None
         await site.absent()
 
 
@@ -198,15 +201,15 @@ async def test_a_gang_of_which_a_pod_may_have_been_ungated_keeps_its_devices(sit
 
     site.api.before = refuse
     with pytest.raises(plan_writer.StartFailed, match="did not answer") as failed:
-        await site.writer().start(writing.GANG, site.plan, None)
-    assert failed.value.stands is site.plan and len(await site.home.claims()) == 3
+        await site.writer().start_gang(writing.GANG, site.plan, None)
+    assert failed.value.plan_in_effect is site.plan and len(await site.home.claims()) == 3
 
 
 async def test_a_gang_that_grows_and_fails_keeps_what_ran(site: writing.Site) -> None:
     """Of the two new pods one has its devices when the other fails: they are taken back."""
     small = writing.plans.Plan(site.plan.identity, site.plan.pods[:1], 6)
     writer = site.writer()
-    await writer.start(writing.GANG, small, None)
+    await writer.start_gang(writing.GANG, small, None)
 
     async def refuse(_: int, __: str, path: str) -> None:
         if path.endswith(f"{site.plan.pods[2].claims[0].name}/status"):
@@ -216,8 +219,8 @@ async def test_a_gang_that_grows_and_fails_keeps_what_ran(site: writing.Site) ->
 
     site.api.before = refuse
     with pytest.raises(plan_writer.StartFailed) as failed:
-        await writer.start(writing.GANG, site.plan, small)
-    assert failed.value.stands is small
+        await writer.start_gang(writing.GANG, site.plan, small)
+    assert failed.value.plan_in_effect is small
     assert set(await site.home.claims()) == {"w-0"}
     assert gang_placement.read_plan(await site.record()) == small
 
@@ -230,7 +233,7 @@ async def test_a_claim_with_other_devices_is_not_taken_for_done(site: writing.Si
     await site.writer().claims.allocate_all(replace(site.plan, pods=(elsewhere,)), (elsewhere,))
     before = await site.home.claims()
     with pytest.raises(plan_writer.StartFailed, match="is allocated to other devices already; delete its pod"):
-        await site.writer().start(writing.GANG, site.plan, None)
+        await site.writer().start_gang(writing.GANG, site.plan, None)
     assert before and await site.home.claims() == before
     assert await site.ungated() == set()
 
@@ -245,10 +248,10 @@ async def test_an_undone_plan_leaves_the_record_last(site: writing.Site) -> None
     site.api.before = refuse
     writer = site.writer()
     with pytest.raises(plan_writer.StartFailed):
-        await writer.start(writing.GANG, site.plan, None)
+        await writer.start_gang(writing.GANG, site.plan, None)
     site.api.before = None
     begun = len(site.api.asked)
-    await writer.undo(site.plan, site.plan.pods, "a test")
+    await writer.roll_back_plan(site.plan, site.plan.pods, "a test")
     written = [path for method, path in site.api.asked[begun:] if method in writing.WRITES]
     records = [index for index, path in enumerate(written) if names.PLURAL in path]
     claims = [index for index, path in enumerate(written) if "resourceclaims" in path]
@@ -267,7 +270,7 @@ async def test_what_is_reported_meanwhile_does_not_take_a_plan_off_the_record(si
     writer = site.writer()
     saying = asyncio.create_task(writer.records.write_unplanned(writing.GANG, gang_placement.Phase.WAITING, "No", "no"))
     await asyncio.sleep(0.05)
-    await writer.start(writing.GANG, site.plan, None)
+    await writer.start_gang(writing.GANG, site.plan, None)
     await saying
     await site.whole()
     assert (await site.record())["status"]["phase"] == "Running"

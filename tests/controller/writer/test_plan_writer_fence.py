@@ -34,7 +34,7 @@ class Paused:
 
         setattr(site.api, hook, stop)
         writer = site.writer(leads=lambda: not (clock and self.stopped))
-        self.task = asyncio.create_task(writer.start(writing.GANG, site.plan, None))
+        self.task = asyncio.create_task(writer.start_gang(writing.GANG, site.plan, None))
 
     async def stopped_there(self) -> None:
         async with asyncio.timeout(patient(10)):
@@ -55,7 +55,7 @@ async def test_two_leaders_leave_one_whole_plan(site: writing.Site, number: int,
     unfinished = await site.recover(2)
     if not unfinished and not await site.ungated():
         shifted = await writing.planned(site.home, writing.GANG, shift=1)
-        await site.writer(2, site.home.api).start(writing.GANG, shifted, None)
+        await site.writer(2, site.home.api).start_gang(writing.GANG, shifted, None)
     await old.go_on()
     await site.whole()
     assert await site.recover(3) == 0
@@ -96,7 +96,7 @@ async def test_a_record_that_comes_late_takes_no_devices(site: writing.Site, aft
     claim = writing.plans.PlannedClaim(name, item["metadata"]["uid"], same.claims[0].rows)
     taken = writing.plans.PlannedPod(0, "worker", "x", pod["metadata"]["uid"], same.node, (claim,))
     other = writing.plans.Plan(writing.OTHER.identity, (taken,), 8)
-    await site.writer(2, site.home.api).start(writing.OTHER, other, None)
+    await site.writer(2, site.home.api).start_gang(writing.OTHER, other, None)
     await old.go_on()
     assert set(await site.home.claims()) == {"x"}
     assert await site.recover(3) == 1, "the late plan is on record"
@@ -107,7 +107,7 @@ async def test_a_record_that_comes_late_takes_no_devices(site: writing.Site, aft
 @pytest.mark.parametrize("clock", [True, False], ids=["clock", "no-clock"])
 async def test_the_end_of_a_record_that_comes_late_takes_no_newer_plan_away(site: writing.Site, clock: bool) -> None:
     """A gang ended, its leader is stopped before it deletes the record, and a gang of that name comes anew."""
-    await site.writer(1, site.home.api).start(writing.GANG, site.plan, None)
+    await site.writer(1, site.home.api).start_gang(writing.GANG, site.plan, None)
     held, reached = asyncio.Event(), asyncio.Event()
 
     async def stop(_: int, method: str, __: str) -> None:
@@ -119,7 +119,7 @@ async def test_the_end_of_a_record_that_comes_late_takes_no_newer_plan_away(site
     late = asyncio.create_task(old.records.finish(writing.GANG))
     async with asyncio.timeout(patient(10)):
         await reached.wait()
-    await site.writer(2, site.home.api).start(writing.GANG, site.plan, None)
+    await site.writer(2, site.home.api).start_gang(writing.GANG, site.plan, None)
     held.set()
     with pytest.raises(fenced_client.Fenced):
         await late
@@ -138,7 +138,7 @@ async def test_what_is_reported_late_does_not_stand_over_what_is_newer(site: wri
     late = asyncio.create_task(site.writer(1).records.update_status(item, gang_placement.Phase.ALLOCATING, "", ""))
     async with asyncio.timeout(patient(10)):
         await reached.wait()
-    await site.writer(2, site.home.api).start(writing.GANG, site.plan, None)
+    await site.writer(2, site.home.api).start_gang(writing.GANG, site.plan, None)
     held.set()
     with pytest.raises(fenced_client.Fenced):
         await late
@@ -151,7 +151,7 @@ async def claim_of(site: writing.Site, name: str) -> str:
 
 
 async def test_an_old_leader_does_not_overwrite_a_newer_plan(site: writing.Site) -> None:
-    await site.writer(3, site.home.api).start(writing.GANG, site.plan, None)
+    await site.writer(3, site.home.api).start_gang(writing.GANG, site.plan, None)
     with pytest.raises(plan_writer.StartFailed, match="term 3 has taken over"):
-        await site.writer(2).start(writing.GANG, await writing.planned(site.home, writing.GANG, 1), None)
+        await site.writer(2).start_gang(writing.GANG, await writing.planned(site.home, writing.GANG, 1), None)
     await site.whole()

@@ -52,7 +52,7 @@ async def test_three_requests_and_no_record(site: writing.Site) -> None:
     plan = lone(site)
     writer = site.writer()
     writer.pods = dataclasses.replace(writer.pods, seen=await mirrored(site))
-    await writer.start_lone(plan, await seen(site, plan))
+    await writer.start_standalone_pod(plan, await seen(site, plan))
     assert [method for method, _ in site.api.asked] == ["PATCH", "PUT", "PATCH"]
     await site.home.bound("w-0")
     pod = (await site.home.pods())["w-0"]
@@ -68,7 +68,7 @@ async def test_a_pod_that_changed_meanwhile_is_read_again(site: writing.Site) ->
     await site.home.api.patch(path, {"metadata": {"annotations": {"example.com/new": "yes"}}})
     writer = site.writer()
     writer.pods = dataclasses.replace(writer.pods, seen=find)
-    await writer.start_lone(plan, await seen(site, plan))
+    await writer.start_standalone_pod(plan, await seen(site, plan))
     await site.home.bound("w-0")
     assert (await site.home.pods())["w-0"]["metadata"]["annotations"]["example.com/new"] == "yes"
 
@@ -83,8 +83,8 @@ async def test_a_claim_that_is_refused_is_taken_back(site: writing.Site, number:
 
     site.api.before = refuse
     with pytest.raises(plan_writer.StartFailed, match="no") as failed:
-        await site.writer().start_lone(plan, await seen(site, plan))
-    assert failed.value.stands is None
+        await site.writer().start_standalone_pod(plan, await seen(site, plan))
+    assert failed.value.plan_in_effect is None
     assert await site.home.claims() == {} and await site.ungated() == set()
     claim = await seen(site, plan)
     assert not claim.finalizers and not claim.reserved
@@ -110,13 +110,13 @@ async def test_a_leader_that_was_stopped_takes_no_device_of_its_successor(
     setattr(site.api, "after" if after else "before", stop)
     plan = lone(site)
     old = site.writer(leads=lambda: not stopped[0] if clock or (number, after) == (1, False) else True)
-    task = asyncio.create_task(old.start_lone(plan, await seen(site, plan)))
+    task = asyncio.create_task(old.start_standalone_pod(plan, await seen(site, plan)))
     await asyncio.wait_for(reached.wait(), patient(10))
     await site.recover(2)
     had = await site.home.claims()
     if not had:
         other = lone(site, 1, plan.pods[0].node)
-        await site.writer(2, site.home.api).start_lone(other, await seen(site, other))
+        await site.writer(2, site.home.api).start_standalone_pod(other, await seen(site, other))
     held.set()
     await asyncio.gather(task, return_exceptions=True)
     devices = [device for own in (await site.home.claims()).values() for device in own]
@@ -134,11 +134,11 @@ async def test_a_gated_pod_gets_other_devices_than_an_earlier_leader_gave_it(sit
 
     site.api.before = stop
     with pytest.raises(RuntimeError):
-        await site.writer().start_lone(plan, await seen(site, plan))
-    await site.writer(2, site.home.api).start_lone(other, await seen(site, other))
+        await site.writer().start_standalone_pod(plan, await seen(site, plan))
+    await site.writer(2, site.home.api).start_standalone_pod(other, await seen(site, other))
     assert await site.home.bound("w-0") == {"w-0": other.pods[0].node}
     with pytest.raises(plan_writer.StartFailed, match="allocated to other devices"):  # it is not gated any more
-        await site.writer(2, site.home.api).start_lone(plan, await seen(site, plan))
+        await site.writer(2, site.home.api).start_standalone_pod(plan, await seen(site, plan))
 
 
 async def test_a_stamp_of_a_later_leader_is_never_covered(site: writing.Site) -> None:
@@ -146,7 +146,7 @@ async def test_a_stamp_of_a_later_leader_is_never_covered(site: writing.Site) ->
     before = await seen(site, plan)
     await site.home.api.patch(f"{CLAIMS}/{before.name}", {"metadata": {"annotations": {fenced_client.TERM: "5"}}})
     with pytest.raises(plan_writer.StartFailed, match="term 5 has taken over"):
-        await site.writer(4).start_lone(plan, before)
+        await site.writer(4).start_standalone_pod(plan, before)
     claim = await seen(site, plan)
     assert claim.rows is None and claim.annotations and claim.annotations[fenced_client.TERM] == "5"
 

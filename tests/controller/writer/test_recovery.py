@@ -51,44 +51,48 @@ def claim(planned: plans.PlannedPod, allocated: bool, reserved: bool = False, ui
     return item
 
 
-def compare(pods: list[dict[str, Any]], claims: list[dict[str, Any]]) -> recovery.KnownPlan:
-    return recovery.Cluster(pods, claims, []).compare(PLAN)
+def compare(pods: list[dict[str, Any]], claims: list[dict[str, Any]]) -> recovery.RecordedPlan:
+    return recovery.ClusterObjects(pods, claims, []).look_up_plan_objects(PLAN)
 
 
 def test_a_plan_that_is_written_is_finished() -> None:
     compared = compare([pod(POD, False), pod(SECOND, False, "n1")], [claim(POD, True), claim(SECOND, True, True)])
-    assert compared.finished and compared.whole
+    assert compared.needs_no_recovery and compared.has_all_pods_and_claims
 
 
 def test_gates_and_claims_that_are_missing_are_pending() -> None:
     compared = compare([pod(POD), pod(SECOND)], [claim(POD, True), claim(SECOND, False)])
-    assert (compared.pending, compared.whole, compared.ungated) == ([POD, SECOND], True, False)
-    assert [claim.uid for claim in compared.unallocated] == ["uid-c-b"]
+    assert (compared.pods_left_to_start, compared.has_all_pods_and_claims, compared.has_ungated_pod) == (
+        [POD, SECOND],
+        True,
+        False,
+    )
+    assert [claim.uid for claim in compared.unallocated_claims] == ["uid-c-b"]
     later = compare([pod(POD, False), pod(SECOND)], [claim(POD, True), claim(SECOND, True)])
-    assert (later.pending, later.ungated) == ([SECOND], True)
+    assert (later.pods_left_to_start, later.has_ungated_pod) == ([SECOND], True)
 
 
 def test_a_pod_that_is_done_gets_no_devices_again() -> None:
     compared = compare(
         [pod(POD, False, "n0", "Succeeded"), pod(SECOND, False, "n1")], [claim(POD, False), claim(SECOND, True)]
     )
-    assert compared.finished and not compared.whole
+    assert compared.needs_no_recovery and not compared.has_all_pods_and_claims
 
 
 def test_what_a_pod_that_is_gone_left_is_taken_back_unless_it_is_used() -> None:
     compared = compare([pod(SECOND, False, "n1")], [claim(POD, True), claim(SECOND, True, True)])
-    assert [claim.uid for claim in compared.left] == ["uid-a"] and not compared.finished
+    assert [claim.uid for claim in compared.pods_with_leftover_claims] == ["uid-a"] and not compared.needs_no_recovery
     reserved = compare([pod(SECOND, False, "n1")], [claim(POD, True, True), claim(SECOND, True, True)])
-    assert [claim.uid for claim in reserved.left] == ["uid-a"], "reserved for the pod that is gone"
+    assert [claim.uid for claim in reserved.pods_with_leftover_claims] == ["uid-a"], "reserved for the pod that is gone"
     stranger = dataclasses.replace(reserved.claims["uid-c-a"], reserved=("uid-x",))
     used = dataclasses.replace(reserved, claims=reserved.claims | {"uid-c-a": stranger})
-    assert used.finished
+    assert used.needs_no_recovery
 
 
 def test_devices_that_went_to_others_are_seen() -> None:
-    there = recovery.Cluster([], [claim(POD, True, uid="other"), claim(SECOND, True)], [])
-    assert there.taken(PLAN) == ["ml/c-a"]
-    assert recovery.Cluster([], [claim(POD, True)], []).taken(PLAN) == []
+    there = recovery.ClusterObjects([], [claim(POD, True, uid="other"), claim(SECOND, True)], [])
+    assert there.find_conflicting_claims(PLAN) == ["ml/c-a"]
+    assert recovery.ClusterObjects([], [claim(POD, True)], []).find_conflicting_claims(PLAN) == []
 
 
 @pytest.fixture
@@ -132,7 +136,7 @@ async def test_configs_of_the_class_are_copied_by_a_leader_that_just_began(site:
     await site.home.api.replace(path, item)
     site.api.before = stop_at_first_claim
     with pytest.raises(RuntimeError):
-        await site.writer().start(writing.GANG, site.plan, None)
+        await site.writer().start_gang(writing.GANG, site.plan, None)
     await site.home.start()
     await site.home.bound(*writing.MEMBERS)
     await site.whole()
@@ -151,7 +155,7 @@ async def test_binding_conditions_are_copied_by_a_leader_that_just_began(site: w
         await site.home.api.replace(f"{path}/{item['metadata']['name']}", item)
     site.api.before = stop_at_first_claim
     with pytest.raises(RuntimeError):
-        await site.writer().start(writing.GANG, site.plan, None)
+        await site.writer().start_gang(writing.GANG, site.plan, None)
     assert await site.recover() == 1
     claims, _ = await site.home.api.list("/apis/resource.k8s.io/v1/namespaces/default/resourceclaims")
     rows = [row for claim in claims for row in claim["status"]["allocation"]["devices"]["results"]]
@@ -187,7 +191,7 @@ async def test_a_gang_whose_record_was_deleted_before_it_was_let_go_is_let_go(si
 
     site.api.before = stop
     with pytest.raises(RuntimeError):
-        await site.writer().start(writing.GANG, site.plan, None)
+        await site.writer().start_gang(writing.GANG, site.plan, None)
     before = await site.home.claims()
     await site.home.api.delete("/apis/muster.dev/v1alpha1/namespaces/default/gangplacements/gang-train")
     await site.home.start()
@@ -204,7 +208,7 @@ async def test_a_plan_is_undone_whose_node_left_before_any_pod_was_ungated(site:
 
     site.api.before = stop
     with pytest.raises(RuntimeError):
-        await site.writer().start(writing.GANG, site.plan, None)
+        await site.writer().start_gang(writing.GANG, site.plan, None)
     uids = {pod["metadata"]["uid"] for pod in (await site.home.pods()).values()}
     node, slices = site.plan.pods[0].node, "/apis/resource.k8s.io/v1/resourceslices"
     for item in (await site.home.api.list(slices, fieldSelector=f"spec.nodeName={node}"))[0]:
@@ -222,7 +226,7 @@ async def test_a_gang_that_was_let_go_is_reported_to_run_when_its_leader_could_n
 
     site.api.before = stop
     with pytest.raises(RuntimeError):
-        await site.writer().start(writing.GANG, site.plan, None)
+        await site.writer().start_gang(writing.GANG, site.plan, None)
     assert await site.ungated() == set(writing.MEMBERS)
     assert (await site.record())["status"]["phase"] == "Allocating"
     assert await site.recover() == 0

@@ -34,7 +34,9 @@ async def stamp(site: writing.Site, term: int, *collections: str) -> None:
 async def elected(site: writing.Site) -> plan_writer.PlanWriter:
     """Return the writer of the first leader, whose clock never says that its term has ended."""
     candidate = lease.Lease(site.home.api, "default", "muster", "first")
-    return plan_writer.PlanWriter(site.api, await candidate.acquire(), live.device_class, latest=candidate.latest)
+    return plan_writer.PlanWriter(
+        site.api, await candidate.acquire(), live.device_class, is_latest_term=candidate.latest
+    )
 
 
 async def take_over(site: writing.Site) -> None:
@@ -67,7 +69,7 @@ async def test_a_restored_gang_starts(site: writing.Site, restored: str, elect: 
 async def test_pods_and_claims_that_are_restored_beside_a_leader_are_written(site: writing.Site) -> None:
     writer = await elected(site)
     await stamp(site, 99, CLAIMS, PODS)
-    await writer.start(writing.GANG, site.plan, None)
+    await writer.start_gang(writing.GANG, site.plan, None)
     await site.whole()
 
 
@@ -85,7 +87,7 @@ async def test_a_later_stamp_stops_a_leader_unless_the_lease_reports_that_it_is_
     elif why == "deleted":
         await site.home.api.delete(f"{LEASES}/muster")
     else:
-        writer.fenced.latest, writer.fenced.patience_s = silent, 0.0
+        writer.fenced.is_latest_term, writer.fenced.retry_timeout_s = silent, 0.0
     with pytest.raises(fenced_client.Fenced):
         await writer.claims.allocate_all(site.plan, site.plan.pods)
     assert await site.home.claims() == {}
@@ -108,11 +110,11 @@ async def test_a_successor_whose_term_is_on_restored_objects_still_refuses_late_
         return len(waiting) == len(writing.MEMBERS)
 
     site.api.before = stop
-    old = asyncio.create_task(writer.start(writing.GANG, site.plan, None))
+    old = asyncio.create_task(writer.start_gang(writing.GANG, site.plan, None))
     await site.home.until(paused)
     await take_over(site)
     await site.home.api.delete(f"{PODS}/w-1", grace_s=0)
-    assert await recovery.recover(site.writer(2, site.home.api)) == 1
+    assert await recovery.recover_unfinished_plans(site.writer(2, site.home.api)) == 1
     held.set()
     async with asyncio.timeout(patient(10)):
         await asyncio.gather(old, return_exceptions=True)

@@ -63,11 +63,11 @@ class Site:
         self, term: int = 1, api: client.Client | None = None, leads: Any = lambda: True
     ) -> plan_writer.PlanWriter:
         writer = plan_writer.PlanWriter(api or self.api, term, lambda name: live.device_class(name), leads)
-        writer.fenced.patience_s = 2.0
+        writer.fenced.retry_timeout_s = 2.0
         return writer
 
     async def recover(self, term: int = 2) -> int:
-        return await recovery.recover(self.writer(term, self.home.api))
+        return await recovery.recover_unfinished_plans(self.writer(term, self.home.api))
 
     async def record(self) -> dict[str, Any]:
         placement = await self.home.placement("gang-train")

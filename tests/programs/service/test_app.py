@@ -73,7 +73,7 @@ async def test_nobody_is_answered_from_what_a_standby_knew_while_it_begins_to_le
     home: live.Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """It lets pods go then that it has no plan of yet."""
-    reached, held, recover = asyncio.Event(), asyncio.Event(), recovery.recover
+    reached, held, recover = asyncio.Event(), asyncio.Event(), recovery.recover_unfinished_plans
 
     async def slow(writer: Any) -> int:
         reached.set()
@@ -86,7 +86,7 @@ async def test_nobody_is_answered_from_what_a_standby_knew_while_it_begins_to_le
             await home.until(lambda: true(lambda: first.leading))
             other = await second.enter_async_context(replica(home, "two", questions.free_port()))
             await home.until(lambda: true(lambda: other.decisions() is not None))
-            monkeypatch.setattr(recovery, "recover", slow)
+            monkeypatch.setattr(recovery, "recover_unfinished_plans", slow)
         async with asyncio.timeout(live.WAIT_S):
             await reached.wait()
         assert other.decisions() is None and other.present() is None

@@ -201,7 +201,7 @@ def test_every_watched_kind_may_be_watched() -> None:
         for group in rule["apiGroups"]
         for resource in rule["resources"]
     }
-    watched = {_group_and_plural(path) for kind in (*caches.KINDS, *registry.WATCHED) for path in kind.paths}
+    watched = {_group_and_plural(path) for kind in (*caches.KINDS, *registry.WATCHED_KINDS) for path in kind.paths}
     assert may == watched
 
 

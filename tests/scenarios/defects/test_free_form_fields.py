@@ -20,7 +20,7 @@ from tests.testbed.embedded.requests.paths import Target
 pytestmark = pytest.mark.regression
 
 SEEDS = [int(seed) for seed in os.environ.get("MUSTER_SEEDS", "1 2").split()]
-KINDS = (*caches.watched(), *registry.WATCHED)
+KINDS = (*caches.watched(), *registry.WATCHED_KINDS)
 ODD = (b"null", b"true", b"-1", b"1e308", b"9" * 30, b'""', b"[]", b"{}", b"[[null]]", b'{"":{"":[1]}}', b'"\\u0000"')
 LARGE = (b'"%s"' % (b"x" * 200_000), orjson.dumps([0] * 20_000), orjson.dumps(dict.fromkeys(map(str, range(5000)))))
 FIELDS = "template replicas replicatedJobs minMember tasks podSets workerGroupSpecs selector levels conditions extra"

@@ -75,7 +75,7 @@ def test_the_handler_of_each_event(tmp_path, monkeypatch, kind):
 
 
 STEPS = {
-    **{phase.__name__: phase for phase in reconcile.STEPS},
+    **{phase.__name__: phase for phase in reconcile.STEPS_BY_PHASE},
     **{f"hold-{number}": hold for number, hold in enumerate(holds.HOLDS)},
     **{detect.__module__.rpartition(".")[2]: detect for detect in reconcile.DETECTORS},
 }
@@ -85,10 +85,12 @@ STEPS = {
 def test_each_phase_hold_and_detector(tmp_path, monkeypatch, step):
     async def play(cluster):
         await sites.submit(cluster, "bad")
-        before, phase_of = sites.devices(cluster, "bad"), reconcile.phase_of
-        if step in reconcile.STEPS:
-            monkeypatch.setitem(reconcile.STEPS, step, failing(reconcile.STEPS[step]))
-            monkeypatch.setattr(reconcile, "phase_of", lambda *given: step if is_bad(given[1]) else phase_of(*given))
+        before, phase_of = sites.devices(cluster, "bad"), reconcile.determine_gang_phase
+        if step in reconcile.STEPS_BY_PHASE:
+            monkeypatch.setitem(reconcile.STEPS_BY_PHASE, step, failing(reconcile.STEPS_BY_PHASE[step]))
+            monkeypatch.setattr(
+                reconcile, "determine_gang_phase", lambda *given: step if is_bad(given[1]) else phase_of(*given)
+            )
         for module, name in ((holds, "HOLDS"), (reconcile, "DETECTORS")):
             monkeypatch.setattr(
                 module, name, [failing(each) if each is step else each for each in getattr(module, name)]

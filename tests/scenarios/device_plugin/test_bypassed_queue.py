@@ -131,7 +131,7 @@ def test_an_obstacle_counts_although_a_full_cluster_hides_it(spec, protects):
 @pytest.mark.regression
 @pytest.mark.parametrize("serves", [False, True], ids=["job", "service and new leader"])
 def test_one_pending_pod_delays_a_reclaim_only_by_minutes(serves, monkeypatch):
-    monkeypatch.setattr(devices_free, "COMPETITOR_S", sites.STEP_S + 1)  # The mock binds only once in each step.
+    monkeypatch.setattr(devices_free, "COMPETITOR_BIND_S", sites.STEP_S + 1)  # The mock binds only once in each step.
 
     async def play(site):
         lent = await lend_all(site, 3)

@@ -78,7 +78,7 @@ async def test_a_gang_whose_owner_has_ended_is_not_reported_to_wait(
 ) -> None:
     """Pods take their grace period, which is longer than Muster is silent."""
     monkeypatch.setattr(patience, "REPORT_S", 0.2)
-    monkeypatch.setattr(patience, "ENDING_S", 0.1)
+    monkeypatch.setattr(patience, "TERMINATION_WAIT_S", 0.1)
     async with live.cluster(tmp_path, "hgx-h100=1") as home:
         await home.start()
         spec = {"completionMode": "Indexed", "template": {"spec": live.pod("x", gated=False)["spec"]}}
@@ -126,7 +126,7 @@ async def test_pods_that_run_on_without_their_owner_do_not_wait_for_it(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(patience, "REPORT_S", 0.2)
-    monkeypatch.setattr(patience, "ENDING_S", 0.1)
+    monkeypatch.setattr(patience, "TERMINATION_WAIT_S", 0.1)
     async with live.cluster(tmp_path, "hgx-h100=1") as home:
         await define_sets(home)
         await home.start()

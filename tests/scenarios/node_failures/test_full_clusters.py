@@ -195,10 +195,10 @@ def test_a_job_without_consent_gets_no_second_copy_until_its_user_agrees():
             await sleep(wait_s)
             message = job.record()["status"]["message"]
             assert f"kubectl annotate --overwrite -n ml pod {name} muster.dev/safe-to-force-delete=true" in message
-            assert len(job.pods()) == 1 and [each.name for each in lost.without_consent()] == [name]
+            assert len(job.pods()) == 1 and [each.name for each in lost.pods_awaiting_removal_consent()] == [name]
         site.beside(pod).patch("pods", name, {"metadata": {"annotations": {"muster.dev/safe-to-force-delete": "true"}}})
         await sleep(40)
-        assert job.runs() and not lost.without_consent()
+        assert job.runs() and not lost.pods_awaiting_removal_consent()
         fault.cancel()
 
     outages.run(play)

@@ -109,7 +109,7 @@ def test_the_rest_stays_for_a_gang_that_may_evict_nobody_or_needs_more(
 
 
 def test_the_reason_outlasts_that_of_the_eviction_api(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    mark, seen = evictors.Evictor._mark, []
+    mark, seen = evictors.Evictor._set_eviction_condition, []
 
     async def play(cluster: mock_clusters.MockCluster) -> None:
         async def look_and_mark(self: evictors.Evictor, pod: pods.Pod, condition: evictors.Condition) -> None:
@@ -119,7 +119,7 @@ def test_the_reason_outlasts_that_of_the_eviction_api(tmp_path: Path, monkeypatc
                 seen.append(pods.read(item | {"status": {"conditions": [theirs, *others]}}))
             await mark(self, pod, condition)
 
-        monkeypatch.setattr(evictors.Evictor, "_mark", look_and_mark)
+        monkeypatch.setattr(evictors.Evictor, "_set_eviction_condition", look_and_mark)
         await lose_pod(cluster, {})
         await job(cluster, "next")
         await asyncio.sleep(200)

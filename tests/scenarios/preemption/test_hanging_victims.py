@@ -174,7 +174,7 @@ def test_a_new_leader_counts_pods_that_a_gang_has_given_up_as_leaving(kind, tmp_
 
 @pytest.mark.parametrize("elastic", [False, True])
 def test_a_victim_counts_as_leaving_before_the_api_shows_it(elastic, tmp_path, monkeypatch):
-    mark = evictors.Evictor._mark
+    mark = evictors.Evictor._set_eviction_condition
 
     async def slowly(*arguments):
         await asyncio.sleep(8)
@@ -193,7 +193,7 @@ def test_a_victim_counts_as_leaving_before_the_api_shows_it(elastic, tmp_path, m
         assert sum(count_running(cluster, gang.name) for gang in low) == 2
         assert all(count_running(cluster, f"high{index}") for index in range(3))
 
-    monkeypatch.setattr(evictors.Evictor, "_mark", slowly)
+    monkeypatch.setattr(evictors.Evictor, "_set_eviction_condition", slowly)
     run_preempting(tmp_path, monkeypatch, 3, play)
 
 

@@ -269,7 +269,7 @@ def test_muster_does_not_wait_long_for_a_job_controller_that_is_down(monkeypatch
         with monkeypatch.context() as down:
             down.setattr(job_controllers.Job, "_follow_suspension", lambda _: None)
             owner(site)
-            await site.wait(int(job_suspender.CONTROLLER_S) + 6)
+            await site.wait(int(job_suspender.CONTROLLER_TIMEOUT_S) + 6)
             assert not job.running()
             assert not site.cluster.get(JOBS, "train")["spec"]["suspend"]
         await completes(site, job, suspensions=0)

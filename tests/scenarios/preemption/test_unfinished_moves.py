@@ -26,7 +26,11 @@ def test_the_next_leader_asks_the_budget_unless_a_pod_has_left(one_has_left, tmp
                 budget.setattr(type(cluster.server.objects), "evict", refuse)
                 cluster.submit(mock_clusters.Gang("big", "job", 1, 8))
                 await asyncio.sleep(20)
-                marked = [pod["metadata"]["name"] for pod in cluster.pods() if evictors.WHOLE in str(pod["status"])]
+                marked = [
+                    pod["metadata"]["name"]
+                    for pod in cluster.pods()
+                    if evictors.WHOLE_GANG_MESSAGE in str(pod["status"])
+                ]
                 assert len(marked) == 2
                 await cluster.home.stop()
                 if one_has_left:

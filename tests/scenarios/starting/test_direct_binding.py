@@ -116,7 +116,7 @@ async def test_a_pod_takes_one_request_and_gets_no_gate_or_pin(cluster, pod_requ
 
 
 async def test_an_older_api_server_gets_the_labels_first(cluster, pod_requests, monkeypatch):
-    monkeypatch.setattr(pod_binder, "LABELS_SINCE", (2, 0))
+    monkeypatch.setattr(pod_binder, "BINDING_LABELS_MIN_VERSION", (2, 0))
     await cluster.restart()
     add(cluster, "one")
     await asyncio.sleep(5)
@@ -328,14 +328,14 @@ async def test_a_shared_claim_is_reserved_for_each_of_its_pods(cluster):
 @on_both
 @pytest.mark.parametrize("is_taken", [pytest.param(False, marks=pytest.mark.proof), True])
 async def test_a_new_leader_completes_a_gang_that_was_bound_in_part(cluster, monkeypatch, is_taken):
-    bind, planned = pod_binder.PodBinder._bind, {}
+    bind, planned = pod_binder.PodBinder._bind_pod, {}
 
     async def only_first(self, pod, place, whole):
         planned[pod.name] = place.node
         await (asyncio.Event().wait() if place.rank else bind(self, pod, place, whole))
 
     with monkeypatch.context() as dying:
-        dying.setattr(pod_binder.PodBinder, "_bind", only_first)
+        dying.setattr(pod_binder.PodBinder, "_bind_pod", only_first)
         for name in ("g-0", "g-1"):
             add(cluster, name, 2)
         await asyncio.sleep(3)
@@ -351,7 +351,7 @@ async def test_a_new_leader_completes_a_gang_that_was_bound_in_part(cluster, mon
 
 @on_both
 async def test_a_pod_whose_binding_failed_moves_if_its_node_has_filled(cluster, monkeypatch):
-    bind, lost = pod_binder.PodBinder._bind, []
+    bind, lost = pod_binder.PodBinder._bind_pod, []
 
     async def failing(self, pod, place, whole):
         if place.rank and not lost:
@@ -360,7 +360,7 @@ async def test_a_pod_whose_binding_failed_moves_if_its_node_has_filled(cluster, 
             raise errors.ApiError(500, "InternalError", "try again")
         await bind(self, pod, place, whole)
 
-    monkeypatch.setattr(pod_binder.PodBinder, "_bind", failing)
+    monkeypatch.setattr(pod_binder.PodBinder, "_bind_pod", failing)
     for name in ("g-0", "g-1"):
         add(cluster, name, 2)
     await asyncio.sleep(60)
@@ -372,7 +372,7 @@ async def test_a_gang_that_may_not_be_bound_keeps_no_devices(cluster, monkeypatc
     async def forbidden(*_):
         raise errors.ApiError(403, "Forbidden", "cannot create resource pods/binding")
 
-    monkeypatch.setattr(pod_binder.PodBinder, "_bind", forbidden)
+    monkeypatch.setattr(pod_binder.PodBinder, "_bind_pod", forbidden)
     for name in ("g-0", "g-1"):
         add(cluster, name, 2)
     await asyncio.sleep(12)

@@ -651,7 +651,7 @@ async def test_another_gang_leaves_where_the_pods_of_the_first_do_not_end(
     home: live.Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A process that hangs in the GPU's driver can't be killed, and its node is well."""
-    monkeypatch.setattr(devices_free, "WAIT_S", 1.0)
+    monkeypatch.setattr(devices_free, "TERMINATION_WAIT_S", 1.0)
     monkeypatch.setattr(overdue_pods, "VICTIM_S", 1.0)
     await home.start(preempt="execute")
     low = [await owned(home, f"low-{i}") for i in range(4)]
@@ -681,7 +681,7 @@ async def test_nobody_leaves_for_devices_of_a_pod_that_has_ended(
     home: live.Cluster, monkeypatch: pytest.MonkeyPatch, ends: str, late: bool
 ) -> None:
     """kube-controller-manager takes a moment to deallocate the pod's claim; others leave only if it never does."""
-    monkeypatch.setattr(devices_free, "WAIT_S", 1.0 if late else 90.0)
+    monkeypatch.setattr(devices_free, "TERMINATION_WAIT_S", 1.0 if late else 90.0)
     await home.start(preempt="execute")
     low = [await owned(home, f"low-{i}") for i in range(4)]
     for pod in low:

@@ -389,7 +389,7 @@ async def test_a_preemptor_waits_as_long_as_its_victim_is_given_to_end(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(patience, "REPORT_S", patient(0.5))  # the victim is seen to be deleted by then
-    monkeypatch.setattr(devices_free, "WAIT_S", 0.2)
+    monkeypatch.setattr(devices_free, "TERMINATION_WAIT_S", 0.2)
     monkeypatch.setattr(overdue_pods, "VICTIM_S", 0.2)
     async with live.cluster(tmp_path, "hgx-h100=1") as home:
         await home.start(preempt="execute", bind_s=0.5)
@@ -412,7 +412,7 @@ async def test_a_leader_whose_term_has_ended_says_nothing_more_of_a_gang(home: l
     await home.start()
     assert home.scheduler and home.scheduler.loop
     loop, said = home.scheduler.loop, []
-    loop.executor.writer.leads = loop.executor.writer.fenced.leads = lambda: False
+    loop.executor.writer.is_leader = loop.executor.writer.fenced.is_leader = lambda: False
     loop.executor.recorder.record = lambda subject, reason, text: said.append(text)
     await home.create(*[await bindable(home, f"w-{i}", gang="train", size=2) for i in range(2)])
     await until(lambda: any(gang.failures for gang in loop.tracked.values()))

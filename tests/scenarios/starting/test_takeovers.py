@@ -221,7 +221,7 @@ async def test_a_write_that_outlasts_its_term_is_no_defect(home, monkeypatch, er
         raise error("the term 1 of this process has ended")
 
     raised = []
-    monkeypatch.setattr(plan_writer.PlanWriter, "start", fail)
+    monkeypatch.setattr(plan_writer.PlanWriter, "start_gang", fail)
     monkeypatch.setattr(asyncio.get_running_loop(), "call_exception_handler", raised.append)
     with structlog.testing.capture_logs() as logs:
         await gang(home, "late", 2)

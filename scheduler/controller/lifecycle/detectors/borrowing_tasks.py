@@ -12,10 +12,10 @@ from scheduler.core.gang.preemption import covered_gangs
 
 def applies_to(ctx: Context, gang: TrackedGang) -> bool:
     """Return whether a gang is running without a warning, and its tenant is borrowing."""
-    holding, ledger = ctx.holding(gang), ctx.machine.ledger
-    if holding is None or not holding.gang.avoids_borrowing or gang.plan is None or gang.status.is_loan_reported:
+    placed, ledger = ctx.placed_gang(gang), ctx.machine.ledger
+    if placed is None or not placed.gang.avoids_borrowing or gang.plan is None or gang.status.is_loan_reported:
         return False
-    return ledger.reclaims and bool(ledger.quotas) and ledger.is_borrowing(holding.gang.tenant)
+    return ledger.reclaims and bool(ledger.quotas) and ledger.is_borrowing(placed.gang.tenant)
 
 
 def detect(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:

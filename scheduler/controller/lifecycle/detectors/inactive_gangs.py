@@ -8,9 +8,9 @@ from scheduler.core.model.activities import Activity
 
 
 def detect(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
-    holding = ctx.holding(gang)
-    if holding is None or not holding.activity.is_idle_or_hung:
+    placed = ctx.placed_gang(gang)
+    if placed is None or not placed.activity.is_idle_or_hung:
         gang.status.inactivity = None
-    elif gang.status.inactivity != (holding.activity, holding.idle_deadline):
-        gang.status.inactivity = holding.activity, holding.idle_deadline
-        yield Report(gang, Topic.IDLE_WARNING if holding.activity is Activity.IDLE else Topic.HUNG_WARNING)
+    elif gang.status.inactivity != (placed.activity, placed.idle_deadline):
+        gang.status.inactivity = placed.activity, placed.idle_deadline
+        yield Report(gang, Topic.IDLE_WARNING if placed.activity is Activity.IDLE else Topic.HUNG_WARNING)

@@ -18,16 +18,16 @@ from scheduler.inputs.workloads import operators, replacements
 
 def applies_to(ctx: Context, gang: TrackedGang) -> bool:
     """Return whether a gang is resumable, or is a backfiller or could become one. Most running jobs need no check."""
-    machine, holding = ctx.machine, ctx.holding(gang)
-    if holding is not None and gang.key not in machine.gang_history.reservation_owners_by_backfiller:
-        return holding.resumable
-    known = holding or machine.queue.waiting.get(gang.key)
+    machine, placed = ctx.machine, ctx.placed_gang(gang)
+    if placed is not None and gang.key not in machine.gang_history.reservation_owners_by_backfiller:
+        return placed.resumable
+    known = placed or machine.queue.waiting.get(gang.key)
     return known is not None and evictable_backfill.is_evictable_as_backfiller(machine, known.gang)
 
 
 def is_resumable(ctx: Context, gang: TrackedGang) -> bool:
     """Return whether the decision machine has a gang as resumable. Only this part of `applies_to` depends on Tenants."""
-    known = ctx.holding(gang) or ctx.machine.queue.waiting.get(gang.key)
+    known = ctx.placed_gang(gang) or ctx.machine.queue.waiting.get(gang.key)
     return known is not None and resumable_gangs.is_resumable(ctx.machine, known.gang)
 
 

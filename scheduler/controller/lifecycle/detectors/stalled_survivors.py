@@ -48,11 +48,11 @@ def _is_waiting_in_vain(ctx: Context, gang: TrackedGang) -> bool:
 
 def _may_restart(ctx: Context, gang: TrackedGang) -> bool:
     """Return whether the gang's job would survive a restart, and neither its owner nor a budget forbids one."""
-    holding = ctx.holding(gang)
+    placed = ctx.placed_gang(gang)
     if (
-        holding is None
-        or not (gang.settled and holding.gang.movable)
-        or (gang.workload.gang or holding.gang).waits_in_place
+        placed is None
+        or not (gang.settled and placed.gang.movable)
+        or (gang.workload.gang or placed.gang).waits_in_place
     ):
         return False
     return not (

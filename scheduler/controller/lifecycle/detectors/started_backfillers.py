@@ -12,13 +12,13 @@ def detect(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
     if (
         gang.plan is None
         or gang.key not in machine.gang_history.reservation_owners_by_backfiller
-        or (holding := ctx.holding(gang)) is None
+        or (placed := ctx.placed_gang(gang)) is None
     ):
         return
     hosts = (each.owner.name for each in machine.reservations.of_starving_gangs)
-    is_reported = gang.status.backfill_reported_for == holding.started_at
+    is_reported = gang.status.backfill_reported_for == placed.started_at
     if not is_reported and any(
         gang.key in evictable_backfill.find_evictable_backfillers(machine, name) for name in hosts
     ):
-        gang.status.backfill_reported_for = holding.started_at
+        gang.status.backfill_reported_for = placed.started_at
         yield Report(gang, Topic.BACKFILLS)

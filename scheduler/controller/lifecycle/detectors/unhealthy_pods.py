@@ -61,13 +61,13 @@ def _is_its_turn(ctx: Context, pod: pods.Pod, faulty_s: float) -> bool:
 
 def _claim_capacity(ctx: Context, gang: TrackedGang, leaving: Sequence[pods.Pod], now: float) -> bool:
     """Return whether replacements for some pods fit now, and keep other workloads from counting on the same nodes."""
-    holding, own, uids = ctx.holding(gang), services.membership(leaving[0]), {pod.uid for pod in leaving}
-    if holding is None or not ctx.victims.isdisjoint(gang.ranked):
+    placed, own, uids = ctx.placed_gang(gang), services.membership(leaving[0]), {pod.uid for pod in leaving}
+    if placed is None or not ctx.victims.isdisjoint(gang.ranked):
         return False
     workload = own.service.namespaced_key if own else gang.key
     claims = ctx.replacement_nodes = {node: each for node, each in ctx.replacement_nodes.items() if now < each[1]}
     taken = [node for node, (other, _) in claims.items() if other != workload]
     ranks = [rank for rank, uid in enumerate(gang.ranked) if uid in uids]
-    nodes = repairs.find_nodes_for_replacements(ctx.machine, holding, ranks, taken)
+    nodes = repairs.find_nodes_for_replacements(ctx.machine, placed, ranks, taken)
     claims.update(dict.fromkeys(nodes, (workload, now + max(pod.grace_s for pod in leaving) + RECREATE_S)))
     return bool(nodes)

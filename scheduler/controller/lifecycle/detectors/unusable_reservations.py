@@ -9,14 +9,14 @@ from scheduler.core.gang.queries import refilling
 
 
 def detect(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
-    holding = ctx.holding(gang)
-    if holding is None or gang.plan is None or gang.unwritten or not gang.settled:
+    placed = ctx.placed_gang(gang)
+    if placed is None or gang.plan is None or gang.unwritten or not gang.settled:
         return
     running = ctx.running(gang)
-    if not len(running) < len(gang.ranked) == len(holding.placement.grants):
+    if not len(running) < len(gang.ranked) == len(placed.placement.grants):
         return
     lost = [rank for rank, uid in enumerate(gang.ranked) if uid not in running]
-    ranks = refilling.find_ranks_irreplaceable_in_place(ctx.machine, holding, lost)
+    ranks = refilling.find_ranks_irreplaceable_in_place(ctx.machine, placed, lost)
     if len(ranks) == len(gang.ranked):
         gang_ends.keep_place(ctx, gang, now)
         yield from missing_pods.give_back(ctx, gang)

@@ -34,7 +34,7 @@ def hold_until_devices_are_distinct(
     return holds.wait(workload, why, release=True) if why else None
 
 
-def _before_start(hold: Hold) -> Hold:
+def _apply_only_before_start(hold: Hold) -> Hold:
     """Restrict a scheduling precondition to complete gangs that have no plan and no pod assigned to a node."""
 
     def guarded(ctx: Context, gang: TrackedGang, workload: ObservedGang, now: float) -> Verdict | None:
@@ -45,21 +45,21 @@ def _before_start(hold: Hold) -> Hold:
     return guarded
 
 
-def _of_operator(hold: holds.Hold) -> Hold:
+def _adapt_operator_hold(hold: holds.Hold) -> Hold:
     """Convert a hold that a workload integration defines to a `Hold` that applies only before the gang starts."""
-    return _before_start(lambda ctx, _, workload, now: hold(ctx, workload, now))
+    return _apply_only_before_start(lambda ctx, _, workload, now: hold(ctx, workload, now))
 
 
 HOLDS: tuple[Hold, ...] = (
-    _before_start(stopped_jobs.hold_stopped),
-    *(_of_operator(hold) for operator in operators.registry().all for hold in operator.gang_holds),
+    _apply_only_before_start(stopped_jobs.hold_stopped),
+    *(_adapt_operator_hold(hold) for operator in operators.registry().all for hold in operator.gang_holds),
     self_affinity.confine_to_peer_volumes,
-    _before_start(hold_until_devices_are_distinct),
-    _before_start(unknown_schedulers.hold_until_scheduler_answers),
-    _before_start(unplaced_members.hold_for_late_pod),
-    _before_start(unplaced_members.plan_with_gang),
-    _before_start(unplaced_members.hold_while_member_would_preempt),
-    _before_start(unplaced_members.hold_until_members_fit),
+    _apply_only_before_start(hold_until_devices_are_distinct),
+    _apply_only_before_start(unknown_schedulers.hold_until_scheduler_answers),
+    _apply_only_before_start(unplaced_members.hold_for_late_pod),
+    _apply_only_before_start(unplaced_members.plan_with_gang),
+    _apply_only_before_start(unplaced_members.hold_while_member_would_preempt),
+    _apply_only_before_start(unplaced_members.hold_until_members_fit),
     group_minimum.hold_until_group_minimum,
     stale_gangs.hold_in_place_for_grace_period,
     stale_gangs.hold_in_place_if_restart_is_futile,
@@ -67,7 +67,7 @@ HOLDS: tuple[Hold, ...] = (
 )
 
 
-def apply(ctx: Context, gang: TrackedGang, workload: ObservedGang, now: float) -> Step[ObservedGang]:
+def apply_holds(ctx: Context, gang: TrackedGang, workload: ObservedGang, now: float) -> Step[ObservedGang]:
     """Run all checks that may delay or restrict a gang, schedule their rechecks, and return the adjusted gang."""
     # The later holds would request nodes, or start pods without devices, for a gang that is not to start.
     for hold in HOLDS[:1] if gang.withheld and gang.plan is None else HOLDS:

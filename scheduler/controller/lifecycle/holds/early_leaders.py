@@ -58,8 +58,8 @@ def _early_request(ctx: Context, gang: TrackedGang, asked: gangs.Gang, now: floa
     if not placing.fits_under_hard_constraints(machine, machine.snapshot, unreserved):
         return None
     usable = sum(node_demand.capacity(machine, role.request)[1] for role in asked.roles)
-    rivals = (ctx.holding(other) for other in ctx.registry.gangs.values() if _lacks_followers(ctx, other))
-    taken = {grant.node for holding in rivals if holding for grant in holding.placement.grants}
+    rivals = (ctx.placed_gang(other) for other in ctx.registry.gangs.values() if _lacks_followers(ctx, other))
+    taken = {grant.node for placed in rivals if placed for grant in placed.placement.grants}
     return alone if taken.isdisjoint(np.flatnonzero(usable).tolist()) else None
 
 

@@ -55,7 +55,7 @@ def ungate(ctx: Context, identity: observed_gangs.Identity, now: float) -> Step[
             yield WakeAt(identity, now + min(left_s, patience.BEHIND_S))
             return
         if identity.key not in ctx.machine.placed_gangs and not any(pod.place for pod in living):
-            gated = yield from _not_held(ctx, identity, gated, now)
+            gated = yield from _pods_free_to_ungate(ctx, identity, gated, now)
     for pod in gated:
         expected = ctx.cache.plans.set_aside.get(pod.uid, "")
         action = Ungate(pod, () if expected else too_full(ctx, identity.key, pod), expected=expected)
@@ -97,7 +97,7 @@ def _forming_s(ctx: Context, identity: observed_gangs.Identity, living: list[pod
 
 def _may_follow(gang: TrackedGang, member: pods.Pod) -> bool:
     """Return whether a member can no longer take what the planned pods of its gang need, or they may be waiting for it."""
-    if gang.under_way:
+    if gang.has_pod_from_earlier_start:
         return True
     planned = gang.planned
     unbound = (pod for pod in gang.pods if pod.uid in planned and not (pod.node or pod.gone))
@@ -105,20 +105,20 @@ def _may_follow(gang: TrackedGang, member: pods.Pod) -> bool:
     return gang.state is State.RUNNING and (answered or not unplaced_members.gets_own_answer(member))
 
 
-def _not_held(
+def _pods_free_to_ungate(
     ctx: Context, identity: observed_gangs.Identity, gated: list[pods.Pod], now: float
 ) -> Step[list[pods.Pod]]:
     """Return the pods that no operator-specific rule keeps gated, and report once why the others wait."""
     free = []
     for member in gated:
         verdicts = (hold(ctx, identity, member, now) for each in operators.registry().all for hold in each.pod_holds)
-        if (held := next(filter(None, verdicts), None)) is None:
+        if (member_hold := next(filter(None, verdicts), None)) is None:
             free.append(member)
             continue
-        yield WakeAt(identity, held.recheck_at)
-        if held.message and member.uid not in ctx.reported_gates:
+        yield WakeAt(identity, member_hold.recheck_at)
+        if member_hold.message and member.uid not in ctx.reported_gates:
             ctx.reported_gates = {member.uid, *(uid for uid in ctx.reported_gates if uid in ctx.cache.by_uid)}
-            yield SetCondition([member], Condition.HELD, held.message)
+            yield SetCondition([member], Condition.HELD, member_hold.message)
     return free
 
 
@@ -126,12 +126,12 @@ def ungate_unless_it_preempts(ctx: Context, key: str, action: Ungate, now: float
     """Ungate a member, unless kube-scheduler would preempt a higher-priority gang for it; autoscalers see it meanwhile."""
     gang, member = ctx.registry.gangs.get(key), action.pod
     asked = gang.workload.gang if gang is not None else None
-    if not (gang and asked and (held := outranked_gangs.hold_member(ctx, gang, asked, member, now))):
+    if not (gang and asked and (hold := outranked_gangs.hold_member(ctx, gang, asked, member, now))):
         yield action if unplaced_members.gets_own_answer(member) else replace(action, expected="")
         return
-    yield WakeAt(gang, held.recheck_at)
+    yield WakeAt(gang, hold.recheck_at)
     if not member.unbound and not ctx.cache.pending.fleet_changed:
-        yield SetCondition([member], Condition.NO_NODE, cause=Cause.from_facts("PodHeld", causes=(held.cause,)))
+        yield SetCondition([member], Condition.NO_NODE, cause=Cause.from_facts("PodHeld", causes=(hold.cause,)))
 
 
 def too_full(ctx: Context, key: str, member: pods.Pod) -> tuple[str, ...]:

@@ -48,9 +48,9 @@ def _verdict(ctx: Context, gang: TrackedGang, workload: ObservedGang, others: li
     assert share is not None and asked is not None
     if (lacks := share.others - sum(_has_capacity(ctx, pod) for pod in others)) <= 0:
         return Verdict(workload)
-    if (absent := share.others - sum(_may_start(ctx, pod) for pod in others)) > 0:
+    if (missing_count := share.others - sum(_may_start(ctx, pod) for pod in others)) > 0:
         return holds.wait(
-            workload, Cause.from_facts("GroupBelowMinimum", count=absent, group=share.where), release=True
+            workload, Cause.from_facts("GroupBelowMinimum", count=missing_count, group=share.where), release=True
         )
     if limit := _too_small(ctx, asked, others, share.others):
         return holds.wait(workload, Cause.from_facts("GroupTooLarge", causes=(limit,), group=share.where), release=True)
@@ -58,7 +58,7 @@ def _verdict(ctx: Context, gang: TrackedGang, workload: ObservedGang, others: li
         return holds.wait(
             workload, Cause.from_facts("GroupLacksCapacity", count=lacks, group=share.where), release=True
         )
-    if ctx.holding(gang) is None:
+    if ctx.placed_gang(gang) is None:
         in_vain = _evicts_in_vain(ctx, asked, others, lacks, now)
         return Verdict(replace(workload, gang=replace(asked, preempts=False)) if in_vain else workload)
     ctx.registry.set_group_order(gang, _turn(workload, others))
@@ -173,8 +173,8 @@ def _yields(ctx: Context, gang: TrackedGang, workload: ObservedGang, others: lis
     peers = filter(None, (_gang_of(ctx, pod) for pod in others if not _has_capacity(ctx, pod)))
     if any(each.workload.share is None and ctx.machine.is_tracking_gang(each.key) for each in peers):
         return True
-    holding = ctx.holding(gang)
-    if _is_behind(ctx, workload, others) and holding is not None and now >= holding.since + patience.BEHIND_S:
+    placed = ctx.placed_gang(gang)
+    if _is_behind(ctx, workload, others) and placed is not None and now >= placed.since + patience.BEHIND_S:
         ctx.yielding.start(gang.key, now + PAUSE_S)
     return ctx.yielding.until(gang.key, now) is not None
 
@@ -189,7 +189,7 @@ def _is_behind(ctx: Context, workload: ObservedGang, others: list[pods.Pod]) -> 
 def _has_capacity(ctx: Context, pod: pods.Pod) -> bool:
     """Return whether a pod of another gang in the PodGroup counts towards its minimum. Reserved devices suffice."""
     gang = _gang_of(ctx, pod)
-    return _is_certain(ctx, pod) or (gang is not None and ctx.holding(gang) is not None)
+    return _is_certain(ctx, pod) or (gang is not None and ctx.placed_gang(gang) is not None)
 
 
 def _is_certain(ctx: Context, pod: pods.Pod) -> bool:

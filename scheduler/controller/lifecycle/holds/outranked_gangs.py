@@ -19,14 +19,14 @@ from scheduler.inputs.cluster import caches
 from scheduler.inputs.objects import pods
 
 
-class Held(NamedTuple):
+class MemberHold(NamedTuple):
     """The reason why a member stays gated, and when to check again."""
 
     recheck_at: float
     cause: Cause
 
 
-def hold_member(ctx: Context, gang: TrackedGang, asked: gangs.Gang, member: pods.Pod, now: float) -> Held | None:
+def hold_member(ctx: Context, gang: TrackedGang, asked: gangs.Gang, member: pods.Pod, now: float) -> MemberHold | None:
     """Keep a pod without devices gated if kube-scheduler would preempt a higher-priority gang to fit it.
 
     The caller must poll, because no pod of the gang changes when capacity is freed.
@@ -43,7 +43,7 @@ def hold_member(ctx: Context, gang: TrackedGang, asked: gangs.Gang, member: pods
     if not exposed:
         return None
     if ctx.cache.awaits_labels(member.nodes):
-        return Held(now + patience.LOOK_S, Cause.from_facts("NodeLabelsPending", pod=member.name))
+        return MemberHold(now + patience.LOOK_S, Cause.from_facts("NodeLabelsPending", pod=member.name))
     own = {gang.key} if gang.plan is None else set()  # kube-scheduler does not see reservations
     leaving, least = (
         own | preemptible_gangs.names_of_possible_victims(machine, asked),
@@ -63,7 +63,7 @@ def hold_member(ctx: Context, gang: TrackedGang, asked: gangs.Gang, member: pods
     if not other:
         return None
     victim = other if other.startswith(f"{member.namespace}/") else ""
-    return Held(now + patience.BEHIND_S, Cause.from_facts("MemberWouldPreempt", pod=member.name, victim=victim))
+    return MemberHold(now + patience.BEHIND_S, Cause.from_facts("MemberWouldPreempt", pod=member.name, victim=victim))
 
 
 def _has_capacity(
@@ -77,12 +77,12 @@ def _has_capacity(
     gangs_gone = [
         each for each in machine.placed_gangs if each.gang.name in leaving or each.gang.kube_scheduler_priority < least
     ]
-    gone = (
+    freed_holders = (
         foreign.preemptible_pods_on((node.name for node in machine.scoring.topology.nodes), least) | foreign.terminating
     )
-    gone |= {holder for holder, name in foreign.members.items() if name in leaving}
+    freed_holders |= {holder for holder, name in foreign.members.items() if name in leaving}
     available = foreign.snapshot_without_holders(
-        machine.snapshot, gone, [grant for each in gangs_gone for grant in each.placement.grants]
+        machine.snapshot, freed_holders, [grant for each in gangs_gone for grant in each.placement.grants]
     )
     return (available.cpu_free >= member.cpu_milli) & (available.memory_free >= member.memory_mib)
 

@@ -270,8 +270,10 @@ def _requests(
 def _kept_for(ctx: Context, waiting: Iterable[pods.Pod]) -> list[snapshots.Grant]:
     """Return the nodes and devices reserved for the `waiting` standalone pods, such as those of the pods they replace."""
     own = {gang.key for pod in waiting if (gang := ctx.cache.gangs.gang_of((pod.namespace, pod.name))) is not None}
-    held = (ctx.machine.placed_gangs[key].placement.grants for key in sorted(own) if key in ctx.machine.placed_gangs)
-    return [grants[0] for grants in held if len(grants) == 1]
+    reserved_grants = (
+        ctx.machine.placed_gangs[key].placement.grants for key in sorted(own) if key in ctx.machine.placed_gangs
+    )
+    return [grants[0] for grants in reserved_grants if len(grants) == 1]
 
 
 def _with_most_capacity(

@@ -92,16 +92,16 @@ class SubgroupEvictions:
 
     def _spare(self, gang: TrackedGang, rest: list[pods.Pod]) -> list[snapshots.Grant]:
         """Return the allocations of a subgroup's remaining pods `rest`, or nothing if they may not be evicted."""
-        holding = self.ctx.holding(gang)
+        placed = self.ctx.placed_gang(gang)
         if (
-            holding is None
+            placed is None
             or not gang.settled
-            or not holding.may_be_preempted
+            or not placed.may_be_preempted
             or self.ctx.machine.gang_history.violated_budget_counts.get(gang.key)
         ):
             return []
         uids = {pod.uid for pod in rest} if all(pod.replaceable for pod in rest) else set()
-        return [grant for uid, grant in zip(gang.ranked, holding.placement.grants, strict=False) if uid in uids]
+        return [grant for uid, grant in zip(gang.ranked, placed.placement.grants, strict=False) if uid in uids]
 
 
 def hold_in_place_for_grace_period(
@@ -162,10 +162,12 @@ def yields_soon(ctx: Context, gang: TrackedGang, workload: ObservedGang) -> bool
     if not new:
         return False
     everyone = ctx.members(identities.base(gang.workload.identity).key)
-    ending = (pod for pod in everyone if pod.node and pod.deleting and not (pod.finished or ctx.overdue.any_of((pod,))))
+    terminating = (
+        pod for pod in everyone if pod.node and pod.deleting and not (pod.finished or ctx.overdue.any_of((pod,)))
+    )
     return any(
         inter_pod_affinity.are_apart(old, pod, ctx.cache) and not ctx.compiled.closes(old.node, pod.nodes)
-        for old in ending
+        for old in terminating
         for pod in new
     )
 

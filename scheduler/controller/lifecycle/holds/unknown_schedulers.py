@@ -47,12 +47,12 @@ def hold_until_scheduler_answers(ctx: Context, gang: TrackedGang, workload: Obse
     if not (ignored := ignored_pods(ctx, scheduler)):
         return None
     ctx.cache.subscribe(workload.members[0].pod, SIGNS)
-    own, holding = {pod.uid for pod in ctx.members(gang.key)}, ctx.holding(gang)
+    own, placed = {pod.uid for pod in ctx.members(gang.key)}, ctx.placed_gang(gang)
     probe = min(ignored, key=lambda pod: (pod.uid not in own, pod.created, pod.key))
     if probe.uid not in own and ctx.seconds_until(probe.created, patience.BEHIND_S) > 0:
         return None
-    if holding is not None and now < holding.since + patience.BEHIND_S:  # its own pod has only just lost its gate
-        return holds.wait(workload, Cause("MembersUnplaced"), holding.since + patience.BEHIND_S)
+    if placed is not None and now < placed.since + patience.BEHIND_S:  # its own pod has only just lost its gate
+        return holds.wait(workload, Cause("MembersUnplaced"), placed.since + patience.BEHIND_S)
     why = Cause.from_facts("SchedulerUnknown", scheduler=scheduler)
     return holds.wait(workload, why, now + AGAIN_S, release=True)
 

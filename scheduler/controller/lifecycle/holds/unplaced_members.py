@@ -127,13 +127,15 @@ def hold_while_member_would_preempt(
     """Keep a gang waiting if, to fit its members, kube-scheduler would preempt pods of a higher-priority gang."""
     assert workload.gang is not None
     unplaced, spare = _needing_nodes(ctx, gang, workload)
-    held = list(filter(None, (outranked_gangs.hold_member(ctx, gang, workload.gang, pod, now) for pod in unplaced)))
-    if not held:
+    member_holds = list(
+        filter(None, (outranked_gangs.hold_member(ctx, gang, workload.gang, pod, now) for pod in unplaced))
+    )
+    if not member_holds:
         return None
-    recheck_at = min(each.recheck_at for each in held)
+    recheck_at = min(each.recheck_at for each in member_holds)
     return (
-        holds.wait(workload, held[0].cause, recheck_at, release=True)
-        if len(held) > spare
+        holds.wait(workload, member_holds[0].cause, recheck_at, release=True)
+        if len(member_holds) > spare
         else Verdict(workload, recheck_at)
     )
 
@@ -222,8 +224,8 @@ def _spare(workload: ObservedGang, living: list[pods.Pod]) -> int:
 
 def _until_verdict_s(ctx: Context, gang: TrackedGang, pending: list[pods.Pod], now: float) -> float:
     """Return how many more seconds to wait for a third-party scheduler to bind or refuse the `pending` members."""
-    if (holding := ctx.holding(gang)) is not None:
-        return holding.since + VERDICT_S - now if pending else 0.0
+    if (placed := ctx.placed_gang(gang)) is not None:
+        return placed.since + VERDICT_S - now if pending else 0.0
     newest = pods.newest_created(pod for pod in pending if not pod.gates)
     return ctx.seconds_until(newest, VERDICT_S) if newest and not ctx.machine.is_tracking_gang(gang.key) else 0.0
 
@@ -280,7 +282,7 @@ def _has_no_node(ctx: Context, gang: gangs.Gang, pod: pods.Pod) -> bool:
     return not able(available)
 
 
-def is_in_the_way(ctx: Context, gang: TrackedGang) -> bool:
+def has_member_on_overcommitted_node(ctx: Context, gang: TrackedGang) -> bool:
     """Return whether a node reserved for the gang is overcommitted and runs one of the gang's members without devices."""
     taken = set(
         filter(

@@ -1,1 +1,1 @@
-"""The step of each phase, and the parts of those steps. `reconcile.STEPS` lists them."""
+"""The step of each phase, and the parts of those steps. `reconcile.STEPS_BY_PHASE` lists them."""

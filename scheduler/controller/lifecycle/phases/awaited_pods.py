@@ -17,16 +17,16 @@ from scheduler.inputs.workloads import gang_specs, replacements
 
 def request(ctx: Context, gang: TrackedGang) -> Step[None]:
     """Reserve devices for the gang's missing pods, or have them wait ahead of the queued gangs of their priority."""
-    holding, ranked = ctx.holding(gang), gang.ranked
+    placed, ranked = ctx.placed_gang(gang), gang.ranked
     event = None
-    if holding is not None and _expects_pods(ctx, gang, holding) and not _is_tied_to_workers(ctx, holding):
-        event = _without_devices(gang, holding) if gang.workload.missing else None
-        event = event or _on_unusable_devices(ctx, gang, holding)
-    if holding is None or event is None:
+    if placed is not None and _expects_pods(ctx, gang, placed) and not _is_tied_to_workers(ctx, placed):
+        event = _without_devices(gang, placed) if gang.workload.missing else None
+        event = event or _on_unusable_devices(ctx, gang, placed)
+    if placed is None or event is None:
         yield from withdraw(ctx, gang)
         return
     yield Decide(event)
-    if gang.plan is not None and (after := ctx.holding(gang)) is not None and after.decision != holding.decision:
+    if gang.plan is not None and (after := ctx.placed_gang(gang)) is not None and after.decision != placed.decision:
         gang.ranked = tuple(ranked[old] if old >= 0 else NO_POD for old in event.stays)[: len(after.placement.grants)]
     else:
         ctx.registry.set_short(gang, True)
@@ -34,15 +34,15 @@ def request(ctx: Context, gang: TrackedGang) -> Step[None]:
 
 def restore(ctx: Context, gang: TrackedGang, nodes: tuple[str, ...]) -> Step[None]:
     """Reserve again what an earlier leader kept for the lost pods of an adopted gang. `nodes` are those of its plan."""
-    holding, ranked = ctx.holding(gang), gang.ranked
-    if holding is None or not (lost := _without_devices(gang, holding)) or not _expects_pods(ctx, gang, holding):
+    placed, ranked = ctx.placed_gang(gang), gang.ranked
+    if placed is None or not (lost := _without_devices(gang, placed)) or not _expects_pods(ctx, gang, placed):
         return
     gang.startup.was_drained = any(node in ctx.compiled.closed for node in nodes)
     replacing = (pod for pod in gang.pods if pod.uid not in ranked and not pod.gone)
     if any(pod.place or ctx.seconds_until(pod.created, patience.OWNER_S) < 0 for pod in replacing):
         return
     yield Decide(events.LostPodsRestored(lost.gang, lost.stays, nodes))
-    if (after := ctx.holding(gang)) is not None and len(after.placement.grants) == len(lost.stays):
+    if (after := ctx.placed_gang(gang)) is not None and len(after.placement.grants) == len(lost.stays):
         gang.placement, gang.ranked = after.placement, tuple(ranked[old] if old >= 0 else NO_POD for old in lost.stays)
 
 
@@ -53,32 +53,32 @@ def withdraw(ctx: Context, gang: TrackedGang) -> Step[None]:
         yield Decide(events.PodsAwaited(reserved.owner))
 
 
-def _expects_pods(ctx: Context, gang: TrackedGang, holding: holdings.PlacedGang) -> bool:
+def _expects_pods(ctx: Context, gang: TrackedGang, placed: holdings.PlacedGang) -> bool:
     is_written = gang.plan is not None and gang.settled and not gang.unwritten
-    if not is_written or len(gang.ranked) != len(holding.placement.grants) or gang.workload.evicted:
+    if not is_written or len(gang.ranked) != len(placed.placement.grants) or gang.workload.evicted:
         return False
-    ends = holding.is_terminating or gang.renamed or replacements.is_unwanted(gang.workload.identity, ctx.objects)
+    ends = placed.is_terminating or gang.renamed or replacements.is_unwanted(gang.workload.identity, ctx.objects)
     # The workers of a group go wherever their recreated leader does.
-    follows = bool(holding.gang.parents) and not gang.runs_in(gang.workload)
-    return holding.gang.movable and not (ends or follows)
+    follows = bool(placed.gang.parents) and not gang.runs_in(gang.workload)
+    return placed.gang.movable and not (ends or follows)
 
 
-def _is_tied_to_workers(ctx: Context, holding: holdings.PlacedGang) -> bool:
+def _is_tied_to_workers(ctx: Context, placed: holdings.PlacedGang) -> bool:
     """Return whether a leader can leave its domain only by evicting running workers, which waits until it exists."""
-    if not any(role.followers and role.followers.level for role in holding.gang.roles):
+    if not any(role.followers and role.followers.level for role in placed.gang.roles):
         return False
     workers = (
         each
         for each in ctx.registry.gangs.values()
-        if each.workload.gang and each.workload.gang.is_follower_of(holding.gang.name)
+        if each.workload.gang and each.workload.gang.is_follower_of(placed.gang.name)
     )
     return any(pod.node and not (pod.deleting or pod.gone) for each in workers for pod in each.pods)
 
 
-def _without_devices(gang: TrackedGang, holding: holdings.PlacedGang) -> events.PodsAwaited | None:
+def _without_devices(gang: TrackedGang, placed: holdings.PlacedGang) -> events.PodsAwaited | None:
     """Return the request of a gang that was placed whole and now holds less than its minimum, as after an adoption."""
     whole = gang.workload.gang
-    if whole is None or len(holding.placement.grants) >= whole.min_pods_to_start:
+    if whole is None or len(placed.placement.grants) >= whole.min_pods_to_start:
         return None
     if all(pod.annotations.get(names.PLANNED_SIZE) != str(whole.size) for pod in gang.pods):
         return None
@@ -86,15 +86,17 @@ def _without_devices(gang: TrackedGang, holding: holdings.PlacedGang) -> events.
     return events.PodsAwaited(whole, tuple(stays.get(rank, -1) for rank in range(whole.size)))
 
 
-def _on_unusable_devices(ctx: Context, gang: TrackedGang, holding: holdings.PlacedGang) -> events.PodsAwaited | None:
+def _on_unusable_devices(
+    ctx: Context, gang: TrackedGang, placed_gang: holdings.PlacedGang
+) -> events.PodsAwaited | None:
     """Return the request of a gang whose lost or terminating pods were on a drained node or a failed GPU."""
     by_rank = enumerate(map(ctx.cache.pod_of, gang.ranked))
     lost = {
         rank for rank, pod in by_rank if not pod or ((pod.deleting or pod.gone) and not gang_specs.has_succeeded(pod))
     }
-    placed, nodes = holding.gang_with_allocated_pods_only(), ctx.compiled.topology.nodes
-    unusable = set(refilling.find_ranks_irreplaceable_in_place(ctx.machine, holding, lost) if lost else ())
-    for (rank, role, _), grant in zip(placed.pods_in_rank_order(), holding.placement.grants, strict=True):
+    placed, nodes = placed_gang.gang_with_allocated_pods_only(), ctx.compiled.topology.nodes
+    unusable = set(refilling.find_ranks_irreplaceable_in_place(ctx.machine, placed_gang, lost) if lost else ())
+    for (rank, role, _), grant in zip(placed.pods_in_rank_order(), placed_gang.placement.grants, strict=True):
         if rank in lost and ctx.compiled.closes(nodes[grant.node].name, role.request.nodes):
             unusable.add(rank)
     stays = tuple(-1 if rank in unusable else rank for rank in range(placed.size))

@@ -95,7 +95,7 @@ class _Unbound:
         ctx, gang, now, everyone = self.ctx, self.gang, self.now, {pod.uid for pod in self.waiting}
         self.binding.stranded_since = {uid: self.binding.stranded_since.get(uid, now) for uid in self._stranded()}
         overdue = now >= self._deadline()
-        if self._is_mirrored() and gang.lone and pins.is_displaced(self.waiting[0], ctx.cache):
+        if self._has_cache_caught_up() and gang.lone and pins.is_displaced(self.waiting[0], ctx.cache):
             yield from self._plan_again()
         elif lost := self._unattachable():
             yield from self._give_up(set(lost), next(iter(lost.values())))
@@ -109,7 +109,7 @@ class _Unbound:
             yield from self._give_up(everyone, blames_nodes=False)
         elif overdue:
             yield from self._give_up(everyone)
-        elif self._is_mirrored() and (nodeless := self._without_node()):
+        elif self._has_cache_caught_up() and (nodeless := self._without_node()):
             yield from self._give_up(nodeless)
         elif slow := (yield from self._movable(self._behind_victims())):
             yield from self._give_up(slow, Cause("SlowVictims"))
@@ -118,7 +118,7 @@ class _Unbound:
         else:
             yield from self._wait()
 
-    def _is_mirrored(self) -> bool:
+    def _has_cache_caught_up(self) -> bool:
         """Return whether the watch cache has had time to see the gang's allocated claims and ungated pods."""
         return self.now >= self.binding.ungated_at + patience.REPORT_S
 
@@ -148,7 +148,9 @@ class _Unbound:
         cache, space, lost = self.ctx.cache, self.gang.workload.identity.namespace, {}
         for pod in unbound_pods.planned(self.gang, self.waiting):
             why = unattached_devices.failed(cache, space, pod)
-            lost[pod.uid] = why or (unattached_devices.timed_out(cache, space, pod) if self._is_mirrored() else None)
+            lost[pod.uid] = why or (
+                unattached_devices.timed_out(cache, space, pod) if self._has_cache_caught_up() else None
+            )
         return {uid: why for uid, why in lost.items() if why}
 
     def _fails_to_bind(self) -> bool:
@@ -171,7 +173,7 @@ class _Unbound:
         a pod before the others of its spread. The pods can't recover, but their replacements will be gated.
         """
         asked = self.gang.workload.gang
-        if self.gang.lone or not (asked and asked.movable and self._is_mirrored()):
+        if self.gang.lone or not (asked and asked.movable and self._has_cache_caught_up()):
             return False
         unpinned = all(pod.spread and not pod.pinned and is_refused(pod) for pod in self.waiting)
         return unpinned and all(self._has_empty_claim(pod, ours=True) for pod in self.waiting)
@@ -214,23 +216,23 @@ class _Unbound:
 
     def _movable(self, slow: dict[str, str]) -> Step[set[str]]:
         """Return the UIDs in `slow` (UID to node) if the pods have waited long enough and all fit elsewhere, else nothing."""
-        gang, machine, holding = self.gang, self.ctx.machine, self.ctx.holding(self.gang)
-        if not slow or holding is None or not holding.gang.movable or any(pod.deleting for pod in self.waiting):
+        gang, machine, placed = self.gang, self.ctx.machine, self.ctx.placed_gang(self.gang)
+        if not slow or placed is None or not placed.gang.movable or any(pod.deleting for pod in self.waiting):
             return set()
         yield WakeAt(gang, self.now + patience.REPORT_S)
         if self.now < self.binding.ungated_at + patience.VICTIMS_S or all(map(self._is_free_soon, set(slow.values()))):
             return set()
-        grants = enumerate(zip(gang.ranked, holding.placement.grants, strict=False))
+        grants = enumerate(zip(gang.ranked, placed.placement.grants, strict=False))
         kept = {rank: grant for rank, (uid, grant) in grants if uid not in slow}
         followers = machine.reservations.with_purpose(Purpose.FOLLOWERS).values()
         closed = {*slow.values(), *(node for leader in followers for node in leader.nodes)}
         answer = refilling.place_missing_pods(
             machine,
-            machine.capacity.free_capacity_for(holding.gang),
-            gangs.with_excluded_domains(placing.build_restricted_request(machine, holding.gang), closed),
+            machine.capacity.free_capacity_for(placed.gang),
+            gangs.with_excluded_domains(placing.build_restricted_request(machine, placed.gang), closed),
             kept,
         )
-        if not isinstance(answer, placements.Placement) or len(answer.grants) < len(holding.placement.grants):
+        if not isinstance(answer, placements.Placement) or len(answer.grants) < len(placed.placement.grants):
             return set()
         nodes = frozenset(machine.scoring.topology.nodes[row].name for row in answer.nodes)
         # A gang that waits would take these nodes before the replacements exist.
@@ -238,8 +240,8 @@ class _Unbound:
 
     def _is_free_soon(self, node: str) -> bool:
         """Return whether the node has terminating pods, and all of them should be gone sooner than a gang could restart."""
-        ending = (pod for pod in self.ctx.cache.indexed.on_node(node) if pod.ends and not pod.finished)
-        left = [self.ctx.seconds_until(pod.ends) for pod in ending]
+        terminating = (pod for pod in self.ctx.cache.indexed.on_node(node) if pod.ends and not pod.finished)
+        left = [self.ctx.seconds_until(pod.ends) for pod in terminating]
         return bool(left) and all(
             -patience.REPORT_S < left_s < patience.VICTIMS_S + patience.REMAKE_S for left_s in left
         )
@@ -266,7 +268,7 @@ class _Unbound:
         """Map pod UID to allocation for the pods tied to a node that kube-scheduler still refuses after the timeout."""
         ctx = self.ctx
         late_s = -math.inf if gang.binding is None else self.now - gang.binding.ungated_at - ctx.patience.bind_s
-        if late_s < 0 or (holding := ctx.holding(gang)) is None:
+        if late_s < 0 or (placed := ctx.placed_gang(gang)) is None:
             return {}
         refused = {
             pod.uid
@@ -277,7 +279,7 @@ class _Unbound:
             # An old refusal stays on the pod while kube-scheduler waits for its volume.
             if late_s >= PROVISION_S or not unbound_pods.unprovisioned(ctx, [pod])
         }
-        return {uid: grant for uid, grant in zip(gang.ranked, holding.placement.grants, strict=False) if uid in refused}
+        return {uid: grant for uid, grant in zip(gang.ranked, placed.placement.grants, strict=False) if uid in refused}
 
     # Reactions.
 
@@ -290,7 +292,7 @@ class _Unbound:
         if now >= late:
             late = max(self._deadline(), now + patience.REPORT_S)
         # Delay the ungating, because a newly created pod may still get a plan and a node pin.
-        gated = (yield from self._ungate_group()) if self._is_mirrored() else []
+        gated = (yield from self._ungate_group()) if self._has_cache_caught_up() else []
         if gated:
             topic = Topic.GROUP_MEMBER_GATED
         # Poll, because a node that loses a label triggers no reconciliation.
@@ -376,7 +378,10 @@ class _Unbound:
         if len(members) - len(waiting) >= asked.min_pods_to_start or retry_limits.against_replacement(ctx, unbound):
             yield GiveUp(report, only=waiting)
         else:
-            yield GiveUp(report, only=unbound if gang.under_way or retry_limits.against_restart(ctx, gang) else None)
+            yield GiveUp(
+                report,
+                only=unbound if gang.has_pod_from_earlier_start or retry_limits.against_restart(ctx, gang) else None,
+            )
 
     def _give_up_stranded(self, timeout: Report) -> Step[None]:
         """Handle a binding timeout for a gang that can't restart.

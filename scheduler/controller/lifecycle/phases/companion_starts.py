@@ -73,8 +73,8 @@ def _nodes(ctx: Context, gang: TrackedGang, asked: gangs.Gang) -> _Nodes | None:
                 ctx.compiled.topology.row, asked.kube_scheduler_priority
             )
 
-    for gone in leaving():
-        free = machine.capacity.free_capacity_without_pods(asked, own | gone, placement.grants)
+    for freed_holders in leaving():
+        free = machine.capacity.free_capacity_without_pods(asked, own | freed_holders, placement.grants)
         if found := mixed_gangs.assign_nodes_to_companions(free, asked, placement):
             return _Nodes(found, free)
     free = machine.capacity.free_capacity_without_pods(asked, own, placement.grants)

@@ -29,16 +29,16 @@ def report_startup(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
         if obstacle.topic is Topic.VOLUME_ON_LOST_NODE:  # A detached volume wakes no gang.
             yield WakeAt(gang, now + patience.REPORT_S)
     elif not (yield from pending_followers.report(ctx, gang, now)):
-        holding = ctx.holding(gang)
-        yield Report(gang, INACTIVE.get(holding.activity, Topic.BOUND) if holding else Topic.BOUND)
+        placed = ctx.placed_gang(gang)
+        yield Report(gang, INACTIVE.get(placed.activity, Topic.BOUND) if placed else Topic.BOUND)
     gang.status.tracks_startup = bool(gang.status.message)
 
 
 def _obstacle(ctx: Context, gang: TrackedGang, now: float) -> Report | None:
     bound = [pod for pod in gang.pods if pod.node and not pod.gone]
     nodes = {pod.node: ctx.cache.live.node(pod.node) for pod in bound}
-    if absent := sorted(name for name, node in nodes.items() if node is not None and node.absent):
-        return Report(gang, Topic.NODES_DELETED, names=absent)
+    if deleted_nodes := sorted(name for name, node in nodes.items() if node is not None and node.absent):
+        return Report(gang, Topic.NODES_DELETED, names=deleted_nodes)
     if left := sorted(name for name, node in nodes.items() if node is None):
         return Report(gang, Topic.NODES_GONE, names=left)
     if stuck := [pod for pod in bound if pod.unprepared and pod.node in ctx.compiled.withdrawn]:

@@ -92,8 +92,8 @@ def is_terminating(ctx: Context, workload: ObservedGang, displaced: bool = False
 def is_stopped(ctx: Context, workload: ObservedGang) -> bool:
     """Return whether all bound pods are being deleted and their owner has stopped, so that no new pods will come."""
     ran = [member.pod for member in workload.members if member.pod.node and not member.pod.gone]
-    ending = bool(ran) and all(pod.deleting for pod in ran)
-    return ending and bool(operators.of(workload.identity).stopped_by(workload.identity, ctx.objects))
+    is_terminating = bool(ran) and all(pod.deleting for pod in ran)
+    return is_terminating and bool(operators.of(workload.identity).stopped_by(workload.identity, ctx.objects))
 
 
 def keep_place(ctx: Context, gang: TrackedGang, now: float) -> None:
@@ -111,13 +111,15 @@ def report_reserved(ctx: Context, gang: TrackedGang, obstacle: Cause, now: float
 def _wait_after_eviction(ctx: Context, gang: TrackedGang, evicted_at: float, since: float, now: float) -> Step[bool]:
     """Return whether to keep waiting for an evicted gang's replacement pods, and if so schedule the next check."""
     until, left = evicted_at + ctx.patience.respawn_s, ctx.all_stages(gang)
-    under_way = bool(left) or (gang.placement is not None and not gang.restarts)
-    if now >= until or not (under_way or _comes_back(ctx, gang, since, now)):
+    is_in_progress = bool(left) or (gang.placement is not None and not gang.restarts)
+    if now >= until or not (is_in_progress or _comes_back(ctx, gang, since, now)):
         return False
     if missing_pods.is_unwanted(ctx, gang.workload.identity) or _leaders_wait(ctx, gang):
         return False
     # It may get devices during a long back-off, and its status must then say why they are idle.
-    yield Postpone(gang, until if under_way else min(until, since + _recreation_s(ctx, gang), now + patience.REMAKE_S))
+    yield Postpone(
+        gang, until if is_in_progress else min(until, since + _recreation_s(ctx, gang), now + patience.REMAKE_S)
+    )
     if gang.placement is not None and all(pod.finished for pod in left):
         yield from report_reserved(ctx, gang, Cause("PodsNotRecreated"), now)
     return True

@@ -144,7 +144,7 @@ def _report(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
     elif used_quotas.shortage(ctx.view, gang.workload).cause:
         yield WakeAt(gang, now + patience.REPORT_S)  # a ResourceQuota changes with each pod, and so wakes no gang
         yield Report(gang, Topic.INCOMPLETE)
-    elif queued_groups.is_held(gang.workload) and not ctx.overdue.any_of(gang.pods):
+    elif queued_groups.is_gated_by_kueue(gang.workload) and not ctx.overdue.any_of(gang.pods):
         queued_groups.subscribe(ctx, gang)
         yield Report(gang, Topic.HELD_BY_KUEUE)
     else:

@@ -84,8 +84,10 @@ class ClaimInheritance:
 
         This drops the gang's plan, which the caller must rebuild at once.
         """
-        held = self.ctx.machine.placed_gangs[gang.key].gang
-        both = replace(held, roles=(*held.roles, *self.ctx.machine.gang_history.hidden_gangs[name].gang.roles))
+        placed_request = self.ctx.machine.placed_gangs[gang.key].gang
+        both = replace(
+            placed_request, roles=(*placed_request.roles, *self.ctx.machine.gang_history.hidden_gangs[name].gang.roles)
+        )
         # This order keeps the tenant's usage the same in every scheduling pass.
         yield Decide(events.GangHidden(replace(both, name=name)))
         yield from transitions.drop_plan(self.ctx, gang)
@@ -125,8 +127,8 @@ class ClaimInheritance:
 
     def _planned_for(self, claim: claims.Claim) -> str | None:
         """Return the tenant of the gang whose plan contains the claim, or None."""
-        key, held = self.ctx.cache.plans.holders.get(claim.uid, ""), self.ctx.machine.placed_gangs
-        return held[key].gang.tenant if key in held else None
+        key, placed_gangs = self.ctx.cache.plans.holders.get(claim.uid, ""), self.ctx.machine.placed_gangs
+        return placed_gangs[key].gang.tenant if key in placed_gangs else None
 
     def _used_gpus(self, tenant: str) -> float:
         """Return the tenant's GPU usage without double counting.
@@ -165,7 +167,7 @@ class ClaimInheritance:
 
     def _orphans(self) -> Iterator[gangs.Gang]:
         """Yield a one-pod placeholder gang for each shared claim that outlives its first pod and still has users."""
-        cache, held = self.ctx.cache, self.ctx.machine.placed_gangs
+        cache, placed_gangs = self.ctx.cache, self.ctx.machine.placed_gangs
         for claim in self._unsettled():
             pod = shared_claims.heir(claim, cache)
             if pod is None:
@@ -173,9 +175,9 @@ class ClaimInheritance:
                     cache.pending.settle((claim.namespace, claim.name))
                 continue
             key = cache.plans.holders.get(pod.uid, "")
-            passes = key in held or claim.uid in cache.plans.receivers or _name(claim) in self._counted
+            passes = key in placed_gangs or claim.uid in cache.plans.receivers or _name(claim) in self._counted
             if passes and (role := self._role(claim, pod)) is not None:
-                tenant = held[key].gang.tenant if key in held else self.ctx.view.tenant_of(pod)
+                tenant = placed_gangs[key].gang.tenant if key in placed_gangs else self.ctx.view.tenant_of(pod)
                 yield gangs.Gang(_name(claim), (role,), priority=pod.priority, tenant=tenant)
 
     def _role(self, claim: claims.Claim, pod: pods.Pod) -> gangs.Role | None:

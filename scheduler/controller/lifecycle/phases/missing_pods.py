@@ -59,11 +59,11 @@ def reserve_for_replacements(ctx: Context, gang: TrackedGang, since: float, now:
     if (yield from _release_succeeded(ctx, gang, since, now)) or (yield from _give_up_unbound(ctx, gang, since, now)):
         return
     yield from (awaited_pods.withdraw if _gap(ctx, gang, since, now).expired else awaited_pods.request)(ctx, gang)
-    if ctx.holding(gang) is None:
+    if ctx.placed_gang(gang) is None:
         return
     gap = _gap(ctx, gang, since, now)
-    if now < since + patience.ENDING_S:
-        yield WakeAt(gang, since + patience.ENDING_S)
+    if now < since + patience.TERMINATION_WAIT_S:
+        yield WakeAt(gang, since + patience.TERMINATION_WAIT_S)
     joining = None
     if gap.has_new and not gap.blocked:
         if joining := _joining(ctx, gang, gap.expired):
@@ -92,7 +92,7 @@ def _gap(ctx: Context, gang: TrackedGang, since: float, now: float) -> _Gap:
     if has_new and reserved_s and not workload.missing and not _any_left(ctx, gang):  # the owner's back-off is over
         reserved_s, until = patience.REMAKE_S, gang.recovery.start_unplaced(now) + patience.REMAKE_S
     blocked = workload.unbindable or _has_job_ended(ctx, workload) or has_lost_quota(ctx, workload)
-    unwanted = now >= since + patience.ENDING_S and is_unwanted(ctx, workload.identity)
+    unwanted = now >= since + patience.TERMINATION_WAIT_S and is_unwanted(ctx, workload.identity)
     unwanted = unwanted and gang.key not in ctx.services.vacancies  # another replica takes all its devices
     expired = blocked or unwanted or (reserved_s > 0 and (now >= until or hangs(ctx, workload)))
     return _Gap(lost, reserves, has_new, reserved_s, until, blocked, unwanted, expired)
@@ -238,7 +238,7 @@ def is_below_minimum(ctx: Context, gang: TrackedGang) -> bool:
     everyone = ctx.members(identity.key)
     if operators.of(identity).lacking(identity, everyone, ctx.objects):
         return True
-    return any(pod.phase == "Failed" for pod in everyone) and is_group_gone(gang, everyone, ctx.objects)
+    return any(pod.phase == "Failed" for pod in everyone) and is_pod_group_missing(gang, everyone, ctx.objects)
 
 
 def lost_pods(gang: TrackedGang) -> list[str]:
@@ -265,13 +265,13 @@ def lost_without_group(gang: TrackedGang, everyone: list[pods.Pod], objects: gan
 
     The minimum is unknown then, and an operator may recreate the PodGroup together with the replacements.
     """
-    if gang.plan is None or not is_group_gone(gang, everyone, objects):
+    if gang.plan is None or not is_pod_group_missing(gang, everyone, objects):
         return 0
     accounted = {pod.uid for pod in everyone if not pod.gone or gang_specs.has_succeeded(pod)}
     return max(0, len(gang.planned - accounted) - count_new(gang))
 
 
-def is_group_gone(gang: TrackedGang, everyone: list[pods.Pod], objects: gang_specs.Objects) -> bool:
+def is_pod_group_missing(gang: TrackedGang, everyone: list[pods.Pod], objects: gang_specs.Objects) -> bool:
     """Return whether pods of a gang name a PodGroup that does not exist."""
     groups = (batch_pod_groups.named_by(pod, objects) for pod in everyone)
     is_marked = operators.of(gang.workload.identity).of_batch_scheduler
@@ -325,8 +325,8 @@ def _joining(ctx: Context, gang: TrackedGang, expired: bool) -> ObservedGang | N
     workload, planned = gang.workload, gang.planned
     if workload.role_is_short and workload.gang is None:  # they would start without their segments
         return None
-    held = not workload.missing and any(map(recognition.strange_gate, gang.pods))
-    part = running_parts.present(ctx.view, workload, ctx.compiled) if expired or held else None
+    has_foreign_gate = not workload.missing and any(map(recognition.strange_gate, gang.pods))
+    part = running_parts.present(ctx.view, workload, ctx.compiled) if expired or has_foreign_gate else None
     if part is None or gang.would_start_partly(part):
         return None
     return part if any(member.pod.uid not in planned for member in part.members) else None

@@ -32,8 +32,8 @@ has registered.
 
 def step(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
     """Replace the pods that have lost their devices before they started, or give up the whole start."""
-    holding = ctx.holding(gang)
-    if gang.plan is None or holding is None:
+    placed = ctx.placed_gang(gang)
+    if gang.plan is None or placed is None:
         gang.startup.partial_since = math.inf
         return
     if not any(pod.plugin_devices for pod in gang.pods):
@@ -43,7 +43,7 @@ def step(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
     gang.startup.bound_at = {
         uid: _bound_at(ctx, gang, pod, now) for uid, pod in gang.startup.planned.items() if pod.node
     }
-    if is_first_look and holding.gang.movable and not gang.startup.was_drained and _may_be_starting(ctx, gang, now):
+    if is_first_look and placed.gang.movable and not gang.startup.was_drained and _may_be_starting(ctx, gang, now):
         gang.startup.partial_since = now
     if not gang.settled:
         return
@@ -55,8 +55,8 @@ def step(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
         yield from _replace_unbound(ctx, gang, outrun, bound, now)
     elif gang.startup.partial_since < math.inf:
         yield from _await_replacements(ctx, gang, bound, now)
-    elif rejected := _rejected_at_start(gang, holding.gang.min_pods_to_start, now):
-        if holding.gang.movable and _fit_elsewhere(ctx, gang, rejected):
+    elif rejected := _rejected_at_start(gang, placed.gang.min_pods_to_start, now):
+        if placed.gang.movable and _fit_elsewhere(ctx, gang, rejected):
             gang.startup.partial_since = now
             yield from _await_replacements(ctx, gang, bound, now)
         elif not retry_limits.against_restart(ctx, gang):
@@ -106,7 +106,7 @@ def _replace_unbound(ctx: Context, gang: TrackedGang, outrun: list[Pod], bound: 
     if retry_limits.against_replacement(ctx, outrun):
         return  # `bindings` reports them
     asked, report = ctx.machine.placed_gangs[gang.key].gang, Report(gang, Topic.DEVICES_TAKEN, outrun)
-    is_first_start = gang.startup.partial_since < math.inf or not gang.under_way
+    is_first_start = gang.startup.partial_since < math.inf or not gang.has_pod_from_earlier_start
     is_partial = is_first_start and len(gang.planned) - len(outrun) < asked.min_pods_to_start
     is_partial = is_partial and not retry_limits.against_restart(ctx, gang)
     if not asked.movable:
@@ -149,11 +149,11 @@ def _rejected_at_start(gang: TrackedGang, minimum: int, now: float) -> list[Pod]
 
 def _fit_elsewhere(ctx: Context, gang: TrackedGang, lost: list[Pod]) -> bool:
     """Return whether other nodes have capacity now for replacements of some pods."""
-    machine, holding, uids = ctx.machine, ctx.machine.placed_gangs[gang.key], {pod.uid for pod in lost}
-    grants = enumerate(zip(gang.ranked, holding.placement.grants, strict=False))
+    machine, placed, uids = ctx.machine, ctx.machine.placed_gangs[gang.key], {pod.uid for pod in lost}
+    grants = enumerate(zip(gang.ranked, placed.placement.grants, strict=False))
     kept = {rank: grant for rank, (uid, grant) in grants if uid not in uids}
     asked = gangs.with_excluded_domains(
-        placing.build_restricted_request(machine, holding.gang), {pod.place for pod in lost}
+        placing.build_restricted_request(machine, placed.gang), {pod.place for pod in lost}
     )
-    answer = refilling.place_missing_pods(machine, machine.capacity.free_capacity_for(holding.gang), asked, kept)
-    return isinstance(answer, placements.Placement) and len(answer.grants) >= holding.gang.min_pods_to_start
+    answer = refilling.place_missing_pods(machine, machine.capacity.free_capacity_for(placed.gang), asked, kept)
+    return isinstance(answer, placements.Placement) and len(answer.grants) >= placed.gang.min_pods_to_start

@@ -39,9 +39,9 @@ def renew(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
 
 
 def _is_starting(ctx: Context, gang: TrackedGang, now: float) -> bool:
-    holding = ctx.holding(gang)
+    placed = ctx.placed_gang(gang)
     unready = (not (pod.ready or pod.gone or pod.deleting) for pod in ctx.all_stages(gang))
-    return holding is not None and holding.elapsed_run_time_s(now) < STARTING_S and any(unready)
+    return placed is not None and placed.elapsed_run_time_s(now) < STARTING_S and any(unready)
 
 
 def report(ctx: Context, gang: TrackedGang, now: float) -> Step[bool]:
@@ -49,19 +49,19 @@ def report(ctx: Context, gang: TrackedGang, now: float) -> Step[bool]:
 
     Return whether it reported.
     """
-    holding, identity = ctx.holding(gang), gang.workload.identity
-    if holding is None or not _leads(gang) or any(pod.deleting for pod in gang.pods):
+    placed, identity = ctx.placed_gang(gang), gang.workload.identity
+    if placed is None or not _leads(gang) or any(pod.deleting for pod in gang.pods):
         return False
     later = [stage for stage in ctx.registry.stages(identities.base(identity).key) if stage is not gang]
     kept = ctx.machine.reservations.with_purpose(Purpose.FOLLOWERS).get(gang.key)
     if kept is not None and now < kept.until:
-        report_at = holding.since + patience.REPORT_S
+        report_at = placed.since + patience.REPORT_S
         yield WakeAt(gang, report_at if now < report_at else kept.until)
         if now < report_at or not kept.nodes:
             return False
         yield Report(gang, Topic.FOLLOWERS_RESERVED, seconds=kept.until - now)
         return True
-    if not operators.of(identity).expects_followers or later or holding.elapsed_run_time_s(now) < short_gangs.LEADER_S:
+    if not operators.of(identity).expects_followers or later or placed.elapsed_run_time_s(now) < short_gangs.LEADER_S:
         return False
     yield Report(gang, Topic.FOLLOWERS_MISSING)
     return True

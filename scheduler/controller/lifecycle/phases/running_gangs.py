@@ -45,7 +45,7 @@ def monitor(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
 
 def exchange(ctx: Context, gang: TrackedGang, asked: gangs.Gang, now: float) -> Step[None]:
     """Find devices for the new pods of a gang, and give those of its former pods back."""
-    held = ctx.machine.placed_gangs[gang.key]
+    placed = ctx.machine.placed_gangs[gang.key]
     if (yield from missing_pods.reserve_for_group(ctx, gang, now)):
         return
     if _may_stay_short(ctx, gang) or stale_gangs.yields_soon(ctx, gang, gang.workload):
@@ -53,14 +53,14 @@ def exchange(ctx: Context, gang: TrackedGang, asked: gangs.Gang, now: float) -> 
     if gang.withheld and (yield from _keep_size(ctx, gang, replace(gang.workload, gang=asked), now)):
         return
     uids, regained = gang.uids, gang.regained()
-    if held.gang != asked or not set(uids) <= set(gang.ranked) or gang.unwritten:
+    if placed.gang != asked or not set(uids) <= set(gang.ranked) or gang.unwritten:
         ctx.registry.set_short(gang, True)
     elif regained or gang.key in ctx.registry.short:
         ctx.registry.set_short(gang, False)
         if not missing_pods.is_below_minimum(ctx, gang):
             yield Report(gang, Topic.BOUND)
     if not (yield from _regain_minimum(ctx, gang, asked, now)):
-        yield from _ask_for_all(ctx, gang, asked, held.decision, now)
+        yield from _ask_for_all(ctx, gang, asked, placed.decision, now)
         yield from resume_write(ctx, gang, now)
 
 
@@ -88,8 +88,8 @@ def _ask_for_all(ctx: Context, gang: TrackedGang, asked: gangs.Gang, decision: i
     uids, retry = gang.uids, gang.unwritten and not ctx.registry.postponed(gang, now)
     busy = gang.busy(uids, ctx.running(gang), retry)
     yield Decide(events.GangChanged(asked, gang.stays(uids, retry), busy, overdue=bool(busy) and retry))
-    holding = ctx.holding(gang)
-    if holding is not None and holding.decision != decision:
+    placed = ctx.placed_gang(gang)
+    if placed is not None and placed.decision != decision:
         gang.ranked = uids if gang.plan is not None else gang.ranked  # without a plan, it was evicted to be moved
     elif (retry and (yield from _release_unwritten(ctx, gang, now))) or not set(uids) <= set(gang.ranked):
         yield from _grow_partly(ctx, gang, replace(gang.workload, gang=asked), now)
@@ -121,8 +121,8 @@ def sync_eviction_cost(ctx: Context, gang: TrackedGang, now: float) -> Step[None
 
 def sync_checkpoint(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
     """Send the decision machine the age of the gang's newest checkpoint, which determines the work that an eviction loses."""
-    holding = ctx.holding(gang)
-    if holding is None:  # its binding has just been given up
+    placed = ctx.placed_gang(gang)
+    if placed is None:  # its binding has just been given up
         return
     try:
         written_s = last_checkpoints.newest_s(last_checkpoints.annotations_of(ctx.view, gang.workload))
@@ -130,7 +130,7 @@ def sync_checkpoint(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
         yield Report(gang, Topic.INVALID_CHECKPOINT, detail=str(problem))
         return
     age_s = max(0.0, ctx.wall_clock() - written_s)
-    if now - age_s > holding.saved_at + last_checkpoints.NEWER_S:
+    if now - age_s > placed.saved_at + last_checkpoints.NEWER_S:
         yield Decide(events.CheckpointWritten(gang.key, age_s))
 
 
@@ -139,13 +139,13 @@ def sync_terminating(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
 
     The devices are not about to be free if the gang's operator restarts it.
     """
-    holding = ctx.holding(gang)
-    if holding is None:
+    placed = ctx.placed_gang(gang)
+    if placed is None:
         return
-    ending = replacements.of_terminating(gang.workload, ctx.objects) is interfaces.Replacement.UNKNOWN
-    ending = ending and not ctx.overdue.any_of(gang.pods)
-    if ending != holding.is_terminating:
-        yield Decide(events.GangEnding(gang.key, ending))
+    is_terminating = replacements.of_terminating(gang.workload, ctx.objects) is interfaces.Replacement.UNKNOWN
+    is_terminating = is_terminating and not ctx.overdue.any_of(gang.pods)
+    if is_terminating != placed.is_terminating:
+        yield Decide(events.GangEnding(gang.key, is_terminating))
     yield from sync_unevictable(ctx, gang, now)
 
 
@@ -155,19 +155,19 @@ def sync_unevictable(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
     It is exempt from preemption during a protected period after its start, if its pods would get stuck terminating, or
     while its disruption budgets are unknown.
     """
-    holding = ctx.holding(gang)
-    if holding is None:
+    placed = ctx.placed_gang(gang)
+    if placed is None:
         return
     if (left_s := cooldowns.ends_at(gang.workload) - ctx.wall_clock()) > 0:
         yield WakeAt(gang, now + left_s + patience.BEHIND_S)
     stuck = ctx.overdue.hangs(gang.workload) or gaps.lacks_budgets(ctx.cache.store, gang.workload.identity.namespace)
     exempt = stuck or left_s > 0, left_s > 0 and not stuck
-    if exempt != (holding.hangs, holding.cooldown):
+    if exempt != (placed.hangs, placed.cooldown):
         yield Decide(events.GangHangs(gang.key, *exempt))
     # Without a controller, a single pod has no retries that could matter.
-    if gang.plan is not None and (holding.gang.movable or gang.workload.needed > 1 or ctx.machine.config.defragment):
+    if gang.plan is not None and (placed.gang.movable or gang.workload.needed > 1 or ctx.machine.config.defragment):
         lacks = retry_limits.against_move(ctx, gang) is not None
-        if lacks != holding.lacks_retries:
+        if lacks != placed.lacks_retries:
             yield Decide(events.GangLacksRetries(gang.key, lacks))
 
 

@@ -47,7 +47,7 @@ def step_reserved(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
         yield from _exchange_reservation(ctx, gang, now)
     elif obstacle := write_checks.first_obstacle(ctx.view, gang, ctx.compiled):
         yield from gang_ends.report_reserved(ctx, gang, obstacle, now)
-    elif unplaced_members.is_in_the_way(ctx, gang):
+    elif unplaced_members.has_member_on_overcommitted_node(ctx, gang):
         yield from transitions.place_again(ctx, gang, now)
     elif gang.placement is not None and (yield from companion_starts.start(ctx, gang, now)):
         yield from transitions.write(ctx, gang, now)
@@ -65,8 +65,8 @@ def _exchange_reservation(ctx: Context, gang: TrackedGang, now: float) -> Step[N
     yield from gated_members.free_nodes(ctx, gang.key)
     if _may_use_reserved_quota(ctx, asked):
         yield Decide(events.GangChanged(asked))
-    holding = ctx.holding(gang)
-    if gang.plan is None and holding is not None and holding.gang != asked:
+    placed = ctx.placed_gang(gang)
+    if gang.plan is None and placed is not None and placed.gang != asked:
         yield from transitions.withdraw(ctx, gang, now)
         yield from step_new(ctx, gang, now)
 

@@ -24,7 +24,7 @@ from scheduler.inputs.objects import pods
 from scheduler.inputs.workloads import gang_builder, identities
 
 
-class Excess(NamedTuple):
+class PodsToEvict(NamedTuple):
     """The pods of one gang that must be evicted, and the event that requests their eviction."""
 
     tenant: str
@@ -32,57 +32,63 @@ class Excess(NamedTuple):
     eviction: events.EvictionRequested
 
 
-def find(ctx: Context, adopted: Iterable[str]) -> list[Excess]:
+def find_pods_to_evict(ctx: Context, adopted: Iterable[str]) -> list[PodsToEvict]:
     """Return the pods that must be evicted because they have bypassed the queue: pending pods first, then running ones.
 
     Running pods are only considered in the gangs of the pods whose UIDs are in `adopted`.
     """
     trial, keys = ctx.machine.ledger.what_if_copy(), {ctx.cache.plans.holders.get(uid, "") for uid in adopted}
-    held = [
+    adopted_gangs = [
         ctx.registry.gangs[key] for key in sorted(keys) if key in ctx.machine.placed_gangs and key in ctx.registry.gangs
     ]
-    partial = {gang.key: gang for gang in held if _has_started_partly(ctx, gang)}
+    partial = {gang.key: gang for gang in adopted_gangs if _has_started_below_minimum(ctx, gang)}
     for key in partial:
         trial.adjust_usage_by_gang(ctx.machine.placed_gangs[key].gang_with_allocated_pods_only(), -1)
-    idle = [_of_partial(ctx, gang) for gang in partial.values()]
+    idle = [_eviction_of_partly_started_gang(ctx, gang) for gang in partial.values()]
     if not trial.quotas:
         return idle
-    held = [gang for gang in held if gang.key not in partial]
-    held = [
+    adopted_gangs = [gang for gang in adopted_gangs if gang.key not in partial]
+    adopted_gangs = [
         gang
-        for gang in held
+        for gang in adopted_gangs
         if exceeded_limits.contributes_to_exceeded_limit(
             trial, ctx.machine.placed_gangs[gang.key].gang_with_allocated_pods_only()
         )
     ]
-    bypassed = {gang.key: own for gang in held if (own := _bypassed(ctx, gang))}
-    for holding in ctx.machine.placed_gangs if bypassed else ():
-        if holding.gang.name not in partial and (ranks := _leaving(ctx, ctx.registry.gangs.get(holding.gang.name))):
-            trial.adjust_usage_by_gang(gangs.subset_by_ranks(holding.gang_with_allocated_pods_only(), ranks), -1)
+    bypassed = {gang.key: own for gang in adopted_gangs if (own := _pods_that_bypassed_queue(ctx, gang))}
+    for placed in ctx.machine.placed_gangs if bypassed else ():
+        if placed.gang.name not in partial and (
+            ranks := _ranks_of_terminating_pods(ctx, ctx.registry.gangs.get(placed.gang.name))
+        ):
+            trial.adjust_usage_by_gang(gangs.subset_by_ranks(placed.gang_with_allocated_pods_only(), ranks), -1)
 
-    def turn(key: str) -> tuple[bool, str, str]:
+    def eviction_order(key: str) -> tuple[bool, str, str]:
         """A gang that Muster has started goes last: its new pods may only replace lost ones."""
         is_placed = any(pod.ungated for pod in ctx.registry.gangs[key].pods)
         return not is_placed, pods.newest_created(bypassed[key].values()), key
 
-    parts = [part for key in sorted(bypassed, key=turn, reverse=True) for part in _parts(ctx, key, bypassed[key])]
+    parts = [
+        part
+        for key in sorted(bypassed, key=eviction_order, reverse=True)
+        for part in _eviction_candidates(ctx, key, bypassed[key])
+    ]
     chosen: dict[str, list[str]] = {}
     for part in exceeded_limits.choose_and_uncharge_victims(trial, parts):
         chosen.setdefault(part.gang.name, []).extend(part.pods)
-    running = [_of_running(ctx, ctx.registry.gangs[key], uids) for key, uids in chosen.items()]
-    return [*_pending(ctx, trial, {each.tenant for each in running}), *idle, *running]
+    running = [_eviction_of_running_pods(ctx, ctx.registry.gangs[key], uids) for key, uids in chosen.items()]
+    return [*_find_pending_pods_over_quota(ctx, trial, {each.tenant for each in running}), *idle, *running]
 
 
-def _has_started_partly(ctx: Context, gang: TrackedGang) -> bool:
+def _has_started_below_minimum(ctx: Context, gang: TrackedGang) -> bool:
     """Return whether kube-scheduler has started too few pods for a gang to work, and Muster has no devices for the others.
 
     A gang that has lost pods, or to which Muster has added any, is repaired like one that Muster has started.
     """
-    workload, own, ranked = gang.workload, _bypassed(ctx, gang), set(gang.ranked)
+    workload, own, ranked = gang.workload, _pods_that_bypassed_queue(ctx, gang), set(gang.ranked)
     needed = workload.gang.min_pods_to_keep_running if workload.gang else workload.needed
     if not 0 < len(own) == len(gang.ranked) < needed or ctx.machine.placed_gangs[gang.key].crippled:
         return False
-    if all(pod.node or pod.uid in ranked or _is_leaving(ctx, pod) for pod in gang.pods):
+    if all(pod.node or pod.uid in ranked or _is_terminating_or_evicted(ctx, pod) for pod in gang.pods):
         return False
     everyone = ctx.members(identities.base(workload.identity).key)
     if not all(pod.gone or ownership.was_handed_over(pod, ctx.cache) for pod in (*gang.pods, *everyone)):
@@ -91,57 +97,63 @@ def _has_started_partly(ctx: Context, gang: TrackedGang) -> bool:
     return not has_grace and not stale_gangs.budgets_against_restart(ctx, gang, workload)
 
 
-def _of_partial(ctx: Context, gang: TrackedGang) -> Excess:
+def _eviction_of_partly_started_gang(ctx: Context, gang: TrackedGang) -> PodsToEvict:
     eviction = events.EvictionRequested(gang.key, effects.Eviction.PARTLY_STARTED)
-    return Excess(ctx.machine.placed_gangs[gang.key].gang.tenant, list(_bypassed(ctx, gang).values()), eviction)
+    return PodsToEvict(
+        ctx.machine.placed_gangs[gang.key].gang.tenant, list(_pods_that_bypassed_queue(ctx, gang).values()), eviction
+    )
 
 
-def _is_leaving(ctx: Context, pod: pods.Pod) -> bool:
+def _is_terminating_or_evicted(ctx: Context, pod: pods.Pod) -> bool:
     return pod.deleting or pod.gone or pod.uid in ctx.victims
 
 
-def _ranked(ctx: Context, gang: TrackedGang | None) -> Iterator[tuple[int, pods.Pod]]:
+def _pods_with_ranks(ctx: Context, gang: TrackedGang | None) -> Iterator[tuple[int, pods.Pod]]:
     return ((rank, pod) for rank, uid in enumerate(gang.ranked if gang else ()) if (pod := ctx.cache.pod_of(uid)))
 
 
-def _leaving(ctx: Context, gang: TrackedGang | None) -> list[int]:
+def _ranks_of_terminating_pods(ctx: Context, gang: TrackedGang | None) -> list[int]:
     """Return the ranks of a gang's pods that have finished, are terminating, or are being evicted."""
-    return [rank for rank, pod in _ranked(ctx, gang) if _is_leaving(ctx, pod)]
+    return [rank for rank, pod in _pods_with_ranks(ctx, gang) if _is_terminating_or_evicted(ctx, pod)]
 
 
-def _bypassed(ctx: Context, gang: TrackedGang) -> dict[int, pods.Pod]:
+def _pods_that_bypassed_queue(ctx: Context, gang: TrackedGang) -> dict[int, pods.Pod]:
     """Return, by rank, a gang's pods that were started without Muster and are not terminating or being evicted."""
-    ranked = _ranked(ctx, gang)
-    return {rank: pod for rank, pod in ranked if ownership.has_bypassed(pod, ctx.cache) and not _is_leaving(ctx, pod)}
+    ranked = _pods_with_ranks(ctx, gang)
+    return {
+        rank: pod
+        for rank, pod in ranked
+        if ownership.has_bypassed(pod, ctx.cache) and not _is_terminating_or_evicted(ctx, pod)
+    }
 
 
-def _parts(ctx: Context, key: str, bypassed: dict[int, pods.Pod]) -> Iterator[EvictionUnit]:
+def _eviction_candidates(ctx: Context, key: str, bypassed: dict[int, pods.Pod]) -> Iterator[EvictionUnit]:
     """Yield the parts of a gang that can be evicted separately, from among its pods that bypassed the queue.
 
     First comes each pod above the gang's minimum, highest rank first, and then all the others as one part.
     """
     counted, gang = ctx.machine.placed_gangs[key].gang_with_allocated_pods_only(), ctx.registry.gangs[key]
     ranks = sorted((rank for rank in bypassed if rank < counted.size), reverse=True)
-    spare = max(0, counted.size - len(_leaving(ctx, gang)) - counted.min_pods_to_keep_running)
+    spare = max(0, counted.size - len(_ranks_of_terminating_pods(ctx, gang)) - counted.min_pods_to_keep_running)
     for rank in ranks[:spare]:
         yield EvictionUnit(gangs.subset_by_ranks(counted, [rank]), (bypassed[rank].uid,), optional=True)
     if rest := ranks[spare:]:
         yield EvictionUnit(gangs.subset_by_ranks(counted, rest), tuple(bypassed[rank].uid for rank in rest))
 
 
-def _of_running(ctx: Context, gang: TrackedGang, uids: list[str]) -> Excess:
+def _eviction_of_running_pods(ctx: Context, gang: TrackedGang, uids: list[str]) -> PodsToEvict:
     """Return the eviction of the pods `uids`, or of the whole gang if no pod would remain or its job would fail.
 
     Suspending the whole job does not use up any of its retries.
     """
-    living = [pod for _, pod in _ranked(ctx, gang) if not _is_leaving(ctx, pod)]
+    living = [pod for _, pod in _pods_with_ranks(ctx, gang) if not _is_terminating_or_evicted(ctx, pod)]
     own = [pod for pod in living if pod.uid in uids]
     is_whole = len(own) == len(living) or retry_limits.against_replacement(ctx, own) is not None
     eviction = events.EvictionRequested(gang.key, effects.Eviction.OVER_LIMIT, pods=None if is_whole else tuple(uids))
-    return Excess(ctx.machine.placed_gangs[gang.key].gang.tenant, own, eviction)
+    return PodsToEvict(ctx.machine.placed_gangs[gang.key].gang.tenant, own, eviction)
 
 
-def _pending(ctx: Context, trial: quotas.Ledger, over_limit: set[str]) -> Iterator[Excess]:
+def _find_pending_pods_over_quota(ctx: Context, trial: quotas.Ledger, over_limit: set[str]) -> Iterator[PodsToEvict]:
     """Yield the pending pods that kube-scheduler would bind to freed GPUs, only for Muster to evict them in turn.
 
     The pods that may stay are charged to `trial`.
@@ -149,23 +161,23 @@ def _pending(ctx: Context, trial: quotas.Ledger, over_limit: set[str]) -> Iterat
     competitors = ctx.cache.live.plugins.competitors.values()
     missed = (pod for pod in competitors if not (pod.ungated or pod.gone or gang_builder.is_replaceable(pod)))
     own = [pod for pod in missed if ownership.was_handed_over(pod, ctx.cache)]
-    in_the_way = _keep_owners_waiting(ctx) if own else set()
+    blocking_tenants = _tenants_blocking_quota_owners(ctx) if own else set()
     for pod in sorted(own, key=lambda pod: (pod.created, pod.key)):
         if (gang := bypassing_pods.hidden_gang(ctx, bypassing_pods.gang_name(pod), [pod])) is None:
             continue
         gang = ctx.machine.with_current_quota_charge(gang)
-        borrows = gang.tenant in in_the_way and not trial.can_start_without_borrowing(gang)
+        borrows = gang.tenant in blocking_tenants and not trial.can_start_without_borrowing(gang)
         if borrows or (gang.tenant in over_limit and not trial.is_within_tenant_limits(gang)):
             eviction = events.EvictionRequested(pod.key, effects.Eviction.PENDING_OVER_QUOTA, pods=(pod.uid,))
-            yield Excess(gang.tenant, [pod], eviction)
+            yield PodsToEvict(gang.tenant, [pod], eviction)
         else:
             trial.adjust_usage_by_gang(gang, +1)
 
 
-def _keep_owners_waiting(ctx: Context) -> set[str]:
+def _tenants_blocking_quota_owners(ctx: Context) -> set[str]:
     """Return the tenants whose pending pods would take GPUs for which another tenant is waiting within its quota."""
     machine = ctx.machine
-    heads = (entry.gang for shape in machine.queue.request_groups.values() if (entry := shape.first_entry()))
+    heads = (entry.gang for group in machine.queue.request_groups.values() if (entry := group.first_entry()))
     owners = (gang for gang in heads if machine.config.preempt and machine.ledger.can_start_without_borrowing(gang))
     return {
         each.tenant

@@ -39,9 +39,9 @@ def count(ctx: Context, name: str, changed: Sequence[pods.Pod], now: float) -> S
     before = ctx.services.bypassing.get(name, {})
     known = before | {pod.uid: pod for pod in changed}
     live = [pod for pod in map(ctx.cache.pod_of, known) if pod is not None and not services.is_leaving(pod)]
-    ending = [pod for pod in before.values() if all(pod.uid != each.uid for each in live)]
+    departed_pods = [pod for pod in before.values() if all(pod.uid != each.uid for each in live)]
     is_replaced = any(pod.uid not in before for pod in live)
-    if ending and not is_replaced and vacancies.reserve(ctx, name, ending, now, bool(live)):
+    if departed_pods and not is_replaced and vacancies.reserve(ctx, name, departed_pods, now, bool(live)):
         ctx.foreign.retained.update(before)
         return None
     members = [pod for pod in live if gang_name(pod) == name and _bypasses(ctx, pod)]

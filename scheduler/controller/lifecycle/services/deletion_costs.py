@@ -76,8 +76,8 @@ def _is_steered(ctx: Context, pod: pods.Pod) -> bool:
 
 
 def _gpus(ctx: Context, pod: pods.Pod) -> int:
-    key, held = ctx.cache.plans.holders.get(pod.uid, ""), ctx.machine.placed_gangs
-    return held[key].gang.gpus if key in held else sum(count for _, count in pod.plugin_devices)
+    key, placed_gangs = ctx.cache.plans.holders.get(pod.uid, ""), ctx.machine.placed_gangs
+    return placed_gangs[key].gang.gpus if key in placed_gangs else sum(count for _, count in pod.plugin_devices)
 
 
 def _is_alone(ctx: Context, service: services.Service, node: str) -> bool:

@@ -42,6 +42,8 @@ def _gangs(ctx: Context, service: services.Service) -> list[TrackedGang]:
     holders, tracked = ctx.cache.plans.holders, ctx.registry.gangs
     keys = sorted({holders.get(pod.uid, "") for each in service.replicas for pod in each.members})
     found = [
-        tracked[key] for key in keys if key in tracked and (held := ctx.holding(tracked[key])) and held.gang.replica
+        tracked[key]
+        for key in keys
+        if key in tracked and (placed := ctx.placed_gang(tracked[key])) and placed.gang.replica
     ]
     return found if len(found) == len(keys) == len(service.replicas) else []

@@ -72,13 +72,13 @@ def _has_expired(
     service = ctx.cache.services[vacancy.service]
     in_order = service.spec is not None and service.spec.in_order
     starting = is_next or (in_order and not all(each.ready for each in service.placed(ctx.cache.plans.planned)))
-    if vacancy.gone_at is None:
-        vacancy.gone_at = now
+    if vacancy.pods_removed_at is None:
+        vacancy.pods_removed_at = now
     if vacancy.due_at is None or starting or (service.terminating and not ctx.overdue.any_of(service.terminating)):
         vacancy.due_at = now
     # An earlier pod waits just as long for its own devices, and only then asks for these.
     turns = 2 if in_order and service.waiting(ctx.cache.plans.planned) else 1
-    return now >= min(vacancy.due_at + turns * patience.REMAKE_S, vacancy.gone_at + patience.OWNER_S)
+    return now >= min(vacancy.due_at + turns * patience.REMAKE_S, vacancy.pods_removed_at + patience.OWNER_S)
 
 
 def open_to(ctx: Context, gang: gangs.Gang, any_stage: bool = False) -> list[str]:

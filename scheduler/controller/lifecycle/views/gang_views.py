@@ -268,7 +268,7 @@ class GangView:
             asked = (
                 each for name, spec in specs.items() for each in spec.requests if needs.place(name, each.name) == where
             )
-            named = {way.device_class for each in asked for way in each.alternatives or (each,)}
+            named = {option.device_class for each in asked for option in each.alternatives or (each,)}
             matches = (catalog.match(device_catalog.DeviceFilter(classes[name].selectors)) for name in named)
             if named <= classes.keys() and not any(any(match.devices) for match in matches):
                 return sorted(named)

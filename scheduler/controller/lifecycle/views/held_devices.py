@@ -51,11 +51,13 @@ def grant_of(
     row, machine = compiled.topology.row.get(node), cache.live.machine(node)
     if not allocated or row is None or machine is None or not pools:
         return None
-    held = foreign_usage.devices(machine, pools.get(node, ()))
-    if held is None:
+    allocated_devices = foreign_usage.devices(machine, pools.get(node, ()))
+    if allocated_devices is None:
         return None
-    resources = asked.resources_consumed_with_gpus(machine.topology.gpus, held.mask)
-    return replace(held, node=row, cpu_milli=asked.cpu_milli, memory_mib=asked.memory_mib, resources=resources, pods=1)
+    resources = asked.resources_consumed_with_gpus(machine.topology.gpus, allocated_devices.mask)
+    return replace(
+        allocated_devices, node=row, cpu_milli=asked.cpu_milli, memory_mib=asked.memory_mib, resources=resources, pods=1
+    )
 
 
 def _of_plugin(
@@ -66,8 +68,8 @@ def _of_plugin(
     if pod.gone or row is None or machine is None:
         return None
     use = snapshots.Grant(row, cpu_milli=asked.cpu_milli, memory_mib=asked.memory_mib, resources=asked.resources)
-    held = foreign_usage.with_plugin_devices(use, machine, pod.plugin_devices)
-    return held if held.mask or held.accelerators else None
+    allocated = foreign_usage.with_plugin_devices(use, machine, pod.plugin_devices)
+    return allocated if allocated.mask or allocated.accelerators else None
 
 
 def standing(cache: caches.ClusterCache, workload: observed_gangs.ObservedGang, compiled: fleet.Compiled) -> plans.Plan:
@@ -105,13 +107,13 @@ def unplugged(cache: caches.ClusterCache, pod: pods.Pod, compiled: fleet.Compile
 def hidden(cache: caches.ClusterCache, workload: observed_gangs.ObservedGang, compiled: fleet.Compiled) -> str:
     """Return an existing node that no longer publishes the devices of a running or ungated pod of the gang, or ""."""
     there = (member.pod for member in workload.members if cache.live.node(member.pod.place))
-    held = (pod for pod in there if not (pod.finished or unplugged(cache, pod, compiled)))
-    return next((pod.place for pod in held if _unpublished(cache, pod, compiled)), "")
+    live_pods = (pod for pod in there if not (pod.finished or unplugged(cache, pod, compiled)))
+    return next((pod.place for pod in live_pods if _unpublished(cache, pod, compiled)), "")
 
 
 def _unpublished(cache: caches.ClusterCache, pod: pods.Pod, compiled: fleet.Compiled) -> bool:
     """Return whether a pod has devices that its node does not publish now."""
     plans = cache.live.options.plans
-    held = [row for claim in claims_of(cache, pod).values() for row in claim.rows or () if plans(row)]
+    allocations = [row for claim in claims_of(cache, pod).values() for row in claim.rows or () if plans(row)]
     machine = cache.live.machine(pod.place) if pod.place in compiled.topology.row else None
-    return bool(held) and (machine is None or foreign_usage.devices(machine, held) is None)
+    return bool(allocations) and (machine is None or foreign_usage.devices(machine, allocations) is None)

@@ -85,14 +85,14 @@ def _without_unknown_names(fleet: topologies.Topology, shortfall: comparisons.Sh
 
 def _digest(fleet: topologies.Topology, placement: placements.Placement) -> str:
     """Identify a placement's devices. With a device plugin only their number counts, since each leader renumbers them."""
-    held = []
+    device_keys = []
     for grant in placement.grants:
         node = fleet.nodes[grant.node]
-        held.append(
+        device_keys.append(
             (
                 node.name,
                 grant.mask.bit_count() if plugin_resources.is_device_plugin_node(node) else grant.mask,
                 grant.nic_mask,
             )
         )
-    return f"{zlib.crc32(msgspec.json.encode(sorted(held))):08x}"
+    return f"{zlib.crc32(msgspec.json.encode(sorted(device_keys))):08x}"

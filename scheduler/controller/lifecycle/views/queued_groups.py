@@ -7,7 +7,7 @@ from scheduler.inputs.workloads import well_known
 from scheduler.inputs.workloads.observed_gangs import ObservedGang
 
 
-def is_held(workload: ObservedGang) -> bool:
+def is_gated_by_kueue(workload: ObservedGang) -> bool:
     """Return whether all pods of a gang exist and still have Kueue's admission gate."""
     gated = (well_known.KUEUE_ADMISSION_GATE in member.pod.gates for member in workload.members)
     return bool(workload.members) and not workload.missing and all(gated)

@@ -389,7 +389,7 @@ class ControlLoop:
             self.core.decide(self._sent.pop(0), now)
         self._update_overdue(now)
         self.core.run(recovering_gangs.step(self.core, now), now)
-        self.core.run(self.core.lost.step(now, self._spare, self.health.monitor.returning), now)
+        self.core.run(self.core.lost.request_due_removals(now, self._spare, self.health.monitor.returning), now)
         self.health.update_returning_nodes()
         if not self._reservations.left:
             self._gangs.update_gangs(now, has_time)
@@ -564,7 +564,7 @@ class ControlLoop:
             count_foreign_usage=self._count_foreign_usage,
         )
         self.core.places.restore(records.inherited, self.clock() + patience.OWNER_S)
-        self.core.places.restore_holds(records.follow_holds(core.places.held_at))
+        self.core.places.restore_holds(records.follow_holds(core.places.hold_start_time))
         self.core.places.store_evictions(records.follow_evictions(core.places.evictions))
         self.core.places.restore_deadline_percents(records.follow_deadline_percents(core.places.deadline_percent))
         recovering_gangs.restore(core, records.follow_lost_nodes(core.recoveries.nodes_of))
@@ -630,7 +630,7 @@ class ControlLoop:
         hanging = self.core.overdue.hanging
         changed = self.core.overdue.update(now)
         for gang in self.tracked.values() if hanging != self.core.overdue.hanging else ():
-            holding = self.core.holding(gang)
+            holding = self.core.placed_gang(gang)
             if holding is not None and (holding.hangs and not holding.cooldown) != self.core.overdue.hangs(
                 gang.workload
             ):

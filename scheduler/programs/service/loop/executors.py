@@ -189,11 +189,11 @@ class Executor:
 
         async def run() -> None:
             try:
-                await self.writer.dry_run(workload.identity, planned)
-                await self.writer.binder.give_way(planned[: len(nodes)])
+                await self.writer.dry_run_start(workload.identity, planned)
+                await self.writer.binder.yield_to_other_schedulers(planned[: len(nodes)])
                 trial.problem = ""
-            except plan_writer.FAILED as error:
-                trial.problem = fenced_client.in_words(error)
+            except plan_writer.WRITE_ERRORS as error:
+                trial.problem = fenced_client.describe_error(error)
             self.cache.gangs.mark(identities.base(workload.identity).key)
             self.cache.pending.wake.set()
 
@@ -323,9 +323,9 @@ class Executor:
         async def ungate() -> None:
             try:
                 await self.writer.pods.let_go(pod, avoided, required)
-            except plan_writer.FAILED as error:
+            except plan_writer.WRITE_ERRORS as error:
                 self.cache.assume(pod.uid, "")
-                await self._try_later(pod, event_messages.still_gated(fenced_client.in_words(error)))
+                await self._try_later(pod, event_messages.still_gated(fenced_client.describe_error(error)))
                 raise
 
         if pod.uid not in self._still_gated and pod.uid not in self.cache.plans.assumed:
@@ -345,14 +345,14 @@ class Executor:
 
         async def write() -> None:
             try:
-                await self.writer.binder.prepare(place, report)
-                await self.writer.binder.bind_all(None, place)
-            except plan_writer.FAILED as error:
+                await self.writer.binder.wait_until_bindable(place, report)
+                await self.writer.binder.bind_pods(None, place)
+            except plan_writer.WRITE_ERRORS as error:
                 self.cache.assume(pod.uid, "")
                 if isinstance(error, pod_binder.Unbindable) and error.avoid:
                     self.failed_nodes = {uid: each for uid, each in self.failed_nodes.items() if self.cache.pod_of(uid)}
                     self.failed_nodes.setdefault(pod.uid, Counter())[node] += 1
-                await self._try_later(pod, binding_messages.failed(fenced_client.in_words(error)))
+                await self._try_later(pod, binding_messages.failed(fenced_client.describe_error(error)))
                 raise
 
         if pod.uid not in self._still_gated:
@@ -360,7 +360,9 @@ class Executor:
             self.tasks.later(f"bind {pod.key}", write())
 
     def select_node(self, pod: pods.Pod, claim: str) -> None:
-        self.tasks.later(f"provision {pod.key}", self.writer.binder.select_node(pod.namespace, claim, pod.node))
+        self.tasks.later(
+            f"provision {pod.key}", self.writer.binder.set_selected_node_of_volume_claim(pod.namespace, claim, pod.node)
+        )
 
     async def _try_later(self, pod: pods.Pod, why: str) -> None:
         self.recorder.record(kubernetes_events.Subject.pod(pod), kubernetes_events.Reason.GANG_NOT_BOUND, why)
@@ -423,24 +425,26 @@ class Executor:
             with self.observer.stage(gang.key, "write"):
                 with self.observer.stage(gang.key, "free"):
                     if before is None:
-                        await devices_free.await_predecessors(self.cache, new)
+                        await devices_free.await_evicted_pods_of_job(self.cache, new)
                     await self._free(gang, new, before, overdue)
                     if before is None and gang.dry_run != tracked_gangs.DryRun(""):
-                        await self.writer.dry_run(new.identity, new.pods)
-                    await devices_free.claim_plugin_devices(self.cache, new)
-                    await self.writer.binder.prepare([pod for pod in new.pods if pod.uid not in ran], report)
+                        await self.writer.dry_run_start(new.identity, new.pods)
+                    await devices_free.await_and_reserve_plugin_devices(self.cache, new)
+                    await self.writer.binder.wait_until_bindable(
+                        [pod for pod in new.pods if pod.uid not in ran], report
+                    )
                 self.unbegun.pop(asyncio.current_task(), None)
                 with self.writer.records.burst.starting():
                     await self._start(gang, new, before)
         except plan_writer.StartFailed as error:
             problem, ungate_refused = str(error), error.ungate_refused
-            stands = error.stands
-        except (pod_binder.Unbindable, devices_free.Taken) as error:
+            stands = error.plan_in_effect
+        except (pod_binder.Unbindable, devices_free.PluginDevicesTaken) as error:
             problem, stands, avoid = str(error), before, error.avoid
         except fenced_client.Refused as error:
             problem, stands, ungate_refused = str(error), before, isinstance(error, dry_runs.Denied)
         except (TimeoutError, OSError, aiohttp.ClientError, errors.ApiError) as error:
-            problem = fenced_client.in_words(error)
+            problem = fenced_client.describe_error(error)
             stands = before
         self._done.append(WriteResult(gang.key, new, problem, stands, ungate_refused, avoid))
         self.cache.pending.wake.set()
@@ -452,23 +456,25 @@ class Executor:
         ran = {pod.uid for pod in before.pods} if before else set()
         grows, reported = any(pod.uid in ran for pod in new.pods), ""
         try:
-            soon_s = patience.LOOK_S if devices_free.is_held_long(self.cache, new) else patience.REPORT_S
+            soon_s = (
+                patience.LOOK_S if devices_free.is_blocked_by_long_grace_period(self.cache, new) else patience.REPORT_S
+            )
             # Replace the outdated wait reason in the gang's status early.
             if gang.status.message and gang.status.recorded and soon_s > patience.LOOK_S:
                 soon_s -= patience.LOOK_S
                 try:
-                    return await devices_free.wait(self.cache, new, patience.LOOK_S)
+                    return await devices_free.wait_until_devices_are_free(self.cache, new, patience.LOOK_S)
                 except TimeoutError as early:
                     await self.reports.report_occupied(gang, str(early), grows, quiet=True)
                     gang.set_message("")  # so that the same message gets an Event if the wait continues
-            await devices_free.wait(self.cache, new, soon_s)
+            await devices_free.wait_until_devices_are_free(self.cache, new, soon_s)
         except TimeoutError as problem:
             await self.reports.report_occupied(gang, str(problem), grows)
 
             async def report_overdue(holders: list[pods.Pod]) -> None:
                 nonlocal reported
                 if (
-                    text := self.evictor.refusal(holders, new.identity.namespace) or overdue(holders)
+                    text := self.evictor.describe_undeletable_pod(holders, new.identity.namespace) or overdue(holders)
                 ) and text != reported:
                     reported = text
                     await self.reports.report_occupied(gang, text, grows)
@@ -479,7 +485,7 @@ class Executor:
                 self.late.add(gang.key)
             self.reports.mark_changed(gang.key)
             try:
-                await devices_free.wait(self.cache, new, late=report_overdue)
+                await devices_free.wait_until_devices_are_free(self.cache, new, late=report_overdue)
             except TimeoutError as last:
                 raise plan_writer.StartFailed(str(last), before) from None
             finally:
@@ -488,23 +494,25 @@ class Executor:
 
     async def _start(self, gang: tracked_gangs.TrackedGang, new: plans.Plan, before: plans.Plan | None) -> None:
         if gang.gets_record(grows=before is not None):
-            await self.writer.start(gang.workload, new, before, lambda item: self.reports.report_running(gang, item))
+            await self.writer.start_gang(
+                gang.workload, new, before, lambda item: self.reports.report_running(gang, item)
+            )
             return
         claimed = list(plan_members.claims_of(self.cache, new.identity.namespace, new.pods))
         if len(claimed) != sum(len(pod.claims) for pod in new.pods):
             raise plan_writer.StartFailed("its claim is gone")
-        await self.writer.start_lone(new, claimed[0] if claimed else None)
+        await self.writer.start_standalone_pod(new, claimed[0] if claimed else None)
 
     async def _go_on(self, key: str, stands: plans.Plan, pending: list[plans.PlannedPod]) -> None:
         problem, ungate_refused = "", False
         rest: plans.Plan | None = stands
         try:
             with self.observer.stage(key, "write"):
-                await self.writer.resume(stands, pending)
+                await self.writer.finish_partial_plan(stands, pending)
         except plan_writer.StartFailed as error:
             problem, ungate_refused = str(error), error.ungate_refused
-            rest = error.stands
-        except plan_writer.FAILED as error:
-            problem = fenced_client.in_words(error)
+            rest = error.plan_in_effect
+        except plan_writer.WRITE_ERRORS as error:
+            problem = fenced_client.describe_error(error)
         self._done.append(WriteResult(key, stands, problem, rest, ungate_refused=ungate_refused))
         self.cache.pending.wake.set()

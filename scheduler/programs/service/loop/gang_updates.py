@@ -70,7 +70,7 @@ class GangSync:
     _unranked: dict[str, dict[str, float]] = field(default_factory=dict)
     _without_level: set[str] = field(default_factory=set)
     _not_planned: set[str] = field(default_factory=set, init=False)
-    _absent: dict[str, takeovers.Absent] = field(default_factory=dict, init=False)
+    _absent: dict[str, takeovers.GangAwaitingPods] = field(default_factory=dict, init=False)
     _yielded: set[str] = field(default_factory=set, init=False)
     _inherited: inherited_claims.ClaimInheritance = field(init=False)
     _subgroups: stale_gangs.SubgroupEvictions = field(init=False)
@@ -117,7 +117,7 @@ class GangSync:
         for service in core.cache.services.with_templates():
             self._await(takeovers.of_service(core, service, now))
 
-    def _await(self, absent: Iterable[takeovers.Absent]) -> None:
+    def _await(self, absent: Iterable[takeovers.GangAwaitingPods]) -> None:
         for each in (each for each in absent if not self.suspended.cause(each.workload.identity)):
             if not identities.parents(identity := each.workload.identity):  # Later stages come with their first.
                 self._absent[identity.key] = each
@@ -244,13 +244,13 @@ class GangSync:
         core = self.core
         if self.suspended.step(identity, now):
             return
-        core.run(reconcile.ungate_strays(core, identity), now)
+        core.run(reconcile.ungate_pods_needing_no_plan(core, identity), now)
         core.cache.gangs.unsubscribe_started(identity.key)
         seen = list(core.view.see(identity, core.compiled))
-        core.run(reconcile.stages(core, identity, seen, now), now)
+        core.run(reconcile.reconcile_all_stages(core, identity, seen, now), now)
         self.suspended.settle(identity, now)
         core.run(self._subgroups.step(identity, now), now)
-        core.run(reconcile.update_terms(core, seen), now)
+        core.run(reconcile.update_pod_group_annotations(core, seen), now)
         self._report_unranked(identity, seen, now)
         core.executor.reports.report_missing_volumes(identity.key)
         for gang in core.registry.stages(identity.key):

@@ -190,7 +190,7 @@ class Interpreter:
             retry_limits.victims(self.ctx, gang, reason),
             bool(self.ctx.stopped.get(gang.key, gang.workload.owner.uid)),
         )
-        moved = self.ctx.holding(gang) if reason is effects.Eviction.MOVED else None
+        moved = self.ctx.placed_gang(gang) if reason is effects.Eviction.MOVED else None
         nodes = self.ctx.machine.capacity.node_names_of(moved.placement.grants) if moved else ()
         facts = EvictionFacts(
             gang,

@@ -41,7 +41,7 @@ class LimitUpdates:
         if now < self.next_due < math.inf:
             return
         self.next_due, warned, self._evict_at = now + LOOK_S, self._evict_at, {}
-        for excess in bypassed_limits.find(core, adopted):
+        for excess in bypassed_limits.find_pods_to_evict(core, adopted):
             times = {pod.uid: warned.get(pod.uid, now + WARNING_S) for pod in excess.pods}
             if max(times.values()) <= now:
                 core.decide(excess.eviction, now)
@@ -50,7 +50,7 @@ class LimitUpdates:
             if new := next((pod for pod in excess.pods if pod.uid not in warned), None):
                 self._warn(excess, new)
 
-    def _warn(self, excess: bypassed_limits.Excess, pod: pods.Pod) -> None:
+    def _warn(self, excess: bypassed_limits.PodsToEvict, pod: pods.Pod) -> None:
         if excess.eviction.reason is effects.Eviction.PARTLY_STARTED:
             reason = kubernetes_events.Reason.STARTED_WITHOUT_MUSTER
             text = service_messages.partial_start_ends(WARNING_S)

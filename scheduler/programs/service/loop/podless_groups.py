@@ -25,7 +25,7 @@ class PodlessGroups:
     """
 
     cache: caches.ClusterCache
-    record: evictors.Record
+    record: evictors.RecordEvent
     patience_s: float
     next_due: float = math.inf
     _new: set[Key] = field(default_factory=set)

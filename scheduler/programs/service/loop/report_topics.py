@@ -80,8 +80,8 @@ ROWS: dict[Topic, Row] = {
     # Bound pods.
     Topic.BOUND: Row(lambda to, report, _: to.reports.report_bound(report.gang)),
     Topic.NODES_DELETED: Row(report_channels.INCOMPLETE, report_messages.nodes_deleted),
-    Topic.NODES_GONE: Row(report_channels.INCOMPLETE, report_messages.nodes_gone),
-    Topic.DRIVER_GONE: Row(report_channels.INCOMPLETE, report_messages.driver_gone),
+    Topic.NODES_GONE: Row(report_channels.INCOMPLETE, report_messages.nodes_left_cluster),
+    Topic.DRIVER_GONE: Row(report_channels.INCOMPLETE, report_messages.driver_missing),
     Topic.CLAIM_REPLACED: Row(report_channels.INCOMPLETE, report_messages.claim_without_devices),
     Topic.UNHEALTHY: Row(report_channels.UNHEALTHY, health_messages.unhealthy),
     Topic.UNHEALTHY_WHILE_SHORT: Row(
@@ -121,8 +121,8 @@ ROWS: dict[Topic, Row] = {
     Topic.BELOW_MINIMUM: Row(report_channels.INCOMPLETE, report_messages.below_minimum),
     Topic.JOB_ENDED: Row(report_channels.INCOMPLETE, report_messages.job_ended),
     Topic.VANISHED: Row(report_channels.INCOMPLETE, report_messages.vanished),
-    Topic.TERMINATING: Row(report_channels.ENDING, report_messages.ending),
-    Topic.LINGERING: Row(report_channels.INCOMPLETE, report_messages.ending),
+    Topic.TERMINATING: Row(report_channels.TERMINATING, report_messages.terminating),
+    Topic.LINGERING: Row(report_channels.INCOMPLETE, report_messages.terminating),
 }
 
 if _missing := [topic.name for topic in Topic if topic not in ROWS]:

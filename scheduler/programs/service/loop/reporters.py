@@ -129,7 +129,7 @@ class Reporter:
         found = (
             *([tracked_causes.offered(offer, audience)] if offer else []),
             *gang.status.avoided,
-            *cause_finders.find(wait, cause_finders.WAITING),
+            *cause_finders.run_finders(wait, cause_finders.WAITING_GANG_FINDERS),
             *tracked_causes.find(self.ctx, gang, wait),
         )
         return wait_summaries.summarize(wait, found, audience)
@@ -172,7 +172,7 @@ class Reporter:
             idle=self.idle,
             cooldown_end=self._cooldown_end,
             epoch_s=self.epoch_s,
-            overdue=lambda asked: overdue_messages.in_the_way(
+            overdue=lambda asked: overdue_messages.describe_blocking_pods(
                 self.ctx.overdue, gang.workload.identity.namespace, asked, self.ctx.compiled.topology
             ),
         )
@@ -201,7 +201,10 @@ class Reporter:
             gang.scale_up,
             self.ctx.cache.admission.autoscaler,
         )
-        advice, own = cause_finders.find(wait, cause_finders.REJECTED), tuple(tracked_causes.find(self.ctx, gang, wait))
+        advice, own = (
+            cause_finders.run_finders(wait, cause_finders.REJECTED_GANG_FINDERS),
+            tuple(tracked_causes.find(self.ctx, gang, wait)),
+        )
         audience = self.audience(gang)
         summary = wait_summaries.summarize(wait, advice + own, audience)
         self.answer(gang, reservation_answer.Wait(summary.text))  # it may fit after the cluster changes
@@ -211,7 +214,7 @@ class Reporter:
         if any(cause.reason == "ScaleUpStalled" for cause in own):
             channel = report_channels.SCALE_UP_STALLED
             if (
-                scale_up.held
+                scale_up.supply_when_paused
             ):  # During a pause, advice would be about the nodes that the autoscaler has rightly removed.
                 summary = wait_summaries.summarize(wait, own, audience)
         else:

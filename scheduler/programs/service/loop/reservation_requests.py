@@ -257,7 +257,9 @@ class ReservationRequests:
                     gang.workload.identity, self.core.view.objects
                 )
                 self._report_obstacle(
-                    gang, kueue_messages.held_by(members, workloads.get(gang.reserver), suspended), now
+                    gang,
+                    kueue_messages.explain_unused_reservation(members, workloads.get(gang.reserver), suspended),
+                    now,
                 )
 
     def _ends_for_unmarked(self, gang: tracked_gangs.TrackedGang, workload: kueue.Workload | None, now: float) -> bool:

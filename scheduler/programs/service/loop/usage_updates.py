@@ -305,8 +305,8 @@ class UsageUpdates:
         """Return how many more seconds to wait for the devices of a pod that has counted as terminating for `known_s`."""
         pod = self.cache.pod_of(uid)
         if pod is None or pod.finished or (uid in self.core.victims and not (pod.deleting or pod.evicted)):
-            return devices_free.WAIT_S - known_s
-        return devices_free.awaited_s(self.cache, pod) if self._leaves(uid) else 0.0
+            return devices_free.TERMINATION_WAIT_S - known_s
+        return devices_free.seconds_to_keep_awaiting_pod(self.cache, pod) if self._leaves(uid) else 0.0
 
     def update_conflicts(self, now: float) -> None:
         """Exclude doubly allocated devices from placement, and readmit those whose conflict is resolved."""

@@ -77,7 +77,7 @@ class Cluster(registry.Collector):
         yield from tenants.families(core, loop.tracked.values(), loop.clock())
         yield from reservations.families(core, loop.clock())
         yield from self._waste.families(core)
-        yield lost_pods.awaiting_consent(loop.core.lost.without_consent())
+        yield lost_pods.awaiting_consent(loop.core.lost.pods_awaiting_removal_consent())
         excluded = explain_free_gpus.excluded(loop)
         yield gauges.gauge(
             "muster_excluded_nodes",

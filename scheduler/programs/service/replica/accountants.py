@@ -171,14 +171,16 @@ class Accountant(leader_listeners.Listener):
                     await self._unsaved.wait()
 
     async def _save_last(self) -> None:
-        if not (self._inherited and self._api.leads()):
+        if not (self._inherited and self._api.is_leader()):
             return
         self.meter.account.accrue_usage_until(self.meter.epoch_s + self._loop.clock())
         try:
             async with asyncio.timeout(LAST_SAVE_S):
                 await self._write()
         except run_time_records.UNANSWERED as error:
-            log.warning("GPU-hours are not saved", configmap=usage_records.NAME, problem=fenced_client.in_words(error))
+            log.warning(
+                "GPU-hours are not saved", configmap=usage_records.NAME, problem=fenced_client.describe_error(error)
+            )
 
     async def _write(self) -> None:
         await self._api.patch(self._path, {"data": {usage_records.KEY: usage_records.encode(self.meter.account)}})

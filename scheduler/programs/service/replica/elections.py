@@ -46,7 +46,7 @@ class ThreadedLease:
         return await self.thread.run(self._acquire())
 
     def held(self) -> bool:
-        return self.own.held()
+        return self.own.is_held()
 
     async def latest(self, term: int) -> bool:
         return await self.thread.run(self.own.latest(term))
@@ -99,7 +99,7 @@ async def take_part(candidate: Candidate, run: RunTerm) -> None:
 
 async def _stand_by(candidate: Candidate, run: RunTerm) -> int:
     """Run as a standby until this replica acquires the Lease, and return the number of its leadership term."""
-    standing = asyncio.create_task(run(0, fenced_client.always), name="standby")
+    standing = asyncio.create_task(run(0, fenced_client.always_leader), name="standby")
     acquiring = asyncio.create_task(candidate.acquire(), name="election")
     try:
         done, _ = await asyncio.wait((standing, acquiring), return_when=asyncio.FIRST_COMPLETED)
@@ -114,7 +114,7 @@ async def _stand_by(candidate: Candidate, run: RunTerm) -> int:
 async def _lead(candidate: Candidate, run: RunTerm, number: int) -> bool:
     """Lead until the Lease is lost, then give it back. Return whether the leader has resigned."""
     resigned = False
-    leading = asyncio.create_task(run(number, candidate.held), name="leader")
+    leading = asyncio.create_task(run(number, candidate.is_held), name="leader")
     keeping = asyncio.create_task(candidate.keep(), name="lease")
     try:
         done, _ = await asyncio.wait((leading, keeping), return_when=asyncio.FIRST_COMPLETED)

@@ -216,7 +216,7 @@ class Forecasts(leader_listeners.Listener):
 
 def _gone_in_s(members: Iterable[pods.Pod]) -> float:
     """Return the seconds until all `members` have terminated, or 0 if one is not terminating or all are overdue."""
-    left_s = max(map(devices_free.left_s, members), default=0.0)
+    left_s = max(map(devices_free.seconds_until_termination_timeout, members), default=0.0)
     return left_s if 0 < left_s < math.inf else 0.0
 
 

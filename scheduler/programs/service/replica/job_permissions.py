@@ -29,7 +29,7 @@ async def update(api: client.Client, cache: caches.ClusterCache) -> bool:
     try:
         allowed = bool((await api.create(paths.of(API, "selfsubjectaccessreviews"), _review()))["status"]["allowed"])
     except errors.FAILED as error:
-        return fenced_client.refused(error)
+        return fenced_client.is_permanent_refusal(error)
     if allowed != cache.admission.may_suspend:
         log.info("permission to suspend Jobs", allowed=allowed)
         cache.admission.set_may_suspend(allowed)

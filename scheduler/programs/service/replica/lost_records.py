@@ -43,13 +43,13 @@ async def keep(loop: control_loop.ControlLoop) -> None:
             | {key for key in there if key in known or loop.is_suspended(key)}
             | loop.core.declines.gangs.keys()
         )
-        writer.records.forget_gone(known)
+        writer.records.forget_other_gangs(known)
         listed = None
         if (expected != expected_then and loop.clock() >= relist_at) or await _count(writer) != len(expected):
             listed = await _listed(writer)
         if listed is not None:
             there, relist_at, expected_then = _keys(listed), loop.clock() + RELIST_S, expected
-            await recovery.sweep(
+            await recovery.delete_orphaned_gang_placements(
                 writer.fenced, known, [each for each in listed if not loop.is_suspended(*_keys([each]))]
             )
             await restore(writer, loop.tracked, listed)
@@ -104,7 +104,7 @@ async def _count(writer: plan_writer.PlanWriter) -> int | None:
 async def _listed(writer: plan_writer.PlanWriter) -> list[JsonDict] | None:
     """Return the metadata of all GangPlacements, or None if the list fails."""
     try:
-        return await writer.fenced.projected(RECORDS, lambda item: {"metadata": item["metadata"]})
+        return await writer.fenced.list_and_convert(RECORDS, lambda item: {"metadata": item["metadata"]})
     except FAILED as error:
         log.warning("records of gangs not listed", problem=f"{type(error).__name__}: {error}")
         return None

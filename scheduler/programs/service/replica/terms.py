@@ -118,7 +118,7 @@ class Term:
     log_ended: Callable[[], None]
     cache: caches.ClusterCache = field(init=False)
     over: asyncio.Event = field(default_factory=asyncio.Event)
-    latest: fenced_client.Latest = field(default=fenced_client.unknown, kw_only=True)
+    latest: fenced_client.IsLatestTerm = field(default=fenced_client.assume_later_leader_exists, kw_only=True)
     secret: str = field(default="", kw_only=True)
     mounted: files.Files | None = field(default=None, kw_only=True)
     standby: control_loop.ControlLoop | None = field(default=None, kw_only=True)
@@ -153,16 +153,17 @@ class Term:
             self.cache.pod,
             self.observer,
             self.cache.live.binding_conditions,
-            latest=self.latest,
+            is_latest_term=self.latest,
             uuids=lambda claim: self.cache.live.uuids(claim.uid, claim.rows),
-            obstacle=lambda plan: devices_free.taken_meanwhile(self.cache, plan),
+            obstacle=lambda plan: devices_free.describe_plugin_device_shortage(self.cache, plan),
             caught_up=self._caught_up,
             # Recovery writes before the loop exists.
             queued_s=lambda key: self._loop.core.places.since_s(key) if self._loop else math.inf,
             lasts_s=lambda key: self._loop.core.lasts_s(key) if self._loop else None,
             counts=lambda key: self._loop.executor.reports.refresh.counts(key) if self._loop else None,
             cache=self.cache,
-            binds_labels=not self.config.bind_pods or await _is_at_least(self.api, pod_binder.LABELS_SINCE),
+            binds_labels=not self.config.bind_pods
+            or await _is_at_least(self.api, pod_binder.BINDING_LABELS_MIN_VERSION),
         )
         if await counts_largest_sum(self.api):
             self.cache.count_largest_sums()
@@ -199,7 +200,7 @@ class Term:
             Another replica has become the leader, or may have because the API server does not respond.
         """
         try:
-            unfinished = await recovery.recover(writer)
+            unfinished = await recovery.recover_unfinished_plans(writer)
         except errors.FAILED as error:
             if isinstance(error, errors.ApiError) and not (error.passing or error.expired):
                 raise
@@ -212,7 +213,7 @@ class Term:
     async def _controlled(self, writer: plan_writer.PlanWriter) -> AsyncIterator[control_loop.ControlLoop]:
         recorder = event_recorder.EventRecorder(self.api, self.identity, burst=writer.records.burst)
         hasty = fenced_client.FencedClient(
-            self.api, self.number, writer.leads, patience_s=0.0, fenced=self.observer.fenced
+            self.api, self.number, writer.is_leader, retry_timeout_s=0.0, on_fenced=self.observer.fenced
         )
         remembers = bool(self.number) and not self.errors.quarantine.site(quarantines.HISTORY)
         runs, past_use = await run_time_records.restore(hasty, self.config.namespace) if remembers else ((), ())
@@ -238,7 +239,7 @@ class Term:
             self.observer,
             plan_index=self.cache.plans,
             reword=lambda uid, message: check.reword(uid, message),
-            displaced=lambda uid: planner.requeuer.displaced(uid),
+            displaced=lambda uid: planner.requeuer.requeue_if_left_unplaced(uid),
             deadline=lambda uid: check.workloads.kept_until(uid),
             may_wait=lambda uid, needs_nodes: planner.may_wait(uid, needs_nodes),
             course=lambda uid, shortage: planner.course(uid, shortage),
@@ -290,7 +291,7 @@ class Term:
             accountant = accountants.Accountant(hasty, space, loop)
             jobs |= {
                 "kueue": check.run,
-                "suspended jobs": lambda: job_suspender.resume_all(hasty, cache),
+                "suspended jobs": lambda: job_suspender.keep_resuming_suspended_jobs(hasty, cache),
                 "delayed replacements": lambda: replacement_delays.end_all(hasty, cache),
                 "document statuses": lambda: statuses.keep(hasty, loop, self.documents),
                 "orphaned overrides": lambda: orphaned_overrides.collect(hasty, cache, self.documents),

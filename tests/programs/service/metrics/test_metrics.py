@@ -162,12 +162,12 @@ def age(watched: object, kind: str) -> float:
 
 async def test_writes_of_a_term_that_has_ended_are_counted() -> None:
     refused: list[int] = []
-    pen = fenced_client.FencedClient(None, 3, leads=lambda: False, fenced=lambda: refused.append(1))
+    pen = fenced_client.FencedClient(None, 3, is_leader=lambda: False, on_fenced=lambda: refused.append(1))
     with pytest.raises(fenced_client.Fenced):
         await pen.patch("/api/v1/namespaces/ml/pods/w-0", {})
     with pytest.raises(fenced_client.Fenced):
-        pen.check({"metadata": {"annotations": {fenced_client.TERM: "4"}}})
-    pen.check({"metadata": {"annotations": {fenced_client.TERM: "3"}}})
+        pen.raise_if_written_by_later_leader({"metadata": {"annotations": {fenced_client.TERM: "4"}}})
+    pen.raise_if_written_by_later_leader({"metadata": {"annotations": {fenced_client.TERM: "3"}}})
     assert len(refused) == 2
 
 

@@ -59,11 +59,11 @@ async def busy(server):
 async def test_a_step_that_outlasts_the_lease_does_not_end_the_term():
     server = Server(3 * lease.LEASE_S)
     async with busy(server) as (leader, keeping):
-        assert leader.held() and not keeping.done()
+        assert leader.is_held() and not keeping.done()
         keeping.cancel()
         await asyncio.gather(keeping, return_exceptions=True)
         await leader.release()
-        assert not leader.held() and server.holders[-2:] == ["one", ""]
+        assert not leader.is_held() and server.holders[-2:] == ["one", ""]
 
 
 async def test_a_leader_that_hangs_makes_way():

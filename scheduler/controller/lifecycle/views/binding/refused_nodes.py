@@ -80,7 +80,7 @@ class RefusedNodes:
     cache: caches.ClusterCache
     _closed_nodes: dict[str, dict[Node, ClosedNode]] = field(default_factory=dict)
     _apart: dict[str, tuple[float, str]] = field(default_factory=dict)
-    _held_back: dict[str, float] = field(default_factory=dict)
+    _held_back_until: dict[str, float] = field(default_factory=dict)
     _rejected: set[str] = field(default_factory=set)
     _rejections: dict[tuple[str, Node], tuple[int, float]] = field(default_factory=dict)
     wall_clock: Callable[[], float] = field(default=timestamps.now, kw_only=True)
@@ -95,8 +95,8 @@ class RefusedNodes:
         uids = {pod.uid for pod in map(self.cache.pod, keys) if pod is not None and pod.rejected}
         uids |= self.cache.plans.rejected_gone.intersection(pod.uid for pod in planned)
         if uids := uids - self._rejected:
-            gone = self._rejected & self.cache.plans.rejected_gone
-            self._rejected = uids | gone | {uid for uid in self._rejected if uid in self.cache.by_uid}
+            rejected_and_deleted = self._rejected & self.cache.plans.rejected_gone
+            self._rejected = uids | rejected_and_deleted | {uid for uid in self._rejected if uid in self.cache.by_uid}
             self.learn(gang, uids, now, REJECTED_S, faulty=True)
 
     def learn(
@@ -169,17 +169,17 @@ class RefusedNodes:
             key: nodes for key, nodes in self._closed_nodes.items() if any(old < node.until for node in nodes.values())
         }
         self._apart = {key: entry for key, entry in self._apart.items() if old < entry[0]}
-        self._held_back = {key: until for key, until in self._held_back.items() if old < until}
+        self._held_back_until = {key: until for key, until in self._held_back_until.items() if old < until}
         recent = {key for (key, _), (_, at) in self._rejections.items() if old < at}
         self._rejections = {row: last for row, last in self._rejections.items() if row[0] in recent}
 
     def hold_back(self, gang: tracked_gangs.TrackedGang, now: float) -> None:
         """Disable preemption for `FORGET_S` for a gang whose pods can't be ungated. A policy may deny that permanently."""
-        self._held_back[_key(gang.workload)] = now + FORGET_S
+        self._held_back_until[_key(gang.workload)] = now + FORGET_S
 
     def mark_ungated(self, gang: tracked_gangs.TrackedGang) -> None:
         """Allow the gang to preempt again, now that its pods could be ungated."""
-        self._held_back.pop(_key(gang.workload), None)
+        self._held_back_until.pop(_key(gang.workload), None)
 
     def _spares_until(self, key: str) -> float:
         """Return until when a gang that several kubelets rejected may not preempt. It can retry their nodes before then."""
@@ -261,7 +261,7 @@ class RefusedNodes:
 
     def evicts_at(self, workload: observed_gangs.ObservedGang, now: float) -> float:
         """Return when the gang may preempt again, or infinity if its preemption is not suspended."""
-        until = max(self._held_back.get(_key(workload), now), self._spares_until(_key(workload)))
+        until = max(self._held_back_until.get(_key(workload), now), self._spares_until(_key(workload)))
         return until if until > now else math.inf
 
     def _is_apart(self, key: str, now: float) -> bool:

@@ -68,7 +68,7 @@ def reached(pod: pods.Pod, peers: Iterable[pods.Pod], cache: caches.ClusterCache
     present = _present(cache)
     fixed = volume_binding.bound(pod, cache)
     own = _usable(pod, fixed)
-    able, served, ways = present.selected(own), Counter[str](), []
+    able, served, reach_by_peer = present.selected(own), Counter[str](), []
     awaited: list[str] = []
     for (places, usable, keys), names in tied.items():
         theirs = present.selected(usable)
@@ -76,14 +76,14 @@ def reached(pod: pods.Pod, peers: Iterable[pods.Pod], cache: caches.ClusterCache
             continue
         if around := present.beside(theirs, list(keys)) & able:
             served.update(dict.fromkeys(around, len(names)))
-            ways.append((around, min(names)))
+            reach_by_peer.append((around, min(names)))
         elif len(names) > len(awaited) and not present.selected(places) and _may_come(usable, own):
             awaited = names
     most = max(served.values(), default=0)
     if len(awaited) > most:
         return (), min(awaited)
     best = {name for name, count in served.items() if count == most}
-    narrowing = [name for around, name in ways if around != able and not around.isdisjoint(best)]
+    narrowing = [name for around, name in reach_by_peer if around != able and not around.isdisjoint(best)]
     return (tuple(sorted(best)), min(narrowing)) if narrowing and best != able else None
 
 

@@ -36,10 +36,10 @@ def count_running(gang: TrackedGang) -> int:
 
 def charge(ctx: Context, ledger: quotas.Ledger, gang: TrackedGang) -> float:
     """Charge a scratch ledger for as many of a gang's pending pods as it allows. Return how many, or infinity for all."""
-    asked, holding, runs = gang.workload.gang, ctx.holding(gang), count_running(gang)
+    asked, placed, runs = gang.workload.gang, ctx.placed_gang(gang), count_running(gang)
     assert asked is not None
-    if holding is not None:
-        ledger.adjust_usage_by_gang(holding.gang_with_allocated_pods_only(), -1)
+    if placed is not None:
+        ledger.adjust_usage_by_gang(placed.gang_with_allocated_pods_only(), -1)
     sizes = range(min(max(asked.min_pods_to_start, runs + 1), asked.size), asked.size + 1)
     # The ledger knows the models of a gang only from the nodes that it may use.
     selected = _selected_model(asked) if ledger.tree.by_model and not ledger.usable_gpu_models(asked) else ""
@@ -55,9 +55,9 @@ def charge(ctx: Context, ledger: quotas.Ledger, gang: TrackedGang) -> float:
         if selected:
             ledger.use.add_usage(asked.tenant, selected, ledger.full_cost_milli(part))
         return math.inf if count == len(sizes) else sizes[count - 1] - runs
-    if holding is not None:
-        ledger.adjust_usage_by_gang(holding.gang_with_allocated_pods_only(), +1)
-    elif model := _absent_model(ctx, ledger, gang):
+    if placed is not None:
+        ledger.adjust_usage_by_gang(placed.gang_with_allocated_pods_only(), +1)
+    elif model := _allowed_model_without_nodes(ctx, ledger, gang):
         for each in ANY, model:
             ledger.use.add_usage(asked.tenant, each, ledger.minimum_cost_milli(asked))
         return asked.min_pods_to_start
@@ -90,14 +90,16 @@ def has_quota_for_some(ctx: Context, gang: TrackedGang, rejection: reasons.Rejec
         return False
     if gang.key not in ctx.machine.placed_gangs:
         ledger = ctx.machine.ledger
-        return bool(_absent_model(ctx, ledger, gang) or preempted_quotas.count_pods(ctx.machine, ledger, asked))
+        return bool(
+            _allowed_model_without_nodes(ctx, ledger, gang) or preempted_quotas.count_pods(ctx.machine, ledger, asked)
+        )
     size = count_running(gang) + 1
     return asked.min_pods_to_start < size < asked.size and not exclusions.find_quota_rejection_for_growth(
         ctx.machine, gangs.truncate_to_first_pods(asked, size)
     )
 
 
-def _absent_model(ctx: Context, ledger: quotas.Ledger, gang: TrackedGang) -> str:
+def _allowed_model_without_nodes(ctx: Context, ledger: quotas.Ledger, gang: TrackedGang) -> str:
     """Return a model without nodes on which a waiting gang would be within its limits and may get nodes, or "".
 
     Nobody knows which models a selector admits before their nodes exist. So a gang with one only goes on with a request
@@ -113,14 +115,15 @@ def _absent_model(ctx: Context, ledger: quotas.Ledger, gang: TrackedGang) -> str
         or (gang.lacks_nodes_since is not None and not ledger.copy_without_usage().is_within_tenant_limits(asked))
     ):
         return ""
-    need, absent = (
+    need, nodeless_models = (
         ledger.minimum_cost_milli(asked),
         sorted(tree[asked.tenant].stated - {ANY, *tree.models.device_count_by_model}),
     )
     if ledger.guaranteed_milli_over_nominal(asked) or _selected_model(asked):
         return ""
     return next(
-        (model for model in absent if not any(_exceeds(ledger, asked, each, need) for each in (ANY, model))), ""
+        (model for model in nodeless_models if not any(_exceeds(ledger, asked, each, need) for each in (ANY, model))),
+        "",
     )
 
 

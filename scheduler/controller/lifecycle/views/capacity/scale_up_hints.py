@@ -146,9 +146,9 @@ class _Choice:
 
         It takes those GPUs for free. Without a request that it can see, nobody would learn that the pool can grow.
         """
-        machine, holding = self._ctx.machine, self._ctx.holding(gang)
+        machine, placed = self._ctx.machine, self._ctx.placed_gang(gang)
         if not machine.ledger.tree.withheld_models or machine.ledger.has_quota_for(
-            asked, holding.gang_with_allocated_pods_only() if holding else None
+            asked, placed.gang_with_allocated_pods_only() if placed else None
         ):
             return []
         ranks = {rank for rank, uid in enumerate(gang.uids[: asked.size]) if uid not in self._rows}

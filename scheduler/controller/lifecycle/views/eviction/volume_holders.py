@@ -84,7 +84,7 @@ class VolumeHolders:
         self, gang: tracked_gangs.TrackedGang, leaving: set[str], holders: Collection[str], now: float
     ) -> bool:
         """Return whether the gang may preempt all `leaving` gangs, and would fit afterwards."""
-        machine, seen = self.machine, self._as_if_gone(gang, holders)
+        machine, seen = self.machine, self._derive_without_holders(gang, holders)
         if seen is None or not seen.complete or seen.gang is None or not seen.gang.preempts:
             return False
         sets = candidates.generate_candidate_sets(seen.gang, machine.build_eviction_context(now))
@@ -92,7 +92,7 @@ class VolumeHolders:
             return False
         return repairs.fits_after_evicting_gangs(machine, seen.gang, (), sorted({*leaving, gang.key}))
 
-    def _as_if_gone(
+    def _derive_without_holders(
         self, gang: tracked_gangs.TrackedGang, holders: Collection[str]
     ) -> observed_gangs.ObservedGang | None:
         """Derive the gang as if the pods `holders` (UIDs) did not exist."""

@@ -24,8 +24,8 @@ class Holder(NamedTuple):
 
 def holders(cache: caches.ClusterCache, new: plans.Plan) -> list[Holder]:
     """Return the other claims, and the terminating device plugin pods, that still occupy devices which the plan needs."""
-    ending = (pod for each in plugin_capacity.shortages(cache, new) if each.passing for pod in each.holders)
-    return [*_claims(cache, new), *(Holder(pod.place, (pod.namespace, pod.name), None) for pod in ending)]
+    terminating = (pod for each in plugin_capacity.shortages(cache, new) if each.passing for pod in each.holders)
+    return [*_claims(cache, new), *(Holder(pod.place, (pod.namespace, pod.name), None) for pod in terminating)]
 
 
 def _claims(cache: caches.ClusterCache, new: plans.Plan) -> list[Holder]:
@@ -48,7 +48,7 @@ def _claims(cache: caches.ClusterCache, new: plans.Plan) -> list[Holder]:
         ]
         crowding = _crowding(cache, allocations, there) | _in_other_modes(allocations, there)
         for holder in there:
-            if holder.key in crowding or overlap(mine, _held(_rows(holder), machine.topology)):
+            if holder.key in crowding or overlap(mine, _allocated_devices(_rows(holder), machine.topology)):
                 others.append(holder)
     return others
 
@@ -65,14 +65,14 @@ def _crowding(cache: caches.ClusterCache, wanted: list[claims.Allocation], there
         excess = sum(taken.values()) + _consumed(wanted, device, name) - capacity
         if excess <= 0:
             continue
-        ending, unplanned = set(), set()
+        terminating, unplanned = set(), set()
         for holder in (holder for holder in there if taken[holder.key]):
             own = users(cache, [holder])
             if all(pod.deleting or pod.finished for pod in own):
-                ending.add(holder.key)
+                terminating.add(holder.key)
             elif not any(pod.uid in cache.plans.holders for pod in own):
                 unplanned.add(holder.key)
-        crowding |= ending if sum(taken[key] for key in ending) >= excess else ending | unplanned
+        crowding |= terminating if sum(taken[key] for key in terminating) >= excess else terminating | unplanned
     return crowding
 
 
@@ -101,27 +101,29 @@ def _consumed(rows: Iterable[claims.Allocation], device: str, capacity: str) -> 
     return sum(dict(row.consumed).get(capacity, 0) for row in rows if row.share_id and row.device == device)
 
 
-def users(cache: caches.ClusterCache, holding: list[Holder]) -> list[pods.Pod]:
+def users(cache: caches.ClusterCache, device_holders: list[Holder]) -> list[pods.Pod]:
     """Return the existing pods that use the devices of the given claims or device plugin allocations."""
-    several = (cache.gangs.users(holder.claim) if holder.claim else (holder.key,) for holder in holding)
+    several = (cache.gangs.users(holder.claim) if holder.claim else (holder.key,) for holder in device_holders)
     keys = dict.fromkeys(key for own in several for key in own)
     return [pod for pod in map(cache.pod, keys) if pod is not None]
 
 
-def overlap(held: claims.AllocatedDevices, other: claims.AllocatedDevices) -> bool:
+def overlap(allocated: claims.AllocatedDevices, other: claims.AllocatedDevices) -> bool:
     """Return whether two allocations on one node conflict over a GPU, partition, NIC or accelerator."""
-    if held.nic_mask & other.nic_mask or set(held.accelerators) & set(other.accelerators):
+    if allocated.nic_mask & other.nic_mask or set(allocated.accelerators) & set(other.accelerators):
         return True
-    mine, theirs = held.milli_by_gpu, other.milli_by_gpu
+    mine, theirs = allocated.milli_by_gpu, other.milli_by_gpu
     if any(mine[gpu] + theirs[gpu] > devices.WHOLE_GPU_MILLI for gpu in mine.keys() & theirs.keys()):
         return True
-    cut, others_cut = {gpu for gpu, _ in held.partitions}, {gpu for gpu, _ in other.partitions}
+    cut, others_cut = {gpu for gpu, _ in allocated.partitions}, {gpu for gpu, _ in other.partitions}
     if cut & theirs.keys() or others_cut & mine.keys():
         return True
-    return any(a == b and x & y for a, x in held.partitions for b, y in other.partitions)
+    return any(a == b and x & y for a, x in allocated.partitions for b, y in other.partitions)
 
 
-def _held(allocated: tuple[claims.Allocation, ...], machine: nodes.NodeTopology) -> claims.AllocatedDevices:
+def _allocated_devices(
+    allocated: tuple[claims.Allocation, ...], machine: nodes.NodeTopology
+) -> claims.AllocatedDevices:
     """Return the devices that an allocation holds on a node, ignoring devices that the node no longer publishes."""
     known = claims.devices_by_any_published_name(machine)
     return claims.devices_from_allocations(

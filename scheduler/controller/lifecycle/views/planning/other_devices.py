@@ -48,8 +48,8 @@ def find(
     """
     if gang.plan is None or gang.key not in machine.placed_gangs:
         return None
-    holding = machine.placed_gangs[gang.key]
-    planned = holding.placement
+    placed = machine.placed_gangs[gang.key]
+    planned = placed.placement
     written = {pod.uid for pod in stands.pods} if stands is not None else set()
     kept = {rank: grant for rank, grant in enumerate(planned.grants) if gang.ranked[rank] in written}
     own: list[snapshots.Grant] = []
@@ -61,9 +61,9 @@ def find(
 
     def fits(yielding: Names) -> bool:
         yielded = (grant for name in yielding for grant in machine.placed_gangs[name].placement.grants)
-        available = machine.capacity.free_capacity_for(holding.gang, [*own, *yielded]).copy()
+        available = machine.capacity.free_capacity_for(placed.gang, [*own, *yielded]).copy()
         answer = refilling.place_missing_pods(
-            machine, available, placing.build_restricted_request(machine, holding.gang), kept
+            machine, available, placing.build_restricted_request(machine, placed.gang), kept
         )
         if not isinstance(answer, placements.Placement) or levels.index(answer.level) < widest:
             return False

@@ -19,12 +19,12 @@ class Unplannable(ValueError):
     """A placement can't be turned into claims of the gang; the message names pod and claim."""
 
 
-def build(
+def build_plan(
     view: gang_views.GangView,
     gang: tracked_gangs.TrackedGang,
     placement: placements.Placement,
     compiled: fleet.Compiled,
-    in_force: Iterable[plans.Plan] = (),
+    other_plans: Iterable[plans.Plan] = (),
     victims: Container[str] = (),
 ) -> plans.Plan:
     """Turn a placement into a plan that assigns devices to each claim. Already planned pods keep their devices.
@@ -43,7 +43,9 @@ def build(
     with_cards = {nodes[grant.node].name for grant in placement.grants if grant.accelerators}
     leaving = {node: taken_accelerators.leaving_claims(view.cache, node, victims) for node in with_cards}
     freed = lost.union(*leaving.values())
-    held = taken_accelerators.accelerators(view.cache, placement, compiled.topology, (*in_force, *kept_plan), freed)
+    taken_by_node = taken_accelerators.accelerators(
+        view.cache, placement, compiled.topology, (*other_plans, *kept_plan), freed
+    )
     terms = batch_pod_groups.terms([member.pod for member in gang.workload.members], view.objects)
     planned = []
     for member, grant in zip(gang.workload.members, placement.grants, strict=False):
@@ -53,9 +55,9 @@ def build(
             continue
         node = nodes[grant.node].name
         last = [name for names in leaving.get(node, {}).values() for name in names]
-        claims = _assigned(view, member.pod, node, grant, held.get(node, ()), last)
+        claims = _assign_devices_to_claims(view, member.pod, node, grant, taken_by_node.get(node, ()), last)
         if grant.accelerators:
-            held[node].update(row.device for claim in claims for row in claim.rows)
+            taken_by_node[node].update(row.device for claim in claims for row in claim.rows)
         planned.append(
             plans.PlannedPod(
                 member.written_rank,
@@ -77,7 +79,8 @@ def build(
         bandwidth_mb_s=placement.bandwidth_mb_s,
         terms=placement.terms,
         runners_up=tuple(
-            f"{other.domain} ({other.level}): {_terms(other.terms)}" for other in placement.comparable_runners_up
+            f"{other.domain} ({other.level}): {_format_score_terms(other.terms)}"
+            for other in placement.comparable_runners_up
         ),
         because=gang.because,
         links_assumed=placement.links_assumed,
@@ -85,12 +88,12 @@ def build(
     )
 
 
-def _assigned(
+def _assign_devices_to_claims(
     view: gang_views.GangView,
     pod: pods.Pod,
     node: str,
     grant: snapshots.Grant,
-    held: Collection[str],
+    taken_devices: Collection[str],
     leaving: Sequence[str],
 ) -> tuple[plans.PlannedClaim, ...]:
     """Distribute the devices chosen for a pod over its claims."""
@@ -99,20 +102,23 @@ def _assigned(
         raise Unplannable(f"pod {pod.key}: node {node} has left the cluster")
     if machine.plugin_devices and pod.plugin_devices:
         return ()  # the kubelet chooses
-    own, mirror = held_devices.claims_of(view.cache, pod), view.cache.store
+    own, store = held_devices.claims_of(view.cache, pod), view.cache.store
     try:
-        specs = pod_requests.asked(pod, mirror["claims"], mirror["templates"])
+        specs = pod_requests.asked(pod, store["claims"], store["templates"])
         for name in shared_claims.borrowed(pod, view.cache):
             del specs[name]
         ids = tuple(str(uuid.uuid4()) for _ in range(device_assignment.most_shares(specs, grant)))
         if grant.accelerators:
-            held = {*held, *taken_accelerators.untolerated(view.cache, node, pod_requests.device_tolerations(specs))}
-        granted = device_assignment.Granted(grant, ids, held, leaving)
+            taken_devices = {
+                *taken_devices,
+                *taken_accelerators.untolerated(view.cache, node, pod_requests.device_tolerations(specs)),
+            }
+        granted = device_assignment.Granted(grant, ids, taken_devices, leaving)
         rows = device_assignment.assign(specs, view.cache.device_classes(), view.cache.live.catalog(), machine, granted)
     except ValueError as error:
         raise Unplannable(f"pod {pod.key} on node {node}: {error}") from error
     return tuple(plans.PlannedClaim(name, own[name].uid, given) for name, given in rows.items() if name in own)
 
 
-def _terms(terms: placements.Terms) -> str:
+def _format_score_terms(terms: placements.Terms) -> str:
     return ", ".join(f"{name} {value}" for name, value in terms) or "no terms"
