@@ -27,12 +27,12 @@ RESOURCE = "muster.dev/gpu"
 wanted = functools.partial(extended_requests.from_containers, resource=RESOURCE)
 
 
-def decided(count: int = 3, kind: str = "a100-pcie-pairs", policy: str = "muster") -> answers.Answers:
+def decided(count: int = 3, kind: str = "a100-pcie-pairs", policy: str = "muster") -> answers.ExtenderAnswers:
     """Return decisions over machines `n-0`, `n-1`, ... with nothing placed."""
     built = {f"n-{i}": catalog.build_node_of_model(kind, f"n-{i}") for i in range(count)}
     fleet = fleets.fleet(dict.fromkeys(built, ("b", "r")), built)
     score = scorings.compile_scoring(policies.load(policy), fleet)
-    return answers.Answers(snapshots.empty(fleet), score, {}, {}, wanted)
+    return answers.ExtenderAnswers(snapshots.empty(fleet), score, {}, {}, wanted)
 
 
 def pod(gpus: int | str | None = None, uid: str = "u") -> extender_messages.Pod:

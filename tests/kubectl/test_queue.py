@@ -248,7 +248,7 @@ async def test_the_loop_runs_during_a_listing(home, user, monkeypatch):
     owner = await job(home, "first", parallelism=5, completions=1000)
     await home.create(*(owner_objects.indexed(f"first-{number}", owner, number) for number in range(5)))
     await user.sees(("first", 5, 5), fields=("name", "count", "lastPosition"))
-    in_one_turn, lengths, line = [], [], explain_gangs.Explain.line
+    in_one_turn, lengths, line = [], [], explain_gangs.Explain.summarize_gang
 
     def counted(self, gang):
         in_one_turn.append(gang)
@@ -257,7 +257,7 @@ async def test_the_loop_runs_during_a_listing(home, user, monkeypatch):
         return line(self, gang)
 
     monkeypatch.setattr(listings, "SLICE_S", 0)
-    monkeypatch.setattr(explain_gangs.Explain, "line", counted)
+    monkeypatch.setattr(explain_gangs.Explain, "summarize_gang", counted)
     await user.asker.ask("/explain/queue", grouped="0")
     assert lengths == [1] * 5
 

@@ -110,9 +110,9 @@ class FleetMap:
             self._changed = np.full(len(rows), self.version, dtype=np.int64)
         self._rows = rows
 
-    def _devices(self, loop: loop_views.LoopView, held: Sequence[placements.Placement]) -> Ints:
+    def _devices(self, loop: loop_views.LoopView, current_placements: Sequence[placements.Placement]) -> Ints:
         """Return a row per GPU node, shape (N, 2 + G): schedulable flag, bitmask of failed GPUs, owner of each GPU."""
-        self._number(held)
+        self._number(current_placements)
         snapshot = loop.machine.snapshot
         unavailable = unavailable_gpus.of(loop.compiled, snapshot, loop.machine.foreign)
         size = len(snapshot.topology.nodes), snapshot.topology.width
@@ -126,7 +126,7 @@ class FleetMap:
             [(grant.node, grant.mask, TERMINATING) for grant in foreign.grants_charged_to(foreign.terminating)], *size
         )
         others[(others == OTHERS) & (leaving == TERMINATING)] = TERMINATING
-        numbered = ((self._gangs[placement.gang.name][0], placement.grants) for placement in held)
+        numbered = ((self._gangs[placement.gang.name][0], placement.grants) for placement in current_placements)
         own = owners([(grant.node, grant.mask, number) for number, grants in numbered for grant in grants], *size)
         # A standby records all allocations as foreign, so an overlap does not mean sharing there.
         both = np.where((others != FREE) & loop.leads, SHARED, own)
@@ -138,9 +138,9 @@ class FleetMap:
         rows = np.column_stack((snapshot.up, unavailable.failed, np.where(own == FREE, others, both))).astype(np.int64)
         return rows[snapshot.topology.gpus > 0]
 
-    def _number(self, held: Sequence[placements.Placement]) -> None:
+    def _number(self, current_placements: Sequence[placements.Placement]) -> None:
         """Assign a stable number to each newly placed gang, and forget the gangs that are no longer placed."""
-        tenants = {placement.gang.name: placement.gang.tenant for placement in held}
+        tenants = {placement.gang.name: placement.gang.tenant for placement in current_placements}
         for name in self._gangs.keys() - tenants.keys():
             del self._gangs[name]
         for name, tenant in tenants.items():
@@ -152,16 +152,16 @@ class FleetMap:
 def current_placements(explainer: explain_gangs.Explain) -> list[placements.Placement]:
     """Return the placements of all gangs. The leader has them in memory; a standby derives them from cached API objects."""
     if explainer.loop.leads:
-        return [holding.placement for holding in explainer.loop.machine.placed_gangs]
+        return [placed.placement for placed in explainer.loop.machine.placed_gangs]
     return [tracked.placement for tracked in explainer.seen() if tracked.placement is not None]
 
 
-def owners(held: Sequence[tuple[int, int, int]], nodes: int, width: int) -> Ints:
+def owners(allocations: Sequence[tuple[int, int, int]], nodes: int, width: int) -> Ints:
     """Build a (nodes, width) array of GPU owners from (node, GPU bitmask, owner) triples.
 
     A GPU without an owner is `FREE`, and one with several is `SHARED`.
     """
-    triples = np.array(held, dtype=np.int64).reshape(-1, 3)
+    triples = np.array(allocations, dtype=np.int64).reshape(-1, 3)
     grants, gpus = np.nonzero(triples[:, 1, None] >> np.arange(width) & 1)
     places, holders = triples[grants, 0] * width + gpus, triples[grants, 2]
     least, most = np.full(nodes * width, np.iinfo(np.int64).max), np.full(nodes * width, np.iinfo(np.int64).min)
@@ -187,7 +187,7 @@ def _domains(topology: topologies.Topology) -> list[console_types.MapDomain]:
 
 def _machines(topology: topologies.Topology) -> list[console_types.MapMachine]:
     """Return the GPU count and the NVLink-connected GPU pairs of each distinct node hardware layout, in `shapes` order."""
-    machines = [shape.machine for shape in topology.shapes]
+    machines = [layout.machine for layout in topology.shapes]
     return [
         console_types.MapMachine(
             gpus=len(machine.gpus),

@@ -28,12 +28,12 @@ def node(
     unavailable = unavailable_gpus.of(compiled, snapshot, machine.foreign)
     hardware = topology.nodes[row]
     taints: dict[str, list[str]] = {}
-    held: dict[str, str] = {}
+    holder_by_device: dict[str, str] = {}
     for place, device, taint in compiled.tainted:
         if place == name:
             taints.setdefault(device, []).append(str(taint))
             if taint in unavailable_gpus.HOLDERS:
-                held.setdefault(device, unavailable_gpus.HOLDERS[taint])
+                holder_by_device.setdefault(device, unavailable_gpus.HOLDERS[taint])
     failed = {gpu.name for gpu in hardware.gpus if int(unavailable.failed[row]) >> gpu.index & 1}
     counted = explain_fleet.with_maintenance(explainer, explain_fleet.use_without(snapshot, unavailable))
     use = explain_fleet.node_use(explainer, counted, row)
@@ -54,11 +54,9 @@ def node(
                 free_milli=int(snapshot.gpu_free[row, gpu.index]),
                 failed=gpu.name in failed,
                 taints=taints.get(gpu.name, []),
-                gangs=explainer.caller.keys(
-                    holding.gang.name for holding in machine.placed_gangs.on_gpu(row, gpu.index)
-                ),
+                gangs=explainer.caller.keys(placed.gang.name for placed in machine.placed_gangs.on_gpu(row, gpu.index)),
                 memory_used_mib=used_mib.get(gpu.uuid),
-                held="" if gpu.name in failed else held.get(gpu.name, ""),
+                held="" if gpu.name in failed else holder_by_device.get(gpu.name, ""),
             )
             for gpu in hardware.gpus
         ],

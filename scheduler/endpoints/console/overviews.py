@@ -28,14 +28,14 @@ def overview(
     }
     waiting.sort(key=lambda tracked: (first.get(tracked.key, len(first)), tracked.key))
     groups = _equal_replicas(waiting)[:most]
-    lines = [explainer.line(group[0]) for group in groups]
+    lines = [explainer.summarize_gang(group[0]) for group in groups]
     ledger = loop.machine.ledger
     quotas = {name: quota for name, quota in ledger.quotas.items() if not ledger.tree[name].has_children}
     default_quota = 0 if quotas else None
     uses, shown = {tenant.tenant: tenant for tenant in top.tenants}, explainer.tenants()
     unplanned, shows = {tracked.key for tracked in waiting}, explainer.readable.shows
-    held = (each for each in fleet_maps.current_placements(explainer) if shows(each.gang.name))
-    running = [each for each in held if each.gang.name not in unplanned]
+    visible_placements = (each for each in fleet_maps.current_placements(explainer) if shows(each.gang.name))
+    running = [each for each in visible_placements if each.gang.name not in unplanned]
     largest = heapq.nsmallest(most, running, key=lambda each: (-each.gang.gpus, each.gang.name))
     decisions, ended = _decisions(explainer, most), _ended(explainer, recorded, most)
     keys = {f"{each.namespace}/{each.name}" for listed in (lines, decisions, ended) for each in listed}

@@ -229,10 +229,10 @@ def _devices(counted: GpuUse, others: int) -> answer_types.Devices:
 
 def _others(explainer: explain_gangs.Explain, unavailable: Masks) -> int:
     """Count the GPUs fully or partly allocated to pods outside any gang, excluding those in `unavailable`."""
-    held: dict[int, int] = {}
+    masks_by_node: dict[int, int] = {}
     for grant in explainer.loop.machine.foreign.all_charged_grants():
-        held[grant.node] = held.get(grant.node, 0) | grant.mask
-    return sum((mask & ~int(unavailable[row])).bit_count() for row, mask in held.items())
+        masks_by_node[grant.node] = masks_by_node.get(grant.node, 0) | grant.mask
+    return sum((mask & ~int(unavailable[row])).bit_count() for row, mask in masks_by_node.items())
 
 
 def _largest(snapshot: snapshots.Snapshot, counted: GpuUse) -> Iterator[int]:

@@ -97,7 +97,9 @@ class Explain:
 
     def gangs(self, namespace: str, wanted: str, most: int) -> answer_types.Gangs:
         """List up to `most` visible gangs, filtered by `namespace` and by the state `wanted`. "" matches all."""
-        lines = [self.line(gang) for gang in self.listed() if namespace in ("", gang.workload.identity.namespace)]
+        lines = [
+            self.summarize_gang(gang) for gang in self.listed() if namespace in ("", gang.workload.identity.namespace)
+        ]
         chosen = [line for line in lines if wanted.lower() in ("", line.state.lower())]
         chosen.sort(key=lambda line: (line.namespace, line.name))
         return answer_types.Gangs(by=self.by(), total=len(chosen), gangs=chosen[:most])
@@ -124,7 +126,7 @@ class Explain:
         state = self.loop.machine.copy(self.loop.clock()) if queued else None
         bare = answer_types.Gang(
             by=self.by(),
-            gang=self.line(gang),
+            gang=self.summarize_gang(gang),
             roles=roles(asked),
             decision=gang.decision,
             decision_id=(asked.decision_id if asked else "") or (gang.plan.decision_id if gang.plan else ""),
@@ -141,11 +143,13 @@ class Explain:
                 self.loop, self.readable, explain_links.drawn_nodes(available.topology, gang.placement), gang.key
             ),
         )
-        held = self.loop.machine.placed_gangs
-        holding = (
-            held[gang.key] if gang.key in held and engine.is_unconstrained_single_pod(held[gang.key].gang) else None
+        placed_gangs = self.loop.machine.placed_gangs
+        placed_gang = (
+            placed_gangs[gang.key]
+            if gang.key in placed_gangs and engine.is_unconstrained_single_pod(placed_gangs[gang.key].gang)
+            else None
         )
-        alone = (holding.gang, holding.placement.grants[0]) if holding else None
+        alone = (placed_gang.gang, placed_gang.placement.grants[0]) if placed_gang else None
         position = grounds.position(self.loop.machine, gang.key, self.loop.clock())
 
         def job() -> answer_types.Gang:
@@ -184,7 +188,7 @@ class Explain:
             )
         gang = self._gang_of(pod)
         member = self._member(gang, pod)
-        held = explain_links.of_pod(self.loop, self.readable, gang, pod)
+        pod_links = explain_links.of_pod(self.loop, self.readable, gang, pod)
         asks, problem = self._asks(pod)
         verdict = self._verdict(pod, member) if asks else NodeVerdicts((), {})
         asked = len(verdict.feasible) + len(verdict.refused)
@@ -196,7 +200,7 @@ class Explain:
             phase=pod.phase,
             node=pod.node,
             gates=[gate for gate in pod.gates if not (pod.binds_directly and gate == names.GATE)],
-            gang=self.line(gang) if gang else None,
+            gang=self.summarize_gang(gang) if gang else None,
             member=member,
             asks=asks,
             text=self._watches(pod)
@@ -207,9 +211,9 @@ class Explain:
             best=list(verdict.feasible[:EXAMPLES]),
             refused=list(_by_reason(verdict.refused)),
             devices=devices(explain_links.claims_of(self._cache, pod)),
-            links=held.links,
-            own_links=held.own_links,
-            node_trees=held.node_trees,
+            links=pod_links.links,
+            own_links=pod_links.own_links,
+            node_trees=pod_links.node_trees,
         )
 
     # Lookups.
@@ -266,7 +270,7 @@ class Explain:
     def _without_pods(
         self, workload: observed_gangs.ObservedGang, state: str, why: str, since: str = ""
     ) -> answer_types.Gang:
-        line = self.line(tracked_gangs.TrackedGang(workload))
+        line = self.summarize_gang(tracked_gangs.TrackedGang(workload))
         return answer_types.Gang(
             by=self.by(),
             gang=msgspec.structs.replace(line, state=state, why=why, since=since),
@@ -292,7 +296,7 @@ class Explain:
             return self.loop.tracked[key]
         return next((gang for gang in self._recognised(identity) if gang.workload.surplus or _has(gang, pod)), None)
 
-    def line(self, tracked: tracked_gangs.TrackedGang) -> answer_types.GangLine:
+    def summarize_gang(self, tracked: tracked_gangs.TrackedGang) -> answer_types.GangLine:
         """Summarize a gang as a list row: state, pod and GPU counts, placement and status message."""
         workload, gang = tracked.workload, tracked.workload.gang
         identity, place, answered = workload.identity, tracked.placement, self._answered(tracked)
@@ -336,15 +340,15 @@ class Explain:
         )
 
     def state(self, tracked: tracked_gangs.TrackedGang) -> str:
-        """Return the state in a gang's `line`."""
+        """Return the state in a gang's `summarize_gang`."""
         return self._state(self._answered(tracked))
 
     def run_time(self, tracked: tracked_gangs.TrackedGang) -> answer_types.RunTime | None:
         """Return a gang's assumed run time, or None if its request is unknown. Only the leader has the history."""
         machine, gang = self.loop.machine, tracked.workload.gang
         if tracked.key in machine.placed_gangs:
-            holding = machine.placed_gangs[tracked.key]
-            return grounds.run_time(machine, holding.gang, holding.elapsed_run_time_s(self.loop.clock()))
+            placed = machine.placed_gangs[tracked.key]
+            return grounds.run_time(machine, placed.gang, placed.elapsed_run_time_s(self.loop.clock()))
         return grounds.run_time(machine, gang) if gang and self.loop.leads else None
 
     def _policy(self, tracked: tracked_gangs.TrackedGang) -> str:
@@ -517,9 +521,9 @@ def reserved_nodes(
     nodes = []
     for node in sorted(reserved.nodes & rows.keys()):
         users = machine.placed_gangs.on_node(rows[node])
-        ends = (gang_times.estimate_end_time(machine, holding, now) for holding in users)
+        ends = (gang_times.estimate_end_time(machine, placed, now) for placed in users)
         free_at = max(filter(math.isfinite, ends), default=now)  # The gang does not wait for those without an end.
-        names = caller.keys(holding.gang.name for holding in users)
+        names = caller.keys(placed.gang.name for placed in users)
         nodes.append(answer_types.KeptNode(node=node, free_at=timestamp(free_at + offset_s), used_by=names))
     return nodes
 
@@ -549,7 +553,7 @@ def members(gang: tracked_gangs.TrackedGang, node_names: Sequence[str]) -> list[
     ]
 
 
-def devices(held: Iterable[plans.PlannedClaim | claims.Claim]) -> list[answer_types.Device]:
+def devices(allocated_claims: Iterable[plans.PlannedClaim | claims.Claim]) -> list[answer_types.Device]:
     """List the devices allocated to the ResourceClaims, in order, as explain API objects."""
     return [
         answer_types.Device(
@@ -560,7 +564,7 @@ def devices(held: Iterable[plans.PlannedClaim | claims.Claim]) -> list[answer_ty
             device=row.device,
             share_id=row.share_id,
         )
-        for claim in held
+        for claim in allocated_claims
         for row in claim.rows or ()
     ]
 
@@ -592,8 +596,10 @@ def _gpus(gang: tracked_gangs.TrackedGang) -> int:
     if gang.plan is None or gang.placement is None:
         return asked.gpus if asked else 0
     alive = {member.pod.uid for member in gang.workload.members if not member.pod.gone}
-    held = zip(gang.ranked, gang.placement.grants, strict=False)
-    return sum(len(grant.gpus) if grant.milli else len(grant.partitions) for uid, grant in held if uid in alive)
+    grants_by_pod = zip(gang.ranked, gang.placement.grants, strict=False)
+    return sum(
+        len(grant.gpus) if grant.milli else len(grant.partitions) for uid, grant in grants_by_pod if uid in alive
+    )
 
 
 def _terms(terms: placements.Terms) -> list[answer_types.Term]:

@@ -22,7 +22,7 @@ from scheduler.inputs.objects import claims, node_devices, pods
 GANG_TREES = 2
 """The maximum number of nodes that are drawn for a gang."""
 
-Held = Iterator[tuple[str, node_trees.DeviceHolder]]
+DeviceHolders = Iterator[tuple[str, node_trees.DeviceHolder]]
 """The names of GPUs and NICs, each with one of its holders."""
 
 
@@ -145,22 +145,22 @@ def node_trees_of(
     return trees
 
 
-def _holders(loop: loop_views.LoopView, row: int) -> Held:
+def _holders(loop: loop_views.LoopView, row: int) -> DeviceHolders:
     """Yield what pods hold according to the API server, and then what is planned for gangs that hold nothing there yet."""
     topology = loop.machine.scoring.topology.nodes[row]
     machine = loop.cache.live.machine(topology.name)
-    held = [*_of_claims(loop, machine), *_of_plugin(loop, machine)] if machine else []
-    yield from held
-    present = {holder.gang for _, holder in held}
-    for holding in loop.machine.placed_gangs.on_node(row):
-        if (key := holding.gang.name) not in present:
+    allocated = [*_of_claims(loop, machine), *_of_plugin(loop, machine)] if machine else []
+    yield from allocated
+    present = {holder.gang for _, holder in allocated}
+    for placed in loop.machine.placed_gangs.on_node(row):
+        if (key := placed.gang.name) not in present:
             name = str(workload_names.of(loop.tracked[key].workload, whole=True)) if key in loop.tracked else ""
             holder = node_trees.DeviceHolder(namespace=key.partition("/")[0], gang=key, workload=name)
-            for grant in (grant for grant in holding.placement.grants if grant.node == row):
+            for grant in (grant for grant in placed.placement.grants if grant.node == row):
                 yield from _of_grant(topology, grant, holder)
 
 
-def _of_claims(loop: loop_views.LoopView, machine: node_devices.NodeDevices) -> Held:
+def _of_claims(loop: loop_views.LoopView, machine: node_devices.NodeDevices) -> DeviceHolders:
     cache, known = loop.cache, machine.devices()
     for _, claim in sorted(cache.claim_index.on_pool.get(machine.topology.name, {}).items()):
         users = [_holder(loop, pod) for pod in map(cache.pod, sorted(cache.gangs.users(claim))) if pod]
@@ -175,14 +175,14 @@ def _of_claims(loop: loop_views.LoopView, machine: node_devices.NodeDevices) -> 
                 )
 
 
-def _of_plugin(loop: loop_views.LoopView, machine: node_devices.NodeDevices) -> Held:
+def _of_plugin(loop: loop_views.LoopView, machine: node_devices.NodeDevices) -> DeviceHolders:
     for pod in loop.cache.indexed.on_node(machine.topology.name) if machine.plugin_devices else ():
         if pod.plugin_devices and not pod.finished:
             grant = foreign_usage.with_plugin_devices(snapshots.Grant(0), machine, pod.plugin_devices)
             yield from _of_grant(machine.topology, grant, _holder(loop, pod))
 
 
-def _of_grant(machine: nodes.NodeTopology, grant: snapshots.Grant, holder: node_trees.DeviceHolder) -> Held:
+def _of_grant(machine: nodes.NodeTopology, grant: snapshots.Grant, holder: node_trees.DeviceHolder) -> DeviceHolders:
     """A grant does not say which profile a partition has, so only its part of the GPU is shown."""
     for index in grant.gpus:
         own = replace(grant, partitions=tuple(each for each in grant.partitions if each[0] == index))

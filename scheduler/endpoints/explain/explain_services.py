@@ -29,8 +29,8 @@ def service(explainer: explain_gangs.Explain, namespace: str, kind: str, name: s
     placed = {each.name for each in own.placed(planned)}
     last_pods = [gang.last_pod for key, gang in loop.tracked.items() if key in loop.machine.placed_gangs]
     last_pods += (pod for members in loop.core.services.bypassing.values() for pod in members.values())
-    holding = (services.membership(pod) for pod in last_pods if pod and pod.namespace == namespace)
-    reserved = {each.replica for each in holding if each and each.service == own.name} - placed
+    memberships = (services.membership(pod) for pod in last_pods if pod and pod.namespace == namespace)
+    reserved = {each.replica for each in memberships if each and each.service == own.name} - placed
     return Service(
         by=explainer.by(),
         namespace=namespace,

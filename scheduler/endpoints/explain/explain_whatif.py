@@ -152,7 +152,7 @@ class Trial:
             if waits and time.monotonic() < end and (evicted := _evicted(machine, gang)):
                 self.searches.append(Search(story, evicted, evicts=True))
             elif _is_temporary(by_quota or story.decision) and time.monotonic() < end:
-                self.searches.append(Search(story, in_the_way(machine, gang, running)))
+                self.searches.append(Search(story, describe_blocking_gangs(machine, gang, running)))
             else:
                 self.searches.append(tried)
 
@@ -265,7 +265,7 @@ def _outcome_text(
     return refusal_messages.text(rejection) if rejection else ""
 
 
-def in_the_way(
+def describe_blocking_gangs(
     machine: decision_machine.MachineView, gang: gangs.Gang, among: Collection[str] | None = None
 ) -> preemption.PreemptionPlan | None:
     """Return a gang's blockers, with the work that they would lose if they were stopped."""
@@ -414,7 +414,7 @@ class _Names:
 
     explainer: explain_gangs.Explain
     nodes: tuple[str, ...]
-    _held: dict[str, set[str]] = field(default_factory=dict)
+    _assigned_devices: dict[str, set[str]] = field(default_factory=dict)
     _leaving: dict[str, list[str]] = field(default_factory=dict)
 
     def members(self, asked: manifest.ManifestGang, place: placements.Placement) -> Iterator[answer_types.Member]:
@@ -428,7 +428,7 @@ class _Names:
             self._leaving[node] = [name for names in leaving.values() for name in names]
         taken = taken_accelerators.accelerators(loop.cache, place, loop.compiled.topology, in_force, freed)
         for node, names in taken.items():
-            self._held.setdefault(node, set()).update(names)
+            self._assigned_devices.setdefault(node, set()).update(names)
         pods = {member.rank: member.pod.name for member in asked.workload.members}
         for (rank, role, index), grant in zip(gang_of(asked).pods_in_rank_order(), place.grants, strict=False):
             name = pods.get(rank, f"{asked.workload.identity.owner}-{role.name}-{index}")
@@ -446,19 +446,19 @@ class _Names:
         if machine is None:
             raise FleetChanged(f"node {node} left the cluster during this request; try again")
         named = {name: each for (_, name), each in cache.store["classes"].items()}
-        held = self._held.setdefault(node, set())
+        assigned = self._assigned_devices.setdefault(node, set())
         specs = asked.specs.get(role.request)
         if specs is None or machine.plugin_devices:  # no pod of this role was sent, or the kubelet chooses
             return []
         ids = (NEW,) * device_assignment.most_shares(specs, grant)
         try:
             tainted = taken_accelerators.untolerated(cache, node, role.request.device_tolerations)
-            granted = device_assignment.Granted(grant, ids, held | tainted, self._leaving.get(node, ()))
+            granted = device_assignment.Granted(grant, ids, assigned | tainted, self._leaving.get(node, ()))
             assignment = device_assignment.assign(specs, named, cache.live.catalog(), machine, granted)
         except needs.RequestError as problem:
             raise FleetChanged(f"node {node} changed during this request ({problem}); try again") from problem
         if grant.accelerators:
-            held.update(row.device for given in assignment.values() for row in given)
+            assigned.update(row.device for given in assignment.values() for row in given)
         return [plans.PlannedClaim(name, "", given) for name, given in assignment.items()]
 
 

@@ -164,7 +164,7 @@ def _of_one_object(asked: Wanted, found: list[_Owned]) -> list[_Owned]:
 def _part(
     explainer: explain_gangs.Explain, gang: tracked_gangs.TrackedGang, state: str, nodes: tuple[str, ...]
 ) -> answer_types.WorkloadGang:
-    line = explainer.line(gang)
+    line = explainer.summarize_gang(gang)
     return answer_types.WorkloadGang(
         name=line.name,
         pod=line.owner if gang.workload.identity.kind == identities.STANDALONE else "",

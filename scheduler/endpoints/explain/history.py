@@ -213,9 +213,9 @@ def _words(effect: effects.Effect) -> str | Callable[[callers.Caller], str]:
         case effects.Evict(_, placement, reason, _, lost_gpu_s, spared):
             why = gang_messages.why_evicted(reason, lost_gpu_s, spared)
             if reason is effects.Eviction.RESERVED:
-                return functools.partial(_for_reservation, why, effect.detail, _held(placement), effect.by)
+                return functools.partial(_for_reservation, why, effect.detail, _describe_devices(placement), effect.by)
             return functools.partial(
-                _for_whom, f"{_with_detail(why, effect.detail)}; it held {_held(placement)}", effect.by
+                _for_whom, f"{_with_detail(why, effect.detail)}; it held {_describe_devices(placement)}", effect.by
             )
         case effects.EvictPods(_, pods, reason, _, detail):
             deleted = reasons.format_count(len(pods), "pod was deleted", "pods were deleted")
@@ -225,7 +225,7 @@ def _words(effect: effects.Effect) -> str | Callable[[callers.Caller], str]:
         case effects.NoticeWithdrawn():
             return notice_messages.WITHDRAWN
         case effects.Expire(_, placement):
-            return f"the pods were not created in time; it held {_held(placement)}"
+            return f"the pods were not created in time; it held {_describe_devices(placement)}"
         case effects.Conflict(_, detail):
             return detail
 
@@ -246,14 +246,16 @@ def _notice(reason: effects.Eviction, left_s: float, by: effects.Claimant | None
     return notice_messages.describe(reason, left_s, for_whom)
 
 
-def _for_reservation(why: str, name: str, held: str, by: effects.Claimant | None, caller: callers.Caller) -> str:
+def _for_reservation(
+    why: str, name: str, reserved_devices: str, by: effects.Claimant | None, caller: callers.Caller
+) -> str:
     named = f"Reservation {name}" if by is None or caller.knows(by) else ""
-    return _for_whom(f"{_with_detail(why, named)}; it held {held}", by, caller)
+    return _for_whom(f"{_with_detail(why, named)}; it held {reserved_devices}", by, caller)
 
 
 def _with_detail(why: str, detail: str) -> str:
     return f"{why} ({detail})" if detail else why
 
 
-def _held(placement: placements.Placement) -> str:
+def _describe_devices(placement: placements.Placement) -> str:
     return f"the devices of {reasons.format_count(len(placement.grants), 'pod')} in {placement.domain_description}"

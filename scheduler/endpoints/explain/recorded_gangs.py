@@ -104,11 +104,11 @@ def _members(record: gang_records.GangRecord, folder: Path) -> Iterator[answer_t
     nodes = gang_records.node_devices(folder, record.fleet)
     for rank, role, grant in record.placement.members():
         node, gpus = nodes[grant.node]
-        held = [
+        member_devices = [
             answer_types.Device(claim="", request="", driver="", pool=node, device=gpus[gpu], share_id="")
             for gpu in (grant.gpus if gpus else ())
         ]
-        yield answer_types.Member(rank=rank, role=role.name, pod="", node=node, devices=held)
+        yield answer_types.Member(rank=rank, role=role.name, pod="", node=node, devices=member_devices)
 
 
 def _entries(step: gang_records.Step, caller: callers.Caller) -> Iterator[answer_types.Told]:

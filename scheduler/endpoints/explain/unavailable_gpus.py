@@ -55,10 +55,10 @@ def of(
     """
     topology = snapshot.topology
     failed = snapshot.failed_gpus.copy()
-    held = {own_taints.PLUGGED: np.zeros_like(failed), own_taints.CONTESTED: np.zeros_like(failed)}
+    masks_by_taint = {own_taints.PLUGGED: np.zeros_like(failed), own_taints.CONTESTED: np.zeros_like(failed)}
     bits: dict[int, dict[str, int]] = {}
     for node, device, taint in compiled.tainted:
-        row, masks = topology.row.get(node), held.get(taint) if taint in HOLDERS else failed
+        row, masks = topology.row.get(node), masks_by_taint.get(taint) if taint in HOLDERS else failed
         if row is not None and masks is not None:
             if row not in bits:
                 bits[row] = {gpu.name: 1 << gpu.index for gpu in topology.nodes[row].gpus}
@@ -74,5 +74,5 @@ def of(
         idle = taken.gpus if taken else ()
         in_use = (gpu for gpu in reversed(range(int(topology.gpus[row]))) if gpu not in idle)
         failed[row] |= sum(1 << gpu for gpu in (*idle, *in_use)[:count])
-    by_plugin = held[own_taints.PLUGGED] & ~failed
-    return Unavailable(failed, by_plugin, held[own_taints.CONTESTED] & ~failed & ~by_plugin)
+    by_plugin = masks_by_taint[own_taints.PLUGGED] & ~failed
+    return Unavailable(failed, by_plugin, masks_by_taint[own_taints.CONTESTED] & ~failed & ~by_plugin)

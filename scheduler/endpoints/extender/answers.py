@@ -22,7 +22,7 @@ from scheduler.endpoints.extender import extenders, first_fit, node_names
 
 Ints = NDArray[np.int64]
 
-MAX_ROWS = 256
+MAX_CACHED_RANKINGS = 256
 """The number of requests whose node costs are cached, evicted oldest first. Each takes 200 kB at 5,000 nodes."""
 
 NO_GPU_NODE = "muster: the node publishes no devices that Muster manages"
@@ -32,15 +32,15 @@ TAKEN = f"muster: {reasons.Reason.GPUS.value}: the node has too few free GPUs th
 FULL = "muster: the node has too little free CPU or memory, or too few pod slots, NICs or accelerators"
 PLANNED = "muster: the node's free capacity is reserved for a gang that is starting"
 
-REASONS = (NO_GPU_NODE, DOWN, UNSUITED, TAKEN, FULL)
+FILTER_MESSAGES = (NO_GPU_NODE, DOWN, UNSUITED, TAKEN, FULL)
 """Filter failure messages. There are few, because kube-scheduler aggregates identical ones."""
 
-PASSING = 3
-"""The index of the first entry of `REASONS` that preemption may resolve."""
+FIRST_RESOLVABLE_INDEX = 3
+"""The index of the first entry of `FILTER_MESSAGES` that preemption may resolve."""
 
 
 @dataclass(frozen=True, slots=True)
-class Holder:
+class EvictionUnit:
     """A unit of eviction: the UIDs of one pod or of a whole gang, and their allocations.
 
     The gang keeps running if it loses no more than `spare` pods.
@@ -50,7 +50,7 @@ class Holder:
     grants: tuple[snapshots.Grant, ...]
     spare: int = 0
 
-    def can_lose(self, victims: Container[str]) -> bool:
+    def allows_evicting(self, victims: Container[str]) -> bool:
         """Return whether the `victims` include either all pods of this unit, or no more of them than it can spare."""
         lost = sum(uid in victims for uid in self.pods)
         return lost == len(self.pods) or lost <= self.spare
@@ -77,7 +77,7 @@ class QueuedPod:
 
 
 @dataclass(slots=True, eq=False)
-class Order:
+class NodeRanking:
     """The cached ranking of all nodes for one request.
 
     `place` has shape (N,), with 1 for the worst node and N for the best. 0 is reserved for unknown nodes.
@@ -89,7 +89,7 @@ class Order:
 
 
 @dataclass(slots=True, eq=False)
-class Answers:
+class ExtenderAnswers:
     """Implements the scheduler extender's filter, prioritize and preempt. Create a new one when the topology changes.
 
     The internal cache affects only speed, never results.
@@ -117,31 +117,31 @@ class Answers:
     snapshot: snapshots.Snapshot
     score: scorings.Scoring
     plans: Mapping[str, str]
-    held: Mapping[str, Holder]
+    eviction_units: Mapping[str, EvictionUnit]
     wanted: Callable[[extender_messages.Pod], requests.PodRequest | None]
-    short: Container[str] = frozenset()
+    overcommitted_nodes: Container[str] = frozenset()
     is_standby: bool = field(default=False, kw_only=True)
     unhealthy: Callable[[], Iterable[str]] = field(default=tuple, kw_only=True)
     queued: Callable[[extender_messages.Pod], QueuedPod | None] = field(default=lambda _: None, kw_only=True)
     _rule: cost_rows.Rule = field(init=False)
-    _sheet: node_names.NodeAnswers = field(init=False)
-    _orders: dict[requests.PodRequest, Order] = field(default_factory=dict)
+    _node_table: node_names.NodeAnswers = field(init=False)
+    _rankings: dict[requests.PodRequest, NodeRanking] = field(default_factory=dict)
 
     def __post_init__(self) -> None:
         fleet = self.snapshot.topology
-        self._sheet = node_names.NodeAnswers([machine.name for machine in fleet.nodes])
+        self._node_table = node_names.NodeAnswers([machine.name for machine in fleet.nodes])
         self._rule = first_fit.rule(scorings.RULES[self.score.policy.spec.pods.rule], fleet)
 
     def filter(self, pod: extender_messages.Pod, names: Sequence[str]) -> extenders.FilterVerdict:
         """Filter nodes for a pod: only its planned node, else all but those where it would take devices of others."""
         planned = self.plans.get(pod.metadata.uid)
         if planned is not None:
-            return self._only(planned, names)
+            return self._filter_to_planned_node(planned, names)
         asked = self.wanted(pod)
         if asked is None:
             return extenders.FilterVerdict(names)
-        nodes, queued = self._sheet.rows(names), self.queued(pod)
-        lacking = np.flatnonzero(~self._fits(asked, nodes))
+        nodes, queued = self._node_table.rows(names), self.queued(pod)
+        lacking = np.flatnonzero(~self._mask_of_fitting_nodes(asked, nodes))
         if not len(lacking):
             return extenders.FilterVerdict(names)
         causes = np.full(len(nodes), extenders.FITS)
@@ -150,29 +150,33 @@ class Answers:
         nominated = pod.status.nominated_node_name if pod.status else None
         if queued and not queued.has_claims:
             causes[[at for at in lacking.tolist() if names[at] != nominated and queued.yields_on(names[at])]] = 0
-            return extenders.FilterVerdict(names, causes, (PLANNED,), 1, self._sheet.quoted(names, nodes))
-        causes[lacking] = self._causes(self.score.compile_request(asked), nodes[lacking])
-        causes[self._is_exempt(queued, nodes, causes)] = extenders.FITS
+            return extenders.FilterVerdict(names, causes, (PLANNED,), 1, self._node_table.quoted(names, nodes))
+        causes[lacking] = self._filter_message_indices(self.score.compile_request(asked), nodes[lacking])
+        causes[self._mask_of_nodes_exempt_from_filter(queued, nodes, causes)] = extenders.FITS
         if nominated:
-            causes[self._is(nominated, names, nodes) & (causes >= PASSING)] = extenders.FITS
-        return extenders.FilterVerdict(names, causes, REASONS, PASSING, self._sheet.quoted(names, nodes))
+            causes[self._mask_of_named_node(nominated, names, nodes) & (causes >= FIRST_RESOLVABLE_INDEX)] = (
+                extenders.FITS
+            )
+        return extenders.FilterVerdict(
+            names, causes, FILTER_MESSAGES, FIRST_RESOLVABLE_INDEX, self._node_table.quoted(names, nodes)
+        )
 
     def ranks(self, pod: extender_messages.Pod, names: Sequence[str]) -> extenders.Ranks:
         """Rank the nodes for a pod, best highest. All ranks are equal for a pod with preferences, or without GPUs."""
-        rows_of = self._sheet.rows(names)
-        return extenders.Ranks(names, self._ranked(pod, names, rows_of), rows_of, self._sheet)
+        rows_of = self._node_table.rows(names)
+        return extenders.Ranks(names, self._compute_node_ranks(pod, names, rows_of), rows_of, self._node_table)
 
-    def _ranked(self, pod: extender_messages.Pod, names: Sequence[str], nodes: Ints) -> Ints:
+    def _compute_node_ranks(self, pod: extender_messages.Pod, names: Sequence[str], nodes: Ints) -> Ints:
         """Return the rank of each node in `names` for a pod. A higher rank is better."""
         planned = self.plans.get(pod.metadata.uid)
         if planned is not None:
-            return self._is(planned, names, nodes).astype(np.int64)
+            return self._mask_of_named_node(planned, names, nodes).astype(np.int64)
         asked = self.wanted(pod)
         queued = self.queued(pod) if asked else None
         # The least score, 10 points times the extender's weight, would already outweigh a spread.
         if asked is None or (queued and queued.has_preferences) or (nodes == node_names.UNKNOWN).all():
             return np.zeros(len(names), dtype=np.int64)
-        order, known = self._order(self.score.compile_request(asked)), nodes != node_names.UNKNOWN
+        order, known = self._refresh_node_ranking(self.score.compile_request(asked)), nodes != node_names.UNKNOWN
         places = order.place[nodes]
         if queued:
             # Nodes without a cost, such as those with time slices, share rank 1. Those that are down have rank 0.
@@ -191,90 +195,113 @@ class Answers:
         """
         planned = self.plans.get(pod.metadata.uid)
         if planned is not None:
-            return {planned: self._crowded(planned, victims[planned])} if planned in victims else {}
-        asked, held = self.wanted(pod), self._holders(victims)
-        able = {name: uids for name, uids in victims.items() if self._spares_gangs(uids, held)}
+            return (
+                {planned: self._victims_allowed_on_planned_node(planned, victims[planned])}
+                if planned in victims
+                else {}
+            )
+        asked, units = self.wanted(pod), self._eviction_units_by_victim(victims)
+        able = {name: uids for name, uids in victims.items() if self._eviction_breaks_no_gang(uids, units)}
         if not able and pod.essential:
             able = dict(victims)
         if asked is None:
             return able
-        checked = {name: able[name] for name in self._refusable(self.queued(pod), asked, list(able))}
-        opened = self._opened(asked, checked, held) if checked else {}
+        checked = {name: able[name] for name in self._nodes_that_need_fit_check(self.queued(pod), asked, list(able))}
+        opened = self._nodes_that_fit_after_eviction(asked, checked, units) if checked else {}
         return {name: uids for name, uids in able.items() if name in opened or name not in checked}
 
-    def _refusable(self, queued: QueuedPod | None, asked: requests.PodRequest, names: Sequence[str]) -> Iterable[str]:
+    def _nodes_that_need_fit_check(
+        self, queued: QueuedPod | None, asked: requests.PodRequest, names: Sequence[str]
+    ) -> Iterable[str]:
         """Return those of `names` that the filter refuses if the pod does not fit there."""
         if queued and not queued.has_claims:
             return filter(queued.yields_on, names)
-        nodes = self._sheet.rows(names)
+        nodes = self._node_table.rows(names)
         return itertools.compress(
-            names, ~self._is_exempt(queued, nodes, self._causes(self.score.compile_request(asked), nodes))
+            names,
+            ~self._mask_of_nodes_exempt_from_filter(
+                queued, nodes, self._filter_message_indices(self.score.compile_request(asked), nodes)
+            ),
         )
 
-    def _crowded(self, node: str, uids: Sequence[str]) -> Sequence[str]:
+    def _victims_allowed_on_planned_node(self, node: str, uids: Sequence[str]) -> Sequence[str]:
         """Return the proposed victims on a planned pod's node if it is overcommitted and no gang would break, else none."""
-        is_short = node in self.short or (self.is_standby and not any(uid in self.plans for uid in uids))
-        return uids if is_short and self._spares_gangs(uids, self._holders({node: uids})) else ()
+        is_short = node in self.overcommitted_nodes or (self.is_standby and not any(uid in self.plans for uid in uids))
+        return (
+            uids
+            if is_short and self._eviction_breaks_no_gang(uids, self._eviction_units_by_victim({node: uids}))
+            else ()
+        )
 
-    def _holders(self, victims: Mapping[str, Sequence[str]]) -> dict[str, Holder]:
+    def _eviction_units_by_victim(self, victims: Mapping[str, Sequence[str]]) -> dict[str, EvictionUnit]:
         """Map each preemption victim's UID to the pods that must be evicted together, omitting unknown and protected pods."""
-        holders = ((uid, self.held.get(uid)) for uids in victims.values() for uid in uids)
+        holders = ((uid, self.eviction_units.get(uid)) for uids in victims.values() for uid in uids)
         return {uid: holder for uid, holder in holders if holder is not None}
 
-    def _spares_gangs(self, uids: Sequence[str], held: Mapping[str, Holder]) -> bool:
+    def _eviction_breaks_no_gang(self, uids: Sequence[str], units: Mapping[str, EvictionUnit]) -> bool:
         """Return whether the victims consist only of entire evictable gangs, their spare pods, and pods outside any gang."""
         every = set(uids)
-        return all(held[uid].can_lose(every) if uid in held else uid not in self.plans for uid in every)
+        return all(units[uid].allows_evicting(every) if uid in units else uid not in self.plans for uid in every)
 
-    def _opened(
-        self, asked: requests.PodRequest, victims: Mapping[str, Sequence[str]], held: Mapping[str, Holder]
+    def _nodes_that_fit_after_eviction(
+        self, asked: requests.PodRequest, victims: Mapping[str, Sequence[str]], units: Mapping[str, EvictionUnit]
     ) -> dict[str, Sequence[str]]:
         """Return the nodes on which the pod would fit after the eviction of their victims, each with those victims."""
         trial = transactions.SnapshotTransaction(self.snapshot.copy())
-        names = [name for name in victims if self._sheet.row(name) != node_names.UNKNOWN]
-        nodes = self._sheet.rows(names)
+        names = [name for name in victims if self._node_table.row(name) != node_names.UNKNOWN]
+        nodes = self._node_table.rows(names)
         for name, node in zip(names, nodes.tolist(), strict=True):
-            holders = {held[uid].pods: held[uid] for uid in victims[name] if uid in held}
+            holders = {units[uid].pods: units[uid] for uid in victims[name] if uid in units}
             for grant in (grant for holder in holders.values() for grant in holder.grants):
                 if grant.node == node:
                     trial.release(grant)
         fits = np.logical_or.reduce(
-            [feasible.nodes_that_fit_pod(trial.snapshot, way, nodes) for way in self._ways(asked)]
+            [
+                feasible.nodes_that_fit_pod(trial.snapshot, demand, nodes)
+                for demand in self._demands_with_alternatives(asked)
+            ]
         )
         return {name: victims[name] for name, fit in zip(names, fits.tolist(), strict=True) if fit}
 
-    def _ways(self, asked: requests.PodRequest) -> list[demands.Demand]:
-        return [self.score.compile_request(way) for way in (asked, *asked.alternatives)]
+    def _demands_with_alternatives(self, asked: requests.PodRequest) -> list[demands.Demand]:
+        return [self.score.compile_request(option) for option in (asked, *asked.alternatives)]
 
-    def _fits(self, asked: requests.PodRequest, nodes: Ints) -> NDArray[np.bool_]:
+    def _mask_of_fitting_nodes(self, asked: requests.PodRequest, nodes: Ints) -> NDArray[np.bool_]:
         """Return which nodes have free capacity for a request, or for one of its alternatives."""
-        fits = np.logical_or.reduce([self._row(way).cost < cost_rows.INFEASIBLE for way in self._ways(asked)])
+        fits = np.logical_or.reduce(
+            [
+                self._refresh_node_costs(demand).cost < cost_rows.INFEASIBLE
+                for demand in self._demands_with_alternatives(asked)
+            ]
+        )
         return np.append(fits, False)[nodes]  # the extra last entry is for `UNKNOWN` (-1)
 
-    def _is_exempt(self, queued: QueuedPod | None, nodes: Ints, causes: Ints) -> NDArray[np.bool_]:
+    def _mask_of_nodes_exempt_from_filter(
+        self, queued: QueuedPod | None, nodes: Ints, causes: Ints
+    ) -> NDArray[np.bool_]:
         """Return which nodes pass whatever is free on them.
 
         kube-scheduler offers a node only if the pod tolerates its state, and its allocator has found matching devices.
         """
-        unhealthy = {self._sheet.row(name) for name in self.unhealthy()} - {node_names.UNKNOWN}
-        return np.asarray(np.isin(nodes, list(unhealthy)) | ((causes < PASSING) & (queued is not None)))
+        unhealthy = {self._node_table.row(name) for name in self.unhealthy()} - {node_names.UNKNOWN}
+        return np.asarray(np.isin(nodes, list(unhealthy)) | ((causes < FIRST_RESOLVABLE_INDEX) & (queued is not None)))
 
-    def _only(self, planned: str, names: Sequence[str]) -> extenders.FilterVerdict:
+    def _filter_to_planned_node(self, planned: str, names: Sequence[str]) -> extenders.FilterVerdict:
         """Return a filter result in which only the planned node passes."""
-        nodes = self._sheet.rows(names)
+        nodes = self._node_table.rows(names)
         reason = f"muster: the pod is assigned to node {planned}, as part of its gang"
-        causes = np.where(self._is(planned, names, nodes), extenders.FITS, 0)
-        return extenders.FilterVerdict(names, causes, (reason,), 1, self._sheet.quoted(names, nodes))
+        causes = np.where(self._mask_of_named_node(planned, names, nodes), extenders.FITS, 0)
+        return extenders.FilterVerdict(names, causes, (reason,), 1, self._node_table.quoted(names, nodes))
 
-    def _is(self, planned: str, names: Sequence[str], nodes: Ints) -> NDArray[np.bool_]:
+    def _mask_of_named_node(self, planned: str, names: Sequence[str], nodes: Ints) -> NDArray[np.bool_]:
         """Return a mask over `names` that is true for the planned node, even if Muster no longer tracks that node."""
-        row = self._sheet.row(planned)
+        row = self._node_table.row(planned)
         if row == node_names.UNKNOWN:
             return np.array([name == planned for name in names], dtype=np.bool_)
         return np.asarray(nodes == row)
 
-    def _causes(self, wanted: demands.Demand, nodes: Ints) -> Ints:
-        """Return for each node why the pod does not fit, as an index into the filter failure messages `REASONS`."""
+    def _filter_message_indices(self, wanted: demands.Demand, nodes: Ints) -> Ints:
+        """Return for each node why the pod does not fit, as an index into the filter failure messages `FILTER_MESSAGES`."""
         suited = np.bitwise_count(wanted.eligible[nodes] & self.snapshot.topology.all_gpus[nodes])
         least = wanted.gpus if wanted.kind is requests.RequestKind.WHOLE else min(wanted.gpus, 1)
         bare = self.snapshot
@@ -283,25 +310,25 @@ class Answers:
         causes = [nodes == node_names.UNKNOWN, ~bare.up[nodes], suited < least, with_capacity & (wanted.gpus > 0)]
         return np.select(causes, [0, 1, 2, 3], 4)
 
-    def _kept(self, wanted: demands.Demand) -> Order:
+    def _get_or_create_ranking(self, wanted: demands.Demand) -> NodeRanking:
         """Get or create the cached node scores and ranking for a pod's resource request, without refreshing them."""
-        order = self._orders.get(wanted.request)
+        order = self._rankings.get(wanted.request)
         if order is None:
-            if len(self._orders) >= MAX_ROWS:
-                del self._orders[next(iter(self._orders))]
+            if len(self._rankings) >= MAX_CACHED_RANKINGS:
+                del self._rankings[next(iter(self._rankings))]
             row = cost_rows.create_cost_cache(self.snapshot, wanted)
-            order = self._orders[wanted.request] = Order(row, np.zeros(len(self.snapshot.up), dtype=np.int64))
+            order = self._rankings[wanted.request] = NodeRanking(row, np.zeros(len(self.snapshot.up), dtype=np.int64))
         return order
 
-    def _row(self, wanted: demands.Demand) -> cost_rows.NodeCostCache:
+    def _refresh_node_costs(self, wanted: demands.Demand) -> cost_rows.NodeCostCache:
         """Refresh and return each node's score (lower is better) for a pod's resource request, without ranking the nodes."""
-        row = self._kept(wanted).row
+        row = self._get_or_create_ranking(wanted).row
         row.rescore_changed_nodes(self._rule, self.score.tables)
         return row
 
-    def _order(self, wanted: demands.Demand) -> Order:
+    def _refresh_node_ranking(self, wanted: demands.Demand) -> NodeRanking:
         """Return the ranking of all nodes for a pod's resource request, recomputing it if their scores changed."""
-        order, row = self._kept(wanted), self._row(wanted)
+        order, row = self._get_or_create_ranking(wanted), self._refresh_node_costs(wanted)
         if order.version != row.version:
             order.place[self.score.sort_nodes_best_first(row)] = np.arange(len(order.place), 0, -1)
             order.version = row.version

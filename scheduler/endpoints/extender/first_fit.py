@@ -25,7 +25,7 @@ def rule(priced: cost_rows.Rule, fleet: topologies.Topology) -> cost_rows.Rule:
 
     For whole GPUs the choice affects only the pod's speed. For a fraction of a GPU it affects all costs.
     """
-    orders = tuple(listed(shape.machine) for shape in fleet.shapes)
+    orders = tuple(listed(layout.machine) for layout in fleet.shapes)
 
     def by_first_fit(t: tables.ScoringTables, s: snapshots.Snapshot, w: demands.Demand, nodes: Ints) -> published.Costs:
         if w.kind is not requests.RequestKind.SHARE:
@@ -49,13 +49,15 @@ class FirstFitRings(rings.PodSpeedTables):
 
     orders: tuple[tuple[int, ...], ...]
 
-    def speed(self, s: snapshots.Snapshot, wanted: demands.Demand, nodes: Ints) -> Ints:
+    def pod_speed_on_nodes(self, snapshot: snapshots.Snapshot, wanted: demands.Demand, nodes: Ints) -> Ints:
         """Return, for each of `nodes`, the pod's speed on the devices that kube-scheduler would allocate."""
-        first_free = replace(s, free_mask=_put(s.free_mask, nodes, given(s, wanted, nodes, self.orders)))
+        first_free = replace(
+            snapshot, free_mask=_put(snapshot.free_mask, nodes, given(snapshot, wanted, nodes, self.orders))
+        )
         if wanted.nics and wanted.groups is None:  # Under a constraint, the allocator skips the NICs that break it.
-            free = wanted.free_matching_nic_masks(s.nic_mask, nodes).tolist()
+            free = wanted.free_matching_nic_masks(snapshot.nic_mask, nodes).tolist()
             nics = np.array([first(NIC_ORDER, mask, wanted.nics) for mask in free], dtype=np.uint32)
-            first_free = replace(first_free, nic_mask=_put(s.nic_mask, nodes, nics))
+            first_free = replace(first_free, nic_mask=_put(snapshot.nic_mask, nodes, nics))
         return rings.PodSpeedTables.pod_speed_on_nodes(self, first_free, wanted, nodes)
 
 

@@ -38,10 +38,10 @@ from scheduler.inputs.workloads.groups import unread_keys
 CLAIM = "ResourceClaim"
 TEMPLATE = "ResourceClaimTemplate"
 
-GROUPED = operators.registry().grouping_keys
+GROUPING_KEYS = operators.registry().grouping_keys
 """Label and annotation keys that group pods. For speed, a pod without claims is checked for a gang only if it has one."""
 
-Operation = dict[str, Any]
+PatchOperation = dict[str, Any]
 
 Trace = Callable[[str, str], str]
 """Maps (decision id, existing traceparent) to the pod's traceparent, or to "" to leave it unchanged."""
@@ -49,17 +49,17 @@ Trace = Callable[[str, str], str]
 Warn = Callable[[JsonObject], Iterable[str]]
 """Maps a pod spec to the warnings about its `schedulerName`."""
 
-type References = Sequence[tuple[str, str]]
+type ClaimReferences = Sequence[tuple[str, str]]
 """The kind and name of each of a pod's claims or templates. They are looked up together, as they share one budget."""
 
 
 class ClusterLookup(Protocol):
     """The webhook's read-only view of the cluster cache. No method does I/O."""
 
-    def ours(self, namespace: str, references: References) -> bool | None:
+    def requests_muster_devices(self, namespace: str, references: ClaimReferences) -> bool | None:
         """Return whether any of a pod's claims requests Muster's devices, or None if unknown."""
 
-    def gang(self, pod: JsonObject) -> str:
+    def gang_name_of_pod(self, pod: JsonObject) -> str:
         """Return the name of the pod's GangPlacement, or "" if it cannot be determined yet.
 
         `pod` is the object under review, with `metadata.namespace` set. Its name is "" if it uses `generateName`.
@@ -72,37 +72,37 @@ class ClusterLookup(Protocol):
             The pod is malformed. The webhook's failure policy admits it without a gate.
         """
 
-    def tenant(self, namespace: str) -> str:
+    def tenant_of_namespace(self, namespace: str) -> str:
         """Return a namespace's default tenant: the configured one, or else the namespace's name."""
 
     def decision_id(self, pod: JsonObject, gang: str) -> str:
         """Return the ID that correlates the logs and traces of a pod's gang: that of its owner or gang, else a new one."""
 
-    def claimed_resources(self, node: str = "") -> Mapping[str, str]:
+    def resources_to_convert_to_claims(self, node: str = "") -> Mapping[str, str]:
         """Return the extended resources that the webhook converts to claims, mapped to their DeviceClasses.
 
         `node` is the pod's `nodeName`, if set. Resources that a device plugin serves there are not converted.
         """
 
-    def owned(self, namespace: str, references: References) -> bool:
+    def requests_muster_only_devices(self, namespace: str, references: ClaimReferences) -> bool:
         """Return whether any of a pod's claims certainly requests devices that only Muster may allocate."""
 
-    def uses_own_gpus(self, namespace: str, references: References) -> bool | None:
+    def may_use_muster_driver_gpus(self, namespace: str, references: ClaimReferences) -> bool | None:
         """Return whether any of a pod's claims may take GPUs of Muster's own driver, or None if unknown."""
 
-    def accompanies(self, pod: JsonObject) -> bool:
+    def must_wait_for_gang(self, pod: JsonObject) -> bool:
         """Return whether a pod without claims must wait for its gang to fit."""
 
-    def only_tenant(self, namespace: str) -> str:
+    def enforced_tenant_of_namespace(self, namespace: str) -> str:
         """Return the tenant that overrides the labels of a namespace's pods, or an empty string."""
 
-    def class_of(self, resource: str) -> str:
+    def device_class_of_resource(self, resource: str) -> str:
         """Return the DeviceClass to claim for an extended resource that is not configured, or "" for no claim."""
 
-    def keeps_resource(self, namespace: str, resource: str) -> bool:
+    def opts_out_of_claim_conversion(self, namespace: str, resource: str) -> bool:
         """Return whether a namespace has opted out of having an extended resource converted to claims."""
 
-    def plans_on_plugin(self, resource: str, scheduler: str) -> bool:
+    def schedules_plugin_resource(self, resource: str, scheduler: str) -> bool:
         """Return whether Muster places a pod that requests `resource` from a device plugin and uses `scheduler`."""
 
     def limit_ranges(self, namespace: str) -> Sequence[JsonObject]:
@@ -134,26 +134,26 @@ class AdmissionVerdict:
     """
 
     denied: str = ""
-    patch: tuple[Operation, ...] = ()
+    patch: tuple[PatchOperation, ...] = ()
     warnings: tuple[str, ...] = ()
-    stamp: GangMembership | None = None
-    accompanies: bool = False
+    membership: GangMembership | None = None
+    waits_for_gang: bool = False
 
     @property
     def outcome(self) -> str:
         """The outcome label for metrics: `denied`, `gated` or `left` (not gated)."""
         if self.denied:
             return "denied"
-        return "gated" if self.stamp or self.accompanies else "left"
+        return "gated" if self.membership or self.waits_for_gang else "left"
 
 
-def untraced(decision_id: str, given: str) -> str:
+def no_traceparent(decision_id: str, given: str) -> str:
     """Return an empty traceparent. This is the `Trace` callback when tracing is off."""
     return ""
 
 
 def review_pod(
-    lookup: ClusterLookup, body: bytes | bytearray, trace: Trace = untraced, warn: Warn = lambda _: ()
+    lookup: ClusterLookup, body: bytes | bytearray, trace: Trace = no_traceparent, warn: Warn = lambda _: ()
 ) -> tuple[bytes, AdmissionVerdict]:
     """Handle a pod's AdmissionReview: convert extended resources to claims, then gate and label it, or deny it.
 
@@ -164,45 +164,47 @@ def review_pod(
         return admission_review.allowed(asked.uid), AdmissionVerdict()
     if asked.dry_run and (asked.kind.group, asked.kind.kind) == (names.GROUP, names.KIND):
         notes = admission_review.whole(asked)["metadata"].get("annotations")
-        answered = tuple(_entries("annotations", notes, {names.WEBHOOK_ANSWERED: "true"}))
+        answered = tuple(_metadata_merge_patch("annotations", notes, {names.WEBHOOK_ANSWERED: "true"}))
         return admission_review.allowed(asked.uid, answered), AdmissionVerdict()
-    patch: tuple[Operation, ...] = ()
+    patch: tuple[PatchOperation, ...] = ()
     pod, whole = admission_review.pod(asked), functools.partial(admission_review.whole, asked)
-    if resources := _claimed(lookup, asked.namespace, pod.spec):
+    if resources := _resources_to_convert_to_claims(lookup, asked.namespace, pod.spec):
         try:
             limited = limit_ranges.named(lookup.limit_ranges(asked.namespace), pod, resources)
-            pod, changed, patch = _with_claims(whole(), resources, limited)
+            pod, changed, patch = _convert_resources_to_claims(whole(), resources, limited)
         except (extended_claims.Unclaimable, limit_ranges.Forbidden) as error:
             return admission_review.denied(asked.uid, str(error)), AdmissionVerdict(denied=str(error))
         whole = functools.partial(dict, changed)
-    verdict = verdict_for(lookup, asked.namespace, pod, whole, trace)
+    verdict = decide_pod_admission(lookup, asked.namespace, pod, whole, trace)
     if verdict.denied:
         return admission_review.denied(asked.uid, verdict.denied), verdict
     if shares := unread_keys.on_template(pod.metadata.annotations or {}, pod.spec.scheduler_name):
         verdict = replace(verdict, warnings=(*shares, *verdict.warnings))
     if pod.spec.scheduler_name not in (None, pods.DEFAULT_SCHEDULER):
         verdict = replace(verdict, warnings=(*warn(whole()["spec"]), *verdict.warnings))
-    patch = (*patch, *verdict.patch, *_for_driver_upgrades(lookup, asked.namespace, pod))
+    patch = (*patch, *verdict.patch, *_upgrade_marker_patch(lookup, asked.namespace, pod))
     return admission_review.allowed(asked.uid, patch, verdict.warnings), verdict
 
 
-def _for_driver_upgrades(lookup: ClusterLookup, namespace: str, pod: admission_review.Pod) -> Iterator[Operation]:
+def _upgrade_marker_patch(lookup: ClusterLookup, namespace: str, pod: admission_review.Pod) -> Iterator[PatchOperation]:
     """Yield JSON patch operations so that the pod has `other_owners.UPGRADE_MARKER` only if it may use Muster's GPUs.
 
     A DaemonSet gets no benefit of the doubt: the GPU Operator cannot evict its pods, so the upgrade would fail.
     """
-    uses = _uses_own_gpus(lookup, namespace, pod.spec)
+    uses = _may_use_muster_driver_gpus(lookup, namespace, pod.spec)
     if uses is None:
         uses = all(owner.kind != "DaemonSet" for owner in pod.metadata.owner_references or ())
     change = marker_resources.add if uses else marker_resources.remove
     return change(pod.spec.containers or (), other_owners.UPGRADE_MARKER)
 
 
-def _uses_own_gpus(lookup: ClusterLookup, namespace: str, spec: admission_review.Spec) -> bool | None:
-    return bool(spec.resource_claims) and lookup.uses_own_gpus(namespace, _references(spec.resource_claims or ()))
+def _may_use_muster_driver_gpus(lookup: ClusterLookup, namespace: str, spec: admission_review.Spec) -> bool | None:
+    return bool(spec.resource_claims) and lookup.may_use_muster_driver_gpus(
+        namespace, _claim_references(spec.resource_claims or ())
+    )
 
 
-def _references(claims: Sequence[extender_messages.PodClaim]) -> References:
+def _claim_references(claims: Sequence[extender_messages.PodClaim]) -> ClaimReferences:
     """Return what the entries of `spec.resourceClaims` refer to. A newer kind of reference has the name ""."""
     return [
         (CLAIM, each.resource_claim_name)
@@ -212,7 +214,7 @@ def _references(claims: Sequence[extender_messages.PodClaim]) -> References:
     ]
 
 
-def _extended(spec: admission_review.Spec) -> Iterator[tuple[str, object]]:
+def _extended_resource_requests(spec: admission_review.Spec) -> Iterator[tuple[str, object]]:
     """Yield the extended resources that the containers of a pod name, with their amounts."""
     return (
         (resource, amount)
@@ -224,34 +226,40 @@ def _extended(spec: admission_review.Spec) -> Iterator[tuple[str, object]]:
     )
 
 
-def _claimed(lookup: ClusterLookup, namespace: str, spec: admission_review.Spec) -> Mapping[str, str]:
+def _resources_to_convert_to_claims(
+    lookup: ClusterLookup, namespace: str, spec: admission_review.Spec
+) -> Mapping[str, str]:
     """Return the convertible extended resources with their DeviceClasses, or {} if the pod requests none of them."""
-    asked = {resource for resource, _ in _extended(spec)}
-    classes = dict(lookup.claimed_resources(spec.node_name))
-    classes |= {resource: name for resource in sorted(asked) if (name := lookup.class_of(resource))}
-    classes = {resource: name for resource, name in classes.items() if not lookup.keeps_resource(namespace, resource)}
+    asked = {resource for resource, _ in _extended_resource_requests(spec)}
+    classes = dict(lookup.resources_to_convert_to_claims(spec.node_name))
+    classes |= {resource: name for resource in sorted(asked) if (name := lookup.device_class_of_resource(resource))}
+    classes = {
+        resource: name
+        for resource, name in classes.items()
+        if not lookup.opts_out_of_claim_conversion(namespace, resource)
+    }
     return {} if asked.isdisjoint(classes) else classes
 
 
-def _asks_plugin(lookup: ClusterLookup, spec: admission_review.Spec) -> bool:
+def _requests_managed_plugin_resource(lookup: ClusterLookup, spec: admission_review.Spec) -> bool:
     """Return whether a pod without `nodeName` requests a device plugin resource for which Muster does the scheduling."""
     if spec.node_name:
         return False
     # The API server has written the amounts in their canonical form.
-    asked = (resource for resource, amount in _extended(spec) if str(amount) != "0")
-    return any(lookup.plans_on_plugin(resource, spec.scheduler_name or "") for resource in asked)
+    asked = (resource for resource, amount in _extended_resource_requests(spec) if str(amount) != "0")
+    return any(lookup.schedules_plugin_resource(resource, spec.scheduler_name or "") for resource in asked)
 
 
-def _with_claims(
+def _convert_resources_to_claims(
     pod: JsonObject, resources: Mapping[str, str], limited: Collection[str]
-) -> tuple[admission_review.Pod, JsonObject, tuple[Operation, ...]]:
+) -> tuple[admission_review.Pod, JsonObject, tuple[PatchOperation, ...]]:
     """Convert a pod's extended resources to claims. Return the new pod as a struct and as JSON, and the patch."""
     spec, patch = extended_claims.rewritten(pod["spec"], resources, limited)
     changed = {**pod, "spec": spec}
     return admission_review.from_whole(changed), changed, patch
 
 
-def opt_in_to_extender(lookup: ClusterLookup, body: bytes | bytearray) -> tuple[bytes, AdmissionVerdict]:
+def review_unmanaged_pod(lookup: ClusterLookup, body: bytes | bytearray) -> tuple[bytes, AdmissionVerdict]:
     """Handle the AdmissionReview of a pod in an unmanaged namespace, opting it in to the extender if it uses Muster.
 
     The patch requests 0 of `names.SCORED`. kube-scheduler calls the extender only for pods that name this resource, so
@@ -264,13 +272,13 @@ def opt_in_to_extender(lookup: ClusterLookup, body: bytes | bytearray) -> tuple[
     pod = admission_review.pod(asked)
     if asked.operation != "CREATE" or asked.sub_resource:
         return admission_review.allowed(asked.uid), AdmissionVerdict()
-    markers = [names.SCORED] if _is_scored(lookup, asked.namespace, pod.spec) else []
-    markers += [other_owners.UPGRADE_MARKER] if _uses_own_gpus(lookup, asked.namespace, pod.spec) else []
+    markers = [names.SCORED] if _should_extender_score_pod(lookup, asked.namespace, pod.spec) else []
+    markers += [other_owners.UPGRADE_MARKER] if _may_use_muster_driver_gpus(lookup, asked.namespace, pod.spec) else []
     verdict = AdmissionVerdict(patch=tuple(marker_resources.add(pod.spec.containers or (), *markers)))
     return admission_review.allowed(asked.uid, verdict.patch), verdict
 
 
-def _is_scored(lookup: ClusterLookup, namespace: str, spec: admission_review.Spec) -> bool:
+def _should_extender_score_pod(lookup: ClusterLookup, namespace: str, spec: admission_review.Spec) -> bool:
     """Return whether the extender should score a pod of an unmanaged namespace.
 
     The pod must claim devices that Muster owns or, if it names Muster's kube-scheduler, devices that may be Muster's.
@@ -279,33 +287,38 @@ def _is_scored(lookup: ClusterLookup, namespace: str, spec: admission_review.Spe
         return False
     claims = spec.resource_claims or ()
     if spec.scheduler_name == names.KUBE_SCHEDULER:
-        return _waits(lookup, namespace, claims)
-    return bool(claims) and lookup.owned(namespace, _references(claims))
+        return _may_request_muster_devices(lookup, namespace, claims)
+    return bool(claims) and lookup.requests_muster_only_devices(namespace, _claim_references(claims))
 
 
-def verdict_for(
+def decide_pod_admission(
     lookup: ClusterLookup,
     namespace: str,
     pod: admission_review.Pod,
     whole: Callable[[], JsonObject],
-    trace: Trace = untraced,
+    trace: Trace = no_traceparent,
 ) -> AdmissionVerdict:
     """Decide whether to deny a new pod, gate and label it, or admit it unchanged.
 
     `whole` decodes the full pod, and is called only when needed. Raises `BadRequest` for a malformed pod.
     """
-    if not (_waits(lookup, namespace, pod.spec.resource_claims or ()) or _asks_plugin(lookup, pod.spec)):
-        verdict = _without_devices(namespace, pod.metadata, whole)
-        waits = not verdict.denied and _accompanies(lookup, pod, whole)
-        return replace(verdict, patch=tuple(_gate(pod.spec)), accompanies=True) if waits else verdict
+    if not (
+        _may_request_muster_devices(lookup, namespace, pod.spec.resource_claims or ())
+        or _requests_managed_plugin_resource(lookup, pod.spec)
+    ):
+        verdict = _verdict_for_pod_without_devices(namespace, pod.metadata, whole)
+        waits = not verdict.denied and _must_wait_for_gang(lookup, pod, whole)
+        return (
+            replace(verdict, patch=tuple(_scheduling_gate_patch(pod.spec)), waits_for_gang=True) if waits else verdict
+        )
     if pod.spec.node_name:  # the API server rejects a gate together with nodeName
         return AdmissionVerdict(
             warnings=(f"this pod sets spec.nodeName ({pod.spec.node_name[:40]}), so Muster chooses only its devices",)
         )
-    where = _where(namespace, pod.metadata)
+    where = _pod_display_name(namespace, pod.metadata)
     annotations = pod.metadata.annotations or {}
     try:
-        _check(pod.metadata, where)
+        _validate_annotations(pod.metadata, where)
         entire = former_places.without(before := whole())
         if group := model_servers.gang(entire):
             metadata = entire["metadata"]
@@ -313,113 +326,124 @@ def verdict_for(
                 **entire,
                 "metadata": {**metadata, "annotations": {**(metadata.get("annotations") or {}), **group}},
             }
-        stamp = _stamp(lookup, where, pod.metadata, entire, trace)
-        stamps = _stamps(_tenant(lookup, namespace, pod.metadata), pod.metadata, stamp, group)
-        patch = (*_freed(before, entire), *_gate(pod.spec), *_spreads(entire["spec"]), *stamps)
+        stamp = _determine_gang_membership(lookup, where, pod.metadata, entire, trace)
+        stamps = _gang_metadata_patch(_resolve_pod_tenant(lookup, namespace, pod.metadata), pod.metadata, stamp, group)
+        patch = (
+            *_patch_removing_old_placement(before, entire),
+            *_scheduling_gate_patch(pod.spec),
+            *_topology_spread_patch(entire["spec"]),
+            *stamps,
+        )
     except InvalidAnnotationsError as error:
         return AdmissionVerdict(denied=str(error))
     except ValueError as error:
         raise extender_messages.BadRequest(f"{where}: {error}") from error
-    return AdmissionVerdict(patch=patch, warnings=warnings_about_ignored_annotations(annotations), stamp=stamp)
+    return AdmissionVerdict(patch=patch, warnings=warnings_about_ignored_annotations(annotations), membership=stamp)
 
 
-def _where(namespace: str, metadata: admission_review.Metadata) -> str:
+def _pod_display_name(namespace: str, metadata: admission_review.Metadata) -> str:
     return f"pod {namespace}/{metadata.name or metadata.generate_name + '*'}"
 
 
-def _without_devices(
+def _verdict_for_pod_without_devices(
     namespace: str, metadata: admission_review.Metadata, whole: Callable[[], JsonObject]
 ) -> AdmissionVerdict:
     """Deny a device-less pod with misspelt or ineffective Muster annotations, or only warn if a controller owns it."""
     annotations = metadata.annotations or {}
     if not any(key.startswith(names.PREFIX) for key in annotations):
         return AdmissionVerdict()
-    where, labels = _where(namespace, metadata), metadata.labels or {}
+    where, labels = _pod_display_name(namespace, metadata), metadata.labels or {}
     faults = find_misspelled_keys(annotations, labels, where)
     if not ineffective_annotations.may_have_devices({**labels, **annotations}, whole()["spec"]):
         faults += ineffective_annotations.faults(annotations, where)
     texts = tuple(map(str, faults))
-    return AdmissionVerdict(warnings=texts) if _is_controlled(metadata) else AdmissionVerdict(denied="; ".join(texts))
+    return AdmissionVerdict(warnings=texts) if _has_controller(metadata) else AdmissionVerdict(denied="; ".join(texts))
 
 
-def _accompanies(lookup: ClusterLookup, pod: admission_review.Pod, whole: Callable[[], JsonObject]) -> bool:
+def _must_wait_for_gang(lookup: ClusterLookup, pod: admission_review.Pod, whole: Callable[[], JsonObject]) -> bool:
     """Return whether a pod without claims must be gated with its gang."""
     marked = {*(pod.metadata.labels or ()), *(pod.metadata.annotations or ())}
-    if pod.spec.node_name or pod.spec.resource_claims or marked.isdisjoint(GROUPED):
+    if pod.spec.node_name or pod.spec.resource_claims or marked.isdisjoint(GROUPING_KEYS):
         return False
     try:
-        return bool(lookup.accompanies(whole()))
+        return bool(lookup.must_wait_for_gang(whole()))
     except ValueError:
         return False  # the API server's validation will report it
 
 
-def _is_controlled(metadata: admission_review.Metadata) -> bool:
+def _has_controller(metadata: admission_review.Metadata) -> bool:
     return any(owner.controller for owner in metadata.owner_references or ())
 
 
-def _check(metadata: admission_review.Metadata, where: str) -> None:
+def _validate_annotations(metadata: admission_review.Metadata, where: str) -> None:
     """Raise `InvalidAnnotationsError` for invalid annotations and, unless a controller owns the pod, for misspelt ones.
 
     A controller's template already exists, so denying its pods would break a running workload.
     """
     annotations = metadata.annotations or {}
     parse_and_validate(annotations, where, includes_owner=False)
-    faults = () if _is_controlled(metadata) else find_misspelled_keys(annotations, metadata.labels or {}, where)
+    faults = () if _has_controller(metadata) else find_misspelled_keys(annotations, metadata.labels or {}, where)
     if faults:
         raise InvalidAnnotationsError(faults)
 
 
-def _waits(lookup: ClusterLookup, namespace: str, claims: Sequence[extender_messages.PodClaim]) -> bool:
+def _may_request_muster_devices(
+    lookup: ClusterLookup, namespace: str, claims: Sequence[extender_messages.PodClaim]
+) -> bool:
     """Return whether any of the claims may request Muster's devices, so that the pod must be gated."""
-    return bool(claims) and lookup.ours(namespace, _references(claims)) is not False
+    return bool(claims) and lookup.requests_muster_devices(namespace, _claim_references(claims)) is not False
 
 
-def _gate(spec: admission_review.Spec) -> Iterator[Operation]:
+def _scheduling_gate_patch(spec: admission_review.Spec) -> Iterator[PatchOperation]:
     """Yield the JSON patch that adds Muster's scheduling gate, unless the pod has it or Muster binds the pod."""
     gates = spec.scheduling_gates or ()
     if spec.scheduler_name != names.SCHEDULER and all(gate.name != names.GATE for gate in gates):
         gate = {"name": names.GATE}
-        yield _add(("spec", "schedulingGates", "-"), gate) if gates else _add(("spec", "schedulingGates"), [gate])
+        yield (
+            _json_patch_add(("spec", "schedulingGates", "-"), gate)
+            if gates
+            else _json_patch_add(("spec", "schedulingGates"), [gate])
+        )
 
 
-def _freed(before: JsonObject, after: JsonObject) -> Iterator[Operation]:
+def _patch_removing_old_placement(before: JsonObject, after: JsonObject) -> Iterator[PatchOperation]:
     """Yield JSON patch operations that strip Muster's placement annotations and node affinity from a copy of an older pod."""
     notes = before["metadata"].get("annotations") or {}
     for key in former_places.PLANNED:
         if key in notes and key not in after["metadata"]["annotations"]:
-            yield {"op": "remove", "path": _pointer(("metadata", "annotations", key))}
+            yield {"op": "remove", "path": _json_pointer(("metadata", "annotations", key))}
     if names.PLANNED_RANK in notes and "affinity" in after["spec"]:
-        yield _add(("spec", "affinity"), after["spec"]["affinity"])
+        yield _json_patch_add(("spec", "affinity"), after["spec"]["affinity"])
 
 
-def _spreads(spec: JsonObject) -> Iterator[Operation]:
+def _topology_spread_patch(spec: JsonObject) -> Iterator[PatchOperation]:
     """Yield the JSON patch that makes spread constraints ignore the node affinity with which Muster pins the pod."""
     for index in pinned_spreads.to_ignore(spec) if spec.get("schedulerName") != names.SCHEDULER else ():
-        yield _add(("spec", "topologySpreadConstraints", str(index), "nodeAffinityPolicy"), "Ignore")
+        yield _json_patch_add(("spec", "topologySpreadConstraints", str(index), "nodeAffinityPolicy"), "Ignore")
 
 
-def _stamp(
+def _determine_gang_membership(
     lookup: ClusterLookup, where: str, metadata: admission_review.Metadata, whole: JsonObject, trace: Trace
 ) -> GangMembership:
     """Determine a pod's gang, log correlation ID and traceparent, reusing the ID and trace in its annotations."""
-    annotations, gang = metadata.annotations or {}, lookup.gang(whole)
+    annotations, gang = metadata.annotations or {}, lookup.gang_name_of_pod(whole)
     decision_id = annotations.get(names.DECISION) or lookup.decision_id(whole, gang)
     given = annotations.get(names.TRACEPARENT, "")
     return GangMembership(where, gang, decision_id, trace(decision_id, given) or given)
 
 
-def _tenant(lookup: ClusterLookup, namespace: str, metadata: admission_review.Metadata) -> str:
+def _resolve_pod_tenant(lookup: ClusterLookup, namespace: str, metadata: admission_review.Metadata) -> str:
     """Return a pod's tenant: the one that its namespace enforces, else its label, else the namespace's default."""
-    only = lookup.only_tenant(namespace)
-    return only or (metadata.labels or {}).get(names.TENANT) or lookup.tenant(namespace)
+    only = lookup.enforced_tenant_of_namespace(namespace)
+    return only or (metadata.labels or {}).get(names.TENANT) or lookup.tenant_of_namespace(namespace)
 
 
-def _stamps(
+def _gang_metadata_patch(
     tenant: str,
     metadata: admission_review.Metadata,
     stamp: GangMembership,
     group: Mapping[str, str],
-) -> Iterator[Operation]:
+) -> Iterator[PatchOperation]:
     """Yield JSON patch operations for a pod's gang and tenant labels, and its decision and trace annotations.
 
     A user-supplied gang label is overwritten or removed, so that a pod cannot join someone else's gang.
@@ -428,28 +452,30 @@ def _stamps(
     wanted = {names.GANG: stamp.gang} if stamp.gang else {}
     wanted[names.TENANT] = tenant
     if not stamp.gang and names.GANG in labels:
-        yield {"op": "remove", "path": _pointer(("metadata", "labels", names.GANG))}
-    yield from _entries("labels", metadata.labels, wanted)
+        yield {"op": "remove", "path": _json_pointer(("metadata", "labels", names.GANG))}
+    yield from _metadata_merge_patch("labels", metadata.labels, wanted)
     notes = {names.DECISION: stamp.decision_id, **group}
     if stamp.traceparent:
         notes[names.TRACEPARENT] = stamp.traceparent
-    yield from _entries("annotations", metadata.annotations, notes)
+    yield from _metadata_merge_patch("annotations", metadata.annotations, notes)
 
 
-def _entries(field: str, there: Mapping[str, str] | None, wanted: Mapping[str, str]) -> Iterator[Operation]:
+def _metadata_merge_patch(
+    field: str, there: Mapping[str, str] | None, wanted: Mapping[str, str]
+) -> Iterator[PatchOperation]:
     """Yield JSON patch operations that merge `wanted` into a metadata map, creating the map if `there` is None."""
     if there is None and wanted:
-        yield _add(("metadata", field), dict(wanted))
+        yield _json_patch_add(("metadata", field), dict(wanted))
         return
     for key, value in wanted.items():
         if there is None or there.get(key) != value:
-            yield _add(("metadata", field, key), value)
+            yield _json_patch_add(("metadata", field, key), value)
 
 
-def _add(path: Sequence[str], value: Any) -> Operation:
-    return {"op": "add", "path": _pointer(path), "value": value}
+def _json_patch_add(path: Sequence[str], value: Any) -> PatchOperation:
+    return {"op": "add", "path": _json_pointer(path), "value": value}
 
 
-def _pointer(path: Sequence[str]) -> str:
+def _json_pointer(path: Sequence[str]) -> str:
     """Return a JSON pointer (RFC 6901), in which ~ and / of a key are written ~0 and ~1."""
     return "".join("/" + part.replace("~", "~0").replace("/", "~1") for part in path)

@@ -37,7 +37,7 @@ class Webhook:
     seconds: prometheus_client.Histogram
     answers: prometheus_client.Counter
     reviews: prometheus_client.Counter
-    trace: admission.Trace = admission.untraced
+    trace: admission.Trace = admission.no_traceparent
     admitted: Admitted = lambda *_: None
     documents: Callable[[], document_review.Present | None] = lambda: None
     may_suspend: Callable[[], bool] = lambda: False
@@ -47,7 +47,7 @@ class Webhook:
         cls,
         lookup: admission.ClusterLookup,
         registry: prometheus_client.CollectorRegistry,
-        trace: admission.Trace = admission.untraced,
+        trace: admission.Trace = admission.no_traceparent,
         admitted: Admitted = lambda *_: None,
     ) -> Webhook:
         """Create a webhook and register its metrics in `registry`."""
@@ -88,7 +88,7 @@ class Webhook:
 
     async def mark_pods(self, request: Request) -> Response:
         """Opt pods of unmanaged namespaces in to the extender if they use Muster's devices."""
-        return await self._answer(request, lambda body: admission.opt_in_to_extender(self.lookup, body))
+        return await self._answer(request, lambda body: admission.review_unmanaged_pod(self.lookup, body))
 
     async def review_owners(self, request: Request) -> Response:
         """Validate the Muster annotations of Jobs and other workloads."""
@@ -118,8 +118,8 @@ class Webhook:
         self.answers.labels("200").inc()
         if verdict is not None:
             self.reviews.labels(verdict.outcome).inc()
-        if verdict is not None and verdict.stamp is not None:
-            stamp = verdict.stamp
+        if verdict is not None and verdict.membership is not None:
+            stamp = verdict.membership
             self.admitted(stamp.decision_id, stamp.traceparent, came, {"pod": stamp.where, "muster.gang": stamp.gang})
         return Response(response, media_type="application/json")
 

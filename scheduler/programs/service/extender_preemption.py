@@ -16,7 +16,7 @@ from scheduler.programs.service.loop import control_loop
 
 
 @dataclass(frozen=True, slots=True)
-class HoldersByPod(Mapping[str, answers.Holder]):
+class HoldersByPod(Mapping[str, answers.EvictionUnit]):
     """A live mapping from a preemptible pod's UID to the pods that are evicted with it and the capacity that this frees.
 
     A gang member maps to its whole gang, and is present only if the gang is preemptible and all its devices are
@@ -26,7 +26,7 @@ class HoldersByPod(Mapping[str, answers.Holder]):
 
     loop: control_loop.ControlLoop
 
-    def __getitem__(self, uid: str) -> answers.Holder:
+    def __getitem__(self, uid: str) -> answers.EvictionUnit:
         cache = self.loop.cache
         pod = cache.pod(cache.by_uid[uid])
         if pod is None:
@@ -42,7 +42,7 @@ class HoldersByPod(Mapping[str, answers.Holder]):
     def __len__(self) -> int:
         return sum(1 for _ in self)
 
-    def _gang(self, key: str) -> answers.Holder:
+    def _gang(self, key: str) -> answers.EvictionUnit:
         held = self.loop.machine.placed_gangs
         if (
             key not in held
@@ -55,9 +55,11 @@ class HoldersByPod(Mapping[str, answers.Holder]):
         if cooldowns.ends_at(workload) > time.time():
             raise KeyError(key)
         alive = [member.pod for member in workload.members if not member.pod.gone]
-        return answers.Holder(tuple(pod.uid for pod in alive), held[key].placement.grants, _spare(workload.gang, alive))
+        return answers.EvictionUnit(
+            tuple(pod.uid for pod in alive), held[key].placement.grants, _spare(workload.gang, alive)
+        )
 
-    def _recognised(self, pod: pods.Pod) -> answers.Holder:
+    def _recognised(self, pod: pods.Pod) -> answers.EvictionUnit:
         """Return, on a standby replica, the pods that are evicted with a pod and the capacity that this frees.
 
         Raise `KeyError` if the pod is protected from preemption.
@@ -76,11 +78,11 @@ class HoldersByPod(Mapping[str, answers.Holder]):
                 ):
                     raise KeyError(pod.uid)
                 grants = tuple(grant for entry in alive for grant in self._grants(entry))
-                return answers.Holder(tuple(entry.uid for entry in alive), grants, _spare(workload.gang, alive))
+                return answers.EvictionUnit(tuple(entry.uid for entry in alive), grants, _spare(workload.gang, alive))
         return self._alone(pod)
 
-    def _alone(self, pod: pods.Pod) -> answers.Holder:
-        return answers.Holder((pod.uid,), tuple(self._grants(pod)))
+    def _alone(self, pod: pods.Pod) -> answers.EvictionUnit:
+        return answers.EvictionUnit((pod.uid,), tuple(self._grants(pod)))
 
     def _grants(self, pod: pods.Pod) -> Iterator[snapshots.Grant]:
         """Yield the resources that a pod outside Muster's plans holds, itself and through claims that only it uses."""

@@ -33,7 +33,7 @@ def test_a_planned_pod_goes_to_its_node_only() -> None:
     assert decided.ranks(given.pod(1), NAMES).places.tolist() == [0, 1, 0]
     assert decided.preempt(given.pod(1), dict.fromkeys(NAMES, ("v",))) == {"n-1": ()}
     assert decided.preempt(given.pod(1), {"n-0": ("v",)}) == {}
-    short = dataclasses.replace(decided, short={"n-1"})
+    short = dataclasses.replace(decided, overcommitted_nodes={"n-1"})
     assert short.preempt(given.pod(1), dict.fromkeys(NAMES, ("v",))) == {"n-1": ("v",)}
     assert dataclasses.replace(short, plans={"u": "n-1", "v": "n-1"}).preempt(given.pod(1), {"n-1": ("v",)}) == {
         "n-1": ()
@@ -103,8 +103,8 @@ def test_victims_must_free_capacity_and_gangs_are_spared() -> None:
     grants = {f"v-{node}": snapshots.Grant(node, full, 1000) for node in range(3)}
     for grant in grants.values():
         decided.snapshot.take(grant)
-    alone = {"v-0": answers.Holder(("v-0",), (grants["v-0"],))}
-    decided = dataclasses.replace(decided, held=alone, plans={"v-2": "n-2"})
+    alone = {"v-0": answers.EvictionUnit(("v-0",), (grants["v-0"],))}
+    decided = dataclasses.replace(decided, eviction_units=alone, plans={"v-2": "n-2"})
     version = decided.snapshot.version
     candidates = {"n-0": ["v-0", "v-0"], "n-1": ["stranger"], "n-2": ["v-2"], "cpu-node": ["v-0"]}
     assert decided.preempt(given.pod(1), candidates) == {"n-0": ["v-0", "v-0"]}
@@ -116,8 +116,8 @@ def test_a_gang_is_a_victim_whole_or_not_at_all() -> None:
     both = tuple(snapshots.Grant(0, 0b11 << 2 * i, 1000) for i in range(2))
     for grant in both:
         decided.snapshot.take(grant)
-    gang = answers.Holder(("a", "b"), both)
-    decided = dataclasses.replace(decided, held={"a": gang, "b": gang}, plans={"a": "n-0", "b": "n-0"})
+    gang = answers.EvictionUnit(("a", "b"), both)
+    decided = dataclasses.replace(decided, eviction_units={"a": gang, "b": gang}, plans={"a": "n-0", "b": "n-0"})
     assert decided.preempt(given.pod(3), {"n-0": ["a"]}) == {}
     assert decided.preempt(given.pod(3), {"n-0": ["b", "a"]}) == {"n-0": ["b", "a"]}
     assert decided.preempt(given.pod(), {"n-0": ["a"]}) == {}, "neither for a pod that asks nothing of us"
@@ -128,8 +128,10 @@ def test_a_gang_is_a_victim_whole_or_not_at_all() -> None:
     [("DaemonSet", 10, True), ("Job", 2_000_000_000, True), ("Job", 1_000_000_000, False)],
 )
 def test_what_a_node_or_the_cluster_needs_may_evict_a_part_of_a_gang(owner: str, priority: int, evicts: bool) -> None:
-    gang = answers.Holder(("a", "b"), ())
-    decided = dataclasses.replace(given.decided(2), held={"a": gang, "b": gang}, plans={"a": "n-0", "b": "n-1"})
+    gang = answers.EvictionUnit(("a", "b"), ())
+    decided = dataclasses.replace(
+        given.decided(2), eviction_units={"a": gang, "b": gang}, plans={"a": "n-0", "b": "n-1"}
+    )
     pod = {"metadata": {"uid": "u", "ownerReferences": [{"kind": owner}]}, "spec": {"priority": priority}}
     asked = extender_messages.read_preemption(json.dumps({"Pod": pod}).encode())
     assert decided.preempt(asked.pod, {"n-0": ["a"]}) == ({"n-0": ["a"]} if evicts else {})
@@ -163,7 +165,7 @@ def test_prioritize_prefers_a_faster_gpu_and_else_the_rack_in_use(kinds: str, be
     built = {f"n-{i}": catalog.build_node_of_model(kinds.split()[i % 2], f"n-{i}") for i in range(4)}
     fleet = fleets.fleet({name: ("b", f"r{i % 2}") for i, name in enumerate(built)}, built)
     score = scorings.compile_scoring(policies.load("muster"), fleet)
-    decided = answers.Answers(snapshots.empty(fleet), score, {}, {}, given.wanted)
+    decided = answers.ExtenderAnswers(snapshots.empty(fleet), score, {}, {}, given.wanted)
     decided.snapshot.take(snapshots.Grant(fleet.row["n-1"], 255, 1000))
     assert f"n-{decided.ranks(given.pod(1), list(built)).places.argmax()}" == best
 
@@ -182,7 +184,7 @@ def test_no_candidate_loses_all_its_victims() -> None:
     victims = {name: extender_messages.MetaVictims([extender_messages.MetaPod("v")], 1) for name in NAMES}
     result = extenders.preempted(planned, extender_messages.ExtenderPreemptionArgs(given.pod(1), None, victims))
     assert result.node_name_to_meta_victims == {}
-    short = dataclasses.replace(planned, short={"n-1"})
+    short = dataclasses.replace(planned, overcommitted_nodes={"n-1"})
     result = extenders.preempted(short, extender_messages.ExtenderPreemptionArgs(given.pod(1), None, victims))
     assert result.node_name_to_meta_victims == {"n-1": victims["n-1"]}
 

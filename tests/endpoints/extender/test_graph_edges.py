@@ -35,7 +35,7 @@ def favourite(live, taken=0):
     free = snapshots.empty(compiled.topology)
     for node in range(len(NAMES)) if taken else ():
         free.take(snapshots.Grant(node, taken, snapshots.FULL))
-    decisions = answers.Answers(free, compiled.scoring, {}, {}, given.wanted)
+    decisions = answers.ExtenderAnswers(free, compiled.scoring, {}, {}, given.wanted)
     scores = json.loads(server.Routes(lambda: decisions).answer("prioritize", decisions, given.body(NAMES, 2)))
     return max(scores, key=lambda each: each["Score"])["Host"]
 

@@ -26,7 +26,7 @@ from tests.testbed.assumptions.world import NODES
 @dataclass(frozen=True, slots=True)
 class Live:
     world: world.World
-    decided: answers.Answers
+    decided: answers.ExtenderAnswers
     plans: dict[str, str]
 
     async def create(self, name: str, **spec: Any) -> str:
@@ -56,7 +56,7 @@ async def live(assumed: clusters.Cluster) -> AsyncIterator[Live]:
     fleet = fleets.fleet(dict.fromkeys(built, ("b", "r")), built)
     score = scorings.compile_scoring(policies.load("best-fit"), fleet)
     plans: dict[str, str] = {}
-    decided = answers.Answers(snapshots.empty(fleet), score, plans, {}, given.wanted)
+    decided = answers.ExtenderAnswers(snapshots.empty(fleet), score, plans, {}, given.wanted)
     face = server.Routes(lambda: decided)
     async with (
         await client.Client.connect(assumed.kubeconfig) as api,

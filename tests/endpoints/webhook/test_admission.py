@@ -162,7 +162,7 @@ def test_a_pod_that_kube_scheduler_places_is_marked_for_the_extender(resources: 
     obj = pod()
     if resources is not None:
         obj["spec"]["containers"][0]["resources"] = resources
-    reply = json.loads(admission.opt_in_to_extender(Cluster({"gpu": True}), body(obj))[0])["response"]
+    reply = json.loads(admission.review_unmanaged_pod(Cluster({"gpu": True}), body(obj))[0])["response"]
     made = patches.apply_operations(copy.deepcopy(obj), patch(reply))
     kept = made["spec"]["containers"][0]["resources"]
     assert {str(kept[field][names.SCORED]) for field in ("limits", "requests")} == {"0"}
@@ -172,13 +172,13 @@ def test_a_pod_that_kube_scheduler_places_is_marked_for_the_extender(resources: 
         if amounts and "cpu" in amounts
     )
     assert "schedulingGates" not in made["spec"] and made["metadata"] == obj["metadata"]
-    again = json.loads(admission.opt_in_to_extender(Cluster({"gpu": True}), body(made))[0])["response"]
+    again = json.loads(admission.review_unmanaged_pod(Cluster({"gpu": True}), body(made))[0])["response"]
     assert again["allowed"] and "patch" not in again
 
 
 @pytest.mark.parametrize("obj", [pod(""), pod("foreign")])
 def test_pods_without_our_claims_are_not_marked(obj: dict[str, Any]) -> None:
-    reply = json.loads(admission.opt_in_to_extender(Cluster({"foreign": False}), body(obj))[0])["response"]
+    reply = json.loads(admission.review_unmanaged_pod(Cluster({"foreign": False}), body(obj))[0])["response"]
     assert reply["allowed"] and "patch" not in reply
 
 
@@ -370,7 +370,7 @@ def test_warnings_are_short_and_few() -> None:
 
 
 def test_keys_are_escaped_in_pointers() -> None:
-    assert admission._pointer(("metadata", "labels", "a/b~c")) == "/metadata/labels/a~1b~0c"
+    assert admission._json_pointer(("metadata", "labels", "a/b~c")) == "/metadata/labels/a~1b~0c"
 
 
 BAD = {

@@ -73,7 +73,7 @@ def test_which_pods_are_marked(tmp_path, monkeypatch):
         await asyncio.sleep(5)
         lookup = webhook_lookup.WebhookLookup(cluster.home.scheduler.cache, {GPU: live.GPU_CLASS})
         for case, (item, *expected) in CASES.items():
-            for review, is_marked in zip((admission.review_pod, admission.opt_in_to_extender), expected, strict=True):
+            for review, is_marked in zip((admission.review_pod, admission.review_unmanaged_pod), expected, strict=True):
                 once = admitted(review, lookup, item)
                 assert (UPGRADE_MARKER in str(once)) is is_marked, (case, review.__name__)
                 assert is_found(once) or not is_marked

@@ -220,7 +220,7 @@ async def test_the_webhook_changes_only_those_pods_of_unmanaged_namespaces_that_
     request["kind"] = {"group": "", "version": "v1", "kind": "Pod"}
     review = {"apiVersion": "admission.k8s.io/v1", "kind": "AdmissionReview", "request": request}
     lookup = webhook_lookup.WebhookLookup(lambda: home.scheduler.loop.cache)
-    assert bool(admission.opt_in_to_extender(lookup, json.dumps(review).encode())[1].patch) is is_marked
+    assert bool(admission.review_unmanaged_pod(lookup, json.dumps(review).encode())[1].patch) is is_marked
 
 
 @pytest.mark.parametrize(

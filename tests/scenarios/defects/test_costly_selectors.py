@@ -113,7 +113,7 @@ def test_a_pod_has_one_budget_from_its_admission_on(tmp_path, monkeypatch, steps
         pod["metadata"]["labels"] = {"gang": "picky"}
         pod["metadata"]["namespace"] = namespace = "default" if is_managed else "other"
         pod["spec"]["resourceClaims"] = [{"name": f"c{n}", "resourceClaimTemplateName": f"t{n}"} for n in range(claims)]
-        review = admission.review_pod if is_managed else admission.opt_in_to_extender
+        review = admission.review_pod if is_managed else admission.review_unmanaged_pod
         review(webhook_lookup.WebhookLookup(cluster.home.scheduler.cache), reviews.body(pod, namespace=namespace))
         assert steps[0] < 2 * SMALL
         space.create("pods", pod)

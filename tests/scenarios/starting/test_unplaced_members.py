@@ -348,6 +348,6 @@ def test_the_webhook_gates_members_without_devices(pod, owner, waits) -> None:
         live=SimpleNamespace(catalog=lambda: None),
     )
     lookup = webhook_lookup.WebhookLookup(lambda: cache, {"nvidia.com/gpu": "gpu.muster.dev"})
-    verdict = admission.verdict_for(lookup, "default", admission_review.from_whole(pod), lambda: pod)
+    verdict = admission.decide_pod_admission(lookup, "default", admission_review.from_whole(pod), lambda: pod)
     gate = {"op": "add", "path": "/spec/schedulingGates", "value": [{"name": names.GATE}]}
     assert verdict.patch == ((gate,) if waits else ())

@@ -192,13 +192,15 @@ class Listing:
         row = msgspec.structs.replace(
             first.row(), count=len(group), position=first.position, last_position=last.position
         )
-        held = self.explainer.loop.machine.placed_gangs
-        holdings = [held[each.order[1]] for each in group if row.state in STARTED and each.order[1] in held]
+        all_placed = self.explainer.loop.machine.placed_gangs
+        placed_gangs = [
+            all_placed[each.order[1]] for each in group if row.state in STARTED and each.order[1] in all_placed
+        ]
         return msgspec.structs.replace(
             row,
-            total_gpus=sum(quotas.requested_gpu_milli(each.gang_with_allocated_pods_only()) for each in holdings)
+            total_gpus=sum(quotas.requested_gpu_milli(each.gang_with_allocated_pods_only()) for each in placed_gangs)
             / quotas.WHOLE,
-            total_nodes=len({node for each in holdings for node in each.placement.nodes}),
+            total_nodes=len({node for each in placed_gangs for node in each.placement.nodes}),
         )
 
     def _basic_row(self, workload: observed_gangs.ObservedGang, state: str, why: str, since: str) -> Row:
@@ -219,7 +221,7 @@ class Listing:
         )
 
     def _tracked_row(self, gang: TrackedGang, state: str) -> Row:
-        loop, line = self.explainer.loop, self.explainer.line(gang)
+        loop, line = self.explainer.loop, self.explainer.summarize_gang(gang)
         since = line.since or min((pod.created for pod in gang.pods), default="")
         row = msgspec.structs.replace(
             self._basic_row(gang.workload, state, line.why, since),
@@ -230,13 +232,13 @@ class Listing:
         )
         if state not in STARTED or gang.key not in loop.machine.placed_gangs:
             return row
-        holding, ends = loop.machine.placed_gangs[gang.key], ""
+        placed, ends = loop.machine.placed_gangs[gang.key], ""
         if row.run_time and row.run_time.seconds is not None:
             ends = timestamp(
-                self.explainer.clock().timestamp() + row.run_time.seconds - holding.elapsed_run_time_s(loop.clock())
+                self.explainer.clock().timestamp() + row.run_time.seconds - placed.elapsed_run_time_s(loop.clock())
             )
         return msgspec.structs.replace(
-            row, ends=ends, gpus=quotas.requested_gpu_milli(holding.gang_with_allocated_pods_only()) / quotas.WHOLE
+            row, ends=ends, gpus=quotas.requested_gpu_milli(placed.gang_with_allocated_pods_only()) / quotas.WHOLE
         )
 
     def _podless_row(self, podless: podless_gangs.Podless) -> Row:

@@ -31,10 +31,10 @@ class ExtenderAnswers:
     """
 
     loop: Callable[[], control_loop.ControlLoop | None]
-    _answers: answers.Answers | None = None
+    _answers: answers.ExtenderAnswers | None = None
     _requests: dict[str, requests.PodRequest | None] = field(default_factory=dict)
 
-    def current(self) -> answers.Answers | None:
+    def current(self) -> answers.ExtenderAnswers | None:
         """Return the object that answers kube-scheduler's extender calls from current state, or None before the first sync."""
         loop = self.loop()
         if loop is None:
@@ -43,7 +43,7 @@ class ExtenderAnswers:
         answering = self._answers
         if answering is None or answering.snapshot is not core.snapshot or answering.score is not core.scoring:
             self._requests.clear()
-            self._answers = answers.Answers(
+            self._answers = answers.ExtenderAnswers(
                 core.snapshot,
                 core.scoring,
                 PlannedNodes(loop),
