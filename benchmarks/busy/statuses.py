@@ -117,7 +117,7 @@ def message(machine: decision_machine.Machine, cache: caches.ClusterCache, name:
         cache=cache,
         machine=machine,
         compiled=fleet.Compiled(machine.scoring, {}, {}, (), (), {}),
-        objects=mirrored_objects.MirroredObjects(cache),
+        objects=mirrored_objects.CachedObjects(cache),
         workload=observed_gangs.ObservedGang(identity, owner, machine.queue.waiting[name].gang),
         refusal=refusal,
         planned=False,

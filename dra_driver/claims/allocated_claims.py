@@ -112,7 +112,7 @@ class Opaque:
 
     def names(self, result: Result) -> bool:
         """Return whether it names the request of a result, or the request above its subrequest."""
-        return sharing_configs.names(self.requests, result.request)
+        return sharing_configs.includes_request(self.requests, result.request)
 
 
 @dataclass(frozen=True, slots=True)
@@ -241,7 +241,7 @@ def _configs(rows: Any, reference: Reference, driver: str, requests: list[str]) 
         opaque = row.get("opaque")
         if opaque is None:
             raise ClaimError(f"{reference}: {place}.opaque is missing; no other kind of configuration is known")
-        if not sharing_configs.is_for(row, driver, requests):
+        if not sharing_configs.is_config_for_driver(row, driver, requests):
             continue
         source = row.get("source", FROM_CLAIM)
         if source not in (FROM_CLASS, FROM_CLAIM):
@@ -250,4 +250,6 @@ def _configs(rows: Any, reference: Reference, driver: str, requests: list[str]) 
         if not isinstance(parameters, Mapping):
             raise ClaimError(f"{reference}: {place}.opaque.parameters must be an object with apiVersion and kind")
         configs.append(Opaque(place, source, tuple(row.get("requests") or ()), parameters))
-    return tuple(sorted(configs, key=lambda opaque: sharing_configs.precedence(opaque.source, opaque.parameters)))
+    return tuple(
+        sorted(configs, key=lambda opaque: sharing_configs.precedence_sort_key(opaque.source, opaque.parameters))
+    )

@@ -25,7 +25,7 @@ def checked() -> Iterator[None]:
 def decode(opaque: allocated_claims.Opaque) -> sharing_configs.Config:
     """Decode one configuration; raises `OpaqueError`."""
     with checked():
-        return sharing_configs.decode(opaque.parameters, opaque.place)
+        return sharing_configs.decode_config(opaque.parameters, opaque.place)
 
 
 def effective(
@@ -34,8 +34,8 @@ def effective(
     kind: sharing_configs.Kind | tuple[sharing_configs.Kind, ...],
 ) -> sharing_configs.Config | None:
     """Return the configuration that holds for a device which takes one kind or several; raises `OpaqueError`."""
-    given = [sharing_configs.Entry(opaque.place, opaque.requests, config) for opaque, config in decoded]
+    given = [sharing_configs.ConfigEntry(opaque.place, opaque.requests, config) for opaque, config in decoded]
     with checked():
-        return sharing_configs.effective(
+        return sharing_configs.find_effective_config(
             result.request, result.device, given, kind if isinstance(kind, tuple) else (kind,)
         )

@@ -91,7 +91,9 @@ def build_claim_record(
     devices, settings = [], []
     for result in wanted.results:
         made = _build_device_record(result, machine, known)
-        config = device_configs.effective(result, decoded, sharing_configs.kinds_of(known[result.device]))
+        config = device_configs.effective(
+            result, decoded, sharing_configs.config_kinds_for_device(known[result.device])
+        )
         devices.append(_with_sharing_config(made, config))
         settings.append(config)
     entry = prepared_claims.Claim(
@@ -290,9 +292,9 @@ def _with_sharing_config(made: prepared_claims.Device, config: sharing_configs.C
     """Return a device's record with MPS or time slicing set as configured. Admin access changes no settings."""
     if made.admin_access:
         return made
-    if sharing_configs.mps_of(config) is not None:
+    if sharing_configs.mps_settings_of(config) is not None:
         return replace(made, mps=True)
-    interval = sharing_configs.interval_of(config)
+    interval = sharing_configs.time_slice_interval_of(config)
     if interval and made.kind is prepared_claims.Kind.MIG:
         raise DeviceError(f"device {made.pool}/{made.name} is in MIG mode, which has no time slices; {MIG_MODE_REMEDY}")
     return replace(made, time_slices=prepared_claims.TimeSlices(interval)) if interval else made
@@ -310,7 +312,7 @@ def _build_mps_settings(
     pairs = zip(devices, settings, strict=True)
     uses = [(config, device.gpu_uuid if device.is_share else "") for device, config in pairs if device.mps]
     with device_configs.checked():
-        mps = sharing_configs.one_daemon(uses)
+        mps = sharing_configs.common_mps_settings(uses)
     if mps is None:
         return None
     _, shared_gpu = uses[0]

@@ -118,7 +118,7 @@ class Device:
     @property
     def sharing_mode(self) -> str:
         """What all shares of its GPU must agree in."""
-        return sharing_configs.mode(self.time_slices.interval if self.time_slices else 0, mps=self.mps)
+        return sharing_configs.sharing_mode_name(self.time_slices.interval if self.time_slices else 0, mps=self.mps)
 
     @property
     def base_request(self) -> str:

@@ -44,7 +44,7 @@ class Object(NamedTuple):
         """Whether the scheduler watches objects of this kind."""
         own = self.api_version.rpartition("/")[0], self.plural
         known = ((each.group, each.plural) for each in operators.registry().kinds.values())
-        return self.plural in ("pods", *services.STORES) or own in known
+        return self.plural in ("pods", *services.SERVICE_KINDS_BY_STORE) or own in known
 
     def __str__(self) -> str:
         return f"{self.kind} {self.target.namespace}/{self.target.name}"

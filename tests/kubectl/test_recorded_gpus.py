@@ -8,7 +8,7 @@ from scheduler.kubectl import records
 
 
 def test_gpus_are_counted_with_and_without_claims_and_nics_are_not() -> None:
-    identity = operators.registry().gangs["Job"].identity("ml", "train")
+    identity = operators.registry().gangs["Job"].gang_identity_of_owner("ml", "train")
     gang = gangs.Gang(identity.key, (gangs.Role("main", 3, requests.PodRequest(gpus=2)),))
     item = gang_placement.body(observed_gangs.ObservedGang(identity, pods.Owner(), gang), None, 1)
     assert records.line(item)["gpus"] == 6

@@ -22,7 +22,9 @@ async def collect(api: fenced_client.FencedClient, cache: caches.ClusterCache, d
     while True:
         await asyncio.sleep(EVERY_S)
         before, accepted = orphans, documents.resources[KIND].accepted.items()
-        orphans = {(name, each.uid) for name, each in accepted if control_targets.is_gone(cache, each.value.workload)}
+        orphans = {
+            (name, each.uid) for name, each in accepted if control_targets.is_deleted(cache, each.value.workload)
+        }
         for name, uid in sorted(orphans & before):
             try:
                 await errors.ignore_not_found(api.delete(RESOURCE.path(name), uid))

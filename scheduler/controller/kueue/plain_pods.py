@@ -20,7 +20,7 @@ def coming(
 
     Return [] unless every pod set has a pod, all pods have Kueue's admission gate, and no pod shares its devices.
     """
-    members = [pod for pod in cache.gangs.members(identity.key) if not (pod.gone or pod.deleting)]
+    members = [pod for pod in cache.gangs.members(identity.key) if not (pod.is_finished_or_abandoned or pod.deleting)]
     if any(well_known.KUEUE_ADMISSION_GATE not in pod.gates or roles.shares_devices(pod) for pod in members):
         return []
     started: list[tuple[kueue.PodSet, pods.Pod]] = []

@@ -140,7 +140,9 @@ class Requeues:
             return False
         leaving = {pod.uid for pod in victims}
         staying = (
-            pod for pod in self._pods_of_workload(workload) if not (pod.gone or pod.deleting or pod.uid in leaving)
+            pod
+            for pod in self._pods_of_workload(workload)
+            if not (pod.is_finished_or_abandoned or pod.deleting or pod.uid in leaving)
         )
         return not any(pod.node or (pod.has_devices and names.GATE not in pod.gates) for pod in staying)
 

@@ -198,7 +198,7 @@ class Reservations:
             )
             return
         try:
-            if cause := gaps.of_check(self.cache.store, workload):
+            if cause := gaps.find_gap_blocking_admission_check(self.cache.store, workload):
                 raise gang_specs.NotYet(step_messages.text(cause))
             gang = workload_gang.of(workload, self.loop.view, self.loop.compiled)
             if cause := self.loop.view.suspension(gang.identity):
@@ -256,7 +256,10 @@ class Reservations:
         """Cancel a reservation that was made for a prebuilt Workload before it had a job, because no pod would use it."""
         assert self.loop is not None
         if (
-            operators.registry().gangs[identities.PREBUILT].identity(workload.namespace, workload.name).key
+            operators.registry()
+            .gangs[identities.PREBUILT]
+            .gang_identity_of_owner(workload.namespace, workload.name)
+            .key
             in self.loop.tracked
         ):
             self.loop.cancel(workload.uid)

@@ -17,10 +17,13 @@ def text(cache: caches.ClusterCache, identity: observed_gangs.Identity, workload
     """
     if identity.kind != identities.ANNOTATED or workload.owner.kind not in operators.registry().unwatched_jobs:
         return ""
-    if any(pod.has_devices and not (pod.gone or pod.deleting) for pod in cache.gangs.members(identity.key)):
+    if any(
+        pod.has_devices and not (pod.is_finished_or_abandoned or pod.deleting)
+        for pod in cache.gangs.members(identity.key)
+    ):
         return ""
     own = (pod for pod in cache.indexed.in_namespace(workload.namespace) if pod.owner.uid == workload.owner.uid)
-    living = (pod for pod in own if pod.has_devices and not (pod.gone or pod.deleting))
+    living = (pod for pod in own if pod.has_devices and not (pod.is_finished_or_abandoned or pod.deleting))
     names = sorted(pod.name for pod in living if not identities.written_name(pod))
     tolerated = 1 if identities.late_pod_set(workload.owner.kind) else 0
     if len(names) <= tolerated:

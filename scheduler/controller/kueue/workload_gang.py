@@ -88,7 +88,10 @@ def runs(asked: kueue.Workload, view: gang_views.GangView) -> bool:
     """Return whether a Workload's job has a bound, Muster-planned pod that is neither finished nor terminating."""
     name = key(asked, view)
     members = view.cache.gangs.members(name) if name else ()
-    return any(pod.node and names.PLANNED_RANK in pod.annotations and not (pod.gone or pod.deleting) for pod in members)
+    return any(
+        pod.node and names.PLANNED_RANK in pod.annotations and not (pod.is_finished_or_abandoned or pod.deleting)
+        for pod in members
+    )
 
 
 def annotated(asked: kueue.Workload, view: gang_views.GangView) -> tuple[str, frozenset[str]]:
@@ -157,7 +160,7 @@ def _gang(
     # A MultiKueue copy has no owner UID: its job is created only in the cluster that admits it.
     first, operator = None, operators.registry().workloads.get(identity.kind)
     if operator and asked.owner.uid:
-        unfinished = operator.pod_sets(identity, asked.podsets, view.objects)
+        unfinished = operator.remaining_pod_sets(identity, asked.podsets, view.objects)
         asked = replace(asked, podsets=tuple(podset for podset in unfinished if podset.count) or asked.podsets)
         first = _of_owner(identity, asked, view, compiled)
     _check_shared_claims(identity, asked, view)
@@ -222,9 +225,9 @@ def _of_pod_sets(
     )
     sets = {podset.name: podset for podset in asked.podsets}
     operator = operators.registry().workloads.get(identity.kind)
-    item = operator.owner(identity, view.objects) if operator else None
+    item = operator.find_owner_object(identity, view.objects) if operator else None
     if identity.kind == identities.ANNOTATED:
-        item = operators.of(identity).described(identity, view.objects)
+        item = operators.of(identity).object_with_gang_settings(identity, view.objects)
         above = annotations.parse_and_validate(
             gang_specs.annotations(item), f"{asked.owner.kind} {asked.owner.name}", includes_owner=False
         )
@@ -235,7 +238,7 @@ def _of_pod_sets(
     gang_spec = gang_specs.GangSpec(identity, owner, f"Workload {asked.key}", (), item or {})
     # Kueue copies only the specs of plain pods.
     plain = view.cache.gangs.members(identity.key) if identity.kind in PLAIN else ()
-    coming = [pod for pod in plain if pod.has_devices and not (pod.gone or pod.deleting)]
+    coming = [pod for pod in plain if pod.has_devices and not (pod.is_finished_or_abandoned or pod.deleting)]
     gang = gang_builder.as_foreseen(gang, gang_spec, coming or [each.template for each in asked.podsets], view.objects)
     templates = {role.name: (sets.get(role.name) or sets[roles.origin(role.name)]).template for role in gang.roles}
     return _bound(observed_gangs.ObservedGang(identity, owner, gang), templates, asked, view, compiled)
@@ -265,7 +268,7 @@ def _of_pods(
     gang = workload_priorities.given(seen.gang, asked, view.cache.queued_workloads.admission(asked))
     gang = gang_views.spelled(gang, compiled.spellings)
     owner = asked.owner if asked.owner.uid else pods.Owner()
-    ruled = registry.constrain(
+    ruled = registry.with_inter_pod_constraints(
         observed_gangs.ObservedGang(identity, owner, gang, seen.members, within=within), view.context(compiled)
     )
     if ruled.problem:
@@ -286,7 +289,7 @@ def has_started(asked: kueue.Workload, view: gang_views.GangView) -> bool:
     if not asked.admitted:
         return False
     members = view.cache.gangs.members(key(asked, view))
-    if living := [pod for pod in members if pod.has_devices and not (pod.gone or pod.deleting)]:
+    if living := [pod for pod in members if pod.has_devices and not (pod.is_finished_or_abandoned or pod.deleting)]:
         return all(pod.node for pod in living)
     return not is_promised(asked, view.cache)
 
@@ -303,7 +306,9 @@ def _check_queue(asked: kueue.Workload, view: gang_views.GangView) -> None:
     if asked.admitted or runs(asked, view):
         return
     coming = [replace(podset.template, namespace=asked.namespace) for podset in asked.podsets]
-    coming += (pod for pod in view.cache.gangs.members(key(asked, view)) if not (pod.gone or pod.deleting))
+    coming += (
+        pod for pod in view.cache.gangs.members(key(asked, view)) if not (pod.is_finished_or_abandoned or pod.deleting)
+    )
     if queue := batch_pod_groups.closed_queue(coming, view.objects):
         raise Outdated(f"waiting for {queue}")
 
@@ -348,10 +353,14 @@ def _of_other_gangs(
 
     Kueue does not copy the labels, annotations or owners of plain pods into their Workload.
     """
-    if (operator := operators.of(identity)).uniform:
+    if (operator := operators.of(identity)).has_uniform_pods:
         pod = replace(asked.podsets[0].template, namespace=asked.namespace, owner=asked.owner)
         nested = any(each is not operator for each in operators.owning(pod))
-        return nested or operator.is_part(pod, view.objects) or operator.is_independent(pod, view.objects)
+        return (
+            nested
+            or operator.is_owner_part_of_larger_gang(pod, view.objects)
+            or operator.is_pod_independent_of_siblings(pod, view.objects)
+        )
     if identity.kind not in PLAIN:
         return False
     owners = (owner["name"] for owner in raw["metadata"].get("ownerReferences") or () if owner.get("kind") == "Pod")
@@ -376,7 +385,7 @@ def _has_devices(
 ) -> bool:
     """Return whether a pod set is non-empty and requests devices that Muster places. kube-scheduler places other pods."""
     pod = replace(podset.template, namespace=asked.namespace)
-    ungated = not ownership.is_given(pod, view.cache) or pod.scheduler in ownership.OTHER_SCHEDULERS
+    ungated = not ownership.has_opted_in_to_muster(pod, view.cache) or pod.scheduler in ownership.OTHER_SCHEDULERS
     if ungated and pod.plugin_devices and not pod.claims:
         return False  # without the gate, the pod could not be pinned to the reserved nodes
     return bool(podset.count) and roles.has_devices(view.wanted(pod, compiled))
@@ -407,7 +416,7 @@ def _without_old_pins(asked: kueue.Workload, members: Iterable[pods.Pod]) -> kue
 
 def _with_preferences(asked: kueue.Workload, members: Iterable[pods.Pod]) -> kueue.Workload:
     """Copy the pods' topology and minimum annotations into a pod group's Workload templates. Kueue copies only pod specs."""
-    living_last = sorted(members, key=lambda pod: not (pod.gone or pod.deleting))
+    living_last = sorted(members, key=lambda pod: not (pod.is_finished_or_abandoned or pod.deleting))
     notes = {pod.annotations.get(POD_SET): pod.annotations for pod in living_last}
 
     def wishing(podset: kueue.PodSet) -> kueue.PodSet:
@@ -425,7 +434,9 @@ def _with_common_volumes(
     """Remove per-pod volumes from a pod group's Workload templates. Kueue uses one pod's spec for the whole pod set."""
 
     def common(podset: kueue.PodSet) -> kueue.PodSet:
-        own = [pod for pod in members if pod.annotations.get(POD_SET) == podset.name and not pod.gone]
+        own = [
+            pod for pod in members if pod.annotations.get(POD_SET) == podset.name and not pod.is_finished_or_abandoned
+        ]
         template = plain_pods.with_common_volumes(podset.template, own, view.cache)
         return replace(podset, template=template) if podset.count > 1 else podset
 
@@ -464,7 +475,9 @@ def _bound(
     gang = workload_priorities.given(gang, asked, view.cache.queued_workloads.admission(asked))
     gang = gang_views.spelled(gangs.with_later_stage_roles(gang, later), compiled.spellings)
     within = (*workload.within, *_assigned(gang, named, asked))
-    kept = registry.constrain_templates(replace(workload, gang=gang, within=within), by_role, view.context(compiled))
+    kept = registry.with_constraints_from_templates(
+        replace(workload, gang=gang, within=within), by_role, view.context(compiled)
+    )
     if kept.problem:
         raise Outdated(kept.problem)
     return kept
@@ -560,10 +573,10 @@ def _of_owner(
 
     def complete(kind: str, namespace: str, name: str, stored: JsonObject | None) -> JsonObject | None:
         item: JsonObject | None = pod_defaults.applied(stored, defaults)
-        return operator.as_admitted(item, asked) if item is not None and kind == identity.kind else item
+        return operator.owner_after_kueue_admission(item, asked) if item is not None and kind == identity.kind else item
 
     completed, operator = (
-        mirrored_objects.MirroredObjects(view.cache, complete),
+        mirrored_objects.CachedObjects(view.cache, complete),
         operators.registry().workloads[identity.kind],
     )
 

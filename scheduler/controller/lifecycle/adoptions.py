@@ -161,7 +161,11 @@ def _strayed(gang: TrackedGang) -> set[str]:
 
     Such a pod has no claim that ties it to a node, so without a node pin kube-scheduler may bind it anywhere.
     """
-    bound = [pod for pod in gang.pods if pod.node and pod.plugin_devices and not (pod.gone or pod.deleting)]
+    bound = [
+        pod
+        for pod in gang.pods
+        if pod.node and pod.plugin_devices and not (pod.is_finished_or_abandoned or pod.deleting)
+    ]
     planned = {pod.uid: pod.node for pod in gang.planned_pods} if bound else {}
     return {pod.uid for pod in bound if planned.get(pod.uid) != pod.node and not pod.disrupted}
 
@@ -175,7 +179,7 @@ def withdraw_if_bound(ctx: Context, gang: TrackedGang, now: float) -> Step[None]
     workload, bound = gang.workload, (member.pod for member in gang.workload.members if member.pod.node)
     if gang.plan is not None or gang.reserver or gang.has_old_pods or workload.evicted:
         return
-    staying = {pod.uid for pod in bound if not (pod.gone or pod.deleting)}
+    staying = {pod.uid for pod in bound if not (pod.is_finished_or_abandoned or pod.deleting)}
     if not (staying and gang.settled and ctx.machine.is_tracking_gang(gang.key)):
         return
     running = running_parts.remaining(ctx.view, workload, ctx.compiled)
@@ -188,7 +192,7 @@ def _note_nodeless(ctx: Context, gang: TrackedGang) -> None:
 
     Other pods outside the plan may have devices too, but those devices may already be assigned to another gang.
     """
-    bound = [pod for pod in gang.pods if pod.node and not (pod.gone or pod.deleting)]
+    bound = [pod for pod in gang.pods if pod.node and not (pod.is_finished_or_abandoned or pod.deleting)]
     lost = {pod.uid for pod in bound if held_devices.unplugged(ctx.cache, pod, ctx.compiled)}
     if lost or gang.nodeless:
         gang.nodeless = frozenset(lost | (gang.nodeless - gang.planned) & {pod.uid for pod in bound})
@@ -243,7 +247,7 @@ def _has_left(ctx: Context, running: ObservedGang) -> bool:
     """Return whether all pods are already accounted as terminating, so that their devices may have been reassigned."""
     if not all(member.pod.deleting for member in running.members):
         return False
-    terminating = {uid for holder in ctx.foreign.ending for uid in ctx.foreign.users_of(holder)}
+    terminating = {uid for holder in ctx.foreign.terminating for uid in ctx.foreign.users_of(holder)}
     return all(member.pod.uid in terminating for member in running.members)
 
 

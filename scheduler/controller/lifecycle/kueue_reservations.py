@@ -97,7 +97,7 @@ def release(ctx: Context, gang: TrackedGang, now: float, keep_record: bool = Fal
     With `keep_record`, the GangPlacement stays, so that users can read why the gang did not fit.
     """
     gang.end_reservation()
-    if gang.plan is None and all(member.pod.gone for member in gang.workload.members):
+    if gang.plan is None and all(member.pod.is_finished_or_abandoned for member in gang.workload.members):
         yield from gang_ends.end(ctx, gang, now, keep_record)
         return
     if gang.plan is None and not gang.workload.complete and ctx.machine.is_tracking_gang(gang.key):

@@ -103,7 +103,7 @@ class LostPods:
 
     def __post_init__(self) -> None:
         store = self.cache.store
-        self.silent = {node.name for node in store["nodes"].values() if node.silent or node.absent}
+        self.silent = {node.name for node in store["nodes"].values() if node.silent or node.is_deleted}
         self._unreachable = {node.name for node in store["nodes"].values() if _is_unreachable_or_off(node)}
         self._interrupted = [pod.uid for pod in store["pods"].values() if pod.disrupted == REASON.value]
         self.cache.listen(self.handle_watch_event)
@@ -118,7 +118,7 @@ class LostPods:
                 self.next_due = -math.inf
             elif node is not None:
                 self._deleted.discard(name)
-            (self.silent.add if node is not None and (node.silent or node.absent) else self.silent.discard)(name)
+            (self.silent.add if node is not None and (node.silent or node.is_deleted) else self.silent.discard)(name)
             if change.after is not None and _is_unreachable_or_off(change.after):
                 self._unreachable.add(name)
                 self.next_due = -math.inf

@@ -70,7 +70,9 @@ class NodeLimits:
         self._compiled, self._looked_at, self._supply = ctx.compiled, now, None
         self._starting = starting_nodes.rows(ctx.cache.live, ctx.compiled, ctx.epoch_s + now - timeout_s)
         every = (ctx.cache.live.node(each.name) for each in ctx.compiled.topology.nodes)
-        self._counted = np.array([bool(node and not (node.deleting or node.absent)) for node in every], dtype=np.bool_)
+        self._counted = np.array(
+            [bool(node and not (node.deleting or node.is_deleted)) for node in every], dtype=np.bool_
+        )
         self._counted[self._starting] = False
         self._note_added(were_requested)
         self._sizes = {}

@@ -259,7 +259,9 @@ def _evict(ctx: Context, gang: TrackedGang, effect: effects.Evict, now: float) -
     """Take the devices from a gang, and delete its pods unless that would free nothing."""
     if effect.requested:
         stopped_jobs.note(ctx, gang, effect)
-        ctx.note_evicted(retry_limits.deleted(gang, effect.reason, (pod for pod in gang.pods if not pod.gone)))
+        ctx.note_evicted(
+            retry_limits.deleted(gang, effect.reason, (pod for pod in gang.pods if not pod.is_finished_or_abandoned))
+        )
         yield from _mark_evicted(ctx, gang, now)
         yield EvictGang(gang, effect)
         return
@@ -296,7 +298,7 @@ def _evict_nodeless_pods(ctx: Context, gang: TrackedGang) -> Step[None]:
     if gang.has_old_pods:
         return  # they are evicted with their whole gang
     lost = {pod.uid for pod in gang.planned_pods if pod.node not in ctx.compiled.topology.row}
-    alive = (pod for pod in gang.pods if not (pod.gone or pod.deleting))
+    alive = (pod for pod in gang.pods if not (pod.is_finished_or_abandoned or pod.deleting))
     nodeless = [pod for pod in alive if pod.uid in lost or held_devices.unplugged(ctx.cache, pod, ctx.compiled)]
     if nodeless and retry_limits.against_replacement(ctx, nodeless):
         nodeless = [pod for pod in nodeless if ctx.cache.live.node(pod.place) is None]  # the others' nodes may recover
@@ -317,4 +319,4 @@ def _note_preemptor(ctx: Context, gang: TrackedGang, later: Sequence[effects.Eff
 
 def _count_asking(ctx: Context, gang: TrackedGang) -> int:
     """Count the gang's live pods that request devices, including those omitted from the workload during partial growth."""
-    return sum(pod.has_devices and not (pod.gone or pod.deleting) for pod in ctx.members(gang.key))
+    return sum(pod.has_devices and not (pod.is_finished_or_abandoned or pod.deleting) for pod in ctx.members(gang.key))

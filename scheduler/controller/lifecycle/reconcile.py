@@ -260,7 +260,7 @@ def _split_pods_by_stage(ctx: Context, workload: ObservedGang) -> list[ObservedG
 
 
 def _has_live_pods(workload: ObservedGang) -> bool:
-    return any(not member.pod.gone for member in workload.members)
+    return any(not member.pod.is_finished_or_abandoned for member in workload.members)
 
 
 def _has_run_and_can_be_ended(gang: TrackedGang) -> bool:

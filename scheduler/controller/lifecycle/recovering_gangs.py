@@ -88,7 +88,9 @@ def works(ctx: Context, gang: TrackedGang) -> bool:
     placed = ctx.placed_gang(gang)
     if placed is None or gang.plan is None:
         return False
-    alive = (pod for pod in map(ctx.cache.pod_of, gang.ranked) if pod and not (pod.gone or pod.deleting))
+    alive = (
+        pod for pod in map(ctx.cache.pod_of, gang.ranked) if pod and not (pod.is_finished_or_abandoned or pod.deleting)
+    )
     count = sum(pod.node not in ctx.lost.silent and ctx.cache.live.node(pod.node) is not None for pod in alive)
     if asked := gang.workload.gang:
         return count >= asked.min_pods_to_keep_running
@@ -114,7 +116,7 @@ def _is_over(ctx: Context, key: str, now: float) -> bool:
 
 def _has_ended(ctx: Context, identity: Identity) -> bool:
     """A suspended job has not ended: that is how Kueue evicts it."""
-    is_suspended = operators.of(identity).is_suspended(identity, ctx.objects)
+    is_suspended = operators.of(identity).is_owner_suspended(identity, ctx.objects)
     return replacements.is_unwanted(identity, ctx.objects) and not is_suspended
 
 

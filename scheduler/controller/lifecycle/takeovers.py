@@ -41,7 +41,7 @@ def of_workloads(ctx: Context, recorded: Iterable[gang_histories.Recorded], now:
         identity, had_plan = each.identity, bool(each.nodes)
         if identity.kind not in operators.registry().workloads or identity != identities.base(identity):
             continue
-        alive = [pod for pod in ctx.members(identity.key) if not pod.gone]
+        alive = [pod for pod in ctx.members(identity.key) if not pod.is_finished_or_abandoned]
         if ctx.machine.is_tracking_gang(identity.key) or any(pod.place or not had_plan for pod in alive):
             continue
         if replacements.is_wanted(identity, ctx.objects) and (workload := expected_gangs.of_owner(ctx, identity)):
@@ -53,13 +53,17 @@ def of_workloads(ctx: Context, recorded: Iterable[gang_histories.Recorded], now:
 def of_service(ctx: Context, service: services.Service, now: float) -> Iterable[GangAwaitingPods]:
     """Yield a gang for each replica that a service lacks, unless a terminating or queued pod already stands for it."""
     planned, spec = ctx.cache.plans.planned, service.spec
-    if spec is None or not (lacking := service.lacking(planned)) or any(replica_positions.queued(service, planned)):
+    if (
+        spec is None
+        or not (lacking := service.count_replicas_needing_devices(planned))
+        or any(replica_positions.queued(service, planned))
+    ):
         return
-    created = pods.newest_created(each.members[0] for each in service.waiting(planned))
+    created = pods.newest_created(each.members[0] for each in service.waiting_replicas(planned))
     if created and timestamps.seconds(created) < spec.created + patience.BEHIND_S:
         return  # These are its first pods.
     if spec.in_order:
-        lacking = int(all(each.ready for each in service.placed(planned)))
+        lacking = int(all(each.is_ready for each in service.placed_replicas(planned)))
     keys = (identity.key for identity in map(ctx.gang_of, service.terminating) if identity)
     old = next(filter(None, (vacant_devices.find_gang_by_name(ctx.machine, key) for key in keys)), None)
     for number in range(len(service.terminating), MOST_REPLICAS):
@@ -80,7 +84,7 @@ def of_service(ctx: Context, service: services.Service, now: float) -> Iterable[
 
 def of_evicted(ctx: Context, workload: ObservedGang) -> Iterable[GangAwaitingPods]:
     """Yield a gang whose eviction has been carried out, and whose old pods are still terminating."""
-    old = [member.pod for member in workload.members if member.pod.node and not member.pod.gone]
+    old = [member.pod for member in workload.members if member.pod.node and not member.pod.is_finished_or_abandoned]
     is_stopped = ctx.stopped.get(workload.identity.key, workload.owner.uid)
     if workload.gang and workload.gang.movable and old and all(pod.deleting for pod in old) and not is_stopped:
         yield GangAwaitingPods(workload, False)
@@ -90,7 +94,14 @@ def only_waits(ctx: Context, identity: Identity) -> bool:
     """Return whether a gang was queued under the previous leader, and its pods show that there is nothing to adopt."""
 
     def is_unplanned(pod: pods.Pod) -> bool:
-        if pod.gates != (names.GATE,) or pod.place or pod.gone or pod.deleting or pod.evicted or pod.group:
+        if (
+            pod.gates != (names.GATE,)
+            or pod.place
+            or pod.is_finished_or_abandoned
+            or pod.deleting
+            or pod.evicted
+            or pod.group
+        ):
             return False
         claims = (ctx.cache.claim(pod.namespace, ref.claim) if ref.template else None for ref in pod.claims)
         return all(claim is not None and claim.rows is None for claim in claims)

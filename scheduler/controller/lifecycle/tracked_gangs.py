@@ -423,7 +423,11 @@ class TrackedGang:
 
     def runs_in(self, workload: observed_gangs.ObservedGang) -> bool:
         """Return whether `workload` contains a live, non-terminating pod that holds devices of this gang."""
-        staying = {member.pod.uid for member in workload.members if not (member.pod.gone or member.pod.deleting)}
+        staying = {
+            member.pod.uid
+            for member in workload.members
+            if not (member.pod.is_finished_or_abandoned or member.pod.deleting)
+        }
         return not staying.isdisjoint(self.ranked)
 
     @contextlib.contextmanager
@@ -461,7 +465,11 @@ class TrackedGang:
     @property
     def has_pod_from_earlier_start(self) -> bool:
         """Return whether a pod with devices still runs from an earlier start."""
-        staying = (member.pod for member in self.workload.members if not (member.pod.gone or member.pod.deleting))
+        staying = (
+            member.pod
+            for member in self.workload.members
+            if not (member.pod.is_finished_or_abandoned or member.pod.deleting)
+        )
         return any(pod.has_devices and pod.uid in self.ran_together for pod in staying)
 
     # Decisions of the decision machine.
@@ -532,7 +540,7 @@ class TrackedGang:
     def awaits_pod_deletion(self, workload: observed_gangs.ObservedGang) -> bool:
         """Return whether `workload` still shows an individually preempted pod as not terminating."""
         members = (member.pod for member in workload.members) if self.given_up else ()
-        return any(pod.uid in self.given_up and not (pod.deleting or pod.gone) for pod in members)
+        return any(pod.uid in self.given_up and not (pod.deleting or pod.is_finished_or_abandoned) for pod in members)
 
     # Writes to the API server.
 
@@ -634,7 +642,7 @@ class TrackedGang:
         """Take over a plan that a previous leader or kube-scheduler wrote. `gated` means that some pod is still gated."""
         self._plan(plan, ungating=gated)
         self.binding = replace(self.binding, ungated_at=now) if self.binding else gang_phases.Binding(now)
-        members = [member.pod for member in self.workload.members if not member.pod.gone]
+        members = [member.pod for member in self.workload.members if not member.pod.is_finished_or_abandoned]
         came = min((pod.created for pod in members if not pod.node), default="")
         self.ran_together |= {pod.uid for pod in members if pod.started and (not came or pod.started < came)}
 

@@ -67,7 +67,7 @@ def _choose(ctx: Context, action: Ungate, failed: Mapping[str, int], now: float)
     pod = action.pod
     cache, gang = ctx.cache, ctx.gang_of(pod)
     ctx.nodeless.discard(pod.uid)
-    if gang is None or pod.gone or pod.gates != (names.GATE,) or pod.uid in cache.plans.assumed:
+    if gang is None or pod.is_finished_or_abandoned or pod.gates != (names.GATE,) or pod.uid in cache.plans.assumed:
         return ""
     try:
         wanted = _constrained(ctx, pod)
@@ -106,12 +106,12 @@ def _constrained(ctx: Context, pod: pods.Pod) -> pods.Pod:
     """Return the pod with the constraints of all node rules. Raise `NotYet` if it must wait, or another ValueError."""
     cache = ctx.cache
     binding_limits.check(pod, cache)
-    ownership.check_claims(pod, cache)
-    registry.pre_enqueue(pod, cache)
+    ownership.validate_device_requests(pod, cache)
+    registry.run_pre_enqueue_hooks(pod, cache)
     claims = [cache.claim(pod.namespace, ref.claim) for ref in pod.claims]
     if pod.plugin_devices or any(claim is None or claim.rows is None for claim in claims):
         raise gang_specs.NotYet("its devices")
-    return registry.filter_nodes(pod, ctx.view.context(ctx.compiled))
+    return registry.with_node_constraints(pod, ctx.view.context(ctx.compiled))
 
 
 def _requirements(ctx: Context, pod: pods.Pod) -> Iterator[node_constraints.Requirement]:

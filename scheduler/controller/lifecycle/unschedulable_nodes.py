@@ -95,7 +95,7 @@ class UnschedulableNodes:
         Other pods may be preemption victims.
         """
         pod = self.ctx.cache.pod_of(holder.rpartition("pod/")[2])
-        return pod is not None and ownership.foreign(pod, self.ctx.cache)
+        return pod is not None and ownership.is_left_to_other_scheduler(pod, self.ctx.cache)
 
     def _shrunk(self, gang: TrackedGang) -> bool:
         """Return whether the planned node of a still gated pod now has less CPU or memory than is allocated on it."""
@@ -115,7 +115,7 @@ class UnschedulableNodes:
 
     def _update_deleted_nodes(self) -> Step[None]:
         """Requeue the gangs whose Node objects were deleted or have returned, so that their status is updated."""
-        before, self._deleted_nodes = self._deleted_nodes, frozenset(self.ctx.cache.live.absent())
+        before, self._deleted_nodes = self._deleted_nodes, frozenset(self.ctx.cache.live.deleted_node_names())
         changed = before ^ self._deleted_nodes
         for gang in self.ctx.registry.gangs.values() if changed else ():
             if gang.plan is not None and any(pod.node in changed for pod in gang.plan.pods):

@@ -60,15 +60,15 @@ def _stops(ctx: Context, workload: ObservedGang) -> list[QueueStop]:
 
 def _has_started(ctx: Context, gang: TrackedGang) -> bool:
     """Return whether a part of the workload has devices, which would be idle without this gang."""
-    staying = (pod for pod in ctx.all_stages(gang) if not (pod.gone or pod.deleting or pod.evicted))
+    staying = (pod for pod in ctx.all_stages(gang) if not (pod.is_finished_or_abandoned or pod.deleting or pod.evicted))
     return any(key in ctx.machine.placed_gangs for key in identities.parents(gang.workload.identity)) or any(
         pod.has_devices and pod.place and pod.uid not in ctx.victims for pod in staying
     )
 
 
 def _is_running_service(ctx: Context, gang: TrackedGang, pod: pods.Pod) -> bool:
-    if (own := services.membership(pod)) is None:
-        return gang.plan is not None and services.serves(pod, ctx.objects)
+    if (own := services.service_membership_of_pod(pod)) is None:
+        return gang.plan is not None and services.is_serving_pod(pod, ctx.objects)
     service = ctx.cache.services[own.service]
     was_placed = any(each.node for each in service.terminating) or any(ctx.services.vacancies_of(own.service))
     return was_placed or any(each.is_placed(ctx.cache.plans.planned) for each in service.replicas)
@@ -80,11 +80,13 @@ def _served_before(ctx: Context, pod: pods.Pod, stop: QueueStop) -> bool:
     Nothing records that, so only a service that is newer than the stop, or still has its first pods, has not. A job never
     counts, because its user can suspend it and declare it a service.
     """
-    if pod.owner.kind in services.NODE_OWNERS:
+    if pod.owner.kind in services.PER_NODE_OWNER_KINDS:
         return True
-    if services.is_of_job(pod, ctx.objects) or not (pod.owner.uid and services.serves(pod, ctx.objects)):
+    if services.is_owned_by_finite_job(pod, ctx.objects) or not (
+        pod.owner.uid and services.is_serving_pod(pod, ctx.objects)
+    ):
         return False
-    own = services.membership(pod)
+    own = services.service_membership_of_pod(pod)
     if own and (spec := ctx.cache.services.spec(own.service)):
         created = spec.created
     elif owner := ctx.objects.get(pod.owner.kind, pod.namespace, pod.owner.name):

@@ -34,7 +34,7 @@ def unread(cache: caches.ClusterCache, workload: observed_gangs.ObservedGang) ->
 
 def _not_copied(cache: caches.ClusterCache, workload: observed_gangs.ObservedGang) -> Iterator[str]:
     """Yield a warning for each requirement on a job from MultiKueue, whose Workload has only the pod templates."""
-    item = operators.of(workload.identity).described(workload.identity, cache.gangs.objects)
+    item = operators.of(workload.identity).object_with_gang_settings(workload.identity, cache.gangs.objects)
     if well_known.KUEUE_ORIGIN in gang_specs.labels(item):
         on_pods = {key for member in workload.members for key in member.pod.annotations}
         for key in sorted(WHERE_IT_FITS.intersection(gang_specs.annotations(item)) - on_pods):

@@ -34,5 +34,5 @@ def without_attribute(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
         nodes = tuple(topology.nodes[row].name for row in rows)
         with contextlib.suppress(needs.RequestError):  # The claim has been deleted since.
             specs = pod_requests.asked(pods[role.name], store["claims"], store["templates"]) if nodes else {}
-            for attribute in constraints.absent_attributes(specs, wait.cache.live.catalog(), set(nodes)):
+            for attribute in constraints.missing_attributes(specs, wait.cache.live.catalog(), set(nodes)):
                 yield Cause.from_facts("SelectedWithoutAttribute", attribute=attribute, nodes=nodes[: NAMED + 1])

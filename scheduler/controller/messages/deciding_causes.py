@@ -231,7 +231,7 @@ def choose_deciding_cause(refusal: Rejection, found: Iterable[Cause]) -> Cause |
 
 def is_too_large_only_as_gang(refusal: Rejection, workload: observed_gangs.ObservedGang) -> bool:
     """Return whether a Job is too large only as a gang. Without Muster its pods would start separately."""
-    gang = workload.gang if operators.of(workload.identity).uniform else None
+    gang = workload.gang if operators.of(workload.identity).has_uniform_pods else None
     return refusal.reason is Reason.TOO_LARGE and gang is not None and gang.min_pods_to_start == gang.size > 1
 
 

@@ -102,7 +102,7 @@ def few_suitable(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     if others or alternatives.has_alternative_requests(gang) or not by_gpu:
         return
     present = fleet.all_gpus.copy()
-    present[[fleet.row[name] for name in wait.cache.live.absent() if name in fleet.row]] = 0
+    present[[fleet.row[name] for name in wait.cache.live.deleted_node_names() if name in fleet.row]] = 0
     suiting = wait.machine.scoring.compile_request(first.request).eligible & present
     count, total = int(np.bitwise_count(suiting).sum()), int(np.bitwise_count(present).sum())
     if not 0 < count <= FEW or count == total:
@@ -263,7 +263,9 @@ def _unreleased(cache: caches.ClusterCache, claim: claims.Claim) -> Cause | None
 def _retained(wait: waits.Wait, claim: claims.Claim, gang: gangs.Gang) -> Cause | None:
     """Return a cause if a claim stays allocated without pods, or is shared by gangs that cannot all be preempted."""
     cache, placed_gangs = wait.cache, wait.machine.placed_gangs
-    users = [pod for pod in map(cache.pod, cache.gangs.users(claim)) if pod is not None and not pod.gone]
+    users = [
+        pod for pod in map(cache.pod, cache.gangs.users(claim)) if pod is not None and not pod.is_finished_or_abandoned
+    ]
     if not users:
         stays = not claim.reserved or any("/" in user for user in claim.reserved)
         unused = Cause.from_facts(

@@ -154,7 +154,7 @@ def _own_nodes(
 ) -> list[str]:
     """Return the node of each of the gang's running device pods, or nothing if `rule` covers only some roles."""
     members = cache.gangs.members(gang.name) if gang.name in machine.placed_gangs and not rule.for_roles else ()
-    running = (pod for pod in members if pod.has_devices and not (pod.gone or pod.deleting))
+    running = (pod for pod in members if pod.has_devices and not (pod.is_finished_or_abandoned or pod.deleting))
     return [pod.node for pod in running if pod.node in machine.snapshot.topology.row]
 
 

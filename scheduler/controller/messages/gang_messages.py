@@ -83,7 +83,11 @@ def older_pods(gang: tracked_gangs.TrackedGang) -> str:
     The Deployment keeps the old pods until new ones run, and creates too few new ones for a gang. So fixing the
     template has no effect.
     """
-    members = [member.pod for member in gang.workload.members if not (member.pod.gone or member.pod.deleting)]
+    members = [
+        member.pod
+        for member in gang.workload.members
+        if not (member.pod.is_finished_or_abandoned or member.pod.deleting)
+    ]
     name = "" if gang.plan is not None or gang_specs.latest(members) else gang_specs.updated_deployment(members)
     error = gang.workload.error
     if not name or (isinstance(error, bad_input.BadInput) and error.remedy is gang_specs.END_UPDATE):
@@ -122,7 +126,7 @@ def running(gang: tracked_gangs.TrackedGang) -> str:
     if gang.plan is None:
         return ""
     planned = {pod.uid for pod in gang.plan.pods}  # lost pods stay in the plan until they are replaced
-    present = [member.pod.uid in planned for member in gang.workload.members if not member.pod.gone]
+    present = [member.pod.uid in planned for member in gang.workload.members if not member.pod.is_finished_or_abandoned]
     running, waiting = sum(present), max(len(present) + gang.workload.surplus - sum(present), 1)
     if not running:
         return f"{reasons.format_count(waiting, 'pod is waiting', 'pods are waiting')}: "
@@ -209,7 +213,7 @@ def _sharing(placement: placements.Placement) -> str:
 
 def after_others(everyone: Sequence[pods.Pod]) -> str:
     """Return a warning suffix if new pods start after their peers have succeeded, since they might wait forever."""
-    living = [pod for pod in everyone if not pod.gone]
+    living = [pod for pod in everyone if not pod.is_finished_or_abandoned]
     made = max((pod.created for pod in living), default="")
     done = sum(gang_specs.has_succeeded(pod) and not (pod.ended and pod.ended <= made) for pod in everyone)
     if not done or any(pod.started for pod in living):
@@ -370,7 +374,10 @@ def short(
     """
     workload = gang.workload
     planned = {pod.uid for pod in gang.plan.pods} if gang.plan else set()
-    run = [member.pod.uid in planned and not (member.pod.gone or member.pod.deleting) for member in workload.members]
+    run = [
+        member.pod.uid in planned and not (member.pod.is_finished_or_abandoned or member.pod.deleting)
+        for member in workload.members
+    ]
     what = step_messages.awaited(gang)
     unbound = [member.pod.place and not member.pod.node for member in workload.members]
     bound = any(runs and not waits for runs, waits in zip(run, unbound, strict=True))
@@ -397,7 +404,7 @@ def unmade(gang: tracked_gangs.TrackedGang) -> str:
 
     Returns "" if there is no controller, or if it may be waiting for terminating or gated pods.
     """
-    members = [member.pod for member in gang.workload.members if not member.pod.gone]
+    members = [member.pod for member in gang.workload.members if not member.pod.is_finished_or_abandoned]
     held_up = any(pod.deleting or set(pod.gates) - {names.GATE} for pod in members)
     if gang.left or held_up or not members or not operators.of(gang.workload.identity).has_templates:
         return ""
@@ -462,7 +469,11 @@ def kept(gang: tracked_gangs.TrackedGang, lost: list[str], kept_s: float) -> str
     No duration is given while the last pods terminate, because another timeout applies once all are gone.
     """
     planned = {pod.uid for pod in gang.plan.pods} if gang.plan else set()
-    left = [member.pod for member in gang.workload.members if member.pod.uid in planned and not member.pod.gone]
+    left = [
+        member.pod
+        for member in gang.workload.members
+        if member.pod.uid in planned and not member.pod.is_finished_or_abandoned
+    ]
     limit = f"for up to {kept_s:.0f} s" if kept_s else "until the gang ends"
     if left and all(pod.deleting for pod in left):
         limit = "while the last old pods terminate"

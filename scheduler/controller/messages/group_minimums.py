@@ -29,7 +29,9 @@ def failed_without_group(
 def new_pods(gang: tracked_gangs.TrackedGang) -> str:
     """Return a message suffix on when a PodGroup's replacement pods will start, or "" if it has none."""
     new, when = missing_pods.count_new(gang), "when the others exist"
-    if not operators.of(gang.workload.identity).native:  # kube-scheduler never binds an incomplete native PodGroup
+    if not operators.of(
+        gang.workload.identity
+    ).is_native_group:  # kube-scheduler never binds an incomplete native PodGroup
         when += ", or after that time"
     return f"; {reasons.format_count(new, 'new pod will start', 'new pods will start')} {when}" if new else ""
 

@@ -19,7 +19,7 @@ def lacking(cache: caches.ClusterCache, members: Iterable[pods.Pod]) -> Iterator
             continue  # users cannot edit an operator's launcher Job
         if (
             operator
-            and operator.uniform
-            and (lacks := operator.missing_fields(item["spec"], cache.admission.may_suspend))
+            and operator.has_uniform_pods
+            and (lacks := operator.fields_needed_to_survive_eviction(item["spec"], cache.admission.may_suspend))
         ):
             yield owner, f"an eviction or a node drain may make this Job fail: add {' and '.join(lacks)}"

@@ -22,7 +22,7 @@ def incomplete(ctx: Context, gang: TrackedGang) -> str:
     if gang.workload.missing and not why:
         why = blocked_names(ctx, gang) or remedy(ctx, gang)
         why = why or _clause(
-            operators.of(gang.workload.identity).disagreement(gang.workload, ctx.objects)
+            operators.of(gang.workload.identity).describe_conflicting_minimums(gang.workload, ctx.objects)
             or explain_pods_not_created(ctx, gang)
             or gang_messages.unmade(gang)
         )
@@ -60,10 +60,12 @@ def lost_from_group(ctx: Context, gang: TrackedGang, lost: list[str], kept_s: fl
 def below_minimum(ctx: Context, gang: TrackedGang) -> str:
     """Format the status of a PodGroup that runs below its minimum, or was deleted while a pod has failed, else ""."""
     everyone = ctx.members(gang.key)
-    lacking = operators.of(gang.workload.identity).lacking(gang.workload.identity, everyone, ctx.objects)
+    lacking = operators.of(gang.workload.identity).count_pods_below_minimum(
+        gang.workload.identity, everyone, ctx.objects
+    )
     if not lacking:
         return group_minimums.failed_without_group(gang, everyone, ctx.objects)
-    living = sum(not pod.gone for pod in everyone)
+    living = sum(not pod.is_finished_or_abandoned for pod in everyone)
     text = f"the gang is running with {living} of {living + lacking} pods; more will join it when they are created"
     return text + _never_created(ctx, gang)
 
@@ -71,9 +73,9 @@ def below_minimum(ctx: Context, gang: TrackedGang) -> str:
 def describe_remaining_pods(ctx: Context, gang: TrackedGang) -> str:
     """Describe the remaining pods of a gang whose owner has finished, is suspended or was deleted."""
     identity = gang.workload.identity
-    left = [pod for pod in gang.pods if pod.node and not pod.gone]
+    left = [pod for pod in gang.pods if pod.node and not pod.is_finished_or_abandoned]
     stays = [pod for pod in left if not pod.deleting]
-    if stays and operators.of(identity).owner(identity, ctx.objects) is None:
+    if stays and operators.of(identity).find_owner_object(identity, ctx.objects) is None:
         return f"the gang continues without {identity.where}, which is gone"
     if stays:
         return (
@@ -81,7 +83,7 @@ def describe_remaining_pods(ctx: Context, gang: TrackedGang) -> str:
             "devices until it is deleted"
         )
     holders = reasons.format_count(sum(pod.has_devices for pod in left), "pod still has its", "pods still have their")
-    why = operators.of(identity).stopped_by(identity, ctx.objects)
+    why = operators.of(identity).describe_why_owner_stopped(identity, ctx.objects)
     why = why or ("it has lost its quota in Kueue" if missing_pods.has_lost_quota(ctx, gang.workload) else "")
     return f"the gang is terminating: {holders} devices{why and f'; {why}'}"
 
@@ -99,20 +101,20 @@ def remedy(ctx: Context, gang: TrackedGang) -> str:
 
 
 def _never_created(ctx: Context, gang: TrackedGang) -> str:
-    return "".join(each.missing_pods_advice(gang.workload.identity, ctx.objects) for each in operators.registry().all)
+    return "".join(each.explain_missing_pods(gang.workload.identity, ctx.objects) for each in operators.registry().all)
 
 
 def explain_pods_not_created(ctx: Context, gang: TrackedGang) -> str:
     """Explain what prevents a gang's owner from creating the missing pods, or return "" if unknown."""
     identity = gang.workload.identity
-    text = operators.of(identity).obstacle(identity, ctx.objects)
+    text = operators.of(identity).describe_pod_creation_obstacle(identity, ctx.objects)
     return text or former_pods(ctx, gang)
 
 
 def former_pods(ctx: Context, gang: TrackedGang) -> str:
     """Describe the pods of an earlier JobSet attempt that block the missing pods, and any stuck terminating, or ""."""
     identity = gang.workload.identity
-    former = operators.of(identity).former_pods(identity, ctx.objects) if gang.workload.missing else []
+    former = operators.of(identity).pods_blocking_restart(identity, ctx.objects) if gang.workload.missing else []
     return gang_messages.former_pods(former) + lost_pod_messages.stuck(ctx, former)
 
 
@@ -126,7 +128,7 @@ def blocked_names(ctx: Context, gang: TrackedGang) -> str:
 def failed_leaders(ctx: Context, gang: TrackedGang) -> str:
     """Return a message suffix if a failed leader pod may prevent a JobSet from creating its Job's other pods, else ""."""
     identity, follower = gang.workload.identity, next(iter(gang.pods), gang.last_pod)
-    return operators.of(identity).follower_advice(identity, follower, ctx.objects) if follower else ""
+    return operators.of(identity).explain_missing_followers(identity, follower, ctx.objects) if follower else ""
 
 
 def _vain_replacements(ctx: Context, gang: TrackedGang, lost: list[str]) -> str:

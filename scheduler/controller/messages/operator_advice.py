@@ -28,7 +28,9 @@ def group_minimum(wait: waits.Wait) -> tuple[Cause, ...]:
     return (
         ()
         if wait.planned
-        else wording.advice("".join(each.minimum_advice(wait.workload) for each in operators.registry().all))
+        else wording.advice(
+            "".join(each.explain_need_above_minimum(wait.workload) for each in operators.registry().all)
+        )
     )
 
 
@@ -60,7 +62,9 @@ def idle_drivers(wait: waits.Wait) -> Iterator[Cause]:
     ):
         return
     members = (each.pod for each in wait.workload.members)
-    executor = next((pod for pod in members if any(each.is_executor(pod) for each in operators.registry().all)), None)
+    executor = next(
+        (pod for pod in members if any(each.is_executor_pod(pod) for each in operators.registry().all)), None
+    )
     if executor is None or (there := node_masks.node_rows_of_domain(fleet, refusal.nearest)) is None:
         return
     usable = node_masks.find_eligible_nodes(fleet, executor.nodes).passing_permanent_constraints[there]
@@ -78,11 +82,14 @@ def older_replicas(wait: waits.Wait, _: gangs.Gang) -> Iterator[Cause]:
     """Yield a cause if replicas of an older revision hold GPUs while an updated replica waits."""
     if not (wait.refusal.is_capacity_free_soon or any(service_messages.blocked_rollout(wait))) and operators.of(
         wait.workload.identity
-    ).has_older_replicas(wait.workload, wait.cache.gangs.objects):
+    ).is_blocked_by_older_replicas(wait.workload, wait.cache.gangs.objects):
         yield Cause("OlderReplicas")
 
 
 def _is_idle_driver(cache: caches.ClusterCache, pod: pods.Pod) -> bool:
     """Return whether a pod is a live Spark driver none of whose executors has a node."""
-    created = (each.executors(pod, cache.gangs.objects) for each in operators.registry().all)
-    return any(own is not None and not any(cache.node_of(each) and not each.gone for each in own) for own in created)
+    created = (each.executor_pods_of_driver(pod, cache.gangs.objects) for each in operators.registry().all)
+    return any(
+        own is not None and not any(cache.node_of(each) and not each.is_finished_or_abandoned for each in own)
+        for own in created
+    )

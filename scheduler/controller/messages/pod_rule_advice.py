@@ -52,7 +52,12 @@ def _of_rollout(members: list[pods.Pod], cache: caches.ClusterCache) -> Iterator
     """Yield a cause if anti-affinity to a terminating pod, or to an old pod of a rolling update, blocks a pending pod."""
     waiting = [pod for pod in members if not pod.place]
     terms = {term for pod in waiting for term in pod.affinity if term.apart}
-    others = [other for term in terms for other in cache.indexed.selected(term.pods) if other.node and not other.gone]
+    others = [
+        other
+        for term in terms
+        for other in cache.indexed.selected(term.pods)
+        if other.node and not other.is_finished_or_abandoned
+    ]
     if any(other.deleting for other in others):
         yield Cause("AntiAffinityToTerminating", Source.POD_ANTI_AFFINITY)
     elif any(gang_specs.updated_deployment((waiting[0], other)) for other in others):

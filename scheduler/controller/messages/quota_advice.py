@@ -39,7 +39,7 @@ def explain_unknown_tenant(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause
 def explain_ignored_tenant_label(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     """Yield a cause if the tenant label of the pods or their owner is ignored, because the namespace may not use it."""
     identity = wait.workload.identity
-    namespace, owner = identity.namespace, operators.of(identity).described(identity, wait.objects)
+    namespace, owner = identity.namespace, operators.of(identity).object_with_gang_settings(identity, wait.objects)
     labelled = gang_specs.labels(owner), *(member.pod.labels for member in wait.workload.members)
     labels = {each.get(names.TENANT) or gang.tenant for each in labelled}
     for label in sorted(labels - {gang.tenant, wait.cache.tenant(namespace)})[:1]:

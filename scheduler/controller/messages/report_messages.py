@@ -182,7 +182,7 @@ def class_unpublished(ctx: Context, report: Report) -> str:
     why = "no node publishes such devices yet; if nodes have them, check that their driver is running"
     if MIG_CLASS in classes and any(
         device_set.driver == claims.DRIVER and any(each.kind == "gpu" for each in device_set.devices.values())
-        for device_set in ctx.cache.live.catalog().shapes
+        for device_set in ctx.cache.live.catalog().device_sets
     ):
         why = (
             "Muster's driver publishes GPUs, but no MIG partitions; enable MIG mode on a GPU that supports it, or set "
@@ -196,7 +196,11 @@ def class_unpublished(ctx: Context, report: Report) -> str:
 def incomplete(ctx: Context, report: Report) -> str:
     gang, identity = report.gang, report.gang.workload.identity
     is_owned = any((pod.owner.kind, pod.owner.name) == (identity.kind, identity.owner) for pod in gang.pods)
-    if is_owned and gang.workload.error and (why := operators.of(identity).stopped_by(identity, ctx.objects)):
+    if (
+        is_owned
+        and gang.workload.error
+        and (why := operators.of(identity).describe_why_owner_stopped(identity, ctx.objects))
+    ):
         return f"{why}, so its remaining pods will not start"
     return gang_messages.incomplete(report.gang) + missing_pod_messages.incomplete(ctx, report.gang)
 

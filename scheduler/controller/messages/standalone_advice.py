@@ -19,7 +19,9 @@ def no_gang(cache: caches.ClusterCache, workload: observed_gangs.ObservedGang) -
     else:
         return ""
     remedy = f"set the annotations {names.GANG_NAME} and {names.GANG_SIZE} on all of them"
-    if unread := [each.watches[0] for each in operators.owning(pod) if not each.is_readable(cache.gangs.objects)]:
+    if unread := [
+        each.watches[0] for each in operators.owning(pod) if not each.can_watch_owner_objects(cache.gangs.objects)
+    ]:
         remedy = f"let Muster list and watch {unread[0].plural}.{unread[0].group}, or {remedy}"
     return (
         f"this pod and {peers} are not a gang, so some may hold GPUs while others wait; to start them together, "
@@ -33,5 +35,5 @@ def _has_siblings(cache: caches.ClusterCache, pod: pods.Pod) -> bool:
         return False
     asked = [ref.template for ref in pod.claims], pod.extended
     others = (each for each in cache.indexed.in_namespace(pod.namespace) if each.owner.uid == pod.owner.uid)
-    living = (each for each in others if each.uid != pod.uid and not (each.gone or each.deleting))
+    living = (each for each in others if each.uid != pod.uid and not (each.is_finished_or_abandoned or each.deleting))
     return any(([ref.template for ref in each.claims], each.extended) == asked for each in living)

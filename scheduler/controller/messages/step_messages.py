@@ -17,7 +17,7 @@ def text(cause: Cause | None) -> str:
 def awaited(gang: TrackedGang) -> str:
     """Return a noun phrase for what an incomplete gang is waiting for, such as "2 more pods"."""
     workload = gang.workload
-    return workload.waiting_for or text(workload.held) or format_count(workload.missing, "more pod")
+    return workload.waiting_for or text(workload.hold_cause) or format_count(workload.missing, "more pod")
 
 
 def set_aside(where: str, cause: Cause) -> str:

@@ -14,16 +14,18 @@ def find(cache: caches.ClusterCache, members: Sequence[pods.Pod]) -> tuple[pods.
 
     Returns None otherwise, and always for a single pod or an unmanaged namespace.
     """
-    living = [pod for pod in members if not pod.gone and pod.scheduler not in ownership.OTHER_SCHEDULERS]
+    living = [
+        pod for pod in members if not pod.is_finished_or_abandoned and pod.scheduler not in ownership.OTHER_SCHEDULERS
+    ]
     if len(living) < 2 or not cache.managed(living[0].namespace):
         return None
     claiming = [pod for pod in living if pod.claims]
     if any(pod.plugin_devices for pod in living) or not all(
-        ownership.wants_other_devices(pod, cache) for pod in claiming
+        ownership.requests_no_muster_devices(pod, cache) for pod in claiming
     ):
         return None
     for pod in claiming:
-        for claim, request in ownership.all_requests(pod, cache):
+        for claim, request in ownership.all_device_requests(pod, cache):
             if not (option := next(iter(request.alternatives), request)).admin:
                 return pod, (
                     "Muster does not schedule this gang as a whole, so only some of its pods may start: claim "

@@ -24,8 +24,8 @@ def parent(workload: observed_gangs.ObservedGang) -> Parent | None:
     if not workload.members:
         return None
     pod = workload.members[0].pod
-    if member := services.membership(pod):
-        is_one = member == services.membership(workload.members[-1].pod)
+    if member := services.service_membership_of_pod(pod):
+        is_one = member == services.service_membership_of_pod(workload.members[-1].pod)
         return Parent(member.service.kind, member.service.name, "replica" if is_one else "")
     is_owned = workload.identity.kind == identities.STANDALONE and pod.owner.kind not in ("", "Pod")
     return Parent(pod.owner.kind, pod.owner.name, "pod") if is_owned else None
@@ -43,5 +43,5 @@ def of(workload: observed_gangs.ObservedGang, whole: bool = False) -> Named:
 
 def of_pod(pod: pods.Pod) -> str:
     """Return the name of a pod's service or controller, or else its own."""
-    owner = member.service if (member := services.membership(pod)) else pod.owner
+    owner = member.service if (member := services.service_membership_of_pod(pod)) else pod.owner
     return observed_gangs.called(owner.kind or "Pod", pod.namespace, owner.name or pod.name)

@@ -136,7 +136,7 @@ def _owners(gang: observed_gangs.ObservedGang) -> list[JsonDict]:
     owner = gang.owner
     owners = {owner.uid: owner} if owner.uid else {}
     if owner.kind == "Pod" or all(member.pod.deleting for member in gang.members):
-        alive = (member.pod for member in gang.members if not member.pod.gone)
+        alive = (member.pod for member in gang.members if not member.pod.is_finished_or_abandoned)
         own = {pod.uid: pods.Owner("v1", "Pod", pod.name, pod.uid) for pod in alive}
         # An evicted workload's queue position has to outlast its pods.
         owners = owners | own if gang.evicted and owner.kind != "Pod" else own or owners

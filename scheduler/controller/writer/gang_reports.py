@@ -143,7 +143,7 @@ class GangReports:
         if gang.announce():
             sharing = len(shared_claims.all_followers(gang.workload, self.cache))
             identity = gang.workload.identity
-            grouped = operators.of(identity).has_minimum or identity.kind == identities.ANNOTATED
+            grouped = operators.of(identity).has_single_group_minimum or identity.kind == identities.ANNOTATED
             late = gang_messages.after_others(self.cache.gangs.members(gang.workload.identity.key)) if grouped else ""
             text = gang_messages.where(gang, sharing, fleet) + late
             self.record(gang, kubernetes_events.Reason.GANG_PLANNED, text, routine=at_once)
@@ -505,7 +505,7 @@ class GangReports:
 
 
 def _runs(gang: tracked_gangs.TrackedGang) -> bool:
-    return any(pod.node and not pod.gone for pod in gang.pods)
+    return any(pod.node and not pod.is_finished_or_abandoned for pod in gang.pods)
 
 
 def _is_news(gang: tracked_gangs.TrackedGang, text: str) -> bool:

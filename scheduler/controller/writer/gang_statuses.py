@@ -18,7 +18,11 @@ def phase(gang: tracked_gangs.TrackedGang) -> gang_placement.Phase:
     """Return the gang's `status.phase`. A gang with a message and only terminating pods does not count as running."""
     if gang.state is tracked_gangs.State.REJECTED:
         # Pods may keep running, as when their DeviceClass is deleted. The status reason shows the problem.
-        nodes = [member.pod.node for member in gang.workload.members if not (member.pod.gone or member.pod.deleting)]
+        nodes = [
+            member.pod.node
+            for member in gang.workload.members
+            if not (member.pod.is_finished_or_abandoned or member.pod.deleting)
+        ]
         runs = bool(nodes) and all(nodes) and gang.status.recorded and bool(gang.workload.problem)
         return gang_placement.Phase.RUNNING if runs else gang_placement.Phase(state(gang).value)
     if gang.state is tracked_gangs.State.WRITING:
@@ -51,15 +55,15 @@ def pod_counts(gang: tracked_gangs.TrackedGang, cache: caches.ClusterCache) -> g
         followers = len(shared_claims.followers(pod, cache)) if shared_claims.may_share(pod) else 0
         sharing += followers
         has_node = cache.live.node(pod.node) is not None if pod.node else pod.uid in planned
-        if has_node and not (pod.gone or pod.deleting):
+        if has_node and not (pod.is_finished_or_abandoned or pod.deleting):
             placed += 1 + followers
     size = workload.gang.size if workload.gang else workload.present + workload.missing
     operator = operators.of(workload.identity)
-    if operator.has_minimum and gang.plan is not None:
+    if operator.has_single_group_minimum and gang.plan is not None:
         # The gang of a PodGroup is the pods that exist, so only its minimum shows that one is missing.
-        objects = mirrored_objects.MirroredObjects(cache)
-        lacking = operator.lacking(workload.identity, cache.gangs.members(gang.key), objects)
-        size = max(size, sum(not (pod.gone or pod.deleting) for pod in gang.pods) + lacking)
+        objects = mirrored_objects.CachedObjects(cache)
+        lacking = operator.count_pods_below_minimum(workload.identity, cache.gangs.members(gang.key), objects)
+        size = max(size, sum(not (pod.is_finished_or_abandoned or pod.deleting) for pod in gang.pods) + lacking)
     return gang_placement.PodCounts(placed, max(size + sharing, placed))
 
 
@@ -71,12 +75,14 @@ def _lacks_binding(gang: tracked_gangs.TrackedGang) -> bool:
     """
     asked, members = gang.workload.gang, (member.pod for member in gang.workload.members)
     whole = asked is not None and asked.min_pods_to_start == asked.size
-    return whole and any(pod.ungated and not (pod.node or pod.gone) for pod in members)
+    return whole and any(pod.ungated and not (pod.node or pod.is_finished_or_abandoned) for pod in members)
 
 
 async def write_again(records: placement_writer.PlacementWriter, gang: tracked_gangs.TrackedGang) -> None:
     """Recreate a gang's missing GangPlacement with its latest status, unless a plan write in progress will do so."""
-    if gang.state is tracked_gangs.State.WRITING or all(member.pod.gone for member in gang.workload.members):
+    if gang.state is tracked_gangs.State.WRITING or all(
+        member.pod.is_finished_or_abandoned for member in gang.workload.members
+    ):
         return
     if gang.plan is not None:
         record = await records.write(gang.workload, gang.plan)

@@ -63,7 +63,11 @@ def find_suspendable_job(
     if item is None or item["metadata"]["uid"] != workload.owner.uid or _is_suspension_managed_by_others(cache, item):
         return None
     leaving = {pod.uid for pod in victims}
-    running = (pod for pod in cache.gangs.members(identity.key) if pod.node and not (pod.gone or pod.deleting))
+    running = (
+        pod
+        for pod in cache.gangs.members(identity.key)
+        if pod.node and not (pod.is_finished_or_abandoned or pod.deleting)
+    )
     if any(pod.uid not in leaving for pod in running):
         return None
     return annotated_jobs.of(item, kind)

@@ -164,7 +164,7 @@ class ClusterObjects:
 
     @classmethod
     async def from_informer_store(
-        cls, api: fenced_client.FencedClient, recorded: Sequence[plans.Plan], store: mirror.Mirror
+        cls, api: fenced_client.FencedClient, recorded: Sequence[plans.Plan], store: mirror.InformerStore
     ) -> ClusterObjects:
         """Take the `recorded` plans' pods and all claims from an up-to-date watch cache, and list only the DeviceClasses."""
         named = (store["pods"].get((plan.identity.namespace, pod.name)) for plan in recorded for pod in plan.pods)
@@ -242,14 +242,14 @@ async def recover_unfinished_plans(writer: plan_writer.PlanWriter) -> int:
     return len(unfinished)
 
 
-def _should_skip_recovery(plan: plans.Plan, store: mirror.Mirror) -> bool:
+def _should_skip_recovery(plan: plans.Plan, store: mirror.InformerStore) -> bool:
     """Return whether a plan's recovery has failed before, or would mistake a left-out object for a deleted one."""
     space = plan.identity.namespace
     for pod in plan.pods if store.left_out else ():
         own = ("pods", (space, pod.name)), *(("claims", (space, claim.name)) for claim in pod.claims)
         if any(each in store.left_out for each in own):
             return True
-    return store.quarantine.ignores(space, identities.base(plan.identity).name)
+    return store.quarantine.is_gang_ignored(space, identities.base(plan.identity).name)
 
 
 async def _list_published_devices(

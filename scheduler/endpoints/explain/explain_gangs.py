@@ -300,7 +300,7 @@ class Explain:
         """Summarize a gang as a list row: state, pod and GPU counts, placement and status message."""
         workload, gang = tracked.workload, tracked.workload.gang
         identity, place, answered = workload.identity, tracked.placement, self._answered(tracked)
-        alive = {pod.uid for pod in tracked.pods if not pod.gone}
+        alive = {pod.uid for pod in tracked.pods if not pod.is_finished_or_abandoned}
         nodes: set[str] | set[int] = {pod.node for pod in tracked.planned_pods if pod.uid in alive}
         if tracked.plan is None and place is not None:
             nodes = set(place.nodes)
@@ -433,7 +433,7 @@ class Explain:
         """Return (description, error) of a pod's request for Muster's devices. Both are "" if it requests none."""
         if not pod.claims and not pod.extended:
             return "", ""
-        if problem := ownership.barred(pod, self._cache):
+        if problem := ownership.describe_blocking_device_taint(pod, self._cache):
             return "", problem
         try:
             asked = self.loop.view.wanted(pod, self.loop.compiled)
@@ -443,8 +443,12 @@ class Explain:
 
     def _watches(self, pod: pods.Pod) -> str:
         """Return the explanation for an unbound pod that only requests admin access to Muster's devices, else ""."""
-        alone = not pod.node and ownership.foreign(pod, self._cache) and any(ownership.watched(pod, self._cache))
-        if not alone or ownership.barred(pod, self._cache):
+        alone = (
+            not pod.node
+            and ownership.is_left_to_other_scheduler(pod, self._cache)
+            and any(ownership.admin_access_requests(pod, self._cache))
+        )
+        if not alone or ownership.describe_blocking_device_taint(pod, self._cache):
             return ""
         return (
             "it requests only admin access to devices, which allocates none, so kube-scheduler places it without Muster"
@@ -595,7 +599,7 @@ def _gpus(gang: tracked_gangs.TrackedGang) -> int:
     asked = gang.workload.gang
     if gang.plan is None or gang.placement is None:
         return asked.gpus if asked else 0
-    alive = {member.pod.uid for member in gang.workload.members if not member.pod.gone}
+    alive = {member.pod.uid for member in gang.workload.members if not member.pod.is_finished_or_abandoned}
     grants_by_pod = zip(gang.ranked, gang.placement.grants, strict=False)
     return sum(
         len(grant.gpus) if grant.milli else len(grant.partitions) for uid, grant in grants_by_pod if uid in alive

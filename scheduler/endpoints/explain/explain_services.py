@@ -25,11 +25,11 @@ class Service(answer_types.Value, frozen=True):
 def service(explainer: explain_gangs.Explain, namespace: str, kind: str, name: str) -> Service:
     """Count the replicas of a service. One that has no pods, or does not exist, has none."""
     loop = explainer.loop
-    own, planned = loop.cache.services[services.named(namespace, kind, name)], loop.cache.plans.planned
-    placed = {each.name for each in own.placed(planned)}
+    own, planned = loop.cache.services[services.build_service_name(namespace, kind, name)], loop.cache.plans.planned
+    placed = {each.name for each in own.placed_replicas(planned)}
     last_pods = [gang.last_pod for key, gang in loop.tracked.items() if key in loop.machine.placed_gangs]
     last_pods += (pod for members in loop.core.services.bypassing.values() for pod in members.values())
-    memberships = (services.membership(pod) for pod in last_pods if pod and pod.namespace == namespace)
+    memberships = (services.service_membership_of_pod(pod) for pod in last_pods if pod and pod.namespace == namespace)
     reserved = {each.replica for each in memberships if each and each.service == own.name} - placed
     return Service(
         by=explainer.by(),
@@ -38,7 +38,7 @@ def service(explainer: explain_gangs.Explain, namespace: str, kind: str, name: s
         name=name,
         wanted=own.spec.wanted if own.spec else None,
         placed=len(placed),
-        ready=sum(each.ready for each in own.replicas),
-        reserved=min(len(reserved), own.lacking(planned)),
+        ready=sum(each.is_ready for each in own.replicas),
+        reserved=min(len(reserved), own.count_replicas_needing_devices(planned)),
         waiting=len(own.replicas) - len(placed),
     )

@@ -167,7 +167,7 @@ class Trial:
         for first, refused, search in zip(self.wanted, self.refusals, self.searches, strict=False):
             own, decision = first.workload.identity, refused or search.story.decision
             for rank, role, index in gang_of(first).pods_in_rank_order():
-                if seen.identity == operators.of(own).followers(own, role.name, index):
+                if seen.identity == operators.of(own).find_follower_gang(own, role.name, index):
                     if isinstance(decision, reasons.Rejection):
                         return gang_of(asked), decision
                     for grant in decision.grants[rank : rank + 1]:

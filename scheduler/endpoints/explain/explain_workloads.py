@@ -49,7 +49,7 @@ class _Owned(NamedTuple):
 def wanted(cache: caches.ClusterCache, namespace: str, kind: str, name: str) -> Wanted:
     """Read ``KIND[[.VERSION].GROUP]``. Known kinds may be in the plural. A Kueue Workload stands for its job."""
     word, _, group = kind.lower().partition(".")
-    known = (*operators.registry().gangs, *services.STORES.values(), inference_pools.KIND)
+    known = (*operators.registry().gangs, *services.SERVICE_KINDS_BY_STORE.values(), inference_pools.KIND)
     word = next((each for each in (*ANY, *map(str.lower, known)) if word == f"{each}s"), word)
     queued = cache.store[kueue.WORKLOADS].get((namespace, name)) if word == well_known.WORKLOAD.lower() else None
     if queued and queued.owner.kind:
@@ -138,7 +138,7 @@ def _direct_owners(cache: caches.ClusterCache, workload: observed_gangs.Observed
     named = [(identity.kind, identity.owner)]
     if parent := workload_names.parent(workload):
         named.append((parent.kind, parent.name))
-        if spec := cache.services.spec(services.named(identity.namespace, parent.kind, parent.name)):
+        if spec := cache.services.spec(services.build_service_name(identity.namespace, parent.kind, parent.name)):
             owners.append(spec.controller)
     known = {(each.kind, each.name): each for each in owners}
     return list(dict.fromkeys((*(known.get(each, _watched(*each)) for each in named), *owners)))

@@ -138,7 +138,9 @@ class History(leader_listeners.Listener):
         gang = workload.gang
         rest = {each.name: getattr(gang, each.name) for each in fields(gang) if each.init} if gang else {}
         roles = _shared(max(rest.pop("roles", ()), largest, key=_pods))
-        content = pickle.dumps((self.of(key), replace(workload, gang=None, members=(), error=None, held=None), rest))
+        content = pickle.dumps(
+            (self.of(key), replace(workload, gang=None, members=(), error=None, hold_cause=None), rest)
+        )
         self._dictionary = self._dictionary or content
         packer = zlib.compressobj(zdict=self._dictionary)
         self._ended[key] = _Ended(workload.identity, roles, packer.compress(content) + packer.flush())

@@ -182,7 +182,11 @@ class _Reader:
         """For each workload or group of pods, yield a name for errors and a callable that derives its gangs."""
         for (kind, namespace, name), item in self.manifest.objects.items():
             operator = operators.registry().workloads.get(kind)  # a PodGroup makes no gang without pods
-            for own in itertools.islice(operator.gangs(namespace, name, item), MAX_GANGS + 1) if operator else ():
+            for own in (
+                itertools.islice(operator.expected_gang_identities(namespace, name, item), MAX_GANGS + 1)
+                if operator
+                else ()
+            ):
                 yield f"{kind} {namespace}/{name}", partial(self._of_owner, own)
         grouped: dict[observed_gangs.Identity, list[pods.Pod]] = {}
         for pod in self.manifest.members:
@@ -223,7 +227,7 @@ class _Reader:
     @property
     def objects(self) -> gang_specs.Objects:
         """An object lookup in which the manifest's objects override the cluster's."""
-        return mirrored_objects.MirroredObjects(self.cache, self._sent)
+        return mirrored_objects.CachedObjects(self.cache, self._sent)
 
     def _sent(self, kind: str, namespace: str, name: str, stored: JsonObject | None) -> JsonObject | None:
         item = self.manifest.objects.get((kind, namespace, name))
@@ -238,7 +242,9 @@ class _Reader:
         try:
             if queue := batch_pod_groups.closed_queue([pod], self.objects):
                 raise gang_specs.NotYet(queue)
-            pod = registry.filter_nodes(replace(self._with_volumes(pod), uid=uid), self.view.context(self.compiled))
+            pod = registry.with_node_constraints(
+                replace(self._with_volumes(pod), uid=uid), self.view.context(self.compiled)
+            )
         except gang_specs.NotYet as missing:
             why = f"it would wait for {missing}"
             nowhere = node_constraints.require_node_names((), why, causes.Source.NONE)
@@ -283,7 +289,9 @@ class _Reader:
         seen = replace(workload, gang=gang and gang_views.spelled(gang, self.compiled.spellings))
         context = self.view.context(self.compiled)
         seen = (
-            registry.constrain_templates(seen, templates, context) if templates else registry.constrain(seen, context)
+            registry.with_constraints_from_templates(seen, templates, context)
+            if templates
+            else registry.with_inter_pod_constraints(seen, context)
         )
         gang, by_role = _whole(where, seen).gang, templates or {member.role: member.pod for member in seen.members}
         assert gang is not None
@@ -347,7 +355,7 @@ def _made(item: JsonObject, items: Sequence[JsonObject]) -> Sequence[JsonObject]
     where = _where(item)
     try:
         for operator in operators.registry().workloads.values():
-            if (template := operator.created_by(item)) is not None:
+            if (template := operator.find_embedded_workload_template(item)) is not None:
                 version, owner = operator.watches[0].api_version, item["metadata"]
                 return [_copy(version, operator.kind, template, owner, _name(item))]
         if not sandbox and (item["kind"] not in ONE_BY_ONE or _group(item) not in ("", "apps", "batch")):
@@ -367,7 +375,7 @@ def _made(item: JsonObject, items: Sequence[JsonObject]) -> Sequence[JsonObject]
 def _as_replica(template: JsonObject, item: JsonObject) -> JsonObject:
     """Return a service's pod template with the service as its owner, so that its pods count as replicas."""
     kind = services.WARM_POOL if item["kind"] == "SandboxTemplate" else item["kind"]
-    if kind not in (*services.STORES.values(), services.REPLICA_SET):
+    if kind not in (*services.SERVICE_KINDS_BY_STORE.values(), services.REPLICA_SET):
         return template
     owner = {"apiVersion": "", "kind": kind, "name": _name(item), "uid": "what-if", "controller": True}
     return {**template, "metadata": {**(template.get("metadata") or {}), "ownerReferences": [owner]}}

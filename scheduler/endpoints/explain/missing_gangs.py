@@ -31,7 +31,7 @@ def why(
             return _of_existing(
                 observed_gangs.called(known, namespace, name), f"{known.lower()} {name} -n {namespace}", item
             )
-    for store, known in services.STORES.items():
+    for store, known in services.SERVICE_KINDS_BY_STORE.items():
         if (namespace, name) in cache.store[store] and kind.lower() in ("gang", known.lower()):
             return _of_existing(
                 observed_gangs.called(known, namespace, name), f"{known.lower()} {name} -n {namespace}", {}

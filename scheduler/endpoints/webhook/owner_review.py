@@ -121,7 +121,7 @@ def _advice(item: JsonObject, operator: interfaces.WorkloadOperator, may_suspend
         if any(pod.may_have_devices for pod in _templates(item, "", {})):
             yield from (
                 f"evictions can fail this Job: add {field}"
-                for field in operator.missing_fields(item["spec"], may_suspend)
+                for field in operator.fields_needed_to_survive_eviction(item["spec"], may_suspend)
             )
         return
     for _, part in _parts(item):

@@ -19,7 +19,7 @@ def warnings(present: document_review.Present | None, spec: JsonObject) -> Itera
     if scheduler == names.SCHEDULER and not loop.cache.options.binds:
         yield scheduler_names.NOT_BINDING
     causes = []
-    if loop.cache.schedulers.seems_absent(scheduler, timestamps.now()):
+    if loop.cache.schedulers.seems_inactive(scheduler, timestamps.now()):
         causes.append(scheduler_names.inactive_scheduler_warning(scheduler))
     if scheduler in ownership.OTHER_SCHEDULERS and bypass_review.has_rules(loop.machine) and _requests_gpus(spec):
         causes.append(scheduler_names.bypasses(scheduler))

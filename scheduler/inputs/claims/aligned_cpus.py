@@ -67,7 +67,10 @@ def as_claims(cpus: Sequence[CpuRequest]) -> dict[str, Spec]:
 
 
 def tied(
-    way: requests.PodRequest, cpus: Sequence[CpuRequest], wanted: Sequence[needs.Need], catalog: device_catalog.Catalog
+    option: requests.PodRequest,
+    cpus: Sequence[CpuRequest],
+    wanted: Sequence[needs.Need],
+    catalog: device_catalog.Catalog,
 ) -> requests.PodRequest:
     """Return a pod's request with the constraint that its GPUs are on NUMA nodes with enough free CPUs.
 
@@ -76,17 +79,17 @@ def tied(
     RequestError
     """
     if not cpus:
-        return way
-    rule = _numa_constraint(way, cpus, wanted)
-    _check(way, rule, cpus, wanted)
+        return option
+    rule = _numa_constraint(option, cpus, wanted)
+    _check(option, rule, cpus, wanted)
     takes = tuple((numa, each.resource, each.takes * len(cpus) // rule.sets) for numa, each in cpus[0].supply.by_numa)
-    rules = (replace(rule, takes=takes), *(other for other in way.device_constraints if other.attribute != "numa"))
-    closed = tuple(sorted({*way.nodes.closed, *_without_cpus(cpus[0], catalog)}))
-    return replace(way, device_constraints=rules, nodes=replace(way.nodes, closed=closed))
+    rules = (replace(rule, takes=takes), *(other for other in option.device_constraints if other.attribute != "numa"))
+    closed = tuple(sorted({*option.nodes.closed, *_without_cpus(cpus[0], catalog)}))
+    return replace(option, device_constraints=rules, nodes=replace(option.nodes, closed=closed))
 
 
 def _numa_constraint(
-    way: requests.PodRequest, cpus: Sequence[CpuRequest], wanted: Sequence[needs.Need]
+    option: requests.PodRequest, cpus: Sequence[CpuRequest], wanted: Sequence[needs.Need]
 ) -> requests.DeviceConstraint:
     """Return the constraint through which the engine takes the CPUs.
 
@@ -95,14 +98,17 @@ def _numa_constraint(
     """
     covered = [need for need in wanted if cpus[0].covers(need.claim, need.request)]
     has_one_tie = any(all(constraints.concerns(tie, need.request) for need in covered) for tie in cpus[0].ties)
-    if way.device_constraints and len(cpus) == 1 and has_one_tie:
-        return replace(way.device_constraints[0], attribute="numa")
-    with_nics = any(rule.nics for rule in way.device_constraints) or any(need.kind == "nic" for need in covered)
+    if option.device_constraints and len(cpus) == 1 and has_one_tie:
+        return replace(option.device_constraints[0], attribute="numa")
+    with_nics = any(rule.nics for rule in option.device_constraints) or any(need.kind == "nic" for need in covered)
     return requests.DeviceConstraint("numa", nics=with_nics, sets=len(cpus))
 
 
 def _check(
-    way: requests.PodRequest, numa: requests.DeviceConstraint, cpus: Sequence[CpuRequest], wanted: Sequence[needs.Need]
+    option: requests.PodRequest,
+    numa: requests.DeviceConstraint,
+    cpus: Sequence[CpuRequest],
+    wanted: Sequence[needs.Need],
 ) -> None:
     """Raise `RequestError` unless the requests are equal, and each is tied to one of the engine's sets of devices."""
     first, where = cpus[0], needs.place(cpus[0].claim, cpus[0].request.name)
@@ -115,9 +121,9 @@ def _check(
         and all(tie.get("matchAttribute") == STANDARD_NUMA for each in cpus for tie in each.ties)
         and all((each.request.mode, each.request.count) == ("ExactCount", 1) for each in cpus)
         and len({claim_drivers.kind_of(each.request) for each in cpus}) == 1
-        and all(rule.gpus and not rule.distinct and rule.sets == numa.sets for rule in way.device_constraints)
-        and all(rule.nics == numa.nics for rule in way.device_constraints if rule.attribute != "numa")
-        and (len(cpus) == 1 or (way.kind is requests.RequestKind.WHOLE and not way.gpu_parts))
+        and all(rule.gpus and not rule.distinct and rule.sets == numa.sets for rule in option.device_constraints)
+        and all(rule.nics == numa.nics for rule in option.device_constraints if rule.attribute != "numa")
+        and (len(cpus) == 1 or (option.kind is requests.RequestKind.WHOLE and not option.gpu_parts))
     )
     if not is_planned:
         raise needs.RequestError(where, f"can't be planned by Muster together with these GPUs: {REMEDY}")

@@ -208,8 +208,12 @@ def limits(specs: Specs, classes: Classes, catalog: device_catalog.Catalog) -> L
     resources = Counter[str]()
     for request in (request for spec in specs.values() for request in spec.requests):
         if request.alternatives:
-            each = (_lacking(supply(kind_of(way), classes, catalog), way.count) for way in request.alternatives)
-            closed += _closed(set.intersection(*each), " or ".join(way.device_class for way in request.alternatives))
+            each = (
+                _lacking(supply(kind_of(option), classes, catalog), option.count) for option in request.alternatives
+            )
+            closed += _closed(
+                set.intersection(*each), " or ".join(option.device_class for option in request.alternatives)
+            )
         elif request.admin:
             continue
         elif (there := supply(kind_of(request), classes, catalog)).able is not None:

@@ -16,15 +16,15 @@ def narrowed(wanted: Sequence[needs.Need], catalog: device_catalog.Catalog) -> l
     RequestError
         No node remains. The error is transient (`passing`).
     """
-    sizes = {row: size for row, shape in enumerate(catalog.shapes) if (size := _claim_size(shape))}
+    sizes = {row: size for row, device_set in enumerate(catalog.device_sets) if (size := _claim_size(device_set))}
     return [_narrowed(need, wanted, sizes, catalog) if sizes and need.kind == "gpu" else need for need in wanted]
 
 
-def _claim_size(shape: device_catalog.Shape) -> int:
+def _claim_size(device_set: device_catalog.DeviceSet) -> int:
     """Return how many devices the driver requires in each claim on nodes with this hardware, or 0 for any number."""
-    attribute = vendors.conventions_of_driver(shape.driver).claim_size
-    gpus = [device for device in shape.devices.values() if device.kind == "gpu"] if attribute else []
-    stated = gpus[0].seen.attributes.get(shape.driver, {}).get(attribute) if gpus else 0
+    attribute = vendors.conventions_of_driver(device_set.driver).claim_size
+    gpus = [device for device in device_set.devices.values() if device.kind == "gpu"] if attribute else []
+    stated = gpus[0].seen.attributes.get(device_set.driver, {}).get(attribute) if gpus else 0
     return stated if isinstance(stated, int) else len(gpus)  # the driver leaves out a chip that has failed
 
 
@@ -37,7 +37,7 @@ def _narrowed(
     if refusing and refusing == suiting:
         numbers = " or ".join(map(str, sorted({sizes[row] for row in refusing})))
         problem = (
-            f"the claim has {reasons.format_count(count, 'device')}, and {catalog.shapes[refusing[0]].driver} prepares "
+            f"the claim has {reasons.format_count(count, 'device')}, and {catalog.device_sets[refusing[0]].driver} prepares "
             f"only a claim for all {numbers} of a node; request that count, or set allocationMode: All"
         )
         raise needs.RequestError(need.where, problem, passing=True)

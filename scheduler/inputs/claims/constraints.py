@@ -175,8 +175,8 @@ def _suits_by_node(
     closed = {node for need in concerned for node in need.closed}
     is_by_node = _attribute(constraint).rpartition("/")[2] in resource_slices.IDENTITIES
     suits: dict[str, bool] = {}
-    for shape, machines in zip(catalog.shapes, catalog.machines, strict=True):
-        cards = {name: each.sort for name, each in shape.devices.items() if each.kind == "accelerator"}
+    for device_set, machines in zip(catalog.device_sets, catalog.machines, strict=True):
+        cards = {name: each.sort for name, each in device_set.devices.items() if each.kind == "accelerator"}
         if not asked <= Counter(cards.values()):
             continue
         pairs = [
@@ -185,7 +185,7 @@ def _suits_by_node(
             if Counter(cards[name] for name in pair) <= asked  # These two can be chosen together.
         ]
         for alike in [(own,) for own in machines] if is_by_node else [machines]:
-            does = all(fulfilled(constraint, shape, alike[0], pair, 2) for pair in pairs)
+            does = all(fulfilled(constraint, device_set, alike[0], pair, 2) for pair in pairs)
             suits |= {own.topology.name: does for own in alike if own.topology.name not in closed}
     return suits
 
@@ -278,26 +278,29 @@ def _published(selectors: tuple[str, ...], attribute: str, catalog: device_catal
         return set()  # `needs` reports the invalid selectors.
     domain, _, short = attribute.rpartition("/")
     return {
-        short in shape.devices[device].seen.attributes.get(domain or shape.driver, {})
-        for shape, devices in zip(catalog.shapes, match.devices, strict=True)
+        short in device_set.devices[device].seen.attributes.get(domain or device_set.driver, {})
+        for device_set, devices in zip(catalog.device_sets, match.devices, strict=True)
         for device in devices
     }
 
 
-def absent_attributes(
+def missing_attributes(
     specs: Mapping[str, claims.Spec], catalog: device_catalog.Catalog, nodes: Container[str]
 ) -> list[str]:
     """Return the attributes that the claims' constraints use, and that no device of the `nodes` has."""
     there = [
-        (shape, own)
-        for shape, machines in zip(catalog.shapes, catalog.machines, strict=True)
+        (device_set, own)
+        for device_set, machines in zip(catalog.device_sets, catalog.machines, strict=True)
         for own in itertools.islice((each for each in machines if each.topology.name in nodes), 1)
     ]
     used = dict.fromkeys(_attribute(each) for spec in specs.values() for each in spec.constraints)
     return [
         attribute
         for attribute in used
-        if there and all(value(shape, own, name, attribute) is None for shape, own in there for name in shape.devices)
+        if there
+        and all(
+            value(device_set, own, name, attribute) is None for device_set, own in there for name in device_set.devices
+        )
     ]
 
 
@@ -326,7 +329,7 @@ def concerns(constraint: Mapping[str, Any], request: str) -> bool:
 
 def fulfilled(
     constraint: Mapping[str, Any],
-    shape: device_catalog.Shape,
+    device_set: device_catalog.DeviceSet,
     own: node_devices.NodeDevices,
     devices: Sequence[str],
     total: int,
@@ -335,7 +338,7 @@ def fulfilled(
     same, different = constraint.get("matchAttribute"), constraint.get("distinctAttribute")
     if not same and not different:
         return False
-    values = [value(shape, own, device, str(same or different)) for device in devices]
+    values = [value(device_set, own, device, str(same or different)) for device in devices]
     if any(published is None for published in values):
         return False
     if total <= 1:
@@ -344,10 +347,10 @@ def fulfilled(
     return all(cel_device.same(a, b) is bool(same) for a, b in pairs)
 
 
-def value(shape: device_catalog.Shape, own: node_devices.NodeDevices, device: str, attribute: str) -> Any:
+def value(device_set: device_catalog.DeviceSet, own: node_devices.NodeDevices, device: str, attribute: str) -> Any:
     """Return the value of an attribute of a device of a node, None where it has none."""
     domain, _, short = attribute.rpartition("/")
-    published = shape.devices[device].seen.attributes.get(domain or shape.driver, {}).get(short)
+    published = device_set.devices[device].seen.attributes.get(domain or device_set.driver, {}).get(short)
     if published is cel_device.IDENTITY:
         return own.identities.get((device, short))
     return None if published is cel_device.BROKEN else published
@@ -374,12 +377,14 @@ def _always(constraint: Mapping[str, Any], concerned: Sequence[needs.Need], cata
     attribute = _attribute(constraint)
     total = sum(need.count for need in concerned)
     possible = _possible(concerned, catalog, attribute)
-    return not concerned or all(fulfilled(constraint, shape, own, devices, total) for shape, own, devices in possible)
+    return not concerned or all(
+        fulfilled(constraint, device_set, own, devices, total) for device_set, own, devices in possible
+    )
 
 
 def _possible(
     concerned: Sequence[needs.Need], catalog: device_catalog.Catalog, attribute: str
-) -> Iterator[tuple[device_catalog.Shape, node_devices.NodeDevices, list[str]]]:
+) -> Iterator[tuple[device_catalog.DeviceSet, node_devices.NodeDevices, list[str]]]:
     """Yield the nodes that have enough devices for each request in `concerned`, with the matching devices.
 
     Nodes with identical hardware (one `DeviceSet`) differ only in identity attributes, such as UUIDs. For any other
@@ -387,8 +392,8 @@ def _possible(
     """
     matches = [(catalog.match(need.wanted).devices, need.count) for need in concerned]
     single = attribute.rpartition("/")[2] not in resource_slices.IDENTITIES
-    for row, shape in enumerate(catalog.shapes):
+    for row, device_set in enumerate(catalog.device_sets):
         if matches and all(len(devices[row]) >= count for devices, count in matches):
             suit = sorted({name for devices, _ in matches for name in devices[row]})
             for own in catalog.machines[row][:1] if single else catalog.machines[row]:
-                yield shape, own, suit
+                yield device_set, own, suit

@@ -121,11 +121,11 @@ def assign(
     RequestError
         The grant no longer satisfies the requests because the cluster has changed. The error is transient (`passing`).
     """
-    shape = catalog.shape(own)
-    if shape is None:
+    device_set = catalog.device_set(own)
+    if device_set is None:
         raise needs.RequestError(f"node {own.topology.name}", "publishes no devices", passing=True)
     planned, _ = claim_drivers.split(specs, classes, catalog)
-    node, cpus = _Node(shape, own, planned), aligned_cpus.of(specs, planned, classes, catalog)
+    node, cpus = _Node(device_set, own, planned), aligned_cpus.of(specs, planned, classes, catalog)
     problem: needs.RequestError | None = None
     for wanted in pod_requests.choices(planned, classes, catalog):
         try:
@@ -144,18 +144,18 @@ def assign(
 class _Node:
     """A node's published devices, together with the claims being allocated on it."""
 
-    shape: device_catalog.Shape
+    device_set: device_catalog.DeviceSet
     own: node_devices.NodeDevices
     specs: pod_requests.Specs
 
     def agrees(self, need: needs.Need, name: str, rows: Sequence[claims.Allocation]) -> bool:
         """Return whether a device matches a request's selectors and, together with `rows`, its claim's constraints."""
-        if name not in self.shape.devices or not _selected(need, self.shape.devices[name].seen, self.own):
+        if name not in self.device_set.devices or not _selected(need, self.device_set.devices[name].seen, self.own):
             return False
         for constraint in self.specs[need.claim].constraints:
             if constraints.concerns(constraint, need.request):
                 others = [row.device for row in rows if constraints.concerns(constraint, row.request)]
-                if not constraints.fulfilled(constraint, self.shape, self.own, [*others, name], len(others) + 1):
+                if not constraints.fulfilled(constraint, self.device_set, self.own, [*others, name], len(others) + 1):
                     return False
         return True
 
@@ -174,13 +174,13 @@ def _rows(node: _Node, wanted: Sequence[needs.Need], deal: _Deal) -> dict[str, t
         own_rows, pile = rows[need.claim], deal.pile(need)
         for _ in range(need.rows):
             name = deal.take(pile, partial(node.agrees, need, rows=own_rows))
-            _check_suits(need, node.shape, node.own, name)
-            own_rows.append(_row(need, node.shape, node.own, name, deal.share_ids))
+            _check_suits(need, node.device_set, node.own, name)
+            own_rows.append(_row(need, node.device_set, node.own, name, deal.share_ids))
     if deal.rest():
         problem = f"the plan has {', '.join(deal.rest())}, which no request asks for"
         raise needs.RequestError(f"node {node.own.topology.name}", problem, passing=True)
     for name, spec in node.specs.items():
-        _check_constraints(name, spec.constraints, node.shape, node.own, rows[name])
+        _check_constraints(name, spec.constraints, node.device_set, node.own, rows[name])
     return {name: tuple(given) for name, given in rows.items() if given}
 
 
@@ -225,7 +225,7 @@ def _dealt(
     return _Deal(
         gpus=[] if layouts else gpus,
         partitions=[
-            next((name for name in part.possible_device_names if name in node.shape.devices), part.device_name)
+            next((name for name in part.possible_device_names if name in node.device_set.devices), part.device_name)
             for part in parts
         ],
         nics=[nic.device_name for nic in machine.nics if grant.nic_mask >> nic.index & 1],
@@ -257,7 +257,7 @@ def _matched(
     """
 
     def suits(name: str, load: gpu_layouts.Load) -> bool:
-        device = node.shape.devices.get(name)
+        device = node.device_set.devices.get(name)
         if device is None or (gpu_layouts.is_shared(load) and not device.seen.multiple):
             return False
         if name in gpu_layouts.closed_on(load, node.own.topology.name):
@@ -309,14 +309,21 @@ def _partitions(
 
 
 def _row(
-    need: needs.Need, shape: device_catalog.Shape, own: node_devices.NodeDevices, name: str, share_ids: list[str]
+    need: needs.Need,
+    device_set: device_catalog.DeviceSet,
+    own: node_devices.NodeDevices,
+    name: str,
+    share_ids: list[str],
 ) -> claims.Allocation:
     """Build the allocation result for one device, consuming one of `share_ids` if it allows multiple allocations."""
     share_id, consumed = "", {}
-    if shape.devices[name].seen.multiple:
+    if device_set.devices[name].seen.multiple:
         if not share_ids:
             raise ValueError(f"{name} of node {own.topology.name}: no share id is left for it")
-        share_id, consumed = share_ids.pop(0), dict(_consumed(need, shape.devices[name])) | {claims.MILLI: need.milli}
+        share_id, consumed = (
+            share_ids.pop(0),
+            dict(_consumed(need, device_set.devices[name])) | {claims.MILLI: need.milli},
+        )
     elif need.kind == "gpu" and need.milli < devices.WHOLE_GPU_MILLI:
         raise needs.RequestError(
             need.where, f"{name} of node {own.topology.name} can only be allocated whole", passing=True
@@ -332,9 +339,11 @@ def _consumed(need: needs.Need, device: device_catalog.PublishedDevice) -> Itera
     return ((name, math.ceil(amount)) for name, amount in taken.items() if amount)
 
 
-def _check_suits(need: needs.Need, shape: device_catalog.Shape, own: node_devices.NodeDevices, name: str) -> None:
+def _check_suits(
+    need: needs.Need, device_set: device_catalog.DeviceSet, own: node_devices.NodeDevices, name: str
+) -> None:
     """Raise `RequestError` unless the node publishes the device and it matches the class and request selectors."""
-    device = shape.devices.get(name)
+    device = device_set.devices.get(name)
     if device is None:
         raise needs.RequestError(need.where, f"node {own.topology.name} does not publish {name}", passing=True)
     for text in need.wanted.selectors:
@@ -350,14 +359,14 @@ def _check_suits(need: needs.Need, shape: device_catalog.Shape, own: node_device
 def _check_constraints(
     name: str,
     rules: Sequence[Mapping[str, object]],
-    shape: device_catalog.Shape,
+    device_set: device_catalog.DeviceSet,
     own: node_devices.NodeDevices,
     rows: Sequence[claims.Allocation],
 ) -> None:
     """Raise `RequestError` if the devices allocated to a claim violate one of its constraints."""
     for constraint in rules:
         concerned = [row.device for row in rows if constraints.concerns(constraint, row.request)]
-        if concerned and not constraints.fulfilled(constraint, shape, own, concerned, len(concerned)):
+        if concerned and not constraints.fulfilled(constraint, device_set, own, concerned, len(concerned)):
             attribute = constraint.get("matchAttribute") or constraint.get("distinctAttribute")
             problem = f"{', '.join(concerned)} of node {own.topology.name} do not fulfil it"
             raise needs.RequestError(f"claim {name}: constraint on {attribute}", problem, passing=True)

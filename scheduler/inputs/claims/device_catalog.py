@@ -92,7 +92,7 @@ KINDS: dict[type, str] = {
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class Shape:
+class DeviceSet:
     """The devices of nodes whose ResourceSlices are equal except for identity attributes, such as UUIDs.
 
     Attributes
@@ -221,7 +221,7 @@ class Catalog:
         The cache of `selector_costs.are_too_costly`.
     """
 
-    shapes: tuple[Shape, ...]
+    device_sets: tuple[DeviceSet, ...]
     machines: tuple[tuple[node_devices.NodeDevices, ...], ...]
     plugged: tuple[str, ...] = ()
     drivers: tuple[str, ...] = (claims.DRIVER,)
@@ -242,16 +242,19 @@ class Catalog:
     @property
     def size(self) -> int:
         """Return the number of devices that a selector may have to be evaluated on."""
-        own = (len(shape.devices) * len(alike) for shape, alike in zip(self.shapes, self.machines, strict=True))
+        own = (
+            len(device_set.devices) * len(alike)
+            for device_set, alike in zip(self.device_sets, self.machines, strict=True)
+        )
         return sum(own) + sum(len(group.devices) for group in self.foreign)
 
     def budget(self) -> budgets.Budget:
         return budgets.Budget(self.size)
 
-    def shape(self, machine: node_devices.NodeDevices) -> Shape | None:
+    def device_set(self, machine: node_devices.NodeDevices) -> DeviceSet | None:
         """Return the device description that a node shares with identical nodes, or None if it publishes no devices."""
         row = self._row.get(_key(machine))
-        return None if row is None else self.shapes[row]
+        return None if row is None else self.device_sets[row]
 
     def match(self, wanted: DeviceFilter) -> Match:
         """Return the devices that match a filter, caching the result.
@@ -278,7 +281,7 @@ class Catalog:
             for text in wanted.selectors:
                 _understood(text)
             try:
-                match = self._by_shape(wanted, budget)
+                match = self._match_by_device_set(wanted, budget)
             except SelectorError as error:
                 if not isinstance(error.__cause__, cel_device.IdentityRead):
                     raise
@@ -290,26 +293,26 @@ class Catalog:
 
     def unattached(self, match: Match) -> list[frozenset[str]]:
         """Return the matching devices of each group of identical nodes, without the NICs of network drivers."""
-        return [names - shape.attached for shape, names in zip(self.shapes, match.devices, strict=True)]
+        return [names - device_set.attached for device_set, names in zip(self.device_sets, match.devices, strict=True)]
 
     def _summarised(self, match: Match) -> Match:
-        own = zip(self.shapes, match.devices, strict=True)
-        suit = [shape.devices[name] for shape, names in own for name in names]
+        own = zip(self.device_sets, match.devices, strict=True)
+        suit = [device_set.devices[name] for device_set, names in own for name in names]
         parts = [device.real.profile for device in suit if isinstance(device.real, claims.Partition)]
         sizes = sorted({(part.memory_slices, part.compute, part.name) for part in parts})
         profiles = tuple(dict.fromkeys(name for *_, name in sizes)) if len(parts) == len(suit) else ()
         are_cards = bool(suit) and all(device.is_card for device in suit)
         return replace(match, profiles=profiles, kinds=frozenset(device.kind for device in suit), are_cards=are_cards)
 
-    def _by_shape(self, wanted: DeviceFilter, budget: budgets.Budget) -> Match:
+    def _match_by_device_set(self, wanted: DeviceFilter, budget: budgets.Budget) -> Match:
         seen = _Evaluation({name for name, _ in wanted.capacity}, budget)
         devices = tuple(
             frozenset(
                 name
-                for name, device in shape.devices.items()
-                if _suits(wanted, device.seen, shape, seen) and device.serves(wanted)
+                for name, device in device_set.devices.items()
+                if _suits(wanted, device.seen, device_set, seen) and device.serves(wanted)
             )
-            for shape in self.shapes
+            for device_set in self.device_sets
         )
         return Match(devices, frozenset(seen.read), problem=seen.problem)
 
@@ -319,11 +322,11 @@ class Catalog:
         own = {
             machine.topology.name: frozenset(
                 name
-                for name, device in shape.devices.items()
-                if _suits(wanted, _identified(device, machine, budget), shape, seen)
+                for name, device in device_set.devices.items()
+                if _suits(wanted, _identified(device, machine, budget), device_set, seen)
                 if device.serves(wanted)
             )
-            for shape, machines in zip(self.shapes, self.machines, strict=True)
+            for device_set, machines in zip(self.device_sets, self.machines, strict=True)
             for machine in machines
         }
         devices = (frozenset().union(*(own[node.topology.name] for node in alike)) for alike in self.machines)
@@ -361,11 +364,15 @@ def of(
             if not node.driver and node.topology.gpus:
                 plugged.add(node.topology.gpus[0].model.name)  # A device plugin has one model per node.
         group.append(node)
-    known = {id(alike[0]): shape for shape, alike in zip(before.shapes, before.machines, strict=True)} if before else {}
-    shapes = tuple(known.get(id(alike[0])) or _shape(alike[0]) for alike in grouped.values())
+    known = (
+        {id(alike[0]): device_set for device_set, alike in zip(before.device_sets, before.machines, strict=True)}
+        if before
+        else {}
+    )
+    device_sets = tuple(known.get(id(alike[0])) or _decode_device_set(alike[0]) for alike in grouped.values())
     rows = {key: row for row, key in enumerate(grouped)}
     catalog = Catalog(
-        shapes=shapes,
+        device_sets=device_sets,
         machines=tuple(map(tuple, grouped.values())),
         plugged=tuple(sorted(plugged)),
         plugin_slices=frozenset(sliced),
@@ -434,7 +441,7 @@ def _key(machine: node_devices.NodeDevices) -> Key:
     return machine.driver, *machine.contents
 
 
-def _shape(machine: node_devices.NodeDevices) -> Shape:
+def _decode_device_set(machine: node_devices.NodeDevices) -> DeviceSet:
     """Decode a node's ResourceSlices into the devices that identical nodes share, omitting those Muster cannot allocate."""
     real = machine.devices()
     entries = [entry for content in machine.contents for entry in content.entries()]
@@ -446,7 +453,7 @@ def _shape(machine: node_devices.NodeDevices) -> Shape:
         if (name := str(entry["name"])) in real
     }
     hidden = {gpu.name: gpu.model.name for gpu in machine.topology.gpus if gpu.name not in devices}
-    return Shape(machine.topology.name, machine.driver, devices, hidden, frozenset(machine.nic_drivers))
+    return DeviceSet(machine.topology.name, machine.driver, devices, hidden, frozenset(machine.nic_drivers))
 
 
 def _understood(text: str) -> None:
@@ -472,7 +479,7 @@ def _identified(
     return cel_device.identified(device.seen, machine.identities)
 
 
-def _suits(wanted: DeviceFilter, device: cel_device.Device, shape: Shape, seen: _Evaluation) -> bool:
+def _suits(wanted: DeviceFilter, device: cel_device.Device, device_set: DeviceSet, seen: _Evaluation) -> bool:
     """Return whether a device meets a filter's selectors and capacities, recording the fields read in `seen`.
 
     As in kube-scheduler, evaluation stops at the first selector that is false.
@@ -483,10 +490,10 @@ def _suits(wanted: DeviceFilter, device: cel_device.Device, shape: Shape, seen: 
             if not seen.budget.holds(text, device):
                 return False
         except cel_device.CelError as error:
-            problem = f"{error} (device {device.name} of node {shape.example})"
+            problem = f"{error} (device {device.name} of node {device_set.example})"
             if not isinstance(error, cel_device.MissingField):
                 raise SelectorError(text, problem) from error
-            seen.problem = seen.problem or SelectorError(text, problem, device.name in shape.attached)
+            seen.problem = seen.problem or SelectorError(text, problem, device.name in device_set.attached)
             return False
         finally:
             seen.read |= device.read

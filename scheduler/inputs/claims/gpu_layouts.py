@@ -18,7 +18,7 @@ from scheduler.core.placement.feasibility import matchings
 from scheduler.inputs.claims import constraints, device_catalog, needs, request_configs
 from scheduler.inputs.objects import claims, resource_slices
 
-MAX_WAYS = 32
+MAX_VARIANTS = 32
 """The maximum number of layout variants returned for a pod with constraints."""
 
 MAX_TRIED = 1024
@@ -27,7 +27,7 @@ MAX_TRIED = 1024
 Groups = dict[str, tuple[frozenset[str], ...]]
 """Each node's GPU names, grouped by their value of an attribute."""
 
-Way = tuple[tuple[int, str, range], ...]
+GroupAssignment = tuple[tuple[int, str, range], ...]
 """A group assignment. Each entry has a load's index, an attribute, and the groups that its GPU may come from."""
 
 Load = tuple[needs.Need, ...]
@@ -86,11 +86,15 @@ def of(
     kept.sort(key=lambda layout: len(layout.loads) * layout.milli)
     if not (rules and kept):
         return tuple(kept)
-    ways = ((layout, way) for layout in kept for way in itertools.islice(_ways(layout, rules, catalog), MAX_TRIED))
-    able = itertools.islice((each for each in ways if _fits(*each, catalog)), MAX_WAYS)
+    assignments = (
+        (layout, assignment)
+        for layout in kept
+        for assignment in itertools.islice(_group_assignments(layout, rules, catalog), MAX_TRIED)
+    )
+    able = itertools.islice((each for each in assignments if _fits(*each, catalog)), MAX_VARIANTS)
     # If none fits, keep one anyway, so that the pod waits for a suitable node or falls back to its next alternative.
-    chosen = list(able) or [(kept[0], next(_ways(kept[0], rules, catalog)))]
-    return tuple(_narrowed(layout, way, catalog) for layout, way in chosen)
+    chosen = list(able) or [(kept[0], next(_group_assignments(kept[0], rules, catalog)))]
+    return tuple(_narrowed(layout, assignment, catalog) for layout, assignment in chosen)
 
 
 def _preparable(layouts: list[Layout]) -> list[Layout]:
@@ -113,16 +117,20 @@ def closed_on(load: Load, node: str) -> set[str]:
     return {gpu for name in own for gpu in name.rpartition("/")[2].split(",")}
 
 
-def _ways(layout: Layout, rules: Sequence[constraints.Narrowing], catalog: device_catalog.Catalog) -> Iterator[Way]:
+def _group_assignments(
+    layout: Layout, rules: Sequence[constraints.Narrowing], catalog: device_catalog.Catalog
+) -> Iterator[GroupAssignment]:
     """Yield ways to assign a pod's GPUs to groups with equal attribute values, such as NUMA nodes, that meet all constraints.
 
     Every valid choice of GPUs is covered by some assignment.
     """
-    each = (list(itertools.islice(_ways_of(layout, rule, catalog), MAX_TRIED)) for rule in rules)
-    return (tuple(itertools.chain(*ways)) for ways in itertools.product(*each))
+    each = (list(itertools.islice(_assignments_for_constraint(layout, rule, catalog), MAX_TRIED)) for rule in rules)
+    return (tuple(itertools.chain(*combination)) for combination in itertools.product(*each))
 
 
-def _ways_of(layout: Layout, rule: constraints.Narrowing, catalog: device_catalog.Catalog) -> Iterator[Way]:
+def _assignments_for_constraint(
+    layout: Layout, rule: constraints.Narrowing, catalog: device_catalog.Catalog
+) -> Iterator[GroupAssignment]:
     """Yield ways to assign a pod's GPUs to groups with equal attribute values, such as NUMA nodes, that meet one constraint.
 
     A match constraint puts all its GPUs in one group. A distinct constraint gives each GPU its own range of groups.
@@ -153,13 +161,13 @@ def _groups(attribute: str, catalog: device_catalog.Catalog) -> Groups:
     if attribute not in catalog.groups:
         differs = attribute.rpartition("/")[2] in resource_slices.IDENTITIES
         groups = catalog.groups[attribute] = {}
-        for shape, machines in zip(catalog.shapes, catalog.machines, strict=True):
+        for device_set, machines in zip(catalog.device_sets, catalog.machines, strict=True):
             alike: dict[str, set[str]] = {}
             for own in machines:
                 if differs or not alike:
                     alike = {}
-                    for name in (name for name, device in shape.devices.items() if device.kind == "gpu"):
-                        alike.setdefault(repr(constraints.value(shape, own, name, attribute)), set()).add(name)
+                    for name in (name for name, device in device_set.devices.items() if device.kind == "gpu"):
+                        alike.setdefault(repr(constraints.value(device_set, own, name, attribute)), set()).add(name)
                 groups[own.topology.name] = tuple(map(frozenset, alike.values()))
     return catalog.groups[attribute]
 
@@ -168,28 +176,28 @@ def _outside(groups: Sequence[frozenset[str]], run: range) -> set[str]:
     return {gpu for number, group in enumerate(groups) if number not in run for gpu in group}
 
 
-def _fits(layout: Layout, way: Way, catalog: device_catalog.Catalog) -> bool:
+def _fits(layout: Layout, assignment: GroupAssignment, catalog: device_catalog.Catalog) -> bool:
     """Return whether any node, if empty, has a matching GPU for each of a pod's GPUs within the groups of `assignment`.
 
     A group is a node's GPUs with the same value of an attribute, such as the NUMA node.
     """
-    for row, (shape, machines) in enumerate(zip(catalog.shapes, catalog.machines, strict=True)):
+    for row, (device_set, machines) in enumerate(zip(catalog.device_sets, catalog.machines, strict=True)):
         suiting = [
-            set(shape.devices).intersection(*(catalog.match(n.wanted).devices[row] for n in load))
+            set(device_set.devices).intersection(*(catalog.match(n.wanted).devices[row] for n in load))
             for load in layout.loads
         ]
-        for place, attribute, run in way:
+        for place, attribute, run in assignment:
             suiting[place] -= _outside(_groups(attribute, catalog)[machines[0].topology.name], run)
-        wishes = [[place for place, name in enumerate(shape.devices) if name in names] for names in suiting]
-        if matchings.match_requests_to_gpus(wishes, 1, [1] * len(shape.devices)):
+        wishes = [[place for place, name in enumerate(device_set.devices) if name in names] for names in suiting]
+        if matchings.match_requests_to_gpus(wishes, 1, [1] * len(device_set.devices)):
             return True
     return False
 
 
-def _narrowed(layout: Layout, way: Way, catalog: device_catalog.Catalog) -> Layout:
+def _narrowed(layout: Layout, assignment: GroupAssignment, catalog: device_catalog.Catalog) -> Layout:
     """Restrict each of a pod's GPUs to its groups in `assignment`: GPUs with equal attribute values, like a NUMA node."""
     loads = list(layout.loads)
-    for place, attribute, run in way:
+    for place, attribute, run in assignment:
         others = ((node, _outside(groups, run)) for node, groups in _groups(attribute, catalog).items())
         closed = (node_constraints.format_device_exclusion(node, gpus) for node, gpus in others if gpus)
         first, *rest = loads[place]
@@ -245,7 +253,10 @@ def _have_a_model(wanted: Sequence[needs.Need]) -> bool:
 
 def _meet(wanted: Sequence[needs.Need], catalog: device_catalog.Catalog) -> bool:
     """Return whether a single node has an acceptable GPU model for every request."""
-    models = ({each.sort for each in shape.devices.values() if each.kind != "accelerator"} for shape in catalog.shapes)
+    models = (
+        {each.sort for each in device_set.devices.values() if each.kind != "accelerator"}
+        for device_set in catalog.device_sets
+    )
     return any(all(need.models is None or own.intersection(need.models) for need in wanted) for own in models)
 
 

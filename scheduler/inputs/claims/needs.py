@@ -87,7 +87,7 @@ class Need:
     @property
     def sharing(self) -> str:
         """Return the sharing mode if the request is for shares, otherwise ""."""
-        return sharing_configs.mode_of(self.config) if self.milli < devices.WHOLE_GPU_MILLI else ""
+        return sharing_configs.sharing_mode_of_config(self.config) if self.milli < devices.WHOLE_GPU_MILLI else ""
 
     @property
     def rows(self) -> int:
@@ -212,23 +212,23 @@ def _whole_or_counted(
 
     Nodes on which Muster cannot plan the request are excluded. Raise `RequestError` if no other node could serve it.
     """
-    ways = _of_filter(name, request, replace(wanted, kind="gpu"), milli, catalog)
+    options = _of_filter(name, request, replace(wanted, kind="gpu"), milli, catalog)
     try:
-        ways += _of_filter(name, request, replace(wanted, kind="accelerator"), milli, catalog)
+        options += _of_filter(name, request, replace(wanted, kind="accelerator"), milli, catalog)
     except RequestError:
-        if catalog.match(ways[0].wanted).most < ways[0].count:
+        if catalog.match(options[0].wanted).most < options[0].count:
             raise
     if request.mode != "All":
-        return ways
+        return options
     matching = {
-        node: [shape.devices[card] for card in cards]
-        for node, shape, cards in _by_node(catalog.match(wanted), catalog)
+        node: [device_set.devices[card] for card in cards]
+        for node, device_set, cards in _by_node(catalog.match(wanted), catalog)
         if cards
     }
     mixed = {node for node, cards in matching.items() if len({card.kind for card in cards}) > 1}
     if able := tuple(
         replace(need, closed=tuple(sorted(mixed.union(need.closed))))
-        for need in ways
+        for need in options
         if any(
             cards and node not in mixed and node not in need.closed
             for node, _, cards in _by_node(catalog.match(need.wanted), catalog)
@@ -242,19 +242,19 @@ def _whole_or_counted(
 
 def _by_node(
     match: device_catalog.Match, catalog: device_catalog.Catalog
-) -> Iterator[tuple[str, device_catalog.Shape, frozenset[str]]]:
+) -> Iterator[tuple[str, device_catalog.DeviceSet, frozenset[str]]]:
     """Yield the name of each node, with its device set and its matching devices."""
-    for shape, names, machines in zip(catalog.shapes, match.devices, catalog.machines, strict=True):
+    for device_set, names, machines in zip(catalog.device_sets, match.devices, catalog.machines, strict=True):
         for node in (machine.topology.name for machine in machines):
-            yield node, shape, match.own.get(node, names)
+            yield node, device_set, match.own.get(node, names)
 
 
 def _is_memory_of_shares(wanted: device_catalog.DeviceFilter, catalog: device_catalog.Catalog) -> bool:
     """Return whether a filter requests memory of GPUs that are divided in thousandths, as those of Muster's driver are."""
     if not any(name.rpartition("/")[2] == "memory" for name, _ in wanted.capacity):
         return False
-    matching = zip(catalog.shapes, catalog.match(wanted).devices, strict=True)
-    return any(MILLI in shape.devices[name].divided for shape, names in matching for name in names)
+    matching = zip(catalog.device_sets, catalog.match(wanted).devices, strict=True)
+    return any(MILLI in device_set.devices[name].divided for device_set, names in matching for name in names)
 
 
 def _all_partitions(
@@ -266,12 +266,12 @@ def _all_partitions(
     nodes.
     """
     match, mixed = catalog.match(wanted), dict[tuple[str, int], set[str]]()
-    for shape, names, machines in zip(catalog.shapes, match.devices, catalog.machines, strict=True):
+    for device_set, names, machines in zip(catalog.device_sets, match.devices, catalog.machines, strict=True):
         nodes: dict[frozenset[str], list[str]] = {}
         for node in (machine.topology.name for machine in machines):
             nodes.setdefault(match.own.get(node, names), []).append(node)
         for partitions, several in nodes.items():
-            if layout := _mixed_layout(alike[0].where, shape, partitions, several[0]):
+            if layout := _mixed_layout(alike[0].where, device_set, partitions, several[0]):
                 mixed.setdefault(layout, set()).update(several)
     for (profiles, gpus), own in sorted(mixed.items()):
         closed = tuple(sorted(set(catalog.nodes) - own))
@@ -283,7 +283,9 @@ def _all_partitions(
             yield replace(need, closed=tuple(sorted(others)))
 
 
-def _mixed_layout(where: str, shape: device_catalog.Shape, names: frozenset[str], node: str) -> tuple[str, int] | None:
+def _mixed_layout(
+    where: str, device_set: device_catalog.DeviceSet, names: frozenset[str], node: str
+) -> tuple[str, int] | None:
     """Return the joined profiles of one GPU and the GPU count, or None if the partitions in `names` have one profile.
 
     Raises
@@ -291,7 +293,7 @@ def _mixed_layout(where: str, shape: device_catalog.Shape, names: frozenset[str]
     RequestError
         The partitions overlap, differ between GPUs, or are only some of the node's. A grant cannot express that.
     """
-    parts = {name: device.real for name, device in shape.devices.items() if isinstance(device.real, Partition)}
+    parts = {name: device.real for name, device in device_set.devices.items() if isinstance(device.real, Partition)}
     profiles = sorted({parts[name].profile.name for name in names})
     if len(profiles) < 2:
         return None
@@ -360,33 +362,33 @@ def _by_product(
     RequestError
         Only such excluded nodes have enough matching cards.
     """
-    alike: dict[tuple[device_catalog.Shape, frozenset[str]], list[str]] = {}
-    for node, shape, names in _by_node(match, catalog):
-        alike.setdefault((shape, names), []).append(node)
+    alike: dict[tuple[device_catalog.DeviceSet, frozenset[str]], list[str]] = {}
+    for node, device_set, names in _by_node(match, catalog):
+        alike.setdefault((device_set, names), []).append(node)
     stocks, unsuited, problem = [], dict[str, set[str]](), ""
-    for (shape, names), nodes in alike.items():
-        stock = Counter(shape.devices[name].sort for name in names)
-        for name, card in _rivals(shape, "accelerator", ""):
+    for (device_set, names), nodes in alike.items():
+        stock = Counter(device_set.devices[name].sort for name in names)
+        for name, card in _rivals(device_set, "accelerator", ""):
             if name not in names:
                 unsuited.setdefault(card.sort, set()).update(nodes)
                 if stock.pop(card.sort, 0) and len(names) >= wanted[-1].count:
-                    own = min(each for each in names if shape.devices[each].sort == card.sort)
+                    own = min(each for each in names if device_set.devices[each].sort == card.sort)
                     problem = f"{card.sort} ({own} of node {nodes[0]} matches and {name} does not)"
         stocks.append((stock, set(nodes)))
-    ways = [
+    variants = [
         (need, mix)
         for need in wanted
         for mix in _mixes([stock for stock, nodes in stocks if nodes.difference(need.closed)], need.count)
     ]
-    if problem and not ways:
+    if problem and not variants:
         problem = f"its selectors tell apart devices of {problem}: can't be planned by Muster"
         raise RequestError(wanted[0].where, f"{problem}; select by an attribute that all of them share")
-    if not ways:
-        shape, names = max(alike, key=lambda each: len(each[1]))
-        ways = [(wanted[0], ((min(shape.devices[name].sort for name in names), wanted[0].count),))]
+    if not variants:
+        device_set, names = max(alike, key=lambda each: len(each[1]))
+        variants = [(wanted[0], ((min(device_set.devices[name].sort for name in names), wanted[0].count),))]
     return tuple(
         replace(need, cards=mix, closed=tuple(sorted(set(need.closed).union(*(unsuited.get(p, ()) for p, _ in mix)))))
-        for need, mix in ways
+        for need, mix in variants
     )
 
 
@@ -453,12 +455,12 @@ def _share_sizes(need: Need, milli: int, catalog: device_catalog.Catalog) -> dic
     """
     asked = (*need.consumed, (MILLI, Fraction(milli))) if milli else need.consumed
     sizes: dict[str, int] = {}
-    for shape, names in zip(catalog.shapes, catalog.match(need.wanted).devices, strict=True):
-        for device in (shape.devices[name] for name in names):
+    for device_set, names in zip(catalog.device_sets, catalog.match(need.wanted).devices, strict=True):
+        for device in (device_set.devices[name] for name in names):
             if device.divided or not milli:
                 part = request_policies.largest_part(device.divided, asked)
             else:  # The device is not shareable. The size only explains why the pod waits.
-                part = max(device.part(shape.driver, capacity, amount) for capacity, amount in asked)
+                part = max(device.part(device_set.driver, capacity, amount) for capacity, amount in asked)
             size = min(math.ceil(part * devices.WHOLE_GPU_MILLI), devices.WHOLE_GPU_MILLI)
             sizes[device.sort] = max(1, milli, size, sizes.get(device.sort, 0))
     return sizes
@@ -497,9 +499,13 @@ def _meaning(
     where: str, match: device_catalog.Match, catalog: device_catalog.Catalog
 ) -> tuple[str, tuple[str, ...] | None, str, tuple[str, ...]]:
     """Summarise matching devices as ``(kind, models or None for all, MIG profile, exclusions)``."""
-    suit = [shape.devices[n] for shape, names in zip(catalog.shapes, match.devices, strict=True) for n in sorted(names)]
+    suit = [
+        device_set.devices[n]
+        for device_set, names in zip(catalog.device_sets, match.devices, strict=True)
+        for n in sorted(names)
+    ]
     if not suit:
-        none = not any(shape.devices for shape in catalog.shapes)
+        none = not any(device_set.devices for device_set in catalog.device_sets)
         why = ": no node publishes such devices; check that the driver is running on the GPU nodes" if none else ""
         raise RequestError(where, f"{UNSUITED}{why}", passing=True, unsuited=True)
     kinds = sorted({device.kind for device in suit})
@@ -537,13 +543,13 @@ def _closed(where: str, kind: Kind, match: device_catalog.Match, catalog: device
     RequestError
         Only some partitions of one GPU match. The engine can exclude only whole GPUs.
     """
-    for shape, names, machines in zip(catalog.shapes, match.devices, catalog.machines, strict=True):
+    for device_set, names, machines in zip(catalog.device_sets, match.devices, catalog.machines, strict=True):
         alike: dict[str, set[str]] = {}
-        for name, rival in _rivals(shape, kind.kind, kind.profile):
+        for name, rival in _rivals(device_set, kind.kind, kind.profile):
             if rival.sort in kind.models:
                 alike.setdefault(rival.real.gpu.name if isinstance(rival.real, Partition) else name, set()).add(name)
         if kind.kind == "gpu":
-            alike |= {name: {name} for name, model in shape.unpublished.items() if model in kind.models}
+            alike |= {name: {name} for name, model in device_set.unpublished.items() if model in kind.models}
         if all(several <= names for several in alike.values()) and not match.own:
             continue
         for node in (machine.topology.name for machine in machines):
@@ -563,19 +569,19 @@ def _sorted(
 ) -> tuple[tuple[str, ...], tuple[str, ...]]:
     """Return the models that have a matching device, and the models that have a non-matching one. They may overlap."""
     yes, no = set[str](), set[str]()
-    for shape, names in zip(catalog.shapes, match.devices, strict=True):
-        for name, rival in _rivals(shape, kind, profile):
+    for device_set, names in zip(catalog.device_sets, match.devices, strict=True):
+        for name, rival in _rivals(device_set, kind, profile):
             (yes if name in names else no).add(rival.sort)
         if kind == "gpu":
-            no.update(shape.unpublished.values())
+            no.update(device_set.unpublished.values())
     return tuple(sorted(yes)), tuple(sorted(no))
 
 
 def _rivals(
-    shape: device_catalog.Shape, kind: str, profile: str
+    device_set: device_catalog.DeviceSet, kind: str, profile: str
 ) -> Iterator[tuple[str, device_catalog.PublishedDevice]]:
     """Yield (name, device) for a node type's devices that have the given kind and, for partitions, MIG profile."""
-    for name, device in shape.devices.items():
+    for name, device in device_set.devices.items():
         if device.kind == kind and (not isinstance(device.real, Partition) or device.real.profile.name == profile):
             yield name, device
 

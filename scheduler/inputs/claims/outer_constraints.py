@@ -15,7 +15,7 @@ from scheduler.inputs.objects import claims
 
 
 def resolved(
-    ways: list[requests.PodRequest],
+    options: list[requests.PodRequest],
     specs: Mapping[str, claims.Spec],
     wanted: Sequence[needs.Need],
     catalog: device_catalog.Catalog,
@@ -23,13 +23,13 @@ def resolved(
     """Return a variant of each request in `options` for every choice of values that the outer constraints leave."""
     rules = constraints.outer(specs, wanted, catalog)
     if not rules:
-        return ways
-    by_shape = [_exclusions(rules, wanted, catalog, row) for row in range(len(catalog.shapes))]
+        return options
+    by_shape = [_exclusions(rules, wanted, catalog, row) for row in range(len(catalog.device_sets))]
     # If no node can satisfy the constraints, one variant excludes them all, and the pod waits for a suitable node.
     variants = [set(_closed(by_shape, turn, catalog)) for turn in range(max((1, *map(len, by_shape))))]
     return [
-        replace(way, nodes=replace(way.nodes, closed=tuple(sorted(closed.union(way.nodes.closed)))))
-        for way in ways
+        replace(option, nodes=replace(option.nodes, closed=tuple(sorted(closed.union(option.nodes.closed)))))
+        for option in options
         for closed in variants
     ]
 
@@ -38,28 +38,28 @@ def _exclusions(
     rules: Sequence[constraints.Narrowing], wanted: Sequence[needs.Need], catalog: device_catalog.Catalog, row: int
 ) -> list[set[str]]:
     """Return the GPUs and NICs to exclude on one type of node, for each choice of values that leaves enough devices."""
-    shape, own = catalog.shapes[row], catalog.machines[row][0]
+    device_set, own = catalog.device_sets[row], catalog.machines[row][0]
     matching = {need: catalog.match(need.wanted).devices[row] for need in wanted}
     choices = [frozenset[str]()]
     for rule in rules:
         covered = frozenset[str]().union(*(matching[need] for need in rule.concerned))
         groups: dict[str, set[str]] = {}
-        for name in (name for name in shape.devices if name in covered):
-            groups.setdefault(repr(constraints.value(shape, own, name, rule.attribute)), set()).add(name)
+        for name in (name for name in device_set.devices if name in covered):
+            groups.setdefault(repr(constraints.value(device_set, own, name, rule.attribute)), set()).add(name)
         extended = (others | (covered - group) for others in choices for group in groups.values())
         choices = [others for others in extended if all(len(matching[need] - others) >= need.count for need in wanted)]
-    return [{_whole_name(shape, name) for name in others} for others in choices]
+    return [{_whole_name(device_set, name) for name in others} for others in choices]
 
 
-def _whole_name(shape: device_catalog.Shape, name: str) -> str:
+def _whole_name(device_set: device_catalog.DeviceSet, name: str) -> str:
     """Return the name under which the engine excludes a device. For a partition, that is the name of its GPU."""
-    device = shape.devices[name].real
+    device = device_set.devices[name].real
     return device.gpu.name if isinstance(device, Partition) else name
 
 
-def _closed(by_shape: Sequence[list[set[str]]], turn: int, catalog: device_catalog.Catalog) -> Iterator[str]:
+def _closed(by_device_set: Sequence[list[set[str]]], turn: int, catalog: device_catalog.Catalog) -> Iterator[str]:
     """Yield the excluded devices of each node's choice number `turn`, or the node's name if it has fewer choices."""
-    for choices, machines in zip(by_shape, catalog.machines, strict=True):
+    for choices, machines in zip(by_device_set, catalog.machines, strict=True):
         for node in (machine.topology.name for machine in machines):
             if turn >= len(choices):
                 yield node

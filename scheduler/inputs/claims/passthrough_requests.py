@@ -76,8 +76,14 @@ def _asked(specs: Specs, classes: Classes) -> Iterator[tuple[str, tuple[str, ...
     """Yield a name for messages and the selectors of each request or alternative, except those for admin access."""
     for name, spec in specs.items():
         for request in spec.requests:
-            ways = (way for way in request.alternatives or (request,) if not way.admin and way.device_class in classes)
-            yield from ((needs.place(name, way.name), device_classes.selectors_of(way, classes)) for way in ways)
+            options = (
+                option
+                for option in request.alternatives or (request,)
+                if not option.admin and option.device_class in classes
+            )
+            yield from (
+                (needs.place(name, option.name), device_classes.selectors_of(option, classes)) for option in options
+            )
 
 
 def _addresses(selectors: tuple[str, ...], catalog: device_catalog.Catalog) -> set[str]:
@@ -86,8 +92,10 @@ def _addresses(selectors: tuple[str, ...], catalog: device_catalog.Catalog) -> s
         match = catalog.match(device_catalog.DeviceFilter(selectors))
     except device_catalog.SelectorError:
         return set()  # The invalid selector is reported elsewhere.
-    own = (each for each in zip(catalog.shapes, match.devices, strict=True) if each[0].driver == nvidia_reader.DRIVER)
-    chosen = (shape.devices[name].real for shape, names in own for name in names)
+    own = (
+        each for each in zip(catalog.device_sets, match.devices, strict=True) if each[0].driver == nvidia_reader.DRIVER
+    )
+    chosen = (device_set.devices[name].real for device_set, names in own for name in names)
     return {device.pci_bus_id for device in chosen if isinstance(device, devices.Gpu)}
 
 

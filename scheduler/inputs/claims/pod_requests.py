@@ -121,7 +121,7 @@ def of(
 
 def _check_named_nodes(
     named: frozenset[str],
-    ways: Sequence[requests.PodRequest],
+    options: Sequence[requests.PodRequest],
     specs: Specs,
     classes: needs.Classes,
     catalog: device_catalog.Catalog,
@@ -133,10 +133,10 @@ def _check_named_nodes(
     machines = [own for alike in catalog.machines for own in alike if own.topology.name in named]
     if not any(own.topology.accelerators for own in machines):
         return
-    for machine, way in itertools.product((own.topology for own in machines), ways):
-        has_cards = Counter(dict(way.accelerators)) <= Counter(card.kind for card in machine.accelerators)
-        has_gpus = not way.gpu_models or any(gpu.model.name in way.gpu_models for gpu in machine.gpus)
-        if has_cards and has_gpus and machine.name not in way.nodes.closed:
+    for machine, option in itertools.product((own.topology for own in machines), options):
+        has_cards = Counter(dict(option.accelerators)) <= Counter(card.kind for card in machine.accelerators)
+        has_gpus = not option.gpu_models or any(gpu.model.name in option.gpu_models for gpu in machine.gpus)
+        if has_cards and has_gpus and machine.name not in option.nodes.closed:
             return
     planned, _ = claim_drivers.split(specs, classes, catalog)
     there = device_catalog.of(machines, catalog.drivers)
@@ -191,27 +191,29 @@ def _device_requests(
             if not layouts:
                 request_configs.check_daemons((need,) for need in wanted if need.config for _ in range(need.rows))
             able = request_configs.requirements([*wanted, *by_class], catalog)
-            ways = [_laid_out(where, together, rules, layout) for layout in layouts]
-            ways = ways or [_merged(where, [*together, *by_class], rules)]
-            ways = outer_constraints.resolved(ways, planned, wanted, catalog)
-            ways = [aligned_cpus.tied(way, cpus, wanted, catalog) for way in ways]
-            merged += [replace(way, nodes=replace(way.nodes, selector=able)) for way in ways]
+            options = [_laid_out(where, together, rules, layout) for layout in layouts]
+            options = options or [_merged(where, [*together, *by_class], rules)]
+            options = outer_constraints.resolved(options, planned, wanted, catalog)
+            options = [aligned_cpus.tied(option, cpus, wanted, catalog) for option in options]
+            merged += [replace(option, nodes=replace(option.nodes, selector=able)) for option in options]
         except RequestError:
             if not merged:
                 raise
     if of_plugins:
         merged = _with_plugin_devices(where, merged[0], of_plugins, catalog)
-    if any(max(way.gpus, way.nics, *(count for _, count in way.accelerators)) > MAX_DEVICES for way in merged):
+    if any(
+        max(option.gpus, option.nics, *(count for _, count in option.accelerators)) > MAX_DEVICES for option in merged
+    ):
         raise RequestError(where, f"requests more than {MAX_DEVICES} devices: request at most those of one node")
     return tuple(
         replace(
-            way,
-            nodes=replace(way.nodes, selector=(*way.nodes.selector, *limits.closed)),
+            option,
+            nodes=replace(option.nodes, selector=(*option.nodes.selector, *limits.closed)),
             resources=tuple(sorted((*counted, *limits.resources))),
             caps=((levels.HOSTNAME, limits.most),) if limits.most else (),
             device_tolerations=device_tolerations(planned),
         )
-        for way in dict.fromkeys(merged)
+        for option in dict.fromkeys(merged)
     )
 
 
@@ -227,20 +229,20 @@ def _with_plugin_devices(
     return list(plugin_requests.added(claimed, amounts, catalog)) or [plugin_requests.unserved(claimed, amounts)]
 
 
-def _for_pod(way: requests.PodRequest, pod: pods.Pod) -> requests.PodRequest:
+def _for_pod(option: requests.PodRequest, pod: pods.Pod) -> requests.PodRequest:
     """Add the pod's CPU, memory, other resources and node constraints to a request derived from its devices."""
     nodes, caps = pod.nodes, dict(pod.caps)
-    if way.nodes.selector:
-        nodes = replace(nodes, selector=tuple(sorted({*nodes.selector, *way.nodes.selector})))
-    if way.nodes.closed:
-        nodes = replace(nodes, closed=tuple(sorted({*nodes.closed, *way.nodes.closed})))
-    caps |= {label: min(most, caps.get(label, most)) for label, most in way.caps}
+    if option.nodes.selector:
+        nodes = replace(nodes, selector=tuple(sorted({*nodes.selector, *option.nodes.selector})))
+    if option.nodes.closed:
+        nodes = replace(nodes, closed=tuple(sorted({*nodes.closed, *option.nodes.closed})))
+    caps |= {label: min(most, caps.get(label, most)) for label, most in option.caps}
     return replace(
-        way,
+        option,
         cpu_milli=pod.cpu_milli,
         memory_mib=pod.memory_mib,
         nodes=nodes,
-        resources=tuple(sorted((*pod.resources, *way.resources))),
+        resources=tuple(sorted((*pod.resources, *option.resources))),
         caps=tuple(sorted(caps.items())),
     )
 
@@ -266,19 +268,22 @@ def choices(
     """
     able = {name: constraints.with_attributes(name, spec, classes, catalog) for name, spec in specs.items()}
     each = [request for name, spec in able.items() for request in needs.choices_of(name, spec, classes, catalog)]
-    each = [tuple(request_configs.applied(need, specs[need.claim], classes, catalog) for need in ways) for ways in each]
+    each = [
+        tuple(request_configs.applied(need, specs[need.claim], classes, catalog) for need in options)
+        for options in each
+    ]
     of_gpus = [
         place
-        for place, ways in enumerate(each)
-        if any(need.kind in ("gpu", "mig") and not need.is_for_cards for need in ways)
+        for place, options in enumerate(each)
+        if any(need.kind in ("gpu", "mig") and not need.is_for_cards for need in options)
     ]
     for place in of_gpus:
         each[place] = needs.as_published(each[place], catalog, only=len(of_gpus) == 1)
     every = itertools.islice(_combinations(specs, each, catalog), MAX_CHOICES**2)
-    possible = (way for way in every if gpu_layouts.are_possible(way, catalog))
-    suitable = (constraints.on_suitable_nodes(specs, way, catalog) for way in possible)
-    allowed = (way for way in suitable if way is not None)
-    return tuple(itertools.islice(allowed, MAX_CHOICES)) or (tuple(ways[0] for ways in each),)
+    possible = (combination for combination in every if gpu_layouts.are_possible(combination, catalog))
+    suitable = (constraints.on_suitable_nodes(specs, combination, catalog) for combination in possible)
+    allowed = (combination for combination in suitable if combination is not None)
+    return tuple(itertools.islice(allowed, MAX_CHOICES)) or (tuple(options[0] for options in each),)
 
 
 def _combinations(
@@ -289,16 +294,18 @@ def _combinations(
     They are pruned after each request, because four requests for any profile have thousands of mostly useless
     combinations.
     """
-    if not any(need.wanted.profile for ways in each for need in ways):
+    if not any(need.wanted.profile for options in each for need in options):
         return itertools.product(*each)
-    parts = (device.real for shape in catalog.shapes for device in shape.devices.values() if len(each) > 1)
+    parts = (
+        device.real for device_set in catalog.device_sets for device in device_set.devices.values() if len(each) > 1
+    )
     models = {id(part.gpu.model): part.gpu.model for part in parts if isinstance(part, Partition)}.values()
     begun: list[tuple[needs.Need, ...]] = [()]
-    for ways in each:
+    for options in each:
         distinct: dict[frozenset[tuple[object, int]], tuple[needs.Need, ...]] = {}
-        for way in ((*before, need) for before in begun for need in ways):
-            if (key := _unordered(way)) not in distinct and _profiles_agree(specs, way, models):
-                distinct[key] = way
+        for combination in ((*before, need) for before in begun for need in options):
+            if (key := _unordered(combination)) not in distinct and _profiles_agree(specs, combination, models):
+                distinct[key] = combination
         begun = list(distinct.values())[: MAX_CHOICES**2]
     return begun
 
@@ -337,9 +344,9 @@ def _of_resources(
             continue
         if own is not None:
             request = Request(resource, own.name, count=count)
-            ways = needs.exact_choices("", request, classes, catalog)
-            ways = ways if ways[0].is_for_cards else ways[:1]
-            devices_of.append([request_configs.applied(need, Spec((request,)), classes, catalog) for need in ways])
+            options = needs.exact_choices("", request, classes, catalog)
+            options = options if options[0].is_for_cards else options[:1]
+            devices_of.append([request_configs.applied(need, Spec((request,)), classes, catalog) for need in options])
         else:
             counted.append((resource, count))
     return devices_of, counted
@@ -411,7 +418,7 @@ def _merged(where: str, wanted: list[needs.Need], rules: tuple[requests.DeviceCo
         gpus=count,
         gpu_milli=milli,
         sharing=gpus[0].sharing if gpus else "",
-        no_mig_mode=any(sharing_configs.interval_of(need.config) for need in gpus),
+        no_mig_mode=any(sharing_configs.time_slice_interval_of(need.config) for need in gpus),
         mig=profile if kind == "mig" else "",
         nics=sum(need.count for need in wanted if need.kind == "nic"),
         gpu_models=models or (),

@@ -18,15 +18,20 @@ def applied(need: needs.Need, spec: claims.Spec, classes: needs.Classes, catalog
     of_class = {"source": "FromClass", "requests": [need.request]}
     rows = [(f"DeviceClass {own.name}: spec.config[{i}]", {**row, **of_class}) for i, row in enumerate(own.config)]
     rows += [(f"spec.devices.config[{i}]", dict(row)) for i, row in enumerate(spec.config)]
-    matches = zip(catalog.shapes, catalog.match(need.wanted).devices, strict=True)
-    suiting = [shape.devices[name] for shape, names in matches for name in sorted(names)]
+    matches = zip(catalog.device_sets, catalog.match(need.wanted).devices, strict=True)
+    suiting = [device_set.devices[name] for device_set, names in matches for name in sorted(names)]
     served = [device for device in suiting if device.seen.driver == DRIVER]
     if not served:
         return need
-    strictest = min(served, key=lambda device: len(sharing_configs.kinds_of(device.real)))
+    strictest = min(served, key=lambda device: len(sharing_configs.config_kinds_for_device(device.real)))
     try:
-        given, kinds = sharing_configs.entries(rows, need.request), sharing_configs.kinds_of(strictest.real)
-        return replace(need, config=sharing_configs.effective(need.request, strictest.seen.name, given, kinds))
+        given, kinds = (
+            sharing_configs.decode_configs_for_request(rows, need.request),
+            sharing_configs.config_kinds_for_device(strictest.real),
+        )
+        return replace(
+            need, config=sharing_configs.find_effective_config(need.request, strictest.seen.name, given, kinds)
+        )
     except sharing_configs.ConfigError as error:
         raise needs.RequestError(need.where, str(error)) from error
 
@@ -40,7 +45,7 @@ def check_daemons(loads: Iterable[Sequence[needs.Need]]) -> None:
             uses.setdefault(need.claim, []).append((need.config, shared))
     for claim, own in uses.items():
         try:
-            sharing_configs.one_daemon(own)
+            sharing_configs.common_mps_settings(own)
         except sharing_configs.ConfigError as error:
             raise needs.RequestError(f"claim {claim}", str(error)) from error
 
@@ -51,14 +56,16 @@ def requirements(
     """Return requirements on the node's name that leave the nodes whose driver can apply the requests' configurations."""
     found = set[node_constraints.Requirement]()
     for need in (need for need in wanted if need.config):
-        for program in sharing_configs.programs_of(need.config):
+        for program in sharing_configs.host_programs_for_config(need.config):
             groups = (alike for alike in catalog.machines if program in alike[0].topology.lacks)
             if lacking := sorted(node.topology.name for alike in groups for node in alike):
                 why = f"its sharing configuration needs {program} (install it on the nodes that lack it)"
                 found.add(node_constraints.exclude_node_names(lacking, why, causes.Source.HOST_PROGRAMS))
-        mps = sharing_configs.mps_of(need.config)
+        mps = sharing_configs.mps_settings_of(need.config)
         for uuid in (key for key in (mps.pinned_device_memory_limits if mps else ()) if not key.isdecimal()):
-            served = [each for each in wanted if each.claim == need.claim and sharing_configs.mps_of(each.config)]
+            served = [
+                each for each in wanted if each.claim == need.claim and sharing_configs.mps_settings_of(each.config)
+            ]
             why = (
                 f"mpsConfig.pinnedDeviceMemoryLimits names {uuid}, so the claim must be sure to get that GPU (select "
                 'it by its uuid, or give the limit by position, from "0")'

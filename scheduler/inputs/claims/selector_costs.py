@@ -12,20 +12,20 @@ from scheduler.inputs.claims.selectors import budgets, cel_device
 from scheduler.inputs.objects import claims, device_classes
 
 Classes = Mapping[str, device_classes.DeviceClass]
-Ways = Sequence[claims.Request] | Sequence[claim_drivers.DeviceKind]
+RequestOptions = Sequence[claims.Request] | Sequence[claim_drivers.DeviceKind]
 
 MAX_CACHED = 4096
 
 
-def ways(specs: Iterable[claims.Spec]) -> Iterator[claims.Request]:
+def request_options(specs: Iterable[claims.Spec]) -> Iterator[claims.Request]:
     """Yield the requests of claims, with their alternatives in place of those that have some."""
-    return (way for spec in specs for request in spec.requests for way in request.alternatives or (request,))
+    return (option for spec in specs for request in spec.requests for option in request.alternatives or (request,))
 
 
 def check(specs: Mapping[str, claims.Spec], classes: Classes, catalog: device_catalog.Catalog) -> None:
     """Raise `RequestError` if the selectors of a pod's claims exceed the budget."""
-    if are_too_costly(list(ways(specs.values())), classes, catalog):
-        named = [name for name, spec in specs.items() if any(way.selectors for way in ways([spec]))]
+    if are_too_costly(list(request_options(specs.values())), classes, catalog):
+        named = [name for name, spec in specs.items() if any(option.selectors for option in request_options([spec]))]
         raise needs.RequestError(
             f"claim {', '.join(named[:4])}",
             f"can't be planned by Muster; selectors: {budgets.OverBudget()}; use fewer or simpler selectors, "
@@ -34,20 +34,20 @@ def check(specs: Mapping[str, claims.Spec], classes: Classes, catalog: device_ca
 
 
 def affordable(spec: claims.Spec, classes: Classes, catalog: device_catalog.Catalog) -> list[claims.Request]:
-    """Return the `ways` of a claim. If their selectors exceed the budget, only those of their classes remain."""
-    every = list(ways([spec]))
-    return [replace(way, selectors=()) for way in every] if are_too_costly(every, classes, catalog) else every
+    """Return the `request_options` of a claim. If their selectors exceed the budget, only those of their classes remain."""
+    every = list(request_options([spec]))
+    return [replace(option, selectors=()) for option in every] if are_too_costly(every, classes, catalog) else every
 
 
-def are_too_costly(asked: Ways, classes: Classes, catalog: device_catalog.Catalog) -> bool:
+def are_too_costly(asked: RequestOptions, classes: Classes, catalog: device_catalog.Catalog) -> bool:
     """Return whether the selectors of some requests together exceed the budget. The answer is cached."""
-    if not any(way.selectors for way in asked):
+    if not any(option.selectors for option in asked):
         return False
     # Each kind of request is evaluated by itself later, even if only its capacity or tolerations differ.
     kinds = {
-        msgspec.json.encode((selectors, way.capacity, way.tolerations)): selectors
-        for way in asked
-        for selectors in (device_classes.selectors_of(way, classes),)
+        msgspec.json.encode((selectors, option.capacity, option.tolerations)): selectors
+        for option in asked
+        for selectors in (device_classes.selectors_of(option, classes),)
     }
     key = hashlib.blake2b(b"".join(kinds), digest_size=16).digest()
     if key not in catalog.too_costly:

@@ -161,11 +161,11 @@ def _read_custom(kind: watched_kinds.WatchedKind[Any], item: JsonDict) -> Any:
     """
     value = kind.read(item)
     if operator := operators.registry().workloads.get(kind.kind):
-        for template in operator.later_templates(value):
+        for template in operator.templates_of_later_pods(value):
             with contextlib.suppress(ValueError):
                 node_selection.read(template.get("spec") or {})
-        if operator.serves:
-            operator.service_spec(value)
+        if operator.is_service:
+            operator.read_service_spec(value)
     if kind.suspends and job_suspensions.is_annotated(value):
         job_suspensions.has_taken_effect(value)
     return value
@@ -238,7 +238,7 @@ class ClusterCache:
     pending: pending_changes.PendingChanges = field(init=False)
     plans: plan_indexes.PlanIndex = field(init=False)
     admission: admission_facts.AdmissionFacts = field(default_factory=admission_facts.AdmissionFacts, init=False)
-    store: mirror.Mirror = field(init=False)
+    store: mirror.InformerStore = field(init=False)
     live: fleet.Fleet = field(init=False)
     labels: node_labels.NodeLabels = field(init=False)
     kubelets: topology_managers.TopologyManagers = field(init=False)
@@ -270,7 +270,7 @@ class ClusterCache:
         self.kubelets = topology_managers.TopologyManagers(self.live)
         self.claim_index = claim_indexes.ClaimIndex(self.live, self.pending)
         listener = functools.partial(self._listed, self.is_background) if self.is_background else self.changed
-        self.store = mirror.Mirror(
+        self.store = mirror.InformerStore(
             self.api,
             tuple(replace(kind, read=self.labels.read) if kind.name == "nodes" else kind for kind in watched()),
             listener,
@@ -278,7 +278,7 @@ class ClusterCache:
             quarantine=self.quarantine,
             gaps_changed=self._gaps_changed,
         )
-        self.gangs.objects = mirrored_objects.MirroredObjects(self)
+        self.gangs.objects = mirrored_objects.CachedObjects(self)
         self.gangs.progress = reconcile_debounce.PlanProgress(
             lambda uid: uid in self.plans.planned, self._reconcile, self.store
         )
@@ -346,7 +346,7 @@ class ClusterCache:
         self.pending.wake.set()
 
     def _gaps_changed(self, shrunk: bool) -> None:
-        self._refresh_nodes(self.live.set_uncounted(dict(gaps.uncounted_nodes(self.store))))
+        self._refresh_nodes(self.live.set_uncounted(dict(gaps.nodes_with_unknown_capacity(self.store))))
         if shrunk:
             self.gangs.mark_all()
         self._new_gaps.set()
@@ -422,7 +422,7 @@ class ClusterCache:
             self.look_for(node_selection.read(change.after.get("scheduling") or {}))
         elif change.after is not None and (watch := operators.registry().stores.get(change.kind)):
             operator = operators.registry().workloads.get(watch.kind)
-            for template in operator.later_templates(change.after) if operator else ():
+            for template in operator.templates_of_later_pods(change.after) if operator else ():
                 with contextlib.suppress(ValueError):  # an invalid template is reported with its gang
                     self.look_for(node_selection.read(template.get("spec") or {}))
         self.recount(self.services.change(change))

@@ -11,7 +11,7 @@ from scheduler.inputs.cluster import caches, mirror, mirrored_objects
 from scheduler.inputs.objects import pods
 from scheduler.inputs.workloads import gang_specs, identities, observed_gangs, operators, services
 
-SERVICE_STORES = {kind: store for store, kind in services.STORES.items()}
+SERVICE_STORES = {kind: store for store, kind in services.SERVICE_KINDS_BY_STORE.items()}
 
 
 class Found(NamedTuple):
@@ -27,8 +27,8 @@ def read(store: str, key: mirror.Key, value: Any) -> Found | None:
         return None
     if store == "pods":
         return Found(Target("v1", "Pod", *key, value.uid), value.annotations.get(names.HOLD, ""))
-    if store in services.STORES:
-        return Found(Target(value.api_version, services.STORES[store], *key, value.uid), value.hold)
+    if store in services.SERVICE_KINDS_BY_STORE:
+        return Found(Target(value.api_version, services.SERVICE_KINDS_BY_STORE[store], *key, value.uid), value.hold)
     watch = operators.registry().stores.get(store)
     return _of_item(watch.api_kind, value) if watch and watch.kind else None
 
@@ -41,12 +41,12 @@ def _of_item(kind: str, item: JsonObject) -> Found:
 
 def of_gang(cache: caches.ClusterCache, identity: observed_gangs.Identity) -> Iterator[Found]:
     """Yield the owners of a gang, and then those of its pods that have a hold or an override."""
-    identity, space, objects = identities.base(identity), identity.namespace, mirrored_objects.MirroredObjects(cache)
-    members = [pod for pod in cache.gangs.members(identity.key) if not pod.gone]
+    identity, space, objects = identities.base(identity), identity.namespace, mirrored_objects.CachedObjects(cache)
+    members = [pod for pod in cache.gangs.members(identity.key) if not pod.is_finished_or_abandoned]
     examples = {pod.owner.uid: pod for pod in members if pod.owner.uid}.values()
     owners, seen = [pod.owner for pod in examples], set[str]()
     with contextlib.suppress(ValueError):  # The gang is invalid, and reports that.
-        if item := operators.of(identity).owner(identity, objects):
+        if item := operators.of(identity).find_owner_object(identity, objects):
             watch = operators.registry().kinds.get(identity.kind)
             yield _of_item(watch.api_kind if watch else identity.kind, item)
             owners.append(pods.controller(item.get("metadata") or {}))
@@ -57,7 +57,7 @@ def of_gang(cache: caches.ClusterCache, identity: observed_gangs.Identity) -> It
         if item and item["metadata"].get("uid") == owner.uid:
             yield _of_item(owner.kind, item)
             owners.append(pods.controller(item["metadata"]))
-    for service in (own.service for own in map(services.membership, examples) if own):
+    for service in (own.service for own in map(services.service_membership_of_pod, examples) if own):
         store, key = SERVICE_STORES.get(service.kind), (space, service.name)
         if store and (found := read(store, key, cache.store[store].get(key))):
             yield found
@@ -73,13 +73,13 @@ def priority(cache: caches.ClusterCache, identity: observed_gangs.Identity) -> i
     return max((overrides[uid].priority for uid in uids if uid in overrides), default=None)
 
 
-def is_gone(cache: caches.ClusterCache, target: Target) -> bool:
+def is_deleted(cache: caches.ClusterCache, target: Target) -> bool:
     """Return whether the informer store lacks an object, and has no gap in which it might be."""
-    key, mirrored = (target.namespace, target.name), cache.store
-    for store in ("pods", *services.STORES, *operators.registry().stores):
-        found = read(store, key, mirrored[store].get(key))
-        if (found and found.target.uid == target.uid) or (store, key) in mirrored.left_out:
+    key, cached = (target.namespace, target.name), cache.store
+    for store in ("pods", *services.SERVICE_KINDS_BY_STORE, *operators.registry().stores):
+        found = read(store, key, cached[store].get(key))
+        if (found and found.target.uid == target.uid) or (store, key) in cached.left_out:
             return False
-        if store in mirrored.unavailable and store.endswith(f"{target.kind.lower()}s"):
+        if store in cached.unavailable and store.endswith(f"{target.kind.lower()}s"):
             return False
     return True

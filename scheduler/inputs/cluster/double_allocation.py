@@ -79,11 +79,11 @@ def _capacities(place: Place, live: fleet.Fleet) -> dict[str, Fraction]:
     """Return the consumable capacities of a device. An unknown device has the capacity of one whole GPU."""
     driver, pool, name = place
     machine = live.machine(pool)
-    shape = live.catalog().shape(machine) if machine and machine.driver == driver else None
+    device_set = live.catalog().device_set(machine) if machine and machine.driver == driver else None
     whole = {MILLI: Fraction(devices.WHOLE_GPU_MILLI)}
-    if shape is None or name not in shape.devices:
+    if device_set is None or name not in device_set.devices:
         return whole
-    own = shape.devices[name].seen.capacity.get(driver, {})
+    own = device_set.devices[name].seen.capacity.get(driver, {})
     return whole | {key: value for key, value in own.items() if isinstance(value, Fraction)}
 
 
@@ -102,9 +102,14 @@ def _of_gpus(by_device: dict[Place, list[_Use]], live: fleet.Fleet) -> Iterator[
                 parts.setdefault((driver, pool, part.gpu.index), []).extend((part.slice_mask, use) for use in uses)
             case devices.Gpu(index=index, mig_enabled=True):
                 parts.setdefault((driver, pool, index), []).extend((-1, use) for use in uses)
-    for (driver, pool, index), held in parts.items():
+    for (driver, pool, index), partition_uses in parts.items():
         # A partition may allow multiple allocations, so `_of_device` checks two uses of the same device.
-        clash = {use.place: use for a, use in held for b, other in held if use.place != other.place and a & b}
+        clash = {
+            use.place: use
+            for a, use in partition_uses
+            for b, other in partition_uses
+            if use.place != other.place and a & b
+        }
         if len(clash) > 1:
             names = ", ".join(sorted(place[2] for place in clash))
             gpu = live.machine(pool)

@@ -446,7 +446,9 @@ class Fleet:
         Return whether this may change the availability of a node's GPUs.
         """
         gpus = [
-            (row.pool, row.driver) for row in rows if row.driver in self.options.drivers and gpu_sources.is_gpu(row)
+            (row.pool, row.driver)
+            for row in rows
+            if row.driver in self.options.drivers and gpu_sources.is_gpu_allocation(row)
         ]
         for key in gpus:
             self.in_use[key] += step
@@ -520,7 +522,7 @@ class Fleet:
             return
         rules = list(self._facts.rules.values())
         for name in filter(None, self._unchecked):
-            parts = (part for own in gpu_sources.choose(self._facts, name).pools.values() for part in own)
+            parts = (part for own in gpu_sources.choose_gpu_source(self._facts, name).pools.values() for part in own)
             devices = sorted(device for part in parts for device in ownership_rules.unowned_devices(part, rules))
             if bool(devices) != bool(self._unowned.pop(name, ())):
                 self._forget_catalog()
@@ -576,13 +578,13 @@ class Fleet:
         tolerated = {several: pod.tolerates(several) for several in set(taints.values())}
         return tuple(sorted(name for name, several in taints.items() if not tolerated[several]))
 
-    def absent(self) -> tuple[str, ...]:
+    def deleted_node_names(self) -> tuple[str, ...]:
         """Return the sorted names of deleted nodes that remain in the inventory in case they are recreated."""
-        return tuple(sorted(name for name, node in self._facts.nodes.items() if node.absent))
+        return tuple(sorted(name for name, node in self._facts.nodes.items() if node.is_deleted))
 
-    def is_absent(self, name: str) -> bool:
+    def is_node_deleted(self, name: str) -> bool:
         """Return whether a node was deleted but remains in the inventory in case it is recreated."""
-        return name in self._facts.nodes and self._facts.nodes[name].absent
+        return name in self._facts.nodes and self._facts.nodes[name].is_deleted
 
     def is_level(self, label: str) -> bool:
         """Return whether a node label names a level, as of the last compilation."""
@@ -621,7 +623,7 @@ class Fleet:
             self._unchecked.add(part.node)
         elif part.driver in vendors.NICS:
             self.dirty.add(part.node)
-        if not gpu_sources.has_reader(part.driver) or resource_slices.passthrough(part):
+        if not gpu_sources.has_dedicated_slice_reader(part.driver) or resource_slices.passthrough(part):
             self._forget_catalog()
 
     def _rules_changed(self) -> None:

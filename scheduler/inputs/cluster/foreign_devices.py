@@ -45,7 +45,7 @@ def missing(cache: caches.ClusterCache, counted: Counted) -> dict[str, Counter[s
                 by_node.setdefault(node, Counter())[resource] = lacking
 
     for supply in (supply for supply in supplies if supply.resource):
-        taken = _gone(supply, blocked)
+        taken = _count_blocked_devices(supply, blocked)
         taken.update(node for _, node in _copies(supply, cache))
         for claim in uncounted(supply.resource):
             taken[claim.node] += _devices_of(claim, supply)
@@ -57,17 +57,19 @@ def missing(cache: caches.ClusterCache, counted: Counted) -> dict[str, Counter[s
             for claim in uncounted(shares.resource):
                 taken[claim.node] += sum(shares.taken_by(claim.node, row) for row in claim.rows or ())
         else:
-            taken.update({node: count * requests.DEVICE_PARTS for node, count in _gone(supply, blocked).items()})
+            taken.update(
+                {node: count * requests.DEVICE_PARTS for node, count in _count_blocked_devices(supply, blocked).items()}
+            )
         note(shares.resource, shares.totals, taken)
     return by_node
 
 
-def ending(cache: caches.ClusterCache, counted: Counted) -> dict[tuple[str, str], Counter[str]]:
+def resources_of_terminating_pods(cache: caches.ClusterCache, counted: Counted) -> dict[tuple[str, str], Counter[str]]:
     """Return the third-party device resources that terminating pods will free, keyed by (pod UID, node).
 
     Resources that the decision machine already charges to the pods are omitted.
     """
-    held, supplies = dict[tuple[str, str], Counter[str]](), list(_supplies(cache))
+    by_pod_and_node, supplies = dict[tuple[str, str], Counter[str]](), list(_supplies(cache))
     for claim in cache.claim_index.foreign_claims.values() if supplies else ():
         users = _users(claim, cache)
         living = [pod.uid for pod in users if not pod.finished]
@@ -80,8 +82,8 @@ def ending(cache: caches.ClusterCache, counted: Counted) -> dict[tuple[str, str]
             has[shares.resource] = sum(shares.taken_by(claim.node, row) for row in claim.rows or ())
         with_pods = {resource for uid in living for resource, _ in counted(uid)}
         if uncounted := {resource: amount for resource, amount in has.items() if amount and resource not in with_pods}:
-            held.setdefault((min(living), claim.node), Counter()).update(uncounted)
-    return held
+            by_pod_and_node.setdefault((min(living), claim.node), Counter()).update(uncounted)
+    return by_pod_and_node
 
 
 def _devices_of(claim: claims.Claim, supply: claim_drivers.Supply) -> int:
@@ -89,7 +91,9 @@ def _devices_of(claim: claims.Claim, supply: claim_drivers.Supply) -> int:
     return sum((row.driver, row.device) in suiting for row in claim.rows or ())
 
 
-def _gone(supply: claim_drivers.Supply, blocked: Iterable[tuple[str, str, frozenset[str]]]) -> Counter[str]:
+def _count_blocked_devices(
+    supply: claim_drivers.Supply, blocked: Iterable[tuple[str, str, frozenset[str]]]
+) -> Counter[str]:
     """Count, per node, the third-party devices matching a request (`supply`) that exhausted shared counters have `blocked`."""
     there = supply.devices
     return Counter(node for node, driver, names in blocked for name in names if (driver, name) in there.get(node, ()))
@@ -172,10 +176,10 @@ def _stays(pod: pods.Pod) -> bool:
 
 def _blocked(cache: caches.ClusterCache, holders: Iterable[claims.Claim]) -> Iterator[tuple[str, str, frozenset[str]]]:
     """Yield (node, driver, device names) for devices whose shared counters are exhausted by the claims in `holders`."""
-    layouts, held = cache.live.catalog().layouts, dict[tuple[str, str, str], set[str]]()
+    layouts, allocated = cache.live.catalog().layouts, dict[tuple[str, str, str], set[str]]()
     for claim in holders if layouts else ():
         for row in claim.rows or ():
-            held.setdefault((claim.node, row.driver, row.pool), set()).add(row.device)
-    for key in held.keys() & layouts.keys():
+            allocated.setdefault((claim.node, row.driver, row.pool), set()).add(row.device)
+    for key in allocated.keys() & layouts.keys():
         node, driver, _ = key
-        yield node, driver, shared_counters.blocked(layouts[key], frozenset(held[key]))
+        yield node, driver, shared_counters.blocked(layouts[key], frozenset(allocated[key]))

@@ -72,7 +72,7 @@ class ForeignUsage:
 
     reported: dict[str, events.Occupied] = field(default_factory=dict)
     pools: dict[str, frozenset[str]] = field(default_factory=dict)
-    ending: dict[str, float] = field(default_factory=dict)
+    terminating: dict[str, float] = field(default_factory=dict)
     users: dict[str, frozenset[str]] = field(default_factory=dict)
     stuck: set[str] = field(default_factory=set)
     attached: dict[str, set[str]] = field(default_factory=dict)
@@ -96,7 +96,7 @@ class ForeignUsage:
         name = f"pod/{pod.uid}"
         node = pod.node or pod.nominated or _awaiting(pod)  # a nominated node is reserved for the pod
         if ours or not node or pod.finished:
-            yield from self._gone(name)
+            yield from self._vacate(name)
             return
         use = _use(pod)
         if pod.extended and live is not None and (host := live.machine(node)) is not None and host.plugin_devices:
@@ -113,11 +113,11 @@ class ForeignUsage:
         waits, member_of = None if pod.node else pod.priority, "" if yields is None else gang
         yield from self._there(name, node, use, waits=waits, yields=yields, member_of=member_of, **more)
         if self.coming and self.coming.pop(stand_in := _stand_in(node, pod), None) is not None:
-            yield from self._gone(stand_in)
+            yield from self._vacate(stand_in)
 
     def forget(self) -> None:
         """Forget which resource usage outside Muster's gangs was reported, because the decision machine was discarded."""
-        for table in (self.reported, self._by_kind, self.ending, self.stuck):
+        for table in (self.reported, self._by_kind, self.terminating, self.stuck):
             table.clear()
 
     def inherit(self, group: Sequence[events.Occupied]) -> events.Occupied:
@@ -132,8 +132,10 @@ class ForeignUsage:
 
     def ended(self, uids: Iterable[str]) -> Iterator[events.Event]:
         """Clear the resource usage of the given pods, and yield one event that frees all of it, if any had usage."""
-        if gone := [event.holder for uid in uids if uid not in self.retained for event in self._gone(f"pod/{uid}")]:
-            yield events.Vacated(gone[0], tuple(gone[1:]))
+        if vacated := [
+            event.holder for uid in uids if uid not in self.retained for event in self._vacate(f"pod/{uid}")
+        ]:
+            yield events.Vacated(vacated[0], tuple(vacated[1:]))
 
     def retain(self, pod: pods.Pod, use: snapshots.Grant) -> Iterator[events.Event]:
         """Yield events that keep what an ended pod used occupied, for as long as the pod is in `retained`."""
@@ -155,7 +157,7 @@ class ForeignUsage:
         """Yield events that free the expired reservations for DaemonSet pods that were never created."""
         for holder in [holder for holder, until in self.coming.items() if until <= now]:
             del self.coming[holder]
-            yield from self._gone(holder)
+            yield from self._vacate(holder)
 
     def claim(self, claim: claims.Claim, ours: bool, live: fleet.Fleet) -> Iterator[events.Event]:
         """Yield events for changes in the devices that a claim occupies in each pool. `ours` clears its usage."""
@@ -172,7 +174,7 @@ class ForeignUsage:
         for name, (pool, use) in apart.items():
             yield from self._there(prefix + name, pool, use)
         for pool in sorted(had - pools.keys() - apart.keys()):
-            yield from self._gone(prefix + pool)
+            yield from self._vacate(prefix + pool)
         self.users.pop(claim.uid, None)
         if pools:
             self.pools[claim.uid] = frozenset((*pools, *apart))
@@ -181,11 +183,11 @@ class ForeignUsage:
         for pool, part in pools.items():
             machine = live.machine(pool)
             if machine is None:
-                yield from self._gone(prefix + pool)
+                yield from self._vacate(prefix + pool)
                 continue
-            held = devices(machine, part)
-            if held is not None:
-                yield from self._there(prefix + pool, pool, held)
+            allocated = devices(machine, part)
+            if allocated is not None:
+                yield from self._there(prefix + pool, pool, allocated)
 
     def volumes(
         self, node: str, used: Mapping[str, int], unused: Iterable[tuple[str, str]], now: float
@@ -199,17 +201,17 @@ class ForeignUsage:
         unused : iterable of (str, resource)
             The volumes that are about to be detached, by name.
         """
-        held: dict[str, tuple[tuple[str, int], ...]] = {
+        detaching: dict[str, tuple[tuple[str, int], ...]] = {
             f"{foreign_pods.DETACHING}/{node}/{name}": ((resource, 1),) for name, resource in unused
         }
-        gone = self.attached.pop(node, set())
-        for holder, counted in (held | ({f"volumes/{node}": tuple(sorted(used.items()))} if used else {})).items():
+        detached = self.attached.pop(node, set())
+        for holder, counted in (detaching | ({f"volumes/{node}": tuple(sorted(used.items()))} if used else {})).items():
             self.attached.setdefault(node, set()).add(holder)
-            gone.discard(holder)
+            detached.discard(holder)
             yield from self._there(holder, node, snapshots.Grant(0, resources=counted, pods=0))
-        yield from self._terminating(held, now)
-        for holder in sorted(gone):
-            yield from self._gone(holder)
+        yield from self._terminating(detaching, now)
+        for holder in sorted(detached):
+            yield from self._vacate(holder)
 
     def foreign_devices(self, missing: Mapping[str, Mapping[str, int]]) -> Iterator[events.Event]:
         """Yield events that mark third-party DRA devices as occupied where they are missing, tainted or taken, or free
@@ -218,17 +220,19 @@ class ForeignUsage:
         `missing` has the amounts by node and resource. Only changes are reported.
         """
         names = {f"devices/{node}": node for node in sorted(missing)}
-        yield from self._all_gone("devices", names)
+        yield from self._vacate_all("devices", names)
         for holder, node in names.items():
             use = snapshots.Grant(0, resources=tuple(sorted(missing[node].items())), pods=0)
             yield from self._there(holder, node, use)
 
-    def leaving_devices(self, held: Mapping[tuple[str, str], Mapping[str, int]], now: float) -> Iterator[events.Event]:
+    def leaving_devices(
+        self, devices_by_pod: Mapping[tuple[str, str], Mapping[str, int]], now: float
+    ) -> Iterator[events.Event]:
         """Yield events for changes in the third-party devices of terminating pods, which are keyed by (pod UID, node)."""
-        names = {f"{LEAVING}/{uid}/{node}": (uid, node) for uid, node in sorted(held)}
-        yield from self._all_gone(LEAVING, names)
+        names = {f"{LEAVING}/{uid}/{node}": (uid, node) for uid, node in sorted(devices_by_pod)}
+        yield from self._vacate_all(LEAVING, names)
         for holder, (uid, node) in names.items():
-            use = snapshots.Grant(0, resources=tuple(sorted(held[uid, node].items())), pods=0)
+            use = snapshots.Grant(0, resources=tuple(sorted(devices_by_pod[uid, node].items())), pods=0)
             yield from self._there(holder, node, use)
             yield from self._terminating((holder,), now)
 
@@ -256,8 +260,8 @@ class ForeignUsage:
         Skip those whose usage was never reported, or that are already marked as terminating or stuck.
         """
         for holder in sorted(holders):
-            if holder in self.reported and holder not in self.stuck and holder not in self.ending:
-                self.ending[holder] = now
+            if holder in self.reported and holder not in self.stuck and holder not in self.terminating:
+                self.terminating[holder] = now
                 yield events.Ending(holder)
 
     def users_of(self, holder: str) -> frozenset[str]:
@@ -275,10 +279,10 @@ class ForeignUsage:
         holder = called.removeprefix(f"{foreign_pods.STUCK}/")
         return self.users_of(holder) if _kind(holder) in ("pod", "claim") else None
 
-    def not_ending(self, holders: Iterable[str]) -> Iterator[events.Event]:
+    def mark_stuck(self, holders: Iterable[str]) -> Iterator[events.Event]:
         """Mark terminating pods, claims or volumes as stuck, and yield events so that gangs stop waiting for their resources."""
         for holder in sorted(holders):
-            self.ending.pop(holder, None)
+            self.terminating.pop(holder, None)
             before = self.reported[holder]
             self.stuck.add(holder)
             self.reported[holder] = replace(before, holder=self._called(holder))
@@ -295,15 +299,15 @@ class ForeignUsage:
 
     def conflicts(self, closed: Mapping[tuple[str, str], snapshots.Grant]) -> Iterator[events.Event]:
         """Yield events that block double-allocated devices, keyed by (node, name), and unblock resolved conflicts."""
-        names = {f"conflict/{node}/{name}": (node, held) for (node, name), held in closed.items()}
-        yield from self._all_gone("conflict", names)
-        for holder, (node, held) in names.items():
-            yield from self._there(holder, node, held)
+        names = {f"conflict/{node}/{name}": (node, blocked) for (node, name), blocked in closed.items()}
+        yield from self._vacate_all("conflict", names)
+        for holder, (node, blocked) in names.items():
+            yield from self._there(holder, node, blocked)
 
     def uncounted(self, machines: Iterable[nodes.NodeTopology]) -> Iterator[events.Event]:
         """Yield events that block all accelerators of nodes whose claims are not counted yet, and unblock other nodes."""
         names = {f"uncounted/{machine.name}": machine for machine in machines}
-        yield from self._all_gone("uncounted", names)
+        yield from self._vacate_all("uncounted", names)
         for holder, machine in names.items():
             kinds = Counter(accelerator.kind for accelerator in machine.accelerators)
             every = (1 << len(machine.gpus)) - 1
@@ -319,27 +323,29 @@ class ForeignUsage:
         """
         names = {f"taint/{node}/{name}": (node, name) for node, name in tainted}
         short = {unallocatable(each.topology.name): each for each in live.machines() if each.unallocatable}
-        yield from self._all_gone("taint", names.keys() | short.keys())
+        yield from self._vacate_all("taint", names.keys() | short.keys())
         for holder, host in short.items():
             use = with_plugin_devices(snapshots.Grant(0, pods=0), host, host.unallocatable)
             yield from self._there(holder, host.topology.name, use)
         closing: dict[str, dict[str, tuple[int, int]]] = {}
         for holder, (node, name) in names.items():
             machine = live.machine(node)
-            held = None if machine is None else devices(machine, [Allocation(machine.driver_of(name), node, name, "")])
-            if machine is not None and held is not None:
+            tainted_devices = (
+                None if machine is None else devices(machine, [Allocation(machine.driver_of(name), node, name, "")])
+            )
+            if machine is not None and tainted_devices is not None:
                 profile = ""
                 if isinstance(part := machine.devices().get(name), Partition) and live.device_taints(node, name):
                     if node not in closing:
                         closing[node] = dict(_closing_slices(machine, live))
-                    held = replace(held, partitions=(closing[node][name],))
+                    tainted_devices = replace(tainted_devices, partitions=(closing[node][name],))
                     profile = part.profile.name
-                yield from self._there(holder, node, held, live.device_taints(node, name), profile=profile)
+                yield from self._there(holder, node, tainted_devices, live.device_taints(node, name), profile=profile)
 
-    def _all_gone(self, kind: str, but: Container[str]) -> Iterator[events.Event]:
+    def _vacate_all(self, kind: str, but: Container[str]) -> Iterator[events.Event]:
         """Yield events that free every reported resource usage whose name has the prefix `kind`, except the names in `but`."""
-        for gone in [name for name in self._by_kind.get(kind, ()) if name not in but]:
-            yield from self._gone(gone)
+        for holder in [name for name in self._by_kind.get(kind, ()) if name not in but]:
+            yield from self._vacate(holder)
 
     def _there(
         self, holder: str, node: str, use: snapshots.Grant, taints: Taints = (), **more: Any
@@ -354,18 +360,18 @@ class ForeignUsage:
             self._by_kind.setdefault(_kind(holder), {})[holder] = None
             yield there
 
-    def _gone(self, holder: str) -> Iterator[events.Vacated]:
+    def _vacate(self, holder: str) -> Iterator[events.Vacated]:
         if self.reported.pop(holder, None) is not None:
             self._by_kind[_kind(holder)].pop(holder)
             called = self._called(holder)
             self.stuck.discard(holder)
-            self.ending.pop(holder, None)
+            self.terminating.pop(holder, None)
             yield events.Vacated(called)
 
 
 def together(follows: Iterable[events.Event]) -> Iterator[events.Event]:
     """Merge consecutive events that report identical resource usage for different pods or claims, preserving event order."""
-    for _, run in itertools.groupby(follows, _what_is_held):
+    for _, run in itertools.groupby(follows, _usage_key):
         first, *others = run
         if others and isinstance(first, events.Occupied):
             places = ((each.holder, each.node) for each in others if isinstance(each, events.Occupied))
@@ -374,7 +380,7 @@ def together(follows: Iterable[events.Event]) -> Iterator[events.Event]:
             yield from (first, *others)
 
 
-def _what_is_held(event: events.Event) -> Hashable:
+def _usage_key(event: events.Event) -> Hashable:
     if not isinstance(event, events.Occupied):
         return None
     as_victim = event.yields, event.plugin_priority, event.has_budget
@@ -488,10 +494,10 @@ def devices(machine: node_devices.NodeDevices, rows: Iterable[Allocation]) -> sn
     ]
     if strange:
         log.warning("allocated devices are not published", node=machine.topology.name, devices=strange)
-    held = machine.held([row for row in mine if row.device in known])
-    if not (held.gpus or held.partitions or held.nic_mask or held.accelerators):
+    allocated = machine.allocated_devices([row for row in mine if row.device in known])
+    if not (allocated.gpus or allocated.partitions or allocated.nic_mask or allocated.accelerators):
         return None
-    return grant(machine.topology, held)
+    return grant(machine.topology, allocated)
 
 
 def has_unequal_shares(machine: node_devices.NodeDevices | None, rows: Iterable[Allocation]) -> bool:
@@ -503,8 +509,8 @@ def _milli_by_gpu(machine: node_devices.NodeDevices | None, rows: Iterable[Alloc
     if machine is None:
         return {}
     known = machine.devices()
-    held = machine.held([row for row in rows if row.driver == machine.driver and row.device in known])
-    return {machine.topology.gpus[gpu].name: milli for gpu, milli in held.milli_by_gpu.items()}
+    allocated = machine.allocated_devices([row for row in rows if row.driver == machine.driver and row.device in known])
+    return {machine.topology.gpus[gpu].name: milli for gpu, milli in allocated.milli_by_gpu.items()}
 
 
 def _further_shares(
@@ -552,17 +558,17 @@ def _slices_named(gpu: Gpu, name: str) -> int:
     return next((part.slice_mask for part in possible if name in part.possible_device_names), 0)
 
 
-def grant(machine: nodes.NodeTopology, held: AllocatedDevices) -> snapshots.Grant:
+def grant(machine: nodes.NodeTopology, allocated: AllocatedDevices) -> snapshots.Grant:
     """Convert allocated devices to a grant that has no CPU, memory or pod slot."""
-    kinds = sorted(machine.accelerators[index].kind for index in held.accelerators)
+    kinds = sorted(machine.accelerators[index].kind for index in allocated.accelerators)
     return snapshots.Grant(
         0,
-        mask=held.gpu_mask,
-        milli=held.milli,
-        sharing=held.sharing,
-        partitions=held.partitions,
-        order=held.gpus,
-        nic_mask=held.nic_mask,
+        mask=allocated.gpu_mask,
+        milli=allocated.milli,
+        sharing=allocated.sharing,
+        partitions=allocated.partitions,
+        order=allocated.gpus,
+        nic_mask=allocated.nic_mask,
         accelerators=tuple((kind, kinds.count(kind)) for kind in dict.fromkeys(kinds)),
         pods=0,
     )

@@ -87,7 +87,7 @@ class GangIndex:
             case "priorityclasses":  # a PodGroup may reference the class
                 self._mark_grouped()
             case "statefulsets" if change.before is not None and change.before != change.after:
-                self._mark(self._ending_in(change.key[0]))
+                self._mark(self._terminating_gangs_in(change.key[0]))
             case store if watch := operators.registry().stores.get(store):
                 self._of_operator(watch, change)
 
@@ -117,9 +117,9 @@ class GangIndex:
         owning = operators.registry().workloads.get(kind)
         if owning is None or change.after is None or _settings(change.before) == _settings(change.after):
             return []
-        self.end_surplus(gang := owning.identity(*change.key).key)
+        self.end_surplus(gang := owning.gang_identity_of_owner(*change.key).key)
         members = self._members.get(gang, {})
-        leaving = (key for key, pod in members.items() if owning.is_independent(pod, self.objects))
+        leaving = (key for key, pod in members.items() if owning.is_pod_independent_of_siblings(pod, self.objects))
         return [*self._standalone.get(change.key, ()), *leaving]
 
     def _workload(self, change: mirror.Change) -> None:
@@ -162,11 +162,13 @@ class GangIndex:
         if any(group.watch.store == kind for group in operators.registry().groups_by_key.values()):
             self._regroup({key for keys in self._grouped.values() for key in keys})
         for each in operators.registry().gangs.values():
-            if each.provisional and each.watches and each.watches[0].store == kind:
+            if each.is_provisional and each.watches and each.watches[0].store == kind:
                 for gang in list(self._surplus):
                     self.end_surplus(gang)
                 every = (entry for members in self._members.values() for entry in members.items())
-                self._regroup([key for key, pod in every if each.owner_name(pod) or _has_any(pod, each.grouping_keys)])
+                self._regroup(
+                    [key for key, pod in every if each.owner_name_of_pod(pod) or _has_any(pod, each.grouping_keys)]
+                )
 
     def naming(self, namespace: str, group: str) -> list[pods.Pod]:
         """Return the pods that reference another scheduler's pod group, including pods that are placed individually."""
@@ -333,7 +335,7 @@ class GangIndex:
     def _heeded_in(self, namespace: str) -> list[str]:
         return [key for key, identity in self._heeded.items() if identity.namespace == namespace]
 
-    def _ending_in(self, namespace: str) -> list[str]:
+    def _terminating_gangs_in(self, namespace: str) -> list[str]:
         """Return the gangs in a namespace that have a terminating pod."""
         there = self._heeded_in(namespace)
         return [key for key in there if any(pod.deleting for pod in self._members.get(key, {}).values())]
@@ -406,7 +408,12 @@ class GangIndex:
         """Remove a changed pod from the users of its claims, and queue the other users' gangs if the change affects them."""
         for ref in before.claims if before else ():
             _discard(self._users, (key[0], ref.claim), key)
-        if before is None or after is None or (before.gone, before.annotations) != (after.gone, after.annotations):
+        if (
+            before is None
+            or after is None
+            or (before.is_finished_or_abandoned, before.annotations)
+            != (after.is_finished_or_abandoned, after.annotations)
+        ):
             self._beside(key[0], after or before)
 
     def _add_member(self, key: mirror.Key, pod: pods.Pod, gang: observed_gangs.Identity) -> None:
@@ -599,7 +606,7 @@ def _has_any(pod: pods.Pod, labels: Iterable[str]) -> bool:
 
 def _links(gang: observed_gangs.Identity) -> list[mirror.Key]:
     """Return the keys of the linked pod groups that together form a gang."""
-    return [(gang.namespace, name) for name in operators.of(gang).linked_groups(gang)]
+    return [(gang.namespace, name) for name in operators.of(gang).linked_pod_group_names(gang)]
 
 
 def _policy(pool: Any) -> Any:

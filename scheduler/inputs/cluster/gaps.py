@@ -10,10 +10,10 @@ from scheduler.inputs.cluster import mirror
 from scheduler.inputs.objects import kueue, numa_zones, pods, volumes
 from scheduler.inputs.workloads import identities, interfaces, observed_gangs, operators, services, watched_kinds
 
-OF_CHECK = (kueue.CHECKS, kueue.FLAVORS, kueue.WORKLOADS, "workloads.raw", "topologies")
+ADMISSION_CHECK_KINDS = (kueue.CHECKS, kueue.FLAVORS, kueue.WORKLOADS, "workloads.raw", "topologies")
 """The kinds that Kueue's admission check needs for every answer."""
 
-NO_GANG_NEEDS = frozenset(
+OPTIONAL_KINDS = frozenset(
     {
         # Kubernetes enforces these itself.
         *("limitranges", "resourcequotas", "runtimeclasses", "priorityclasses"),
@@ -23,51 +23,55 @@ NO_GANG_NEEDS = frozenset(
         numa_zones.KIND,
         # A gang waits for these anyway.
         *("templates", "classes", "slices"),
-        # See `lacks_budgets` and `OF_CHECK`.
+        # See `may_miss_disruption_budgets` and `ADMISSION_CHECK_KINDS`.
         *("budgets", kueue.CHECKS, kueue.FLAVORS),
     }
 )
 
 
-def _is_of_kueue(pod: pods.Pod) -> bool:
+def _has_kueue_metadata(pod: pods.Pod) -> bool:
     return any(key.startswith(f"{kueue.GROUP}/") for key in (*pod.labels, *pod.annotations))
 
 
 NEEDED_BY: dict[str, Callable[[pods.Pod], object]] = {
     **dict.fromkeys(volumes.KINDS, lambda pod: pod.volumes),
-    **dict.fromkeys((kueue.WORKLOADS, "workloads.raw", "topologies"), _is_of_kueue),
+    **dict.fromkeys((kueue.WORKLOADS, "workloads.raw", "topologies"), _has_kueue_metadata),
     "taintrules": lambda pod: pod.claims,
-    "inferencepools": services.membership,
+    "inferencepools": services.service_membership_of_pod,
 }
 """Which pods need a kind. Those of an operator need its kinds, and all pods with devices need any other."""
 
 
-def of_gang(store: mirror.Mirror, gang: observed_gangs.Identity, members: Sequence[pods.Pod]) -> Cause | None:
+def find_gap_blocking_gang(
+    store: mirror.InformerStore, gang: observed_gangs.Identity, members: Sequence[pods.Pod]
+) -> Cause | None:
     """Return the missing kind or object without which a gang cannot be scheduled safely, as a cause, or None."""
     for kind in sorted(store.unavailable):
-        if _need(kind, members):
+        if _pods_need_kind(kind, members):
             return Cause.from_facts("KindUnavailable", kind=kind)
     for (kind, (namespace, name)), item in store.left_out.items():
-        if namespace in ("", gang.namespace) and _need_object(kind, item, gang, members):
+        if namespace in ("", gang.namespace) and _gang_needs_object(kind, item, gang, members):
             return Cause.from_facts("ObjectLeftOut", kind=kind, name=name)
     return None
 
 
-def of_check(store: mirror.Mirror, workload: kueue.Workload) -> Cause | None:
+def find_gap_blocking_admission_check(store: mirror.InformerStore, workload: kueue.Workload) -> Cause | None:
     """Return the missing kind without which no devices can be reserved for a Kueue Workload, as a cause, or None."""
     templates = [podset.template for podset in workload.podsets]
-    lacking = (kind for kind in sorted(store.unavailable) if kind in OF_CHECK or _need(kind, templates))
+    lacking = (
+        kind for kind in sorted(store.unavailable) if kind in ADMISSION_CHECK_KINDS or _pods_need_kind(kind, templates)
+    )
     return next((Cause.from_facts("KindUnavailable", kind=kind) for kind in lacking), None)
 
 
-def lacks_budgets(store: mirror.Mirror, namespace: str) -> bool:
+def may_miss_disruption_budgets(store: mirror.InformerStore, namespace: str) -> bool:
     """Return whether a namespace may have PodDisruptionBudgets that are missing from the informer store."""
     return "budgets" in store.unavailable or any(
         (kind, key[0]) == ("budgets", namespace) for kind, key in store.left_out
     )
 
 
-def uncounted_nodes(store: mirror.Mirror) -> Iterator[tuple[str, str]]:
+def nodes_with_unknown_capacity(store: mirror.InformerStore) -> Iterator[tuple[str, str]]:
     """Yield (node, kind) for each left-out object without which the free capacity of that node is unknown."""
     for (kind, (_, name)), item in store.left_out.items():
         status = item.get("status") or {}
@@ -80,25 +84,27 @@ def uncounted_nodes(store: mirror.Mirror) -> Iterator[tuple[str, str]]:
             yield from ((row.get("pool", ""), kind) for row in rows)
 
 
-def _need(kind: str, members: Sequence[pods.Pod]) -> bool:
+def _pods_need_kind(kind: str, members: Sequence[pods.Pod]) -> bool:
     """Return whether scheduling any of the pods depends on the objects of a watched kind."""
-    if kind in NO_GANG_NEEDS:
+    if kind in OPTIONAL_KINDS:
         return False
     if kind in NEEDED_BY:
         return any(map(NEEDED_BY[kind], members))
     readers = [each for each in operators.registry().all if any(watch.store == kind for watch in each.watches)]
-    return any(any(_is_of(each, pod) for each in readers) if readers else pod.has_devices for pod in members)
+    return any(
+        any(_is_pod_of_operator(each, pod) for each in readers) if readers else pod.has_devices for pod in members
+    )
 
 
-def _is_of(operator: interfaces.Operator, pod: pods.Pod) -> bool:
+def _is_pod_of_operator(operator: interfaces.Operator, pod: pods.Pod) -> bool:
     if operator.watches[0].affects in (watched_kinds.Affects.MEMBERS, watched_kinds.Affects.NAMESPACE):
         return bool(pod.group)
     if isinstance(operator, interfaces.WorkloadOperator):  # Kubeflow's operators share their labels.
-        return bool(operator.owner_name(pod))
+        return bool(operator.owner_name_of_pod(pod))
     return any(key in pod.labels or key in pod.annotations for key in operator.grouping_keys)
 
 
-def _need_object(kind: str, item: JsonObject, gang: observed_gangs.Identity, members: Sequence[pods.Pod]) -> bool:
+def _gang_needs_object(kind: str, item: JsonObject, gang: observed_gangs.Identity, members: Sequence[pods.Pod]) -> bool:
     """Return whether scheduling a gang depends on an object that the informer store has left out."""
     name, watch = item["metadata"]["name"], operators.registry().stores.get(kind)
     match kind:
@@ -109,13 +115,13 @@ def _need_object(kind: str, item: JsonObject, gang: observed_gangs.Identity, mem
         case "claims":
             return any(ref.claim == name for pod in members for ref in pod.claims)
         case "pods":
-            return _may_belong(item, gang)
+            return _may_pod_belong_to_gang(item, gang)
     if watch and watch.affects is watched_kinds.Affects.OWNED:
         members = [pod for pod in members if name in (gang.owner, pod.owner.name)]
-    return _need(kind, members)
+    return _pods_need_kind(kind, members)
 
 
-def _may_belong(item: JsonObject, gang: observed_gangs.Identity) -> bool:
+def _may_pod_belong_to_gang(item: JsonObject, gang: observed_gangs.Identity) -> bool:
     """Return whether a malformed pod may be a member of a gang, by its metadata, which may be unreadable too."""
     with contextlib.suppress(Exception):
         metadata = item["metadata"]

@@ -15,7 +15,7 @@ from scheduler.common import object_json
 from scheduler.common.apiserver import bursts, client, errors, served_versions, watch
 from scheduler.inputs.cluster import quarantines
 
-ABSENT_S = 30.0
+UNSERVED_KIND_RETRY_S = 30.0
 """The retry interval for a kind that the server does not serve, even if its API versions have not changed."""
 
 MISSING_S = 40.0
@@ -61,7 +61,7 @@ class Kind:
     label : str
         Only objects with this label are watched. "" watches all.
     can_wait : callable
-        Returns whether, during a burst, an object's event may be deferred until `Mirror.catch_up`.
+        Returns whether, during a burst, an object's event may be deferred until `InformerStore.catch_up`.
     skimmed : TypedDict, optional
         The fields that identify an object or that `can_wait` reads. The rest is decoded when the event is applied.
     is_idle : callable
@@ -120,7 +120,7 @@ class _Position(NamedTuple):
 
 
 @dataclass(slots=True, eq=False)
-class Mirror:
+class InformerStore:
     """A cache of all watched API objects, like a set of informers.
 
     Parameters
@@ -154,7 +154,7 @@ class Mirror:
     api: client.Client
     kinds: tuple[Kind, ...]
     listener: Callable[[Change], None]
-    absent_s: float = ABSENT_S
+    unserved_kind_retry_s: float = UNSERVED_KIND_RETRY_S
     versions_s: float = served_versions.LOOK_S
     missing_s: float = MISSING_S
     heard: Callable[[str, watch.Event], None] = lambda *_: None
@@ -281,7 +281,7 @@ class Mirror:
     async def _follow(self, kind: Kind) -> None:
         """Watch one kind forever in its first served API version, retrying while it is not served.
 
-        Cached objects of a kind that is no longer served are dropped only after `absent_s`, because a CRD disappears
+        Cached objects of a kind that is no longer served are dropped only after `unserved_kind_retry_s`, because a CRD disappears
         briefly while it is replaced.
         """
         running = asyncio.get_running_loop()
@@ -293,17 +293,17 @@ class Mirror:
                     continue
             except _Forbidden:
                 self._go_without(kind.name)
-                await self.versions.wait(self.absent_s)
+                await self.versions.wait(self.unserved_kind_retry_s)
                 continue
             since = running.time() if since is None else since
             if kind.required:
                 self.trouble[kind.name] = f"the server has no {kind.paths[0]}"
             else:
-                if running.time() >= since + self.absent_s:
+                if running.time() >= since + self.unserved_kind_retry_s:
                     self._positions.pop(kind.name, None)
                     self._replace(kind, {})
                 self._note_listed(kind.name)
-            await self.versions.wait(self.absent_s)
+            await self.versions.wait(self.unserved_kind_retry_s)
 
     def _may_have(self, kind: Kind) -> bool:
         """Return whether API discovery suggests that the server may serve a version of this kind."""
@@ -454,7 +454,7 @@ class Mirror:
         self._note_synced(name)
 
     def _read(self, kind: Kind, key: Key, change: watch.Changed) -> Any:
-        if kind.withholds and (site := self.quarantine.site(kind.name, *key)):
+        if kind.withholds and (site := self.quarantine.quarantining_exception(kind.name, *key)):
             problem = f"internal error: {site}"
         else:
             try:

@@ -16,7 +16,7 @@ CORE_STORES = {well_known.WORKLOAD: "workloads.raw", well_known.PRIORITY_CLASS: 
 class Sources(Protocol):
     """The parts of the cluster cache that back the read-only view for workload integrations."""
 
-    store: mirror.Mirror
+    store: mirror.InformerStore
     gangs: gang_index.GangIndex
     indexed: pod_sets.PodSets
     admission: admission_facts.AdmissionFacts
@@ -26,7 +26,7 @@ class Sources(Protocol):
     def may_name(self, namespace: str, tenant: str) -> bool: ...
 
 
-class MirroredObjects(gang_specs.Objects):
+class CachedObjects(gang_specs.Objects):
     """The read-only view of the live cluster cache for workload integrations.
 
     The optional `adjust` hook receives the kind, namespace, name and result of each `get`, and may replace the result.
@@ -61,9 +61,9 @@ class MirroredObjects(gang_specs.Objects):
         return admitted
 
     def ordinals(self, namespace: str, name: str) -> range | None:
-        absent = range(0) if "statefulsets" in self._cache.store.served else None
+        if_missing = range(0) if "statefulsets" in self._cache.store.served else None
         spec = self._cache.store["statefulsets"].get((namespace, name))
-        return spec.ordinals if spec else absent
+        return spec.ordinals if spec else if_missing
 
     def tiers(self) -> Collection[tuple[int, str]]:
         return tuple(self._cache.gangs.tiers)

@@ -111,9 +111,9 @@ def _places(
 ) -> NodeDomains:
     known = before.readings if before.read_by == (given, ordered) else {}
     changed = {name for name, machine in machines.items() if (had := known.get(name)) is None or had[0] is not machine}
-    gone = before.readings.keys() - machines.keys()
+    removed = before.readings.keys() - machines.keys()
     readings = {**known, **{name: (machines[name], _read(machines[name], given, ordered)) for name in changed}}
-    for name in gone:
+    for name in removed:
         readings.pop(name, None)
     own = [readings[name][1] for name in machines]
     keys, shared = _paths(dict.fromkeys(own), given, ordered)
@@ -123,7 +123,7 @@ def _places(
     # Nodes can only conflict through a GPU UUID or a name, so all other nodes need no check.
     owners = before.owners if before.readings else {}
     former: dict[str, str] = {}
-    for name in gone | (before.readings.keys() & changed):
+    for name in removed | (before.readings.keys() & changed):
         former |= _disown(owners, name, before.readings[name][0])
     suspects = changed | (before.rejected.keys() & machines.keys())
     suspects |= {owners[gpu.uuid] for name in suspects for gpu in machines[name].gpus if gpu.uuid in owners}

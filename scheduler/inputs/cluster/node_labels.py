@@ -52,17 +52,17 @@ class NodeLabels:
         node = nodes.read(item)
         before = self.known(node.name)
         had = self.describing(before) if before else self.recorded.get(fingerprint(node), ())
-        absent = _absent(dict(had), dict(node.labels))
-        if not absent:
+        missing = _missing_labels(dict(had), dict(node.labels))
+        if not missing:
             return node
-        return replace(node, labels=tuple(sorted((*node.labels, *absent.items()))), absent_labels=frozenset(absent))
+        return replace(node, labels=tuple(sorted((*node.labels, *missing.items()))), missing_labels=frozenset(missing))
 
     def describing(self, node: nodes.Node) -> Labels:
         """Return the labels to remember. Missing labels are kept, because Kueue's Topologies may not be listed yet."""
         return tuple(
             (key, value)
             for key, value in node.labels
-            if value and (key in HARDWARE or key in node.absent_labels or self.is_topology(key))
+            if value and (key in HARDWARE or key in node.missing_labels or self.is_topology(key))
         )
 
     def recall(self, recorded: Mapping[str, Labels]) -> None:
@@ -71,7 +71,7 @@ class NodeLabels:
 
     def change(self, name: str, before: nodes.Node | None, after: nodes.Node | None) -> bool:
         """Update `lacking`, and return whether a label has gone missing that no other node lacks."""
-        lacked, lacks = (node.absent_labels if node else frozenset() for node in (before, after))
+        lacked, lacks = (node.missing_labels if node else frozenset() for node in (before, after))
         is_first = not lacks <= self.lacking.keys()
         for key in lacked - lacks:
             self.lacking[key].remove(name)
@@ -91,7 +91,7 @@ def fingerprint(node: nodes.Node) -> str:
     return hashlib.sha256(f"{node.name}/{node.uid}".encode()).hexdigest()[:12]
 
 
-def _absent(had: Mapping[str, str], has: Mapping[str, str]) -> dict[str, str]:
+def _missing_labels(had: Mapping[str, str], has: Mapping[str, str]) -> dict[str, str]:
     outdated = WITH_PRODUCT if plugin_resources.NVIDIA_PRODUCT in has else frozenset()
     if any(has[key] != had.get(key) for key in PRODUCTS.intersection(has) if has[key]):
         outdated = PRODUCTS | WITH_PRODUCT

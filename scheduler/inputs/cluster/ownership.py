@@ -13,34 +13,38 @@ from scheduler.inputs.cluster import caches, claimed_resources, ownership_rules
 from scheduler.inputs.objects import claims, device_classes, extended_claims, namespaces, node_selection, pods
 from scheduler.inputs.workloads import operators
 
-WITHOUT_GPUS = ("nic.muster.dev", "accelerator.muster.dev")
+NON_GPU_DEVICE_CLASSES = ("nic.muster.dev", "accelerator.muster.dev")
 """The DeviceClasses of Muster's driver whose devices do not need the GPU driver."""
 
 
-def concerns(spec: claims.Spec, cache: caches.ClusterCache) -> bool | None:
+def requests_muster_devices(spec: claims.Spec, cache: caches.ClusterCache) -> bool | None:
     """Return whether a claim requests devices that Muster allocates, or None if that depends on a missing DeviceClass."""
-    answers = [_ours(exact, cache) for exact in _affordable(spec, cache) if not exact.admin]
+    answers = [
+        _is_request_for_muster_devices(exact, cache)
+        for exact in _requests_within_selector_budget(spec, cache)
+        if not exact.admin
+    ]
     if any(answers):
         return True
     return None if None in answers else False
 
 
-def joined(specs: Iterable[claims.Spec]) -> claims.Spec:
+def merge_claim_specs(specs: Iterable[claims.Spec]) -> claims.Spec:
     """Return the requests of a pod's claims as one claim, so that their selectors share one budget."""
     return claims.Spec(tuple(request for spec in specs for request in spec.requests))
 
 
-def _affordable(spec: claims.Spec, cache: caches.ClusterCache) -> list[claims.Request]:
+def _requests_within_selector_budget(spec: claims.Spec, cache: caches.ClusterCache) -> list[claims.Request]:
     """Return a claim's requests and alternatives.
 
     If its selectors are too costly to evaluate, only their DeviceClasses count.
     """
-    ways = list(selector_costs.ways([spec]))
-    has_selectors = any(way.selectors for way in ways)
-    return selector_costs.affordable(spec, cache.device_classes(), cache.live.catalog()) if has_selectors else ways
+    options = list(selector_costs.request_options([spec]))
+    has_selectors = any(option.selectors for option in options)
+    return selector_costs.affordable(spec, cache.device_classes(), cache.live.catalog()) if has_selectors else options
 
 
-def _ours(request: claims.Request, cache: caches.ClusterCache) -> bool | None:
+def _is_request_for_muster_devices(request: claims.Request, cache: caches.ClusterCache) -> bool | None:
     """Return whether a request's selectors name a driver that Muster allocates for, or match such a driver's devices.
 
     Return None if the DeviceClass does not exist yet.
@@ -50,25 +54,33 @@ def _ours(request: claims.Request, cache: caches.ClusterCache) -> bool | None:
     return claim_drivers.planned(request, classes, cache.live.catalog())
 
 
-def uses_own_gpus(spec: claims.Spec, cache: caches.ClusterCache) -> bool | None:
+def may_use_muster_driver_gpus(spec: claims.Spec, cache: caches.ClusterCache) -> bool | None:
     """Return whether a claim may take GPUs of Muster's own driver, or None if that depends on a missing DeviceClass."""
-    ways = _affordable(spec, cache)
-    answers = {_is_for_own_driver(way, cache) for way in ways if not way.admin and way.device_class not in WITHOUT_GPUS}
+    options = _requests_within_selector_budget(spec, cache)
+    answers = {
+        _is_request_for_muster_driver(option, cache)
+        for option in options
+        if not option.admin and option.device_class not in NON_GPU_DEVICE_CLASSES
+    }
     return True in answers or (None if None in answers else False)
 
 
-def _is_for_own_driver(request: claims.Request, cache: caches.ClusterCache) -> bool | None:
+def _is_request_for_muster_driver(request: claims.Request, cache: caches.ClusterCache) -> bool | None:
     """Return whether a request may select devices of Muster's own DRA driver, or None if its DeviceClass is missing."""
-    if not (is_ours := _ours(request, cache)):
+    if not (is_ours := _is_request_for_muster_devices(request, cache)):
         return is_ours
     selectors = " ".join((*cache.store["classes"]["", request.device_class].selectors, *request.selectors))
     return DRIVER in selectors or not any(driver in selectors for driver in cache.options.drivers)
 
 
-def planned_claims(pod: pods.Pod, cache: caches.ClusterCache) -> list[pods.ClaimRef]:
+def claims_muster_may_allocate(pod: pods.Pod, cache: caches.ClusterCache) -> list[pods.ClaimRef]:
     """Return a pod's claims that Muster may have to allocate, omitting claims that are certainly for other drivers."""
     made = [cache.claim(pod.namespace, ref.claim) if ref.claim else None for ref in pod.claims]
-    ours = {name for name, way in _ways(pod, cache) if not way.admin and _ours(way, cache) is not False}
+    ours = {
+        name
+        for name, option in _requests_and_alternatives(pod, cache)
+        if not option.admin and _is_request_for_muster_devices(option, cache) is not False
+    }
     return [
         ref for ref, claim in zip(pod.claims, made, strict=True) if claim is None or (ref.template or ref.claim) in ours
     ]
@@ -78,13 +90,15 @@ OTHER_SCHEDULERS = tuple(name for each in operators.registry().schedulers for na
 """The ``schedulerName`` values of other gang schedulers. Muster neither gates nor pins their pods."""
 
 
-def foreign(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
+def is_left_to_other_scheduler(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
     """Return whether Muster leaves the placement of this pod to another scheduler."""
-    on_plugin = asks_plugin(pod, cache) and (is_given(pod, cache) or pod.ungated or pod.uid in cache.plans.planned)
-    return not on_plugin and has_foreign_claims(pod, cache)
+    on_plugin = requests_plugin_accelerators(pod, cache) and (
+        has_opted_in_to_muster(pod, cache) or pod.ungated or pod.uid in cache.plans.planned
+    )
+    return not on_plugin and has_no_muster_claims(pod, cache)
 
 
-def asks_plugin(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
+def requests_plugin_accelerators(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
     """Return whether a pod requests device-plugin accelerators and does not use another gang scheduler."""
     if not pod.plugin_devices or pod.scheduler in OTHER_SCHEDULERS:
         return False
@@ -94,13 +108,13 @@ def asks_plugin(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
     return any(plugin_requests.is_left_to_plugin(name, classes, catalog) for name, _ in pod.plugin_devices)
 
 
-def is_gated_for_plugin(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
+def is_managed_device_plugin_pod(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
     """Return whether Muster manages a device-plugin pod. Only gated pods can be pinned, so others count once they are bound."""
-    is_ours = names.GATE in pod.gates or pod.ungated or pod.uid in cache.plans.planned or has_bypassed(pod, cache)
-    return is_ours and asks_plugin(pod, cache)
+    is_ours = names.GATE in pod.gates or pod.ungated or pod.uid in cache.plans.planned or has_bypassed_queue(pod, cache)
+    return is_ours and requests_plugin_accelerators(pod, cache)
 
 
-def was_handed_over(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
+def was_created_in_managed_namespace(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
     """Return whether a pod was created in a namespace that was already managed. Static pods belong to their kubelet."""
     if not cache.managed(pod.namespace) or pod.scheduler in OTHER_SCHEDULERS or pod.owner.kind == "Node":
         return False
@@ -109,17 +123,19 @@ def was_handed_over(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
     return since is not None and pod.created > since
 
 
-def has_bypassed(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
+def has_bypassed_queue(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
     """Return whether a pod that Muster should have scheduled was bound without it, for example during an outage."""
-    return bool(pod.node) and not (pod.ungated or pod.finished) and was_handed_over(pod, cache)
+    return bool(pod.node) and not (pod.ungated or pod.finished) and was_created_in_managed_namespace(pod, cache)
 
 
-def has_foreign_claims(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
+def has_no_muster_claims(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
     """Return whether Muster allocates none of the pod's claims. This is also true for a pod without claims."""
-    return wants_other_devices(pod, cache) or not (is_given(pod, cache) or _is_adopted(pod, cache))
+    return requests_no_muster_devices(pod, cache) or not (
+        has_opted_in_to_muster(pod, cache) or _is_adopted_from_unmanaged_namespace(pod, cache)
+    )
 
 
-def wants_other_devices(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
+def requests_no_muster_devices(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
     """Return whether none of a pod's claims requests devices that Muster allocates, or it uses another gang scheduler."""
     if not pod.claims or pod.scheduler in OTHER_SCHEDULERS:
         return True
@@ -130,45 +146,56 @@ def wants_other_devices(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
         if spec is None:
             return False
         specs.append(spec)
-    return concerns(joined(specs), cache) is False
+    return requests_muster_devices(merge_claim_specs(specs), cache) is False
 
 
-def is_given(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
+def has_opted_in_to_muster(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
     """Return whether a pod opted in to Muster, through a managed namespace or Muster's scheduling gate."""
     return names.GATE in pod.gates or cache.managed(pod.namespace)
 
 
-def _is_adopted(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
+def _is_adopted_from_unmanaged_namespace(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
     """Return whether Muster allocates, or has allocated, the devices of a pod in an unmanaged namespace."""
     if pod.ungated or pod.uid in cache.plans.planned:
         return True
-    made = [cache.claim(pod.namespace, ref.claim) if ref.claim else None for ref in planned_claims(pod, cache)]
+    made = [
+        cache.claim(pod.namespace, ref.claim) if ref.claim else None for ref in claims_muster_may_allocate(pod, cache)
+    ]
     allocated = [claim for claim in made if claim is not None and claim.rows is not None]
     if allocated and len(allocated) == len(made):
         return any(claim.uuids or names.TERM in (claim.annotations or ()) for claim in allocated)
-    wanted = planned_requests(pod, cache)
-    nodes = candidates((request for request in wanted if not ownership_rules.tolerates(request)), cache)
+    wanted = requests_muster_allocates(pod, cache)
+    nodes = find_nodes_with_matching_devices(
+        (request for request in wanted if not ownership_rules.tolerates(request)), cache
+    )
     if pod.node:  # a pod with `nodeName` bypasses scheduling and can only use that node
         return pod.node in nodes.owned
     if nodes.owned and nodes.unowned:
-        nodes = ownership_rules.Candidates(selected(nodes.owned, pod, cache), selected(nodes.unowned, pod, cache))
-    return ownership_rules.adopts(nodes, bool(pod.unbound) and _is_all_unschedulable(pod, cache))
+        nodes = ownership_rules.Candidates(
+            filter_nodes_by_pod_affinity(nodes.owned, pod, cache),
+            filter_nodes_by_pod_affinity(nodes.unowned, pod, cache),
+        )
+    return ownership_rules.adopts(nodes, bool(pod.unbound) and _is_whole_gang_unschedulable(pod, cache))
 
 
-def _is_all_unschedulable(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
+def _is_whole_gang_unschedulable(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
     """Return whether every pod with claims in this pod's gang is unschedulable for kube-scheduler or was ungated by Muster."""
     gang = cache.gang_of(pod)
     if gang is None:
         return True
 
     def find() -> bool:
-        members = (other for other in cache.gangs.members(gang.key) if other.claims and not other.gone)
+        members = (
+            other for other in cache.gangs.members(gang.key) if other.claims and not other.is_finished_or_abandoned
+        )
         return all(other.unbound or other.ungated for other in members)
 
     return cache.once(("unschedulable", gang.key), find)
 
 
-def candidates(wanted: Iterable[claims.Request], cache: caches.ClusterCache) -> ownership_rules.Candidates:
+def find_nodes_with_matching_devices(
+    wanted: Iterable[claims.Request], cache: caches.ClusterCache
+) -> ownership_rules.Candidates:
     """Return the nodes with devices that match any of the requests, split by whether a taint reserves them for Muster."""
     each = [
         cache.live.candidates(device_classes.selectors_of(request, {device_class.name: device_class}))
@@ -178,7 +205,7 @@ def candidates(wanted: Iterable[claims.Request], cache: caches.ClusterCache) -> 
     return functools.reduce(operator.or_, each) if each else ownership_rules.Candidates()
 
 
-def selected(nodes: frozenset[str], pod: pods.Pod, cache: caches.ClusterCache) -> frozenset[str]:
+def filter_nodes_by_pod_affinity(nodes: frozenset[str], pod: pods.Pod, cache: caches.ClusterCache) -> frozenset[str]:
     """Return the subset of `nodes` that matches the pod's node selector and required node affinity."""
     if not (terms := node_selection.asked_by(pod.nodes)):
         return nodes
@@ -186,9 +213,11 @@ def selected(nodes: frozenset[str], pod: pods.Pod, cache: caches.ClusterCache) -
     return frozenset(node.name for node in present if node_selection.selects(terms, node.name, dict(node.labels)))
 
 
-def asks_for_owned(spec: claims.Spec, cache: caches.ClusterCache) -> bool:
+def requests_muster_only_devices(spec: claims.Spec, cache: caches.ClusterCache) -> bool:
     """Return whether a claim matches devices that a taint reserves for Muster, or that come from Muster's driver."""
-    nodes = candidates((way for way in _affordable(spec, cache) if not way.admin), cache)
+    nodes = find_nodes_with_matching_devices(
+        (option for option in _requests_within_selector_budget(spec, cache) if not option.admin), cache
+    )
     machines = map(cache.live.machine, nodes.unowned)
     return bool(nodes.owned) or any(machine is not None and machine.driver == DRIVER for machine in machines)
 
@@ -200,22 +229,26 @@ class DraResource(NamedTuple):
     device_class: device_classes.DeviceClass
 
 
-def backed(pod: pods.Pod, cache: caches.ClusterCache) -> DraResource | None:
+def find_dra_only_extended_resource(pod: pods.Pod, cache: caches.ClusterCache) -> DraResource | None:
     """Return an extended resource of the pod that only Muster's DRA devices provide, with its DeviceClass, or None."""
     if not pod.extended:
         return None
     classes = [device_class for _, device_class in sorted(cache.store["classes"].items())]
     for resource, count in pod.extended:
-        own = _missed(pod, resource, cache) or (None if pod.node else device_classes.of_resource(classes, resource))
-        if own is None or not count or _served(pod, resource, cache):
+        own = _configured_class_of_resource(pod, resource, cache) or (
+            None if pod.node else device_classes.of_resource(classes, resource)
+        )
+        if own is None or not count or _is_resource_available_without_muster(pod, resource, cache):
             continue
         request = claims.Request(resource, own.name, count=count)
-        if _ours(request, cache) and (is_given(pod, cache) or candidates((request,), cache).only_owned):
+        if _is_request_for_muster_devices(request, cache) and (
+            has_opted_in_to_muster(pod, cache) or find_nodes_with_matching_devices((request,), cache).only_owned
+        ):
             return DraResource(resource, own)
     return None
 
 
-def _served(pod: pods.Pod, resource: str, cache: caches.ClusterCache) -> bool:
+def _is_resource_available_without_muster(pod: pods.Pod, resource: str, cache: caches.ClusterCache) -> bool:
     """Return whether a pod can get, or already got, an extended resource without Muster.
 
     A device plugin serves the resource on nodes that advertise it. For a pod with `nodeName`, only that node counts.
@@ -226,7 +259,9 @@ def _served(pod: pods.Pod, resource: str, cache: caches.ClusterCache) -> bool:
     return node is None or resource in dict(node.extended) or resource in pod.claimed
 
 
-def _missed(pod: pods.Pod, resource: str, cache: caches.ClusterCache) -> device_classes.DeviceClass | None:
+def _configured_class_of_resource(
+    pod: pods.Pod, resource: str, cache: caches.ClusterCache
+) -> device_classes.DeviceClass | None:
     """Return the DeviceClass that the webhook is configured to claim for a pod's extended resource, or None."""
     if not cache.managed(pod.namespace) or cache.keeps_resource(pod.namespace, resource):
         return None
@@ -236,50 +271,60 @@ def _missed(pod: pods.Pod, resource: str, cache: caches.ClusterCache) -> device_
     return device_class
 
 
-def class_of(resource: str, cache: caches.ClusterCache) -> str:
+def class_of_unconfigured_resource(resource: str, cache: caches.ClusterCache) -> str:
     """Return the DeviceClass to claim for an extended resource that is not configured, or "" if it is not converted."""
     return claimed_resources.unlisted_class(resource, cache.store["classes"], cache.live)
 
 
-def missed(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
+def was_missed_by_webhook(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
     """Return whether a pod can never start because the webhook failed to convert its extended resources to claims."""
-    resource_class = None if pod.node or not cache.managed(pod.namespace) else backed(pod, cache)
+    resource_class = (
+        None if pod.node or not cache.managed(pod.namespace) else find_dra_only_extended_resource(pod, cache)
+    )
     if resource_class is None:
         return False
-    return _missed(pod, resource_class.resource, cache) is not None or bool(class_of(resource_class.resource, cache))
+    return _configured_class_of_resource(pod, resource_class.resource, cache) is not None or bool(
+        class_of_unconfigured_resource(resource_class.resource, cache)
+    )
 
 
-def watched(pod: pods.Pod, cache: caches.ClusterCache) -> Iterator[tuple[str, claims.Request]]:
+def admin_access_requests(pod: pods.Pod, cache: caches.ClusterCache) -> Iterator[tuple[str, claims.Request]]:
     """Yield (claim or template name, request) for a pod's admin-access requests for devices that Muster allocates.
 
     Such a request does not consume the device, and kube-scheduler allocates it.
     """
-    return ((claim, request) for claim, request in _requests(pod, cache) if request.admin)
+    return ((claim, request) for claim, request in _requests_for_muster_devices(pod, cache) if request.admin)
 
 
-def planned_requests(pod: pods.Pod, cache: caches.ClusterCache) -> list[claims.Request]:
+def requests_muster_allocates(pod: pods.Pod, cache: caches.ClusterCache) -> list[claims.Request]:
     """Return a pod's non-admin requests for devices that Muster allocates, with `firstAvailable` lists flattened."""
-    return [request for _, request in _requests(pod, cache) if not request.admin]
+    return [request for _, request in _requests_for_muster_devices(pod, cache) if not request.admin]
 
 
-def _requests(pod: pods.Pod, cache: caches.ClusterCache) -> Iterator[tuple[str, claims.Request]]:
+def _requests_for_muster_devices(pod: pods.Pod, cache: caches.ClusterCache) -> Iterator[tuple[str, claims.Request]]:
     """Yield (claim or template name, request) for each request or alternative for devices that Muster allocates."""
-    return ((claim, way) for claim, way in _ways(pod, cache) if _ours(way, cache))
+    return (
+        (claim, option)
+        for claim, option in _requests_and_alternatives(pod, cache)
+        if _is_request_for_muster_devices(option, cache)
+    )
 
 
-def _ways(pod: pods.Pod, cache: caches.ClusterCache) -> Iterator[tuple[str, claims.Request]]:
+def _requests_and_alternatives(pod: pods.Pod, cache: caches.ClusterCache) -> Iterator[tuple[str, claims.Request]]:
     """Yield (claim or template name, request) for each request or alternative, without selectors beyond the budget."""
-    specs = list(_specs(pod, cache))
-    claim_names = (name for name, spec in specs for _ in selector_costs.ways([spec]))
-    return zip(claim_names, _affordable(joined(spec for _, spec in specs), cache), strict=True)
+    specs = list(_claim_specs_of_pod(pod, cache))
+    claim_names = (name for name, spec in specs for _ in selector_costs.request_options([spec]))
+    return zip(
+        claim_names, _requests_within_selector_budget(merge_claim_specs(spec for _, spec in specs), cache), strict=True
+    )
 
 
-def all_requests(pod: pods.Pod, cache: caches.ClusterCache) -> Iterator[tuple[str, claims.Request]]:
+def all_device_requests(pod: pods.Pod, cache: caches.ClusterCache) -> Iterator[tuple[str, claims.Request]]:
     """Yield (claim or template name, request) for every device request of a pod."""
-    return ((claim, request) for claim, spec in _specs(pod, cache) for request in spec.requests)
+    return ((claim, request) for claim, spec in _claim_specs_of_pod(pod, cache) for request in spec.requests)
 
 
-def _specs(pod: pods.Pod, cache: caches.ClusterCache) -> Iterator[tuple[str, claims.Spec]]:
+def _claim_specs_of_pod(pod: pods.Pod, cache: caches.ClusterCache) -> Iterator[tuple[str, claims.Spec]]:
     """Yield (claim or template name, spec) for each of a pod's claims whose claim or template is in the cache."""
     for ref in pod.claims:
         made = cache.claim(pod.namespace, ref.claim) if ref.claim else None
@@ -287,7 +332,7 @@ def _specs(pod: pods.Pod, cache: caches.ClusterCache) -> Iterator[tuple[str, cla
             yield ref.template or ref.claim, spec
 
 
-def barred(pod: pods.Pod, cache: caches.ClusterCache) -> str:
+def describe_blocking_device_taint(pod: pods.Pod, cache: caches.ClusterCache) -> str:
     """Return a message if a taint reserves all matching devices for Muster but another scheduler must allocate them, else "".
 
     kube-scheduler respects taints for admin access too, and the spec of a claim is immutable.
@@ -297,11 +342,15 @@ def barred(pod: pods.Pod, cache: caches.ClusterCache) -> str:
     elsewhere = pod.scheduler in OTHER_SCHEDULERS
     # An admission policy adds the toleration to the claims that are generated from templates.
     coming = {ref.template for ref in pod.claims if not (ref.claim and cache.claim(pod.namespace, ref.claim))}
-    for claim, request in _ways(pod, cache):
+    for claim, request in _requests_and_alternatives(pod, cache):
         is_watching = request.admin and claim not in coming
-        if not (is_watching or elsewhere) or ownership_rules.tolerates(request) or not _ours(request, cache):
+        if (
+            not (is_watching or elsewhere)
+            or ownership_rules.tolerates(request)
+            or not _is_request_for_muster_devices(request, cache)
+        ):
             continue
-        if not candidates((request,), cache).only_owned:
+        if not find_nodes_with_matching_devices((request,), cache).only_owned:
             continue
         if elsewhere:
             return (
@@ -313,21 +362,21 @@ def barred(pod: pods.Pod, cache: caches.ClusterCache) -> str:
             )
         return (
             f"claim {claim}, request {request.name}: adminAccess has no effect without a toleration of the taint "
-            f"{TAINT}; {TOLERATE}"
+            f"{TAINT}; {TOLERATION_REMEDY}"
         )
-    whole = joined(spec for _, spec in _specs(pod, cache))
-    if _affordable(whole, cache) != list(selector_costs.ways([whole])):
+    whole = merge_claim_specs(spec for _, spec in _claim_specs_of_pod(pod, cache))
+    if _requests_within_selector_budget(whole, cache) != list(selector_costs.request_options([whole])):
         return ""
-    for claim, request in all_requests(pod, cache):
-        if all(_lacks_toleration(way, cache) for way in request.alternatives or (request,)):
+    for claim, request in all_device_requests(pod, cache):
+        if all(_passthrough_lacks_toleration(option, cache) for option in request.alternatives or (request,)):
             return (
                 f"claim {claim}, request {request.name}: kube-scheduler allocates GPUs for virtual machines, and all of "
-                f"them have the taint {TAINT}; {TOLERATE}"
+                f"them have the taint {TAINT}; {TOLERATION_REMEDY}"
             )
     return ""
 
 
-def _lacks_toleration(request: claims.Request, cache: caches.ClusterCache) -> bool:
+def _passthrough_lacks_toleration(request: claims.Request, cache: caches.ClusterCache) -> bool:
     """Return whether a passthrough GPU request fails only for not tolerating the taint that reserves devices for Muster."""
     device_class: device_classes.DeviceClass | None = cache.store["classes"].get(("", request.device_class))
     classes = {device_class.name: device_class} if device_class else {}
@@ -339,7 +388,7 @@ def _lacks_toleration(request: claims.Request, cache: caches.ClusterCache) -> bo
     return bool(tolerating) and not plain
 
 
-def check_claims(pod: pods.Pod, cache: caches.ClusterCache) -> None:
+def validate_device_requests(pod: pods.Pod, cache: caches.ClusterCache) -> None:
     """Reject a pod that requests Muster's DRA devices as an extended resource, because plans can only allocate claims.
 
     Also reject a pod with a claim that kube-scheduler can never allocate, because it would hold its other devices
@@ -350,12 +399,12 @@ def check_claims(pod: pods.Pod, cache: caches.ClusterCache) -> None:
     RequestError
         Names the resource and the remedy.
     """
-    if problem := barred(pod, cache):
+    if problem := describe_blocking_device_taint(pod, cache):
         raise needs.RequestError(f"pod {pod.key}", problem)
-    resource_class = backed(pod, cache)
+    resource_class = find_dra_only_extended_resource(pod, cache)
     if resource_class is not None:
         resource, own = resource_class
-        if _missed(pod, resource, cache) is not None:
+        if _configured_class_of_resource(pod, resource, cache) is not None:
             raise needs.RequestError(
                 f"pod {pod.key}: resources.requests {resource}",
                 "did not become a claim, since Muster's webhook did not answer when the pod was created. Muster replaces the "
@@ -364,7 +413,7 @@ def check_claims(pod: pods.Pod, cache: caches.ClusterCache) -> None:
         remedy = (
             f"recreate the pod in a namespace with the label {names.MANAGED}=true, where Muster's webhook gives it a "
             "claim"
-            if class_of(resource, cache)
+            if class_of_unconfigured_resource(resource, cache)
             else f"have {resource}={own.name} added to the scheduler's --extended-resources for new pods of managed namespaces"
         )
         raise needs.RequestError(
@@ -374,7 +423,7 @@ def check_claims(pod: pods.Pod, cache: caches.ClusterCache) -> None:
         )
 
 
-def left_alone(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
+def leaves_allocation_to_kube_scheduler(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
     """Return whether an ungated pod leaves the allocation of its devices to kube-scheduler.
 
     It does if all its requests tolerate the taint that reserves devices for Muster.
@@ -389,4 +438,6 @@ def left_alone(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
 
 TAINT = f"{names.OWNED}:NoSchedule"
 
-TOLERATE = f"write a claim or template with tolerations: [{{key: {names.OWNED}, operator: Exists}}] in the request"
+TOLERATION_REMEDY = (
+    f"write a claim or template with tolerations: [{{key: {names.OWNED}, operator: Exists}}] in the request"
+)

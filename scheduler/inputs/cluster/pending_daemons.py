@@ -27,7 +27,9 @@ def expected(names: Collection[str], cache: caches.ClusterCache, before: Nodes) 
     samples = {uid: pod for uid, keys in indexed.of_daemons.items() if (pod := _sample(keys, cache))}
     bound = (pod for name in names for pod in indexed.on_node(name) if pod.owner.kind == "DaemonSet")
     there = (*indexed.of(indexed.unbound_daemons), *bound)
-    served = {(pod.node or pod.pinned, pod.owner.uid) for pod in there if not (pod.claims or pod.gone)}
+    served = {
+        (pod.node or pod.pinned, pod.owner.uid) for pod in there if not (pod.claims or pod.is_finished_or_abandoned)
+    }
     for node in filter(None, map(cache.live.node, sorted(names))):
         lacking = (pod for uid, pod in sorted(samples.items()) if (node.name, uid) not in served)
         was = before.get(node.name)
@@ -37,7 +39,11 @@ def expected(names: Collection[str], cache: caches.ClusterCache, before: Nodes) 
 def _sample(keys: Iterable[mirror.Key], cache: caches.ClusterCache) -> pods.Pod | None:
     """Return the first of the given pods that runs on a GPU node and has no claims."""
     for pod in filter(None, map(cache.pod, keys)):
-        if not (pod.claims or pod.gone) and (machine := cache.live.machine(pod.node)) and machine.topology.gpus:
+        if (
+            not (pod.claims or pod.is_finished_or_abandoned)
+            and (machine := cache.live.machine(pod.node))
+            and machine.topology.gpus
+        ):
             return pod
     return None
 

@@ -47,7 +47,7 @@ class PlanIndex:
     planned: dict[str, str] = field(default_factory=dict)
     holders: dict[str, str] = field(default_factory=dict)
     receivers: dict[str, str] = field(default_factory=dict)
-    rejected_gone: set[str] = field(default_factory=set)
+    rejected_and_deleted: set[str] = field(default_factory=set)
     leaving: dict[str, observed_gangs.Identity] = field(default_factory=dict)
     unreleased: set[tuple[str, str]] = field(default_factory=set)
     kept_volumes: dict[mirror.Key, tuple[str, float]] = field(default_factory=dict)
@@ -95,7 +95,7 @@ class PlanIndex:
         self.leaving.pop(pod.uid, None)
         self.assume(pod.uid, "")
         if pod.rejected:
-            self.rejected_gone = {uid for uid in (*self.rejected_gone, pod.uid) if uid in self.holders}
+            self.rejected_and_deleted = {uid for uid in (*self.rejected_and_deleted, pod.uid) if uid in self.holders}
 
     def add_victims(self, victims: Iterable[pods.Pod], preemptor: observed_gangs.Identity) -> None:
         self.leaving |= {pod.uid: preemptor for pod in victims}

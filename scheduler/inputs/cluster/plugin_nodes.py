@@ -59,7 +59,7 @@ class PluginNodes:
                 yield before.place
             if not there:
                 self._pods.pop(before.place, None)
-        if after is None or after.gone or not after.plugin_devices:
+        if after is None or after.is_finished_or_abandoned or not after.plugin_devices:
             return
         if after.place:
             self._pods.setdefault(after.place, {})[after.uid] = after

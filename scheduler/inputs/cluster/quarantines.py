@@ -13,16 +13,16 @@ from scheduler.common.apiserver import backoffs
 GANGS, ALL_GANGS, HISTORY = "gangs", "all-gangs", "history"
 """The suspects that are no watched kind: a gang, all gangs of a namespace, and what earlier leaders have learned."""
 
-CHANGED = backoffs.Backoff(5.0, 600.0)
+CHANGED_OBJECT_BACKOFF = backoffs.Backoff(5.0, 600.0)
 """The pause before a changed object is tried again. An object that keeps changing must not keep ending terms."""
 
-UNCHANGED = backoffs.Backoff(120.0, 6 * 3600.0)
+UNCHANGED_OBJECT_BACKOFF = backoffs.Backoff(120.0, 6 * 3600.0)
 """The same for an unchanged object. The exception may have depended on a state that has passed."""
 
-MANY = 10
+NAMESPACE_QUARANTINE_THRESHOLD = 10
 """So many gangs that fail at one line quarantine their namespace. A sweep would otherwise cost a term for each job."""
 
-FORGET_S = 86_400.0
+BACKOFF_RESET_S = 86_400.0
 """The pauses start afresh after this long without a failure."""
 
 
@@ -50,7 +50,7 @@ class Failure(NamedTuple):
 
 
 @dataclass(slots=True)
-class Entry:
+class QuarantineEntry:
     """Why an object is quarantined.
 
     Attributes
@@ -70,42 +70,46 @@ class Entry:
 class Quarantine:
     """The quarantined objects. Whoever adds or releases one must begin a new term with a new cache."""
 
-    entries: dict[Suspect, Entry] = field(default_factory=dict)
+    entries: dict[Suspect, QuarantineEntry] = field(default_factory=dict)
     _failures: Counter[Suspect] = field(default_factory=Counter)
     _failed_at: float = 0.0
 
-    def site(self, kind: str, namespace: str = "", name: str = "") -> str:
+    def quarantining_exception(self, kind: str, namespace: str = "", name: str = "") -> str:
         """Return the type and source line of the exception for which an object is quarantined, or "" if it is not."""
         entry = self.entries.get(Suspect(kind, namespace, name)) if self.entries else None
         return entry.failure.site if entry else ""
 
-    def ignores(self, namespace: str, gang: str) -> bool:
+    def is_gang_ignored(self, namespace: str, gang: str) -> bool:
         """Return whether a gang has failed even in quarantine, so that it is neither recovered nor charged."""
         entry = self.entries.get(Suspect(GANGS, namespace, gang))
         return entry is not None and entry.is_ignored
 
-    def add(self, failure: Failure) -> Suspect | None:
+    def quarantine_likeliest_suspect(self, failure: Failure) -> Suspect | None:
         """Quarantine the likeliest suspect and return it, or None if none is left."""
-        if failure.at > self._failed_at + FORGET_S:
+        if failure.at > self._failed_at + BACKOFF_RESET_S:
             self._failures = Counter(self.entries.keys())
         self._failed_at = failure.at
-        left = (each for each in failure.suspects if each not in self.entries or self._may_ignore(each))
-        if chosen := self._instead_of_last(failure):
+        left = (each for each in failure.suspects if each not in self.entries or self._can_escalate_to_ignoring(each))
+        if chosen := self._find_gang_common_to_last_failures(failure):
             self.release(next(reversed(self.entries)))  # The last quarantine has not helped.
         elif (chosen := next(left, None)) is None:
             return None
         if chosen in self.entries:
             self.entries[chosen].is_ignored = True
             return chosen
-        same_site = self._by_site().get(failure.site, ())
+        same_site = self._suspects_by_exception().get(failure.site, ())
         alike = sum(each.kind == chosen.kind and each.namespace == chosen.namespace for each in same_site)
-        if chosen.kind == GANGS and alike >= MANY and not self.site(ALL_GANGS, chosen.namespace):
+        if (
+            chosen.kind == GANGS
+            and alike >= NAMESPACE_QUARANTINE_THRESHOLD
+            and not self.quarantining_exception(ALL_GANGS, chosen.namespace)
+        ):
             chosen = Suspect(ALL_GANGS, chosen.namespace)
-        self.entries[chosen] = Entry(failure)
+        self.entries[chosen] = QuarantineEntry(failure)
         self._failures[chosen] += 1
         return chosen
 
-    def review(self, state_of: Callable[[Suspect], object], now: float) -> list[Suspect]:
+    def refresh_and_list_due_retries(self, state_of: Callable[[Suspect], object], now: float) -> list[Suspect]:
         """Drop the entries of deleted gangs, and return the quarantined objects that are due for a retry.
 
         Of the unchanged objects that failed at the same source line, only one is retried first. If it fails again, the
@@ -118,21 +122,23 @@ class Quarantine:
                 entry.state = state
             elif suspect.kind == GANGS and entry.state and not state:
                 del self.entries[suspect], self._failures[suspect]
-            elif state != entry.state and now >= entry.failure.at + CHANGED.pause_s(self._failures[suspect]):
+            elif state != entry.state and now >= entry.failure.at + CHANGED_OBJECT_BACKOFF.pause_s(
+                self._failures[suspect]
+            ):
                 due.append(suspect)
-        for several in self._by_site().values():
+        for several in self._suspects_by_exception().values():
             failures = 1 + sum(self._failures[each] - 1 for each in several)
-            if now >= self.entries[several[-1]].failure.at + UNCHANGED.pause_s(failures):
+            if now >= self.entries[several[-1]].failure.at + UNCHANGED_OBJECT_BACKOFF.pause_s(failures):
                 due.append(several[0])
         return list(dict.fromkeys(due))
 
     def release(self, suspect: Suspect) -> None:
         self.entries.pop(suspect, None)
 
-    def _may_ignore(self, suspect: Suspect) -> bool:
+    def _can_escalate_to_ignoring(self, suspect: Suspect) -> bool:
         return suspect.kind == GANGS and not self.entries[suspect].is_ignored
 
-    def _instead_of_last(self, failure: Failure) -> Suspect | None:
+    def _find_gang_common_to_last_failures(self, failure: Failure) -> Suspect | None:
         """If the last quarantine has not prevented the same exception, return a gang that is suspected in both.
 
         A gang that fails on every node would otherwise get them all quarantined.
@@ -149,7 +155,7 @@ class Quarantine:
                 return each
         return None
 
-    def _by_site(self) -> dict[str, list[Suspect]]:
+    def _suspects_by_exception(self) -> dict[str, list[Suspect]]:
         found: dict[str, list[Suspect]] = {}
         for suspect, entry in self.entries.items():
             found.setdefault(entry.failure.site, []).append(suspect)

@@ -47,17 +47,21 @@ class PlanProgress:
 
     is_planned: Callable[[str], bool] = lambda _: False
     reconcile: Callable[[str], None] = lambda _: None
-    store: mirror.Mirror | None = None
+    store: mirror.InformerStore | None = None
     _timers: dict[str, asyncio.TimerHandle] = field(default_factory=dict)
 
     @property
-    def under_way(self) -> int:
+    def deferred_gang_count(self) -> int:
         """Return the number of gangs whose reconciliation is currently deferred."""
         return len(self._timers)
 
     def defers_arrival(self, gang: str, pod: pods.Pod, members: Members, last: derivations.Derivation | None) -> bool:
         """Defer reconciliation for a new gated pod or its claim, unless the gang may now be complete. True if deferred."""
-        is_new = names.GATE in pod.gates and pod.has_devices and not (pod.gone or self.is_planned(pod.uid))
+        is_new = (
+            names.GATE in pod.gates
+            and pod.has_devices
+            and not (pod.is_finished_or_abandoned or self.is_planned(pod.uid))
+        )
         if not is_new or self.store is None or not self.store.synced:
             return False
         if last is not None and any(stage.complete for stage in last.stages):
@@ -96,7 +100,7 @@ class PlanProgress:
     def _lacks_claim(self, pod: pods.Pod) -> bool:
         """Return whether a gated pod waits for the claim controller."""
         made = self.store["claims"] if self.store is not None else ()
-        waits = names.GATE in pod.gates and not pod.gone
+        waits = names.GATE in pod.gates and not pod.is_finished_or_abandoned
         return waits and any(ref.template and (pod.namespace, ref.claim) not in made for ref in pod.claims)
 
     def _is_starting(self, pod: pods.Pod) -> bool:
@@ -108,7 +112,7 @@ class PlanProgress:
 
     def defer(self, gang: str, members: Members) -> bool:
         if gang not in self._timers:
-            wait_s = max(DEFER_S, min(DEFER_POD_S * (len(members) + self.under_way), DEFER_MAX_S))
+            wait_s = max(DEFER_S, min(DEFER_POD_S * (len(members) + self.deferred_gang_count), DEFER_MAX_S))
             self._timers[gang] = asyncio.get_running_loop().call_later(wait_s, self._expire, gang)
         return True
 

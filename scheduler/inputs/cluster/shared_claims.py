@@ -24,7 +24,7 @@ GIVEN_UP = "whose pods have not terminated yet"
 def holder(pod: pods.Pod, cache: caches.ClusterCache) -> pods.Pod | None:
     """Return the pod that is assigned the devices which `pod` shares, or None if `pod` needs devices of its own."""
     lent = _lent(pod, cache)
-    if not lent or len(lent) < len(ownership.planned_claims(pod, cache)):
+    if not lent or len(lent) < len(ownership.claims_muster_may_allocate(pod, cache)):
         return None
     firsts = (_first(claim, cache) for claim in lent)
     return next((first for first in firsts if first is not None and first.uid != pod.uid), None)
@@ -37,7 +37,9 @@ def borrowed(pod: pods.Pod, cache: caches.ClusterCache) -> dict[str, claims.Clai
     """
     lent = _lent(pod, cache) if len(pod.claims) > 1 else []
     return (
-        {claim.name: claim for claim in lent} if lent and len(lent) < len(ownership.planned_claims(pod, cache)) else {}
+        {claim.name: claim for claim in lent}
+        if lent and len(lent) < len(ownership.claims_muster_may_allocate(pod, cache))
+        else {}
     )
 
 
@@ -69,7 +71,7 @@ def _lent(pod: pods.Pod, cache: caches.ClusterCache) -> list[claims.Claim]:
         late = claim.rows is not None and not (pod.node or _planned(pod, cache))
         return late or (first is not None and first.uid != pod.uid)
 
-    named = (_common(pod, ref, cache) for ref in ownership.planned_claims(pod, cache))
+    named = (_common(pod, ref, cache) for ref in ownership.claims_muster_may_allocate(pod, cache))
     return [claim for claim in named if claim is not None and is_lent(claim)]
 
 
@@ -80,7 +82,7 @@ def may_share(pod: pods.Pod) -> bool:
 
 def stays(pod: pods.Pod) -> bool:
     """Return whether a pod is neither finished, terminating nor being evicted."""
-    return not (pod.gone or pod.deleting or pod.evicted)
+    return not (pod.is_finished_or_abandoned or pod.deleting or pod.evicted)
 
 
 def heir(claim: claims.Claim, cache: caches.ClusterCache) -> pods.Pod | None:
@@ -92,7 +94,7 @@ def heir(claim: claims.Claim, cache: caches.ClusterCache) -> pods.Pod | None:
     if any(user.uid == cache.plans.receivers.get(claim.uid) for user in staying):
         return None
     placed = [user for user in staying if user.node or user.uid in cache.plans.planned or user.uid in claim.reserved]
-    if not placed or ownership.concerns(claim.spec, cache) is not True:
+    if not placed or ownership.requests_muster_devices(claim.spec, cache) is not True:
         return None
     return min(placed, key=lambda user: _turn(user, claim, cache))
 
@@ -217,7 +219,7 @@ def of_other_gangs(seen: observed_gangs.ObservedGang, cache: caches.ClusterCache
     if not common:
         return []
     gang = cache.gangs.gang_of((seen.identity.namespace, seen.members[0].pod.name))
-    ours = (claim for claim in common.values() if ownership.concerns(claim.spec, cache) is not False)
+    ours = (claim for claim in common.values() if ownership.requests_muster_devices(claim.spec, cache) is not False)
     users = {user.uid: user for claim in ours for user in _users(claim, cache)}
     return [user for user in users.values() if cache.gang_of(user) != gang]
 
@@ -252,7 +254,10 @@ def given_up(pod: pods.Pod, cache: caches.ClusterCache) -> str:
             continue
         node = cache.live.node(claim.node)
         closed = node is not None and not pod.nodes.tolerates(nodes.barring(node))
-        if all(leaves(uid, closed) for uid in claim.reserved) and ownership.concerns(claim.spec, cache) is True:
+        if (
+            all(leaves(uid, closed) for uid in claim.reserved)
+            and ownership.requests_muster_devices(claim.spec, cache) is True
+        ):
             return claim.key
     return ""
 
@@ -269,14 +274,16 @@ def follows(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
     if first is None or gang is None or not ((first.node or first.ungated) and is_served(pod, cache)):
         return False
     fellows = [
-        other for other in cache.gangs.members(gang.key) if not other.gone and not ownership.foreign(other, cache)
+        other
+        for other in cache.gangs.members(gang.key)
+        if not other.is_finished_or_abandoned and not ownership.is_left_to_other_scheduler(other, cache)
     ]
     return any(other.place for other in fellows) or all(is_served(other, cache) for other in fellows)
 
 
 def all_served(members: Iterable[pods.Pod], cache: caches.ClusterCache) -> bool:
     """Return whether the pods need no plan, because they share claims that are already allocated and charged to another gang."""
-    living = [pod for pod in members if not pod.gone]
+    living = [pod for pod in members if not pod.is_finished_or_abandoned]
     shares = any(True for _ in with_users(living, cache))
     if not (shares and all(is_served(pod, cache) and not _planned(pod, cache) for pod in living)):
         return False
@@ -290,7 +297,7 @@ def _inherits(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
 
 def is_served(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
     """Return whether a pod is bound, or all its Muster claims are allocated and are not being vacated or deleted."""
-    own = [cache.claim(pod.namespace, ref.claim) for ref in ownership.planned_claims(pod, cache)]
+    own = [cache.claim(pod.namespace, ref.claim) for ref in ownership.claims_muster_may_allocate(pod, cache)]
     allocated = all(claim is not None and claim.rows is not None for claim in own)
     return bool(pod.node) or (allocated and not given_up(pod, cache) and not being_deleted(pod, cache))
 
@@ -309,7 +316,7 @@ def with_users(
     several = (_common(pod, ref, cache) for pod in filter(may_share, members) for ref in pod.claims)
     named = {claim.key: claim for claim in several if claim is not None}
     for _, claim in sorted(named.items()):
-        if ownership.concerns(claim.spec, cache) is not True:
+        if ownership.requests_muster_devices(claim.spec, cache) is not True:
             continue
         users = _users(claim, cache)
         if len(users) > 1:
@@ -325,7 +332,7 @@ def _common(pod: pods.Pod, ref: pods.ClaimRef, cache: caches.ClusterCache) -> cl
 def _users(claim: claims.Claim, cache: caches.ClusterCache) -> list[pods.Pod]:
     """Return the unfinished pods that reference a claim."""
     named = (cache.pod(key) for key in cache.gangs.users(claim))
-    return [pod for pod in named if pod is not None and not pod.gone]
+    return [pod for pod in named if pod is not None and not pod.is_finished_or_abandoned]
 
 
 def _first(claim: claims.Claim, cache: caches.ClusterCache) -> pods.Pod | None:
@@ -345,6 +352,6 @@ def _turn(pod: pods.Pod, claim: claims.Claim, cache: caches.ClusterCache) -> tup
     The order stays the same after a leader election.
     """
     planned = _planned(pod, cache) or pod.uid in cache.plans.planned
-    waits, own = not (pod.node or planned), len(ownership.planned_claims(pod, cache))
+    waits, own = not (pod.node or planned), len(ownership.claims_muster_may_allocate(pod, cache))
     turn = claim.reserved.index(pod.uid) if not waits and pod.uid in claim.reserved else len(claim.reserved)
     return (waits, not stays(pod), turn, not planned, -pod.priority if waits else 0), -own, pod.created, pod.name

@@ -45,7 +45,7 @@ class Topic:
 
 def placement(pod: pods.Pod) -> object:
     """Return the pod state that affects the scheduling of other pods: its node, termination state and labels."""
-    return pod.node or pod.pinned, pod.gone, pod.finished, pod.deleting, pod.labels
+    return pod.node or pod.pinned, pod.is_finished_or_abandoned, pod.finished, pod.deleting, pod.labels
 
 
 DEVICES = Topic((PUBLISHED_DEVICES,), only_unbound=True)

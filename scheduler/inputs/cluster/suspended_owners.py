@@ -22,13 +22,15 @@ def candidates(cache: caches.ClusterCache, namespace: str = "") -> list[Owner]:
 def gangs(cache: caches.ClusterCache, owner: Owner) -> Iterator[tuple[observed_gangs.Identity, JsonObject]]:
     """Yield an owner's gangs with its object, if it is suspended, has not ended, and is no part of another job."""
     (kind, namespace, name), known = owner, operators.registry().workloads
-    operator, objects = known[kind], mirrored_objects.MirroredObjects(cache)
+    operator, objects = known[kind], mirrored_objects.CachedObjects(cache)
     item = cache.store[operator.watches[0].store].get((namespace, name))
     if item is None or pods.controller(item["metadata"]).kind in known or "deletionTimestamp" in item["metadata"]:
         return
-    identity = operator.identity(namespace, name)
-    if operator.is_suspended(identity, objects) and not operator.ending(identity, item, objects):
-        yield from ((each, item) for each in operator.gangs(namespace, name, item))
+    identity = operator.gang_identity_of_owner(namespace, name)
+    if operator.is_owner_suspended(identity, objects) and not operator.describe_owner_completion(
+        identity, item, objects
+    ):
+        yield from ((each, item) for each in operator.expected_gang_identities(namespace, name, item))
 
 
 def workloads(cache: caches.ClusterCache, item: JsonObject) -> list[kueue.Workload]:

@@ -54,11 +54,13 @@ def leaving_claims(cache: caches.ClusterCache, node: str, victims: Container[str
     The claims of terminating pods come first. Then come those that have neither a running pod nor a plan, which
     may belong to a plan that is being rolled back. `victims` has the UIDs of evicted pods that the API does not show yet.
     """
-    ending: dict[str, list[str]] = {}
+    of_terminating_pods: dict[str, list[str]] = {}
     unused: dict[str, list[str]] = {}
     for claim in cache.claim_index.on_pool.get(node, {}).values():
         users = [pod for pod in map(cache.pod, cache.gangs.users(claim)) if pod is not None]
         staying = [pod for pod in users if not (pod.deleting or pod.finished or pod.evicted or pod.uid in victims)]
         if not any(pod.node or pod.uid in cache.plans.holders for pod in staying):
-            (ending if users and not staying else unused)[claim.uid] = [row.device for row in claim.rows or ()]
-    return ending | unused
+            (of_terminating_pods if users and not staying else unused)[claim.uid] = [
+                row.device for row in claim.rows or ()
+            ]
+    return of_terminating_pods | unused

@@ -17,7 +17,7 @@ def is_led_by_claim(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
         return False
     if pod.node or (pod.pinned and not pod.loose) or len(pod.claims) != 1 or not pod.claims[0].template:
         return False
-    return not ownership.left_alone(replace(pod, gates=()), cache) and not cache.live.unowned()
+    return not ownership.leaves_allocation_to_kube_scheduler(replace(pod, gates=()), cache) and not cache.live.unowned()
 
 
 def with_own_spread(identity: observed_gangs.Identity, pod: pods.Pod, cache: caches.ClusterCache) -> pods.Pod:

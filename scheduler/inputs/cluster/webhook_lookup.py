@@ -48,7 +48,7 @@ class WebhookLookup:
     cache: Callable[[], caches.ClusterCache | None]
     classes: Mapping[str, str] = field(default_factory=dict)
 
-    def claimed_resources(self, node: str = "") -> Mapping[str, str]:
+    def resources_to_convert_to_claims(self, node: str = "") -> Mapping[str, str]:
         """Return the DeviceClass of each extended resource to convert, except resources that a device plugin serves on `node`."""
         cache = self.cache()
         return self.classes if cache is None else claimed_resources.listed(self.classes, node, cache.live)
@@ -58,19 +58,23 @@ class WebhookLookup:
         cache = self.cache()
         return cache is None or cache.admission.may_suspend
 
-    def class_of(self, resource: str) -> str:
+    def device_class_of_resource(self, resource: str) -> str:
         """Return the DeviceClass to claim for a resource that is not listed in `classes`, or "" if listed or not converted."""
         cache = self.cache()
         if resource in self.classes:
             return ""
-        return device_classes.implied(resource) if cache is None else ownership.class_of(resource, cache)
+        return (
+            device_classes.implied(resource)
+            if cache is None
+            else ownership.class_of_unconfigured_resource(resource, cache)
+        )
 
-    def keeps_resource(self, namespace: str, resource: str) -> bool:
+    def opts_out_of_claim_conversion(self, namespace: str, resource: str) -> bool:
         """Return whether a namespace opts out of converting this extended resource to a claim."""
         cache = self.cache()
         return cache is not None and cache.keeps_resource(namespace, resource)
 
-    def plans_on_plugin(self, resource: str, scheduler: str) -> bool:
+    def schedules_plugin_resource(self, resource: str, scheduler: str) -> bool:
         """Return whether Muster chooses the node for a pod that requests `resource` from a device plugin and uses `scheduler`."""
         cache = self.cache()
         if scheduler in ownership.OTHER_SCHEDULERS or not plugin_resources.is_accelerator_resource(resource):
@@ -82,39 +86,41 @@ class WebhookLookup:
     def _is_planned(self, resource: str) -> bool:
         if plugin_resources.is_accelerator_resource(resource):
             return True
-        return resource in self.classes or ("/" in resource and bool(self.class_of(resource)))
+        return resource in self.classes or ("/" in resource and bool(self.device_class_of_resource(resource)))
 
     def limit_ranges(self, namespace: str) -> Sequence[JsonObject]:
         cache = self.cache()
         return () if cache is None else cache.limit_ranges(namespace)
 
-    def ours(self, namespace: str, references: References) -> bool | None:
+    def requests_muster_devices(self, namespace: str, references: References) -> bool | None:
         """Return whether any claim or claim template requests devices that Muster allocates, or None if that is unknown."""
         if (cache := self.cache()) is None:
             return None
-        return _any(ownership.concerns, [_spec(cache, namespace, *each) for each in references], cache)
+        return _any(ownership.requests_muster_devices, [_spec(cache, namespace, *each) for each in references], cache)
 
-    def owned(self, namespace: str, references: References) -> bool:
+    def requests_muster_only_devices(self, namespace: str, references: References) -> bool:
         """Return whether any cached claim or claim template matches devices that only Muster may allocate."""
         if (cache := self.cache()) is None:
             return False
-        return bool(_any(ownership.asks_for_owned, [_spec(cache, namespace, *each) for each in references], cache))
+        return bool(
+            _any(ownership.requests_muster_only_devices, [_spec(cache, namespace, *each) for each in references], cache)
+        )
 
-    def uses_own_gpus(self, namespace: str, references: References) -> bool | None:
+    def may_use_muster_driver_gpus(self, namespace: str, references: References) -> bool | None:
         """Return whether any claim or claim template may take GPUs of Muster's own driver, or None if that is unknown."""
         if (cache := self.cache()) is None:
             return None
         specs = [_spec(cache, namespace, *each) or _generated(*each) for each in references]
-        return _any(ownership.uses_own_gpus, specs, cache)
+        return _any(ownership.may_use_muster_driver_gpus, specs, cache)
 
-    def gang(self, pod: Mapping[str, Any]) -> str:
+    def gang_name_of_pod(self, pod: Mapping[str, Any]) -> str:
         """Return the name of the pod's GangPlacement, or "" if the pod is standalone or its gang cannot be determined yet."""
         cache = self.cache()
         objects = gang_specs.NOTHING if cache is None else cache.gangs.objects
         identity = identities.gang_of(pods.read(pod), objects) if pod["metadata"].get("name") is not None else None
         return identity.name if identity is not None and identity.kind != "Pod" else ""
 
-    def accompanies(self, pod: Mapping[str, Any]) -> bool:
+    def must_wait_for_gang(self, pod: Mapping[str, Any]) -> bool:
         """Return whether a pod without claims should be gated until the rest of its gang gets devices."""
         cache, read = self.cache(), pods.read(pod)
         # kube-scheduler already holds back the pods of a native PodGroup.
@@ -122,14 +128,16 @@ class WebhookLookup:
             return False
         objects, claimed = cache.gangs.objects, _Claimed(self._is_planned)
         identity = identities.gang_of(read, objects)
-        return identity is not None and operators.of(identity).awaits_devices(identity, read, claimed, objects)
+        return identity is not None and operators.of(identity).should_gate_pod_without_claims(
+            identity, read, claimed, objects
+        )
 
-    def tenant(self, namespace: str, named: str = "") -> str:
+    def tenant_of_namespace(self, namespace: str, named: str = "") -> str:
         """Resolve a pod's tenant from its namespace and the tenant that it requests in `named`, if any."""
         cache = self.cache()
         return named or namespace if cache is None else cache.tenant(namespace, named)
 
-    def only_tenant(self, namespace: str) -> str:
+    def enforced_tenant_of_namespace(self, namespace: str) -> str:
         """Return the tenant that a namespace's label forces on all of its pods, or "" if there is none."""
         cache = self.cache()
         labels = cache.store["namespaces"].get(("", namespace)) if cache is not None else None
@@ -148,7 +156,9 @@ class WebhookLookup:
         if not gang:
             return uuid.uuid4().hex
         metadata = pod["metadata"]
-        labelled = (each.owner_uid(metadata.get("labels") or {}) for each in operators.registry().gangs.values())
+        labelled = (
+            each.owner_uid_from_labels(metadata.get("labels") or {}) for each in operators.registry().gangs.values()
+        )
         owner = next(filter(None, labelled), "") or pods.controller(metadata).uid
         return shared_id(owner, metadata.get("namespace", ""), gang)
 
@@ -159,7 +169,7 @@ def _any(
     cache: caches.ClusterCache,
 ) -> bool | None:
     """Return whether something holds for any of a pod's claims, or None if that depends on one that is missing."""
-    answer = question(ownership.joined(filter(None, specs)), cache)
+    answer = question(ownership.merge_claim_specs(filter(None, specs)), cache)
     return None if not answer and None in specs else answer
 
 

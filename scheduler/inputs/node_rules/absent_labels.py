@@ -8,7 +8,7 @@ from scheduler.inputs.node_rules import framework
 from scheduler.inputs.objects import pods
 
 
-class AbsentLabels(framework.NodeRule):
+class MissingLabels(framework.NodeRule):
     """Excludes the nodes that kube-scheduler or the kubelet would refuse until a label returns."""
 
     wake_ups = subscriptions.Topic(("nodes",), only_unbound=True)
@@ -21,12 +21,12 @@ class AbsentLabels(framework.NodeRule):
         self, pod: pods.Pod, nodes: node_constraints.NodeConstraints, cache: caches.ClusterCache
     ) -> node_constraints.NodeConstraints:
         """Add the exclusion here, because only `nodes` has the labels that the pod's volumes need."""
-        absent = sorted(_needed(nodes).intersection(cache.labels.lacking))
-        if not absent:
+        missing = sorted(_needed(nodes).intersection(cache.labels.lacking))
+        if not missing:
             return nodes
-        why = f"nodes that have lost the label {' or '.join(absent)}"
+        why = f"nodes that have lost the label {' or '.join(missing)}"
         excluded = node_constraints.exclude_node_names(
-            cache.labels.nodes_without(absent), why, causes.Source.ABSENT_LABELS
+            cache.labels.nodes_without(missing), why, causes.Source.ABSENT_LABELS
         )
         return framework.requiring(nodes, (excluded,))
 

@@ -14,7 +14,7 @@ STORAGE = subscriptions.Topic(volumes.KINDS, only_unbound=True)
 
 def check(pod: pods.Pod, cache: caches.ClusterCache) -> None:
     """Raise `RequestError`, with the remedy, if the pod waits for Muster to bind it and Muster can't."""
-    if pod.binds_directly and not (pod.node or pod.gone):
+    if pod.binds_directly and not (pod.node or pod.is_finished_or_abandoned):
         for problem in _problems(pod, cache):
             raise needs.RequestError(f"pod {pod.key}: spec.schedulerName: {names.SCHEDULER}", f"{problem} {USE_GATES}")
 
@@ -23,7 +23,7 @@ def _problems(pod: pods.Pod, cache: caches.ClusterCache) -> Iterator[str]:
     if not cache.options.binds:
         yield "binding is not enabled; have an administrator set the chart value bindPods=true, or"
     for claim in filter(None, (cache.claim(pod.namespace, ref.claim) for ref in pod.claims)):
-        if claim.rows is None and ownership.concerns(claim.spec, cache) is False:
+        if claim.rows is None and ownership.requests_muster_devices(claim.spec, cache) is False:
             yield f"only kube-scheduler allocates the devices of ResourceClaim {claim.name};"
     for resource, count in pod.extended:
         of_class = device_classes.of_resource(cache.store["classes"].values(), resource) if count else None

@@ -10,7 +10,9 @@ from scheduler.inputs.objects import claims, device_classes, pods
 
 def _competes(pod: pods.Pod) -> bool:
     """Return whether a pod waits for a node, and a scheduler other than Muster may allocate devices for it."""
-    return bool(pod.claims or pod.extended) and not (pod.node or pod.gone or pod.gates or pod.ungated)
+    return bool(pod.claims or pod.extended) and not (
+        pod.node or pod.is_finished_or_abandoned or pod.gates or pod.ungated
+    )
 
 
 COMPETITORS = subscriptions.Topic(
@@ -37,9 +39,11 @@ class DeviceOwnership(framework.NodeRule):
         cache = context.cache
         if not cache.live.unowned() or not pod.claims or not pod.uid or pod.node or pod.ungated:
             return request
-        nodes = ownership.candidates(ownership.planned_requests(pod, cache), cache).unowned
+        nodes = ownership.find_nodes_with_matching_devices(
+            ownership.requests_muster_allocates(pod, cache), cache
+        ).unowned
         why = f"nodes whose devices are left to kube-scheduler outside namespaces with the label {names.MANAGED}=true"
-        if ownership.is_given(pod, cache):
+        if ownership.has_opted_in_to_muster(pod, cache):
             shared, contested = cache.cached(_INPUTS, "nodes", lambda: _shared_nodes(cache))
             if not nodes.isdisjoint(shared):
                 cache.subscribe(pod, COMPETITORS)
@@ -58,13 +62,13 @@ def manages_any(members: Sequence[pods.Pod], cache: caches.ClusterCache) -> bool
     Pods for which that depends on node ownership are subscribed to device changes.
     """
     for pod in (pod for pod in members if not (pod.node or pod.ungated)):
-        if not (ownership.is_given(pod, cache) or ownership.wants_other_devices(pod, cache)):
+        if not (ownership.has_opted_in_to_muster(pod, cache) or ownership.requests_no_muster_devices(pod, cache)):
             # Whether Muster adopts the pod depends on who owns each node's devices.
             cache.subscribe(pod, subscriptions.DEVICES)
     return any(
-        (pod.claims and not ownership.has_foreign_claims(pod, cache))
-        or ownership.is_gated_for_plugin(pod, cache)
-        or ownership.backed(pod, cache)
+        (pod.claims and not ownership.has_no_muster_claims(pod, cache))
+        or ownership.is_managed_device_plugin_pod(pod, cache)
+        or ownership.find_dra_only_extended_resource(pod, cache)
         for pod in members
     )
 
@@ -74,13 +78,17 @@ def _shared_nodes(cache: caches.ClusterCache) -> tuple[frozenset[str], frozenset
     machines = filter(None, map(cache.live.machine, cache.live.unowned()))
     shared = frozenset(machine.topology.name for machine in machines if ownership_rules.yields(machine.driver))
     waiting = cache.indexed.of(cache.indexed.waiting) if shared else ()
-    others = (pod for pod in waiting if _competes(pod) and not ownership.is_given(pod, cache))
+    others = (pod for pod in waiting if _competes(pod) and not ownership.has_opted_in_to_muster(pod, cache))
     distinct = {(_wanted_nodes(pod, cache) & shared, pod.nodes): pod for pod in others}
-    return shared, frozenset().union(*(ownership.selected(nodes, pod, cache) for (nodes, _), pod in distinct.items()))
+    return shared, frozenset().union(
+        *(ownership.filter_nodes_by_pod_affinity(nodes, pod, cache) for (nodes, _), pod in distinct.items())
+    )
 
 
 def _wanted_nodes(pod: pods.Pod, cache: caches.ClusterCache) -> frozenset[str]:
     """Return the nodes with devices, not reserved for Muster, that match a pod's claims or DRA-backed extended resources."""
     classes = (device_classes.of_resource(cache.store["classes"].values(), resource) for resource, _ in pod.extended)
     by_limit = [claims.Request(own.name, own.name) for own in classes if own is not None]
-    return ownership.candidates((*ownership.planned_requests(pod, cache), *by_limit), cache).unowned
+    return ownership.find_nodes_with_matching_devices(
+        (*ownership.requests_muster_allocates(pod, cache), *by_limit), cache
+    ).unowned

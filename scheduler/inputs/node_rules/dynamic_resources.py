@@ -93,7 +93,7 @@ def request_of(
             specs.pop(name, None)
     whole = shared_claims.together(filtered(pod), map(filtered, shared_claims.followers(pod, cache)))
     request = pod_requests.of(whole, specs, cache.device_classes(), cache.live)
-    selects = any(part.closed for way in (request, *request.alternatives) for part in way.gpu_parts)
+    selects = any(part.closed for option in (request, *request.alternatives) for part in option.gpu_parts)
     if selects or (request.nodes.closed, request.nodes.selector) != (whole.nodes.closed, whole.nodes.selector):
         cache.subscribe(pod, subscriptions.DEVICES)
     return request
@@ -306,20 +306,22 @@ def _reach(claim: claims.Claim, cache: caches.ClusterCache) -> dict[str, Hashabl
 def _groups(claim: claims.Claim, cache: caches.ClusterCache) -> Iterator[device_catalog.ForeignDevices]:
     """Yield the groups of other drivers' devices that match any request of the claim."""
     classes = cache.device_classes()
-    for way in selector_costs.affordable(claim.spec, classes, cache.live.catalog()):
-        yield from claim_drivers.supply(claim_drivers.kind_of(way), classes, cache.live.catalog()).groups
+    for option in selector_costs.affordable(claim.spec, classes, cache.live.catalog()):
+        yield from claim_drivers.supply(claim_drivers.kind_of(option), classes, cache.live.catalog()).groups
 
 
 def _unallocated(pod: pods.Pod, cache: caches.ClusterCache) -> Iterator[claims.Claim]:
     """Yield the pod's unallocated claims for other drivers that it may share with other pods."""
     for claim in (cache.claim(pod.namespace, ref.claim) for ref in pod.claims if pod.group or not ref.template):
-        if claim and claim.rows is None and ownership.concerns(claim.spec, cache) is False:
+        if claim and claim.rows is None and ownership.requests_muster_devices(claim.spec, cache) is False:
             yield claim
 
 
 def _others(claim: claims.Claim, pod: pods.Pod, cache: caches.ClusterCache) -> Iterator[pods.Pod]:
     users = map(cache.pod, cache.gangs.users(claim))
-    return (other for other in users if other is not None and other.uid != pod.uid and not other.gone)
+    return (
+        other for other in users if other is not None and other.uid != pod.uid and not other.is_finished_or_abandoned
+    )
 
 
 def _is_placed(pod: pods.Pod, cache: caches.ClusterCache) -> bool:

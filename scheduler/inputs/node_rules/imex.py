@@ -16,7 +16,7 @@ class Imex(framework.NodeRule):
         isolated = sorted(filter(None, node_masks.topology_key_values_by_node(fleet, levels.IMEX_REACH).values))
         if gang is None or not isolated or not any(map(_may_get_whole_gpus, gang.roles)):
             return seen
-        places = [member.pod.place for member in seen.members if not member.pod.gone]
+        places = [member.pod.place for member in seen.members if not member.pod.is_finished_or_abandoned]
         has_stages = bool(gang.parents) or any(role.followers for role in gang.roles)
         if (gang.size == 1 and not has_stages) or (len(places) == gang.size and all(places)):
             return seen
@@ -35,4 +35,4 @@ class Imex(framework.NodeRule):
 
 
 def _may_get_whole_gpus(role: gangs.Role) -> bool:
-    return any(way.kind is requests.RequestKind.WHOLE for way in (role.request, *role.request.alternatives))
+    return any(option.kind is requests.RequestKind.WHOLE for option in (role.request, *role.request.alternatives))

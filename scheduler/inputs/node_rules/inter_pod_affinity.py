@@ -164,8 +164,8 @@ def beside(pod: pods.Pod, other: pods.Pod, cache: caches.ClusterCache) -> bool:
 
 def are_apart(pod: pods.Pod, other: pods.Pod, cache: caches.ClusterCache) -> bool:
     """Return whether the anti-affinity of either of two pods selects the other."""
-    ways = (pod, other), (other, pod)
-    return any(term.apart and selected(term, meant, cache) for own, meant in ways for term in own.affinity)
+    directions = (pod, other), (other, pod)
+    return any(term.apart and selected(term, meant, cache) for own, meant in directions for term in own.affinity)
 
 
 def keeping_off(
@@ -201,7 +201,7 @@ def follows_waiting(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
     """Return whether the pod's required affinity matches an unbound pod, possibly the pod itself."""
     terms = _required_affinity(pod)
     others = cache.indexed.selected(terms[0].pods) if terms else ()
-    return any(not (other.node or other.gone) and beside(pod, other, cache) for other in others)
+    return any(not (other.node or other.is_finished_or_abandoned) and beside(pod, other, cache) for other in others)
 
 
 def with_near_nodes(pod: pods.Pod, cache: caches.ClusterCache) -> pods.Pod:
@@ -256,20 +256,20 @@ def _near(pod: pods.Pod, cache: caches.ClusterCache) -> Iterator[Requirement]:
 
     def find() -> tuple[bool, bool, list[There]]:
         members = cache.gangs.members(gang.key) if gang is not None else []
-        living = [member for member in members if not member.gone and beside(pod, member, cache)]
+        living = [member for member in members if not member.is_finished_or_abandoned and beside(pod, member, cache)]
         running = [*_selected_pods(terms, gang, cache), *(member for member in living if member.node)]
         return bool(living), bool(running), [_values(term.topology, running, cache) for term in terms]
 
     of_gang, meant, there = cache.once(("near", terms, gang), find)
-    first = not pod.uid or of_gang or (not pod.gone and beside(pod, pod, cache))
+    first = not pod.uid or of_gang or (not pod.is_finished_or_abandoned and beside(pod, pod, cache))
     if first and not any(there):
         return
     wanted = " and ".join(dict.fromkeys(map(_labels, terms)))
-    absent = "" if meant else f", of which none runs in {' and in '.join(dict.fromkeys(map(_namespaces, terms)))}"
+    none_running = "" if meant else f", of which none runs in {' and in '.join(dict.fromkeys(map(_namespaces, terms)))}"
     for term, values in zip(terms, there, strict=True):
         rule, unit = _exclusive(term, pod)
         whom = f"the pods of its {unit} by the {rule}" if rule and len(terms) == 1 else f"pods with {wanted}"
-        yield framework.on_label(term.topology, "In", values, f"{DRAWN} to {whom}{absent}", Source.POD_AFFINITY)
+        yield framework.on_label(term.topology, "In", values, f"{DRAWN} to {whom}{none_running}", Source.POD_AFFINITY)
 
 
 def _exclusive(term: pod_spreading.AffinityTerm, pod: pods.Pod | None) -> tuple[str, str]:
@@ -330,7 +330,7 @@ def _placed(
     Node are skipped too, as in kube-scheduler. `with_companions` adds the gang's own bound pods without devices.
     """
     for other in others:
-        if other.finished or not cache.node_of(other) or cache.live.is_absent(cache.node_of(other)):
+        if other.finished or not cache.node_of(other) or cache.live.is_node_deleted(cache.node_of(other)):
             continue
         if gang is not None and cache.plans.leaving.get(other.uid) == gang:
             continue

@@ -102,7 +102,12 @@ def _even(
             term = terms[rule.level, rule.group]
             roles = tuple(role for role, own in newest.items() if inter_pod_affinity.selected(term, own, cache))
             there = pod_topology_spread.by_value(rule, term, pod, cache, compiled, uids)
-            placed = (own for role in roles for own in by_role[role] if own.place and not (own.gone or own.deleting))
+            placed = (
+                own
+                for role in roles
+                for own in by_role[role]
+                if own.place and not (own.is_finished_or_abandoned or own.deleting)
+            )
             for older in (own for own in placed if not inter_pod_affinity.selected(term, own, cache)):
                 if (value := inter_pod_affinity.label_value(rule.level, older.place, cache)) in there:
                     there[value] -= 1

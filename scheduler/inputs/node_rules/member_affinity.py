@@ -114,7 +114,7 @@ def companions(
         terms = [
             term
             for term in pod.affinity
-            if not (term.apart or any(each.is_subgroup_term(term) for each in operators.registry().all))
+            if not (term.apart or any(each.is_subgroup_affinity_term(term) for each in operators.registry().all))
         ]
         if not terms or inter_pod_affinity.has_targets(pod, cache):
             continue
@@ -136,7 +136,12 @@ def separable(by_role: Mapping[str, Sequence[pods.Pod]]) -> Iterator[tuple[str, 
 
 
 def _subgroups(members: Sequence[pods.Pod]) -> set[str]:
-    return {name for each in operators.registry().all for name in map(each.subgroup, members) if name is not None}
+    return {
+        name
+        for each in operators.registry().all
+        for name in map(each.affinity_subgroup_of_pod, members)
+        if name is not None
+    }
 
 
 def pods_by_role(

@@ -25,7 +25,7 @@ def is_fixed(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
     devices while no scheduler replica was the leader.
     """
     planned = names.PLANNED_RANK in pod.annotations if pod.node else pod.uid in cache.plans.planned
-    if pod.gone or planned or pod.loose or cache.live.node(pod.place) is None:
+    if pod.is_finished_or_abandoned or planned or pod.loose or cache.live.node(pod.place) is None:
         return False
-    own = (cache.claim(pod.namespace, ref.claim) for ref in ownership.planned_claims(pod, cache))
+    own = (cache.claim(pod.namespace, ref.claim) for ref in ownership.claims_muster_may_allocate(pod, cache))
     return any(claim is None or claim.rows is None for claim in own)

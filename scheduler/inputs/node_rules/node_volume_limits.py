@@ -83,7 +83,7 @@ def _lacking(driver: str, cache: caches.ClusterCache) -> tuple[str, ...]:
     """Return the sorted nodes that have not registered a CSI driver. There are usually few or none."""
     able = {name for (_, name), node in cache.store["csinodes"].items() if driver in node.drivers}
     lacking = (name for _, name in cache.store["nodes"] if name not in able)
-    return tuple(sorted(name for name in lacking if not cache.live.is_absent(name)))
+    return tuple(sorted(name for name in lacking if not cache.live.is_node_deleted(name)))
 
 
 def attached(node: str, cache: caches.ClusterCache) -> node_volumes.Attached:
@@ -168,7 +168,9 @@ def _limited(pod: pods.Pod, cache: caches.ClusterCache) -> Iterator[tuple[str, s
 def _counts(pod: pods.Pod, claim: str, cache: caches.ClusterCache) -> bool:
     """Return whether a volume's attachment is charged to this pod, as its first user on the node or its only user."""
     named = (cache.pod(key) for key in cache.mounting.get((pod.namespace, claim), ()))
-    others = (other for other in named if other is not None and other.uid != pod.uid and not other.gone)
+    others = (
+        other for other in named if other is not None and other.uid != pod.uid and not other.is_finished_or_abandoned
+    )
     if _is_for_one_node(pod, claim, cache):
         return not any(pod.node in ("", other.node) and _is_before(other, pod, cache) for other in others)
     return bool(pod.uid) and not any(others)  # A pod without a UID represents all pods of its template.

@@ -91,7 +91,11 @@ def with_even_caps(
         return seen
     roles = []
     for role in gang.roles:
-        own = [member.pod for member in seen.members if member.role == role.name and not member.pod.gone]
+        own = [
+            member.pod
+            for member in seen.members
+            if member.role == role.name and not member.pod.is_finished_or_abandoned
+        ]
         roles.append(_raised(role, _parts(gang.balances, own, cache, compiled)))
     return replace(seen, gang=replace(gang, roles=tuple(roles)))
 
@@ -188,7 +192,7 @@ def _without_deleted_nodes(
     if level is None or rule.soft or rule.skew:
         return rule
     there = Counter(dict(rule.there))
-    for node in filter(cache.live.is_absent, compiled.closed):
+    for node in filter(cache.live.is_node_deleted, compiled.closed):
         vertex = int(tree.ancestor[level][rows[node]]) if node in rows else -1
         for pod in cache.indexed.on_node(node) if vertex >= 0 else ():
             if cache.plans.holders.get(pod.uid, own) != own and any(
@@ -278,8 +282,8 @@ def _nodes(pod: pods.Pod, rule: gangs.Balance, cache: caches.ClusterCache) -> no
         nodes = replace(
             nodes, selector=tuple(node_constraints.Requirement(key, "Exists") for key in sorted(keys)), terms=()
         )
-    if absent := cache.live.absent():  # These Nodes have been deleted.
-        present = node_constraints.Requirement(node_constraints.NODE_NAME_FIELD, "NotIn", absent, field=True)
+    if deleted_nodes := cache.live.deleted_node_names():  # These Nodes have been deleted.
+        present = node_constraints.Requirement(node_constraints.NODE_NAME_FIELD, "NotIn", deleted_nodes, field=True)
         nodes = replace(nodes, selector=tuple(sorted({*nodes.selector, present})))
     return nodes if rule.tainted else replace(nodes, closed=cache.live.unfit(pod.nodes))
 
@@ -297,11 +301,11 @@ def _by_node(term: pod_spreading.AffinityTerm, cache: caches.ClusterCache, every
         if not node or other.finished:
             continue
         shares = any((rule.level, rule.group) == named for rule in other.shared_rules)
-        counted = shares and not ownership.foreign(other, cache)
+        counted = shares and not ownership.is_left_to_other_scheduler(other, cache)
         if other.deleting and not term.apart:
             gang = cache.gang_of(other)
-            held = gang is not None and gang.kind == "Pod" and other.uid in cache.plans.holders
-            counts[node] -= counted and not every and held
+            is_planned = gang is not None and gang.kind == "Pod" and other.uid in cache.plans.holders
+            counts[node] -= counted and not every and is_planned
         else:
             counts[node] += every or not counted
     return counts

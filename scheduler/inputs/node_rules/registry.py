@@ -57,38 +57,42 @@ RULES: tuple[framework.NodeRule, ...] = (
     imex.Imex(),
     topology_manager.TopologyManager(),
     served_pools.ServedPools(),
-    absent_labels.AbsentLabels(),  # It reads the labels that the rules above require.
+    absent_labels.MissingLabels(),  # It reads the labels that the rules above require.
     node_name.NodeName(),  # Must be last, because it discards the other rules' node constraints.
 )
 
 
 @functools.cache
-def _with(hook: str, rules: tuple[framework.NodeRule, ...]) -> tuple[framework.NodeRule, ...]:
+def _rules_overriding_hook(hook: str, rules: tuple[framework.NodeRule, ...]) -> tuple[framework.NodeRule, ...]:
     """Return the rules that override a hook."""
     return tuple(rule for rule in rules if getattr(type(rule), hook) is not getattr(framework.NodeRule, hook))
 
 
-def pre_enqueue(pod: pods.Pod, cache: caches.ClusterCache) -> None:
-    """Run every rule's `pre_enqueue` hook, which raises `NotYet` if the pod must wait."""
-    for rule in _with("pre_enqueue", RULES):
+def run_pre_enqueue_hooks(pod: pods.Pod, cache: caches.ClusterCache) -> None:
+    """Run every rule's `run_pre_enqueue_hooks` hook, which raises `NotYet` if the pod must wait."""
+    for rule in _rules_overriding_hook("pre_enqueue", RULES):
         rule.pre_enqueue(pod, cache)
 
 
-def filter_nodes(pod: pods.Pod, context: framework.Context) -> pods.Pod:
+def with_node_constraints(pod: pods.Pod, context: framework.Context) -> pods.Pod:
     """Return a pod or template with all rules' node constraints and resources added. Raise `NotYet` if it must wait."""
     cache, nodes = context.cache, pod.nodes
-    for rule in _with("applies_to", RULES) if not (pod.node or names.PLANNED_RANK in pod.annotations) else ():
+    for rule in (
+        _rules_overriding_hook("applies_to", RULES) if not (pod.node or names.PLANNED_RANK in pod.annotations) else ()
+    ):
         if rule.applies_to(pod, cache):
             if rule.wake_ups is not None:
                 cache.subscribe(pod, rule.wake_ups)  # Subscribe first, because the rule may raise.
             nodes = rule.amend(pod, nodes, cache)
             if more := tuple(rule.filter(pod, context)):
                 nodes = framework.requiring(nodes, more)
-                _need_labels(pod, more, cache)
-    return with_resources(pod if nodes is pod.nodes else replace(pod, nodes=nodes), cache)
+                _requeue_if_labels_untracked(pod, more, cache)
+    return with_extra_node_resources(pod if nodes is pod.nodes else replace(pod, nodes=nodes), cache)
 
 
-def _need_labels(pod: pods.Pod, required: tuple[node_constraints.Requirement, ...], cache: caches.ClusterCache) -> None:
+def _requeue_if_labels_untracked(
+    pod: pods.Pod, required: tuple[node_constraints.Requirement, ...], cache: caches.ClusterCache
+) -> None:
     """Raise `NotYet` and requeue the gang if a requirement uses a node label that is not tracked yet.
 
     The `Fleet` stores only requested labels, and loads this one in the next iteration of the control loop.
@@ -100,39 +104,43 @@ def _need_labels(pod: pods.Pod, required: tuple[node_constraints.Requirement, ..
         raise gang_specs.NotYet("the labels of the nodes")
 
 
-def with_resources(pod: pods.Pod, cache: caches.ClusterCache) -> pods.Pod:
+def with_extra_node_resources(pod: pods.Pod, cache: caches.ClusterCache) -> pods.Pod:
     """Return the pod with the extra node resources that rules charge to it, such as volume attachments."""
-    more = [resource for rule in _with("resources", RULES) for resource in rule.resources(pod, cache)]
+    more = [resource for rule in _rules_overriding_hook("resources", RULES) for resource in rule.resources(pod, cache)]
     return replace(pod, resources=tuple(sorted((*pod.resources, *more)))) if more else pod
 
 
-def admit(pod: pods.Pod, request: requests.PodRequest, context: framework.Context) -> requests.PodRequest:
+def apply_rules_to_request(
+    pod: pods.Pod, request: requests.PodRequest, context: framework.Context
+) -> requests.PodRequest:
     """Let every node rule adjust a pod's request just before its gang is queued. Raise `NotYet` if the pod must wait."""
-    for rule in _with("admit", RULES):
+    for rule in _rules_overriding_hook("admit", RULES):
         request = rule.admit(pod, request, context)
     return request
 
 
-def constrain(seen: observed_gangs.ObservedGang, context: framework.Context) -> observed_gangs.ObservedGang:
+def with_inter_pod_constraints(
+    seen: observed_gangs.ObservedGang, context: framework.Context
+) -> observed_gangs.ObservedGang:
     """Let every node rule add constraints between a gang's pods, or set `problem` if the gang cannot be placed."""
-    for rule in _with("constrain", RULES):
+    for rule in _rules_overriding_hook("constrain", RULES):
         seen = rule.constrain(seen, context)
     return seen
 
 
-def constrain_templates(
+def with_constraints_from_templates(
     seen: observed_gangs.ObservedGang, templates: Mapping[str, pods.Pod], context: framework.Context
 ) -> observed_gangs.ObservedGang:
     """Add the node rules' inter-pod constraints to a gang without pods yet, using pods generated from its role templates."""
     assert seen.gang is not None
-    for rule in _with("prepare_templates", RULES):
+    for rule in _rules_overriding_hook("prepare_templates", RULES):
         templates = rule.prepare_templates(templates)
     members = tuple(
         observed_gangs.Member(rank, role.name, index, pods.like(templates[role.name], f"{role.name}/{index}"))
         for rank, role, index in seen.gang.pods_in_rank_order()
         if role.name in templates
     )
-    coming = constrain(replace(seen, members=members), replace(context, templates=templates))
+    coming = with_inter_pod_constraints(replace(seen, members=members), replace(context, templates=templates))
     gang = coming.gang
     # Keep the rules from the workload's owner, which no template has.
     if gang is not None and gang.roles_apart != seen.gang.roles_apart:

@@ -54,13 +54,13 @@ class ServedPools(framework.NodeRule):
             return seen
         own = None  # Pods of a service that form a larger gang are no replicas of each other.
         if identity.kind == identities.STANDALONE:
-            own = services.membership(every[0])
-        elif operators.of(identity).serves and seen.gang.serves:
-            name = services.named(identity.namespace, identity.kind, identity.owner)
-            own = services.membership(every[0]) or interfaces.Membership(name, identity.name, "")
+            own = services.service_membership_of_pod(every[0])
+        elif operators.of(identity).is_service and seen.gang.serves:
+            name = services.build_service_name(identity.namespace, identity.kind, identity.owner)
+            own = services.service_membership_of_pod(every[0]) or interfaces.ServiceMembership(name, identity.name, "")
         gang, operator = seen.gang, operators.registry().workloads.get(identity.kind)
         spreads = gang.serves and gang.size > 1 and context.cache.options.spreads_services and not gang.balances
-        if spreads and operator is not None and operator.has_replica_pods(identity, context.objects):
+        if spreads and operator is not None and operator.is_each_pod_a_replica(identity, context.objects):
             half = gangs.Balance(fabrics.NODE_LEVEL, identity.key, most=math.ceil(gang.size / 2), soft=True)
             gang = replace(gang, balances=(half,))
         if found := replica(every, own, context.cache):
@@ -69,7 +69,7 @@ class ServedPools(framework.NodeRule):
 
 
 def replica(
-    members: Sequence[pods.Pod], own: interfaces.Membership | None, cache: caches.ClusterCache
+    members: Sequence[pods.Pod], own: interfaces.ServiceMembership | None, cache: caches.ClusterCache
 ) -> gangs.Replica | None:
     """Describe the replica that some pods form, or return None if they are in no service (`own`) and in no pool."""
     selecting = next(selecting_pools(members, cache), None)
@@ -103,7 +103,11 @@ def _image_nodes(members: Iterable[pods.Pod], cache: caches.ClusterCache) -> tup
 def selects(item: JsonObject, pod: pods.Pod) -> bool:
     """Return whether an InferencePool's selector matches a live pod. As in the API, an empty selector matches none."""
     wanted = selector(item)
-    return bool(wanted) and not pod.gone and all(pod.labels.get(key) == value for key, value in wanted.items())
+    return (
+        bool(wanted)
+        and not pod.is_finished_or_abandoned
+        and all(pod.labels.get(key) == value for key, value in wanted.items())
+    )
 
 
 def selector(item: JsonObject) -> JsonObject:

@@ -13,7 +13,7 @@ WHY = "nodes whose kubelet's Topology Manager is expected to reject the pod, bec
 
 _INPUTS = subscriptions.Topic(
     (numa_zones.KIND, subscriptions.KUBELET_REJECTIONS, subscriptions.PUBLISHED_DEVICES),
-    lambda pod: pod.plugin_devices and not pod.gone and pod.place,
+    lambda pod: pod.plugin_devices and not pod.is_finished_or_abandoned and pod.place,
     only_unbound=True,
 )
 
@@ -43,10 +43,10 @@ class TopologyManager(framework.NodeRule):
     def filter(self, pod: pods.Pod, context: framework.Context) -> Iterator[node_constraints.Requirement]:
         if rejecting := _nodes(pod, context.cache)[Verdict.REJECTS]:
             excluded = node_constraints.exclude_node_names(rejecting, WHY, causes.Source.TOPOLOGY_MANAGER)
-            yield replace(excluded, kept_by=tuple(_in_the_way(pod, node, context.cache) for node in rejecting))
+            yield replace(excluded, kept_by=tuple(_blocking_gangs(pod, node, context.cache) for node in rejecting))
 
 
-def _in_the_way(pod: pods.Pod, node: str, cache: caches.ClusterCache) -> tuple[str, ...]:
+def _blocking_gangs(pod: pods.Pod, node: str, cache: caches.ClusterCache) -> tuple[str, ...]:
     """Return the gangs whose eviction lets a node admit the pod, or () if that would not help.
 
     These are all its gangs with GPUs, because no object says which NUMA node a running pod uses.

@@ -191,7 +191,7 @@ def _ready(
     places = Counter(term for volume in able for term in volume.nodes or ((),))
     gang = cache.gang_of(pod)
     members = [pod, *(cache.gangs.members(gang.key) if gang else ())]
-    rivals = {volume.claim for member in members if not member.gone for volume in member.volumes}
+    rivals = {volume.claim for member in members if not member.is_finished_or_abandoned for volume in member.volumes}
     needed = sum(
         _lacks_volume(cache.store["volumeclaims"].get((pod.namespace, rival)), name, cache) for rival in rivals
     )

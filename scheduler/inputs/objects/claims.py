@@ -204,8 +204,10 @@ def _sharing(result: JsonObject, allocation: JsonObject) -> str | None:
         return None
     rows, request = (("", row) for row in allocation["devices"].get("config") or ()), result["request"]
     try:
-        given = sharing_configs.entries(rows, request)
-        return sharing_configs.mode_of(sharing_configs.effective(request, "", given, (sharing_configs.GpuConfig,)))
+        given = sharing_configs.decode_configs_for_request(rows, request)
+        return sharing_configs.sharing_mode_of_config(
+            sharing_configs.find_effective_config(request, "", given, (sharing_configs.GpuConfig,))
+        )
     except sharing_configs.ConfigError:
         return ""  # the driver refuses the claim, which therefore sets nothing
 

@@ -163,7 +163,7 @@ class ClusterQueue:
 
 
 @dataclass(frozen=True, slots=True)
-class HeldQuota:
+class ReservedQuota:
     """What a Workload holds in the ClusterQueue `queue`, since the timestamp `since`. `queue` is "" if it holds nothing.
 
     `devices` has the amounts by (flavor, resource), in thousandths.
@@ -233,7 +233,7 @@ class Workload:
     ended: bool = False
     judged: bool = False
     refusal: str = ""
-    quota: HeldQuota = field(default_factory=HeldQuota)
+    quota: ReservedQuota = field(default_factory=ReservedQuota)
     conditions: tuple[JsonObject, ...] = ()
     requeued_since_s: float = math.inf
 
@@ -260,8 +260,8 @@ class Workload:
     @property
     def reserved(self) -> bool:
         """Return whether the Workload has reserved quota and is not evicted, finished, deactivated or being deleted."""
-        ending = {"Evicted", "Finished", "DeactivationTarget"} & self.true
-        return "QuotaReserved" in self.true and self.active and not self.deleting and not ending
+        end_conditions = {"Evicted", "Finished", "DeactivationTarget"} & self.true
+        return "QuotaReserved" in self.true and self.active and not self.deleting and not end_conditions
 
     @property
     def without_quota(self) -> bool:
@@ -345,7 +345,7 @@ def read_workload(item: JsonObject) -> Workload:
         ended=true.get("Finished", {}).get("reason") in ("Succeeded", "Failed"),
         judged=bool(quota),
         refusal=next((each.get("message") or "" for each in quota if each["status"] == "False"), ""),
-        quota=HeldQuota() if "Finished" in true else _held_quota(item, true.get("QuotaReserved", {}), done),
+        quota=ReservedQuota() if "Finished" in true else _reserved_quota(item, true.get("QuotaReserved", {}), done),
         conditions=tuple(status["conditions"]) if true.keys() & {"Admitted", "Evicted"} else (),
         requeued_since_s=timestamps.seconds(metadata["creationTimestamp"]) if _is_requeued(status) else math.inf,
     )
@@ -356,7 +356,7 @@ def _is_requeued(status: JsonObject) -> bool:
     return any(BY_MUSTER in (each.get("message") or "") for each in evictions)
 
 
-def _held_quota(item: JsonObject, reserved: JsonObject, done: Mapping[str, int]) -> HeldQuota:
+def _reserved_quota(item: JsonObject, reserved: JsonObject, done: Mapping[str, int]) -> ReservedQuota:
     """Parse a Workload's admission, less the reclaimable pods in `done`. `reserved` is its QuotaReserved condition."""
     admission, devices = (item.get("status") or {}).get("admission") or {}, Counter[tuple[str, str]]()
     left = {each["name"]: each["count"] - done.get(each["name"], 0) for each in item["spec"]["podSets"]}
@@ -366,7 +366,7 @@ def _held_quota(item: JsonObject, reserved: JsonObject, done: Mapping[str, int])
         for resource, amount in (assigned.get("resourceUsage") or {}).items():
             if not _NO_DEVICE.fullmatch(resource):
                 devices[flavors.get(resource, ""), resource] += quantities.parse_as_milli(amount) * active // count
-    return HeldQuota(admission.get("clusterQueue") or "", reserved.get("lastTransitionTime") or "", +devices)
+    return ReservedQuota(admission.get("clusterQueue") or "", reserved.get("lastTransitionTime") or "", +devices)
 
 
 def read_queue(item: JsonObject) -> ClusterQueue:

@@ -67,7 +67,7 @@ class NodeDevices:
         """Return the UUID of a GPU, or of the GPU of a partition; "" where none is published."""
         return self.identities.get((device, "parentUUID")) or self.identities.get((device, "uuid"), "")
 
-    def held(self, rows: Sequence[claims.Allocation]) -> claims.AllocatedDevices:
+    def allocated_devices(self, rows: Sequence[claims.Allocation]) -> claims.AllocatedDevices:
         """Convert allocation results to bit masks of the node's devices. Raise `ClaimError` for an unknown device."""
         return claims.devices_from_allocations(self.topology, rows)
 

@@ -94,7 +94,7 @@ class Node:
     deleting: bool = False
     avoided: tuple[Taint, ...] = ()
     features: tuple[str, ...] = ()
-    absent: bool = False
+    is_deleted: bool = False
     accelerators: tuple[tuple[str, int], ...] = ()
     conditions: tuple[tuple[str, str, str], ...] = ()
     faults_cleared: str = ""
@@ -106,12 +106,12 @@ class Node:
     ready_since: str = field(default="", compare=False)
     silent_since: str = field(default="", compare=False)
     boot_id: str = ""
-    absent_labels: frozenset[str] = frozenset()
+    missing_labels: frozenset[str] = frozenset()
 
     @property
     def current_labels(self) -> dict[str, str]:
         """Return the labels that kube-scheduler and the kubelet see."""
-        return {key: value for key, value in self.labels if key not in self.absent_labels}
+        return {key: value for key, value in self.labels if key not in self.missing_labels}
 
     @property
     def away(self) -> bool:
@@ -183,7 +183,7 @@ def missing(node: Node) -> Node | None:
 
     If only the object was deleted, its pods keep running, and the kubelet registers the node again when it restarts.
     """
-    return replace(node, deleting=True, absent=True) if node.ready and not node.unschedulable else None
+    return replace(node, deleting=True, is_deleted=True) if node.ready and not node.unschedulable else None
 
 
 def closed(node: Node, opened: Iterable[Taint] = ()) -> str:
@@ -195,7 +195,7 @@ def closed(node: Node, opened: Iterable[Taint] = ()) -> str:
         Taints to ignore, because some pods tolerate them.
     """
     if node.deleting:
-        return "was deleted" if node.absent else "is being deleted"
+        return "was deleted" if node.is_deleted else "is being deleted"
     if not node.ready:
         return "is not ready"
     if node.unschedulable:

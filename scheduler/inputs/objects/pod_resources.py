@@ -187,9 +187,9 @@ def _counted(resources: JsonObject, status: JsonObject, refused: bool) -> Mappin
     During a resize, the largest of the desired, allocated and actual amounts is used. The desired amount is ignored if
     the kubelet `refused` the resize as infeasible.
     """
-    held = [status.get("allocatedResources") or {}, (status.get("resources") or {}).get("requests") or {}]
+    allocated = [status.get("allocatedResources") or {}, (status.get("resources") or {}).get("requests") or {}]
     asked = {**(resources.get("limits") or {}), **(resources.get("requests") or {})}
-    counted = held if refused and status.get("resources") is not None else [asked, *held]
+    counted = allocated if refused and status.get("resources") is not None else [asked, *allocated]
     amounts = [(name, quantities.parse_as_milli(amount)) for each in counted for name, amount in each.items()]
     return dict(sorted(amounts, key=lambda named: named[1]))
 

@@ -338,7 +338,7 @@ class Pod:
         return self.phase in FINISHED
 
     @property
-    def gone(self) -> bool:
+    def is_finished_or_abandoned(self) -> bool:
         """Return whether the pod no longer counts as a gang member: it finished, or was deleted before being bound."""
         return self.finished or (self.deleting and not self.node)
 

@@ -17,7 +17,7 @@ from scheduler.core.model.resource_slices import nvidia_reader
 
 API_VERSION = "gpu.muster.dev/v1alpha1"
 NVIDIA_API_VERSION = "resource.nvidia.com/v1beta1"
-MAX_PARAMETERS = 10 * 1024  # bytes of one opaque configuration, OpaqueParametersMaxLength
+MAX_PARAMETERS_BYTES = 10 * 1024  # bytes of one opaque configuration, OpaqueParametersMaxLength
 
 MPS = "MPS"
 """The sharing mode of all shares under MPS. Their limits are set in each container, and so need not agree."""
@@ -27,11 +27,11 @@ class ConfigError(ValueError):
     """A configuration is malformed or does not fit its device; the message names the field."""
 
 
-INTERVALS = ("Default", "Short", "Medium", "Long")
+TIME_SLICE_INTERVALS = ("Default", "Short", "Medium", "Long")
 """Lengths of a time slice, as the driver of the GPU counts them from 0."""
 
 
-def _whole_mib(text: str) -> str:
+def _validate_pinned_memory_limit(text: str) -> str:
     """Return a pinned memory limit, or raise `ValueError` unless it is at least 1 MiB, the unit of MPS."""
     try:
         size = quantities.parse_as_mib(text)
@@ -42,7 +42,7 @@ def _whole_mib(text: str) -> str:
     return text
 
 
-Memory = Annotated[str, pydantic.Field(max_length=32), pydantic.AfterValidator(_whole_mib)]
+Memory = Annotated[str, pydantic.Field(max_length=32), pydantic.AfterValidator(_validate_pinned_memory_limit)]
 
 
 class _Strict(pydantic.BaseModel):
@@ -78,7 +78,7 @@ class Sharing(_Strict):
     mps: MpsConfig | None = pydantic.Field(None, alias="mpsConfig")
 
     @pydantic.model_validator(mode="after")
-    def _only_of_the_strategy(self) -> Sharing:
+    def _reject_config_of_other_strategy(self) -> Sharing:
         if self.strategy == "MPS" and self.time_slicing is not None:
             raise ValueError("timeSlicingConfig is not allowed with strategy MPS")
         if self.strategy == "TimeSlicing" and self.mps is not None:
@@ -90,7 +90,7 @@ class MigSharing(Sharing):
     """A MIG device has no time slices of its own length."""
 
     @pydantic.model_validator(mode="after")
-    def _no_interval(self) -> MigSharing:
+    def _reject_time_slicing_config(self) -> MigSharing:
         if self.time_slicing is not None:
             raise ValueError("timeSlicingConfig is not allowed for MIG devices, whose interval cannot be set")
         return self
@@ -124,7 +124,7 @@ Kind = type[GpuConfig] | type[MigDeviceConfig]
 KINDS: dict[str, Kind] = {"GpuConfig": GpuConfig, "MigDeviceConfig": MigDeviceConfig}
 
 
-class Entry(NamedTuple):
+class ConfigEntry(NamedTuple):
     """A decoded configuration.
 
     `place` is its path, for messages. If `requests` is empty, it applies to all requests.
@@ -135,45 +135,47 @@ class Entry(NamedTuple):
     config: Config
 
 
-def names(requests: Sequence[str], request: str) -> bool:
+def includes_request(requests: Sequence[str], request: str) -> bool:
     """Return whether a configuration's list of `requests` names a request or, for a subrequest, its parent."""
     return request in requests or request.partition("/")[0] in requests
 
 
-def is_for(row: Mapping[str, Any], driver: str, requests: Iterable[str]) -> bool:
+def is_config_for_driver(row: Mapping[str, Any], driver: str, requests: Iterable[str]) -> bool:
     """Return whether Muster's driver reads a configuration: its own, or NVIDIA's for one of the `requests`."""
     addressee, named = (row.get("opaque") or {}).get("driver"), row.get("requests")
     if addressee == nvidia_reader.DRIVER:
-        return not named or any(names(named, request) for request in requests)
+        return not named or any(includes_request(named, request) for request in requests)
     return bool(addressee == driver)
 
 
-def precedence(source: str, parameters: Mapping[str, Any]) -> tuple[bool, bool]:
+def precedence_sort_key(source: str, parameters: Mapping[str, Any]) -> tuple[bool, bool]:
     """Return the key that sorts the winner last: the claim's after the class's, then Muster's after NVIDIA's."""
     return source != "FromClass", parameters.get("apiVersion") == API_VERSION
 
 
-def entries(rows: Iterable[tuple[str, Mapping[str, Any]]], request: str) -> list[Entry]:
+def decode_configs_for_request(rows: Iterable[tuple[str, Mapping[str, Any]]], request: str) -> list[ConfigEntry]:
     """Decode the configurations that Muster's driver applies to a request, lowest precedence first.
 
     `rows` has each API object with its path for messages. Raises `ConfigError`.
     """
     found = []
     for place, row in rows:
-        if is_for(row, claims.DRIVER, (request,)) and names(row.get("requests") or (request,), request):
+        if is_config_for_driver(row, claims.DRIVER, (request,)) and includes_request(
+            row.get("requests") or (request,), request
+        ):
             parameters = row["opaque"].get("parameters")
-            entry = Entry(place, row.get("requests") or (), decode(parameters, place))
-            found.append((precedence(row.get("source", ""), parameters), entry))
+            entry = ConfigEntry(place, row.get("requests") or (), decode_config(parameters, place))
+            found.append((precedence_sort_key(row.get("source", ""), parameters), entry))
     return [entry for _, entry in sorted(found, key=lambda pair: pair[0])]
 
 
-def decode(parameters: object, place: str) -> Config:
+def decode_config(parameters: object, place: str) -> Config:
     """Decode the parameters of one configuration; raises `ConfigError`."""
     place = f"{place}.opaque.parameters"
     if not isinstance(parameters, Mapping):
         raise ConfigError(f"{place} must be an object with apiVersion and kind")
-    if len(orjson.dumps(parameters)) > MAX_PARAMETERS:
-        raise ConfigError(f"{place}: more than {MAX_PARAMETERS} bytes")
+    if len(orjson.dumps(parameters)) > MAX_PARAMETERS_BYTES:
+        raise ConfigError(f"{place}: more than {MAX_PARAMETERS_BYTES} bytes")
     version, kind = parameters.get("apiVersion"), parameters.get("kind")
     if version not in (API_VERSION, NVIDIA_API_VERSION):
         raise ConfigError(f"{place}.apiVersion: {version!r} is not known; use {API_VERSION!r}")
@@ -181,13 +183,15 @@ def decode(parameters: object, place: str) -> Config:
         raise ConfigError(f"{place}.kind: {kind!r} is not known; use one of {', '.join(KINDS)}")
     try:
         return KINDS[kind].model_validate(
-            dict(parameters) if version == API_VERSION else _translated(parameters, place)
+            dict(parameters) if version == API_VERSION else _translate_nvidia_parameters(parameters, place)
         )
     except pydantic.ValidationError as error:
-        raise ConfigError("; ".join(f"{place}{_path(e['loc'])}: {e['msg']}" for e in error.errors())) from error
+        raise ConfigError(
+            "; ".join(f"{place}{_format_field_path(e['loc'])}: {e['msg']}" for e in error.errors())
+        ) from error
 
 
-def _translated(parameters: Mapping[str, Any], place: str) -> dict[str, Any]:
+def _translate_nvidia_parameters(parameters: Mapping[str, Any], place: str) -> dict[str, Any]:
     """Convert parameters for NVIDIA's driver to Muster's format.
 
     Unknown fields are kept, so that validation rejects them.
@@ -205,7 +209,9 @@ def _translated(parameters: Mapping[str, Any], place: str) -> dict[str, Any]:
     return own
 
 
-def effective(request: str, device: str, given: Sequence[Entry], kinds: tuple[Kind, ...]) -> Config | None:
+def find_effective_config(
+    request: str, device: str, given: Sequence[ConfigEntry], kinds: tuple[Kind, ...]
+) -> Config | None:
     """Return a device's configuration: the last one of the `kinds` that names its request, or applies to all.
 
     Raises
@@ -214,7 +220,7 @@ def effective(request: str, device: str, given: Sequence[Entry], kinds: tuple[Ki
         A configuration names the request but is for another kind of device.
     """
     for place, requests, config in reversed(given):
-        named = names(requests, request)
+        named = includes_request(requests, request)
         if type(config) in kinds and (named or not requests):
             return config
         if named and not kinds:
@@ -227,48 +233,52 @@ def effective(request: str, device: str, given: Sequence[Entry], kinds: tuple[Ki
     return None
 
 
-def kinds_of(device: claims.Device) -> tuple[Kind, ...]:
+def config_kinds_for_device(device: claims.Device) -> tuple[Kind, ...]:
     """Return the kinds of configuration that a device takes."""
     if isinstance(device, devices.Gpu) and not device.is_accelerator_card:
         return (GpuConfig, MigDeviceConfig) if device.stays_in_mig_mode else (GpuConfig,)
     return (MigDeviceConfig,) if isinstance(device, claims.Partition) else ()
 
 
-def mps_of(config: Config | None) -> MpsConfig | None:
+def mps_settings_of(config: Config | None) -> MpsConfig | None:
     """Return the settings of MPS, or None if a configuration does not ask for MPS."""
     if config is None or config.sharing is None or config.sharing.strategy != MPS:
         return None
     return config.sharing.mps or MpsConfig()
 
 
-def interval_of(config: Config | None) -> int:
+def time_slice_interval_of(config: Config | None) -> int:
     """Return the length of the time slices that a configuration sets; 0 is the default, the only one in MIG mode."""
-    return interval(config.sharing.time_slicing) if config and config.sharing and config.sharing.time_slicing else 0
+    return (
+        time_slice_interval_index(config.sharing.time_slicing)
+        if config and config.sharing and config.sharing.time_slicing
+        else 0
+    )
 
 
-def mode(time_slices: int, *, mps: bool) -> str:
+def sharing_mode_name(time_slices: int, *, mps: bool) -> str:
     """Return the name of a sharing mode, which is "" for the default. All shares of one GPU must have the same mode."""
     if mps:
         return MPS
-    return f"{INTERVALS[time_slices]} time slices" if time_slices else ""
+    return f"{TIME_SLICE_INTERVALS[time_slices]} time slices" if time_slices else ""
 
 
-def mode_of(config: Config | None) -> str:
+def sharing_mode_of_config(config: Config | None) -> str:
     """Return the sharing mode of a share with a configuration."""
-    return mode(interval_of(config), mps=mps_of(config) is not None)
+    return sharing_mode_name(time_slice_interval_of(config), mps=mps_settings_of(config) is not None)
 
 
-def programs(*, mps: bool) -> tuple[str, ...]:
+def required_host_programs(*, mps: bool) -> tuple[str, ...]:
     """Return the programs that a node needs for MPS, or else for time slices of another length than the default."""
     return (nodes.SMI, nodes.MPS_CONTROL) if mps else (nodes.SMI,)
 
 
-def programs_of(config: Config | None) -> tuple[str, ...]:
+def host_programs_for_config(config: Config | None) -> tuple[str, ...]:
     """Return the programs that a node needs to apply a configuration."""
-    return programs(mps=mps_of(config) is not None) if mode_of(config) else ()
+    return required_host_programs(mps=mps_settings_of(config) is not None) if sharing_mode_of_config(config) else ()
 
 
-def one_daemon(uses: Iterable[tuple[Config | None, str]]) -> MpsConfig | None:
+def common_mps_settings(uses: Iterable[tuple[Config | None, str]]) -> MpsConfig | None:
     """Return the MPS settings of a claim, whose processes can reach only one control daemon.
 
     Parameters
@@ -281,7 +291,7 @@ def one_daemon(uses: Iterable[tuple[Config | None, str]]) -> MpsConfig | None:
     ConfigError
         The claim would need several daemons, or limits a device that it does not have.
     """
-    served = [(mps, gpu) for config, gpu in uses if (mps := mps_of(config)) is not None]
+    served = [(mps, gpu) for config, gpu in uses if (mps := mps_settings_of(config)) is not None]
     if not served:
         return None
     settings, shared = served[0]
@@ -299,11 +309,11 @@ def one_daemon(uses: Iterable[tuple[Config | None, str]]) -> MpsConfig | None:
     return settings
 
 
-def interval(config: TimeSlicingConfig) -> int:
+def time_slice_interval_index(config: TimeSlicingConfig) -> int:
     """Return the number by which the GPU driver knows the configured length of a time slice."""
-    return INTERVALS.index(config.interval)
+    return TIME_SLICE_INTERVALS.index(config.interval)
 
 
-def _path(place: tuple[int | str, ...]) -> str:
+def _format_field_path(place: tuple[int | str, ...]) -> str:
     """Format the location of a pydantic error as a field path, such as ``.sharing.items[0]``."""
     return "".join(f"[{step}]" if isinstance(step, int) else f".{step}" for step in place if step != "")

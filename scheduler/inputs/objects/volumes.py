@@ -190,8 +190,8 @@ class Volume:
         zones = self.zones
         if not zones or not labelled:
             return self.nodes
-        ways = {tuple(_in_zones(zones, keys, frozenset().union(*labelled))) for keys in labelled}
-        return tuple(sorted((*term, *way) for term in self.affinity or ((),) for way in ways))
+        zone_terms = {tuple(_in_zones(zones, keys, frozenset().union(*labelled))) for keys in labelled}
+        return tuple(sorted((*term, *zone_term) for term in self.affinity or ((),) for zone_term in zone_terms))
 
     def suits(self, key: str, claim: VolumeClaim, storage_class: str) -> bool:
         """Return whether a claim can bind to this volume. If ``claimRef`` names the claim, class and labels are ignored."""

@@ -48,5 +48,5 @@ def _node(stages: Iterable[gang_specs.GangSpec]) -> str:
 def _nodes(stages: Iterable[gang_specs.GangSpec]) -> Iterator[str]:
     """Yield the node of each pod that has devices and is not terminating."""
     for pod in (indexed.pod for stage in stages for part in stage.parts for indexed in part.indexed_pods):
-        if pod.place and (pod.ungated or pod.has_devices) and not (pod.gone or pod.deleting):
+        if pod.place and (pod.ungated or pod.has_devices) and not (pod.is_finished_or_abandoned or pod.deleting):
             yield pod.place

@@ -23,7 +23,7 @@ def watch(
 class CustomWorkload(interfaces.WorkloadOperator):
     """An operator for a custom resource whose pods form one gang, except pods that name another gang or group."""
 
-    provisional = True
+    is_provisional = True
 
     @abstractmethod
     def templates(self, item: JsonObject) -> Iterator[JsonObject]:
@@ -33,7 +33,7 @@ class CustomWorkload(interfaces.WorkloadOperator):
     def parts(self, item: JsonObject, where: str, members: Sequence[pods.Pod]) -> Iterable[gang_specs.RoleSpec]:
         """Return the owner's roles in rank order. The templates in `item` already have admission defaults applied."""
 
-    def is_readable(self, objects: gang_specs.Objects) -> bool:
+    def can_watch_owner_objects(self, objects: gang_specs.Objects) -> bool:
         return objects.is_watched(self.watches[0])
 
     def build_gang_specs(
@@ -42,14 +42,16 @@ class CustomWorkload(interfaces.WorkloadOperator):
         item = gang_specs.required(objects, self.kind, identity.namespace, identity.owner)
         owner = gang_specs.owner_of(item, self.watches[0].api_version, self.kind)
         whole = gang_specs.GangSpec(identity, owner, identity.where, (), item)
-        if self.ending(identity, item, objects):
+        if self.describe_owner_completion(identity, item, objects):
             return (whole,)
         # Pods of a previous owner with the same name may still be terminating.
         own = [pod for pod in members if pod.owner.kind != self.kind or pod.owner.uid in (owner.uid, "")]
         every = self.parts(objects.after_admission(identity.namespace, item), identity.where, own)
         parts = tuple(part for part in every if part.indexed_pods or self._joins(identity, part.template, objects))
         optional = sum(part.optional for part in parts)
-        return (replace(whole, parts=parts, spare_parts=optional, suspended=self.is_suspended(identity, objects)),)
+        return (
+            replace(whole, parts=parts, spare_parts=optional, suspended=self.is_owner_suspended(identity, objects)),
+        )
 
     def _joins(self, identity: observed_gangs.Identity, template: JsonObject, objects: gang_specs.Objects) -> bool:
         """Return whether a template's pods will join this gang. Kueue or the user may have assigned them to another."""
@@ -64,7 +66,7 @@ class CustomWorkload(interfaces.WorkloadOperator):
         controller = pods.Owner(self.watches[0].api_version, self.kind, owner)
         return identities.gang_of(replace(pod, owner=controller), objects)
 
-    def awaits_devices(
+    def should_gate_pod_without_claims(
         self, identity: observed_gangs.Identity, pod: pods.Pod, claimed: Container[str], objects: gang_specs.Objects
     ) -> bool:
         try:
@@ -73,13 +75,15 @@ class CustomWorkload(interfaces.WorkloadOperator):
             return True  # the operator has seen its object before Muster has
         return any(part.slots and not part.optional and gang_specs.has_devices(part.template) for part in parts)
 
-    def wants(self, stage: observed_gangs.Identity, objects: gang_specs.Objects) -> bool:
+    def would_recreate_missing_pods(self, stage: observed_gangs.Identity, objects: gang_specs.Objects) -> bool:
         """Return whether the owner would recreate the gang's pods. It would not if all device roles are scaled to zero."""
-        if not super().wants(stage, objects):
+        if not super().would_recreate_missing_pods(stage, objects):
             return False
         try:
             parts = self.parts(
-                objects.after_admission(stage.namespace, self.described(stage, objects)), stage.where, ()
+                objects.after_admission(stage.namespace, self.object_with_gang_settings(stage, objects)),
+                stage.where,
+                (),
             )
             needed = any(part.slots and gang_specs.has_devices(part.template) for part in parts)
         except ValueError:
@@ -88,7 +92,7 @@ class CustomWorkload(interfaces.WorkloadOperator):
 
     def has_device_templates(self, identity: observed_gangs.Identity, objects: gang_specs.Objects) -> bool:
         try:
-            item = objects.after_admission(identity.namespace, self.described(identity, objects))
+            item = objects.after_admission(identity.namespace, self.object_with_gang_settings(identity, objects))
         except ValueError:
             return True  # the webhook would reject the pods because of their device requests
         return any(map(gang_specs.has_devices, self.templates(item)))

@@ -16,7 +16,7 @@ def running(members: Iterable[pods.Pod]) -> int:
 
     A gang with this number as its minimum cannot be shrunk by preemption.
     """
-    return sum(bool(pod.node or pod.ungated) and not (pod.gone or pod.deleting) for pod in members)
+    return sum(bool(pod.node or pod.ungated) and not (pod.is_finished_or_abandoned or pod.deleting) for pod in members)
 
 
 def places(members: Sequence[pods.Pod], least: int) -> int:
@@ -25,7 +25,7 @@ def places(members: Sequence[pods.Pod], least: int) -> int:
     A pod created after the terminating pod started takes over its slot without waiting. Slots are not merged below the
     minimum `least`.
     """
-    living = [pod for pod in members if not pod.gone]
+    living = [pod for pod in members if not pod.is_finished_or_abandoned]
     leaving = [pod.started or pod.created for pod in living if pod.deleting]
     first = min(leaving, default="")
     replacements = sum(not pod.deleting and pod.created > first for pod in living)

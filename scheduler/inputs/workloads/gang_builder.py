@@ -55,7 +55,7 @@ def of(
     topology_requests.agreed(
         filter(None, (each.alike for each in everyone)), gang_spec.where, names.ALIKE, latest is not None
     )
-    shape = gangs.Gang(
+    bare_gang = gangs.Gang(
         name=gang_spec.identity.key,
         roles=tuple(_role(role, each, lifted) for role, each in zip(gang_roles, asked, strict=True)),
         constraint=constraint,
@@ -64,7 +64,7 @@ def of(
         if operators.of(gang_spec.identity).has_templates
         else all(map(is_replaceable, members)),
     )
-    gang = _described(shape, gang_spec, members, everyone, objects, gang_roles)
+    gang = _described(bare_gang, gang_spec, members, everyone, objects, gang_roles)
     return _with_borrowing(gang, gang_spec.item, members)
 
 
@@ -86,7 +86,7 @@ def as_foreseen(
 
 
 def _described(
-    shape: gangs.Gang,
+    bare_gang: gangs.Gang,
     gang_spec: gang_specs.GangSpec,
     members: Sequence[pods.Pod],
     everyone: Sequence[annotations.GangAnnotations],
@@ -101,7 +101,10 @@ def _described(
     least = min((pod.priority for pod in members), default=0)
     priority = _priority(gang_spec, members, least, objects)
     living = [
-        indexed.pod for part in gang_spec.parts for indexed in part.indexed_pods if not indexed.pod.gone
+        indexed.pod
+        for part in gang_spec.parts
+        for indexed in part.indexed_pods
+        if not indexed.pod.is_finished_or_abandoned
     ] or members
     most = max((least, *(pod.priority for pod in living), *batch_pod_groups.kept_priorities(members, objects)))
     planned = {pod.uid for pod in members}
@@ -112,9 +115,9 @@ def _described(
     by_pod = protected and allowed and not guaranteed
     stated = (each.communicates for each in everyone if each.communicates is not None)
     return replace(
-        shape,
+        bare_gang,
         parents=_parents(gang_spec),
-        division=gang_divisions.of(gang_spec, shape, gang_roles) if gang_roles else shape.division,
+        division=gang_divisions.of(gang_spec, bare_gang, gang_roles) if gang_roles else bare_gang.division,
         tenant=_tenant(gang_spec, [latest, *members] if latest else members, objects),
         priority=priority,
         pod_priority=least if members and priority != least else None,
@@ -135,7 +138,7 @@ def _described(
         resumable=annotations.combine_resumable_values(each.resumable for each in everyone),
         decision_id=next(_decisions(everyone[0], members), ""),
         template=gang_families.of(gang_spec.identity),
-        serves=_serve(members, objects, operators.of(gang_spec.identity).serves),
+        serves=_serve(members, objects, operators.of(gang_spec.identity).is_service),
         resident=_is_resident(members),
         alike=next(filter(None, (each.alike for each in everyone)), ()),
         separate_gpus=any(each.separate_gpus for each in everyone),
@@ -159,7 +162,7 @@ def with_standing(
     A limit on the owner overrides that of the pods even if it is invalid, because it may be meant to extend theirs. A
     limit of zero counts as unset, as in `of`.
     """
-    living = [pod for pod in members if not pod.gone]
+    living = [pod for pod in members if not pod.is_finished_or_abandoned]
     with_devices = [pod for pod in living if pod.has_devices]
     own = group_rules.priority(owner)
     own = batch_pod_groups.priority(with_devices, objects) if own is None else own
@@ -240,10 +243,10 @@ def _is_guaranteed(
 
 def _serve(members: Sequence[pods.Pod], objects: gang_specs.Objects, by_kind: bool = False) -> bool:
     """Return whether a gang has no end. One annotated template decides for all its pods."""
-    declared = {services.declared(pod) for pod in members} - {None}
+    declared = {services.is_declared_as_service(pod) for pod in members} - {None}
     if declared or by_kind:
         return False not in declared
-    return bool(members) and all(services.serves(pod, objects) for pod in members)
+    return bool(members) and all(services.is_serving_pod(pod, objects) for pod in members)
 
 
 def _is_resident(members: Sequence[pods.Pod]) -> bool:
@@ -273,7 +276,7 @@ def is_replaceable(pod: pods.Pod) -> bool:
     """Return whether a pod has a controller that is expected to continue its work with another pod."""
     if not pod.owner.uid or pod.owner.kind in well_known.ONE_ATTEMPT:
         return False
-    return not any(operator.is_irreplaceable(pod) for operator in operators.registry().all)
+    return not any(operator.is_pod_irreplaceable(pod) for operator in operators.registry().all)
 
 
 def _balances(members: Sequence[pods.Pod]) -> tuple[gangs.Balance, ...]:
@@ -392,7 +395,7 @@ def _minimum(
     size, spare = sum(role.count for role in gang_roles), sum(role.spare for role in gang_roles)
     on_pods = any(role.own_minimum for role in gang_roles)
     by_role = on_pods or (
-        operators.of(gang_spec.identity).role_minimums and any(part.least for part in gang_spec.parts)
+        operators.of(gang_spec.identity).has_role_minimums and any(part.least for part in gang_spec.parts)
     )
     wishes = filter(None, (each.min_member for each in (everyone[:1] if by_role else everyone)))
     minimum = topology_requests.agreed(wishes, gang_spec.where, names.MIN_MEMBER, updated) or 0

@@ -73,8 +73,8 @@ def wait(
     With `release`, the gang is also dequeued and its reserved devices are freed.
     """
     text, cause = ("", waiting_for) if isinstance(waiting_for, Cause) else (waiting_for, None)
-    held = replace(workload, waiting_for=text, held=cause, unbindable=workload.unbindable or release)
-    return Verdict(held, recheck_at)
+    waiting = replace(workload, waiting_for=text, hold_cause=cause, unbindable=workload.unbindable or release)
+    return Verdict(waiting, recheck_at)
 
 
 Hold = Callable[[ClusterView, observed_gangs.ObservedGang, float], Verdict | None]

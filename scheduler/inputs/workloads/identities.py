@@ -32,12 +32,12 @@ def of(pod: pods.Pod) -> observed_gangs.Identity | None:
 def gang_of(pod: pods.Pod, objects: gang_specs.Objects) -> observed_gangs.Identity | None:
     """Return the identity of a pod's gang, taking cached owners and pod groups into account. None if it is undetermined."""
     operator, identity = _identified(pod)
-    if operator.is_part(pod, objects) or not operator.is_readable(objects):
+    if operator.is_owner_part_of_larger_gang(pod, objects) or not operator.can_watch_owner_objects(objects):
         operator, identity = _identified(replace(pod, owner=pods.Owner()))
-    elif operator.is_independent(pod, objects):
+    elif operator.is_pod_independent_of_siblings(pod, objects):
         return standalone(pod.namespace, pod.name) if pod.name else None
     for other in operators.registry().gangs.values():
-        if adopted := other.adopt(operator, pod, objects):
+        if adopted := other.find_adopting_gang(operator, pod, objects):
             return adopted
     return identity
 
@@ -45,22 +45,25 @@ def gang_of(pod: pods.Pod, objects: gang_specs.Objects) -> observed_gangs.Identi
 def _identified(pod: pods.Pod) -> tuple[interfaces.GangOperator, observed_gangs.Identity | None]:
     by_kind = operators.registry().gangs
     for operator in (by_kind[STANDALONE],) if is_cleanup(pod) else by_kind.values():
-        if owner := operator.owner_name(pod):
-            identity = operator.identify(pod, owner)
+        if owner := operator.owner_name_of_pod(pod):
+            identity = operator.gang_identity_of_pod(pod, owner)
             return by_kind[identity.kind] if identity else operator, identity
     return by_kind[STANDALONE], None
 
 
 def is_cleanup(pod: pods.Pod) -> bool:
     """Return whether a pod cleans up after a workload whose other pods are gone."""
-    return any(operator.is_cleanup(pod) for operator in operators.registry().with_cleanups)
+    return any(operator.is_cleanup_pod(pod) for operator in operators.registry().with_cleanups)
 
 
 def of_workload(item: JsonObject) -> observed_gangs.Identity | None:
     """Return the identity that the pods of a Kueue Workload have or will have; None if they are placed one by one."""
     owner = owner_of_workload(item["metadata"])
     return next(
-        filter(None, (each.identify_workload(item, owner) for each in operators.registry().gangs.values())), None
+        filter(
+            None, (each.gang_identity_of_kueue_workload(item, owner) for each in operators.registry().gangs.values())
+        ),
+        None,
     )
 
 
@@ -68,7 +71,7 @@ def owner_of_workload(metadata: JsonObject) -> pods.Owner:
     """Return the job that a Kueue Workload represents. For a MultiKueue copy, the UID is empty until the job is created."""
     known = operators.registry()
     for operator in known.gangs.values():
-        if owner := operator.workload_owner(metadata):
+        if owner := operator.job_of_kueue_workload(metadata):
             return owner
     if not is_copy(metadata):
         return pods.controller(metadata)
@@ -108,13 +111,13 @@ def kueue_group_of(pod: pods.Pod) -> str:
 
 def standalone(namespace: str, name: str) -> observed_gangs.Identity:
     """Return the identity of a standalone pod."""
-    return operators.registry().gangs[STANDALONE].identity(namespace, name)
+    return operators.registry().gangs[STANDALONE].gang_identity_of_owner(namespace, name)
 
 
 def is_independent(workload: observed_gangs.ObservedGang, objects: gang_specs.Objects) -> bool:
     """Return whether a gang is one of the independent pods of a job, and so shares the job's retries with others."""
     alone = (member.pod for member in workload.members) if workload.identity.kind == STANDALONE else ()
-    return any(each.is_independent(pod, objects) for pod in alone for each in operators.owning(pod))
+    return any(each.is_pod_independent_of_siblings(pod, objects) for pod in alone for each in operators.owning(pod))
 
 
 def staged(identity: observed_gangs.Identity, stage: str) -> observed_gangs.Identity:
@@ -131,7 +134,7 @@ def base(identity: observed_gangs.Identity) -> observed_gangs.Identity:
     Otherwise return `identity`.
     """
     operator = operators.registry().gangs.get(identity.kind)
-    return operator.first_stage(identity) if operator else identity
+    return operator.first_stage_identity(identity) if operator else identity
 
 
 def parents(identity: observed_gangs.Identity) -> tuple[str, ...]:

@@ -67,5 +67,5 @@ def _declares_group(job: JsonObject) -> bool:
         or group_rules.of_template(template)
         or group_labels.named(gang_specs.labels(template), gang_specs.annotations(template))
         or any(label in gang_specs.labels(template) for label in operators.registry().groups_by_label)
-        or any(each.job_minimum(gang_specs.annotations(job)) for each in operators.registry().schedulers)
+        or any(each.gang_minimum_of_job(gang_specs.annotations(job)) for each in operators.registry().schedulers)
     )

@@ -1,7 +1,7 @@
 """The plugin interfaces for workload integrations ("operators"). Subclass one and list its module in `operators`.
 
 - `Operator`: any project. It may add watches, holds, and facts about its pods in gangs that other operators define.
-- `GangOperator`: defines a kind of gang. It needs `kind`, `prefix`, `owner_name` and `gang_spec`.
+- `GangOperator`: defines a kind of gang. It needs `kind`, `prefix`, `owner_name_of_pod` and `gang_spec`.
 - `WorkloadOperator`: the owner object has pod templates, like a Job. It needs `kind`, `prefix`, `watches` and
   `gang_spec`.
 - `GroupOperator`: the gang consists of the pods that reference a group with a minimum.
@@ -38,7 +38,7 @@ class Replacement(Enum):
     SOON = auto()
 
 
-class Controllers(NamedTuple):
+class PodControllers(NamedTuple):
     """The controllers of a gang's pods.
 
     `names` holds (kind, name) pairs, `complete` means that every pod has a controller, and `renamed` means that the
@@ -50,7 +50,7 @@ class Controllers(NamedTuple):
     renamed: bool
 
 
-class Membership(NamedTuple):
+class ServiceMembership(NamedTuple):
     """A pod's service, the name of its replica, which is unique in the namespace, and its revision or ""."""
 
     service: ServiceName
@@ -86,51 +86,51 @@ class Operator:
     exclusive_labels: Mapping[str, tuple[str, str, str]] = {}
     """Maps each label that the project uses for exclusive placement to (enabling annotation, owner kind, unit name)."""
 
-    def is_cleanup(self, pod: pods.Pod) -> bool:
+    def is_cleanup_pod(self, pod: pods.Pod) -> bool:
         """Return whether a pod runs after the rest of its workload, and is therefore standalone regardless of its labels."""
         return False
 
-    def creates_peers(self, pod: pods.Pod) -> bool:
+    def pod_creates_rest_of_gang(self, pod: pods.Pod) -> bool:
         """Return whether the pod is known to create the other pods of its gang, so that it must not wait for them."""
         return False
 
-    def stands_alone(self, pod: pods.Pod) -> bool:
+    def is_preempted_separately(self, pod: pods.Pod) -> bool:
         """Return whether a pod without devices and the rest of its gang each keep running if the other is preempted."""
         return False
 
-    def is_irreplaceable(self, pod: pods.Pod) -> bool:
+    def is_pod_irreplaceable(self, pod: pods.Pod) -> bool:
         """Return whether losing this pod ends its job or loses the job's state, even though the pod has a controller."""
         return False
 
-    def subgroup(self, pod: pods.Pod) -> str | None:
+    def affinity_subgroup_of_pod(self, pod: pods.Pod) -> str | None:
         """Return the subgroup for which the project's webhook added affinity terms to a pod, or None."""
         return None
 
-    def is_subgroup_term(self, term: pod_spreading.AffinityTerm) -> bool:
+    def is_subgroup_affinity_term(self, term: pod_spreading.AffinityTerm) -> bool:
         """Return whether the project's webhook added this affinity term to place a subgroup."""
         return False
 
-    def refine(self, members: Sequence[pods.Pod], needs: task_minimums.Needs) -> task_minimums.Needs:
+    def extend_start_requirements(self, members: Sequence[pods.Pod], needs: task_minimums.Needs) -> task_minimums.Needs:
         """Return a group's start requirements, extended with tasks that can only be inferred from its pods."""
         return needs
 
-    def explains_min_resources(self, workload: observed_gangs.ObservedGang, group: group_objects.PodGroup) -> bool:
+    def accounts_for_min_resources(self, workload: observed_gangs.ObservedGang, group: group_objects.PodGroup) -> bool:
         """Return whether a PodGroup's ``minResources`` needs no warning, because it is honored or redundant."""
         return False
 
-    def is_executor(self, pod: pods.Pod) -> bool:
+    def is_executor_pod(self, pod: pods.Pod) -> bool:
         """Return whether a pod was created by a driver pod, which holds its resources while it waits for such pods."""
         return False
 
-    def executors(self, driver: pods.Pod, objects: gang_specs.Objects) -> Iterable[pods.Pod] | None:
+    def executor_pods_of_driver(self, driver: pods.Pod, objects: gang_specs.Objects) -> Iterable[pods.Pod] | None:
         """Return the executor pods that an active driver pod has created, or None if the pod is not such a driver."""
         return None
 
-    def minimum_advice(self, workload: observed_gangs.ObservedGang) -> str:
+    def explain_need_above_minimum(self, workload: observed_gangs.ObservedGang) -> str:
         """Return a message suffix ("; ...") on why a waiting gang needs more pods than its group's minimum, or ""."""
         return ""
 
-    def missing_pods_advice(self, identity: observed_gangs.Identity, objects: gang_specs.Objects) -> str:
+    def explain_missing_pods(self, identity: observed_gangs.Identity, objects: gang_specs.Objects) -> str:
         """Return a message suffix ("; ...") on why a group's missing pods may never be created, or ""."""
         return ""
 
@@ -151,25 +151,25 @@ class GangOperator(Operator, ABC):
     """Whether the owner object has pod templates. See `WorkloadOperator`."""
     is_job = False
     """The owner runs to completion: it can be suspended, may name a prebuilt Workload, and backs off after a lost pod."""
-    serves = False
+    is_service = False
     """Whether the gangs are services that run until they are deleted."""
-    uniform = False
+    has_uniform_pods = False
     """Whether all pods come from one template and can work independently."""
-    whole_roles = False
+    starts_roles_whole = False
     """Whether each role is a group of its own, whose initial pods must start together."""
-    role_minimums = False
+    has_role_minimums = False
     """``min-member`` on a pod template is the minimum of that role."""
     recreates_controllers = False
     """Whether a restart recreates the pods' controllers, so that a new controller UID does not imply a new workload."""
     is_group = False
     """Whether the gang is a pod group with a minimum but no fixed size. See `GroupOperator`."""
-    nested = False
+    has_nested_groups = False
     """The roles are PodGroups, each with its own minimum."""
-    native = False
+    is_native_group = False
     """Whether kube-scheduler also enforces the group. It binds no pod below the minimum, and ignores finished pods."""
     of_batch_scheduler = False
     """Whether the pods declare their group with the labels or annotations of another scheduler."""
-    provisional = False
+    is_provisional = False
     """Whether the gang may turn out to be part of another scheduler's pod group."""
     gates_members = False
     """Whether pods without devices also stay gated until the group reaches its minimum."""
@@ -185,12 +185,12 @@ class GangOperator(Operator, ABC):
     """Whether pods without devices keep running when the gang is evicted."""
 
     @property
-    def has_minimum(self) -> bool:
+    def has_single_group_minimum(self) -> bool:
         """Return whether the gang is a group with one minimum for all its pods."""
-        return self.is_group and not self.nested
+        return self.is_group and not self.has_nested_groups
 
     @abstractmethod
-    def owner_name(self, pod: pods.Pod) -> str:
+    def owner_name_of_pod(self, pod: pods.Pod) -> str:
         """Return the name of a pod's owner or group; "" if the pod is not this operator's."""
 
     @abstractmethod
@@ -202,27 +202,27 @@ class GangOperator(Operator, ABC):
         Raise `NotYet` if a required object does not exist yet, and `BadInput` if the workload is invalid.
         """
 
-    def identity(self, namespace: str, owner: str) -> observed_gangs.Identity:
+    def gang_identity_of_owner(self, namespace: str, owner: str) -> observed_gangs.Identity:
         """Return the identity of an owner's gang."""
         return observed_gangs.Identity(namespace, gang_names.fitting(f"{self.prefix}-{owner}"), self.kind, owner)
 
-    def identify(self, pod: pods.Pod, owner: str) -> observed_gangs.Identity | None:
+    def gang_identity_of_pod(self, pod: pods.Pod, owner: str) -> observed_gangs.Identity | None:
         """Return the gang identity of one of this operator's pods, or None while the pod lacks a required label."""
-        return self.identity(pod.namespace, owner)
+        return self.gang_identity_of_owner(pod.namespace, owner)
 
-    def first_stage(self, identity: observed_gangs.Identity) -> observed_gangs.Identity:
+    def first_stage_identity(self, identity: observed_gangs.Identity) -> observed_gangs.Identity:
         """If the workload starts as several gangs in sequence, return the first one's identity. Otherwise return `identity`."""
         return identity
 
-    def is_part(self, pod: pods.Pod, objects: gang_specs.Objects) -> bool:
+    def is_owner_part_of_larger_gang(self, pod: pods.Pod, objects: gang_specs.Objects) -> bool:
         """Return whether the pod's owner is only one part of a larger gang."""
         return False
 
-    def is_independent(self, pod: pods.Pod, objects: gang_specs.Objects) -> bool:
+    def is_pod_independent_of_siblings(self, pod: pods.Pod, objects: gang_specs.Objects) -> bool:
         """Return whether the pod works independently of its owner's other pods, and is therefore a standalone pod."""
         return False
 
-    def is_readable(self, objects: gang_specs.Objects) -> bool:
+    def can_watch_owner_objects(self, objects: gang_specs.Objects) -> bool:
         """Return whether Muster can watch this operator's owner objects. If not, their pods are treated as ownerless."""
         return True
 
@@ -230,40 +230,42 @@ class GangOperator(Operator, ABC):
         """Return whether the owner has pod templates that request devices, even if those pods come later or join another gang."""
         return False
 
-    def adopt(self, own: GangOperator, pod: pods.Pod, objects: gang_specs.Objects) -> observed_gangs.Identity | None:
+    def find_adopting_gang(
+        self, own: GangOperator, pod: pods.Pod, objects: gang_specs.Objects
+    ) -> observed_gangs.Identity | None:
         """Return the gang of this operator that takes over a pod which the operator `own` has identified, or None."""
         return None
 
-    def workload_owner(self, metadata: JsonObject) -> pods.Owner | None:
+    def job_of_kueue_workload(self, metadata: JsonObject) -> pods.Owner | None:
         """Return the job that a Kueue Workload represents if it differs from the Workload's controller, else None."""
         return None
 
-    def identify_workload(self, item: JsonObject, owner: pods.Owner) -> observed_gangs.Identity | None:
+    def gang_identity_of_kueue_workload(self, item: JsonObject, owner: pods.Owner) -> observed_gangs.Identity | None:
         """Return the gang of a Kueue Workload; None if that is not this operator's."""
         namespace = item["metadata"].get("namespace", "")
-        return self.identity(namespace, owner.name) if owner.kind in self.kueue_kinds else None
+        return self.gang_identity_of_owner(namespace, owner.name) if owner.kind in self.kueue_kinds else None
 
-    def owner(self, identity: observed_gangs.Identity, objects: gang_specs.Objects) -> JsonObject | None:
+    def find_owner_object(self, identity: observed_gangs.Identity, objects: gang_specs.Objects) -> JsonObject | None:
         """Return the API object that defines a gang, such as its Job or PodGroup, or None if it does not exist."""
         return objects.get(self.kind, identity.namespace, identity.owner)
 
-    def described(self, identity: observed_gangs.Identity, objects: gang_specs.Objects) -> JsonObject:
+    def object_with_gang_settings(self, identity: observed_gangs.Identity, objects: gang_specs.Objects) -> JsonObject:
         """Return an object with the labels, annotations and spec that apply to all pods of a gang, by default its owner."""
-        return self.owner(identity, objects) or {}
+        return self.find_owner_object(identity, objects) or {}
 
-    def owner_uid(self, labels: Mapping[str, str]) -> str:
+    def owner_uid_from_labels(self, labels: Mapping[str, str]) -> str:
         """Return the gang owner's UID from a pod's labels if that owner is not the pod's direct controller, else ""."""
         return ""
 
-    def owns_group(self, identity: observed_gangs.Identity, pod: pods.Pod, group: str) -> bool:
+    def is_pod_group_exclusive_to_gang(self, identity: observed_gangs.Identity, pod: pods.Pod, group: str) -> bool:
         """Return whether the name of a pod's group shows that it was created for this gang alone."""
         return group == identity.owner
 
-    def linked_groups(self, identity: observed_gangs.Identity) -> Sequence[str]:
+    def linked_pod_group_names(self, identity: observed_gangs.Identity) -> Sequence[str]:
         """Return the names of the linked pod groups that form a gang, or () unless there are several."""
         return ()
 
-    def awaits_devices(
+    def should_gate_pod_without_claims(
         self, identity: observed_gangs.Identity, pod: pods.Pod, claimed: Container[str], objects: gang_specs.Objects
     ) -> bool:
         """Return whether a pod without claims should be gated because other pods of its gang may need devices.
@@ -272,79 +274,87 @@ class GangOperator(Operator, ABC):
         """
         return self.gates_members
 
-    def blocked_stages(self, stages: Sequence[gang_specs.GangSpec]) -> Collection[observed_gangs.Identity]:
+    def stages_waiting_for_first(self, stages: Sequence[gang_specs.GangSpec]) -> Collection[observed_gangs.Identity]:
         """Of the gangs that a workload starts in sequence, return those that must wait until the first is placed."""
         return ()
 
-    def followers(self, leader: observed_gangs.Identity, role: str, index: int) -> observed_gangs.Identity | None:
+    def find_follower_gang(
+        self, leader: observed_gangs.Identity, role: str, index: int
+    ) -> observed_gangs.Identity | None:
         """Return the later gang whose pods must share a domain with pod `index` of `role` in the gang `leader`, or None."""
         return None
 
-    def lacking(
+    def count_pods_below_minimum(
         self, identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: gang_specs.Objects
     ) -> int:
         """Return how many pods a running group lacks to reach its minimum. Succeeded pods count toward the minimum."""
         return 0
 
-    def disagreement(self, workload: observed_gangs.ObservedGang, objects: gang_specs.Objects) -> str:
+    def describe_conflicting_minimums(self, workload: observed_gangs.ObservedGang, objects: gang_specs.Objects) -> str:
         """Return a message if the pods of a group declare different minimums, else ""."""
         return ""
 
-    def replacement(
-        self, identity: observed_gangs.Identity, controllers: Controllers, objects: gang_specs.Objects
+    def predict_pod_recreation(
+        self, identity: observed_gangs.Identity, controllers: PodControllers, objects: gang_specs.Objects
     ) -> Replacement:
         """Return whether a gang's pods will be recreated after all of them are gone."""
         return Replacement.UNKNOWN
 
-    def may_restart(
+    def shows_signs_of_restart(
         self, identity: observed_gangs.Identity, controllers: Collection[tuple[str, str]], objects: gang_specs.Objects
     ) -> bool:
         """Return whether there are signs that a job will restart, when it is unknown whether its owner will recreate the pods."""
         return False
 
-    def wants(self, stage: observed_gangs.Identity, objects: gang_specs.Objects) -> bool:
+    def would_recreate_missing_pods(self, stage: observed_gangs.Identity, objects: gang_specs.Objects) -> bool:
         """Return whether the owner still exists and would recreate the gang's missing pods from its templates."""
         return False
 
-    def is_suspended(self, identity: observed_gangs.Identity, objects: gang_specs.Objects) -> bool:
+    def is_owner_suspended(self, identity: observed_gangs.Identity, objects: gang_specs.Objects) -> bool:
         """Return whether the owner was stopped before its end, as Kueue does to evict it."""
-        return self.is_job and job_suspensions.is_suspended(self.owner(identity, objects) or {})
+        return self.is_job and job_suspensions.is_suspended(self.find_owner_object(identity, objects) or {})
 
-    def ending(self, identity: observed_gangs.Identity, item: JsonObject, objects: gang_specs.Objects) -> str:
+    def describe_owner_completion(
+        self, identity: observed_gangs.Identity, item: JsonObject, objects: gang_specs.Objects
+    ) -> str:
         """Return a message if the owner has finished or is about to, else ""."""
         return ""
 
-    def stopped_by(self, identity: observed_gangs.Identity, objects: gang_specs.Objects) -> str:
+    def describe_why_owner_stopped(self, identity: observed_gangs.Identity, objects: gang_specs.Objects) -> str:
         """Return a message if the owner was deleted, is being deleted, has finished or is suspended, else ""."""
         if not self.watches:
             return ""
-        if (item := self.owner(identity, objects)) is None:
+        if (item := self.find_owner_object(identity, objects)) is None:
             return f"{identity.where} is gone"
         if "deletionTimestamp" in item["metadata"]:
             return f"{identity.where} is being deleted"
-        suspended = f"{identity.where} is suspended" if self.is_suspended(identity, objects) else ""
-        return self.ending(identity, item, objects) or suspended
+        suspended = f"{identity.where} is suspended" if self.is_owner_suspended(identity, objects) else ""
+        return self.describe_owner_completion(identity, item, objects) or suspended
 
-    def has_older_replicas(self, workload: observed_gangs.ObservedGang, objects: gang_specs.Objects) -> bool:
+    def is_blocked_by_older_replicas(self, workload: observed_gangs.ObservedGang, objects: gang_specs.Objects) -> bool:
         """Return whether devices are held by old replicas that a rolling update replaces only after this replica starts."""
         return False
 
-    def obstacle(self, identity: observed_gangs.Identity, objects: gang_specs.Objects) -> str:
+    def describe_pod_creation_obstacle(self, identity: observed_gangs.Identity, objects: gang_specs.Objects) -> str:
         """Describe a user's change that prevents the owner from creating the right number of pods, or return ""."""
         return ""
 
-    def former_pods(self, identity: observed_gangs.Identity, objects: gang_specs.Objects) -> list[pods.Pod]:
+    def pods_blocking_restart(self, identity: observed_gangs.Identity, objects: gang_specs.Objects) -> list[pods.Pod]:
         """Return the pods from before a restart that have to be gone before the owner creates new ones."""
         return []
 
-    def follower_advice(self, stage: observed_gangs.Identity, follower: pods.Pod, objects: gang_specs.Objects) -> str:
+    def explain_missing_followers(
+        self, stage: observed_gangs.Identity, follower: pods.Pod, objects: gang_specs.Objects
+    ) -> str:
         """Return a message suffix ("; ...") on why the owner may not create pods that start after their leader, or ""."""
         return ""
 
-    def unranked(self, identity: observed_gangs.Identity, pod: pods.Pod, problem: str) -> tuple[str, bool]:
+    def explain_pod_without_rank(
+        self, identity: observed_gangs.Identity, pod: pods.Pod, problem: str
+    ) -> tuple[str, bool]:
         """Return a message explaining why a pod has no rank in its gang's plan, and whether that is an error.
 
-        `problem` is the error of the pod's PodGroup, or the result of `obstacle`.
+        `problem` is the error of the pod's PodGroup, or the result of `describe_pod_creation_obstacle`.
         """
         why = f"{identity.where} does not need a pod with this index now, or another pod already has the index"
         return f"pod {pod.name} has no rank and keeps its gate: {why}; delete the pod, or scale the {self.kind}", True
@@ -364,66 +374,68 @@ class WorkloadOperator(GangOperator):
     revision_label = ""
     """The label that distinguishes the pods of a service's revisions."""
     retry_advice = ""
-    """What lets the owner survive an eviction, if `fails_by_eviction` can be true."""
+    """What lets the owner survive an eviction, if `could_fail_from_eviction` can be true."""
     reviewed_kinds: tuple[str, ...] = ()
-    """The kinds that the webhook checks with `missing_fields`."""
+    """The kinds that the webhook checks with `fields_needed_to_survive_eviction`."""
     pod_set_names: Mapping[str, str] = {}
     """Maps role names to Kueue pod set names, where they differ."""
 
-    def owner_name(self, pod: pods.Pod) -> str:
+    def owner_name_of_pod(self, pod: pods.Pod) -> str:
         """Return the name of the pod's controller if it has this operator's kind and API group, else ""."""
         ours = pod.owner.kind == self.kind and pod.owner.api_version.partition("/")[0] == self.watches[0].group
         return pod.owner.name if ours else ""
 
-    def gangs(self, namespace: str, name: str, item: JsonObject) -> Iterator[observed_gangs.Identity]:
+    def expected_gang_identities(
+        self, namespace: str, name: str, item: JsonObject
+    ) -> Iterator[observed_gangs.Identity]:
         """Yield the gangs that an owner will have."""
-        yield self.identity(namespace, name)
+        yield self.gang_identity_of_owner(namespace, name)
 
-    def has_no_end(self, pod: pods.Pod, objects: gang_specs.Objects) -> bool:
+    def controller_runs_until_deleted(self, pod: pods.Pod, objects: gang_specs.Objects) -> bool:
         """Return whether the controller of a pod, which is of this kind, runs until it is deleted."""
         return False
 
-    def has_replica_pods(self, identity: observed_gangs.Identity, objects: gang_specs.Objects) -> bool:
+    def is_each_pod_a_replica(self, identity: observed_gangs.Identity, objects: gang_specs.Objects) -> bool:
         """Return whether each pod of a gang serves requests by itself, so that one node should not have them all."""
         return False
 
-    def membership(self, pod: pods.Pod) -> Membership | None:
+    def service_membership_of_pod(self, pod: pods.Pod) -> ServiceMembership | None:
         """For an operator of services, return the service and replica of one of its pods.
 
         By default each gang is a replica.
         """
-        owner = self.owner_name(pod)
-        identity = self.identify(pod, owner) if owner else None
+        owner = self.owner_name_of_pod(pod)
+        identity = self.gang_identity_of_pod(pod, owner) if owner else None
         if identity is None:
             return None
         revision = pod.labels.get(self.revision_label, "")
-        return Membership(ServiceName(pod.namespace, self.kind, owner), identity.name, revision)
+        return ServiceMembership(ServiceName(pod.namespace, self.kind, owner), identity.name, revision)
 
-    def service_spec(self, item: JsonObject) -> service_specs.ServiceSpec:
+    def read_service_spec(self, item: JsonObject) -> service_specs.ServiceSpec:
         """For an operator of services, return the desired replicas and the rollout settings of an owner object."""
         return service_specs.read(item)
 
-    def created_by(self, item: JsonObject) -> JsonObject | None:
+    def find_embedded_workload_template(self, item: JsonObject) -> JsonObject | None:
         """If `item` is a higher-level object that creates this operator's kind, return its template for that, else None."""
         return None
 
-    def later_templates(self, item: JsonObject) -> Iterable[JsonObject]:
+    def templates_of_later_pods(self, item: JsonObject) -> Iterable[JsonObject]:
         """Return the templates for which capacity may be reserved before any of their pods exists."""
         return ()
 
-    def label_values(self, identity: observed_gangs.Identity, part: gang_specs.RoleSpec) -> tuple[str, str]:
+    def placeholder_label_values(self, identity: observed_gangs.Identity, part: gang_specs.RoleSpec) -> tuple[str, str]:
         """Return placeholder values for the labels that controllers will add to identify a pod's workload and its Job."""
         return identity.owner, ""
 
-    def missing_fields(self, spec: JsonObject, may_suspend: bool) -> tuple[str, ...]:
+    def fields_needed_to_survive_eviction(self, spec: JsonObject, may_suspend: bool) -> tuple[str, ...]:
         """Return the fields that must be added to a controller's spec for it to survive the eviction of its pods."""
         return ()
 
-    def has_deadline(self, item: JsonObject) -> bool:
+    def has_fixed_deadline(self, item: JsonObject) -> bool:
         """Return whether an owner fails at a fixed time, which a restart does not postpone."""
         return bool((item.get("spec") or {}).get("activeDeadlineSeconds"))
 
-    def fails_by_eviction(
+    def could_fail_from_eviction(
         self,
         identity: observed_gangs.Identity,
         evicted: Sequence[pods.Pod],
@@ -433,7 +445,7 @@ class WorkloadOperator(GangOperator):
         """Return whether evicting these directly owned pods could fail the owner, or leave it fewer than `spare` retries."""
         return False
 
-    def replaces_terminating(self, item: JsonObject, pod: pods.Pod) -> bool:
+    def replaces_terminating_pod(self, item: JsonObject, pod: pods.Pod) -> bool:
         """Return whether the controller `item` would replace its evicted pod while that is still terminating."""
         return False
 
@@ -447,23 +459,23 @@ class WorkloadOperator(GangOperator):
         """Return whether the owner is certain to restart, with `spare` restarts left, if the Job of these pods fails."""
         return False
 
-    def pod_sets(
+    def remaining_pod_sets(
         self, identity: observed_gangs.Identity, admitted: tuple[kueue.PodSet, ...], objects: gang_specs.Objects
     ) -> tuple[kueue.PodSet, ...]:
         """Return the pod sets of a readmitted Kueue Workload, with their counts reduced by the pods that have finished."""
         return admitted
 
-    def as_admitted(self, item: JsonObject, workload: kueue.Workload) -> JsonObject:
+    def owner_after_kueue_admission(self, item: JsonObject, workload: kueue.Workload) -> JsonObject:
         """Return the owner as Kueue will rewrite it when it admits a Workload."""
         return item
 
-    def replacement(
-        self, identity: observed_gangs.Identity, controllers: Controllers, objects: gang_specs.Objects
+    def predict_pod_recreation(
+        self, identity: observed_gangs.Identity, controllers: PodControllers, objects: gang_specs.Objects
     ) -> Replacement:
-        return Replacement.SOON if self.wants(identity, objects) else Replacement.NONE
+        return Replacement.SOON if self.would_recreate_missing_pods(identity, objects) else Replacement.NONE
 
-    def wants(self, stage: observed_gangs.Identity, objects: gang_specs.Objects) -> bool:
-        return not self.stopped_by(stage, objects)
+    def would_recreate_missing_pods(self, stage: observed_gangs.Identity, objects: gang_specs.Objects) -> bool:
+        return not self.describe_why_owner_stopped(stage, objects)
 
 
 class GroupOperator(GangOperator):
@@ -471,15 +483,15 @@ class GroupOperator(GangOperator):
 
     is_group = True
 
-    def exists(self, identity: observed_gangs.Identity, objects: gang_specs.Objects) -> bool:
+    def group_object_exists(self, identity: observed_gangs.Identity, objects: gang_specs.Objects) -> bool:
         """Return whether the group's API object exists and is not being deleted."""
-        item = self.owner(identity, objects)
+        item = self.find_owner_object(identity, objects)
         return item is not None and "deletionTimestamp" not in item["metadata"]
 
-    def replacement(
-        self, identity: observed_gangs.Identity, controllers: Controllers, objects: gang_specs.Objects
+    def predict_pod_recreation(
+        self, identity: observed_gangs.Identity, controllers: PodControllers, objects: gang_specs.Objects
     ) -> Replacement:
-        if not self.exists(identity, objects):
+        if not self.group_object_exists(identity, objects):
             return Replacement.NONE
         return Replacement.SOON if controllers.complete else Replacement.UNKNOWN
 
@@ -513,27 +525,29 @@ class BatchScheduler(Operator):
     ignored_keys = ""
     """A pattern for controller-written keys. Other unrecognized keys under `domain` cause a warning Event."""
 
-    def group_of(self, labels: Mapping[str, str], notes: Mapping[str, str]) -> group_objects.GroupLabel | None:
+    def read_declared_pod_group(
+        self, labels: Mapping[str, str], notes: Mapping[str, str]
+    ) -> group_objects.GroupLabel | None:
         """Return the pod group declared in labels or annotations (`notes`) other than by a plain name in `name_keys`, or None."""
         named = (group_objects.GroupLabel(key, notes[key], False) for key in self.group_keys if notes.get(key))
         return next(named, None)
 
-    def minimum(self, pod: pods.Pod) -> int:
+    def group_minimum_of_pod(self, pod: pods.Pod) -> int:
         """Return the group minimum that a pod declares in a scheduler-specific format, or 0.
 
         Plain counts use `minimum_keys`.
         """
         return 0
 
-    def job_minimum(self, notes: Mapping[str, str]) -> int | None:
+    def gang_minimum_of_job(self, notes: Mapping[str, str]) -> int | None:
         """Return the gang minimum declared in a Job's annotations, or None."""
         return None
 
-    def linked(self, pod: pods.Pod, objects: gang_specs.Objects) -> list[str]:
+    def groups_linked_with_pod(self, pod: pods.Pod, objects: gang_specs.Objects) -> list[str]:
         """Return the sorted names of the groups that must start with a pod's group, including it, or [] if it is unlinked."""
         return []
 
-    def needs(
+    def group_start_requirements(
         self,
         identity: observed_gangs.Identity,
         members: Sequence[pods.Pod],
@@ -543,30 +557,30 @@ class BatchScheduler(Operator):
         """Return a group's start requirements if a single PodGroup or minimum cannot express them, else None."""
         return None
 
-    def check(self, group: group_objects.PodGroup) -> None:
+    def validate_pod_group(self, group: group_objects.PodGroup) -> None:
         """Raise `BadInput` for a PodGroup that could never start."""
 
-    def level(self, members: Sequence[pods.Pod], objects: gang_specs.Objects) -> str:
+    def required_topology_level(self, members: Sequence[pods.Pod], objects: gang_specs.Objects) -> str:
         """Return the topology level that this scheduler's annotations require for a group, or ""."""
         return ""
 
-    def queue(self, items: Sequence[JsonObject]) -> tuple[str, str | None]:
+    def find_queue_key_and_name(self, items: Sequence[JsonObject]) -> tuple[str, str | None]:
         """Return this scheduler's queue key and the queue name found in `items`, which lists a pod's owners and then the pod."""
         return "", None
 
-    def protects(self, item: JsonObject) -> bool:
+    def forbids_eviction(self, item: JsonObject) -> bool:
         """Return whether an object forbids the eviction of its pods."""
-        return self.guarantees(item)
+        return self.forbids_eviction_and_borrowing(item)
 
-    def guarantees(self, item: JsonObject) -> bool:
+    def forbids_eviction_and_borrowing(self, item: JsonObject) -> bool:
         """Return whether an object marks its pods non-preemptible in a way that also forbids them to borrow quota."""
         return False
 
-    def prefers_to_stay(self, pod: pods.Pod) -> bool:
+    def is_last_resort_victim(self, pod: pods.Pod) -> bool:
         """Return whether a pod should be preempted only as a last resort."""
         return False
 
-    def cooldown_s(self, pod: pods.Pod) -> float:
+    def preemption_cooldown_s(self, pod: pods.Pod) -> float:
         """Return how many seconds a pod is protected from preemption after it starts."""
         return 0.0
 
@@ -574,11 +588,13 @@ class BatchScheduler(Operator):
         """Return how many seconds after the creation of its oldest pod a gang must wait before preempting others."""
         return 0.0
 
-    def grace_s(self, members: Iterable[pods.Pod], objects: gang_specs.Objects, owner: JsonObject | None) -> float:
+    def incomplete_gang_grace_period_s(
+        self, members: Iterable[pods.Pod], objects: gang_specs.Objects, owner: JsonObject | None
+    ) -> float:
         """Return the grace period in seconds before a gang that has lost pods may be evicted. Infinity means never."""
         return 0.0
 
-    def unread(
+    def warnings_for_ignored_keys(
         self,
         workload: observed_gangs.ObservedGang,
         sources: Sequence[group_objects.Source],
@@ -587,11 +603,13 @@ class BatchScheduler(Operator):
         """Return a warning for each recognized label or annotation of this scheduler that is set but does not affect the gang."""
         return ()
 
-    def unread_on_template(self, notes: Mapping[str, str], scheduler: str | None) -> Iterable[str]:
+    def warnings_for_template_annotations(self, notes: Mapping[str, str], scheduler: str | None) -> Iterable[str]:
         """Return the webhook's warnings about the annotations of a pod or template."""
         return ()
 
-    def partly_read(self, workload: observed_gangs.ObservedGang, objects: gang_specs.Objects) -> Mapping[str, str]:
+    def partly_supported_keys(
+        self, workload: observed_gangs.ObservedGang, objects: gang_specs.Objects
+    ) -> Mapping[str, str]:
         """Return the labels and annotations outside `known_keys` that affect a gang, each with a warning or "".
 
         The warning describes the part of the value that Muster ignores.

@@ -174,7 +174,7 @@ class ObservedGang:
     unpublished: tuple[str, ...] = ()
     is_part: bool = False
     error: ValueError | None = field(default=None, compare=False, repr=False)
-    held: Cause | None = None
+    hold_cause: Cause | None = None
     companions: tuple[Member, ...] = ()
     surplus: int = 0
 
@@ -204,7 +204,7 @@ class ObservedGang:
     @property
     def complete(self) -> bool:
         """Return whether the gang can be planned: nothing is missing, no PreEnqueue-style check blocks it, and it is valid."""
-        return self.gang is not None and not (self.missing or self.waiting_for or self.held or self.problem)
+        return self.gang is not None and not (self.missing or self.waiting_for or self.hold_cause or self.problem)
 
     def with_progress(self, newer: Mapping[str, pods.Pod]) -> ObservedGang:
         """Return a copy in which the members' status and placement fields are updated from `newer`, which is keyed by UID."""

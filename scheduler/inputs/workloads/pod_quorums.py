@@ -41,5 +41,9 @@ def gated(waiting: Iterable[pods.Pod], others: Iterable[pods.Pod], objects: gang
     that entry.
     """
     tops = {group_rules.top(pod, objects) for pod in waiting if pod.group}
-    held = (pod for pod in others if pod.group and pod.gates and not (pod.gone or pod.deleting)) if tops else ()
-    return sorted((pod for pod in held if group_rules.top(pod, objects) in tops), key=lambda pod: pod.name)
+    gated_pods = (
+        (pod for pod in others if pod.group and pod.gates and not (pod.is_finished_or_abandoned or pod.deleting))
+        if tops
+        else ()
+    )
+    return sorted((pod for pod in gated_pods if group_rules.top(pod, objects) in tops), key=lambda pod: pod.name)

@@ -50,7 +50,7 @@ def assign_positions(
     BadInput
         A user-set rank is outside the role's range or is duplicated.
     """
-    living = [indexed for indexed in members if not indexed.pod.gone]
+    living = [indexed for indexed in members if not indexed.pod.is_finished_or_abandoned]
     places = {first + number: position for position, number in enumerate(numbers or range(len(slots)))}
     chosen = _by_written_rank(living, places)
     rest = [indexed for indexed in living if names.RANK not in indexed.pod.annotations]

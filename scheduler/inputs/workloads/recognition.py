@@ -84,7 +84,7 @@ def recognize(
     seen = _with_kept_ranks(stages, seen)
     if share is not None:
         seen[0] = replace(seen[0], share=share)
-    behind = operators.of(identity).blocked_stages(stages)
+    behind = operators.of(identity).stages_waiting_for_first(stages)
     leaders = {stage.identity: (stage.leader or identity).name for stage in stages if stage.identity in behind}
     return tuple(
         replace(stage, waiting_for=f"the start of the first stage, {leaders[stage.identity]}", unbindable=True)
@@ -147,7 +147,7 @@ def _with_kept_ranks(
 
 def _present(members: Sequence[pods.Pod]) -> tuple[observed_gangs.Member, ...]:
     """Return the unfinished pods as members with provisional ranks. They may hold devices while real ranks are unknown."""
-    living = [member for member in members if not member.gone]
+    living = [member for member in members if not member.is_finished_or_abandoned]
     return tuple(observed_gangs.Member(rank, "", rank, member) for rank, member in enumerate(living))
 
 
@@ -192,7 +192,7 @@ def _workload(
         if (
             waits
             and lacks
-            and not operators.of(gang_spec.identity).uniform
+            and not operators.of(gang_spec.identity).has_uniform_pods
             and any(map(gang_specs.has_succeeded, listed_pods))
         ):
             waits = lacks  # the missing pods succeeded and will not be recreated
@@ -210,12 +210,18 @@ def _workload(
     except gang_specs.NotYet as missing:
         return replace(_failed(bare, missing), role_is_short=isinstance(missing, gang_specs.Unfilled))
     except bad_input.BadInput as problem:
-        held = [pod for pod in listed_pods if well_known.KUEUE_TOPOLOGY_GATE in pod.gates and not pod.gone]
-        if held and any(
-            pod.nodes != held[0].nodes for pod in listed_pods if well_known.KUEUE_TOPOLOGY_GATE not in pod.gates
+        gated_by_kueue = [
+            pod
+            for pod in listed_pods
+            if well_known.KUEUE_TOPOLOGY_GATE in pod.gates and not pod.is_finished_or_abandoned
+        ]
+        if gated_by_kueue and any(
+            pod.nodes != gated_by_kueue[0].nodes
+            for pod in listed_pods
+            if well_known.KUEUE_TOPOLOGY_GATE not in pod.gates
         ):
             # The pods differ only temporarily, while Kueue adds their node selectors one by one.
-            return replace(bare, waiting_for=_gate_of(held[0]))
+            return replace(bare, waiting_for=_gate_of(gated_by_kueue[0]))
         return _failed(bare, problem)
     except ValueError as problem:
         named = any(path.startswith(gang_spec.where) for path in _paths(problem))

@@ -31,7 +31,7 @@ def without_former(members: Sequence[pods.Pod], group: JsonObject | None = None)
     conditions.
     """
     made = group["metadata"].get("creationTimestamp", "") if group else ""
-    staying = _by_name(_controllers(pod for pod in members if not (pod.deleting or pod.gone)))
+    staying = _by_name(_controllers(pod for pod in members if not (pod.deleting or pod.is_finished_or_abandoned)))
 
     def is_former(pod: pods.Pod) -> bool:
         return pod.created < made or differ(_by_name(_controllers([pod])), staying)

@@ -15,8 +15,8 @@ def of(workload: observed_gangs.ObservedGang, objects: gang_specs.Objects) -> Re
     """Return whether all pods of a gang would be replaced."""
     owners = [member.pod.owner for member in workload.members]
     named = {(owner.kind, owner.name) for owner in owners if owner.uid}
-    controllers = interfaces.Controllers(named, all(owner.uid for owner in owners), is_renamed(workload))
-    return operators.of(workload.identity).replacement(workload.identity, controllers, objects)
+    controllers = interfaces.PodControllers(named, all(owner.uid for owner in owners), is_renamed(workload))
+    return operators.of(workload.identity).predict_pod_recreation(workload.identity, controllers, objects)
 
 
 def of_terminating(workload: observed_gangs.ObservedGang, objects: gang_specs.Objects) -> Replacement | None:
@@ -24,7 +24,7 @@ def of_terminating(workload: observed_gangs.ObservedGang, objects: gang_specs.Ob
 
     Return None for any other gang.
     """
-    left = [member.pod for member in workload.members if not member.pod.gone]
+    left = [member.pod for member in workload.members if not member.pod.is_finished_or_abandoned]
     if workload.evicted or not any(pod.node for pod in left) or not all(pod.deleting for pod in left):
         return None
     if not operators.of(workload.identity).has_templates and all(is_scaled_away(pod, objects) for pod in left):
@@ -34,13 +34,15 @@ def of_terminating(workload: observed_gangs.ObservedGang, objects: gang_specs.Ob
 
 def is_evicted_for_good(workload: observed_gangs.ObservedGang, objects: gang_specs.Objects) -> bool:
     """Return whether all pods of an evicted gang are terminating and will not be recreated as the same gang."""
-    ending = workload.evicted and all(member.pod.deleting or member.pod.gone for member in workload.members)
-    return bool(ending) and of(workload, objects) is Replacement.NONE
+    is_terminating = workload.evicted and all(
+        member.pod.deleting or member.pod.is_finished_or_abandoned for member in workload.members
+    )
+    return bool(is_terminating) and of(workload, objects) is Replacement.NONE
 
 
 def is_wanted(stage: observed_gangs.Identity, objects: gang_specs.Objects) -> bool:
     """Return whether a gang's owner still exists and would recreate its missing pods from templates."""
-    return operators.of(stage).wants(stage, objects)
+    return operators.of(stage).would_recreate_missing_pods(stage, objects)
 
 
 def is_unwanted(stage: observed_gangs.Identity, objects: gang_specs.Objects) -> bool:
@@ -71,7 +73,7 @@ def retry_limit(evicted: Iterable[pods.Pod], objects: gang_specs.Objects, spare:
         if owner.kind in well_known.ONE_ATTEMPT:
             return Cause.from_facts("OneAttempt", kind=owner.kind, name=owner.name)
         operator = operators.registry().workloads.get(owner.kind)
-        if operator is None or not operator.owner_name(own[0]):
+        if operator is None or not operator.owner_name_of_pod(own[0]):
             continue
         if objects.get(owner.kind, own[0].namespace, owner.name) and not _survives(operator, own, objects, spare):
             return Cause.from_facts("TooFewRetries", kind=owner.kind, name=owner.name, advice=operator.retry_advice)
@@ -82,8 +84,10 @@ def can_afford_restart(members: Sequence[pods.Pod], objects: gang_specs.Objects)
     """Return whether a gang's owners have no deadline, and after an eviction still have the retries for one crash."""
     for pod in {pod.owner: pod for pod in members}.values():
         for each in operators.owning(pod):
-            owner = each.described(each.identity(pod.namespace, each.owner_name(pod)), objects)
-            if each.has_deadline(owner) or kueue.MAX_RUN_TIME in gang_specs.labels(owner):
+            owner = each.object_with_gang_settings(
+                each.gang_identity_of_owner(pod.namespace, each.owner_name_of_pod(pod)), objects
+            )
+            if each.has_fixed_deadline(owner) or kueue.MAX_RUN_TIME in gang_specs.labels(owner):
                 return False
     # One rank's crash fails all the others, and a Job's backoffLimit counts each of them.
     recreated = (replace(pod, uid=f"{pod.uid}-recreated") for pod in members)
@@ -94,9 +98,14 @@ def _survives(
     operator: interfaces.WorkloadOperator, evicted: Sequence[pods.Pod], objects: gang_specs.Objects, spare: int
 ) -> bool:
     pod = evicted[0]
-    if not operator.fails_by_eviction(operator.identity(pod.namespace, pod.owner.name), evicted, objects, spare):
+    if not operator.could_fail_from_eviction(
+        operator.gang_identity_of_owner(pod.namespace, pod.owner.name), evicted, objects, spare
+    ):
         return True
-    outer = ((each, each.identity(pod.namespace, each.owner_name(pod))) for each in operators.owning(pod))
+    outer = (
+        (each, each.gang_identity_of_owner(pod.namespace, each.owner_name_of_pod(pod)))
+        for each in operators.owning(pod)
+    )
     return any(each.restarts_failed_job(identity, objects, evicted, spare) for each, identity in outer)
 
 
@@ -112,12 +121,16 @@ def is_renamed(workload: observed_gangs.ObservedGang) -> bool:
     return workload.identity.kind == identities.STANDALONE and not all(map(keeps_name, owned))
 
 
-def by_controllers(namespace: str, controllers: interfaces.Controllers, objects: gang_specs.Objects) -> Replacement:
+def by_controllers(namespace: str, controllers: interfaces.PodControllers, objects: gang_specs.Objects) -> Replacement:
     """Predict from the pods' controllers whether a gang without a single owner will have its pods recreated."""
     if any(kind in well_known.REPLACING for kind, _ in controllers.names):
         return Replacement.AT_ONCE
-    watched = {kind: each for kind, each in operators.registry().workloads.items() if each.is_readable(objects)}
-    known = [watched[kind].identity(namespace, name) for kind, name in controllers.names if kind in watched]
+    watched = {
+        kind: each for kind, each in operators.registry().workloads.items() if each.can_watch_owner_objects(objects)
+    }
+    known = [
+        watched[kind].gang_identity_of_owner(namespace, name) for kind, name in controllers.names if kind in watched
+    ]
     if any(is_wanted(identity, objects) for identity in known):
         return Replacement.SOON
     return Replacement.UNKNOWN if len(known) < len(controllers.names) else Replacement.NONE

@@ -101,7 +101,11 @@ def without_refused(gang_spec: gang_specs.GangSpec, request_of: RequestOf) -> ga
     """Empty the optional roles that contain a pod with an invalid request, if the gang can do without all of them."""
 
     def is_refused(part: gang_specs.RoleSpec) -> bool:
-        return any(problem(indexed.pod, request_of) for indexed in part.indexed_pods if not indexed.pod.gone)
+        return any(
+            problem(indexed.pod, request_of)
+            for indexed in part.indexed_pods
+            if not indexed.pod.is_finished_or_abandoned
+        )
 
     optional = (part for part in gang_spec.parts if gang_spec.spare_parts and part.optional and part.slots)
     refused = {part.role for part in optional if is_refused(part)}
@@ -181,7 +185,7 @@ def below_minimums(several: Sequence[Role]) -> Iterator[str]:
     there = (
         indexed.pod
         for indexed in own[0].part.indexed_pods
-        if not indexed.pod.gone or gang_specs.has_succeeded(indexed.pod)
+        if not indexed.pod.is_finished_or_abandoned or gang_specs.has_succeeded(indexed.pod)
     )
     has = Counter(pod.annotations.get(names.ROLE, "") for pod in there)
     for role in own:
@@ -472,7 +476,7 @@ def expected(part: gang_specs.RoleSpec, identity: observed_gangs.Identity, reque
         "name": f"{identity.owner}-{part.role}",
         "namespace": identity.namespace,
     }
-    workload, job = operators.registry().workloads[identity.kind].label_values(identity, part)
+    workload, job = operators.registry().workloads[identity.kind].placeholder_label_values(identity, part)
     pod = pods.read_template({"metadata": named, "spec": part.template.get("spec") or {}}, workload, job)
     count, request = together(pod, len(part.slots), request_of)
     return Role(part.role, count, part, {0: pod}, request, spare=max(0, count - part.least) if part.least else 0)
@@ -638,7 +642,7 @@ def _unknown(part: gang_specs.RoleSpec, staying: Sequence[gang_specs.IndexedPod]
 
 def _staying(part: gang_specs.RoleSpec) -> list[gang_specs.IndexedPod]:
     """Pick at most one unfinished pod per slot, preferring non-terminating and then placed pods. Terminating pods come last."""
-    living = [indexed for indexed in part.indexed_pods if not indexed.pod.gone]
+    living = [indexed for indexed in part.indexed_pods if not indexed.pod.is_finished_or_abandoned]
     living.sort(
         key=lambda indexed: (indexed.pod.deleting, not (indexed.pod.ungated or indexed.pod.node), indexed.pod.name)
     )

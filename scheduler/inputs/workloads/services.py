@@ -15,7 +15,7 @@ from scheduler.inputs.workloads import gang_specs, interfaces, operators, well_k
 
 DEPLOYMENT, REPLICA_SET, STATEFUL_SET, WARM_POOL = "Deployment", "ReplicaSet", "StatefulSet", "SandboxWarmPool"
 
-STORES = {"deployments": DEPLOYMENT, "statefulsets": STATEFUL_SET, "sandboxwarmpools": WARM_POOL}
+SERVICE_KINDS_BY_STORE = {"deployments": DEPLOYMENT, "statefulsets": STATEFUL_SET, "sandboxwarmpools": WARM_POOL}
 """The informer store's tables of `ServiceSpec`, with their kinds. Operators that set `is_service` add their own."""
 
 REVISION_LABELS = {well_known.TEMPLATE_HASH: DEPLOYMENT, "rollouts-pod-template-hash": "Rollout"}
@@ -25,41 +25,43 @@ RANDOM_LENGTH, PREFIX_LENGTH = 5, 57
 """A sandbox is named after its pool: at most `PREFIX_LENGTH` characters of that name, one more, and a random suffix."""
 
 
-NODE_OWNERS = ("DaemonSet", "Node")
+PER_NODE_OWNER_KINDS = ("DaemonSet", "Node")
 """The controllers whose pods belong to one node, and so are no replicas of each other."""
 
-OF_JOBS = (names.EXPECTED_S, names.RESUMABLE)
+JOB_ANNOTATIONS = (names.EXPECTED_S, names.RESUMABLE)
 """The annotations with which pods that restart for ever show that their work ends."""
 
 
-def named(namespace: str, kind: str, name: str) -> ServiceName:
+def build_service_name(namespace: str, kind: str, name: str) -> ServiceName:
     """Return the name of the service that an API object defines."""
     return ServiceName(namespace, kind, name[:PREFIX_LENGTH] if kind == WARM_POOL else name)
 
 
-def serves(pod: pods.Pod, objects: gang_specs.Objects = gang_specs.NOTHING) -> bool:
+def is_serving_pod(pod: pods.Pod, objects: gang_specs.Objects = gang_specs.NOTHING) -> bool:
     """Return whether a pod runs until it is scaled down, as a replica or as a part of a larger gang."""
-    if (stated := declared(pod)) is not None:
+    if (stated := is_declared_as_service(pod)) is not None:
         return stated
     operator = operators.registry().workloads.get(pod.owner.kind)
-    if operator is not None and operator.has_no_end(pod, objects):
+    if operator is not None and operator.controller_runs_until_deleted(pod, objects):
         owner = objects.get(pod.owner.kind, pod.namespace, pod.owner.name)
-        return not _expects_an_end({**gang_specs.annotations(owner or {}), **pod.annotations})
-    return membership(pod) is not None
+        return not _has_job_annotations({**gang_specs.annotations(owner or {}), **pod.annotations})
+    return service_membership_of_pod(pod) is not None
 
 
-def is_of_job(pod: pods.Pod, objects: gang_specs.Objects) -> bool:
+def is_owned_by_finite_job(pod: pods.Pod, objects: gang_specs.Objects) -> bool:
     """Return whether a pod's owner is a known job that ends, whatever the pod declares."""
     operator = operators.registry().workloads.get(pod.owner.kind)
-    return pod.owner.kind in operators.registry().job_kinds and not (operator and operator.has_no_end(pod, objects))
+    return pod.owner.kind in operators.registry().job_kinds and not (
+        operator and operator.controller_runs_until_deleted(pod, objects)
+    )
 
 
-def membership(pod: pods.Pod) -> interfaces.Membership | None:
+def service_membership_of_pod(pod: pods.Pod) -> interfaces.ServiceMembership | None:
     """Return the service and the replica that a pod is part of, or None if it belongs to no service."""
-    if declared(pod) is False:
+    if is_declared_as_service(pod) is False:
         return None
     for operator in operators.registry().serving:
-        if own := operator.membership(pod):
+        if own := operator.service_membership_of_pod(pod):
             return own
     kind, name, revision = pod.owner.kind, pod.owner.name, ""
     if kind == REPLICA_SET:
@@ -70,30 +72,30 @@ def membership(pod: pods.Pod) -> interfaces.Membership | None:
     elif kind == well_known.SANDBOX and well_known.SANDBOX_POOL in pod.labels:
         kind, name = WARM_POOL, name[: -RANDOM_LENGTH - 1]
     # The pods of a what-if name their service itself as their owner.
-    elif kind not in STORES.values() and not _is_replica_of_owner(pod):
+    elif kind not in SERVICE_KINDS_BY_STORE.values() and not _is_kept_running_by_controller(pod):
         return None
     revision = revision or pod.labels.get("controller-revision-hash", "")
-    return interfaces.Membership(named(pod.namespace, kind, name), pod.name, revision)
+    return interfaces.ServiceMembership(build_service_name(pod.namespace, kind, name), pod.name, revision)
 
 
-def declared(pod: pods.Pod) -> bool | None:
+def is_declared_as_service(pod: pods.Pod) -> bool | None:
     """Return True if a pod's annotation declares it a service, False if it declares it a job, and None otherwise."""
     return annotations.WORKLOAD_TYPES.get(pod.annotations.get(names.WORKLOAD_TYPE, ""))
 
 
-def _is_replica_of_owner(pod: pods.Pod) -> bool:
+def _is_kept_running_by_controller(pod: pods.Pod) -> bool:
     """Return whether a pod's controller, for which Muster has no integration, keeps it running indefinitely."""
-    if not pod.owner.kind or pod.owner.kind in NODE_OWNERS or pod.owner.kind in operators.registry().job_kinds:
+    if not pod.owner.kind or pod.owner.kind in PER_NODE_OWNER_KINDS or pod.owner.kind in operators.registry().job_kinds:
         return False
-    return declared(pod) or (pod.restarts and not _expects_an_end(pod.annotations))
+    return is_declared_as_service(pod) or (pod.restarts and not _has_job_annotations(pod.annotations))
 
 
-def _expects_an_end(notes: Mapping[str, str]) -> bool:
+def _has_job_annotations(notes: Mapping[str, str]) -> bool:
     """Return whether the annotations show that the work ends: it has an expected run time, or is resumable."""
-    return any(notes.get(key, "false") != "false" for key in OF_JOBS)
+    return any(notes.get(key, "false") != "false" for key in JOB_ANNOTATIONS)
 
 
-def is_leaving(pod: pods.Pod) -> bool:
+def is_terminating_or_finished(pod: pods.Pod) -> bool:
     return pod.deleting or pod.finished
 
 
@@ -106,7 +108,7 @@ class Replica:
     members: tuple[pods.Pod, ...]
 
     @property
-    def ready(self) -> bool:
+    def is_ready(self) -> bool:
         return all(pod.node and pod.ready for pod in self.members)
 
     def is_placed(self, planned: Container[str]) -> bool:
@@ -128,32 +130,33 @@ class Service:
     terminating: Sequence[pods.Pod]
 
     @cached_property
-    def revision(self) -> str:
+    def target_revision(self) -> str:
         """The revision that a rollout or a rollback is heading for: that of the newest replica, preferably an unbound one."""
         ranked = (
-            (not each.members[0].node, each.members[0].created, not each.ready, each.revision) for each in self.replicas
+            (not each.members[0].node, each.members[0].created, not each.is_ready, each.revision)
+            for each in self.replicas
         )
         return max(ranked, default=("",))[-1]
 
-    def placed(self, planned: Container[str]) -> list[Replica]:
+    def placed_replicas(self, planned: Container[str]) -> list[Replica]:
         return [each for each in self.replicas if each.is_placed(planned)]
 
-    def waiting(self, planned: Container[str]) -> list[Replica]:
+    def waiting_replicas(self, planned: Container[str]) -> list[Replica]:
         return [each for each in self.replicas if not each.is_placed(planned)]
 
-    def lacking(self, planned: Container[str]) -> int:
+    def count_replicas_needing_devices(self, planned: Container[str]) -> int:
         """Return for how many more replicas the service needs devices now, including the surge of a rollout."""
         if self.spec is None:
             return 0
-        placed = self.placed(planned)
-        outdated = sum(each.revision != self.revision for each in placed)
+        placed = self.placed_replicas(planned)
+        outdated = sum(each.revision != self.target_revision for each in placed)
         return max(0, self.spec.wanted + min(self.spec.surge, outdated) - len(placed))
 
     def is_rollout_blocked(self, planned: Container[str]) -> bool:
         """Return whether updated replicas are waiting while older ones run, and no starting one can change that."""
-        placed = self.placed(planned)
-        updated = [each for each in placed if each.revision == self.revision]
+        placed = self.placed_replicas(planned)
+        updated = [each for each in placed if each.revision == self.target_revision]
         exempt = self.spec.exempt if self.spec else 0
-        if len(placed) - len(updated) <= exempt or not all(each.ready for each in updated):
+        if len(placed) - len(updated) <= exempt or not all(each.is_ready for each in updated):
             return False
-        return any(each.revision == self.revision for each in self.waiting(planned))
+        return any(each.revision == self.target_revision for each in self.waiting_replicas(planned))

@@ -251,7 +251,7 @@ def _is_past_segments(pod_notes: Notes, part: gang_specs.RoleSpec, count: int, s
         return part.full != count and not part.full % size
     role = pod_notes.get(names.ROLE)
     own = [indexed.pod for indexed in part.indexed_pods if indexed.pod.annotations.get(names.ROLE) == role]
-    placed = bool(own) and all(pod.gone or pod.ungated or pod.node for pod in own)
+    placed = bool(own) and all(pod.is_finished_or_abandoned or pod.ungated or pod.node for pod in own)
     grown = part.full < len(part.slots) and not part.full % size  # as in a rolling update, pod by pod
     return placed or grown or any(map(gang_specs.has_succeeded, own))
 

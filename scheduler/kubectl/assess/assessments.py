@@ -102,7 +102,9 @@ def _name(job: jobs.Job) -> tuple[str, str, str]:
     kind, name = (owner.kind, owner.name)
     if kind in ("", "Pod"):
         kind, name = identity.where.partition(" ")[0], identity.owner
-    stage = identity.name.removeprefix(operators.of(identity).identity(identity.namespace, identity.owner).name)
+    stage = identity.name.removeprefix(
+        operators.of(identity).gang_identity_of_owner(identity.namespace, identity.owner).name
+    )
     return identity.namespace, kind, name + stage * (stage != identity.name)
 
 

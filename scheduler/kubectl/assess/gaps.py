@@ -122,9 +122,15 @@ def _of_scale_ups(cluster: clusters.Cluster) -> Iterator[str]:
 def _of_unknown_kinds(cluster: clusters.Cluster, read: inputs.Input) -> Iterator[str]:
     """Yield a note about owners whose GPU pods are not recognized as a gang, such as a TFJob or an undumped MPIJob."""
     cache = cluster.cache
-    owned = (pod for pod in cache.store["pods"].values() if pod.owner.kind not in REPLICATING and not pod.gone)
     owned = (
-        pod for pod in owned if not any(each.is_independent(pod, cache.gangs.objects) for each in operators.owning(pod))
+        pod
+        for pod in cache.store["pods"].values()
+        if pod.owner.kind not in REPLICATING and not pod.is_finished_or_abandoned
+    )
+    owned = (
+        pod
+        for pod in owned
+        if not any(each.is_pod_independent_of_siblings(pod, cache.gangs.objects) for each in operators.owning(pod))
     )
     alone = (pod for pod in owned if (gang := cache.gang_of(pod)) and gang.kind == identities.STANDALONE)
     counts = Counter(
@@ -151,7 +157,9 @@ def _of_owners(cluster: clusters.Cluster) -> Iterator[str]:
 def _of_missing_kinds(cluster: clusters.Cluster) -> Iterator[str]:
     """Yield a note for each kind that GPU pods refer to but that is missing from the dump."""
     cache, served = cluster.cache, cluster.cache.store.served
-    living = [pod for pod in cache.store["pods"].values() if jobs.asks_for_devices(pod) and not pod.gone]
+    living = [
+        pod for pod in cache.store["pods"].values() if jobs.asks_for_devices(pod) and not pod.is_finished_or_abandoned
+    ]
     if "slices" not in served and any(pod.claims for pod in living):
         yield "Pods have ResourceClaims, but the dump has no ResourceSlices: the GPUs of DRA drivers are not counted."
     if not jobs.has_volumes(cache) and any(pod.volumes and not pod.node for pod in living):

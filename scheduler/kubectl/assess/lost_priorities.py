@@ -22,7 +22,9 @@ def find(cluster: clusters.Cluster) -> list[report_types.Priority]:
     pods = [
         pod
         for pod in store["pods"].values()
-        if not pod.gone and jobs.asks_for_devices(pod) and pod.scheduler not in ownership.OTHER_SCHEDULERS
+        if not pod.is_finished_or_abandoned
+        and jobs.asks_for_devices(pod)
+        and pod.scheduler not in ownership.OTHER_SCHEDULERS
     ]
     defined = {name: item for (_, name), item in store["priorityclasses"].items()}
     defaults = [item["value"] for item in defined.values() if item["globalDefault"]]

@@ -19,7 +19,7 @@ def find(
 
     A job that Muster already manages is left out, because its status says more.
     """
-    bound = (pod for pod in cluster.cache.store["pods"].values() if pod.node and not pod.gone)
+    bound = (pod for pod in cluster.cache.store["pods"].values() if pod.node and not pod.is_finished_or_abandoned)
     lowest = min((pod.priority for pod in bound if jobs.asks_for_devices(pod)), default=math.inf)
     for job in cluster.jobs:
         own = (*job.bound, *job.pending)

@@ -263,7 +263,7 @@ class JobRecorder:
         if pod.finished and not pod.deleting:
             return records.Outcome.SUCCEEDED if pod.phase == "Succeeded" else records.Outcome.FAILED
         # A controller deletes the pods of a job that it fails, such as for its deadline, or that is suspended.
-        owner = mirrored_objects.MirroredObjects(self._cache).get(pod.owner.kind, pod.namespace, pod.owner.name)
+        owner = mirrored_objects.CachedObjects(self._cache).get(pod.owner.kind, pod.namespace, pod.owner.name)
         if owner is None or owner["metadata"].get("uid") != pod.owner.uid:
             return records.Outcome.DELETED
         conditions = (owner.get("status") or {}).get("conditions") or ()

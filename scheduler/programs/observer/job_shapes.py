@@ -81,7 +81,7 @@ class JobShapes:
             )  # Kueue's choice, not the user's
             return replace(role, request=replace(role.request, nodes=chosen), places=(), followers=None)
 
-        if gang.serves and stage.members and (own := services.membership(stage.members[0].pod)):
+        if gang.serves and stage.members and (own := services.service_membership_of_pod(stage.members[0].pod)):
             gang = replace(gang, replica=gangs.Replica("", service=own.service))
         return self._shape(replace(gang, roles=tuple(map(recorded, gang.roles))))
 

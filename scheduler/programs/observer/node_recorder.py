@@ -64,7 +64,7 @@ class NodeRecorder:
             if (history := state.nodes.get(name)) is None:
                 continue
             # The cache keeps a placeholder for a while, in case a deleted node registers again.
-            is_deleted = node is None or node.absent
+            is_deleted = node is None or node.is_deleted
             history.gone_s = (history.gone_s or moment.now) if is_deleted else 0
             served = bool(history.in_service) and not history.in_service[-1][1]
             if serves and not served:

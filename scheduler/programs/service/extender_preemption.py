@@ -54,7 +54,7 @@ class HoldersByPod(Mapping[str, answers.EvictionUnit]):
         workload = self.loop.tracked[key].workload
         if cooldowns.ends_at(workload) > time.time():
             raise KeyError(key)
-        alive = [member.pod for member in workload.members if not member.pod.gone]
+        alive = [member.pod for member in workload.members if not member.pod.is_finished_or_abandoned]
         return answers.EvictionUnit(
             tuple(pod.uid for pod in alive), held[key].placement.grants, _spare(workload.gang, alive)
         )
@@ -66,7 +66,7 @@ class HoldersByPod(Mapping[str, answers.EvictionUnit]):
         """
         identity = self.loop.cache.gangs.gang_of((pod.namespace, pod.name))
         for workload in self.loop.view.see(identity, self.loop.compiled) if identity else ():
-            alive = [entry.pod for entry in workload.members if not entry.pod.gone]
+            alive = [entry.pod for entry in workload.members if not entry.pod.is_finished_or_abandoned]
             if pod in alive:
                 if workload.gang is None or not workload.gang.preemptible or cooldowns.ends_at(workload) > time.time():
                     raise KeyError(pod.uid)

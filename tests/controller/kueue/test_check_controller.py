@@ -102,7 +102,9 @@ async def api(tmp_path: Path) -> AsyncIterator[client.Client]:
 async def checking(
     api: client.Client, planner: Planner, leads: Callable[[], bool] = fenced_client.always_leader
 ) -> AsyncIterator[None]:
-    watched = mirror.Mirror(api, caches.KUEUE_KINDS, lambda change: controller.changed(change), absent_s=0.1)
+    watched = mirror.InformerStore(
+        api, caches.KUEUE_KINDS, lambda change: controller.changed(change), unserved_kind_retry_s=0.1
+    )
     pen = fenced_client.FencedClient(api, 1, leads, retry_timeout_s=0.0)
     controller = planner.controller = check_controller.Controller(pen, watched.served, planner)
     tasks = [asyncio.create_task(watched.run()), asyncio.create_task(controller.run())]

@@ -292,7 +292,9 @@ def test_a_suspended_job_of_a_jobset_is_named_unless_the_jobset_is_suspended(who
         (jobs.KIND, "train-w-1"): {"spec": {"suspend": True}},
     }
     cluster = bodies.Objects({(kind, "default", name): item for (kind, name), item in objects.items()})
-    said = jobsets.JobSet().obstacle(jobsets.JobSet().identity("default", "train"), cluster)
+    said = jobsets.JobSet().describe_pod_creation_obstacle(
+        jobsets.JobSet().gang_identity_of_owner("default", "train"), cluster
+    )
     assert said == ("" if whole else "its Job train-w-1 is suspended, and creates no pods")
 
 

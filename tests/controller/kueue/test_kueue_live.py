@@ -155,7 +155,7 @@ async def queue(kueued: clusters.Cluster) -> AsyncIterator[Queue]:
 @contextlib.asynccontextmanager
 async def checking(queue: Queue, planner: Planner, **desk: float) -> AsyncIterator[check_controller.Controller]:
     """Run the controller until the end of the block."""
-    watched = mirror.Mirror(queue.muster, KUEUE_KINDS, lambda change: controller.changed(change))
+    watched = mirror.InformerStore(queue.muster, KUEUE_KINDS, lambda change: controller.changed(change))
     pen = fenced_client.FencedClient(queue.muster, 1, retry_timeout_s=0.0)
     controller = check_controller.Controller(pen, watched.served, planner, admission_check.CheckedWorkloads(**desk))
     planner.controller, planner.namespace = controller, queue.here.namespace

@@ -259,7 +259,7 @@ async def test_a_host_whose_pod_ends_needs_no_remedy(home: live.Cluster) -> None
     await home.create(live.pod("other"))
     busy = (await home.bound("other"))["other"]
     await home.api.delete(paths.of("v1", "pods", "default", "other"), grace_s=600)
-    await home.until(lambda: asyncio.sleep(0, shell(home).machine.foreign.ending))
+    await home.until(lambda: asyncio.sleep(0, shell(home).machine.foreign.terminating))
     await job(home, "ring", 1)
     await admit(home, "ring", 1, {busy: 1})
     said = await home.until(status(home, "job-ring", "held by terminating pods"))

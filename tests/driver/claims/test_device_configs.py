@@ -20,7 +20,7 @@ def test_time_slicing_is_decoded() -> None:
     sharing = {"strategy": "TimeSlicing", "timeSlicingConfig": {"interval": "Long"}}
     config = device_configs.decode(given_config(objects.gpu_config(sharing=sharing)))
     assert isinstance(config, sharing_configs.GpuConfig)
-    assert sharing_configs.interval(config.sharing.time_slicing) == 3
+    assert sharing_configs.time_slice_interval_index(config.sharing.time_slicing) == 3
 
 
 def test_mps_is_decoded() -> None:

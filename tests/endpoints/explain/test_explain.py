@@ -272,7 +272,7 @@ async def test_gpus_of_a_device_plugin_are_held_and_have_not_failed(home: live.C
 
 def test_a_follower_is_told_of_its_own_stage() -> None:
     """The plan of the leaders does not say why it waits."""
-    leaders = jobsets.JobSet().identity("default", "train")
+    leaders = jobsets.JobSet().gang_identity_of_owner("default", "train")
     stage = replace(leaders, name=f"{leaders.name}.workers.0")
     pod = read({"metadata": {"name": "follower", "namespace": "default", "uid": "1"}})
     registry = gang_registry.GangRegistry(lambda _: None)

@@ -264,7 +264,7 @@ async def test_the_policy_beside_the_webhook_gates_jobs_as_that_does_and_no_serv
                 {"apiVersion": "example.com/v1", "kind": kind, "name": "x", "uid": "1", "controller": True}
             ] * bool(kind)
             made = await admitted({"restartPolicy": restarts}, ownerReferences=owners, labels=labels, annotations=notes)
-            assert pod_patch.gated(made) is not services.serves(pods.read(made)), (kind, labels, notes)
+            assert pod_patch.gated(made) is not services.is_serving_pod(pods.read(made)), (kind, labels, notes)
         for scheduler in (names.SCHEDULER, "volcano"):
             assert not pod_patch.gated(await admitted({"schedulerName": scheduler}))
         spread = {"maxSkew": 1, "topologyKey": "zone", "whenUnsatisfiable": "DoNotSchedule", "minDomains": 2}

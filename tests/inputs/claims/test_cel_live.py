@@ -148,7 +148,7 @@ def check(live: fleet.Fleet, known: dict[str, device_classes.DeviceClass], own: 
     (row,) = own.rows or ()
     machine = live.machine(row.pool)
     assert machine is not None
-    shape = live.catalog().shape(machine)
+    shape = live.catalog().device_set(machine)
     assert shape is not None
     assert cel.compile_expression(text).holds(shape.devices[row.device].seen), (own.name, row)
     [[need, *_]] = needs.choices_of(own.name, own.spec, known, live.catalog())

@@ -54,7 +54,7 @@ def allocated(
         ids = [str(i) for i in range(device_assignment.most_shares({"c": wanted}, grant))]
         granted = device_assignment.Granted(grant, ids)
         rows = device_assignment.assign({"c": wanted}, fleets.device_classes(), of.catalog(), own, granted)["c"]
-        assert (own.held(rows).gpu_mask, own.held(rows).milli) == (grant.mask, grant.milli)
+        assert (own.allocated_devices(rows).gpu_mask, own.allocated_devices(rows).milli) == (grant.mask, grant.milli)
         every.append(rows)
     return every
 
@@ -246,7 +246,7 @@ def ruled(asked: list[dict[str, Any]], *rules: tuple[str, str, str]) -> Spec:
 
 
 def value(gpu: int, attribute: str) -> object:
-    [shape], [own] = NODE.catalog().shapes, NODE.machines()
+    [shape], [own] = NODE.catalog().device_sets, NODE.machines()
     return constraints.value(shape, own, f"gpu-{gpu}", attribute)
 
 

@@ -414,7 +414,7 @@ def test_rows_read_back_are_the_grant_and_fulfil_every_request(
     )["c"]
     held = claims.devices_from_allocations(own.topology, allocated)
     assert (held.gpus, held.milli, held.nic_mask) == (grant.gpus, grant.milli, grant.nic_mask)
-    shape = FLEET.catalog().shape(own)
+    shape = FLEET.catalog().device_set(own)
     assert shape is not None
     for request in wanted.requests:
         mine = [row for row in allocated if row.request == request.name]
@@ -484,7 +484,7 @@ def test_static_partitions_are_allocated_and_counted_by_the_names_of_either_nvid
     granted = device_assignment.Granted(grant, [])
     rows = device_assignment.assign({"c": wanted}, fleets.device_classes(), node.catalog(), own, granted)["c"]
     assert [row.device for row in rows] == [naming.format(0, 1), naming.format(1, 0)]
-    assert own.held(rows).partitions == grant.partitions
+    assert own.allocated_devices(rows).partitions == grant.partitions
 
 
 def test_where_no_node_publishes_devices_the_driver_is_named() -> None:

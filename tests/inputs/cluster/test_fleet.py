@@ -292,7 +292,7 @@ def test_the_gpus_beside_a_lost_one_are_what_is_published_now(change: str, in_us
         live.update(resource_slices.read(item | {"spec": item["spec"] | {"devices": kept}}))
         failed = live.compile(MUSTER).failed
         assert failed == ((("a", 7),) if in_use or change != "places" else ())
-        [published], [shape] = live.machines(), live.catalog().shapes
+        [published], [shape] = live.machines(), live.catalog().device_sets
         assert [gpu.pci_bus_id for gpu in published.topology.gpus[:7]] == [gpu.pci_bus_id for gpu in other.gpus[:7]]
         version = shape.devices["gpu-0"].seen.attributes[published.driver]["driverVersion"]
         assert version == cel_device.to_version(other.driver_version)

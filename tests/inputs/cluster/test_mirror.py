@@ -28,9 +28,9 @@ async def api(tmp_path: Path) -> AsyncIterator[client.Client]:
 @contextlib.asynccontextmanager
 async def mirrored(
     api: client.Client, *kinds: mirror.Kind, absent_s: float = 0.1
-) -> AsyncIterator[tuple[mirror.Mirror, list[mirror.Change]]]:
+) -> AsyncIterator[tuple[mirror.InformerStore, list[mirror.Change]]]:
     changes: list[mirror.Change] = []
-    watched = mirror.Mirror(api, kinds, changes.append, absent_s=absent_s, versions_s=0.1)
+    watched = mirror.InformerStore(api, kinds, changes.append, unserved_kind_retry_s=absent_s, versions_s=0.1)
     task = asyncio.create_task(watched.run())
     try:
         yield watched, changes

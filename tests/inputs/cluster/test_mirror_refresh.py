@@ -19,7 +19,9 @@ class Site:
     def __init__(self, server, api):
         self.server, self.api, self.heard = server, api, []
         kind = mirror.Kind("nodes", (NODES,), lambda item: item["metadata"]["name"], required=True)
-        self.store = mirror.Mirror(api, (kind,), lambda _: None, heard=lambda _, event: self.heard.append(type(event)))
+        self.store = mirror.InformerStore(
+            api, (kind,), lambda _: None, heard=lambda _, event: self.heard.append(type(event))
+        )
 
     async def add(self, *names):
         for name in names:

@@ -30,8 +30,8 @@ def listed(stored):
     return watch.Listed([(("", name), each["version"]) for name, each in stored.items()], "1")
 
 
-def mirrored(changes: list[mirror.Change]) -> mirror.Mirror:
-    return mirror.Mirror(cast(client.Client, None), (PODS,), changes.append, served={"pods": PODS.paths[0]})
+def mirrored(changes: list[mirror.Change]) -> mirror.InformerStore:
+    return mirror.InformerStore(cast(client.Client, None), (PODS,), changes.append, served={"pods": PODS.paths[0]})
 
 
 @pytest.mark.parametrize("seed", range(10))

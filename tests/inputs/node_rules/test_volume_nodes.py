@@ -20,7 +20,7 @@ ZONE = "topology.kubernetes.io/zone"
 
 def admission(pod: pods.Pod, there: caches.ClusterCache) -> node_constraints.NodeConstraints:
     """Return the nodes that the rules leave a pod without a topology spread, which alone reads the compiled fleet."""
-    return registry.filter_nodes(pod, framework.Context(there, None)).nodes
+    return registry.with_node_constraints(pod, framework.Context(there, None)).nodes
 
 
 def test_a_zone_that_a_volume_asks_for_is_not_called_the_pods_own_wish() -> None:
@@ -109,7 +109,7 @@ def test_disks_of_storage_that_was_built_in_count_for_the_driver_that_attaches_t
         {"name": "scratch", "ephemeral": {"volumeClaimTemplate": {"spec": {}}}},
     ]
     pod = pods.read({"metadata": {"namespace": "ml", "name": "w"}, "spec": {"containers": [], "volumes": mounted}})
-    assert registry.with_resources(pod, there).resources == (("volumes of ebs.csi.aws.com", 2),)
+    assert registry.with_extra_node_resources(pod, there).resources == (("volumes of ebs.csi.aws.com", 2),)
 
 
 @pytest.mark.parametrize("provisioner", [volumes.NO_PROVISIONER, "disks.example.com"])

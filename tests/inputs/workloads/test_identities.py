@@ -87,7 +87,7 @@ def test_what_is_still_being_made_has_no_identity_yet() -> None:
     assert identities.of(bodies.pod("")) is None
     assert identities.of(bodies.pod("decode-3-1", labels={"leaderworkerset.sigs.k8s.io/name": "decode"})) is None
     labels = JOBSET
-    assert identities.of(bodies.pod("", labels=labels)) == jobsets.JobSet().identity("ml", "train")
+    assert identities.of(bodies.pod("", labels=labels)) == jobsets.JobSet().gang_identity_of_owner("ml", "train")
 
 
 @pytest.mark.parametrize("name", ["a" * 253, "A_b", "x" * 57 + "-", "é", "a..b", "." * 300])
@@ -104,9 +104,9 @@ def test_two_long_names_stay_two() -> None:
 
 
 def test_a_later_stage_has_a_name_that_no_other_gang_has() -> None:
-    base = jobsets.JobSet().identity("ml", "train")
+    base = jobsets.JobSet().gang_identity_of_owner("ml", "train")
     assert identities.staged(base, "w").name == "jobset-train.w"
-    assert jobsets.JobSet().identity("ml", "train-w").name == "jobset-train-w"
+    assert jobsets.JobSet().gang_identity_of_owner("ml", "train-w").name == "jobset-train-w"
 
 
 @pytest.mark.parametrize(

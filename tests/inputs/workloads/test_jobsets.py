@@ -226,7 +226,7 @@ def test_the_identity_of_a_later_stage_leads_to_all_stages() -> None:
     parts = {"driver": bodies.role(1, 1), "workers": bodies.role(1, 2)}
     cluster = bodies.Cluster(bodies.jobset(parts, startupPolicy={"startupPolicyOrder": "InOrder"}))
     pods = bodies.jobset_pods("driver", [0], 1)
-    later = identities.staged(jobsets.JobSet().identity("ml", "train"), "workers")
+    later = identities.staged(jobsets.JobSet().gang_identity_of_owner("ml", "train"), "workers")
     assert recognition.recognize(later, pods, cluster.objects, cluster.request_of) == cluster.gangs(*pods)
     workers = identities.staged(leader_worker_sets.replica("ml", "decode", "3"), "workers")
     assert identities.base(workers) == leader_worker_sets.replica("ml", "decode", "3")
@@ -325,7 +325,9 @@ def test_the_gang_is_known_before_its_pods_and_is_the_same() -> None:
     owner = {"muster.dev/min-member": "3"}
     waiting = bodies.Cluster(bodies.jobset(parts, owner, suspend=True))
     assert waiting.gang(*pods).waiting_for == "JobSet ml/train to be resumed (spec.suspend)"
-    [before] = recognition.expected(jobsets.JobSet().identity("ml", "train"), waiting.objects, waiting.request_of)
+    [before] = recognition.expected(
+        jobsets.JobSet().gang_identity_of_owner("ml", "train"), waiting.objects, waiting.request_of
+    )
     after = bodies.Cluster(bodies.jobset(parts, owner)).gang(*pods)
     assert before.gang == after.gang and before.identity == after.identity and before.owner == after.owner
     assert not before.members
@@ -343,10 +345,14 @@ def test_a_driver_without_devices_counts_for_whom_the_gang_leaves() -> None:
 def test_stages_are_known_before_their_pods() -> None:
     parts = {"driver": bodies.role(1, 1), "workers": bodies.role(1, 2)}
     cluster = bodies.Cluster(bodies.jobset(parts, startupPolicy={"startupPolicyOrder": "InOrder"}))
-    stages = recognition.expected(jobsets.JobSet().identity("ml", "train"), cluster.objects, cluster.request_of)
+    stages = recognition.expected(
+        jobsets.JobSet().gang_identity_of_owner("ml", "train"), cluster.objects, cluster.request_of
+    )
     assert [stage.identity.name for stage in stages] == ["jobset-train", "jobset-train.workers"]
     with pytest.raises(bodies.NotYet, match="JobSet ml/train"):
-        recognition.expected(jobsets.JobSet().identity("ml", "train"), bodies.Cluster().objects, cluster.request_of)
+        recognition.expected(
+            jobsets.JobSet().gang_identity_of_owner("ml", "train"), bodies.Cluster().objects, cluster.request_of
+        )
 
 
 def test_a_scaled_jobset_is_another_gang() -> None:
@@ -485,7 +491,9 @@ def test_the_minimum_on_a_template_is_that_of_its_role(
         and [(role.name, role.count) for role in gang.roles] == order
         and gang.min_pods_to_start == minimum
     )
-    [before] = recognition.expected(jobsets.JobSet().identity("ml", "train"), cluster.objects, cluster.request_of)
+    [before] = recognition.expected(
+        jobsets.JobSet().gang_identity_of_owner("ml", "train"), cluster.objects, cluster.request_of
+    )
     assert before.gang == gang
 
 

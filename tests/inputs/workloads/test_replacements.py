@@ -21,7 +21,7 @@ def test_a_job_that_has_met_its_criteria_makes_no_pod_while_others_of_it_still_e
         "status": {"conditions": [{"type": condition, "status": "True"}]},
     }
     objects = bodies.Cluster({**job, "kind": jobs.KIND, "metadata": {"namespace": "ml", "name": "train"}}).objects
-    assert replacements.is_wanted(jobs.Job().identity("ml", "train"), objects) is comes
+    assert replacements.is_wanted(jobs.Job().gang_identity_of_owner("ml", "train"), objects) is comes
 
 
 def _rolling(surge: int | str, unavailable: int | str, old: int, *members: pods.Pod) -> Any:
@@ -64,7 +64,7 @@ def test_a_stage_that_has_met_its_criteria_does_not_come_back(condition: str, co
     )
     cluster = bodies.Cluster(bodies.jobset({"data": bodies.role(1, 2), "workers": later}), made)
     objects = cluster.objects
-    first = jobsets.JobSet().identity("ml", "train")
+    first = jobsets.JobSet().gang_identity_of_owner("ml", "train")
     assert replacements.is_wanted(first, objects) is comes
     assert replacements.is_wanted(identities.staged(first, "workers"), objects) is not comes
 
@@ -89,5 +89,8 @@ def test_after_a_restart_no_stage_comes_back_before_the_one_that_has_to_complete
     objects = cluster.objects
     for name in ("head", "workers"):
         assert (
-            replacements.is_wanted(identities.staged(jobsets.JobSet().identity("ml", "train"), name), objects) is comes
+            replacements.is_wanted(
+                identities.staged(jobsets.JobSet().gang_identity_of_owner("ml", "train"), name), objects
+            )
+            is comes
         )

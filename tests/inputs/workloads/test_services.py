@@ -10,7 +10,9 @@ from scheduler.inputs.workloads.operators import leader_worker_sets
 
 
 def service_of(kind, owner, labels):
-    own = services.membership(pods.Pod("ml", "pod", "uid", "1", labels, {}, pods.Owner("apps/v1", kind, owner, "uid")))
+    own = services.service_membership_of_pod(
+        pods.Pod("ml", "pod", "uid", "1", labels, {}, pods.Owner("apps/v1", kind, owner, "uid"))
+    )
     return own and own.service
 
 
@@ -39,7 +41,7 @@ def test_the_service_of_a_pod(kind, owner, labels, expected):
 def test_a_warm_pool_is_found_although_the_api_server_shortens_generated_names(length):
     name = "a" * length
     found = service_of("Sandbox", f"{name}-"[:58] + "x2k4p", {well_known.SANDBOX_POOL: "hash"})
-    assert found == services.named("ml", services.WARM_POOL, name)
+    assert found == services.build_service_name("ml", services.WARM_POOL, name)
 
 
 @pytest.mark.parametrize(
@@ -59,5 +61,7 @@ def test_whether_the_newest_of_three_replicas_blocks_a_rollout_by_waiting(read, 
     members = [replace(pod, created=str(age), node="node" * (age < 2), ready=age < 2) for age in range(3)]
     replicas = [services.Replica(each.created, own, (each,)) for each, own in zip(members, revisions, strict=True)]
     wanted = read({"metadata": {}, "spec": {"replicas": 3} | spec})
-    service = services.Service(services.named("ml", "Deployment", "chat"), wanted, replicas, terminating=[pod])
+    service = services.Service(
+        services.build_service_name("ml", "Deployment", "chat"), wanted, replicas, terminating=[pod]
+    )
     assert service.is_rollout_blocked(()) is blocked

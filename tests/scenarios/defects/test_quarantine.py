@@ -94,14 +94,16 @@ def test_a_defect_that_hits_every_gang_costs_few_terms_and_no_pod(tmp_path, monk
         assert "new" in scenarios.running(cluster) and not sites.quarantined(cluster)
         assert sites.devices(cluster, "all") == before
 
-    monkeypatch.setattr(quarantines, "MANY", 2)
+    monkeypatch.setattr(quarantines, "NAMESPACE_QUARANTINE_THRESHOLD", 2)
     scenarios.run(tmp_path, monkeypatch, play, sites.FLEET)
 
 
 def test_a_gang_that_fails_on_every_node_is_found():
     quarantine, gang = quarantines.Quarantine(), quarantines.Suspect(quarantines.GANGS, "ml", "job-a")
     for node in "ab":
-        quarantine.add(quarantines.Failure("here", [quarantines.Suspect("nodes", "", node), gang], 0.0))
+        quarantine.quarantine_likeliest_suspect(
+            quarantines.Failure("here", [quarantines.Suspect("nodes", "", node), gang], 0.0)
+        )
     assert list(quarantine.entries) == [gang]
 
 
@@ -212,7 +214,11 @@ def test_a_standby_survives_too_and_takes_over_from_a_leader_that_keeps_failing(
         async with asyncio.TaskGroup() as group:
             task = group.create_task(second.run())
             await sites.submit(cluster, "bad")
-            assert first.leading and second.live and second.errors.quarantine.site("gangs", "default", "job-bad")
+            assert (
+                first.leading
+                and second.live
+                and second.errors.quarantine.quarantining_exception("gangs", "default", "job-bad")
+            )
             own = first.errors.quarantine
             inject(
                 monkeypatch, control_loop.ControlLoop, "turn", lambda loop: loop.leads and loop.cache.quarantine is own

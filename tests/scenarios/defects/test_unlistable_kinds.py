@@ -31,7 +31,7 @@ async def restart_without(cluster, monkeypatch, storage, code=500):
 
 def test_only_quotas_reservations_and_controls_hold_back_every_gang():
     optional = {kind.name for kind in (*caches.KINDS, *registry.WATCHED_KINDS) if not kind.required}
-    assert optional - {*gaps.NO_GANG_NEEDS, *gaps.NEEDED_BY, *operators.registry().stores} == {
+    assert optional - {*gaps.OPTIONAL_KINDS, *gaps.NEEDED_BY, *operators.registry().stores} == {
         "tenants.muster.dev",
         "reservations.muster.dev",
         "queuestops.muster.dev",

@@ -213,7 +213,7 @@ def test_workers_of_a_leader_that_were_scaled_by_hand_are_named(replicas: int, t
     )
     spec = service_specs.read_stateful_set({"metadata": {}, "spec": {"replicas": replicas, "ordinals": {"start": 1}}})
     objects = bodies.Objects(pods=[leader], stateful_sets={"m-0": spec.ordinals})
-    said = leader_worker_sets.LeaderWorkerSet().obstacle(
+    said = leader_worker_sets.LeaderWorkerSet().describe_pod_creation_obstacle(
         leader_worker_sets.replica(leader.namespace, "m", "0"), objects
     )
     assert text in said and bool(said) == bool(text)

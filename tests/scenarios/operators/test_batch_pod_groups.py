@@ -142,7 +142,7 @@ def test_a_launcher_waits_for_its_group_only_where_that_is_read() -> None:
     [launcher] = of_tasks(VOLCANO, "a")
     for objects, waits in ((bodies.Cluster(group(VOLCANO, {})).objects, True), (gang_specs.NOTHING, False)):
         identity = identities.gang_of(launcher, objects)
-        assert operators.of(identity).awaits_devices(identity, launcher, (), objects) == waits
+        assert operators.of(identity).should_gate_pod_without_claims(identity, launcher, (), objects) == waits
 
 
 @pytest.mark.parametrize(("least", "wanted"), [(3, "abh"), (4, "aabh"), (2, "ah")])

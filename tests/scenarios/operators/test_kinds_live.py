@@ -348,7 +348,7 @@ async def test_a_claim_that_all_pods_of_a_job_name_is_counted_once_before_they_e
     job = {"metadata": {"namespace": "default", "name": "train", "uid": "u"}, "spec": own}
     await until(lambda: loop.cache.claim("default", "mine"))
     [stage] = recognition.expected(
-        jobs.Job().identity("default", "train"),
+        jobs.Job().gang_identity_of_owner("default", "train"),
         bodies.Objects({("Job", "default", "train"): job}),
         lambda pod: loop.view.wanted(pod, loop.compiled),
     )

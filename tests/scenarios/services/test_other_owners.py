@@ -29,7 +29,7 @@ from tests.support.operator_manifests import template, worker_group
 def test_what_counts_as_a_service(kind, policy, notes, serves):
     owners = [{"apiVersion": "x/v1", "kind": kind, "name": "o", "uid": "u", "controller": True}] if kind else []
     metadata = {"name": "p", "annotations": notes, "ownerReferences": owners}
-    assert services.serves(pods.read({"metadata": metadata, "spec": {"restartPolicy": policy}})) is serves
+    assert services.is_serving_pod(pods.read({"metadata": metadata, "spec": {"restartPolicy": policy}})) is serves
 
 
 async def create(site, kind, replicas):

@@ -64,7 +64,7 @@ def state(loop):
         "reported": dict(loop.foreign.reported),
         "taken": {holder: machine.foreign.grant_charged_to(holder) for holder in machine.foreign._by_holder},
         "foreign": (
-            machine.foreign.ending.copy(),
+            machine.foreign.terminating.copy(),
             dict(machine.foreign.members),
             machine.foreign.lowest_preemptible_priority,
         ),

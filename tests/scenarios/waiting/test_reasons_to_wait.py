@@ -66,7 +66,7 @@ async def test_the_gpus_of_a_deleted_node_are_not_counted_among_those_that_suit(
         await home.start()
         for name in others:
             await home.api.delete(f"/api/v1/nodes/{name}")
-        await until(lambda: len(home.scheduler.loop.cache.live.absent()) == len(others))  # type: ignore[union-attr]
+        await until(lambda: len(home.scheduler.loop.cache.live.deleted_node_names()) == len(others))  # type: ignore[union-attr]
         await home.create(live.pod("first", claim="third"))
         await home.bound("first")
         await home.create(live.pod("second", claim="third"))

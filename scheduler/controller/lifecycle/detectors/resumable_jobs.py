@@ -54,8 +54,8 @@ def _survives(ctx: Context, gang: TrackedGang) -> bool:
 
 def _may_be_protected(ctx: Context, members: list[pods.Pod]) -> bool:
     """Return whether a budget or a cooldown could protect pods once they run. Only then does the machine learn of it."""
-    has_cooldown = any(each.cooldown_s(pod) for pod in members for each in operators.registry().schedulers)
-    may_have_budget = bool(members) and gaps.lacks_budgets(ctx.cache.store, members[0].namespace)
+    has_cooldown = any(each.preemption_cooldown_s(pod) for pod in members for each in operators.registry().schedulers)
+    may_have_budget = bool(members) and gaps.may_miss_disruption_budgets(ctx.cache.store, members[0].namespace)
     return has_cooldown or may_have_budget or disruption_budgets.select_any(ctx.stored("budgets"), members)
 
 

@@ -61,7 +61,7 @@ def _ahead(ctx: Context, gang: TrackedGang) -> list[pods.Pod]:
 
 def _is_replaceable(ctx: Context, gang: TrackedGang, pod: pods.Pod) -> bool:
     """The replacement of a pod that creates the others would go ahead of them again."""
-    creates = any(each.creates_peers(pod) for each in operators.registry().all)
+    creates = any(each.pod_creates_rest_of_gang(pod) for each in operators.registry().all)
     if creates or pod.deleting or not pod.owner.uid or any(other.owner.uid == pod.uid for other in gang.pods):
         return False
     if not (pod.started and operators.of(gang.workload.identity).keeps_companions):

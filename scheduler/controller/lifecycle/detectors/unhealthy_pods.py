@@ -51,7 +51,7 @@ def _is_its_turn(ctx: Context, pod: pods.Pod, faulty_s: float) -> bool:
         )
         return is_starting or other.uid in ctx.victims
 
-    if (own := services.membership(pod)) is None:
+    if (own := services.service_membership_of_pod(pod)) is None:
         return True
     service = ctx.cache.services[own.service]
     others = (each for each in service.replicas if each.name != own.replica)
@@ -61,7 +61,11 @@ def _is_its_turn(ctx: Context, pod: pods.Pod, faulty_s: float) -> bool:
 
 def _claim_capacity(ctx: Context, gang: TrackedGang, leaving: Sequence[pods.Pod], now: float) -> bool:
     """Return whether replacements for some pods fit now, and keep other workloads from counting on the same nodes."""
-    placed, own, uids = ctx.placed_gang(gang), services.membership(leaving[0]), {pod.uid for pod in leaving}
+    placed, own, uids = (
+        ctx.placed_gang(gang),
+        services.service_membership_of_pod(leaving[0]),
+        {pod.uid for pod in leaving},
+    )
     if placed is None or not ctx.victims.isdisjoint(gang.ranked):
         return False
     workload = own.service.namespaced_key if own else gang.key

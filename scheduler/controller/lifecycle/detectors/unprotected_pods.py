@@ -15,7 +15,7 @@ def detect(ctx: Context, gang: TrackedGang, now: float) -> actions.Step[None]:
     protects = ctx.cache.admission.autoscaler == well_known.KARPENTER and gang.state is State.RUNNING
     if not (protects or ctx.compiled.closed):
         return
-    alive = [pod for pod in ctx.all_stages(gang) if not (pod.gone or pod.deleting)]
+    alive = [pod for pod in ctx.all_stages(gang) if not (pod.is_finished_or_abandoned or pod.deleting)]
     protects = protects and len(alive) > 1 and any(pod.ungated for pod in alive)
     for pod in (pod for pod in alive if pod.node):
         node = ctx.cache.live.node(pod.node)

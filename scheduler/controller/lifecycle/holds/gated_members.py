@@ -28,12 +28,12 @@ KUEUE_GATES = frozenset({well_known.KUEUE_ADMISSION_GATE, well_known.KUEUE_TOPOL
 
 def is_gated(pod: pods.Pod) -> bool:
     """Return whether a live pod has Muster's gate and requests no devices, so that it needs no plan."""
-    return names.GATE in pod.gates and not (pod.has_devices or pod.gone)
+    return names.GATE in pod.gates and not (pod.has_devices or pod.is_finished_or_abandoned)
 
 
 def ungate(ctx: Context, identity: observed_gangs.Identity, now: float) -> Step[None]:
     """Ungate a gang's members that request no devices, unless they would only sit idle until the rest is placed."""
-    living = [pod for pod in ctx.members(identity.key) if not (pod.gone or pod.deleting)]
+    living = [pod for pod in ctx.members(identity.key) if not (pod.is_finished_or_abandoned or pod.deleting)]
     gated = list(filter(is_gated, living))
     if not gated:
         return
@@ -70,7 +70,7 @@ def free_nodes(ctx: Context, key: str) -> Step[None]:
 
 def _blocking(workload: ObservedGang | None, gated: list[pods.Pod]) -> list[pods.Pod]:
     """If the gang is held for one member, return only the members like it. The others would run without their gang."""
-    if workload is None or workload.held is None or not (name := dict(workload.held.facts).get("pod")):
+    if workload is None or workload.hold_cause is None or not (name := dict(workload.hold_cause.facts).get("pod")):
         return gated
     roles = {each.role for each in workload.companions if each.pod.name == name}
     alike = {name, *(each.pod.name for each in workload.companions if each.role in roles)}
@@ -85,8 +85,10 @@ def _forming_s(ctx: Context, identity: observed_gangs.Identity, living: list[pod
 
     def decides(pod: pods.Pod) -> bool:
         has_new_volume = any(shared_volumes.topology_keys(pod.namespace, each.claim, ctx.cache) for each in pod.volumes)
-        may_wait = not pod.binds_directly or operators.of(identity).awaits_devices(identity, pod, (), ctx.objects)
-        creates_peers = any(each.creates_peers(pod) for each in operators.registry().all)
+        may_wait = not pod.binds_directly or operators.of(identity).should_gate_pod_without_claims(
+            identity, pod, (), ctx.objects
+        )
+        creates_peers = any(each.pod_creates_rest_of_gang(pod) for each in operators.registry().all)
         return bool(pod.affinity or pod.spread or has_new_volume) and may_wait and not creates_peers
 
     if any(decides(pod) for pod in living if is_gated(pod) or pod.has_devices):
@@ -100,7 +102,7 @@ def _may_follow(gang: TrackedGang, member: pods.Pod) -> bool:
     if gang.has_pod_from_earlier_start:
         return True
     planned = gang.planned
-    unbound = (pod for pod in gang.pods if pod.uid in planned and not (pod.node or pod.gone))
+    unbound = (pod for pod in gang.pods if pod.uid in planned and not (pod.node or pod.is_finished_or_abandoned))
     answered = all(pod.nominated or scheduler_signs.is_refused(pod) for pod in unbound)
     return gang.state is State.RUNNING and (answered or not unplaced_members.gets_own_answer(member))
 
@@ -154,7 +156,7 @@ def _can_wait(workload: ObservedGang, living: list[pods.Pod]) -> bool:
     That is so if all its pods exist, or if it is a group below its minimum whose device pods are created by another
     controller. Pods that may be tied to each other wait for a common plan as soon as all exist.
     """
-    if workload.held is not None and workload.gang is not None:
+    if workload.hold_cause is not None and workload.gang is not None:
         return bool(workload.gang.companion_pod_rules) or not workload.unbindable
     claims = Counter(volume.claim for pod in living for volume in pod.volumes)
     tied = any(pod.affinity or pod.spread for pod in living) or max(claims.values(), default=0) > 1

@@ -80,12 +80,16 @@ def _tying(ctx: Context, gang: TrackedGang, asked: gangs.Gang) -> list[TrackedGa
     The result is empty unless all these stages can be restarted.
     """
     cache, members = ctx.cache, (member.pod for member in gang.workload.members)
-    new = [pod for pod in members if pod.has_required_affinity and not (pod.place or pod.gone or pod.evicted)]
+    new = [
+        pod
+        for pod in members
+        if pod.has_required_affinity and not (pod.place or pod.is_finished_or_abandoned or pod.evicted)
+    ]
     if not new or any(inter_pod_affinity.has_targets(pod, cache) for pod in new):
         return []
 
     def ties(other: pods.Pod) -> bool:
-        runs = other.node and not (other.gone or other.deleting or other.evicted)
+        runs = other.node and not (other.is_finished_or_abandoned or other.deleting or other.evicted)
         return bool(runs) and any(inter_pod_affinity.beside(pod, other, cache) for pod in new)
 
     stages = ctx.registry.stages(identities.base(gang.workload.identity).key)
@@ -181,7 +185,7 @@ def _is_recreated(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
     """Return whether a pod is gone or has lost its node, and its StatefulSet will recreate it."""
     there = cache.pod((pod.namespace, pod.name))
     wanted = any(pod.name == f"{pod.owner.name}-{number}" for number in _ordinals(pod, cache))
-    return wanted and (there is None or there.gone or cache.live.is_absent(there.node))
+    return wanted and (there is None or there.is_finished_or_abandoned or cache.live.is_node_deleted(there.node))
 
 
 def _ordinals(pod: pods.Pod, cache: caches.ClusterCache) -> Sequence[int]:

@@ -146,7 +146,7 @@ def budgets_against_restart(ctx: Context, gang: TrackedGang, workload: ObservedG
     if gang.plan is None or workload.gang is None or gang.count_ranked(workload) >= workload.gang.min_pods_to_start:
         return []
     space = workload.identity.namespace
-    if gaps.lacks_budgets(ctx.cache.store, space):
+    if gaps.may_miss_disruption_budgets(ctx.cache.store, space):
         return ["(unknown)"]
     budgets = {key: budget for key, budget in ctx.stored("budgets").items() if key[0] == space}
     if budgets and ctx.victims:  # the disruption controller may not have counted these evictions yet
@@ -218,4 +218,4 @@ def _is_stale(ctx: Context, workload: ObservedGang, minimum: int) -> bool:
 
 
 def _runs(pod: pods.Pod) -> bool:
-    return bool(pod.has_devices and pod.place) and not (pod.gone or pod.deleting)
+    return bool(pod.has_devices and pod.place) and not (pod.is_finished_or_abandoned or pod.deleting)

@@ -34,7 +34,11 @@ def _sign(pod: pods.Pod) -> tuple[str, bool] | None:
     if pod.node or scheduler_signs.is_refused(pod):
         return pod.scheduler, True
     is_ready = not pod.gates and (pod.ungated or not pod.has_devices)
-    return (pod.scheduler, False) if is_ready and not (pod.gone or pod.deleting or pod.volumes or pod.group) else None
+    return (
+        (pod.scheduler, False)
+        if is_ready and not (pod.is_finished_or_abandoned or pod.deleting or pod.volumes or pod.group)
+        else None
+    )
 
 
 SIGNS = subscriptions.Topic(of_pod=lambda pod: (sign := _sign(pod)) and (pod.uid, sign), only_unbound=True)

@@ -207,7 +207,7 @@ def _have_capacity(ctx: Context, gang: gangs.Gang) -> bool:
 
 
 def _living(ctx: Context, gang: TrackedGang) -> list[pods.Pod]:
-    return [pod for pod in ctx.members(gang.key) if not pod.gone]
+    return [pod for pod in ctx.members(gang.key) if not pod.is_finished_or_abandoned]
 
 
 def _needing_nodes(ctx: Context, gang: TrackedGang, workload: ObservedGang) -> tuple[list[pods.Pod], int]:

@@ -38,7 +38,7 @@ def restore(ctx: Context, gang: TrackedGang, nodes: tuple[str, ...]) -> Step[Non
     if placed is None or not (lost := _without_devices(gang, placed)) or not _expects_pods(ctx, gang, placed):
         return
     gang.startup.was_drained = any(node in ctx.compiled.closed for node in nodes)
-    replacing = (pod for pod in gang.pods if pod.uid not in ranked and not pod.gone)
+    replacing = (pod for pod in gang.pods if pod.uid not in ranked and not pod.is_finished_or_abandoned)
     if any(pod.place or ctx.seconds_until(pod.created, patience.OWNER_S) < 0 for pod in replacing):
         return
     yield Decide(events.LostPodsRestored(lost.gang, lost.stays, nodes))
@@ -72,7 +72,7 @@ def _is_tied_to_workers(ctx: Context, placed: holdings.PlacedGang) -> bool:
         for each in ctx.registry.gangs.values()
         if each.workload.gang and each.workload.gang.is_follower_of(placed.gang.name)
     )
-    return any(pod.node and not (pod.deleting or pod.gone) for each in workers for pod in each.pods)
+    return any(pod.node and not (pod.deleting or pod.is_finished_or_abandoned) for each in workers for pod in each.pods)
 
 
 def _without_devices(gang: TrackedGang, placed: holdings.PlacedGang) -> events.PodsAwaited | None:
@@ -92,7 +92,9 @@ def _on_unusable_devices(
     """Return the request of a gang whose lost or terminating pods were on a drained node or a failed GPU."""
     by_rank = enumerate(map(ctx.cache.pod_of, gang.ranked))
     lost = {
-        rank for rank, pod in by_rank if not pod or ((pod.deleting or pod.gone) and not gang_specs.has_succeeded(pod))
+        rank
+        for rank, pod in by_rank
+        if not pod or ((pod.deleting or pod.is_finished_or_abandoned) and not gang_specs.has_succeeded(pod))
     }
     placed, nodes = placed_gang.gang_with_allocated_pods_only(), ctx.compiled.topology.nodes
     unusable = set(refilling.find_ranks_irreplaceable_in_place(ctx.machine, placed_gang, lost) if lost else ())

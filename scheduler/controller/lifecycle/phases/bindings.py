@@ -332,7 +332,11 @@ class _Unbound:
         others = (pod for pod in cache.indexed.of(cache.indexed.waiting) if pod.uid not in cache.plans.planned)
         gated, tainted = pod_quorums.gated(self.waiting, others, self.ctx.objects), not cache.live.unowned()
         for pod in gated:
-            if pod.gates != (names.GATE,) or not tainted or ownership.left_alone(replace(pod, gates=()), cache):
+            if (
+                pod.gates != (names.GATE,)
+                or not tainted
+                or ownership.leaves_allocation_to_kube_scheduler(replace(pod, gates=()), cache)
+            ):
                 return [pod.key]
         yield from map(Ungate, gated)
         return []
@@ -374,7 +378,7 @@ class _Unbound:
             ctx.refused.learn(gang, late - explained, self.now, faulty=faulty)
         if gated:
             ctx.refused.hold_back(gang, self.now)
-        unbound = [pod for pod in self.waiting if not pod.gone]
+        unbound = [pod for pod in self.waiting if not pod.is_finished_or_abandoned]
         if len(members) - len(waiting) >= asked.min_pods_to_start or retry_limits.against_replacement(ctx, unbound):
             yield GiveUp(report, only=waiting)
         else:

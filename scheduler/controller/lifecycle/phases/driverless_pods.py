@@ -35,9 +35,9 @@ def report_startup(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
 
 
 def _obstacle(ctx: Context, gang: TrackedGang, now: float) -> Report | None:
-    bound = [pod for pod in gang.pods if pod.node and not pod.gone]
+    bound = [pod for pod in gang.pods if pod.node and not pod.is_finished_or_abandoned]
     nodes = {pod.node: ctx.cache.live.node(pod.node) for pod in bound}
-    if deleted_nodes := sorted(name for name, node in nodes.items() if node is not None and node.absent):
+    if deleted_nodes := sorted(name for name, node in nodes.items() if node is not None and node.is_deleted):
         return Report(gang, Topic.NODES_DELETED, names=deleted_nodes)
     if left := sorted(name for name, node in nodes.items() if node is None):
         return Report(gang, Topic.NODES_GONE, names=left)
@@ -56,7 +56,9 @@ def _obstacle(ctx: Context, gang: TrackedGang, now: float) -> Report | None:
     since = gang.startup.preparing_since
     if slow := [pod for pod in bound if pod.preparing and since.get(pod.uid, now) + patience.SANDBOX_S <= now]:
         return Report(gang, Topic.NO_SANDBOX, slow)
-    companions = (pod for pod in ctx.all_stages(gang) if not (pod.has_devices or pod.gone or pod.deleting))
+    companions = (
+        pod for pod in ctx.all_stages(gang) if not (pod.has_devices or pod.is_finished_or_abandoned or pod.deleting)
+    )
     refused = list(filter(scheduler_signs.is_refused, companions))
     return Report(gang, Topic.COMPANIONS_REFUSED, refused) if refused else None
 

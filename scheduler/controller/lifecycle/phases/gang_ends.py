@@ -91,9 +91,11 @@ def is_terminating(ctx: Context, workload: ObservedGang, displaced: bool = False
 
 def is_stopped(ctx: Context, workload: ObservedGang) -> bool:
     """Return whether all bound pods are being deleted and their owner has stopped, so that no new pods will come."""
-    ran = [member.pod for member in workload.members if member.pod.node and not member.pod.gone]
+    ran = [member.pod for member in workload.members if member.pod.node and not member.pod.is_finished_or_abandoned]
     is_terminating = bool(ran) and all(pod.deleting for pod in ran)
-    return is_terminating and bool(operators.of(workload.identity).stopped_by(workload.identity, ctx.objects))
+    return is_terminating and bool(
+        operators.of(workload.identity).describe_why_owner_stopped(workload.identity, ctx.objects)
+    )
 
 
 def keep_place(ctx: Context, gang: TrackedGang, now: float) -> None:
@@ -136,8 +138,8 @@ def _comes_back(ctx: Context, gang: TrackedGang, since: float, now: float) -> bo
 def _kept_s(ctx: Context, gang: TrackedGang) -> float:
     """Return how many seconds to wait for replacements after all pods of a gang are gone, or 0 if none will come."""
     identity, owned = gang.workload.identity, gang.placement is not None and gang.placement.gang.movable
-    controllers = interfaces.Controllers(gang.owners, owned, gang.renamed)
-    match operators.of(identity).replacement(identity, controllers, ctx.objects):
+    controllers = interfaces.PodControllers(gang.owners, owned, gang.renamed)
+    match operators.of(identity).predict_pod_recreation(identity, controllers, ctx.objects):
         case interfaces.Replacement.AT_ONCE:
             return patience.BEHIND_S
         case interfaces.Replacement.SOON:
@@ -204,4 +206,4 @@ def _has_run_to_its_end(ctx: Context, gang: TrackedGang) -> bool:
         return False
     if any(pod.owner.kind in well_known.SERVICES for pod in gang.pods):
         return False
-    return not operators.of(gang.workload.identity).is_suspended(gang.workload.identity, ctx.objects)
+    return not operators.of(gang.workload.identity).is_owner_suspended(gang.workload.identity, ctx.objects)

@@ -107,7 +107,7 @@ def _has_lacked_too_long(ctx: Context, gang: TrackedGang, since: float, now: flo
     """Return whether a queued gang's wait for a missing pod or claim has timed out. If not, schedule the timeout."""
     workload = gang.workload
     waits_for_group = workload.share is not None and workload.gang is not None and not workload.missing
-    if waits_for_group or any(pod.deleting and not pod.gone for pod in gang.pods):
+    if waits_for_group or any(pod.deleting and not pod.is_finished_or_abandoned for pod in gang.pods):
         return False
     kept_s = ctx.patience.missing_s or math.inf
     until = max(since, _newest_created_at(ctx, gang, now, since))

@@ -73,7 +73,7 @@ def reserve_for_replacements(ctx: Context, gang: TrackedGang, since: float, now:
     if gap.reserves and gap.expired:
         planned = _planned_part(gang)
         part = running_parts.remaining(ctx.view, planned, ctx.compiled)
-        bound = any(member.pod.node and not member.pod.gone for member in planned.members)
+        bound = any(member.pod.node and not member.pod.is_finished_or_abandoned for member in planned.members)
         if not (bound or (part and unbound_pods.ungated(gang))):  # the claims of ungated pods stay allocated
             yield from give_back(ctx, gang)
             return
@@ -86,7 +86,7 @@ def reserve_for_replacements(ctx: Context, gang: TrackedGang, since: float, now:
 def _gap(ctx: Context, gang: TrackedGang, since: float, now: float) -> _Gap:
     workload, planned, lost = gang.workload, gang.planned, lost_pods(gang)
     reserves = bool(lost) or not set(gang.uids).issuperset(gang.ranked)  # substitutes for a lost node are in no plan
-    has_new = any(not pod.gone and pod.uid not in planned for pod in gang.pods)
+    has_new = any(not pod.is_finished_or_abandoned and pod.uid not in planned for pod in gang.pods)
     reserved_s = _reserved_s(ctx, gang)
     until = since + reserved_s
     if has_new and reserved_s and not workload.missing and not _any_left(ctx, gang):  # the owner's back-off is over
@@ -117,7 +117,7 @@ def _report(ctx: Context, gang: TrackedGang, gap: _Gap, since: float, now: float
 
 def end_report(ctx: Context, gang: TrackedGang) -> Report:
     """Return the report for a gang whose owner has finished, is suspended or is gone. It is a warning if pods linger."""
-    stays = any(pod.node and not (pod.gone or pod.deleting) for pod in gang.pods)
+    stays = any(pod.node and not (pod.is_finished_or_abandoned or pod.deleting) for pod in gang.pods)
     return Report(gang, Topic.LINGERING if stays or ctx.overdue.any_of(gang.pods) else Topic.TERMINATING)
 
 
@@ -129,13 +129,13 @@ def _release_succeeded(ctx: Context, gang: TrackedGang, since: float, now: float
     identity = gang.workload.identity
     if not operators.of(identity).minimum_field:
         return False
-    exists = operators.of(identity).owner(identity, ctx.objects) is not None
-    lacks_living = operators.of(identity).native and gang.workload.missing > 0
+    exists = operators.of(identity).find_owner_object(identity, ctx.objects) is not None
+    lacks_living = operators.of(identity).is_native_group and gang.workload.missing > 0
     if exists and not lacks_living:
         return False
     if not exists and gang.workload.gang is not None:
         return False
-    ended = [pod for pod in map(ctx.cache.pod_of, gang.planned) if pod is None or pod.gone]
+    ended = [pod for pod in map(ctx.cache.pod_of, gang.planned) if pod is None or pod.is_finished_or_abandoned]
     if not ended or not all(pod is not None and gang_specs.has_succeeded(pod) for pod in ended):
         return False
     if exists and now < since + patience.BEHIND_S:
@@ -158,7 +158,7 @@ def _give_up_unbound(ctx: Context, gang: TrackedGang, since: float, now: float) 
     Their claims stay allocated while they exist, so there is no other way to free the devices.
     """
     waiting = unbound_pods.ungated(gang)
-    if not waiting or any(pod.node and not pod.gone for pod in gang.pods):
+    if not waiting or any(pod.node and not pod.is_finished_or_abandoned for pod in gang.pods):
         return False
     if not unbound_pods.missing_quorum(ctx, gang, waiting) and not all(map(scheduler_signs.is_refused, waiting)):
         return False  # their scheduler may be down
@@ -178,7 +178,7 @@ def expire_unusable(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
 
     For example, the node is unschedulable or the gang's spec is invalid.
     """
-    staying = {pod.uid for pod in gang.pods if not (pod.gone or pod.deleting)}
+    staying = {pod.uid for pod in gang.pods if not (pod.is_finished_or_abandoned or pod.deleting)}
     is_whole = gang.planned <= staying and not (gang.plan and tracked_gangs.NO_POD in gang.ranked)
     if not gang.settled or is_whole or not (reserved_s := unusable_s(ctx, gang)):
         return
@@ -231,12 +231,12 @@ def report_below_minimum(ctx: Context, gang: TrackedGang) -> Step[None]:
 def is_below_minimum(ctx: Context, gang: TrackedGang) -> bool:
     """Return whether a PodGroup runs with fewer pods than its minimum and has no devices reserved for replacements."""
     identity = gang.workload.identity
-    if not operators.of(identity).has_minimum or gang.plan is None or set(gang.uids) != set(gang.ranked):
+    if not operators.of(identity).has_single_group_minimum or gang.plan is None or set(gang.uids) != set(gang.ranked):
         return False
     if not all(pod.node for pod in gang.pods) or all(pod.deleting for pod in gang.pods):
         return False
     everyone = ctx.members(identity.key)
-    if operators.of(identity).lacking(identity, everyone, ctx.objects):
+    if operators.of(identity).count_pods_below_minimum(identity, everyone, ctx.objects):
         return True
     return any(pod.phase == "Failed" for pod in everyone) and is_pod_group_missing(gang, everyone, ctx.objects)
 
@@ -250,13 +250,17 @@ def lost_pods(gang: TrackedGang) -> list[str]:
 def count_new(gang: TrackedGang) -> int:
     """Return how many pods of a gang wait, and are in no plan."""
     planned = gang.planned
-    return sum(pod.uid not in planned and not (pod.node or pod.gone or pod.deleting) for pod in gang.pods)
+    return sum(
+        pod.uid not in planned and not (pod.node or pod.is_finished_or_abandoned or pod.deleting) for pod in gang.pods
+    )
 
 
 def count_lacking(ctx: Context, gang: TrackedGang) -> int:
     """Return how many pods a PodGroup lacks for its minimum."""
     everyone = ctx.members(gang.key)
-    lacking = operators.of(gang.workload.identity).lacking(gang.workload.identity, everyone, ctx.objects)
+    lacking = operators.of(gang.workload.identity).count_pods_below_minimum(
+        gang.workload.identity, everyone, ctx.objects
+    )
     return lacking or lost_without_group(gang, everyone, ctx.objects)
 
 
@@ -267,7 +271,7 @@ def lost_without_group(gang: TrackedGang, everyone: list[pods.Pod], objects: gan
     """
     if gang.plan is None or not is_pod_group_missing(gang, everyone, objects):
         return 0
-    accounted = {pod.uid for pod in everyone if not pod.gone or gang_specs.has_succeeded(pod)}
+    accounted = {pod.uid for pod in everyone if not pod.is_finished_or_abandoned or gang_specs.has_succeeded(pod)}
     return max(0, len(gang.planned - accounted) - count_new(gang))
 
 
@@ -280,7 +284,7 @@ def is_pod_group_missing(gang: TrackedGang, everyone: list[pods.Pod], objects: g
 
 def hangs(ctx: Context, workload: ObservedGang) -> bool:
     """Return whether all remaining pods are terminating and at least one is stuck. The owner may wait for it for days."""
-    left = [member.pod for member in workload.members if not member.pod.gone]
+    left = [member.pod for member in workload.members if not member.pod.is_finished_or_abandoned]
     return all(pod.deleting for pod in left) and ctx.overdue.any_of(left)
 
 
@@ -351,8 +355,8 @@ def _has_substitutes(gang: TrackedGang) -> bool:
     The first indices of an Indexed Job can't be substituted, because the other pods may be their workers.
     """
     workload, planned = gang.workload, gang.planned_pods
-    living = {pod.uid: pod for pod in gang.pods if not pod.gone}
-    if not operators.of(workload.identity).uniform or len(planned) >= len(living) + workload.missing:
+    living = {pod.uid: pod for pod in gang.pods if not pod.is_finished_or_abandoned}
+    if not operators.of(workload.identity).has_uniform_pods or len(planned) >= len(living) + workload.missing:
         return False
     if any(pod.deleting for pod in living.values()):
         return False
@@ -366,7 +370,7 @@ def give_back(ctx: Context, gang: TrackedGang) -> Step[None]:
     """Drop the plan and free all devices of a gang with no running pods. It is queued again once it is complete."""
     yield from transitions.drop_plan(ctx, gang)
     yield from transitions.cancel(ctx, gang)
-    if not gang.workload.complete and any(not pod.gone for pod in gang.pods):
+    if not gang.workload.complete and any(not pod.is_finished_or_abandoned for pod in gang.pods):
         yield Report(gang, Topic.PLAN_DROPPED)  # its GangPlacement still lists the devices
     yield Requeue(gang)
 

@@ -48,7 +48,7 @@ def step(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
     if not gang.settled:
         return
     planned = list(gang.startup.planned.values())
-    bound = [pod for pod in planned if pod.node and not (pod.gone or pod.deleting)]
+    bound = [pod for pod in planned if pod.node and not (pod.is_finished_or_abandoned or pod.deleting)]
     if len(bound) >= gang.workload.needed:
         gang.startup.partial_since = math.inf
     if outrun := _outrun(ctx, gang):
@@ -68,7 +68,7 @@ def _planned(ctx: Context, gang: TrackedGang) -> Iterator[Pod]:
     for each in gang.planned_pods:
         if (pod := ctx.cache.pod_of(each.uid)) is not None:
             yield pod
-        elif each.uid in ctx.cache.plans.rejected_gone and each.uid in gang.startup.planned:
+        elif each.uid in ctx.cache.plans.rejected_and_deleted and each.uid in gang.startup.planned:
             yield replace(gang.startup.planned[each.uid], node=each.node, phase="Failed", rejected=True)
 
 
@@ -141,7 +141,7 @@ def _rejected_at_start(gang: TrackedGang, minimum: int, now: float) -> list[Pod]
     planned, bound_at = gang.startup.planned.values(), gang.startup.bound_at
     new = (pod for pod in planned if now < bound_at.get(pod.uid, now) + ADMISSION_S)
     rejected = sorted((pod for pod in new if pod.rejected), key=lambda pod: pod.name)
-    left = [pod for pod in planned if not (pod.gone or pod.deleting)]
+    left = [pod for pod in planned if not (pod.is_finished_or_abandoned or pod.deleting)]
     created = min((pod.created for pod in rejected), default="")
     has_run = any(pod.started and pod.started < created for pod in left)
     return rejected if 0 < len(left) < minimum and not has_run else []

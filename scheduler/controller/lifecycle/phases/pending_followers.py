@@ -40,7 +40,7 @@ def renew(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
 
 def _is_starting(ctx: Context, gang: TrackedGang, now: float) -> bool:
     placed = ctx.placed_gang(gang)
-    unready = (not (pod.ready or pod.gone or pod.deleting) for pod in ctx.all_stages(gang))
+    unready = (not (pod.ready or pod.is_finished_or_abandoned or pod.deleting) for pod in ctx.all_stages(gang))
     return placed is not None and placed.elapsed_run_time_s(now) < STARTING_S and any(unready)
 
 

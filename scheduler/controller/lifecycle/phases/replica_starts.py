@@ -79,12 +79,15 @@ def absorbed_by(ctx: Context, workload: ObservedGang) -> list[str]:
         return []
     if replica_sizes.with_workers(new) <= replica_sizes.of_replica(ctx, key):
         return []
-    if any(each.pod.place or services.is_leaving(each.pod) or ctx.is_planned(each.pod) for each in workload.members):
+    if any(
+        each.pod.place or services.is_terminating_or_finished(each.pod) or ctx.is_planned(each.pod)
+        for each in workload.members
+    ):
         return []
     own = [key, *(each.gang.name for each in ctx.machine.placed_gangs if each.gang.is_follower_of(key))]
     workers = filter(None, (ctx.cache.pod_of(uid) for name in own[1:] for uid in ctx.registry.gangs[name].ranked))
     others = [name for name in vacancies.open_to(ctx, new, any_stage=True) if name not in own]
-    if not (others and all(map(services.is_leaving, workers))):
+    if not (others and all(map(services.is_terminating_or_finished, workers))):
         return []
     whole = followed_gangs.add_all_future_followers(new, ctx.compiled.topology)
     fitting, needed = vacant_devices.match_replacements_to_ended_replicas(ctx.machine, [whole], [*own, *others])
@@ -121,7 +124,9 @@ def _exchange(ctx: Context, gang: TrackedGang, now: float) -> Exchange | None:
     seen_s = ctx.wall_clock() - max(each.complete_at or 0.0 for each in new)
     due_at = max(now - seen_s, *(ctx.services.vacancies[key].since for key in ended)) + patience.BEHIND_S
     # A Deployment scales its old revision first, and deletes those pods again a moment later.
-    if now < due_at and not (is_current and len(new) >= service.lacking(ctx.cache.plans.planned)):
+    if now < due_at and not (
+        is_current and len(new) >= service.count_replicas_needing_devices(ctx.cache.plans.planned)
+    ):
         return Exchange((), new, due_at)
     fitting, needed = vacant_devices.match_replacements_to_ended_replicas(
         ctx.machine, [each.workload.gang or request for each in new], ended
@@ -133,14 +138,19 @@ def _exchange(ctx: Context, gang: TrackedGang, now: float) -> Exchange | None:
 
 
 def _waiting(ctx: Context, service: services.Service) -> list[TrackedGang]:
-    identities = (ctx.gang_of(each.members[0]) for each in service.waiting(ctx.cache.plans.planned))
+    identities = (ctx.gang_of(each.members[0]) for each in service.waiting_replicas(ctx.cache.plans.planned))
     tracked = (ctx.registry.gangs.get(key) for key in dict.fromkeys(each.key for each in identities if each))
     return [each for each in tracked if each and _may_replace(ctx, each)]
 
 
 def _may_replace(ctx: Context, gang: TrackedGang) -> bool:
     """Return whether a gang is queued, or has passed all checks before its submission."""
-    if gang.workload.gang is None or gang.has_old_pods or gang.reserver or any(map(services.is_leaving, gang.pods)):
+    if (
+        gang.workload.gang is None
+        or gang.has_old_pods
+        or gang.reserver
+        or any(map(services.is_terminating_or_finished, gang.pods))
+    ):
         return False
     if ctx.machine.is_tracking_gang(gang.key):
         return gang.key in ctx.machine.queue.waiting and gang.workload.complete

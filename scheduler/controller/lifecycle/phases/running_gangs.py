@@ -160,7 +160,9 @@ def sync_unevictable(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
         return
     if (left_s := cooldowns.ends_at(gang.workload) - ctx.wall_clock()) > 0:
         yield WakeAt(gang, now + left_s + patience.BEHIND_S)
-    stuck = ctx.overdue.hangs(gang.workload) or gaps.lacks_budgets(ctx.cache.store, gang.workload.identity.namespace)
+    stuck = ctx.overdue.hangs(gang.workload) or gaps.may_miss_disruption_budgets(
+        ctx.cache.store, gang.workload.identity.namespace
+    )
     exempt = stuck or left_s > 0, left_s > 0 and not stuck
     if exempt != (placed.hangs, placed.cooldown):
         yield Decide(events.GangHangs(gang.key, *exempt))

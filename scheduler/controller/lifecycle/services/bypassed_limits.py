@@ -91,7 +91,10 @@ def _has_started_below_minimum(ctx: Context, gang: TrackedGang) -> bool:
     if all(pod.node or pod.uid in ranked or _is_terminating_or_evicted(ctx, pod) for pod in gang.pods):
         return False
     everyone = ctx.members(identities.base(workload.identity).key)
-    if not all(pod.gone or ownership.was_handed_over(pod, ctx.cache) for pod in (*gang.pods, *everyone)):
+    if not all(
+        pod.is_finished_or_abandoned or ownership.was_created_in_managed_namespace(pod, ctx.cache)
+        for pod in (*gang.pods, *everyone)
+    ):
         return False
     has_grace = workload.gang is not None and workload.gang.waits_in_place
     return not has_grace and not stale_gangs.budgets_against_restart(ctx, gang, workload)
@@ -105,7 +108,7 @@ def _eviction_of_partly_started_gang(ctx: Context, gang: TrackedGang) -> PodsToE
 
 
 def _is_terminating_or_evicted(ctx: Context, pod: pods.Pod) -> bool:
-    return pod.deleting or pod.gone or pod.uid in ctx.victims
+    return pod.deleting or pod.is_finished_or_abandoned or pod.uid in ctx.victims
 
 
 def _pods_with_ranks(ctx: Context, gang: TrackedGang | None) -> Iterator[tuple[int, pods.Pod]]:
@@ -123,7 +126,7 @@ def _pods_that_bypassed_queue(ctx: Context, gang: TrackedGang) -> dict[int, pods
     return {
         rank: pod
         for rank, pod in ranked
-        if ownership.has_bypassed(pod, ctx.cache) and not _is_terminating_or_evicted(ctx, pod)
+        if ownership.has_bypassed_queue(pod, ctx.cache) and not _is_terminating_or_evicted(ctx, pod)
     }
 
 
@@ -159,8 +162,12 @@ def _find_pending_pods_over_quota(ctx: Context, trial: quotas.Ledger, over_limit
     The pods that may stay are charged to `trial`.
     """
     competitors = ctx.cache.live.plugins.competitors.values()
-    missed = (pod for pod in competitors if not (pod.ungated or pod.gone or gang_builder.is_replaceable(pod)))
-    own = [pod for pod in missed if ownership.was_handed_over(pod, ctx.cache)]
+    missed = (
+        pod
+        for pod in competitors
+        if not (pod.ungated or pod.is_finished_or_abandoned or gang_builder.is_replaceable(pod))
+    )
+    own = [pod for pod in missed if ownership.was_created_in_managed_namespace(pod, ctx.cache)]
     blocking_tenants = _tenants_blocking_quota_owners(ctx) if own else set()
     for pod in sorted(own, key=lambda pod: (pod.created, pod.key)):
         if (gang := bypassing_pods.hidden_gang(ctx, bypassing_pods.gang_name(pod), [pod])) is None:

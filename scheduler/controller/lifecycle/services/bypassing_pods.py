@@ -30,7 +30,7 @@ def may_bypass(pod: pods.Pod | None) -> bool:
 
 def gang_name(pod: pods.Pod) -> str:
     """Return the name of the hidden gang that a pod counts in: one for each replica, and one for each other pod."""
-    own = services.membership(pod)
+    own = services.service_membership_of_pod(pod)
     return f"{pod.namespace}/unplanned-{own.replica if own else pod.name}"
 
 
@@ -38,7 +38,9 @@ def count(ctx: Context, name: str, changed: Sequence[pods.Pod], now: float) -> S
     """Update a hidden gang after some of its pods have changed. Return it if it is new and exceeds its tenant's quota."""
     before = ctx.services.bypassing.get(name, {})
     known = before | {pod.uid: pod for pod in changed}
-    live = [pod for pod in map(ctx.cache.pod_of, known) if pod is not None and not services.is_leaving(pod)]
+    live = [
+        pod for pod in map(ctx.cache.pod_of, known) if pod is not None and not services.is_terminating_or_finished(pod)
+    ]
     departed_pods = [pod for pod in before.values() if all(pod.uid != each.uid for each in live)]
     is_replaced = any(pod.uid not in before for pod in live)
     if departed_pods and not is_replaced and vacancies.reserve(ctx, name, departed_pods, now, bool(live)):
@@ -109,7 +111,7 @@ def hidden_gang(ctx: Context, name: str, members: Sequence[pods.Pod]) -> gangs.G
     roles = tuple(gangs.Role(pod.name, 1, _request(ctx, pod)) for pod in members)
     if not any(map(quotas.role_cost_milli, roles)):
         return None
-    own = services.membership(members[0])
+    own = services.service_membership_of_pod(members[0])
     return gangs.Gang(
         name,
         roles,
@@ -118,13 +120,15 @@ def hidden_gang(ctx: Context, name: str, members: Sequence[pods.Pod]) -> gangs.G
         preemptible=False,
         movable=False,
         replica=served_pools.replica(members, own, ctx.cache),
-        serves=services.serves(members[0], ctx.objects),
+        serves=services.is_serving_pod(members[0], ctx.objects),
     )
 
 
 def _request(ctx: Context, pod: pods.Pod) -> requests.PodRequest:
     """Return the devices that a pod is charged for. A shared claim is charged to the first pod that uses it."""
-    claims = ((ref, ctx.cache.claim(pod.namespace, ref.claim)) for ref in ownership.planned_claims(pod, ctx.cache))
+    claims = (
+        (ref, ctx.cache.claim(pod.namespace, ref.claim)) for ref in ownership.claims_muster_may_allocate(pod, ctx.cache)
+    )
     if own := tuple(ref for ref, claim in claims if claim and next(iter(claim.reserved), pod.uid) == pod.uid):
         with contextlib.suppress(ValueError):  # Another scheduler may accept what Muster cannot read.
             return ctx.view.wanted(replace(pod, claims=own, scheduler="default-scheduler"), ctx.compiled)

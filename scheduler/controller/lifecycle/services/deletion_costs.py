@@ -70,8 +70,8 @@ def partners(ctx: Context, service: services.Service) -> list[pool_replicas.Peer
 
 def _is_steered(ctx: Context, pod: pods.Pod) -> bool:
     gang = ctx.gang_of(pod)
-    given = pod.ungated or ownership.is_given(pod, ctx.cache)
-    ours = given and not ownership.foreign(pod, ctx.cache)
+    given = pod.ungated or ownership.has_opted_in_to_muster(pod, ctx.cache)
+    ours = given and not ownership.is_left_to_other_scheduler(pod, ctx.cache)
     return pod.owner.kind == services.REPLICA_SET and gang is not None and gang.kind == identities.STANDALONE and ours
 
 
@@ -82,12 +82,12 @@ def _gpus(ctx: Context, pod: pods.Pod) -> int:
 
 def _is_alone(ctx: Context, service: services.Service, node: str) -> bool:
     there = (pod for pod in ctx.cache.indexed.on_node(node) if service_index.uses_devices(pod))
-    staying = (pod for pod in there if not services.is_leaving(pod) and pod.owner.kind != "DaemonSet")
+    staying = (pod for pod in there if not services.is_terminating_or_finished(pod) and pod.owner.kind != "DaemonSet")
     return all(service_index.of_pod(pod) == service.name for pod in staying)
 
 
 def _spread(ctx: Context, pod: pods.Pod) -> scale_downs.Spread:
     if pod.shared_rules:
         return "even"
-    replica = served_pools.replica([pod], services.membership(pod), ctx.cache)
+    replica = served_pools.replica([pod], services.service_membership_of_pod(pod), ctx.cache)
     return "redundant" if replica and replica.spread else "none"

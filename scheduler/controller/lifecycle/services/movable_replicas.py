@@ -30,7 +30,8 @@ def _is_steady(ctx: Context, service: services.Service) -> bool:
     if service.spec is None or service.terminating or not 1 < len(service.replicas) == service.spec.wanted:
         return False
     if not (
-        service.spec.settled and all(each.ready and each.revision == service.revision for each in service.replicas)
+        service.spec.settled
+        and all(each.is_ready and each.revision == service.target_revision for each in service.replicas)
     ):
         return False
     every = (pod for each in service.replicas for pod in each.members)

@@ -13,7 +13,11 @@ MOST = 64
 def announce(ctx: Context, ended: TrackedGang) -> Step[None]:
     """Send the decision machine the replicas that will follow one that was scaled away."""
     pod = next(iter(ended.pods), ended.last_pod)
-    own = services.membership(pod) if pod is not None and replacements.is_scaled_away(pod, ctx.objects) else None
+    own = (
+        services.service_membership_of_pod(pod)
+        if pod is not None and replacements.is_scaled_away(pod, ctx.objects)
+        else None
+    )
     if own is None:
         return
     members = (member for replica in ctx.cache.services[own.service].replicas for member in replica.members)

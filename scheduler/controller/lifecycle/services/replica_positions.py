@@ -37,7 +37,7 @@ def restore(ctx: Context, service: services.Service, now: float) -> None:
 
 def queued(service: services.Service, planned: Container[str]) -> Iterator[pods.Pod]:
     """Yield the replicas that an earlier leader has left waiting, so that it had no devices reserved for the service."""
-    waiting = (each.members[0] for each in service.waiting(planned))
+    waiting = (each.members[0] for each in service.waiting_replicas(planned))
     return (pod for pod in waiting if pod.unbound or names.QUEUED_AT in pod.annotations)
 
 

@@ -53,6 +53,6 @@ def awaited(ctx: Context, service: services.Service, key: str) -> int:
 
 def is_progressing(ctx: Context, service: services.Service) -> bool:
     """Return whether an updated replica is starting, after which the controller removes an outdated one."""
-    placed = service.placed(ctx.cache.plans.planned)
-    updated = [each for each in placed if each.revision == service.revision]
-    return len(updated) < len(placed) and not all(each.ready for each in updated)
+    placed = service.placed_replicas(ctx.cache.plans.planned)
+    updated = [each for each in placed if each.revision == service.target_revision]
+    return len(updated) < len(placed) and not all(each.is_ready for each in updated)

@@ -14,7 +14,7 @@ from scheduler.inputs.workloads import identities, operators, replacements, serv
 def reserve_gang(ctx: Context, gang: TrackedGang, now: float) -> bool:
     """Like `reserve`, for a gang that has devices, or that was evicted and has its queue position."""
     identity, machine = gang.workload.identity, ctx.machine
-    is_replica = identity.kind == identities.STANDALONE or operators.of(identity).serves
+    is_replica = identity.kind == identities.STANDALONE or operators.of(identity).is_service
     ran = (gang.plan is not None and gang.settled) or gang.evicted_at is not None
     if is_replica and ran and gang.last_pod and (gang.key in machine.placed_gangs or gang.key in machine.queue.waiting):
         return reserve(ctx, gang.key, ctx.all_stages(gang) or [gang.last_pod], now)
@@ -27,7 +27,7 @@ def reserve(ctx: Context, key: str, members: Sequence[pods.Pod], now: float, par
 
     `partly` means that other pods of the replica still run, so that its service does not lack it yet.
     """
-    own = services.membership(members[0])
+    own = services.service_membership_of_pod(members[0])
     if own is None or ctx.overdue.any_of(members) or needs_admission(members[0]):
         release(ctx, key)
         return False
@@ -36,14 +36,16 @@ def reserve(ctx: Context, key: str, members: Sequence[pods.Pod], now: float, par
     vacancy = ctx.services.vacancies.setdefault(key, service_records.Vacancy(own.service, own.replica, now))
     ahead = [*dict.fromkeys(ctx.services.vacancies[each].replica for each in ctx.services.vacancies_of(own.service))]
     turn = ahead.index(vacancy.replica)
-    wanted = (partly or turn < service.lacking(planned)) and not replacements.is_scaled_away(members[0], ctx.objects)
+    wanted = (partly or turn < service.count_replicas_needing_devices(planned)) and not replacements.is_scaled_away(
+        members[0], ctx.objects
+    )
     # Which of the smaller replicas a larger one needs is known only when it is placed.
     awaited = replica_sizes.awaited(ctx, service, key)
     is_next = turn * replica_sizes.of_replica(ctx, key) < awaited and replica_sizes.is_progressing(ctx, service)
     if not (wanted or awaited) or _has_expired(ctx, vacancy, members, is_next, now):
         release(ctx, key)
         return False
-    for replica in service.waiting(planned)[: turn + 1] if is_new else ():
+    for replica in service.waiting_replicas(planned)[: turn + 1] if is_new else ():
         if identity := ctx.gang_of(replica.members[0]):
             ctx.registry.mark(identity)
     return True
@@ -66,18 +68,20 @@ def _has_expired(
     The strategy Recreate waits for the last old pod to end, and a StatefulSet for the pod before to be ready. A resize
     waits for that too, and `is_next` means that one of its later steps needs these devices.
     """
-    if any((pod := ctx.cache.pod_of(each.uid)) and not pod.gone for each in members):
+    if any((pod := ctx.cache.pod_of(each.uid)) and not pod.is_finished_or_abandoned for each in members):
         vacancy.due_at = None
         return False
     service = ctx.cache.services[vacancy.service]
     in_order = service.spec is not None and service.spec.in_order
-    starting = is_next or (in_order and not all(each.ready for each in service.placed(ctx.cache.plans.planned)))
+    starting = is_next or (
+        in_order and not all(each.is_ready for each in service.placed_replicas(ctx.cache.plans.planned))
+    )
     if vacancy.pods_removed_at is None:
         vacancy.pods_removed_at = now
     if vacancy.due_at is None or starting or (service.terminating and not ctx.overdue.any_of(service.terminating)):
         vacancy.due_at = now
     # An earlier pod waits just as long for its own devices, and only then asks for these.
-    turns = 2 if in_order and service.waiting(ctx.cache.plans.planned) else 1
+    turns = 2 if in_order and service.waiting_replicas(ctx.cache.plans.planned) else 1
     return now >= min(vacancy.due_at + turns * patience.REMAKE_S, vacancy.pods_removed_at + patience.OWNER_S)
 
 
@@ -94,7 +98,7 @@ def open_to(ctx: Context, gang: gangs.Gang, any_stage: bool = False) -> list[str
             if _returns(ctx, old) and not _waits_for(ctx, old, gang.name):
                 continue
         members = [old.last_pod, *old.pods] if old and old.last_pod else ctx.services.bypassing[key].values()
-        present = [pod for each in members if (pod := ctx.cache.pod_of(each.uid)) and not pod.gone]
+        present = [pod for each in members if (pod := ctx.cache.pod_of(each.uid)) and not pod.is_finished_or_abandoned]
         if all(pod.deleting for pod in present):
             unusable = key in ctx.machine.queue.waiting or any(pod.node in ctx.compiled.closed for pod in members)
             choices.append((unusable, bool(present), key))

@@ -32,7 +32,7 @@ def of_templates(ctx: Context, identity: Identity) -> ObservedGang | None:
         return stored and ctx.objects.after_admission(namespace, stored)
 
     try:
-        objects = mirrored_objects.MirroredObjects(ctx.cache, admitted)
+        objects = mirrored_objects.CachedObjects(ctx.cache, admitted)
         first = next(recognition.with_templates(identity, objects, request_of), None)
         return _constrained(ctx, *first) if first else None
     except ValueError:
@@ -72,5 +72,5 @@ def _constrained(ctx: Context, seen: ObservedGang, templates: dict[str, pods.Pod
     if seen.gang is None or not any(roles.has_devices(role.request) for role in seen.gang.roles):
         return None
     spelled = replace(seen, gang=gang_views.spelled(seen.gang, ctx.compiled.spellings), members=())
-    whole = registry.constrain_templates(spelled, templates, ctx.view.context(ctx.compiled))
+    whole = registry.with_constraints_from_templates(spelled, templates, ctx.view.context(ctx.compiled))
     return replace(whole, missing=whole.gang.size) if whole.gang and not whole.problem else None

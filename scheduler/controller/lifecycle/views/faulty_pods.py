@@ -25,7 +25,9 @@ class Fault(NamedTuple):
     def works(self) -> bool:
         """Whether the pod may be doing its work. The pod of a job has no probe, and stays ready on a dead GPU."""
         pod = self.pod
-        is_active = pod.phase == "Running" if self.of_node else pod.ready and bool(services.membership(pod))
+        is_active = (
+            pod.phase == "Running" if self.of_node else pod.ready and bool(services.service_membership_of_pod(pod))
+        )
         return is_active and not pod.start_error
 
 
@@ -38,7 +40,7 @@ def of(ctx: Context, gang: TrackedGang) -> list[Fault]:
     """Return the faults of a gang's bound pods, the fatal ones first."""
     signals = ctx.machine.faults.signals
     suspects = (pod for pod in gang.pods if pod.unhealthy or pod.start_error or pod.node in signals)
-    found = (_fault(ctx, pod) for pod in suspects if not (pod.gone or pod.deleting))
+    found = (_fault(ctx, pod) for pod in suspects if not (pod.is_finished_or_abandoned or pod.deleting))
     return sorted(filter(None, found), key=lambda fault: not fault.fatal)
 
 

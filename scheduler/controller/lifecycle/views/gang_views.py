@@ -60,7 +60,7 @@ class GangView:
         if cause := self.suspension(identity):
             own = enumerate(self.cache.gangs.members(identity.key))
             members = tuple(observed_gangs.Member(rank, "", rank, pod) for rank, pod in own)
-            yield observed_gangs.ObservedGang(identity, pods.Owner(), None, members, held=cause)
+            yield observed_gangs.ObservedGang(identity, pods.Owner(), None, members, hold_cause=cause)
             return
 
         def derive() -> list[observed_gangs.ObservedGang]:
@@ -98,13 +98,13 @@ class GangView:
                 problem = workload.problem or shared_devices.problem(members, self.cache)
                 known = replace(workload, gang=gang, problem=problem)
                 if not known.problem:
-                    known = registry.constrain(known, self.context(compiled))
+                    known = registry.with_inter_pod_constraints(known, self.context(compiled))
                 yield replace(known, unpublished=tuple(self.unpublished(known, compiled))) if known.problem else known
 
     def able(self, identity: observed_gangs.Identity, compiled: fleet.Compiled) -> observed_gangs.ObservedGang | None:
         """Return the gang without its unplannable waiting pods, or None if it has none or is unusable even without them."""
         first = identities.base(identity)
-        waiting = [pod for pod in self.cache.gangs.members(first.key) if not (pod.node or pod.gone)]
+        waiting = [pod for pod in self.cache.gangs.members(first.key) if not (pod.node or pod.is_finished_or_abandoned)]
         unable = {pod.uid for pod in waiting if not self._is_plannable(pod, compiled)}
         rest = sorted((pod for pod in waiting if not (pod.ungated or pod.uid in unable)), key=_by_name)
         # Drop pods with segments first, because pods of other roles can't cause an incomplete segment.
@@ -122,7 +122,7 @@ class GangView:
         identity = self.cache.gangs.gang_of((pod.namespace, pod.name)) if pod.group else None
         members = self.cache.gangs.members(identity.key) if identity is not None else []
         asked = functools.partial(self.submitted, compiled=compiled)
-        own = (other for other in members if other.group == pod.group and not other.gone)
+        own = (other for other in members if other.group == pod.group and not other.is_finished_or_abandoned)
         return next(filter(None, (roles.problem(other, asked) for other in own)), "")
 
     def _is_plannable(self, pod: pods.Pod, compiled: fleet.Compiled) -> bool:
@@ -137,25 +137,39 @@ class GangView:
         self, identity: observed_gangs.Identity, members: list[pods.Pod]
     ) -> Iterator[observed_gangs.ObservedGang]:
         """Yield an invalid gang if pods that Muster does not place request something that no scheduler would honour."""
-        if problem := next(filter(None, (ownership.barred(pod, self.cache) for pod in members if not pod.gone)), ""):
+        if problem := next(
+            filter(
+                None,
+                (
+                    ownership.describe_blocking_device_taint(pod, self.cache)
+                    for pod in members
+                    if not pod.is_finished_or_abandoned
+                ),
+            ),
+            "",
+        ):
             yield _refused(identity, members, f"{identity.where}: {problem}")
             return
-        item = operators.of(identity).owner(identity, self.objects)
-        notes = [pod.annotations for pod in members if not (pod.gone or identities.is_cleanup(pod))]
+        item = operators.of(identity).find_owner_object(identity, self.objects)
+        notes = [pod.annotations for pod in members if not (pod.is_finished_or_abandoned or identities.is_cleanup(pod))]
         notes.append(gang_specs.annotations(item or {}))
         wish = next(
             (key for key in (*annotations.PLACEMENT_ANNOTATIONS, names.GANG_SIZE) for each in notes if key in each), ""
         )
-        if wish and any(not pod.gone for pod in members) and not self.misses_pods(identity, members):
+        if (
+            wish
+            and any(not pod.is_finished_or_abandoned for pod in members)
+            and not self.misses_pods(identity, members)
+        ):
             other = next((pod.scheduler for pod in members if pod.scheduler in ownership.OTHER_SCHEDULERS), "")
             why = f"{other} places these pods itself" if other else "no pod requests a device that Muster manages"
             remedy = "remove it, and use pod affinity or Kueue's topology-aware scheduling"
-            if unmanaged := [pod for pod in members if not ownership.wants_other_devices(pod, self.cache)]:
-                if not any(ownership.planned_requests(pod, self.cache) for pod in unmanaged):
+            if unmanaged := [pod for pod in members if not ownership.requests_no_muster_devices(pod, self.cache)]:
+                if not any(ownership.requests_muster_allocates(pod, self.cache) for pod in unmanaged):
                     return  # their claims are not in the cache yet
                 why = f"Muster does not manage namespace {identity.namespace}, so kube-scheduler places these pods"
                 remedy = f"label the namespace {names.MANAGED}=true and recreate them"
-            elif any(ownership.asks_plugin(pod, self.cache) for pod in members):
+            elif any(ownership.requests_plugin_accelerators(pod, self.cache) for pod in members):
                 why = "these pods were created without Muster's gate, so kube-scheduler places them"
                 remedy = f"recreate them in a namespace with the label {names.MANAGED}=true"
             elif not other and operators.of(identity).has_device_templates(identity, self.objects):
@@ -166,7 +180,11 @@ class GangView:
     def without_level(self, identity: observed_gangs.Identity) -> tuple[group_objects.PodGroup, pods.Pod] | None:
         """Return a PodGroup and its first pod if its topology requirement is ignored because Muster places none of its pods."""
         members = self.cache.gangs.members(identity.key)
-        living = [pod for pod in members if not pod.gone and pod.scheduler not in ownership.OTHER_SCHEDULERS]
+        living = [
+            pod
+            for pod in members
+            if not pod.is_finished_or_abandoned and pod.scheduler not in ownership.OTHER_SCHEDULERS
+        ]
         group = batch_pod_groups.of(living[0], self.objects) if living else None
         if group is None or group.item is None or device_ownership.manages_any(members, self.cache):
             return None
@@ -192,12 +210,16 @@ class GangView:
         return [
             pod
             for pod in gated
-            if served or ownership.foreign(pod, self.cache) or shared_claims.follows(pod, self.cache)
+            if served or ownership.is_left_to_other_scheduler(pod, self.cache) or shared_claims.follows(pod, self.cache)
         ]
 
     def companions(self, workload: observed_gangs.ObservedGang) -> list[pods.Pod]:
         """Return the gang's live pods that request no devices."""
-        return [pod for pod in self.cache.gangs.members(workload.identity.key) if not (pod.has_devices or pod.gone)]
+        return [
+            pod
+            for pod in self.cache.gangs.members(workload.identity.key)
+            if not (pod.has_devices or pod.is_finished_or_abandoned)
+        ]
 
     def unranked(
         self, identity: observed_gangs.Identity, seen: Sequence[observed_gangs.ObservedGang]
@@ -213,17 +235,18 @@ class GangView:
         return [
             pod
             for pod in others
-            if set(pod.gates) == {names.GATE} and not (pod.gone or pod.deleting)
-            if not ownership.foreign(pod, self.cache) and shared_claims.holder(pod, self.cache) is None
+            if set(pod.gates) == {names.GATE} and not (pod.is_finished_or_abandoned or pod.deleting)
+            if not ownership.is_left_to_other_scheduler(pod, self.cache)
+            and shared_claims.holder(pod, self.cache) is None
         ]
 
     def left_alone(self, workload: observed_gangs.ObservedGang) -> bool:
         """Return whether the workload is a standalone pod whose devices kube-scheduler allocates."""
-        return workload.lone and ownership.left_alone(workload.members[0].pod, self.cache)
+        return workload.lone and ownership.leaves_allocation_to_kube_scheduler(workload.members[0].pod, self.cache)
 
     def wanted(self, pod: pods.Pod, compiled: fleet.Compiled) -> requests.PodRequest:
         """Return a pod's resource request and node constraints. Raise `ValueError` with the reason if it can't be planned."""
-        filtered = functools.partial(registry.filter_nodes, context=self.context(compiled))
+        filtered = functools.partial(registry.with_node_constraints, context=self.context(compiled))
         return dynamic_resources.request_of(pod, filtered, self.cache)
 
     def may_come(self, workload: observed_gangs.ObservedGang, compiled: fleet.Compiled) -> bool:
@@ -286,7 +309,7 @@ class GangView:
         if pod.plugin_devices and not (pod.claims or catalog.plugged):
             return None
         if pod.claims and (
-            ownership.wants_other_devices(pod, self.cache) or shared_claims.all_served([pod], self.cache)
+            ownership.requests_no_muster_devices(pod, self.cache) or shared_claims.all_served([pod], self.cache)
         ):
             return None
         return replace(self.wanted(pod, compiled), nodes=node_constraints.EVERYWHERE, caps=(), resources=())
@@ -302,9 +325,11 @@ class GangView:
             The pod requests an extended resource, so there is no claim to allocate.
         """
         binding_limits.check(pod, self.cache)
-        ownership.check_claims(pod, self.cache)
-        is_unpinnable = pod.uid and not (pod.node or pod.gone or ownership.is_gated_for_plugin(pod, self.cache))
-        if is_unpinnable and not pod.claims and ownership.asks_plugin(pod, self.cache):
+        ownership.validate_device_requests(pod, self.cache)
+        is_unpinnable = pod.uid and not (
+            pod.node or pod.is_finished_or_abandoned or ownership.is_managed_device_plugin_pod(pod, self.cache)
+        )
+        if is_unpinnable and not pod.claims and ownership.requests_plugin_accelerators(pod, self.cache):
             raise gang_specs.NotYet(f"kube-scheduler to bind pod {pod.key}, which was created without Muster's gate")
         expected = not pod.node or node_name.is_fixed(pod, self.cache)
         if expected and any(self.cache.claim(pod.namespace, ref.claim) is None for ref in pod.claims):
@@ -314,10 +339,10 @@ class GangView:
                 raise gang_specs.NotYet(f"ResourceClaimTemplate {pod.namespace}/{awaited[0]}{refused}")
             self.wanted(pod, compiled)  # a claim that can't be planned is reported before it is waited for
             raise gang_specs.NotYet(f"claims of pod {pod.key}")
-        registry.pre_enqueue(pod, self.cache)
+        registry.run_pre_enqueue_hooks(pod, self.cache)
         if shared_claims.holder(pod, self.cache) is not None:
             return requests.PodRequest(cpu_milli=pod.cpu_milli, memory_mib=pod.memory_mib)
-        return registry.admit(pod, self.wanted(pod, compiled), self.context(compiled))
+        return registry.apply_rules_to_request(pod, self.wanted(pod, compiled), self.context(compiled))
 
     def tenant(self, workload: observed_gangs.ObservedGang) -> str:
         """Return a workload's tenant from its pods, owner and namespace. This works even if no gang can be derived."""
@@ -339,7 +364,7 @@ class GangView:
 
     def owner(self, identity: observed_gangs.Identity) -> Mapping[str, Any]:
         """Return the API object that defines the gang, such as its Job, or an empty mapping."""
-        return operators.of(identity).described(identity, self.objects)
+        return operators.of(identity).object_with_gang_settings(identity, self.objects)
 
     def unmade_claims(self, workload: observed_gangs.ObservedGang) -> Iterator[claims.Spec]:
         """Yield the template spec of each ResourceClaim that has not been created yet for the gang's pods."""
@@ -352,7 +377,7 @@ class GangView:
     @property
     def objects(self) -> gang_specs.Objects:
         """Return the read-only view of the cache that operator integrations use."""
-        return mirrored_objects.MirroredObjects(self.cache)
+        return mirrored_objects.CachedObjects(self.cache)
 
 
 def _by_name(pod: pods.Pod) -> list[str | int]:
@@ -361,7 +386,7 @@ def _by_name(pod: pods.Pod) -> list[str | int]:
 
 def _refused(identity: observed_gangs.Identity, members: list[pods.Pod], problem: str) -> observed_gangs.ObservedGang:
     """Return an invalid gang that reports `problem` on the first live pod of `members`."""
-    first = next(pod for pod in members if not pod.gone)
+    first = next(pod for pod in members if not pod.is_finished_or_abandoned)
     owner = first.owner if first.owner.uid else pods.Owner("v1", "Pod", first.name, first.uid)
     return observed_gangs.ObservedGang(
         identity, owner, None, (observed_gangs.Member(0, "", 0, first),), problem=problem

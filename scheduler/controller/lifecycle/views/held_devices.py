@@ -45,7 +45,7 @@ def grant_of(
     plans = cache.live.options.plans
     rows = (row for claim in own.values() if claim.rows and any(map(plans, claim.rows)) for row in claim.rows)
     pools = foreign_usage.by_pool(row for row in rows if plans(row) or row.driver in vendors.NICS)
-    planned = (cache.claim(pod.namespace, ref.claim) for ref in ownership.planned_claims(pod, cache))
+    planned = (cache.claim(pod.namespace, ref.claim) for ref in ownership.claims_muster_may_allocate(pod, cache))
     allocated = all(claim is not None and claim.rows is not None for claim in planned)
     node = pod.node or next(iter(pools), "")
     row, machine = compiled.topology.row.get(node), cache.live.machine(node)
@@ -65,7 +65,7 @@ def _of_plugin(
 ) -> snapshots.Grant | None:
     """Return a pod's allocation of device plugin resources on the node to which it is bound or tied by affinity, or None."""
     row, machine = compiled.topology.row.get(pod.place), cache.live.machine(pod.place)
-    if pod.gone or row is None or machine is None:
+    if pod.is_finished_or_abandoned or row is None or machine is None:
         return None
     use = snapshots.Grant(row, cpu_milli=asked.cpu_milli, memory_mib=asked.memory_mib, resources=asked.resources)
     allocated = foreign_usage.with_plugin_devices(use, machine, pod.plugin_devices)

@@ -26,7 +26,7 @@ def update_surplus(
 ) -> list[pods.Pod]:
     """Move pods into or out of a gang's surplus. Return the equal pods ahead of it in rank order, or [] if it has none."""
     index, key, made = cache.gangs, identity.key, cache.store["claims"]
-    members, surplus = index.members(key) if operators.of(identity).uniform else [], index.surplus(key)
+    members, surplus = index.members(key) if operators.of(identity).has_uniform_pods else [], index.surplus(key)
     if len(members) + len(surplus) < MANY or (key in index.derived and not _is_simple(index.derived[key].stages[0])):
         return []
     waiting = [(pod, alike) for pod in members if (alike := surplus_pods.likeness(pod, made))]

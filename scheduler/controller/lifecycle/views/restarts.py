@@ -16,4 +16,6 @@ def kept_s(view: gang_views.GangView, gang: tracked_gangs.TrackedGang) -> float:
     if name and identity.kind == identities.ANNOTATED:
         stored = view.cache.store[kueue.WORKLOADS].get((identity.namespace, name))
         return patience.REMAKE_S if stored is not None and stored.reserved else 0.0
-    return patience.BEHIND_S if operators.of(identity).may_restart(identity, gang.owners, view.objects) else 0.0
+    return (
+        patience.BEHIND_S if operators.of(identity).shows_signs_of_restart(identity, gang.owners, view.objects) else 0.0
+    )

@@ -58,7 +58,7 @@ def present(
     def there(member: observed_gangs.Member, asked: requests.PodRequest | None) -> bool:
         pod = member.pod
         claimed = all(view.cache.claim(pod.namespace, ref.claim) for ref in pod.claims)
-        if not claimed or pod.deleting or pod.gone or recognition.foreign_gate(pod):
+        if not claimed or pod.deleting or pod.is_finished_or_abandoned or recognition.foreign_gate(pod):
             return False
         return roles.has_devices(asked or view.submitted(pod, compiled))
 
@@ -128,7 +128,9 @@ def _closed_up(
         replace(member, rank=rank, role=name, number=member.written_rank)
         for rank, (member, name) in enumerate(zip(left, names, strict=True))
     )
-    return replace(workload, gang=gang, members=members, missing=0, surplus=0, waiting_for="", held=None, problem="")
+    return replace(
+        workload, gang=gang, members=members, missing=0, surplus=0, waiting_for="", hold_cause=None, problem=""
+    )
 
 
 def _of_pods(

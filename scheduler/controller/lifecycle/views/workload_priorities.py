@@ -50,7 +50,7 @@ class WorkloadPriorities:
         if not store:
             return None
         first = [member.pod for member in workload.members[:1]]
-        item = operators.of(identity).described(identity, self.cache.gangs.objects)
+        item = operators.of(identity).object_with_gang_settings(identity, self.cache.gangs.objects)
         above = pods.controller(item.get("metadata") or {})  # such as the RayJob of a RayCluster
         owners = workload.owner.uid, *(uid for pod in first for uid in (pod.owner.uid, pod.uid)), above.uid
         keys = [(identity.namespace, name) for pod in first for name in _workload_names(pod)]

@@ -41,7 +41,11 @@ class _Templates:
 
     def request(self, pod: pods.Pod) -> requests.PodRequest:
         cache = self._cache
-        is_given = self._is_managed or pod.binds_directly or bool(pod.claims and not ownership.foreign(pod, cache))
+        is_given = (
+            self._is_managed
+            or pod.binds_directly
+            or bool(pod.claims and not ownership.is_left_to_other_scheduler(pod, cache))
+        )
         self.concern_muster |= pod.has_devices and is_given
         specs = pod_requests.asked(pod, cache.store["claims"], cache.store["templates"])
         return pod_requests.of(pod, specs, cache.device_classes(), cache.live)
@@ -87,7 +91,9 @@ def suspended(
     if item and (item.get("spec") or {}).get("suspend") and not suspended_owners.awaits_kueue(cache, item):
         item = {**item, "kind": kind}
         yield from (
-            (each.identity(namespace, name), item) for each in known.workloads.values() if each.created_by(item)
+            (each.gang_identity_of_owner(namespace, name), item)
+            for each in known.workloads.values()
+            if each.find_embedded_workload_template(item)
         )
 
 
@@ -154,9 +160,11 @@ def _predicted(
     )
     with contextlib.suppress(ValueError):  # An invalid job is suspended all the same, and its size unknown.
         is_own = workload.owner.kind == identity.kind
-        described = item if is_own else operators.registry().workloads[identity.kind].created_by(item)
+        described = (
+            item if is_own else operators.registry().workloads[identity.kind].find_embedded_workload_template(item)
+        )
         admitted = pod_defaults.applied(described, cache.pod_defaults(identity.namespace))
-        objects = mirrored_objects.MirroredObjects(
+        objects = mirrored_objects.CachedObjects(
             cache,
             lambda kind, namespace, name, stored: (
                 admitted if (kind, name) == (identity.kind, identity.owner) else stored

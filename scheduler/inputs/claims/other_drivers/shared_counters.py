@@ -38,14 +38,14 @@ def layouts(slices: Iterable[resource_slices.ResourceSlice]) -> dict[tuple[str, 
 
 
 @lru_cache(maxsize=16384)
-def blocked(layout: Layout, held: frozenset[str]) -> frozenset[str]:
+def blocked(layout: Layout, allocated: frozenset[str]) -> frozenset[str]:
     """Return the pool's unallocated devices that need more of a shared counter than the `allocated` devices leave."""
     left = dict(layout.counters)
-    for name in held:
+    for name in allocated:
         for key, amount in layout.takes.get(name, {}).items():
             if key in left:
                 left[key] -= amount
-    free = ((name, takes) for name, takes in layout.takes.items() if name not in held)
+    free = ((name, takes) for name, takes in layout.takes.items() if name not in allocated)
     return frozenset(
         name for name, takes in free if any(amount > left.get(key, amount) for key, amount in takes.items())
     )

@@ -232,7 +232,12 @@ class HealthMonitor:
         elif change.kind == "pods":
             if (before.unhealthy if before else ()) != (after.unhealthy if after else ()):
                 self._touch(*(pod.node for pod in (before, after) if pod and pod.node))
-            elif before and before.plugin_devices and before.node in self._counts_from and (not after or after.gone):
+            elif (
+                before
+                and before.plugin_devices
+                and before.node in self._counts_from
+                and (not after or after.is_finished_or_abandoned)
+            ):
                 self._touch(before.node)  # The healthy GPUs may now suffice for the other pods.
             if before and after and after.template_digest:
                 self._follow_start(before, after)

@@ -33,11 +33,11 @@ def of(node: nodes.Node, there: Iterable[pods.Pod], table: health_signals.Signal
 
 def lasting_evidence(node: nodes.Node, table: health_signals.SignalActions, earlier: Iterable[str]) -> tuple[str, ...]:
     """Return the `earlier` fatal reasons whose conditions still hold. An agent overwrites a reason with any later one."""
-    holding = {f"condition:{kind}={status}" for kind, status, _ in node.conditions}
+    present = {f"condition:{kind}={status}" for kind, status, _ in node.conditions}
     fatal = (
         (each, *health_signals.split_off_condition_reason(each)) for each in earlier if table.get(each) == "exclude"
     )
-    return tuple(signal for signal, plain, reason in fatal if reason and plain in holding)
+    return tuple(signal for signal, plain, reason in fatal if reason and plain in present)
 
 
 def in_force(node: nodes.Node, table: health_signals.SignalActions, signals: Iterable[str]) -> list[str]:

@@ -23,7 +23,7 @@ class KueueWorkloads:
         By Workload, the pods whose gangs depend on its admission. `_subscribed` is the inverse.
     """
 
-    store: mirror.Mirror
+    store: mirror.InformerStore
     by_owner: dict[str, set[mirror.Key]] = field(default_factory=dict)
     _admitted: dict[str, set[mirror.Key]] = field(default_factory=dict)
     _borrowing: dict[str, set[mirror.Key]] = field(default_factory=dict)

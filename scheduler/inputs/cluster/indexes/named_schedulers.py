@@ -44,7 +44,7 @@ class NamedSchedulers:
             return
         if pod.node or pod.unbound:
             self._answered(pod.scheduler, timestamps.seconds(pod.started or pod.created))
-        elif not pod.gone:
+        elif not pod.is_finished_or_abandoned:
             self.unanswered[pod.uid] = pod
 
     def is_ignored(self, pod: pods.Pod, now: float) -> bool:
@@ -52,7 +52,7 @@ class NamedSchedulers:
         created = timestamps.seconds(pod.created)
         return now >= created + ANSWER_S and self._is_silent(pod.scheduler, max(created, now - RECENT_S))
 
-    def seems_absent(self, scheduler: str, now: float) -> bool:
+    def seems_inactive(self, scheduler: str, now: float) -> bool:
         """Return whether a scheduler has answered no recent pod, or has stopped answering."""
         if scheduler in PRESENT:
             return False

@@ -30,7 +30,7 @@ class PodSets:
         Covers only labels that a selector has used, because many other labels have a unique value per pod.
     """
 
-    store: mirror.Mirror
+    store: mirror.InformerStore
     waiting: set[mirror.Key] = field(default_factory=set)
     of_daemons: dict[str, list[mirror.Key]] = field(default_factory=dict)
     unbound_daemons: set[mirror.Key] = field(default_factory=set)
@@ -58,7 +58,7 @@ class PodSets:
             for label, value in pod.labels.items():
                 if label in self._by_label:
                     enter(self._by_label[label], value, key, there)
-            if not (pod.node or pod.gone):
+            if not (pod.node or pod.is_finished_or_abandoned):
                 (self.waiting.add if there else self.waiting.discard)(key)
                 (self.queued.add if there and not pod.gates else self.queued.discard)(key)
             if pod.owner.kind == "DaemonSet":

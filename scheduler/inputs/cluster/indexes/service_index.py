@@ -15,7 +15,7 @@ from scheduler.inputs.workloads import operators, services
 class ServiceIndex:
     """The one place that knows which services exist, and which replicas they want and have."""
 
-    store: mirror.Mirror
+    store: mirror.InformerStore
     _specs: dict[ServiceName, service_specs.ServiceSpec] = field(default_factory=dict)
     _pods: dict[ServiceName, set[mirror.Key]] = field(default_factory=dict)
     _assembled: dict[ServiceName, services.Service] = field(default_factory=dict)
@@ -51,8 +51,8 @@ class ServiceIndex:
         self._assembled.pop(name, None)
         if after is None:
             return []
-        if change.kind not in services.STORES:
-            after = operators.registry().workloads[name.kind].service_spec(after)
+        if change.kind not in services.SERVICE_KINDS_BY_STORE:
+            after = operators.registry().workloads[name.kind].read_service_spec(after)
         self._specs[name] = after
         if after.pool != (before.pool if before else ""):
             return sorted(self._pods.get(name, ()))
@@ -63,7 +63,7 @@ class ServiceIndex:
         every = [self.store["pods"][key] for key in sorted(self._pods[name])]
         members, revisions = defaultdict(list), {}
         for pod in every:
-            if not pod.deleting and (own := services.membership(pod)):
+            if not pod.deleting and (own := services.service_membership_of_pod(pod)):
                 members[own.replica].append(pod)
                 revisions[own.replica] = own.revision
         replicas = [services.Replica(key, revisions[key], tuple(own)) for key, own in members.items()]
@@ -77,12 +77,16 @@ def uses_devices(pod: pods.Pod) -> bool:
 
 def of_pod(pod: pods.Pod | None) -> ServiceName | None:
     """Return the service for which a pod holds or requests devices, if any."""
-    own = services.membership(pod) if pod is not None and uses_devices(pod) and not pod.gone else None
+    own = (
+        services.service_membership_of_pod(pod)
+        if pod is not None and uses_devices(pod) and not pod.is_finished_or_abandoned
+        else None
+    )
     return own.service if own else None
 
 
 def of_object(change: mirror.Change) -> ServiceName | None:
     """Return the service that a changed object defines, if any."""
     of_operators = (each.kind for each in operators.registry().serving if each.watches[0].store == change.kind)
-    kind = services.STORES.get(change.kind) or next(of_operators, "")
-    return services.named(change.key[0], kind, change.key[1]) if kind else None
+    kind = services.SERVICE_KINDS_BY_STORE.get(change.kind) or next(of_operators, "")
+    return services.build_service_name(change.key[0], kind, change.key[1]) if kind else None

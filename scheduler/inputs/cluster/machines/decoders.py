@@ -12,7 +12,7 @@ from scheduler.inputs.cluster.machines import gpu_sources, lost_devices, node_fa
 from scheduler.inputs.objects import nodes, resource_slices, vendor_slices
 from scheduler.inputs.objects.node_devices import NodeDevices, on_node
 
-SHAPES = 1000
+SPARE_TEMPLATES = 1000
 """The cache of decoded slice contents may have this many more entries than there are nodes."""
 
 Contents = tuple[resource_slices.Content, ...]
@@ -85,7 +85,7 @@ class Decoder:
         facts, name = self.facts, node.name
         last = facts.last_whole.get(name)
         try:
-            source = gpu_sources.choose(facts, name)
+            source = gpu_sources.choose_gpu_source(facts, name)
             pools = [self._pool(node, driver, parts) for driver, parts in source.pools.items()]
         except _UNREADABLE as error:
             if last is None:
@@ -93,9 +93,9 @@ class Decoder:
             self.gaps[name] = str(error)
             return last
         best = max(pools, key=lambda pool: len(pool.topology.gpus), default=NodeDevices(NodeTopology(name, "cpu")))
-        if source.plugin is gpu_sources.Plugin.YES:
+        if source.plugin is gpu_sources.DevicePluginUse.YES:
             return facts.plugins.devices(node, source.claimed or bool(best.topology.gpus))
-        if source.plugin is gpu_sources.Plugin.UNLESS_PUBLISHED and not best.topology.gpus:
+        if source.plugin is gpu_sources.DevicePluginUse.UNLESS_PUBLISHED and not best.topology.gpus:
             facts.last_whole.pop(name, None)
             return facts.plugins.devices(node, source.claimed)
         facts.plugins.forget(name)
@@ -123,11 +123,11 @@ class Decoder:
         contents = self._contents.setdefault(contents, contents)
         template = self.templates.get((driver, *contents))
         if template is None:
-            if len(self.templates) > len(self.machines) + SHAPES:
+            if len(self.templates) > len(self.machines) + SPARE_TEMPLATES:
                 self.templates.clear()  # drop stale entries; the others are decoded again as nodes change
                 self._contents.clear()
             resource_slices.check_groups(current)
-            template = self.templates[driver, *contents] = gpu_sources.decode(driver, current)
+            template = self.templates[driver, *contents] = gpu_sources.decode_node_topology(driver, current)
         if driver != claims.DRIVER:  # no other driver publishes links
             template = fill_in_assumed_nvlinks(template, dict(node.labels))
         identities = {(device, key): value for part in current for device, key, value in part.identities}

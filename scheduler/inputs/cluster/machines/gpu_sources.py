@@ -15,7 +15,7 @@ from scheduler.inputs.cluster.machines import node_facts
 from scheduler.inputs.objects import resource_slices, vendor_slices
 
 
-class Plugin(enum.Enum):
+class DevicePluginUse(enum.Enum):
     """Whether a node's GPUs come from its device plugin."""
 
     NO = enum.auto()
@@ -26,7 +26,7 @@ class Plugin(enum.Enum):
 
 
 @dataclass(frozen=True, slots=True)
-class Source:
+class GpuSource:
     """Where the GPUs of a node come from.
 
     Attributes
@@ -38,20 +38,20 @@ class Source:
     """
 
     pools: dict[str, list[resource_slices.ResourceSlice]]
-    plugin: Plugin
+    plugin: DevicePluginUse
     claimed: bool
 
 
-def choose(facts: node_facts.NodeFacts, name: str) -> Source:
+def choose_gpu_source(facts: node_facts.NodeFacts, name: str) -> GpuSource:
     """Decide whether a node's GPUs come from a device plugin or from DRA, and from which drivers' slices."""
     node, last = facts.nodes.get(name), facts.last_whole.get(name)
     serving = last.driver if last is not None and (name, last.driver) in facts.in_use else ""
-    claimed = bool(serving or claiming_drivers(facts, name))
+    claimed = bool(serving or drivers_with_allocated_gpus(facts, name))
     advertised = node is not None and bool(plugin_nodes.advertised(node))
 
     every = {driver: [part for part in facts.slices_of(name) if part.driver == driver] for driver in facts.drivers}
-    pools = {driver: parts for driver, parts in every.items() if parts and has_reader(driver)}
-    taken = has_reader(serving) if serving else claimed or advertised
+    pools = {driver: parts for driver, parts in every.items() if parts and has_dedicated_slice_reader(driver)}
+    taken = has_dedicated_slice_reader(serving) if serving else claimed or advertised
     if not taken and nvidia_reader.DRIVER not in pools:
         others = {driver: parts for driver, parts in every.items() if parts and driver not in pools}
         vendor = vendors.choose_gpu_driver(
@@ -62,34 +62,34 @@ def choose(facts: node_facts.NodeFacts, name: str) -> Source:
             pools = {vendor: list(map(vendor_slices.whole, others[vendor]))}
 
     if node is None:
-        plugin = Plugin.NO
+        plugin = DevicePluginUse.NO
     elif facts.plugins.has_own_pods(node) and facts.plugins.is_known(node):
-        plugin = Plugin.YES
+        plugin = DevicePluginUse.YES
     elif last is None:
-        plugin = Plugin.UNLESS_PUBLISHED if advertised or facts.plugins.is_known(node) else Plugin.NO
+        plugin = DevicePluginUse.UNLESS_PUBLISHED if advertised or facts.plugins.is_known(node) else DevicePluginUse.NO
     else:
-        plugin = Plugin.UNLESS_PUBLISHED if advertised and not claimed else Plugin.NO
-    return Source(pools, plugin, claimed)
+        plugin = DevicePluginUse.UNLESS_PUBLISHED if advertised and not claimed else DevicePluginUse.NO
+    return GpuSource(pools, plugin, claimed)
 
 
-def has_reader(driver: str) -> bool:
+def has_dedicated_slice_reader(driver: str) -> bool:
     """Return whether Muster has a dedicated slice reader for a driver. For other drivers it allocates only whole devices."""
     return driver in vendors.WITH_OWN_READER
 
 
-def claiming_drivers(facts: node_facts.NodeFacts, name: str) -> list[str]:
+def drivers_with_allocated_gpus(facts: node_facts.NodeFacts, name: str) -> list[str]:
     """Return the drivers with a dedicated slice reader that have allocated GPUs on the node."""
     return [driver for driver in vendors.WITH_OWN_READER if (name, driver) in facts.in_use]
 
 
-def is_gpu(row: claims.Allocation) -> bool:
+def is_gpu_allocation(row: claims.Allocation) -> bool:
     """Return whether an allocated device of a supported driver is a GPU, a GPU partition or an accelerator card."""
-    return not has_reader(row.driver) or row.device.startswith(("gpu-", devices.CARD_PREFIX))
+    return not has_dedicated_slice_reader(row.driver) or row.device.startswith(("gpu-", devices.CARD_PREFIX))
 
 
-def decode(driver: str, parts: Sequence[resource_slices.ResourceSlice]) -> nodes.NodeTopology:
+def decode_node_topology(driver: str, parts: Sequence[resource_slices.ResourceSlice]) -> nodes.NodeTopology:
     """Decode the ResourceSlices of one pool into the node's hardware topology."""
     items = resource_slices.pool_slices(parts)
-    if has_reader(driver):
+    if has_dedicated_slice_reader(driver):
         return accelerator_cards.convert_cards_for_scheduling(node_slices.decode_node_from_slices(items))
     return whole_reader.parse_node_topology(parts[0].pool, fields.parse_devices(items))

@@ -64,13 +64,13 @@ def _with_stand_ins(last: NodeDevices, current: NodeDevices, lost: set[str]) -> 
 
 def _marked(last: NodeDevices, current: NodeDevices, lost: set[str]) -> NodeDevices:
     """Copy the slice entries of the `lost` devices from `last` into `current`, and taint them as unpublished."""
-    gone = [
+    lost_entries = [
         entry for content in last.contents for entry in content.entries() if parent_device_name(entry["name"]) in lost
     ]
     published = set(current.identities.values())
     kept = {key: value for key, value in last.identities.items() if key[1] == "nvlinkDomain" or value not in published}
     taints = (*current.taints, *((name, own_taints.UNPUBLISHED) for name in sorted(lost)))
-    contents = (*current.contents, resource_slices.content_of(gone))
+    contents = (*current.contents, resource_slices.content_of(lost_entries))
     return replace(current, contents=contents, identities={**kept, **current.identities}, taints=taints)
 
 

@@ -23,7 +23,7 @@ def of_node(facts: node_facts.NodeFacts, machine: NodeDevices, catalog: Catalog)
     """Yield (device name, taint) for every taint that makes a device of the node unavailable."""
     name = machine.topology.name
     yield from machine.taints
-    yield from ((device, own_taints.RENAMED) for device in _held_by_former_names(facts, machine))
+    yield from ((device, own_taints.RENAMED) for device in _allocated_under_former_names(facts, machine))
     yield from ((device, own_taints.PASSED) for device in _passed_through(facts, machine))
     for owner in _other_owners(facts, machine):
         yield from ((gpu.name, own_taints.OF_OTHER_OWNER[owner]) for gpu in machine.topology.gpus)
@@ -44,11 +44,14 @@ def _other_owners(facts: node_facts.NodeFacts, machine: NodeDevices) -> list[own
     if not machine.driver:
         return []
     name = machine.topology.name
-    publishing, claiming = {part.driver for part in facts.slices_of(name)}, gpu_sources.claiming_drivers(facts, name)
+    publishing, claiming = (
+        {part.driver for part in facts.slices_of(name)},
+        gpu_sources.drivers_with_allocated_gpus(facts, name),
+    )
     return ownership_rules.other_owners_of(machine.driver, facts.nodes[name].extended, publishing, claiming)
 
 
-def _held_by_former_names(facts: node_facts.NodeFacts, machine: NodeDevices) -> list[str]:
+def _allocated_under_former_names(facts: node_facts.NodeFacts, machine: NodeDevices) -> list[str]:
     """Return the current names of devices whose GPUs are allocated under a former name.
 
     This also removes obsolete entries from `facts.renamed`.
@@ -57,16 +60,16 @@ def _held_by_former_names(facts: node_facts.NodeFacts, machine: NodeDevices) -> 
     if name not in facts.renamed:
         return []
     allocated = set(facts.allocated(name))
-    held = {key: uuid for key, uuid in facts.renamed.pop(name).items() if key in allocated}
+    still_allocated = {key: uuid for key, uuid in facts.renamed.pop(name).items() if key in allocated}
     if machine.driver:  # otherwise the names are not published yet
-        held = {key: uuid for key, uuid in held.items() if machine.uuid_of(key[1]) != uuid}
-    if held:
-        facts.renamed[name] = held
+        still_allocated = {key: uuid for key, uuid in still_allocated.items() if machine.uuid_of(key[1]) != uuid}
+    if still_allocated:
+        facts.renamed[name] = still_allocated
     # If a partition disappeared but its GPU has the same name, only the partition's memory slices are occupied.
     partitioned = {(gpu.name, gpu.uuid) for gpu in machine.topology.gpus if gpu.mig_enabled}
     moved = {
         uuid
-        for (_, device), uuid in held.items()
+        for (_, device), uuid in still_allocated.items()
         if device == parent_device_name(device) or (parent_device_name(device), uuid) not in partitioned
     }
     return [device for device in machine.devices() if machine.uuid_of(device) in moved]
@@ -79,13 +82,13 @@ def _passed_through(facts: node_facts.NodeFacts, machine: NodeDevices) -> list[s
         return []
     contents = (
         *machine.contents,
-        *(part.content for part in gpu_sources.choose(facts, name).pools.get(machine.driver, ())),
+        *(part.content for part in gpu_sources.choose_gpu_source(facts, name).pools.get(machine.driver, ())),
     )
     addresses = {device: bus for content in contents for device, bus in resource_slices.bus_ids(content).items()}
-    held = (
+    passthrough_devices = (
         device for _, device in facts.allocated(name) if nvidia_reader.is_vm_passthrough_device(machine.driver, device)
     )
-    taken = set(map(addresses.get, held))
+    taken = set(map(addresses.get, passthrough_devices))
     return [gpu.name for gpu in machine.topology.gpus if gpu.pci_bus_id in taken]
 
 
@@ -98,8 +101,8 @@ def _selects(
     if rule.device_class and rule.device_class not in facts.classes:
         return False
     selectors = (*facts.classes.get(rule.device_class, ()), *rule.selectors)
-    shape = catalog().shape(machine)
-    published = shape.devices.get(device) if shape else None
+    device_set = catalog().device_set(machine)
+    published = device_set.devices.get(device) if device_set else None
     try:
         return published is not None and all(cel.compile_expression(text).holds(published.seen) for text in selectors)
     except cel_device.CelError as error:

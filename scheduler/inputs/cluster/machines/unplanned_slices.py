@@ -60,9 +60,13 @@ class UnplannedSlices:
         """Return the slice without the devices that Muster allocates, or None if no device remains."""
         if part.driver not in self.facts.drivers:
             return part
-        if gpu_sources.has_reader(part.driver):
+        if gpu_sources.has_dedicated_slice_reader(part.driver):
             return resource_slices.passthrough(part)
-        return vendor_slices.rest(part) if part.driver in gpu_sources.choose(self.facts, part.node).pools else part
+        return (
+            vendor_slices.rest(part)
+            if part.driver in gpu_sources.choose_gpu_source(self.facts, part.node).pools
+            else part
+        )
 
 
 def _with_rules(part: resource_slices.ResourceSlice, rules: list[taint_rules.Rule]) -> resource_slices.ResourceSlice:

@@ -49,13 +49,15 @@ def all_named_by(members: Sequence[pods.Pod], objects: gang_specs.Objects) -> li
 
 def linked(pod: pods.Pod, objects: gang_specs.Objects) -> list[str]:
     """Return the names of all groups that must start together with a pod's group, including it, or [] if it is unlinked."""
-    return next(filter(None, (each.linked(pod, objects) for each in operators.registry().schedulers)), [])
+    return next(
+        filter(None, (each.groups_linked_with_pod(pod, objects) for each in operators.registry().schedulers)), []
+    )
 
 
 def check(group: group_objects.PodGroup) -> None:
     """Raise `BadInput` for a PodGroup that could never start."""
     for scheduler in operators.registry().schedulers:
-        scheduler.check(group)
+        scheduler.validate_pod_group(group)
 
 
 def closed_queue(members: Iterable[pods.Pod], objects: gang_specs.Objects) -> str:
@@ -76,7 +78,7 @@ def terms(members: Sequence[pods.Pod], objects: gang_specs.Objects) -> dict[str,
 def outdated(members: Iterable[pods.Pod], objects: gang_specs.Objects) -> Iterator[tuple[pods.Pod, str]]:
     """Yield (pod, new annotation value) for ungated pods whose saved PodGroup settings no longer match the PodGroup."""
     for pod in members:
-        group = of(pod, objects) if pod.ungated and not (pod.gone or pod.deleting) else None
+        group = of(pod, objects) if pod.ungated and not (pod.is_finished_or_abandoned or pod.deleting) else None
         if group and group.item and (text := _terms(pod, group)) != pod.annotations.get(names.PLANNED_GROUP, ""):
             yield pod, text
 
@@ -112,8 +114,8 @@ def _kept_by(pod: pods.Pod, objects: gang_specs.Objects) -> group_objects.PodGro
 
 def _last_known(members: Sequence[pods.Pod], objects: gang_specs.Objects) -> list[group_objects.PodGroup | None]:
     """Return each pod's PodGroup. A deleted group is reconstructed from the annotation of its newest pod."""
-    orphans = {(pod.created, pod.name): gone for pod in members if (gone := _kept_by(pod, objects))}
-    kept = {gone.name: gone for _, gone in sorted(orphans.items())}
+    orphans = {(pod.created, pod.name): remembered for pod in members if (remembered := _kept_by(pod, objects))}
+    kept = {remembered.name: remembered for _, remembered in sorted(orphans.items())}
     return [group and kept.get(group.name, group) for group in (of(pod, objects) for pod in members)]
 
 
@@ -154,7 +156,7 @@ def preempts_only_to_minimum(members: Iterable[pods.Pod], objects: gang_specs.Ob
 def cooldown_ends(members: Iterable[pods.Pod]) -> float:
     """Return the Unix time until which recently started pods are protected from preemption, or 0 without a cooldown."""
     running = (pod for pod in members if pod.phase == "Running" and pod.started and not pod.deleting)
-    periods = ((pod, each.cooldown_s(pod)) for pod in running for each in operators.registry().schedulers)
+    periods = ((pod, each.preemption_cooldown_s(pod)) for pod in running for each in operators.registry().schedulers)
     return max((timestamps.seconds(pod.started) + period_s for pod, period_s in periods if period_s > 0), default=0.0)
 
 
@@ -164,7 +166,7 @@ def evicts_from(members: Iterable[pods.Pod], objects: gang_specs.Objects) -> flo
     The delay counts from the oldest pod's creation, so it survives a scheduler restart and starts again after an
     eviction.
     """
-    living = (pod for pod in members if pod.created and not (pod.gone or pod.deleting))
+    living = (pod for pod in members if pod.created and not (pod.is_finished_or_abandoned or pod.deleting))
     first = min(living, key=lambda pod: pod.created, default=None)
     if first is None:
         return 0.0
@@ -175,7 +177,7 @@ def evicts_from(members: Iterable[pods.Pod], objects: gang_specs.Objects) -> flo
 def grace_s(members: Iterable[pods.Pod], objects: gang_specs.Objects, owner: JsonObject | None = None) -> float:
     """Return the grace period in seconds before a gang that has lost pods may be evicted. Infinity means never."""
     members = list(members)
-    return max(each.grace_s(members, objects, owner) for each in operators.registry().schedulers)
+    return max(each.incomplete_gang_grace_period_s(members, objects, owner) for each in operators.registry().schedulers)
 
 
 def protects(pod: pods.Pod, objects: gang_specs.Objects = gang_specs.NOTHING, owner: JsonObject | None = None) -> bool:
@@ -183,8 +185,8 @@ def protects(pod: pods.Pod, objects: gang_specs.Objects = gang_specs.NOTHING, ow
 
     Muster's own `names.PREEMPTIBLE` annotation takes precedence.
     """
-    if (gone := _kept_by(pod, objects)) and annotations.is_preemption_forbidden(
-        gang_specs.annotations(gone.item or {})
+    if (remembered := _kept_by(pod, objects)) and annotations.is_preemption_forbidden(
+        gang_specs.annotations(remembered.item or {})
     ):
         return True  # an existing PodGroup's annotation is read like any owner's
     return _is_forbidden(pod, objects, owner, group_labels.protects)
@@ -217,7 +219,7 @@ def kept_priorities(members: Iterable[pods.Pod], objects: gang_specs.Objects) ->
     own annotation could do too.
     """
     for pod in members:
-        if (gone := _kept_by(pod, objects)) and (kept := gone.priority_class(objects)):
+        if (remembered := _kept_by(pod, objects)) and (kept := remembered.priority_class(objects)):
             yield kept["value"]
 
 

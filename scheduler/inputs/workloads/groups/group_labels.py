@@ -35,7 +35,7 @@ def of(labels: Entries, notes: Entries) -> group_objects.GroupLabel | None:
             written, linked = _minimum(labels, notes), any(each.link_key in notes for each in known.schedulers)
             alone = written is not None and written[1] in ("0", "1") and not linked
             return None if alone else group_objects.GroupLabel(key, name, written is not None)
-    label = next(filter(None, (each.group_of(labels, notes) for each in known.schedulers)), None)
+    label = next(filter(None, (each.read_declared_pod_group(labels, notes) for each in known.schedulers)), None)
     return None if label and label.alone else label
 
 
@@ -70,7 +70,7 @@ def least(pod: pods.Pod) -> int | None:
     """
     if (written := _minimum(pod.labels, pod.annotations)) is not None:
         return gang_specs.written(written[1], f"pod {pod.key}", field(pod, written[0]), least=0)
-    return max(each.minimum(pod) for each in operators.registry().schedulers) or None
+    return max(each.group_minimum_of_pod(pod) for each in operators.registry().schedulers) or None
 
 
 def needed(members: Sequence[pods.Pod], beside: Sequence[pods.Pod]) -> int | None:
@@ -79,7 +79,7 @@ def needed(members: Sequence[pods.Pod], beside: Sequence[pods.Pod]) -> int | Non
     If the pods disagree, the largest value wins, or the newest pod's once the gang has started. Return None if no pod
     declares a minimum, and raise `BadInput` if one is malformed.
     """
-    living = [pod for pod in members if not pod.gone]
+    living = [pod for pod in members if not pod.is_finished_or_abandoned]
     declared = {pod.uid: number for pod in (*(living or members), *beside) if (number := least(pod)) is not None}
     if not declared:
         return None
@@ -93,7 +93,7 @@ def disagreement(group: str, among: Sequence[pods.Pod]) -> str:
     declared = sorted(
         (int(written[1]), pod.name, written[0])
         for pod in among
-        if not pod.gone and written_name(pod.labels, pod.annotations) == group
+        if not pod.is_finished_or_abandoned and written_name(pod.labels, pod.annotations) == group
         if (written := _minimum(pod.labels, pod.annotations)) and re.fullmatch(r"[0-9]{1,9}", written[1])
     )
     if not declared or declared[0][0] == declared[-1][0]:
@@ -120,7 +120,7 @@ def carriers(pod: pods.Pod, objects: gang_specs.Objects, owner: JsonObject | Non
 
     Pass `owner` for a pod built from a template, which has no owner reference.
     """
-    above = (objects.get(each.kind, pod.namespace, each.owner_name(pod)) for each in operators.owning(pod))
+    above = (objects.get(each.kind, pod.namespace, each.owner_name_of_pod(pod)) for each in operators.owning(pod))
     return [*filter(None, (owner, *above)), _as_item(pod)]
 
 
@@ -139,7 +139,7 @@ def value(items: Sequence[JsonObject], key: str) -> str | None:
 
 def queues(items: Sequence[JsonObject]) -> dict[str, str]:
     """Return the non-default queue names that a pod and its owners declare, keyed by label or annotation."""
-    every = (each.queue(items) for each in operators.registry().schedulers)
+    every = (each.find_queue_key_and_name(items) for each in operators.registry().schedulers)
     return {key: queue for key, queue in every if queue and queue not in group_objects.DEFAULT_QUEUES}
 
 
@@ -164,12 +164,12 @@ def is_protected(pod: pods.Pod) -> bool:
 
 def protects(item: JsonObject) -> bool:
     """Return whether an object has another scheduler's label or annotation that forbids evicting its pods."""
-    return any(each.protects(item) for each in operators.registry().schedulers)
+    return any(each.forbids_eviction(item) for each in operators.registry().schedulers)
 
 
 def guarantees(item: JsonObject) -> bool:
     """Return whether an object marks its pods non-preemptible in a way that also forbids them to borrow quota."""
-    return any(each.guarantees(item) for each in operators.registry().schedulers)
+    return any(each.forbids_eviction_and_borrowing(item) for each in operators.registry().schedulers)
 
 
 def _minimum(labels: Entries, notes: Entries) -> tuple[str, str] | None:

@@ -77,7 +77,7 @@ def check_alike(members: Iterable[pods.Pod], objects: gang_specs.Objects) -> Non
     """
     below: dict[Key, list[pods.Pod]] = {}
     for pod in members:
-        if pod.group and not (pod.gone or pod.deleting):
+        if pod.group and not (pod.is_finished_or_abandoned or pod.deleting):
             below.setdefault(top(pod, objects), []).append(pod)
     for key, several in below.items():
         item = objects.get(*key)
@@ -120,7 +120,7 @@ def with_topology(gang_spec: gang_specs.GangSpec, objects: gang_specs.Objects) -
     BadInput
         A PodGroup has several topology constraints.
     """
-    if operators.of(gang_spec.identity).native:  # the gang's spec already includes the levels
+    if operators.of(gang_spec.identity).is_native_group:  # the gang's spec already includes the levels
         return gang_spec
     named = [_named(part) for part in gang_spec.parts]
 
@@ -142,7 +142,9 @@ def with_topology(gang_spec: gang_specs.GangSpec, objects: gang_specs.Objects) -
 
 def _named(part: gang_specs.RoleSpec) -> set[str]:
     """Return the PodGroup names of a role's pods, or of its template if it has no pods. "" means no group."""
-    return {indexed.pod.group for indexed in part.indexed_pods if not indexed.pod.gone} or {of_template(part.template)}
+    return {indexed.pod.group for indexed in part.indexed_pods if not indexed.pod.is_finished_or_abandoned} or {
+        of_template(part.template)
+    }
 
 
 def of_template(template: JsonObject) -> str:

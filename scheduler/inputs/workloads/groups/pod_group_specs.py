@@ -53,7 +53,7 @@ def grown(
     beside = sum(bool(pod.node) and names.PLANNED_RANK not in pod.annotations for pod in members)  # deviceless pods
     ran = max(map(planned_size, placed), default=0)
     raised = edited and 0 < ran < least - beside
-    living = sum(not member.gone for member in members)
+    living = sum(not member.is_finished_or_abandoned for member in members)
     if keeps or (placed and living >= least):
         done = 0
     elif placed and not raised:
@@ -76,7 +76,9 @@ def rest(
 def below(least: int, members: Sequence[pods.Pod]) -> int:
     """Return how many pods the group's current run lacks to reach the minimum `least`. Succeeded pods count."""
     members = latest_run(members, lambda _: least)
-    return max(0, least - sum(not member.gone or gang_specs.has_succeeded(member) for member in members))
+    return max(
+        0, least - sum(not member.is_finished_or_abandoned or gang_specs.has_succeeded(member) for member in members)
+    )
 
 
 def latest_run(members: Sequence[pods.Pod], size_of: Callable[[pods.Pod], int]) -> Sequence[pods.Pod]:
@@ -85,7 +87,7 @@ def latest_run(members: Sequence[pods.Pod], size_of: Callable[[pods.Pod], int]) 
     An earlier run is a full gang's worth of pods that succeeded before the oldest unfinished pod was created. Any
     remainder belongs to the current run, in which a pod is being recreated.
     """
-    began = min((pod.created for pod in members if not pod.gone), default="")
+    began = min((pod.created for pod in members if not pod.is_finished_or_abandoned), default="")
     done: dict[int, list[str]] = defaultdict(list)
     for pod in sorted(members, key=lambda pod: (pod.ended, pod.uid)):
         if pod.ended and pod.ended <= began:
@@ -168,7 +170,7 @@ def settled(
     """
     needs = task_minimums.Needs(least, tasks=tasks)
     for operator in operators.registry().all:
-        needs = operator.refine(members, needs)
+        needs = operator.extend_start_requirements(members, needs)
     return task_minimums.without_short(members, needs.tasks), needs.least, needs.tasks
 
 

@@ -28,18 +28,18 @@ def share(
     has_templates = operators.of(stages[0].identity).has_templates
     if not (has_templates or stages[0].identity.kind == identities.ANNOTATED) or any(pod.ungated for pod in members):
         return None
-    living = [pod for pod in members if not pod.gone]
+    living = [pod for pod in members if not pod.is_finished_or_abandoned]
     named: dict[str, list[pods.Pod]] = defaultdict(list)
     for pod in living:
         key = group_rules.key_of(pod) if has_templates else pod.group
         if key:
             named[key].append(pod)
     # Succeeded pods and the pods of later stages could belong to any of the gang's groups.
-    absent = max(0, sum(stage.full for stage in stages) - len(living))
+    missing_count = max(0, sum(stage.full for stage in stages) - len(living))
     for key, several in sorted(named.items()):
         where, least = _minimum(stages[0].identity, several, objects)
-        if len(several) + absent < least:
-            return observed_gangs.Share(key, where, least - len(several) - absent)
+        if len(several) + missing_count < least:
+            return observed_gangs.Share(key, where, least - len(several) - missing_count)
     return None
 
 
@@ -55,7 +55,9 @@ def _minimum(
     if (group := batch_pod_groups.named_by(first, objects)) is not None:
         if group_labels.by_label(first):
             return group.where, gang_specs.amount(group.spec.get("minMember"), 0, group.where, "the minimum")
-        if group.item is None and not operators.of(identity).owns_group(identity, first, group.name):
+        if group.item is None and not operators.of(identity).is_pod_group_exclusive_to_gang(
+            identity, first, group.name
+        ):
             raise gang_specs.MissingGroup(group.where)
         return group.where, group.least()
     if not (name := group_labels.counted(first.labels, first.annotations)):

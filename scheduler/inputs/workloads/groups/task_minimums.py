@@ -108,7 +108,7 @@ def applied(whole: gang_specs.GangSpec, tasks: Tasks | None, beside: Iterable[po
         return whole
     [part] = whole.parts
     members = [indexed.pod for indexed in part.indexed_pods]
-    living = [pod for pod in members if not pod.gone]
+    living = [pod for pod in members if not pod.is_finished_or_abandoned]
     done = [*filter(gang_specs.has_succeeded, members), *(pod for pod in beside if pod.place)]
     needs = Counter(tasks.minimums) - Counter(map(tasks.of, done))
     indexed_pods = tuple(
@@ -144,7 +144,7 @@ def lacking(tasks: Tasks | None, members: Iterable[pods.Pod], beside: Iterable[p
 
 def counting(members: Iterable[pods.Pod], beside: Iterable[pods.Pod]) -> list[pods.Pod]:
     """Return the pods that count toward a group's minimums: unfinished or succeeded members, and placed pods in `beside`."""
-    there = (pod for pod in members if not pod.gone or gang_specs.has_succeeded(pod))
+    there = (pod for pod in members if not pod.is_finished_or_abandoned or gang_specs.has_succeeded(pod))
     return [*(pod for pod in there if not _is_shed(pod)), *(pod for pod in beside if pod.place)]
 
 
@@ -234,7 +234,9 @@ def of_policies(
     rest = {name: policy.size for name, policy in policies.items() if name not in needed}
     short = {name for name, size in rest.items() if has[name] < size}
     optional = {name: size for name, size in rest.items() if name not in short}
-    if (living := {of(pod) for pod in members if not pod.gone}) and living <= short:  # keep the gang non-empty
+    if (
+        living := {of(pod) for pod in members if not pod.is_finished_or_abandoned}
+    ) and living <= short:  # keep the gang non-empty
         needed[min(living)] = rest[min(living)]
         short.remove(min(living))
     minimums = {**+tasks, **needed, **optional}

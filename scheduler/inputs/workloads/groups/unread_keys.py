@@ -57,10 +57,14 @@ def of(workload: observed_gangs.ObservedGang, objects: gang_specs.Objects) -> li
         group_objects.Source(pod, group_labels.carriers(pod, objects), batch_pod_groups.of(pod, objects))
         for pod in members
     ]
-    texts = {text for each in operators.registry().schedulers for text in each.unread(workload, sources, objects)}
+    texts = {
+        text
+        for each in operators.registry().schedulers
+        for text in each.warnings_for_ignored_keys(workload, sources, objects)
+    }
     texts.update(text for source in without_group(sources) for text in _requests(workload, source))
     if follows_groups(workload.identity):
-        texts.update(filter(None, [operator.disagreement(workload, objects)]))
+        texts.update(filter(None, [operator.describe_conflicting_minimums(workload, objects)]))
         texts.update(
             text
             for group in batch_pod_groups.all_named_by(members, objects)
@@ -72,12 +76,16 @@ def of(workload: observed_gangs.ObservedGang, objects: gang_specs.Objects) -> li
 
 def on_template(notes: Mapping[str, str], scheduler: str | None) -> list[str]:
     """Return a warning for each pod or template annotation that only a scheduler other than `scheduler` honors."""
-    return [text for each in operators.registry().schedulers for text in each.unread_on_template(notes, scheduler)]
+    return [
+        text
+        for each in operators.registry().schedulers
+        for text in each.warnings_for_template_annotations(notes, scheduler)
+    ]
 
 
 def follows_groups(identity: observed_gangs.Identity) -> bool:
     """Return whether another scheduler's pod groups can apply to a gang, because it is not explicitly defined otherwise."""
-    return operators.of(identity).provisional or operators.of(identity).has_templates
+    return operators.of(identity).is_provisional or operators.of(identity).has_templates
 
 
 def without_group(sources: Iterable[group_objects.Source]) -> list[group_objects.Source]:
@@ -111,7 +119,7 @@ def _fields(
     followed = {
         QUEUE: workload.gang is not None and workload.gang.tenant == group.queue,
         PRIORITY: bool(group.priority_class(objects)),
-        "spec.minResources": any(each.explains_min_resources(workload, group) for each in operators.registry().all),
+        "spec.minResources": any(each.accounts_for_min_resources(workload, group) for each in operators.registry().all),
     }
     if fields := [field for field in fields if not followed.get(field)]:
         remedies = (PRIORITY, PRIORITY_REMEDY), (QUEUE, QUEUE_REMEDY)
@@ -143,7 +151,9 @@ def _is_whole(workload: observed_gangs.ObservedGang, pod: pods.Pod, group: str) 
         return False
     if least is not None:
         return least <= workload.present + workload.missing
-    return identity.kind != identities.STANDALONE and operators.of(identity).owns_group(identity, pod, group)
+    return identity.kind != identities.STANDALONE and operators.of(identity).is_pod_group_exclusive_to_gang(
+        identity, pod, group
+    )
 
 
 def unknown(workload: observed_gangs.ObservedGang, objects: gang_specs.Objects) -> list[str]:
@@ -158,7 +168,7 @@ def unknown(workload: observed_gangs.ObservedGang, objects: gang_specs.Objects) 
         keys |= unknown - group.selecting() if unknown and group else unknown
     texts = {key: f"{key} is not read; {remedy_for(key)}" for key in sorted(keys)[: annotations.MAX_REPORTED_TYPOS]}
     for scheduler in operators.registry().schedulers if texts else ():
-        texts |= {key: text for key, text in scheduler.partly_read(workload, objects).items() if key in texts}
+        texts |= {key: text for key, text in scheduler.partly_supported_keys(workload, objects).items() if key in texts}
     return list(filter(None, texts.values()))
 
 

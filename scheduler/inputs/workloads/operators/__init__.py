@@ -52,13 +52,15 @@ class Registry:
         self.all = every
         self.gangs = {each.kind: each for each in every if isinstance(each, interfaces.GangOperator)}
         self.workloads = {each.kind: each for each in every if isinstance(each, interfaces.WorkloadOperator)}
-        self.serving = [each for each in self.workloads.values() if each.serves]
+        self.serving = [each for each in self.workloads.values() if each.is_service]
         self.schedulers = [each for each in every if isinstance(each, interfaces.BatchScheduler)]
-        self.with_cleanups = [each for each in every if type(each).is_cleanup is not interfaces.Operator.is_cleanup]
+        self.with_cleanups = [
+            each for each in every if type(each).is_cleanup_pod is not interfaces.Operator.is_cleanup_pod
+        ]
         self.stores = {watch.store: watch for each in every for watch in each.watches}
         self.kinds = {watch.kind: watch for watch in self.stores.values() if watch.kind}
         self.unwatched_jobs = {kind: job for each in every for kind, job in each.unwatched_jobs.items()}
-        self.job_kinds = {*self.unwatched_jobs, *(kind for kind, each in self.workloads.items() if not each.serves)}
+        self.job_kinds = {*self.unwatched_jobs, *(kind for kind, each in self.workloads.items() if not each.is_service)}
         self.task_labels = [key for each in every for key in each.task_labels]
         self.grouping_keys = frozenset(key for each in every for key in each.grouping_keys)
         self.scheduler_keys = frozenset(key for each in self.schedulers for key in each.grouping_keys)
@@ -82,4 +84,4 @@ def of(identity: observed_gangs.Identity) -> interfaces.GangOperator:
 
 def owning(pod: pods.Pod) -> list[interfaces.WorkloadOperator]:
     """Return the integrations that handle a pod's owner objects, outermost first, regardless of which gang the pod is in."""
-    return [each for each in registry().workloads.values() if each.owner_name(pod)]
+    return [each for each in registry().workloads.values() if each.owner_name_of_pod(pod)]

@@ -26,10 +26,10 @@ class Annotated(interfaces.GangOperator):
     kind, prefix = identities.ANNOTATED, "gang"
     grouping_keys = (names.GANG_NAME,)
 
-    def owner_name(self, pod: pods.Pod) -> str:
+    def owner_name_of_pod(self, pod: pods.Pod) -> str:
         return identities.written_name(pod)
 
-    def identify_workload(self, item: JsonObject, owner: pods.Owner) -> observed_gangs.Identity | None:
+    def gang_identity_of_kueue_workload(self, item: JsonObject, owner: pods.Owner) -> observed_gangs.Identity | None:
         """Return the gang named in a Workload's templates, or else a gang named after its `UnwatchedJob` owner, or None.
 
         Elastic jobs, such as autoscaling Ray clusters, get no generated name, because they have no fixed size to
@@ -38,7 +38,7 @@ class Annotated(interfaces.GangOperator):
         name, elastic = _gang_name(item, owner), gang_specs.annotations(item).get(well_known.KUEUE_ELASTIC) == "true"
         if not name and owner.kind in operators.registry().unwatched_jobs and not elastic:
             name = f"{owner.kind.lower()}-{owner.name}"
-        return self.identity(item["metadata"].get("namespace", ""), name) if name else None
+        return self.gang_identity_of_owner(item["metadata"].get("namespace", ""), name) if name else None
 
     def build_gang_specs(
         self, identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: gang_specs.Objects
@@ -55,7 +55,7 @@ class Annotated(interfaces.GangOperator):
         )
         size = pod_group_specs.agreed_size(members, names.GANG_SIZE, where)
         size += _has_late_pod(members, size) - sum(map(gang_specs.has_succeeded, members))
-        living = sum(not member.gone and not member.deleting for member in members)
+        living = sum(not member.is_finished_or_abandoned and not member.deleting for member in members)
         elastic = any(names.MIN_MEMBER in member.annotations for member in members)
         least = 0 if living <= size or elastic else max(1, size)
         in_part = elastic or living > size  # the last ranks are optional
@@ -64,10 +64,10 @@ class Annotated(interfaces.GangOperator):
             for pod in members
         )
         part = replace(pod_group_specs.mixed_role(where, indexed_pods, max(living, size)), full=size)
-        owner, item = pod_group_specs.eldest(members), self.described(identity, objects)
+        owner, item = pod_group_specs.eldest(members), self.object_with_gang_settings(identity, objects)
         return (gang_specs.GangSpec(identity, owner, where, (part,), item, min_member=least),)
 
-    def owner(self, identity: observed_gangs.Identity, objects: gang_specs.Objects) -> JsonObject | None:
+    def find_owner_object(self, identity: observed_gangs.Identity, objects: gang_specs.Objects) -> JsonObject | None:
         """Return the labels and annotations of the job after which the admission check has named a gang."""
         prefix, _, name = identity.owner.partition("-")
         kind = next((kind for kind in operators.registry().unwatched_jobs if kind.lower() == prefix), "")
@@ -76,18 +76,18 @@ class Annotated(interfaces.GangOperator):
         notes = {key: text for key, text in gang_specs.annotations(item).items() if key != names.GANG_NAME}
         return {"metadata": {"labels": gang_specs.labels(item), "annotations": notes}}
 
-    def awaits_devices(
+    def should_gate_pod_without_claims(
         self, identity: observed_gangs.Identity, pod: pods.Pod, claimed: Container[str], objects: gang_specs.Objects
     ) -> bool:
         """Always gate a pod without claims, because the first pod does not show whether later pods will need devices."""
         return True
 
-    def replacement(
-        self, identity: observed_gangs.Identity, controllers: interfaces.Controllers, objects: gang_specs.Objects
+    def predict_pod_recreation(
+        self, identity: observed_gangs.Identity, controllers: interfaces.PodControllers, objects: gang_specs.Objects
     ) -> interfaces.Replacement:
         return replacements.by_controllers(identity.namespace, controllers, objects)
 
-    def may_restart(
+    def shows_signs_of_restart(
         self, identity: observed_gangs.Identity, controllers: Collection[tuple[str, str]], objects: gang_specs.Objects
     ) -> bool:
         return any(kind in operators.registry().unwatched_jobs for kind, _ in controllers)

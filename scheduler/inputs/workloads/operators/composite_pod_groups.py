@@ -1,6 +1,6 @@
 """CompositePodGroups of scheduling.k8s.io, which make several PodGroups or nested composite groups start together.
 
-Pods reference only their PodGroup. `adopt` follows its parents while they have a gang policy. All pods under the last
+Pods reference only their PodGroup. `find_adopting_gang` follows its parents while they have a gang policy. All pods under the last
 such parent form one gang, with one role per PodGroup.
 """
 
@@ -30,16 +30,16 @@ class CompositePodGroup(interfaces.GroupOperator):
             affects=watched_kinds.Affects.NAMESPACE,
         ),
     )
-    native = nested = whole_roles = True
+    is_native_group = has_nested_groups = starts_roles_whole = True
 
-    def owner_name(self, pod: pods.Pod) -> str:
+    def owner_name_of_pod(self, pod: pods.Pod) -> str:
         return ""
 
-    def adopt(
+    def find_adopting_gang(
         self, own: interfaces.GangOperator, pod: pods.Pod, objects: gang_specs.Objects
     ) -> observed_gangs.Identity | None:
-        above = _above(pod.namespace, pod.group, objects) if own.native else ()
-        return self.identity(pod.namespace, above[-1]) if above else None
+        above = _above(pod.namespace, pod.group, objects) if own.is_native_group else ()
+        return self.gang_identity_of_owner(pod.namespace, above[-1]) if above else None
 
     def build_gang_specs(
         self, identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: gang_specs.Objects
@@ -62,7 +62,11 @@ class CompositePodGroup(interfaces.GroupOperator):
         held_up = spare < 0 and any(map(_waits, members))
         parts = []
         for name, several in sorted(by_group.items()):
-            optional = spare >= 0 and child[name] == name and not any(pod.ungated for pod in several if not pod.gone)
+            optional = (
+                spare >= 0
+                and child[name] == name
+                and not any(pod.ungated for pod in several if not pod.is_finished_or_abandoned)
+            )
             part = replace(_part(identity, name, several, objects, held_up), optional=optional)
             parts.append(part if name in ready or not optional else replace(part, slots=(), least=0))
         owner = gang_specs.owner_of(item, "scheduling.k8s.io/v1beta1", KIND)
@@ -71,12 +75,14 @@ class CompositePodGroup(interfaces.GroupOperator):
         )
         return (replace(whole, priority=spec.get("priority"), spare_parts=max(0, spare)),)
 
-    def exists(self, identity: observed_gangs.Identity, objects: gang_specs.Objects) -> bool:
-        return super().exists(identity, objects) and group_rules.has_parent(
-            self.described(identity, objects), identity.namespace, objects
+    def group_object_exists(self, identity: observed_gangs.Identity, objects: gang_specs.Objects) -> bool:
+        return super().group_object_exists(identity, objects) and group_rules.has_parent(
+            self.object_with_gang_settings(identity, objects), identity.namespace, objects
         )
 
-    def unranked(self, identity: observed_gangs.Identity, pod: pods.Pod, problem: str) -> tuple[str, bool]:
+    def explain_pod_without_rank(
+        self, identity: observed_gangs.Identity, pod: pods.Pod, problem: str
+    ) -> tuple[str, bool]:
         group = f"PodGroup {pod.namespace}/{pod.group}"
         if problem:
             return f"the other groups continue without {group}: {problem}", True
@@ -122,8 +128,8 @@ def _check_counts(namespace: str, groups: Iterable[str], objects: gang_specs.Obj
     """Raise `NotYet` unless the given PodGroups give each of their ancestors at least ``minGroupCount`` children."""
     children: dict[str, set[tuple[bool, str]]] = {}
     for group in groups:
-        line = [group, *_above(namespace, group, objects)]
-        for depth, (name, parent) in enumerate(itertools.pairwise(line)):
+        chain = [group, *_above(namespace, group, objects)]
+        for depth, (name, parent) in enumerate(itertools.pairwise(chain)):
             children.setdefault(parent, set()).add((depth > 0, name))
     for parent, below in sorted(children.items()):
         least = _least_groups(namespace, parent, objects)
@@ -146,11 +152,11 @@ def _least(namespace: str, name: str, objects: gang_specs.Objects) -> int:
 
 def _is_ready(namespace: str, name: str, members: Sequence[pods.Pod], objects: gang_specs.Objects) -> bool:
     """Return whether a PodGroup has ``minCount`` pods. Like kube-scheduler, do not count finished pods."""
-    return sum(not member.gone for member in members) >= _least(namespace, name, objects)
+    return sum(not member.is_finished_or_abandoned for member in members) >= _least(namespace, name, objects)
 
 
 def _waits(pod: pods.Pod) -> bool:
-    return not (pod.node or pod.gone)
+    return not (pod.node or pod.is_finished_or_abandoned)
 
 
 def _part(
@@ -158,7 +164,7 @@ def _part(
     name: str,
     members: Sequence[pods.Pod],
     objects: gang_specs.Objects,
-    held_up: bool,
+    lacks_groups: bool,
 ) -> gang_specs.RoleSpec:
     """Build the role for one PodGroup, sized to its existing pods but at least its minimum.
 
@@ -168,7 +174,7 @@ def _part(
     namespace = identity.namespace
     spec = gang_specs.required(objects, well_known.POD_GROUP, namespace, name).get("spec") or {}
     where, least = f"PodGroup {namespace}/{name}", _least(namespace, name, objects)
-    done = 0 if held_up or any(map(_waits, members)) else sum(map(gang_specs.has_succeeded, members))
+    done = 0 if lacks_groups or any(map(_waits, members)) else sum(map(gang_specs.has_succeeded, members))
     count = max(least - done, disruptions.places(members, least))
     above = (objects.get(KIND, namespace, each) or {} for each in _above(namespace, name, objects))
     if any(map(disruptions.only_whole, (spec, *(each.get("spec") or {} for each in above)))):

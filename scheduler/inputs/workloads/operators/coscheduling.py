@@ -38,10 +38,10 @@ class Coscheduling(interfaces.GroupOperator, interfaces.BatchScheduler):
     name_keys = ("pod-group.scheduling.sigs.k8s.io/name", "pod-group.scheduling.x-k8s.io/name")
     minimum_keys = ("pod-group.scheduling.sigs.k8s.io/min-available", "pod-group.scheduling.x-k8s.io/min-available")
     grouping_keys = (GROUP, *name_keys)
-    provisional = gates_members = True
+    is_provisional = gates_members = True
     minimum_field = "spec.minMember"
 
-    def owner_name(self, pod: pods.Pod) -> str:
+    def owner_name_of_pod(self, pod: pods.Pod) -> str:
         return pod.labels.get(GROUP, "")
 
     def build_gang_specs(
@@ -49,7 +49,7 @@ class Coscheduling(interfaces.GroupOperator, interfaces.BatchScheduler):
     ) -> tuple[gang_specs.GangSpec, ...]:
         item = gang_specs.required(objects, KIND, identity.namespace, identity.owner)
         group = PodGroup(identity.namespace, identity.owner, item)
-        if not any(member.ungated for member in members if not member.gone):
+        if not any(member.ungated for member in members if not member.is_finished_or_abandoned):
             batch_pod_groups.check(group)
         least = pod_group_specs.remaining(
             group.least(), identity.namespace, group_rules.sigs(identity.owner), members, objects
@@ -58,10 +58,10 @@ class Coscheduling(interfaces.GroupOperator, interfaces.BatchScheduler):
         whole = pod_group_specs.of_any_pods(identity, members, group.where, least, edited=edited)
         return (replace(whole, owner=group.reference, item=item),)
 
-    def lacking(
+    def count_pods_below_minimum(
         self, identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: gang_specs.Objects
     ) -> int:
-        if (item := self.owner(identity, objects)) is None:
+        if (item := self.find_owner_object(identity, objects)) is None:
             return 0
         least = int((item.get("spec") or {}).get("minMember") or 1)
         least = pod_group_specs.remaining(least, identity.namespace, group_rules.sigs(identity.owner), members, objects)

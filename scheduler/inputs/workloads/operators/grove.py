@@ -21,21 +21,21 @@ class PodGang(interfaces.GangOperator):
 
     kind, prefix = KIND, "podgang"
     watches, grouping_keys = (POD_GANGS,), (POD_GANG,)
-    serves = provisional = recreates_controllers = True
+    is_service = is_provisional = recreates_controllers = True
 
-    def owner_name(self, pod: pods.Pod) -> str:
+    def owner_name_of_pod(self, pod: pods.Pod) -> str:
         return ""
 
-    def stands_alone(self, pod: pods.Pod) -> bool:
+    def is_preempted_separately(self, pod: pods.Pod) -> bool:
         """Return whether this is one of Grove's pods. A frontend or router also serves the workers of other PodGangs."""
         return CLIQUE in pod.labels
 
-    def adopt(
+    def find_adopting_gang(
         self, own: interfaces.GangOperator, pod: pods.Pod, objects: gang_specs.Objects
     ) -> observed_gangs.Identity | None:
         """Return the PodGang of an otherwise standalone pod, provided that Muster may watch PodGangs."""
         name = pod.labels.get(POD_GANG) if own.kind == identities.STANDALONE else None
-        return self.identity(pod.namespace, name) if name and objects.is_watched(POD_GANGS) else None
+        return self.gang_identity_of_owner(pod.namespace, name) if name and objects.is_watched(POD_GANGS) else None
 
     def build_gang_specs(
         self, identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: gang_specs.Objects
@@ -53,13 +53,17 @@ class PodGang(interfaces.GangOperator):
         owner = gang_specs.owner_of(item, POD_GANGS.api_version, KIND)
         return (gang_specs.GangSpec(identity, owner, identity.where, parts, item, required=level),)
 
-    def wants(self, stage: observed_gangs.Identity, objects: gang_specs.Objects) -> bool:
-        return not self.stopped_by(stage, objects)
+    def would_recreate_missing_pods(self, stage: observed_gangs.Identity, objects: gang_specs.Objects) -> bool:
+        return not self.describe_why_owner_stopped(stage, objects)
 
-    def replacement(
-        self, identity: observed_gangs.Identity, controllers: interfaces.Controllers, objects: gang_specs.Objects
+    def predict_pod_recreation(
+        self, identity: observed_gangs.Identity, controllers: interfaces.PodControllers, objects: gang_specs.Objects
     ) -> interfaces.Replacement:
-        return interfaces.Replacement.SOON if self.wants(identity, objects) else interfaces.Replacement.NONE
+        return (
+            interfaces.Replacement.SOON
+            if self.would_recreate_missing_pods(identity, objects)
+            else interfaces.Replacement.NONE
+        )
 
 
 def _part(group: JsonObject, shared: JsonObject | None, where: str, members: Sequence[pods.Pod]) -> gang_specs.RoleSpec:
@@ -68,7 +72,7 @@ def _part(group: JsonObject, shared: JsonObject | None, where: str, members: Seq
     where = f"{where}, pod group {name}"
     own = tuple(gang_specs.IndexedPod(None, pod) for pod in members if pod.labels.get(CLIQUE) == name)
     least = gang_specs.amount(group.get("minReplicas"), 1, where, "minReplicas")
-    count = max(least, sum(not (each.pod.gone or each.pod.deleting) for each in own))
+    count = max(least, sum(not (each.pod.is_finished_or_abandoned or each.pod.deleting) for each in own))
     part = gang_specs.RoleSpec(
         name, where, range(count), own, numbered=False, full=count, least=least or min(1, count), required=level
     )

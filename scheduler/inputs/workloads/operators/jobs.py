@@ -109,7 +109,7 @@ class Job(interfaces.WorkloadOperator):
         ),
     )
     kueue_kinds, reviewed_kinds = (KIND,), (KIND, "CronJob")
-    is_job = uniform = counts_deleted_pods = True
+    is_job = has_uniform_pods = counts_deleted_pods = True
     retry_advice = f"raise its backoffLimit, or recreate it with {POLICY}"
     spec_types = {
         "Job": "metadata:Metadata spec:JobSpec",
@@ -118,17 +118,17 @@ class Job(interfaces.WorkloadOperator):
         "suspend template:PodTemplate ttlSecondsAfterFinished",
     }
 
-    def identify(self, pod: pods.Pod, owner: str) -> observed_gangs.Identity | None:
+    def gang_identity_of_pod(self, pod: pods.Pod, owner: str) -> observed_gangs.Identity | None:
         """Return the Job's gang, or the gang of a differently named PodGroup in the pod's label, as for an MPIJob launcher."""
         if group_labels.by_label(pod) in ("", owner):
-            return self.identity(pod.namespace, owner)
+            return self.gang_identity_of_owner(pod.namespace, owner)
         return identities.of(replace(pod, owner=pods.Owner(), group=""))
 
-    def identify_workload(self, item: JsonObject, owner: pods.Owner) -> observed_gangs.Identity | None:
+    def gang_identity_of_kueue_workload(self, item: JsonObject, owner: pods.Owner) -> observed_gangs.Identity | None:
         """Return the gang of a batch/v1 Job's Workload. Ignore custom kinds that are also called Job, such as Volcano's."""
-        return None if "." in owner.api_version else super().identify_workload(item, owner)
+        return None if "." in owner.api_version else super().gang_identity_of_kueue_workload(item, owner)
 
-    def is_part(self, pod: pods.Pod, objects: gang_specs.Objects) -> bool:
+    def is_owner_part_of_larger_gang(self, pod: pods.Pod, objects: gang_specs.Objects) -> bool:
         """Return whether the pod's Job is only part of a gang: its pod group needs more pods, or starts with other groups."""
         if not pod.group:
             return _is_labelled_part(pod, objects)
@@ -141,7 +141,7 @@ class Job(interfaces.WorkloadOperator):
         group, count = share(objects.get(KIND, pod.namespace, pod.owner.name))
         return group == pod.group and 0 < count < (gang_specs.gang_rule(own).get("minCount") or 0)
 
-    def is_independent(self, pod: pods.Pod, objects: gang_specs.Objects) -> bool:
+    def is_pod_independent_of_siblings(self, pod: pods.Pod, objects: gang_specs.Objects) -> bool:
         # kube-scheduler binds the pods of a native PodGroup together, whatever its policy.
         item = None if pod.group else objects.get(KIND, pod.namespace, pod.owner.name)
         return item is not None and independent_pods.are_standalone(item, pod.annotations)
@@ -201,7 +201,7 @@ class Job(interfaces.WorkloadOperator):
             ),
         )
 
-    def created_by(self, item: JsonObject) -> JsonObject | None:
+    def find_embedded_workload_template(self, item: JsonObject) -> JsonObject | None:
         is_cron = item["kind"] == "CronJob" and str(item.get("apiVersion") or "").rpartition("/")[0] in (
             "",
             "apps",
@@ -209,30 +209,30 @@ class Job(interfaces.WorkloadOperator):
         )
         return item["spec"]["jobTemplate"] or {} if is_cron else None
 
-    def label_values(self, identity: observed_gangs.Identity, part: gang_specs.RoleSpec) -> tuple[str, str]:
+    def placeholder_label_values(self, identity: observed_gangs.Identity, part: gang_specs.RoleSpec) -> tuple[str, str]:
         return identity.owner, identity.owner
 
-    def missing_fields(self, spec: JsonObject, may_suspend: bool) -> tuple[str, ...]:
+    def fields_needed_to_survive_eviction(self, spec: JsonObject, may_suspend: bool) -> tuple[str, ...]:
         return remedies(spec, may_suspend)
 
-    def fails_by_eviction(
+    def could_fail_from_eviction(
         self,
         identity: observed_gangs.Identity,
         evicted: Sequence[pods.Pod],
         objects: gang_specs.Objects,
         spare: int = 0,
     ) -> bool:
-        item = self.owner(identity, objects)
+        item = self.find_owner_object(identity, objects)
         return item is None or bool(failure_reasons(item, evicted, spare, not objects.may_suspend()))
 
-    def replaces_terminating(self, item: JsonObject, pod: pods.Pod) -> bool:
+    def replaces_terminating_pod(self, item: JsonObject, pod: pods.Pod) -> bool:
         spec = item.get("spec") or {}
         waits = "podFailurePolicy" in spec or spec.get("podReplacementPolicy") == "Failed"
         is_over = "deletionTimestamp" in item["metadata"] or ended(item.get("status") or {})
         # The pod counts even if it has lost its finalizer, because the cached status may not show its failure yet.
         return not (waits or is_over or failure_reasons(item, [replace(pod, deleting=False)]))
 
-    def pod_sets(
+    def remaining_pod_sets(
         self, identity: observed_gangs.Identity, admitted: tuple[kueue.PodSet, ...], objects: gang_specs.Objects
     ) -> tuple[kueue.PodSet, ...]:
         """Reduce a readmitted Job's pod sets to its unfinished pods that have a slot in the topology assignment.
@@ -244,18 +244,21 @@ class Job(interfaces.WorkloadOperator):
             return admitted
         return tuple(unfinished_pods(_with_places(podset), sorted(part.slots), part.numbered) for podset in admitted)
 
-    def as_admitted(self, item: JsonObject, workload: kueue.Workload) -> JsonObject:
+    def owner_after_kueue_admission(self, item: JsonObject, workload: kueue.Workload) -> JsonObject:
         """Return the Job with its parallelism lowered to the admitted count if Kueue admits it only partially."""
         spec, count = defaulted(item["spec"]), workload.podsets[0].count
         left = work(spec, item.get("status") or {}, (), f"Job {workload.namespace}/{workload.owner.name}")
         return {**item, "spec": {**spec, "parallelism": count}} if count < len(left.slots) else item
 
-    def ending(self, identity: observed_gangs.Identity, item: JsonObject, objects: gang_specs.Objects) -> str:
+    def describe_owner_completion(
+        self, identity: observed_gangs.Identity, item: JsonObject, objects: gang_specs.Objects
+    ) -> str:
         return f"{identity.where} has ended" if ended(item.get("status") or {}) else ""
 
-    def wants(self, stage: observed_gangs.Identity, objects: gang_specs.Objects) -> bool:
+    def would_recreate_missing_pods(self, stage: observed_gangs.Identity, objects: gang_specs.Objects) -> bool:
         return (
-            super().wants(stage, objects) and (self.described(stage, objects).get("spec") or {}).get("parallelism") != 0
+            super().would_recreate_missing_pods(stage, objects)
+            and (self.object_with_gang_settings(stage, objects).get("spec") or {}).get("parallelism") != 0
         )
 
 
@@ -409,7 +412,7 @@ def _minimum_for_others(
     notes, spec = gang_specs.annotations(item), item.get("spec") or {}
     template, minimums = (
         spec.get("template") or {},
-        (each.job_minimum(notes) for each in operators.registry().schedulers),
+        (each.gang_minimum_of_job(notes) for each in operators.registry().schedulers),
     )
     written = next((least for least in minimums if least is not None), None)
     group = _group_of_user(namespace, template, objects) if written is None else None
@@ -440,7 +443,7 @@ def _granted(members: Sequence[pods.Pod], uid: str, objects: gang_specs.Objects)
     The remaining quota may never arrive. Once the admitted pods are bound, the gang counts as running and waits for the
     rest.
     """
-    living = [pod for pod in members if not (pod.gone or pod.deleting)]
+    living = [pod for pod in members if not (pod.is_finished_or_abandoned or pod.deleting)]
     let_in = [pod for pod in living if well_known.KUEUE_ELASTIC_GATE not in pod.gates]
     if len(let_in) == len(living) or all(pod.node for pod in let_in):
         return 0
@@ -453,7 +456,11 @@ def _places(left: RemainingPods, objects: gang_specs.Objects) -> int:
 
     Kueue assigns domains only to full slices. The remaining pods stay gated until others finish.
     """
-    living = [indexed.pod for indexed in left.indexed_pods if not (indexed.pod.gone or indexed.pod.deleting)]
+    living = [
+        indexed.pod
+        for indexed in left.indexed_pods
+        if not (indexed.pod.is_finished_or_abandoned or indexed.pod.deleting)
+    ]
     return kueue_domains.count_of_places(living[0], objects) if living and len(left.slots) < left.full else 0
 
 
@@ -528,7 +535,9 @@ def _unfinished(completions: int, status: JsonObject, indexed_pods: Sequence[gan
     A Job that is scaled down forgets the indexes above its completions. If it grows again, they get new pods in
     addition to the succeeded ones.
     """
-    living = {indexed.index for indexed in indexed_pods if not (indexed.pod.gone or indexed.pod.deleting)}
+    living = {
+        indexed.index for indexed in indexed_pods if not (indexed.pod.is_finished_or_abandoned or indexed.pod.deleting)
+    }
     succeeded = {indexed.index for indexed in indexed_pods if gang_specs.has_succeeded(indexed.pod)} - living
     done = [range(index, index + 1) for index in succeeded if index is not None]
     for field in ("completedIndexes", "failedIndexes"):
@@ -546,7 +555,11 @@ def _indices(left: Sequence[range], limit: int, indexed_pods: Sequence[gang_spec
     Bound pods are included even beyond the limit, because the controller has not yet chosen which to delete.
     """
     starts = [interval.start for interval in left]
-    indices = (indexed.index for indexed in indexed_pods if indexed.index is not None and not indexed.pod.gone)
+    indices = (
+        indexed.index
+        for indexed in indexed_pods
+        if indexed.index is not None and not indexed.pod.is_finished_or_abandoned
+    )
     there = {index for index in indices if left and index in left[bisect.bisect(starts, index) - 1]}
     stay = there & {indexed.index for indexed in indexed_pods if _stays(indexed.pod)}
     others = (index for interval in left for index in interval if index not in there)
@@ -556,7 +569,7 @@ def _indices(left: Sequence[range], limit: int, indexed_pods: Sequence[gang_spec
 
 def _stays(pod: pods.Pod) -> bool:
     """Return whether a pod is bound and is neither finished nor terminating."""
-    return bool(pod.node) and not (pod.gone or pod.deleting)
+    return bool(pod.node) and not (pod.is_finished_or_abandoned or pod.deleting)
 
 
 def _count(
@@ -565,6 +578,8 @@ def _count(
     """Return how many pods a non-indexed Job should run now. Bound pods beyond the limit count until they are deleted."""
     succeeded = max(int(status.get("succeeded") or 0), sum(map(gang_specs.has_succeeded, members)))
     if succeeded and spec.get("completions") is None:
-        return surplus + sum(not member.gone for member in members)  # a work queue that is nearly empty
+        return surplus + sum(
+            not member.is_finished_or_abandoned for member in members
+        )  # a work queue that is nearly empty
     wanted = parallelism if spec.get("completions") is None else min(parallelism, completions - succeeded)
     return max(0, wanted, sum(map(_stays, members)))

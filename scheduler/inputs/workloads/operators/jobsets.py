@@ -77,7 +77,7 @@ class JobSet(interfaces.WorkloadOperator):
         ),
     )
     kueue_kinds = (KIND, "TrainJob")  # a TrainJob creates a JobSet with the same name and suspension state
-    is_job = whole_roles = role_minimums = recreates_controllers = True
+    is_job = starts_roles_whole = has_role_minimums = recreates_controllers = True
     grouping_keys, reviewed_kinds = (NAME,), (KIND,)
     exclusive_labels = {JOB_KEY: (EXCLUSIVE, KIND, jobs.KIND)}
     failure_events = "FailedCreate or JobCreationFailed"
@@ -87,14 +87,14 @@ class JobSet(interfaces.WorkloadOperator):
         "ReplicatedJob": "dependsOn groupName name replicas template:Job",
     }
 
-    def owner_name(self, pod: pods.Pod) -> str:
+    def owner_name_of_pod(self, pod: pods.Pod) -> str:
         return pod.labels.get(NAME, "")
 
-    def owner_uid(self, labels: Mapping[str, str]) -> str:
+    def owner_uid_from_labels(self, labels: Mapping[str, str]) -> str:
         return labels.get(UID, "")
 
-    def first_stage(self, identity: observed_gangs.Identity) -> observed_gangs.Identity:
-        return self.identity(identity.namespace, identity.owner)
+    def first_stage_identity(self, identity: observed_gangs.Identity) -> observed_gangs.Identity:
+        return self.gang_identity_of_owner(identity.namespace, identity.owner)
 
     def build_gang_specs(
         self, identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: gang_specs.Objects
@@ -138,21 +138,21 @@ class JobSet(interfaces.WorkloadOperator):
         joined = {stage.identity: stage for group in groups for stage in concurrent_stages.joined(group)}
         return tuple(joined.get(stage.identity, stage) for stage in gang_stages)
 
-    def blocked_stages(self, stages: Sequence[gang_specs.GangSpec]) -> list[observed_gangs.Identity]:
+    def stages_waiting_for_first(self, stages: Sequence[gang_specs.GangSpec]) -> list[observed_gangs.Identity]:
         return concurrent_stages.blocked(stages)
 
-    def later_templates(self, item: JsonObject) -> Iterator[JsonObject]:
+    def templates_of_later_pods(self, item: JsonObject) -> Iterator[JsonObject]:
         spec = item.get("spec") or {}
         later = (job for job in spec.get("replicatedJobs") or () if job.get("dependsOn") or _is_in_order(spec))
         return (_job_spec(job).get("template") or {} for job in later)
 
-    def followers(self, leader: observed_gangs.Identity, role: str, index: int) -> observed_gangs.Identity:
-        return identities.staged(self.first_stage(leader), f"{role}.{index}")
+    def find_follower_gang(self, leader: observed_gangs.Identity, role: str, index: int) -> observed_gangs.Identity:
+        return identities.staged(self.first_stage_identity(leader), f"{role}.{index}")
 
-    def label_values(self, identity: observed_gangs.Identity, part: gang_specs.RoleSpec) -> tuple[str, str]:
+    def placeholder_label_values(self, identity: observed_gangs.Identity, part: gang_specs.RoleSpec) -> tuple[str, str]:
         return identity.owner, f"{identity.owner}-{part.role}-0" if part.slice_size == part.full else ""
 
-    def missing_fields(self, spec: JsonObject, may_suspend: bool) -> tuple[str, ...]:
+    def fields_needed_to_survive_eviction(self, spec: JsonObject, may_suspend: bool) -> tuple[str, ...]:
         return jobs.remedies(spec, may_suspend)
 
     def restarts_failed_job(
@@ -162,7 +162,7 @@ class JobSet(interfaces.WorkloadOperator):
         evicted: Sequence[pods.Pod] = (),
         spare: int = 0,
     ) -> bool:
-        item = self.described(identity, objects)
+        item = self.object_with_gang_settings(identity, objects)
         spec, status = item.get("spec") or {}, item.get("status") or {}
         policy = spec.get("failurePolicy") or {}
         job = objects.get(jobs.KIND, identity.namespace, evicted[0].owner.name) if evicted else None
@@ -175,16 +175,16 @@ class JobSet(interfaces.WorkloadOperator):
         costs, left = {"RestartJobSet": 1, "RestartJob": every_job}, policy.get("maxRestarts", 0) - used - spare
         return "FailJobSet" not in actions and all(costs[action] <= left for action in actions & costs.keys())
 
-    def awaits_devices(
+    def should_gate_pod_without_claims(
         self, identity: observed_gangs.Identity, pod: pods.Pod, claimed: Container[str], objects: gang_specs.Objects
     ) -> bool:
-        spec = self.described(identity, objects).get("spec") or {}
+        spec = self.object_with_gang_settings(identity, objects).get("spec") or {}
         replicated = spec.get("replicatedJobs") or ()
         staged = _is_in_order(spec) or EXCLUSIVE in pod.annotations or any(job.get("dependsOn") for job in replicated)
         templates = (_job_spec(job).get("template") or {} for job in replicated)
         return not staged and any(gang_specs.gets_claims(template, claimed) for template in templates)
 
-    def pod_sets(
+    def remaining_pod_sets(
         self, identity: observed_gangs.Identity, admitted: tuple[kueue.PodSet, ...], objects: gang_specs.Objects
     ) -> tuple[kueue.PodSet, ...]:
         """Remove finished pods from a readmitted JobSet's pod sets.
@@ -194,7 +194,9 @@ class JobSet(interfaces.WorkloadOperator):
         stages = self.build_gang_specs(identity, (), objects)
         return tuple(_of_replicated_job(podset, stages) for podset in admitted)
 
-    def ending(self, identity: observed_gangs.Identity, item: JsonObject, objects: gang_specs.Objects) -> str:
+    def describe_owner_completion(
+        self, identity: observed_gangs.Identity, item: JsonObject, objects: gang_specs.Objects
+    ) -> str:
         status = item.get("status") or {}
         if status.get("terminalState") or jobs.ended(status):
             return f"{identity.where} has ended"
@@ -202,36 +204,45 @@ class JobSet(interfaces.WorkloadOperator):
             f"a Job of {identity.where} has failed, and no restart is left" if _fails(identity, item, objects) else ""
         )
 
-    def wants(self, stage: observed_gangs.Identity, objects: gang_specs.Objects) -> bool:
+    def would_recreate_missing_pods(self, stage: observed_gangs.Identity, objects: gang_specs.Objects) -> bool:
         """Return whether the JobSet would recreate a startup stage's pods: it has unfinished pods and no unmet dependency.
 
         A success policy can end a Job before all its pods succeed. After a restart, the earlier stages run again first.
         """
-        if not super().wants(stage, objects):
+        if not super().would_recreate_missing_pods(stage, objects):
             return False
-        first = self.first_stage(stage)
+        first = self.first_stage_identity(stage)
         try:
             stages = self.build_gang_specs(first, objects.members(first), objects)
         except ValueError:
             return True
-        held = held_back(stages, objects)
+        not_yet_created = jobs_awaiting_dependencies(stages, objects)
         return any(
-            part.slots and part.role not in held for each in stages if each.identity == stage for part in each.parts
+            part.slots and part.role not in not_yet_created
+            for each in stages
+            if each.identity == stage
+            for part in each.parts
         )
 
-    def obstacle(self, identity: observed_gangs.Identity, objects: gang_specs.Objects) -> str:
+    def describe_pod_creation_obstacle(self, identity: observed_gangs.Identity, objects: gang_specs.Objects) -> str:
         """Return a message if a child Job is suspended while the JobSet is not, else ""."""
-        item = self.described(identity, objects)
+        item = self.object_with_gang_settings(identity, objects)
         own = () if (item.get("spec") or {}).get("suspend") else _jobs(identity, item, objects)
         suspended = (name for name, job in own if (job.get("spec") or {}).get("suspend"))
         return next((f"its Job {name} is suspended, and creates no pods" for name in suspended), "")
 
-    def former_pods(self, identity: observed_gangs.Identity, objects: gang_specs.Objects) -> list[pods.Pod]:
-        item = self.owner(identity, objects)
-        return former(objects.members(self.first_stage(identity)), item["metadata"].get("uid", "")) if item else []
+    def pods_blocking_restart(self, identity: observed_gangs.Identity, objects: gang_specs.Objects) -> list[pods.Pod]:
+        item = self.find_owner_object(identity, objects)
+        return (
+            former(objects.members(self.first_stage_identity(identity)), item["metadata"].get("uid", ""))
+            if item
+            else []
+        )
 
-    def follower_advice(self, stage: observed_gangs.Identity, follower: pods.Pod, objects: gang_specs.Objects) -> str:
-        first, item = self.first_stage(stage), self.owner(stage, objects)
+    def explain_missing_followers(
+        self, stage: observed_gangs.Identity, follower: pods.Pod, objects: gang_specs.Objects
+    ) -> str:
+        first, item = self.first_stage_identity(stage), self.find_owner_object(stage, objects)
         failed = failed_leaders(item, objects.members(first), follower) if item and first != stage else []
         rule = "JobSet 0.12 refuses new pods of a Job that has two leaders"
         return f"; if no pod is created, delete the failed leader {failed[0].name}: {rule}" if failed else ""
@@ -307,19 +318,20 @@ def _with_minimums(item: JsonObject, where: str, stage: Sequence[_Replicated]) -
     )
 
 
-def held_back(stages: Sequence[gang_specs.GangSpec], objects: gang_specs.Objects) -> set[str]:
+def jobs_awaiting_dependencies(stages: Sequence[gang_specs.GangSpec], objects: gang_specs.Objects) -> set[str]:
     """Return the names of the replicated jobs whose Jobs will not be created until a dependency completes."""
     first = stages[0]
     unfinished = {part.role for stage in stages for part in stage.parts if part.slots}
-    held: set[str] = set()
+    blocked: set[str] = set()
     for job in first.item["spec"].get("replicatedJobs") or ():  # each depends only on earlier ones
         awaited = (
-            on["name"] in (unfinished if on.get("status") == "Complete" else held) for on in job.get("dependsOn") or ()
+            on["name"] in (unfinished if on.get("status") == "Complete" else blocked)
+            for on in job.get("dependsOn") or ()
         )
         made = objects.get(jobs.KIND, first.identity.namespace, f"{first.identity.owner}-{job['name']}-0")
         if any(awaited) and (made is None or "deletionTimestamp" in made["metadata"]):
-            held.add(job["name"])
-    return held
+            blocked.add(job["name"])
+    return blocked
 
 
 def _concurrent(

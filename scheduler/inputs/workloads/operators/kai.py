@@ -154,7 +154,7 @@ class PodGroup(group_objects.PodGroup):
             return {}
         has, beside = Counter[str](), Counter[str]()
         placed: dict[str, list[pods.Pod]] = defaultdict(list)
-        for pod in (pod for pod in members if not (pod.gone or pod.deleting)):
+        for pod in (pod for pod in members if not (pod.is_finished_or_abandoned or pod.deleting)):
             has[self.task_of(pod)] += bool(pod.place)
             beside[self.task_of(pod)] += not (pod.place or pod.has_devices)  # may be bound at any moment
             if pod.ungated:
@@ -302,21 +302,23 @@ class Kai(interfaces.BatchScheduler):
     known_keys = (*owner_keys, *topology_keys, SUBGROUP, MIN_MEMBER)
     ignored_keys = r"kai\.scheduler/(top-owner-metadata|topology|skip-podgrouper|numa-placement-.*|.*-timestamp)"
 
-    def job_minimum(self, notes: Mapping[str, str]) -> int | None:
+    def gang_minimum_of_job(self, notes: Mapping[str, str]) -> int | None:
         text = notes.get(MIN_MEMBER, "")
         return int(text) if text.isascii() and text.isdigit() and len(text) < 10 else None
 
-    def queue(self, items: Sequence[JsonObject]) -> tuple[str, str | None]:
+    def find_queue_key_and_name(self, items: Sequence[JsonObject]) -> tuple[str, str | None]:
         """Return KAI's queue key and the queue name. An owner's value overrides the pod's."""
         return QUEUE, group_labels.value(items, QUEUE)
 
-    def guarantees(self, item: JsonObject) -> bool:
+    def forbids_eviction_and_borrowing(self, item: JsonObject) -> bool:
         return (group_labels.value([item], PREEMPTIBILITY) or "").lower() == PROTECTED
 
     def preemption_delay_s(self, pod: pods.Pod, objects: gang_specs.Objects) -> float:
         return _period_s(pod, objects, DELAY)
 
-    def grace_s(self, members: Iterable[pods.Pod], objects: gang_specs.Objects, owner: JsonObject | None) -> float:
+    def incomplete_gang_grace_period_s(
+        self, members: Iterable[pods.Pod], objects: gang_specs.Objects, owner: JsonObject | None
+    ) -> float:
         """Return the longest staleness grace period among the pods, so that it does not matter which pod is lost."""
         unlike = {
             (pod.owner.uid, pod.annotations.get(GROUP), pod.annotations.get(STALENESS_KEY)): pod for pod in members
@@ -324,7 +326,7 @@ class Kai(interfaces.BatchScheduler):
         periods_s = (_period_s(pod, objects, STALENESS, owner) for pod in unlike.values())
         return max((math.inf if period_s < 0 else period_s for period_s in periods_s), default=0.0)
 
-    def unread(
+    def warnings_for_ignored_keys(
         self,
         workload: observed_gangs.ObservedGang,
         sources: Sequence[group_objects.Source],
@@ -346,10 +348,10 @@ class Kai(interfaces.BatchScheduler):
         for source in () if operator.of_batch_scheduler else sources:
             least = group_labels.value(source.items, MIN_MEMBER) or ""
             applies = least.isdecimal() and len(least) < 10 and gang.min_pods_to_start == min(int(least), gang.size)
-            if least and not (applies and operator.uniform):
+            if least and not (applies and operator.has_uniform_pods):
                 yield f"{MIN_MEMBER} is not read here; to set a minimum number of pods, use {names.MIN_MEMBER}"
 
-    def unread_on_template(self, notes: Mapping[str, str], scheduler: str | None) -> Iterator[str]:
+    def warnings_for_template_annotations(self, notes: Mapping[str, str], scheduler: str | None) -> Iterator[str]:
         for key in SHARES if scheduler not in SCHEDULERS else ():
             if key in notes:
                 yield f"annotation {key} has no effect without KAI; request a GPU fraction in capacity.requests of a claim"
@@ -397,7 +399,7 @@ def of_subgroups(
                 take(child, needed and not single)
 
     take(root, needed=True)
-    living = {of(pod) for pod in members if not pod.gone}
+    living = {of(pod) for pod in members if not pod.is_finished_or_abandoned}
     if living and living <= short:  # a gang without pods would count as ended
         first = min(living)
         minimums[first] = next(each.least for each in root.innermost() if each.name == first)

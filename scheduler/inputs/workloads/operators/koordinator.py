@@ -89,7 +89,7 @@ class Koordinator(interfaces.BatchScheduler):
     known_keys = (*name_keys, *minimum_keys, *protection_keys, *MATCH_POLICIES, LINKED_GROUPS, QUOTA)
     ignored_keys = r"(node|pod)\.koordinator\.sh/.*|koordinator\.sh/(qosClass|networkQOS|eviction-.*|oom-.*)"
 
-    def linked(self, pod: pods.Pod, objects: gang_specs.Objects) -> list[str]:
+    def groups_linked_with_pod(self, pod: pods.Pod, objects: gang_specs.Objects) -> list[str]:
         group = batch_pod_groups.named_by(pod, objects)
         if group is None and not group_labels.counted(pod.labels, pod.annotations):
             return []
@@ -98,17 +98,17 @@ class Koordinator(interfaces.BatchScheduler):
         near = {name.rpartition("/")[2] for name in others if not is_elsewhere(pod.namespace, name)}
         return sorted({own, *near}) if near and not pod.group else []
 
-    def needs(
+    def group_start_requirements(
         self,
         identity: observed_gangs.Identity,
         members: Sequence[pods.Pod],
         beside: Sequence[pods.Pod],
         objects: gang_specs.Objects,
     ) -> task_minimums.Needs | None:
-        linked = self.linked(members[0], objects) if members else []
+        linked = self.groups_linked_with_pod(members[0], objects) if members else []
         return _of_linked(identity.namespace, linked, members, objects) if linked else None
 
-    def check(self, group: group_objects.PodGroup) -> None:
+    def validate_pod_group(self, group: group_objects.PodGroup) -> None:
         """Raise `BadInput` if a PodGroup is linked to a group in another namespace. Two such sets could deadlock."""
         others = listed(group.namespace, group.name, gang_specs.annotations(group.item or {}))
         if far := [name for name in others if is_elsewhere(group.namespace, name)]:
@@ -120,20 +120,20 @@ class Koordinator(interfaces.BatchScheduler):
                 remedy="put these groups into one namespace, or remove the annotation",
             )
 
-    def level(self, members: Sequence[pods.Pod], objects: gang_specs.Objects) -> str:
+    def required_topology_level(self, members: Sequence[pods.Pod], objects: gang_specs.Objects) -> str:
         return gathered(members, objects)[0]
 
-    def queue(self, items: Sequence[JsonObject]) -> tuple[str, str | None]:
+    def find_queue_key_and_name(self, items: Sequence[JsonObject]) -> tuple[str, str | None]:
         quota = gang_specs.labels(items[-1]).get(QUOTA)
         return QUOTA, None if quota == DEFAULT_QUOTA else quota
 
-    def protects(self, item: JsonObject) -> bool:
-        return gang_specs.labels(item).get(PROTECTED) == "true" or self.guarantees(item)
+    def forbids_eviction(self, item: JsonObject) -> bool:
+        return gang_specs.labels(item).get(PROTECTED) == "true" or self.forbids_eviction_and_borrowing(item)
 
-    def guarantees(self, item: JsonObject) -> bool:
+    def forbids_eviction_and_borrowing(self, item: JsonObject) -> bool:
         return gang_specs.labels(item).get(PREEMPTIBLE) == "false"
 
-    def unread(
+    def warnings_for_ignored_keys(
         self,
         workload: observed_gangs.ObservedGang,
         sources: Sequence[group_objects.Source],
@@ -151,7 +151,9 @@ class Koordinator(interfaces.BatchScheduler):
             if others:
                 yield f"{LINKED_GROUPS} is not read, so {identity.where} does not wait for {others[0]}; {unread_keys.REMEDY}"
 
-    def partly_read(self, workload: observed_gangs.ObservedGang, objects: gang_specs.Objects) -> Mapping[str, str]:
+    def partly_supported_keys(
+        self, workload: observed_gangs.ObservedGang, objects: gang_specs.Objects
+    ) -> Mapping[str, str]:
         level, is_all = gathered([member.pod for member in workload.members], objects)
         rest = f"in {GATHER}, Muster reads only MustGather in {level}; {unread_keys.remedy_for('segment-size')}"
         if not (level and operators.of(workload.identity).of_batch_scheduler):

@@ -80,10 +80,10 @@ class TrainingJob(custom_workloads.CustomWorkload):
         policies = (each.get("restartPolicy") or self.restart_policy for each in self._replica_types(item).values())
         return "Never" not in policies
 
-    def has_deadline(self, item: JsonObject) -> bool:
+    def has_fixed_deadline(self, item: JsonObject) -> bool:
         return bool(((item.get("spec") or {}).get("runPolicy") or {}).get("activeDeadlineSeconds"))
 
-    def fails_by_eviction(
+    def could_fail_from_eviction(
         self,
         identity: observed_gangs.Identity,
         evicted: Sequence[pods.Pod],
@@ -91,7 +91,7 @@ class TrainingJob(custom_workloads.CustomWorkload):
         spare: int = 0,
     ) -> bool:
         """Return whether a bound pod may not fail. The operator keeps no count of the pods that it has recreated."""
-        item = self.described(identity, objects)
+        item = self.object_with_gang_settings(identity, objects)
         types, limit = self._replica_types(item), ((item.get("spec") or {}).get("runPolicy") or {}).get("backoffLimit")
         roles = {self.role_of(pod) for pod in evicted if pod.node} & types.keys()
         return any(limit == 0 or (types[role].get("restartPolicy") or self.restart_policy) == "Never" for role in roles)
@@ -124,10 +124,16 @@ class TrainingJob(custom_workloads.CustomWorkload):
             least = max(1, self.least_workers(item["spec"], where, part.full, others))
             yield replace(part, least=least) if part.role == WORKER and least < len(part.slots) else part
 
-    def is_suspended(self, identity: observed_gangs.Identity, objects: gang_specs.Objects) -> bool:
-        return bool(((self.described(identity, objects).get("spec") or {}).get("runPolicy") or {}).get("suspend"))
+    def is_owner_suspended(self, identity: observed_gangs.Identity, objects: gang_specs.Objects) -> bool:
+        return bool(
+            ((self.object_with_gang_settings(identity, objects).get("spec") or {}).get("runPolicy") or {}).get(
+                "suspend"
+            )
+        )
 
-    def ending(self, identity: observed_gangs.Identity, item: JsonObject, objects: gang_specs.Objects) -> str:
+    def describe_owner_completion(
+        self, identity: observed_gangs.Identity, item: JsonObject, objects: gang_specs.Objects
+    ) -> str:
         conditions = (item.get("status") or {}).get("conditions") or ()
         ended = any(each.get("type") in ("Succeeded", "Failed") and each.get("status") == "True" for each in conditions)
         return f"{identity.where} has ended" if ended else ""
@@ -139,7 +145,7 @@ def _part(
     """Build the role of a replica type, omitting the indexes of succeeded pods, which are never recreated."""
     count = gang_specs.amount(replicas.get("replicas"), 1, where, "replicas")
     done = {indexed.index for indexed in indexed_pods if gang_specs.has_succeeded(indexed.pod)}
-    done -= {indexed.index for indexed in indexed_pods if not indexed.pod.gone}
+    done -= {indexed.index for indexed in indexed_pods if not indexed.pod.is_finished_or_abandoned}
     slots = tuple(index for index in range(count) if index not in done)
     template = replicas.get("template") or {}
     return gang_specs.RoleSpec(

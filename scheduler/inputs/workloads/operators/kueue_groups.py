@@ -15,7 +15,7 @@ class KueuePodGroup(interfaces.GangOperator):
 
     kind, prefix = well_known.KUEUE_POD_GROUP, "kueue-podgroup"
 
-    def owner_name(self, pod: pods.Pod) -> str:
+    def owner_name_of_pod(self, pod: pods.Pod) -> str:
         """Return the pod's Kueue pod group, or "" for a StatefulSet pod that Kueue admits before the whole group exists.
 
         A StatefulSet may create each pod only after the previous one is ready, so a gang of all its pods would wait
@@ -24,11 +24,11 @@ class KueuePodGroup(interfaces.GangOperator):
         whole = well_known.KUEUE_TOTAL in pod.annotations and pod.annotations.get(well_known.KUEUE_FAST) != "true"
         return identities.kueue_group_of(pod) if whole or pod.owner.kind != "StatefulSet" else ""
 
-    def identify_workload(self, item: JsonObject, owner: pods.Owner) -> observed_gangs.Identity | None:
+    def gang_identity_of_kueue_workload(self, item: JsonObject, owner: pods.Owner) -> observed_gangs.Identity | None:
         """Return the pod group's gang if the Workload is owned only by pods and has no controller, else None."""
         metadata = item["metadata"]
         of_pods = not owner.kind and {each.get("kind") for each in metadata.get("ownerReferences") or ()} == {"Pod"}
-        return self.identity(metadata.get("namespace", ""), metadata["name"]) if of_pods else None
+        return self.gang_identity_of_owner(metadata.get("namespace", ""), metadata["name"]) if of_pods else None
 
     def build_gang_specs(
         self, identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: gang_specs.Objects
@@ -41,9 +41,9 @@ class KueuePodGroup(interfaces.GangOperator):
         where = f"pod group {identity.namespace}/{identity.owner}"
         size = pod_group_specs.agreed_size(members, well_known.KUEUE_TOTAL, where)
         if objects.has_standalone_pod(identity.namespace, identity.owner):
-            living = sum(not (member.gone or member.deleting) for member in members)
-            ending = sum(not member.gone for member in members)
-            size = min(size, max(1, (living or ending) + sum(member.phase == "Succeeded" for member in members)))
+            living = sum(not (member.is_finished_or_abandoned or member.deleting) for member in members)
+            unfinished = sum(not member.is_finished_or_abandoned for member in members)
+            size = min(size, max(1, (living or unfinished) + sum(member.phase == "Succeeded" for member in members)))
         indexed_pods = tuple(gang_specs.IndexedPod(_kueue_index(member), member) for member in members)
         return (_sized(identity, indexed_pods, where, size, well_known.KUEUE_TOTAL),)
 
@@ -53,12 +53,16 @@ class PrebuiltWorkload(interfaces.GangOperator):
 
     kind, prefix = identities.PREBUILT, "workload"
 
-    def owner_name(self, pod: pods.Pod) -> str:
+    def owner_name_of_pod(self, pod: pods.Pod) -> str:
         return ""
 
-    def identify_workload(self, item: JsonObject, owner: pods.Owner) -> observed_gangs.Identity | None:
+    def gang_identity_of_kueue_workload(self, item: JsonObject, owner: pods.Owner) -> observed_gangs.Identity | None:
         metadata = item["metadata"]
-        return self.identity(metadata.get("namespace", ""), metadata["name"]) if kueue.is_unclaimed(metadata) else None
+        return (
+            self.gang_identity_of_owner(metadata.get("namespace", ""), metadata["name"])
+            if kueue.is_unclaimed(metadata)
+            else None
+        )
 
     def build_gang_specs(
         self, identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: gang_specs.Objects
@@ -79,7 +83,9 @@ def _sized(
         Too many active pods have passed Kueue's gate.
     """
     size -= sum(indexed.pod.phase == "Succeeded" for indexed in indexed_pods)
-    living = [indexed.pod for indexed in indexed_pods if not indexed.pod.gone and not indexed.pod.deleting]
+    living = [
+        indexed.pod for indexed in indexed_pods if not indexed.pod.is_finished_or_abandoned and not indexed.pod.deleting
+    ]
     if sum(well_known.KUEUE_ADMISSION_GATE not in pod.gates for pod in living) <= size < len(living):
         raise gang_specs.NotYet(
             f"Kueue to delete {reasons.format_count(len(living) - size, 'pod')} above the size of {where}"

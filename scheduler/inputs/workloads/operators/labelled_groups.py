@@ -38,22 +38,22 @@ class BatchGroup(interfaces.GroupOperator):
     """The operator that forms gangs from the pod groups of every `BatchScheduler`, such as Volcano and KAI."""
 
     kind, prefix = KIND, "group"
-    of_batch_scheduler = provisional = gates_members = True
+    of_batch_scheduler = is_provisional = gates_members = True
 
-    def owner_name(self, pod: pods.Pod) -> str:
+    def owner_name_of_pod(self, pod: pods.Pod) -> str:
         return group_labels.counted(pod.labels, pod.annotations)
 
-    def adopt(
+    def find_adopting_gang(
         self, own: interfaces.GangOperator, pod: pods.Pod, objects: gang_specs.Objects
     ) -> observed_gangs.Identity | None:
         """Return the gang for a pod that is in linked groups or whose group is defined only by a PodGroup object, else None."""
-        if not (own.provisional and group_rules.key_of(pod)) or identities.is_cleanup(pod):
+        if not (own.is_provisional and group_rules.key_of(pod)) or identities.is_cleanup(pod):
             return None
         group = batch_pod_groups.of(pod, objects)
         name = JOINT.join(batch_pod_groups.linked(pod, objects)) or (group.name if group else "")
-        return self.identity(pod.namespace, name) if name else None
+        return self.gang_identity_of_owner(pod.namespace, name) if name else None
 
-    def linked_groups(self, identity: observed_gangs.Identity) -> Sequence[str]:
+    def linked_pod_group_names(self, identity: observed_gangs.Identity) -> Sequence[str]:
         return identity.owner.split(JOINT) if JOINT in identity.owner else ()
 
     def build_gang_specs(
@@ -64,7 +64,7 @@ class BatchGroup(interfaces.GroupOperator):
         only = groups[0] if len(groups) == 1 and JOINT not in identity.owner else None
         where = only.where if only else f"group {identity.namespace}/{identity.owner}"
         members = recreated_owners.without_former(members, only.item if only else None)
-        living = [pod for pod in members if not pod.gone]
+        living = [pod for pod in members if not pod.is_finished_or_abandoned]
         needs = _needs(identity, members, objects)
         if living and not any(pod.ungated for pod in living):
             for group in groups:
@@ -82,19 +82,22 @@ class BatchGroup(interfaces.GroupOperator):
         else:
             whole = pod_group_specs.grown(identity, members, where, least or 1, edited=edited)
         whole = task_minimums.applied(whole, tasks, needs.beside)
-        gathered = next(filter(None, (each.level(living, objects) for each in operators.registry().schedulers)), "")
+        gathered = next(
+            filter(None, (each.required_topology_level(living, objects) for each in operators.registry().schedulers)),
+            "",
+        )
         if only and only.item:
-            living = [pod for pod in members if not pod.gone]
+            living = [pod for pod in members if not pod.is_finished_or_abandoned]
             whole = _with_neighbours(whole, only.neighbours(living))
             return (replace(whole, owner=only.reference, item=only.item, required=only.required(living) or gathered),)
         return (
             replace(whole, owner=pod_group_specs.eldest(members), item=described(members, objects), required=gathered),
         )
 
-    def described(self, identity: observed_gangs.Identity, objects: gang_specs.Objects) -> JsonObject:
+    def object_with_gang_settings(self, identity: observed_gangs.Identity, objects: gang_specs.Objects) -> JsonObject:
         return described(objects.members(identity), objects)
 
-    def lacking(
+    def count_pods_below_minimum(
         self, identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: gang_specs.Objects
     ) -> int:
         try:
@@ -108,7 +111,7 @@ class BatchGroup(interfaces.GroupOperator):
         in_all = needs.least and pod_group_specs.below(needs.least, members)
         return max(in_all, task_minimums.lacking(needs.tasks, members, needs.beside))
 
-    def disagreement(self, workload: observed_gangs.ObservedGang, objects: gang_specs.Objects) -> str:
+    def describe_conflicting_minimums(self, workload: observed_gangs.ObservedGang, objects: gang_specs.Objects) -> str:
         """Return a message if the pods declare different minimums. A started gang is exempt, as a rollout may change them."""
         members = [member.pod for member in workload.members]
         groups = [] if any(pod.ungated for pod in members) else sorted(set(map(group_labels.name_of, members)))
@@ -117,12 +120,12 @@ class BatchGroup(interfaces.GroupOperator):
         )
         return next(filter(None, texts), "")
 
-    def replacement(
-        self, identity: observed_gangs.Identity, controllers: interfaces.Controllers, objects: gang_specs.Objects
+    def predict_pod_recreation(
+        self, identity: observed_gangs.Identity, controllers: interfaces.PodControllers, objects: gang_specs.Objects
     ) -> interfaces.Replacement:
         return replacements.by_controllers(identity.namespace, controllers, objects)
 
-    def may_restart(
+    def shows_signs_of_restart(
         self, identity: observed_gangs.Identity, controllers: Collection[tuple[str, str]], objects: gang_specs.Objects
     ) -> bool:
         """Return whether the group's PodGroup still exists and is not being deleted, so that the job may restart."""
@@ -130,14 +133,16 @@ class BatchGroup(interfaces.GroupOperator):
         items = (objects.get(kind, identity.namespace, identity.owner) for kind in sorted(kinds))
         return any(item is not None and "deletionTimestamp" not in item["metadata"] for item in items)
 
-    def unranked(self, identity: observed_gangs.Identity, pod: pods.Pod, problem: str) -> tuple[str, bool]:
+    def explain_pod_without_rank(
+        self, identity: observed_gangs.Identity, pod: pods.Pod, problem: str
+    ) -> tuple[str, bool]:
         subgroups = (pod.labels.get(each.subgroup_label) for each in operators.registry().schedulers)
         if subgroup := next(filter(None, subgroups), ""):
             return (
                 f"subgroup {subgroup} or one above it lacks pods for its minimum; the other subgroups continue "
                 "without it"
             ), False
-        return super().unranked(identity, pod, problem)
+        return super().explain_pod_without_rank(identity, pod, problem)
 
 
 def _needs(
@@ -145,7 +150,7 @@ def _needs(
 ) -> task_minimums.Needs:
     beside = group_rules.beside(identity.namespace, group_rules.marked(identity.owner), members, objects)
     for scheduler in operators.registry().schedulers:
-        if needs := scheduler.needs(identity, members, beside, objects):
+        if needs := scheduler.group_start_requirements(identity, members, beside, objects):
             return needs
     if not (groups := batch_pod_groups.all_named_by(members, objects)):
         return task_minimums.Needs(group_labels.needed(members, beside) or 0, beside=beside)

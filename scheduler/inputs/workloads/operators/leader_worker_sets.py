@@ -86,7 +86,7 @@ class LeaderWorkerSet(interfaces.WorkloadOperator):
     kind, prefix, suffix = KIND, "lws", r"(?:\d+|[0-9a-f]{40})"
     revision_label = REVISION
     watches = (SETS, REVISIONS)
-    serves = whole_roles = recreates_controllers = expects_followers = first_pod_leads = True
+    is_service = starts_roles_whole = recreates_controllers = expects_followers = first_pod_leads = True
     pod_set_names = {BESIDE: WORKER}
     exclusive_labels = {GROUP_KEY: (EXCLUSIVE, KIND, "group"), SUBGROUP_KEY: (SUBGROUP_EXCLUSIVE, KIND, "subgroup")}
     spec_types = {
@@ -96,10 +96,10 @@ class LeaderWorkerSet(interfaces.WorkloadOperator):
         "subGroupPolicy volumeClaimTemplates workerTemplate:PodTemplate",
     }
 
-    def owner_name(self, pod: pods.Pod) -> str:
+    def owner_name_of_pod(self, pod: pods.Pod) -> str:
         return pod.labels.get(NAME, "")
 
-    def identify(self, pod: pods.Pod, owner: str) -> observed_gangs.Identity | None:
+    def gang_identity_of_pod(self, pod: pods.Pod, owner: str) -> observed_gangs.Identity | None:
         """Return the gang of the pod's replica, from its group index label or else its name.
 
         A leader is named ``<set>-<group>``, so this works before the set's webhook has added the label.
@@ -107,23 +107,25 @@ class LeaderWorkerSet(interfaces.WorkloadOperator):
         group = pod.labels.get(GROUP_INDEX) or pod.name.removeprefix(f"{owner}-")
         return replica(pod.namespace, owner, group) if _INDEX.fullmatch(group) or _is_hashed(pod) else None
 
-    def service_spec(self, item: JsonObject) -> service_specs.ServiceSpec:
+    def read_service_spec(self, item: JsonObject) -> service_specs.ServiceSpec:
         group = (item.get("spec") or {}).get("leaderWorkerTemplate") or {}
         worker, size = group.get("workerTemplate"), group.get("size")
         leader = service_specs.with_devices(item, group.get("leaderTemplate") or worker)
         workers = service_specs.with_devices(item, worker, size - 1 if isinstance(size, int) else 0)
         return replace(_service_spec(item), templates=leader + workers)
 
-    def first_stage(self, identity: observed_gangs.Identity) -> observed_gangs.Identity:
+    def first_stage_identity(self, identity: observed_gangs.Identity) -> observed_gangs.Identity:
         return replace(identity, name=identity.name.partition(".")[0])
 
-    def gangs(self, namespace: str, name: str, item: JsonObject) -> Iterator[observed_gangs.Identity]:
+    def expected_gang_identities(
+        self, namespace: str, name: str, item: JsonObject
+    ) -> Iterator[observed_gangs.Identity]:
         count = gang_specs.amount(
             (item.get("spec") or {}).get("replicas"), 1, f"{KIND} {namespace}/{name}", "spec.replicas"
         )
         return (replica(namespace, name, str(group)) for group in range(count))
 
-    def workload_owner(self, metadata: JsonObject) -> pods.Owner | None:
+    def job_of_kueue_workload(self, metadata: JsonObject) -> pods.Owner | None:
         """Return a Workload's LeaderWorkerSet, from a non-controller owner reference or a MultiKueue copy's annotations."""
         notes = metadata.get("annotations") or {}
         if identities.is_copy(metadata) and notes.get(well_known.KUEUE_OWNER_KIND, "").endswith(f"Kind={KIND}"):
@@ -131,7 +133,7 @@ class LeaderWorkerSet(interfaces.WorkloadOperator):
         sets = (each for each in metadata.get("ownerReferences") or () if each.get("kind") == KIND)
         return next((pods.Owner(each["apiVersion"], KIND, each["name"], each["uid"]) for each in sets), None)
 
-    def identify_workload(self, item: JsonObject, owner: pods.Owner) -> observed_gangs.Identity | None:
+    def gang_identity_of_kueue_workload(self, item: JsonObject, owner: pods.Owner) -> observed_gangs.Identity | None:
         namespace, group = (
             item["metadata"].get("namespace", ""),
             gang_specs.annotations(item).get(well_known.KUEUE_COMPONENT, ""),
@@ -164,57 +166,62 @@ class LeaderWorkerSet(interfaces.WorkloadOperator):
             return (_together(whole, group, level),)
         return _in_stages(replace(whole, in_all_stages=group.size), group, level)
 
-    def followers(self, leader: observed_gangs.Identity, role: str, index: int) -> observed_gangs.Identity:
+    def find_follower_gang(self, leader: observed_gangs.Identity, role: str, index: int) -> observed_gangs.Identity:
         return identities.staged(leader, WORKERS)
 
-    def later_templates(self, item: JsonObject) -> Iterator[JsonObject]:
+    def templates_of_later_pods(self, item: JsonObject) -> Iterator[JsonObject]:
         yield ((item.get("spec") or {}).get("leaderWorkerTemplate") or {}).get("workerTemplate") or {}
 
-    def label_values(self, identity: observed_gangs.Identity, part: gang_specs.RoleSpec) -> tuple[str, str]:
+    def placeholder_label_values(self, identity: observed_gangs.Identity, part: gang_specs.RoleSpec) -> tuple[str, str]:
         return identity.name, ""
 
-    def owns_group(self, identity: observed_gangs.Identity, pod: pods.Pod, group: str) -> bool:
+    def is_pod_group_exclusive_to_gang(self, identity: observed_gangs.Identity, pod: pods.Pod, group: str) -> bool:
         """Return whether `group` is named like the PodGroup that the set creates for this replica and a revision."""
         return f"{group}-".startswith(f"{identity.owner}-{pod.labels.get(GROUP_INDEX)}-")
 
-    def subgroup(self, pod: pods.Pod) -> str | None:
+    def affinity_subgroup_of_pod(self, pod: pods.Pod) -> str | None:
         return pod.labels.get(SUBGROUP_KEY)
 
-    def is_subgroup_term(self, term: pod_spreading.AffinityTerm) -> bool:
+    def is_subgroup_affinity_term(self, term: pod_spreading.AffinityTerm) -> bool:
         return of_subgroup(term)
 
-    def wants(self, stage: observed_gangs.Identity, objects: gang_specs.Objects) -> bool:
-        if not super().wants(stage, objects):
+    def would_recreate_missing_pods(self, stage: observed_gangs.Identity, objects: gang_specs.Objects) -> bool:
+        if not super().would_recreate_missing_pods(stage, objects):
             return False
-        identity, item = self.first_stage(stage), self.described(stage, objects)
+        identity, item = self.first_stage_identity(stage), self.object_with_gang_settings(stage, objects)
         if any(map(_is_hashed, _leaders(identity, objects))):
             return True
         replicas = (item.get("spec") or {}).get("replicas")
         replicas = 1 if replicas is None else replicas
         return _is_replica(identity, replicas) or _is_surge(identity, item, replicas, objects)
 
-    def has_older_replicas(self, workload: observed_gangs.ObservedGang, objects: gang_specs.Objects) -> bool:
+    def is_blocked_by_older_replicas(self, workload: observed_gangs.ObservedGang, objects: gang_specs.Objects) -> bool:
         """Return whether a lower-numbered replica of another revision holds devices. Rollouts update the highest first."""
         return any(
-            pod.namespace == own.namespace and pod.node and pod.has_devices and not (pod.gone or pod.deleting)
+            pod.namespace == own.namespace
+            and pod.node
+            and pod.has_devices
+            and not (pod.is_finished_or_abandoned or pod.deleting)
             for own in (member.pod for member in workload.members[:1])
             for pod in objects.pods_with_label(NAME, workload.identity.owner)
             if pod.labels.get(REVISION) != own.labels.get(REVISION) and _number(pod) < _number(own)
         )
 
-    def obstacle(self, identity: observed_gangs.Identity, objects: gang_specs.Objects) -> str:
+    def describe_pod_creation_obstacle(self, identity: observed_gangs.Identity, objects: gang_specs.Objects) -> str:
         """Return a message if the workers' StatefulSet was scaled by hand, which no controller reverts, else ""."""
-        for leader in _leaders(self.first_stage(identity), objects):
+        for leader in _leaders(self.first_stage_identity(identity), objects):
             size, ordinals = leader.annotations.get(SIZE, ""), objects.ordinals(leader.namespace, leader.name)
             if ordinals and size.isdecimal() and len(size) < 10 and len(ordinals) != int(size) - 1:
                 has = f"StatefulSet {leader.name} has {reasons.format_count(len(ordinals), 'replica')}"
                 return f"{has}, but its group needs {int(size) - 1}: scale it back, or change the size of the {KIND}"
         return ""
 
-    def unranked(self, identity: observed_gangs.Identity, pod: pods.Pod, problem: str) -> tuple[str, bool]:
+    def explain_pod_without_rank(
+        self, identity: observed_gangs.Identity, pod: pods.Pod, problem: str
+    ) -> tuple[str, bool]:
         if problem:
             return f"pod {pod.name} has no rank and keeps its gate: {problem}", True
-        return super().unranked(identity, pod, problem)
+        return super().explain_pod_without_rank(identity, pod, problem)
 
 
 def replica(namespace: str, name: str, group: str) -> observed_gangs.Identity:
@@ -318,7 +325,7 @@ def _size(leader: pods.Pod, workers: Sequence[pods.Pod], wanted: int) -> int:
 
     An old leader that is recreated during a rollout still has the old size, but gets workers for the new size.
     """
-    living = [pod for pod in workers if not (pod.gone or pod.deleting)]
+    living = [pod for pod in workers if not (pod.is_finished_or_abandoned or pod.deleting)]
     if wanted == 1 and not workers:
         return wanted
     source = max(living, key=lambda pod: pod.created, default=leader)
@@ -332,7 +339,9 @@ def _came_late(group: _Group, identity: observed_gangs.Identity) -> bool | None:
     Changing ``startupPolicy`` does not recreate pods, so it only affects future pods. Terminating workers count too,
     because their devices still belong to the gang that they were placed with.
     """
-    workers = (indexed.pod for indexed in group.indexed_pods if indexed.index and not indexed.pod.gone)
+    workers = (
+        indexed.pod for indexed in group.indexed_pods if indexed.index and not indexed.pod.is_finished_or_abandoned
+    )
     placed = {pod.labels.get(names.GANG) for pod in workers if pod.ungated}
     if identities.staged(identity, WORKERS).name in placed:
         return True
@@ -395,7 +404,9 @@ def _older_than_leader_template(group: _Group) -> bool:
 def _share_topology(whole: gang_specs.GangSpec, group: _Group) -> bool:
     """Return whether leader and workers have the same, non-empty topology request. An old leader's may differ."""
     template = gang_specs.annotations(group.template.get("workerTemplate") or {})
-    declared = [indexed.pod.annotations for indexed in group.indexed_pods if not indexed.pod.gone] or [template]
+    declared = [
+        indexed.pod.annotations for indexed in group.indexed_pods if not indexed.pod.is_finished_or_abandoned
+    ] or [template]
     asked = {tuple(notes.get(key) for key in AMONG_PODS) for notes in declared}
     for_roles = {names.SEGMENT_SIZE, names.SPREAD_LEVEL} & set(gang_specs.annotations(whole.item))
     return len(asked) == 1 and (any(asked.pop()) or bool(for_roles))

@@ -28,7 +28,7 @@ class MPIJob(kubeflow.TrainingJob):
         "sshAuthMountPath",
     )
 
-    def adopt(
+    def find_adopting_gang(
         self, own: interfaces.GangOperator, pod: pods.Pod, objects: gang_specs.Objects
     ) -> observed_gangs.Identity | None:
         """Move the launcher Job's pod into the MPIJob's gang, ignoring any PodGroup that Kubernetes created for that Job."""
@@ -39,7 +39,7 @@ class MPIJob(kubeflow.TrainingJob):
             or pod.labels.get(kubeflow.JOB_ROLE) != LAUNCHER
         ):
             return None
-        identity = self.identity(pod.namespace, name)
+        identity = self.gang_identity_of_owner(pod.namespace, name)
         return identity if self.gang_as_child(replace(pod, group=""), name, objects) == identity else None
 
     def role_of(self, pod: pods.Pod) -> str:
@@ -63,7 +63,7 @@ class MPIJob(kubeflow.TrainingJob):
         """
         for part in super().parts(item, where, members):
             counts = part.role != LAUNCHER or gang_specs.has_devices(part.template)
-            if counts or any(not indexed.pod.gone for indexed in part.indexed_pods):
+            if counts or any(not indexed.pod.is_finished_or_abandoned for indexed in part.indexed_pods):
                 yield part
 
     def build_gang_specs(
@@ -86,10 +86,10 @@ class MPIJob(kubeflow.TrainingJob):
         later = replace(whole, parts=(launcher,), in_all_stages=whole.full)
         return (replace(whole, parts=(replace(launcher, slots=(), numbers=()), workers), later=(later,)),)
 
-    def later_templates(self, item: JsonObject) -> Iterable[JsonObject]:
+    def templates_of_later_pods(self, item: JsonObject) -> Iterable[JsonObject]:
         return self.templates(item) if _waits_for_workers(item.get("spec") or {}) else ()
 
-    def fails_by_eviction(
+    def could_fail_from_eviction(
         self,
         identity: observed_gangs.Identity,
         evicted: Sequence[pods.Pod],
@@ -97,7 +97,7 @@ class MPIJob(kubeflow.TrainingJob):
         spare: int = 0,
     ) -> bool:
         launchers = [pod for pod in evicted if self.role_of(pod) == LAUNCHER]  # only in v1 is it not a Job's pod
-        return super().fails_by_eviction(identity, launchers, objects, spare)
+        return super().could_fail_from_eviction(identity, launchers, objects, spare)
 
     def survives_eviction(self, item: JsonObject) -> bool:
         """Always return True, because the MPI operator recreates deleted workers regardless of their restart policy."""

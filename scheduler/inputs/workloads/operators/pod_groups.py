@@ -35,9 +35,9 @@ class PodGroup(interfaces.GroupOperator):
             affects=watched_kinds.Affects.MEMBERS,
         ),
     )
-    native, minimum_field = True, MIN_COUNT
+    is_native_group, minimum_field = True, MIN_COUNT
 
-    def owner_name(self, pod: pods.Pod) -> str:
+    def owner_name_of_pod(self, pod: pods.Pod) -> str:
         return pod.group
 
     def build_gang_specs(
@@ -51,7 +51,7 @@ class PodGroup(interfaces.GroupOperator):
         least = pod_group_specs.remaining(least, identity.namespace, identity.owner, members, objects)
         members = recreated_owners.without_former(members, item)
         # kube-scheduler ignores finished pods, and binds no pod while the group is below its minimum.
-        waits = any(not (member.node or member.gone) for member in members)
+        waits = any(not (member.node or member.is_finished_or_abandoned) for member in members)
         # This kind has no `metadata.generation`. `keeps` already makes new pods wait for a raised minimum.
         whole = pod_group_specs.of_any_pods(identity, members, where, least, keeps=waits, edited=False)
         if disruptions.only_whole(spec):
@@ -66,18 +66,18 @@ class PodGroup(interfaces.GroupOperator):
             ),
         )
 
-    def lacking(
+    def count_pods_below_minimum(
         self, identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: gang_specs.Objects
     ) -> int:
-        if (item := self.owner(identity, objects)) is None:
+        if (item := self.find_owner_object(identity, objects)) is None:
             return 0
         least = int(gang_specs.gang_rule(item).get("minCount") or 1)
         least = pod_group_specs.remaining(least, identity.namespace, identity.owner, members, objects)
         return pod_group_specs.below(least, recreated_owners.without_former(members, item))
 
-    def exists(self, identity: observed_gangs.Identity, objects: gang_specs.Objects) -> bool:
-        return super().exists(identity, objects) and group_rules.has_parent(
-            self.described(identity, objects), identity.namespace, objects
+    def group_object_exists(self, identity: observed_gangs.Identity, objects: gang_specs.Objects) -> bool:
+        return super().group_object_exists(identity, objects) and group_rules.has_parent(
+            self.object_with_gang_settings(identity, objects), identity.namespace, objects
         )
 
 

@@ -26,17 +26,17 @@ class Ray(interfaces.Operator):
 
     task_labels = (NODE_TYPE,)
 
-    def is_cleanup(self, pod: pods.Pod) -> bool:
+    def is_cleanup_pod(self, pod: pods.Pod) -> bool:
         """Return whether this is the Redis cleanup pod, which KubeRay copies from the head after all other pods are gone."""
         return pod.labels.get(NODE_TYPE) == "redis-cleanup"
 
-    def stands_alone(self, pod: pods.Pod) -> bool:
+    def is_preempted_separately(self, pod: pods.Pod) -> bool:
         return pod.labels.get(NODE_TYPE) == "worker"
 
-    def is_irreplaceable(self, pod: pods.Pod) -> bool:
+    def is_pod_irreplaceable(self, pod: pods.Pod) -> bool:
         return (pod.labels.get(OWNER), pod.labels.get(NODE_TYPE)) == ("RayJob", "head")
 
-    def refine(self, members: Sequence[pods.Pod], needs: task_minimums.Needs) -> task_minimums.Needs:
+    def extend_start_requirements(self, members: Sequence[pods.Pod], needs: task_minimums.Needs) -> task_minimums.Needs:
         least = needs.least
         if needs.tasks is None:
             tasks = worker_groups(members, least)
@@ -53,7 +53,7 @@ def worker_groups(members: Sequence[pods.Pod], least: int) -> task_minimums.Task
     but a group with pods from the start probably needs some. A multi-host replica is always all-or-nothing, even if it
     is optional.
     """
-    living = [pod for pod in members if not pod.gone]
+    living = [pod for pod in members if not pod.is_finished_or_abandoned]
     if not (all(GROUP in pod.labels for pod in living) and _is_unannotated(living)):
         return None
     # A group that an autoscaler has added since the start is not needed.
@@ -85,7 +85,7 @@ def _is_unannotated(living: Sequence[pods.Pod]) -> bool:
 
 def _in_replicas(members: Sequence[pods.Pod], least: int, tasks: task_minimums.Tasks) -> task_minimums.Tasks:
     """Refine a group's declared tasks so that each multi-host Ray replica becomes an all-or-nothing subgroup."""
-    living = [pod for pod in members if not pod.gone]
+    living = [pod for pod in members if not pod.is_finished_or_abandoned]
     if not (tasks.plain and (hosts := _ray_hosts(living)) and _is_unannotated(living)):
         return tasks
     replicas = task_minimums.of_policies(_RayCluster(least, hosts, set(), tasks), members, (), sheds=True)

@@ -79,31 +79,31 @@ class RayCluster(custom_workloads.CustomWorkload):
         head = (part for part in whole.parts if part.role == HEAD and gang_specs.has_devices(part.template))
         return (replace(whole, movable=not (gang_specs.labels(whole.item).get(ray.OWNER) == "RayJob" and any(head))),)
 
-    def fails_by_eviction(
+    def could_fail_from_eviction(
         self,
         identity: observed_gangs.Identity,
         evicted: Sequence[pods.Pod],
         objects: gang_specs.Objects,
         spare: int = 0,
     ) -> bool:
-        is_of_job = gang_specs.labels(self.described(identity, objects)).get(ray.OWNER) == "RayJob"
+        is_of_job = gang_specs.labels(self.object_with_gang_settings(identity, objects)).get(ray.OWNER) == "RayJob"
         return is_of_job and any(pod.node and pod.labels.get(ray.GROUP) == HEAD for pod in evicted)
 
-    def has_no_end(self, pod: pods.Pod, objects: gang_specs.Objects) -> bool:
+    def controller_runs_until_deleted(self, pod: pods.Pod, objects: gang_specs.Objects) -> bool:
         """Return whether the cluster is no RayJob's. KubeRay replaces its pods whatever their restart policy is."""
         cluster = objects.get(KIND, pod.namespace, pod.owner.name)
         return SERVE in pod.labels if cluster is None else gang_specs.labels(cluster).get(ray.OWNER) != "RayJob"
 
-    def has_replica_pods(self, identity: observed_gangs.Identity, objects: gang_specs.Objects) -> bool:
-        cluster = self.described(identity, objects)
+    def is_each_pod_a_replica(self, identity: observed_gangs.Identity, objects: gang_specs.Objects) -> bool:
+        cluster = self.object_with_gang_settings(identity, objects)
         groups = (cluster.get("spec") or {}).get("workerGroupSpecs") or ()
         on_one_host = all((group.get("numOfHosts") or 1) == 1 for group in groups)
         return on_one_host and gang_specs.labels(cluster).get(ray.OWNER) == "RayService"
 
-    def is_suspended(self, identity: observed_gangs.Identity, objects: gang_specs.Objects) -> bool:
-        return bool((self.described(identity, objects).get("spec") or {}).get("suspend"))
+    def is_owner_suspended(self, identity: observed_gangs.Identity, objects: gang_specs.Objects) -> bool:
+        return bool((self.object_with_gang_settings(identity, objects).get("spec") or {}).get("suspend"))
 
-    def created_by(self, item: JsonObject) -> JsonObject | None:
+    def find_embedded_workload_template(self, item: JsonObject) -> JsonObject | None:
         """Return the RayCluster that a RayJob or RayService will create, with the metadata that KubeRay copies to it.
 
         Return None for other kinds, and for a RayJob that uses an existing cluster.
@@ -203,7 +203,7 @@ def _needed(part: gang_specs.RoleSpec) -> gang_specs.RoleSpec:
 
 
 def _stays(pod: pods.Pod) -> bool:
-    return not (pod.gone or pod.deleting)
+    return not (pod.is_finished_or_abandoned or pod.deleting)
 
 
 def _runs(part: gang_specs.RoleSpec) -> bool:

@@ -33,17 +33,17 @@ class SkyPilotCluster(interfaces.GangOperator):
     """The operator that forms a gang from the pods of a SkyPilot cluster, unless they name a pod group."""
 
     kind, prefix = "SkyPilotCluster", "skypilot"
-    provisional = first_pod_leads = True
+    is_provisional = first_pod_leads = True
     gang_holds = (hold_while_pods_arrive,)
 
-    def owner_name(self, pod: pods.Pod) -> str:
+    def owner_name_of_pod(self, pod: pods.Pod) -> str:
         """Return a plain pod's cluster. SkyPilot's own controllers may run as Deployments, with the same labels."""
         return "" if pod.owner.kind else pod.labels.get(CLUSTER) or pod.labels.get(FORMER_CLUSTER, "")
 
     def build_gang_specs(
         self, identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: gang_specs.Objects
     ) -> tuple[gang_specs.GangSpec, ...]:
-        living = [pod for pod in members if not pod.gone]
+        living = [pod for pod in members if not pod.is_finished_or_abandoned]
         size = max((len(living), *(_number(pod) + 1 for pod in living)))
         indexed_pods = tuple(gang_specs.IndexedPod(_number(pod), pod) for pod in living)
         part = pod_group_specs.mixed_role(identity.where, indexed_pods, size)

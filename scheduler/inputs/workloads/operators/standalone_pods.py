@@ -12,13 +12,17 @@ class StandalonePod(interfaces.GangOperator):
     """The fallback operator, which treats a pod that no other operator recognizes as a gang of one."""
 
     kind, prefix = identities.STANDALONE, "pod"
-    provisional = True
+    is_provisional = True
 
-    def owner_name(self, pod: pods.Pod) -> str:
+    def owner_name_of_pod(self, pod: pods.Pod) -> str:
         return pod.name
 
-    def identify_workload(self, item: JsonObject, owner: pods.Owner) -> observed_gangs.Identity | None:
-        return self.identity(item["metadata"].get("namespace", ""), owner.name) if owner.kind == "Pod" else None
+    def gang_identity_of_kueue_workload(self, item: JsonObject, owner: pods.Owner) -> observed_gangs.Identity | None:
+        return (
+            self.gang_identity_of_owner(item["metadata"].get("namespace", ""), owner.name)
+            if owner.kind == "Pod"
+            else None
+        )
 
     def build_gang_specs(
         self, identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: gang_specs.Objects
@@ -33,11 +37,11 @@ class StandalonePod(interfaces.GangOperator):
         item = _inherited(members, objects)
         return (gang_specs.GangSpec(identity, owner, where, (part,), item, in_all_stages=whole),)
 
-    def described(self, identity: observed_gangs.Identity, objects: gang_specs.Objects) -> JsonObject:
+    def object_with_gang_settings(self, identity: observed_gangs.Identity, objects: gang_specs.Objects) -> JsonObject:
         return _inherited(objects.members(identity), objects)
 
-    def replacement(
-        self, identity: observed_gangs.Identity, controllers: interfaces.Controllers, objects: gang_specs.Objects
+    def predict_pod_recreation(
+        self, identity: observed_gangs.Identity, controllers: interfaces.PodControllers, objects: gang_specs.Objects
     ) -> interfaces.Replacement:
         """Return ``AT_ONCE`` if a controller, such as a StatefulSet, recreates the pod under the same name, else ``NONE``."""
         same_name = controllers.complete and not controllers.renamed
@@ -48,6 +52,6 @@ def _inherited(members: Sequence[pods.Pod], objects: gang_specs.Objects) -> Json
     """Return the metadata of an independent pod's Job, whose tenant, limits and protection apply to the pod, or {}."""
     for pod in members:
         operator = operators.registry().workloads.get(pod.owner.kind)
-        if operator and operator.is_independent(pod, objects):
+        if operator and operator.is_pod_independent_of_siblings(pod, objects):
             return {"metadata": gang_specs.required(objects, operator.kind, pod.namespace, pod.owner.name)["metadata"]}
     return {}

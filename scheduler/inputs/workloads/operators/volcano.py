@@ -239,20 +239,20 @@ class Volcano(interfaces.BatchScheduler):
         r"|.*serving\.volcano\.sh/.*"
     )
 
-    def queue(self, items: Sequence[JsonObject]) -> tuple[str, str | None]:
+    def find_queue_key_and_name(self, items: Sequence[JsonObject]) -> tuple[str, str | None]:
         """Return Volcano's queue key and the queue name. The pod's value overrides its owners'."""
         return QUEUE, group_labels.value(items[::-1], QUEUE)
 
-    def protects(self, item: JsonObject) -> bool:
+    def forbids_eviction(self, item: JsonObject) -> bool:
         return group_labels.value([item], PREEMPTABLE) not in (None, *ALLOWING)
 
-    def cooldown_s(self, pod: pods.Pod) -> float:
+    def preemption_cooldown_s(self, pod: pods.Pod) -> float:
         return _cooldown_s(pod) or 0.0
 
-    def explains_min_resources(self, workload: observed_gangs.ObservedGang, group: group_objects.PodGroup) -> bool:
+    def accounts_for_min_resources(self, workload: observed_gangs.ObservedGang, group: group_objects.PodGroup) -> bool:
         return any(member.pod.owner.api_version == JOB_API for member in workload.members)
 
-    def missing_pods_advice(self, identity: observed_gangs.Identity, objects: gang_specs.Objects) -> str:
+    def explain_missing_pods(self, identity: observed_gangs.Identity, objects: gang_specs.Objects) -> str:
         item = (
             objects.get(KIND, identity.namespace, identity.owner) if operators.of(identity).of_batch_scheduler else None
         )
@@ -263,7 +263,7 @@ class Volcano(interfaces.BatchScheduler):
             "Inqueue, which only Volcano's scheduler writes: set its status.phase"
         )
 
-    def unread(
+    def warnings_for_ignored_keys(
         self,
         workload: observed_gangs.ObservedGang,
         sources: Sequence[group_objects.Source],

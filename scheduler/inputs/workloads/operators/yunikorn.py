@@ -35,7 +35,9 @@ class YuniKorn(interfaces.BatchScheduler):
     grouping_keys = (TASK_GROUP, TASK_GROUPS)
     known_keys = (*grouping_keys, *APPLICATIONS, PREEMPTION, QUEUE)
 
-    def group_of(self, labels: Mapping[str, str], notes: Mapping[str, str]) -> group_objects.GroupLabel | None:
+    def read_declared_pod_group(
+        self, labels: Mapping[str, str], notes: Mapping[str, str]
+    ) -> group_objects.GroupLabel | None:
         if not (notes.get(TASK_GROUP) or notes.get(TASK_GROUPS)):
             return None
         name = next(filter(None, (entries.get(key) for key in APPLICATIONS for entries in (labels, notes))), "")
@@ -43,10 +45,10 @@ class YuniKorn(interfaces.BatchScheduler):
             TASK_GROUP, name or notes.get(TASK_GROUP, ""), bool(name), name.endswith(OWN_APPLICATION)
         )
 
-    def minimum(self, pod: pods.Pod) -> int:
+    def group_minimum_of_pod(self, pod: pods.Pod) -> int:
         return sum(task_groups(pod).values())
 
-    def needs(
+    def group_start_requirements(
         self,
         identity: observed_gangs.Identity,
         members: Sequence[pods.Pod],
@@ -64,17 +66,17 @@ class YuniKorn(interfaces.BatchScheduler):
         least = group_labels.needed(members, beside) or 0
         return task_minimums.Needs(least, awaited, _task_groups(everyone, least), beside)
 
-    def queue(self, items: Sequence[JsonObject]) -> tuple[str, str | None]:
+    def find_queue_key_and_name(self, items: Sequence[JsonObject]) -> tuple[str, str | None]:
         labels, notes = gang_specs.labels(items[-1]), gang_specs.annotations(items[-1])
         queue = labels.get(QUEUE) or notes.get(QUEUE)
         if queue or not any(key in labels or key in notes for key in APPLICATIONS):
             return QUEUE, queue
         return f"the label {SHORT_QUEUE}", labels.get(SHORT_QUEUE)
 
-    def prefers_to_stay(self, pod: pods.Pod) -> bool:
+    def is_last_resort_victim(self, pod: pods.Pod) -> bool:
         return pod.annotations.get(PREEMPTION) == "false"
 
-    def unread(
+    def warnings_for_ignored_keys(
         self,
         workload: observed_gangs.ObservedGang,
         sources: Sequence[group_objects.Source],
@@ -117,7 +119,7 @@ def _task_groups(members: Sequence[pods.Pod], least: int) -> task_minimums.Tasks
     # YuniKorn treats a pod of an unlisted task group as an ordinary pod, and the listed groups may never get pods.
     if len({*minimums, *named}) < 2 or (named and named.isdisjoint(minimums)):
         return None
-    if sum(minimums.values()) > least and any(pod.ungated for pod in members if not pod.gone):
+    if sum(minimums.values()) > least and any(pod.ungated for pod in members if not pod.is_finished_or_abandoned):
         minimums = dict.fromkeys(minimums, 0)
     return task_minimums.Tasks("task group", minimums, _task_group, plain=True)
 

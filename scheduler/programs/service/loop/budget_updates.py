@@ -84,7 +84,9 @@ class BudgetUpdates:
         if gang.key not in machine.placed_gangs:
             return
         members = plan_members.evicted_with(self.core.cache, gang.workload)
-        broken = disruption_budgets.broken(budgets, members) + gaps.lacks_budgets(self.core.cache.store, namespace)
+        broken = disruption_budgets.broken(budgets, members) + gaps.may_miss_disruption_budgets(
+            self.core.cache.store, namespace
+        )
         if not (broken or budgets or had or gang.key in machine.gang_history.violated_budget_counts):
             return
         covering = {f"{namespace}/{budget['metadata']['name']}": budget for budget in budgets}

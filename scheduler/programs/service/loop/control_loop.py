@@ -623,7 +623,7 @@ class ControlLoop:
                 await self.cache.pending.wake.wait()
         except TimeoutError:
             return
-        await asyncio.sleep(max(REST_S, min(REST_GANG_S * self.cache.gangs.progress.under_way, REST_MAX_S)))
+        await asyncio.sleep(max(REST_S, min(REST_GANG_S * self.cache.gangs.progress.deferred_gang_count, REST_MAX_S)))
 
     def _update_overdue(self, now: float) -> None:
         """Update which pods are stuck terminating, requeue their gangs, and refresh the messages of waiting gangs."""

@@ -85,7 +85,7 @@ class ControlUpdates:
         }
         for uid, each in changed.items():
             if uid not in self._overrides:
-                if not control_targets.is_gone(core.cache, each.workload):
+                if not control_targets.is_deleted(core.cache, each.workload):
                     self._record(each.workload, Reason.PRIORITY_CHANGED, control_messages.restored(each))
             elif self._is_new(priority_overrides.RESOURCE, each.name):
                 self._record(each.workload, Reason.PRIORITY_CHANGED, control_messages.overridden(each))

@@ -206,7 +206,7 @@ class Executor:
 
     def go_on(self, gang: tracked_gangs.TrackedGang, stands: plans.Plan) -> None:
         """Start a task that resumes the partly written plan `stands` for the pods that still exist."""
-        alive = {member.pod.uid for member in gang.workload.members if not member.pod.gone}
+        alive = {member.pod.uid for member in gang.workload.members if not member.pod.is_finished_or_abandoned}
         pending = [pod for pod in stands.pods if pod.uid in alive]
         self._write_by(gang, asyncio.create_task(self._go_on(gang.key, stands, pending), name=f"go on with {gang.key}"))
 
@@ -233,7 +233,7 @@ class Executor:
         if plan is None or gang.task in self.unbegun:
             return
         there = (self.cache.pod_of(planned.uid) for planned in plan.pods)
-        living = [pod for pod in there if pod is not None and not (pod.gone or pod.deleting)]
+        living = [pod for pod in there if pod is not None and not (pod.is_finished_or_abandoned or pod.deleting)]
         if not living or any(names.GATE not in pod.gates for pod in living):
             return
 

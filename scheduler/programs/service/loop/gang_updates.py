@@ -98,7 +98,7 @@ class GangSync:
             for workload in map(core.priorities.apply, list(core.view.see(identity, core.compiled))):
                 if workload.evicted:
                     self._await(takeovers.of_evicted(core, workload))
-                elif any(not member.pod.gone for member in workload.members):
+                elif any(not member.pod.is_finished_or_abandoned for member in workload.members):
                     gang = self.track(workload)
                     gang.see(workload)
                     core.run(adoptions.adopt(core, gang, now), now)
@@ -273,7 +273,7 @@ class GangSync:
         ):
             return False
         return gang.planned <= {
-            pod.uid for pod in self.core.members(key) if pod.node and not (pod.gone or pod.deleting)
+            pod.uid for pod in self.core.members(key) if pod.node and not (pod.is_finished_or_abandoned or pod.deleting)
         }
 
     def _follow_starts(self, changed: Container[str], now: float) -> None:
@@ -321,7 +321,9 @@ class GangSync:
             if now >= report_at:
                 problem = core.view.group_problem(pod, core.compiled)
                 core.executor.pod_reports.report_unranked(
-                    pod, identity, problem or operators.of(identity).obstacle(identity, core.view.objects)
+                    pod,
+                    identity,
+                    problem or operators.of(identity).describe_pod_creation_obstacle(identity, core.view.objects),
                 )
                 report_at = math.inf
             self._unranked.setdefault(identity.key, {})[pod.uid] = report_at
@@ -341,7 +343,7 @@ def _turn(members: list[pods.Pod], queued_s: float, objects: gang_specs.Objects)
 
     A running gang may still need adoption, for example when it inherits a shared claim.
     """
-    runs = any(pod.node and pod.has_devices and not (pod.gone or pod.deleting) for pod in members)
+    runs = any(pod.node and pod.has_devices and not (pod.is_finished_or_abandoned or pod.deleting) for pod in members)
     if queued_s == math.inf and (created := pods.newest_created(members)):
         queued_s = queue_places.by_age_s(created)
     asking = [pod for pod in members if pod.has_devices] or [pod for pod in members if pod.binds_directly]

@@ -253,7 +253,7 @@ class ReservationRequests:
                 if self._ends_for_unmarked(gang, workloads.get(gang.reserver), now):
                     continue
                 members = self.core.cache.gangs.members(identities.base(gang.workload.identity).key)
-                suspended = operators.of(gang.workload.identity).is_suspended(
+                suspended = operators.of(gang.workload.identity).is_owner_suspended(
                     gang.workload.identity, self.core.view.objects
                 )
                 self._report_obstacle(
@@ -350,7 +350,9 @@ class ReservationRequests:
     def _has_pods(self, gang: tracked_gangs.TrackedGang) -> bool:
         """Return whether a gang has pods that Kueue does not hold back."""
         members = self.core.cache.gangs.members(identities.base(gang.workload.identity).key)
-        return any(set(pod.gates) == {names.GATE} and not (pod.gone or pod.deleting) for pod in members)
+        return any(
+            set(pod.gates) == {names.GATE} and not (pod.is_finished_or_abandoned or pod.deleting) for pod in members
+        )
 
 
 def _is_other_job(gang: tracked_gangs.TrackedGang, workload: observed_gangs.ObservedGang) -> bool:

@@ -94,7 +94,11 @@ class ServiceUpdates:
                 self._changed[bypassing_pods.gang_name(pod)][pod.uid] = pod
             if name := service_index.of_pod(pod):
                 self._touched.add(name)
-            if pod.node and not (before and after and (before.node, before.gone) == (after.node, after.gone)):
+            if pod.node and not (
+                before
+                and after
+                and (before.node, before.is_finished_or_abandoned) == (after.node, after.is_finished_or_abandoned)
+            ):
                 self._nodes.add(pod.node)
 
     def count(self, now: float) -> None:
@@ -177,7 +181,7 @@ class ServiceUpdates:
             return
         if now >= report_at:
             report_at = now + patience.RENEW_S
-            waiting = filter(None, (core.gang_of(each.members[0]) for each in service.waiting(planned)))
+            waiting = filter(None, (core.gang_of(each.members[0]) for each in service.waiting_replicas(planned)))
             for gang in (gang for identity in waiting for gang in core.registry.stages(identity.key)):
                 if (refusal := gang.status.about.refusal) and not refusal.permanent:
                     subject = kubernetes_events.Subject(

@@ -45,12 +45,12 @@ class Suspensions:
         identity = identities.base(identity)
         if any(self.core.registry.stages(identity.key)):
             return None
-        if site := quarantine.site(quarantines.GANGS, identity.namespace, identity.name):
+        if site := quarantine.quarantining_exception(quarantines.GANGS, identity.namespace, identity.name):
             return Cause.from_facts("GangQuarantined", site=site)
-        if site := quarantine.site(quarantines.ALL_GANGS, identity.namespace):
+        if site := quarantine.quarantining_exception(quarantines.ALL_GANGS, identity.namespace):
             return Cause.from_facts("NamespaceQuarantined", site=site)
         members = self.core.members(identity.key)
-        return gaps.of_gang(store, identity, members) or self._lost_tenant(members)
+        return gaps.find_gap_blocking_gang(store, identity, members) or self._lost_tenant(members)
 
     def step(self, identity: observed_gangs.Identity, now: float) -> bool:
         """Count and report a changed gang if it is suspended, and return whether it is."""
@@ -65,7 +65,10 @@ class Suspensions:
             self._resumed.add(identity.key)
             if cause:
                 self.settle(identity, now)
-            elif any(pod.ungated and pod.has_devices and not pod.gone for pod in core.members(identity.key)):
+            elif any(
+                pod.ungated and pod.has_devices and not pod.is_finished_or_abandoned
+                for pod in core.members(identity.key)
+            ):
                 self._later(identity, "", "")
         return cause is not None
 
@@ -101,7 +104,7 @@ class Suspensions:
         core, placed = self.core, [pod for pod in members if pod.ungated]
         for pod in placed:
             core.cache.assume(pod.uid, pod.pinned)
-        if core.cache.quarantine.ignores(identity.namespace, identity.name):
+        if core.cache.quarantine.is_gang_ignored(identity.namespace, identity.name):
             return
         if gang := bypassing_pods.hidden_gang(core, identity.key, placed):
             claims = (claim for pod in placed for claim in held_devices.claims_of(core.cache, pod).values())
@@ -118,7 +121,7 @@ class Suspensions:
     def _later(self, identity: observed_gangs.Identity, reason: str, text: str) -> None:
         """Write a gang's status in the background. The spec stays, because it has the plan and the queue position."""
         records, members = self.core.executor.writer.records, self.core.members(identity.key)
-        runs = any(pod.ungated and pod.has_devices and not pod.gone for pod in members)
+        runs = any(pod.ungated and pod.has_devices and not pod.is_finished_or_abandoned for pod in members)
         phase = gang_placement.Phase.RUNNING if runs else gang_placement.Phase.WAITING
 
         def holds() -> bool:

@@ -185,7 +185,9 @@ class UsageUpdates:
         has_budget = (
             not ours and bool(pod.plugin_devices) and disruption_budgets.select(self.core.stored("budgets"), pod)
         )
-        yield from self.foreign.pod(registry.with_resources(pod, self.cache), ours, self.cache.live, gang, has_budget)
+        yield from self.foreign.pod(
+            registry.with_extra_node_resources(pod, self.cache), ours, self.cache.live, gang, has_budget
+        )
         if pod.uid in self.core.victims:  # before the next event has a gang look for victims
             yield from self.foreign.ends((pod.uid,), self._leaves, now)
 
@@ -252,7 +254,7 @@ class UsageUpdates:
 
         Terminating usage goes first, so that it never appears free.
         """
-        ending = foreign_devices.ending(self.cache, self._counted)
+        ending = foreign_devices.resources_of_terminating_pods(self.cache, self._counted)
         missing = foreign_devices.missing(self.cache, self._counted)
         for event in (*self.foreign.leaving_devices(ending, now), *self.foreign.foreign_devices(missing)):
             self.core.decide(event, now)
@@ -277,7 +279,7 @@ class UsageUpdates:
     def _update_overdue(self, now: float) -> None:
         """Report the capacity that terminating pods have failed to free in time, so that waiting gangs may preempt others."""
         late = []
-        for holder, since in self.foreign.ending.items():
+        for holder, since in self.foreign.terminating.items():
             left_s = max((self._left_s(uid, now - since) for uid in self.foreign.users_of(holder)), default=0.0)
             if left_s > 0:
                 self.next_due = min(self.next_due, now + left_s)
@@ -286,7 +288,7 @@ class UsageUpdates:
         for uid in (uid for holder in late for uid in self.foreign.users_of(holder)):
             if (successor := self.cache.plans.remove_victim(uid)) is not None:
                 self.cache.gangs.mark(successor.key)  # its constraints apply to that gang again
-        follows = list(self.foreign.not_ending(late))
+        follows = list(self.foreign.mark_stuck(late))
         self.cache.plans.set_unreleased(self.foreign.unreleased())
         for event in follows:
             self.core.decide(event, now)

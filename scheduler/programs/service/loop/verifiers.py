@@ -131,7 +131,7 @@ class Verifier:
         """Yield the pods of a claim: its owner, or those that it is reserved for."""
         for key in self.cache.gangs.users(claim):
             pod = self.cache.pod(key)
-            if pod is not None and not pod.gone:
+            if pod is not None and not pod.is_finished_or_abandoned:
                 yield kubernetes_events.Subject.pod(pod)
 
 

@@ -30,7 +30,7 @@ def family(held: Iterable[holdings.PlacedGang], tracked: Mapping[str, TrackedGan
 def _rows(held: Iterable[holdings.PlacedGang], tracked: Mapping[str, TrackedGang]) -> Iterator[tuple[str | int, ...]]:
     for holding in held:
         gang = tracked.get(holding.gang.name)
-        if gang and (bound := [pod for pod in gang.pods if pod.node and not pod.gone]):
+        if gang and (bound := [pod for pod in gang.pods if pod.node and not pod.is_finished_or_abandoned]):
             workload = _workload(holding.gang, gang.workload.identity, bound[0])
             yield from ((pod.namespace, pod.name, holding.gang.tenant, workload, 1) for pod in bound)
 

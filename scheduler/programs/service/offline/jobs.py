@@ -62,12 +62,12 @@ class _ResubmittedView(gang_views.GangView):
 
     def submitted(self, pod: pods.Pod, compiled: fleet.Compiled) -> requests.PodRequest:
         if (listed := self.cache.pod_of(pod.uid)) is not None and not listed.node:
-            registry.pre_enqueue(pod, self.cache)
+            registry.run_pre_enqueue_hooks(pod, self.cache)
             if queue := batch_pod_groups.closed_queue([pod], self.objects):
                 raise gang_specs.NotYet(queue)
         if shared_claims.holder(pod, self.cache) is not None:
             return requests.PodRequest(cpu_milli=pod.cpu_milli, memory_mib=pod.memory_mib)
-        return registry.admit(pod, self.wanted(pod, compiled), self.context(compiled))
+        return registry.apply_rules_to_request(pod, self.wanted(pod, compiled), self.context(compiled))
 
 
 def asks_for_devices(pod: pods.Pod) -> bool:
@@ -102,7 +102,7 @@ class JobReader:
         with_pods = set()
         for identity in self._cache.gangs.identities():
             members = self._cache.gangs.members(identity.key)
-            living = [pod for pod in members if not pod.gone and asks_for_devices(pod)]
+            living = [pod for pod in members if not pod.is_finished_or_abandoned and asks_for_devices(pod)]
             if living:
                 with_pods.add(identity.key)
                 on_one_node = all(pod.node and pod.node == living[0].node for pod in living)
@@ -123,10 +123,16 @@ class JobReader:
             stages = operators.of(identity).build_gang_specs(identity, members, self._view.objects)
         except ValueError:
             return True
-        return sum(len(part.slots) for stage in stages for part in stage.parts) > sum(not pod.gone for pod in members)
+        return sum(len(part.slots) for stage in stages for part in stage.parts) > sum(
+            not pod.is_finished_or_abandoned for pod in members
+        )
 
     def _of_pods(self, identity: observed_gangs.Identity, members: Sequence[pods.Pod]) -> Iterator[Job]:
-        listed = {pod.uid: pod for pod in members if asks_for_devices(pod) and not (pod.gone or pod.deleting)}
+        listed = {
+            pod.uid: pod
+            for pod in members
+            if asks_for_devices(pod) and not (pod.is_finished_or_abandoned or pod.deleting)
+        }
         self._supposed.gangs.suppose(identity, [self._recreated(pod) if pod.uid in listed else pod for pod in members])
         stages = list(self._view.see(identity, self._compiled))
         self._supposed.gangs.suppose(identity, members)
@@ -201,7 +207,7 @@ class JobReader:
     def _of_templates(self, identity: observed_gangs.Identity, item: JsonObject) -> observed_gangs.ObservedGang | None:
         """Predict from the pod templates of an owner without pods its first gang that requests devices, or None."""
         admitted = pod_defaults.applied(item, self._cache.pod_defaults(identity.namespace))
-        objects = mirrored_objects.MirroredObjects(
+        objects = mirrored_objects.CachedObjects(
             self._supposed, lambda kind, namespace, name, stored: admitted if stored is item else stored
         )
         with_devices = False
@@ -217,7 +223,7 @@ class JobReader:
             for seen, templates in recognition.with_templates(identity, objects, wanted):
                 if seen.gang is not None and any(roles.has_devices(role.request) for role in seen.gang.roles):
                     seen = replace(seen, gang=gang_views.spelled(seen.gang, self._compiled.spellings))
-                    return registry.constrain_templates(seen, templates, self._view.context(self._compiled))
+                    return registry.with_constraints_from_templates(seen, templates, self._view.context(self._compiled))
         except ValueError as error:
             unread = observed_gangs.ObservedGang(identity, gang_specs.owner_of(item, "", identity.kind), None)
             waits = isinstance(error, gang_specs.NotYet)

@@ -101,7 +101,7 @@ class Listing:
         """Load objects into the object cache, possibly mutating them.
 
         The resource counts as served even if `items` is empty. Objects that can't be parsed end up in
-        `Mirror.unreadable`.
+        `InformerStore.unreadable`.
         """
         complete = [self._completed(resource, item) for item in items]
         for kind in self._resources[resource.group, resource.plural].kinds:

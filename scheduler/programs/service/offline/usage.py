@@ -45,7 +45,7 @@ class Usage:
         plain: dict[str, list[pods.Pod]] = {}
         for pod in (pod for pod in cache.store["pods"].values() if pod.node and not pod.finished):
             if pod.claims or pod.extended or pod.mounts:
-                yield from foreign.pod(registry.with_resources(pod, cache), False, cache.live)
+                yield from foreign.pod(registry.with_extra_node_resources(pod, cache), False, cache.live)
             else:
                 plain.setdefault(pod.node, []).append(pod)
         yield from (events.Occupied(f"pods/{node}", node, _together(there)) for node, there in plain.items())

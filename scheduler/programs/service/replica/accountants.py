@@ -196,7 +196,7 @@ class Accountant(leader_listeners.Listener):
 
 def _workload(pod: pods.Pod, gang: observed_gangs.Identity | None) -> str:
     """Return one name for all pods of a service, of a workload with stages, or of a controller of standalone pods."""
-    if own := services.membership(pod):
+    if own := services.service_membership_of_pod(pod):
         return own.service.namespaced_key
     if gang and not (gang.kind == identities.STANDALONE and pod.owner.kind):
         return identities.base(gang).key

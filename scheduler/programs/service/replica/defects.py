@@ -90,7 +90,7 @@ class Defects:
         found = suspects.find(error, cache, documents)
         if isinstance(error, exit_errors.EXPECTED) and not (began or (found and isinstance(error, bad_input.BadInput))):
             return False
-        chosen = self.quarantine.add(
+        chosen = self.quarantine.quarantine_likeliest_suspect(
             quarantines.Failure(suspects.site(error), found, asyncio.get_running_loop().time())
         )
         if chosen:
@@ -101,10 +101,10 @@ class Defects:
     async def await_retries(self, cache: caches.ClusterCache) -> list[quarantines.Suspect]:
         """Wait until quarantined objects are to be tried again and return them, or nothing once all are gone."""
         state_of, now = functools.partial(_state, cache), asyncio.get_running_loop().time
-        self.quarantine.review(state_of, now())
+        self.quarantine.refresh_and_list_due_retries(state_of, now())
         while self.quarantine.entries:
             await asyncio.sleep(REVIEW_S)
-            if due := self.quarantine.review(state_of, now()):
+            if due := self.quarantine.refresh_and_list_due_retries(state_of, now()):
                 return due
         return []
 
@@ -134,7 +134,7 @@ def _state(cache: caches.ClusterCache, suspect: quarantines.Suspect) -> list[obj
     members = cache.gangs.members(suspect.key)
     gang = cache.gang_of(members[0]) if members else None
     own = [(pod.uid, pod.labels, pod.annotations, pod.deleting, pod.finished, pod.cpu_milli) for pod in members]
-    return [*own, *_written(operators.of(gang).described(gang, cache.gangs.objects))] if gang else []
+    return [*own, *_written(operators.of(gang).object_with_gang_settings(gang, cache.gangs.objects))] if gang else []
 
 
 def _written(item: JsonObject | None) -> list[object]:

@@ -134,7 +134,9 @@ def _has_preferences(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
     """Return whether a pod has soft constraints, is selected by those of another, or is a replica, which gets spread."""
     own = pod.nodes.preferred or pod.wishes or pod.prefers_apart or pod.soft_spreads
     return bool(
-        own or services.serves(pod, cache.gangs.objects) or cache.wishing.about(pod, cache.namespace_labels(pod))
+        own
+        or services.is_serving_pod(pod, cache.gangs.objects)
+        or cache.wishing.about(pod, cache.namespace_labels(pod))
     )
 
 

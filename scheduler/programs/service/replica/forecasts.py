@@ -168,7 +168,7 @@ class Forecasts(leader_listeners.Listener):
         for name, gang in self.loop.tracked.items():
             if name not in self.loop.machine.placed_gangs:
                 continue
-            alive = [member.pod for member in gang.workload.members if not member.pod.gone]
+            alive = [member.pod for member in gang.workload.members if not member.pod.is_finished_or_abandoned]
             if any(pod.owner.kind in well_known.SERVICES for pod in alive) and not all(pod.ends for pod in alive):
                 ending[name] = math.inf
                 continue
@@ -180,7 +180,7 @@ class Forecasts(leader_listeners.Listener):
     def _leaving(self) -> dict[str, float]:
         """Map each terminating pod or claim outside Muster's plans to the seconds until it is gone, omitting stuck ones."""
         foreign, leaving = self.loop.foreign, {}
-        for holder in foreign.ending:
+        for holder in foreign.terminating:
             users = filter(None, map(self.loop.cache.pod_of, foreign.users_of(holder)))
             if left_s := _gone_in_s(pod for pod in users if not pod.finished):
                 leaving[holder] = left_s

@@ -96,7 +96,7 @@ def decode(text: str) -> dict[str, node_labels.Labels]:
 
 def _entry(cache: caches.ClusterCache) -> str:
     every = list(cache.store["nodes"].values())
-    for some in (every, [node for node in every if node.absent_labels]):
+    for some in (every, [node for node in every if node.missing_labels]):
         text = encode({node_labels.fingerprint(node): cache.labels.describing(node) for node in some})
         if len(text) <= MAX_BYTES:
             return text
@@ -104,11 +104,11 @@ def _entry(cache: caches.ClusterCache) -> str:
 
 
 def _state(node: nodes.Node | None) -> object:
-    return node and (node.uid, node.labels, node.absent_labels)
+    return node and (node.uid, node.labels, node.missing_labels)
 
 
 def _advice(node: nodes.Node) -> str:
-    absent = sorted(node.absent_labels)
+    absent = sorted(node.missing_labels)
     return (
         f"Muster is using the last values of labels that this node has lost: {', '.join(absent)}. Check the program "
         "that sets them. To make Muster forget them, set them to an empty value: kubectl label node "

@@ -75,7 +75,7 @@ class MissedPods:
             return
         self._pending.pop(change.key, None)
         pod: pods.Pod | None = change.after
-        if pod and pod.extended and not (pod.node or pod.gone):
+        if pod and pod.extended and not (pod.node or pod.is_finished_or_abandoned):
             self._pending[change.key] = pod
             self._some.set()
 
@@ -94,8 +94,11 @@ class MissedPods:
         by_gang = {gang.key: pod for pod in refused if (gang := cache.gang_of(pod))}
         self._reported = {key: at for key, at in self._reported.items() if key in by_gang and now < at + REPEAT_S}
         for key in sorted(by_gang.keys() - self._reported.keys()):
-            pod, living = by_gang[key], [member for member in cache.gangs.members(key) if not member.gone]
-            if ownership.asks_plugin(pod, cache) and _started_by_others(living, cache):
+            pod, living = (
+                by_gang[key],
+                [member for member in cache.gangs.members(key) if not member.is_finished_or_abandoned],
+            )
+            if ownership.requests_plugin_accelerators(pod, cache) and _started_by_others(living, cache):
                 self._reported[key] = now
                 subject = kubernetes_events.Subject
                 self.record(
@@ -130,7 +133,7 @@ class MissedPods:
 
 
 def _lacks_claims(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
-    return cache.once(("missed", pod.namespace, pod.extended), lambda: ownership.missed(pod, cache))
+    return cache.once(("missed", pod.namespace, pod.extended), lambda: ownership.was_missed_by_webhook(pod, cache))
 
 
 def _needs_webhook(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
@@ -138,7 +141,11 @@ def _needs_webhook(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
     if _lacks_claims(pod, cache):
         return True
     refused = pod.unbound and not pod.nominated
-    if not refused or not ownership.asks_plugin(pod, cache) or ownership.is_gated_for_plugin(pod, cache):
+    if (
+        not refused
+        or not ownership.requests_plugin_accelerators(pod, cache)
+        or ownership.is_managed_device_plugin_pod(pod, cache)
+    ):
         return False
     gang = cache.gang_of(pod)
     return gang is None or not cache.once(
@@ -152,5 +159,7 @@ def _started_by_others(members: Sequence[pods.Pod], cache: caches.ClusterCache) 
     One gated replacement would make Muster manage the running pods. Pods without devices count too, because a
     LeaderWorkerSet or JobSet restarts them when another pod is evicted.
     """
-    living = [pod for pod in members if not pod.gone]
-    return any(pod.node for pod in living) and not any(ownership.is_gated_for_plugin(pod, cache) for pod in living)
+    living = [pod for pod in members if not pod.is_finished_or_abandoned]
+    return any(pod.node for pod in living) and not any(
+        ownership.is_managed_device_plugin_pod(pod, cache) for pod in living
+    )

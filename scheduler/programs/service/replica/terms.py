@@ -183,7 +183,7 @@ class Term:
                 if self._loop is not None:
                     await self._loop.close()
 
-    async def _caught_up(self) -> mirror.Mirror:
+    async def _caught_up(self) -> mirror.InformerStore:
         """Return the watch cache once it reflects all writes so far. A standby's cache catches up, and a new one lists."""
         store = self.cache.store
         store.invalidate()
@@ -215,7 +215,7 @@ class Term:
         hasty = fenced_client.FencedClient(
             self.api, self.number, writer.is_leader, retry_timeout_s=0.0, on_fenced=self.observer.fenced
         )
-        remembers = bool(self.number) and not self.errors.quarantine.site(quarantines.HISTORY)
+        remembers = bool(self.number) and not self.errors.quarantine.quarantining_exception(quarantines.HISTORY)
         runs, past_use = await run_time_records.restore(hasty, self.config.namespace) if remembers else ((), ())
         past_faults = await fault_records.restore(hasty, self.config.namespace) if self.number else {}
         self._charge = await charge_records.restore(hasty, self.config, self.cache) if self.number else None

@@ -56,7 +56,7 @@ class NodeFilters:
         promised = {pod.uid: node for pod in self._queued() if (node := self.cache.promised_node(pod))}
         self._nodes = {**promised, **(self.cache.plans.assumed if self.assumes else {}), **self.together}
         for uid, node in self._nodes.items():
-            if (pod := self.cache.pod_of(uid)) is not None and not (pod.node or pod.gone):
+            if (pod := self.cache.pod_of(uid)) is not None and not (pod.node or pod.is_finished_or_abandoned):
                 self._coming.setdefault(node, []).append(pod)
 
     def misfit(self, pod: pods.Pod, name: str) -> Misfit | None:
@@ -94,9 +94,9 @@ class NodeFilters:
     def _is_schedulable(self, pod: pods.Pod, wall_s: float) -> bool:
         """Return False for a pod that lacks a PersistentVolumeClaim or a scheduler, or waits for devices from Muster."""
         schedulers = self.cache.schedulers
-        is_ignored = schedulers.seems_absent(pod.scheduler, wall_s) and schedulers.is_ignored(pod, wall_s)
+        is_ignored = schedulers.seems_inactive(pod.scheduler, wall_s) and schedulers.is_ignored(pod, wall_s)
         has_claims = all((pod.namespace, each.claim) in self.cache.store["volumeclaims"] for each in pod.volumes)
-        return has_claims and not is_ignored and ownership.has_foreign_claims(pod, self.cache)
+        return has_claims and not is_ignored and ownership.has_no_muster_claims(pod, self.cache)
 
     def _shortages(self, pod: pods.Pod, node: nodes.Node, more: Iterable[pods.Pod] = ()) -> Iterator[Misfit]:
         there = (*self.cache.indexed.on_node(node.name), *self._coming.get(node.name, ()), *more)
@@ -162,7 +162,7 @@ class NodeFilters:
         domains: Domains = {}
         for pod in some:
             node = pod.place or self._nodes.get(pod.uid)
-            if node and not (pod.gone or self.cache.live.is_absent(node)):
+            if node and not (pod.is_finished_or_abandoned or self.cache.live.is_node_deleted(node)):
                 domains.setdefault(inter_pod_affinity.label_value(topology, node, self.cache), []).append(pod)
         domains.pop(None, None)
         return domains

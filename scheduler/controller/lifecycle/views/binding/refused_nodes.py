@@ -93,9 +93,9 @@ class RefusedNodes:
         planned = gang.plan.pods if gang.plan else ()
         keys = [self.cache.by_uid[pod.uid] for pod in planned if pod.uid in self.cache.by_uid]
         uids = {pod.uid for pod in map(self.cache.pod, keys) if pod is not None and pod.rejected}
-        uids |= self.cache.plans.rejected_gone.intersection(pod.uid for pod in planned)
+        uids |= self.cache.plans.rejected_and_deleted.intersection(pod.uid for pod in planned)
         if uids := uids - self._rejected:
-            rejected_and_deleted = self._rejected & self.cache.plans.rejected_gone
+            rejected_and_deleted = self._rejected & self.cache.plans.rejected_and_deleted
             self._rejected = uids | rejected_and_deleted | {uid for uid in self._rejected if uid in self.cache.by_uid}
             self.learn(gang, uids, now, REJECTED_S, faulty=True)
 

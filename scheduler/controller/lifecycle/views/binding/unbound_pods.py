@@ -14,7 +14,7 @@ from scheduler.inputs.workloads import plans, pod_quorums
 
 def ungated(gang: TrackedGang) -> list[Pod]:
     """Return the pods of a gang that were ungated for a node, and wait for kube-scheduler."""
-    return [pod for pod in gang.pods if pod.place and not (pod.node or pod.gone or pod.deleting)]
+    return [pod for pod in gang.pods if pod.place and not (pod.node or pod.is_finished_or_abandoned or pod.deleting)]
 
 
 def planned(gang: TrackedGang, waiting: Sequence[Pod]) -> list[plans.PlannedPod]:

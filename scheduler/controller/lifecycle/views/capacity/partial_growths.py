@@ -93,7 +93,7 @@ def _is_grouped(seen: observed_gangs.ObservedGang) -> bool:
     That is so if they have preassigned domains, or if a non-elastic owner splits them into fixed-size groups.
     """
     assert seen.gang is not None
-    rigid = operators.of(seen.identity).whole_roles and not seen.gang.min_member
+    rigid = operators.of(seen.identity).starts_roles_whole and not seen.gang.min_member
     return any(role.places or (rigid and _has_segments(role)) for role in seen.gang.roles)
 
 
@@ -136,15 +136,15 @@ def _choices(seen: observed_gangs.ObservedGang, had: frozenset[str], least: int)
     stay = [member for member in seen.members if segments[member.rank] in begun]
     running = {member.role for member in stay} | {member.pod.group for member in stay} - {""}
     units: dict[str, list[observed_gangs.Member]] = {}
-    optional = {} if operators.of(seen.identity).whole_roles else _whole_roles(seen.gang)
+    optional = {} if operators.of(seen.identity).starts_roles_whole else _whole_roles(seen.gang)
     optional = {name: count for name, count in optional.items() if name not in running}
     for member in seen.members if stay else ():
         if segments[member.rank] not in begun:
-            lost = operators.of(seen.identity).nested and member.pod.group not in running
+            lost = operators.of(seen.identity).has_nested_groups and member.pod.group not in running
             first = roles.origin(member.role) if roles.origin(member.role) in optional else member.role
             units.setdefault((lost and member.pod.group) or first, []).append(member)
     for several in units.values():
-        together = operators.of(seen.identity).whole_roles and running.isdisjoint(
+        together = operators.of(seen.identity).starts_roles_whole and running.isdisjoint(
             (several[0].role, several[0].pod.group)
         )
         fewest = max(_needed(seen, several) if together else optional.get(several[0].role, 1), least - len(stay))
@@ -179,7 +179,7 @@ def _counts_to_try(
 
 def _needed(seen: observed_gangs.ObservedGang, several: list[observed_gangs.Member]) -> int:
     """Return how many of `several`, the pods of one role or PodGroup, must start together."""
-    if seen.gang is None or not operators.of(seen.identity).nested:
+    if seen.gang is None or not operators.of(seen.identity).has_nested_groups:
         return len(several)
     names = {member.role for member in several}
     counts = zip(seen.gang.roles, refusals.minimum_pod_counts_by_role(seen.gang), strict=True)

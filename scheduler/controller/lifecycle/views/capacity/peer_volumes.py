@@ -88,7 +88,7 @@ def reached(pod: pods.Pod, peers: Iterable[pods.Pod], cache: caches.ClusterCache
 
 
 def _present(cache: caches.ClusterCache) -> _Nodes:
-    there = ((name, node) for (_, name), node in cache.store["nodes"].items() if not cache.live.is_absent(name))
+    there = ((name, node) for (_, name), node in cache.store["nodes"].items() if not cache.live.is_node_deleted(name))
     return cache.once(_Nodes, lambda: _Nodes({name: dict(node.labels) for name, node in there}))
 
 

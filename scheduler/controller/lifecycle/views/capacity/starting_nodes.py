@@ -18,7 +18,7 @@ GPU_LABELS = (
 
 def is_new(node: nodes.Node | None, since_s: float) -> bool:
     """Return whether a node was created after a Unix time, and nobody has begun to remove it."""
-    if node is None or not node.created or node.deleting or node.absent or node.unschedulable:
+    if node is None or not node.created or node.deleting or node.is_deleted or node.unschedulable:
         return False
     return timestamps.seconds(node.created) > since_s
 

@@ -60,7 +60,7 @@ def allowed_part(
     there = {member.rank for member in seen.members if not member.pod.deleting}
     if seen.surplus and len(there) == len(seen.members) and max(there) < seen.present:
         first_pods = replace(
-            seen, gang=gangs.truncate_to_first_pods(gang, seen.present), missing=0, waiting_for="", held=None
+            seen, gang=gangs.truncate_to_first_pods(gang, seen.present), missing=0, waiting_for="", hold_cause=None
         )
         return first_pods if seen.present >= gang.min_pods_to_start else None
     first = itertools.takewhile(
@@ -73,7 +73,7 @@ def allowed_part(
 
 def counts_in(view: gang_views.GangView, workload: observed_gangs.ObservedGang, resource: str) -> bool:
     """Return whether the gang's pods, or the claims generated for them, consume the ResourceQuota resource `resource`."""
-    living = [member.pod for member in workload.members if not member.pod.gone]
+    living = [member.pod for member in workload.members if not member.pod.is_finished_or_abandoned]
     made = (view.cache.claim(pod.namespace, ref.claim) for pod in living for ref in pod.claims if ref.template)
     claimed = (_claimed(claim.spec, view.cache.device_classes()) for claim in made if claim is not None)
     return any(taken.get(resource) for taken in (*map(_asked, living), *claimed))
@@ -81,14 +81,14 @@ def counts_in(view: gang_views.GangView, workload: observed_gangs.ObservedGang, 
 
 def lasting_shortage(view: gang_views.GangView, workload: observed_gangs.ObservedGang) -> Cause | None:
     """Return a cause if a ResourceQuota is provably too small for the gang, even with no other workloads."""
-    living = [member.pod for member in workload.members if not member.pod.gone]
+    living = [member.pod for member in workload.members if not member.pod.is_finished_or_abandoned]
     if not living:
         return None
     taken = [_taken_at_least(view, pod) for pod in living]
     for name, resource, most, _ in _limits(_of_namespace(view.cache, workload)):
         each = [amounts.get(resource, Fraction(0)) for amounts in taken]
         # Missing pods may have another template with smaller requests.
-        alike = resource in COUNTS or operators.of(workload.identity).uniform
+        alike = resource in COUNTS or operators.of(workload.identity).has_uniform_pods
         needed = sum(each, Fraction(0))
         if alike:
             needed += (workload.surplus + workload.missing) * min(each)

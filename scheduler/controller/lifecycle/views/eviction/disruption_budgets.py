@@ -16,7 +16,7 @@ def broken(budgets: Iterable[JsonObject], members: Iterable[pods.Pod]) -> int:
     The Eviction API refuses a pod that several budgets select, whatever they allow, so that counts as a violation.
     """
     several, every = list(members), list(budgets)
-    selected = [pod.name for budget in every for pod in _covered(budget, several) if not pod.gone]
+    selected = [pod.name for budget in every for pod in _covered(budget, several) if not pod.is_finished_or_abandoned]
     violated = sum(counted(budget, several) > allowed(budget) for budget in every)
     return max(violated, len(set(selected)) < len(selected)) + any(map(asks_to_stay, several))
 
@@ -43,11 +43,11 @@ def select(budgets: Mapping[tuple[str, str], JsonObject], pod: pods.Pod) -> bool
 
 def asks_to_stay(pod: pods.Pod) -> bool:
     """Return whether a pod opts out of eviction by autoscalers or another scheduler, or is a sandbox in use."""
-    if pod.gone:
+    if pod.is_finished_or_abandoned:
         return False
     if karpenter_protection.is_refused_by_user(pod.annotations):
         return True
-    if any(each.prefers_to_stay(pod) for each in operators.registry().schedulers):
+    if any(each.is_last_resort_victim(pod) for each in operators.registry().schedulers):
         return True
     safe = pod.annotations.get(well_known.SAFE_TO_EVICT, "")
     sandbox = pod.owner.kind == well_known.SANDBOX and pod.owner.api_version.startswith(f"{well_known.SANDBOX_GROUP}/")
@@ -56,7 +56,7 @@ def asks_to_stay(pod: pods.Pod) -> bool:
 
 def counted(budget: JsonObject, members: Iterable[pods.Pod]) -> int:
     """Count the `members` whose eviction would use one of the budget's allowed disruptions."""
-    return sum(_is_protected(pod, budget) for pod in _covered(budget, members) if not pod.gone)
+    return sum(_is_protected(pod, budget) for pod in _covered(budget, members) if not pod.is_finished_or_abandoned)
 
 
 def corrected(budget: JsonObject, present: Iterable[pods.Pod], evicted: Container[str]) -> JsonObject:
@@ -66,7 +66,9 @@ def corrected(budget: JsonObject, present: Iterable[pods.Pod], evicted: Containe
     """
     status = budget.get("status") or {}
     most, covered = int(status.get("disruptionsAllowed") or 0), _covered(budget, present)
-    stay = [pod for pod in covered if pod.ready and not (pod.gone or pod.deleting or pod.uid in evicted)]
+    stay = [
+        pod for pod in covered if pod.ready and not (pod.is_finished_or_abandoned or pod.deleting or pod.uid in evicted)
+    ]
     if (desired := status.get("desiredHealthy")) is None:
         left = most - sum(pod.uid in evicted for pod in covered)
     else:

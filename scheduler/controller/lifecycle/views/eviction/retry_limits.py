@@ -32,7 +32,9 @@ def against_fresh_start(ctx: Context, failing: Iterable[Pod]) -> Cause | None:
 
 def against_move(ctx: Context, gang: TrackedGang) -> Cause | None:
     """Return why a running gang must not be restarted on other nodes, or None."""
-    if bare := next((pod for pod in gang.pods if pod.node and not (pod.owner.uid or pod.gone)), None):
+    if bare := next(
+        (pod for pod in gang.pods if pod.node and not (pod.owner.uid or pod.is_finished_or_abandoned)), None
+    ):
         return Cause.from_facts("NoController", pod=bare.name)
     # One decision can move many independent pods, and their job's other pods can use up its retries at any time.
     spare = ALL_RETRIES if identities.is_independent(gang.workload, ctx.objects) else 1
@@ -42,7 +44,7 @@ def against_move(ctx: Context, gang: TrackedGang) -> Cause | None:
 def victims(ctx: Context, gang: TrackedGang, reason: effects.Eviction) -> list[Pod]:
     """Return the pods to delete when the whole gang is evicted."""
     if not reason.rule.with_companions:
-        return deleted(gang, reason, (pod for pod in gang.pods if not pod.gone))
+        return deleted(gang, reason, (pod for pod in gang.pods if not pod.is_finished_or_abandoned))
     if reason.rule.preempts:
         return deleted(
             gang,

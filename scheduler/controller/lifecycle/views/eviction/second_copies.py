@@ -32,22 +32,26 @@ def _annotations(pod: pods.Pod, cache: caches.ClusterCache) -> Iterator[Mapping[
     objects, gang = cache.gangs.objects, cache.gang_of(pod)
     yield pod.annotations
     yield gang_specs.annotations(objects.get(pod.owner.kind, pod.namespace, pod.owner.name) or {})
-    if (member := services.membership(pod)) and (spec := cache.services.spec(member.service)):
+    if (member := services.service_membership_of_pod(pod)) and (spec := cache.services.spec(member.service)):
         yield dict(spec.consent)
     for each in reversed(operators.owning(pod)):
-        yield gang_specs.annotations(each.described(each.identity(pod.namespace, each.owner_name(pod)), objects))
+        yield gang_specs.annotations(
+            each.object_with_gang_settings(
+                each.gang_identity_of_owner(pod.namespace, each.owner_name_of_pod(pod)), objects
+            )
+        )
     if gang is not None:
-        yield gang_specs.annotations(operators.of(gang).described(gang, objects))
+        yield gang_specs.annotations(operators.of(gang).object_with_gang_settings(gang, objects))
 
 
 def _is_replaced_while_terminating(pod: pods.Pod, objects: gang_specs.Objects) -> bool:
     if (pod.owner.api_version, pod.owner.kind) == ("apps/v1", "ReplicaSet"):
         return True
     operator = operators.registry().workloads.get(pod.owner.kind)
-    if operator is None or not operator.owner_name(pod):
+    if operator is None or not operator.owner_name_of_pod(pod):
         return False
     item = objects.get(pod.owner.kind, pod.namespace, pod.owner.name)
-    return item is not None and operator.replaces_terminating(item, pod)
+    return item is not None and operator.replaces_terminating_pod(item, pod)
 
 
 def _holds_volume(pod: pods.Pod, cache: caches.ClusterCache) -> bool:

@@ -57,7 +57,7 @@ def is_displaced(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
     yet. But a pod that Muster ungated did have devices, so if its claim is in no plan, the claim was recreated.
     """
     claim = cache.claim(pod.namespace, pod.claims[0].claim) if len(pod.claims) == 1 else None
-    waits = not (pod.node or pod.gates or pod.gone) and (pod.loose or not pod.pinned)
+    waits = not (pod.node or pod.gates or pod.is_finished_or_abandoned) and (pod.loose or not pod.pinned)
     if not waits or claim is None or claim.rows is not None:
         return False
     return names.TERM in (claim.annotations or {}) or (pod.loose and claim.uid not in cache.plans.holders)

@@ -28,7 +28,7 @@ def claims_of(
 
 def evicted_with(cache: caches.ClusterCache, workload: observed_gangs.ObservedGang) -> list[pods.Pod]:
     """Return all pods that are deleted when the gang is evicted, including pods outside its plan."""
-    members = (member.pod for member in workload.members if not member.pod.gone)
+    members = (member.pod for member in workload.members if not member.pod.is_finished_or_abandoned)
     return list({pod.uid: pod for pod in (*members, *unplanned(cache, workload))}.values())
 
 
@@ -37,9 +37,9 @@ def unplanned(cache: caches.ClusterCache, workload: observed_gangs.ObservedGang)
     planned = {member.pod.uid for member in workload.members}
     stay = operators.of(workload.identity).keeps_companions
     for pod in cache.gangs.members(workload.identity.key):
-        if pod.uid in planned or not pod.node or pod.gone:
+        if pod.uid in planned or not pod.node or pod.is_finished_or_abandoned:
             continue
-        companion = not stay and (not pod.has_devices or ownership.foreign(pod, cache))
+        companion = not stay and (not pod.has_devices or ownership.is_left_to_other_scheduler(pod, cache))
         if companion or shared_claims.holder(pod, cache) is not None:
             yield pod
     yield from shared_claims.guests(workload, cache)
@@ -67,7 +67,9 @@ def preempted_with(
 
 def stands_alone(pod: pods.Pod) -> bool:
     """Return whether a pod without devices is preempted apart from its gang, as a frontend or an optional worker is."""
-    return pod.owner.kind == services.REPLICA_SET or any(each.stands_alone(pod) for each in operators.registry().all)
+    return pod.owner.kind == services.REPLICA_SET or any(
+        each.is_preempted_separately(pod) for each in operators.registry().all
+    )
 
 
 def is_lost_for_good(pod: pods.Pod) -> bool:
@@ -77,5 +79,5 @@ def is_lost_for_good(pod: pods.Pod) -> bool:
         return True
     owner = known.workloads.get(pod.owner.kind)
     return bool(owner and owner.keeps_companions) or any(
-        each.is_irreplaceable(pod) or each.creates_peers(pod) for each in known.all
+        each.is_pod_irreplaceable(pod) or each.pod_creates_rest_of_gang(pod) for each in known.all
     )

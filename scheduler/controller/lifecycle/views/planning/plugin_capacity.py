@@ -49,7 +49,7 @@ def has_competitor(cache: caches.ClusterCache, plan: plans.Plan) -> bool:
     for node, coming in _gated(cache, plan).items() if waiting else ():
         free = _allocatable(cache, node) - _sum(_users(cache, node, coming))
         fitting = (pod for pod in waiting.values() if _sum([pod]) <= free)
-        if any(ownership.selected(frozenset((node,)), pod, cache) for pod in fitting):
+        if any(ownership.filter_nodes_by_pod_affinity(frozenset((node,)), pod, cache) for pod in fitting):
             return True
     return False
 
@@ -109,7 +109,11 @@ def _gated(cache: caches.ClusterCache, plan: plans.Plan) -> dict[str, list[pods.
     """Group by planned node the plan's still gated pods that request device plugin resources."""
     by_node: dict[str, list[pods.Pod]] = {}
     for planned in plan.pods:
-        if (pod := cache.pod_of(planned.uid)) is not None and pod.plugin_devices and not (pod.place or pod.gone):
+        if (
+            (pod := cache.pod_of(planned.uid)) is not None
+            and pod.plugin_devices
+            and not (pod.place or pod.is_finished_or_abandoned)
+        ):
             by_node.setdefault(planned.node, []).append(pod)
     return by_node
 
@@ -119,7 +123,10 @@ def _users(cache: caches.ClusterCache, node: str, coming: list[pods.Pod]) -> lis
     plugins, own = cache.live.plugins, {pod.uid for pod in coming}
     there = {pod.uid: pod for pod in plugins.pods_on(node) if pod.node or pod.uid in cache.plans.planned}
     begun = (cache.pod_of(uid) for uid in plugins.ungating.intersection(plugins.planned_on(node)) - own)
-    return [*there.values(), *(pod for pod in begun if pod is not None and not (pod.place or pod.gone))]
+    return [
+        *there.values(),
+        *(pod for pod in begun if pod is not None and not (pod.place or pod.is_finished_or_abandoned)),
+    ]
 
 
 def _shortages(

@@ -15,27 +15,27 @@ class Spark(interfaces.Operator):
     gang_holds = (executors.hold_for_executors, drivers.hold_for_earlier_executors)
     pod_holds = (driver_gates.hold_driver,)
 
-    def explains_min_resources(self, workload: observed_gangs.ObservedGang, group: group_objects.PodGroup) -> bool:
+    def accounts_for_min_resources(self, workload: observed_gangs.ObservedGang, group: group_objects.PodGroup) -> bool:
         has_driver = any(applications.is_driver(member.pod) for member in workload.members)
         counts_gpus = applications.MIN_GPUS in (group.spec.get("minResources") or ())
         return applications.are_executors(workload) or (has_driver and counts_gpus)
 
-    def creates_peers(self, pod: pods.Pod) -> bool:
+    def pod_creates_rest_of_gang(self, pod: pods.Pod) -> bool:
         return applications.is_driver(pod)
 
-    def is_executor(self, pod: pods.Pod) -> bool:
+    def is_executor_pod(self, pod: pods.Pod) -> bool:
         return pod.labels.get(applications.ROLE) == "executor"
 
-    def stands_alone(self, pod: pods.Pod) -> bool:
-        return self.is_executor(pod)
+    def is_preempted_separately(self, pod: pods.Pod) -> bool:
+        return self.is_executor_pod(pod)
 
-    def executors(self, driver: pods.Pod, objects: gang_specs.Objects) -> Iterable[pods.Pod] | None:
-        if not applications.is_driver(driver) or driver.gone or driver.deleting:
+    def executor_pods_of_driver(self, driver: pods.Pod, objects: gang_specs.Objects) -> Iterable[pods.Pod] | None:
+        if not applications.is_driver(driver) or driver.is_finished_or_abandoned or driver.deleting:
             return None
         own = objects.pods_with_label(applications.APPLICATION, driver.labels.get(applications.APPLICATION, ""))
         return (pod for pod in own if pod.namespace == driver.namespace and pod.uid != driver.uid)
 
-    def minimum_advice(self, workload: observed_gangs.ObservedGang) -> str:
+    def explain_need_above_minimum(self, workload: observed_gangs.ObservedGang) -> str:
         least = workload.gang.min_pods_to_start if workload.gang and applications.are_executors(workload) else 0
         if least <= max(1, workload.min_member):
             return ""

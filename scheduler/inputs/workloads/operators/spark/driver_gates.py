@@ -69,8 +69,8 @@ def _waiting(cluster: holds.ClusterView, nodes: node_constraints.NodeConstraints
     every = list(_applications(cluster, nodes, usable))
     own = (pod for each in every for pod in (each.driver, *each.executors))
     placed = [pod for pod in own if _is_on(cluster, pod, usable) and not cluster.is_planned(pod)]
-    ending = (each for each in cluster.machine.placed_gangs if not (each.gang.serves or each.gang.resident))
-    grants = [grant for each in ending for grant in each.placement.grants if usable[grant.node]]
+    finite_gangs = (each for each in cluster.machine.placed_gangs if not (each.gang.serves or each.gang.resident))
+    grants = [grant for each in finite_gangs for grant in each.placement.grants if usable[grant.node]]
     for resource, free in ((CPU, available.cpu_free), (MEMORY, available.memory_free)):
         limit = int(free[usable].sum()) + sum(map(resource.asked, placed)) + sum(map(resource.asked, grants))
         for driver in _beyond(every, resource, limit):
@@ -89,7 +89,11 @@ def _applications(
     def uses_nodes(pod: pods.Pod) -> bool:
         return _is_on(cluster, pod, usable) if pod.node else pod.nodes == nodes
 
-    drivers = (pod for pod in cluster.with_label(applications.ROLE, "driver") if not (pod.gone or pod.deleting))
+    drivers = (
+        pod
+        for pod in cluster.with_label(applications.ROLE, "driver")
+        if not (pod.is_finished_or_abandoned or pod.deleting)
+    )
     there = filter(uses_nodes, drivers)
     for pod in sorted(there, key=lambda pod: (bool(pod.gates), -pod.priority, pod.created, pod.key)):
         identity = cluster.gang_of(pod)

@@ -94,6 +94,8 @@ def _application(cluster: holds.ClusterView, workload: observed_gangs.ObservedGa
 def _asked_milli(cluster: holds.ClusterView, workload: observed_gangs.ObservedGang) -> int:
     """Return the milli-GPUs in the ``minResources`` of a gang with an active Spark driver that has devices, else 0."""
     members = (member.pod for member in workload.members) if operators.of(workload.identity).of_batch_scheduler else ()
-    drivers = (pod for pod in members if applications.is_driver(pod) and not (pod.gone or pod.deleting))
+    drivers = (
+        pod for pod in members if applications.is_driver(pod) and not (pod.is_finished_or_abandoned or pod.deleting)
+    )
     group = next((batch_pod_groups.of(pod, cluster.objects) for pod in drivers), None)
     return int(applications.amount(group, applications.MIN_GPUS) * quotas.WHOLE) if group else 0

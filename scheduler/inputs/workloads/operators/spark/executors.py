@@ -27,7 +27,9 @@ def hold_for_executors(
     group = batch_pod_groups.of(members[0], cluster.objects)
     if group is None or all(pod.labels.get(NUMBER, "1") != "1" for pod in members):
         return None
-    drivers = [pod for pod in cluster.members(workload.identity.key) if not (pod.has_devices or pod.gone)]
+    drivers = [
+        pod for pod in cluster.members(workload.identity.key) if not (pod.has_devices or pod.is_finished_or_abandoned)
+    ]
     count, newest = next(_counts(group, drivers, members[0], asked.roles[0].request), 0), pods.newest_created(members)
     left_s = cluster.seconds_until(newest, applications.PAUSE_S) if newest and asked.size < count else 0.0
     if left_s > 0:

@@ -33,10 +33,10 @@ def fitting(shares: Sequence[Share], limit: int) -> int:
     return bisect.bisect(range(1, len(shares) + 1), limit, key=lambda count: _least(shares[:count]))
 
 
-def _least(shares: Sequence[Share], held: int = 0) -> int:
+def _least(shares: Sequence[Share], in_use: int = 0) -> int:
     """Return the smallest capacity with which all applications can finish in turn, if `in_use` is never freed."""
-    most = held
+    most = in_use
     for each in sorted(shares, key=lambda each: -each.lacks):  # the one that lacks most is served last
-        held += each.has
-        most = max(most, held + each.lacks)
+        in_use += each.has
+        most = max(most, in_use + each.lacks)
     return most
