@@ -17,11 +17,11 @@ STOPS, OVERRIDES = (paths.of(names.API_VERSION, plural) for plural in ("queuesto
 
 
 async def hold(api: client.Client, namespace: str, workload: str) -> Answer:
-    top, lines = await _find(api, namespace, workload)
-    targets, note = _targets(top, lines)
+    top, chains = await _find(api, namespace, workload)
+    targets, note = _targets(top, chains)
     for each in targets:
         await _annotate(api, each, "true")
-    specs = [line[-1].item["spec"] for line in lines]
+    specs = [chain[-1].item["spec"] for chain in chains]
     if running := sum("nodeName" in each for each in specs):
         note += f" Its {reasons.format_count(running, 'running pod is', 'running pods are')} not affected."
         note += " If the job is evicted, it stays on hold until you release it. A running service ignores the hold."
@@ -38,19 +38,19 @@ def _waits_for_muster(spec: JsonDict) -> bool:
 
 async def release(api: client.Client, namespace: str, workload: str) -> Answer:
     """Remove the hold of a workload, and of what it owns: controllers copy annotations."""
-    top, lines = await _find(api, namespace, workload)
-    held = [each for each in _family(top, lines).values() if each.hold]
-    for each in held:
+    top, chains = await _find(api, namespace, workload)
+    on_hold = [each for each in _family(top, chains).values() if each.hold]
+    for each in on_hold:
         await errors.ignore_not_found(_annotate(api, each, None))
-    return _answer(f"{top} is no longer on hold." if held else f"{top} has no hold of its own.", held)
+    return _answer(f"{top} is no longer on hold." if on_hold else f"{top} has no hold of its own.", on_hold)
 
 
 async def set_priority(api: client.Client, namespace: str, workload: str, priority: int | None) -> Answer:
     """Override a workload's priority, or with None remove its overrides."""
     with _as_administrator("change a priority", "PriorityOverride"):
         existing, _ = await api.list(OVERRIDES)
-    top, lines = await _find(api, namespace, workload)
-    (targets, note), family = ([], "") if priority is None else _targets(top, lines), _family(top, lines)
+    top, chains = await _find(api, namespace, workload)
+    (targets, note), family = ([], "") if priority is None else _targets(top, chains), _family(top, chains)
     former = {each["metadata"]["name"] for each in existing if _spec(each).get("workload", {}).get("uid") in family}
     written = {_name(f"{namespace}-{each.target.name}", each.target.uid): each.target for each in targets}
     with _as_administrator("change a priority", "PriorityOverride"):
@@ -101,18 +101,18 @@ async def resume(api: client.Client, tenant: str) -> Answer:
 async def _find(api: client.Client, namespace: str, workload: str) -> tuple[Object, list[list[Object]]]:
     finder = Finder(api, namespace)
     top = await finder.named(workload)
-    return top, await finder.lines(top)
+    return top, await finder.ownership_chains(top)
 
 
-def _family(top: Object, lines: list[list[Object]]) -> dict[str, Object]:
-    return {each.target.uid: each for line in ([top], *lines) for each in line}
+def _family(top: Object, chains: list[list[Object]]) -> dict[str, Object]:
+    return {each.target.uid: each for chain in ([top], *chains) for each in chain}
 
 
-def _targets(top: Object, lines: list[list[Object]]) -> tuple[list[Object], str]:
+def _targets(top: Object, chains: list[list[Object]]) -> tuple[list[Object], str]:
     """Return the highest objects of a workload that the scheduler reads, and a note if that is not the workload."""
     if top.is_read:
         return [top], ""
-    if not (found := highest_read(lines)):
+    if not (found := highest_read(chains)):
         raise Refused(f"{top} has no pods, and Muster does not support its kind directly; try again when it has pods")
     some = reasons.join_names_with_remaining_count(sorted(map(str, found)), 3)
     return found, f" This applies to {some}, but not to objects that the workload creates later."

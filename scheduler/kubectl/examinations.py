@@ -35,27 +35,30 @@ async def examined(
 
     async with scheduler_client.api_server(where) as api:
         whole = health_checks.Examined(api, where.service.partition("/")[0], ask)
-        absent, changes = False, None
+        is_not_installed, changes = False, None
         with contextlib.suppress(*errors.FAILED):  # the health checks report this error
-            absent = not where.server and await installation_preview.is_absent(api, whole.namespace)
+            is_not_installed = not where.server and await installation_preview.is_not_installed(api, whole.namespace)
         if observers := await observer_findings.observers(api, whole.namespace):
-            absent, findings = False, [finding async for finding in observer_findings.examine(api, observers)]
-        elif absent:
+            is_not_installed, findings = False, [finding async for finding in observer_findings.examine(api, observers)]
+        elif is_not_installed:
             findings, changes = await installation_preview.preview(api, whole.namespace, driver)
         else:
             findings = [finding async for finding in health_checks.examine(whole, datetime.datetime.now(datetime.UTC))]
             findings += await observer_findings.beside_scheduler(api, whole.namespace)
-        if changes or not absent:
+        if changes or not is_not_installed:
             findings += await gate_bypass.examine(api)
             findings += await kueue_findings.examine(api, whole.namespace)
         if all(finding.verdict != "fail" for finding in findings):  # in an outage, a quick answer matters more
             findings += await _of_autoscaler(api)
-            findings += [] if absent or observers else await upgrade_findings.examine(api)
+            findings += [] if is_not_installed or observers else await upgrade_findings.examine(api)
             # Where no scheduler is installed yet, the recommended values are assumed.
-            preempts = absent or bool(observers) or await preemption_checks.is_on(api, whole.namespace)
+            preempts = is_not_installed or bool(observers) or await preemption_checks.is_on(api, whole.namespace)
             findings += await asyncio.to_thread(_of_jobs, where, preempts)
         missing = await support_bundles.write(bundle, whole, findings) if bundle else []
-    answer: scheduler_client.Answer = {"findings": [asdict(finding) for finding in findings], "installed": not absent}
+    answer: scheduler_client.Answer = {
+        "findings": [asdict(finding) for finding in findings],
+        "installed": not is_not_installed,
+    }
     answer |= {"changes": changes} if changes else {}
     return answer | ({"bundle": str(bundle), "missing": missing} if bundle else {})
 

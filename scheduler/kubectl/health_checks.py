@@ -173,8 +173,12 @@ async def _fleet(examined: Examined) -> AsyncIterator[Finding]:
             "fleet", "warn", "the scheduler has no GPUs to allocate yet", "see the findings about driver and nodes"
         )
     elif not left_out and not devices["failed"]:
-        held = "".join(f", {devices[name]} {words}" for name, words in views.HELD.items() if devices.get(name))
-        yield Finding("fleet", "ok", f"{reasons.format_count(devices['gpus'], 'GPU')}, {devices['free']} free{held}")
+        held_elsewhere = "".join(
+            f", {devices[name]} {words}" for name, words in views.HELD_ELSEWHERE.items() if devices.get(name)
+        )
+        yield Finding(
+            "fleet", "ok", f"{reasons.format_count(devices['gpus'], 'GPU')}, {devices['free']} free{held_elsewhere}"
+        )
     for each in top.get("excluded", ()):
         if each["kind"] != "Tainted":  # A taint usually sets nodes aside on purpose.
             yield Finding("fleet", "warn", each["text"], each["remedy"])

@@ -64,7 +64,7 @@ class Cluster:
         return sorted(name for name in managed if name not in (chart_defaults.NEVER_GATED, self.namespace))
 
 
-async def is_absent(api: client.Client, namespace: str) -> bool:
+async def is_not_installed(api: client.Client, namespace: str) -> bool:
     """Return whether the cluster has no Muster. Its CRD proves nothing, because uninstalling keeps that."""
     has_crd = names.GROUP in await device_protection.api_groups(api)
     try:

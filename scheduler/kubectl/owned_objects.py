@@ -86,17 +86,17 @@ class Finder:
                     ):
                         yield version, each
 
-    async def lines(self, top: Object) -> list[list[Object]]:
+    async def ownership_chains(self, top: Object) -> list[list[Object]]:
         """Return, for each unfinished pod of a workload, the objects from the workload down to that pod."""
         if top.plural == "pods":
             return [[top]]
         found = []
         for pod in await self._unfinished_pods():
-            line = [Object("v1", "Pod", "pods", pod)]
-            while len(line) <= DEEPEST and (above := await self._owner(line[0])):
-                line.insert(0, above)
+            chain = [Object("v1", "Pod", "pods", pod)]
+            while len(chain) <= DEEPEST and (above := await self._owner(chain[0])):
+                chain.insert(0, above)
                 if above.target.uid == top.target.uid:
-                    found.append(line)
+                    found.append(chain)
                     break
         return found
 
@@ -157,7 +157,7 @@ def _is_in_pool(pod: JsonDict, pool: JsonDict) -> bool:
     return bool(wanted) and wanted.items() <= (pod["metadata"].get("labels") or {}).items()
 
 
-def highest_read(lines: Sequence[Sequence[Object]]) -> list[Object]:
-    """Return the highest objects that the scheduler reads, from the result of `Finder.lines`."""
-    highest = (next(each for each in line if each.is_read) for line in lines)
+def highest_read(chains: Sequence[Sequence[Object]]) -> list[Object]:
+    """Return the highest objects that the scheduler reads, from the result of `Finder.ownership_chains`."""
+    highest = (next(each for each in chain if each.is_read) for chain in chains)
     return list({each.target.uid: each for each in highest}.values())

@@ -22,7 +22,7 @@ BY = {"identity": "", "leads": False, "at": "", "note": NOTE}
 async def gangs(api: client.Client, namespace: str, state: str, most: int) -> scheduler_client.Answer:
     """List up to `most` gangs from GangPlacements, in the explain API's format. "" matches any namespace or state."""
     items, _ = await api.list(paths.of(names.API_VERSION, names.PLURAL, namespace))
-    lines = [line(item) for item in items]
+    lines = [gang_row(item) for item in items]
     chosen = [gang for gang in lines if state.lower() in ("", str(gang["state"]).lower())]
     chosen.sort(key=lambda gang: (gang["namespace"], gang["name"]))
     return {"by": BY, "total": len(chosen), "gangs": chosen[:most]}
@@ -39,7 +39,7 @@ async def queue(api: client.Client, namespace: str, running: bool, most: int) ->
 
 
 def _queue_row(item: JsonObject) -> scheduler_client.Answer:
-    gang, metadata = line(item), item["metadata"]
+    gang, metadata = gang_row(item), item["metadata"]
     owners = (each for each in metadata.get("ownerReferences") or () if each["kind"] != "Pod")
     owner = next(owners, {"kind": "GangPlacement", "name": gang["name"]})
     return {
@@ -72,7 +72,7 @@ async def gang(api: client.Client, namespace: str, name: str) -> scheduler_clien
     if len(owners) > 1:
         listed = ", ".join(sorted(item["metadata"]["name"] for item in named)[:8])
         raise scheduler_client.Refused(f"gang {namespace}/{name} is several gangs: {listed}; name one of them")
-    named.sort(key=lambda item: (line(item)["state"] == "Running", item["metadata"]["name"]))
+    named.sort(key=lambda item: (gang_row(item)["state"] == "Running", item["metadata"]["name"]))
     story = _story(named[0], await _events(api, namespace, _subjects(named[0])))
     return story | {
         "workload": {"kind": owners.pop(), "name": name, "total": len(named), "gangs": [*map(_part, named)]}
@@ -80,7 +80,7 @@ async def gang(api: client.Client, namespace: str, name: str) -> scheduler_clien
 
 
 def _part(item: JsonObject) -> scheduler_client.Answer:
-    gang, nodes = line(item), list(dict.fromkeys(member["node"] for member in _planned(item)))
+    gang, nodes = gang_row(item), list(dict.fromkeys(member["node"] for member in _planned(item)))
     reason = "" if nodes else (item.get("status") or {}).get("reason", "")
     same = {key: gang[key] for key in ("name", "state", "placed", "wanted", "gpus")}
     return same | {"pod": gang["owner"] if gang["kind"] == "Pod" else "", "reason": reason, "nodes": nodes}
@@ -112,7 +112,7 @@ async def pod(api: client.Client, namespace: str, name: str) -> scheduler_client
         "phase": status.get("phase") or "Pending",
         "node": node,
         "gates": [gate["name"] for gate in spec.get("schedulingGates") or ()],
-        "gang": line(placed) if placed else None,
+        "gang": gang_row(placed) if placed else None,
         "member": member,
         "asks": "",
         "text": text,
@@ -123,7 +123,7 @@ async def pod(api: client.Client, namespace: str, name: str) -> scheduler_client
     }
 
 
-def line(item: JsonObject) -> scheduler_client.Answer:
+def gang_row(item: JsonObject) -> scheduler_client.Answer:
     """Convert a GangPlacement to a row of the gang list."""
     metadata, spec, status = item["metadata"], item["spec"], item.get("status") or {}
     plan, roles = spec.get("plan") or {}, spec.get("roles") or ()
@@ -165,7 +165,7 @@ def _gpus(item: JsonObject) -> int:
 
 
 def _story(item: JsonObject, history: list[scheduler_client.Answer]) -> scheduler_client.Answer:
-    plan, status, listed = item["spec"].get("plan") or {}, item.get("status") or {}, line(item)
+    plan, status, listed = item["spec"].get("plan") or {}, item.get("status") or {}, gang_row(item)
     chosen = {"domain": listed["domain"], "level": listed["level"], "terms": plan.get("terms") or [], "why": ""}
     others = [{"domain": domain, "level": "", "terms": [], "why": ""} for domain in plan.get("runnersUp") or ()]
     return {

@@ -11,7 +11,7 @@ from scheduler.kubectl import link_views, tables
 
 Answer = Mapping[str, Any]
 
-HELD = {
+HELD_ELSEWHERE = {
     "heldByPlugin": "held by the device plugin",
     "heldByDriver": "held by another driver",
     "inMaintenance": "in maintenance",
@@ -182,7 +182,7 @@ def _gang_of_pod(gang: Answer, status: str) -> str:
 def topology(paper: tables.Paper, answer: Answer) -> None:
     """Print the topology tree as an indented table with node and GPU counts, and who has each GPU."""
     depth: dict[str, int] = {}
-    held = _held(answer["domains"])
+    held_elsewhere = _held_elsewhere_columns(answer["domains"])
     trees = link_views.trees_of(answer)
     holders = {tree.node: node_drawings.holders_by_gpu(tree) for tree in trees if len(trees) > DRAWN}
     is_in_use = any(holders.values())
@@ -200,11 +200,21 @@ def topology(paper: tables.Paper, answer: Answer) -> None:
                 domain["used"],
                 domain["failed"],
                 domain["closed"],
-                *(domain[name] for name in held),
+                *(domain[name] for name in held_elsewhere),
                 *[holders.get(domain["name"], "") if domain["level"] == answer["levels"][-1] else ""] * is_in_use,
             ]
         )
-    heads = ["DOMAIN", "LEVEL", "NODES", "GPUS", "FREE", "USED", "FAILED", "UNSCHEDULABLE NODES", *held.values()]
+    heads = [
+        "DOMAIN",
+        "LEVEL",
+        "NODES",
+        "GPUS",
+        "FREE",
+        "USED",
+        "FAILED",
+        "UNSCHEDULABLE NODES",
+        *held_elsewhere.values(),
+    ]
     paper.table(heads + ["GPU HOLDERS"] * is_in_use, rows)
     if 0 < len(trees) <= DRAWN:
         link_views.draw_holders(paper, trees)
@@ -242,8 +252,10 @@ def top(paper: tables.Paper, answer: Answer) -> None:
     use = answer["devices"]
     names = ("gpus", "free", "whole", "shared", "partitioned", "failed", "closed", "others")
     heads = ["GPUS", "FREE", "WHOLE", "SHARED", "PARTITIONED", "FAILED", "UNSCHEDULABLE", "USED OUTSIDE MUSTER"]
-    held = _held([use])
-    paper.table([*heads, *held.values()], [[use[name] for name in (*names, *held)]], last_wraps=False)
+    held_elsewhere = _held_elsewhere_columns([use])
+    paper.table(
+        [*heads, *held_elsewhere.values()], [[use[name] for name in (*names, *held_elsewhere)]], last_wraps=False
+    )
     shares = [
         f"{share['unusable']} ({share['share']:.0%}) for {share['size']}-GPU pods" for share in answer["fragmentation"]
     ]
@@ -499,15 +511,15 @@ def _passed_over(paper: tables.Paper, passed: Sequence[Answer]) -> None:
     paper.table(["LEVEL", "DOMAIN", "WHY"], [[domain["level"], domain["domain"], domain["why"]] for domain in passed])
 
 
-def _held(counts: Sequence[Answer]) -> dict[str, str]:
+def _held_elsewhere_columns(counts: Sequence[Answer]) -> dict[str, str]:
     """Return {field: column heading} for the nonzero counts of healthy GPUs that no gang can get."""
-    return {name: words.upper() for name, words in HELD.items() if any(each[name] for each in counts)}
+    return {name: words.upper() for name, words in HELD_ELSEWHERE.items() if any(each[name] for each in counts)}
 
 
 def _node(node: Answer) -> list[object]:
     cpu = f"{(node['cpuMilli'] - node['cpuFreeMilli']) / 1000:g}/{node['cpuMilli'] / 1000:g}"
     memory = f"{(node['memoryMib'] - node['memoryFreeMib']) >> 10}/{node['memoryMib'] >> 10}Gi"
     notes = ", ".join(node["gangs"]) + (f" unschedulable: {node['closed']}" if node["closed"] else "")
-    notes += "".join(f" ({node[name]} {words})" for name, words in HELD.items() if node[name])
+    notes += "".join(f" ({node[name]} {words})" for name, words in HELD_ELSEWHERE.items() if node[name])
     counts = [node[name] for name in ("gpus", "free", "whole", "shared", "partitioned", "failed")]
     return [node["node"], node["domain"], *counts, cpu, memory, notes.strip()]

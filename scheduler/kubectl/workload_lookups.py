@@ -126,7 +126,7 @@ async def _resolve(api: client.Client, namespace: str, written: str, name: str) 
             raise
         return {"kind": _with_group(first[1]["kind"], first[0]), "isKnown": True}
     users = await finder.users(top)
-    below = [] if top.is_read or users is not None else owned_objects.highest_read(await finder.lines(top))
+    below = [] if top.is_read or users is not None else owned_objects.highest_read(await finder.ownership_chains(top))
     return {
         "kind": _with_group(top.kind, top.api_version),
         "isKnown": top.is_read,

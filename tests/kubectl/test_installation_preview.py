@@ -40,7 +40,7 @@ async def test_the_preview_only_reads_and_reports_what_would_happen_to_each_node
     await api.patch(f"/api/v1/namespaces/{SPACE}", {"metadata": {"labels": {names.MANAGED: "true"}}})
     methods = set()
     api.observe = lambda method, *_: methods.add(method)
-    assert await installation_preview.is_absent(api, SPACE)
+    assert await installation_preview.is_not_installed(api, SPACE)
     found, changes = await installation_preview.preview(api, SPACE, driver=True)
     assert methods == {"GET"}
     assert {node["name"]: node["driver"] for node in changes["nodes"]} == {
@@ -112,7 +112,7 @@ async def test_the_version_decides_the_protection(tmp_path, version, verdict):
 
 async def test_muster_in_another_namespace_is_an_installation(api):
     await clusters_in_use.driver_pod(api, "a")
-    assert not await installation_preview.is_absent(api, "elsewhere")
+    assert not await installation_preview.is_not_installed(api, "elsewhere")
 
 
 @pytest.mark.testbed

@@ -27,8 +27,8 @@ from scheduler.programs.service.offline import clusters, jobs
 
 def of(cluster: clusters.Cluster, read: inputs.Input, preempts: bool = True) -> report_types.Assessment:
     """Classify every GPU of a cluster by how it is used or wasted, and simulate which pending jobs Muster would start."""
-    partly = {job.key: _held(cluster, job) for job in cluster.jobs if starts.is_partly_started(job)}
-    spread = [(each, _held(cluster, each.job)) for each in racks.find(cluster)]
+    partly = {job.key: _allocated_gpus(cluster, job) for job in cluster.jobs if starts.is_partly_started(job)}
+    spread = [(each, _allocated_gpus(cluster, each.job)) for each in racks.find(cluster)]
     asked = starts.submissions(cluster, restart=True)
     under_muster = starts.serve(cluster, asked, explain=True)
     as_it_is = under_muster
@@ -82,7 +82,7 @@ def of(cluster: clusters.Cluster, read: inputs.Input, preempts: bool = True) -> 
     return assessment
 
 
-def _held(cluster: clusters.Cluster, job: jobs.Job) -> int:
+def _allocated_gpus(cluster: clusters.Cluster, job: jobs.Job) -> int:
     return _taken(cluster, cluster.usage.holders(job.bound))
 
 

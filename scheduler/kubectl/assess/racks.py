@@ -33,13 +33,13 @@ def find(cluster: clusters.Cluster) -> Iterator[SpreadJob]:
         node_capacity.empty_cluster_snapshot(cluster.compiled.topology)
     )
     for spread, gang in sorted(_candidates(cluster), key=lambda pair: (-pair[1].gpus, pair[1].name)):
-        shape = gang.roles, gang.constraint, gang.balances, gang.roles_apart, gang.label_rules, gang.alike
-        if shape not in when_empty:
+        request_key = gang.roles, gang.constraint, gang.balances, gang.roles_apart, gang.label_rules, gang.alike
+        if request_key not in when_empty:
             is_possible = machine.permanent_rejection(gang) is None
-            when_empty[shape] = is_possible and isinstance(
+            when_empty[request_key] = is_possible and isinstance(
                 separate_roles.place_under_all_hard_rules(empty, gang, ()), placements.Placement
             )
-        if not when_empty[shape]:
+        if not when_empty[request_key]:
             continue
         free = machine.foreign.snapshot_without_holders(snapshot, cluster.usage.holders(spread.job.bound))
         if free is not snapshot and engine.minimum_size_fits(free, gang, machine.scoring):

@@ -30,7 +30,7 @@ def by_obstacle(
     """
     snapshot, nodes = machine.snapshot, machine.snapshot.topology.nodes
     roles = (role for entry in machine.queue.waiting.values() for role in entry.gang.roles)
-    asked = {way for role in roles for way in (role.request, *role.request.alternatives) if way.gpus}
+    asked = {option for role in roles for option in (role.request, *role.request.alternatives) if option.gpus}
     if not asked:
         return
     reached = np.zeros(len(nodes), dtype=np.int64)
