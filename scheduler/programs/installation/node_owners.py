@@ -112,8 +112,10 @@ async def survey(api: client.Client, suspect: Callable[[Node], bool] = lambda _:
             node.slices.append(part)
             if part.driver != claims.DRIVER:
                 node.others.append(OtherOwner("driver", part.driver))
-    held, _ = await api.projected(paths.of(paths.RESOURCE, "resourceclaims"), lambda item: [*_claim(item)] or None)
-    _add(nodes, held)
+    allocated_claims, _ = await api.projected(
+        paths.of(paths.RESOURCE, "resourceclaims"), lambda item: [*_claim(item)] or None
+    )
+    _add(nodes, allocated_claims)
     unclear = [node.name for node in nodes.values() if not node.others and (node.resources or suspect(node))]
     _add(nodes, await _plugin_pods(api, set(unclear)))
     for node in nodes.values():

@@ -93,14 +93,14 @@ async def _stop_scheduler(api: client.Client, namespace: str, name: str, report:
     except errors.NotFound:
         return
     report(f"scaled deployment/{name} to 0")
-    await _until_gone(api, namespace, name, report)
+    await _wait_until_pods_deleted(api, namespace, name, report)
 
 
 async def _remove_driver(api: client.Client, namespace: str, report: Report) -> None:
     """Delete the driver's DaemonSet, then the slices of its pods: kubelets would leave those for another 30 seconds."""
     nodes = {pod["spec"].get("nodeName") for pod in await _pods(api, namespace, DRIVER)}
     await _delete(api, paths.of("apps/v1", "daemonsets", namespace, DRIVER), report)
-    await _until_gone(api, namespace, DRIVER, report)
+    await _wait_until_pods_deleted(api, namespace, DRIVER, report)
     path = paths.of(paths.RESOURCE, "resourceslices")
     slices, _ = await api.projected(
         path,
@@ -118,7 +118,7 @@ async def _pods(api: client.Client, namespace: str, name: str) -> list[dict[str,
     return (await api.list(paths.of("v1", "pods", namespace), **selectors))[0]
 
 
-async def _until_gone(api: client.Client, namespace: str, name: str, report: Report) -> None:
+async def _wait_until_pods_deleted(api: client.Client, namespace: str, name: str, report: Report) -> None:
     end = time.monotonic() + STOP_S
     while pods := await _pods(api, namespace, name):
         if time.monotonic() >= end:

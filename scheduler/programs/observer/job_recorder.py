@@ -160,9 +160,9 @@ class JobRecorder:
                 continue
             # An operator's gang shrinks as its pods succeed, so its first size is kept.
             stage, intact = stages.get(job.gang), not any(run.end_s for run in job.runs)
-            shape = self.shapes.of_stage(stage) if stage and intact else None
-            if shape:
-                job.shape = shape
+            job_shape = self.shapes.of_stage(stage) if stage and intact else None
+            if job_shape:
+                job.shape = job_shape
             elif len(own) > job.shape.pods:
                 job.shape = self.shapes.of_pods(identity, own)
             self._follow_gates(job, identity, own, moment)
@@ -306,8 +306,8 @@ class JobRecorder:
         queueing = self._queueing.get(gang)
         if queueing is None or gang in self._latest or queueing.admitted_s or queueing.workload.of_plain_pods:
             return
-        if queueing.is_live and (shape := self.shapes.of_workload(queueing.identity, queueing.workload)):
-            self._open(gang, max(queueing.since_s, former_end_s)).shape = shape
+        if queueing.is_live and (job_shape := self.shapes.of_workload(queueing.identity, queueing.workload)):
+            self._open(gang, max(queueing.since_s, former_end_s)).shape = job_shape
 
 
 def _queueing(identity: observed_gangs.Identity, workload: kueue.Workload, item: JsonObject) -> _Queueing:

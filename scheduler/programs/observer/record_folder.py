@@ -104,9 +104,11 @@ class RecordFolder:
     def _history_bytes(self) -> int:
         """Estimate the bytes of the recorded data that grows over time: the CSV of jobs, removed nodes and time intervals."""
         histories = self.state.nodes
-        gone = sum(len(item) for name, items in self.nodes.items() if histories[name].gone_s for item in items)
+        removed_node_bytes = sum(
+            len(item) for name, items in self.nodes.items() if histories[name].gone_s for item in items
+        )
         times = msgspec.json.encode((self.state.observed, histories, self.state.changes))
-        return self._trace.stat().st_size + gone + len(times)
+        return self._trace.stat().st_size + removed_node_bytes + len(times)
 
     def _trim(self) -> None:
         """Drop the oldest quarter of the recorded period.

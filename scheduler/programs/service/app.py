@@ -264,8 +264,10 @@ async def main(config: Config) -> None:
         async with contextlib.AsyncExitStack() as stack:
             if config.audit_folder and config.audit_to_observer:
                 # It ends last: the Lease is released and the log is closed before the replica waits for the observer.
-                observer, folder = log_senders.Observer(api, config.namespace), Path(config.audit_folder)
-                await stack.enter_async_context(log_senders.sending(observer, folder, scheduler.meters.work.unlogged))
+                observer, folder = log_senders.ObserverClient(api, config.namespace), Path(config.audit_folder)
+                await stack.enter_async_context(
+                    log_senders.send_logs_in_background(observer, folder, scheduler.meters.work.unlogged)
+                )
             running = asyncio.create_task(scheduler.run(), name="scheduler")
             loop = asyncio.get_running_loop()
             for number in (signal.SIGTERM, signal.SIGINT):

@@ -25,7 +25,7 @@ def _signals(rows: str) -> str:
 
 Duration = Annotated[str, pydantic.BeforeValidator(_duration)]
 
-Way = Literal["never", "offer", "execute"]
+EvictionMode = Literal["never", "offer", "execute"]
 """Whether preemption or defragmentation is disabled, only suggested in Events, or carried out."""
 
 PATIENCE_S = 3600.0
@@ -108,7 +108,7 @@ class Config(pydantic.BaseModel):
             "set quotas."
         ),
     )
-    preempt: Way = pydantic.Field(
+    preempt: EvictionMode = pydantic.Field(
         default_settings.PREEMPT,
         description=(
             "Preemption of lower-priority gangs and of gangs that borrow quota: disabled (never), only reported in "
@@ -117,7 +117,7 @@ class Config(pydantic.BaseModel):
             "preempted for much shorter jobs, and every job that can restart may run on reserved nodes."
         ),
     )
-    defragment: Way = pydantic.Field(
+    defragment: EvictionMode = pydantic.Field(
         "never",
         description=(
             "Moving running gangs so that a pending gang fits: disabled (never), only reported in Events (offer), or "
@@ -382,8 +382,8 @@ class Config(pydantic.BaseModel):
     @property
     def offers(self) -> tuple[Literal["preempt", "defragment"], ...]:
         """Return which of preemption and defragmentation are only suggested, and not carried out."""
-        ways: tuple[Literal["preempt", "defragment"], ...] = ("preempt", "defragment")
-        return tuple(way for way in ways if getattr(self, way) == "offer")
+        strategies: tuple[Literal["preempt", "defragment"], ...] = ("preempt", "defragment")
+        return tuple(strategy for strategy in strategies if getattr(self, strategy) == "offer")
 
     @pydantic.model_validator(mode="after")
     def _pairs(self) -> Config:

@@ -43,12 +43,12 @@ class HoldersByPod(Mapping[str, answers.EvictionUnit]):
         return sum(1 for _ in self)
 
     def _gang(self, key: str) -> answers.EvictionUnit:
-        held = self.loop.machine.placed_gangs
+        placed_gangs = self.loop.machine.placed_gangs
         if (
-            key not in held
-            or held[key].protected
-            or not held[key].gang.preemptible
-            or pool_replicas.is_exempt_from_preemption(held[key], held)
+            key not in placed_gangs
+            or placed_gangs[key].protected
+            or not placed_gangs[key].gang.preemptible
+            or pool_replicas.is_exempt_from_preemption(placed_gangs[key], placed_gangs)
         ):
             raise KeyError(key)
         workload = self.loop.tracked[key].workload
@@ -56,7 +56,7 @@ class HoldersByPod(Mapping[str, answers.EvictionUnit]):
             raise KeyError(key)
         alive = [member.pod for member in workload.members if not member.pod.is_finished_or_abandoned]
         return answers.EvictionUnit(
-            tuple(pod.uid for pod in alive), held[key].placement.grants, _spare(workload.gang, alive)
+            tuple(pod.uid for pod in alive), placed_gangs[key].placement.grants, _spare(workload.gang, alive)
         )
 
     def _recognised(self, pod: pods.Pod) -> answers.EvictionUnit:

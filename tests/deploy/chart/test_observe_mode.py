@@ -119,7 +119,7 @@ def test_a_scheduler_without_a_volume_of_its_own_sends_its_decisions_to_the_obse
     assert ("--audit-to-observer" in pod["containers"][0]["args"]) == sends
     assert (("Role", "muster-scheduler-decisions") in rendered) == sends
     if sends:
-        assert pod["terminationGracePeriodSeconds"] >= log_senders.LAST_WAIT_S + 30
+        assert pod["terminationGracePeriodSeconds"] >= log_senders.SHUTDOWN_WAIT_S + 30
         assert ("PersistentVolumeClaim", "muster-record") in rendered
 
 

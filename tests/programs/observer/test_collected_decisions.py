@@ -72,7 +72,7 @@ def logs(folder):
 async def test_a_replica_that_ends_waits_for_an_observer_that_restarts(tmp_path):
     own, volume, saved = tmp_path / "own", tmp_path / "volume", tmp_path / "saved"
     async with served(copies.Collection(volume, 1 << 20)) as observer:
-        async with log_senders.sending(observer, own, pytest.fail):
+        async with log_senders.send_logs_in_background(observer, own, pytest.fail):
             run(own, 0, 20, "t1")
             await until(lambda: logs(volume) == logs(own))
             said = await plugin.call("decisions", saved, "--observer", observer.url)
@@ -94,7 +94,7 @@ async def test_a_replica_that_ends_waits_for_an_observer_that_restarts(tmp_path)
 async def test_a_replica_does_not_wait_in_vain(tmp_path, error, has_run):
     observer = Observer(None)
     observer.has_run, observer.outage = has_run, [error] * 10
-    async with log_senders.sending(observer, tmp_path, pytest.fail):
+    async with log_senders.send_logs_in_background(observer, tmp_path, pytest.fail):
         run(tmp_path, 0, 3)
     assert len(observer.outage) >= 8
 
@@ -104,9 +104,9 @@ async def test_a_log_without_room_is_counted_once_and_holds_up_no_later_one(tmp_
     run(own, 0, 120, "t1")
     run(own, 0, 3, "t2")
     async with served(copies.Collection(volume, 10_000)) as observer:
-        sender = log_senders.Sender(own, observer.post, lambda: refused.append(1))
-        await sender.send()
-        await sender.send()
+        sender = log_senders.LogSender(own, observer.post_log_batch, lambda: refused.append(1))
+        await sender.send_new_log_lines()
+        await sender.send_new_log_lines()
     assert len(refused) == 1 and logs(volume) == {"t2": logs(own)["t2"]}
 
 

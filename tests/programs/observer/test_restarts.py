@@ -110,7 +110,7 @@ def test_the_log_outlives_an_upgrade_and_the_loss_of_a_leader(home, tmp_path):
     home.kubectl("-n", SPACE, "delete", "rolebinding", "muster-scheduler-decisions")
     submit(home, "alone", tmp_path / "third")
     third.popen.send_signal(signal.SIGTERM)
-    assert third.popen.wait(log_senders.LAST_WAIT_S - 30) == 0
+    assert third.popen.wait(log_senders.SHUTDOWN_WAIT_S - 30) == 0
 
 
 def test_helm_claims_a_volume_once_the_cluster_has_a_default_class(home):

@@ -23,7 +23,7 @@ The owners of state in this package:
 - `LateWrites`, `ClaimInheritance` and `SubgroupEvictions`, which `GangSync` holds: searches for other devices,
   inherited claims, subgroups past their grace period. Changed by their own steps. Lifetime: while the write is late,
   the claim is inherited, or the subgroup is below its minimum.
-- `Intake`, which `GangSync` holds: the rest of a batch. Changed by the loop. Lifetime: until the gang is reconciled.
+- `ReconcileBatch`, which `GangSync` holds: the rest of a batch. Changed by the loop. Lifetime: until the gang is reconciled.
 - `Executor`: plans being written, deadlines of Kueue reservations. Changed by actions, and its own tasks. Lifetime: as
   long as the write or reservation.
 - `VerdictCache`, which `Reporter` holds: verdicts that equal waiting gangs share. Changed by reports. Lifetime: until

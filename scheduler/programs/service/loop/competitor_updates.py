@@ -17,11 +17,11 @@ from scheduler.inputs.objects import pods
 from scheduler.inputs.workloads import identities
 from scheduler.programs.service.loop import decisions
 
-MOST_SHAPES, MOST_PODS = 32, 1024
+MOST_GROUPS, MOST_PODS = 32, 1024
 """Bounds for one event: the largest request groups, and the pods of each. A longer backlog changes without an event."""
 
 
-class _Shape(NamedTuple):
+class _RequestGroupKey(NamedTuple):
     devices: plugin_resources.Amounts
     request: requests.PodRequest
     priority: int
@@ -35,8 +35,8 @@ class CompetitorUpdates:
 
     core: decisions.Decisions
     _changed: set[str] = field(default_factory=set)
-    _shapes: dict[str, _Shape] = field(default_factory=dict)
-    _pods: dict[_Shape, dict[str, pods.Pod]] = field(default_factory=dict)
+    _group_keys: dict[str, _RequestGroupKey] = field(default_factory=dict)
+    _pods: dict[_RequestGroupKey, dict[str, pods.Pod]] = field(default_factory=dict)
     _compiled: fleet.Compiled | None = None
 
     def begin(self, now: float) -> None:
@@ -64,17 +64,17 @@ class CompetitorUpdates:
         return True
 
     def _regroup(self, uid: str) -> None:
-        pod, before = self.core.cache.live.plugins.competitors.get(uid), self._shapes.pop(uid, None)
-        shape = self._shape(pod) if pod is not None and _lacks_only_capacity(pod, self.core.cache) else None
-        if before is not None and before != shape:
+        pod, before = self.core.cache.live.plugins.competitors.get(uid), self._group_keys.pop(uid, None)
+        group_key = self._group_key(pod) if pod is not None and _lacks_only_capacity(pod, self.core.cache) else None
+        if before is not None and before != group_key:
             del self._pods[before][uid]
             if not self._pods[before]:
                 del self._pods[before]
-        if pod is not None and shape is not None:
-            self._shapes[uid] = shape
-            self._pods.setdefault(shape, {})[uid] = pod
+        if pod is not None and group_key is not None:
+            self._group_keys[uid] = group_key
+            self._pods.setdefault(group_key, {})[uid] = pod
 
-    def _shape(self, pod: pods.Pod) -> _Shape:
+    def _group_key(self, pod: pods.Pod) -> _RequestGroupKey:
         cache, nodes = self.core.cache, pod.nodes
         if pod.volumes and (near := volume_binding.bound(pod, cache)):
             pairs = itertools.product(nodes.terms or ((),), near)
@@ -82,17 +82,17 @@ class CompetitorUpdates:
         others = (each for each in (*pod.resources, *pod.extended) if each[1] and each not in pod.plugin_devices)
         request = requests.PodRequest(pod.cpu_milli, pod.memory_mib, nodes=nodes, resources=tuple(sorted(others)))
         if not cache.managed(pod.namespace):
-            return _Shape(pod.plugin_devices, request, pod.priority)
+            return _RequestGroupKey(pod.plugin_devices, request, pod.priority)
         gang = cache.gang_of(pod)
         name = gang.key if gang and gang.kind != identities.STANDALONE else ""
-        return _Shape(pod.plugin_devices, request, pod.priority, name, self.core.view.tenant_of(pod))
+        return _RequestGroupKey(pod.plugin_devices, request, pod.priority, name, self.core.view.tenant_of(pod))
 
     def _competitors(self) -> Iterator[Competitor]:
-        for shape, alike in heapq.nlargest(MOST_SHAPES, self._pods.items(), key=lambda each: len(each[1])):
+        for group_key, alike in heapq.nlargest(MOST_GROUPS, self._pods.items(), key=lambda each: len(each[1])):
             workload = workload_names.of_pod(next(iter(alike.values())))
-            for request in plugin_requests.added(shape.request, shape.devices, self.core.cache.live.catalog()):
+            for request in plugin_requests.added(group_key.request, group_key.devices, self.core.cache.live.catalog()):
                 yield Competitor(
-                    workload, request, min(len(alike), MOST_PODS), shape.priority, shape.gang, shape.tenant
+                    workload, request, min(len(alike), MOST_PODS), group_key.priority, group_key.gang, group_key.tenant
                 )
 
 

@@ -310,7 +310,7 @@ class ControlLoop:
 
     def untracked(self) -> list[observed_gangs.Identity]:
         """Return the suspended gangs, and the untracked ones whose first reconciliation after startup is postponed."""
-        postponed = (gang for gang in self._gangs.intake.postponed if gang.key not in self.tracked)
+        postponed = (gang for gang in self._gangs.intake.remaining_gangs if gang.key not in self.tracked)
         return [*postponed, *(gang for gang, _ in self._gangs.suspended.reported.values())]
 
     def is_suspended(self, key: str) -> bool:
@@ -597,8 +597,8 @@ class ControlLoop:
         before, after = change.before, change.after
         if after.rows and (before.reserved, before.deleting) != (after.reserved, after.deleting):
             late = any(uid == after.uid for _, uid in self.cache.plans.unreleased)
-            held = any("/" in user for user in before.reserved)
-            self._holders_changed |= late or held or change.key in self.cache.claim_index.standalone
+            has_non_pod_user = any("/" in user for user in before.reserved)
+            self._holders_changed |= late or has_non_pod_user or change.key in self.cache.claim_index.standalone
 
     def _mark(self, identity: observed_gangs.Identity) -> None:
         self.cache.pending.requeue_gang(identity)
@@ -630,10 +630,8 @@ class ControlLoop:
         hanging = self.core.overdue.hanging
         changed = self.core.overdue.update(now)
         for gang in self.tracked.values() if hanging != self.core.overdue.hanging else ():
-            holding = self.core.placed_gang(gang)
-            if holding is not None and (holding.hangs and not holding.cooldown) != self.core.overdue.hangs(
-                gang.workload
-            ):
+            placed = self.core.placed_gang(gang)
+            if placed is not None and (placed.hangs and not placed.cooldown) != self.core.overdue.hangs(gang.workload):
                 self.core.registry.look_again(gang)
         for identity in filter(None, map(self.cache.gangs.gang_of, changed)):
             self._mark(identity)

@@ -101,7 +101,7 @@ class Decisions(context.Context):
     def _renumber(self) -> None:
         """Reload all placements from the decision machine, because a topology change renumbers the nodes."""
         for gang in self.registry.gangs.values():
-            holding = self.placed_gang(gang)
-            if holding is not None and gang.placement is not None:
-                gang.placement = holding.placement
+            placed = self.placed_gang(gang)
+            if placed is not None and gang.placement is not None:
+                gang.placement = placed.placement
         self.reporter.update_idle()

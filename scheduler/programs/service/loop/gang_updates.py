@@ -65,12 +65,12 @@ class GangSync:
     """
 
     core: decisions.Decisions
-    intake: intakes.Intake = field(default_factory=intakes.Intake, init=False)
+    intake: intakes.ReconcileBatch = field(default_factory=intakes.ReconcileBatch, init=False)
     _late: late_writes.LateWrites = field(default_factory=late_writes.LateWrites)
     _unranked: dict[str, dict[str, float]] = field(default_factory=dict)
     _without_level: set[str] = field(default_factory=set)
     _not_planned: set[str] = field(default_factory=set, init=False)
-    _absent: dict[str, takeovers.GangAwaitingPods] = field(default_factory=dict, init=False)
+    _awaiting_pods: dict[str, takeovers.GangAwaitingPods] = field(default_factory=dict, init=False)
     _yielded: set[str] = field(default_factory=set, init=False)
     _inherited: inherited_claims.ClaimInheritance = field(init=False)
     _subgroups: stale_gangs.SubgroupEvictions = field(init=False)
@@ -117,10 +117,10 @@ class GangSync:
         for service in core.cache.services.with_templates():
             self._await(takeovers.of_service(core, service, now))
 
-    def _await(self, absent: Iterable[takeovers.GangAwaitingPods]) -> None:
-        for each in (each for each in absent if not self.suspended.cause(each.workload.identity)):
+    def _await(self, awaiting: Iterable[takeovers.GangAwaitingPods]) -> None:
+        for each in (each for each in awaiting if not self.suspended.cause(each.workload.identity)):
             if not identities.parents(identity := each.workload.identity):  # Later stages come with their first.
-                self._absent[identity.key] = each
+                self._awaiting_pods[identity.key] = each
                 self.core.registry.mark(identity)
 
     def apply_write_results(self, results: Iterable[executors.WriteResult], now: float) -> None:
@@ -147,7 +147,7 @@ class GangSync:
         core.run(self._inherited.count(), now)
         if not self.intake.batch:
             self._begin_batch(now)
-        for item in self.intake.take(has_time):
+        for item in self.intake.take_while_time_remains(has_time):
             self._take(item, now)
         if self.intake.batch:
             return
@@ -164,21 +164,23 @@ class GangSync:
         changed = core.cache.pending.take_gangs()
         changed = {key: gang for key, gang in changed.items() if not self.suspended.step(gang, now)}
         self._follow_starts(changed, now)
-        held, since_s = core.machine.placed_gangs, core.places.since_s
-        turn = {key: Turn(key not in held, *_turn(core.members(key), since_s(key), core.objects)) for key in changed}
+        placed_gangs, since_s = core.machine.placed_gangs, core.places.since_s
+        turn = {
+            key: Turn(key not in placed_gangs, *_turn(core.members(key), since_s(key), core.objects)) for key in changed
+        }
         for key, identity in changed.items():
             if (given := control_targets.priority(core.cache, identity)) is not None:
                 turn[key] = turn[key]._replace(minus_priority=-given)
         # A gang that only grows beyond its minimum goes first within its priority, but after higher-priority gangs,
         # which would preempt the new pods.
-        growing = {key for key in changed if key in held and self._only_grows(key)}
+        growing = {key for key in changed if key in placed_gangs and self._only_grows(key)}
         for key in sorted(growing):
             turn[key] = Turn(True, True, turn[key].minus_priority, 0.0)
             # Update its eviction cost before possible preemptors are reconciled.
             core.run(running_gangs.sync_eviction_cost(core, core.registry.gangs[key], now), now)
-        for key in changed.keys() & self._absent.keys() if self._absent else ():
-            if asked := self._absent[key].workload.gang:
-                turn[key] = Turn(True, not self._absent[key].had_devices, -asked.priority, since_s(key))
+        for key in changed.keys() & self._awaiting_pods.keys() if self._awaiting_pods else ():
+            if asked := self._awaiting_pods[key].workload.gang:
+                turn[key] = Turn(True, not self._awaiting_pods[key].had_devices, -asked.priority, since_s(key))
         yielded = self._yielded & changed.keys()
         self._yielded -= yielded
         for key in yielded:
@@ -200,18 +202,18 @@ class GangSync:
         gang = self.core.registry.gangs.get(key)
         return self.core.places.was_withheld(key) and not (gang and gang.withheld)
 
-    def _take(self, item: intakes.Item, now: float) -> None:
+    def _take(self, item: intakes.BatchItem, now: float) -> None:
         """Do the next step of a batch."""
         core = self.core
-        if isinstance(item, intakes.Served):
+        if isinstance(item, intakes.ServedBacklogGang):
             for gang in core.registry.stages(item.identity.key):
                 if not gang.workload.evicted:
                     core.run(node_shortages.update_conditions(core, gang, now), now)
             return
         core.budgets.update(now)  # the gang before may have preempted others
         if isinstance(item, observed_gangs.Identity):
-            if absent := self._absent.pop(item.key, None):
-                core.run(takeovers.queue(core, absent, now), now)
+            if awaiting := self._awaiting_pods.pop(item.key, None):
+                core.run(takeovers.queue(core, awaiting, now), now)
             self._reconcile(item, now)
             return
         core.decide(item, now)

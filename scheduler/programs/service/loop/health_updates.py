@@ -78,8 +78,8 @@ class HealthUpdates:
         for node in sorted(changed):
             self._apply(node)
         for row in (fleet.row[node] for node in sorted(nodes | changed) if node in fleet.row):
-            for holding in self.core.machine.placed_gangs.on_node(row):
-                if gang := self.core.registry.gangs.get(holding.gang.name):
+            for placed in self.core.machine.placed_gangs.on_node(row):
+                if gang := self.core.registry.gangs.get(placed.gang.name):
                     self.core.registry.look_again(gang)
         if follows or nodes or self.monitor.misaligned:
             self.unsaved.set()

@@ -16,7 +16,7 @@ from scheduler.core.gang import events
 from scheduler.inputs.workloads.observed_gangs import Identity
 
 
-class Served(NamedTuple):
+class ServedBacklogGang(NamedTuple):
     """A gang of a backlog that a scheduling pass has considered.
 
     It is reconciled again, so that its pods show the result.
@@ -25,11 +25,11 @@ class Served(NamedTuple):
     identity: Identity
 
 
-Item = Identity | Served | events.BacklogBegan | events.BacklogServed | events.QueueAged
+BatchItem = Identity | ServedBacklogGang | events.BacklogBegan | events.BacklogServed | events.QueueAged
 
 
 @dataclass(slots=True, eq=False)
-class Intake:
+class ReconcileBatch:
     """The rest of the current batch.
 
     Attributes
@@ -39,10 +39,10 @@ class Intake:
     """
 
     done: asyncio.Event = field(default_factory=asyncio.Event)
-    batch: deque[Item] = field(default_factory=deque, init=False)
+    batch: deque[BatchItem] = field(default_factory=deque, init=False)
 
     @property
-    def postponed(self) -> list[Identity]:
+    def remaining_gangs(self) -> list[Identity]:
         """Return the gangs of the batch that have yet to be reconciled, in later iterations of the loop."""
         return [each for each in self.batch if isinstance(each, Identity)]
 
@@ -54,9 +54,9 @@ class Intake:
         """Add waiting gangs of which none may start before all are queued."""
         # Nodes are reserved for a starving gang only in the scheduling pass after its refusal.
         self.batch.extend((events.BacklogBegan(), *gangs, events.BacklogServed(), events.QueueAged()))
-        self.batch.extend(map(Served, gangs))
+        self.batch.extend(map(ServedBacklogGang, gangs))
 
-    def take(self, has_time: Callable[[], bool]) -> Iterator[Item]:
+    def take_while_time_remains(self, has_time: Callable[[], bool]) -> Iterator[BatchItem]:
         """Remove and yield the next item of the batch, and further items for as long as `has_time` returns True."""
         while self.batch:
             yield self.batch.popleft()

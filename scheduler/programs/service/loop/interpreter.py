@@ -50,7 +50,7 @@ class Interpreter:
                     event = replace(event, detail=step_messages.text(why))
                 self.decide(event, now)
             case Report():
-                report_topics.deliver(self.reporter, action)
+                report_topics.deliver_report(self.reporter, action)
             case actions.Requeue(gang, when_bound):
                 if not (when_bound and self.ctx.cache.gangs.defer_until_bound(gang.key)):
                     registry.look_again(gang)
@@ -80,7 +80,7 @@ class Interpreter:
             case actions.Notify():
                 self._notify(action)
             case actions.GiveUp(cause, only):
-                detail = report_topics.describe(self.ctx, cause)
+                detail = report_topics.format_report(self.ctx, cause)
                 self.perform(actions.request_eviction(cause.gang, effects.Eviction.NOT_BOUND, detail, only), now)
             case actions.Ungate():
                 self._ungate(action, now)

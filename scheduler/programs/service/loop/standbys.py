@@ -60,10 +60,12 @@ def take_over(cache: caches.ClusterCache, counted: foreign_usage.ForeignUsage) -
     others: dict[str, pods.Pod] = {}
     for pod in cache.store["pods"].values():
         holder = f"pod/{pod.uid}"
-        held = counted.reported.get(holder)
+        reported = counted.reported.get(holder)
         is_plain = pod.node and not (pod.uid in special or pod.volumes or pod.disks or pod.deleting or pod.evicted)
-        if is_plain and held is not None and held.holder == holder and held.plugin_priority is None:
-            plain.setdefault((id(held.use), held.yields), []).append(held)  # equal amounts mostly are one object
+        if is_plain and reported is not None and reported.holder == holder and reported.plugin_priority is None:
+            plain.setdefault((id(reported.use), reported.yields), []).append(
+                reported
+            )  # equal amounts mostly are one object
         else:
             others[pod.uid] = pod
     cache.rewind(others)

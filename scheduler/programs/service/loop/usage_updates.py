@@ -53,13 +53,13 @@ class UsageUpdates:
         """
         self._note_nodes()
         self.update_closed_nodes(now)
-        held = {
+        allocated = {
             (row.pool, row.device)
             for on_node in self.cache.claim_index.on_pool.values()
             for claim in on_node.values()
             for row in claim.rows or ()
         }
-        self._taint([device for device in self._tainted() if device not in held], now)
+        self._taint([device for device in self._tainted() if device not in allocated], now)
 
     def update_fleet(self, now: float) -> None:
         """Recompile the topology if nodes or devices have changed, and send the changes to the decision machine."""
@@ -197,7 +197,7 @@ class UsageUpdates:
         claims = self.cache.pending.take_claims()
         planned = self.cache.plans.holders
         self.core.victims = {uid for uid in self.core.victims if uid in self.cache.by_uid}
-        self._update_ending(moved, now)  # before a gang requests the capacity that these pods free
+        self._update_terminating(moved, now)  # before a gang requests the capacity that these pods free
         mounted = self.cache.mounted.take_moved()
         self._update_volumes(mounted, now)  # before a pod gives back what is still attached
         self._report_moved(moved, now)
@@ -206,12 +206,12 @@ class UsageUpdates:
             ours = uid in planned or there is None or there.uid != uid
             for event in self.foreign.claim(claim, ours, self.cache.live):
                 self.core.decide(event, now)
-            self._update_ending(self.core.victims.intersection(self.foreign.users.get(uid, ())), now)
+            self._update_terminating(self.core.victims.intersection(self.foreign.users.get(uid, ())), now)
         self._update_volumes(mounted | {pod.node for pod in moved.values() if pod.mounts}, now)
         if self.cache.pending.take_foreign_change() or any(map(self._has_foreign_devices, moved.values())):
             self._update_foreign_devices(now)
         users = (user for uid in claims for user in self.foreign.users.get(uid, ()))
-        self._update_ending((*moved, *users), now)
+        self._update_terminating((*moved, *users), now)
         for event in (*self.foreign.uncounted(()), *self.foreign.not_coming(now)):
             self.core.decide(event, now)
         self.next_due = min((self.next_due, *self.foreign.coming.values()))
@@ -254,9 +254,9 @@ class UsageUpdates:
 
         Terminating usage goes first, so that it never appears free.
         """
-        ending = foreign_devices.resources_of_terminating_pods(self.cache, self._counted)
+        terminating = foreign_devices.resources_of_terminating_pods(self.cache, self._counted)
         missing = foreign_devices.missing(self.cache, self._counted)
-        for event in (*self.foreign.leaving_devices(ending, now), *self.foreign.foreign_devices(missing)):
+        for event in (*self.foreign.leaving_devices(terminating, now), *self.foreign.foreign_devices(missing)):
             self.core.decide(event, now)
 
     def _has_foreign_devices(self, pod: pods.Pod) -> bool:
@@ -268,10 +268,10 @@ class UsageUpdates:
         if gang is not None and gang.placement is not None:
             rank, grants = gang.ranked.index(uid) if uid in gang.ranked else math.inf, gang.placement.grants
             return grants[int(rank)].resources if rank < len(grants) else ()
-        held = self.foreign.reported.get(f"pod/{uid}")
-        return held.use.resources if held is not None else ()
+        reported = self.foreign.reported.get(f"pod/{uid}")
+        return reported.use.resources if reported is not None else ()
 
-    def _update_ending(self, moved: Iterable[str], now: float) -> None:
+    def _update_terminating(self, moved: Iterable[str], now: float) -> None:
         """Report the capacity that will soon be free because pods in `moved` (UIDs) are terminating."""
         for event in self.foreign.ends(moved, self._leaves, now):
             self.core.decide(event, now)

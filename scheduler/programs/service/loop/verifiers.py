@@ -103,24 +103,24 @@ class Verifier:
     def _pool(self, pool: str) -> bool:
         """Compare the claims of one pool with each other, report new conflicts, and return whether anything changed."""
         before = self.standing.pop(pool, ())
-        held = self.cache.claim_index.on_pool.get(pool, {})
+        pool_claims = self.cache.claim_index.on_pool.get(pool, {})
         current = tuple(
-            double_allocation.conflicts((_within(conflict, pool) for conflict in held.values()), self.cache.live)
+            double_allocation.conflicts((_within(conflict, pool) for conflict in pool_claims.values()), self.cache.live)
         )
         if current:
             self.standing[pool] = current
         for conflict in current:
             if conflict not in before:
-                self._report(conflict, held.values())
+                self._report(conflict, pool_claims.values())
         for conflict in before:
             if conflict not in current:
                 log.info("a device is no longer allocated twice", device=conflict.device, claims=conflict.claims)
         return current != before
 
-    def _report(self, conflict: double_allocation.Conflict, held: Iterable[claims.Claim]) -> None:
+    def _report(self, conflict: double_allocation.Conflict, pool_claims: Iterable[claims.Claim]) -> None:
         self.conflicts += 1
         log.error("a device is allocated twice", device=conflict.device, claims=conflict.claims, why=conflict.why)
-        for claim in held:
+        for claim in pool_claims:
             if claim.key in conflict.claims:
                 text = event_messages.given_twice(conflict, claim.namespace)
                 self.record(kubernetes_events.Subject.claim(claim), kubernetes_events.Reason.DEVICE_CONFLICT, text)

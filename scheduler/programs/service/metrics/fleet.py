@@ -59,7 +59,7 @@ def models(fleet: topologies.Topology) -> Models:
 def families(
     snapshot: snapshots.Snapshot,
     kinds: Models,
-    held: Iterable[holdings.PlacedGang],
+    placed_gangs: Iterable[holdings.PlacedGang],
     failed: Masks | None = None,
     elsewhere: Mapping[str, Masks] | None = None,
 ) -> Iterator[metrics_core.Metric]:
@@ -89,7 +89,7 @@ def families(
         "muster_reserved_gpus",
         "GPUs reserved for gangs whose start is not confirmed yet. They also count as used.",
         ["model"],
-        zip(kinds.names, reserved(kinds, held), strict=True),
+        zip(kinds.names, reserved(kinds, placed_gangs), strict=True),
     )
     yield from _free_domains(snapshot, kinds)
 
@@ -111,17 +111,17 @@ def by_state(
         [STATES.index("failed"), STATES.index("free"), STATES.index("closed"), STATES.index("partial")],
         STATES.index("used"),
     )
-    for state, held in (elsewhere or {}).items():
-        of_state[(held[:, None] >> bits & 1 == 1) & ~failed] = STATES.index(state)
+    for state, state_masks in (elsewhere or {}).items():
+        of_state[(state_masks[:, None] >> bits & 1 == 1) & ~failed] = STATES.index(state)
     there = kinds.of >= 0
     cell = kinds.of[there].astype(np.int64) * len(STATES) + of_state[there]
     return np.bincount(cell, minlength=len(kinds.names) * len(STATES)).reshape(-1, len(STATES))
 
 
-def reserved(kinds: Models, held: Iterable[holdings.PlacedGang]) -> list[int]:
+def reserved(kinds: Models, placed_gangs: Iterable[holdings.PlacedGang]) -> list[int]:
     """Count the GPUs of reservations by model."""
     counts = [0] * len(kinds.names)
-    for gang in held:
+    for gang in placed_gangs:
         for grant in gang.placement.grants if gang.expires < np.inf else ():
             for gpu in grant.gpus:
                 counts[kinds.of[grant.node, gpu]] += 1

@@ -16,23 +16,25 @@ MAX_PODS = 10_000
 """Bounds the time for which a scrape pauses the control loop."""
 
 
-def family(held: Iterable[holdings.PlacedGang], tracked: Mapping[str, TrackedGang]) -> metrics_core.Metric:
+def family(placed_gangs: Iterable[holdings.PlacedGang], tracked: Mapping[str, TrackedGang]) -> metrics_core.Metric:
     return gauge(
         "muster_pod_info",
         f"1 for each bound pod of a running gang, up to {MAX_PODS:,}. The recording rules join it with the GPU "
         "metrics. Standby replicas have no samples.",
         # A scrape sets `namespace` and `pod` to those of the scheduler.
         ["gpu_namespace", "gpu_pod", "tenant", "workload"],
-        itertools.islice(_rows(held, tracked), MAX_PODS),
+        itertools.islice(_rows(placed_gangs, tracked), MAX_PODS),
     )
 
 
-def _rows(held: Iterable[holdings.PlacedGang], tracked: Mapping[str, TrackedGang]) -> Iterator[tuple[str | int, ...]]:
-    for holding in held:
-        gang = tracked.get(holding.gang.name)
+def _rows(
+    placed_gangs: Iterable[holdings.PlacedGang], tracked: Mapping[str, TrackedGang]
+) -> Iterator[tuple[str | int, ...]]:
+    for placed in placed_gangs:
+        gang = tracked.get(placed.gang.name)
         if gang and (bound := [pod for pod in gang.pods if pod.node and not pod.is_finished_or_abandoned]):
-            workload = _workload(holding.gang, gang.workload.identity, bound[0])
-            yield from ((pod.namespace, pod.name, holding.gang.tenant, workload, 1) for pod in bound)
+            workload = _workload(placed.gang, gang.workload.identity, bound[0])
+            yield from ((pod.namespace, pod.name, placed.gang.tenant, workload, 1) for pod in bound)
 
 
 def _workload(gang: Gang, identity: observed_gangs.Identity, pod: Pod) -> str:

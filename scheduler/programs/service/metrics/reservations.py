@@ -37,8 +37,8 @@ def _blocked(machine: state_views.StateView) -> Iterator[tuple[str, str, str, in
     heads = filter(
         None,
         (
-            endless_gangs.first_entry_not_evicted_as_idle(machine, shape)
-            for shape in machine.queue.request_groups.values()
+            endless_gangs.first_entry_not_evicted_as_idle(machine, group)
+            for group in machine.queue.request_groups.values()
         ),
     )
 

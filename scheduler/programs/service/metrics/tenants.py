@@ -93,11 +93,11 @@ def _waiting(
     )
 
 
-def _running(held: Iterable[holdings.PlacedGang]) -> Iterator[metrics_core.Metric]:
+def _running(placed_gangs: Iterable[holdings.PlacedGang]) -> Iterator[metrics_core.Metric]:
     """Yield how many gangs hold devices by the level of their tightest domain, and the bandwidth predicted for them."""
     bandwidths: dict[str, list[int]] = {}
     counts: Counter[str] = Counter()
-    for gang in held:
+    for gang in placed_gangs:
         counts[gang.placement.level] += 1
         if gang.placement.bandwidth_mb_s:
             bandwidths.setdefault(gang.placement.level, []).append(gang.placement.bandwidth_mb_s)
@@ -137,8 +137,8 @@ def _links(tracked: Iterable[tracked_gangs.TrackedGang]) -> Iterator[metrics_cor
     )
 
 
-def _inactive(held: Iterable[holdings.PlacedGang], called: Mapping[str, str]) -> metrics_core.Metric:
-    wasteful = (each for each in held if each.activity.is_idle_or_hung)
+def _inactive(placed_gangs: Iterable[holdings.PlacedGang], called: Mapping[str, str]) -> metrics_core.Metric:
+    wasteful = (each for each in placed_gangs if each.activity.is_idle_or_hung)
     counts = Counter((each.activity.value, called.get(each.gang.tenant, OTHER)) for each in wasteful)
     return gauge(
         "muster_inactive_gangs",

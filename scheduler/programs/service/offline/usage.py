@@ -31,8 +31,8 @@ class Usage:
                 if pod.uid in claim.reserved
             }
         own = (uid for uid in claims if foreign.users.get(uid, frozenset()) <= uids)
-        held = {f"claim/{uid}/{pool}" for uid in own for pool in foreign.pools.get(uid, ())}
-        return sorted((held | {f"pod/{uid}" for uid in uids}) & foreign.reported.keys())
+        claim_holders = {f"claim/{uid}/{pool}" for uid in own for pool in foreign.pools.get(uid, ())}
+        return sorted((claim_holders | {f"pod/{uid}" for uid in uids}) & foreign.reported.keys())
 
     def tainted(self) -> list[str]:
         """Return the names of the placeholder usage entries that keep tainted devices from being allocated."""
@@ -55,8 +55,8 @@ class Usage:
             yield events.NodeCordoned(node, compiled.entrances.get(node, ()))
 
     def _counted(self, uid: str) -> tuple[tuple[str, int], ...]:
-        held = self._foreign.reported.get(f"pod/{uid}")
-        return held.use.resources if held is not None else ()
+        reported = self._foreign.reported.get(f"pod/{uid}")
+        return reported.use.resources if reported is not None else ()
 
 
 def _together(several: Sequence[pods.Pod]) -> snapshots.Grant:

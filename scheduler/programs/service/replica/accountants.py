@@ -43,30 +43,30 @@ class LivePods(gpu_meters.PodStatusSource):
         self._loop = loop
         self.terminating: set[str] = set()
 
-    def running(self, holding: holdings.PlacedGang) -> Container[int]:
-        cache, gang = self._loop.cache, self._loop.tracked.get(holding.gang.name)
+    def running_ranks(self, placed: holdings.PlacedGang) -> Container[int]:
+        cache, gang = self._loop.cache, self._loop.tracked.get(placed.gang.name)
         ranked = enumerate(gang.ranked if gang else ())
         return {rank for rank, uid in ranked if uid in cache.plans.holders and self._works(cache.pod_of(uid))}
 
-    def idle_gpus(self, holding: holdings.PlacedGang) -> Mapping[int, int]:
-        idle, gang = self._loop.gpu_metrics.idle_gpus, self._loop.tracked.get(holding.gang.name)
+    def idle_gpu_count_by_rank(self, placed: holdings.PlacedGang) -> Mapping[int, int]:
+        idle, gang = self._loop.gpu_metrics.idle_gpus, self._loop.tracked.get(placed.gang.name)
         return {rank: idle[uid] for rank, uid in enumerate(gang.ranked if gang and idle else ()) if uid in idle}
 
-    def has_worked(self, name: str) -> bool:
+    def may_have_used_gpus(self, name: str) -> bool:
         return name not in self._loop.gpu_metrics.never_worked
 
-    def workload(self, gang: gangs.Gang) -> str:
+    def workload_name(self, gang: gangs.Gang) -> str:
         tracked = self._loop.tracked.get(gang.name)
         pod = next(iter(tracked.pods), tracked.last_pod) if tracked else None
-        return _workload(pod, tracked.workload.identity) if tracked and pod else super().workload(gang)
+        return _workload(pod, tracked.workload.identity) if tracked and pod else super().workload_name(gang)
 
-    def owner(self, holder: str) -> tuple[str, str] | None:
+    def tenant_and_workload_of_holder(self, holder: str) -> tuple[str, str] | None:
         cache, users = self._loop.cache, self._loop.foreign.consumers(holder)
         if users is None:
             return None
         pod = next(filter(None, map(cache.pod_of, sorted(users))), None)
         if pod is None:
-            return super().owner(holder)
+            return super().tenant_and_workload_of_holder(holder)
         if self._is_stuck(pod):
             return None
         return self._loop.view.tenant_of(pod), _workload(pod, cache.gangs.gang_of((pod.namespace, pod.name)))

@@ -45,7 +45,7 @@ class ThreadedLease:
         """Wait until this process leads. Renewals begin at once: the caller's event loop may be busy just then."""
         return await self.thread.run(self._acquire())
 
-    def held(self) -> bool:
+    def is_held(self) -> bool:
         return self.own.is_held()
 
     async def latest(self, term: int) -> bool:

@@ -148,8 +148,8 @@ def _is_gang_starting(loop: control_loop.ControlLoop, node: str, priority: int) 
     cache, row = loop.cache, loop.machine.snapshot.topology.row.get(node)
     if any(not pod.node for pod in cache.live.plugins.pods_on(node)):
         return True
-    for held in () if row is None else loop.machine.placed_gangs.on_node(row):
-        if held.gang.priority >= priority and (gang := loop.tracked.get(held.gang.name)):
+    for placed in () if row is None else loop.machine.placed_gangs.on_node(row):
+        if placed.gang.priority >= priority and (gang := loop.tracked.get(placed.gang.name)):
             there = (cache.pod_of(planned.uid) for planned in gang.planned_pods if planned.node == node)
             if gang.plan is None or any(pod and not pod.node for pod in there):
                 return True

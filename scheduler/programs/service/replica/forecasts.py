@@ -121,14 +121,14 @@ class Forecasts(leader_listeners.Listener):
             holder for holder in self._leaving() if (grant := machine.foreign.grant_charged_to(holder)) and grant.mask
         ]
         free = int(machine.snapshot.gpu_free.sum())
-        running = [holding.gang for holding in machine.placed_gangs]
-        return self._news, free, waiting, running, frozenset(self._ending()), frozenset(leaving)
+        running = [placed.gang for placed in machine.placed_gangs]
+        return self._news, free, waiting, running, frozenset(self._seconds_until_gangs_terminate()), frozenset(leaving)
 
     async def renew(self) -> None:
         """Compute one forecast in the subprocess and publish the start times that have changed."""
         machine = self.loop.machine
-        ending = self._ending() if machine.queue.waiting else {}
-        if not forecast_grounds.founded(machine, machine.queue.waiting, ending):
+        terminating_in_s = self._seconds_until_gangs_terminate() if machine.queue.waiting else {}
+        if not forecast_grounds.founded(machine, machine.queue.waiting, terminating_in_s):
             self.loop.expected = {}
             self._write_news()
             return
@@ -136,7 +136,7 @@ class Forecasts(leader_listeners.Listener):
             self.loop.clock(),
             {name: entry.submission_number for name, entry in machine.queue.waiting.items()},
         )
-        self.past.terminating_gangs, self.past.terminating_holders = ending, self._leaving()
+        self.past.terminating_gangs, self.past.terminating_holders = terminating_in_s, self._leaving()
         try:
             async with asyncio.timeout(SLOW_S):
                 answer = await self.worker.ask(machine.copy(asked_at), self.past.copy())
@@ -159,30 +159,30 @@ class Forecasts(leader_listeners.Listener):
         refusal = gang.status.about.refusal if gang else None
         return not (gang and gang.left) and not (refusal and causes.TOO_FEW_NODES in refusal.causes)
 
-    def _ending(self) -> dict[str, float]:
+    def _seconds_until_gangs_terminate(self) -> dict[str, float]:
         """Map each gang that is terminating for good to the seconds until its pods are gone.
 
         Running services map to infinity, because the run times of their tenant's batch jobs don't apply to them.
         """
-        ending = {}
+        terminating_in_s = {}
         for name, gang in self.loop.tracked.items():
             if name not in self.loop.machine.placed_gangs:
                 continue
             alive = [member.pod for member in gang.workload.members if not member.pod.is_finished_or_abandoned]
             if any(pod.owner.kind in well_known.SERVICES for pod in alive) and not all(pod.ends for pod in alive):
-                ending[name] = math.inf
+                terminating_in_s[name] = math.inf
                 continue
-            left_s, named = _gone_in_s(alive), any(replacements.keeps_name(pod) for pod in alive)
+            left_s, named = _seconds_until_terminated(alive), any(replacements.keeps_name(pod) for pod in alive)
             if left_s and not (named or replacements.is_wanted(gang.workload.identity, self.loop.view.objects)):
-                ending[name] = left_s
-        return ending
+                terminating_in_s[name] = left_s
+        return terminating_in_s
 
     def _leaving(self) -> dict[str, float]:
         """Map each terminating pod or claim outside Muster's plans to the seconds until it is gone, omitting stuck ones."""
         foreign, leaving = self.loop.foreign, {}
         for holder in foreign.terminating:
             users = filter(None, map(self.loop.cache.pod_of, foreign.users_of(holder)))
-            if left_s := _gone_in_s(pod for pod in users if not pod.finished):
+            if left_s := _seconds_until_terminated(pod for pod in users if not pod.finished):
                 leaving[holder] = left_s
         return leaving
 
@@ -214,7 +214,7 @@ class Forecasts(leader_listeners.Listener):
                 self.loop.executor.reports.report_expected(gang, start, now, quiet=not is_reported)
 
 
-def _gone_in_s(members: Iterable[pods.Pod]) -> float:
+def _seconds_until_terminated(members: Iterable[pods.Pod]) -> float:
     """Return the seconds until all `members` have terminated, or 0 if one is not terminating or all are overdue."""
     left_s = max(map(devices_free.seconds_until_termination_timeout, members), default=0.0)
     return left_s if 0 < left_s < math.inf else 0.0

@@ -108,9 +108,9 @@ def _state(node: nodes.Node | None) -> object:
 
 
 def _advice(node: nodes.Node) -> str:
-    absent = sorted(node.missing_labels)
+    missing = sorted(node.missing_labels)
     return (
-        f"Muster is using the last values of labels that this node has lost: {', '.join(absent)}. Check the program "
+        f"Muster is using the last values of labels that this node has lost: {', '.join(missing)}. Check the program "
         "that sets them. To make Muster forget them, set them to an empty value: kubectl label node "
-        f"{node.name} {' '.join(f'{key}=' for key in absent)}"
+        f"{node.name} {' '.join(f'{key}=' for key in missing)}"
     )

@@ -22,14 +22,14 @@ from scheduler.record import copies, journals
 INTERVAL_S = 5.0
 """The time between two sends. The loss of the leader's node loses the decisions of about this long."""
 
-LAST_WAIT_S = 150.0
+SHUTDOWN_WAIT_S = 150.0
 """How long a terminating replica waits for an observer that restarts too. The pod's grace period must be longer."""
 
 log = structlog.get_logger()
 
 
 @dataclass(slots=True, eq=False)
-class Observer:
+class ObserverClient:
     """Sends requests to the observer's pod through the API server's port-forward."""
 
     api: client.Client
@@ -38,11 +38,11 @@ class Observer:
     _is_current: bool = False
 
     @property
-    def has_run(self) -> bool:
+    def has_seen_observer_running(self) -> bool:
         """Whether this replica has ever seen an observer running."""
         return bool(self._pod)
 
-    async def find(self) -> None:
+    async def discover_observer_pod(self) -> None:
         """Look for the running pod, unless it is known. Raise `Broken` if there has never been one.
 
         Without a running pod the last one is tried, because the response shows whether the permission was withdrawn.
@@ -54,9 +54,9 @@ class Observer:
         if not self._pod:
             raise port_forwards.Broken(f"no observer is running in namespace {self.namespace}")
 
-    async def post(self, body: bytes) -> bytes:
+    async def post_log_batch(self, body: bytes) -> bytes:
         """Send an encoded batch, and return the response."""
-        await self.find()
+        await self.discover_observer_pod()
         port, path = observer_findings.RECORD_PORT, observer_findings.DECISIONS_PATH
         try:
             return await port_forwards.request(self.api, self.namespace, self._pod, port, path, body)
@@ -66,7 +66,7 @@ class Observer:
 
 
 @dataclass(slots=True, eq=False)
-class Sender:
+class LogSender:
     """Sends the new lines of the logs in `folder`.
 
     `refused` is called for each log that the observer has no space for.
@@ -78,15 +78,15 @@ class Sender:
     _sent: dict[str, copies.Position | None] = field(default_factory=dict)  # None once a log is refused
     _finished: set[str] = field(default_factory=set)
 
-    async def send(self) -> None:
+    async def send_new_log_lines(self) -> None:
         """Send until the observer has everything, the oldest log first."""
         terms = await asyncio.to_thread(lambda: journals.terms(self.folder) if self.folder.is_dir() else [])
         for term in terms:
             if term not in self._finished:
-                await self._send_term(term)
+                await self._send_log_of_term(term)
         self._finished = set(terms[:-2])  # The thread of the log before the newest may still be writing.
 
-    async def _send_term(self, term: str) -> None:
+    async def _send_log_of_term(self, term: str) -> None:
         while (start := self._sent.get(term, copies.Position())) is not None:
             try:
                 batch = await asyncio.to_thread(copies.read, self.folder, term, start)
@@ -105,49 +105,53 @@ class Sender:
                 self.refused()
 
 
-FAILED = (*errors.FAILED, ValueError, msgspec.MsgspecError)
+SEND_ERRORS = (*errors.FAILED, ValueError, msgspec.MsgspecError)
 
 
 @contextlib.asynccontextmanager
-async def sending(observer: Observer, folder: Path, refused: Callable[[], None]) -> AsyncIterator[None]:
+async def send_logs_in_background(
+    observer: ObserverClient, folder: Path, refused: Callable[[], None]
+) -> AsyncIterator[None]:
     """Send the logs regularly while the context is open, and the rest of them when it closes."""
-    sender = Sender(folder, observer.post, refused)
-    regular = asyncio.create_task(_send_regularly(observer, sender), name="decision log sender")
+    sender = LogSender(folder, observer.post_log_batch, refused)
+    regular = asyncio.create_task(_send_logs_periodically(observer, sender), name="decision log sender")
     try:
         yield
     finally:
         regular.cancel()
         await asyncio.wait([regular])
-    await _send_rest(observer, sender)
+    await _flush_logs_at_shutdown(observer, sender)
 
 
-async def _send_regularly(observer: Observer, sender: Sender) -> None:
+async def _send_logs_periodically(observer: ObserverClient, sender: LogSender) -> None:
     failing = False
     while True:
         try:
-            await observer.find()  # Also as a standby, which may come to lead while an upgrade restarts the observer.
-            await sender.send()
+            await (
+                observer.discover_observer_pod()
+            )  # Also as a standby, which may come to lead while an upgrade restarts the observer.
+            await sender.send_new_log_lines()
             failing = False
-        except FAILED as error:
+        except SEND_ERRORS as error:
             if not failing:
-                log.warning("the decision log is not reaching the observer; retrying", problem=_words(error))
+                log.warning("the decision log is not reaching the observer; retrying", problem=_describe_error(error))
             failing = True
         await asyncio.sleep(INTERVAL_S)
 
 
-async def _send_rest(observer: Observer, sender: Sender) -> None:
+async def _flush_logs_at_shutdown(observer: ObserverClient, sender: LogSender) -> None:
     """Send the last decisions. Do not wait for an observer that never ran, or that has been uninstalled."""
-    deadline = time.monotonic() + LAST_WAIT_S
+    deadline = time.monotonic() + SHUTDOWN_WAIT_S
     while True:
         try:
-            return await asyncio.wait_for(sender.send(), deadline - time.monotonic())
-        except FAILED as error:
+            return await asyncio.wait_for(sender.send_new_log_lines(), deadline - time.monotonic())
+        except SEND_ERRORS as error:
             is_removed = isinstance(error, errors.ApiError) and error.status in (401, 403)
-            if is_removed or not observer.has_run or time.monotonic() >= deadline:
-                log.error("the last decisions have not reached the observer", problem=_words(error))
+            if is_removed or not observer.has_seen_observer_running or time.monotonic() >= deadline:
+                log.error("the last decisions have not reached the observer", problem=_describe_error(error))
                 return None
         await asyncio.sleep(INTERVAL_S / 5)
 
 
-def _words(error: Exception) -> str:
+def _describe_error(error: Exception) -> str:
     return str(error) or type(error).__name__

@@ -36,10 +36,10 @@ class Tracing:
 
     async def close(self) -> None:
         """Flush and shut down, waiting at most `span_exports.CLOSE_S` so that an unresponsive collector can't block the exit."""
-        ending = threading.Thread(target=self._provider.shutdown, name="tracing ends", daemon=True)
-        ending.start()
+        shutdown_thread = threading.Thread(target=self._provider.shutdown, name="tracing ends", daemon=True)
+        shutdown_thread.start()
         until = time.monotonic() + span_exports.CLOSE_S
-        while ending.is_alive() and time.monotonic() < until:
+        while shutdown_thread.is_alive() and time.monotonic() < until:
             await asyncio.sleep(0.02)
 
 

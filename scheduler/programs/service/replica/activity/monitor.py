@@ -79,8 +79,8 @@ class ActivityMonitor(leader_listeners.Listener):
 
     def _update(self, found: Mapping[str, readings.Reading], problem: str) -> None:
         loop, workloads = self.loop, defaultdict(list)
-        for holding in loop.machine.placed_gangs:
-            if gang := loop.tracked.get(holding.gang.name):
+        for placed in loop.machine.placed_gangs:
+            if gang := loop.tracked.get(placed.gang.name):
                 workloads[identities.base(gang.workload.identity).key].append(gang)
         before, self._trends = self._trends, {}
         idle_gpus, never_worked = dict[str, int](), set[str]()
@@ -105,11 +105,11 @@ class ActivityMonitor(leader_listeners.Listener):
                 self.recount(pod.node)
 
     def _publish(self, gang: TrackedGang, activity: Activity) -> None:
-        holding, awaited = self.loop.machine.placed_gangs[gang.key], self.loop.machine.notices.unconfirmed
+        placed, awaited = self.loop.machine.placed_gangs[gang.key], self.loop.machine.notices.unconfirmed
         # The preemptor chooses its victims again, so every candidate needs the reading.
-        if activity is not holding.activity or gang.key in awaited or (awaited and holding.past_idle_limit):
+        if activity is not placed.activity or gang.key in awaited or (awaited and placed.past_idle_limit):
             self.loop.send(events.ActivityChanged(gang.key, activity, FRESH_S))
-        if gang.status.inactivity != ((activity, holding.idle_deadline) if activity.is_idle_or_hung else None):
+        if gang.status.inactivity != ((activity, placed.idle_deadline) if activity.is_idle_or_hung else None):
             self.loop.core.registry.look_again(gang)
             self.loop.cache.pending.wake.set()
 
