@@ -25,11 +25,11 @@ async def save(where: scheduler_client.Location, namespace: str, observer: str, 
         terms = msgspec.json.decode(await get(""), type=list[copies.Term])[-last:]
         if not terms:
             raise scheduler_client.Unreachable(NONE)
-        saved = copies.Collection(folder)
+        saved = copies.CopiedLogFolder(folder)
         for term in terms:
-            end = saved.add(copies.Batch(term, copies.Position()))
-            while (batch := copies.decode(await get(f"/{term}/{end.fleets}/{end.offset}"))).end != end:
-                end = saved.add(batch)
+            end = saved.append_batch(copies.Batch(term, copies.Position()))
+            while (batch := copies.decode_batch(await get(f"/{term}/{end.fleets}/{end.offset}"))).end_position != end:
+                end = saved.append_batch(batch)
     except (ValueError, msgspec.MsgspecError) as error:
         raise scheduler_client.Unreachable(f"the response is not from Muster's observer: {error}") from error
     return terms

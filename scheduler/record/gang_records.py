@@ -118,17 +118,17 @@ def find(folder: Path, namespace: str, names: Sequence[str], most_s: float) -> G
 
 def ended(folder: Path, most: int) -> list[tuple[float, str]]:
     """Return ``(Unix time, name)`` of up to `most` ended gangs, newest first, from the newest `MOST_BYTES` of logs."""
-    gone: list[tuple[float, str]] = []
+    ended_gangs: list[tuple[float, str]] = []
     read = 0
     for term in reversed(journals.terms(folder) if folder.is_dir() else []):
         offset_s = _offset_s(folder, term)
         for path in reversed(journals.parts(folder, term)):
             read += path.stat().st_size
             ends = (msgspec.json.decode(line, type=_EndLine) for line in _matching([path], _END))
-            gone += reversed([(line.now + offset_s, line.event.name) for line in ends])
-            if len(gone) >= most or read > MOST_BYTES:
-                return gone[:most]
-    return gone
+            ended_gangs += reversed([(line.now + offset_s, line.event.name) for line in ends])
+            if len(ended_gangs) >= most or read > MOST_BYTES:
+                return ended_gangs[:most]
+    return ended_gangs
 
 
 def node_devices(folder: Path, fleet: str) -> list[tuple[str, tuple[str, ...]]]:

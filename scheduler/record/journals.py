@@ -237,8 +237,8 @@ def clean(folder: Path, keep: int, most_bytes: int, term: str, *, keeps_newer: b
         used = size(folder, kept)
         if not old or (len(old) <= keep and used <= most_bytes):
             return used
-        kept.remove(gone := old.pop(0))
-        for path in (*parts(folder, gone), names_path(folder, gone)):
+        kept.remove(oldest := old.pop(0))
+        for path in (*parts(folder, oldest), names_path(folder, oldest)):
             path.unlink(missing_ok=True)
 
 

@@ -33,20 +33,20 @@ def check(log: logs.Log) -> Iterator[Violation]:
 
     Raises `LogError` if the log cannot be read.
     """
-    ledger = _Ledger(log.fleet(), log.head.config.quotas, log.head.release == lines.FIRST_RELEASE)
+    ledger = _Ledger(log.load_initial_topology(), log.head.config.quotas, log.head.release == lines.FIRST_RELEASE)
     ledger.tenants = log.head.config.tenants
     for entry in log.entries():
-        yield from (Violation(entry.number, *broken) for broken in ledger.apply(entry))
+        yield from (Violation(entry.number, *broken) for broken in ledger.audit_entry(entry))
 
 
-_Broken = Iterator[tuple[str, str]]
+_Violations = Iterator[tuple[str, str]]
 
 _PLUGIN_GPU = "a GPU of the device plugin"
 """Only the kubelet knows which of these a pod has. The indices in a log are arbitrary, so only their number counts."""
 
 
 @dataclass(frozen=True, slots=True)
-class _Use:
+class _DeviceUse:
     """An allocation of a device, share or MIG partition. It names the device, because indices change with the topology."""
 
     device: str
@@ -55,7 +55,7 @@ class _Use:
 
 
 @dataclass(slots=True)
-class _Account:
+class _GangAccount:
     """What the audit of a decision log tracks about one gang: its specs, quota charge and nodes.
 
     Attributes
@@ -92,59 +92,59 @@ class _Ledger:
     tenants: tuple[tenant_specs.Tenant, ...] = ()
     bounded_models: tuple[str, ...] | None = None
     _tree: tenant_trees.TenantTree | None = None
-    accounts: dict[str, _Account] = field(default_factory=dict)
+    accounts: dict[str, _GangAccount] = field(default_factory=dict)
     hidden: set[str] = field(default_factory=set)
-    uses: defaultdict[str, dict[str, list[_Use]]] = field(default_factory=lambda: defaultdict(dict))
+    uses: defaultdict[str, dict[str, list[_DeviceUse]]] = field(default_factory=lambda: defaultdict(dict))
     used: Counter[str] = field(default_factory=Counter)
 
-    def apply(self, entry: logs.Entry) -> _Broken:
+    def audit_entry(self, entry: logs.Entry) -> _Violations:
         """Account for a log entry's allocations, and yield ``(invariant, detail)`` for each safety rule that they break."""
         for decision in entry.decisions:
             # The decision machine expires reservations before it handles the event.
             if decision.kind is effects.Expire:
-                self._release(decision.gang)
+                self._release_gang_devices(decision.gang)
         placed = {decision.gang for decision in entry.decisions if decision.grants}
-        yield from self._note(entry)
+        yield from self._audit_event(entry)
         moved = {decision.gang for decision in entry.decisions if decision.eviction is effects.Eviction.MOVED}
         for decision in entry.decisions:
             if decision.kind in (effects.Start, effects.Refill):
-                yield from self._place(decision, entry.event, decision.gang in moved)
+                yield from self._audit_placement(decision, entry.event, decision.gang in moved)
             elif decision.kind is effects.Evict:
-                self._release(decision.gang)
+                self._release_gang_devices(decision.gang)
             elif decision.kind in (effects.Reject, effects.Conflict):
-                self._forget(decision.gang)
+                self._remove_gang(decision.gang)
         if isinstance(entry.event, events.Adopted):
             placed.add(entry.event.gang.name)
         # Check this last. After a topology change, a gang may get a device before the log shows another gang losing it.
-        yield from self._overcommitted(placed & self.accounts.keys())
+        yield from self._find_overcommitted_devices(placed & self.accounts.keys())
 
-    def _note(self, entry: logs.Entry) -> _Broken:
+    def _audit_event(self, entry: logs.Entry) -> _Violations:
         """Update the accounts for a log entry's event, and yield any violations by a gang that the event adopts."""
         match entry.event:
             case events.GangSubmitted(gang, instead_of=instead_of):
-                self._release(instead_of)
-                account = self.accounts.setdefault(gang.name, _Account(()))
+                self._release_gang_devices(instead_of)
+                account = self.accounts.setdefault(gang.name, _GangAccount(()))
                 account.asked = tuple(dict.fromkeys((*account.asked, gang)))
             case events.GangChanged(gang, stays) if gang.name in self.accounts:
                 self.accounts[gang.name].asked = (gang,)
                 if max(stays, default=-1) < 0:  # No pod remains, so the gang may be requeued without an effect.
-                    self._release(gang.name)
+                    self._release_gang_devices(gang.name)
             case events.GangFinished(name) | events.GangCancelled(name):
                 if name in self.hidden:
                     self.hidden.remove(name)
                 else:
-                    self._forget(name)
+                    self._remove_gang(name)
             case events.BindFailed(name) | events.Reconsidered(name):
-                self._release(name)
+                self._release_gang_devices(name)
             case events.GangHidden(gang):
                 self.hidden.add(gang.name)
             case events.Adopted(gang, grants):
                 self.hidden.discard(gang.name)
-                account = self.accounts.setdefault(gang.name, _Account(()))
+                account = self.accounts.setdefault(gang.name, _GangAccount(()))
                 if not (self.first_release and account.nodes):
-                    self._release(gang.name)
+                    self._release_gang_devices(gang.name)
                     account.asked = (gang,)
-                    yield from self._hold(gang.name, (gang,), grants)
+                    yield from self._record_allocation(gang.name, (gang,), grants)
             case events.TopologyChanged(scoring):
                 self.fleet, self._tree = scoring.topology, None
             case events.NodeSupplyChanged(supply):
@@ -154,14 +154,14 @@ class _Ledger:
             case events.TenantsChanged(tenants):
                 self.tenants, self._tree = tenants, None
 
-    def _place(self, decision: logs.Decision, event: events.Event, is_moved: bool) -> _Broken:
+    def _audit_placement(self, decision: logs.Decision, event: events.Event, is_moved: bool) -> _Violations:
         """Record a decision that gives a gang devices, and yield violations for a partial gang or exceeded quota."""
         name, pods = decision.gang, len(decision.grants)
         account = self.accounts.get(name)
         if account is None:
             yield "S3", f"gang {name} gets devices, but it has ended or was never submitted"
             return
-        versions = self._versions(account, decision, event)
+        versions = self._possible_gang_versions(account, decision, event)
         whole = tuple(gang for gang in versions if gang.min_pods_to_start <= pods <= gang.size)
         if not whole:
             needs = f"needs at least {versions[0].min_pods_to_start} and has {versions[0].size}"
@@ -170,12 +170,14 @@ class _Ledger:
         if starts and account.nodes:
             yield "S3", f"gang {name} starts while it holds devices"
         had = 0 if starts and not is_moved else account.milli
-        self._release(name)
-        yield from self._hold(name, whole or versions, decision.grants)
+        self._release_gang_devices(name)
+        yield from self._record_allocation(name, whole or versions, decision.grants)
         if account.milli > had and (starts or not self.first_release):
-            yield from self._beyond_quota(name, account.placed[0].tenant)
+            yield from self._find_quota_violations(name, account.placed[0].tenant)
 
-    def _versions(self, account: _Account, decision: logs.Decision, event: events.Event) -> tuple[gangs.Gang, ...]:
+    def _possible_gang_versions(
+        self, account: _GangAccount, decision: logs.Decision, event: events.Event
+    ) -> tuple[gangs.Gang, ...]:
         """Return the versions of a gang's spec, as last submitted or last placed, that a logged decision may refer to."""
         if decision.kind is effects.Start or not account.placed:
             return tuple(dict.fromkeys((*account.asked, *account.placed)))
@@ -190,26 +192,28 @@ class _Ledger:
         changed = isinstance(event, events.GangChanged) and event.gang.name == decision.gang
         return account.asked if changed and not decision.keeps else account.placed
 
-    def _hold(self, name: str, versions: tuple[gangs.Gang, ...], grants: Sequence[snapshots.Grant]) -> _Broken:
+    def _record_allocation(
+        self, name: str, versions: tuple[gangs.Gang, ...], grants: Sequence[snapshots.Grant]
+    ) -> _Violations:
         """Charge a gang's devices to its nodes and its tenant, and yield a violation for each unknown device."""
-        held: dict[str, list[_Use]] = defaultdict(list)
+        uses_by_node: dict[str, list[_DeviceUse]] = defaultdict(list)
         for grant in grants:
             try:
                 node = self.fleet.nodes[grant.node]
-                held[node.name] += _uses(node, grant)
+                uses_by_node[node.name] += _device_uses_of_grant(node, grant)
             except IndexError:
                 yield "S1", f"gang {name} gets a node or a device that the fleet does not have"
         account = self.accounts[name]
-        account.placed, account.nodes = versions, tuple(held)
+        account.placed, account.nodes = versions, tuple(uses_by_node)
         account.milli = min(
             quotas.requested_gpu_milli(gangs.truncate_to_first_pods(gang, max(1, len(grants)))) for gang in versions
         )
-        if held:
+        if uses_by_node:
             self.used[versions[0].tenant] += account.milli
-        for host, uses in held.items():
+        for host, uses in uses_by_node.items():
             self.uses[host][name] = uses
 
-    def _release(self, name: str) -> None:
+    def _release_gang_devices(self, name: str) -> None:
         account = self.accounts.get(name)
         if account is not None and account.nodes:
             self.used[account.placed[0].tenant] -= account.milli
@@ -217,11 +221,11 @@ class _Ledger:
                 del self.uses[node][name]
             account.nodes = ()
 
-    def _forget(self, name: str) -> None:
-        self._release(name)
+    def _remove_gang(self, name: str) -> None:
+        self._release_gang_devices(name)
         self.accounts.pop(name, None)
 
-    def _beyond_tree(self, name: str, tenant: str) -> _Broken:
+    def _find_tenant_limit_violations(self, name: str, tenant: str) -> _Violations:
         """Yield a violation for the tenant and each ancestor whose GPU usage, over all models, exceeds its limit."""
         tree = self._tree = self._tree or tenant_trees.build_tenant_tree(
             self.limits, self.tenants, cluster_models.count_cluster_gpu_models(self.fleet), self.bounded_models
@@ -236,9 +240,9 @@ class _Ledger:
                         f"with gang {name}, tenant {node} holds {used / quotas.WHOLE:g} of {most // quotas.WHOLE} GPUs",
                     )
 
-    def _beyond_quota(self, name: str, tenant: str) -> _Broken:
+    def _find_quota_violations(self, name: str, tenant: str) -> _Violations:
         if self.tenants:
-            yield from self._beyond_tree(name, tenant)
+            yield from self._find_tenant_limit_violations(name, tenant)
             return
         quota = next((quota for quota in self.limits if quota.tenant == tenant), queue_config.Quota(tenant, 0))
         used, total = self.used[tenant] / quotas.WHOLE, self.used.total() / quotas.WHOLE
@@ -250,10 +254,10 @@ class _Ledger:
         elif total > pool:
             yield "S5", f"gang {name} borrows, but all tenants together then hold {total:g} of {pool} GPUs"
 
-    def _overcommitted(self, placed: set[str]) -> _Broken:
+    def _find_overcommitted_devices(self, placed: set[str]) -> _Violations:
         """Yield a violation for each device of the gangs `placed` that is allocated beyond its capacity."""
         for node in sorted({node for name in placed for node in self.accounts[name].nodes}):
-            users: dict[str, list[tuple[str, _Use]]] = defaultdict(list)
+            users: dict[str, list[tuple[str, _DeviceUse]]] = defaultdict(list)
             for name, uses in self.uses[node].items():
                 for use in uses:
                     users[use.device].append((name, use))
@@ -264,26 +268,28 @@ class _Ledger:
                     yield "S1", f"more than the {gpus} GPUs of node {node} are allocated: {', '.join(self.uses[node])}"
             for device, each in users.items():
                 names = [name for name, _ in each]
-                if not placed.isdisjoint(names) and not _fit_together([use for _, use in each]):
+                if not placed.isdisjoint(names) and not _can_share_one_device([use for _, use in each]):
                     yield "S1", f"{device} of node {node} is allocated more than once: {', '.join(names)}"
 
 
-def _uses(node: nodes.NodeTopology, grant: snapshots.Grant) -> list[_Use]:
-    uses = [_Use(f"GPU {node.gpus[gpu].name}", slices=slices) for gpu, slices in grant.partitions]
+def _device_uses_of_grant(node: nodes.NodeTopology, grant: snapshots.Grant) -> list[_DeviceUse]:
+    uses = [_DeviceUse(f"GPU {node.gpus[gpu].name}", slices=slices) for gpu, slices in grant.partitions]
     on_plugin = plugin_resources.is_device_plugin_node(node)
     uses += [
-        _Use(_PLUGIN_GPU if on_plugin else f"GPU {node.gpus[gpu].name}", grant.milli)
-        for gpu in _bits(grant.mask)
+        _DeviceUse(_PLUGIN_GPU if on_plugin else f"GPU {node.gpus[gpu].name}", grant.milli)
+        for gpu in _indices_of_set_bits(grant.mask)
         if grant.milli
     ]
-    return uses + [_Use(f"NIC {node.nics[nic].device_name}", snapshots.FULL) for nic in _bits(grant.nic_mask)]
+    return uses + [
+        _DeviceUse(f"NIC {node.nics[nic].device_name}", snapshots.FULL) for nic in _indices_of_set_bits(grant.nic_mask)
+    ]
 
 
-def _bits(mask: int) -> Iterator[int]:
+def _indices_of_set_bits(mask: int) -> Iterator[int]:
     return (bit for bit in range(mask.bit_length()) if mask >> bit & 1)
 
 
-def _fit_together(uses: Sequence[_Use]) -> bool:
+def _can_share_one_device(uses: Sequence[_DeviceUse]) -> bool:
     """Return whether one device can serve all uses: shares up to the whole, or partitions without a common slice."""
     milli, slices = sum(use.milli for use in uses), 0
     for use in uses:

@@ -182,13 +182,13 @@ def digest(machine: decision_machine.Machine) -> str:
     )
     for array in arrays:
         hasher.update(np.ascontiguousarray(array).data)
-    hasher.update("\n".join(held.gang.name for held in machine.placed_gangs).encode())
+    hasher.update("\n".join(placed.gang.name for placed in machine.placed_gangs).encode())
     hasher.update(b"\0")
     hasher.update("\n".join(machine.queue.gang_names_in_order()).encode())
     for name, amounts in sorted((*snapshot.accelerators_free.items(), *snapshot.resources_used.items())):
         hasher.update(name.encode())
         hasher.update(np.ascontiguousarray(amounts).data)
-    reserved = [(held.gang.name, held.expires) for held in machine.placed_gangs if held.expires < math.inf]
+    reserved = [(placed.gang.name, placed.expires) for placed in machine.placed_gangs if placed.expires < math.inf]
     hasher.update(msgspec.json.encode((reserved, machine.config.quotas)))
     return hasher.hexdigest()
 

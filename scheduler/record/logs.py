@@ -75,18 +75,18 @@ class Log:
     head: lines.Head
 
     @property
-    def is_of_this_release(self) -> bool:
+    def was_written_by_this_release(self) -> bool:
         """Return whether the running release wrote the log, and can therefore reproduce it byte for byte."""
         return self.head.release == lines.running_release()
 
-    def fleet(self) -> topologies.Topology:
+    def load_initial_topology(self) -> topologies.Topology:
         """Return the cluster topology at the start of the log."""
-        return fleet_files.load(self._load(self.head.scored.fleet))
+        return fleet_files.load(self._read_topology_file(self.head.scored.fleet))
 
-    def machine(self) -> decision_machine.Machine:
+    def build_initial_decision_machine(self) -> decision_machine.Machine:
         """Create this release's scheduling state machine in the log's initial state, so that the log can be replayed."""
         try:
-            return lines.begin(next(journals.lines(self.folder, self.term)), self._load)
+            return lines.begin(next(journals.lines(self.folder, self.term)), self._read_topology_file)
         except (msgspec.MsgspecError, ValueError) as error:
             raise LogError(f"{self.folder}: log {self.term}, line 1: {error}") from error
 
@@ -102,20 +102,20 @@ class Log:
         next(rows)
         for expected, line in enumerate(rows, 1):
             try:
-                entry = self._entry(line)
+                entry = self._decode_entry(line)
                 if entry.number != expected:
                     raise ValueError(f"event {entry.number} follows event {expected - 1}; copy every part of the log")
             except (msgspec.MsgspecError, ValueError) as error:
                 raise LogError(f"{self.folder}: log {self.term}, line {expected + 1}: {error}") from error
             yield entry
 
-    def _entry(self, line: bytes) -> Entry:
-        number, now, event = lines.decode(line, self._load, self.head.version)
+    def _decode_entry(self, line: bytes) -> Entry:
+        number, now, event = lines.decode(line, self._read_topology_file, self.head.version)
         changed = isinstance(event, events.TopologyChanged)
         fleet = msgspec.json.decode(line)["event"]["scoring"]["fleet"] if changed else ""
-        return Entry(number, now, event, decisions(line), fleet, line)
+        return Entry(number, now, event, decode_decisions(line), fleet, line)
 
-    def _load(self, name: str) -> bytes:
+    def _read_topology_file(self, name: str) -> bytes:
         try:
             return journals.read_fleet(self.folder, name)
         except OSError as error:
@@ -135,9 +135,9 @@ def open_log(folder: Path, term: str = "") -> Log:
         raise LogError(f"{folder}: log {term}, line 1: {error}") from error
 
 
-def decisions(line: bytes) -> tuple[Decision, ...]:
+def decode_decisions(line: bytes) -> tuple[Decision, ...]:
     """Decode the scheduling actions, such as starts and evictions, in a line of the decision log."""
-    return tuple(map(_decision, msgspec.json.decode(line, type=_Line).effects))
+    return tuple(map(_decision_from_effect, msgspec.json.decode(line, type=_Line).effects))
 
 
 class _Placement(msgspec.Struct):
@@ -157,7 +157,7 @@ class _Line(msgspec.Struct):
     effects: list[_Effect]
 
 
-def _decision(effect: _Effect) -> Decision:
+def _decision_from_effect(effect: _Effect) -> Decision:
     if effect.kind not in EFFECTS:
         raise ValueError(f"effect {effect.kind!r} is unknown")
     kind = EFFECTS[effect.kind]

@@ -99,7 +99,9 @@ def compare(
 
     Raise `LogError` if the log cannot be read.
     """
-    trial = policy_trials.PolicyTrial.from_machine_copies(survey.log.machine(), change, survey.pods)
+    trial = policy_trials.PolicyTrial.from_machine_copies(
+        survey.log.build_initial_decision_machine(), change, survey.pods
+    )
     times = np.linspace(survey.last_s, survey.first_s, SAMPLES).tolist()
     for step in survey.steps():
         while times and times[-1] < step.now:

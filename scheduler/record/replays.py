@@ -23,7 +23,7 @@ class Difference:
 
 
 @dataclass(frozen=True, slots=True)
-class Replayed:
+class ReplayResult:
     """The result of replaying a decision log.
 
     Attributes
@@ -45,7 +45,7 @@ class Replayed:
     differences: tuple[Difference, ...] = ()
 
 
-def replay(folder: Path, term: str = "", step: Callable[[int], None] = lambda _: None) -> Replayed:
+def replay(folder: Path, term: str = "", step: Callable[[int], None] = lambda _: None) -> ReplayResult:
     """Replay a log, comparing its lines byte for byte if this release wrote it, and otherwise only its decisions.
 
     Parameters
@@ -60,8 +60,8 @@ def replay(folder: Path, term: str = "", step: Callable[[int], None] = lambda _:
     LogError
     """
     log = logs.open_log(folder, term)
-    machine, repeats = log.machine(), log.is_of_this_release
-    replay_entry = _repeat if repeats else _compare
+    machine, repeats = log.build_initial_decision_machine(), log.was_written_by_this_release
+    replay_entry = _replay_and_compare_bytes if repeats else _replay_and_compare_decisions
     counts: Counter[type] = Counter()
     differences: list[Difference] = []
     number = 0
@@ -74,52 +74,52 @@ def replay(folder: Path, term: str = "", step: Callable[[int], None] = lambda _:
                 break
         step(number)
     totals = counts[effects.Start], counts[effects.Wait] + counts[effects.Reject], counts[effects.Evict]
-    return Replayed(log.term, number, *totals, next(iter(differences), None), tuple(differences))
+    return ReplayResult(log.term, number, *totals, next(iter(differences), None), tuple(differences))
 
 
-def _decide(machine: decision_machine.Machine, entry: logs.Entry) -> bytes:
+def _replay_event_to_log_line(machine: decision_machine.Machine, entry: logs.Entry) -> bytes:
     """Replay a logged event on the scheduler's state machine, and return the log line that results."""
     done = machine.handle(entry.event, entry.now)
     return lines.encode(entry.number, entry.now, entry.event, entry.fleet, done, machine)
 
 
-def _repeat(machine: decision_machine.Machine, entry: logs.Entry) -> Difference | None:
+def _replay_and_compare_bytes(machine: decision_machine.Machine, entry: logs.Entry) -> Difference | None:
     """Replay one event, and return the difference if the resulting line is not identical to the log's, or else None."""
-    line = _decide(machine, entry)
+    line = _replay_event_to_log_line(machine, entry)
     if line == entry.line:
         return None
     return Difference(entry.number, entry.line.decode().rstrip(), line.decode().rstrip())
 
 
-def _compare(machine: decision_machine.Machine, entry: logs.Entry) -> Difference | None:
+def _replay_and_compare_decisions(machine: decision_machine.Machine, entry: logs.Entry) -> Difference | None:
     """Replay one event, and return how its decisions differ from the log, or None.
 
     `Wait` effects are ignored. They decide nothing, and their timing and wording differ between releases.
     """
     written, decided = (
         [decision for decision in decisions if decision.kind is not effects.Wait]
-        for decisions in (entry.decisions, logs.decisions(_decide(machine, entry)))
+        for decisions in (entry.decisions, logs.decode_decisions(_replay_event_to_log_line(machine, entry)))
     )
     if written == decided:
         return None
     fleet = machine.scoring.topology
-    return Difference(entry.number, _describe(written, fleet), _describe(decided, fleet))
+    return Difference(entry.number, _describe_decisions(written, fleet), _describe_decisions(decided, fleet))
 
 
-def _describe(decisions: Sequence[logs.Decision], fleet: topologies.Topology) -> str:
-    return "; ".join(" ".join(_words(decision, fleet)) for decision in decisions) or "nothing"
+def _describe_decisions(decisions: Sequence[logs.Decision], fleet: topologies.Topology) -> str:
+    return "; ".join(" ".join(_words_describing_decision(decision, fleet)) for decision in decisions) or "nothing"
 
 
-def _words(decision: logs.Decision, fleet: topologies.Topology) -> Iterator[str]:
+def _words_describing_decision(decision: logs.Decision, fleet: topologies.Topology) -> Iterator[str]:
     yield f"{decision.kind.__name__} {decision.gang}"
     if decision.eviction:
         yield f"({decision.eviction.value})"
     if decision.grants:
         yield "on"
-        yield from (_pod(grant, fleet) for grant in decision.grants)
+        yield from (_format_pod_allocation(grant, fleet) for grant in decision.grants)
 
 
-def _pod(grant: snapshots.Grant, fleet: topologies.Topology) -> str:
+def _format_pod_allocation(grant: snapshots.Grant, fleet: topologies.Topology) -> str:
     """Format a pod's allocation as ``node[gpus]``. A node that is not in the topology appears as ``#index``."""
     node = fleet.nodes[grant.node].name if 0 <= grant.node < len(fleet.nodes) else f"#{grant.node}"
     return f"{node}[{','.join(map(str, grant.gpus))}]"

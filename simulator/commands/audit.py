@@ -88,14 +88,14 @@ def replay(folder: Path) -> int:
     _list(violations)
     if not violations:
         click.echo("the log is whole and keeps the invariants: no device twice, whole gangs, quotas")
-    if not log.is_of_this_release:
+    if not log.was_written_by_this_release:
         click.echo(f"release {log.head.release} wrote this log; only that release repeats it to the byte")
         other = len(replayed.differences)
         click.echo(f"today's rules decide {reasons.format_count(other, 'event') if other else 'no event'} otherwise")
     elif replayed.difference is None:
         click.echo("every decision came out as it was written, byte for byte")
     _list([_in_words(difference) for difference in replayed.differences])
-    return int(bool(violations or (log.is_of_this_release and replayed.differences)))
+    return int(bool(violations or (log.was_written_by_this_release and replayed.differences)))
 
 
 def _in_words(difference: replays.Difference) -> str:

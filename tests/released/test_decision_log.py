@@ -51,7 +51,7 @@ def test_the_logs_have_every_event_and_every_effect_of_their_release(folder: Pat
 def test_a_log_opens_whole_and_keeps_the_invariants(folder: Path, term: str) -> None:
     log = logs.open_log(folder, term)
     head, *written = map(json.loads, journals.lines(folder, term))
-    assert log.head.release == WRITERS[folder] and not log.is_of_this_release
+    assert log.head.release == WRITERS[folder] and not log.was_written_by_this_release
     head["config"].pop("edition", None)
     assert not list(stored.differences(log.head, head))
     for entry, line in zip(log.entries(), written, strict=True):

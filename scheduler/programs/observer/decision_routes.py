@@ -15,16 +15,16 @@ from scheduler.record import copies
 log = structlog.get_logger()
 
 
-def of(collection: copies.Collection) -> list[Route]:
+def of(collection: copies.CopiedLogFolder) -> list[Route]:
     """Return the routes. They check no permission, so they must be served on the loopback address only."""
 
     async def add(request: Request) -> Response:
         try:
-            batch = await asyncio.to_thread(copies.decode, await request.body())
-            return Response(msgspec.json.encode(await asyncio.to_thread(collection.add, batch)))
+            batch = await asyncio.to_thread(copies.decode_batch, await request.body())
+            return Response(msgspec.json.encode(await asyncio.to_thread(collection.append_batch, batch)))
         except ValueError as error:
             return PlainTextResponse(str(error), HTTPStatus.BAD_REQUEST)
-        except copies.NoRoom as error:
+        except copies.OutOfSpace as error:
             log.warning("a decision log is incomplete", problem=error.strerror, remedy="raise record.size")
             return PlainTextResponse(error.strerror, HTTPStatus.INSUFFICIENT_STORAGE)
         except OSError as error:
@@ -33,13 +33,13 @@ def of(collection: copies.Collection) -> list[Route]:
 
     def read(request: Request) -> Response:
         term, fleets, offset = (request.path_params[name] for name in ("term", "fleets", "offset"))
-        if term not in collection.terms():
+        if term not in collection.list_terms_with_logs():
             return PlainTextResponse(f"there is no decision log {term}", HTTPStatus.NOT_FOUND)
-        return Response(copies.encode(collection.read(term, copies.Position(fleets, offset))))
+        return Response(copies.encode_batch(collection.read_next_batch(term, copies.Position(fleets, offset))))
 
     path = observer_findings.DECISIONS_PATH
     return [
         Route(path, add, methods=["POST"]),
-        Route(path, lambda _: JSONResponse(collection.terms())),
+        Route(path, lambda _: JSONResponse(collection.list_terms_with_logs())),
         Route(path + "/{term}/{fleets:int}/{offset:int}", read),
     ]

@@ -54,7 +54,7 @@ class Observer:
         probes = [Route("/healthz", lambda _: PlainTextResponse("ok")), Route("/readyz", self._ready)]
         # The record needs room for itself, and for the copy that replaces it.
         limits = self._config.decisions_mib << 20, 2 * self._config.record_mib << 20
-        decisions = copies.Collection(Path(self._config.folder, DECISIONS), *limits)
+        decisions = copies.CopiedLogFolder(Path(self._config.folder, DECISIONS), *limits)
         record = [Route(observer_findings.RECORD_PATH, self._record), *decision_routes.of(decisions)]
         servers = [
             listeners.new(Starlette(routes=probes), self._config.host, self._config.health_port),

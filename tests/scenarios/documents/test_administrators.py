@@ -132,7 +132,9 @@ def test_the_log_of_a_leader_that_adopts_pods_on_one_plugin_node_passes_the_audi
     entries = list(opened[-1].entries())
     given = (each for entry in entries for each in (entry.event, *entry.decisions))
     assert sorted(gpu for each in given for grant in getattr(each, "grants", ()) for gpu in grant.gpus) == [*range(8)]
-    monkeypatch.setattr(ledger, "_uses", lambda *given, uses=ledger._uses: 2 * uses(*given))
+    monkeypatch.setattr(
+        ledger, "_device_uses_of_grant", lambda *given, uses=ledger._device_uses_of_grant: 2 * uses(*given)
+    )
     assert "more than the 8 GPUs" in next(ledger.check(opened[-1])).detail
 
 

@@ -89,13 +89,13 @@ class LogSender:
     async def _send_log_of_term(self, term: str) -> None:
         while (start := self._sent.get(term, copies.Position())) is not None:
             try:
-                batch = await asyncio.to_thread(copies.read, self.folder, term, start)
+                batch = await asyncio.to_thread(copies.read_next_batch, self.folder, term, start)
             except FileNotFoundError:  # A log that was deleted in part must not hold up the later ones.
                 return
-            if batch.end == start:
+            if batch.end_position == start:
                 return
             try:
-                answer = await self.post(await asyncio.to_thread(copies.encode, batch))
+                answer = await self.post(await asyncio.to_thread(copies.encode_batch, batch))
                 self._sent[term] = msgspec.json.decode(answer, type=copies.Position)
             except errors.ApiError as error:
                 if error.status != HTTPStatus.INSUFFICIENT_STORAGE:
