@@ -68,7 +68,7 @@ def with_odd_sizes(trace: jobs.Trace) -> jobs.Trace:
 def replay(trace: jobs.Trace, fleet: topologies.Topology) -> outcomes.Outcome:
     """Compile the policy and replay the trace."""
     scored = scorings.compile_scoring(policies.load("muster"), fleet, scenario.target_of(trace))
-    return compiled.Compiled(trace, scored).finish()
+    return compiled.CompiledReplay(trace, scored).run_to_end()
 
 
 def main() -> None:

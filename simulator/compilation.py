@@ -60,4 +60,4 @@ def ensure(progress: pieces.Progress) -> None:
     scored = scorings.compile_scoring(policies.load(policies.DEFAULT), topologies.compile_topology(fleets.read("80x8")))
     for done, mode in enumerate(LOOPS):
         with notices.before_compiling(functools.partial(progress, done, len(LOOPS))):
-            compiled.Compiled(trace, scored, queue_config.QueueConfig(mode)).advance(1)
+            compiled.CompiledReplay(trace, scored, queue_config.QueueConfig(mode)).advance(1)

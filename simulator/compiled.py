@@ -51,18 +51,18 @@ if kernel.AVAILABLE:
 
 Ints = NDArray[np.int64]
 
-CHUNK = 1 << 15
+EVENTS_PER_CHUNK = 1 << 15
 """The number of events between two checks for progress and interruption. They take about 0.1 s."""
 
-MODES = ("fifo", "skip", "easy", "quick", "backfill")
+SUPPORTED_QUEUE_MODES = ("fifo", "skip", "easy", "quick", "backfill")
 """The queue modes that compiled code implements."""
 
 
 class NeedsEngineError(ValueError):
-    """A compiled replay has reached a decision that only the engine can make, and `refusal` could not foresee."""
+    """A compiled replay has reached a decision that only the engine can make, and `why_unsupported` could not foresee."""
 
 
-def refusal(
+def why_unsupported(
     trace: jobs.Trace,
     scored: scorings.Scoring,
     queue: queue_config.QueueConfig,
@@ -75,13 +75,13 @@ def refusal(
     """
     if not kernel.AVAILABLE:
         return kernel.PROBLEM
-    if queue.mode not in MODES:
+    if queue.mode not in SUPPORTED_QUEUE_MODES:
         return f"it does not know the queue {queue.mode}"
     if queue.quotas or queue.tenants or queue.defragment or queue.reservation_s:
         return "it knows no quotas, moves and reservations"
     if queue.preempt and trace.has_outranked_jobs():
         return "it knows no preemption, and the jobs have different priorities; see --no-preempt"
-    if queue.evicts_resumable and any(shape.gang.resumable for shape in trace.shapes):
+    if queue.evicts_resumable and any(job_request.gang.resumable for job_request in trace.shapes):
         return "it does not move or evict resumable jobs"
     if queue.limits.soft_limit_s or queue.limits.limit_s:
         return "it knows no time limits"
@@ -91,14 +91,14 @@ def refusal(
         return "it keeps nodes for gangs, and lets them wait for better places, in the queue quick only"
     if broken.any:
         return "it knows no failures and no maintenance"
-    if any(shape.gpus > 8 for shape in scored.topology.shapes):
+    if any(job_request.gpus > 8 for job_request in scored.topology.shapes):
         return "it knows no nodes with more than eight GPUs"
     empty = snapshots.empty(scored.topology)
-    for number, shape in enumerate(peers.submitted(trace, scored).shapes):
-        why = _gang_refusal(shape.gang, scored, empty)
+    for number, job_request in enumerate(peers.submitted(trace, scored).shapes):
+        why = _why_gang_unsupported(job_request.gang, scored, empty)
         if why:
             example = trace.names[trace.shape == number][:1].tolist()
-            return f"{f'job {example[0]}' if example else shape.gang.name}: {why}"
+            return f"{f'job {example[0]}' if example else job_request.gang.name}: {why}"
     return ""
 
 
@@ -107,28 +107,28 @@ def may_lend_reserved_nodes(trace: jobs.Trace, queue: queue_config.QueueConfig) 
 
     A compiled replay of such jobs is exact until it reserves nodes, and then raises `NeedsEngineError`.
     """
-    can_restart = any(resumable_gangs.is_restartable_job(shape.gang) for shape in trace.shapes)
+    can_restart = any(resumable_gangs.is_restartable_job(job_request.gang) for job_request in trace.shapes)
     return queue.preempt and queue.mode == "quick" and can_restart
 
 
-def _likes(trace: jobs.Trace) -> tuple[list[Gang], Ints]:
+def _example_gangs_by_tenant_and_request(trace: jobs.Trace) -> tuple[list[Gang], Ints]:
     """Return an example gang for each pair of tenant and `JobShape` in a trace, and each job's index into them."""
     pairs = trace.tenant.astype(np.int64) * len(trace.shapes) + trace.shape
     _, firsts, row = np.unique(pairs, return_index=True, return_inverse=True)
     return [trace.gang(job) for job in firsts.tolist()], row.astype(np.int64)
 
 
-def _can_span_sockets(empty: snapshots.Snapshot, pod: demands.Demand) -> bool:
+def _can_pod_span_sockets(empty: snapshots.Snapshot, pod: demands.Demand) -> bool:
     """Return whether the GPUs of a pod could be on different CPU sockets, on any kind of node on which it fits."""
     fleet = empty.topology
-    shapes = np.unique(fleet.shape[node_capacity.count_fitting_pods_by_node(empty, pod) > 0]).tolist()
+    layouts = np.unique(fleet.shape[node_capacity.count_fitting_pods_by_node(empty, pod) > 0]).tolist()
     return any(
-        distance_losses.fits_one_socket_but_may_span(fleet.shapes[shape].tables.wires.sockets, pod.gpus)
-        for shape in shapes
+        distance_losses.fits_one_socket_but_may_span(fleet.shapes[layout].tables.wires.sockets, pod.gpus)
+        for layout in layouts
     )
 
 
-def _gang_refusal(gang: Gang, scored: scorings.Scoring, empty: snapshots.Snapshot) -> str:
+def _why_gang_unsupported(gang: Gang, scored: scorings.Scoring, empty: snapshots.Snapshot) -> str:
     """Return why compiled code can't place a gang, or "" if it can."""
     role = gang.roles[0]
     if gang.serves or gang.resident or gang.keeps_order or gang.time_limit_s:
@@ -139,7 +139,7 @@ def _gang_refusal(gang: Gang, scored: scorings.Scoring, empty: snapshots.Snapsho
         return "it knows no jobs that mix GPU models or do not communicate"
     if gang.min_pods_to_start < gang.size or role.segment or role.spread:
         return "it knows no gangs with a minimum, segments or spread"
-    if len(gang.roles) > 1 and not _is_uneven(gang, int(scored.topology.gpus.max())):
+    if len(gang.roles) > 1 and not _is_workers_plus_smaller_last_pod(gang, int(scored.topology.gpus.max())):
         return "it knows several roles only as equal workers and a smaller last pod, each on a node of its own"
     if not arrays.supported(role.request):
         return "it knows no MIG partitions, NICs or other accelerators"
@@ -157,7 +157,7 @@ def _gang_refusal(gang: Gang, scored: scorings.Scoring, empty: snapshots.Snapsho
         return "a standalone pod has a required level" if gang.constraint.required or role.constraint.required else ""
     if int(node_capacity.count_fitting_pods_by_node(empty, scored.compile_request(role.request)).max(initial=0)) > 1:
         return "a node can hold several pods of the gang"
-    if role.count > 1 and _can_span_sockets(empty, scored.compile_request(role.request)):
+    if role.count > 1 and _can_pod_span_sockets(empty, scored.compile_request(role.request)):
         return "it does not look for nodes on which each pod of a gang stays on one socket"
     if (
         len(gang.roles) > 1
@@ -168,7 +168,7 @@ def _gang_refusal(gang: Gang, scored: scorings.Scoring, empty: snapshots.Snapsho
     return ""
 
 
-def _is_uneven(gang: Gang, node_gpus: int) -> bool:
+def _is_workers_plus_smaller_last_pod(gang: Gang, node_gpus: int) -> bool:
     """Return whether a gang has equal workers and one smaller last pod, which cannot share a node of `node_gpus` GPUs.
 
     `uneven_gangs` places such gangs.
@@ -186,7 +186,7 @@ def _is_uneven(gang: Gang, node_gpus: int) -> bool:
     )
 
 
-class QuickParts(NamedTuple):
+class LookaheadState(NamedTuple):
     """The state that only the queue modes which look ahead need, in the order of the fields of `states.State`."""
 
     rules: states.Rules
@@ -204,15 +204,15 @@ class MixUpdate(NamedTuple):
     mix: targets.TargetWorkload
 
 
-class Compiled:
+class CompiledReplay:
     """A replay in compiled code, which the caller advances in steps.
 
     Raises
     ------
     ValueError
-        `refusal` returns a reason why the engine is needed.
+        `why_unsupported` returns a reason why the engine is needed.
     NeedsEngineError
-        Raised later, by `advance` and `finish`.
+        Raised later, by `advance` and `run_to_end`.
     """
 
     def __init__(
@@ -224,15 +224,15 @@ class Compiled:
         times: runtimes.RuntimeModel = runtimes.RecordedRuntimes(),
         speeds: Speeds = EQUAL,
     ) -> None:
-        why = refusal(trace, scored, queue)
+        why = why_unsupported(trace, scored, queue)
         if why:
             raise ValueError(f"compiled code can't replay this: {why}")
         fleet = scored.topology
         self.trace, self.scored, self.tiers = trace, scored, tiers
-        self.times, self.references = runtimes.on_fleet(times, fleet), replay.References(fleet, tiers)
+        self.times, self.references = runtimes.on_fleet(times, fleet), replay.ReferencePlacements(fleet, tiers)
         recorded = isinstance(times, runtimes.RecordedRuntimes) and speeds == EQUAL
         self.slowed = slowdowns.new_slowdowns(tree.NOTHING if recorded else trace.shape.astype(np.int64))
-        self._pace = replay.Pace(self.references, self.times, speeds, ())
+        self._pace = replay.SlowdownModel(self.references, self.times, speeds, ())
         distinct, rank = np.unique(speeds.of_nodes(fleet)[np.argsort(fleet.tie)], return_inverse=True)
         if len(distinct) > slowdowns.SPEEDS:
             raise ValueError(f"the machine models have {len(distinct)} speeds; give at most {slowdowns.SPEEDS}")
@@ -240,13 +240,13 @@ class Compiled:
             self.slowed = self.slowed._replace(speed_rank=rank.astype(np.int64))
         self.strict = queue.mode == "fifo"
         self._may_lend = may_lend_reserved_nodes(trace, queue)
-        self.refused = _refused(trace, scored, tiers)
+        self.refused = _rejections_on_empty_cluster(trace, scored, tiers)
         submitted = peers.submitted(trace, scored, queue.preempt)
-        self.classes, self.pods, self.ganged, kind, examples = _classes(submitted, scored, self.refused)
+        self.classes, self.pods, self.ganged, kind, examples = _build_job_classes(submitted, scored, self.refused)
         self._examples, self._measure = examples, scored.tables.reported
         self._updates: list[MixUpdate] = []  # the next one last
         self._updated = 0
-        self.jobs = _jobs(submitted, kind, self.classes)
+        self.jobs = _build_initial_job_arrays(submitted, kind, self.classes)
         self.nodes = arrays.nodes_of(snapshots.empty(fleet))
         self.rule = arrays.rule_of(scored, self._measure)
         stated = scored.policy.spec.run_time.crossing_costs_by_level
@@ -257,23 +257,23 @@ class Compiled:
         urgencies = len(np.unique(submitted.priority)) if len(trace) else 1
         wakes = 2 * len(trace) + 1 if queue.least_bandwidth else 0  # an arrival or an end adds one at most
         self.run = new_run(self.jobs, self.classes, urgencies, replay.SAMPLES, wakes)
-        self.quick = None if queue.mode in ("fifo", "skip") else self._quick_parts(queue, examples)
+        self.quick = None if queue.mode in ("fifo", "skip") else self._build_lookahead_state(queue, examples)
         backfills = queue.mode in ("easy", "backfill")
         self._backfill = backfill.new_backfill(queue, examples, trace.expected_s) if backfills else None
         if len(trace):
-            self.run.time[INTERVAL] = replay.sample_interval(trace)
+            self.run.time[INTERVAL] = replay.time_series_interval_s(trace)
             self.run.time[NEXT_SAMPLE] = float(trace.submit_s[0])
         begin(self.run, self.nodes, self.rule, self.rows)
 
-    def learning(self, learns: bool = True) -> Self:
+    def with_pod_mix_learning(self, learns: bool = True) -> Self:
         """Make the replay learn the pod mix, as ``Replay.learns`` does, and return it. Call this before it begins."""
         if learns:
-            shapes = [shape.gang for shape in self.trace.shapes]
-            updates = learned_mixes.precompute_mix_updates(shapes, self.trace.shape, self.scored.topology)
+            template_gangs = [job_request.gang for job_request in self.trace.shapes]
+            updates = learned_mixes.precompute_mix_updates(template_gangs, self.trace.shape, self.scored.topology)
             self._updates = [MixUpdate(*each) for each in updates][::-1]
         return self
 
-    def measuring(self, pods: targets.TargetWorkload) -> Self:
+    def with_fragmentation_target(self, pods: targets.TargetWorkload) -> Self:
         """Make the replay report fragmentation for `pods`, as ``Replay.measured`` does, and return it.
 
         Call this before it begins.
@@ -282,7 +282,7 @@ class Compiled:
         self.rule = arrays.rule_of(self.scored, self._measure)
         return self
 
-    def crossing(self, costs: crossings.Costs) -> Self:
+    def with_domain_crossing_costs(self, costs: crossings.Costs) -> Self:
         """Set how much slower gangs run across domains, as ``Replay.crossing_costs`` does, and return the replay.
 
         Call this before it begins.
@@ -297,7 +297,7 @@ class Compiled:
             )
         return self
 
-    def _update_mix(self) -> None:
+    def _apply_next_pod_mix(self) -> None:
         """Switch the scoring to the next learned pod mix, as the decision machine does on `PodMixChanged`."""
         self._updated += 1
         self.scored = self.scored.with_learned_pod_mix(self._updates.pop().mix)
@@ -309,14 +309,14 @@ class Compiled:
         if self.quick is not None and self.quick.rules.least_bandwidth:
             for number, gang in enumerate(self._examples):
                 if gang.gpus > 1 and (moves_pods if gang.size == 1 else moves_gangs):
-                    self._note_best(self.quick.rules, number)
+                    self._store_best_pace_of_job_class(self.quick.rules, number)
 
-    def _note_best(self, rules: states.Rules, kind: int) -> None:
+    def _store_best_pace_of_job_class(self, rules: states.Rules, kind: int) -> None:
         """Store in `rules` the best bandwidth, crossing cost and speed that jobs of the class `kind` can get."""
         pace = paces.best_possible_speed_factors(self._examples[kind], self.scored, self.tiers)
         rules.best[kind], rules.best_crossing[kind], rules.best_speed[kind] = pace.mb_s, pace.crossing, pace.speed
 
-    def _quick_parts(self, queue: queue_config.QueueConfig, examples: list[Gang]) -> QuickParts:
+    def _build_lookahead_state(self, queue: queue_config.QueueConfig, examples: list[Gang]) -> LookaheadState:
         """Build the state that only the queue modes which look ahead need.
 
         `examples` has one gang for each class of jobs.
@@ -329,21 +329,23 @@ class Compiled:
         waiting = queues.new_queue(self.jobs.urgency, len(examples))
         usable = list(map(machine_state.MachineState(self.scored, queue).usable_capacity_for, examples))
         for kind, gang in enumerate(examples):
-            self._note_best(rules, kind)
+            self._store_best_pace_of_job_class(rules, kind)
             waiting.large[kind] = 2 * quotas.minimum_size_cost_milli(gang) >= usable[kind].gpus * quotas.WHOLE > 0
         templates = self.trace.job_templates()
         least_milli = np.array(list(map(quotas.minimum_size_cost_milli, examples)), dtype=np.int64)
         round_milli = np.array([each.gpus * quotas.WHOLE for each in usable], dtype=np.int64)
-        return QuickParts(
+        return LookaheadState(
             rules,
             waiting,
-            new_run_times(self.trace.expected_s.astype(np.float64), *_likes(self.trace), templates),
+            new_run_times(
+                self.trace.expected_s.astype(np.float64), *_example_gangs_by_tenant_and_request(self.trace), templates
+            ),
             states.new_plans(self.nodes, len(self.trace), self.scored.topology.gpus[self.nodes.order].astype(np.int64)),
             drains.new_drains(usable, self.nodes.order, len(waiting.waiting), queue.reservation_idle_percent),
             sweeps.new_sweeps(self.trace.tenant.astype(np.int64), waiting.urgency, templates, least_milli, round_milli),
         )
 
-    def advance(self, steps: int = CHUNK) -> bool:
+    def advance(self, steps: int = EVENTS_PER_CHUNK) -> bool:
         """Handle at most `steps` events; return whether there is more to come."""
         room = int(self.run.sampled[0]) + 2 * steps  # an event adds two rows at most
         if room > len(self.run.samples):
@@ -354,27 +356,27 @@ class Compiled:
         totals = self.run.totals
         while True:
             totals[PAUSE] = self._updates[-1].arrivals if self._updates else 0
-            if self._advance(until - int(totals[HANDLED])):
+            if self._run_compiled_steps(until - int(totals[HANDLED])):
                 if totals[HANDLED] == until:
                     return True
-                self._learn_slowdown()
+                self._compute_pending_job_slowdown()
             elif self._updates:
-                self._update_mix()
+                self._apply_next_pod_mix()
             else:
                 return False
 
-    def _learn_slowdown(self) -> None:
+    def _compute_pending_job_slowdown(self) -> None:
         """Compute the slowdown of the job at which compiled code has paused, because it lacks that job's run time."""
         job, place = int(self.run.heap_job[self.run.totals[HEAP]]), int(self.run.totals[PLACE])
         number, slot = int(self.trace.shape[job]), int(self.jobs.slot[job])
-        shape = self.trace.shapes[number]
-        pods = [role.request.gpus for role in shape.gang.roles for _ in range(role.count)]
+        job_request = self.trace.shapes[number]
+        pods = [role.request.gpus for role in job_request.gang.roles for _ in range(role.count)]
         nodes = self.nodes.order[self.run.slot_row[slot : slot + len(pods)]].tolist()
         gpus = dict(zip(nodes, pods, strict=True))
-        factor = self._pace.stretch(number, shape, gpus, int(self.jobs.bandwidth[job]), nodes)
+        factor = self._pace.run_time_factor(number, job_request, gpus, int(self.jobs.bandwidth[job]), nodes)
         self.slowed = slowdowns.with_factor(self.slowed, job, place, factor)
 
-    def _advance(self, steps: int) -> bool:
+    def _run_compiled_steps(self, steps: int) -> bool:
         """Run the compiled loop of the queue mode for at most `steps` events, and return whether more events remain."""
         fleet = self.nodes, self.pods, self.rule, self.rows, self.fabric, self.counts, self.ganged
         if self.quick is None:
@@ -385,10 +387,10 @@ class Compiled:
         more = bool(replays.advance(state, steps, self.slowed))
         if self._may_lend and state.plans.time[states.CHOSEN_AT] < np.inf:
             raise NeedsEngineError("it knows no preemption on the nodes of a starving job; see --no-preempt")
-        self._refuse_several_pools(state.plans)
+        self._raise_if_several_node_pools(state.plans)
         return more
 
-    def _refuse_several_pools(self, plans: states.Plans) -> None:
+    def _raise_if_several_node_pools(self, plans: states.Plans) -> None:
         if plans.kept[states.SEVERAL_POOLS]:
             raise NeedsEngineError("jobs wait in several node pools, and it reserves nodes in only one at a time")
 
@@ -398,12 +400,12 @@ class Compiled:
         return int(self.run.totals[DONE])
 
     @property
-    def arrived(self) -> int:
+    def submitted_job_count(self) -> int:
         """Return how many jobs have been submitted."""
         return int(self.run.totals[ARRIVED])
 
     @property
-    def now(self) -> float:
+    def virtual_time_s(self) -> float:
         """Return the virtual time."""
         return float(self.run.time[NOW])
 
@@ -412,7 +414,7 @@ class Compiled:
         """Return the GPU time that has been idle on nodes which were reserved against jobs of the same priority."""
         return 0.0 if self.quick is None else float(self.quick.plans.time[states.IDLE_GPU_S])
 
-    def finish(self, progress: Callable[[int, int, float], None] | None = None) -> outcomes.Outcome:
+    def run_to_end(self, progress: Callable[[int, int, float], None] | None = None) -> outcomes.Outcome:
         """Replay to the end, or until interrupted: then the outcome says that it is partial.
 
         Parameters
@@ -423,16 +425,16 @@ class Compiled:
 
         def step(done: int, jobs: int) -> None:
             if progress:
-                progress(done, jobs, self.now)
+                progress(done, jobs, self.virtual_time_s)
 
         partial = ""
         try:
-            pieces.drive(self, CHUNK, step)
+            pieces.drive(self, EVENTS_PER_CHUNK, step)
         except KeyboardInterrupt:
-            partial = f"interrupted at {self.now:.0f} s of virtual time, {self.done} of {len(self.trace)} jobs done"
-        return self.outcome(partial)
+            partial = f"interrupted at {self.virtual_time_s:.0f} s of virtual time, {self.done} of {len(self.trace)} jobs done"
+        return self.build_outcome(partial)
 
-    def outcome(self, partial: str = "") -> outcomes.Outcome:
+    def build_outcome(self, partial: str = "") -> outcomes.Outcome:
         """Return the results of the replay so far. `partial` says why it has stopped early, if it has."""
         now = float(self.run.time[NOW])
         trace, jobs = self.trace, self.jobs
@@ -440,7 +442,9 @@ class Compiled:
         stopped = np.where(np.isnan(jobs.end), now, jobs.end)
         pending = jobs.state == outcomes.State.PENDING
         known = jobs.state != outcomes.State.ABSENT
-        best = [self.references.of(n, shape).bandwidth_mb_s for n, shape in enumerate(trace.shapes)]
+        best = [
+            self.references.get_or_compute(n, job_request).bandwidth_mb_s for n, job_request in enumerate(trace.shapes)
+        ]
         columns = outcomes.Jobs(
             state=jobs.state,
             start_s=jobs.start,
@@ -456,14 +460,16 @@ class Compiled:
             reference_mb_s=np.where(started, np.array(best, dtype=np.int64)[trace.shape], 0),
             placed=np.where(started, self.classes.size[jobs.kind], 0),
         )
-        refusals = {int(row): self._refusal(int(row)) for row in np.flatnonzero(jobs.state == outcomes.State.REJECTED)}
-        refusals |= {int(row): self._refusal(int(row)) for row in np.flatnonzero(pending)}
+        refusals = {
+            int(row): self._rejection_of_job(int(row)) for row in np.flatnonzero(jobs.state == outcomes.State.REJECTED)
+        }
+        refusals |= {int(row): self._rejection_of_job(int(row)) for row in np.flatnonzero(pending)}
         return outcomes.Outcome(
             trace=trace,
             topology=self.scored.topology,
             policy=self.scored.policy.metadata.name,
             jobs=columns,
-            series=self._series(),
+            series=self._build_time_series(),
             refusals=refusals,
             waited_for={},
             end_s=now,
@@ -471,13 +477,13 @@ class Compiled:
             partial=partial,
         )
 
-    def _refusal(self, row: int) -> reasons.Rejection:
+    def _rejection_of_job(self, row: int) -> reasons.Rejection:
         """Return why a job was rejected or, for a job that is still waiting, a rejection with the reason `QUEUED`."""
         name = str(self.trace.names[row])
         known = self.refused.get(int(self.trace.shape[row]))
         return reasons.Rejection(name, reasons.Reason.QUEUED) if known is None else known
 
-    def _series(self) -> outcomes.Series:
+    def _build_time_series(self) -> outcomes.Series:
         taken = self.run.samples[: int(self.run.sampled[0])]
         gpus = float(self.scored.topology.total_gpus)
         scale = max(1, self._measure.total) * snapshots.FULL
@@ -490,14 +496,16 @@ class Compiled:
         )
 
 
-def _refused(trace: jobs.Trace, scored: scorings.Scoring, tiers: bandwidths.Tiers) -> dict[int, reasons.Rejection]:
+def _rejections_on_empty_cluster(
+    trace: jobs.Trace, scored: scorings.Scoring, tiers: bandwidths.Tiers
+) -> dict[int, reasons.Rejection]:
     """Return the engine's rejection for each `JobShape` that does not fit even on the empty cluster, by its index."""
     empty = snapshots.empty(scored.topology)
-    answers = ((n, engine.place(empty, shape.gang, scored, tiers)) for n, shape in enumerate(trace.shapes))
+    answers = ((n, engine.place(empty, job_request.gang, scored, tiers)) for n, job_request in enumerate(trace.shapes))
     return {n: answer for n, answer in answers if isinstance(answer, reasons.Rejection)}
 
 
-def _classes(
+def _build_job_classes(
     trace: jobs.Trace, scored: scorings.Scoring, refused: dict[int, reasons.Rejection]
 ) -> tuple[Classes, arrays.Pods, gangs.Gangs, Ints, list[Gang]]:
     """Group jobs that the queue treats as equal into classes, and build the arrays that describe them.
@@ -505,28 +513,28 @@ def _classes(
     Returns the classes, their pod requests, their gang rows, the class of each job, and an example gang of each class.
     """
     keys: dict[tuple[object, ...], int] = {}
-    of_shape = []
-    for shape in trace.shapes:
-        gang = shape.gang
-        of_shape.append(keys.setdefault((gang.roles, gang.constraint, gang.min_member), len(keys)))
-    firsts = [of_shape.index(c) for c in range(len(keys))]
+    class_of_request = []
+    for job_request in trace.shapes:
+        gang = job_request.gang
+        class_of_request.append(keys.setdefault((gang.roles, gang.constraint, gang.min_member), len(keys)))
+    firsts = [class_of_request.index(c) for c in range(len(keys))]
     examples = [trace.shapes[n].gang for n in firsts]
     wanted = list(dict.fromkeys(role.request for gang in examples for role in gang.roles))
-    ganged, first_row = _gang_rows(examples, wanted, scored)
+    ganged, first_row = _build_gang_role_arrays(examples, wanted, scored)
     classes = Classes(
         pod=np.array([wanted.index(gang.roles[0].request) for gang in examples], dtype=np.int64),
         gang=np.array(first_row, dtype=np.int64),
         size=np.array([gang.size for gang in examples], dtype=np.int64),
-        whole=np.array([sum(map(_whole_gpus, gang.roles)) for gang in examples], dtype=np.int64),
+        whole=np.array([sum(map(_count_whole_gpus, gang.roles)) for gang in examples], dtype=np.int64),
         never=np.array([n in refused for n in firsts], dtype=np.bool_),
         last=np.array([wanted.index(gang.roles[-1].request) for gang in examples], dtype=np.int64),
     )
     pods = arrays.pods_of(scored, wanted)
-    kind = np.array(of_shape, dtype=np.int64)[trace.shape] if len(trace) else np.zeros(0, dtype=np.int64)
+    kind = np.array(class_of_request, dtype=np.int64)[trace.shape] if len(trace) else np.zeros(0, dtype=np.int64)
     return classes, pods, ganged, kind, examples
 
 
-def _gang_rows(
+def _build_gang_role_arrays(
     examples: list[Gang], wanted: list[requests.PodRequest], scored: scorings.Scoring
 ) -> tuple[gangs.Gangs, list[int]]:
     """Return rows for every role of the gangs of several pods, and the first row of each example; -1 for a single pod."""
@@ -542,9 +550,9 @@ def _gang_rows(
             whole = gang.constraint if role is gang.roles[-1] else TopologyConstraint(gang.constraint.required)
             bounds.append(domain_capacity.resolve_role_constraints(fleet.tree, whole, role))
             roles.append(role)
-            totals.append(sum(map(_whole_gpus, gang.roles)))
+            totals.append(sum(map(_count_whole_gpus, gang.roles)))
 
-    def best(gpus: list[int]) -> Ints:
+    def best_possible_prices(gpus: list[int]) -> Ints:
         each = [
             gang_prices.best_possible_bandwidth(fleet, role.request.gpu_models, rule, count, unknown)
             for unknown in (False, True)
@@ -566,15 +574,17 @@ def _gang_rows(
         if len(gang.roles) > 1:
             own = row + np.arange(1 + len(models))
             ganged.last[own] = own + len(own)
-    return ganged._replace(best=best(list(map(_whole_gpus, roles))), best_with_last=best(totals)), first_row
+    return ganged._replace(
+        best=best_possible_prices(list(map(_count_whole_gpus, roles))), best_with_last=best_possible_prices(totals)
+    ), first_row
 
 
-def _whole_gpus(role: Role) -> int:
+def _count_whole_gpus(role: Role) -> int:
     """Return the whole GPUs of a role."""
     return role.count * role.request.gpus if role.request.kind is requests.RequestKind.WHOLE else 0
 
 
-def _jobs(trace: jobs.Trace, kind: Ints, classes: Classes) -> Jobs:
+def _build_initial_job_arrays(trace: jobs.Trace, kind: Ints, classes: Classes) -> Jobs:
     """Return the arrays with one row for each job of a trace, in their state before the replay begins."""
     total = len(trace)
     levels = np.unique(-trace.priority.astype(np.int64))

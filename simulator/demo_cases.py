@@ -67,9 +67,14 @@ def training(load: float, largest: int, fleet: fabrics.Fabric, count: int, seed:
 def _on_nodes(spec: workloads.Spec, fleet: fabrics.Fabric, seed: int) -> jobs.Trace:
     """Draw jobs whose pods fit the cluster's nodes, without tenants, priorities or levels."""
     drawn, size = _drawn("training", spec, seed), pods.of_fleet(list(fleet.nodes()))
-    shapes = [pods.training(each.gpus, size) for each in spec.classes]
+    job_shapes = [pods.training(each.gpus, size) for each in spec.classes]
     return jobs.build(
-        drawn.name, shapes, names=drawn.names, submit_s=drawn.submit_s, duration_s=drawn.duration_s, shape=drawn.shape
+        drawn.name,
+        job_shapes,
+        names=drawn.names,
+        submit_s=drawn.submit_s,
+        duration_s=drawn.duration_s,
+        shape=drawn.shape,
     )
 
 

@@ -95,8 +95,8 @@ def _communicating(trace: jobs.Trace) -> Rows:
 def gpu_types(trace: jobs.Trace) -> list[str]:
     """Return, per shape, the GPU types that its jobs ask for: ``any``, ``none``, or names joined by a bar."""
     types = []
-    for shape in trace.shapes:
-        wanted = [role.request for role in shape.gang.roles if role.request.gpus]
+    for job_shape in trace.shapes:
+        wanted = [role.request for role in job_shape.gang.roles if role.request.gpus]
         named = sorted({model for pod in wanted for model in pod.gpu_models})
         types.append("none" if not wanted else "|".join(named) or "any")
     return types

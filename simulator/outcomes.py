@@ -170,7 +170,7 @@ class GpuMeter:
     in_use_s: float = 0.0
     lost_s: float = 0.0
     gpus: int = field(init=False)
-    _held_s: float = field(default=0.0, init=False)
+    _placed_s: float = field(default=0.0, init=False)
     _of_node: list[int] = field(init=False)
     _changes: list[tuple[float, int]] = field(init=False)
 
@@ -191,7 +191,7 @@ class GpuMeter:
 
     def use(self, placement: placements.Placement, start_s: float, end_s: float) -> None:
         """Count a run that has stopped."""
-        self._held_s += held(placement) * (end_s - start_s)
+        self._placed_s += placed_gpus(placement) * (end_s - start_s)
         self.in_use_s += self._used_s(placement, start_s, end_s)
 
     def lose(self, placement: placements.Placement, start_s: float, end_s: float) -> None:
@@ -202,14 +202,14 @@ class GpuMeter:
     def read(self, running: list[tuple[placements.Placement, float]], now: float) -> GpuTime:
         """Return what has been counted, with the runs that go on since their start."""
         rest = sum(self._used_s(placement, start_s, now) for placement, start_s in running)
-        return GpuTime(self.in_use_s + rest, tuple(self._changes), self.lost_s, self._held_s)
+        return GpuTime(self.in_use_s + rest, tuple(self._changes), self.lost_s, self._placed_s)
 
     def _used_s(self, placement: placements.Placement, start_s: float, end_s: float) -> float:
         first, last = arrivals(self.trace)
-        return held(placement) * max(0.0, min(end_s, last) - max(start_s, first))
+        return placed_gpus(placement) * max(0.0, min(end_s, last) - max(start_s, first))
 
 
-def held(placement: placements.Placement) -> float:
+def placed_gpus(placement: placements.Placement) -> float:
     """Return the GPUs of the pods that were placed, as `Trace.gpus` counts them."""
     if len(placement.grants) == placement.gang.size:
         return gpus_of(placement.gang)

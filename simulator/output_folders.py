@@ -40,10 +40,10 @@ class OutputFolder:
     def __post_init__(self) -> None:
         if os.path.lexists(self.path) and not self.path.is_dir():
             raise bad_input.BadInput("is a file", file=str(self.path), remedy="name a folder for --out")
-        self._check(self.names, self._own_files())
+        self._raise_if_overwriting_user_files(self.names, self._unchanged_files_of_earlier_run())
 
     @contextlib.contextmanager
-    def writing(self) -> Iterator[Path]:
+    def stage_and_publish_files(self) -> Iterator[Path]:
         """Yield an empty temporary folder to write into.
 
         Unless the block raises, its files then replace those of the last run.
@@ -52,60 +52,62 @@ class OutputFolder:
         nearest = next(each for each in (self.path, *self.path.absolute().parents) if each.is_dir())
         with tempfile.TemporaryDirectory(prefix=".muster-", suffix=".part", dir=nearest) as name:
             yield Path(name)
-            self._publish(Path(name))
+            self._move_new_files_into_place(Path(name))
 
-    def _publish(self, fresh: Path) -> None:
+    def _move_new_files_into_place(self, fresh: Path) -> None:
         """Move the files from `fresh` into the folder, delete the last run's other files, and list the digests."""
-        new = {path.relative_to(fresh).as_posix(): _digest(path) for path in fresh.rglob("*") if path.is_file()}
-        old = self._own_files()
-        self._check(new, old)  # The user may have added files during a long run.
+        new = {path.relative_to(fresh).as_posix(): _sha256_of_file(path) for path in fresh.rglob("*") if path.is_file()}
+        old = self._unchanged_files_of_earlier_run()
+        self._raise_if_overwriting_user_files(new, old)  # The user may have added files during a long run.
         self.path.mkdir(parents=True, exist_ok=True)
-        self._write_listing({*old.items(), *new.items()})  # After a crash, each file has one of its two digests.
+        self._write_digest_list({*old.items(), *new.items()})  # After a crash, each file has one of its two digests.
         for name in old.keys() - new.keys():
             if not outputs.is_input_file(self.path / name, self.inputs):
                 (self.path / name).unlink()
         for name in sorted(new):
             (self.path / name).parent.mkdir(exist_ok=True)
             (fresh / name).replace(self.path / name)
-        self._write_listing(new.items())
+        self._write_digest_list(new.items())
 
-    def _check(self, names: Iterable[str], own: Collection[str]) -> None:
+    def _raise_if_overwriting_user_files(self, names: Iterable[str], own: Collection[str]) -> None:
         """Raise `BadInput` if writing one of `names` would replace an input, or a file that is not in `own`."""
         for name in sorted(names):
             outputs.raise_if_output_is_input(self.path / name, self.inputs)
             path = self.path / name
             is_taken = os.path.lexists(path) or (os.path.lexists(path.parent) and not path.parent.is_dir())
-            if name not in own and (is_taken or not self._is_inside(name)):
+            if name not in own and (is_taken or not self._is_path_inside_folder(name)):
                 raise bad_input.BadInput(
                     f"holds other files: {name} would be replaced, but Muster did not write it, or it was edited",
                     file=str(self.path),
                     remedy="move that file away, or name another folder for --out",
                 )
 
-    def _own_files(self) -> dict[str, str]:
+    def _unchanged_files_of_earlier_run(self) -> dict[str, str]:
         """Return the digest of each file that an earlier run wrote and that nobody has changed since."""
         listing = self.path / self.listing
         if not listing.exists():
-            return self._digests(self.unlisted(self.path))
+            return self._digests_of_existing_files(self.unlisted(self.path))
         listed = {line.partition("  ")[::2] for line in listing.read_text("utf-8").splitlines()}
-        present = self._digests({name for _, name in listed})
+        present = self._digests_of_existing_files({name for _, name in listed})
         return {name: digest for name, digest in present.items() if (digest, name) in listed}
 
-    def _digests(self, names: Iterable[str]) -> dict[str, str]:
+    def _digests_of_existing_files(self, names: Iterable[str]) -> dict[str, str]:
         return {
-            name: _digest(self.path / name) for name in names if self._is_inside(name) and (self.path / name).is_file()
+            name: _sha256_of_file(self.path / name)
+            for name in names
+            if self._is_path_inside_folder(name) and (self.path / name).is_file()
         }
 
-    def _is_inside(self, name: str) -> bool:
+    def _is_path_inside_folder(self, name: str) -> bool:
         """Return whether a name stays in the folder, and passes through no symbolic link. Muster writes no links."""
         root = self.path.resolve()
         return (root / name).is_relative_to(root) and Path(os.path.realpath(root / name)) == root / name
 
-    def _write_listing(self, digests: Iterable[tuple[str, str]]) -> None:
+    def _write_digest_list(self, digests: Iterable[tuple[str, str]]) -> None:
         lines = (f"{digest}  {name}\n" for name, digest in sorted(digests))  # the format of sha256sum
         files.replace(self.path / self.listing, "".join(lines).encode(), mode=0o666, durable=False)
 
 
-def _digest(path: Path) -> str:
+def _sha256_of_file(path: Path) -> str:
     with path.open("rb") as file:
         return hashlib.file_digest(file, "sha256").hexdigest()

@@ -35,7 +35,7 @@ from simulator.trace.jobs import Floats, JobShape, Trace
 with lazy_imports.deferred():  # It imports the API client, and only the decision log needs it.
     from scheduler.controller.messages import notice_messages
 
-PIECE = 256
+EVENTS_PER_CHUNK = 256
 """The number of events between two checks of `Replay.run` for progress and interruption."""
 
 SAMPLES = 400
@@ -43,7 +43,7 @@ SAMPLES = 400
 
 
 @dataclass(frozen=True, slots=True)
-class Finish:
+class JobFinish:
     """The event that a job ends. It is ignored if `start` is no longer the job's latest start, as after an eviction."""
 
     job: int
@@ -76,24 +76,24 @@ class EndedPod:
 
 
 @dataclass(frozen=True, slots=True)
-class Wake:
+class WakeUpTimer:
     """A timer that the decision machine has requested."""
 
 
 @dataclass(frozen=True, slots=True)
-class Aging:
+class QueueAgingTimer:
     """A timer that runs a scheduling pass although nothing but the time has changed."""
 
 
 @dataclass(frozen=True, slots=True)
-class Withdrawal:
+class JobWithdrawal:
     """The event that a job is deleted, which is ignored if it has started."""
 
     job: int
 
 
 @dataclass(frozen=True, slots=True)
-class Save:
+class CheckpointSaved:
     """The event that a job reports the checkpoint that it began at `began_s`. It is ignored if that run has ended."""
 
     job: int
@@ -101,7 +101,7 @@ class Save:
     began_s: float
 
 
-Item = Finish | Save | Withdrawal | Wake | Aging | faults.Incident
+ClockItem = JobFinish | CheckpointSaved | JobWithdrawal | WakeUpTimer | QueueAgingTimer | faults.Incident
 Log = Callable[[str], None]
 """Takes one line of the decision log, without its end of line."""
 
@@ -192,7 +192,7 @@ class Replay:
     series: outcomes.Series = field(default_factory=outcomes.Series)
     machine: decision_machine.Machine = field(init=False)
     handled: int = 0
-    _clock: clock.Clock[Item] = field(default_factory=clock.Clock)
+    _clock: clock.Clock[ClockItem] = field(default_factory=clock.Clock)
     _arrived: int = 0
     _done: int = 0
     _row: dict[str, int] = field(default_factory=dict)
@@ -201,21 +201,21 @@ class Replay:
     _saved_s: dict[int, float] = field(default_factory=dict, kw_only=True)
     _elastic: dict[int, shrunk_jobs.Run] = field(default_factory=dict, kw_only=True)
     _queued_s: dict[int, float] = field(default_factory=dict)
-    _stretch: dict[int, float] = field(default_factory=dict)
+    _slowdowns: dict[int, float] = field(default_factory=dict)
     _refusals: dict[int, reasons.Rejection] = field(default_factory=dict)
     _waited_for: dict[str, int] = field(default_factory=dict)
     _evictions: dict[str, int] = field(default_factory=dict)
     _breakage: faults.Breakage = field(init=False)
-    _pace: Pace = field(init=False)
+    _pace: SlowdownModel = field(init=False)
     _submitted: Trace = field(init=False)
     _next_sample_s: float = 0.0
     _interval_s: float = 0.0
-    _repairs: int = 0
-    _broken: Counter[events.Event] = field(default_factory=Counter)
-    _hopeless: dict[queues.RequestGroupKey, bool] = field(default_factory=dict)
-    _cut: bool = False
+    _pending_repairs: int = 0
+    _fault_counts: Counter[events.Event] = field(default_factory=Counter)
+    _never_fits: dict[queues.RequestGroupKey, bool] = field(default_factory=dict)
+    _reached_time_limit: bool = False
     _signals: faults.Signals = field(default_factory=faults.Signals, init=False)
-    _wakes_s: float = math.inf
+    _next_wake_up_s: float = math.inf
     _meter: outcomes.GpuMeter = field(init=False)
     _usage: gpu_meters.Meter | None = field(default=None, init=False)
     _restarted_by: dict[int, accounts.State] = field(default_factory=dict, init=False)
@@ -232,21 +232,23 @@ class Replay:
         self.jobs = outcomes.new_jobs(len(self.trace))
         self.machine = decision_machine.Machine(self.scored, self.queue, self.tiers)
         self._breakage = faults.Breakage(fleet, self.broken, np.random.default_rng(self.seed))
-        self._pace = Pace(References(fleet, self.tiers), self.runtime, self.speeds, self.crossing_costs)
+        self._pace = SlowdownModel(
+            ReferencePlacements(fleet, self.tiers), self.runtime, self.speeds, self.crossing_costs
+        )
         self._submitted = peers.submitted(self.trace, self.scored, self.queue.preempt)
         self._meter = outcomes.GpuMeter(self.trace, fleet)
         recorded = faults.recorded(
             fleet, self.broken, float(self.trace.submit_s[0]) if len(self.trace) else 0.0, self.seed
         )
         for time, happening in (*faults.maintenance(fleet, self.broken), *recorded, *self.incidents):
-            self._schedule(time, happening)
+            self._schedule_incident(time, happening)
         for time in self.aged_s:
-            self._clock.add(time, clock.Rank.TICK, Aging())
-        self._break_next(0.0)
+            self._clock.add(time, clock.Rank.TICK, QueueAgingTimer())
+        self._schedule_next_random_failure(0.0)
         if self.calendar is not None:
-            self._decide(self.calendar)
+            self._process_event_and_regrow_jobs(self.calendar)
         if len(self.trace):
-            self._interval_s = sample_interval(self.trace)
+            self._interval_s = time_series_interval_s(self.trace)
             self._next_sample_s = float(self.trace.submit_s[0])
 
     @property
@@ -254,7 +256,7 @@ class Replay:
         """Return how many jobs have finished or were rejected."""
         return self._done
 
-    def waits_so_far(self) -> Floats:
+    def wait_times_so_far(self) -> Floats:
         """Return how long each job has waited until now. No wait can become shorter."""
         waits = self.jobs.wait_s.copy()
         for row in np.flatnonzero(self.jobs.state == outcomes.State.PENDING).tolist():
@@ -276,22 +278,22 @@ class Replay:
             if progress:
                 progress(done, jobs, self._clock.now)
 
-        interrupted = stopped() or pieces.drive(self, PIECE, step, stopped)
+        interrupted = stopped() or pieces.drive(self, EVENTS_PER_CHUNK, step, stopped)
         done = f"{self._done} of {len(self.trace)} jobs done"
         if interrupted:
-            return self.outcome(f"interrupted at {self._clock.now:.0f} s of virtual time, {done}")
-        if self._cut:
-            return self.outcome(f"stopped at {self._clock.now:.0f} s of virtual time, as asked, {done}")
-        return self.outcome()
+            return self.build_outcome(f"interrupted at {self._clock.now:.0f} s of virtual time, {done}")
+        if self._reached_time_limit:
+            return self.build_outcome(f"stopped at {self._clock.now:.0f} s of virtual time, as asked, {done}")
+        return self.build_outcome()
 
     def advance(self, steps: int) -> bool:
         """Handle at most `steps` events, and return whether more remain."""
-        return all(self._step() for _ in range(steps))
+        return all(self._handle_next_event() for _ in range(steps))
 
-    def outcome(self, partial: str = "") -> outcomes.Outcome:
+    def build_outcome(self, partial: str = "") -> outcomes.Outcome:
         """Return the results of the replay so far. `partial` says why it has stopped early, if it has."""
         now, jobs, refusals = self._clock.now, self.jobs.copy(), dict(self._refusals)
-        jobs.wait_s[:] = self.waits_so_far()
+        jobs.wait_s[:] = self.wait_times_so_far()
         for row in np.flatnonzero(jobs.state == outcomes.State.PENDING).tolist():
             why = self.machine.wait_reason(str(self.trace.names[row]))
             if why is not None:
@@ -301,7 +303,7 @@ class Replay:
             running.append((self.machine.placed_gangs[str(self.trace.names[row])].placement, self._started_s[row]))
             ran = now - self._started_s[row]
             jobs.run_s[row] += ran
-            jobs.lost_s[row] += min(ran, self._again_s(row))
+            jobs.lost_s[row] += min(ran, self._restart_overhead_s(row))
         return outcomes.Outcome(
             trace=self.trace,
             topology=self.scored.topology,
@@ -315,10 +317,10 @@ class Replay:
             evictions=dict(sorted(self._evictions.items())),
             partial=partial,
             gpu_time=self._meter.read(running, now),
-            account=self._account(now),
+            account=self._settle_gpu_hour_account(now),
         )
 
-    def _account(self, now: float) -> accounts.Account | None:
+    def _settle_gpu_hour_account(self, now: float) -> accounts.Account | None:
         """Advance the account of GPU-hours to `now` and return it.
 
         If the replay may continue, this is done on a copy.
@@ -329,7 +331,7 @@ class Replay:
         account.accrue_usage_until(now)
         return account
 
-    def _lose(self, row: int, placement: placements.Placement, first: float, last: float) -> None:
+    def _record_lost_gpu_time(self, row: int, placement: placements.Placement, first: float, last: float) -> None:
         """Record that a job made no progress from `first` to `last`, charged to the cause of its latest eviction."""
         self._meter.lose(placement, first, last)
         if self._usage is not None and last > first:
@@ -337,7 +339,7 @@ class Replay:
                 placement.gang.tenant, placement.gang.name, self._restarted_by[row], first, last
             )
 
-    def _step(self) -> bool:
+    def _handle_next_event(self) -> bool:
         """Handle the next job arrival or timed event, and return False if the replay has ended."""
         time, rank = self._clock.peek()
         arrives = False
@@ -345,46 +347,48 @@ class Replay:
             submit = float(self.trace.submit_s[self._arrived])
             if (submit, clock.Rank.SUBMIT) < (time, rank):
                 time, arrives = submit, True
-        elif not self._alive():
+        elif not self._can_any_job_progress():
             return False
         if time >= self._next_sample_s:
-            self._sample_what_lasts(time)
+            self._record_sample_before_time_jump(time)
         if time > self.until_s:
-            self._clock.now, self._cut = max(self._clock.now, self.until_s), True
+            self._clock.now, self._reached_time_limit = max(self._clock.now, self.until_s), True
             return False
         if arrives:
             self._clock.now = time
-            self._submit(self._arrived)
+            self._submit_job(self._arrived)
             return True
         if not len(self._clock):
             return False
         item = self._clock.take()
-        if isinstance(item, Finish):
-            self._finish(item)
-        elif isinstance(item, Save):
-            self._save(item)
-        elif isinstance(item, Withdrawal):
-            self._withdraw(item.job)
-        elif isinstance(item, Wake):
+        if isinstance(item, JobFinish):
+            self._finish_job(item)
+        elif isinstance(item, CheckpointSaved):
+            self._record_job_checkpoint(item)
+        elif isinstance(item, JobWithdrawal):
+            self._withdraw_job_if_pending(item.job)
+        elif isinstance(item, WakeUpTimer):
             # Each start may bring a time limit forward, and a wake-up that was superseded must not schedule another.
-            if self._wakes_s <= time or self.machine.next_eviction_check_at() == math.inf:
-                self._wakes_s = math.inf
-                self._handle(events.Tick())
-        elif isinstance(item, Aging):
-            self._handle(events.QueueAged())
+            if self._next_wake_up_s <= time or self.machine.next_eviction_check_at() == math.inf:
+                self._next_wake_up_s = math.inf
+                self._process_event_and_sample(events.Tick())
+        elif isinstance(item, QueueAgingTimer):
+            self._process_event_and_sample(events.QueueAged())
         else:
-            self._happen(item)
+            self._handle_incident(item)
         return True
 
-    def _alive(self) -> bool:
+    def _can_any_job_progress(self) -> bool:
         """Return whether any job is running, or is waiting for a deadline or for a repair that can help it."""
         if len(self.machine.placed_gangs) or (
             self.machine.queue.waiting and self.machine.next_eviction_check_at() < math.inf
         ):
             return True
-        return self._repairs > 0 and any(map(self._may_start, self.machine.queue.waiting.values()))
+        return self._pending_repairs > 0 and any(
+            map(self._could_start_on_empty_cluster, self.machine.queue.waiting.values())
+        )
 
-    def _may_start(self, entry: queues.QueueEntry) -> bool:
+    def _could_start_on_empty_cluster(self, entry: queues.QueueEntry) -> bool:
         """Return whether a waiting gang could start on the empty, fully repaired cluster.
 
         This is asked when nothing is running.
@@ -392,13 +396,13 @@ class Replay:
         if self.machine.ledger.find_quota_rejection(entry.gang) is not None:
             return False
         key = entry.request_group.key
-        if key not in self._hopeless:
+        if key not in self._never_fits:
             empty = snapshots.empty(self.scored.topology)
             answer = engine.place(empty, entry.gang, self.scored, self.tiers)
-            self._hopeless[key] = not isinstance(answer, placements.Placement)
-        return not self._hopeless[key]
+            self._never_fits[key] = not isinstance(answer, placements.Placement)
+        return not self._never_fits[key]
 
-    def _submit(self, row: int) -> None:
+    def _submit_job(self, row: int) -> None:
         if self.accounted and self._usage is None:
             account = accounts.Account(self._clock.now, self._clock.now, hourly=False)
             self._usage = gpu_meters.Meter(self.machine, account)
@@ -410,28 +414,30 @@ class Replay:
         self.jobs.state[row] = outcomes.State.PENDING
         self.jobs.reference_s[row] = self.trace.duration_s[row]
         if gang.name in self.withdrawn_s:
-            self._clock.add(max(self.withdrawn_s[gang.name], self._clock.now), clock.Rank.TICK, Withdrawal(row))
+            self._clock.add(max(self.withdrawn_s[gang.name], self._clock.now), clock.Rank.TICK, JobWithdrawal(row))
         # As in a live scheduler, runs that end later do not change the deadline of an evicted job.
-        self._handle(events.GangSubmitted(gang, lasts_s=self.machine.run_time_history.run_time_for_queue_order_s(gang)))
+        self._process_event_and_sample(
+            events.GangSubmitted(gang, lasts_s=self.machine.run_time_history.run_time_for_queue_order_s(gang))
+        )
         counts = self.learns and gang.name not in self.unmanaged
         if counts and (mix := self._learner.observe_submitted_gang(gang, self.scored.topology)):
-            self._decide(events.PodMixChanged(mix))
+            self._process_event_and_regrow_jobs(events.PodMixChanged(mix))
 
-    def _withdraw(self, row: int) -> None:
+    def _withdraw_job_if_pending(self, row: int) -> None:
         if self.jobs.state[row] == outcomes.State.PENDING:
             self.jobs.state[row] = outcomes.State.REJECTED
             self.jobs.wait_s[row] += self._clock.now - self._queued_s[row]
             self._done += 1
-            self._handle(events.GangCancelled(str(self.trace.names[row])))
-            self._forget(row)
+            self._process_event_and_sample(events.GangCancelled(str(self.trace.names[row])))
+            self._drop_job_state(row)
 
-    def _save(self, item: Save) -> None:
+    def _record_job_checkpoint(self, item: CheckpointSaved) -> None:
         row = item.job
         if self.jobs.starts[row] == item.start and self.jobs.state[row] == outcomes.State.RUNNING:
-            self._saved_s[row] = item.began_s - self._started_s[row] - self._again_s(row)
-            self._handle(events.CheckpointWritten(str(self.trace.names[row])))
+            self._saved_s[row] = item.began_s - self._started_s[row] - self._restart_overhead_s(row)
+            self._process_event_and_sample(events.CheckpointWritten(str(self.trace.names[row])))
 
-    def _finish(self, item: Finish) -> None:
+    def _finish_job(self, item: JobFinish) -> None:
         row = item.job
         if self.jobs.starts[row] != item.start or self.jobs.state[row] != outcomes.State.RUNNING:
             return
@@ -441,117 +447,117 @@ class Replay:
         placement, started = self.machine.placed_gangs[name].placement, self._started_s.pop(row)
         self._meter.use(placement, started, self._clock.now)
         self.jobs.run_s[row] += self._clock.now - started
-        self.jobs.lost_s[row] += self._again_s(row)
-        self._lose(row, placement, started, started + self._again_s(row))
+        self.jobs.lost_s[row] += self._restart_overhead_s(row)
+        self._record_lost_gpu_time(row, placement, started, started + self._restart_overhead_s(row))
         self.jobs.state[row] = outcomes.State.FINISHED
         self.jobs.end_s[row] = self._clock.now
         self._done += 1
-        self._forget(row)
-        self._end(name)
+        self._drop_job_state(row)
+        self._release_job_devices(name)
 
-    def _end(self, name: str) -> None:
+    def _release_job_devices(self, name: str) -> None:
         """Tell the decision machine that a job has finished, but keep occupied what its terminating pods still use."""
-        held, nodes, remains = (
+        placement, nodes, remains = (
             self.machine.placed_gangs[name].placement,
             self.scored.topology.nodes,
             self.remains.get(name, ()),
         )
         for kept in remains:
-            grant = held.grants[kept.rank]
+            grant = placement.grants[kept.rank]
             if kept.devices:
                 use = replace(grant, cpu_milli=0, memory_mib=0, pods=0)
             else:
                 use = snapshots.Grant(grant.node, cpu_milli=grant.cpu_milli, memory_mib=grant.memory_mib)
-            self._handle(events.Occupied(kept.holder, nodes[grant.node].name, use))
+            self._process_event_and_sample(events.Occupied(kept.holder, nodes[grant.node].name, use))
             if kept.ending_s <= 0:
-                self._handle(events.Ending(kept.holder))
+                self._process_event_and_sample(events.Ending(kept.holder))
             elif kept.ending_s < kept.kept_s:
-                self._schedule(
+                self._schedule_incident(
                     self._clock.now + kept.ending_s, faults.Incident((events.Ending(kept.holder),), repair=True)
                 )
-        self._handle(events.GangFinished(name))
+        self._process_event_and_sample(events.GangFinished(name))
         for kept in remains:
             back = faults.Incident((events.Vacated(kept.holder),), repair=True)
-            self._schedule(self._clock.now + kept.kept_s, back)
+            self._schedule_incident(self._clock.now + kept.kept_s, back)
 
-    def _forget(self, row: int) -> None:
+    def _drop_job_state(self, row: int) -> None:
         """Drop what is only needed while a job is alive."""
-        for memory in (self._remaining_s, self._queued_s, self._stretch, self._restarted_by, self._saved_s):
+        for memory in (self._remaining_s, self._queued_s, self._slowdowns, self._restarted_by, self._saved_s):
             memory.pop(row, None)
         self._elastic.pop(row, None)
         self._row.pop(str(self.trace.names[row]), None)
 
-    def _happen(self, item: faults.Incident) -> None:
+    def _handle_incident(self, item: faults.Incident) -> None:
         """Pass node failures or repairs to the decision machine. After a random failure, schedule the next one."""
-        self._repairs -= item.repair
+        self._pending_repairs -= item.repair
         for changed in self._signals.changes(item) if self.broken.node_health else ():
-            self._decide(changed)
+            self._process_event_and_regrow_jobs(changed)
         for event in item.events:
-            if self._changes(event):
-                self._decide(event)
+            if self._count_fault_and_check_state_change(event):
+                self._process_event_and_regrow_jobs(event)
         now = self._clock.now
         if self._clock.peek() not in ((now, clock.Rank.REPAIR), (now, clock.Rank.FAILURE)):
-            self._sample_if_due()  # once, after the last failure or repair of this moment
+            self._record_sample_if_due()  # once, after the last failure or repair of this moment
         if item.drawn:
-            self._break_next(self._clock.now)
+            self._schedule_next_random_failure(self._clock.now)
 
-    def _changes(self, event: events.Event) -> bool:
+    def _count_fault_and_check_state_change(self, event: events.Event) -> bool:
         """Count a failure or repair, and return whether it changes the state of its node or device.
 
         If two failures overlap, only the first failure and the last repair change the state.
         """
         undone = faults.undoes(event)
         if undone is None:
-            self._broken[event] += 1
-            return self._broken[event] == 1
-        self._broken[undone] -= 1
-        return self._broken[undone] == 0
+            self._fault_counts[event] += 1
+            return self._fault_counts[event] == 1
+        self._fault_counts[undone] -= 1
+        return self._fault_counts[undone] == 0
 
-    def _break_next(self, now: float) -> None:
+    def _schedule_next_random_failure(self, now: float) -> None:
         drawn = self._breakage.next(now)
         for time, happening in drawn:
-            self._schedule(time, happening)
+            self._schedule_incident(time, happening)
 
-    def _schedule(self, time: float, happening: faults.Incident) -> None:
+    def _schedule_incident(self, time: float, happening: faults.Incident) -> None:
         self._clock.add(time, clock.Rank.REPAIR if happening.repair else clock.Rank.FAILURE, happening)
-        self._repairs += happening.repair
+        self._pending_repairs += happening.repair
 
-    def _handle(self, event: events.Event) -> None:
+    def _process_event_and_sample(self, event: events.Event) -> None:
         """Pass an event to the decision machine, then sample the cluster if the sampling interval has passed."""
-        self._decide(event)
-        self._sample_if_due()
+        self._process_event_and_regrow_jobs(event)
+        self._record_sample_if_due()
 
-    def _sample_if_due(self) -> None:
+    def _record_sample_if_due(self) -> None:
         if self._clock.now >= self._next_sample_s:
             self._next_sample_s = self._clock.now + self._interval_s
-            self._sample(self._clock.now)
+            self._record_time_series_sample(self._clock.now)
 
-    def _decide(self, event: events.Event) -> None:
+    def _process_event_and_regrow_jobs(self, event: events.Event) -> None:
         """Pass an event to the decision machine, and then try to give shrunk elastic jobs their pods back."""
-        self._apply(event)
+        self._process_event(event)
         if self._elastic:
             shrunk = (run for run in self._elastic.values() if run.is_shrunk)
             for run in sorted(shrunk, key=lambda each: -each.full.gang.priority):
                 pods = 0
                 while pods < len(run.placement.grants) and (growth := run.growth(self.machine)):
                     pods = len(run.placement.grants)
-                    self._apply(growth)
+                    self._process_event(growth)
 
-    def _apply(self, event: events.Event) -> None:
+    def _process_event(self, event: events.Event) -> None:
         """Pass an event to the decision machine, simulate the effects that it returns, and set its next timer."""
         now = self._clock.now
         self.handled += 1
-        touched = self._touched(event)
+        touched = self._nodes_affected_by_event(event)
         follows = self.machine.handle(event, now)
-        self._serve(touched)
+        self._update_gpus_in_service(touched)
         if self.answered:
             self.answered(event, follows, now)
         for effect in follows:
-            self._carry_out(effect, now)
+            self._simulate_effect(effect, now)
             if self.decided:
                 self.decided(effect, now)
             if self.log:
-                self.log(line(effect, now, self.scored.topology))
+                self.log(format_effect_as_log_line(effect, now, self.scored.topology))
             if self.queue.reservation_s and isinstance(effect, effects.Start):
                 self.machine.handle(events.Bound(effect.gang.name), now)
         if self._usage is not None:
@@ -563,13 +569,13 @@ class Replay:
             or (self.queue.preempt and self.queue.tenants)
         )
         due = self.machine.next_timer_at() if waits_for_time else self.machine.next_eviction_check_at()
-        if due < self._wakes_s:
-            self._clock.add(max(due, now), clock.Rank.TICK, Wake())
-            self._wakes_s = due
+        if due < self._next_wake_up_s:
+            self._clock.add(max(due, now), clock.Rank.TICK, WakeUpTimer())
+            self._next_wake_up_s = due
         if self.validate:
             self.machine.check_invariants()
 
-    def _touched(self, event: events.Event) -> tuple[int, ...]:
+    def _nodes_affected_by_event(self, event: events.Event) -> tuple[int, ...]:
         """Return the nodes that an event may take out of service, or bring back."""
         match event:
             case events.GangFinished(name):
@@ -581,22 +587,22 @@ class Replay:
             case _:
                 return ()
 
-    def _serve(self, nodes: Iterable[int]) -> None:
+    def _update_gpus_in_service(self, nodes: Iterable[int]) -> None:
         """Record how many GPUs of each node are in service.
 
         A cordoned node stays in service until its last job has ended.
         """
-        snapshot, held = self.machine.snapshot, self.machine.placed_gangs
+        snapshot, placed_gangs = self.machine.snapshot, self.machine.placed_gangs
         for node in nodes:
             usable = int(self.scored.topology.gpus[node]) - int(snapshot.failed_gpus[node]).bit_count()
-            serves = snapshot.up[node] or held.on_node(node)
+            serves = snapshot.up[node] or placed_gangs.on_node(node)
             self._meter.serve(node, usable if serves else 0, self._clock.now)
 
-    def _carry_out(self, effect: effects.Effect, now: float) -> None:
+    def _simulate_effect(self, effect: effects.Effect, now: float) -> None:
         row = self._row[effect.gang.name]
         match effect:
             case effects.Start():
-                self._start(row, effect.placement, now)
+                self._start_job(row, effect.placement, now)
             case effects.Wait():
                 if row not in self._refusals:
                     reason = effect.rejection.reason.value
@@ -606,19 +612,21 @@ class Replay:
                 self.jobs.state[row] = outcomes.State.REJECTED
                 self._refusals[row] = effect.rejection
                 self._done += 1
-                self._forget(row)
+                self._drop_job_state(row)
             case effects.Evict():
-                self._stop(row, effect, now)
+                self._evict_job(row, effect, now)
             case effects.Refill():
-                self._resize(row, effect.placement, now)
+                self._resize_elastic_job(row, effect.placement, now)
             case effects.Notice():
-                self._clock.add(now + self.broken.save_s, clock.Rank.FINISH, Save(row, int(self.jobs.starts[row]), now))
+                self._clock.add(
+                    now + self.broken.save_s, clock.Rank.FINISH, CheckpointSaved(row, int(self.jobs.starts[row]), now)
+                )
             case effects.Expire():
                 raise snapshots.InvariantError(
                     f"reservation of {effect.gang.name} expired, though it was confirmed at once"
                 )
 
-    def _start(self, row: int, placement: placements.Placement, now: float) -> None:
+    def _start_job(self, row: int, placement: placements.Placement, now: float) -> None:
         """Record that a job has started with a placement, and schedule its end."""
         jobs = self.jobs
         if not jobs.starts[row]:
@@ -634,36 +642,38 @@ class Replay:
         if self.queue.preempt and self.queue.shrink and placement.gang.min_member:
             before = self._elastic.get(row)
             self._elastic[row] = shrunk_jobs.Run(before.full if before and before.is_shrunk else placement, placement)
-        self._schedule_end(row, placement, now)
+        self._schedule_job_finish(row, placement, now)
 
-    def _schedule_end(self, row: int, placement: placements.Placement, now: float) -> None:
+    def _schedule_job_finish(self, row: int, placement: placements.Placement, now: float) -> None:
         self._started_s[row], run = now, self._elastic.get(row)
         number = int(self.trace.shape[row])
-        self.jobs.reference_mb_s[row] = self._pace.references.of(number, self.trace.shapes[number]).bandwidth_mb_s
-        stretch = self._stretch[row] = self._slowdown(row, placement) * (run.slowdown if run else 1.0)
-        end = now + self._again_s(row) + self._remaining_s[row] * stretch
+        self.jobs.reference_mb_s[row] = self._pace.references.get_or_compute(
+            number, self.trace.shapes[number]
+        ).bandwidth_mb_s
+        stretch = self._slowdowns[row] = self._slowdown_of_placement(row, placement) * (run.slowdown if run else 1.0)
+        end = now + self._restart_overhead_s(row) + self._remaining_s[row] * stretch
         if run:
             run.end_s = end
-        self._clock.add(end, clock.Rank.FINISH, Finish(row, int(self.jobs.starts[row])))
+        self._clock.add(end, clock.Rank.FINISH, JobFinish(row, int(self.jobs.starts[row])))
 
-    def _resize(self, row: int, placement: placements.Placement, now: float) -> None:
+    def _resize_elastic_job(self, row: int, placement: placements.Placement, now: float) -> None:
         """Continue an elastic job with a different set of pods.
 
         It keeps its progress, as if it had written a checkpoint.
         """
-        run, started, again_s = self._elastic[row], self._started_s[row], self._again_s(row)
+        run, started, again_s = self._elastic[row], self._started_s[row], self._restart_overhead_s(row)
         restarted_s = min(now - started, again_s)
         self._meter.use(run.placement, started, now)
-        self._serve(run.placement.nodes)
-        self._lose(row, run.placement, started, started + restarted_s)
+        self._update_gpus_in_service(run.placement.nodes)
+        self._record_lost_gpu_time(row, run.placement, started, started + restarted_s)
         self.jobs.run_s[row] += now - started
         self.jobs.lost_s[row] += restarted_s
-        self._remaining_s[row] = max(0.0, self._remaining_s[row] - (now - started - restarted_s) / self._stretch[row])
+        self._remaining_s[row] = max(0.0, self._remaining_s[row] - (now - started - restarted_s) / self._slowdowns[row])
         self._saved_s.pop(row, None)
         run.placement, run.restart_s = placement, again_s - restarted_s
-        self._schedule_end(row, placement, now)
+        self._schedule_job_finish(row, placement, now)
 
-    def _again_s(self, row: int) -> float:
+    def _restart_overhead_s(self, row: int) -> float:
         """Return the time that the current run of a job spends on restarting."""
         if (run := self._elastic.get(row)) and run.restart_s is not None:
             return run.restart_s
@@ -672,22 +682,22 @@ class Replay:
         resumes = self.broken.resume_s and resumable_gangs.is_resumable(self.machine, self.trace.gang(row))
         return self.broken.restart_s + (self.broken.resume_s if resumes else 0.0)
 
-    def _slowdown(self, row: int, placement: placements.Placement) -> float:
+    def _slowdown_of_placement(self, row: int, placement: placements.Placement) -> float:
         """Return a job's run time with this placement, divided by that with the best placement (its `Reference`)."""
         number, gpus = int(self.trace.shape[row]), Counter[int]()
-        shape = self.trace.shapes[number]
+        job_request = self.trace.shapes[number]
         for grant in placement.grants:
             if grant.mask or grant.partitions:
                 gpus[grant.node] += grant.mask.bit_count()
-        return self._pace.stretch(number, shape, gpus, placement.bandwidth_mb_s, placement.nodes)
+        return self._pace.run_time_factor(number, job_request, gpus, placement.bandwidth_mb_s, placement.nodes)
 
-    def _stop(self, row: int, eviction: effects.Evict, now: float) -> None:
+    def _evict_job(self, row: int, eviction: effects.Evict, now: float) -> None:
         """Record a job's eviction. The job keeps the progress that its checkpoints hold, and loses the rest."""
         started = self._started_s.pop(row)
         self._meter.use(eviction.placement, started, now)
-        self._serve(eviction.placement.nodes)
+        self._update_gpus_in_service(eviction.placement.nodes)
         ran = now - started
-        worked, ends = max(0.0, ran - self._again_s(row)), not eviction.reason.rule.requeues
+        worked, ends = max(0.0, ran - self._restart_overhead_s(row)), not eviction.reason.rule.requeues
         kept = worked if ends else max(self.broken.kept_s(worked), self._saved_s.pop(row, 0.0))
         resumes = resumable_gangs.is_resumable(self.machine, eviction.gang)
         if resumes and eviction.reason.rule.for_capacity and not self.broken.checkpoint_s:
@@ -696,30 +706,30 @@ class Replay:
         self._evictions[reason] = self._evictions.get(reason, 0) + 1
         self.jobs.run_s[row] += ran
         self.jobs.lost_s[row] += ran - kept
-        restarted = min(now, started + self._again_s(row))
-        self._lose(row, eviction.placement, started, restarted)
+        restarted = min(now, started + self._restart_overhead_s(row))
+        self._record_lost_gpu_time(row, eviction.placement, started, restarted)
         self._restarted_by[row] = gpu_meters.lost_work_state_for_eviction(eviction.reason)
-        self._lose(row, eviction.placement, restarted + kept, now)
-        self._remaining_s[row] = max(0.0, self._remaining_s[row] - kept / self._stretch[row])
+        self._record_lost_gpu_time(row, eviction.placement, restarted + kept, now)
+        self._remaining_s[row] = max(0.0, self._remaining_s[row] - kept / self._slowdowns[row])
         self.jobs.state[row] = outcomes.State.PENDING
         self._queued_s[row] = now
         if ends:  # a live scheduler does not start it again either; it counts as a shorter job
             self.jobs.reference_s[row] -= self._remaining_s[row]
             self.jobs.state[row], self.jobs.end_s[row] = outcomes.State.FINISHED, now
             self._done += 1
-            self._forget(row)
+            self._drop_job_state(row)
             self.machine.handle(events.GangCancelled(eviction.gang.name), now)
 
-    def _sample_what_lasts(self, until: float) -> None:
+    def _record_sample_before_time_jump(self, until: float) -> None:
         """Sample the cluster before the clock advances to `until`, unless the current time already has a sample.
 
         Otherwise the sample from the first event of a burst could represent the following hours.
         """
         taken, now = self.series.time_s, self._clock.now
         if taken and taken[-1] < now < until:
-            self._sample(now)
+            self._record_time_series_sample(now)
 
-    def _sample(self, now: float) -> None:
+    def _record_time_series_sample(self, now: float) -> None:
         """Append the current GPU allocation, fragmentation and queue length to the time series."""
         snapshot, fleet = self.machine.snapshot, self.scored.topology
         usable = fleet.gpus.astype(np.int64) - np.bitwise_count(snapshot.failed_gpus)
@@ -735,7 +745,7 @@ class Replay:
         self.series.waiting.append(len(self.machine.queue.waiting))
 
 
-def sample_interval(trace: Trace) -> float:
+def time_series_interval_s(trace: Trace) -> float:
     """Return the virtual time between two samples of the time series."""
     span = float(trace.submit_s[-1] - trace.submit_s[0])
     return max(span, float(trace.duration_s.max())) / SAMPLES
@@ -750,51 +760,55 @@ class Reference:
 
 
 @dataclass(slots=True, eq=False)
-class References:
+class ReferencePlacements:
     """Caches the `Reference` of each `JobShape`. It is found with the default policy, whichever policy is replayed."""
 
     fleet: topologies.Topology
     tiers: bandwidths.Tiers
     _known: dict[int, Reference] = field(default_factory=dict)
 
-    def of(self, number: int, shape: JobShape) -> Reference:
+    def get_or_compute(self, number: int, job_request: JobShape) -> Reference:
         """Return the `Reference` of a `JobShape`, which has the index `number` in its trace."""
         if number not in self._known:
-            self._known[number] = _reference(self.fleet, self.tiers, replace(shape.gang, name="reference"))
+            self._known[number] = _find_reference_placement(
+                self.fleet, self.tiers, replace(job_request.gang, name="reference")
+            )
         return self._known[number]
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class Pace:
+class SlowdownModel:
     """Computes the factor by which a placement changes a job's run time, for the engine and the compiled replay."""
 
-    references: References
+    references: ReferencePlacements
     runtime: runtimes.RuntimeModel
     speeds: Speeds
     crossing_costs: crossings.Costs
 
-    def stretch(self, number: int, shape: JobShape, gpus: Mapping[int, int], mb_s: int, nodes: Sequence[int]) -> float:
+    def run_time_factor(
+        self, number: int, job_request: JobShape, gpus: Mapping[int, int], mb_s: int, nodes: Sequence[int]
+    ) -> float:
         """Return a job's run time on `nodes` with the bandwidth `mb_s`, divided by its recorded run time.
 
         `number` is the index of its `JobShape` in the trace. `gpus` has its number of GPUs on each node where it has
         devices.
         """
-        fleet, reference = self.references.fleet, self.references.of(number, shape)
+        fleet, reference = self.references.fleet, self.references.get_or_compute(number, job_request)
         speed = min((self.speeds.of_node(fleet.nodes[node]) for node in gpus), default=self.speeds.usual)
         whole = {node: count for node, count in gpus.items() if count}
-        links = crossings.uncrossed(fleet, self.crossing_costs, shape.gang, whole) if mb_s else None
-        links = links or recordings.Recording(mb_s, _joined(fleet, nodes))
+        links = crossings.uncrossed(fleet, self.crossing_costs, job_request.gang, whole) if mb_s else None
+        links = links or recordings.Recording(mb_s, _count_networked_nodes(fleet, nodes))
         collectives = self.runtime.seconds(
             1.0,
-            shape,
+            job_request,
             links.bandwidth_mb_s,
             reference.bandwidth_mb_s,
             sum(whole.values()),
             nodes=links.nodes,
             reference_nodes=reference.nodes,
         )
-        crossing = crossings.stretch(fleet, self.crossing_costs, shape.gang, whole)
-        return self.speeds.stretch(shape, speed) * collectives * crossing
+        crossing = crossings.stretch(fleet, self.crossing_costs, job_request.gang, whole)
+        return self.speeds.stretch(job_request, speed) * collectives * crossing
 
 
 @fleet_caches.cache_per_topology(1)
@@ -804,7 +818,7 @@ def _default_scoring(fleet: topologies.Topology) -> scorings.Scoring:
 
 
 @fleet_caches.cache_per_topology(1024)
-def _reference(fleet: topologies.Topology, tiers: bandwidths.Tiers, gang: gangs.Gang) -> Reference:
+def _find_reference_placement(fleet: topologies.Topology, tiers: bandwidths.Tiers, gang: gangs.Gang) -> Reference:
     """Find a gang's best placement on the empty cluster: the highest bandwidth, then the fewest networked nodes.
 
     It tries every domain that contains the first node of each machine model.
@@ -817,30 +831,30 @@ def _reference(fleet: topologies.Topology, tiers: bandwidths.Tiers, gang: gangs.
             best = engine.place(empty, gang, _default_scoring(fleet), tiers, vertex)
             vertex = int(fleet.tree.parent[vertex])
             if isinstance(best, placements.Placement):
-                found.append(Reference(best.bandwidth_mb_s, joined(fleet, best)))
+                found.append(Reference(best.bandwidth_mb_s, count_networked_nodes_of_placement(fleet, best)))
     return max(found, key=lambda each: (each.bandwidth_mb_s, -each.nodes))
 
 
-def joined(fleet: topologies.Topology, placement: placements.Placement) -> int:
+def count_networked_nodes_of_placement(fleet: topologies.Topology, placement: placements.Placement) -> int:
     """Return how many nodes of a placement use the network, or 1 if one NVLink fabric spans all their GPUs."""
-    return _joined(fleet, placement.nodes)
+    return _count_networked_nodes(fleet, placement.nodes)
 
 
-def _joined(fleet: topologies.Topology, nodes: Sequence[int]) -> int:
+def _count_networked_nodes(fleet: topologies.Topology, nodes: Sequence[int]) -> int:
     """Return the number of `nodes`, or 1 if one NVLink fabric spans all their GPUs, so that they need no network."""
     fabrics = {gpu.fabric_id for node in nodes for gpu in fleet.nodes[node].gpus}
     return 1 if len(fabrics) == 1 and "" not in fabrics else len(nodes)
 
 
-def line(effect: effects.Effect, now: float, fleet: topologies.Topology) -> str:
+def format_effect_as_log_line(effect: effects.Effect, now: float, fleet: topologies.Topology) -> str:
     """Format an effect as a line of the simulator's decision log.
 
     It is JSON with sorted keys, so that equal decisions give equal lines.
     """
-    return json.dumps(described(effect, now, fleet), sort_keys=True, separators=(",", ":"))
+    return json.dumps(effect_to_log_entry(effect, now, fleet), sort_keys=True, separators=(",", ":"))
 
 
-def described(effect: effects.Effect, now: float, fleet: topologies.Topology) -> dict[str, Any]:
+def effect_to_log_entry(effect: effects.Effect, now: float, fleet: topologies.Topology) -> dict[str, Any]:
     """Return an effect as the dictionary that the simulator's decision log has for it."""
     entry: dict[str, Any] = {"t": now, "gang": effect.gang.name, "effect": type(effect).__name__}
     entry["because"] = effect.because

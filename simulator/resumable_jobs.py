@@ -19,7 +19,7 @@ def with_share(trace: jobs.Trace, percent: int, notice_s: float = COSTS.save_s) 
     """
     if not percent:
         return trace
-    is_job = np.array([not shape.gang.serves for shape in trace.shapes], dtype=np.bool_)[trace.shape]
+    is_job = np.array([not job_shape.gang.serves for job_shape in trace.shapes], dtype=np.bool_)[trace.shape]
     already = of(trace) & is_job
     missing = max(0, round(is_job.sum() * percent / 100) - int(already.sum()))
     drawn = np.random.default_rng(0).permutation(np.flatnonzero(is_job & ~already))[:missing]
@@ -28,15 +28,15 @@ def with_share(trace: jobs.Trace, percent: int, notice_s: float = COSTS.save_s) 
         replace(each, gang=replace(each.gang, resumable=True, notice_s=max(each.gang.notice_s, notice_s)))
         for each in (trace.shapes[index] for index in changed)
     )
-    shape = trace.shape.copy()
-    shape[drawn] = len(trace.shapes) + number
+    job_shape = trace.shape.copy()
+    job_shape[drawn] = len(trace.shapes) + number
     digest = hashlib.sha256(f"resumable {percent} {notice_s!r}\n{trace.sha256}".encode()).hexdigest()
-    return replace(trace, shapes=(*trace.shapes, *added), shape=shape, sha256=digest)
+    return replace(trace, shapes=(*trace.shapes, *added), shape=job_shape, sha256=digest)
 
 
 def of(trace: jobs.Trace) -> np.ndarray:
     """Return which jobs are resumable."""
-    return np.array([shape.gang.resumable for shape in trace.shapes], dtype=np.bool_)[trace.shape]
+    return np.array([job_shape.gang.resumable for job_shape in trace.shapes], dtype=np.bool_)[trace.shape]
 
 
 def assumption(percent: int, costs: faults.Faults = COSTS) -> str:

@@ -162,7 +162,7 @@ def run(
             busiest.holds = tuple(running.machine.placed_gangs)
 
     cut = pieces.drive(running, max(1, 2 * len(made.trace) // CHUNKS), progress, stopped, look)
-    outcome = running.outcome(_partial(running, cut))
+    outcome = running.build_outcome(_partial(running, cut))
     return Run(outcome, made.seed, busiest.snapshot, busiest.time_s, waited, holds=busiest.holds, reservations=booked)
 
 
@@ -175,7 +175,7 @@ def compiled_refusal(made: Scenario) -> str:
     """Return why compiled code can't replay a scenario, "" when it can."""
     if made.calendar is not None:
         return "it knows no reservations"
-    return compiled.refusal(made.trace, made.scored(), made.queue, made.broken, made.runtime)
+    return compiled.why_unsupported(made.trace, made.scored(), made.queue, made.broken, made.runtime)
 
 
 def run_compiled(
@@ -188,20 +188,24 @@ def run_compiled(
     ValueError
         `compiled_refusal` has something to say, or the replay ends with a `compiled.NeedsEngineError`.
     """
-    running = compiled.Compiled(made.trace, made.scored(), made.queue, times=made.runtime, speeds=made.speeds)
-    running.learning(made.learns).measuring(target_of(made.trace)).crossing(made.crossing_costs)
+    running = compiled.CompiledReplay(made.trace, made.scored(), made.queue, times=made.runtime, speeds=made.speeds)
+    running.with_pod_mix_learning(made.learns).with_fragmentation_target(
+        target_of(made.trace)
+    ).with_domain_crossing_costs(made.crossing_costs)
     empty = snapshots.empty(running.scored.topology)
     busiest = Busiest(empty, free=int(empty.gpu_free.sum()))
 
     def look() -> None:
         free = int(running.nodes.gpu.sum())
         if busiest.free is None or free < busiest.free:
-            busiest.free, busiest.time_s = free, running.now
+            busiest.free, busiest.time_s = free, running.virtual_time_s
             # Enough for a picture of the GPUs; nothing is placed on this snapshot.
             busiest.snapshot.gpu_free[running.nodes.order] = running.nodes.gpu
 
-    cut = pieces.drive(running, compiled.CHUNK, progress, stopped, look)
-    return Run(running.outcome(_partial(running, cut)), made.seed, busiest.snapshot, busiest.time_s, reasoned=False)
+    cut = pieces.drive(running, compiled.EVENTS_PER_CHUNK, progress, stopped, look)
+    return Run(
+        running.build_outcome(_partial(running, cut)), made.seed, busiest.snapshot, busiest.time_s, reasoned=False
+    )
 
 
 @contextmanager

@@ -40,10 +40,10 @@ class Run:
         whole = self.full.gang
         if not self.is_shrunk or whole.name not in machine.placed_gangs:
             return None
-        holding = machine.placed_gangs[whole.name]
+        placed = machine.placed_gangs[whole.name]
         had = {
             (role.name, index): rank
-            for rank, role, index in holding.gang_with_allocated_pods_only().pods_in_rank_order()
+            for rank, role, index in placed.gang_with_allocated_pods_only().pods_in_rank_order()
         }
         old = [had.get((role.name, index), -1) for _, role, index in whole.pods_in_rank_order()]
         for role in whole.roles:

@@ -57,15 +57,15 @@ class BehindKueue(replay.Replay):
             del self._first[event.name]
             self._free_quota(self.machine.placed_gangs[event.name].gang, event)
         else:
-            replay.Replay._handle(self, event)
+            replay.Replay._process_event_and_sample(self, event)
         self._yield_overdue()
 
     def _can_any_job_progress(self) -> bool:
-        return bool(self._retrying) or replay.Replay._alive(self)
+        return bool(self._retrying) or replay.Replay._can_any_job_progress(self)
 
     def _handle_incident(self, incident: faults.Incident) -> None:
         if not isinstance(incident, _Review):
-            replay.Replay._happen(self, incident)
+            replay.Replay._handle_incident(self, incident)
             return
         if incident.gang in self._retrying:
             self._reserve_quota([self._retrying.pop(incident.gang)])
@@ -84,7 +84,7 @@ class BehindKueue(replay.Replay):
                 self.machine.run_time_history.run_time_for_queue_order_s(each.gang) if each.gang.template else None
             )
             since, first = self._first.setdefault(name, (now, replace(each, lasts_s=lasts_s)))
-            replay.Replay._handle(self, replace(first, waited_s=now - since))
+            replay.Replay._process_event_and_sample(self, replace(first, waited_s=now - since))
             if name in self.machine.queue.waiting:
                 self._reviews[name] = now + waiting_workloads.HOLDS_QUOTA_S
                 self._clock.add(self._reviews[name], clock.Rank.TICK, _Review(()))
@@ -92,7 +92,7 @@ class BehindKueue(replay.Replay):
     def _free_quota(self, gang: gangs.Gang, event: events.Event) -> None:
         self._reserved_gpus -= gang.gpus
         self._reviews.pop(gang.name, None)
-        replay.Replay._handle(self, event)
+        replay.Replay._process_event_and_sample(self, event)
         pending, self._pending = self._pending, []
         self._reserve_quota(pending)
 

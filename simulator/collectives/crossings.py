@@ -49,7 +49,7 @@ def uncrossed(
 @fleet_caches.cache_per_topology(1)
 def link_ranks(fleet: topologies.Topology) -> slowdowns.Ints:
     """Rank the nodes by the bandwidth between two of their machine shape. Only equal shapes have equal ranks."""
-    pairs = [recordings.on(shape, [shape.gpus] * 2).bandwidth_mb_s for shape in fleet.shapes]
+    pairs = [recordings.on(layout, [layout.gpus] * 2).bandwidth_mb_s for layout in fleet.shapes]
     return np.argsort(np.argsort(pairs, kind="stable")).astype(np.int64)[fleet.shape]
 
 

@@ -55,41 +55,41 @@ def guessed_mb_s(fleet: topologies.Topology) -> frozenset[int]:
         bandwidths.HOST_NETWORK_MB_S * 1000 // int(factor)
         for factor in bandwidths.DEFAULT.oversubscription_by_level(fleet.tree)
     }
-    for shape in fleet.shapes:
+    for layout in fleet.shapes:
         rings = (
-            set(map(int, np.unique(shape.all_reduce_bandwidth_table))) if shape.gpus <= subsets.DENSE_GPUS else set()
+            set(map(int, np.unique(layout.all_reduce_bandwidth_table))) if layout.gpus <= subsets.DENSE_GPUS else set()
         )
-        if is_wired(shape.machine):
+        if is_wired(layout.machine):
             known |= rings
         else:
             guessed |= rings
     return frozenset(guessed - known)
 
 
-def machine_of(shape: jobs.JobShape, default: str) -> str:
+def machine_of(job_shape: jobs.JobShape, default: str) -> str:
     """Return the kind of machine on which a job's run time was recorded; "" if it insists on GPUs that no kind has.
 
     What the trace says of the job counts first. A job that insists on other GPUs than those of `default` has run on them.
     """
-    if shape.recorded_on:
-        return shape.recorded_on
-    wanted = {model for role in shape.gang.roles for model in role.request.gpu_models}
+    if job_shape.recorded_on:
+        return job_shape.recorded_on
+    wanted = {model for role in job_shape.gang.roles for model in role.request.gpu_models}
     kinds = [default, *(kind for kind in catalog.KINDS if kind != default)]
     return next((kind for kind in kinds if not wanted or _gpu_model(kind) in wanted), "")
 
 
 @functools.lru_cache(maxsize=1 << 14)
-def of(shape: jobs.JobShape, default: str = DEFAULT) -> Recording:
+def of(job_shape: jobs.JobShape, default: str = DEFAULT) -> Recording:
     """Return what the collectives of a job had where its run time was recorded: the tightest packing on idle machines.
 
     Pods that are larger than the machine count as cut to it. Racks and what is directly above them are non-blocking.
     """
-    kind = machine_of(shape, default)
+    kind = machine_of(job_shape, default)
     if not kind:
         return UNKNOWN
-    machine = _shape(kind)
-    pods = [role.request.gpus for role in shape.gang.roles for _ in range(role.count)]
-    return on(machine, packed(pods, machine.gpus), shape.gang.roles)
+    machine = _hardware_layout(kind)
+    pods = [role.request.gpus for role in job_shape.gang.roles for _ in range(role.count)]
+    return on(machine, packed(pods, machine.gpus), job_shape.gang.roles)
 
 
 def on(machine: shapes.NodeShape, filled: Sequence[int], roles: Sequence[gangs.Role] = ()) -> Recording:
@@ -139,9 +139,9 @@ def packed(pods: Sequence[int], gpus: int) -> list[int]:
 
 
 @functools.cache
-def _shape(kind: str) -> shapes.NodeShape:
-    (shape,), _ = shapes.group_nodes_by_hardware((catalog.build_node_of_model(kind, "recorded"),))
-    return shape
+def _hardware_layout(kind: str) -> shapes.NodeShape:
+    (layout,), _ = shapes.group_nodes_by_hardware((catalog.build_node_of_model(kind, "recorded"),))
+    return layout
 
 
 @functools.cache

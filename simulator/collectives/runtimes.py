@@ -37,7 +37,7 @@ class RuntimeModel(Protocol):
     def seconds(
         self,
         duration_s: float,
-        shape: jobs.JobShape,
+        job_shape: jobs.JobShape,
         bandwidth_mb_s: int,
         reference_mb_s: int,
         gpus: int,
@@ -56,7 +56,7 @@ class RecordedRuntimes:
     def seconds(
         self,
         duration_s: float,
-        shape: jobs.JobShape,
+        job_shape: jobs.JobShape,
         bandwidth_mb_s: int,
         reference_mb_s: int,
         gpus: int,
@@ -141,7 +141,7 @@ class Collectives:
     def seconds(
         self,
         duration_s: float,
-        shape: jobs.JobShape,
+        job_shape: jobs.JobShape,
         bandwidth_mb_s: int,
         reference_mb_s: int,
         gpus: int,
@@ -159,14 +159,14 @@ class Collectives:
         gpus : int
             GPUs that take part in a collective.
         """
-        if not (shape.communication_milli and shape.gang.communicates) or bandwidth_mb_s in self.guessed_mb_s:
+        if not (job_shape.communication_milli and job_shape.gang.communicates) or bandwidth_mb_s in self.guessed_mb_s:
             return duration_s
         reference = recordings.Recording(reference_mb_s, joined.get("reference_nodes", 1))
         if self.recorded_on:
-            reference = recordings.of(shape, self.recorded_on)
+            reference = recordings.of(job_shape, self.recorded_on)
         nodes = joined.get("nodes", 1), reference.nodes
-        stretch = _slowdown(self, shape.message_bytes, bandwidth_mb_s, reference.bandwidth_mb_s, gpus, nodes)
-        share = shape.communication_milli / 1000
+        stretch = _slowdown(self, job_shape.message_bytes, bandwidth_mb_s, reference.bandwidth_mb_s, gpus, nodes)
+        share = job_shape.communication_milli / 1000
         return duration_s * (1 - share + share * stretch)
 
     def _link(self, bandwidth_mb_s: float, nodes: int) -> Link:

@@ -45,16 +45,16 @@ class Speeds:
         """Return the speed of every node."""
         return np.array([self.of_node(node) for node in fleet.nodes], dtype=np.float64)
 
-    def stretch(self, shape: jobs.JobShape, speed: float) -> float:
+    def stretch(self, job_shape: jobs.JobShape, speed: float) -> float:
         """Return a job's run time at a speed over the recorded one; 1 for a job without GPUs."""
-        return self._as_recorded(shape) / speed if any(role.request.gpus for role in shape.gang.roles) else 1.0
+        return self._as_recorded(job_shape) / speed if any(role.request.gpus for role in job_shape.gang.roles) else 1.0
 
-    def _as_recorded(self, shape: jobs.JobShape) -> float:
+    def _as_recorded(self, job_shape: jobs.JobShape) -> float:
         """Return the speed of the GPUs that a job ran on, or else of those that it insists on."""
-        named = shape.recorded_on or shape.recorded_gpus
-        names = [named] if named else [model for role in shape.gang.roles for model in role.request.gpu_models]
+        named = job_shape.recorded_on or job_shape.recorded_gpus
+        names = [named] if named else [model for role in job_shape.gang.roles for model in role.request.gpu_models]
         known = (self.recorded[name.lower()] for name in names if name.lower() in self.recorded)
-        return next(known, self.of(shape.recorded_on))
+        return next(known, self.of(job_shape.recorded_on))
 
 
 EQUAL = Speeds()

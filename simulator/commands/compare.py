@@ -117,7 +117,7 @@ def command(
         ]
         record = read.record(chosen, seeds)
         if target:
-            folder = stack.enter_context(target.writing())
+            folder = stack.enter_context(target.stage_and_publish_files())
             write(folder, made, record, partings, logs)
     if as_json:
         console.put_json(results.of_comparison(made, record, [each.as_json() for each in partings]))

@@ -86,7 +86,7 @@ def command(out: Path, seeds: int, jobs: int, workers: workers.Processes, as_jso
         result["cases"] = [dataclasses.asdict(each) for each in answers]
         sentences = [f"On {each.condition}, {each.result} {each.work} {each.beside_configured}" for each in answers]
         opening = page.Opening(f"{basis} {CAUTION}", sentences, demo_answers.drawing(answers)) if answers else None
-        folder = stack.enter_context(target.writing())
+        folder = stack.enter_context(target.stage_and_publish_files())
         parted, fleet = [each.sheets() for each in partings], fleet_sheets.sheets(made.fleet)
         text = story.of_comparison(comparison, record, parted, demo.TITLE, console.call(), fleet, opening)
         compare.write_with_page(folder, comparison, record, partings, logs, text)

@@ -88,7 +88,7 @@ def watch(replay_of: Callable[..., replay.Replay], job: str) -> tuple[replay.Rep
             break
         running.scored = running.machine.scoring  # The job's own submission updates the mix only after its decision.
     fleet = running.scored.topology
-    return running, [replay.described(effect, now, fleet) for effect, now in decisions]
+    return running, [replay.effect_to_log_entry(effect, now, fleet) for effect, now in decisions]
 
 
 def before(driven: replay.Replay, job: str) -> snapshots.Snapshot:
@@ -100,10 +100,10 @@ def before(driven: replay.Replay, job: str) -> snapshots.Snapshot:
     preemption for the job are gone already, as they were when its devices were chosen.
     """
     snapshot = driven.machine.snapshot.copy()
-    held = {gang.gang.name: gang for gang in driven.machine.placed_gangs}
-    if job in held:
-        for gang in held.values():
-            if gang.decision >= held[job].decision:
+    placed_gangs = {gang.gang.name: gang for gang in driven.machine.placed_gangs}
+    if job in placed_gangs:
+        for gang in placed_gangs.values():
+            if gang.decision >= placed_gangs[job].decision:
                 for grant in gang.placement.grants:
                     snapshot.release(grant)
     return snapshot

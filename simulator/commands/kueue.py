@@ -92,10 +92,10 @@ def _unchecked(setup: objects.Setup, places: device_places.DevicePlaces | None) 
 
 def answer(made: timelines.Timeline, setup: objects.Setup) -> str:
     """Return the result in a sentence."""
-    names = {happening.held.workload.name for happening in made.happenings if happening.what == "admitted"}
+    names = {happening.admitted.workload.name for happening in made.happenings if happening.what == "admitted"}
     asked = {workload.name for workload in setup.workloads}
     words = f"{len(names & asked)} of {len(asked)} waiting workloads get quota"
-    evicted = {happening.held.workload.name for happening in made.happenings if happening.what == "evicted"}
+    evicted = {happening.admitted.workload.name for happening in made.happenings if happening.what == "evicted"}
     if evicted:
         words += f", {len(evicted)} {'is' if len(evicted) == 1 else 'are'} evicted"
     if lacking := len(made.without_devices):
@@ -107,8 +107,8 @@ def _happenings(made: timelines.Timeline) -> sheet.Sheet:
     """Return the table of what happens, in order."""
     rows = []
     for each in made.happenings:
-        workload = each.held.workload
-        flavors = sorted({flavor for own in each.held.flavors for flavor in own.values()})
+        workload = each.admitted.workload
+        flavors = sorted({flavor for own in each.admitted.flavors for flavor in own.values()})
         if each.what == "admitted":
             said = ", ".join(flavors)
         elif each.for_whom:
@@ -124,7 +124,7 @@ def _happenings(made: timelines.Timeline) -> sheet.Sheet:
 
 def _place(made: timelines.Timeline, happening: timelines.Happening) -> str:
     """Return the nodes that a workload got, or why it got none."""
-    name = happening.held.workload.name
+    name = happening.admitted.workload.name
     if happening.what != "admitted":
         return ""
     if name in made.without_devices:
@@ -139,7 +139,7 @@ def _waiting(made: timelines.Timeline) -> sheet.Sheet:
 
 def _quotas(made: timelines.Timeline) -> sheet.Sheet:
     """Return what each ClusterQueue uses at the end, and what is used of quotas that Cohorts have themselves."""
-    queues = [line.node for line in made.scheduler.lines.values()]
+    queues = [pending_queue.node for pending_queue in made.scheduler.pending_queues.values()]
     cohorts = {id(node): node for queue in queues for node in queue.above()}
     rows = []
     for node in (*queues, *cohorts.values()):
@@ -166,10 +166,10 @@ def _as_json(made: timelines.Timeline) -> dict[str, Any]:
             {
                 "time_s": each.time_s,
                 "what": each.what,
-                "workload": each.held.workload.name,
-                "cluster_queue": each.held.workload.queue,
-                "flavors": [dict(own) for own in each.held.flavors],
-                "pods": list(each.held.counts),
+                "workload": each.admitted.workload.name,
+                "cluster_queue": each.admitted.workload.queue,
+                "flavors": [dict(own) for own in each.admitted.flavors],
+                "pods": list(each.admitted.counts),
                 "for": each.for_whom,
                 "nodes": list(each.nodes),
             }

@@ -252,7 +252,7 @@ def command(trace: str, workers: workers.Processes, as_json: bool, out: Path | N
     with scenario.interruptible() as stopped:
         answered = planner.answer(workers, stopped)
         if target:
-            with target.writing() as folder, replay.progress("report", "replays") as step:
+            with target.stage_and_publish_files() as folder, replay.progress("report", "replays") as step:
                 write(folder, planner.question, answered, batches.Runner(workers, stopped, step))
                 if spec.propose_quotas:
                     whole_files.write_text(folder / results.QUOTAS, quota_proposals.document(planner.proposed))

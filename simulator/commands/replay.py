@@ -106,7 +106,7 @@ def command(given: inputs.Arguments, name: str, seed: int, out: Path | None, bac
     record = read.record(chosen, [seed])
     made = read.scenario(chosen[0], seed)
     with contextlib.ExitStack() as stack:
-        folder = stack.enter_context(target.writing()) if target else None
+        folder = stack.enter_context(target.stage_and_publish_files()) if target else None
         with contextlib.ExitStack() as inner:
             stopped = inner.enter_context(scenario.interruptible())
             run = backends.run_compiled(made, backend, backends.Output(folder is not None, as_json, progress), stopped)

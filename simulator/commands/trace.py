@@ -132,7 +132,7 @@ def convert(file: Path, output: Path, head: int | None, factor: float, **given: 
     """
     check_output(output)
     trace = traces.read(file, inputs.trace_options(**given, size=pods.PodSize(splits=False)))
-    console.note([*trace.notes, *[ASSUMED] * any(shape.assumed for shape in trace.shapes)])
+    console.note([*trace.notes, *[ASSUMED] * any(job_shape.assumed for job_shape in trace.shapes)])
     trace = trace.head(head) if head else trace
     write(trace.scale_load(factor) if factor != 1.0 else trace, output)
 

@@ -119,7 +119,7 @@ def command(
         raise click.Abort
     assumptions = [*plan_answers.of_replays(case), *verdict.assumptions()]
     if target and verdict.is_worth_it:
-        with target.writing() as folder:
+        with target.stage_and_publish_files() as folder:
             write(folder, verdict.best)
     if as_json:
         console.put_json(_as_json(verdict, measure) | {"assumptions": assumptions})

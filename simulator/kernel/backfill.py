@@ -20,7 +20,7 @@ from simulator.kernel.replay import NO_ROOM, NOBODY, NOW
 Ints = NDArray[np.int64]
 Floats = NDArray[np.float64]
 
-RUNNING, GONE, STEPS = range(3)
+RUNNING, ENDED, STEPS = range(3)
 """Indexes into ``Backfill.sizes``: the entries of `by_end`, of `gone`, and of the timetable."""
 
 UNKNOWN, FITS, HARMLESS, HARMFUL = range(4)
@@ -167,8 +167,8 @@ def _note_start(run, b, job, c, overtakes, stays):  # type: ignore[no-untyped-de
     """Add a started job to the running jobs, and update this pass's forecast of free capacity."""
     _forget_verdicts(b)
     if overtakes and not stays:
-        b.gone[b.sizes[GONE]] = job
-        b.sizes[GONE] += 1
+        b.gone[b.sizes[ENDED]] = job
+        b.sizes[ENDED] += 1
     if overtakes and b.reserves_for_all:
         _take(b, b.milli[c], b.lasts[job], np.int64(0))
     b.ends[job] = run.time[NOW] + b.lasts[job]
@@ -205,19 +205,19 @@ def _shadow(s, b, head):  # type: ignore[no-untyped-def]
             time = b.ends[job]
     for i in range(count):
         states.hold(s, b.gone[i], True)
-    b.sizes[GONE] = count
+    b.sizes[ENDED] = count
     return time
 
 
 @jit.inner
 def _is_harmless(s, b, head, job):  # type: ignore[no-untyped-def]
     """Return whether the head of the queue still fits at its expected start if `job` takes the placement found for it."""
-    for i in range(b.sizes[GONE]):
+    for i in range(b.sizes[ENDED]):
         states.hold(s, b.gone[i], False)
     states.hold(s, job, True)
     fits = states.find(s, head) != NO_ROOM
     states.hold(s, job, False)
-    for i in range(b.sizes[GONE]):
+    for i in range(b.sizes[ENDED]):
         states.hold(s, b.gone[i], True)
     return fits
 

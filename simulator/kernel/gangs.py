@@ -341,12 +341,12 @@ def _sort(gangs, fabric, counts, c, chosen):  # type: ignore[no-untyped-def]
 @jit.inner
 def mask_of(fabric, nodes, pods, p, node, count):  # type: ignore[no-untyped-def]
     """Return the GPUs that `count` GPUs of pod p would be on a node; twin of ``bandwidths.unions``."""
-    row, shape = fabric.row[node], fabric.shape[node]
+    row, layout_index = fabric.row[node], fabric.shape[node]
     free = 0
     for g in range(nodes.gpus[row]):
         if nodes.gpu[row, g] == rules.FULL and (pods.eligible[p, row] >> g) & 1:
             free |= 1 << g
-    return fabric.union[fabric.union_start[shape] + count * fabric.masks[shape] + free]
+    return fabric.union[fabric.union_start[layout_index] + count * fabric.masks[layout_index] + free]
 
 
 @jit.inner
@@ -454,13 +454,13 @@ def _bandwidth(gangs, fabric, nodes, pods, c, chosen, smaller, numbers, factor):
             gangs.sums[fabric_id] = -1  # not met yet
     for i in range(need):
         node = chosen[i]
-        shape = fabric.shape[node]
+        layout_index = fabric.shape[node]
         own = gangs.pod[gangs.last[c]] if node == smaller else p
         k = pods.gpus[own]
-        at = fabric.start[shape] + mask_of(fabric, nodes, pods, own, node, k)
+        at = fabric.start[layout_index] + mask_of(fabric, nodes, pods, own, node, k)
         if k > 1:
             inside = min(inside, fabric.ring[at])
-        link = min(link, fabric.link[shape])
+        link = min(link, fabric.link[layout_index])
         fabric_id = numbers[node]
         if fabric_id < 0:
             groups += 1

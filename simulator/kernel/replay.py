@@ -391,13 +391,13 @@ def hold(run, jobs, classes, nodes, pods, rule, scored, fabric, counts, job, tak
     c = jobs.kind[job]
     stop = jobs.slot[job] + classes.size[c]
     for slot in range(jobs.slot[job], stop):
-        row, held = run.slot_row[slot], run.slot_mask[slot]
+        row, gpu_mask = run.slot_row[slot], run.slot_mask[slot]
         p = classes.last[c] if slot == stop - 1 and c < len(classes.last) else classes.pod[c]
-        _change(run, nodes, pods, rule, scored, fabric, counts, row, p, held, -1 if takes else 1)
+        _change(run, nodes, pods, rule, scored, fabric, counts, row, p, gpu_mask, -1 if takes else 1)
 
 
 @jit.inner
-def _change(run, nodes, pods, rule, scored, fabric, counts, row, p, held, sign):  # type: ignore[no-untyped-def]
+def _change(run, nodes, pods, rule, scored, fabric, counts, row, p, gpu_mask, sign):  # type: ignore[no-untyped-def]
     """Add or subtract one pod and bring every total up to date."""
     nodes.cpu[row] += sign * pods.cpu[p]
     nodes.memory[row] += sign * pods.memory[p]
@@ -405,11 +405,11 @@ def _change(run, nodes, pods, rule, scored, fabric, counts, row, p, held, sign):
     run.totals[VERSION] += 1
     size = nodes.gpus[row]
     if pods.kind[p] == rules.SHARE:
-        nodes.gpu[row, held] += sign * pods.milli[p]
+        nodes.gpu[row, gpu_mask] += sign * pods.milli[p]
         nodes.tags[row, 0] -= sign
     elif pods.kind[p] == rules.WHOLE:
         for g in range(size):
-            if (held >> g) & 1:
+            if (gpu_mask >> g) & 1:
                 nodes.gpu[row, g] += sign * rules.FULL
         nodes.tags[row, pods.gpus[p]] -= sign
     need = pods.milli[p] * pods.gpus[p]

@@ -284,9 +284,9 @@ def has_unknown_links(nodes, n):  # type: ignore[no-untyped-def]
 
 
 @jit.hot
-def ring(rule, shape, gpus, free):  # type: ignore[no-untyped-def]
+def ring(rule, layout_index, gpus, free):  # type: ignore[no-untyped-def]
     """Return the widest ring of so many GPUs among the free ones of a machine that has as many."""
-    return max(0, rule.peak[rule.peak_start[shape] + gpus * rule.peak_masks[shape] + free])
+    return max(0, rule.peak[rule.peak_start[layout_index] + gpus * rule.peak_masks[layout_index] + free])
 
 
 @jit.hot

@@ -36,22 +36,25 @@ class Slowdowns(NamedTuple):
     link_rank: Ints = tree.NOTHING
 
 
-def new_slowdowns(shape: Ints) -> Slowdowns:
+def new_slowdowns(shape_index: Ints) -> Slowdowns:
     """Allocate an empty table."""
-    shapes = int(shape.max(initial=-1)) + 1
+    shape_count = int(shape_index.max(initial=-1)) + 1
     return Slowdowns(
-        shape, np.zeros(shapes, dtype=np.int64), np.zeros((shapes, 1), dtype=np.int64), np.zeros((shapes, 1))
+        shape_index,
+        np.zeros(shape_count, dtype=np.int64),
+        np.zeros((shape_count, 1), dtype=np.int64),
+        np.zeros((shape_count, 1)),
     )
 
 
 def with_factor(table: Slowdowns, job: int, place: int, factor: float) -> Slowdowns:
     """Return the table with the factor of a job's shape on a place; its arrays are used again."""
-    shape = table.shape[job]
-    column = table.known[shape]
+    shape_index = table.shape[job]
+    column = table.known[shape_index]
     if column == table.place.shape[1]:
         table = table._replace(place=np.tile(table.place, 2), factor=np.tile(table.factor, 2))
-    table.place[shape, column], table.factor[shape, column] = place, factor
-    table.known[shape] += 1
+    table.place[shape_index, column], table.factor[shape_index, column] = place, factor
+    table.known[shape_index] += 1
     return table
 
 
@@ -60,8 +63,8 @@ def factor_of(table, job, place):  # type: ignore[no-untyped-def]
     """Return the ratio of a job's run time on a placement to its recorded run time, or `UNKNOWN`."""
     if len(table.shape) == 0:
         return 1.0
-    shape = table.shape[job]
-    for column in range(table.known[shape]):
-        if table.place[shape, column] == place:
-            return table.factor[shape, column]
+    shape_index = table.shape[job]
+    for column in range(table.known[shape_index]):
+        if table.place[shape_index, column] == place:
+            return table.factor[shape_index, column]
     return UNKNOWN

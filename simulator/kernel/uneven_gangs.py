@@ -42,9 +42,9 @@ def choose_nodes(ganged, fabric, counts, nodes, pods, c, within):  # type: ignor
         if ganged.fit[c, node] and counts.free[node] >= pods.gpus[p]:
             rank = 0
             if fabric.rule != tree.FIRST_FIT:
-                held = _pods_that_fit(nodes, pods, fabric.row[node], p)
-                by_name = held * vertices + fabric.alphabet[fabric.ancestor[fabric.ancestor.shape[0] - 1, node]]
-                rank = counts.free[node] * 64 + held if fabric.rule == tree.OPPORTUNITY else by_name
+                fitting = _pods_that_fit(nodes, pods, fabric.row[node], p)
+                by_name = fitting * vertices + fabric.alphabet[fabric.ancestor[fabric.ancestor.shape[0] - 1, node]]
+                rank = counts.free[node] * 64 + fitting if fabric.rule == tree.OPPORTUNITY else by_name
             ganged.other[count] = rank * vertices + node
             count += 1
     gangs.ascend(ganged.other, count)
@@ -76,12 +76,12 @@ def _pods_that_fit(nodes, pods, row, p):  # type: ignore[no-untyped-def]
     for g in range(nodes.gpus[row]):
         if nodes.gpu[row, g] == rules.FULL and (pods.eligible[p, row] >> g) & 1:
             free += 1
-    held = min(nodes.pods[row], free // pods.gpus[p])
+    fitting = min(nodes.pods[row], free // pods.gpus[p])
     if pods.cpu[p]:
-        held = min(held, nodes.cpu[row] // pods.cpu[p])
+        fitting = min(fitting, nodes.cpu[row] // pods.cpu[p])
     if pods.memory[p]:
-        held = min(held, nodes.memory[row] // pods.memory[p])
-    return held
+        fitting = min(fitting, nodes.memory[row] // pods.memory[p])
+    return fitting
 
 
 @jit.inner

@@ -69,7 +69,7 @@ class Arrival:
     queued_s: int
     time_s: float
     latency_s: float
-    held: bool = False
+    is_delayed: bool = False
 
 
 def sort_out(history: histories.History, scoring: scorings.Scoring) -> dict[Treatment, list[histories.Job]]:
@@ -136,7 +136,7 @@ def of(history: histories.History, compared: Sequence[histories.Job], fleet: top
     for index, until_s in _fitted_until(history, arrivals, fleet).items():
         job, latency_s = arrivals[index].job, arrivals[index].latency_s
         arrivals[index] = replace(
-            arrivals[index], time_s=min(until_s, (job.start_s or job.end_s) - latency_s), held=True
+            arrivals[index], time_s=min(until_s, (job.start_s or job.end_s) - latency_s), is_delayed=True
         )
     return arrivals
 
@@ -152,11 +152,11 @@ def _fitted_until(
         if until_s - arrival.queued_s > STARTUP_S:
             waiting[-((history.began_s - arrival.queued_s) // CELL_S)].append(index)
             last_cell[index] = (until_s - history.began_s) // CELL_S - 1
-    shapes: dict[tuple[object, ...], _Fit] = {}
+    fit_by_request: dict[tuple[object, ...], _Fit] = {}
     fits = {}
     for index in last_cell:
         gang = arrivals[index].gang
-        fits[index] = shapes.get(key := (gang.roles, gang.min_pods_to_start)) or shapes.setdefault(
+        fits[index] = fit_by_request.get(key := (gang.roles, gang.min_pods_to_start)) or fit_by_request.setdefault(
             key, _Fit(gang, fleet)
         )
     fitted: dict[int, int] = {}

@@ -85,9 +85,9 @@ def _waits(arrived: Sequence[arrivals.Arrival]) -> Iterator[str]:
             f"Waits begin when a job's pods can be scheduled. Before that, {units.counted(len(long), 'job')} spent a mean "
             f"of {units.duration(sum(long) / len(long))} suspended in Kueue, gated or short of pods, as they would under Muster."
         )
-    if held := sum(each.held for each in arrived):
+    if delayed_count := sum(each.is_delayed for each in arrived):
         yield (
-            f"{units.counted(held, 'job')} waited although enough GPUs were free, perhaps for a quota or a constraint. "
+            f"{units.counted(delayed_count, 'job')} waited although enough GPUs were free, perhaps for a quota or a constraint. "
             "That part of the wait is kept under Muster."
         )
 

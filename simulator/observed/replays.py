@@ -189,7 +189,7 @@ def trace_of(
     shapes: dict[tuple[gangs.Gang, bool, bool], int] = {}
     tenants: dict[str, int] = {}
     bare = (_bare(gang) for gang, _, _ in rows)
-    shape = [shapes.setdefault((gang, gang.serves, gang.keeps_order), len(shapes)) for gang in bare]
+    shape_index = [shapes.setdefault((gang, gang.serves, gang.keeps_order), len(shapes)) for gang in bare]
     tenant = [tenants.setdefault(gang.tenant, len(tenants)) for gang, _, _ in rows]
     return jobs.build(
         "record",
@@ -200,7 +200,7 @@ def trace_of(
         expected_s=[gang.expected_s for gang, _, _ in rows],
         templates=[gang.template for gang, _, _ in rows],
         priority=[gang.priority for gang, _, _ in rows],
-        shape=shape,
+        shape=shape_index,
         tenant=tenant,
         tenants=list(tenants),
     )

@@ -77,7 +77,7 @@ def report(
         "jobs": {
             "recorded": len(history.jobs),
             **{treatment.value: len(by_treatment.get(treatment, ())) for treatment in arrivals.Treatment},
-            "waitedBesideFreeGpus": sum(each.held for each in arrived),
+            "waitedBesideFreeGpus": sum(each.is_delayed for each in arrived),
         },
         "figures": _figures(table),
         **({"resumable": resumed} if resumed else {}),

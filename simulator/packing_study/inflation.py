@@ -112,9 +112,11 @@ def workload(trace: jobs.Trace) -> Workload:
     TraceError
         The trace has gangs.
     """
-    for shape in trace.shapes:
-        if shape.gang.size != 1:
-            raise jobs.TraceError(f"the protocol submits standalone pods, {trace.name} has gangs of {shape.gang.size}")
+    for job_shape in trace.shapes:
+        if job_shape.gang.size != 1:
+            raise jobs.TraceError(
+                f"the protocol submits standalone pods, {trace.name} has gangs of {job_shape.gang.size}"
+            )
     order = np.argsort(trace.names, kind="stable")
     return Workload(trace.name, tuple(s.gang.roles[0].request for s in trace.shapes), trace.shape[order])
 
@@ -215,8 +217,8 @@ def experiment(
 
 def _learning(whole: scorings.Scoring, work: Workload, sequence: Ints) -> Iterator[tuple[scorings.Scoring, Ints]]:
     """Split the submissions at the updates of the learned mix."""
-    shapes = [gangs.Gang("pod", (gangs.Role("pod", 1, pod),)) for pod in work.requests]
-    updates = dict(learned_mixes.precompute_mix_updates(shapes, sequence[:-1], whole.topology))
+    pod_gangs = [gangs.Gang("pod", (gangs.Role("pod", 1, pod),)) for pod in work.requests]
+    updates = dict(learned_mixes.precompute_mix_updates(pod_gangs, sequence[:-1], whole.topology))
     mixes = (targets.TargetWorkload(()), *updates.values())
     for mix, part in zip(mixes, np.split(sequence, list(updates)), strict=True):
         scored = whole.with_learned_pod_mix(mix)

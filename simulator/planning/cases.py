@@ -183,7 +183,7 @@ class Ready:
         case = self.case
         self.scored = self.as_scenario().scored()
         is_small = len(case.trace) * self.replays < FAST_JOBS
-        self.refusal = compiled.refusal(case.trace, self.scored, case.queue, case.broken)
+        self.refusal = compiled.why_unsupported(case.trace, self.scored, case.queue, case.broken)
         self.fast = case.compiles and not (is_small or self.refusal)
 
     def as_scenario(self) -> scenario.Scenario:
@@ -248,10 +248,10 @@ class Ready:
 
     def _compiled(self, seed: int, stopped: Stopped) -> Result | None:
         case, trace = self.case, self.case.demand(seed)
-        running = compiled.Compiled(trace, self.scored, case.queue, times=case.runtime, speeds=case.terms.speeds)
-        running.learning(case.learns).crossing(case.terms.crossing_costs)
+        running = compiled.CompiledReplay(trace, self.scored, case.queue, times=case.runtime, speeds=case.terms.speeds)
+        running.with_pod_mix_learning(case.learns).with_domain_crossing_costs(case.terms.crossing_costs)
         with contextlib.suppress(compiled.NeedsEngineError):
-            if not pieces.drive(running, compiled.CHUNK, stopped=stopped):
+            if not pieces.drive(running, compiled.EVENTS_PER_CHUNK, stopped=stopped):
                 own = running.jobs
                 run_s = np.nan_to_num(own.end - own.start)
                 return self._result(trace, own.start - trace.submit_s, run_s, own.start, own.end)
@@ -309,7 +309,7 @@ def _certain_miss(engine: replay.Replay, goal: goals.Goal) -> Stopped:
     weights = measure.weights(engine.trace)[rows]
 
     def is_missed() -> bool:
-        seconds = engine.waits_so_far() + (engine.jobs.run_s if measure.kind == "completion" else 0.0)
+        seconds = engine.wait_times_so_far() + (engine.jobs.run_s if measure.kind == "completion" else 0.0)
         return measure.of(seconds[rows], weights) > goal.limit * (1 + 1e-9)  # The final sums are rounded differently.
 
     return is_missed

@@ -183,24 +183,28 @@ def _scaled_standing(trace: jobs.Trace, stays: Mask, factor: float) -> np.ndarra
 
 def cut(trace: jobs.Trace, gpus: int) -> jobs.Trace:
     """Return a trace in which no pod of a plain job has more than so many GPUs, so that other machines could run it."""
-    return replace(trace, shapes=tuple(_cut_shape(shape, gpus) for shape in trace.shapes))
+    return replace(trace, shapes=tuple(_cut_shape(job_shape, gpus) for job_shape in trace.shapes))
 
 
-def _cut_shape(shape: jobs.JobShape, gpus: int) -> jobs.JobShape:
+def _cut_shape(job_shape: jobs.JobShape, gpus: int) -> jobs.JobShape:
     """Cut pods with whole GPUs; gangs of several roles, and partitions, stay as they are."""
-    role = shape.gang.roles[0]
+    role = job_shape.gang.roles[0]
     pod = role.request
-    if len(shape.gang.roles) > 1 or pod.gpus <= gpus or pod.mig:
-        return shape
+    if len(job_shape.gang.roles) > 1 or pod.gpus <= gpus or pod.mig:
+        return job_shape
     if pod.gpus % gpus:
-        if shape.gang.size > 1:
-            return shape
+        if job_shape.gang.size > 1:
+            return job_shape
         size = pods.PodSize(gpus, pod.cpu_milli // pod.gpus, pod.memory_mib // pod.gpus, pod.gpu_models)
-        return replace(shape, gang=replace(shape.gang, roles=pods.training(pod.gpus, size).gang.roles, min_member=0))
+        return replace(
+            job_shape, gang=replace(job_shape.gang, roles=pods.training(pod.gpus, size).gang.roles, min_member=0)
+        )
     parts = pod.gpus // gpus
     less = replace(pod, gpus=gpus, cpu_milli=pod.cpu_milli // parts, memory_mib=pod.memory_mib // parts)
     smaller = replace(role, count=role.count * parts, request=less)
-    return replace(shape, gang=replace(shape.gang, roles=(smaller,), min_member=shape.gang.min_member * parts))
+    return replace(
+        job_shape, gang=replace(job_shape.gang, roles=(smaller,), min_member=job_shape.gang.min_member * parts)
+    )
 
 
 def _span_s(trace: jobs.Trace) -> float:

@@ -72,8 +72,10 @@ def _with_recorded(speeds: Speeds, today: fabrics.Fabric) -> Speeds:
     counted = models(today)
     machines = sorted((node for node in today.nodes() if node.gpus), key=lambda node: counted[node.machine])
     by_gpu = {node.gpus[0].model.name.lower(): speeds.of(node.machine) for node in machines}
-    absent = {kind: purchases.sample(kind).gpus[0].model.name.lower() for kind in catalog.KINDS if kind not in counted}
-    return replace(speeds, recorded=by_gpu | {kind: by_gpu[gpu] for kind, gpu in absent.items() if gpu in by_gpu})
+    uncounted = {
+        kind: purchases.sample(kind).gpus[0].model.name.lower() for kind in catalog.KINDS if kind not in counted
+    }
+    return replace(speeds, recorded=by_gpu | {kind: by_gpu[gpu] for kind, gpu in uncounted.items() if gpu in by_gpu})
 
 
 def of_plan(spec: plan_documents.PlanSpec, fleets: list[fabrics.Fabric]) -> Terms:

@@ -193,7 +193,7 @@ def _standing(trace: jobs.Trace) -> Iterator[str]:
         )
 
 
-def _held_fixed(today: cases.Case, spec: plan_documents.PlanSpec) -> Iterator[str]:
+def _unchanged_settings_notes(today: cases.Case, spec: plan_documents.PlanSpec) -> Iterator[str]:
     changes = spec.kinds or spec.growth_percent or any(case.add or case.load or case.fleet for case in spec.cases)
     if changes and purchase_limits.has_quotas(today):
         yield "Quotas stay as they are when machines or jobs are added; only quotas in percent grow with the cluster."
@@ -214,7 +214,9 @@ def _lead_in(trace: jobs.Trace) -> Iterator[str]:
 
 def _insisting(trace: jobs.Trace) -> Iterator[str]:
     counts = zip(trace.shapes, trace.shape_counts().tolist(), strict=True)
-    if count := sum(count for shape, count in counts if any(role.request.gpu_models for role in shape.gang.roles)):
+    if count := sum(
+        count for job_shape, count in counts if any(role.request.gpu_models for role in job_shape.gang.roles)
+    ):
         yield (
             f"{count} of {len(trace)} jobs run only on the GPU models that they requested, so other machines do not help them."
             " With --any-gpu-model they run on any."
@@ -223,7 +225,7 @@ def _insisting(trace: jobs.Trace) -> Iterator[str]:
 
 def _pod_sizes(case: cases.Case) -> Iterator[str]:
     """Say where jobs are spread over several nodes in smaller pods than the largest machines hold."""
-    largest = max(role.request.gpus for shape in case.trace.shapes for role in shape.gang.roles)
+    largest = max(role.request.gpus for job_shape in case.trace.shapes for role in job_shape.gang.roles)
     if largest < min(case.trace.gpus().max(), max(len(node.gpus) for node in case.fleet.nodes())):
         yield f"Jobs run in pods of at most {units.counted(largest, 'GPU')}, also on larger machines; see --gpus-per-pod."
 
@@ -244,7 +246,7 @@ def assumptions(made: Sequence[cases.Case], spec: plan_documents.PlanSpec) -> li
     if spec.growth_percent or any(case.load != 1 for case in made):
         months = " Month 0 has the demand of the first case as a whole." if spec.growth_percent else ""
         said.append(f"More demand means more jobs like the recorded ones, at the same hours.{months}")
-    said += _held_fixed(today, spec)
+    said += _unchanged_settings_notes(today, spec)
     if not today.broken.any:
         said.append(f"In the case {today.name}, no node fails or is under maintenance.")
     models = list(dict.fromkeys(model for case in made for model in machine_terms.models(case.fleet)))

@@ -39,8 +39,8 @@ class _Records:
         start, gpus, lasts = self.start_s[rows], self.gpus[rows], self.trace.duration_s[rows]
         moments = np.concatenate([start, start + np.maximum(lasts - ROUNDING_S, lasts / 2)])
         order = np.argsort(moments, kind="stable")
-        held = np.append(0.0, np.cumsum(np.concatenate([gpus, -gpus])[order]))
-        return np.asarray(held[np.searchsorted(moments[order], times, side="right")].round(3))
+        gpus_in_use = np.append(0.0, np.cumsum(np.concatenate([gpus, -gpus])[order]))
+        return np.asarray(gpus_in_use[np.searchsorted(moments[order], times, side="right")].round(3))
 
     def peak(self, rows: Rows | slice = slice(None)) -> float:
         """Return the most GPUs that some jobs held at once."""

@@ -31,8 +31,8 @@ def _of_case(ready: cases.Ready, goal: goals.Goal | None, stopped: workers.Stopp
         return
     trace, never = result.trace, np.isinf(result.wait_s)
     largest_first = np.flatnonzero(never)[np.argsort(-trace.gpus()[never], kind="stable")]
-    for shape in list(dict.fromkeys(trace.shape[largest_first].tolist()))[:SHOWN]:
-        rows = np.flatnonzero(never & (trace.shape == shape))
+    for shape_index in list(dict.fromkeys(trace.shape[largest_first].tolist()))[:SHOWN]:
+        rows = np.flatnonzero(never & (trace.shape == shape_index))
         never[rows] = False
         noun, subject = ("jobs", "Each") if len(rows) > 1 else ("job", "It")
         missed = ", so the goal is missed" if goal and goal.measure.rows(trace)[rows].any() else ""

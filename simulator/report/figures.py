@@ -55,7 +55,7 @@ def sizes(trace: jobs.Trace) -> NDArray[np.int64]:
 
 def pods(trace: jobs.Trace) -> NDArray[np.int64]:
     """Return the pods of each job."""
-    return np.array([shape.gang.size for shape in trace.shapes], dtype=np.int64)[trace.shape]
+    return np.array([job_shape.gang.size for job_shape in trace.shapes], dtype=np.int64)[trace.shape]
 
 
 def gangs(outcome: outcomes.Outcome) -> Gangs:
@@ -67,7 +67,7 @@ def gangs(outcome: outcomes.Outcome) -> Gangs:
     waiting = several & ~started & ~refused
     explained = np.zeros(len(state), dtype=np.bool_)
     explained[list(outcome.refusals)] = True
-    minimum = np.array([shape.gang.min_pods_to_start for shape in outcome.trace.shapes], dtype=np.int64)[
+    minimum = np.array([job_shape.gang.min_pods_to_start for job_shape in outcome.trace.shapes], dtype=np.int64)[
         outcome.trace.shape
     ]
     whole = started & (outcome.jobs.placed == size)

@@ -43,11 +43,11 @@ def holders(several: Iterable[holdings.PlacedGang]) -> list[Holder]:
     """Return who holds which GPU."""
     return [
         Holder(
-            held.gang.name,
-            held.gang.tenant,
-            tuple((grant.node, gpu) for grant in held.placement.grants for gpu in grant.gpus),
+            placed.gang.name,
+            placed.gang.tenant,
+            tuple((grant.node, gpu) for grant in placed.placement.grants for gpu in grant.gpus),
         )
-        for held in several
+        for placed in several
     ]
 
 
@@ -71,7 +71,7 @@ class Box:
 
 
 @dataclass(frozen=True, slots=True)
-class Held:
+class GpuHolders:
     """The job that holds each GPU, and the tenants' colours: in the order of `tenants`, or else by their GPUs."""
 
     holders: Sequence[Holder] = ()
@@ -97,17 +97,19 @@ def draw(
 ) -> str:
     """Draw the fleet as it is in the snapshot; GPUs that somebody holds have the colour of the tenant, and say the job."""
     coarse = snapshot.topology.total_gpus > limit
-    held = Held(() if coarse else holders, tenants)
+    gpu_holders = GpuHolders(() if coarse else holders, tenants)
     boxes = list(_shaded(snapshot) if coarse else _detailed(snapshot))
     x = y = shelf = 0
     parts: list[str] = []
     for each in boxes:
         if x and x + each.width > WIDTH:
             x, y, shelf = 0, y + shelf + 10, 0
-        parts.append(_rack(each, (x, y), SHADE_CLASSES if coarse else CLASSES, held))
+        parts.append(_rack(each, (x, y), SHADE_CLASSES if coarse else CLASSES, gpu_holders))
         x, shelf = x + each.width + 10, max(shelf, each.height)
     size = f'viewBox="0 0 {WIDTH} {y + shelf + 1}" width="{WIDTH}"'
-    return f'<svg class="fleet" role="img" aria-label="fleet map" {size}>{"".join(parts)}</svg>' + _legend(coarse, held)
+    return f'<svg class="fleet" role="img" aria-label="fleet map" {size}>{"".join(parts)}</svg>' + _legend(
+        coarse, gpu_holders
+    )
 
 
 def gpu_states(snapshot: snapshots.Snapshot, node: int) -> NDArray[np.int8]:
@@ -157,10 +159,10 @@ def _shade(states: NDArray[np.int8], free: NDArray[np.int32]) -> int:
     return 2 if used < 1 else 3
 
 
-def _rack(box: Box, corner: tuple[int, int], classes: Sequence[str], held: Held) -> str:
+def _rack(box: Box, corner: tuple[int, int], classes: Sequence[str], gpu_holders: GpuHolders) -> str:
     """Draw one rack: frame, name, one path per job, and one per state that holds all other cells of that state."""
     x, y = corner
-    by_gpu, colours = held.by_gpu, held.classes
+    by_gpu, colours = gpu_holders.by_gpu, gpu_holders.classes
     jobs: dict[int, list[str]] = {}
     short = box.name if len(box.name) * 6 <= box.width - 8 else "…" + box.name[-(box.width - 14) // 6 :]
     paths: dict[int, list[str]] = {}
@@ -172,7 +174,7 @@ def _rack(box: Box, corner: tuple[int, int], classes: Sequence[str], held: Held)
             drawn.append(f"M{x + PAD + c * (CELL + GAP)} {top}h{CELL}v{CELL}h-{CELL}z")
     cells = "".join(f'<path class="{classes[s]}" d="{"".join(d)}"/>' for s, d in sorted(paths.items()) if d)
     for number, d in sorted(jobs.items()):
-        holder_of = held.holders[number]
+        holder_of = gpu_holders.holders[number]
         title = html.escape(f"{holder_of.job}, {holder_of.tenant}")
         colour = colours.get(holder_of.tenant, OTHERS)
         cells += f'<path class="{colour}" d="{"".join(d)}"><title>{title}</title></path>'
@@ -183,12 +185,12 @@ def _rack(box: Box, corner: tuple[int, int], classes: Sequence[str], held: Held)
     )
 
 
-def _legend(coarse: bool, held: Held) -> str:
+def _legend(coarse: bool, gpu_holders: GpuHolders) -> str:
     words: tuple[str, ...] = SHADES if coarse else STATES
     classes: tuple[str, ...] = SHADE_CLASSES if coarse else CLASSES
-    if held.holders:
-        tenants = held.classes
-        others = {holder.tenant for holder in held.holders} - set(tenants)
+    if gpu_holders.holders:
+        tenants = gpu_holders.classes
+        others = {holder.tenant for holder in gpu_holders.holders} - set(tenants)
         more = ((f"{len(others)} other tenants", OTHERS),) if others else ()
         names = [*((html.escape(tenant), colour) for tenant, colour in tenants.items()), *more]
         names += [(word, colour) for word, colour in zip(STATES, CLASSES, strict=True) if colour != "g-busy"]

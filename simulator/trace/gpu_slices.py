@@ -30,7 +30,7 @@ class Slices:
     """
 
     by_node: Mapping[str, int]
-    ways: set[str] = field(default_factory=set)
+    counting_methods: set[str] = field(default_factory=set)
     usual: int = field(init=False)
     _has_whole: bool = field(init=False)
 
@@ -46,13 +46,13 @@ class Slices:
         per_gpu = self._per_gpu(spec, bool(shared))
         if per_gpu == 1:
             return pod
-        self.ways.add("share" if per_gpu else "unknown")
+        self.counting_methods.add("share" if per_gpu else "unknown")
         gpus = (shared or pod.gpus) / per_gpu if per_gpu else 1.0
         return replace(pod, gpus=math.ceil(gpus), gpu_milli=max(1, math.floor(1000 * min(gpus, 1.0))))
 
     def notes(self) -> list[str]:
         """Say how slices were counted."""
-        return [words for way, words in NOTES.items() if way in self.ways]
+        return [words for method, words in NOTES.items() if method in self.counting_methods]
 
     def _per_gpu(self, spec: Item, is_shared: bool) -> int:
         """Return how many of a pod's units make a GPU; 0 if they are slices of unknown size."""
@@ -67,7 +67,7 @@ class Slices:
         if is_shared or (self.usual and not self._has_whole):
             return self.usual
         if self.usual:
-            self.ways.add("nodeless")
+            self.counting_methods.add("nodeless")
         return 1
 
 

@@ -46,7 +46,7 @@ LATER = frozenset(
 """Fields of requests and gangs that release 0.1.0 did not have: unused, they leave the hash of a trace as it was."""
 
 
-HELD = "could not start at submission, and arrive when they became eligible"
+LATE_ELIGIBLE_NOTE = "could not start at submission, and arrive when they became eligible"
 
 
 class TraceError(bad_input.BadInput):
@@ -177,7 +177,7 @@ class Trace:
         """Return the template of each job, "" for none."""
         if self.templates is not None:
             return self.templates
-        return np.array([shape.gang.template for shape in self.shapes], dtype=TEXT)[self.shape]
+        return np.array([job_shape.gang.template for job_shape in self.shapes], dtype=TEXT)[self.shape]
 
     def backlog(self) -> NDArray[np.bool_]:
         """Return which jobs never started on the real cluster."""
@@ -194,14 +194,14 @@ class Trace:
     def requests(self) -> tuple[tuple[PodRequest, int], ...]:
         """Return the pod requests of all jobs and how many pods make each, sorted: a target workload."""
         counts: dict[PodRequest, int] = {}
-        for shape, jobs in zip(self.shapes, self.shape_counts().tolist(), strict=True):
-            for role in shape.gang.roles:
+        for job_shape, jobs in zip(self.shapes, self.shape_counts().tolist(), strict=True):
+            for role in job_shape.gang.roles:
                 counts[role.request] = counts.get(role.request, 0) + role.count * jobs
         return tuple(sorted((pod, count) for pod, count in counts.items() if count))
 
     def gpus(self) -> Floats:
         """Return the GPUs of each job, shares and MIG partitions as fractions."""
-        per_shape = [gpus_of(shape.gang) for shape in self.shapes]
+        per_shape = [gpus_of(job_shape.gang) for job_shape in self.shapes]
         return np.array(per_shape, dtype=np.float64)[self.shape]
 
     def head(self, jobs: int) -> Trace:
@@ -211,7 +211,7 @@ class Trace:
     def take(self, rows: NDArray[np.int64], words: str) -> Trace:
         """Return some of the jobs; `words` says which, and goes into the hash."""
         columns = (self.names, self.submit_s, self.duration_s, self.expected_s, self.shape, self.tenant, self.priority)
-        names, submit_s, duration_s, expected_s, shape, tenant, priority = (column[rows] for column in columns)
+        names, submit_s, duration_s, expected_s, shape_index, tenant, priority = (column[rows] for column in columns)
         return replace(
             self,
             sha256=_derived(words, self),
@@ -219,7 +219,7 @@ class Trace:
             submit_s=_frozen(submit_s),
             duration_s=_frozen(duration_s),
             expected_s=_frozen(expected_s),
-            shape=_frozen(shape),
+            shape=_frozen(shape_index),
             tenant=_frozen(tenant),
             priority=_frozen(priority),
             recorded_wait_s=None if self.recorded_wait_s is None else _frozen(self.recorded_wait_s[rows]),
@@ -231,9 +231,9 @@ class Trace:
     def on_any_gpus(self) -> Trace:
         """Return the same jobs without the GPU models that they asked for."""
         shapes = []
-        for shape in self.shapes:
-            roles = tuple(replace(role, request=_on_any_gpus(role.request)) for role in shape.gang.roles)
-            shapes.append(replace(shape, gang=replace(shape.gang, roles=roles)))
+        for job_shape in self.shapes:
+            roles = tuple(replace(role, request=_on_any_gpus(role.request)) for role in job_shape.gang.roles)
+            shapes.append(replace(job_shape, gang=replace(job_shape.gang, roles=roles)))
         return replace(self, sha256=_derived("any GPU model", self), shapes=tuple(shapes))
 
     def scale_load(self, factor: float) -> Trace:
@@ -292,8 +292,8 @@ def build(name: str, shapes: Sequence[JobShape], **given: Unpack[Columns]) -> Tr
     if eligible is not None:
         # A requeued job has the eligible time of its last run, which may follow the start of an earlier one.
         until = eligible if start is None else np.where(start < eligible, start, eligible)
-        if held := int((until > submit).sum()):
-            notes.append(f"{held} job{'s' * (held > 1)} {HELD}")
+        if late_count := int((until > submit).sum()):
+            notes.append(f"{late_count} job{'s' * (late_count > 1)} {LATE_ELIGIBLE_NOTE}")
         submit = np.where(until > submit, until, submit)
     duration = np.asarray(given["duration_s"], dtype=np.float64)
     waited = np.asarray(given.get("waited_s"), dtype=np.float64)
@@ -418,7 +418,7 @@ def gpu_equivalents(pod: PodRequest) -> float:
     return float(pod.gpus) if pod.mig else pod.total_gpu_milli / 1000
 
 
-def _check(name: str, columns: dict[str, NDArray[Any]], shapes: int, tenants: int) -> None:
+def _check(name: str, columns: dict[str, NDArray[Any]], shape_count: int, tenants: int) -> None:
     """Refuse columns that make no trace."""
     jobs = len(columns["submit_s"])
     for field, column in columns.items():
@@ -430,7 +430,7 @@ def _check(name: str, columns: dict[str, NDArray[Any]], shapes: int, tenants: in
             row = int(bad.argmax())
             problem = f"job {columns['names'][row]}: must be a finite number of seconds, 0 or more"
             raise TraceError(problem, file=name, field=field, value=str(columns[field][row]))
-    for field, size in (("shape", shapes), ("tenant", tenants)):
+    for field, size in (("shape", shape_count), ("tenant", tenants)):
         if jobs and not 0 <= columns[field].min() <= columns[field].max() < size:
             raise TraceError(f"an index is outside 0..{size - 1}", file=name, field=field)
     if jobs and (np.strings.str_len(columns["names"]) == 0).any():

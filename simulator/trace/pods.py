@@ -166,45 +166,51 @@ def recorded(trace: jobs.Trace) -> jobs.Trace:
     return replace(trace, shapes=tuple(map(_recorded, trace.shapes)))
 
 
-def _recorded(shape: jobs.JobShape) -> jobs.JobShape:
-    if Assumed.TRAFFIC in shape.assumed:
-        shape = replace(shape, communication_milli=0, message_bytes=0)
-    return _with_resources(shape, PodSize(cpu_milli=0, memory_mib=0)) if Assumed.RESOURCES in shape.assumed else shape
+def _recorded(job_shape: jobs.JobShape) -> jobs.JobShape:
+    if Assumed.TRAFFIC in job_shape.assumed:
+        job_shape = replace(job_shape, communication_milli=0, message_bytes=0)
+    return (
+        _with_resources(job_shape, PodSize(cpu_milli=0, memory_mib=0))
+        if Assumed.RESOURCES in job_shape.assumed
+        else job_shape
+    )
 
 
-def completed(shape: jobs.JobShape, size: PodSize) -> jobs.JobShape:
+def completed(job_shape: jobs.JobShape, size: PodSize) -> jobs.JobShape:
     """Undo `recorded` for a fleet: assume what the first reader would have. Values that somebody has filled in stay."""
-    if not shape.assumed:
-        return shape
-    pods, assumed = [role.request for role in shape.gang.roles], set(shape.assumed)
+    if not job_shape.assumed:
+        return job_shape
+    pods, assumed = [role.request for role in job_shape.gang.roles], set(job_shape.assumed)
     if Assumed.RESOURCES in assumed and any(pod.cpu_milli or pod.memory_mib for pod in pods):
         assumed &= {Assumed.TRAFFIC}
-    if shape.communication_milli or shape.message_bytes:
+    if job_shape.communication_milli or job_shape.message_bytes:
         assumed.discard(Assumed.TRAFFIC)
     if Assumed.TRAFFIC in assumed:
         usual = Traffic()
-        shape = replace(shape, communication_milli=usual.communication_milli, message_bytes=usual.message_bytes)
+        job_shape = replace(job_shape, communication_milli=usual.communication_milli, message_bytes=usual.message_bytes)
     too_large = Assumed.DIVISIBLE in assumed and not size.holds(max(pod.gpus for pod in pods))
     if (Assumed.PODS in assumed or too_large) and all(pod.kind is requests.RequestKind.WHOLE for pod in pods):
         named = {model for pod in pods for model in pod.gpu_models}
         named |= {name for name in size.spellings if name.lower() in map(str.lower, named)}
-        cut = training(round(jobs.gpus_of(shape.gang)), replace(size, gpu_models=tuple(sorted(named))))
+        cut = training(round(jobs.gpus_of(job_shape.gang)), replace(size, gpu_models=tuple(sorted(named))))
         roles = tuple(replace(role, request=replace(role.request, nics=pods[0].nics)) for role in cut.gang.roles)
-        shape = replace(shape, gang=replace(shape.gang, roles=roles))
+        job_shape = replace(job_shape, gang=replace(job_shape.gang, roles=roles))
         assumed.add(Assumed.RESOURCES)
-    shape = replace(shape, assumed=frozenset(assumed))
-    return _with_resources(shape, size) if Assumed.RESOURCES in assumed else shape
+    job_shape = replace(job_shape, assumed=frozenset(assumed))
+    return _with_resources(job_shape, size) if Assumed.RESOURCES in assumed else job_shape
 
 
-def _with_resources(shape: jobs.JobShape, size: PodSize) -> jobs.JobShape:
+def _with_resources(job_shape: jobs.JobShape, size: PodSize) -> jobs.JobShape:
     roles = []
-    for role in shape.gang.roles:
+    for role in job_shape.gang.roles:
         cpu, memory = (each * role.request.total_gpu_milli // 1000 for each in (size.cpu_milli, size.memory_mib))
         roles.append(replace(role, request=replace(role.request, cpu_milli=cpu, memory_mib=memory)))
-    return replace(shape, gang=replace(shape.gang, roles=tuple(roles)))
+    return replace(job_shape, gang=replace(job_shape.gang, roles=tuple(roles)))
 
 
 def with_assumed_resources(trace: jobs.Trace, size: PodSize) -> jobs.Trace:
     """Return a trace whose pods have the CPU and memory of `size`, marked as assumed."""
-    shapes = (replace(_with_resources(shape, size), assumed=frozenset({Assumed.RESOURCES})) for shape in trace.shapes)
+    shapes = (
+        replace(_with_resources(job_shape, size), assumed=frozenset({Assumed.RESOURCES})) for job_shape in trace.shapes
+    )
     return replace(trace, shapes=tuple(shapes))

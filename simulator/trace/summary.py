@@ -184,7 +184,8 @@ def demands(trace: jobs.Trace, fleet: Mapping[str, int]) -> list[Demand]:
     hours = gpus * trace.duration_s / 3600
     span_h = float(trace.submit_s[-1] - trace.submit_s[0]) / 3600 if len(trace) else 0.0
     named = [
-        sorted({model for role in shape.gang.roles for model in role.request.gpu_models}) for shape in trace.shapes
+        sorted({model for role in job_shape.gang.roles for model in role.request.gpu_models})
+        for job_shape in trace.shapes
     ]
     rows = {" or ".join(models): models for models in named if models} | {ANY_MODEL: list(fleet)}
     made = []
@@ -200,8 +201,8 @@ def demands(trace: jobs.Trace, fleet: Mapping[str, int]) -> list[Demand]:
 
 def _kinds(trace: jobs.Trace) -> tuple[tuple[str, int], ...]:
     counts: dict[str, int] = {}
-    for shape, count in zip(trace.shapes, trace.shape_counts().tolist(), strict=True):
-        kind = shape.gang.roles[0].request.kind.value
+    for job_shape, count in zip(trace.shapes, trace.shape_counts().tolist(), strict=True):
+        kind = job_shape.gang.roles[0].request.kind.value
         counts[kind] = counts.get(kind, 0) + count
     return tuple(sorted((kind, count) for kind, count in counts.items() if count))
 

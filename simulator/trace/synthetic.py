@@ -36,24 +36,24 @@ def generate(source: workloads.Workload, random: np.random.Generator) -> jobs.Tr
     come on top of it.
     """
     spec = source.spec
-    shape = _choices([row.weight for row in spec.classes], spec.jobs, random)
+    shape_index = _choices([row.weight for row in spec.classes], spec.jobs, random)
     shapes = [job_shape(row) for row in spec.classes]
-    duration = _durations(spec, shape, random)
-    gpus = np.array([sum(r.count * jobs.gpu_equivalents(r.request) for r in s.gang.roles) for s in shapes])[shape]
+    duration = _durations(spec, shape_index, random)
+    gpus = np.array([sum(r.count * jobs.gpu_equivalents(r.request) for r in s.gang.roles) for s in shapes])[shape_index]
     horizon_s = max(float((gpus * duration).sum()) / (spec.offered_load * spec.fleet_gpus), 1.0)
     submit = _arrivals(spec, horizon_s, random)
     declared = duration * random.uniform(1.0, spec.overestimate, spec.jobs)
     trace = jobs.build(
         source.metadata.name,
         shapes,
-        names=_names(spec, shape),
+        names=_names(spec, shape_index),
         submit_s=submit,
         duration_s=duration,
         expected_s=declared if "overestimate" in spec.model_fields_set else None,
-        shape=shape,
+        shape=shape_index,
         tenant=_choices([row.weight for row in spec.tenants], spec.jobs, random),
         tenants=[row.name for row in spec.tenants],
-        priority=np.array([row.priority for row in spec.classes], dtype=np.int32)[shape],
+        priority=np.array([row.priority for row in spec.classes], dtype=np.int32)[shape_index],
     )
     if not spec.pools:
         return trace
@@ -112,11 +112,11 @@ def _choices(weights: list[float], size: int, random: np.random.Generator) -> jo
     return np.minimum(np.searchsorted(edges, random.random(size), side="right"), len(weights) - 1).astype(np.int32)
 
 
-def _durations(spec: workloads.Spec, shape: jobs.Ints, random: np.random.Generator) -> jobs.Floats:
+def _durations(spec: workloads.Spec, shape_index: jobs.Ints, random: np.random.Generator) -> jobs.Floats:
     """Draw log-normal run times."""
     normal = random.standard_normal(spec.jobs)
     column = {
-        name: np.array([getattr(row.duration, name) for row in spec.classes])[shape]
+        name: np.array([getattr(row.duration, name) for row in spec.classes])[shape_index]
         for name in ("median_s", "sigma", "min_s", "max_s")
     }
     drawn = column["median_s"] * np.exp(column["sigma"] * normal)
@@ -136,11 +136,11 @@ def _arrivals(spec: workloads.Spec, horizon_s: float, random: np.random.Generato
     return np.asarray(np.round(np.interp(even, arrived / arrived[-1], points), 3), dtype=np.float64)
 
 
-def _names(spec: workloads.Spec, shape: jobs.Ints) -> jobs.Texts:
+def _names(spec: workloads.Spec, shape_index: jobs.Ints) -> jobs.Texts:
     """Return class and number."""
     width = len(str(spec.jobs - 1))
     names = [row.name for row in spec.classes]
-    return np.array([f"{names[kind]}-{i:0{width}d}" for i, kind in enumerate(shape.tolist())], dtype=jobs.TEXT)
+    return np.array([f"{names[kind]}-{i:0{width}d}" for i, kind in enumerate(shape_index.tolist())], dtype=jobs.TEXT)
 
 
 def _pool(pool: workloads.Pool, horizon_s: float, random: np.random.Generator) -> jobs.Trace:

@@ -293,11 +293,11 @@ def _reader(source: tables.Table, options: Options) -> Reader:
     if share[nearest] >= 0.5 and not options.columns:
         return READERS[nearest]
     if len(columns) < 2:
-        raise jobs.TraceError("no known trace has this header", file=source.file, line=1, remedy=_ways(source))
+        raise jobs.TraceError("no known trace has this header", file=source.file, line=1, remedy=_remedy(source))
     raise column_maps.refusal(source, lacking)
 
 
-def _ways(source: tables.Table) -> str:
+def _remedy(source: tables.Table) -> str:
     if kubernetes.is_table(source.frame.columns[0]):
         return f"write objects whole with {kubernetes.COMMAND}"
     given = "--columns name=...,submit=...,duration=...,gpus=..."

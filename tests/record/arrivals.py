@@ -53,7 +53,11 @@ class Log:
     def decided(self) -> list[dict[str, Any]]:
         """Return the decisions in order."""
         fleet = self.machine.scoring.topology
-        return [_content(replay.line(effect, entry.now, fleet)) for entry in self.entries for effect in entry.done]
+        return [
+            _content(replay.format_effect_as_log_line(effect, entry.now, fleet))
+            for entry in self.entries
+            for effect in entry.done
+        ]
 
     def trace(self) -> jobs.Trace:
         """Return the gangs that came, each with the time for which it ran."""

@@ -96,7 +96,9 @@ def test_a_replay_in_compiled_code_is_the_same_replay(name: str, mode: queue_con
         trace = plain_trace(seed, 220)
         expected = targets.build_workload_from_requests(trace.requests())
         queue = queue_config.QueueConfig(mode=mode)
-        twin = compiled.Compiled(trace, scorings.compile_scoring(chosen, fleet, expected, seed), queue).finish()
+        twin = compiled.CompiledReplay(
+            trace, scorings.compile_scoring(chosen, fleet, expected, seed), queue
+        ).run_to_end()
         plain = replay.Replay(trace, scorings.compile_scoring(chosen, fleet, expected, seed), queue).run()
         for column in COLUMNS:
             np.testing.assert_array_equal(getattr(twin.jobs, column), getattr(plain.jobs, column), column)
@@ -163,10 +165,14 @@ def same_replay(
     """Hold compiled code, in pieces of some steps, to the machine; return the machine's log."""
     times, log = runtimes.by_name("collectives"), []
     measured = targets.build_workload_from_requests(trace.requests())
-    twin = compiled.Compiled(trace, scored, queue, times=times, speeds=fast).learning(learns).measuring(measured)
+    twin = (
+        compiled.CompiledReplay(trace, scored, queue, times=times, speeds=fast)
+        .with_pod_mix_learning(learns)
+        .with_fragmentation_target(measured)
+    )
     while twin.advance(steps):
         pass
-    outcome = twin.outcome()
+    outcome = twin.build_outcome()
     times = runtimes.on_fleet(times, scored.topology)
     plain = replay.Replay(
         trace, scored, queue, times, log=log.append, speeds=fast, learns=learns, measured=measured
@@ -204,7 +210,7 @@ def with_owners(trace: Trace, seed: int) -> Trace:
 def one_pool(monkeypatch) -> None:
     """Let all jobs compete for one reservation, so that the other rules can be compared on overloaded mixed fleets."""
     monkeypatch.setattr(node_pools, "usable_node_mask", lambda *_: node_pools.ALL_NODES)
-    monkeypatch.setattr(compiled.Compiled, "_refuse_several_pools", lambda *_: None)
+    monkeypatch.setattr(compiled.CompiledReplay, "_raise_if_several_node_pools", lambda *_: None)
 
 
 def test_a_mixed_fleet_is_the_same_replay_unless_jobs_starve_in_several_pools() -> None:
@@ -246,7 +252,9 @@ def test_templates_are_the_same_replay(seed: int, monkeypatch) -> None:
     scored = scorings.compile_scoring(policies.load("muster"), fleet)
     queue = queue_config.QueueConfig("quick", least_bandwidth=60, patience_s=2000.0 * (seed % 2))
     same_replay(named, scored, queue, 50)
-    waits_s = [compiled.Compiled(each, scored, queue).finish().jobs.wait_s.tolist() for each in (trace, named)]
+    waits_s = [
+        compiled.CompiledReplay(each, scored, queue).run_to_end().jobs.wait_s.tolist() for each in (trace, named)
+    ]
     assert waits_s[0] != waits_s[1], "templates should matter"
 
 
@@ -262,7 +270,7 @@ def test_sweeps_are_the_same_replay(seed: int, monkeypatch) -> None:
     for least_jobs in (2, len(trace)):
         monkeypatch.setattr(sweeps, "LEAST_JOBS", least_jobs)
         same_replay(named, scored, queue, 50)
-        waits_s.append(compiled.Compiled(named, scored, queue).finish().jobs.wait_s.tolist())
+        waits_s.append(compiled.CompiledReplay(named, scored, queue).run_to_end().jobs.wait_s.tolist())
     assert waits_s[0] != waits_s[1], "sweeps should matter"
 
 
@@ -304,10 +312,10 @@ def test_debts_and_jobs_without_an_end_are_the_same_replay(seed: int, monkeypatc
     trace = with_owners(replace(trace, submit_s=trace.submit_s * (0.25 if seed % 2 else 3)), seed)
     scored = scorings.compile_scoring(policies.load("muster"), fleet)
     queue = replace(BY_PRIORITY, patience_s=40.0, reservation_idle_percent=(2.0, 10.0)[seed // 3 % 2])
-    unbounded = compiled.Compiled(trace, scored, replace(queue, reservation_idle_percent=100.0)).finish()
+    unbounded = compiled.CompiledReplay(trace, scored, replace(queue, reservation_idle_percent=100.0)).run_to_end()
     monkeypatch.setattr(gang_times, "ENDLESS_S", 120.0)
     same_replay(trace, scored, queue, 50)
-    assert (compiled.Compiled(trace, scored, queue).finish().jobs.wait_s != unbounded.jobs.wait_s).any()
+    assert (compiled.CompiledReplay(trace, scored, queue).run_to_end().jobs.wait_s != unbounded.jobs.wait_s).any()
 
 
 @pytest.mark.parametrize(
@@ -324,9 +332,11 @@ def test_a_learned_mix_is_the_same_replay(name: str, mode: queue_config.Mode, se
     trace, scored = with_owners(trace, seed), scorings.compile_scoring(policies.load(name), fleet, outdated)
     queue = defaults.queue(scored.policy, mode, preempt=False)
     same_replay(trace, scored, queue, 1 + 50 * seed, learns=True)
-    learned, unaware = (compiled.Compiled(trace, scored, queue).learning(learns) for learns in (True, False))
-    learned.finish()
-    unaware.finish()
+    learned, unaware = (
+        compiled.CompiledReplay(trace, scored, queue).with_pod_mix_learning(learns) for learns in (True, False)
+    )
+    learned.run_to_end()
+    unaware.run_to_end()
     assert (learned.run.slot_row != unaware.run.slot_row).any(), "the mix should change placements"
 
 
@@ -393,7 +403,7 @@ def test_a_small_cluster_of_the_benchmark_is_the_same_replay(traces: Path, told)
     cell = steady_arrivals.Cell("gavel-philly/2869ce.csv", 32, 80, 0.85)
     trace = told(steady_arrivals.draw(steady_arrivals.source(traces, cell.source), cell, 1).head(400), 1)
     scored = scorings.compile_scoring(policies.load("muster"), steady_arrivals.fleet(cell.gpus))
-    same_replay(trace, scored, BY_PRIORITY, compiled.CHUNK)
+    same_replay(trace, scored, BY_PRIORITY, compiled.EVENTS_PER_CHUNK)
 
 
 def test_the_queue_quick_is_the_same_replay_on_a_public_trace(traces: Path) -> None:
@@ -401,7 +411,7 @@ def test_the_queue_quick_is_the_same_replay_on_a_public_trace(traces: Path) -> N
     scored = scorings.compile_scoring(
         policies.load("muster"), waits.fleet(), targets.build_workload_from_requests(trace.requests())
     )
-    same_replay(trace, scored, BY_PRIORITY, compiled.CHUNK)
+    same_replay(trace, scored, BY_PRIORITY, compiled.EVENTS_PER_CHUNK)
 
 
 def test_a_large_job_without_a_run_time_starts_after_two_weeks_of_a_stream_of_smaller_ones() -> None:
@@ -416,7 +426,7 @@ def test_a_large_job_without_a_run_time_starts_after_two_weeks_of_a_stream_of_sm
         shape=[2, 0, 1] + [0] * 347,
     )
     scored = scorings.compile_scoring(policies.load("muster"), waits.fleet())
-    log = map(json.loads, same_replay(trace, scored, BY_PRIORITY, compiled.CHUNK))
+    log = map(json.loads, same_replay(trace, scored, BY_PRIORITY, compiled.EVENTS_PER_CHUNK))
     starts = {line["gang"]: line["t"] / waits.HOUR for line in log if line["effect"] == "Start"}
     assert starts["job-2"] == 2 + 336 + 2
 
@@ -438,7 +448,7 @@ def test_a_short_job_drains_the_cluster_after_a_day_unless_its_priority_is_highe
         priority=large * priority,
     )
     scored = scorings.compile_scoring(policies.load("muster"), waits.fleet())
-    log = map(json.loads, same_replay(trace, scored, BY_PRIORITY, compiled.CHUNK))
+    log = map(json.loads, same_replay(trace, scored, BY_PRIORITY, compiled.EVENTS_PER_CHUNK))
     starts = {line["gang"]: line["t"] / waits.HOUR for line in log if line["effect"] == "Start"}
     assert starts["job-2"] == start_h
 
@@ -456,7 +466,7 @@ def test_a_stream_of_urgent_jobs_ends_a_reservation_in_the_same_replay() -> None
         priority=[1] * 60 + [0, 0],
     )
     scored = scorings.compile_scoring(policies.load("muster"), steady_arrivals.fleet(32))
-    log = map(json.loads, same_replay(trace, scored, BY_PRIORITY, compiled.CHUNK))
+    log = map(json.loads, same_replay(trace, scored, BY_PRIORITY, compiled.EVENTS_PER_CHUNK))
     assert {line["gang"]: line["t"] / waits.HOUR for line in log if line["effect"] == "Start"}["job-61"] == 45.5
 
 
@@ -465,7 +475,7 @@ def test_a_synthetic_trace_over_racks_is_the_same_replay() -> None:
     trace = synthetic.generate(samples.benchmark(2_500, fleet.total_gpus, 1.2), np.random.default_rng(3))
     expected = targets.build_workload_from_requests(trace.requests())
     chosen = policies.load("muster")
-    twin = compiled.Compiled(trace, scorings.compile_scoring(chosen, fleet, expected)).finish()
+    twin = compiled.CompiledReplay(trace, scorings.compile_scoring(chosen, fleet, expected)).run_to_end()
     plain = replay.Replay(trace, scorings.compile_scoring(chosen, fleet, expected)).run()
     for column in COLUMNS:
         np.testing.assert_array_equal(getattr(twin.jobs, column), getattr(plain.jobs, column), column)
@@ -474,38 +484,42 @@ def test_a_synthetic_trace_over_racks_is_the_same_replay() -> None:
 def test_a_compiled_replay_in_pieces_is_the_same_replay() -> None:
     fleet, trace = mixed_fleet(), plain_trace(9, 150)
     chosen = policies.load("muster")
-    whole = compiled.Compiled(trace, scorings.compile_scoring(chosen, fleet)).finish()
-    pieces = compiled.Compiled(trace, scorings.compile_scoring(chosen, fleet))
+    whole = compiled.CompiledReplay(trace, scorings.compile_scoring(chosen, fleet)).run_to_end()
+    pieces = compiled.CompiledReplay(trace, scorings.compile_scoring(chosen, fleet))
     pieces.run = pieces.run._replace(samples=pieces.run.samples[:1])  # too short, as for a replay that lasts long
     while pieces.advance(7):
         pass
-    np.testing.assert_array_equal(whole.jobs.start_s, pieces.outcome().jobs.start_s)
-    assert whole.series.time_s == pieces.outcome().series.time_s
+    np.testing.assert_array_equal(whole.jobs.start_s, pieces.build_outcome().jobs.start_s)
+    assert whole.series.time_s == pieces.build_outcome().series.time_s
 
 
 def test_a_new_queue_mode_and_a_service_are_left_to_the_engine(monkeypatch) -> None:
     monkeypatch.setitem(queue_config.MODES, "new", queue_config.MODES["quick"])
     trace, scored = plain_trace(0, 20), scorings.compile_scoring(policies.load("muster"), mixed_fleet())
-    assert compiled.refusal(trace, scored, queue_config.QueueConfig("new")) == "it does not know the queue new"
+    assert compiled.why_unsupported(trace, scored, queue_config.QueueConfig("new")) == "it does not know the queue new"
     services = replace(trace, shapes=tuple(JobShape(replace(each.gang, serves=True)) for each in trace.shapes))
-    assert "no services" in compiled.refusal(services, scored, queue_config.QueueConfig())
+    assert "no services" in compiled.why_unsupported(services, scored, queue_config.QueueConfig())
 
 
 def test_what_is_not_plain_is_refused_with_the_reason() -> None:
     fleet, trace = mixed_fleet(), plain_trace(0, 20)
     scored = scorings.compile_scoring(policies.load("muster"), fleet)
-    assert compiled.refusal(trace, scored, queue_config.QueueConfig()) == ""
-    assert "preemption" in compiled.refusal(trace, scored, queue_config.QueueConfig(preempt=True))
-    assert "failures" in compiled.refusal(trace, scored, queue_config.QueueConfig(), faults.Faults(node_mtbf_s=1e6))
+    assert compiled.why_unsupported(trace, scored, queue_config.QueueConfig()) == ""
+    assert "preemption" in compiled.why_unsupported(trace, scored, queue_config.QueueConfig(preempt=True))
+    assert "failures" in compiled.why_unsupported(
+        trace, scored, queue_config.QueueConfig(), faults.Faults(node_mtbf_s=1e6)
+    )
     several = Gang("shared", (Role("w", 2, requests.PodRequest(gpus=1)),))
     other = build(
         "x", [JobShape(several)], names=["a"], submit_s=[0.0], duration_s=[1.0], shape=np.zeros(1, dtype=np.int32)
     )
-    assert compiled.refusal(other, scored, queue_config.QueueConfig()).startswith("job a: a node can hold several pods")
+    assert compiled.why_unsupported(other, scored, queue_config.QueueConfig()).startswith(
+        "job a: a node can hold several pods"
+    )
     sharing = replace(other, shapes=(pods.training(7, pods.PodSize(5)),))
-    assert "each on a node of its own" in compiled.refusal(sharing, scored, queue_config.QueueConfig())
+    assert "each on a node of its own" in compiled.why_unsupported(sharing, scored, queue_config.QueueConfig())
     with pytest.raises(ValueError, match="several pods"):
-        compiled.Compiled(other, scored)
+        compiled.CompiledReplay(other, scored)
 
 
 @pytest.mark.parametrize("name", sorted(scorings.RULES))
@@ -531,7 +545,10 @@ def test_inflation_places_every_pod_alike_with_and_without_compiled_code(
 
 @pytest.mark.parametrize(
     ("name", "mode", "seed"),
-    [*(("muster", mode, seed) for mode in compiled.MODES for seed in range(2)), ("kueue-configured", "skip", 1)],
+    [
+        *(("muster", mode, seed) for mode in compiled.SUPPORTED_QUEUE_MODES for seed in range(2)),
+        ("kueue-configured", "skip", 1),
+    ],
 )
 @pytest.mark.usefixtures("one_pool")
 def test_jobs_that_can_preempt_nothing_are_compiled_under_the_defaults(name: str, mode, seed: int) -> None:
@@ -546,7 +563,7 @@ def test_jobs_that_can_preempt_nothing_are_compiled_under_the_defaults(name: str
     if mode == "quick" and seed:  # Here jobs starve, and only those that cannot restart stay off the reserved nodes.
         shapes = tuple(replace(each, gang=replace(each.gang, movable=False)) for each in trace.shapes)
         trace = replace(trace, shapes=shapes)
-    log, fast = same_replay(trace, scored, queue, 50), compiled.Compiled(trace, scored, queue).finish()
+    log, fast = same_replay(trace, scored, queue, 50), compiled.CompiledReplay(trace, scored, queue).run_to_end()
     with mock.patch.object(shortcuts, "_does_waiting_gang_outrank_any", return_value=True):
         searching = replay.Replay(trace, scored, queue).run()
     for column in COLUMNS:

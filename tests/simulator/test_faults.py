@@ -84,8 +84,8 @@ def test_a_rack_that_fails_by_chance_fails_as_one() -> None:
     driven = runs.made(jobs, fleets.racks(3, 1), broken=faults.Faults(domain_mtbf_s=1e9, repair_s=50))
     racks = (driven._breakage.next(0.0) for _ in range(100))
     (_, down), (_, up) = next(both for both in racks if len(both[0][1].events) == 2 * 3)
-    driven._schedule(40, faults.Incident(down.events))
-    driven._schedule(60, up)
+    driven._schedule_incident(40, faults.Incident(down.events))
+    driven._schedule_incident(60, up)
     outcome = driven.run()
     assert outcome.jobs.starts.tolist() == [2] and outcome.jobs.end_s.tolist() == [140]
     assert driven.machine.snapshot.up.all()
@@ -124,17 +124,17 @@ def test_after_all_repairs_everything_is_back(seed: int) -> None:
     while len(driven._clock):
         item = driven._clock.take()
         if isinstance(item, faults.Incident):
-            driven._happen(item)
+            driven._handle_incident(item)
     assert driven.machine.snapshot.up.all() and not driven.machine.snapshot.failed_gpus.any()
     assert driven.machine.snapshot.free_gpu_count == driven.scored.topology.total_gpus
-    assert not +driven._broken and driven._repairs == 0
+    assert not +driven._fault_counts and driven._pending_repairs == 0
 
 
 def test_a_failed_gpu_takes_its_jobs_and_no_others() -> None:
     jobs = runs.trace([0, 0, 0], [100, 100, 100], (runs.shape(gpu_milli=400), runs.shape()), shape=[0, 0, 1])
     driven = runs.made(jobs, fleets.racks(1))
     driven.advance(3)
-    driven._handle(events.DeviceFailed("n00", 0))
+    driven._process_event_and_sample(events.DeviceFailed("n00", 0))
     assert driven.jobs.starts.tolist() == [2, 2, 1]
     assert {holder.gang.name: holder.placement.grants[0].gpus for holder in driven.machine.placed_gangs} == {
         "j2": (1,),

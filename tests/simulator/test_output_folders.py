@@ -89,7 +89,7 @@ def test_tune_does_not_replace_the_values_of_an_installation():
 @pytest.mark.parametrize("is_listed", [True, False])
 def test_tune_replaces_its_own_files_until_they_are_edited(is_listed):
     def tuned():
-        with tune.output_folder(Path("out"), []).writing() as folder:
+        with tune.output_folder(Path("out"), []).stage_and_publish_files() as folder:
             tune.write(folder, tunings.Setting(defaults.INSTALLED, inputs.policies_of(["muster"])[0]))
         if not is_listed:
             Path("out/.muster-tuned").unlink()
@@ -164,7 +164,7 @@ def test_an_output_file_is_written_through_a_link_or_into_a_pipe():
 
 def run(folder, files, meanwhile=lambda: None):
     target = output_folders.OutputFolder(Path(folder), files, (), ".list", lambda _: ())
-    with target.writing() as fresh:
+    with target.stage_and_publish_files() as fresh:
         write({fresh / name: text for name, text in files.items()})
         meanwhile()
 

@@ -113,7 +113,7 @@ def test_every_job_and_every_second_is_accounted_for(mode: Any, broken: faults.F
         now = driven._clock.now
         if not more:
             break
-    outcome = driven.outcome()
+    outcome = driven.build_outcome()
     rows = outcome.jobs
     finished = rows.state == STATE.FINISHED
     assert finished.all()
@@ -229,7 +229,7 @@ def test_pieces_make_the_same_run(mode: Any) -> None:
         driven.log = None
         driven = pickle.loads(pickle.dumps(driven))
     assert pieces == lines
-    assert same(driven.outcome(), whole)
+    assert same(driven.build_outcome(), whole)
 
 
 def test_an_outcome_in_between_disturbs_nothing() -> None:
@@ -237,12 +237,12 @@ def test_an_outcome_in_between_disturbs_nothing() -> None:
     undisturbed = runs.made(jobs, big(), broken=BREAKING).run()
     driven = runs.made(jobs, big(), broken=BREAKING)
     while driven.advance(5):
-        once, again = driven.outcome("early"), driven.outcome("early")
+        once, again = driven.build_outcome("early"), driven.build_outcome("early")
         assert same(once, again) and once.partial == "early"
         state_of = once.jobs.state
         assert np.isnan(once.jobs.end_s[state_of != STATE.FINISHED]).all()
         assert (once.jobs.run_s >= once.jobs.lost_s).all()
-    assert same(driven.outcome(), undisturbed)
+    assert same(driven.build_outcome(), undisturbed)
 
 
 def test_an_interrupt_leaves_a_partial_outcome_that_says_so() -> None:

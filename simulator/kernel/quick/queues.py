@@ -64,17 +64,17 @@ class Queue(NamedTuple):
 
 def new_queue(urgency: Ints, classes: int) -> Queue:
     """Allocate an empty queue for jobs of some urgencies."""
-    jobs, shapes = len(urgency), classes * POWERS
+    jobs, group_count = len(urgency), classes * POWERS
     return Queue(
         urgency=urgency,
         due=np.zeros(jobs),
         shape=np.zeros(jobs, dtype=np.int64),
         left=np.full(jobs, NOBODY, dtype=np.int64),
         right=np.full(jobs, NOBODY, dtype=np.int64),
-        head=np.full(shapes, NOBODY, dtype=np.int64),
-        refused=np.zeros(shapes, dtype=np.bool_),
-        blocked=np.zeros(shapes, dtype=np.bool_),
-        shapes=np.zeros(shapes, dtype=np.int64),
+        head=np.full(group_count, NOBODY, dtype=np.int64),
+        refused=np.zeros(group_count, dtype=np.bool_),
+        blocked=np.zeros(group_count, dtype=np.bool_),
+        shapes=np.zeros(group_count, dtype=np.int64),
         listed=np.zeros(1, dtype=np.int64),
         stack=np.zeros(2 * jobs + 1, dtype=np.int64),
         priority_due=np.full(jobs, np.inf),
@@ -106,9 +106,9 @@ def excludes_equals(queue, job, now):  # type: ignore[no-untyped-def]
 
 
 @jit.hot
-def has_several(queue, shape):  # type: ignore[no-untyped-def]
+def has_several(queue, group):  # type: ignore[no-untyped-def]
     """Return whether a request group that has a job has more."""
-    return queue.left[queue.head[shape]] != NOBODY or queue.right[queue.head[shape]] != NOBODY
+    return queue.left[queue.head[group]] != NOBODY or queue.right[queue.head[group]] != NOBODY
 
 
 @jit.inner
@@ -117,14 +117,14 @@ def add(queue, job, kind, due, lasts_s):  # type: ignore[no-untyped-def]
     power = 0
     while 2.0**power < lasts_s and power < POWERS - 1:
         power += 1
-    shape = kind * POWERS + power
+    group = kind * POWERS + power
     queue.due[job] = due
-    queue.shape[job] = shape
+    queue.shape[job] = group
     queue.waiting[queue.urgency[job]] += 1
-    if queue.head[shape] == NOBODY:
-        queue.shapes[queue.listed[0]] = shape
+    if queue.head[group] == NOBODY:
+        queue.shapes[queue.listed[0]] = group
         queue.listed[0] += 1
-    queue.head[shape] = _merge(queue, queue.head[shape], job)
+    queue.head[group] = _merge(queue, queue.head[group], job)
 
 
 @jit.hot
@@ -136,17 +136,17 @@ def step_s(queue, job):  # type: ignore[no-untyped-def]
 @jit.inner
 def remove(queue, job):  # type: ignore[no-untyped-def]
     """Take the first job of a request group out; a group without jobs is forgotten."""
-    shape = queue.shape[job]
+    group = queue.shape[job]
     queue.due[job] = max(queue.due[job], STARTED)
     queue.waiting[queue.urgency[job]] -= 1
-    queue.head[shape] = _merge(queue, queue.left[job], queue.right[job])
-    if queue.head[shape] != NOBODY:
+    queue.head[group] = _merge(queue, queue.left[job], queue.right[job])
+    if queue.head[group] != NOBODY:
         return
-    queue.refused[shape] = False
-    queue.blocked[shape] = False
+    queue.refused[group] = False
+    queue.blocked[group] = False
     queue.listed[0] -= 1
     for i in range(queue.listed[0]):
-        if queue.shapes[i] == shape:
+        if queue.shapes[i] == group:
             queue.shapes[i] = queue.shapes[queue.listed[0]]
 
 
@@ -163,10 +163,10 @@ def first_open(queue, whole, free_gpus):  # type: ignore[no-untyped-def]
     """Return the first queued job that might fit, or `NOBODY`."""
     first = NOBODY
     for i in range(queue.listed[0]):
-        shape = queue.shapes[i]
-        closed = queue.blocked[shape] or (queue.refused[shape] and whole[shape // POWERS] > free_gpus)
-        if not closed and (first == NOBODY or _rank(queue, queue.head[shape]) < _rank(queue, first)):
-            first = queue.head[shape]
+        group = queue.shapes[i]
+        closed = queue.blocked[group] or (queue.refused[group] and whole[group // POWERS] > free_gpus)
+        if not closed and (first == NOBODY or _rank(queue, queue.head[group]) < _rank(queue, first)):
+            first = queue.head[group]
     return first
 
 

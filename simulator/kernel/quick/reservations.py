@@ -96,7 +96,7 @@ def _review_endless(run, jobs, known, plans, queue):  # type: ignore[no-untyped-
 @jit.inner
 def _is_outranked(run, jobs, known, plans, queue, debts):  # type: ignore[no-untyped-def]
     """Note when only newer jobs of higher priorities hold the reserved nodes; return whether that is the second time."""
-    own, now, held = plans.kept[JOB], run.time[NOW], False
+    own, now, is_outranked = plans.kept[JOB], run.time[NOW], False
     record = drains.record_of(debts, queue, own)
     before = debts.values[record, drains.OUTRANKED_AT]
     since = max(plans.time[states.PREDICTED_AT], before)
@@ -107,10 +107,10 @@ def _is_outranked(run, jobs, known, plans, queue, debts):  # type: ignore[no-unt
         if job != NOBODY and now < run_times.endless_at(known, jobs, job) and _is_on_reserved(run, jobs, plans, job):
             if jobs.start[job] <= since or queue.urgency[job] >= queue.urgency[own]:
                 return False
-            held = True
-    if held:
+            is_outranked = True
+    if is_outranked:
         debts.values[record, drains.OUTRANKED_AT] = now
-    return held and before > -np.inf
+    return is_outranked and before > -np.inf
 
 
 @jit.hot

@@ -35,7 +35,7 @@ class Places(Protocol):
 
 
 @dataclass(slots=True, eq=False)
-class Line:
+class PendingQueue:
     """The pending workloads of one ClusterQueue.
 
     Attributes
@@ -62,7 +62,7 @@ class Line:
 
     def add(self, workload: objects.Workload) -> None:
         """Queue a workload."""
-        is_hopeless = not self.node.spec.strict and _shape(workload) in self.hopeless
+        is_hopeless = not self.node.spec.strict and _request_key(workload) in self.hopeless
         (self.parked if is_hopeless else self.waiting)[workload.name] = workload
 
     def pop(self) -> objects.Workload | None:
@@ -74,9 +74,9 @@ class Line:
 
     def park(self, workload: objects.Workload) -> None:
         """Put a workload aside, with all that are like it."""
-        shape = _shape(workload)
-        self.hopeless.add(shape)
-        alike = [each for each in self.waiting.values() if _shape(each) == shape]
+        request_key = _request_key(workload)
+        self.hopeless.add(request_key)
+        alike = [each for each in self.waiting.values() if _request_key(each) == request_key]
         for each in (workload, *alike):
             self.waiting.pop(each.name, None)
             self.parked[each.name] = each
@@ -94,7 +94,7 @@ def _may_use(workload: objects.Workload, queue: objects.ClusterQueue) -> bool:
     return queue.namespaces is not None and all(each.matches_value(labels.get(each.key)) for each in queue.namespaces)
 
 
-def _shape(workload: objects.Workload) -> tuple[object, ...]:
+def _request_key(workload: objects.Workload) -> tuple[object, ...]:
     return workload.priority, workload.pod_sets
 
 
@@ -111,7 +111,7 @@ class Entry:
     """
 
     workload: objects.Workload
-    line: Line
+    pending_queue: PendingQueue
     assignment: flavor_choices.Assignment
     leaving: list[objects.Admitted]
     replaced: objects.Admitted | None = None
@@ -137,7 +137,7 @@ class Entry:
 class Decision:
     """A workload got quota (`admitted`), lost it for another (`for_whom`), or is continued by a larger one (`is_replaced`)."""
 
-    held: objects.Admitted
+    admitted: objects.Admitted
     for_whom: str = ""
     is_replaced: bool = False
 
@@ -163,7 +163,7 @@ class Scheduler:
     is_fair: bool = False
     places: Places | None = None
     now: float = 0.0
-    lines: dict[str, Line] = field(default_factory=dict)
+    pending_queues: dict[str, PendingQueue] = field(default_factory=dict)
     why: dict[str, str] = field(default_factory=dict)
     _evicting: evictions.Evictions = field(init=False)
     _usages: local_usages.LocalUsages | None = None
@@ -179,13 +179,13 @@ class Scheduler:
         if configuration.usage_sharing is not None:
             self._usages = local_usages.LocalUsages(configuration.usage_sharing, self.setup.used)
         nodes = quota_trees.build(self.setup)
-        self.lines = {node.name: Line(node, self._used_of(node)) for node in nodes}
+        self.pending_queues = {node.name: PendingQueue(node, self._used_of(node)) for node in nodes}
         strategies = configuration.strategies if self.is_fair else ()
         self._evicting = evictions.Evictions({node.name: node for node in nodes}, strategies, self._usage_of)
         self._evicting.restore(self.setup.admitted)
         if self._usages is not None:
-            for held in self.setup.admitted:
-                self._usages.start(held, self.now, is_new=False)
+            for admitted in self.setup.admitted:
+                self._usages.start(admitted, self.now, is_new=False)
         quota_trees.detach(node for node in nodes if node.closed)
 
     def _used_of(self, node: quota_trees.Node) -> Callable[[objects.Workload], float]:
@@ -194,64 +194,71 @@ class Scheduler:
             return lambda _: 0.0
         return lambda workload: usages.usage(workload.local, self.now)
 
-    def _usage_of(self, held: objects.Admitted) -> float | None:
-        by_usage = self._usages and self.lines[held.workload.queue].node.spec.by_usage
-        return self._usages.usage(held.workload.local, self.now) if self._usages and by_usage else None
+    def _usage_of(self, admitted: objects.Admitted) -> float | None:
+        by_usage = self._usages and self.pending_queues[admitted.workload.queue].node.spec.by_usage
+        return self._usages.usage(admitted.workload.local, self.now) if self._usages and by_usage else None
 
     def add(self, workload: objects.Workload) -> None:
         """Queue a workload; one that Kueue does not look at waits for ever."""
-        line = self.lines.get(workload.queue)
+        pending_queue = self.pending_queues.get(workload.queue)
         if workload.barred:
             self.why[workload.name] = workload.barred
-        elif line is None:
+        elif pending_queue is None:
             self.why[workload.name] = f"LocalQueue or ClusterQueue {workload.queue} doesn't exist"
-        elif line.node.closed:
-            self.why[workload.name] = f"ClusterQueue {workload.queue} is inactive: {line.node.closed}"
-        elif not _may_use(workload, line.node.spec):
+        elif pending_queue.node.closed:
+            self.why[workload.name] = f"ClusterQueue {workload.queue} is inactive: {pending_queue.node.closed}"
+        elif not _may_use(workload, pending_queue.node.spec):
             self.why[workload.name] = "Workload namespace doesn't match ClusterQueue selector"
         else:
-            line.add(workload)
+            pending_queue.add(workload)
 
     def waiting(self) -> dict[str, str]:
         """Return who has no quota, and why: the same for all that are alike, of whom Kueue looks at one only."""
         waiting = dict(self.why)
-        for line in self.lines.values():
-            several = [*line.waiting.values(), *line.parked.values()]
-            whys = {_shape(each): self.why[each.name] for each in several if each.name in self.why}
+        for pending_queue in self.pending_queues.values():
+            several = [*pending_queue.waiting.values(), *pending_queue.parked.values()]
+            whys = {_request_key(each): self.why[each.name] for each in several if each.name in self.why}
             for each in several:
                 waiting.setdefault(
-                    each.name, whys.get(_shape(each), f"others of ClusterQueue {line.node.name} go first")
+                    each.name,
+                    whys.get(_request_key(each), f"others of ClusterQueue {pending_queue.node.name} go first"),
                 )
         return waiting
 
-    def finish(self, held: objects.Admitted) -> None:
+    def finish(self, admitted: objects.Admitted) -> None:
         """Take back the quota of a workload that has ended."""
-        self._release([held])
+        self._release([admitted])
 
     def settle(self) -> Iterator[Decision]:
         """Run cycles until nothing changes any more; yield what is decided, in order."""
         patience = 2 + max((len(group.flavors) for each in self.setup.queues for group in each.groups), default=0)
         idle = 0
         while True:
-            parked = sum(len(line.parked) for line in self.lines.values())
+            parked = sum(len(pending_queue.parked) for pending_queue in self.pending_queues.values())
             decisions = self.cycle()
             yield from decisions
-            changed = decisions or parked != sum(len(line.parked) for line in self.lines.values())
+            changed = decisions or parked != sum(
+                len(pending_queue.parked) for pending_queue in self.pending_queues.values()
+            )
             idle = 0 if changed else idle + 1
-            if idle > patience or not any(line.waiting for line in self.lines.values()):
+            if idle > patience or not any(pending_queue.waiting for pending_queue in self.pending_queues.values()):
                 if not self._due:
                     self._free_reserved()
                     return
                 for name in sorted(self._due):  # Kueue looks again a second after quota came back
-                    self.lines[name].retry()
+                    self.pending_queues[name].retry()
                 self._due.clear()
                 idle = 0
 
     def cycle(self) -> list[Decision]:
         """Look at the first workload of each ClusterQueue; return what is decided, in order."""
         self._free_reserved()
-        heads = [(head, line) for line in self.lines.values() if (head := line.pop()) is not None]
-        entries = [self._entry(head, line) for head, line in heads]
+        heads = [
+            (head, pending_queue)
+            for pending_queue in self.pending_queues.values()
+            if (head := pending_queue.pop()) is not None
+        ]
+        entries = [self._entry(head, pending_queue) for head, pending_queue in heads]
         before = [(node, dict(node.usage)) for root in self._roots(entries) for node in root.everybody()]
         self._leaving = {}
         admitted: list[objects.Admitted] = []
@@ -261,21 +268,21 @@ class Scheduler:
             self._look_again(entry)
             self._process(entry)
             if entry.is_admitted:
-                held = self._admitted(entry)
+                newly_admitted = self._admitted(entry)
                 if self._usages:
-                    self._usages.start(held, self.now)
-                admitted.append(held)
+                    self._usages.start(newly_admitted, self.now)
+                admitted.append(newly_admitted)
                 decisions += [Decision(entry.replaced, is_replaced=True)] if entry.replaced else []
-                decisions.append(Decision(held))
+                decisions.append(Decision(newly_admitted))
             elif entry.leaving:
-                decisions += [Decision(held, entry.workload.name) for held in entry.leaving]
+                decisions += [Decision(newly_admitted, entry.workload.name) for newly_admitted in entry.leaving]
         for node, usage in before:
             node.usage = usage
         self._evicting.remove(entry.replaced for entry in entries if entry.is_admitted and entry.replaced)
         self._evicting.restore(admitted)
         self._release(self._leaving.values())
-        for held in self._leaving.values():
-            self._again(held.workload)
+        for newly_admitted in self._leaving.values():
+            self._again(newly_admitted.workload)
         return decisions
 
     def _free_reserved(self) -> None:
@@ -289,41 +296,54 @@ class Scheduler:
             places.reserve(self._admitted(entry), staying)
             self._is_reserving = True
 
-    def _entry(self, workload: objects.Workload, line: Line) -> Entry:
+    def _entry(self, workload: objects.Workload, pending_queue: PendingQueue) -> Entry:
         """Return what a workload would get now, in place of a smaller one that it continues."""
-        replaced = line.node.holds.get(workload.replaces)
+        replaced = pending_queue.node.holds.get(workload.replaces)
         several = [replaced] if replaced else []
         self._evicting.remove(several)
-        entry = self._nominated(workload, line, replaced.flavors if replaced else ())
+        entry = self._nominated(workload, pending_queue, replaced.flavors if replaced else ())
         self._evicting.restore(several)
         entry.replaced = replaced
         return entry
 
-    def _nominated(self, workload: objects.Workload, line: Line, given: Sequence[Mapping[str, str]]) -> Entry:
+    def _nominated(
+        self, workload: objects.Workload, pending_queue: PendingQueue, given: Sequence[Mapping[str, str]]
+    ) -> Entry:
         """Return the best assignment with all pods, or one with fewer if that is enough."""
-        rules = line.node.spec.preemption
+        rules = pending_queue.node.spec.preemption
         while_borrowing = rules.borrows or (self.is_fair and rules.reclaim != "Never")
-        last = line.last.pop(workload.name, None)
+        last = pending_queue.last.pop(workload.name, None)
         ignores = self.setup.configuration.ignores_undeclared
         assigner = flavor_choices.Assigner(
-            *(workload, line.node, self.setup.flavors, self._evicting.for_pair, while_borrowing, last, ignores, given)
+            *(
+                workload,
+                pending_queue.node,
+                self.setup.flavors,
+                self._evicting.for_pair,
+                while_borrowing,
+                last,
+                ignores,
+                given,
+            )
         )
         whole = assigner.assign()
-        entry = self._judged(workload, line, whole)
+        entry = self._judged(workload, pending_queue, whole)
         if entry.assignment.fit is flavor_choices.Fit.YES or entry.leaving:
             return entry
         judged: dict[tuple[int, ...], Entry] = {}
 
         def accepted(counts: Iterable[int]) -> bool:
-            fewer = judged[tuple(counts)] = self._judged(workload, line, assigner.assign(tuple(counts)))
+            fewer = judged[tuple(counts)] = self._judged(workload, pending_queue, assigner.assign(tuple(counts)))
             return fewer.assignment.fit is flavor_choices.Fit.YES or bool(fewer.leaving)
 
         counts = flavor_choices.fewest(workload, accepted)
         return judged[counts] if counts else entry
 
-    def _judged(self, workload: objects.Workload, line: Line, assignment: flavor_choices.Assignment) -> Entry:
+    def _judged(
+        self, workload: objects.Workload, pending_queue: PendingQueue, assignment: flavor_choices.Assignment
+    ) -> Entry:
         """Return an assignment with those who would leave for it."""
-        entry = Entry(workload, line, assignment, [])
+        entry = Entry(workload, pending_queue, assignment, [])
         places = self._places_for(entry)
         if places is not None and assignment.fit is not flavor_choices.Fit.NO:
             wanted = self._admitted(entry)
@@ -334,7 +354,7 @@ class Scheduler:
         if not flavor_choices.Fit.NO < assignment.fit < flavor_choices.Fit.YES:
             return entry
         usage = {pair: amount for pair, amount in assignment.usage.items() if amount}
-        need = evictions.Need(workload, line.node, usage, assignment.contested)
+        need = evictions.Need(workload, pending_queue.node, usage, assignment.contested)
         if places is not None:
             need = replace(need, has_room=lambda: places.has_room(wanted, self._staying()))
         entry.leaving = self._evicting.targets(need)
@@ -344,12 +364,12 @@ class Scheduler:
         """Return where the pods go if Kueue chooses their nodes itself, together with the quota."""
         names = {flavor for own in entry.assignment.flavors() for flavor in own.values()}
         chooses = any(self.setup.flavors[name].topology for name in names)
-        return self.places if chooses and not entry.line.node.spec.late_nodes else None
+        return self.places if chooses and not entry.pending_queue.node.spec.late_nodes else None
 
     def _staying(self) -> set[str]:
         """Return the workloads that have quota and keep it."""
-        held = {name for line in self.lines.values() for name in line.node.holds}
-        return (held | self._placed) - self._leaving.keys()
+        with_quota = {name for pending_queue in self.pending_queues.values() for name in pending_queue.node.holds}
+        return (with_quota | self._placed) - self._leaving.keys()
 
     def _look_again(self, entry: Entry) -> None:
         """Reassign flavors if other workloads of this cycle have taken the nodes."""
@@ -359,7 +379,7 @@ class Scheduler:
             return
         several = [entry.replaced] if entry.replaced else []
         self._evicting.remove(several)
-        entry.leaving = self._judged(entry.workload, entry.line, entry.assignment).leaving
+        entry.leaving = self._judged(entry.workload, entry.pending_queue, entry.assignment).leaving
         self._evicting.restore(several)
 
     def _ordered(self, entries: list[Entry]) -> Iterator[Entry]:
@@ -367,9 +387,9 @@ class Scheduler:
         if not self.is_fair:
             yield from sorted(entries, key=lambda entry: entry.turn)
             return
-        left = {entry.line.node.name: entry for entry in entries}
+        left = {entry.pending_queue.node.name: entry for entry in entries}
         while left:
-            node = next(iter(left.values())).line.node
+            node = next(iter(left.values())).pending_queue.node
             name = node.name
             if node.parent is not None:
                 workloads = {name: entry.workload for name, entry in left.items()}
@@ -378,7 +398,7 @@ class Scheduler:
 
     def _process(self, entry: Entry) -> None:
         """Admit a workload, let others leave for it, or queue it again."""
-        assignment, node, name = entry.assignment, entry.line.node, entry.workload.name
+        assignment, node, name = entry.assignment, entry.pending_queue.node, entry.workload.name
         entry.is_first = name not in self.why
         self.why[name] = "; ".join(sorted(set(assignment.reasons)))
         if assignment.fit is flavor_choices.Fit.NO:
@@ -390,30 +410,32 @@ class Scheduler:
                 self._reserve(entry, None)
             self._wait(entry)
             return
-        overlaps = any(held.workload.name in self._leaving for held in entry.leaving)
-        gone = [*self._leaving.values(), *entry.leaving]
-        if overlaps or not self._fits_without(gone, node, entry.usage):
+        overlaps = any(admitted.workload.name in self._leaving for admitted in entry.leaving)
+        evicted = [*self._leaving.values(), *entry.leaving]
+        if overlaps or not self._fits_without(evicted, node, entry.usage):
             self.why[name] = "Workload no longer fits after processing another workload"
             entry.leaving = []
-            entry.line.waiting[name] = entry.workload
+            entry.pending_queue.waiting[name] = entry.workload
             return
-        self._leaving |= {held.workload.name: held for held in entry.leaving}
+        self._leaving |= {admitted.workload.name: admitted for admitted in entry.leaving}
         node.take(entry.usage)
         if assignment.fit < flavor_choices.Fit.YES:
             self._reserve(entry, self._staying())
-            entry.line.waiting[name] = entry.workload
-            entry.line.first = "" if node.spec.strict else name
+            entry.pending_queue.waiting[name] = entry.workload
+            entry.pending_queue.first = "" if node.spec.strict else name
             return
         entry.is_admitted = True
         if (places := self._places_for(entry)) is not None:
             places.place(self._admitted(entry))
             self._placed.add(name)
-        entry.line.first = "" if entry.line.first == name else entry.line.first
+        entry.pending_queue.first = "" if entry.pending_queue.first == name else entry.pending_queue.first
         self.why.pop(name, None)
 
-    def _fits_without(self, gone: Iterable[objects.Admitted], node: quota_trees.Node, usage: objects.Amounts) -> bool:
+    def _fits_without(
+        self, evicted: Iterable[objects.Admitted], node: quota_trees.Node, usage: objects.Amounts
+    ) -> bool:
         """Return whether there is quota once some workloads have left."""
-        several = list({held.workload.name: held for held in gone}.values())
+        several = list({admitted.workload.name: admitted for admitted in evicted}.values())
         self._evicting.remove(several)
         answer = all(max(0, node.available(pair)) >= amount for pair, amount in usage.items())
         self._evicting.restore(several)
@@ -421,13 +443,13 @@ class Scheduler:
 
     def _wait(self, entry: Entry) -> None:
         """Queue a workload that does not fit: at the head if it bars the others, or has flavors left to try."""
-        line, name = entry.line, entry.workload.name
+        pending_queue, name = entry.pending_queue, entry.workload.name
         if entry.assignment.unfinished and not entry.is_first:
-            line.last[name] = entry.assignment
-        if line.node.spec.strict or entry.assignment.unfinished:
-            line.waiting[name] = entry.workload
+            pending_queue.last[name] = entry.assignment
+        if pending_queue.node.spec.strict or entry.assignment.unfinished:
+            pending_queue.waiting[name] = entry.workload
         else:
-            line.park(entry.workload)
+            pending_queue.park(entry.workload)
 
     def _admitted(self, entry: Entry) -> objects.Admitted:
         made = entry.assignment
@@ -437,12 +459,12 @@ class Scheduler:
         """Take quota back, and have those look again who could use it."""
         several = list(several)
         self._evicting.remove(several)
-        for held in several:
-            line = self.lines[held.workload.queue]
-            line.last.clear()
+        for admitted in several:
+            pending_queue = self.pending_queues[admitted.workload.queue]
+            pending_queue.last.clear()
             if self._usages:
-                self._usages.stop(held, self.now)
-            self._due |= {node.name for node in line.node.root.all_queues()}
+                self._usages.stop(admitted, self.now)
+            self._due |= {node.name for node in pending_queue.node.root.all_queues()}
 
     def _again(self, workload: objects.Workload) -> None:
         """Requeue an evicted workload."""
@@ -458,12 +480,12 @@ class Scheduler:
 
     def _roots(self, entries: Iterable[Entry]) -> list[quota_trees.Node]:
         """Return the trees that a cycle touches."""
-        return list({id(entry.line.node.root): entry.line.node.root for entry in entries}.values())
+        return list({id(entry.pending_queue.node.root): entry.pending_queue.node.root for entry in entries}.values())
 
 
 def _reserved(entry: Entry) -> dict[objects.Pair, int]:
     """Return the quota to reserve for a workload that cannot preempt, so that others in this cycle do not take it."""
-    kept, node = {}, entry.line.node
+    kept, node = {}, entry.pending_queue.node
     for pair, amount in entry.usage.items():
         quota, used = node.quota(pair), node.usage.get(pair, 0)
         if entry.assignment.borrows:

@@ -31,7 +31,7 @@ class DevicePlaces:
     fleet: fabrics.Fabric
     flavors: Mapping[str, objects.Flavor]
     level_labels: Sequence[str] = levels.merge_label_orders(())
-    held: dict[str, placements.Placement] = field(default_factory=dict)
+    placed: dict[str, placements.Placement] = field(default_factory=dict)
     snapshot: snapshots.Snapshot = field(init=False)
     levels: fleet_levels.FleetLevels = field(init=False)
     _scored: scorings.Scoring = field(init=False)
@@ -72,7 +72,7 @@ class DevicePlaces:
     @contextmanager
     def _without(self, staying: Container[str]) -> Iterator[None]:
         """Take all but some workloads off the fleet for a moment."""
-        leaving = [grant for name, each in self.held.items() if name not in staying for grant in each.grants]
+        leaving = [grant for name, each in self.placed.items() if name not in staying for grant in each.grants]
         for grant in leaving:
             self.snapshot.release(grant)
         try:
@@ -112,25 +112,25 @@ class DevicePlaces:
     def place(self, admitted: objects.Admitted) -> placements.Placement | reasons.Rejection:
         """Give a workload its devices if it has none yet, or say why there are none."""
         name = admitted.workload.name
-        if name in self.held:
-            return self.held[name]
+        if name in self.placed:
+            return self.placed[name]
         with self._blocked():
             answer = self._answer(admitted)
         if isinstance(answer, placements.Placement):
             for grant in answer.grants:
                 self.snapshot.take(grant)
-            self.held[name] = answer
+            self.placed[name] = answer
         return answer
 
     def release(self, name: str) -> None:
         """Take the devices of a workload back, if it has any."""
-        placement = self.held.pop(name, None)
+        placement = self.placed.pop(name, None)
         for grant in placement.grants if placement else ():
             self.snapshot.release(grant)
 
     def nodes(self, name: str) -> list[str]:
         """Return the nodes of a workload, [] while it has none."""
-        placement = self.held.get(name)
+        placement = self.placed.get(name)
         return [self._scored.topology.nodes[node].name for node in placement.nodes] if placement else []
 
     def _answer(self, admitted: objects.Admitted) -> placements.Placement | reasons.Rejection:

@@ -39,7 +39,7 @@ class Claim(Enum):
 class Candidate:
     """A possible victim. `common` is the lowest Cohort that it shares with the preemptor, or None in one ClusterQueue."""
 
-    held: objects.Admitted
+    admitted: objects.Admitted
     claim: Claim
     common: quota_trees.Node | None = None
 
@@ -72,7 +72,7 @@ class Evictions:
         self.restore(leaving)
         if not leaving:
             return flavor_choices.Fit.NOBODY_TO_EVICT, borrows
-        own = any(held.workload.queue == queue.name for held in leaving)
+        own = any(admitted.workload.queue == queue.name for admitted in leaving)
         return flavor_choices.Fit.EVICT_OWN if own else flavor_choices.Fit.EVICT_OTHERS, borrows
 
     def targets(self, need: Need) -> list[objects.Admitted]:
@@ -81,17 +81,17 @@ class Evictions:
 
     def remove(self, leaving: Iterable[objects.Admitted]) -> None:
         """Take workloads' quota away."""
-        for held in leaving:
-            node = self.nodes[held.workload.queue]
-            del node.holds[held.workload.name]
-            node.give(held.usage)
+        for admitted in leaving:
+            node = self.nodes[admitted.workload.queue]
+            del node.holds[admitted.workload.name]
+            node.give(admitted.usage)
 
     def restore(self, leaving: Iterable[objects.Admitted]) -> None:
         """Give it back."""
-        for held in leaving:
-            node = self.nodes[held.workload.queue]
-            node.holds[held.workload.name] = held
-            node.take(held.usage)
+        for admitted in leaving:
+            node = self.nodes[admitted.workload.queue]
+            node.holds[admitted.workload.name] = admitted
+            node.take(admitted.usage)
 
     def _classical(self, need: Need) -> list[objects.Admitted]:
         same = self._sorted(_of_queue(need, need.queue, None, False), need)
@@ -108,9 +108,9 @@ class Evictions:
         return next((leaving for borrows in attempts if (leaving := self._attempt(need, every, borrows))), [])
 
     def _sorted(self, several: Iterable[Candidate], need: Need) -> list[Candidate]:
-        own = {candidate.held.workload.name: candidate for candidate in several}
-        order = shares.in_order((candidate.held for candidate in own.values()), need.queue, self.usage_of)
-        return [own[held.workload.name] for held in order]
+        own = {candidate.admitted.workload.name: candidate for candidate in several}
+        order = shares.in_order((candidate.admitted for candidate in own.values()), need.queue, self.usage_of)
+        return [own[admitted.workload.name] for admitted in order]
 
     def _attempt(self, need: Need, every: Iterable[Candidate], borrows: bool) -> list[objects.Admitted]:
         """Evict one after the other until the workload fits, then let those stay who need not have left."""
@@ -118,8 +118,8 @@ class Evictions:
         for candidate in every:
             if not self._is_valid(need, candidate, borrows):
                 continue
-            self.remove([candidate.held])
-            leaving.append(candidate.held)
+            self.remove([candidate.admitted])
+            leaving.append(candidate.admitted)
             if fits(need, borrows):
                 leaving = self._fewer(need, leaving, lambda: fits(need, borrows))
                 self.restore(leaving)
@@ -133,7 +133,7 @@ class Evictions:
             return True
         if borrows and candidate.claim is Claim.WITHOUT_BORROWING:
             return False
-        node: quota_trees.Node | None = self.nodes[candidate.held.workload.queue]
+        node: quota_trees.Node | None = self.nodes[candidate.admitted.workload.queue]
         while node is not None and node is not candidate.common:
             if not node.exceeds_any(need.contested):
                 return False
@@ -181,17 +181,17 @@ class Evictions:
                 continue
             own, before = (shares.share(side) for side in shares.sides(need.queue, node))
             while targets.left.get(node.name):
-                held = targets.pop(node)
-                node.give(held.usage)
+                admitted = targets.pop(node)
+                node.give(admitted.usage)
                 left = shares.share(shares.sides(need.queue, node)[1])
-                node.take(held.usage)
+                node.take(admitted.usage)
                 may_preempt = own < before if self.strategies[0] == "LessThanInitialShare" else own <= left
                 if may_preempt:
-                    self._evict(held, leaving)
+                    self._evict(admitted, leaving)
                     if self._fits_fairly(need):
                         return leaving, [], True
                     break
-                stayed.append(held)
+                stayed.append(admitted)
         return leaving, stayed, False
 
     def _by_initial_share(self, need: Need, again: list[objects.Admitted], leaving: list[objects.Admitted]) -> bool:
@@ -199,17 +199,17 @@ class Evictions:
         targets = shares.Targets(need.queue, again)
         for node in targets:
             own, other = (shares.share(side) for side in shares.sides(need.queue, node))
-            held = targets.pop(node)
+            admitted = targets.pop(node)
             if own < other:
-                self._evict(held, leaving)
+                self._evict(admitted, leaving)
                 if self._fits_fairly(need):
                     return True
             targets.dropped.add(node.name)
         return False
 
-    def _evict(self, held: objects.Admitted, leaving: list[objects.Admitted]) -> None:
-        self.remove([held])
-        leaving.append(held)
+    def _evict(self, admitted: objects.Admitted, leaving: list[objects.Admitted]) -> None:
+        self.remove([admitted])
+        leaving.append(admitted)
 
     def _fits_fairly(self, need: Need) -> bool:
         need.queue.give(need.usage)
@@ -230,8 +230,8 @@ def fits(need: Need, borrows: bool) -> bool:
     )
 
 
-def _uses(held: objects.Admitted, pairs: frozenset[objects.Pair]) -> bool:
-    return any((flavor, resource) in pairs for flavors in held.flavors for resource, flavor in flavors.items())
+def _uses(admitted: objects.Admitted, pairs: frozenset[objects.Pair]) -> bool:
+    return any((flavor, resource) in pairs for flavors in admitted.flavors for resource, flavor in flavors.items())
 
 
 def _allows(policy: str, workload: objects.Workload, other: objects.Workload) -> bool:
@@ -249,13 +249,13 @@ def _of_queue(
     """Yield the workloads of a ClusterQueue that may be evicted."""
     rules = need.queue.spec.preemption
     policy = rules.within if node is need.queue else rules.reclaim
-    for held in node.holds.values():
-        if _uses(held, need.contested) and _allows(policy, need.workload, held.workload):
-            yield Candidate(held, _claim(need, node, held, is_closer), common)
+    for admitted in node.holds.values():
+        if _uses(admitted, need.contested) and _allows(policy, need.workload, admitted.workload):
+            yield Candidate(admitted, _claim(need, node, admitted, is_closer), common)
 
 
-def _claim(need: Need, node: quota_trees.Node, held: objects.Admitted, is_closer: bool) -> Claim:
-    rules, priority = need.queue.spec.preemption, held.workload.priority
+def _claim(need: Need, node: quota_trees.Node, admitted: objects.Admitted, is_closer: bool) -> Claim:
+    rules, priority = need.queue.spec.preemption, admitted.workload.priority
     if node is need.queue:
         return Claim.SAME_QUEUE
     if is_closer:
@@ -303,6 +303,6 @@ def _by_policy(need: Need) -> Iterator[objects.Admitted]:
         if node is not need.queue and not node.exceeds_any(need.contested):
             continue
         policy = rules.within if node is need.queue else rules.reclaim
-        for held in node.holds.values():
-            if _uses(held, need.contested) and _allows(policy, need.workload, held.workload):
-                yield held
+        for admitted in node.holds.values():
+            if _uses(admitted, need.contested) and _allows(policy, need.workload, admitted.workload):
+                yield admitted

@@ -12,7 +12,7 @@ def labels_of(setup: objects.Setup) -> tuple[str, ...]:
     """Return the labels that are levels, coarsest first: those of Topologies, those that pods ask for, and the usual ones."""
     orders = [flavor.levels or () for flavor in setup.flavors.values()]
     known = {label for order in orders for label in order}
-    several = (*setup.workloads, *(held.workload for held in setup.admitted))
+    several = (*setup.workloads, *(admitted.workload for admitted in setup.admitted))
     asked = {label for each in several for pods in each.pod_sets for label in pods.levels or ()}
     orders += [(label,) for label in sorted(asked - known)]
     return levels.merge_label_orders([[label for label in order if label != levels.HOSTNAME] for order in orders])

@@ -24,21 +24,21 @@ class LocalUsages:
     _running: dict[str, dict[str, float]] = field(default_factory=dict)
     _since_s: dict[str, float] = field(default_factory=dict)
 
-    def start(self, held: objects.Admitted, now: float, *, is_new: bool = True) -> None:
+    def start(self, admitted: objects.Admitted, now: float, *, is_new: bool = True) -> None:
         """Count a workload that has quota; a new one counts at once as if it had run for a while."""
-        used = self._current(held.workload.local, now)
-        running = self._running.setdefault(held.workload.local, {})
-        for (_, resource), amount in held.usage.items():
+        used = self._current(admitted.workload.local, now)
+        running = self._running.setdefault(admitted.workload.local, {})
+        for (_, resource), amount in admitted.usage.items():
             plain = amount / configurations.unit(resource)
             running[resource] = running.get(resource, 0.0) + plain
             if is_new:
                 used[resource] = used.get(resource, 0.0) + plain * self._weight_of(self.rules.sampling_s)
 
-    def stop(self, held: objects.Admitted, now: float) -> None:
+    def stop(self, admitted: objects.Admitted, now: float) -> None:
         """Stop counting a workload toward its LocalQueue's usage."""
-        self._current(held.workload.local, now)
-        running = self._running.setdefault(held.workload.local, {})
-        for (_, resource), amount in held.usage.items():
+        self._current(admitted.workload.local, now)
+        running = self._running.setdefault(admitted.workload.local, {})
+        for (_, resource), amount in admitted.usage.items():
             running[resource] = running.get(resource, 0.0) - amount / configurations.unit(resource)
 
     def usage(self, local: str, now: float) -> float:

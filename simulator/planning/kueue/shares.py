@@ -134,10 +134,10 @@ class Targets:
         return highest, highest_share
 
 
-def going(held: objects.Admitted, queue: quota_trees.Node) -> tuple[bool, int, float, str]:
+def going(admitted: objects.Admitted, queue: quota_trees.Node) -> tuple[bool, int, float, str]:
     """Return the order in which workloads are evicted for one of `queue`: others first, then low priorities, then new ones."""
-    own = held.workload
-    return own.queue == queue.name, own.priority, -held.since_s, own.uid
+    own = admitted.workload
+    return own.queue == queue.name, own.priority, -admitted.since_s, own.uid
 
 
 UsageOf = Callable[[objects.Admitted], float | None]

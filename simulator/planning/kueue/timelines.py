@@ -26,7 +26,7 @@ class Happening:
 
     time_s: float
     what: str
-    held: objects.Admitted
+    admitted: objects.Admitted
     for_whom: str = ""
     nodes: tuple[str, ...] = ()
 
@@ -51,19 +51,19 @@ class Timeline:
 
     def run(self, workloads: tuple[objects.Workload, ...], stopped: Callable[[], bool] = lambda: False) -> None:
         """Queue all workloads; then let those that have an end go, one after the other."""
-        for held in sorted(self.scheduler.setup.admitted, key=lambda held: not any(held.domains)):
-            self._begin(held)  # those first of whom it is known where they are
+        for admitted in sorted(self.scheduler.setup.admitted, key=lambda admitted: not any(admitted.domains)):
+            self._begin(admitted)  # those first of whom it is known where they are
         for workload in workloads:
             self.scheduler.add(workload)
         self._settle()
         while self._ends and not stopped():
             self.scheduler.now = self._ends[0][0]
             while self._ends and self._ends[0][0] == self.scheduler.now:
-                held = heapq.heappop(self._ends)[2]
-                if self._running.get(held.workload.name) is held:
-                    self._end(held)
-                    self.scheduler.finish(held)
-                    self.happenings.append(Happening(self.scheduler.now, "finished", held))
+                admitted = heapq.heappop(self._ends)[2]
+                if self._running.get(admitted.workload.name) is admitted:
+                    self._end(admitted)
+                    self.scheduler.finish(admitted)
+                    self.happenings.append(Happening(self.scheduler.now, "finished", admitted))
             self._settle()
 
     def waiting(self) -> dict[str, str]:
@@ -73,37 +73,37 @@ class Timeline:
     def _settle(self) -> None:
         for decision in self.scheduler.settle():
             if decision.for_whom:
-                self._end(decision.held)
-                self.happenings.append(Happening(self.scheduler.now, "evicted", decision.held, decision.for_whom))
+                self._end(decision.admitted)
+                self.happenings.append(Happening(self.scheduler.now, "evicted", decision.admitted, decision.for_whom))
             elif decision.is_replaced:
-                self._end(decision.held)
-                self.happenings.append(Happening(self.scheduler.now, "finished", decision.held))
+                self._end(decision.admitted)
+                self.happenings.append(Happening(self.scheduler.now, "finished", decision.admitted))
             else:
-                self._begin(decision.held)
-                nodes = self.places.nodes(decision.held.workload.name) if self.places else []
-                self.happenings.append(Happening(self.scheduler.now, "admitted", decision.held, nodes=tuple(nodes)))
+                self._begin(decision.admitted)
+                nodes = self.places.nodes(decision.admitted.workload.name) if self.places else []
+                self.happenings.append(Happening(self.scheduler.now, "admitted", decision.admitted, nodes=tuple(nodes)))
         for name in list(self.without_devices):  # in the order of their admission
             self._start(self._running[name])
 
-    def _begin(self, held: objects.Admitted) -> None:
-        self._running[held.workload.name] = held
-        self._start(held)
+    def _begin(self, admitted: objects.Admitted) -> None:
+        self._running[admitted.workload.name] = admitted
+        self._start(admitted)
 
-    def _start(self, held: objects.Admitted) -> None:
+    def _start(self, admitted: objects.Admitted) -> None:
         """Start the pods, if there are devices for them."""
-        name = held.workload.name
+        name = admitted.workload.name
         if self.places is not None:
-            answer = self.places.place(held)
+            answer = self.places.place(admitted)
             if not isinstance(answer, placements.Placement):
                 self.without_devices[name] = answer
                 return
         self.without_devices.pop(name, None)
-        if math.isfinite(held.workload.lasts_s):
+        if math.isfinite(admitted.workload.lasts_s):
             self._started += 1
-            heapq.heappush(self._ends, (self.scheduler.now + held.workload.lasts_s, self._started, held))
+            heapq.heappush(self._ends, (self.scheduler.now + admitted.workload.lasts_s, self._started, admitted))
 
-    def _end(self, held: objects.Admitted) -> None:
-        name = held.workload.name
+    def _end(self, admitted: objects.Admitted) -> None:
+        name = admitted.workload.name
         self._running.pop(name, None)
         self.without_devices.pop(name, None)
         if self.places is not None:
@@ -113,11 +113,11 @@ class Timeline:
 def lasting(setup: objects.Setup, run_s: float) -> objects.Setup:
     """Return a setup whose workloads end: those that do not say how long they run get this time, from now on."""
 
-    def ending(workload: objects.Workload) -> objects.Workload:
+    def with_run_time(workload: objects.Workload) -> objects.Workload:
         return workload if math.isfinite(workload.lasts_s) else replace(workload, lasts_s=run_s)
 
     return replace(
         setup,
-        workloads=tuple(ending(each) for each in setup.workloads),
-        admitted=tuple(replace(held, workload=ending(held.workload)) for held in setup.admitted),
+        workloads=tuple(with_run_time(each) for each in setup.workloads),
+        admitted=tuple(replace(admitted, workload=with_run_time(admitted.workload)) for admitted in setup.admitted),
     )

@@ -65,13 +65,13 @@ class Workloads:
             if _is_true(conditions, "Finished") or item["spec"].get("active") is False:
                 self._leave("are finished or not active")
             elif _is_true(conditions, "QuotaReserved") and not _is_true(conditions, "Evicted"):
-                held = self._admitted(item, number, conditions["QuotaReserved"])
-                if held.workload.queue not in known:
-                    self._leave(f"have quota in ClusterQueue {held.workload.queue}, which isn't there")
-                elif self._is_drained(held.workload):
-                    waiting.append(held.workload)
+                admission = self._admitted(item, number, conditions["QuotaReserved"])
+                if admission.workload.queue not in known:
+                    self._leave(f"have quota in ClusterQueue {admission.workload.queue}, which isn't there")
+                elif self._is_drained(admission.workload):
+                    waiting.append(admission.workload)
                 else:
-                    admitted.append(held)
+                    admitted.append(admission)
             else:
                 waiting.append(self._waiting(item, number, conditions))
         owners = job_owners.JobOwners(several, self._queues)
@@ -82,8 +82,8 @@ class Workloads:
                 self._leave(why)
             else:
                 waiting.append(self._job(item, number, owners.queue_of(item)))
-        latest = max((held.since_s for held in admitted), default=0.0) + 1  # the next one comes at 0
-        admitted = [replace(held, since_s=held.since_s - latest) for held in admitted]
+        latest = max((admission.since_s for admission in admitted), default=0.0) + 1  # the next one comes at 0
+        admitted = [replace(admission, since_s=admission.since_s - latest) for admission in admitted]
         self.notes += [f"{count} workload{'s' * (count > 1)} left out: {why}" for why, count in self._left.items()]
         self.notes += self._defaults.notes()
         return tuple(waiting), tuple(admitted)

@@ -45,12 +45,12 @@ def _measure(source: fabrics.Fabric, domain: str, sizes: dict[str, list[tuple[in
     """Add up nodes and GPUs below a domain, children first."""
     level = source.level_of(domain)
     if level == fabrics.NODE_LEVEL:
-        held = (1, len(source.graph.nodes[domain]["topology"].gpus))
+        totals = (1, len(source.graph.nodes[domain]["topology"].gpus))
     else:
         parts = [_measure(source, child, sizes) for child in source.children(domain)]
-        held = (sum(n for n, _ in parts), sum(g for _, g in parts))
-    sizes[level].append(held)
-    return held
+        totals = (sum(n for n, _ in parts), sum(g for _, g in parts))
+    sizes[level].append(totals)
+    return totals
 
 
 def _range(numbers: Sequence[int]) -> str:

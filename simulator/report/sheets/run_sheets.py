@@ -112,12 +112,12 @@ def _none(title: str) -> sheet.Sheet:
 
 def assumed(outcome: outcomes.Outcome) -> str:
     """Return what follows a figure of bandwidth: " (links assumed)" if those of any node are."""
-    is_assumed = any(shape.machine.links is nodes.Links.ASSUMED for shape in outcome.topology.shapes)
+    is_assumed = any(layout.machine.links is nodes.Links.ASSUMED for layout in outcome.topology.shapes)
     return " (links assumed)" if is_assumed else ""
 
 
 def _share_of_best(outcome: outcomes.Outcome, percent: float) -> str:
-    unknown = any(shape.machine.links is nodes.Links.UNKNOWN for shape in outcome.topology.shapes)
+    unknown = any(layout.machine.links is nodes.Links.UNKNOWN for layout in outcome.topology.shapes)
     if unknown and not outcome.jobs.bandwidth_mb_s.any():
         return "none: the links are unknown"
     return f"{percent:.1f} % of the best possible{assumed(outcome)}"

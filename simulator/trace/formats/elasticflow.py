@@ -16,13 +16,13 @@ MAX_DURATION_S = 10 * 365 * 86_400.0
 def read(source: tables.Table, name: str, size: pods.PodSize = pods.DEFAULT) -> jobs.Trace:
     """Make a trace of a job list; gangs become pods of up to `size.gpus_per_node` GPUs."""
     source = repeats.identical_once(source.need(COLUMNS, MORE), "job_id")
-    gpus, shape = np.unique(source.integers("num_gpu", 1, MAX_GPUS), return_inverse=True)
+    gpus, shape_index = np.unique(source.integers("num_gpu", 1, MAX_GPUS), return_inverse=True)
     return jobs.build(
         name,
         [pods.training(count, size) for count in gpus.tolist()],
         names=source.names("job_id"),
         submit_s=source.since("submission_time", MAX_SUBMIT_S),
         duration_s=source.spans("duration", MAX_DURATION_S),
-        shape=shape,
+        shape=shape_index,
         sha256=source.sha256,
     )

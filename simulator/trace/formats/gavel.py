@@ -58,14 +58,14 @@ def read(source: tables.Table, name: str, size: pods.PodSize = pods.DEFAULT) -> 
     """Make a trace of the jobs of one virtual cluster, which is the tenant."""
     source = source.need(COLUMNS, RAW_FIELDS)
     steps = source.integers("total_steps", 0, MAX_STEPS)
-    gpus, shape = np.unique(source.integers("gang_size", 1, MAX_GPUS), return_inverse=True)
+    gpus, shape_index = np.unique(source.integers("gang_size", 1, MAX_GPUS), return_inverse=True)
     return jobs.build(
         name,
         [pods.training(count, size) for count in gpus.tolist()],
         names=[f"job-{row:06d}" for row in range(len(source))],
         submit_s=source.numbers("arrival_s", 0, MAX_SUBMIT_S),
         duration_s=steps / _steps_per_second(source),
-        shape=shape,
+        shape=shape_index,
         tenants=(name,),
         sha256=source.sha256,
         notes=[ASSUMED],

@@ -91,7 +91,7 @@ def read(source: tables.Table, name: str, size: pods.PodSize = pods.DEFAULT) -> 
     TraceError
     """
     source = _once(_on_one_clock(source.need(REQUIRED, (*JOB_COLUMNS, *SHAPE_COLUMNS))))
-    shapes, shape = _shapes(source)
+    shapes, shape_index = _shapes(source)
     by_roles = source.frame["roles"].is_not_null() if source.has("roles") else False
     source.note(~(source.frame["gpus"].is_not_null() | by_roles), "with an empty cell for gpus, counted without GPUs")
     tenants, tenant = source.codes("tenant", "default") if source.has("tenant") else (("default",), None)
@@ -111,7 +111,7 @@ def read(source: tables.Table, name: str, size: pods.PodSize = pods.DEFAULT) -> 
         eligible_s=_moments(source, "eligible_s", began_s),
         start_s=_moments(source, "start_s", began_s),
         began_s=began_s or origin_s,
-        shape=shape,
+        shape=shape_index,
         tenant=tenant,
         tenants=tenants,
         priority=source.integers("priority", -MAX_PRIORITY - 1, MAX_PRIORITY, 0) if source.has("priority") else None,
@@ -189,7 +189,7 @@ def frame(trace: jobs.Trace) -> pl.DataFrame:
         jobs = jobs.with_columns(pl.Series("waited_s", trace.waited_s).fill_nan(None))
     if trace.began_s:
         jobs = jobs.with_columns(origin_s=pl.lit(trace.began_s))
-    rows = [_row(shape) for shape in pods.recorded(trace).shapes]
+    rows = [_row(job_shape) for job_shape in pods.recorded(trace).shapes]
     kinds = dict.fromkeys((*POD_COLUMNS, *GANG_COLUMNS), pl.Int64) | dict.fromkeys(TEXT_COLUMNS, pl.String)
     per_shape = pl.DataFrame(rows, schema=kinds, orient="row")
     columns = [field for field in per_shape.columns if field in REQUIRED or not _is_default(per_shape[field])]
@@ -219,9 +219,9 @@ def _moments(source: tables.Table, field: str, began_s: float) -> jobs.Floats | 
     return source.instants(field, MAX_SUBMIT_S, float("nan")) - began_s if source.has(field) else None
 
 
-def _row(shape: jobs.JobShape) -> dict[str, Any]:
+def _row(job_shape: jobs.JobShape) -> dict[str, Any]:
     """Return a shape as a row."""
-    own, first = shape.gang, shape.gang.roles[0]
+    own, first = job_shape.gang, job_shape.gang.roles[0]
     in_columns = {name: getattr(first.request, name) for name in KNOWN[requests.PodRequest] & set(SHAPE_COLUMNS)}
     plain = own.roles == (gangs.Role(first.name, first.count, requests.PodRequest(**in_columns, nodes=ANYWHERE)),)
     pod = first.request if plain else requests.PodRequest()
@@ -232,8 +232,8 @@ def _row(shape: jobs.JobShape) -> dict[str, Any]:
         "preemptible": int(own.preemptible),
         "resumable": int(bool(own.resumable)),
         "notice_s": round(own.notice_s),
-        "communication_milli": shape.communication_milli,
-        "message_bytes": shape.message_bytes,
+        "communication_milli": job_shape.communication_milli,
+        "message_bytes": job_shape.message_bytes,
         "communicates": int(own.communicates),
         "shape": own.name,
         "role": first.name if plain else "",
@@ -241,9 +241,9 @@ def _row(shape: jobs.JobShape) -> dict[str, Any]:
         "accelerators": "|".join(f"{kind}={count}" for kind, count in pod.accelerators),
         "required_level": own.constraint.required,
         "preferred_level": own.constraint.preferred,
-        "recorded_on": shape.recorded_on,
-        "recorded_gpus": shape.recorded_gpus,
-        "assumed": " ".join(sorted(shape.assumed)),
+        "recorded_on": job_shape.recorded_on,
+        "recorded_gpus": job_shape.recorded_gpus,
+        "assumed": " ".join(sorted(job_shape.assumed)),
         "roles": "" if plain else ROLES.dump_json(own.roles, exclude_defaults=True).decode(),
     }
     return {field: None if value == "" else value for field, value in row.items()}
@@ -255,7 +255,7 @@ def _shapes(source: tables.Table) -> tuple[list[jobs.JobShape], jobs.Ints]:
     bounds = POD_COLUMNS | GANG_COLUMNS
     flags = pl.col([field for field in ("preemptible", "resumable") if source.has(field)])
     source = replace(source, frame=source.frame.with_columns(flags.str.to_lowercase().replace(FLAG_WORDS)))
-    _, shape, first = source.groups(columns)
+    _, shape_index, first = source.groups(columns)
     numbers = {
         field: source.integers(field, low, high, default)[first] if source.has(field) else [default] * len(first)
         for field, (default, low, high) in bounds.items()
@@ -268,7 +268,7 @@ def _shapes(source: tables.Table) -> tuple[list[jobs.JobShape], jobs.Ints]:
     for i, row in enumerate(first.tolist()):
         cells = {field: int(column[i]) for field, column in numbers.items()}
         made.append(_shape(source, row, cells, {field: column[i] for field, column in texts.items()}, i))
-    return made, shape
+    return made, shape_index
 
 
 def _shape(source: tables.Table, row: int, numbers: dict[str, int], texts: dict[str, str], index: int) -> jobs.JobShape:

@@ -90,10 +90,10 @@ def read(
     found, slices = caveats.Caveats("job"), gpu_slices.Slices(dict(size.slices))
     kinds, outcomes = _kinds(source), _texts(source, "outcome")
     unfit = caveats.Caveats("job", NAMED)
-    gone = {node for node, history in state.nodes.items() if history.gone_s}
+    removed_nodes = {node for node, history in state.nodes.items() if history.gone_s}
     shapes: dict[tuple[jobs.JobShape, bool], int] = {}
     ran: list[int] = []
-    duration, shape = np.zeros(len(trace)), np.zeros(len(trace), dtype=np.int32)
+    duration, shape_index = np.zeros(len(trace)), np.zeros(len(trace), dtype=np.int32)
     for job, own in enumerate(trace.names.tolist()):
         row, recorded = rows[own], trace.shapes[trace.shape[job]]
         if row not in chains:
@@ -108,7 +108,7 @@ def read(
             unfit.add(own, *filter(None, [verdict]))
             if verdict in (DELETED, MISTAKEN):
                 continue
-        if any(run.node in gone for run in runs) and refusals.replayed(trace.gang(job)) in NO_SUITABLE_NODE:
+        if any(run.node in removed_nodes for run in runs) and refusals.replayed(trace.gang(job)) in NO_SUITABLE_NODE:
             unfit.add(own, NODES_GONE)
             continue
         if not runs and np.isnan(waited[row]):
@@ -124,7 +124,7 @@ def read(
             for role in recorded.gang.roles
         )
         gang = _of_kind(replace(recorded.gang, roles=roles), own, *kinds[row])
-        shape[job] = shapes.setdefault((replace(recorded, gang=gang), gang.serves), len(shapes))
+        shape_index[job] = shapes.setdefault((replace(recorded, gang=gang), gang.serves), len(shapes))
         applies = {
             job_lists.STILL_RAN: still_ran and not declared,
             DECLARED: declared,
@@ -141,11 +141,13 @@ def read(
         raise jobs.TraceError(
             "no job of this record ran", file=source.file, remedy="let the observer record for longer"
         )
-    held = replace(trace, shapes=tuple(each for each, _ in shapes), shape=shape, duration_s=duration)
+    with_gpu_time = replace(trace, shapes=tuple(each for each, _ in shapes), shape=shape_index, duration_s=duration)
     lost = state.settings is not None or len(chains) < len(source)
     notes = (*trace.notes, *unfit.notes(), *found.notes(), *slices.notes(), *[LOST_WORK] * lost)
-    held = replace(held.take(np.array(ran), "ran"), sha256=trace.sha256, notes=notes, has_lost_work=lost)
-    return jobs.with_backlog(held, waited[[rows[own] for own in held.names.tolist()]])
+    with_gpu_time = replace(
+        with_gpu_time.take(np.array(ran), "ran"), sha256=trace.sha256, notes=notes, has_lost_work=lost
+    )
+    return jobs.with_backlog(with_gpu_time, waited[[rows[own] for own in with_gpu_time.names.tolist()]])
 
 
 def lacks_only_runs(columns: Collection[str]) -> bool:

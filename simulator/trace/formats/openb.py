@@ -36,7 +36,7 @@ def read(source: tables.Table, name: str) -> jobs.Trace:
     waited until its deletion. In five-column files pods arrive one a second in file order and stay.
     """
     source = repeats.identical_once(source.need(COLUMNS, MORE), "name")
-    shapes, shape = _shapes(source)
+    shapes, shape_index = _shapes(source)
     submit, duration = _times(source)
     classes, quality = source.codes("qos", "BE") if source.has("qos") else (("BE",), np.zeros(len(source), np.int32))
     urgency = np.array([_priority(source, quality, code, label) for code, label in enumerate(classes)], dtype=np.int32)
@@ -48,7 +48,7 @@ def read(source: tables.Table, name: str) -> jobs.Trace:
         duration_s=duration,
         start_s=_scheduled(source) if source.has("scheduled_time") else None,
         waited_s=np.where(np.isnan(_scheduled(source)), duration, np.nan) if source.has("scheduled_time") else None,
-        shape=shape,
+        shape=shape_index,
         priority=urgency[quality],
         sha256=source.sha256,
         notes=[] if source.has(TIMES[0]) else [TIMELESS],
@@ -68,7 +68,7 @@ def _shapes(source: tables.Table) -> tuple[list[jobs.JobShape], jobs.Ints]:
     memory = source.integers("memory_mib", 0, 100_000_000)
     gpus = source.integers("num_gpu", 0, 16)
     milli = source.integers("gpu_milli", 0, 1000)
-    _, shape, first = source.groups(SHAPE + (["gpu_spec"] if source.has("gpu_spec") else []))
+    _, shape_index, first = source.groups(SHAPE + (["gpu_spec"] if source.has("gpu_spec") else []))
     spec = source.text("gpu_spec", "") if source.has("gpu_spec") else None
     shapes: list[jobs.JobShape] = []
     for row in first.tolist():
@@ -85,7 +85,7 @@ def _shapes(source: tables.Table) -> tuple[list[jobs.JobShape], jobs.Ints]:
             gpu_models=tuple(models),
         )
         shapes.append(jobs.JobShape(gangs.build_single_pod_gang(f"pod-{len(shapes)}", pod)))
-    return shapes, shape
+    return shapes, shape_index
 
 
 def _scheduled(source: tables.Table) -> jobs.Floats:

@@ -136,9 +136,17 @@ def read(file: str, result: dict[str, Any], name: str, sha256: str, size: pods.P
     )
     trace = job_lists.trace(name, made, size, sha256, file)
     resources = {str((each.get("metric") or {}).get("resource", "")) for each in series}
-    ways = {"share" if _gpus_per_unit(each, per_gpu) < 1 else "unknown" for each in resources if SLICES.search(each)}
+    counting_methods = {
+        "share" if _gpus_per_unit(each, per_gpu) < 1 else "unknown" for each in resources if SLICES.search(each)
+    }
     return replace(
-        trace, notes=(*trace.notes, *(SLICE_NOTES[way] for way in sorted(ways)), NOTE, *_caveats(result["result"]))
+        trace,
+        notes=(
+            *trace.notes,
+            *(SLICE_NOTES[method] for method in sorted(counting_methods)),
+            NOTE,
+            *_caveats(result["result"]),
+        ),
     )
 
 

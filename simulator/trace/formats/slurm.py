@@ -272,13 +272,13 @@ def _blocked(source: tables.Table, fields: dict[str, str], jobid: str) -> np.nda
     a late one that a hold has. A requeued job gets a late one even while it is held.
     """
     reason = _text(source, fields, "reason")
-    held, deferred, refused = (reason.str.contains(words).to_numpy() for words in (HELD, DEFERRED, REFUSED))
+    on_hold, deferred, refused = (reason.str.contains(words).to_numpy() for words in (HELD, DEFERRED, REFUSED))
     if "eligible" in fields:
         delay_s = _moments(source, fields["eligible"]) - _moments(source, fields["submit"])
         released = (delay_s > 1) & source.text(jobid).is_unique().to_numpy()
-        held, deferred = held & ~released, np.isnan(delay_s)
+        on_hold, deferred = on_hold & ~released, np.isnan(delay_s)
     why = np.full(len(source), "", dtype=object)
-    why[held | deferred] = job_lists.HELD
+    why[on_hold | deferred] = job_lists.HELD
     why[refused] = [
         f"Slurm would never start them, because of {each}" for each in reason.filter(refused).str.extract(r"(\w+)")
     ]

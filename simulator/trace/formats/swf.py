@@ -79,7 +79,7 @@ def read(source: tables.Table, name: str, size: pods.PodSize = pods.DEFAULT, pro
     ran = ((run >= 0) | ~np.isnan(waited)) & (wanted > 0)
     if not ran.any():
         raise jobs.TraceError("no job of this log ran", file=source.file)
-    gpus, shape = np.unique(-(-wanted[ran] // processors_per_gpu).astype(np.int64), return_inverse=True)
+    gpus, shape_index = np.unique(-(-wanted[ran] // processors_per_gpu).astype(np.int64), return_inverse=True)
     groups, group = np.unique(numbers["group"][ran].astype(np.int64), return_inverse=True)
     return jobs.build(
         name,
@@ -91,7 +91,7 @@ def read(source: tables.Table, name: str, size: pods.PodSize = pods.DEFAULT, pro
         eligible_s=eligible[ran],
         waited_s=waited[ran],
         start_s=start[ran],
-        shape=shape,
+        shape=shape_index,
         tenant=group,
         tenants=[f"group-{number}" if number >= 0 else "default" for number in groups.tolist()],
         sha256=source.sha256,

@@ -166,11 +166,11 @@ def test_m5_a_run_in_pieces_written_down_and_read_back_is_one_run(
     while more:
         for steps in pieces:
             more = more and piece.advance(steps)
-            piece.outcome()  # looking changes nothing
+            piece.build_outcome()  # looking changes nothing
             piece.log = None
             piece = pickle.loads(pickle.dumps(piece))
             piece.log = other_log.append
-    same(expected, piece.outcome())
+    same(expected, piece.build_outcome())
     assert log == other_log
 
 

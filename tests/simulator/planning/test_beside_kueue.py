@@ -135,20 +135,20 @@ def decided(log: Log, batch: str, ours: admissions.Scheduler) -> list[objects.Ad
     heads = {event["schedulingCycle"]: event["ts"] for event in log.said(HEADS)}
     first = log.said(ATTEMPT, batch)[0]["schedulingCycle"]
     present = {e["clusterQueue"]["name"] for e in log.said(ATTEMPT, batch) if e["schedulingCycle"] == first}
-    late = {name: dict(line.waiting) for name, line in ours.lines.items() if name not in present}
+    late = {name: dict(line.waiting) for name, line in ours.pending_queues.items() if name not in present}
     for name in late:
-        ours.lines[name].waiting.clear()
+        ours.pending_queues[name].waiting.clear()
     admitted = []
     for cycle in range(first, max(heads) + 1):
-        admitted += [decision.held for decision in ours.cycle()]
+        admitted += [decision.admitted for decision in ours.cycle()]
         while late:
             name, waiting = late.popitem()
-            ours.lines[name].waiting |= waiting
+            ours.pending_queues[name].waiting |= waiting
         again = [e for e in log.said(RETRY) if heads[cycle] <= e["ts"] < heads.get(cycle + 1, "9")]
-        for line in ours.lines.values():
+        for line in ours.pending_queues.values():
             if line.node.root.name in {event["rootCohort"] for event in again}:
                 line.retry()
-    return admitted + [decision.held for decision in ours.settle()]
+    return admitted + [decision.admitted for decision in ours.settle()]
 
 
 @pytest.mark.parametrize("number", range(BATCHES))

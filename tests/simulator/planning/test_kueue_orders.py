@@ -26,7 +26,7 @@ def test_200_drawn_cases_are_admitted_as_a_real_kueue_did(tmp_path: Path) -> Non
     roots = {node.name: node.root.name for node in quota_trees.build(setup)}
     orders: dict[str, list[str]] = {roots[workload.queue]: [] for workload in setup.workloads}
     for decision in scheduler.settle():
-        own = decision.held.workload
+        own = decision.admitted.workload
         orders[roots[own.queue]].append(own.name.rpartition("-w")[2])
     recorded = json.loads(RECORDED.read_text())
     assert len(recorded) == 225

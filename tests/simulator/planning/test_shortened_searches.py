@@ -88,7 +88,7 @@ def test_a_wrong_guess_does_not_change_the_answer(least: int, guess: int | None,
 
 @pytest.mark.parametrize("words", ["wait p90 < 1h", "wait mean by GPU-hours <= 2h", "completion p50 of tenant a < 6h"])
 def test_a_replay_stops_early_only_if_it_would_miss_the_goal(words: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(replay, "PIECE", 8)
+    monkeypatch.setattr(replay, "EVENTS_PER_CHUNK", 8)
     write_jobs(1, "lending")
     goal, trace, outcomes = goals.parse(words), traces.read(Path("jobs.csv")), set()
     for racks in (1, 3, 12):
