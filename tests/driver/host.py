@@ -201,7 +201,7 @@ class Claims:
         """Return the claims that containers use, as the kubelet has it."""
         return self.used
 
-    async def of_pod(self, namespace: str, pod: str) -> frozenset[str]:
+    async def claim_names_of_pod(self, namespace: str, pod: str) -> frozenset[str]:
         if not self.reachable:
             raise claim_owner.UnreachableError("the API server does not answer")
         return frozenset(
@@ -210,7 +210,7 @@ class Claims:
             if space == namespace and pod in [consumer["name"] for consumer in obj["status"].get("reservedFor", ())]
         )
 
-    async def allocated(self) -> list[JsonObject]:
+    async def list_allocated_claims(self) -> list[JsonObject]:
         if not self.reachable:
             raise claim_owner.UnreachableError("the API server does not answer")
         return [

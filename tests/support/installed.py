@@ -30,9 +30,9 @@ def reports(machine: decision_machine.Machine) -> Iterator[events.Event]:
 
     The pods of every start are bound, those of an evicted gang are recreated, and a job can restart anywhere.
     """
-    for holding in machine.placed_gangs:
-        if holding.expires < math.inf:
-            yield events.Bound(holding.gang.name)
+    for placed in machine.placed_gangs:
+        if placed.expires < math.inf:
+            yield events.Bound(placed.gang.name)
     for entry in machine.queue.waiting.values():
         if entry.awaits_new_pods:
             yield events.GangChanged(entry.gang)

@@ -113,7 +113,7 @@ def test_those_that_are_reported_to_leave_do_and_without_those_that_could_the_ne
     )
     (pods, gpus), level = data.draw(SIZES), data.draw(LEVELS)
     asked = gang("more", pods, gpus, level, priority=1)
-    before = {holding.gang.name for holding in machine.placed_gangs}
+    before = {placed.gang.name for placed in machine.placed_gangs}
     counted = capacities.forecast_capacity_for_copies(machine, asked, 50)
     evicted = set()
     for number in range(counted.now):

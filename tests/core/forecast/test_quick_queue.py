@@ -316,7 +316,7 @@ def test_nobody_uses_up_the_quota_for_which_a_gang_of_its_tenant_is_due(
 
 def first_start(machine: decision_machine.Machine, name: str, small: gangs.Gang) -> int:
     """Let a new small gang come each hour as one ends; return after how many hours a gang starts that waits."""
-    runs = [holding.gang.name for holding in machine.placed_gangs if holding.gang.tenant == small.tenant]
+    runs = [placed.gang.name for placed in machine.placed_gangs if placed.gang.tenant == small.tenant]
     for hour in range(1, 60):
         runs += starts(machine.handle(events.GangFinished(runs.pop(0)), hour * HOUR)) if runs else []
         if name in machine.placed_gangs:

@@ -231,7 +231,7 @@ def applies(rule, scene):
 
 
 def test_every_way_is_in_the_table():
-    assert all(SCENES.get(way) for way in Strategy)
+    assert all(SCENES.get(strategy) for strategy in Strategy)
 
 
 @pytest.mark.parametrize(

@@ -129,7 +129,7 @@ COMMANDS = strategies.tuples(
 
 def carry_out(core: decision_machine.Machine, offer: eviction_offers.EvictionOffer) -> None:
     """Carry an offer out on a copy; what is not free raises."""
-    gone = [victim_search.CandidateVictim(holding.gang, holding.placement.grants) for holding in offer.evicted_gangs]
+    gone = [victim_search.CandidateVictim(placed.gang, placed.placement.grants) for placed in offer.evicted_gangs]
     work = fleets.take_all(victim_search.snapshot_without_victims(core.snapshot, gone), offer.placement.grants)
     for move in offer.moves:
         work = fleets.take_all(work, move.placement.grants)
@@ -174,9 +174,7 @@ def test_whoever_moves_runs_on_and_offers_can_be_carried_out(script: list[Any], 
             if offer is not None:
                 carry_out(core, offer)
                 most = core.queue.waiting[name].gang.priority - (offer.strategy == "preempt")
-                assert all(
-                    holding.gang.preemptible and holding.gang.priority <= most for holding in offer.evicted_gangs
-                )
+                assert all(placed.gang.preemptible and placed.gang.priority <= most for placed in offer.evicted_gangs)
         core.check_invariants()
 
 

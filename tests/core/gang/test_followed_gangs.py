@@ -166,7 +166,7 @@ def test_a_pass_ends_though_nodes_are_kept_in_vain_again_and_again(monkeypatch: 
     machine.handle(events.GangSubmitted(gang("large", 5, tenant="web")), 2)
     for number in range(2):
         machine.handle(events.GangSubmitted(gang(f"small-{number}", 1, 1, tenant="web")), 10)
-    assert {"small-0", "small-1"} <= {holding.gang.name for holding in machine.placed_gangs}
+    assert {"small-0", "small-1"} <= {placed.gang.name for placed in machine.placed_gangs}
     machine.check_invariants()
 
 

@@ -54,9 +54,7 @@ def test_a_gang_that_is_adopted_anew_holds_all_its_devices_or_none() -> None:
             machine.handle(events.Adopted(gang("other", 1), (second,)), 0)
         follows = machine.handle(events.Adopted(gang("g", 2), (first, second)), 1)
         assert [type(effect) for effect in follows] == [effects.Conflict] * taken
-        assert [holding.placement.grants for holding in machine.placed_gangs] == [
-            (second,) if taken else (first, second)
-        ]
+        assert [placed.placement.grants for placed in machine.placed_gangs] == [(second,) if taken else (first, second)]
         machine.check_invariants()
 
 

@@ -29,8 +29,8 @@ def test_two_gangs_that_lack_pods_do_not_wait_for_each_other(priority: int, leav
     gangs = {"first": gang("first", 3, 4, priority=5), "later": gang("later", 3, 4, priority=priority)}
     for name, made in gangs.items():
         machine.handle(events.GangSubmitted(made), 0)
-    for holding in list(machine.placed_gangs):
-        node = machine.scoring.topology.nodes[holding.placement.grants[0].node].name
+    for placed in list(machine.placed_gangs):
+        node = machine.scoring.topology.nodes[placed.placement.grants[0].node].name
         machine.handle(events.NodeCordoned(node), 1)
     stays = next(name for name in gangs if name != leaves)
     answers = [machine.handle(events.GangChanged(gangs[name], (-1, 1, 2)), 2) for name in gangs]
@@ -47,8 +47,8 @@ def test_a_gang_that_waits_in_place_leaves_for_no_other_that_lacks_pods(at_start
     first, later = gang("first", 3, 4), gang("later", 3, 4)
     for made in (first, replace(later, waits_in_place=at_start)):
         machine.handle(events.GangSubmitted(made), 0)
-    for holding in list(machine.placed_gangs):
-        machine.handle(events.NodeCordoned(machine.scoring.topology.nodes[holding.placement.grants[0].node].name), 1)
+    for placed in list(machine.placed_gangs):
+        machine.handle(events.NodeCordoned(machine.scoring.topology.nodes[placed.placement.grants[0].node].name), 1)
     for made in (first, replace(later, waits_in_place=True), first):
         machine.handle(events.GangChanged(made, (-1, 1, 2)), 2)
     assert (

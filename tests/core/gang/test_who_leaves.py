@@ -153,7 +153,7 @@ def test_a_less_important_gang_does_not_start_on_capacity_that_gets_free_bit_by_
     ]
     follow += [events.Vacated(f"claim/{node}") for node in NAMES[:2]]
     assert [name for event in follow for name in evicted(machine.handle(event, 1))] == []
-    assert [holding.gang.name for holding in machine.placed_gangs] == ["high"]
+    assert [placed.gang.name for placed in machine.placed_gangs] == ["high"]
     machine.check_invariants()
 
 
@@ -266,8 +266,8 @@ def test_a_quota_that_is_used_up_is_taken_from_less_important_gangs_of_the_tenan
     machine.handle(events.GangSubmitted(gang("theirs", min(others, 24 - nominal) or 1, 1, tenant="theirs")), 0)
     for number, (size, priority) in enumerate(sizes, 1):
         machine.handle(events.GangSubmitted(gang(f"b{number}", size, 1, priority=priority, tenant="ours")), number)
-    before = [holding.gang for holding in machine.placed_gangs if holding.gang.tenant == "ours"]
-    ran_s = {holding.gang.name: int(10 - holding.since) for holding in machine.placed_gangs}
+    before = [placed.gang for placed in machine.placed_gangs if placed.gang.tenant == "ours"]
+    ran_s = {placed.gang.name: int(10 - placed.since) for placed in machine.placed_gangs}
     answer = machine.handle(events.GangSubmitted(gang("high", wants, 1, priority=5, tenant="ours")), 10)
     gone = evicted(list(itertools.takewhile(lambda effect: not isinstance(effect, effects.Start), answer)))
     lacks = sum(other.gpus for other in before) + wants - nominal
@@ -304,9 +304,9 @@ def test_a_gang_stays_that_would_borrow_its_own_devices_at_once() -> None:
             machine.handle(events.GangSubmitted(gang(name, number, tenant=tenant)), 0)
         gone = evicted(machine.handle(events.GangSubmitted(gang("high", 3, priority=5, tenant="ours")), 1))
         offer = machine.propose_eviction_offer("high", 1)
-        assert {*gone, *(holding.gang.name for holding in (offer.evicted_gangs if offer else ()))} == {"borrows"}
+        assert {*gone, *(placed.gang.name for placed in (offer.evicted_gangs if offer else ()))} == {"borrows"}
         machine.check_invariants()
-    assert {holding.gang.name for holding in machine.placed_gangs} == {"mine", "first", "high"}
+    assert {placed.gang.name for placed in machine.placed_gangs} == {"mine", "first", "high"}
 
 
 def test_who_would_leave_for_quota_is_offered() -> None:
@@ -319,7 +319,7 @@ def test_who_would_leave_for_quota_is_offered() -> None:
         name = f"high{priority}"
         machine.handle(events.GangSubmitted(gang(name, 1, tenant="ours", priority=priority)), 1)
         offer = machine.propose_eviction_offer(name, 1)
-        assert [holding.gang.name for holding in (offer.evicted_gangs if offer else ())] == leaves
+        assert [placed.gang.name for placed in (offer.evicted_gangs if offer else ())] == leaves
 
 
 # Nodes that are closed because of less important gangs open when these leave, as where kube-scheduler preempts.
@@ -370,7 +370,7 @@ def test_who_would_have_to_leave_is_offered() -> None:
     machine, there = crowded(ALONE, offers=("preempt",), preempt=False)
     only(machine.handle(events.GangSubmitted(kept_off(there)), 1), effects.Wait)
     offer = machine.propose_eviction_offer("high", 1)
-    assert offer is not None and [holding.gang.name for holding in offer.evicted_gangs] == ["b0"]
+    assert offer is not None and [placed.gang.name for placed in offer.evicted_gangs] == ["b0"]
 
 
 @pytest.mark.parametrize(("pods", "starts"), [(2, "job"), (len(NAMES) + 1, "waits")])

@@ -25,7 +25,7 @@ class Machine(decision_machine.Machine):
     preemptors: dict[int, str] = field(default_factory=dict)
     """The gangs whose decisions have followed directly on preemptions for them, by the number of the decision."""
 
-    def count_decision(self) -> None:
+    def increment_decision_count(self) -> None:
         decision_machine.Machine.increment_decision_count(self)
         for claimant in filter(None, map(_victim_of, self.outbox.emitted[-1:])):
             self.preemptors[self.decision_count] = claimant.gang

@@ -27,44 +27,44 @@ class Cluster:
     resources: Mapping[str, str] = field(default_factory=dict)
     ranges: Sequence[dict[str, Any]] = ()
 
-    def claimed_resources(self, node: str = "") -> Mapping[str, str]:
+    def resources_to_convert_to_claims(self, node: str = "") -> Mapping[str, str]:
         return self.resources
 
-    def owned(self, namespace: str, references) -> bool:
-        return self.ours(namespace, references) is not False
+    def requests_muster_only_devices(self, namespace: str, references) -> bool:
+        return self.requests_muster_devices(namespace, references) is not False
 
-    def uses_own_gpus(self, namespace: str, references) -> bool | None:
+    def may_use_muster_driver_gpus(self, namespace: str, references) -> bool | None:
         return False
 
-    def accompanies(self, pod: Mapping[str, Any]) -> bool:
+    def must_wait_for_gang(self, pod: Mapping[str, Any]) -> bool:
         return False
 
-    def only_tenant(self, namespace: str) -> str:
+    def enforced_tenant_of_namespace(self, namespace: str) -> str:
         return ""
 
-    def class_of(self, resource: str) -> str:
+    def device_class_of_resource(self, resource: str) -> str:
         return ""
 
-    def keeps_resource(self, namespace: str, resource: str) -> bool:
+    def opts_out_of_claim_conversion(self, namespace: str, resource: str) -> bool:
         return False
 
-    def plans_on_plugin(self, resource: str, scheduler: str) -> bool:
+    def schedules_plugin_resource(self, resource: str, scheduler: str) -> bool:
         return False
 
     def limit_ranges(self, namespace: str) -> Sequence[dict[str, Any]]:
         return self.ranges
 
-    def ours(self, namespace: str, references) -> bool | None:
+    def requests_muster_devices(self, namespace: str, references) -> bool | None:
         self.asked += [(namespace, kind, name) for kind, name in references]
         answers = [self.mine.get(name) for _, name in references]
         return True in answers or (None if None in answers else False)
 
-    def gang(self, pod: Mapping[str, Any]) -> str:
+    def gang_name_of_pod(self, pod: Mapping[str, Any]) -> str:
         assert pod["metadata"]["namespace"] == self.namespace and isinstance(pod["metadata"]["name"], str)
         self.called.append(pod)
         return self.gangs
 
-    def tenant(self, namespace: str) -> str:
+    def tenant_of_namespace(self, namespace: str) -> str:
         return f"tenant-of-{namespace}"
 
     def decision_id(self, pod: Mapping[str, Any], gang: str) -> str:

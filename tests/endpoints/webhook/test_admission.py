@@ -83,7 +83,7 @@ def test_a_copy_of_a_pod_that_had_no_pin_still_keeps_off_the_nodes_that_it_names
 
 def test_the_only_tenant_of_a_namespace_goes_before_that_of_a_pod() -> None:
     class OneTenant(Cluster):
-        def only_tenant(self, namespace: str) -> str:
+        def enforced_tenant_of_namespace(self, namespace: str) -> str:
             return "ours"
 
     for cluster, tenant in ((Cluster, "theirs"), (OneTenant, "ours")):
@@ -335,9 +335,9 @@ def test_what_the_cluster_refuses_is_refused(monkeypatch: pytest.MonkeyPatch) ->
     def unreadable(self: Cluster, pod: Mapping[str, Any]) -> str:
         raise ValueError("quantity 1x")
 
-    monkeypatch.setattr(Cluster, "gang", contradicts)
+    monkeypatch.setattr(Cluster, "gang_name_of_pod", contradicts)
     assert "Job ml/ring" in asked(Cluster(), pod())["status"]["message"]
-    monkeypatch.setattr(Cluster, "gang", unreadable)
+    monkeypatch.setattr(Cluster, "gang_name_of_pod", unreadable)
     with pytest.raises(extender_messages.BadRequest, match="pod ml/w-0: quantity 1x"):
         asked(Cluster(), pod())
 

@@ -42,7 +42,7 @@ class Pods:
     gone: set[str] = field(default_factory=set)
     used: set[str] = field(default_factory=set)
 
-    def is_gone(self, uid: str) -> bool:
+    def has_pod_ended(self, uid: str) -> bool:
         return uid in self.gone
 
     def take(self, name: str, until: float, now: float) -> None:

@@ -50,7 +50,7 @@ async def check_peace(home: live.Cluster, *ours: str) -> None:
         assert home.scheduler and home.scheduler.loop
         machine = home.scheduler.loop.machine
         machine.check_invariants()
-        assert {holding.gang.name for holding in machine.placed_gangs} == {f"default/pod-{name}" for name in ours}
+        assert {placed.gang.name for placed in machine.placed_gangs} == {f"default/pod-{name}" for name in ours}
         if restarts:
             await home.stop()
             await home.start()

@@ -117,10 +117,10 @@ async def test_devices_that_are_published_again_stay_with_their_pods(home: live.
         del item["metadata"]["resourceVersion"]
         await home.api.replace(f"{collection}/{item['metadata']['name']}", item)
     assert home.scheduler and home.scheduler.loop
-    held = home.scheduler.loop.machine.placed_gangs
+    placed_gangs = home.scheduler.loop.machine.placed_gangs
 
     async def adopted() -> bool:
-        return "default/pod-runs" in held
+        return "default/pod-runs" in placed_gangs
 
     await home.until(adopted)
-    assert "default/pod-waits" not in held
+    assert "default/pod-waits" not in placed_gangs

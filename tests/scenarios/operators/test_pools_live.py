@@ -82,14 +82,14 @@ async def a_pool_says_how_many_replicas_stay_also_while_they_run(home: live.Clus
     running = "c-0", "c-2", "c-3"
     nodes, claims = await home.bound(*running), await home.claims()
     assert home.scheduler and home.scheduler.loop
-    held = home.scheduler.loop.machine.placed_gangs
+    placed_gangs = home.scheduler.loop.machine.placed_gangs
 
     async def annotate(value: str) -> None:
         body = {"metadata": {"annotations": {names.WARM: value}}}
         await home.api.patch(paths.of(INFERENCE, "inferencepools", "default", "chat"), body)
 
     async def stay() -> bool:
-        return len(pool_replicas.preemption_exempt_replicas(held)) == 2
+        return len(pool_replicas.preemption_exempt_replicas(placed_gangs)) == 2
 
     await annotate("2")
     await home.until(stay)
@@ -97,7 +97,7 @@ async def a_pool_says_how_many_replicas_stay_also_while_they_run(home: live.Clus
     await annotate("all")
 
     async def leave() -> bool:
-        return not pool_replicas.preemption_exempt_replicas(held)
+        return not pool_replicas.preemption_exempt_replicas(placed_gangs)
 
     await home.until(leave)
     await home.create(labelled("c-4", "one", app="chat"))

@@ -27,11 +27,11 @@ async def test_the_younger_gang_leaves_whichever_has_saved(tmp_path: Path, saved
         await home.start(preempt="execute")
         await home.create(live.pod("a", "a", 1))
         await home.bound("a")
-        held = home.scheduler.loop.machine.placed_gangs  # type: ignore[union-attr]
+        placed_gangs = home.scheduler.loop.machine.placed_gangs  # type: ignore[union-attr]
 
         async def has_work() -> bool:
             """Return whether all gangs have run long enough to cost more than a new one."""
-            return all(time.monotonic() - holding.since > 0.5 for holding in held)
+            return all(time.monotonic() - placed.since > 0.5 for placed in placed_gangs)
 
         await home.until(has_work)
         await home.create(live.pod("b", "b", 1))
@@ -43,7 +43,7 @@ async def test_the_younger_gang_leaves_whichever_has_saved(tmp_path: Path, saved
         await home.api.patch(path, {"metadata": {"annotations": {KEY: timestamp(time.time() + 60)}}})
 
         async def known() -> bool:
-            return held[f"default/gang-{saved}"].saved_at > 0
+            return placed_gangs[f"default/gang-{saved}"].saved_at > 0
 
         await home.until(known)
         high = live.pod("high", "high", 1)

@@ -211,11 +211,11 @@ def test_a_preemptor_does_not_exchange_its_devices_for_others_of_the_same_victim
         for name, gpus, priority in (("old-a", 8, 50), ("low-a", 1, 10), ("a", 1, 100)):
             make_owned_pod(cluster, name, 1, gpus, {"priority": priority})
             await asyncio.sleep(5)
-        held = cluster.home.scheduler.loop.machine.placed_gangs
-        planned = {each.gang.name: each.placement for each in held}
+        placed_gangs = cluster.home.scheduler.loop.machine.placed_gangs
+        planned = {each.gang.name: each.placement for each in placed_gangs}
         assert len(planned) == 2
         await asyncio.sleep(15)
-        assert {each.gang.name: each.placement for each in held} == planned
+        assert {each.gang.name: each.placement for each in placed_gangs} == planned
         await asyncio.sleep(10)
         assert running_pods(cluster) == {"a", "low-a"}
 

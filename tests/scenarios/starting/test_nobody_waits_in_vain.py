@@ -371,14 +371,14 @@ async def test_a_preemptor_that_has_nothing_yet_is_not_deleted_for_a_more_import
         monkeypatch.setattr(patience, "REPORT_S", 0.2)
         monkeypatch.setattr(control_loop, "REST_S", 0.01 if later else 0.5)
         assert home.scheduler and home.scheduler.loop
-        held = home.scheduler.loop.machine.placed_gangs
+        placed_gangs = home.scheduler.loop.machine.placed_gangs
         for priority, name in ((100, "middle"), (1000, "high")):
             pod = live.pod(name)
             pod["spec"]["priority"] = priority
             await home.create(pod)
             if later:
                 await waits_for(home, "weak")
-        await until(lambda: "default/pod-high" in held)
+        await until(lambda: "default/pod-high" in placed_gangs)
         await home.api.patch(f"{PODS}/weak", {"metadata": {"finalizers": None}}, client.MERGE)
         await home.bound("high")
         middle = (await home.pods())["middle"]

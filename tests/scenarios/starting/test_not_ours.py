@@ -289,7 +289,7 @@ async def test_pods_that_name_a_claim_which_has_devices_go_to_its_node_without_a
     item = await home.api.get(paths.of(paths.RESOURCE, "resourceclaims", "default", "common"))
     assert item["status"]["allocation"]["nodeSelector"], "it ties all of them to the node of the first"
     assert home.scheduler and home.scheduler.loop
-    assert {"default/pod-first"} <= {holding.gang.name for holding in home.scheduler.loop.machine.placed_gangs}
+    assert {"default/pod-first"} <= {placed.gang.name for placed in home.scheduler.loop.machine.placed_gangs}
     assert not {"default/pod-second", "default/pod-third"} & home.scheduler.loop.tracked.keys()
     node = (await home.bound("first"))["first"]
     target = {"apiVersion": "v1", "kind": "Node", "name": node}

@@ -178,4 +178,4 @@ def test_as_many_replicas_stay_as_their_pool_keeps_warm() -> None:
     assert [type(effect) for effect in answer] == [effects.Wait]
     answer = machine.handle(events.GangSubmitted(important), 11)
     assert {effect.gang.name for effect in answer if isinstance(effect, effects.Evict)} == {"r2", "r3", "r4", "r5"}
-    assert {"r0", "r1", "important"} == {holding.gang.name for holding in machine.placed_gangs}
+    assert {"r0", "r1", "important"} == {placed.gang.name for placed in machine.placed_gangs}

@@ -111,7 +111,7 @@ def test_a_gang_that_chooses_again_goes_before_one_that_is_due_sooner() -> None:
         gang = gangs.Gang(name, (gangs.Role("w", 1, requests.PodRequest(gpus=gpus)),), expected_s=lasts_s)
         core.handle(events.GangSubmitted(gang), 0)
     core.handle(events.Reconsidered("big"), 10)
-    assert [holding.gang.name for holding in core.placed_gangs] == ["big"]
+    assert [placed.gang.name for placed in core.placed_gangs] == ["big"]
 
 
 def test_a_successor_passes_several_full_nodes_over() -> None:
@@ -155,7 +155,7 @@ def test_a_gang_that_chooses_again_stays_behind_a_more_important_one() -> None:
     core.handle(events.GangSubmitted(gangs.Gang("high", roles, priority=100)), 1)
     core.handle(events.Vacated("on r0n2"), 2)
     core.handle(events.Reconsidered("low"), 3)
-    assert [holding.gang.name for holding in core.placed_gangs] == ["high"]
+    assert [placed.gang.name for placed in core.placed_gangs] == ["high"]
 
 
 def test_a_successor_waits_rather_than_break_its_spread() -> None:

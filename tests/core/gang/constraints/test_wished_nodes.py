@@ -52,9 +52,9 @@ def counts(*several):
     session.run("fleet racks=4,4 gpus=4")
     for gang in several:
         session.core.handle(events.GangSubmitted(gang), 0)
-    holding, fleet = session.core.placed_gangs[gang.name], session.core.snapshot.topology
-    assert holding.gang == gang
-    return Counter(fleet.nodes[grant.node].name for grant in holding.placement.grants)
+    placed, fleet = session.core.placed_gangs[gang.name], session.core.snapshot.topology
+    assert placed.gang == gang
+    return Counter(fleet.nodes[grant.node].name for grant in placed.placement.grants)
 
 
 def test_a_gang_does_not_crowd_on_the_last_node_without_its_like():

@@ -77,7 +77,7 @@ class Case:
             filled.handle(events.GangCancelled(name), 0)
         for each in filled.placed_gangs:
             self.machine.handle(events.Adopted(each.gang, each.placement.grants, ran_s=ran_s[each.gang.name]), NOW)
-        self.held = {holding.gang.name: holding.placement.grants for holding in self.machine.placed_gangs}
+        self.held = {placed.gang.name: placed.placement.grants for placed in self.machine.placed_gangs}
         self.lost = {
             each.gang.name: each.gpu_seconds_since_checkpoint(NOW)
             for each in self.machine.placed_gangs

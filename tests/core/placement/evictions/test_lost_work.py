@@ -62,16 +62,16 @@ def test_victims_lose_hardly_more_than_the_best_set_of_gangs(data: strategies.Da
             strategies.sampled_from(((1, 1), (1, 1), (1, 2), (1, 4), (2, 1), (2, 2), (2, 4), (3, 4)))
         )
         machine.handle(events.GangSubmitted(gang(f"g{number}", pods, gpus)), now)
-    for name in [holding.gang.name for holding in machine.placed_gangs]:
+    for name in [placed.gang.name for placed in machine.placed_gangs]:
         if data.draw(strategies.booleans()):
             machine.handle(events.CheckpointWritten(name, data.draw(strategies.integers(0, int(now)))), now)
     held, lost, cost = {}, {}, {}
-    for holding in machine.placed_gangs:
-        nodes = [grant.node for grant in holding.placement.grants for _ in grant.gpus]
-        held[holding.gang.name] = np.bincount(nodes, minlength=len(RACKS))
-        lost[holding.gang.name] = len(nodes) * int(now + 1 - max(holding.since, holding.saved_at))
-        cost[holding.gang.name] = len(nodes) * int(now + 1 - holding.since)
-        cost[holding.gang.name] += RESTART_GPU_S * holding.gang.size * (now > holding.since)
+    for placed in machine.placed_gangs:
+        nodes = [grant.node for grant in placed.placement.grants for _ in grant.gpus]
+        held[placed.gang.name] = np.bincount(nodes, minlength=len(RACKS))
+        lost[placed.gang.name] = len(nodes) * int(now + 1 - max(placed.since, placed.saved_at))
+        cost[placed.gang.name] = len(nodes) * int(now + 1 - placed.since)
+        cost[placed.gang.name] += RESTART_GPU_S * placed.gang.size * (now > placed.since)
     pods, gpus = data.draw(strategies.sampled_from(((1, 4), (2, 4), (3, 4), (2, 2), (5, 2), (6, 3))))
     together = data.draw(strategies.booleans())
     best = least(held, cost, pods, gpus, together)

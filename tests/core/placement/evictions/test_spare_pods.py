@@ -28,7 +28,7 @@ def after(machine: decision_machine.Machine, event: events.Event) -> tuple[dict[
     """Return how many pods each gang has after an event, and why some gave up pods."""
     answer = machine.handle(event, 10)
     machine.check_invariants()
-    pods = {holding.gang.name: len(holding.placement.grants) for holding in machine.placed_gangs}
+    pods = {placed.gang.name: len(placed.placement.grants) for placed in machine.placed_gangs}
     return pods, [effect.shrunk for effect in answer if isinstance(effect, effects.Refill) and effect.shrunk]
 
 

@@ -21,7 +21,7 @@ class Candidate:
         self.term += 1
         return self.term
 
-    def held(self) -> bool:
+    def is_held(self) -> bool:
         return True
 
     async def keep(self) -> None:
