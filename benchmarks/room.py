@@ -11,7 +11,7 @@ import numpy as np
 from benchmarks import figure
 from scheduler.core.forecast import capacities
 from scheduler.core.gang import decision_machine, events, queue_config
-from scheduler.core.gang.parts import holding_tables
+from scheduler.core.gang.parts import placed_gang_tables
 from scheduler.core.model import gangs, requests
 from scheduler.core.placement import scorings
 from scheduler.core.placement.pricing import targets
@@ -123,7 +123,7 @@ def _full_run(machine: decision_machine.Machine) -> list[float]:
 
     Before each question one gang ends and its like comes: no answer is that of an earlier question.
     """
-    machine.placed_gang_table_cache, spent = holding_tables.TableCache(), []
+    machine.placed_gang_table_cache, spent = placed_gang_tables.TableCache(), []
     for number, asked in enumerate(REPLICAS * FULL_ROUNDS):
         [ended, *_] = machine.placed_gangs
         machine.handle(events.GangFinished(ended.gang.name), machine.now + 1)

@@ -12,7 +12,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from scheduler.core.gang import machine_state, queue_config
-from scheduler.core.gang.constraints import one_model
+from scheduler.core.gang.constraints import one_gpu_model
 from scheduler.core.gang.queries import resumable_gangs
 from scheduler.core.gang.tenants import quotas
 from scheduler.core.model import reasons, requests
@@ -321,7 +321,7 @@ class CompiledReplay:
 
         `examples` has one gang for each class of jobs.
         """
-        models = one_model.model_indexes_fastest_first(self.scored) if queue.may_wait_for_faster_placement else []
+        models = one_gpu_model.model_indexes_fastest_first(self.scored) if queue.may_wait_for_faster_placement else []
         rules = states.new_rules(queue, examples, [0] * len(examples))._replace(
             models=np.array(models if len(models) > 1 else [], dtype=np.int64),
             states_speeds=bool(self.scored.policy.spec.run_time.sorted_gpu_speeds),

@@ -12,7 +12,7 @@ from types import FrameType
 from scheduler.common import lazy_imports
 from scheduler.controller.messages import refusal_messages
 from scheduler.core.gang import effects, events, queue_config
-from scheduler.core.gang.parts import holdings
+from scheduler.core.gang.parts import gang_allocations
 from scheduler.core.model import fabrics
 from scheduler.core.placement import scoring_policies, scorings
 from scheduler.core.placement.pricing import targets
@@ -120,7 +120,7 @@ class Run:
     busiest_s: float
     waited: dict[str, Waited] = field(default_factory=dict)
     reasoned: bool = True
-    holds: tuple[holdings.PlacedGang, ...] = ()
+    holds: tuple[gang_allocations.PlacedGang, ...] = ()
     reservations: list[calendar_states.State] = field(default_factory=list)
 
 
@@ -131,7 +131,7 @@ class Busiest:
     snapshot: snapshots.Snapshot
     time_s: float = 0.0
     free: int | None = None
-    holds: tuple[holdings.PlacedGang, ...] = ()
+    holds: tuple[gang_allocations.PlacedGang, ...] = ()
 
 
 def run(

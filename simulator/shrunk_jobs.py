@@ -4,7 +4,7 @@ from dataclasses import dataclass
 
 from scheduler.core.gang import decision_machine, events
 from scheduler.core.gang.queries import demands, exclusions
-from scheduler.core.gang.ways import repairs
+from scheduler.core.gang.strategies import repairs
 from scheduler.core.model import gangs
 from scheduler.core.placement import placements
 

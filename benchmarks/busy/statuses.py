@@ -22,7 +22,7 @@ from scheduler.controller.writer import start_bursts
 from scheduler.core.forecast import past_gangs, start_times
 from scheduler.core.gang import decision_machine, effects, events
 from scheduler.core.gang.diagnosis import diagnoses
-from scheduler.inputs.cluster import caches, fleet, mirrored_objects
+from scheduler.inputs.cluster import cached_objects, caches, fleet
 from scheduler.inputs.objects import pods
 from scheduler.inputs.workloads import observed_gangs
 from scheduler.programs.service.loop import capacity_offers
@@ -117,7 +117,7 @@ def message(machine: decision_machine.Machine, cache: caches.ClusterCache, name:
         cache=cache,
         machine=machine,
         compiled=fleet.Compiled(machine.scoring, {}, {}, (), (), {}),
-        objects=mirrored_objects.CachedObjects(cache),
+        objects=cached_objects.CachedObjects(cache),
         workload=observed_gangs.ObservedGang(identity, owner, machine.queue.waiting[name].gang),
         refusal=refusal,
         planned=False,

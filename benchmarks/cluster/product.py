@@ -17,7 +17,7 @@ from prometheus_client import parser
 from benchmarks import figure
 from benchmarks.cluster import stock
 from scheduler.common.apiserver import client, watch
-from scheduler.inputs.cluster import mirror
+from scheduler.inputs.cluster import informer_store
 from tests.live import sites
 from tests.support import live
 from tests.testbed import clusters
@@ -150,7 +150,7 @@ async def _drop_pods(api: client.Client) -> None:
         async with await api.open("GET", PODS, params={"watch": "1", "resourceVersion": version}) as response:
             while chunk := await response.content.readany():
                 if len(chunk) < watch.BACKLOG:
-                    await watch.gather(response, mirror.GATHER_S)
+                    await watch.gather(response, informer_store.GATHER_S)
         stock.say("the watch of all pods has ended, and is begun anew")
 
 

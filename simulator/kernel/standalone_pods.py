@@ -1,6 +1,6 @@
 """Adds GPU speeds and racks to the choice of a standalone pod's node: twin of ``speed_prices`` and ``broken_domains``."""
 
-from scheduler.core.placement.score.broken_domains import RADIX
+from scheduler.core.placement.score.domain_tie_breaks import RADIX
 from simulator.kernel import jit, rows, rules, tree
 
 

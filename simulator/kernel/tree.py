@@ -12,7 +12,7 @@ from scheduler.core.placement import bandwidths, gpu_speeds, scoring_policies, s
 from scheduler.core.placement.feasibility import domain_capacity
 from scheduler.core.placement.packing import gang_prices, model_prices
 from scheduler.core.placement.pricing import speed_prices
-from scheduler.core.placement.score import broken_domains
+from scheduler.core.placement.score import domain_tie_breaks
 from scheduler.core.snapshot import fabrics, topologies
 from simulator.kernel import arrays, jit
 
@@ -110,7 +110,7 @@ def tree_of(
     row = np.empty(len(fleet.nodes), dtype=np.int64)
     row[np.argsort(fleet.tie)] = np.arange(len(fleet.nodes))
     by_level = [compiled.domains_at_level(level) for level in range(len(compiled.levels))]
-    (model, model_gpus), runs = speed_prices.number_gpu_models(fleet), broken_domains.group_sibling_nodes(fleet)
+    (model, model_gpus), runs = speed_prices.number_gpu_models(fleet), domain_tie_breaks.group_sibling_nodes(fleet)
     return Tree(
         level=compiled.level.astype(np.int64),
         first_node=compiled.first_node.astype(np.int64),

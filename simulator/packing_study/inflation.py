@@ -14,7 +14,7 @@ from scheduler.core.model import fabrics, gangs
 from scheduler.core.model.requests import PodRequest, RequestKind
 from scheduler.core.placement import learned_mixes, scoring_policies, scorings
 from scheduler.core.placement.pricing import targets
-from scheduler.core.placement.score import broken_domains, tables
+from scheduler.core.placement.score import domain_tie_breaks, tables
 from scheduler.core.snapshot import snapshots, topologies
 from simulator import kernel
 from simulator.trace import jobs
@@ -207,7 +207,7 @@ def experiment(
     own rule has to learn it instead. The study knows neither racks nor run times, so all GPU models count as equally fast.
     """
     machines = {node.name: node for node in source.nodes()}
-    if len(broken_domains.group_sibling_nodes(fleet := topologies.compile_topology(source)).above) > 1:
+    if len(domain_tie_breaks.group_sibling_nodes(fleet := topologies.compile_topology(source)).above) > 1:
         fleet = topologies.compile_topology(fabrics.build_from_domain_paths(machines, dict.fromkeys(machines, ()), ()))
     equal = dict.fromkeys(filter(None, topologies.first_gpu_model_by_node_shape(fleet)), 1.0)
     chosen = scoring_policies.with_run_time_settings(chosen, scoring_policies.RunTime(gpu_speeds=equal))

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 import numpy as np
 from numpy.typing import NDArray
 
-from scheduler.core.gang.parts import holdings
+from scheduler.core.gang.parts import gang_allocations
 from scheduler.core.snapshot import snapshots
 
 WIDTH = 1160
@@ -39,7 +39,7 @@ class Holder:
     gpus: tuple[tuple[int, int], ...]
 
 
-def holders(several: Iterable[holdings.PlacedGang]) -> list[Holder]:
+def holders(several: Iterable[gang_allocations.PlacedGang]) -> list[Holder]:
     """Return who holds which GPU."""
     return [
         Holder(

@@ -8,12 +8,12 @@ from scheduler.core.gang import decision_machine
 from scheduler.core.gang.capacity import cluster_capacity, foreign_pods, node_health
 from scheduler.core.gang.parts import (
     disruption_limits,
-    gang_memory,
-    holdings,
+    gang_allocations,
     node_faults,
     queues,
     reserved_capacity,
     run_times,
+    scheduling_histories,
 )
 from scheduler.core.gang.tenants import quotas
 from scheduler.core.snapshot import snapshots
@@ -42,10 +42,10 @@ PARTS = {
     "faults": node_faults.NodeFaults,
     "foreign": foreign_pods.ForeignPods,
     "health": node_health.NodeHealth,
-    "held": holdings.PlacedGangs,
+    "held": gang_allocations.PlacedGangs,
     "ledger": quotas.Ledger,
     "queue": queues.Queue,
-    "records": gang_memory.SchedulingHistories,
+    "records": scheduling_histories.SchedulingHistories,
     "reservations": reserved_capacity.Reservations,
     "runs": run_times.RunTimes,
     "snapshot": snapshots.Snapshot,

@@ -4,17 +4,17 @@ import dataclasses
 
 import numpy as np
 import pytest
+from scheduler.core.gang.ways import drafts
 
 from scheduler.core.gang.constraints import followed_gangs
 from scheduler.core.gang.parts import deadlines, run_times
-from scheduler.core.gang.passes import ending_pods
-from scheduler.core.gang.preemption import rights, standings
+from scheduler.core.gang.passes import terminating_pods
+from scheduler.core.gang.preemption import quota_entitlements, rights
 from scheduler.core.gang.queries import evictable_backfill, resumable_gangs
-from scheduler.core.gang.ways import drafts
 from scheduler.core.model import gangs
 from scheduler.core.placement import bandwidths, device_choice, localities
 from scheduler.core.placement.pricing import machine_demand
-from scheduler.core.placement.score import broken_domains, fragmentation, rings
+from scheduler.core.placement.score import domain_tie_breaks, fragmentation, rings
 from scheduler.core.snapshot import wiring
 
 
@@ -66,7 +66,7 @@ def use_former_backfill(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def use_former_ties(monkeypatch: pytest.MonkeyPatch) -> None:
     """A standalone pod took the first of equal nodes, even in an idle rack."""
-    monkeypatch.setattr(broken_domains, "empty_node_sort_keys", lambda _, nodes: np.zeros_like(nodes))
+    monkeypatch.setattr(domain_tie_breaks, "empty_node_sort_keys", lambda _, nodes: np.zeros_like(nodes))
 
 
 def use_former_preemptors(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -87,7 +87,7 @@ def use_former_overrides(monkeypatch: pytest.MonkeyPatch) -> None:
         return init
 
     monkeypatch.setattr(gangs.Gang, "priority_for_quota_coverage", property(own_priority))
-    for kind in (rights.PreemptionRights, standings.QuotaEntitlement):
+    for kind in (rights.PreemptionRights, quota_entitlements.QuotaEntitlement):
         monkeypatch.setattr(kind, "__init__", unraised(kind.__init__))
 
 
@@ -99,8 +99,10 @@ def use_former_queue(monkeypatch: pytest.MonkeyPatch) -> None:
 
     monkeypatch.setattr(run_times.RunTimes, "run_time_for_queue_order_s", own_s)
     monkeypatch.setattr(deadlines, "BOUNDS", dataclasses.replace(deadlines.BOUNDS, longest_s=168 * 3600.0))
-    monkeypatch.setattr(ending_pods.ClusterAfterTermination, "__init__", lambda soon, _: setattr(soon, "gangs", {}))
-    monkeypatch.setattr(ending_pods.ClusterAfterTermination, "__bool__", lambda _: False)
+    monkeypatch.setattr(
+        terminating_pods.ClusterAfterTermination, "__init__", lambda soon, _: setattr(soon, "gangs", {})
+    )
+    monkeypatch.setattr(terminating_pods.ClusterAfterTermination, "__bool__", lambda _: False)
     monkeypatch.setattr(machine_demand, "extra_pressure_for_single_gpu_pod", lambda fleet, _: np.zeros_like(fleet.gpus))
 
 

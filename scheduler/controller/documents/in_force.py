@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from scheduler.controller.documents import files, interfaces, objects, registry
-from scheduler.inputs.cluster import caches, mirror
+from scheduler.inputs.cluster import caches, informer_store
 
 AnyKind = interfaces.Kind[Any]
 
@@ -82,7 +82,7 @@ class Documents:
                 (kind.name, name, name not in each.problems) for name in sorted({*each.accepted, *each.problems})
             )
 
-    def _take(self, change: mirror.Change) -> None:
+    def _take(self, change: informer_store.Change) -> None:
         kind = _BY_STORE.get(change.kind)
         if kind is not None and _version(change.before) != _version(change.after):
             self.changed(kind)

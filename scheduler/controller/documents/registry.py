@@ -12,7 +12,7 @@ from scheduler.controller.documents.kinds import (
     scoring,
     tenants,
 )
-from scheduler.inputs.cluster import mirror
+from scheduler.inputs.cluster import informer_store
 
 KINDS: tuple[interfaces.Kind[Any], ...] = (
     queue_stops.KIND,
@@ -28,6 +28,6 @@ KINDS: tuple[interfaces.Kind[Any], ...] = (
 RESOURCES = {kind: kind.resource for kind in KINDS if kind.resource is not None}
 
 WATCHED_KINDS = tuple(
-    mirror.Kind(each.name, (each.path(),), mirror.raw, withholds=False) for each in RESOURCES.values()
+    informer_store.Kind(each.name, (each.path(),), informer_store.raw, withholds=False) for each in RESOURCES.values()
 )
 """These watches are optional, so that a scheduler upgraded before its CRDs and RBAC can still start."""

@@ -14,7 +14,7 @@ from scheduler.common.apiserver.timestamps import timestamp
 from scheduler.controller.kueue import admission_check, quota_releases
 from scheduler.controller.messages import reservation_answer
 from scheduler.controller.writer import fenced_client
-from scheduler.inputs.cluster import mirror
+from scheduler.inputs.cluster import informer_store
 from scheduler.inputs.objects import kueue
 
 TICK_S = 1.0
@@ -61,7 +61,7 @@ class Controller:
         self._failures: dict[str, int] = {}
         self._wake = asyncio.Event()
 
-    def changed(self, change: mirror.Change) -> None:
+    def changed(self, change: informer_store.Change) -> None:
         """Handle a watch event for a Workload, AdmissionCheck or ResourceFlavor."""
         workloads, now = self.workloads, self.clock()
         match change.kind, change.after:

@@ -9,7 +9,7 @@ from collections.abc import Callable
 
 from scheduler.controller.writer import kubernetes_events
 from scheduler.core.model import names
-from scheduler.inputs.cluster import caches, mirror
+from scheduler.inputs.cluster import caches, informer_store
 from scheduler.inputs.objects import extended_claims, kueue, pods
 
 MANUAL = 'see "GPUs that are only in ResourceSlices" in docs/reference/kueue.md'
@@ -58,9 +58,9 @@ def _claimed_classes(template: pods.Pod) -> list[str]:
 
 def report(cache: caches.ClusterCache, record: Record) -> None:
     """Install a listener that records an Event on each inadmissible Workload and its job whenever the explanation changes."""
-    reported: dict[mirror.Key, tuple[str, str]] = {}
+    reported: dict[informer_store.Key, tuple[str, str]] = {}
 
-    def changed(change: mirror.Change) -> None:
+    def changed(change: informer_store.Change) -> None:
         if change.kind != kueue.WORKLOADS:
             return
         workload: kueue.Workload | None = change.after

@@ -13,7 +13,7 @@ from scheduler.controller.lifecycle.views import gang_views
 from scheduler.controller.messages import reservation_answer, step_messages
 from scheduler.core.model import gangs, node_constraints
 from scheduler.inputs.claims import needs
-from scheduler.inputs.cluster import caches, fleet, gaps, mirror
+from scheduler.inputs.cluster import caches, fleet, informer_gaps, informer_store
 from scheduler.inputs.objects import kueue
 from scheduler.inputs.workloads import gang_specs, identities, observed_gangs, operators
 
@@ -198,7 +198,7 @@ class Reservations:
             )
             return
         try:
-            if cause := gaps.find_gap_blocking_admission_check(self.cache.store, workload):
+            if cause := informer_gaps.find_gap_blocking_admission_check(self.cache.store, workload):
                 raise gang_specs.NotYet(step_messages.text(cause))
             gang = workload_gang.of(workload, self.loop.view, self.loop.compiled)
             if cause := self.loop.view.suspension(gang.identity):
@@ -282,7 +282,7 @@ class Reservations:
         self._asked.pop(uid, None)
         self.loop.cancel(uid)
 
-    def _changed(self, change: mirror.Change) -> None:
+    def _changed(self, change: informer_store.Change) -> None:
         if change.kind == kueue.WORKLOADS and _was_blocked_and_left(change.before, change.after):
             self._blocked_at = self.check.clock()
         if change.kind == "pods" and (pod := change.after or change.before).evicted:

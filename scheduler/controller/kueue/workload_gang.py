@@ -9,7 +9,7 @@ from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.controller.kueue import admission_check, annotated_sets, plain_pods, unannotated_pods
 from scheduler.controller.lifecycle.views import gang_views, workload_priorities
 from scheduler.core.model import annotations, gangs, names, node_constraints, requests
-from scheduler.inputs.cluster import caches, fleet, mirrored_objects, ownership, webhook_lookup
+from scheduler.inputs.cluster import cached_objects, caches, fleet, ownership, webhook_lookup
 from scheduler.inputs.node_rules import dynamic_resources, registry
 from scheduler.inputs.objects import kueue, node_selection, pod_defaults, pods
 from scheduler.inputs.workloads import (
@@ -576,7 +576,7 @@ def _of_owner(
         return operator.owner_after_kueue_admission(item, asked) if item is not None and kind == identity.kind else item
 
     completed, operator = (
-        mirrored_objects.CachedObjects(view.cache, complete),
+        cached_objects.CachedObjects(view.cache, complete),
         operators.registry().workloads[identity.kind],
     )
 

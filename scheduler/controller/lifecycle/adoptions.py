@@ -11,7 +11,7 @@ from scheduler.controller.lifecycle.actions import Decide, IndexPlan, Postpone, 
 from scheduler.controller.lifecycle.context import Context
 from scheduler.controller.lifecycle.reports import Report, Topic
 from scheduler.controller.lifecycle.tracked_gangs import TrackedGang
-from scheduler.controller.lifecycle.views import held_devices, link_records, running_parts
+from scheduler.controller.lifecycle.views import allocated_devices, link_records, running_parts
 from scheduler.controller.lifecycle.views.eviction import retry_limits
 from scheduler.controller.lifecycle.views.planning import plan_members
 from scheduler.core.gang import effects, events
@@ -33,16 +33,16 @@ def adopt(ctx: Context, gang: TrackedGang, now: float) -> Step[bool]:
     _note_nodeless(ctx, gang)
     if _stays_foreign(ctx, running):
         return False
-    grants = held_devices.grants(view.cache, running, compiled) if running.complete else None
+    grants = allocated_devices.grants(view.cache, running, compiled) if running.complete else None
     if grants is None:
-        if node := held_devices.hidden(view.cache, running, compiled):
+        if node := allocated_devices.hidden(view.cache, running, compiled):
             yield from _wait_for(ctx, gang, node, now)
             return True
         gang.hidden = False
         if gang.key in ctx.machine.gang_history.hidden_gangs:
             yield Decide(events.GangCancelled(gang.key))
         running = running_parts.remaining(view, _without_problem(running), compiled) or running
-        grants = held_devices.grants(view.cache, running, compiled) if running is not gang.workload else None
+        grants = allocated_devices.grants(view.cache, running, compiled) if running is not gang.workload else None
     if grants is None or running.gang is None or _has_left(ctx, running):
         return False
     if len(kept := _kept_ranks(running)) < len(running.members):
@@ -71,14 +71,14 @@ def _take_over(
         yield WakeAt(gang, retry_at)
         return
     gated = ctx.leads and any(names.GATE in member.pod.gates for member in running.members)
-    plan = held_devices.standing(ctx.cache, running, ctx.compiled)
+    plan = allocated_devices.standing(ctx.cache, running, ctx.compiled)
     if gang.plan is not None:
         ctx.places.keep(gang.key, now, now + patience.LOOK_S)
         yield UnindexPlan(gang.plan)
     gang.adopted(plan, now, gated)
     yield IndexPlan(gang.key, plan)
     holders = tuple(name for pod in plan.pods for name in _vacated(ctx, workload.identity.namespace, pod))
-    crippled = any(held_devices.unplugged(ctx.cache, pod, ctx.compiled) for pod in gang.pods)
+    crippled = any(allocated_devices.unplugged(ctx.cache, pod, ctx.compiled) for pod in gang.pods)
     lasts_s = transitions.expected_s(ctx, running, now)
     place = ctx.places.take(workload, now), lasts_s
     times = _ran_s(ctx, running, now), ctx.waited_s(gang.key, now)
@@ -149,7 +149,7 @@ def adopt_returned(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
         return
     running = (
         None
-        if held_devices.hidden(view.cache, workload, compiled)
+        if allocated_devices.hidden(view.cache, workload, compiled)
         else running_parts.remaining(view, workload, compiled)
     )
     if running is not None and any(member.pod.uid in outside for member in running.members):
@@ -193,7 +193,7 @@ def _note_nodeless(ctx: Context, gang: TrackedGang) -> None:
     Other pods outside the plan may have devices too, but those devices may already be assigned to another gang.
     """
     bound = [pod for pod in gang.pods if pod.node and not (pod.is_finished_or_abandoned or pod.deleting)]
-    lost = {pod.uid for pod in bound if held_devices.unplugged(ctx.cache, pod, ctx.compiled)}
+    lost = {pod.uid for pod in bound if allocated_devices.unplugged(ctx.cache, pod, ctx.compiled)}
     if lost or gang.nodeless:
         gang.nodeless = frozenset(lost | (gang.nodeless - gang.planned) & {pod.uid for pod in bound})
 
@@ -205,7 +205,7 @@ def _stays_foreign(ctx: Context, workload: ObservedGang) -> bool:
     """
     if not workload.members or workload.members[0].pod.ungated or not ctx.view.left_alone(workload):
         return False
-    own = held_devices.claims_of(ctx.cache, workload.members[0].pod).values()
+    own = allocated_devices.claims_of(ctx.cache, workload.members[0].pod).values()
     pools = foreign_usage.by_pool(row for claim in own for row in claim.rows or ())
     machine = ctx.cache.live.machine
     return any(foreign_usage.has_unequal_shares(machine(pool), rows) for pool, rows in pools.items())
@@ -218,7 +218,7 @@ def _is_crowded(ctx: Context, running: ObservedGang) -> bool:
     kube-scheduler allocates whatever the claims do not actually consume.
     """
     cache = ctx.cache
-    own = (claim for member in running.members for claim in held_devices.claims_of(ctx.cache, member.pod).values())
+    own = (claim for member in running.members for claim in allocated_devices.claims_of(ctx.cache, member.pod).values())
     shares = foreign_usage.by_pool(row for claim in own for row in claim.rows or () if row.share_id)
     for pool, rows in shares.items():
         places = {(row.driver, pool, row.device) for row in rows}
@@ -237,7 +237,9 @@ def _allocated_milli(ctx: Context, claim: claims.Claim, pool: str) -> tuple[froz
     """Return the UIDs of all claims of this claim's pod, and the milli-GPUs that a plan would hold per device in `pool`."""
     cache = ctx.cache
     pod = next(filter(None, map(cache.pod, sorted(cache.gangs.users(claim)))), None)
-    together = {each.uid: each for each in (claim, *(held_devices.claims_of(ctx.cache, pod).values() if pod else ()))}
+    together = {
+        each.uid: each for each in (claim, *(allocated_devices.claims_of(ctx.cache, pod).values() if pod else ()))
+    }
     machine, rows = cache.live.machine(pool), (row for each in together.values() for row in each.rows or ())
     allocated = foreign_usage.devices(machine, rows) if machine else None
     return frozenset(together), 0 if allocated is None else allocated.milli or devices.WHOLE_GPU_MILLI
@@ -259,7 +261,7 @@ def _wait_for(ctx: Context, gang: TrackedGang, node: str, now: float) -> Step[No
     running = running_parts.allocated(ctx.view, _without_problem(gang.workload), ctx.compiled)
     if running is not None and running.gang is not None:
         machine, pods = ctx.machine, [member.pod for member in running.members]
-        own = (claim for pod in pods for claim in held_devices.claims_of(ctx.cache, pod).values())
+        own = (claim for pod in pods for claim in allocated_devices.claims_of(ctx.cache, pod).values())
         held_as = foreign_usage.holders(pods, own)
         if (
             machine.gang_history.find_hidden_gang(gang.key) != running.gang

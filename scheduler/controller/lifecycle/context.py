@@ -21,7 +21,7 @@ from scheduler.controller.lifecycle.views import gang_views, workload_priorities
 from scheduler.controller.lifecycle.views.binding import refused_nodes, scheduler_signs
 from scheduler.controller.lifecycle.views.planning import pins
 from scheduler.core.gang import decision_machine
-from scheduler.core.gang.parts import holdings
+from scheduler.core.gang.parts import gang_allocations
 from scheduler.core.model import health_signals, names, node_constraints
 from scheduler.core.model.causes import Cause
 from scheduler.inputs.cluster import caches, fleet, foreign_usage
@@ -147,7 +147,7 @@ class Context:
         gang = workload.gang and self.machine.with_current_quota_charge(workload.gang)
         return workload if gang is workload.gang else replace(workload, gang=gang)
 
-    def placed_gang(self, gang: TrackedGang) -> holdings.PlacedGang | None:
+    def placed_gang(self, gang: TrackedGang) -> gang_allocations.PlacedGang | None:
         """Return the gang's current allocation in the decision machine, or None."""
         placed_gangs = self.machine.placed_gangs
         return placed_gangs[gang.key] if gang.key in placed_gangs else None

@@ -9,8 +9,8 @@ from scheduler.controller.lifecycle.phases import gang_ends
 from scheduler.controller.lifecycle.tracked_gangs import TrackedGang
 from scheduler.core.gang import events
 from scheduler.core.gang.queries import demands, exclusions
-from scheduler.core.gang.ways import free_capacity, repairs
-from scheduler.core.gang.ways.proposals import Strategy
+from scheduler.core.gang.strategies import free_capacity, repairs
+from scheduler.core.gang.strategies.proposals import Strategy
 from scheduler.core.model import causes, gangs, reasons
 from scheduler.core.placement import placements
 from scheduler.core.placement.packing import assigned_domains

@@ -18,7 +18,7 @@ from scheduler.controller.lifecycle.actions import Decide, Step, WakeAt
 from scheduler.controller.lifecycle.views.eviction import second_copies
 from scheduler.controller.lifecycle.views.planning import plan_members
 from scheduler.core.gang import effects, events
-from scheduler.inputs.cluster import caches, mirror
+from scheduler.inputs.cluster import caches, informer_store
 from scheduler.inputs.cluster.health import returning_nodes
 from scheduler.inputs.objects import node_selection, nodes, pods, volumes
 from scheduler.inputs.workloads import identities, observed_gangs, operators
@@ -108,7 +108,7 @@ class LostPods:
         self._interrupted = [pod.uid for pod in store["pods"].values() if pod.disrupted == REASON.value]
         self.cache.listen(self.handle_watch_event)
 
-    def handle_watch_event(self, change: mirror.Change) -> None:
+    def handle_watch_event(self, change: informer_store.Change) -> None:
         """Update the sets of unreachable nodes from a watch event, and evaluate their pods again if necessary."""
         if change.kind == "nodes":
             name, node = change.key[1], change.after

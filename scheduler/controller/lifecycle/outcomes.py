@@ -20,7 +20,7 @@ from scheduler.controller.lifecycle.context import Context
 from scheduler.controller.lifecycle.holds import stopped_jobs
 from scheduler.controller.lifecycle.reports import Report, Topic
 from scheduler.controller.lifecycle.tracked_gangs import TrackedGang
-from scheduler.controller.lifecycle.views import held_devices, link_records
+from scheduler.controller.lifecycle.views import allocated_devices, link_records
 from scheduler.controller.lifecycle.views.binding import refused_nodes
 from scheduler.controller.lifecycle.views.eviction import retry_limits
 from scheduler.controller.lifecycle.views.planning import plan_members, write_checks
@@ -299,7 +299,7 @@ def _evict_nodeless_pods(ctx: Context, gang: TrackedGang) -> Step[None]:
         return  # they are evicted with their whole gang
     lost = {pod.uid for pod in gang.planned_pods if pod.node not in ctx.compiled.topology.row}
     alive = (pod for pod in gang.pods if not (pod.is_finished_or_abandoned or pod.deleting))
-    nodeless = [pod for pod in alive if pod.uid in lost or held_devices.unplugged(ctx.cache, pod, ctx.compiled)]
+    nodeless = [pod for pod in alive if pod.uid in lost or allocated_devices.unplugged(ctx.cache, pod, ctx.compiled)]
     if nodeless and retry_limits.against_replacement(ctx, nodeless):
         nodeless = [pod for pod in nodeless if ctx.cache.live.node(pod.place) is None]  # the others' nodes may recover
     if nodeless:

@@ -13,7 +13,7 @@ from scheduler.core.gang import effects
 from scheduler.core.model import gangs
 from scheduler.core.model.causes import Cause
 from scheduler.core.snapshot import node_masks, topologies
-from scheduler.inputs.cluster import caches, mirror
+from scheduler.inputs.cluster import caches, informer_store
 from scheduler.inputs.objects import pods
 from scheduler.inputs.workloads import observed_gangs
 
@@ -53,18 +53,18 @@ class OverduePods:
 
     cache: caches.ClusterCache
     next_due: float = math.inf
-    _terminating: set[mirror.Key] = field(default_factory=set)
-    _late: dict[mirror.Key, Cause] = field(default_factory=dict)
+    _terminating: set[informer_store.Key] = field(default_factory=set)
+    _late: dict[informer_store.Key, Cause] = field(default_factory=dict)
     hanging: frozenset[str] = frozenset()
     wall_clock: Callable[[], float] = field(default=timestamps.now, kw_only=True)
 
     def __post_init__(self) -> None:
         for key, pod in self.cache.store["pods"].items():
             if pod.ends:
-                self.take(mirror.Change("pods", key, None, pod))
+                self.take(informer_store.Change("pods", key, None, pod))
         self.cache.listen(self.take)
 
-    def take(self, change: mirror.Change) -> None:
+    def take(self, change: informer_store.Change) -> None:
         """Update the set of terminating pods with devices from a watch event."""
         if change.kind != "pods":
             return
@@ -74,7 +74,7 @@ class OverduePods:
         else:
             self._terminating.discard(change.key)
 
-    def update(self, now: float) -> list[mirror.Key]:
+    def update(self, now: float) -> list[informer_store.Key]:
         """Recompute which pods are stuck terminating and why, and return the keys of the pods for which that changed."""
         before, self._late, self.next_due = self._late, {}, math.inf
         for key in sorted(self._terminating):

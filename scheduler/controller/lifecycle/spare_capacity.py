@@ -5,7 +5,7 @@ from typing import NamedTuple
 
 from scheduler.controller.lifecycle.context import Context
 from scheduler.controller.lifecycle.holds import stale_gangs
-from scheduler.core.gang.ways import repairs
+from scheduler.core.gang.strategies import repairs
 from scheduler.core.snapshot import snapshots, topologies
 
 PROMISE_S = 120.0

@@ -8,11 +8,11 @@ from scheduler.common.apiserver import timestamps
 from scheduler.controller.messages import waits, wording
 from scheduler.core.gang import decision_machine
 from scheduler.core.gang.diagnosis import preemptible_gangs
-from scheduler.core.gang.parts import holdings, run_times
+from scheduler.core.gang.parts import gang_allocations, run_times
 from scheduler.core.gang.parts.reserved_capacity import Purpose
 from scheduler.core.gang.preemption import rights
 from scheduler.core.gang.queries import demands, gang_times, placing
-from scheduler.core.gang.ways import contested_starts, repairs, victims
+from scheduler.core.gang.strategies import contested_starts, repairs, victims
 from scheduler.core.model import gangs, reasons
 from scheduler.core.model.causes import Cause
 from scheduler.core.placement.feasibility import refusals
@@ -239,7 +239,7 @@ def _lower_priority(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     delayed = evicts_from > time.time()
     own = preemptible_gangs.eventual_preemption_rights(machine, gang)
 
-    def has_lower_priority(each: holdings.PlacedGang) -> bool:
+    def has_lower_priority(each: gang_allocations.PlacedGang) -> bool:
         right = own.find_right_to_preempt(rights.copy_without_any_protection(each))
         return right is not None and right.ground is rights.PreemptionGround.PRIORITY and not each.is_terminating
 
@@ -288,7 +288,9 @@ def _protected(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
         yield Cause.from_facts("MinRuntime", ends=until)
 
 
-def _blocking_gangs(wait: waits.Wait, gang: gangs.Gang, others: Iterable[holdings.PlacedGang]) -> list[gangs.Gang]:
+def _blocking_gangs(
+    wait: waits.Wait, gang: gangs.Gang, others: Iterable[gang_allocations.PlacedGang]
+) -> list[gangs.Gang]:
     """Return the gangs in `others` that hold what `gang` lacks. Quota is held on any node."""
     if wait.refusal.reason is Reason.QUOTA:
         return [each.gang for each in others]
@@ -301,7 +303,10 @@ def _lacks_capacity_or_quota(wait: waits.Wait, gang: gangs.Gang) -> bool:
 
 
 def _on_its_nodes(
-    machine: decision_machine.MachineView, gang: gangs.Gang, others: Iterable[holdings.PlacedGang], up: bool = False
+    machine: decision_machine.MachineView,
+    gang: gangs.Gang,
+    others: Iterable[gang_allocations.PlacedGang],
+    up: bool = False,
 ) -> list[gangs.Gang]:
     """Return the gangs in `others` with a pod on a node that `gang` may use. With `up`, only schedulable nodes count."""
     if not (others := list(others)):

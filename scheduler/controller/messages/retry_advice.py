@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 
 from scheduler.controller.messages import waits, wording
-from scheduler.core.gang.ways import repairs
+from scheduler.core.gang.strategies import repairs
 from scheduler.core.model import gangs
 from scheduler.core.model.causes import Cause
 from scheduler.inputs.node_rules import inter_pod_affinity

@@ -4,7 +4,7 @@ import itertools
 from collections.abc import Iterator, Mapping
 
 from scheduler.controller.messages import eviction_advice, waits, wording
-from scheduler.core.gang.queries import placing, refilling, unplanned_victims
+from scheduler.core.gang.queries import placing, pod_fitting, unplanned_victims
 from scheduler.core.model import gangs, reasons
 from scheduler.core.model.causes import Cause
 from scheduler.inputs.objects import pods
@@ -53,7 +53,7 @@ def not_preempted(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
         machine, machine.capacity.free_capacity_without_pods(gang, able | machine.foreign.terminating, own), gang
     ):
         return  # Something else keeps it waiting.
-    answer = refilling.place_missing_pods(machine, free, gang, {})
+    answer = pod_fitting.place_missing_pods(machine, free, gang, {})
     nodes = () if isinstance(answer, reasons.Rejection) else machine.capacity.node_names_of(answer.grants)
     if staying := {holder: pod for holder, pod in lower.items() if pod.node in nodes and holder not in able}:
         named = tuple(sorted({pod.key for pod in staying.values()}))

@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 from scheduler.common.apiserver import paths
 from scheduler.common.apiserver.json_objects import JsonDict, JsonObject
-from scheduler.inputs.cluster import caches, mirror
+from scheduler.inputs.cluster import caches, informer_store
 from scheduler.inputs.workloads import operators, watched_kinds
 
 
@@ -31,13 +31,13 @@ async def follow(
 ) -> None:
     """Run `undo` for every job that this or an earlier leader has annotated, until cancelled."""
     kinds = {store: kind for store, kind in operators.registry().stores.items() if kind.suspends}
-    found, in_progress = asyncio.Queue[tuple[Job, str, mirror.Key]](), set[Job]()
+    found, in_progress = asyncio.Queue[tuple[Job, str, informer_store.Key]](), set[Job]()
 
-    def notice(store: str, key: mirror.Key, item: JsonDict | None) -> None:
+    def notice(store: str, key: informer_store.Key, item: JsonDict | None) -> None:
         if store in kinds and item is not None and is_annotated(item):
             found.put_nowait((of(item, kinds[store]), store, key))
 
-    async def finish(job: Job, store: str, key: mirror.Key) -> None:
+    async def finish(job: Job, store: str, key: informer_store.Key) -> None:
         def mirrored() -> JsonDict | None:
             item: JsonDict | None = cache.store[store].get(key)
             return item if item and item["metadata"]["uid"] == job.uid and is_annotated(item) else None

@@ -2,7 +2,7 @@
 
 from scheduler.controller.lifecycle import tracked_gangs
 from scheduler.controller.writer import gang_placement, placement_writer, status_reasons
-from scheduler.inputs.cluster import caches, mirrored_objects, shared_claims
+from scheduler.inputs.cluster import cached_objects, caches, shared_claims
 from scheduler.inputs.workloads import operators
 
 
@@ -61,7 +61,7 @@ def pod_counts(gang: tracked_gangs.TrackedGang, cache: caches.ClusterCache) -> g
     operator = operators.of(workload.identity)
     if operator.has_single_group_minimum and gang.plan is not None:
         # The gang of a PodGroup is the pods that exist, so only its minimum shows that one is missing.
-        objects = mirrored_objects.CachedObjects(cache)
+        objects = cached_objects.CachedObjects(cache)
         lacking = operator.count_pods_below_minimum(workload.identity, cache.gangs.members(gang.key), objects)
         size = max(size, sum(not (pod.is_finished_or_abandoned or pod.deleting) for pod in gang.pods) + lacking)
     return gang_placement.PodCounts(placed, max(size + sharing, placed))

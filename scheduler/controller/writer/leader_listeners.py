@@ -15,7 +15,7 @@ import structlog
 from scheduler.controller.lifecycle import tracked_gangs
 from scheduler.controller.writer import timelines
 from scheduler.core.gang import effects, events
-from scheduler.inputs.cluster import mirror
+from scheduler.inputs.cluster import informer_store
 from scheduler.inputs.objects import pods
 from scheduler.inputs.workloads import observed_gangs, plans
 
@@ -206,7 +206,7 @@ class Observer:
         for listener in self.listeners:
             listener.recovered(plans)
 
-    def changed(self, change: mirror.Change) -> None:
+    def changed(self, change: informer_store.Change) -> None:
         """Record the binding time if a watch event shows that a gang's planned pod is bound."""
         if change.kind != BOUND or change.after is None or not change.after.node:
             return

@@ -29,7 +29,7 @@ from scheduler.controller.writer import (
     pod_binder,
     pod_writer,
 )
-from scheduler.inputs.cluster import caches, mirror
+from scheduler.inputs.cluster import caches, informer_store
 from scheduler.inputs.objects.claims import Claim
 from scheduler.inputs.workloads import observed_gangs, plans
 
@@ -91,7 +91,7 @@ class PlanWriter:
     is_latest_term: fenced_client.IsLatestTerm = field(default=fenced_client.assume_later_leader_exists, kw_only=True)
     uuids: claim_writer.Uuids = field(default=claim_writer.no_uuids, kw_only=True)
     obstacle: Callable[[plans.Plan], str] = field(default=lambda _: "", kw_only=True)
-    caught_up: Callable[[], Awaitable[mirror.InformerStore]] | None = field(default=None, kw_only=True)
+    caught_up: Callable[[], Awaitable[informer_store.InformerStore]] | None = field(default=None, kw_only=True)
     queued_s: Callable[[str], float] = field(default=lambda _: math.inf, kw_only=True)
     lasts_s: Callable[[str], float | None] = field(default=lambda _: None, kw_only=True)
     counts: Callable[[str], gang_placement.PodCounts | None] = field(default=lambda _: None, kw_only=True)

@@ -9,18 +9,18 @@ from scheduler.common.apiserver import client, errors, paths, timestamps
 from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.controller.writer import fenced_client, pod_patch
 from scheduler.core.model import names, node_constraints
-from scheduler.inputs.cluster import mirror
+from scheduler.inputs.cluster import informer_store
 from scheduler.inputs.objects import node_selection, pods
 from scheduler.inputs.workloads import plans
 
 WAITING = "WaitingForMuster"
 """The PodScheduled reason that replaces SchedulingGated on a pod that Muster binds, which has no gate."""
 
-Seen = Callable[[mirror.Key], pods.Pod | None]
+Seen = Callable[[informer_store.Key], pods.Pod | None]
 """Finds a pod in the informer store, by namespace and name."""
 
 
-def nothing(_: mirror.Key) -> None:
+def nothing(_: informer_store.Key) -> None:
     """Return None. This is the default pod lookup when there is no watch cache."""
 
 

@@ -24,7 +24,7 @@ from scheduler.common.apiserver.json_objects import JsonDict, JsonObject
 from scheduler.controller.writer import fenced_client, gang_placement, plan_writer, pod_writer
 from scheduler.core.model import names
 from scheduler.core.model.claims import Allocation
-from scheduler.inputs.cluster import mirror
+from scheduler.inputs.cluster import informer_store
 from scheduler.inputs.objects import claims, pods, resource_slices
 from scheduler.inputs.workloads import identities, plans
 
@@ -164,7 +164,7 @@ class ClusterObjects:
 
     @classmethod
     async def from_informer_store(
-        cls, api: fenced_client.FencedClient, recorded: Sequence[plans.Plan], store: mirror.InformerStore
+        cls, api: fenced_client.FencedClient, recorded: Sequence[plans.Plan], store: informer_store.InformerStore
     ) -> ClusterObjects:
         """Take the `recorded` plans' pods and all claims from an up-to-date watch cache, and list only the DeviceClasses."""
         named = (store["pods"].get((plan.identity.namespace, pod.name)) for plan in recorded for pod in plan.pods)
@@ -242,7 +242,7 @@ async def recover_unfinished_plans(writer: plan_writer.PlanWriter) -> int:
     return len(unfinished)
 
 
-def _should_skip_recovery(plan: plans.Plan, store: mirror.InformerStore) -> bool:
+def _should_skip_recovery(plan: plans.Plan, store: informer_store.InformerStore) -> bool:
     """Return whether a plan's recovery has failed before, or would mistake a left-out object for a deleted one."""
     space = plan.identity.namespace
     for pod in plan.pods if store.left_out else ():

@@ -14,7 +14,7 @@ import structlog
 from scheduler.common.apiserver import errors, paths, timestamps
 from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.controller.writer import annotated_jobs, devices_free, fenced_client
-from scheduler.inputs.cluster import caches, mirror
+from scheduler.inputs.cluster import caches, informer_store
 from scheduler.inputs.objects import job_replacements, pods
 from scheduler.inputs.workloads import operators
 
@@ -56,7 +56,7 @@ async def _remove_ended_pods(api: fenced_client.FencedClient, cache: caches.Clus
     """
     ended = asyncio.Queue[pods.Pod]()
 
-    def notice(change: mirror.Change) -> None:
+    def notice(change: informer_store.Change) -> None:
         if change.kind != "pods" or change.before is None or change.before.finished or (pod := change.after) is None:
             return
         found = _job_of(cache, pod) if pod.finished and pod.deleting and not pod.tracked else None

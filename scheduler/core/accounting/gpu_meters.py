@@ -12,7 +12,7 @@ from typing import NamedTuple
 from scheduler.core.accounting import accounts
 from scheduler.core.accounting.accounts import Key, State
 from scheduler.core.gang import effects, events, state_views
-from scheduler.core.gang.parts import holdings
+from scheduler.core.gang.parts import gang_allocations
 from scheduler.core.gang.parts.reserved_capacity import Purpose
 from scheduler.core.model import gangs, nodes
 from scheduler.core.model.activities import Activity
@@ -44,11 +44,11 @@ PRECEDENCE = {State.USED: 0, State.IDLE: 0, State.UNAVAILABLE: 1, State.RESERVED
 class PodStatusSource:
     """Supplies the facts about pods that the decision machine does not know. The defaults suit the simulator."""
 
-    def running_ranks(self, placed: holdings.PlacedGang) -> Container[int]:
+    def running_ranks(self, placed: gang_allocations.PlacedGang) -> Container[int]:
         """Return the ranks whose pods are bound and have not finished."""
         return range(len(placed.placement.grants))
 
-    def idle_gpu_count_by_rank(self, placed: holdings.PlacedGang) -> Mapping[int, int]:
+    def idle_gpu_count_by_rank(self, placed: gang_allocations.PlacedGang) -> Mapping[int, int]:
         """Return the number of idle GPUs of each rank's pod, regardless of whether the rest of the gang is active."""
         return {}
 
@@ -240,7 +240,7 @@ class Meter:
             self._kinds[node] = {each.kind for each in others}
             self._nodes_of_kind.update(self._kinds[node])
 
-    def _refresh_gang_and_get_shares(self, placed: holdings.PlacedGang) -> dict[int, list[Share]]:
+    def _refresh_gang_and_get_shares(self, placed: gang_allocations.PlacedGang) -> dict[int, list[Share]]:
         """Return, by node, which GPUs a placed gang has and whether they are used, idle or reserved.
 
         This also stores the gang's last checkpoint and its work at risk, which the machine forgets at an eviction.

@@ -10,11 +10,11 @@ import math
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
-from scheduler.core.forecast import equal_gangs, expected_ends, futures, next_capacity
+from scheduler.core.forecast import expected_ends, gang_copies, next_capacity, queue_simulations
 from scheduler.core.gang import decision_machine, effects, events
 from scheduler.core.gang.constraints import followed_gangs
 from scheduler.core.gang.handlers import gang_events
-from scheduler.core.gang.parts import holdings, queues
+from scheduler.core.gang.parts import gang_allocations, queues
 from scheduler.core.gang.queries import gang_times
 from scheduler.core.model import gangs, reasons
 from scheduler.core.placement import engine
@@ -62,11 +62,11 @@ def forecast_capacity_for_copies(machine: decision_machine.Machine, gang: gangs.
     """Count how many copies of a gang could start now, up to `max_copies`, and forecast the next. Changes nothing."""
     first = _numbered_copy_of_gang(gang, 0)
     copies = (
-        equal_gangs.find_fitting_copies(machine, first)
+        gang_copies.find_fitting_copies(machine, first)
         if engine.find_permanent_rejection(first, machine.scoring) is None
         else None
     )
-    known = None if copies is None else equal_gangs.limit_copies_by_quota(machine, copies, max_copies)
+    known = None if copies is None else gang_copies.limit_copies_by_quota(machine, copies, max_copies)
     if known == max_copies:
         return Capacity(max_copies)
     if copies is not None and not (machine.ledger.quotas or machine.config.offers or gang.replica):
@@ -115,7 +115,7 @@ def _merge_copies_into_relaxed_gang(wanted: Sequence[gangs.Gang], number: int) -
     """Merge `number` copies of each wanted gang into one relaxed gang, which fits whenever the copies do."""
     [first, *others] = wanted
     if not others and gangs.is_simple_single_role_gang(first):
-        return equal_gangs.merge_copies_into_one_gang(first, number)
+        return gang_copies.merge_copies_into_one_gang(first, number)
     roles = tuple(
         gangs.Role(f"{row}-{role.name}", number * role.count, replace(role.request, caps=()))
         for row, gang in enumerate(wanted)
@@ -125,7 +125,7 @@ def _merge_copies_into_relaxed_gang(wanted: Sequence[gangs.Gang], number: int) -
 
 
 def _forecast_without_simulation(
-    machine: decision_machine.Machine, gang: gangs.Gang, copies: equal_gangs.FittingCopies
+    machine: decision_machine.Machine, gang: gangs.Gang, copies: gang_copies.FittingCopies
 ) -> Capacity | None:
     """Compute how many copies of a gang fit now and when one more will, by counting; None if that needs a simulation.
 
@@ -150,7 +150,7 @@ def _forecast_without_simulation(
         return None
     refused = block.for_gang(following)
     alone = copy.copy(machine)
-    alone.placed_gangs, alone.queue = holdings.PlacedGangs(), queues.Queue()
+    alone.placed_gangs, alone.queue = gang_allocations.PlacedGangs(), queues.Queue()
     alone.queue.add(following, 0, machine.now).request_group.block_with_rejection(refused, machine.snapshot.version)
     counted = Capacity(copies.number, replace(alone.wait_reason(following.name) or refused, gang=gang.name))
     later = next_capacity.find_when_next_copy_fits(machine, copies)
@@ -172,7 +172,7 @@ def _simulate_copies_as_one_gang(
 
     Returns the result and that scheduler state, or None if they do not all start or one more starts too.
     """
-    trial, joined = machine.copy(), equal_gangs.merge_copies_into_one_gang(_numbered_copy_of_gang(gang, 0), number)
+    trial, joined = machine.copy(), gang_copies.merge_copies_into_one_gang(_numbered_copy_of_gang(gang, 0), number)
     trial.preempt_without_notice()
     trial.handle(events.GangSubmitted(joined), machine.now)
     following = _numbered_copy_of_gang(gang, number)
@@ -218,7 +218,7 @@ def _evicts_or_shrinks_gang(effect: effects.Effect) -> bool:
 
 def count_copies_startable_now(machine: decision_machine.Machine, gang: gangs.Gang, max_copies: int) -> int:
     """Return how many copies of a gang would start now, up to `max_copies`, without changing the scheduling state."""
-    counted = equal_gangs.count_startable_without_simulation(machine, _numbered_copy_of_gang(gang, 0), max_copies)
+    counted = gang_copies.count_startable_without_simulation(machine, _numbered_copy_of_gang(gang, 0), max_copies)
     return _simulate_submitting_copies(machine, gang, max_copies)[0].now if counted is None else counted
 
 
@@ -296,7 +296,9 @@ def _simulate_until_gang_starts(trial: decision_machine.Machine, name: str) -> S
     ends = expected_ends.iterate_ends_earliest_first(
         expected_ends.estimate_end_times(trial, placed_gangs), placed_gangs
     )
-    future = futures.QueueSimulation(trial, lasts, running=(end for end in ends if COPY_SEPARATOR not in end.name))
+    future = queue_simulations.QueueSimulation(
+        trial, lasts, running=(end for end in ends if COPY_SEPARATOR not in end.name)
+    )
     for time, started in itertools.islice(future.simulate_gang_starts(), MAX_SIMULATED_STARTS):
         if started == name:
             return time, trial.placed_gangs[name].placement.nodes

@@ -6,15 +6,15 @@ from collections.abc import Iterator, Sequence
 import numpy as np
 from numpy.typing import NDArray
 
-from scheduler.core.forecast import futures
+from scheduler.core.forecast import queue_simulations
 from scheduler.core.gang import state_views
-from scheduler.core.gang.parts import holdings
+from scheduler.core.gang.parts import gang_allocations
 from scheduler.core.gang.queries import gang_times
 
 Floats = NDArray[np.float64]
 
 
-def estimate_end_times(state: state_views.StateView, placed_gangs: Sequence[holdings.PlacedGang]) -> Floats:
+def estimate_end_times(state: state_views.StateView, placed_gangs: Sequence[gang_allocations.PlacedGang]) -> Floats:
     """Return the expected end time of each placed gang, from the run times of similar gangs."""
     return gang_times.estimate_end_times_ignoring_limits(state, placed_gangs)
 
@@ -31,9 +31,11 @@ def indices_of_earliest_ends(ends: Floats, limit: int) -> list[int]:
     return [int(row) for row in rows[np.argsort(ends[rows], kind="stable")][:limit]]
 
 
-def iterate_ends_earliest_first(ends: Floats, placed_gangs: Sequence[holdings.PlacedGang]) -> Iterator[futures.End]:
+def iterate_ends_earliest_first(
+    ends: Floats, placed_gangs: Sequence[gang_allocations.PlacedGang]
+) -> Iterator[queue_simulations.End]:
     """Lazily yield the end of each placed gang whose time in `ends` is finite, earliest first."""
     for end, same in itertools.groupby(np.argsort(ends)[: np.isfinite(ends).sum()], ends.__getitem__):
         yield from sorted(
-            futures.End(float(end), placed_gangs[row].decision, placed_gangs[row].gang.name) for row in same
+            queue_simulations.End(float(end), placed_gangs[row].decision, placed_gangs[row].gang.name) for row in same
         )

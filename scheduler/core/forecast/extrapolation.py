@@ -13,7 +13,7 @@ from collections.abc import Hashable, Iterable, Iterator
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from scheduler.core.forecast import futures, past_gangs
+from scheduler.core.forecast import past_gangs, queue_simulations
 from scheduler.core.gang import decision_machine
 from scheduler.core.gang.parts import deadlines, queues
 from scheduler.core.gang.tenants import quotas
@@ -95,7 +95,9 @@ class GpuCountQueue:
                 yield time + shift_s, gang._replace(key=(priority, deadline and deadline + shift_s, next(numbers)))
 
 
-def extrapolate_start_times(future: futures.QueueSimulation, overtaking: float) -> Iterator[tuple[str, float]]:
+def extrapolate_start_times(
+    future: queue_simulations.QueueSimulation, overtaking: float
+) -> Iterator[tuple[str, float]]:
     """Yield the name and estimated start time of each gang that is still waiting in an unfinished simulation.
 
     Gangs whose start cannot be estimated by counting GPUs are left out.

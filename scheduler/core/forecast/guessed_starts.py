@@ -7,7 +7,7 @@ simulations with median run times show what they decide: in the second, the gues
 import functools
 from collections.abc import Callable
 
-from scheduler.core.forecast import futures, past_gangs, start_times
+from scheduler.core.forecast import past_gangs, queue_simulations, start_times
 from scheduler.core.gang import decision_machine
 from scheduler.core.gang.parts import deadlines
 from scheduler.core.model import gangs
@@ -44,7 +44,7 @@ def find_starts_depending_on_guesses(
         )
 
     def waits_s(longer: set[str]) -> dict[str, float]:
-        future = futures.QueueSimulation(
+        future = queue_simulations.QueueSimulation(
             machine.copy(), functools.partial(lasts, longer), terminating_holders=past.terminating_holders
         )
         starts = start_times.run_until_waiting_gangs_start(

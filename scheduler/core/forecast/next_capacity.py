@@ -8,12 +8,12 @@ from dataclasses import dataclass
 
 import numpy as np
 
-from scheduler.core.forecast import equal_gangs, expected_ends
+from scheduler.core.forecast import expected_ends, gang_copies
 from scheduler.core.gang import decision_machine
 from scheduler.core.gang.queries import backfill, placing
 from scheduler.core.model import gangs
 from scheduler.core.placement import engine, placements
-from scheduler.core.placement.feasibility import domain_capacity, leavers
+from scheduler.core.placement.feasibility import domain_capacity, finishing_gangs
 from scheduler.core.snapshot import bulk, snapshots
 
 GANGS_CHECKED_BY_COUNTING = 128
@@ -31,7 +31,7 @@ class NextFit:
     and domain can take after subtracting them.
     """
 
-    copies: equal_gangs.FittingCopies
+    copies: gang_copies.FittingCopies
     time: float
     free: snapshots.Snapshot
     pod_capacity: domain_capacity.RoleCapacity
@@ -44,7 +44,7 @@ class NextFit:
 
 
 def find_when_next_copy_fits(
-    machine: decision_machine.MachineView, copies: equal_gangs.FittingCopies
+    machine: decision_machine.MachineView, copies: gang_copies.FittingCopies
 ) -> NextFit | None:
     """Find the earliest time at which finishing gangs free enough capacity for one more copy, or return None."""
     placed_gangs, asked, scoring = list(machine.placed_gangs), copies.asked, machine.scoring
@@ -54,7 +54,7 @@ def find_when_next_copy_fits(
     ends = expected_ends.estimate_end_times(machine, placed_gangs)
     order = expected_ends.indices_of_earliest_ends(ends, GANGS_CHECKED_BY_COUNTING)
     leaving = (placed_gangs[row].placement.grants for row in order)
-    least = leavers.count_gangs_that_must_finish(
+    least = finishing_gangs.count_gangs_that_must_finish(
         copies.free, scoring.compile_request(role.request), copies.pod_capacity, role.count, leaving
     )
     soon = order[:least]  # At least this many gangs must finish.

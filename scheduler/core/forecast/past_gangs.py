@@ -8,9 +8,9 @@ from collections import OrderedDict, deque
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
-from scheduler.core.forecast import batches, futures
+from scheduler.core.forecast import batches, queue_simulations
 from scheduler.core.gang import effects, events
-from scheduler.core.gang.parts import holdings, run_times
+from scheduler.core.gang.parts import gang_allocations, run_times
 from scheduler.core.model import gangs
 
 MAX_REPLAYED_SUBMISSIONS = 500
@@ -48,7 +48,7 @@ class GangHistory:
     """
 
     since: float
-    _latest: deque[futures.Arrival] = field(default_factory=deque)
+    _latest: deque[queue_simulations.Arrival] = field(default_factory=deque)
     _batches: batches.Batches = field(default_factory=batches.Batches)
     _ran_s: OrderedDict[str, tuple[float, ...]] = field(default_factory=OrderedDict)
     _kinds: OrderedDict[run_times.Kind, tuple[str, ...]] = field(default_factory=OrderedDict)
@@ -61,7 +61,7 @@ class GangHistory:
         copies = (memory.copy() for memory in (*memories, dict(self.terminating_holders)))
         return GangHistory(self.since, *copies)  # type: ignore[arg-type]
 
-    def record_already_running_gangs(self, placed_gangs: holdings.PlacedGangs, now: float) -> None:
+    def record_already_running_gangs(self, placed_gangs: gang_allocations.PlacedGangs, now: float) -> None:
         """Record the start times of the gangs that are already running."""
         for placed in placed_gangs:
             self._running[placed.gang.name] = placed.gang, now - placed.elapsed_run_time_s(now)
@@ -127,7 +127,7 @@ class GangHistory:
                 return sorted(seconds for seconds in runs if seconds > ran_s) or [2 * ran_s]
         return []
 
-    def replay_submissions_as_arrivals(self, now: float, start_fraction: float) -> Iterator[futures.Arrival]:
+    def replay_submissions_as_arrivals(self, now: float, start_fraction: float) -> Iterator[queue_simulations.Arrival]:
         """Yield predicted future submissions by replaying the recent ones in an endless loop, with the same spacing.
 
         This models the small gangs that will overtake a large one. `start_fraction`, in [0, 1), is the offset into the

@@ -10,7 +10,7 @@ import math
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 
-from scheduler.core.forecast import extrapolation, futures, past_gangs
+from scheduler.core.forecast import extrapolation, past_gangs, queue_simulations
 from scheduler.core.gang import decision_machine
 from scheduler.core.gang.parts import deadlines, run_times
 from scheduler.core.gang.queries import gang_times
@@ -110,7 +110,9 @@ def simulate_start_times_once(
         )
 
     coming = past.replay_submissions_as_arrivals(machine.now, hash_to_unit_interval(f"{seed}"))
-    future = futures.QueueSimulation(machine.copy(), lasts, coming, terminating_holders=past.terminating_holders)
+    future = queue_simulations.QueueSimulation(
+        machine.copy(), lasts, coming, terminating_holders=past.terminating_holders
+    )
     return run_until_waiting_gangs_start(future, steps, is_out_of_time, EXTRAPOLATIONS[seed % len(EXTRAPOLATIONS)])
 
 
@@ -133,7 +135,10 @@ def run_time_at_quantile_s(
 
 
 def run_until_waiting_gangs_start(
-    future: futures.QueueSimulation, steps: int, is_out_of_time: Callable[[], bool], extrapolated: tuple[float, float]
+    future: queue_simulations.QueueSimulation,
+    steps: int,
+    is_out_of_time: Callable[[], bool],
+    extrapolated: tuple[float, float],
 ) -> dict[str, float]:
     """Run a simulation until all gangs that are waiting now have started, and return their start times.
 

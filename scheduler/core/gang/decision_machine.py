@@ -30,7 +30,7 @@ from scheduler.core.gang.queries import (
     share_claims,
 )
 from scheduler.core.gang.reservations import calendars, idle_budget, nominal_quotas
-from scheduler.core.gang.ways import moves, preemptions, victims
+from scheduler.core.gang.strategies import moves, preemptions, victims
 from scheduler.core.model import reasons
 
 BACKLOG_BATCH_SIZE = 100

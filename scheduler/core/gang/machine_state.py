@@ -18,19 +18,19 @@ from scheduler.core.gang.parts import (
     disruption_limits,
     drain_debts,
     eviction_notices,
-    gang_endings,
-    gang_memory,
+    expected_terminations,
+    gang_allocations,
     handovers,
-    holding_tables,
-    holdings,
     node_faults,
     node_supplies,
     outboxes,
+    placed_gang_tables,
     queues,
     refusal_changes,
     reserved_capacity,
     run_limits,
     run_times,
+    scheduling_histories,
     shared_budgets,
     sweeps,
 )
@@ -97,16 +97,20 @@ class MachineState:
     config: queue_config.QueueConfig = queue_config.QueueConfig()
     tiers: bandwidths.Tiers = bandwidths.DEFAULT
     queue: queues.Queue = field(default_factory=queues.Queue)
-    placed_gangs: holdings.PlacedGangs = field(default_factory=holdings.PlacedGangs)
+    placed_gangs: gang_allocations.PlacedGangs = field(default_factory=gang_allocations.PlacedGangs)
     _: KW_ONLY
     capacity: cluster_capacity.ClusterCapacity = field(init=False)
     ledger: quotas.Ledger = field(init=False)
-    gang_history: gang_memory.SchedulingHistories = field(default_factory=gang_memory.SchedulingHistories)
+    gang_history: scheduling_histories.SchedulingHistories = field(
+        default_factory=scheduling_histories.SchedulingHistories
+    )
     reservations: reserved_capacity.Reservations = field(default_factory=reserved_capacity.Reservations)
     calendar: reserved_capacity.Calendar = field(default_factory=reserved_capacity.Calendar)
     disruptions: disruption_limits.DisruptionLimits = field(default_factory=disruption_limits.DisruptionLimits)
     reservation_debts: drain_debts.DrainDebts = field(default_factory=drain_debts.DrainDebts)
-    endings: gang_endings.ExpectedTerminations = field(default_factory=gang_endings.ExpectedTerminations)
+    endings: expected_terminations.ExpectedTerminations = field(
+        default_factory=expected_terminations.ExpectedTerminations
+    )
     faults: node_faults.NodeFaults = field(default_factory=node_faults.NodeFaults)
     node_supply: node_supplies.NodeSupply = node_supplies.NodeSupply()
     notices: eviction_notices.Notices = field(default_factory=eviction_notices.Notices)
@@ -116,7 +120,7 @@ class MachineState:
     handover: handovers.Handover | None = None
     backlog: list[str] | None = None
     outbox: outboxes.Outbox = field(default_factory=outboxes.Outbox)
-    placed_gang_table_cache: holding_tables.TableCache = field(default_factory=holding_tables.TableCache)
+    placed_gang_table_cache: placed_gang_tables.TableCache = field(default_factory=placed_gang_tables.TableCache)
     decision_count: int = 0
     now: float = 0.0
     best_pace_cache: dict[object, paces.SpeedFactors] = field(default_factory=dict)
@@ -454,7 +458,7 @@ class MachineState:
         """Count one allocation decision. The new `decision_count` is the sequence number of that decision."""
         self.decision_count += 1
 
-    def register_placed_gang(self, placed: holdings.PlacedGang, confirmed: bool) -> None:
+    def register_placed_gang(self, placed: gang_allocations.PlacedGang, confirmed: bool) -> None:
         """Register a gang whose devices are already allocated, charge its quota and start its timers.
 
         An unconfirmed allocation expires after `config.reservation_s`.
@@ -472,7 +476,7 @@ class MachineState:
             self.notices.schedule_check_of_gang(placed.gang.name)
         self.placed_gangs.add(self.with_current_tenant_settings(placed))
 
-    def with_current_tenant_settings(self, placed: holdings.PlacedGang) -> holdings.PlacedGang:
+    def with_current_tenant_settings(self, placed: gang_allocations.PlacedGang) -> gang_allocations.PlacedGang:
         """Return a placed gang with its time limits and its `resumable` flag updated from the current settings."""
         if placed.resumable != resumable_gangs.is_resumable(self, placed.gang):
             placed = replace(placed, resumable=not placed.resumable)
@@ -481,7 +485,7 @@ class MachineState:
         )
 
     def _charge_quota(
-        self, placed: holdings.PlacedGang, use_by_model: cluster_models.MilliByModel | None = None
+        self, placed: gang_allocations.PlacedGang, use_by_model: cluster_models.MilliByModel | None = None
     ) -> None:
         """Charge a placed gang to its tenant's quota. `use_by_model` defaults to the GPU models of its grants."""
         if self.ledger.tree.has_tenant_objects:
@@ -517,7 +521,7 @@ class MachineState:
             self.ledger.record_gang_end(gang, self.now)
         return gang is not None
 
-    def free_devices_and_quota(self, name: str) -> holdings.PlacedGang:
+    def free_devices_and_quota(self, name: str) -> gang_allocations.PlacedGang:
         """Free a gang's devices and quota, and return its former allocation."""
         placed = self.unregister_placed_gang(name)
         self.notices.discard_notice(name)
@@ -525,7 +529,7 @@ class MachineState:
         self.capacity.release_grants(placed.placement.grants)
         return placed
 
-    def unregister_placed_gang(self, name: str) -> holdings.PlacedGang:
+    def unregister_placed_gang(self, name: str) -> gang_allocations.PlacedGang:
         """Unregister a running gang with its quota usage and reservations, but leave its devices marked as in use."""
         placed = self.placed_gangs.remove(name)
         self.reservations.remove(Purpose.MISSING_PODS, name)
@@ -535,7 +539,7 @@ class MachineState:
 
     def evict_and_requeue(
         self,
-        placed: holdings.PlacedGang,
+        placed: gang_allocations.PlacedGang,
         why: effects.Eviction,
         now: float,
         spared: str = "",
@@ -557,7 +561,7 @@ class MachineState:
 
     def preempt_or_shrink(
         self,
-        placed: holdings.PlacedGang,
+        placed: gang_allocations.PlacedGang,
         kept_ranks: tuple[int, ...],
         why: effects.Eviction,
         now: float,
@@ -582,7 +586,7 @@ class MachineState:
 
     def shrink_to_ranks(
         self,
-        placed: holdings.PlacedGang,
+        placed: gang_allocations.PlacedGang,
         kept_ranks: tuple[int, ...],
         why: effects.Eviction,
         by: effects.Claimant | None = None,
@@ -599,14 +603,19 @@ class MachineState:
         self.outbox.emit(effects.Refill(gang, rest, (), self.decision_count, self.outbox.because, kept_ranks, why, by))
 
     def requeue_and_emit_eviction(
-        self, placed: holdings.PlacedGang, why: effects.Eviction, now: float, lost_gpu_s: int = 0, spared: str = ""
+        self,
+        placed: gang_allocations.PlacedGang,
+        why: effects.Eviction,
+        now: float,
+        lost_gpu_s: int = 0,
+        spared: str = "",
     ) -> None:
         """Requeue a gang whose devices are already freed at its former position, and emit `Evict`."""
         self.notices.discard_notice(placed.gang.name)
         self._record_eviction_and_enqueue(placed, now)
         self.outbox.emit(effects.Evict(placed.gang, placed.placement, why, self.outbox.because, lost_gpu_s, spared))
 
-    def _record_eviction_and_enqueue(self, placed: holdings.PlacedGang, now: float) -> None:
+    def _record_eviction_and_enqueue(self, placed: gang_allocations.PlacedGang, now: float) -> None:
         """Add an eviction to a gang's history, and put the gang back in the queue at its former position."""
         self.gang_history.set_start_time_before_moves(placed.gang.name, math.inf)
         self.gang_history.increment_eviction_count(placed.gang.name)

@@ -9,14 +9,14 @@ from scheduler.core.gang.parts import (
     disruption_limits,
     drain_debts,
     eviction_notices,
-    gang_memory,
-    holding_tables,
-    holdings,
+    gang_allocations,
     node_faults,
     node_supplies,
+    placed_gang_tables,
     queues,
     reserved_capacity,
     run_times,
+    scheduling_histories,
 )
 from scheduler.core.gang.preemption import eviction_contexts
 from scheduler.core.gang.tenants import quotas
@@ -50,10 +50,10 @@ class StateView(Protocol):
     def queue(self) -> queues.Queue: ...
 
     @property
-    def placed_gangs(self) -> holdings.PlacedGangs: ...
+    def placed_gangs(self) -> gang_allocations.PlacedGangs: ...
 
     @property
-    def gang_history(self) -> gang_memory.SchedulingHistories: ...
+    def gang_history(self) -> scheduling_histories.SchedulingHistories: ...
 
     @property
     def capacity(self) -> cluster_capacity.ClusterCapacity: ...
@@ -95,7 +95,7 @@ class StateView(Protocol):
     def past_replicas(self) -> pool_replicas.PastReplicas: ...
 
     @property
-    def placed_gang_table_cache(self) -> holding_tables.TableCache: ...
+    def placed_gang_table_cache(self) -> placed_gang_tables.TableCache: ...
 
     @property
     def placement_search_inputs(self) -> searches.PlacementSearch: ...

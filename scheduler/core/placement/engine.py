@@ -6,10 +6,10 @@ from dataclasses import replace
 
 from scheduler.core.model import causes, gangs, reasons, requests
 from scheduler.core.placement import (
-    alike_devices,
     alternatives,
     bandwidths,
     device_choice,
+    matching_attributes,
     placements,
     scorings,
     searches,
@@ -17,9 +17,9 @@ from scheduler.core.placement import (
 from scheduler.core.placement.feasibility import domain_capacity, node_capacity, refusals
 from scheduler.core.placement.packing import (
     assigned_domains,
-    bound_gangs,
     gang_prices,
     mixed_requests,
+    preassigned_gangs,
     role_choice,
     several_roles,
 )
@@ -83,8 +83,8 @@ def place(
     if within < 0:
         return assigned_domains.missing_domain_rejection(gang, gang.within)
     if gang.alike:
-        variants = alike_devices.list_variants_by_attribute_value(snapshot.topology, gang)
-        return alike_devices.best_placement_or_rejection(
+        variants = matching_attributes.list_variants_by_attribute_value(snapshot.topology, gang)
+        return matching_attributes.best_placement_or_rejection(
             gang, ((words, place(snapshot, variant, score, tiers, within)) for words, variant in variants)
         )
     search = searches.PlacementSearch(
@@ -121,12 +121,12 @@ def _permanent_rejection_for_matching_attributes(gang: gangs.Gang, score: scorin
     """Return a permanent rejection if the gang fits with no value of the attributes that its devices must share, or None."""
     each = [
         (words, find_permanent_rejection(variant, score))
-        for words, variant in alike_devices.list_variants_by_attribute_value(score.topology, gang)
+        for words, variant in matching_attributes.list_variants_by_attribute_value(score.topology, gang)
     ]
     refused = [(words, answer) for words, answer in each if answer is not None]
     if len(refused) < len(each):
         return None
-    nearest = alike_devices.best_placement_or_rejection(gang, refused)
+    nearest = matching_attributes.best_placement_or_rejection(gang, refused)
     return nearest if isinstance(nearest, reasons.Rejection) else None
 
 
@@ -225,7 +225,7 @@ def _place_without_alternatives(
     There is one algorithm for preassigned domains, one for a standalone pod, and one for any other gang.
     """
     if any(role.places for role in gang.roles):
-        return bound_gangs.place_preassigned_roles_first(search, gang, _place_gang)
+        return preassigned_gangs.place_preassigned_roles_first(search, gang, _place_gang)
     return _place_standalone_pod(search, gang) if is_unconstrained_single_pod(gang) else _place_gang(search, gang)
 
 
@@ -282,7 +282,7 @@ def minimum_size_fits(
     if gang.alike:
         return any(
             minimum_size_fits(snapshot, variant, score, tiers, within)
-            for _, variant in alike_devices.list_variants_by_attribute_value(snapshot.topology, gang)
+            for _, variant in matching_attributes.list_variants_by_attribute_value(snapshot.topology, gang)
         )
     search = searches.PlacementSearch(snapshot, score.with_policy_of_gang(gang), tiers, within)
     if alternatives.has_alternative_requests(gang):

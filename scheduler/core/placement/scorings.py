@@ -10,8 +10,8 @@ from scheduler.core.model import gangs, requests
 from scheduler.core.placement import expected_pods, placements, scoring_policies
 from scheduler.core.placement.pricing import machine_demand, speed_prices, targets
 from scheduler.core.placement.score import (
-    broken_domains,
     cost_rows,
+    domain_tie_breaks,
     known_costs,
     kubernetes,
     opportunity,
@@ -193,7 +193,7 @@ class Scoring:
         return NodeChoice(node, row.gpu.item(node), least)
 
     def sort_nodes_best_first(self, row: cost_rows.NodeCostCache) -> NDArray[np.intp]:
-        """Return all nodes, the best for a pod first: by cost, then by `broken_domains.empty_node_sort_keys`, then by tie rank."""
+        """Return all nodes, the best for a pod first: by cost, then by `domain_tie_breaks.empty_node_sort_keys`, then by tie rank."""
         return np.lexsort(
             (
                 self.topology.tie,
@@ -216,7 +216,7 @@ class Scoring:
     def _domain_tie_break_keys(self, row: cost_rows.NodeCostCache, nodes: NDArray[np.int64]) -> NDArray[np.int64]:
         """Return sort keys for nodes of equal cost, which prefer racks that are in use. Other rules get zeros."""
         return (
-            broken_domains.empty_node_sort_keys(row.snapshot, nodes)
+            domain_tie_breaks.empty_node_sort_keys(row.snapshot, nodes)
             if self._uses_gpu_opportunity_cost(row.wanted)
             else np.zeros_like(nodes)
         )

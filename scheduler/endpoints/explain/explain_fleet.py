@@ -9,7 +9,7 @@ from numpy.typing import NDArray
 
 from scheduler.common.http import problems
 from scheduler.core.gang.parts.reserved_capacity import Purpose
-from scheduler.core.gang.queries import summaries
+from scheduler.core.gang.queries import tenant_summaries
 from scheduler.core.gang.tenants import quotas
 from scheduler.core.model import devices, gangs
 from scheduler.core.snapshot import snapshots
@@ -267,7 +267,11 @@ def _tenants(explainer: explain_gangs.Explain) -> Iterator[answer_types.Tenant]:
     for tenant in sorted({*running, *waiting}):
         if shown is not None and tenant not in shown:
             continue
-        own = summaries.summarize_tenant(loop.machine, tenant, loop.clock()) if loop.machine.ledger.quotas else None
+        own = (
+            tenant_summaries.summarize_tenant(loop.machine, tenant, loop.clock())
+            if loop.machine.ledger.quotas
+            else None
+        )
         yield answer_types.Tenant(
             tenant=tenant,
             gpu_milli=milli[tenant],

@@ -15,7 +15,7 @@ from scheduler.common.apiserver import readable_namespaces
 from scheduler.common.apiserver.timestamps import timestamp
 from scheduler.common.http import extender_messages, problems
 from scheduler.controller.lifecycle import tracked_gangs
-from scheduler.controller.lifecycle.views import held_devices
+from scheduler.controller.lifecycle.views import allocated_devices
 from scheduler.controller.messages import charge_messages, gang_messages, refusal_messages, workload_names
 from scheduler.controller.writer import gang_placement, gang_statuses
 from scheduler.core.gang.constraints import replacements
@@ -398,7 +398,9 @@ class Explain:
         """Return whether a gang runs on devices that are currently missing from their node's ResourceSlices."""
         if self.loop.leads:
             return gang.key in self.loop.tracked and self.loop.tracked[gang.key].hidden
-        return gang.plan is None and bool(held_devices.hidden(self.loop.view.cache, gang.workload, self.loop.compiled))
+        return gang.plan is None and bool(
+            allocated_devices.hidden(self.loop.view.cache, gang.workload, self.loop.compiled)
+        )
 
     def workload_name(self, key: str, whole: bool = True) -> str:
         """Return what messages call a gang, or "" if it is not tracked or the caller may not see it."""
@@ -488,7 +490,7 @@ def _rules_out(pod: pods.Pod, name: str, node: nodes.Node) -> bool:
 def recognised(workload: observed_gangs.ObservedGang, loop: loop_views.LoopView) -> tracked_gangs.TrackedGang:
     """Reconstruct the scheduling state of a gang that this replica does not track from its pods and ResourceClaims."""
     gang = tracked_gangs.TrackedGang(workload, lone=workload.lone)
-    grants = held_devices.grants(loop.view.cache, workload, loop.compiled)
+    grants = allocated_devices.grants(loop.view.cache, workload, loop.compiled)
     if workload.problem:
         gang.rejected()
     elif grants is not None and workload.gang is not None:
@@ -497,7 +499,7 @@ def recognised(workload: observed_gangs.ObservedGang, loop: loop_views.LoopView)
         placement = replacements.build_placement_from_grants(
             loop.compiled.topology, workload.gang, grants, core.scoring, core.tiers
         )
-        gang.recognised(held_devices.standing(loop.view.cache, workload, loop.compiled), placement, gated)
+        gang.recognised(allocated_devices.standing(loop.view.cache, workload, loop.compiled), placement, gated)
     elif workload.complete:
         gang.waits()
     return gang

@@ -26,8 +26,8 @@ from scheduler.core.gang.passes import better_placements
 from scheduler.core.gang.preemption import eviction_contexts
 from scheduler.core.gang.queries import demands, placing
 from scheduler.core.gang.reservations import reserved_nodes
-from scheduler.core.gang.ways import free_capacity, preemptions, victims
-from scheduler.core.gang.ways.proposals import Proposal, Strategy
+from scheduler.core.gang.strategies import free_capacity, preemptions, victims
+from scheduler.core.gang.strategies.proposals import Proposal, Strategy
 from scheduler.core.model import gangs, node_constraints, reasons
 from scheduler.core.placement import explanations, placements, scorings
 from scheduler.core.placement.evictions import preemption, victim_search

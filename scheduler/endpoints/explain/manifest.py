@@ -17,7 +17,7 @@ from scheduler.controller.lifecycle.views import gang_views
 from scheduler.core.model import causes, node_constraints, requests
 from scheduler.endpoints.explain import explain_policies, manifest_fields, time_budgets
 from scheduler.inputs.claims import pod_requests
-from scheduler.inputs.cluster import caches, fleet, mirror, mirrored_objects, unpinned_pods
+from scheduler.inputs.cluster import cached_objects, caches, fleet, informer_store, unpinned_pods
 from scheduler.inputs.node_rules import inter_pod_affinity, registry
 from scheduler.inputs.objects import claims, pod_defaults, pods
 from scheduler.inputs.policies import scoring_documents
@@ -76,11 +76,11 @@ class Manifest:
 
     objects: Mapping[tuple[str, str, str], JsonObject] = field(default_factory=dict)
     members: tuple[pods.Pod, ...] = ()
-    named: Mapping[mirror.Key, claims.Claim] = field(default_factory=dict)
-    templates: Mapping[mirror.Key, claims.Spec] = field(default_factory=dict)
+    named: Mapping[informer_store.Key, claims.Claim] = field(default_factory=dict)
+    templates: Mapping[informer_store.Key, claims.Spec] = field(default_factory=dict)
     ignored: tuple[str, ...] = ()
-    written: Mapping[mirror.Key, JsonObject] = field(default_factory=dict)
-    volumes: Mapping[mirror.Key, str] = field(default_factory=dict)
+    written: Mapping[informer_store.Key, JsonObject] = field(default_factory=dict)
+    volumes: Mapping[informer_store.Key, str] = field(default_factory=dict)
     labelled: tuple[pods.Pod, ...] = ()
     looks_elsewhere: bool = False
     policies: tuple[scoring_documents.Scoped, ...] = ()
@@ -227,7 +227,7 @@ class _Reader:
     @property
     def objects(self) -> gang_specs.Objects:
         """An object lookup in which the manifest's objects override the cluster's."""
-        return mirrored_objects.CachedObjects(self.cache, self._sent)
+        return cached_objects.CachedObjects(self.cache, self._sent)
 
     def _sent(self, kind: str, namespace: str, name: str, stored: JsonObject | None) -> JsonObject | None:
         item = self.manifest.objects.get((kind, namespace, name))
@@ -276,8 +276,8 @@ class _Reader:
 
     def _specs(self, pod: pods.Pod) -> Mapping[str, claims.Spec]:
         store, own = self.cache.store, self.manifest
-        named = ChainMap[mirror.Key, claims.Claim](own.named, store["claims"])  # type: ignore[arg-type]  # only read
-        templates = ChainMap[mirror.Key, claims.Spec](own.templates, store["templates"])  # type: ignore[arg-type]
+        named = ChainMap[informer_store.Key, claims.Claim](own.named, store["claims"])  # type: ignore[arg-type]  # only read
+        templates = ChainMap[informer_store.Key, claims.Spec](own.templates, store["templates"])  # type: ignore[arg-type]
         return pod_requests.asked(pod, named, templates)
 
     def finished(self, where: str, workload: observed_gangs.ObservedGang) -> ManifestGang:
@@ -404,9 +404,9 @@ def _sorted(items: Sequence[JsonObject], namespace: str) -> Manifest:
     """Validate and parse the objects, and group them by kind into a `Manifest`."""
     objects: dict[tuple[str, str, str], JsonObject] = {}
     members: list[pods.Pod] = []
-    own: dict[mirror.Key, claims.Claim] = {}
-    templates: dict[mirror.Key, claims.Spec] = {}
-    written: dict[mirror.Key, JsonObject] = {}
+    own: dict[informer_store.Key, claims.Claim] = {}
+    templates: dict[informer_store.Key, claims.Spec] = {}
+    written: dict[informer_store.Key, JsonObject] = {}
     ignored = []
     for item in items:
         where = _where(item)
@@ -445,7 +445,7 @@ def _looks_elsewhere(value: object) -> bool:
     return isinstance(value, list) and any(map(_looks_elsewhere, value))
 
 
-def _volume(claim: JsonObject, namespace: str) -> tuple[mirror.Key, str]:
+def _volume(claim: JsonObject, namespace: str) -> tuple[informer_store.Key, str]:
     metadata, storage = _part(claim, "metadata"), _part(claim, "spec").get("storageClassName")
     return (str(metadata.get("namespace") or namespace), str(metadata.get("name"))), str(storage or "")
 
@@ -479,7 +479,7 @@ def _name(item: JsonObject) -> str:
     return name
 
 
-def _named(item: JsonObject, namespace: str) -> tuple[JsonObject, mirror.Key]:
+def _named(item: JsonObject, namespace: str) -> tuple[JsonObject, informer_store.Key]:
     """Return the object as if just created (name, namespace, UID, timestamp, no status or node), and its key."""
     metadata = item["metadata"]
     space, name = str(metadata.get("namespace") or namespace), _name(item)

@@ -4,7 +4,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 
 from scheduler.core.model import queue_controls
-from scheduler.inputs.cluster import mirror
+from scheduler.inputs.cluster import informer_store
 
 MOST_ASKED = 10_000
 """Users choose the names in `AdmissionFacts.asked`. Once it has so many, every change of tenants concerns all gangs."""
@@ -41,7 +41,7 @@ class AdmissionFacts:
     with_quota: frozenset[str] = frozenset()
     tenant_namespaces: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     adds_tolerations: bool = False
-    unmade: dict[mirror.Key, str] = field(default_factory=dict)
+    unmade: dict[informer_store.Key, str] = field(default_factory=dict)
     autoscaler: str = ""
     webhook_up: bool | None = None
     asked: set[tuple[str, str]] = field(default_factory=set)
@@ -86,8 +86,8 @@ class AdmissionFacts:
     def set_webhook_up(self, is_up: bool | None) -> None:
         self.webhook_up = is_up
 
-    def set_template_error(self, key: mirror.Key, why: str) -> None:
+    def set_template_error(self, key: informer_store.Key, why: str) -> None:
         self.unmade[key] = why
 
-    def clear_template_error(self, key: mirror.Key) -> None:
+    def clear_template_error(self, key: informer_store.Key) -> None:
         self.unmade.pop(key, None)

@@ -16,13 +16,13 @@ from scheduler.core.placement import scoring_policies
 from scheduler.core.placement.pricing import targets
 from scheduler.inputs.cluster import (
     admission_facts,
+    cached_objects,
     claim_indexes,
     claimed_resources,
     fleet,
     gang_index,
-    gaps,
-    mirror,
-    mirrored_objects,
+    informer_gaps,
+    informer_store,
     node_labels,
     node_volumes,
     pending_changes,
@@ -86,20 +86,20 @@ def _read_pool(item: JsonDict) -> JsonDict:
     """Check the selector of an InferencePool, which is tried on every gang of its namespace."""
     if not isinstance(((item.get("spec") or {}).get("selector") or {}).get("matchLabels") or {}, dict):
         raise ValueError("spec.selector.matchLabels is not a map")
-    return mirror.raw(item)
+    return informer_store.raw(item)
 
 
 KUEUE_KINDS = (
-    mirror.Kind(kueue.CHECKS, _each(kueue.GROUP, kueue.CHECKS, *kueue.VERSIONS), kueue.read_check),
-    mirror.Kind(kueue.FLAVORS, _each(kueue.GROUP, kueue.FLAVORS, *kueue.VERSIONS), kueue.read_flavor),
-    mirror.Kind(kueue.WORKLOADS, _each(kueue.GROUP, kueue.WORKLOADS, *kueue.VERSIONS), kueue.read_workload),
+    informer_store.Kind(kueue.CHECKS, _each(kueue.GROUP, kueue.CHECKS, *kueue.VERSIONS), kueue.read_check),
+    informer_store.Kind(kueue.FLAVORS, _each(kueue.GROUP, kueue.FLAVORS, *kueue.VERSIONS), kueue.read_flavor),
+    informer_store.Kind(kueue.WORKLOADS, _each(kueue.GROUP, kueue.WORKLOADS, *kueue.VERSIONS), kueue.read_workload),
 )
 """The kinds that the Kueue admission check needs."""
 
 _OWN_KINDS = (
-    mirror.Kind("nodes", _core("nodes"), nodes.read, required=True, missing=nodes.missing, keeps_last=True),
-    mirror.Kind("namespaces", _core("namespaces"), namespaces.read, required=True),
-    mirror.Kind(
+    informer_store.Kind("nodes", _core("nodes"), nodes.read, required=True, missing=nodes.missing, keeps_last=True),
+    informer_store.Kind("namespaces", _core("namespaces"), namespaces.read, required=True),
+    informer_store.Kind(
         "pods",
         _core("pods"),
         pods.read,
@@ -110,7 +110,7 @@ _OWN_KINDS = (
         twin=pod_twins.read,
         keeps_last=True,
     ),
-    mirror.Kind(
+    informer_store.Kind(
         "claims",
         (paths.of(RESOURCE, "resourceclaims"),),
         claims.read,
@@ -118,38 +118,42 @@ _OWN_KINDS = (
         keeps_last=True,
         is_copied=lambda claim: claim.rows is None,
     ),
-    mirror.Kind("templates", (paths.of(RESOURCE, "resourceclaimtemplates"),), read_template, required=True),
-    mirror.Kind(
+    informer_store.Kind("templates", (paths.of(RESOURCE, "resourceclaimtemplates"),), read_template, required=True),
+    informer_store.Kind(
         "classes", (paths.of(RESOURCE, "deviceclasses"),), device_classes.read, required=True, is_copied=lambda _: True
     ),
-    mirror.Kind("slices", (paths.of(RESOURCE, "resourceslices"),), resource_slices.read, required=True),
-    mirror.Kind("volumeclaims", _core("persistentvolumeclaims"), volumes.read_claim),
-    mirror.Kind("volumes", _core("persistentvolumes"), volumes.read_volume),
-    mirror.Kind("storageclasses", _each("storage.k8s.io", "storageclasses", "v1"), volumes.read_class),
-    mirror.Kind("limitranges", _core("limitranges"), mirror.raw),
-    mirror.Kind("resourcequotas", _core("resourcequotas"), mirror.raw),
-    mirror.Kind("runtimeclasses", _each("node.k8s.io", "runtimeclasses", "v1"), mirror.raw),
-    mirror.Kind("csinodes", _each("storage.k8s.io", "csinodes", "v1"), volumes.read_limits),
-    mirror.Kind("volumeattachments", _each("storage.k8s.io", "volumeattachments", "v1"), volumes.read_attachment),
-    mirror.Kind("csidrivers", _each("storage.k8s.io", "csidrivers", "v1"), volumes.read_driver),
-    mirror.Kind("csistoragecapacities", _each("storage.k8s.io", "csistoragecapacities", "v1"), volumes.read_capacity),
-    mirror.Kind(
+    informer_store.Kind("slices", (paths.of(RESOURCE, "resourceslices"),), resource_slices.read, required=True),
+    informer_store.Kind("volumeclaims", _core("persistentvolumeclaims"), volumes.read_claim),
+    informer_store.Kind("volumes", _core("persistentvolumes"), volumes.read_volume),
+    informer_store.Kind("storageclasses", _each("storage.k8s.io", "storageclasses", "v1"), volumes.read_class),
+    informer_store.Kind("limitranges", _core("limitranges"), informer_store.raw),
+    informer_store.Kind("resourcequotas", _core("resourcequotas"), informer_store.raw),
+    informer_store.Kind("runtimeclasses", _each("node.k8s.io", "runtimeclasses", "v1"), informer_store.raw),
+    informer_store.Kind("csinodes", _each("storage.k8s.io", "csinodes", "v1"), volumes.read_limits),
+    informer_store.Kind(
+        "volumeattachments", _each("storage.k8s.io", "volumeattachments", "v1"), volumes.read_attachment
+    ),
+    informer_store.Kind("csidrivers", _each("storage.k8s.io", "csidrivers", "v1"), volumes.read_driver),
+    informer_store.Kind(
+        "csistoragecapacities", _each("storage.k8s.io", "csistoragecapacities", "v1"), volumes.read_capacity
+    ),
+    informer_store.Kind(
         "taintrules", _each("resource.k8s.io", "devicetaintrules", "v1", "v1beta2", "v1alpha3"), taint_rules.read
     ),
-    mirror.Kind("topologies", _each("kueue.x-k8s.io", "topologies", "v1beta2", "v1beta1"), fleet.read_topology),
-    mirror.Kind(numa_zones.KIND, _each(numa_zones.GROUP, numa_zones.KIND, "v1alpha2"), numa_zones.read),
-    mirror.Kind("statefulsets", _each("apps", "statefulsets", "v1"), service_specs.read_stateful_set),
-    mirror.Kind("deployments", _each("apps", "deployments", "v1"), service_specs.read_deployment),
-    mirror.Kind(
+    informer_store.Kind("topologies", _each("kueue.x-k8s.io", "topologies", "v1beta2", "v1beta1"), fleet.read_topology),
+    informer_store.Kind(numa_zones.KIND, _each(numa_zones.GROUP, numa_zones.KIND, "v1alpha2"), numa_zones.read),
+    informer_store.Kind("statefulsets", _each("apps", "statefulsets", "v1"), service_specs.read_stateful_set),
+    informer_store.Kind("deployments", _each("apps", "deployments", "v1"), service_specs.read_deployment),
+    informer_store.Kind(
         "sandboxwarmpools",
         _each("extensions.agents.x-k8s.io", "sandboxwarmpools", "v1beta1"),
         service_specs.read,
     ),
-    mirror.Kind("priorityclasses", _each("scheduling.k8s.io", "priorityclasses", "v1"), read_priority),
-    mirror.Kind("budgets", _each("policy", "poddisruptionbudgets", "v1"), mirror.raw),
-    mirror.Kind("inferencepools", _each("inference.networking.k8s.io", "inferencepools", "v1"), _read_pool),
-    mirror.Kind("workloads.raw", _each("kueue.x-k8s.io", "workloads", *kueue.VERSIONS), mirror.raw),
-    mirror.Kind(kueue.QUEUES, _each(kueue.GROUP, kueue.QUEUES, *kueue.VERSIONS), kueue.read_queue),
+    informer_store.Kind("priorityclasses", _each("scheduling.k8s.io", "priorityclasses", "v1"), read_priority),
+    informer_store.Kind("budgets", _each("policy", "poddisruptionbudgets", "v1"), informer_store.raw),
+    informer_store.Kind("inferencepools", _each("inference.networking.k8s.io", "inferencepools", "v1"), _read_pool),
+    informer_store.Kind("workloads.raw", _each("kueue.x-k8s.io", "workloads", *kueue.VERSIONS), informer_store.raw),
+    informer_store.Kind(kueue.QUEUES, _each(kueue.GROUP, kueue.QUEUES, *kueue.VERSIONS), kueue.read_queue),
     *KUEUE_KINDS,
 )
 
@@ -171,10 +175,10 @@ def _read_custom(kind: watched_kinds.WatchedKind[Any], item: JsonDict) -> Any:
     return value
 
 
-def watched() -> tuple[mirror.Kind, ...]:
+def watched() -> tuple[informer_store.Kind, ...]:
     """Return all kinds to watch: the scheduler's own, and the kinds that operators register."""
     theirs = (
-        mirror.Kind(
+        informer_store.Kind(
             store,
             _each(each.group, each.plural, *each.versions),
             each.read if each.required else functools.partial(_read_custom, each),
@@ -234,27 +238,27 @@ class ClusterCache:
     _: KW_ONLY
     is_background: Callable[[object], bool] | None = None
     quarantine: quarantines.Quarantine = field(default_factory=quarantines.Quarantine)
-    listeners: list[Callable[[mirror.Change], None]] = field(default_factory=list)
+    listeners: list[Callable[[informer_store.Change], None]] = field(default_factory=list)
     pending: pending_changes.PendingChanges = field(init=False)
     plans: plan_indexes.PlanIndex = field(init=False)
     admission: admission_facts.AdmissionFacts = field(default_factory=admission_facts.AdmissionFacts, init=False)
-    store: mirror.InformerStore = field(init=False)
+    store: informer_store.InformerStore = field(init=False)
     live: fleet.Fleet = field(init=False)
     labels: node_labels.NodeLabels = field(init=False)
     kubelets: topology_managers.TopologyManagers = field(init=False)
     gangs: gang_index.GangIndex = field(default_factory=gang_index.GangIndex)
     claim_index: claim_indexes.ClaimIndex = field(init=False)
-    by_uid: dict[str, mirror.Key] = field(default_factory=dict)
+    by_uid: dict[str, informer_store.Key] = field(default_factory=dict)
     indexed: pod_sets.PodSets = field(init=False)
     services: service_index.ServiceIndex = field(init=False)
     queued_workloads: kueue_workloads.KueueWorkloads = field(init=False)
-    with_image: dict[str, set[mirror.Key]] = field(default_factory=dict, init=False)
+    with_image: dict[str, set[informer_store.Key]] = field(default_factory=dict, init=False)
     repelling: pod_terms.PodTerms = field(default_factory=pod_terms.PodTerms)
     wishing: pod_terms.PodTerms = field(default_factory=pod_terms.PodTerms)
-    stalled: dict[str, set[mirror.Key]] = field(default_factory=dict)
-    mounting: dict[mirror.Key, set[mirror.Key]] = field(default_factory=dict)
+    stalled: dict[str, set[informer_store.Key]] = field(default_factory=dict)
+    mounting: dict[informer_store.Key, set[informer_store.Key]] = field(default_factory=dict)
     mounted: node_volumes.NodeVolumes = field(default_factory=node_volumes.NodeVolumes)
-    meant: dict[str, set[mirror.Key]] = field(default_factory=dict)
+    meant: dict[str, set[informer_store.Key]] = field(default_factory=dict)
     zone_labels: Counter[frozenset[str]] = field(default_factory=Counter)
     schedulers: named_schedulers.NamedSchedulers = field(default_factory=named_schedulers.NamedSchedulers, init=False)
     _answers: dict[Hashable, Any] | None = field(default=None, init=False)
@@ -270,7 +274,7 @@ class ClusterCache:
         self.kubelets = topology_managers.TopologyManagers(self.live)
         self.claim_index = claim_indexes.ClaimIndex(self.live, self.pending)
         listener = functools.partial(self._listed, self.is_background) if self.is_background else self.changed
-        self.store = mirror.InformerStore(
+        self.store = informer_store.InformerStore(
             self.api,
             tuple(replace(kind, read=self.labels.read) if kind.name == "nodes" else kind for kind in watched()),
             listener,
@@ -278,7 +282,7 @@ class ClusterCache:
             quarantine=self.quarantine,
             gaps_changed=self._gaps_changed,
         )
-        self.gangs.objects = mirrored_objects.CachedObjects(self)
+        self.gangs.objects = cached_objects.CachedObjects(self)
         self.gangs.progress = reconcile_debounce.PlanProgress(
             lambda uid: uid in self.plans.planned, self._reconcile, self.store
         )
@@ -286,11 +290,11 @@ class ClusterCache:
         self.services = service_index.ServiceIndex(self.store)
         self.queued_workloads = kueue_workloads.KueueWorkloads(self.store)
 
-    def listen(self, *listeners: Callable[[mirror.Change], None]) -> None:
+    def listen(self, *listeners: Callable[[informer_store.Change], None]) -> None:
         """Call these functions for every later change, after the indexes are updated."""
         self.listeners += listeners
 
-    def listen_in_task(self, listener: Callable[[mirror.Change], None]) -> None:
+    def listen_in_task(self, listener: Callable[[informer_store.Change], None]) -> None:
         """Like `listen`, but only until the current task ends. A side task that starts again would pile listeners up."""
         listeners, task = self.listeners, asyncio.current_task()
         assert task is not None
@@ -346,7 +350,7 @@ class ClusterCache:
         self.pending.wake.set()
 
     def _gaps_changed(self, shrunk: bool) -> None:
-        self._refresh_nodes(self.live.set_uncounted(dict(gaps.nodes_with_unknown_capacity(self.store))))
+        self._refresh_nodes(self.live.set_uncounted(dict(informer_gaps.nodes_with_unknown_capacity(self.store))))
         if shrunk:
             self.gangs.mark_all()
         self._new_gaps.set()
@@ -373,13 +377,13 @@ class ClusterCache:
         read = functools.partial(pods.read, largest_sum=True)
         self.store.set_kinds(replace(kind, read=read) if kind.name == "pods" else kind for kind in self.store.kinds)
 
-    def _listed(self, is_background: Callable[[object], bool], change: mirror.Change) -> None:
+    def _listed(self, is_background: Callable[[object], bool], change: informer_store.Change) -> None:
         if change.after is not None and is_background(change.after) and self.gangs.gang_of(change.key) is None:
             self.indexed.change(change)
         else:
             self.changed(change)
 
-    def changed(self, change: mirror.Change) -> None:
+    def changed(self, change: informer_store.Change) -> None:
         """Update all indexes for a watch event, notify listeners, and wake the control loop."""
         self.pending.wake.set()
         if change.kind == "nodes":
@@ -468,7 +472,7 @@ class ClusterCache:
         for term in terms:
             self.look_for(node_constraints.NodeConstraints((node_constraints.Requirement(term.topology, "Exists"),)))
 
-    def _pod(self, change: mirror.Change) -> None:
+    def _pod(self, change: informer_store.Change) -> None:
         """Update the pod indexes. Most pods have no claims, volumes or affinity terms, and skip those indexes."""
         first, last, moved = change.before or change.after, change.after or change.before, _by_uid(change)
         self.pending.add_pods(moved)
@@ -495,7 +499,7 @@ class ClusterCache:
             self.pending.mark_fleet()
             self.pending.wake.set()
 
-    def _repel(self, change: mirror.Change) -> None:
+    def _repel(self, change: informer_store.Change) -> None:
         """Index a changed pod's affinity terms, and subscribe the waiting gangs that any new term selects."""
         before, after = change.before, change.after
         (repelled, wished), (repels, wishes) = _terms(before), _terms(after)
@@ -523,7 +527,7 @@ class ClusterCache:
     def namespace_labels(self, pod: pods.Pod) -> Mapping[str, str]:
         return self.store["namespaces"].get(("", pod.namespace)) or {}
 
-    def _stall(self, change: mirror.Change) -> None:
+    def _stall(self, change: informer_store.Change) -> None:
         """Index pods whose containers cannot be created by controller.
 
         Waiting gangs are reconciled when a controller gets its first such pod or loses its last.
@@ -538,19 +542,19 @@ class ClusterCache:
         if owners != self.stalled.keys():
             self.gangs.mark_waiting(new_kinds=True)
 
-    def _zoned(self, change: mirror.Change) -> None:
+    def _zoned(self, change: informer_store.Change) -> None:
         """Update the count of nodes for each combination of zone label keys."""
         for node, step in ((change.after, 1), (change.before, -1)):
             if node is not None:
                 self.zone_labels[frozenset(key for key, _ in node.labels if key in volumes.ZONE_LABELS)] += step
         self.zone_labels = +self.zone_labels
 
-    def _index_images(self, change: mirror.Change) -> None:
+    def _index_images(self, change: informer_store.Change) -> None:
         had, has = (node.image_names if node else frozenset[str]() for node in (change.before, change.after))
         for image in had ^ has:
             pod_sets.enter(self.with_image, image, change.key, image in has)
 
-    def _volume(self, change: mirror.Change) -> None:
+    def _volume(self, change: informer_store.Change) -> None:
         """Handle a changed storage object: track the node labels that it selects, and index volumes by `claimRef`."""
         if isinstance(change.after, volumes.StorageClass | volumes.Volume):
             self.look_for(node_constraints.NodeConstraints(terms=change.after.nodes))
@@ -567,7 +571,7 @@ class ClusterCache:
         if change.kind != "csistoragecapacities":
             self.mounted.touch_all()
 
-    def _named(self, change: mirror.Change) -> None:
+    def _named(self, change: informer_store.Change) -> None:
         """Update the indexes that are keyed by pod UID."""
         if change.before is not None:
             self.by_uid.pop(change.before.uid, None)
@@ -586,7 +590,7 @@ class ClusterCache:
                 self.pending.requeue_pod(pod)
                 self.pending.wake.set()
 
-    def _mount(self, change: mirror.Change) -> None:
+    def _mount(self, change: informer_store.Change) -> None:
         """Update the indexes of pods by volume, and of volume users by node."""
         for pod, there in ((change.before, False), (change.after, True)):
             for name in pod.mounts if pod is not None else ():
@@ -602,7 +606,7 @@ class ClusterCache:
                 self._mark_following(pod)
         self.claim_index.unsettle(namespace, claimed)
 
-    def _place_volumes(self, key: mirror.Key, pod: pods.Pod | None) -> None:
+    def _place_volumes(self, key: informer_store.Key, pod: pods.Pod | None) -> None:
         """Record the node that a pod's volumes count against.
 
         A gated pod without a plan counts nowhere, even if it names a node, because it may never get that node.
@@ -610,7 +614,7 @@ class ClusterCache:
         waits = pod is not None and pod.gates and pod.uid not in self.plans.planned
         self.mounted.put(key, "" if pod is None or pod.finished or waits or not pod.mounts else self.node_of(pod))
 
-    def _fleet(self, change: mirror.Change) -> None:
+    def _fleet(self, change: informer_store.Change) -> None:
         self.pending.mark_fleet()
         self.pending.mark_foreign()
         if change.kind in ("slices", "taintrules", "classes"):
@@ -632,7 +636,7 @@ class ClusterCache:
             self.mounted.touch_all()
             self.recount({key for keys in self.mounting.values() for key in keys})
 
-    def recount(self, keys: Iterable[mirror.Key]) -> None:
+    def recount(self, keys: Iterable[informer_store.Key]) -> None:
         """Queue pods and their gangs for processing, because the resources that they occupy may have changed."""
         for key in sorted(keys):
             pod, gang = self.pod(key), self.gangs.gang_of(key)
@@ -663,7 +667,7 @@ class ClusterCache:
             (claim.selected for claim in own if claim and claim.selected and not (claim.volume and claim.bound)), ""
         )
 
-    def pod(self, key: mirror.Key) -> pods.Pod | None:
+    def pod(self, key: informer_store.Key) -> pods.Pod | None:
         pod: pods.Pod | None = self.store["pods"].get(key)
         return pod
 
@@ -679,11 +683,11 @@ class ClusterCache:
         ours = (ref.template for ref in pod.claims if names.CLAIM_TEMPLATE.fullmatch(ref.template))
         return [template for template in ours if (pod.namespace, template) not in self.store["templates"]]
 
-    def refuse_template(self, key: mirror.Key, why: str) -> None:
+    def refuse_template(self, key: informer_store.Key, why: str) -> None:
         """Record why a claim template could not be created, and queue the gangs that wait for it."""
         if key not in self.store["templates"] and self.admission.unmade.get(key) != why:
             self.admission.set_template_error(key, why)
-            self.gangs.change(mirror.Change("templates", key, None, None))
+            self.gangs.change(informer_store.Change("templates", key, None, None))
             self.pending.wake.set()
 
     def claim(self, namespace: str, name: str) -> claims.Claim | None:
@@ -693,11 +697,11 @@ class ClusterCache:
     def device_classes(self) -> dict[str, device_classes.DeviceClass]:
         return {name: device_class for (_, name), device_class in self.store["classes"].items()}
 
-    def present(self, *kinds: str) -> Iterator[mirror.Change]:
+    def present(self, *kinds: str) -> Iterator[informer_store.Change]:
         """Yield a synthetic "added" change for every cached object of the given kinds."""
         for kind in kinds:
             for key, item in self.store[kind].items():
-                yield mirror.Change(kind, key, None, item)
+                yield informer_store.Change(kind, key, None, item)
 
     def pod_defaults(self, namespace: str) -> pod_defaults.PodDefaults:
         """Return the defaults and rewrites that API admission applies to new pods in a namespace."""
@@ -791,7 +795,7 @@ def _terms(pod: pods.Pod | None) -> tuple[set[pod_spreading.AffinityTerm], set[p
     return {term for term in pod.affinity if term.apart}, {term for _, term in (*pod.wishes, *pod.prefers_apart)}
 
 
-def _by_uid(change: mirror.Change) -> dict[str, Any]:
+def _by_uid(change: informer_store.Change) -> dict[str, Any]:
     """Return the latest state of the changed object by UID. If it was recreated under the same name, include both objects."""
     return {item.uid: item for item in (change.before, change.after) if item is not None}
 

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from scheduler.core.model import node_constraints
 from scheduler.core.model.resource_slices import vendors
 from scheduler.inputs.claims import claim_drivers
-from scheduler.inputs.cluster import fleet, mirror, pending_changes
+from scheduler.inputs.cluster import fleet, informer_store, pending_changes
 from scheduler.inputs.objects import claims
 
 
@@ -29,12 +29,12 @@ class ClaimIndex:
 
     live: fleet.Fleet
     pending: pending_changes.PendingChanges
-    on_pool: dict[str, dict[mirror.Key, claims.Claim]] = field(default_factory=dict)
-    standalone: dict[mirror.Key, claims.Claim] = field(default_factory=dict)
-    foreign_claims: dict[mirror.Key, claims.Claim] = field(default_factory=dict)
+    on_pool: dict[str, dict[informer_store.Key, claims.Claim]] = field(default_factory=dict)
+    standalone: dict[informer_store.Key, claims.Claim] = field(default_factory=dict)
+    foreign_claims: dict[informer_store.Key, claims.Claim] = field(default_factory=dict)
     device_kinds: Counter[tuple[claim_drivers.DeviceKind, ...]] = field(default_factory=Counter)
 
-    def change(self, change: mirror.Change) -> None:
+    def change(self, change: informer_store.Change) -> None:
         """Update the indexes of allocated claims, and track the node labels that the allocation's node selector uses."""
         key, before, after = change.key, change.before, change.after
         if (
@@ -94,7 +94,7 @@ class ClaimIndex:
         rows = (row for claim in self.on_pool[node].values() for row in claim.rows or () if row.pool == node)
         return any(self.live.options.plans(row) and not self.live.publishes(node, row.driver) for row in rows)
 
-    def _unindex_devices(self, key: mirror.Key, before: claims.Claim, after: claims.Claim | None) -> None:
+    def _unindex_devices(self, key: informer_store.Key, before: claims.Claim, after: claims.Claim | None) -> None:
         """Remove a claim from the index of its previous pools, and forget its renamed GPUs if the allocation changed."""
         self.pending.add_pools([row.pool for row in before.rows or ()])
         for row in before.rows or ():
@@ -106,7 +106,7 @@ class ClaimIndex:
             if after is None or after.rows != before.rows:
                 self.live.renamed.get(row.pool, {}).pop((before.uid, row.device), None)
 
-    def _index_devices(self, key: mirror.Key, claim: claims.Claim) -> None:
+    def _index_devices(self, key: informer_store.Key, claim: claims.Claim) -> None:
         """Index an allocated claim by its pools, and record any of its GPUs that were renamed since the allocation."""
         self.pending.add_pools([row.pool for row in claim.rows or ()])
         for row in claim.rows or ():

@@ -7,7 +7,7 @@ from typing import Any, NamedTuple
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.core.model import names
 from scheduler.core.model.queue_controls import Target
-from scheduler.inputs.cluster import caches, mirror, mirrored_objects
+from scheduler.inputs.cluster import cached_objects, caches, informer_store
 from scheduler.inputs.objects import pods
 from scheduler.inputs.workloads import gang_specs, identities, observed_gangs, operators, services
 
@@ -21,7 +21,7 @@ class Found(NamedTuple):
     hold: str
 
 
-def read(store: str, key: mirror.Key, value: Any) -> Found | None:
+def read(store: str, key: informer_store.Key, value: Any) -> Found | None:
     """Describe an object in the informer store, or return None if no gang is made of such objects."""
     if value is None:
         return None
@@ -41,7 +41,7 @@ def _of_item(kind: str, item: JsonObject) -> Found:
 
 def of_gang(cache: caches.ClusterCache, identity: observed_gangs.Identity) -> Iterator[Found]:
     """Yield the owners of a gang, and then those of its pods that have a hold or an override."""
-    identity, space, objects = identities.base(identity), identity.namespace, mirrored_objects.CachedObjects(cache)
+    identity, space, objects = identities.base(identity), identity.namespace, cached_objects.CachedObjects(cache)
     members = [pod for pod in cache.gangs.members(identity.key) if not pod.is_finished_or_abandoned]
     examples = {pod.owner.uid: pod for pod in members if pod.owner.uid}.values()
     owners, seen = [pod.owner for pod in examples], set[str]()

@@ -9,7 +9,7 @@ from typing import Any
 
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.core.model import names
-from scheduler.inputs.cluster import mirror, pending_changes, reconcile_debounce
+from scheduler.inputs.cluster import informer_store, pending_changes, reconcile_debounce
 from scheduler.inputs.cluster.indexes import surplus_pods
 from scheduler.inputs.cluster.subscriptions import PUBLISHED_DEVICES, Subscriptions
 from scheduler.inputs.objects import claims, kueue, pods
@@ -51,22 +51,24 @@ class GangIndex:
     subscriptions: Subscriptions = field(default_factory=Subscriptions)
     progress: reconcile_debounce.PlanProgress = field(default_factory=reconcile_debounce.PlanProgress, init=False)
     derived: dict[str, derivations.Derivation] = field(default_factory=dict, init=False)
-    _grouped: dict[mirror.Key, set[mirror.Key]] = field(default_factory=lambda: defaultdict(set))
-    _sharing: dict[mirror.Key, Counter[str]] = field(default_factory=dict)
-    _linking: dict[mirror.Key, set[str]] = field(default_factory=lambda: defaultdict(set))
-    _single: dict[mirror.Key, set[str]] = field(default_factory=lambda: defaultdict(set))
-    _standalone: dict[mirror.Key, set[mirror.Key]] = field(default_factory=lambda: defaultdict(set))  # by Job
-    _labelled: dict[tuple[str, str, str], set[mirror.Key]] = field(default_factory=lambda: defaultdict(set))
-    _identity: dict[mirror.Key, observed_gangs.Identity] = field(default_factory=dict)
-    _members: dict[str, dict[mirror.Key, pods.Pod]] = field(default_factory=dict)
+    _grouped: dict[informer_store.Key, set[informer_store.Key]] = field(default_factory=lambda: defaultdict(set))
+    _sharing: dict[informer_store.Key, Counter[str]] = field(default_factory=dict)
+    _linking: dict[informer_store.Key, set[str]] = field(default_factory=lambda: defaultdict(set))
+    _single: dict[informer_store.Key, set[str]] = field(default_factory=lambda: defaultdict(set))
+    _standalone: dict[informer_store.Key, set[informer_store.Key]] = field(
+        default_factory=lambda: defaultdict(set)
+    )  # by Job
+    _labelled: dict[tuple[str, str, str], set[informer_store.Key]] = field(default_factory=lambda: defaultdict(set))
+    _identity: dict[informer_store.Key, observed_gangs.Identity] = field(default_factory=dict)
+    _members: dict[str, dict[informer_store.Key, pods.Pod]] = field(default_factory=dict)
     _surplus: dict[str, surplus_pods.Surplus] = field(default_factory=dict)  # these pods are not in `_members`
     _known: dict[str, observed_gangs.Identity] = field(default_factory=dict)
     _named: dict[tuple[str, str], set[str]] = field(default_factory=lambda: defaultdict(set))
-    _users: dict[mirror.Key, set[mirror.Key]] = field(default_factory=lambda: defaultdict(set))
-    _granted: dict[mirror.Key, set[tuple[str, int]]] = field(default_factory=lambda: defaultdict(set))
+    _users: dict[informer_store.Key, set[informer_store.Key]] = field(default_factory=lambda: defaultdict(set))
+    _granted: dict[informer_store.Key, set[tuple[str, int]]] = field(default_factory=lambda: defaultdict(set))
     _heeded: dict[str, observed_gangs.Identity] = field(default_factory=dict)  # `_known` without `_is_bystander` pods
 
-    def change(self, change: mirror.Change) -> None:
+    def change(self, change: informer_store.Change) -> None:
         """Update the indexes for a changed object of any kind, and queue the affected gangs for reconciliation."""
         self._notify(change)
         match change.kind:
@@ -91,7 +93,7 @@ class GangIndex:
             case store if watch := operators.registry().stores.get(store):
                 self._of_operator(watch, change)
 
-    def _of_operator(self, watch: watched_kinds.WatchedKind[Any], change: mirror.Change) -> None:
+    def _of_operator(self, watch: watched_kinds.WatchedKind[Any], change: informer_store.Change) -> None:
         namespace = change.key[0]
         match watch.affects:
             case watched_kinds.Affects.OWNED if watch.label:
@@ -112,7 +114,7 @@ class GangIndex:
             case watched_kinds.Affects.TIERS:
                 self._tier(change)
 
-    def _independent(self, kind: str, change: mirror.Change) -> list[mirror.Key]:
+    def _independent(self, kind: str, change: informer_store.Change) -> list[informer_store.Key]:
         """Return the pods of a new or edited owner that were independent of each other, or have become so."""
         owning = operators.registry().workloads.get(kind)
         if owning is None or change.after is None or _settings(change.before) == _settings(change.after):
@@ -122,7 +124,7 @@ class GangIndex:
         leaving = (key for key, pod in members.items() if owning.is_pod_independent_of_siblings(pod, self.objects))
         return [*self._standalone.get(change.key, ()), *leaving]
 
-    def _workload(self, change: mirror.Change) -> None:
+    def _workload(self, change: informer_store.Change) -> None:
         """Handle a changed Kueue Workload: track the pod quota of elastic jobs, and queue the affected gangs.
 
         An elastic job has one Workload for each size, and its pods may reference an old one.
@@ -141,7 +143,7 @@ class GangIndex:
     def _mark_grouped(self) -> None:
         self._mark(sorted({self._identity[key].key for keys in self._grouped.values() for key in keys}))
 
-    def _tier(self, change: mirror.Change) -> None:
+    def _tier(self, change: informer_store.Change) -> None:
         """Update the object count of a network tier, and queue all PodGroup gangs if a tier appeared or disappeared.
 
         That can change the meaning of a tier number in a PodGroup.
@@ -204,15 +206,15 @@ class GangIndex:
         if surplus := self._surplus.pop(gang, None):
             self._members[gang].update(((pod.namespace, pod.name), pod) for pod in surplus.by_name.values())
 
-    def _surplus_with(self, key: mirror.Key) -> surplus_pods.Surplus | None:
+    def _surplus_with(self, key: informer_store.Key) -> surplus_pods.Surplus | None:
         surplus = self._surplus.get(self._identity[key].key) if self._surplus and key in self._identity else None
         return surplus if surplus and key[1] in surplus.by_name else None
 
-    def _leave_surplus(self, key: mirror.Key) -> None:
+    def _leave_surplus(self, key: informer_store.Key) -> None:
         if surplus := self._surplus_with(key):
             self._members[self._identity[key].key][key] = surplus.pop(key[1])
 
-    def _update_surplus(self, change: mirror.Change) -> bool:
+    def _update_surplus(self, change: informer_store.Change) -> bool:
         """Return whether a surplus pod has changed in its condition at most. After any other change it is a member."""
         surplus = self._surplus_with(change.key)
         if surplus is None or not _alike(change.before, change.after, "version", "unbound", "gate_message"):
@@ -249,9 +251,9 @@ class GangIndex:
 
     def announce(self, kind: str) -> None:
         """Notify subscribed gangs of an internal change that no watch reports. `subscriptions` defines the kinds."""
-        self._notify(mirror.Change(kind, ("", ""), None, None))
+        self._notify(informer_store.Change(kind, ("", ""), None, None))
 
-    def _notify(self, change: mirror.Change) -> None:
+    def _notify(self, change: informer_store.Change) -> None:
         matched = self.subscriptions.notify(change)
         self._mark(
             sorted(gang for topic, gangs in matched for gang in gangs if not topic.only_unbound or self._waits(gang))
@@ -290,7 +292,7 @@ class GangIndex:
     def forget_derivation(self, gang: str) -> None:
         self.derived.pop(gang, None)
 
-    def gang_of(self, key: mirror.Key) -> observed_gangs.Identity | None:
+    def gang_of(self, key: informer_store.Key) -> observed_gangs.Identity | None:
         return self._identity.get(key)
 
     def single(self, namespace: str, group: str) -> str:
@@ -306,7 +308,7 @@ class GangIndex:
         several = sorted(gangs) if len(gangs) > 1 else []
         return [[pod for pod in self._members[gang].values() if group_rules.key_of(pod) == group] for gang in several]
 
-    def labelled(self, store: str, namespace: str, value: str) -> list[mirror.Key]:
+    def labelled(self, store: str, namespace: str, value: str) -> list[informer_store.Key]:
         """Return the sorted keys of the objects in a store and namespace whose `WatchedKind.label` has the given value."""
         return sorted(self._labelled.get((store, namespace, value), ()))
 
@@ -314,16 +316,16 @@ class GangIndex:
         """Return the number of pods for which an elastic job has Kueue quota, or 0 if the job is not elastic."""
         return max((count for _, count in self._granted.get((namespace, uid), ())), default=0)
 
-    def users(self, claim: claims.Claim) -> list[mirror.Key]:
+    def users(self, claim: claims.Claim) -> list[informer_store.Key]:
         """Return the keys of the pods that reference a claim or own it."""
         users = {*self._users.get((claim.namespace, claim.name), ())}
         return sorted(users | ({(claim.namespace, claim.owner.name)} if claim.owner.kind == "Pod" else set()))
 
-    def _naming(self, namespace: str, group: str) -> set[mirror.Key]:
+    def _naming(self, namespace: str, group: str) -> set[informer_store.Key]:
         spellings = group_rules.sigs(group), group_rules.marked(group)
         return {key for each in spellings for key in self._grouped.get((namespace, each), ())}
 
-    def _pod_group(self, change: mirror.Change) -> None:
+    def _pod_group(self, change: informer_store.Change) -> None:
         """Queue the gangs affected by another scheduler's PodGroup, and regroup its pods unless only its status changed.
 
         The coscheduling plugin rewrites the status for each pod.
@@ -345,7 +347,7 @@ class GangIndex:
             if gang in self._known:
                 self.pending.add_gang(gang, self._known[gang])
 
-    def _pod(self, key: mirror.Key, before: pods.Pod | None, after: pods.Pod | None) -> None:
+    def _pod(self, key: informer_store.Key, before: pods.Pod | None, after: pods.Pod | None) -> None:
         """Reindex an added, modified or deleted pod, and queue the gangs that the change affects."""
         old = self._identity.pop(key, None)
         new: observed_gangs.Identity | None
@@ -373,7 +375,7 @@ class GangIndex:
 
     def _index_group(
         self,
-        key: mirror.Key,
+        key: informer_store.Key,
         before: pods.Pod | None,
         after: pods.Pod | None,
         old: observed_gangs.Identity | None,
@@ -396,7 +398,7 @@ class GangIndex:
             for group in {each[0].partition("/")[2] for each in (had, has) if each}:
                 self._mark(sorted(self._linking.get((key[0], group), ())))
 
-    def _remove_member(self, key: mirror.Key, gang: observed_gangs.Identity) -> None:
+    def _remove_member(self, key: informer_store.Key, gang: observed_gangs.Identity) -> None:
         self._members[gang.key].pop(key, None)
         if not self._members[gang.key]:
             self.end_surplus(gang.key)
@@ -404,7 +406,7 @@ class GangIndex:
             self.pending.add_gang(gang.key, gang)
         self._forget_empty(gang)
 
-    def _unindex_claims(self, key: mirror.Key, before: pods.Pod | None, after: pods.Pod | None) -> None:
+    def _unindex_claims(self, key: informer_store.Key, before: pods.Pod | None, after: pods.Pod | None) -> None:
         """Remove a changed pod from the users of its claims, and queue the other users' gangs if the change affects them."""
         for ref in before.claims if before else ():
             _discard(self._users, (key[0], ref.claim), key)
@@ -416,7 +418,7 @@ class GangIndex:
         ):
             self._beside(key[0], after or before)
 
-    def _add_member(self, key: mirror.Key, pod: pods.Pod, gang: observed_gangs.Identity) -> None:
+    def _add_member(self, key: informer_store.Key, pod: pods.Pod, gang: observed_gangs.Identity) -> None:
         self._identity[key] = gang
         self._known[gang.key] = gang
         self._named[gang.namespace, gang.owner].add(gang.key)
@@ -493,7 +495,7 @@ class GangIndex:
         if group not in self._single or len(self._single[group]) == 1:
             self._mark(self._named.get(group, ()))
 
-    def _relabel(self, watch: watched_kinds.WatchedKind[Any], change: mirror.Change) -> None:
+    def _relabel(self, watch: watched_kinds.WatchedKind[Any], change: informer_store.Change) -> None:
         """Index an object by the label that names its owner, and queue that owner's gangs."""
         had, has = (
             (change.key[0], gang_specs.labels(item or {}).get(watch.label, ""))
@@ -504,7 +506,7 @@ class GangIndex:
             self._labelled[watch.store, *has].add(change.key)
         self._mark(self._named.get(has if change.after is not None else had, ()))
 
-    def _regroup(self, keys: Collection[mirror.Key]) -> None:
+    def _regroup(self, keys: Collection[informer_store.Key]) -> None:
         """Recompute which gang each of the given pods belongs to, and queue those gangs."""
         for key in sorted(keys):
             pod = self._members[self._identity[key].key][key]
@@ -543,7 +545,7 @@ class GangIndex:
             for group in _links(gang):
                 _discard(self._linking, group, gang.key)
 
-    def _claim(self, change: mirror.Change) -> None:
+    def _claim(self, change: informer_store.Change) -> None:
         """Queue the gangs whose pods use a changed claim, unless the event can be deferred.
 
         A new, unallocated claim only affects its owning pod once that pod references it.
@@ -604,7 +606,7 @@ def _has_any(pod: pods.Pod, labels: Iterable[str]) -> bool:
     return any(label in pod.labels for label in labels)
 
 
-def _links(gang: observed_gangs.Identity) -> list[mirror.Key]:
+def _links(gang: observed_gangs.Identity) -> list[informer_store.Key]:
     """Return the keys of the linked pod groups that together form a gang."""
     return [(gang.namespace, name) for name in operators.of(gang).linked_pod_group_names(gang)]
 

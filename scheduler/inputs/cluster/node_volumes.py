@@ -2,11 +2,11 @@
 
 from dataclasses import dataclass, field
 
-from scheduler.inputs.cluster import mirror
+from scheduler.inputs.cluster import informer_store
 from scheduler.inputs.cluster.indexes import pod_sets
 from scheduler.inputs.objects import volumes
 
-Attached = dict[str, dict[mirror.Key, list[mirror.Key]]]
+Attached = dict[str, dict[informer_store.Key, list[informer_store.Key]]]
 """The volumes of a node by storage driver, each with the pods there that use it."""
 
 
@@ -25,13 +25,13 @@ class NodeVolumes:
         Nodes that changed since their volumes were last reported.
     """
 
-    pods: dict[str, set[mirror.Key]] = field(default_factory=dict)
+    pods: dict[str, set[informer_store.Key]] = field(default_factory=dict)
     attachments: dict[str, dict[str, volumes.VolumeAttachment]] = field(default_factory=dict)
     attached: dict[str, Attached] = field(default_factory=dict)
     moved: set[str] = field(default_factory=set)
-    _nodes: dict[mirror.Key, str] = field(default_factory=dict)
+    _nodes: dict[informer_store.Key, str] = field(default_factory=dict)
 
-    def put(self, pod: mirror.Key, node: str) -> None:
+    def put(self, pod: informer_store.Key, node: str) -> None:
         """Record the node of a pod with volumes. An empty `node` removes the pod."""
         if before := self._nodes.pop(pod, ""):
             pod_sets.enter(self.pods, before, pod, False)
@@ -41,7 +41,7 @@ class NodeVolumes:
             self.pods.setdefault(node, set()).add(pod)
             self._touch(node)
 
-    def attach(self, change: mirror.Change) -> None:
+    def attach(self, change: informer_store.Change) -> None:
         """Update the index for an added, modified or deleted VolumeAttachment."""
         if change.before is not None:
             node = change.before.node

@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 
-from scheduler.inputs.cluster import mirror
+from scheduler.inputs.cluster import informer_store
 from scheduler.inputs.objects import claims, pods
 from scheduler.inputs.workloads import observed_gangs
 
@@ -42,7 +42,7 @@ class PendingChanges:
     moved_pods: dict[str, pods.Pod] = field(default_factory=dict)
     moved_claims: dict[str, claims.Claim] = field(default_factory=dict)
     moved_pools: set[str] = field(default_factory=set)
-    unsettled: set[mirror.Key] = field(default_factory=set)
+    unsettled: set[informer_store.Key] = field(default_factory=set)
     fleet_changed: bool = True
     devices_changed: bool = True
     foreign_changed: bool = True
@@ -112,11 +112,11 @@ class PendingChanges:
         taken, self.moved_pools = self.moved_pools, set()
         return taken
 
-    def unsettle(self, keys: Iterable[mirror.Key]) -> None:
+    def unsettle(self, keys: Iterable[informer_store.Key]) -> None:
         """Queue claims that may be shared for a check of which pod their devices are charged to."""
         self.unsettled.update(keys)
 
-    def settle(self, key: mirror.Key) -> None:
+    def settle(self, key: informer_store.Key) -> None:
         """Record that a claim needs no check of which pod its devices are charged to."""
         self.unsettled.discard(key)
 

@@ -6,7 +6,7 @@ pods exist. Muster does not watch DaemonSets. It takes their requests from their
 
 from collections.abc import Collection, Iterable, Iterator, Mapping
 
-from scheduler.inputs.cluster import caches, mirror
+from scheduler.inputs.cluster import caches, informer_store
 from scheduler.inputs.objects import nodes, pods
 
 WAIT_S = 3.0
@@ -36,7 +36,7 @@ def expected(names: Collection[str], cache: caches.ClusterCache, before: Nodes) 
         yield from ((node.name, pod) for pod in lacking if _may_run(pod, node) and not (was and _may_run(pod, was)))
 
 
-def _sample(keys: Iterable[mirror.Key], cache: caches.ClusterCache) -> pods.Pod | None:
+def _sample(keys: Iterable[informer_store.Key], cache: caches.ClusterCache) -> pods.Pod | None:
     """Return the first of the given pods that runs on a GPU node and has no claims."""
     for pod in filter(None, map(cache.pod, keys)):
         if (

@@ -4,7 +4,7 @@ import contextlib
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
 
-from scheduler.inputs.cluster import mirror
+from scheduler.inputs.cluster import informer_store
 from scheduler.inputs.objects import pods
 from scheduler.inputs.workloads import observed_gangs, plans
 
@@ -50,7 +50,7 @@ class PlanIndex:
     rejected_and_deleted: set[str] = field(default_factory=set)
     leaving: dict[str, observed_gangs.Identity] = field(default_factory=dict)
     unreleased: set[tuple[str, str]] = field(default_factory=set)
-    kept_volumes: dict[mirror.Key, tuple[str, float]] = field(default_factory=dict)
+    kept_volumes: dict[informer_store.Key, tuple[str, float]] = field(default_factory=dict)
     thought_away: frozenset[str] = frozenset()
     assumed: dict[str, str] = field(default_factory=dict)
     set_aside: dict[str, str] = field(default_factory=dict)
@@ -111,7 +111,7 @@ class PlanIndex:
     def set_unreleased(self, overdue: set[tuple[str, str]]) -> None:
         self.unreleased = overdue
 
-    def reserve_volumes(self, claims: Iterable[mirror.Key], gang: str, until: float) -> None:
+    def reserve_volumes(self, claims: Iterable[informer_store.Key], gang: str, until: float) -> None:
         self.kept_volumes |= dict.fromkeys(claims, (gang, until))
 
     def expire_volumes(self, now: float, waits: Callable[[str], bool]) -> bool:

@@ -11,7 +11,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 
 from scheduler.core.model import names
-from scheduler.inputs.cluster import mirror
+from scheduler.inputs.cluster import informer_store
 from scheduler.inputs.objects import claims, pods
 from scheduler.inputs.workloads import derivations
 
@@ -26,7 +26,7 @@ DEFER_MAX_S = 8.0
 
 _GATED, _UNGATED, _BOUND = range(3)
 
-Members = dict[mirror.Key, pods.Pod]
+Members = dict[informer_store.Key, pods.Pod]
 
 
 @dataclass(slots=True, eq=False)
@@ -47,7 +47,7 @@ class PlanProgress:
 
     is_planned: Callable[[str], bool] = lambda _: False
     reconcile: Callable[[str], None] = lambda _: None
-    store: mirror.InformerStore | None = None
+    store: informer_store.InformerStore | None = None
     _timers: dict[str, asyncio.TimerHandle] = field(default_factory=dict)
 
     @property
@@ -82,7 +82,7 @@ class PlanProgress:
         is_nominated = after.ungated and not after.unbound and (before.nominated, after.nominated) == ("", after.pinned)
         return is_nominated and self.defer(gang, members)
 
-    def defers_claim(self, gang: str, change: mirror.Change, pod: pods.Pod, members: Members) -> bool:
+    def defers_claim(self, gang: str, change: informer_store.Change, pod: pods.Pod, members: Members) -> bool:
         """Defer reconciliation for an expected update of a planned pod's claim while pods are unbound. True if deferred."""
         expected = change.before and change.after and _advances(change.before, change.after) and self._is_starting(pod)
         return bool(expected) and self._has_pod_up_to(_UNGATED, members) and self.defer(gang, members)

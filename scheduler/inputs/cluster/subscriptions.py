@@ -9,7 +9,7 @@ from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-from scheduler.inputs.cluster import mirror
+from scheduler.inputs.cluster import informer_store
 from scheduler.inputs.cluster.indexes import pod_terms
 from scheduler.inputs.objects import pods
 
@@ -36,7 +36,7 @@ class Topic:
     of_pod: Callable[[pods.Pod], object] | None = None
     only_unbound: bool = False
 
-    def matches(self, change: mirror.Change) -> bool:
+    def matches(self, change: informer_store.Change) -> bool:
         if change.kind != "pods" or self.of_pod is None:
             return change.kind in self.kinds and (change.after is None or change.before != change.after)
         before, after = ((pod and self.of_pod(pod)) or None for pod in (change.before, change.after))
@@ -96,7 +96,7 @@ class Subscriptions:
         if terms := self._terms.pop(gang, None):
             self._by_term.change(("", gang), terms, set())
 
-    def notify(self, change: mirror.Change) -> Iterator[tuple[Topic, set[str]]]:
+    def notify(self, change: informer_store.Change) -> Iterator[tuple[Topic, set[str]]]:
         """Clear the caches that a change invalidates, and return each matching topic with its subscribed gangs."""
         for topic, cache in self._caches.items():
             if cache and topic.matches(change):

@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 
 from scheduler.common.apiserver.json_objects import JsonObject
-from scheduler.inputs.cluster import caches, mirrored_objects
+from scheduler.inputs.cluster import cached_objects, caches
 from scheduler.inputs.objects import kueue, pods
 from scheduler.inputs.workloads import gang_specs, observed_gangs, operators
 
@@ -22,7 +22,7 @@ def candidates(cache: caches.ClusterCache, namespace: str = "") -> list[Owner]:
 def gangs(cache: caches.ClusterCache, owner: Owner) -> Iterator[tuple[observed_gangs.Identity, JsonObject]]:
     """Yield an owner's gangs with its object, if it is suspended, has not ended, and is no part of another job."""
     (kind, namespace, name), known = owner, operators.registry().workloads
-    operator, objects = known[kind], mirrored_objects.CachedObjects(cache)
+    operator, objects = known[kind], cached_objects.CachedObjects(cache)
     item = cache.store[operator.watches[0].store].get((namespace, name))
     if item is None or pods.controller(item["metadata"]).kind in known or "deletionTimestamp" in item["metadata"]:
         return

@@ -12,7 +12,7 @@ from dataclasses import replace
 
 from scheduler.core.model import gangs, levels, node_constraints
 from scheduler.core.model.causes import Source
-from scheduler.inputs.cluster import caches, mirror, subscriptions
+from scheduler.inputs.cluster import caches, informer_store, subscriptions
 from scheduler.inputs.node_rules import framework
 from scheduler.inputs.objects import pod_spreading, pods
 from scheduler.inputs.workloads import observed_gangs, operators
@@ -298,7 +298,7 @@ def _namespaces(term: pod_spreading.AffinityTerm) -> str:
 
 def _of_others(terms: Iterable[Term], gang: Gang, cache: caches.ClusterCache) -> Iterator[Requirement]:
     """Yield requirements that exclude the domains of other gangs' placed pods which have these anti-affinity terms."""
-    apart: dict[tuple[str, str], set[mirror.Key]] = {}
+    apart: dict[tuple[str, str], set[informer_store.Key]] = {}
     for term in terms:
         keys = cache.repelling[term]
         rule, _ = _exclusive(term, cache.pod(min(keys)))

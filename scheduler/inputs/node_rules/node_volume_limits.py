@@ -15,7 +15,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 
 from scheduler.core.model import causes, fabrics, gangs, node_constraints, requests
-from scheduler.inputs.cluster import caches, mirror, node_volumes, subscriptions
+from scheduler.inputs.cluster import caches, informer_store, node_volumes, subscriptions
 from scheduler.inputs.node_rules import framework
 from scheduler.inputs.objects import pods, volumes
 from scheduler.inputs.workloads import observed_gangs
@@ -111,9 +111,11 @@ def attached(node: str, cache: caches.ClusterCache) -> node_volumes.Attached:
     return cache.mounted.attached[node]
 
 
-def _by_driver(several: Sequence[pods.Pod], cache: caches.ClusterCache) -> dict[str, tuple[int, set[mirror.Key]]]:
+def _by_driver(
+    several: Sequence[pods.Pod], cache: caches.ClusterCache
+) -> dict[str, tuple[int, set[informer_store.Key]]]:
     """Return, per CSI driver, the fewest volumes charged to any one pod, and the volumes not charged to every user."""
-    own, shared = [Counter[str]() for _ in several], dict[str, set[mirror.Key]]()
+    own, shared = [Counter[str]() for _ in several], dict[str, set[informer_store.Key]]()
     for counts, pod in zip(own, several, strict=True):
         for name, driver in _limited(pod, cache):
             others = shared.setdefault(driver, set())
@@ -124,7 +126,9 @@ def _by_driver(several: Sequence[pods.Pod], cache: caches.ClusterCache) -> dict[
     return {driver: (min(counts[driver] for counts in own), others) for driver, others in shared.items()}
 
 
-def _left(pod: pods.Pod, driver: str, shared: set[mirror.Key], cache: caches.ClusterCache) -> Iterator[tuple[str, int]]:
+def _left(
+    pod: pods.Pod, driver: str, shared: set[informer_store.Key], cache: caches.ClusterCache
+) -> Iterator[tuple[str, int]]:
     """Yield each node that would have to attach any of the `shared` volumes, with the attachment slots then left.
 
     Volumes of gangs that the pod may preempt are ignored. The decision machine counts those, since it decides on
@@ -132,7 +136,7 @@ def _left(pod: pods.Pod, driver: str, shared: set[mirror.Key], cache: caches.Clu
     """
     gang = cache.gang_of(pod)
 
-    def stays(key: mirror.Key) -> bool:
+    def stays(key: informer_store.Key) -> bool:
         other: pods.Pod = cache.store["pods"][key]
         return not may_leave(other, pod, cache) and bool(other.node or cache.gangs.gang_of(key) != gang)
 

@@ -7,7 +7,6 @@ from dataclasses import replace
 from scheduler.core.model import names, node_constraints, requests
 from scheduler.inputs.cluster import caches
 from scheduler.inputs.node_rules import (
-    absent_labels,
     assigned_domains,
     device_ownership,
     dynamic_resources,
@@ -20,6 +19,7 @@ from scheduler.inputs.node_rules import (
     local_disks,
     member_affinity,
     mig_mode,
+    missing_labels,
     node_declared_features,
     node_name,
     node_volume_limits,
@@ -57,7 +57,7 @@ RULES: tuple[framework.NodeRule, ...] = (
     imex.Imex(),
     topology_manager.TopologyManager(),
     served_pools.ServedPools(),
-    absent_labels.MissingLabels(),  # It reads the labels that the rules above require.
+    missing_labels.MissingLabels(),  # It reads the labels that the rules above require.
     node_name.NodeName(),  # Must be last, because it discards the other rules' node constraints.
 )
 

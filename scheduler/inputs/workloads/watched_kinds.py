@@ -66,7 +66,7 @@ class WatchedKind[Value]:
     read : callable
         Converts an object to its cached form.
     required, label
-        As in `mirror.Kind`.
+        As in `informer_store.Kind`.
     pod_group : callable
         Returns the pod group of an object's pods and how many of them run at once, which determines their gang.
     failure : Failure or None

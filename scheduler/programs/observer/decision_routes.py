@@ -10,21 +10,21 @@ from starlette.responses import JSONResponse, PlainTextResponse, Response
 from starlette.routing import Route
 
 from scheduler.programs.installation import observer_findings
-from scheduler.record import copies
+from scheduler.record import log_copies
 
 log = structlog.get_logger()
 
 
-def of(collection: copies.CopiedLogFolder) -> list[Route]:
+def of(collection: log_copies.CopiedLogFolder) -> list[Route]:
     """Return the routes. They check no permission, so they must be served on the loopback address only."""
 
     async def add(request: Request) -> Response:
         try:
-            batch = await asyncio.to_thread(copies.decode_batch, await request.body())
+            batch = await asyncio.to_thread(log_copies.decode_batch, await request.body())
             return Response(msgspec.json.encode(await asyncio.to_thread(collection.append_batch, batch)))
         except ValueError as error:
             return PlainTextResponse(str(error), HTTPStatus.BAD_REQUEST)
-        except copies.OutOfSpace as error:
+        except log_copies.OutOfSpace as error:
             log.warning("a decision log is incomplete", problem=error.strerror, remedy="raise record.size")
             return PlainTextResponse(error.strerror, HTTPStatus.INSUFFICIENT_STORAGE)
         except OSError as error:
@@ -35,7 +35,7 @@ def of(collection: copies.CopiedLogFolder) -> list[Route]:
         term, fleets, offset = (request.path_params[name] for name in ("term", "fleets", "offset"))
         if term not in collection.list_terms_with_logs():
             return PlainTextResponse(f"there is no decision log {term}", HTTPStatus.NOT_FOUND)
-        return Response(copies.encode_batch(collection.read_next_batch(term, copies.Position(fleets, offset))))
+        return Response(log_copies.encode_batch(collection.read_next_batch(term, log_copies.Position(fleets, offset))))
 
     path = observer_findings.DECISIONS_PATH
     return [

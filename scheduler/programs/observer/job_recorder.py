@@ -15,7 +15,7 @@ from scheduler.common.apiserver import paths, timestamps
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.controller.writer import gang_placement
 from scheduler.core.model import names
-from scheduler.inputs.cluster import caches, control_targets, mirror, mirrored_objects
+from scheduler.inputs.cluster import cached_objects, caches, control_targets, informer_store
 from scheduler.inputs.objects import kueue, pods
 from scheduler.inputs.workloads import identities, observed_gangs
 from scheduler.programs.observer import job_shapes, records
@@ -23,7 +23,7 @@ from scheduler.programs.observer import job_shapes, records
 FAILURES = ("Failed", "FailureTarget")
 """The conditions of a job that has failed as a whole."""
 
-PHASES = mirror.Kind(
+PHASES = informer_store.Kind(
     "gangplacements.phase",
     (paths.of(names.API_VERSION, names.PLURAL),),
     lambda item: (item.get("status") or {}).get("phase") or "",
@@ -72,13 +72,13 @@ class JobRecorder:
         self._job_of = {uid: job for job in state.jobs.values() for uid in job.pods}
         self._latest = {job.gang: job for job in state.jobs.values()}
         self._queueing: dict[str, _Queueing] = {}
-        self._queueing_gang: dict[mirror.Key, str] = {}
-        self._moved_workloads: set[mirror.Key] = set()
+        self._queueing_gang: dict[informer_store.Key, str] = {}
+        self._moved_workloads: set[informer_store.Key] = set()
         self._phases: dict[str, str] = {}
         self._new_phases: set[str] = set()
         self._touched = dict(state.jobs)
 
-    def changed(self, change: mirror.Change) -> None:
+    def changed(self, change: informer_store.Change) -> None:
         """Remember a changed Kueue Workload or GangPlacement for the next update. Other changes are ignored."""
         if change.kind in (kueue.WORKLOADS, "workloads.raw"):
             self._moved_workloads.add(change.key)
@@ -263,7 +263,7 @@ class JobRecorder:
         if pod.finished and not pod.deleting:
             return records.Outcome.SUCCEEDED if pod.phase == "Succeeded" else records.Outcome.FAILED
         # A controller deletes the pods of a job that it fails, such as for its deadline, or that is suspended.
-        owner = mirrored_objects.CachedObjects(self._cache).get(pod.owner.kind, pod.namespace, pod.owner.name)
+        owner = cached_objects.CachedObjects(self._cache).get(pod.owner.kind, pod.namespace, pod.owner.name)
         if owner is None or owner["metadata"].get("uid") != pod.owner.uid:
             return records.Outcome.DELETED
         conditions = (owner.get("status") or {}).get("conditions") or ()

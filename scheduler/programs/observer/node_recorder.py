@@ -8,7 +8,7 @@ import msgspec
 from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.core.model import levels, node_constraints, plugin_resources
 from scheduler.core.model.nodes import MAX_GPUS
-from scheduler.inputs.cluster import caches, fleet, mirror
+from scheduler.inputs.cluster import caches, fleet, informer_store
 from scheduler.inputs.objects import nodes
 from scheduler.programs.observer import job_recorder, record_folder, records
 
@@ -34,7 +34,7 @@ class NodeRecorder:
         self._slices: dict[str, dict[str, RawSlice]] = defaultdict(dict)
         self.touched = set(record.state.nodes)
 
-    def changed(self, change: mirror.Change) -> None:
+    def changed(self, change: informer_store.Change) -> None:
         """Note which nodes a Node or ResourceSlice change affects, and cache the raw slices."""
         if change.kind == "nodes":
             self.touched.add(change.key[1])

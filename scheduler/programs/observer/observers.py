@@ -25,7 +25,7 @@ from scheduler.inputs.cluster import fleet
 from scheduler.programs.installation import observer_findings
 from scheduler.programs.observer import decision_routes, permissions, record_folder, recorder, records
 from scheduler.programs.observer.observer_config import Config
-from scheduler.record import copies
+from scheduler.record import log_copies
 
 DECISIONS = "decisions"
 """The folder, inside the record's, for the decision logs that the scheduler sends."""
@@ -54,7 +54,7 @@ class Observer:
         probes = [Route("/healthz", lambda _: PlainTextResponse("ok")), Route("/readyz", self._ready)]
         # The record needs room for itself, and for the copy that replaces it.
         limits = self._config.decisions_mib << 20, 2 * self._config.record_mib << 20
-        decisions = copies.CopiedLogFolder(Path(self._config.folder, DECISIONS), *limits)
+        decisions = log_copies.CopiedLogFolder(Path(self._config.folder, DECISIONS), *limits)
         record = [Route(observer_findings.RECORD_PATH, self._record), *decision_routes.of(decisions)]
         servers = [
             listeners.new(Starlette(routes=probes), self._config.host, self._config.health_port),

@@ -5,14 +5,14 @@ from collections.abc import Iterable
 
 from scheduler.common import bad_input
 from scheduler.common.apiserver import client, errors
-from scheduler.inputs.cluster import mirror
+from scheduler.inputs.cluster import informer_store
 
 
 class MissingPermissions(bad_input.BadInput):
     """The API server refuses to list or watch something."""
 
 
-async def check(api: client.Client, kinds: Iterable[mirror.Kind]) -> None:
+async def check(api: client.Client, kinds: Iterable[informer_store.Kind]) -> None:
     """Raise `MissingPermissions` if listing or watching any kind is forbidden. The watches retry other failures later."""
     paths = sorted({kind.paths[0] for kind in kinds})
     if missing := [each for each in await asyncio.gather(*(_refused(api, path) for path in paths)) if each]:

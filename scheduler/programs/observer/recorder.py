@@ -6,7 +6,7 @@ from dataclasses import replace
 from scheduler.common.apiserver import client
 from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.inputs import policies
-from scheduler.inputs.cluster import caches, fleet, mirror
+from scheduler.inputs.cluster import caches, fleet, informer_store
 from scheduler.inputs.objects import kueue, pods
 from scheduler.inputs.workloads import operators
 from scheduler.programs.observer import job_recorder, node_recorder, record_folder, setup_recorder
@@ -45,7 +45,7 @@ class Recorder:
         self._policy = policies.load(policies.DEFAULT)
         self._restarted = True
 
-    def _kinds(self) -> tuple[mirror.Kind, ...]:
+    def _kinds(self) -> tuple[informer_store.Kind, ...]:
         wanted = {*STORES, *KUEUE, *operators.registry().stores}
         kinds = {kind.name: kind for kind in self.cache.store.kinds if kind.name in wanted}
         kinds |= {name: replace(kinds[name], required=False) for name in DRA}  # device plugins need none of them

@@ -10,7 +10,7 @@ import msgspec
 from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.controller.documents import registry
 from scheduler.core.model import names
-from scheduler.inputs.cluster import caches, mirror
+from scheduler.inputs.cluster import caches, informer_store
 from scheduler.programs.observer import record_folder, records
 
 TENANTS, POLICIES, STOPS = "tenants.muster.dev", "scoringpolicies.muster.dev", "queuestops.muster.dev"
@@ -38,7 +38,7 @@ class SetupRecorder:
         self._parents: dict[str, str] = {}
         cache.admission.set_has_unread_quota_file(bool(settings and settings.get("quotas")))
 
-    def changed(self, change: mirror.Change) -> None:
+    def changed(self, change: informer_store.Change) -> None:
         self._stale |= change.kind in SAVED or change.kind == STOPS
 
     def update(self, now: int) -> bool:

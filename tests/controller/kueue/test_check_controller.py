@@ -15,7 +15,7 @@ from scheduler.common.apiserver.backoffs import Backoff
 from scheduler.controller.kueue import admission_check, check_controller
 from scheduler.controller.messages import reservation_answer
 from scheduler.controller.writer import fenced_client
-from scheduler.inputs.cluster import caches, mirror
+from scheduler.inputs.cluster import caches, informer_store
 from scheduler.inputs.objects import kueue
 from tests.patience import patient, until
 from tests.testbed import embedded
@@ -102,7 +102,7 @@ async def api(tmp_path: Path) -> AsyncIterator[client.Client]:
 async def checking(
     api: client.Client, planner: Planner, leads: Callable[[], bool] = fenced_client.always_leader
 ) -> AsyncIterator[None]:
-    watched = mirror.InformerStore(
+    watched = informer_store.InformerStore(
         api, caches.KUEUE_KINDS, lambda change: controller.changed(change), unserved_kind_retry_s=0.1
     )
     pen = fenced_client.FencedClient(api, 1, leads, retry_timeout_s=0.0)

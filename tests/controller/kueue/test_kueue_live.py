@@ -18,7 +18,7 @@ from scheduler.controller.kueue import admission_check, check_controller
 from scheduler.controller.messages import reservation_answer
 from scheduler.controller.writer import fenced_client
 from scheduler.core.model import names
-from scheduler.inputs.cluster import mirror
+from scheduler.inputs.cluster import informer_store
 from scheduler.inputs.cluster.caches import KUEUE_KINDS
 from scheduler.inputs.objects.kueue import Workload
 from tests.patience import patient
@@ -155,7 +155,7 @@ async def queue(kueued: clusters.Cluster) -> AsyncIterator[Queue]:
 @contextlib.asynccontextmanager
 async def checking(queue: Queue, planner: Planner, **desk: float) -> AsyncIterator[check_controller.Controller]:
     """Run the controller until the end of the block."""
-    watched = mirror.InformerStore(queue.muster, KUEUE_KINDS, lambda change: controller.changed(change))
+    watched = informer_store.InformerStore(queue.muster, KUEUE_KINDS, lambda change: controller.changed(change))
     pen = fenced_client.FencedClient(queue.muster, 1, retry_timeout_s=0.0)
     controller = check_controller.Controller(pen, watched.served, planner, admission_check.CheckedWorkloads(**desk))
     planner.controller, planner.namespace = controller, queue.here.namespace

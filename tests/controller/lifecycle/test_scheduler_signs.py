@@ -4,7 +4,7 @@ import math
 from dataclasses import replace
 
 from scheduler.controller.lifecycle.views.binding import scheduler_signs
-from scheduler.inputs.cluster import mirror
+from scheduler.inputs.cluster import informer_store
 from scheduler.inputs.objects import pods
 
 POD = pods.Pod("ml", "w", "u", "1", {}, {})
@@ -15,7 +15,7 @@ def test_a_scheduler_works_from_its_first_sign_after_a_pause() -> None:
     signs = scheduler_signs.SchedulerSigns(lambda: now, pause_s=300)
 
     def changes(**fields: str) -> None:
-        signs.take(mirror.Change("pods", ("ml", "w"), POD, replace(POD, **fields)))
+        signs.take(informer_store.Change("pods", ("ml", "w"), POD, replace(POD, **fields)))
 
     changes(unbound=scheduler_signs.NO_NODES)  # Muster's own word
     changes(phase="Failed")

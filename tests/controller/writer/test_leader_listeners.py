@@ -11,7 +11,7 @@ from scheduler.core.gang import effects, events
 from scheduler.core.model import gangs, requests
 from scheduler.core.placement import placements
 from scheduler.endpoints.explain import history
-from scheduler.inputs.cluster import mirror
+from scheduler.inputs.cluster import informer_store
 from scheduler.inputs.objects import pods
 from scheduler.inputs.workloads import observed_gangs, plans
 
@@ -52,8 +52,8 @@ def planned() -> plans.Plan:
     return plans.Plan(IDENTITY, pods, 1)
 
 
-def moved(number: int, node: str) -> mirror.Change:
-    return mirror.Change("pods", ("ml", f"w-{number}"), None, member(number, node).pod)
+def moved(number: int, node: str) -> informer_store.Change:
+    return informer_store.Change("pods", ("ml", f"w-{number}"), None, member(number, node).pod)
 
 
 @pytest.fixture

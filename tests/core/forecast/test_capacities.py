@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 from hypothesis import given, settings, strategies
 
-from scheduler.core.forecast import capacities, expected_ends, futures
+from scheduler.core.forecast import capacities, expected_ends, queue_simulations
 from scheduler.core.gang import decision_machine, effects, events, queue_config
 from scheduler.core.gang.queries import gang_times
 from scheduler.core.model import gangs, reasons, requests
@@ -69,7 +69,7 @@ def one_by_one(machine: decision_machine.Machine, asked: gangs.Gang, number: int
     for copy in range(number + 1):
         answer = trial.handle(events.GangSubmitted(replace(asked, name=f"more-{copy}")), machine.now)
     [refusal] = [each.rejection for each in answer if isinstance(each, effects.Wait | effects.Reject)]
-    future = futures.QueueSimulation(
+    future = queue_simulations.QueueSimulation(
         trial,
         lambda gang, ran_s: (
             math.inf

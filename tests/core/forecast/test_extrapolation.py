@@ -4,7 +4,7 @@ import math
 
 import pytest
 
-from scheduler.core.forecast import extrapolation, futures, past_gangs, start_times
+from scheduler.core.forecast import extrapolation, past_gangs, queue_simulations, start_times
 from scheduler.core.gang import events, queue_config
 from tests.support.small_core import core, gang
 
@@ -13,7 +13,7 @@ def future(*submitted, arrivals=(), **settings):
     machine = core(**settings)
     for each in submitted:
         machine.handle(events.GangSubmitted(each), 0)
-    return futures.QueueSimulation(machine, lambda each, _: each.expected_s or math.inf, iter(arrivals))
+    return queue_simulations.QueueSimulation(machine, lambda each, _: each.expected_s or math.inf, iter(arrivals))
 
 
 def test_equal_gangs_start_as_in_the_simulation_each_within_its_tenants_quota():

@@ -7,7 +7,7 @@ import pytest
 from hypothesis import example, given, settings, strategies
 
 from scheduler.controller.messages import refusal_messages
-from scheduler.core.forecast import futures
+from scheduler.core.forecast import queue_simulations
 from scheduler.core.gang import decision_machine, effects, events, queue_config
 from scheduler.core.gang.parts import deadlines
 from scheduler.core.model import gangs, reasons
@@ -290,7 +290,7 @@ def test_nobody_uses_up_the_quota_for_which_a_gang_of_its_tenant_is_due(
     known = {each.name: (time, each) for time, each in coming}
     submit(machine, 0, gang("first", 2, tenant="ml", expected_s=5.0))
     running = {"first": (5.0, 2)}
-    for time, started in futures.QueueSimulation(
+    for time, started in queue_simulations.QueueSimulation(
         machine, lambda gang, ran_s: gang.expected_s, iter(coming)
     ).simulate_events():
         for name in started:

@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given, strategies
 
 from scheduler.controller.messages import calendar_states, refusal_messages, wording
-from scheduler.core.forecast import capacities, futures
+from scheduler.core.forecast import capacities, queue_simulations
 from scheduler.core.gang import events
 from scheduler.core.gang.reservations import calendars
 from scheduler.core.model import gangs
@@ -161,7 +161,9 @@ def test_cause_and_forecasts_know_the_end():
     days.submit(gang("all", 6))
     text = refusal_messages.text(days.machine.why("all"))
     assert "Reservation service holds 3 nodes for maintenance until 1970-01-01T00:33:20Z" in text
-    assert list(futures.QueueSimulation(days.machine.copy(), lambda *_: 60).simulate_gang_starts()) == [(2000, "all")]
+    assert list(queue_simulations.QueueSimulation(days.machine.copy(), lambda *_: 60).simulate_gang_starts()) == [
+        (2000, "all")
+    ]
 
 
 def test_a_protected_gang_is_evicted_once_it_may_be():

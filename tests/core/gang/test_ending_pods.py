@@ -5,7 +5,7 @@ import random
 import pytest
 
 from scheduler.core.gang import decision_machine, events
-from scheduler.core.gang.parts import gang_endings
+from scheduler.core.gang.parts import expected_terminations
 from scheduler.core.model import gangs
 from scheduler.core.placement import scorings
 from scheduler.inputs import policies
@@ -83,8 +83,8 @@ def test_pods_that_keep_ending_delay_a_start_only_once():
         now + 20,
     )
     machine.handle(events.Tick(), machine.next_timer_at() - 1)
-    assert not racks(machine) and machine.next_timer_at() <= now + gang_endings.WAIT_S
-    machine.handle(events.Tick(), now + gang_endings.WAIT_S)
+    assert not racks(machine) and machine.next_timer_at() <= now + expected_terminations.WAIT_S
+    machine.handle(events.Tick(), now + expected_terminations.WAIT_S)
     assert racks(machine) == {"g0": 2}
 
 
@@ -120,4 +120,4 @@ def test_nobody_is_evicted_while_a_gang_ends():
     machine.handle(events.GangSubmitted(gang("urgent", 4, 8, priority=1)), now)
     assert "large" in machine.placed_gangs and not racks(machine)
     machine.handle(events.Tick(), machine.next_timer_at())
-    assert machine.now <= now + gang_endings.WAIT_S and racks(machine) == {"urgent": 1}
+    assert machine.now <= now + expected_terminations.WAIT_S and racks(machine) == {"urgent": 1}

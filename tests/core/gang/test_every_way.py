@@ -11,7 +11,7 @@ import pytest
 from scheduler.core.gang import decision_machine, events
 from scheduler.core.gang.handlers import commits
 from scheduler.core.gang.parts.disruption_limits import Competitor
-from scheduler.core.gang.ways.proposals import Strategy
+from scheduler.core.gang.strategies.proposals import Strategy
 from scheduler.core.model import advance_reservations, devices, gangs, node_constraints
 from scheduler.core.snapshot import snapshots
 from tests.core.gang.three_racks import HIGH, LOW, MID, A, B, C, Site, scoring

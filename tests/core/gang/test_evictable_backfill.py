@@ -2,7 +2,7 @@
 
 import pytest
 
-from scheduler.core.forecast import futures
+from scheduler.core.forecast import queue_simulations
 from scheduler.core.gang import decision_machine, effects, events
 from scheduler.core.model import gangs, time_limits
 from tests.core.gang.small_sites import DAY_S, evicted, machine, run_on, submit, under_new_leader
@@ -98,7 +98,9 @@ def test_a_forecast_expects_the_starving_gang_before_its_backfiller_ends():
     core = reserved()
     submit(core, guest(), 2000)
     assert next(
-        futures.QueueSimulation(core.copy(), core.run_time_history.estimate_total_run_time_s).simulate_gang_starts()
+        queue_simulations.QueueSimulation(
+            core.copy(), core.run_time_history.estimate_total_run_time_s
+        ).simulate_gang_starts()
     ) == (DAY_S, "large")
 
 

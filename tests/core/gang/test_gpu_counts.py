@@ -9,7 +9,7 @@ from unittest import mock
 import pytest
 
 from scheduler.core.gang import events
-from scheduler.core.gang.parts import holdings
+from scheduler.core.gang.parts import gang_allocations
 from scheduler.core.gang.preemption import eviction_search, gpu_counts
 from scheduler.core.model import gangs, requests
 from scheduler.core.model.machine_models import catalog
@@ -36,7 +36,7 @@ def fill(dice, scoring, pods):
         answer = engine.place(free, draw(dice, f"running-{number}", pods), scoring)
         if isinstance(answer, placements.Placement):
             bulk.take_all(free, answer.grants)
-            running.append(holdings.PlacedGang(answer.gang, answer, number, number, 0.0))
+            running.append(gang_allocations.PlacedGang(answer.gang, answer, number, number, 0.0))
     return free, running
 
 

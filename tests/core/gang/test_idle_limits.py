@@ -4,7 +4,7 @@ import math
 
 import pytest
 
-from scheduler.core.forecast import futures
+from scheduler.core.forecast import queue_simulations
 from scheduler.core.gang import events, tenant_specs
 from scheduler.core.gang.queue_config import Quota
 from scheduler.core.model import gangs
@@ -134,7 +134,10 @@ def test_an_old_reading_evicts_nobody_except_in_a_forecast(teams, then):
     machine.handle(events.GangSubmitted(gang("train", 6, tenant="b")), 0)
     machine.handle(events.Tick(), 100)
     assert "idle" in machine.placed_gangs and machine.notices.unconfirmed == {"idle"}
-    assert next(futures.QueueSimulation(machine.copy(), lambda *_: 9000).simulate_gang_starts()) == (100, "train")
+    assert next(queue_simulations.QueueSimulation(machine.copy(), lambda *_: 9000).simulate_gang_starts()) == (
+        100,
+        "train",
+    )
     machine.handle(events.ActivityChanged("idle", then, 2), 101)
     assert ("train" in machine.placed_gangs) == (then is Activity.IDLE)
     assert not (machine.notices.unconfirmed or machine.notices.postponed)

@@ -5,7 +5,7 @@ from dataclasses import replace
 
 import pytest
 
-from scheduler.core.forecast import futures
+from scheduler.core.forecast import queue_simulations
 from scheduler.core.gang import effects, events
 from scheduler.core.gang.parts import node_supplies, run_times
 from scheduler.core.model import gangs, time_limits
@@ -140,7 +140,9 @@ def test_a_forecast_expects_the_start_after_the_first_hour_and_the_notice():
     core = running(long_job(notice_s=120.0))
     submit(core, short_job(), 100)
     assert next(
-        futures.QueueSimulation(core.copy(), core.run_time_history.estimate_total_run_time_s).simulate_gang_starts()
+        queue_simulations.QueueSimulation(
+            core.copy(), core.run_time_history.estimate_total_run_time_s
+        ).simulate_gang_starts()
     ) == (HOUR_S + 120, "short")
 
 

@@ -9,7 +9,7 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, ru
 
 from scheduler.controller.messages import refusal_messages
 from scheduler.core.gang import decision_machine, effects, events, queue_config
-from scheduler.core.gang.parts import gang_memory
+from scheduler.core.gang.parts import scheduling_histories
 from scheduler.core.model import gangs, node_constraints, nodes, reasons, requests
 from scheduler.core.snapshot import snapshots
 from tests.core.placement import fleets
@@ -713,7 +713,7 @@ def test_a_gang_whose_plan_can_not_be_written_for_days_is_still_tried() -> None:
     for _ in range(1100):
         assert "g" in machine.placed_gangs
         machine.handle(events.BindFailed("g"), now)
-        now += gang_memory.RETRY_MAX_S
+        now += scheduling_histories.RETRY_MAX_S
         machine.handle(events.Tick(), now)
     assert "g" in machine.placed_gangs
 

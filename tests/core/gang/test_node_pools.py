@@ -9,7 +9,7 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from scheduler.controller.messages import reservation_advice, unavailable_nodes
-from scheduler.core.forecast import futures
+from scheduler.core.forecast import queue_simulations
 from scheduler.core.gang import decision_machine, events
 from scheduler.core.gang.reservations import idle_budget, reserved_nodes
 from scheduler.core.model import gangs, requests
@@ -169,7 +169,7 @@ def test_a_forecast_foresees_a_second_pools_reservation_and_its_debt():
         (hour * HOUR, job(name, L40S, pods, 5))
         for hour, name, pods in [(12, "runs", 1), (13, "next", 2), (15, "last", 1)]
     ]
-    future = futures.QueueSimulation(days.machine.copy(), lambda each, _: each.expected_s, iter(coming))
+    future = queue_simulations.QueueSimulation(days.machine.copy(), lambda each, _: each.expected_s, iter(coming))
     for time, each in coming:
         days.until(time)
         days.submit(each, each.expected_s)

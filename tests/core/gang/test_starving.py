@@ -2,7 +2,7 @@
 
 import pytest
 
-from scheduler.core.forecast import futures
+from scheduler.core.forecast import queue_simulations
 from scheduler.core.gang import decision_machine, events, queue_config
 from scheduler.core.gang.reservations import idle_budget
 from scheduler.core.model.advance_reservations import AdvanceReservation
@@ -237,7 +237,7 @@ def test_a_forecast_counts_the_debt():
     days.job("runs", 1, 1000.0)
     days.job("first", 6, 10.0)
     coming = sorted([*arrivals(), (1100.0, gang("second", 6, expected_s=10.0))], key=lambda each: each[0])
-    future = futures.QueueSimulation(days.machine.copy(), lambda each, _: each.expected_s, iter(coming))
+    future = queue_simulations.QueueSimulation(days.machine.copy(), lambda each, _: each.expected_s, iter(coming))
     for time, each in coming:
         days.until(time)
         days.submit(each, each.expected_s)

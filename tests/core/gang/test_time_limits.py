@@ -5,7 +5,7 @@ import math
 import pytest
 from hypothesis import given, strategies
 
-from scheduler.core.forecast import futures
+from scheduler.core.forecast import queue_simulations
 from scheduler.core.gang import events, queue_config, tenant_specs
 from scheduler.core.model import time_limits
 from scheduler.core.model.time_limits import TimeLimits
@@ -110,7 +110,9 @@ def test_a_forecast_counts_on_the_time_limit():
     days = Days(core())
     days.submit(gang("endless", 6, time_limit_s=700))
     days.submit(gang("next", 6))
-    assert list(futures.QueueSimulation(days.machine.copy(), lambda *_: INF).simulate_gang_starts()) == [(700, "next")]
+    assert list(queue_simulations.QueueSimulation(days.machine.copy(), lambda *_: INF).simulate_gang_starts()) == [
+        (700, "next")
+    ]
 
 
 @pytest.mark.parametrize("text", ["", "90", "1 h", "30m1h", "-5m", "1w", "1H", "9999d"])

@@ -5,8 +5,8 @@ import pytest
 from scheduler.core.gang import decision_machine, effects, events, queue_config
 from scheduler.core.gang.handlers import commits
 from scheduler.core.gang.queries import demands
-from scheduler.core.gang.ways import free_capacity, victims
-from scheduler.core.gang.ways.proposals import Strategy
+from scheduler.core.gang.strategies import free_capacity, victims
+from scheduler.core.gang.strategies.proposals import Strategy
 from tests.core.gang.small_sites import evicted, machine, run_on, submit
 from tests.core.gang.tenants.teams import quota, tenant
 from tests.support import installed, small_core

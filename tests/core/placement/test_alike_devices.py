@@ -8,7 +8,7 @@ from hypothesis import given, settings, strategies
 from scheduler.controller.messages import refusal_messages
 from scheduler.core.gang.constraints import replacements
 from scheduler.core.model import gangs, reasons
-from scheduler.core.placement import alike_devices, engine, placements
+from scheduler.core.placement import engine, matching_attributes, placements
 from scheduler.core.snapshot import snapshots
 from tests.core.placement import fleets
 
@@ -66,7 +66,7 @@ def test_gangs_of_single_gpus_get_one_rail_wherever_there_is_one(data: strategie
     def rails(row: int, mask: int, nics: int) -> set[str]:
         node = fleet.nodes[row]
         own = [gpu for gpu in node.gpus if mask >> gpu.index & 1] + [nic for nic in node.nics if nics >> nic.index & 1]
-        return {alike_devices.device_attribute_value(node, device, "rail") for device in own}
+        return {matching_attributes.device_attribute_value(node, device, "rail") for device in own}
 
     room = {}
     for row, node in enumerate(fleet.nodes):

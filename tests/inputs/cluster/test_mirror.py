@@ -11,7 +11,7 @@ import pytest
 from structlog import testing
 
 from scheduler.common.apiserver import client, errors, paths, served_versions
-from scheduler.inputs.cluster import mirror
+from scheduler.inputs.cluster import informer_store
 from tests.patience import patient, until
 from tests.testbed import embedded
 
@@ -27,10 +27,10 @@ async def api(tmp_path: Path) -> AsyncIterator[client.Client]:
 
 @contextlib.asynccontextmanager
 async def mirrored(
-    api: client.Client, *kinds: mirror.Kind, absent_s: float = 0.1
-) -> AsyncIterator[tuple[mirror.InformerStore, list[mirror.Change]]]:
-    changes: list[mirror.Change] = []
-    watched = mirror.InformerStore(api, kinds, changes.append, unserved_kind_retry_s=absent_s, versions_s=0.1)
+    api: client.Client, *kinds: informer_store.Kind, absent_s: float = 0.1
+) -> AsyncIterator[tuple[informer_store.InformerStore, list[informer_store.Change]]]:
+    changes: list[informer_store.Change] = []
+    watched = informer_store.InformerStore(api, kinds, changes.append, unserved_kind_retry_s=absent_s, versions_s=0.1)
     task = asyncio.create_task(watched.run())
     try:
         yield watched, changes
@@ -40,8 +40,8 @@ async def mirrored(
             await task
 
 
-def nodes(read: Any = mirror.raw) -> mirror.Kind:
-    return mirror.Kind("nodes", (paths.of("v1", "nodes"),), read, required=True)
+def nodes(read: Any = informer_store.raw) -> informer_store.Kind:
+    return informer_store.Kind("nodes", (paths.of("v1", "nodes"),), read, required=True)
 
 
 def node(name: str, **labels: str) -> dict[str, Any]:
@@ -134,7 +134,9 @@ async def test_a_kind_that_is_installed_later_is_picked_up_in_the_version_that_i
         return await original(self, path, **params)
 
     monkeypatch.setattr(client.Client, "get", refuse)
-    kind = mirror.Kind("things", tuple(paths.of(f"test.dev/{v}", "things") for v in ("v2", "v1")), mirror.raw)
+    kind = informer_store.Kind(
+        "things", tuple(paths.of(f"test.dev/{v}", "things") for v in ("v2", "v1")), informer_store.raw
+    )
     absent_s = 0.1 if found_by == "asking again" else 3600.0
     async with mirrored(api, kind, absent_s=absent_s) as (watched, changes):
         await watched.wait_synced(patient(10))
@@ -151,7 +153,9 @@ async def test_a_kind_whose_version_changes_is_followed_in_the_new_one_and_dropp
     api: client.Client,
 ) -> None:
     definitions = paths.of("apiextensions.k8s.io/v1", "customresourcedefinitions")
-    kind = mirror.Kind("things", tuple(paths.of(f"test.dev/{v}", "things") for v in ("v2", "v1")), mirror.raw)
+    kind = informer_store.Kind(
+        "things", tuple(paths.of(f"test.dev/{v}", "things") for v in ("v2", "v1")), informer_store.raw
+    )
     await api.create(definitions, definition("v1"))
     await api.create(
         paths.of("test.dev/v1", "things"), {"apiVersion": "test.dev/v1", "kind": "Thing", "metadata": {"name": "t"}}
@@ -187,7 +191,7 @@ async def test_a_kind_that_was_never_there_is_not_missed_after_the_server_was_aw
 
     monkeypatch.setattr(client.Client, "projected", fail_once)
     monkeypatch.setattr(served_versions.ServedVersions, "may_have", lambda *_: True)
-    kind = mirror.Kind("ghosts", (paths.of("test.dev/v1", "ghosts"),), mirror.raw)
+    kind = informer_store.Kind("ghosts", (paths.of("test.dev/v1", "ghosts"),), informer_store.raw)
     with testing.capture_logs() as said:
         async with mirrored(api, kind) as (watched, _):
             await watched.wait_synced(patient(10))
@@ -195,7 +199,7 @@ async def test_a_kind_that_was_never_there_is_not_missed_after_the_server_was_aw
 
 
 async def test_a_required_kind_that_is_missing_keeps_it_unsynced_and_reports_it(api: client.Client) -> None:
-    kind = mirror.Kind("ghosts", (paths.of("test.dev/v1", "ghosts"),), mirror.raw, required=True)
+    kind = informer_store.Kind("ghosts", (paths.of("test.dev/v1", "ghosts"),), informer_store.raw, required=True)
     async with mirrored(api, kind) as (watched, _):
         with pytest.raises(TimeoutError, match=r"ghosts: the server has no /apis/test.dev/v1/ghosts"):
             await watched.wait_synced(0.5)
@@ -214,7 +218,7 @@ async def test_a_kind_that_may_not_be_listed_holds_nobody_up_unless_it_is_requir
         return await original(self, path, project, **params)
 
     monkeypatch.setattr(client.Client, "projected", refuse)
-    kind = mirror.Kind("secrets", (paths.of("v1", "secrets"),), mirror.raw, required=not optional)
+    kind = informer_store.Kind("secrets", (paths.of("v1", "secrets"),), informer_store.raw, required=not optional)
     async with mirrored(api, kind, nodes()) as (watched, _):
         if optional:
             await watched.wait_synced(patient(10))

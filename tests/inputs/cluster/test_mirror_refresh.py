@@ -6,7 +6,7 @@ import contextlib
 import pytest
 
 from scheduler.common.apiserver import client, paths, watch
-from scheduler.inputs.cluster import mirror
+from scheduler.inputs.cluster import informer_store
 from tests.testbed import embedded
 from tests.testbed.embedded import watches
 
@@ -18,8 +18,8 @@ class Site:
 
     def __init__(self, server, api):
         self.server, self.api, self.heard = server, api, []
-        kind = mirror.Kind("nodes", (NODES,), lambda item: item["metadata"]["name"], required=True)
-        self.store = mirror.InformerStore(
+        kind = informer_store.Kind("nodes", (NODES,), lambda item: item["metadata"]["name"], required=True)
+        self.store = informer_store.InformerStore(
             api, (kind,), lambda _: None, heard=lambda _, event: self.heard.append(type(event))
         )
 
@@ -42,7 +42,7 @@ class Site:
 
 @pytest.fixture
 async def site(tmp_path, monkeypatch, virtual_time):
-    monkeypatch.setattr(mirror, "FEW", 1)
+    monkeypatch.setattr(informer_store, "FEW", 1)
     async with (
         embedded.Server() as server,
         await client.Client.connect(server.kubeconfig(tmp_path / "kubeconfig")) as api,
@@ -67,7 +67,7 @@ async def test_a_bookmark_proves_that_a_quiet_kind_lacks_nothing(site):
 
 
 async def test_a_small_kind_is_listed(site, monkeypatch):
-    monkeypatch.setattr(mirror, "FEW", 2)
+    monkeypatch.setattr(informer_store, "FEW", 2)
     await site.add("c")
     assert await site.refreshed() == (["a", "b", "c"], True)
 

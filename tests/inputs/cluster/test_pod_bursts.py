@@ -14,12 +14,12 @@ from starlette import requests
 from scheduler.common.apiserver import bursts, client, errors, watch
 from scheduler.controller.lifecycle import patience
 from scheduler.endpoints import server
-from scheduler.inputs.cluster import mirror
+from scheduler.inputs.cluster import informer_store
 from scheduler.inputs.objects import pods
 from tests.support import cluster_pods, live
 
 PATH = "/api/v1/namespaces/default/pods"
-PODS = mirror.Kind("pods", ("/api/v1/pods",), lambda item: item["version"], can_wait=pods.can_wait)
+PODS = informer_store.Kind("pods", ("/api/v1/pods",), lambda item: item["version"], can_wait=pods.can_wait)
 
 
 def item(name: str, version: int, gated: bool = False) -> dict[str, Any]:
@@ -30,13 +30,15 @@ def listed(stored):
     return watch.Listed([(("", name), each["version"]) for name, each in stored.items()], "1")
 
 
-def mirrored(changes: list[mirror.Change]) -> mirror.InformerStore:
-    return mirror.InformerStore(cast(client.Client, None), (PODS,), changes.append, served={"pods": PODS.paths[0]})
+def mirrored(changes: list[informer_store.Change]) -> informer_store.InformerStore:
+    return informer_store.InformerStore(
+        cast(client.Client, None), (PODS,), changes.append, served={"pods": PODS.paths[0]}
+    )
 
 
 @pytest.mark.parametrize("seed", range(10))
 async def test_a_mirror_is_late_by_one_period_at_most_and_never_goes_back(seed: int) -> None:
-    chance, changes, stored = random.Random(seed), list[mirror.Change](), dict[str, dict[str, Any]]()
+    chance, changes, stored = random.Random(seed), list[informer_store.Change](), dict[str, dict[str, Any]]()
     watched = mirrored(changes)
     for version in range(2000):
         name, step = f"p{chance.randrange(30)}", chance.random()
@@ -61,7 +63,7 @@ async def test_a_mirror_is_late_by_one_period_at_most_and_never_goes_back(seed: 
 
 
 async def test_only_the_last_change_of_a_pod_in_a_burst_is_read() -> None:
-    changes: list[mirror.Change] = []
+    changes: list[informer_store.Change] = []
     watched = mirrored(changes)
     for version in range(200):
         watched._note(PODS, watch.Changed(item("busy", version)))
@@ -75,7 +77,7 @@ async def test_only_the_last_change_of_a_pod_in_a_burst_is_read() -> None:
 
 @pytest.mark.parametrize("seed", range(10))
 async def test_only_pods_that_hold_nothing_are_unknown_to_a_decision(seed: int) -> None:
-    chance, changes, stored = random.Random(seed), list[mirror.Change](), dict[str, dict[str, Any]]()
+    chance, changes, stored = random.Random(seed), list[informer_store.Change](), dict[str, dict[str, Any]]()
     watched, kind, idle, spared = mirrored(changes), replace(PODS, is_idle=pods.is_idle), set[str](), 0
     for version in range(3000):
         name, step = f"p{chance.randrange(30)}", chance.random()
@@ -113,7 +115,7 @@ def outcome(read, line):
     if event is None:
         return version
     whole = event.whole() if isinstance(event, watch.Changed) else event.item
-    return version, type(event), mirror._key(event.item), pods.can_wait(event.item), whole
+    return version, type(event), informer_store._key(event.item), pods.can_wait(event.item), whole
 
 
 @pytest.mark.parametrize("kind", ["ADDED", "MODIFIED", "DELETED", "BOOKMARK", "ERROR"])

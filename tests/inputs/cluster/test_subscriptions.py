@@ -4,11 +4,11 @@ from dataclasses import replace
 
 import pytest
 
-from scheduler.inputs.cluster import caches, mirror, subscriptions
+from scheduler.inputs.cluster import caches, informer_store, subscriptions
 from scheduler.inputs.objects import pods
 
 TOPIC = subscriptions.Topic(("budgets", subscriptions.RESERVED_VOLUMES), lambda pod: pod.labels.get("app"))
-BUDGET = mirror.Change("budgets", ("ml", "b"), None, {})
+BUDGET = informer_store.Change("budgets", ("ml", "b"), None, {})
 
 
 def pod(name: str, **fields: object) -> pods.Pod:
@@ -21,22 +21,22 @@ def cluster(topic: subscriptions.Topic, **fields: object) -> caches.ClusterCache
     """Return a cluster with two standalone pods, of which ``reader`` subscribes to a topic."""
     cache = caches.ClusterCache(None)
     for each in (pod("reader", **fields), pod("other")):
-        cache.changed(mirror.Change("pods", ("ml", each.name), None, each))
+        cache.changed(informer_store.Change("pods", ("ml", each.name), None, each))
     cache.subscribe(pod("reader"), topic)
     cache.pending.gangs.clear()
     return cache
 
 
-def web(before: dict[str, str] | None, after: dict[str, str] | None) -> mirror.Change:
+def web(before: dict[str, str] | None, after: dict[str, str] | None) -> informer_store.Change:
     states = (None if labels is None else pod("web", claims=(), labels=labels) for labels in (before, after))
-    return mirror.Change("pods", ("ml", "web"), *states)
+    return informer_store.Change("pods", ("ml", "web"), *states)
 
 
 @pytest.mark.parametrize(
     ("change", "matches"),
     [
         (BUDGET, True),
-        (mirror.Change("limitranges", ("ml", "l"), None, {}), False),
+        (informer_store.Change("limitranges", ("ml", "l"), None, {}), False),
         (web(None, {"app": "a"}), True),
         (web({"app": "a"}, {"app": "b"}), True),
         (web({"app": "a"}, None), True),
@@ -44,7 +44,7 @@ def web(before: dict[str, str] | None, after: dict[str, str] | None) -> mirror.C
         (web(None, {}), False),
     ],
 )
-def test_a_topic_wakes_its_gangs_and_empties_its_cache(change: mirror.Change, matches: bool) -> None:
+def test_a_topic_wakes_its_gangs_and_empties_its_cache(change: informer_store.Change, matches: bool) -> None:
     cache = cluster(TOPIC)
     if change.before is not None:
         cache.changed(replace(change, before=None, after=change.before))
@@ -67,5 +67,5 @@ def test_subscriptions_end_when_the_pods_have_started_or_are_gone(phase: str) ->
     cache = cluster(TOPIC, node="n", phase=phase)
     cache.gangs.unsubscribe_started("ml/pod-reader")
     assert ("ml/pod-reader" in cache.gangs.subscriptions) is (phase == "Pending")
-    cache.changed(mirror.Change("pods", ("ml", "reader"), pod("reader"), None))
+    cache.changed(informer_store.Change("pods", ("ml", "reader"), pod("reader"), None))
     assert not cache.gangs.subscriptions

@@ -12,7 +12,7 @@ from scheduler.common.http import listeners
 from scheduler.programs.installation import observer_findings
 from scheduler.programs.observer import decision_routes
 from scheduler.programs.service.replica import log_senders
-from scheduler.record import copies, journals, replays
+from scheduler.record import journals, log_copies, replays
 from tests.kubectl import plugin
 from tests.patience import patient
 from tests.record.random_runs import run
@@ -71,7 +71,7 @@ def logs(folder):
 
 async def test_a_replica_that_ends_waits_for_an_observer_that_restarts(tmp_path):
     own, volume, saved = tmp_path / "own", tmp_path / "volume", tmp_path / "saved"
-    async with served(copies.CopiedLogFolder(volume, 1 << 20)) as observer:
+    async with served(log_copies.CopiedLogFolder(volume, 1 << 20)) as observer:
         async with log_senders.send_logs_in_background(observer, own, pytest.fail):
             run(own, 0, 20, "t1")
             await until(lambda: logs(volume) == logs(own))
@@ -103,7 +103,7 @@ async def test_a_log_without_room_is_counted_once_and_holds_up_no_later_one(tmp_
     own, volume, refused = tmp_path / "own", tmp_path / "volume", []
     run(own, 0, 120, "t1")
     run(own, 0, 3, "t2")
-    async with served(copies.CopiedLogFolder(volume, 10_000)) as observer:
+    async with served(log_copies.CopiedLogFolder(volume, 10_000)) as observer:
         sender = log_senders.LogSender(own, observer.post_log_batch, lambda: refused.append(1))
         await sender.send_new_log_lines()
         await sender.send_new_log_lines()
@@ -111,6 +111,6 @@ async def test_a_log_without_room_is_counted_once_and_holds_up_no_later_one(tmp_
 
 
 async def test_the_plugin_says_where_else_the_logs_may_be(tmp_path):
-    async with served(copies.CopiedLogFolder(tmp_path / "volume")) as observer:
+    async with served(log_copies.CopiedLogFolder(tmp_path / "volume")) as observer:
         said = await plugin.call("decisions", tmp_path / "saved", "--observer", observer.url)
     assert said.code == 3 and "scheduler.decisions.storageClass" in said.err

@@ -14,7 +14,7 @@ from scheduler.core.gang.capacity import foreign_pods
 from scheduler.core.model import fabrics, names
 from scheduler.core.model.machine_models import catalog
 from scheduler.core.snapshot import snapshots, topologies
-from scheduler.inputs.cluster import caches, mirror
+from scheduler.inputs.cluster import caches, informer_store
 from scheduler.programs.service.loop import decisions, usage_updates
 from tests.testbed.fleet import presets
 
@@ -37,7 +37,7 @@ def used_cpus(loop):
 async def test_a_list_is_never_in_memory_as_a_whole(cluster, monkeypatch):
     monkeypatch.setattr(client, "PAGE", 10)
     table = still.Table({still.PODS: cluster.items[still.PODS] * 10})
-    watched = mirror.InformerStore(table, (KINDS["pods"],), lambda _: None)
+    watched = informer_store.InformerStore(table, (KINDS["pods"],), lambda _: None)
     tracemalloc.start()
     running = asyncio.create_task(watched.run())
     try:
@@ -68,7 +68,7 @@ async def test_a_long_list_is_waited_for_while_it_advances(cluster, monkeypatch,
                     raise failures.pop()
 
     monkeypatch.setattr(client, "PAGE", 2)
-    watched = mirror.InformerStore(Slow(cluster.items), (KINDS["pods"],), lambda _: None)
+    watched = informer_store.InformerStore(Slow(cluster.items), (KINDS["pods"],), lambda _: None)
     running = asyncio.create_task(watched.run())
     [outcome] = await asyncio.gather(watched.wait_synced(120), return_exceptions=True)
     running.cancel()

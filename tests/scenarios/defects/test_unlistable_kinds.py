@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from scheduler.controller.documents import registry
-from scheduler.inputs.cluster import caches, gaps
+from scheduler.inputs.cluster import caches, informer_gaps
 from scheduler.inputs.workloads import operators
 from tests.scenarios.defects import sites
 from tests.support import custom_resources, disruption_budgets, scenarios
@@ -31,7 +31,7 @@ async def restart_without(cluster, monkeypatch, storage, code=500):
 
 def test_only_quotas_reservations_and_controls_hold_back_every_gang():
     optional = {kind.name for kind in (*caches.KINDS, *registry.WATCHED_KINDS) if not kind.required}
-    assert optional - {*gaps.OPTIONAL_KINDS, *gaps.NEEDED_BY, *operators.registry().stores} == {
+    assert optional - {*informer_gaps.OPTIONAL_KINDS, *informer_gaps.NEEDED_BY, *operators.registry().stores} == {
         "tenants.muster.dev",
         "reservations.muster.dev",
         "queuestops.muster.dev",

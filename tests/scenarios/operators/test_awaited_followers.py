@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from scheduler.common.apiserver import paths
-from scheduler.core.gang.reservations import short_gangs
+from scheduler.core.gang.reservations import missing_pod_nodes
 from scheduler.inputs.workloads.operators import leader_worker_sets
 from tests.support import live
 from tests.support.cluster_nodes import nodes
@@ -81,7 +81,7 @@ async def test_a_leader_reports_what_is_kept_until_its_worker_comes(home: live.C
 async def test_a_leader_whose_worker_never_comes_reports_it(
     home: live.Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(short_gangs, "LEADER_S", 30.0)
+    monkeypatch.setattr(missing_pod_nodes, "LEADER_S", 30.0)
     owner = await with_leaders(home)
     ready = {"status": {"conditions": [{"type": "Ready", "status": "True"}]}}
     for leader in ("first-0-0", "first-1-0"):

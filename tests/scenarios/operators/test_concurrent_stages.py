@@ -7,7 +7,7 @@ import pytest
 
 from scheduler.controller.lifecycle import patience
 from scheduler.controller.lifecycle.phases import pending_followers
-from scheduler.core.gang.reservations import short_gangs
+from scheduler.core.gang.reservations import missing_pod_nodes
 from scheduler.core.model import names
 from scheduler.inputs.objects.pods import read
 from scheduler.inputs.workloads import well_known
@@ -205,7 +205,7 @@ async def test_a_restarted_job_moves_to_a_domain_that_holds_all_stages(racks):
 
 
 async def test_the_reservation_lasts_while_the_workers_are_not_ready_but_not_for_ever(racks, monkeypatch):
-    monkeypatch.setattr(short_gangs, "LEADER_S", 30.0)
+    monkeypatch.setattr(missing_pod_nodes, "LEADER_S", 30.0)
     monkeypatch.setattr(pending_followers, "STARTING_S", 120.0)
     await create(racks, deepspeed(racks, "a", {})[0])
     racks.patch("pods", "a-node-0", {"status": {"conditions": []}}, "status")

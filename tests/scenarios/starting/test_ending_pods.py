@@ -5,7 +5,7 @@ import random
 
 import pytest
 
-from scheduler.core.gang.parts import gang_endings
+from scheduler.core.gang.parts import expected_terminations
 from tests.scenarios.differential import group_controllers, service_controllers, sites
 from tests.scenarios.differential.node_pools import name_of
 from tests.support import mock_clusters
@@ -170,7 +170,7 @@ def test_stragglers_delay_all_equal_gangs_by_half_a_minute(how):
         assert not any(job.running() for job in waiting)
         [status] = (each["status"] for each in site.cluster.of(mock_clusters.RECORDS) if name_of(each) == "job-nexta")
         assert "it will wait up to 35 s for pods that are ending" in status["message"]
-        await site.wait(int(gang_endings.WAIT_S) - 20 + 10)
+        await site.wait(int(expected_terminations.WAIT_S) - 20 + 10)
         assert [len(job.running()) for job in waiting] == [4, 4, 4]
 
     sites.run(play, RACKS)

@@ -10,7 +10,7 @@ from scheduler.common.apiserver import paths
 from scheduler.controller.writer import claim_writer, fenced_client, plan_writer
 from scheduler.core.gang import decision_machine
 from scheduler.core.model import names
-from scheduler.inputs.cluster import mirror
+from scheduler.inputs.cluster import informer_store
 from scheduler.programs.service import app
 from scheduler.programs.service.loop import control_loop
 from scheduler.record import journals, replays
@@ -26,7 +26,7 @@ PODS = paths.of("v1", "pods", "default")
 @pytest.fixture
 async def home(tmp_path, monkeypatch):
     monkeypatch.setattr(app, "LEASE", {"lease_s": 600, "renew_s": 500.0, "retry_s": 0.5})
-    monkeypatch.setattr(mirror, "FEW", 0)  # every kind that has objects counts as too large for a list
+    monkeypatch.setattr(informer_store, "FEW", 0)  # every kind that has objects counts as too large for a list
     async with live.cluster(tmp_path) as home:
         await home.api.create("/api/v1/namespaces", {"metadata": {"name": "muster-system"}})
         await home.start(leader_elect=True)

@@ -9,7 +9,7 @@ from scheduler.common import document
 from scheduler.controller.documents import condition_reasons, interfaces
 from scheduler.controller.messages import tenant_messages
 from scheduler.core.gang import events, tenant_specs
-from scheduler.core.gang.queries import summaries
+from scheduler.core.gang.queries import tenant_summaries
 from scheduler.core.gang.tenants import cluster_models, tenant_trees
 from scheduler.core.gang.tenants.tenant_trees import WHOLE
 from scheduler.core.model.causes import Cause
@@ -108,7 +108,7 @@ def status(loop: interfaces.Loop, name: str, tenant: tenant_specs.Tenant) -> dic
     node, problems, own = (
         ledger.tree[name],
         (*ledger.tree.problems.get(name, ()), *_without_effect(loop, tenant)),
-        summaries.summarize_tenant(loop.machine, name, loop.clock()),
+        tenant_summaries.summarize_tenant(loop.machine, name, loop.clock()),
     )
     named = sorted({*ledger.tree.models.device_count_by_model, *node.stated} - {tenant_specs.ANY})
     models = ((model, node.quota_limit(model).nominal // WHOLE, ledger.use.used_milli(name, model)) for model in named)

@@ -11,7 +11,7 @@ from scheduler.controller.lifecycle.views.planning import plan_members
 from scheduler.core.gang import events
 from scheduler.core.gang.queries import evictable_backfill, resumable_gangs
 from scheduler.core.model import node_constraints
-from scheduler.inputs.cluster import gaps
+from scheduler.inputs.cluster import informer_gaps
 from scheduler.inputs.objects import pods, volumes
 from scheduler.inputs.workloads import operators, replacements
 
@@ -55,7 +55,7 @@ def _survives(ctx: Context, gang: TrackedGang) -> bool:
 def _may_be_protected(ctx: Context, members: list[pods.Pod]) -> bool:
     """Return whether a budget or a cooldown could protect pods once they run. Only then does the machine learn of it."""
     has_cooldown = any(each.preemption_cooldown_s(pod) for pod in members for each in operators.registry().schedulers)
-    may_have_budget = bool(members) and gaps.may_miss_disruption_budgets(ctx.cache.store, members[0].namespace)
+    may_have_budget = bool(members) and informer_gaps.may_miss_disruption_budgets(ctx.cache.store, members[0].namespace)
     return has_cooldown or may_have_budget or disruption_budgets.select_any(ctx.stored("budgets"), members)
 
 

@@ -8,7 +8,7 @@ from scheduler.controller.lifecycle.tracked_gangs import TrackedGang
 from scheduler.controller.lifecycle.views import faulty_pods
 from scheduler.core.gang import effects
 from scheduler.core.gang.constraints import pool_replicas
-from scheduler.core.gang.ways import repairs
+from scheduler.core.gang.strategies import repairs
 from scheduler.inputs.objects import pods
 from scheduler.inputs.workloads import replacements, services
 

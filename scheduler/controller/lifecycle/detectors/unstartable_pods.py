@@ -7,7 +7,7 @@ from scheduler.controller.lifecycle.actions import Step, WakeAt
 from scheduler.controller.lifecycle.context import Context
 from scheduler.controller.lifecycle.phases import driverless_pods
 from scheduler.controller.lifecycle.tracked_gangs import TrackedGang
-from scheduler.controller.lifecycle.views import held_devices, refused_claims
+from scheduler.controller.lifecycle.views import allocated_devices, refused_claims
 from scheduler.controller.lifecycle.views.binding import refused_nodes
 from scheduler.controller.lifecycle.views.eviction import retry_limits
 from scheduler.core.gang import effects
@@ -55,5 +55,5 @@ def _lacks_driver(ctx: Context, workload: observed_gangs.ObservedGang, member: o
     """Return whether the node of a pod has withdrawn its devices, under this leader or before."""
     withdrawn = member.pod.node in ctx.compiled.withdrawn
     return withdrawn or bool(
-        held_devices.hidden(ctx.cache, dataclasses.replace(workload, members=(member,)), ctx.compiled)
+        allocated_devices.hidden(ctx.cache, dataclasses.replace(workload, members=(member,)), ctx.compiled)
     )

@@ -5,7 +5,7 @@ from scheduler.controller.lifecycle.context import Context
 from scheduler.controller.lifecycle.phases import gang_ends, missing_pods
 from scheduler.controller.lifecycle.tracked_gangs import TrackedGang
 from scheduler.core.gang import events
-from scheduler.core.gang.queries import refilling
+from scheduler.core.gang.queries import pod_fitting
 
 
 def detect(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
@@ -16,7 +16,7 @@ def detect(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
     if not len(running) < len(gang.ranked) == len(placed.placement.grants):
         return
     lost = [rank for rank, uid in enumerate(gang.ranked) if uid not in running]
-    ranks = refilling.find_ranks_irreplaceable_in_place(ctx.machine, placed, lost)
+    ranks = pod_fitting.find_ranks_irreplaceable_in_place(ctx.machine, placed, lost)
     if len(ranks) == len(gang.ranked):
         gang_ends.keep_place(ctx, gang, now)
         yield from missing_pods.give_back(ctx, gang)

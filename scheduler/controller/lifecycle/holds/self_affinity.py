@@ -14,8 +14,8 @@ from scheduler.controller.lifecycle.views.capacity import peer_volumes
 from scheduler.controller.lifecycle.views.eviction import retry_limits
 from scheduler.core.gang import effects
 from scheduler.core.gang.diagnosis import diagnoses
-from scheduler.core.gang.queries import placing, refilling
-from scheduler.core.gang.ways import repairs
+from scheduler.core.gang.queries import placing, pod_fitting
+from scheduler.core.gang.strategies import repairs
 from scheduler.core.model import causes, gangs, names, node_constraints, reasons, requests
 from scheduler.core.placement import placements
 from scheduler.core.placement.feasibility import node_capacity
@@ -331,6 +331,6 @@ def _with_most_capacity(
         if most < least:
             break
         best = with_most(tie, least) or best
-    answer = refilling.place_missing_pods(machine, available, best, {}) if best else None
+    answer = pod_fitting.place_missing_pods(machine, available, best, {}) if best else None
     rows = answer.nodes[: best.roles[0].count] if best and isinstance(answer, placements.Placement) else ()
     return tuple(sorted({fleet.nodes[row].name for row in rows}))

@@ -15,10 +15,10 @@ from scheduler.controller.lifecycle.views.capacity import wanted_capacity
 from scheduler.controller.lifecycle.views.eviction import disruption_budgets
 from scheduler.controller.lifecycle.views.planning import plan_members
 from scheduler.core.gang import effects
-from scheduler.core.gang.ways import repairs
+from scheduler.core.gang.strategies import repairs
 from scheduler.core.model import gangs, node_constraints, requests
 from scheduler.core.snapshot import snapshots
-from scheduler.inputs.cluster import caches, gaps
+from scheduler.inputs.cluster import caches, informer_gaps
 from scheduler.inputs.node_rules import inter_pod_affinity, volume_binding
 from scheduler.inputs.objects import pods, volumes
 from scheduler.inputs.workloads import identities, observed_gangs, operators
@@ -146,7 +146,7 @@ def budgets_against_restart(ctx: Context, gang: TrackedGang, workload: ObservedG
     if gang.plan is None or workload.gang is None or gang.count_ranked(workload) >= workload.gang.min_pods_to_start:
         return []
     space = workload.identity.namespace
-    if gaps.may_miss_disruption_budgets(ctx.cache.store, space):
+    if informer_gaps.may_miss_disruption_budgets(ctx.cache.store, space):
         return ["(unknown)"]
     budgets = {key: budget for key, budget in ctx.stored("budgets").items() if key[0] == space}
     if budgets and ctx.victims:  # the disruption controller may not have counted these evictions yet

@@ -8,9 +8,9 @@ from scheduler.controller.lifecycle.actions import Decide, Step
 from scheduler.controller.lifecycle.context import Context
 from scheduler.controller.lifecycle.tracked_gangs import NO_POD, TrackedGang
 from scheduler.core.gang import events
-from scheduler.core.gang.parts import holdings
+from scheduler.core.gang.parts import gang_allocations
 from scheduler.core.gang.parts.reserved_capacity import Purpose
-from scheduler.core.gang.queries import refilling
+from scheduler.core.gang.queries import pod_fitting
 from scheduler.core.model import names
 from scheduler.inputs.workloads import gang_specs, replacements
 
@@ -53,7 +53,7 @@ def withdraw(ctx: Context, gang: TrackedGang) -> Step[None]:
         yield Decide(events.PodsAwaited(reserved.owner))
 
 
-def _expects_pods(ctx: Context, gang: TrackedGang, placed: holdings.PlacedGang) -> bool:
+def _expects_pods(ctx: Context, gang: TrackedGang, placed: gang_allocations.PlacedGang) -> bool:
     is_written = gang.plan is not None and gang.settled and not gang.unwritten
     if not is_written or len(gang.ranked) != len(placed.placement.grants) or gang.workload.evicted:
         return False
@@ -63,7 +63,7 @@ def _expects_pods(ctx: Context, gang: TrackedGang, placed: holdings.PlacedGang) 
     return placed.gang.movable and not (ends or follows)
 
 
-def _is_tied_to_workers(ctx: Context, placed: holdings.PlacedGang) -> bool:
+def _is_tied_to_workers(ctx: Context, placed: gang_allocations.PlacedGang) -> bool:
     """Return whether a leader can leave its domain only by evicting running workers, which waits until it exists."""
     if not any(role.followers and role.followers.level for role in placed.gang.roles):
         return False
@@ -75,7 +75,7 @@ def _is_tied_to_workers(ctx: Context, placed: holdings.PlacedGang) -> bool:
     return any(pod.node and not (pod.deleting or pod.is_finished_or_abandoned) for each in workers for pod in each.pods)
 
 
-def _without_devices(gang: TrackedGang, placed: holdings.PlacedGang) -> events.PodsAwaited | None:
+def _without_devices(gang: TrackedGang, placed: gang_allocations.PlacedGang) -> events.PodsAwaited | None:
     """Return the request of a gang that was placed whole and now holds less than its minimum, as after an adoption."""
     whole = gang.workload.gang
     if whole is None or len(placed.placement.grants) >= whole.min_pods_to_start:
@@ -87,7 +87,7 @@ def _without_devices(gang: TrackedGang, placed: holdings.PlacedGang) -> events.P
 
 
 def _on_unusable_devices(
-    ctx: Context, gang: TrackedGang, placed_gang: holdings.PlacedGang
+    ctx: Context, gang: TrackedGang, placed_gang: gang_allocations.PlacedGang
 ) -> events.PodsAwaited | None:
     """Return the request of a gang whose lost or terminating pods were on a drained node or a failed GPU."""
     by_rank = enumerate(map(ctx.cache.pod_of, gang.ranked))
@@ -97,7 +97,7 @@ def _on_unusable_devices(
         if not pod or ((pod.deleting or pod.is_finished_or_abandoned) and not gang_specs.has_succeeded(pod))
     }
     placed, nodes = placed_gang.gang_with_allocated_pods_only(), ctx.compiled.topology.nodes
-    unusable = set(refilling.find_ranks_irreplaceable_in_place(ctx.machine, placed_gang, lost) if lost else ())
+    unusable = set(pod_fitting.find_ranks_irreplaceable_in_place(ctx.machine, placed_gang, lost) if lost else ())
     for (rank, role, _), grant in zip(placed.pods_in_rank_order(), placed_gang.placement.grants, strict=True):
         if rank in lost and ctx.compiled.closes(nodes[grant.node].name, role.request.nodes):
             unusable.add(rank)

@@ -32,7 +32,7 @@ from scheduler.controller.lifecycle.views.eviction import retry_limits
 from scheduler.controller.lifecycle.views.planning import pins
 from scheduler.core.gang import events
 from scheduler.core.gang.parts.reserved_capacity import Purpose
-from scheduler.core.gang.queries import placing, refilling
+from scheduler.core.gang.queries import placing, pod_fitting
 from scheduler.core.model import gangs, names
 from scheduler.core.model.causes import Cause
 from scheduler.core.placement import placements
@@ -226,7 +226,7 @@ class _Unbound:
         kept = {rank: grant for rank, (uid, grant) in grants if uid not in slow}
         followers = machine.reservations.with_purpose(Purpose.FOLLOWERS).values()
         closed = {*slow.values(), *(node for leader in followers for node in leader.nodes)}
-        answer = refilling.place_missing_pods(
+        answer = pod_fitting.place_missing_pods(
             machine,
             machine.capacity.free_capacity_for(placed.gang),
             gangs.with_excluded_domains(placing.build_restricted_request(machine, placed.gang), closed),

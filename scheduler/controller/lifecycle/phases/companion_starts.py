@@ -13,7 +13,7 @@ from scheduler.controller.lifecycle.holds import gated_members
 from scheduler.controller.lifecycle.tracked_gangs import TrackedGang
 from scheduler.controller.lifecycle.views.planning import companion_limits
 from scheduler.core.gang import events
-from scheduler.core.gang.constraints import companion_nodes, mixed_gangs
+from scheduler.core.gang.constraints import companion_nodes, gangs_with_companions
 from scheduler.core.model import gangs
 from scheduler.core.model.causes import Cause
 from scheduler.core.snapshot import snapshots
@@ -75,10 +75,10 @@ def _nodes(ctx: Context, gang: TrackedGang, asked: gangs.Gang) -> _Nodes | None:
 
     for freed_holders in leaving():
         free = machine.capacity.free_capacity_without_pods(asked, own | freed_holders, placement.grants)
-        if found := mixed_gangs.assign_nodes_to_companions(free, asked, placement):
+        if found := gangs_with_companions.assign_nodes_to_companions(free, asked, placement):
             return _Nodes(found, free)
     free = machine.capacity.free_capacity_without_pods(asked, own, placement.grants)
-    return _Nodes(None, free) if mixed_gangs.roles_that_fit_nowhere(free, asked.companions) else None
+    return _Nodes(None, free) if gangs_with_companions.roles_that_fit_nowhere(free, asked.companions) else None
 
 
 def _place_again(ctx: Context, gang: TrackedGang, asked: gangs.Gang) -> Step[None]:
@@ -96,12 +96,12 @@ def _ungates(ctx: Context, gang: TrackedGang, asked: gangs.Gang, nodes: _Nodes) 
     members, placement = list(gang.workload.companions), ctx.machine.placed_gangs[gang.key].placement
     assert asked.companions is not None
     if nodes.found is None:
-        roles = mixed_gangs.roles_that_fit_nowhere(nodes.free, asked.companions)
+        roles = gangs_with_companions.roles_that_fit_nowhere(nodes.free, asked.companions)
         nodeless = (each.pod for each in members if each.role in roles)
         yield from (Ungate(pod, gated_members.too_full(ctx, gang.key, pod)) for pod in nodeless)
         return
-    every = (*nodes.found.early, *nodes.found.late, *mixed_gangs.role_and_node_of_pods(asked, placement))
-    left = mixed_gangs.subtract_non_device_resources(nodes.free, placement)
+    every = (*nodes.found.early, *nodes.found.late, *gangs_with_companions.role_and_node_of_pods(asked, placement))
+    left = gangs_with_companions.subtract_non_device_resources(nodes.free, placement)
     for index, (role, node) in enumerate(every[: len(members)]):
         pod = members.pop(next(turn for turn, each in enumerate(members) if each.role == role)).pod
         expected = left.topology.nodes[node].name

@@ -10,7 +10,7 @@ from scheduler.controller.lifecycle.tracked_gangs import TrackedGang
 from scheduler.controller.lifecycle.views import restarts
 from scheduler.core.gang import events
 from scheduler.core.gang.parts.reserved_capacity import Purpose
-from scheduler.core.gang.reservations import short_gangs
+from scheduler.core.gang.reservations import missing_pod_nodes
 from scheduler.core.model.causes import Cause
 from scheduler.core.snapshot import node_masks
 from scheduler.inputs.workloads import gang_specs, identities, interfaces, operators, replacements, well_known
@@ -174,9 +174,9 @@ def _kept_for_followers_s(ctx: Context, gang: TrackedGang) -> float:
         level = role.followers.level
         if (domain := node_masks.domain_or_label_value_of_node(fleet, level, leader.node)) is None:
             elsewhere = machine.reservations.with_purpose(Purpose.FOLLOWERS).get(leaders.gang.name)
-            return 0.0 if elsewhere is not None and elsewhere.nodes else short_gangs.LEADER_S
+            return 0.0 if elsewhere is not None and elsewhere.nodes else missing_pod_nodes.LEADER_S
         if domain == node_masks.domain_or_label_value_of_node(fleet, level, gang.placement.grants[0].node):
-            return short_gangs.LEADER_S
+            return missing_pod_nodes.LEADER_S
     return patience.REMAKE_S
 
 

@@ -17,7 +17,7 @@ from scheduler.controller.lifecycle.tracked_gangs import TrackedGang
 from scheduler.controller.lifecycle.views.binding import scheduler_signs, unbound_pods
 from scheduler.controller.lifecycle.views.eviction import retry_limits
 from scheduler.controller.lifecycle.views.planning import plugin_capacity
-from scheduler.core.gang.queries import placing, refilling
+from scheduler.core.gang.queries import placing, pod_fitting
 from scheduler.core.model import gangs
 from scheduler.core.placement import placements
 from scheduler.inputs.objects.pods import Pod
@@ -155,5 +155,5 @@ def _fit_elsewhere(ctx: Context, gang: TrackedGang, lost: list[Pod]) -> bool:
     asked = gangs.with_excluded_domains(
         placing.build_restricted_request(machine, placed.gang), {pod.place for pod in lost}
     )
-    answer = refilling.place_missing_pods(machine, machine.capacity.free_capacity_for(placed.gang), asked, kept)
+    answer = pod_fitting.place_missing_pods(machine, machine.capacity.free_capacity_for(placed.gang), asked, kept)
     return isinstance(answer, placements.Placement) and len(answer.grants) >= placed.gang.min_pods_to_start

@@ -7,7 +7,7 @@ from scheduler.controller.lifecycle.reports import Report, Topic
 from scheduler.controller.lifecycle.tracked_gangs import TrackedGang
 from scheduler.core.gang import events
 from scheduler.core.gang.parts.reserved_capacity import Purpose
-from scheduler.core.gang.reservations import short_gangs
+from scheduler.core.gang.reservations import missing_pod_nodes
 from scheduler.inputs.workloads import identities, operators
 
 STARTING_S = 3600.0
@@ -31,10 +31,10 @@ def renew(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
     reserved = ctx.machine.reservations.with_purpose(Purpose.FOLLOWERS).get(gang.key)
     if reserved is None or not _is_starting(ctx, gang, now):
         return
-    renew_at = reserved.until - short_gangs.LEADER_S / 2
+    renew_at = reserved.until - missing_pod_nodes.LEADER_S / 2
     if now >= renew_at:
         yield Decide(events.FollowersAwaited(gang.key, starting=True))
-        renew_at = now + short_gangs.LEADER_S / 2
+        renew_at = now + missing_pod_nodes.LEADER_S / 2
     yield WakeAt(gang, renew_at)
 
 
@@ -61,7 +61,11 @@ def report(ctx: Context, gang: TrackedGang, now: float) -> Step[bool]:
             return False
         yield Report(gang, Topic.FOLLOWERS_RESERVED, seconds=kept.until - now)
         return True
-    if not operators.of(identity).expects_followers or later or placed.elapsed_run_time_s(now) < short_gangs.LEADER_S:
+    if (
+        not operators.of(identity).expects_followers
+        or later
+        or placed.elapsed_run_time_s(now) < missing_pod_nodes.LEADER_S
+    ):
         return False
     yield Report(gang, Topic.FOLLOWERS_MISSING)
     return True

@@ -14,7 +14,7 @@ from scheduler.controller.lifecycle.views.capacity import partial_growths
 from scheduler.controller.lifecycle.views.eviction import last_checkpoints, retry_limits
 from scheduler.core.gang import events
 from scheduler.core.model import gangs
-from scheduler.inputs.cluster import gaps
+from scheduler.inputs.cluster import informer_gaps
 from scheduler.inputs.workloads import interfaces, replacements
 from scheduler.inputs.workloads.groups import batch_pod_groups
 from scheduler.inputs.workloads.observed_gangs import ObservedGang
@@ -160,7 +160,7 @@ def sync_unevictable(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
         return
     if (left_s := cooldowns.ends_at(gang.workload) - ctx.wall_clock()) > 0:
         yield WakeAt(gang, now + left_s + patience.BEHIND_S)
-    stuck = ctx.overdue.hangs(gang.workload) or gaps.may_miss_disruption_budgets(
+    stuck = ctx.overdue.hangs(gang.workload) or informer_gaps.may_miss_disruption_budgets(
         ctx.cache.store, gang.workload.identity.namespace
     )
     exempt = stuck or left_s > 0, left_s > 0 and not stuck

@@ -11,7 +11,7 @@ from dataclasses import replace
 from scheduler.controller.lifecycle.actions import Decide, Step
 from scheduler.controller.lifecycle.context import Context
 from scheduler.controller.lifecycle.services import vacancies
-from scheduler.controller.lifecycle.views import held_devices
+from scheduler.controller.lifecycle.views import allocated_devices
 from scheduler.core.gang import events
 from scheduler.core.gang.tenants import quotas
 from scheduler.core.model import gangs, plugin_resources, requests
@@ -52,7 +52,7 @@ def count(ctx: Context, name: str, changed: Sequence[pods.Pod], now: float) -> S
         yield from forget(ctx, name)
         return None
     exceeds = not before and not ctx.machine.ledger.has_quota_for(ctx.machine.with_current_quota_charge(gang))
-    claims = (claim for pod in members for claim in held_devices.claims_of(ctx.cache, pod).values())
+    claims = (claim for pod in members for claim in allocated_devices.claims_of(ctx.cache, pod).values())
     holders, hidden = foreign_usage.holders(members, claims), ctx.machine.gang_history.hidden_gangs.get(name)
     if hidden is None or (hidden.gang, hidden.holders) != (gang, holders):
         ran_s = max([0.0, *(-ctx.seconds_until(pod.started) for pod in members if pod.started)])

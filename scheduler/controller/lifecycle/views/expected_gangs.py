@@ -7,7 +7,7 @@ from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.controller.lifecycle.context import Context
 from scheduler.controller.lifecycle.views import gang_views
 from scheduler.core.model import names, requests
-from scheduler.inputs.cluster import mirrored_objects
+from scheduler.inputs.cluster import cached_objects
 from scheduler.inputs.node_rules import registry
 from scheduler.inputs.objects import kueue, pods
 from scheduler.inputs.workloads import gang_specs, identities, recognition, roles, services
@@ -32,7 +32,7 @@ def of_templates(ctx: Context, identity: Identity) -> ObservedGang | None:
         return stored and ctx.objects.after_admission(namespace, stored)
 
     try:
-        objects = mirrored_objects.CachedObjects(ctx.cache, admitted)
+        objects = cached_objects.CachedObjects(ctx.cache, admitted)
         first = next(recognition.with_templates(identity, objects, request_of), None)
         return _constrained(ctx, *first) if first else None
     except ValueError:

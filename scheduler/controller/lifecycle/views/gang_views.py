@@ -11,7 +11,7 @@ from scheduler.core.model import annotations, gangs, names, node_constraints, re
 from scheduler.core.model.causes import Cause
 from scheduler.core.placement import engine
 from scheduler.inputs.claims import device_catalog, needs, pod_requests
-from scheduler.inputs.cluster import caches, fleet, mirrored_objects, ownership, shared_claims, unpinned_pods
+from scheduler.inputs.cluster import cached_objects, caches, fleet, ownership, shared_claims, unpinned_pods
 from scheduler.inputs.node_rules import (
     binding_limits,
     device_ownership,
@@ -377,7 +377,7 @@ class GangView:
     @property
     def objects(self) -> gang_specs.Objects:
         """Return the read-only view of the cache that operator integrations use."""
-        return mirrored_objects.CachedObjects(self.cache)
+        return cached_objects.CachedObjects(self.cache)
 
 
 def _by_name(pod: pods.Pod) -> list[str | int]:

@@ -8,7 +8,7 @@ import math
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 
-from scheduler.controller.lifecycle.views import gang_views, held_devices, large_jobs, workload_priorities
+from scheduler.controller.lifecycle.views import allocated_devices, gang_views, large_jobs, workload_priorities
 from scheduler.core.model import annotations, gangs, requests
 from scheduler.inputs.cluster import fleet
 from scheduler.inputs.workloads import (
@@ -31,7 +31,7 @@ def remaining(
     """Return the gang restricted to the pods that hold devices, with ranks renumbered, or None if no pod runs."""
 
     def holds(member: observed_gangs.Member, asked: requests.PodRequest | None) -> bool:
-        return held_devices.grant_of(view.cache, member.pod, asked or requests.PodRequest(), compiled) is not None
+        return allocated_devices.grant_of(view.cache, member.pod, asked or requests.PodRequest(), compiled) is not None
 
     return _part(view, workload, holds, compiled)
 
@@ -42,7 +42,7 @@ def allocated(
     """Return the gang restricted to pods with allocated claims, even for unpublished devices, or None if no pod runs."""
 
     def holds(member: observed_gangs.Member, _: requests.PodRequest | None) -> bool:
-        return any(claim.rows for claim in held_devices.claims_of(view.cache, member.pod).values())
+        return any(claim.rows for claim in allocated_devices.claims_of(view.cache, member.pod).values())
 
     return _part(view, workload, holds, compiled)
 

@@ -9,7 +9,7 @@ from numpy.typing import NDArray
 from scheduler.core.gang import events
 from scheduler.core.gang.capacity import foreign_pods, node_health
 from scheduler.core.gang.constraints import replacements
-from scheduler.core.gang.parts import holdings
+from scheduler.core.gang.parts import gang_allocations
 from scheduler.core.model import gangs, node_constraints
 from scheduler.core.snapshot import bulk, plugin_gpus, snapshots, topologies
 
@@ -113,7 +113,7 @@ class ClusterCapacity:
         return free
 
     def preemptible_foreign_pods(
-        self, gang: gangs.Gang, placed_gangs: holdings.PlacedGangs, everywhere: bool = False
+        self, gang: gangs.Gang, placed_gangs: gang_allocations.PlacedGangs, everywhere: bool = False
     ) -> frozenset[str]:
         """Return the pods without devices that kube-scheduler would preempt for a gang.
 

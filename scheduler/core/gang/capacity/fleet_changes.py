@@ -5,7 +5,7 @@ from dataclasses import dataclass
 import numpy as np
 
 from scheduler.core.gang.capacity import cluster_capacity
-from scheduler.core.gang.parts import holdings
+from scheduler.core.gang.parts import gang_allocations
 from scheduler.core.snapshot import topologies
 
 
@@ -18,12 +18,12 @@ class AllocationsToReapply:
     snapshot.
     """
 
-    gangs: list[holdings.PlacedGang]
+    gangs: list[gang_allocations.PlacedGang]
     nodes: set[str]
 
 
 def migrate_allocations_to_new_topology(
-    capacity: cluster_capacity.ClusterCapacity, placed_gangs: holdings.PlacedGangs, fleet: topologies.Topology
+    capacity: cluster_capacity.ClusterCapacity, placed_gangs: gang_allocations.PlacedGangs, fleet: topologies.Topology
 ) -> AllocationsToReapply:
     """Rebuild the free-capacity snapshot for a new cluster topology, keeping the allocations on unchanged nodes.
 

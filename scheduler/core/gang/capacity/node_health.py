@@ -4,7 +4,7 @@ from collections.abc import Set
 from dataclasses import dataclass, field
 from typing import Literal
 
-from scheduler.core.gang.parts import holdings
+from scheduler.core.gang.parts import gang_allocations
 from scheduler.core.model import gangs, node_constraints
 from scheduler.core.snapshot import snapshots, topologies
 
@@ -101,7 +101,9 @@ class NodeHealth:
         rows = after.row
         for gpus in (self.failed_gpus, self.tainted_gpus):
             for name in sorted({name for name, _ in gpus if name in changed and name in before.row and name in rows}):
-                place = holdings.map_old_to_new_gpu_indexes(before.nodes[before.row[name]], after.nodes[rows[name]])
+                place = gang_allocations.map_old_to_new_gpu_indexes(
+                    before.nodes[before.row[name]], after.nodes[rows[name]]
+                )
                 own = {gpu for node, gpu in gpus if node == name}
                 gpus -= {(name, gpu) for gpu in own}
                 gpus |= {(name, place.get(gpu, gpu)) for gpu in own}

@@ -9,7 +9,7 @@ from dataclasses import dataclass, replace
 
 from scheduler.core.gang.constraints import separate_roles, spread_placement
 from scheduler.core.gang.constraints.label_values import Answer
-from scheduler.core.gang.parts import holdings
+from scheduler.core.gang.parts import gang_allocations
 from scheduler.core.model import gangs, node_constraints, reasons
 from scheduler.core.placement import placements, searches
 from scheduler.core.placement.evictions import preemption, victim_search
@@ -67,7 +67,7 @@ class BlockingGangSearch:
 
     search: searches.PlacementSearch
     request_after_evictions: RequestAfterEvictions
-    placed_gangs: holdings.PlacedGangs
+    placed_gangs: gang_allocations.PlacedGangs
     priority: Mapping[str, float]
     quota: int = 0
     fit: Callable[[gangs.Gang, snapshots.Snapshot, Collection[str]], Answer] | None = None

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import numpy as np
 
-from scheduler.core.gang.parts import holdings
+from scheduler.core.gang.parts import gang_allocations
 from scheduler.core.model import gangs, node_constraints, topology_spread
 from scheduler.core.placement import placements
 from scheduler.core.snapshot import node_masks, topologies, trees
@@ -16,7 +16,10 @@ LevelCounter = topology_spread.SpreadCounter[int]
 
 
 def count_matching_pods_by_domain(
-    gang: gangs.Gang, rule: gangs.Balance, placed_gangs: Iterable[holdings.PlacedGang], fleet: topologies.Topology
+    gang: gangs.Gang,
+    rule: gangs.Balance,
+    placed_gangs: Iterable[gang_allocations.PlacedGang],
+    fleet: topologies.Topology,
 ) -> LevelCounter:
     """Count the existing pods that match `rule` in each eligible domain, except for the gang's own pods."""
     above = fleet.tree.ancestor[fleet.tree.levels.index(rule.level)]
@@ -48,7 +51,7 @@ def required_spread_rules(gang: gangs.Gang) -> list[gangs.Balance]:
 
 
 def iterate_required_rules_with_counts(
-    gang: gangs.Gang, placed_gangs: Sequence[holdings.PlacedGang], fleet: topologies.Topology
+    gang: gangs.Gang, placed_gangs: Sequence[gang_allocations.PlacedGang], fleet: topologies.Topology
 ) -> Iterator[tuple[gangs.Balance, int, LevelCounter]]:
     """Yield each hard constraint with its level index and its pod counts by domain, skipping levels the cluster lacks."""
     for rule in required_spread_rules(gang):

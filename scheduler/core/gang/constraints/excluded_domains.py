@@ -4,13 +4,13 @@ from collections.abc import Iterable, Iterator
 from dataclasses import replace
 
 from scheduler.core.gang.constraints import domain_counts
-from scheduler.core.gang.parts import holdings
+from scheduler.core.gang.parts import gang_allocations
 from scheduler.core.model import gangs
 from scheduler.core.snapshot import node_masks, topologies
 
 
 def domains_with_anti_affine_gangs(
-    gang: gangs.Gang, placed_gangs: Iterable[holdings.PlacedGang], fleet: topologies.Topology
+    gang: gangs.Gang, placed_gangs: Iterable[gang_allocations.PlacedGang], fleet: topologies.Topology
 ) -> Iterator[str]:
     """Yield the names of the domains occupied by other gangs of the same anti-affinity group (`Gang.apart`)."""
     if gang.apart is None:
@@ -24,7 +24,10 @@ def domains_with_anti_affine_gangs(
 
 
 def domains_at_spread_limit(
-    gang: gangs.Gang, placed_gangs: Iterable[holdings.PlacedGang], fleet: topologies.Topology, soft: bool = False
+    gang: gangs.Gang,
+    placed_gangs: Iterable[gang_allocations.PlacedGang],
+    fleet: topologies.Topology,
+    soft: bool = False,
 ) -> Iterator[str]:
     """Yield the names of the domains that are full under the gang's hard spread constraints, or its soft ones if `soft`.
 
@@ -34,7 +37,7 @@ def domains_at_spread_limit(
 
 
 def exclude_roles_from_full_domains(
-    gang: gangs.Gang, placed_gangs: Iterable[holdings.PlacedGang], fleet: topologies.Topology
+    gang: gangs.Gang, placed_gangs: Iterable[gang_allocations.PlacedGang], fleet: topologies.Topology
 ) -> gangs.Gang:
     """Apply the spread constraints that cover only some roles: return `gang` with those roles excluded from full domains."""
     for rule in (rule for rule in gang.balances if rule.for_roles and not rule.soft):
@@ -50,7 +53,7 @@ def exclude_roles_from_full_domains(
 
 
 def spread_excess_by_domain(
-    gang: gangs.Gang, placed_gangs: Iterable[holdings.PlacedGang], fleet: topologies.Topology, soft: bool
+    gang: gangs.Gang, placed_gangs: Iterable[gang_allocations.PlacedGang], fleet: topologies.Topology, soft: bool
 ) -> Iterator[tuple[int, int]]:
     """Yield each domain that is full under a spread constraint, and by how much one more pod would exceed the limit."""
     for rule in gang.balances:

@@ -20,7 +20,7 @@ from typing import NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from scheduler.core.gang.parts import holdings
+from scheduler.core.gang.parts import gang_allocations
 from scheduler.core.model import gangs, node_constraints, reasons, requests
 from scheduler.core.placement import localities, placements, searches
 from scheduler.core.placement.feasibility import node_capacity
@@ -78,7 +78,9 @@ class PastReplicas:
     def copy(self) -> PastReplicas:
         return PastReplicas(dict(self._places))
 
-    def record_stopped_replica(self, placed: holdings.PlacedGang, fleet: topologies.Topology, now: float) -> None:
+    def record_stopped_replica(
+        self, placed: gang_allocations.PlacedGang, fleet: topologies.Topology, now: float
+    ) -> None:
         """Record the nodes and GPUs of a replica that is freeing its devices. Other gangs are ignored."""
         replica = placed.gang.replica
         if replica is None:
@@ -97,12 +99,12 @@ class PastReplicas:
         return tuple(place for place in every if now - place.until <= LOCATION_RETENTION_S)
 
 
-def preemption_exempt_replicas(placed_gangs: Iterable[holdings.PlacedGang]) -> frozenset[str]:
+def preemption_exempt_replicas(placed_gangs: Iterable[gang_allocations.PlacedGang]) -> frozenset[str]:
     """Return the names of the inference replicas that are exempt from priority preemption.
 
     Each stage of a pool, such as prefill or decode, protects its oldest replicas, up to the number in `Replica.warm`.
     """
-    stages: dict[tuple[str, str], list[holdings.PlacedGang]] = {}
+    stages: dict[tuple[str, str], list[gang_allocations.PlacedGang]] = {}
     every = {placed.gang.name: placed for placed in placed_gangs if placed.gang.replica and placed.gang.replica.warm}
     for placed in every.values():
         if (replica := placed.gang.replica) and every.keys().isdisjoint(placed.gang.parents):
@@ -116,14 +118,16 @@ def preemption_exempt_replicas(placed_gangs: Iterable[holdings.PlacedGang]) -> f
     return leaders.union(name for name, placed in every.items() if not leaders.isdisjoint(placed.gang.parents))
 
 
-def is_exempt_from_preemption(placed: holdings.PlacedGang, placed_gangs: Iterable[holdings.PlacedGang]) -> bool:
+def is_exempt_from_preemption(
+    placed: gang_allocations.PlacedGang, placed_gangs: Iterable[gang_allocations.PlacedGang]
+) -> bool:
     """Return whether a gang is one of the replicas that its inference pool protects from preemption; see `preemption_exempt_replicas`."""
     replica = placed.gang.replica
     return replica is not None and replica.warm > 0 and placed.gang.name in preemption_exempt_replicas(placed_gangs)
 
 
 def locations_of_stopping_replica(
-    placed: holdings.PlacedGang, fleet: topologies.Topology, now: float
+    placed: gang_allocations.PlacedGang, fleet: topologies.Topology, now: float
 ) -> tuple[PastLocation, ...]:
     """Return the nodes and GPUs of a replica that stops now."""
     return tuple(dict.fromkeys(_location_of_grant(fleet, grant, now) for grant in placed.placement.grants))

@@ -15,9 +15,9 @@ from types import MappingProxyType
 from scheduler.core.gang.constraints import label_segments, label_values
 from scheduler.core.model import gangs, reasons
 from scheduler.core.placement import (
-    alike_devices,
     bandwidths,
     localities,
+    matching_attributes,
     placements,
     scorings,
     searches,
@@ -85,7 +85,7 @@ def place_missing_pods(
     trial, grants, picks = transactions.SnapshotTransaction(snapshot), dict(kept), dict(chosen)
     try:
         for group in _group_missing_pods(
-            alike_devices.restrict_to_granted_values(snapshot.topology, gang, kept.values()), kept
+            matching_attributes.restrict_to_granted_values(snapshot.topology, gang, kept.values()), kept
         ):
             answer = _place_group_near_running_pods(search, gang, group, grants)
             if isinstance(answer, reasons.Rejection):

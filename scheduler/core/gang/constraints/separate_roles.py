@@ -8,8 +8,8 @@ from dataclasses import replace
 
 import numpy as np
 
-from scheduler.core.gang.constraints import followed_gangs, label_values, mixed_gangs, spread_placement
-from scheduler.core.gang.parts import holdings
+from scheduler.core.gang.constraints import followed_gangs, gangs_with_companions, label_values, spread_placement
+from scheduler.core.gang.parts import gang_allocations
 from scheduler.core.model import gangs, reasons
 from scheduler.core.model.causes import Cause
 from scheduler.core.placement import bandwidths, engine, placements, scorings, searches
@@ -21,7 +21,10 @@ MAX_ATTEMPTS = 64
 
 
 def place_under_all_hard_rules(
-    search: searches.PlacementSearch, gang: gangs.Gang, placed_gangs: Iterable[holdings.PlacedGang], quick: bool = False
+    search: searches.PlacementSearch,
+    gang: gangs.Gang,
+    placed_gangs: Iterable[gang_allocations.PlacedGang],
+    quick: bool = False,
 ) -> placements.Placement | reasons.Rejection:
     """Place a gang under all its required spread, affinity and anti-affinity rules, so that kube-scheduler can bind it.
 
@@ -32,7 +35,7 @@ def place_under_all_hard_rules(
     """
     others = list(placed_gangs)
     if gang.companions:
-        return mixed_gangs.place_so_companions_fit(
+        return gangs_with_companions.place_so_companions_fit(
             search, gang, lambda free, variant: place_under_all_hard_rules(free, variant, others, quick)
         )
     if gang.label_rules:
@@ -159,7 +162,7 @@ def _build_anti_affinity_rejection(rules: tuple[gangs.RolesApart, ...], level: s
 
 
 def _search_with_roles_apart(
-    search: searches.PlacementSearch, gang: gangs.Gang, others: list[holdings.PlacedGang], pins_first_role: bool
+    search: searches.PlacementSearch, gang: gangs.Gang, others: list[gang_allocations.PlacedGang], pins_first_role: bool
 ) -> tuple[placements.Placement | reasons.Rejection, bool]:
     """Search for a placement that keeps anti-affine roles in different domains.
 
@@ -206,7 +209,7 @@ def violates_any_hard_rule(
     fleet: topologies.Topology,
     gang: gangs.Gang,
     answer: placements.Placement,
-    placed_gangs: Iterable[holdings.PlacedGang],
+    placed_gangs: Iterable[gang_allocations.PlacedGang],
 ) -> bool:
     """Return whether a placement violates a required spread, affinity or anti-affinity rule of the gang."""
     if label_values.violates_label_rules(fleet, gang, answer):

@@ -14,7 +14,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from scheduler.core.gang.constraints import domain_counts, excluded_domains, separate_roles, spread_placement
-from scheduler.core.gang.parts import holdings
+from scheduler.core.gang.parts import gang_allocations
 from scheduler.core.model import gangs, node_constraints, requests
 from scheduler.core.placement import placements, searches
 from scheduler.core.placement.feasibility import node_capacity
@@ -34,7 +34,7 @@ def apply_soft_constraints(
     gang: gangs.Gang,
     preferring: gangs.Gang,
     answer: placements.Placement,
-    placed_gangs: Iterable[holdings.PlacedGang],
+    placed_gangs: Iterable[gang_allocations.PlacedGang],
 ) -> RequestAndPlacement:
     """Improve `answer` to meet as many soft constraints as possible, without placing fewer pods.
 
@@ -74,7 +74,7 @@ def _place_same_number_of_pods(
     search: searches.PlacementSearch,
     gang: gangs.Gang,
     answer: placements.Placement,
-    placed_gangs: Iterable[holdings.PlacedGang],
+    placed_gangs: Iterable[gang_allocations.PlacedGang],
 ) -> RequestAndPlacement | None:
     """Place `gang` and return it with its placement, or None if that does not have as many pods as `answer`."""
     trial = separate_roles.place_under_all_hard_rules(search, gang, placed_gangs)
@@ -87,7 +87,7 @@ def _minimize_non_preferred_nodes(
     search: searches.PlacementSearch,
     narrower: gangs.Gang,
     placed: RequestAndPlacement,
-    placed_gangs: Iterable[holdings.PlacedGang],
+    placed_gangs: Iterable[gang_allocations.PlacedGang],
 ) -> RequestAndPlacement:
     """Minimize the number of non-preferred nodes in a placement, when the preferred nodes alone are too few.
 
@@ -157,7 +157,7 @@ def _count_colocated_pairs_per_rule(
     fleet: topologies.Topology,
     gang: gangs.Gang,
     answer: placements.Placement,
-    placed_gangs: Iterable[holdings.PlacedGang],
+    placed_gangs: Iterable[gang_allocations.PlacedGang],
 ) -> list[float]:
     """Return, for each soft spread rule from coarsest to finest, how many pairs of matching pods the placement co-locates."""
     tree, crowding = fleet.tree, []
@@ -172,7 +172,10 @@ def _count_colocated_pairs_per_rule(
 
 
 def variants_without_non_preferred_nodes(
-    gang: gangs.Gang, preferring: gangs.Gang, placed_gangs: Iterable[holdings.PlacedGang], fleet: topologies.Topology
+    gang: gangs.Gang,
+    preferring: gangs.Gang,
+    placed_gangs: Iterable[gang_allocations.PlacedGang],
+    fleet: topologies.Topology,
 ) -> Iterator[gangs.Gang]:
     """Yield variants of `gang` that exclude non-preferred nodes, from the strictest to the most relaxed.
 
@@ -189,7 +192,7 @@ def apply_soft_spread(
     search: searches.PlacementSearch,
     gang: gangs.Gang,
     answer: placements.Placement,
-    placed_gangs: Iterable[holdings.PlacedGang],
+    placed_gangs: Iterable[gang_allocations.PlacedGang],
 ) -> RequestAndPlacement:
     """Improve `answer` for soft spread and preferred anti-affinity, without placing fewer pods.
 
@@ -224,7 +227,7 @@ def _place_with_preference_as_requirement(
     preference: gangs.Balance,
     slack: int,
     answer: placements.Placement,
-    placed_gangs: list[holdings.PlacedGang],
+    placed_gangs: list[gang_allocations.PlacedGang],
 ) -> RequestAndPlacement | None:
     """Place the gang with `preference` as a hard rule relaxed by `slack` pods, or return None if it does not fit.
 
@@ -290,7 +293,7 @@ def build_missing_pods_with_soft_spread(
 
 def _exclusions_by_role_strictest_first(
     gang: gangs.Gang,
-    placed_gangs: Iterable[holdings.PlacedGang],
+    placed_gangs: Iterable[gang_allocations.PlacedGang],
     fleet: topologies.Topology,
 ) -> Iterator[Mapping[str, Names]]:
     """Yield mappings from role to the nodes and domains that it prefers to avoid, from strictest to most relaxed."""
@@ -313,7 +316,7 @@ def _soft_spread_levels_of_role(gang: gangs.Gang, role: gangs.Role) -> tuple[str
 def _add_affinity_and_spread_exclusions(
     gang: gangs.Gang,
     avoided: dict[str, Names],
-    placed_gangs: Iterable[holdings.PlacedGang],
+    placed_gangs: Iterable[gang_allocations.PlacedGang],
     fleet: topologies.Topology,
 ) -> Iterator[Mapping[str, Names]]:
     """Yield per-role exclusions for preferred affinity and soft spread, strictest first. Each includes `avoided`."""

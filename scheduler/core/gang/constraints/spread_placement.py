@@ -11,7 +11,7 @@ from dataclasses import replace
 import numpy as np
 
 from scheduler.core.gang.constraints import domain_counts, spread_distribution
-from scheduler.core.gang.parts import holdings
+from scheduler.core.gang.parts import gang_allocations
 from scheduler.core.model import gangs, reasons
 from scheduler.core.model.causes import Cause, Source
 from scheduler.core.placement import engine, placements, searches
@@ -24,7 +24,7 @@ RulesWithCounts = Sequence[tuple[gangs.Balance, int, domain_counts.LevelCounter]
 
 
 def place_under_spread_rules(
-    search: searches.PlacementSearch, gang: gangs.Gang, placed_gangs: Iterable[holdings.PlacedGang]
+    search: searches.PlacementSearch, gang: gangs.Gang, placed_gangs: Iterable[gang_allocations.PlacedGang]
 ) -> placements.Placement | reasons.Rejection:
     """Place a gang with the engine; if that violates its spread constraints, retry with the pods pinned to domains."""
     answer = _place_with_bin_packing_fallback(search, gang)
@@ -68,7 +68,7 @@ def find_violated_spread_rule(
     fleet: topologies.Topology,
     gang: gangs.Gang,
     answer: placements.Placement | reasons.Rejection,
-    placed_gangs: Iterable[holdings.PlacedGang],
+    placed_gangs: Iterable[gang_allocations.PlacedGang],
 ) -> gangs.Balance | None:
     """Return the first hard spread constraint that `answer` violates, or None. A rejection violates them all."""
     rules = _required_rules_of_multi_pod_gang(gang)
@@ -129,7 +129,7 @@ def _required_rules_of_multi_pod_gang(gang: gangs.Gang) -> list[gangs.Balance]:
 
 
 def pinned_variants_satisfying_spread(
-    search: searches.PlacementSearch, gang: gangs.Gang, placed_gangs: Sequence[holdings.PlacedGang]
+    search: searches.PlacementSearch, gang: gangs.Gang, placed_gangs: Sequence[gang_allocations.PlacedGang]
 ) -> Iterator[gangs.Gang]:
     """Yield variants of `gang` with the pods pinned to domains so that its hard spread constraints hold.
 

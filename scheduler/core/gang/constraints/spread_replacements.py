@@ -6,7 +6,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, S
 from dataclasses import replace
 
 from scheduler.core.gang.constraints import domain_counts, label_values, replacements, spread_placement
-from scheduler.core.gang.parts import holdings
+from scheduler.core.gang.parts import gang_allocations
 from scheduler.core.model import gangs, reasons
 from scheduler.core.placement import placements, searches
 from scheduler.core.snapshot import bulk, snapshots, topologies
@@ -23,7 +23,7 @@ def rebalance_new_pods(
     gang: gangs.Gang,
     running: replacements.RunningGrants,
     first: placements.Placement,
-    placed_gangs: Sequence[holdings.PlacedGang],
+    placed_gangs: Sequence[gang_allocations.PlacedGang],
 ) -> placements.Placement | reasons.Rejection:
     """Correct the replacement pods in `first` to satisfy topology spread, by moving a few or redistributing them all.
 
@@ -71,7 +71,7 @@ def _move_pods_from_overfull_domains(
     gang: gangs.Gang,
     running: replacements.RunningGrants,
     answer: placements.Placement,
-    placed_gangs: Sequence[holdings.PlacedGang],
+    placed_gangs: Sequence[gang_allocations.PlacedGang],
 ) -> placements.Placement:
     """Move new pods out of overfull domains one at a time, until the constraints hold or a pod cannot be moved.
 
@@ -107,7 +107,7 @@ def _variants_with_missing_pods_pinned(
     search: searches.PlacementSearch,
     gang: gangs.Gang,
     running: replacements.RunningGrants,
-    placed_gangs: Sequence[holdings.PlacedGang],
+    placed_gangs: Sequence[gang_allocations.PlacedGang],
 ) -> Iterator[gangs.Gang]:
     """Yield variants of `gang` with the missing pods pinned to domains that satisfy its spread, counting running pods."""
     fleet, tree = search.snapshot.topology, search.topology_tree
@@ -139,7 +139,7 @@ def is_spread_no_worse(
     running: replacements.RunningGrants,
     other: placements.Placement,
     answer: placements.Placement,
-    placed_gangs: Iterable[holdings.PlacedGang],
+    placed_gangs: Iterable[gang_allocations.PlacedGang],
 ) -> bool:
     """Return False only if the new pods violate a spread constraint in `other` but none in `answer`."""
     if not (running and answer.gang.balances):
@@ -189,7 +189,7 @@ def _required_rules_counting_own_pods(
     fleet: topologies.Topology,
     gang: gangs.Gang,
     grants: replacements.RunningGrants,
-    placed_gangs: Sequence[holdings.PlacedGang],
+    placed_gangs: Sequence[gang_allocations.PlacedGang],
 ) -> Iterator[tuple[gangs.Balance, domain_counts.LevelCounter, dict[int, int]]]:
     """Yield each hard constraint, its counter with the gang's own pods, and the domain of each rank that it counts."""
     for rule, level, counter in domain_counts.iterate_required_rules_with_counts(gang, placed_gangs, fleet):
@@ -206,7 +206,7 @@ def _domains_full_for_role(
     gang: gangs.Gang,
     role: str,
     grants: replacements.RunningGrants,
-    placed_gangs: Sequence[holdings.PlacedGang],
+    placed_gangs: Sequence[gang_allocations.PlacedGang],
 ) -> set[str]:
     """Return the domains that can't take one more pod of a role."""
     counters = (
@@ -222,7 +222,7 @@ def _find_new_pod_violating_spread(
     gang: gangs.Gang,
     running: replacements.RunningGrants,
     answer: placements.Placement,
-    placed_gangs: Sequence[holdings.PlacedGang],
+    placed_gangs: Sequence[gang_allocations.PlacedGang],
 ) -> tuple[int, str, str] | None:
     """Return the rank, role and domain of a new pod that violates a hard spread constraint, or None."""
     for _, counter, own in _required_rules_counting_own_pods(fleet, gang, dict(enumerate(answer.grants)), placed_gangs):

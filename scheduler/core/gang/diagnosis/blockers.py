@@ -8,9 +8,9 @@ from functools import cached_property
 from typing import NamedTuple
 
 from scheduler.core.gang import state_views
-from scheduler.core.gang.constraints import followed_gangs, one_model
-from scheduler.core.gang.parts import holdings
-from scheduler.core.gang.queries import exclusions, gang_times, placing, refilling
+from scheduler.core.gang.constraints import followed_gangs, one_gpu_model
+from scheduler.core.gang.parts import gang_allocations
+from scheduler.core.gang.queries import exclusions, gang_times, placing, pod_fitting
 from scheduler.core.gang.reservations import node_choice
 from scheduler.core.model import gangs, reasons
 from scheduler.core.placement import engine, placements
@@ -59,7 +59,7 @@ def find_blockers_for_rejection(
     ) or find_gangs_that_must_end(state, gang)
 
 
-def known_end_time(state: state_views.StateView, placed: holdings.PlacedGang) -> float:
+def known_end_time(state: state_views.StateView, placed: gang_allocations.PlacedGang) -> float:
     """Return when a running gang ends by its known run time or its time limit, or infinity."""
     gang = placed.gang
     return placed.started_at + min(
@@ -127,14 +127,14 @@ class FitCheck:
         )
         if not engine.minimum_size_fits(free, asked, state.scoring, state.tiers):
             return None
-        answer = one_model.place_preferring_one_model(
-            state, asked, lambda variant: refilling.place_missing_pods(state, free, variant, {}, evicted_gangs=names)
+        answer = one_gpu_model.place_preferring_one_model(
+            state, asked, lambda variant: pod_fitting.place_missing_pods(state, free, variant, {}, evicted_gangs=names)
         )
         if not isinstance(answer, placements.Placement):
             return None
         return (
             None
-            if self.on_one_model and one_model.unwanted_model_mix(state, answer)
+            if self.on_one_model and one_gpu_model.unwanted_model_mix(state, answer)
             else Blockers(tuple(ended_gangs), answer)
         )
 

@@ -8,7 +8,7 @@ from dataclasses import replace
 
 from scheduler.core.gang import decision_machine, effects, events
 from scheduler.core.gang.capacity import foreign_pods
-from scheduler.core.gang.diagnosis import closest_domains, growth, probes, relaxations, shortfalls, written_rules
+from scheduler.core.gang.diagnosis import closest_domains, growth, probes, relaxations, shortfalls, user_constraints
 from scheduler.core.gang.parts.reserved_capacity import Purpose
 from scheduler.core.gang.passes import scheduling_pass
 from scheduler.core.model import causes, gangs
@@ -59,7 +59,7 @@ def _add_reserved_nodes_cause(probe: probes.PlacementProbe, refusal: Rejection) 
 
 CAPACITY_STEPS: tuple[Step[probes.PlacementProbe], ...] = (
     (ALL_REASONS, _add_reserved_nodes_cause),
-    (ALL_REASONS, written_rules.blame_selectors_or_taints),
+    (ALL_REASONS, user_constraints.blame_selectors_or_taints),
     ({Reason.SEARCH_LIMIT}, shortfalls.prove_shortage_including_followers),
     (ALL_REASONS, shortfalls.correct_unusable_closest_domain),
     ({Reason.GPUS, Reason.SHAPE, Reason.DOMAIN}, closest_domains.name_domain_that_frees_sooner),
@@ -77,8 +77,8 @@ CAPACITY_STEPS: tuple[Step[probes.PlacementProbe], ...] = (
 TOPOLOGY_STEPS: tuple[Step[probes.PlacementProbe], ...] = (
     (ALL_REASONS, _add_reserved_nodes_cause),
     (ALL_REASONS, shortfalls.correct_unusable_closest_domain),
-    (ALL_REASONS, written_rules.restate_as_leader_domain_shortage),
-    ({Reason.SPREAD}, written_rules.move_spread_level_into_cause),
+    (ALL_REASONS, user_constraints.restate_as_leader_domain_shortage),
+    ({Reason.SPREAD}, user_constraints.move_spread_level_into_cause),
 )
 
 GROWTH_STEPS: tuple[Step[growth.GrowthProbe], ...] = (
@@ -87,14 +87,14 @@ GROWTH_STEPS: tuple[Step[growth.GrowthProbe], ...] = (
     (SHORTAGES, growth.recount_shortage_for_all_new_pods),
     (SHORTAGES, growth.replace_shortage_with_blocking_rule),
     ({Reason.TOO_LARGE}, growth.restate_too_large_as_shortage),
-    (SHORTAGES, written_rules.add_segment_size_cause),
-    (LEADER_DOMAIN_REASONS, written_rules.restate_as_leader_domain_shortage),
+    (SHORTAGES, user_constraints.add_segment_size_cause),
+    (LEADER_DOMAIN_REASONS, user_constraints.restate_as_leader_domain_shortage),
 )
 
 PERMANENT_REJECTION_STEPS: tuple[Step[probes.PlacementProbe], ...] = (
-    (ALL_REASONS, written_rules.blame_selectors_or_taints),
-    (ALL_REASONS, written_rules.omit_closest_domain_for_spread),
-    (LEADER_DOMAIN_REASONS, written_rules.restate_as_leader_domain_shortage),
+    (ALL_REASONS, user_constraints.blame_selectors_or_taints),
+    (ALL_REASONS, user_constraints.omit_closest_domain_for_spread),
+    (LEADER_DOMAIN_REASONS, user_constraints.restate_as_leader_domain_shortage),
 )
 
 
@@ -117,7 +117,7 @@ def refine_waiting_reason(machine: decision_machine.MachineView, refusal: Reject
         (
             (ALL_REASONS, _name_daemons_or_volumes_as_cause),
             *steps,
-            (ALL_REASONS, written_rules.omit_closest_domain_for_spread),
+            (ALL_REASONS, user_constraints.omit_closest_domain_for_spread),
         ),
     )
 

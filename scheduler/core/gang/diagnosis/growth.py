@@ -8,7 +8,7 @@ import numpy as np
 
 from scheduler.core.gang.constraints import replacements
 from scheduler.core.gang.diagnosis import probes, relaxations, shortfalls
-from scheduler.core.gang.queries import placing, refilling
+from scheduler.core.gang.queries import placing, pod_fitting
 from scheduler.core.model import gangs, requests
 from scheduler.core.model.causes import Cause
 from scheduler.core.model.reasons import Reason, Rejection
@@ -29,7 +29,7 @@ class GrowthProbe(probes.PlacementProbe):
     @cached_property
     def running_grants_by_rank(self) -> replacements.RunningGrants:
         """The grants of the pods that keep running, by rank."""
-        return refilling.grants_of_kept_pods(self.machine, self.gang, self.stays)
+        return pod_fitting.grants_of_kept_pods(self.machine, self.gang, self.stays)
 
     @cached_property
     def effective_request(self) -> gangs.Gang:

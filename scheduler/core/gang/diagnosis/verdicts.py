@@ -12,7 +12,7 @@ from functools import cached_property
 from scheduler.core.gang import decision_machine, effects
 from scheduler.core.gang.constraints import separate_roles
 from scheduler.core.gang.diagnosis import blockers, diagnoses, preemptible_gangs, probes
-from scheduler.core.gang.parts import holdings
+from scheduler.core.gang.parts import gang_allocations
 from scheduler.core.gang.preemption import rights
 from scheduler.core.gang.queries import demands, exclusions, placing, wait_reasons
 from scheduler.core.gang.tenant_specs import ANY
@@ -514,7 +514,7 @@ def _recount_shortage_with_running_pods(
     return replace(of_new, missing=whole.missing) if whole and whole.resource == of_new.resource else of_new
 
 
-def _uncharged_pods_as_gang(placed: holdings.PlacedGang, gang: gangs.Gang) -> gangs.Gang | None:
+def _uncharged_pods_as_gang(placed: gang_allocations.PlacedGang, gang: gangs.Gang) -> gangs.Gang | None:
     """Return the pods of a running gang that are not charged yet, as a gang of their own."""
     counts = Counter({role.name: role.count for role in gang.roles})
     counts -= Counter({role.name: role.count for role in placed.gang_with_allocated_pods_only().roles})

@@ -5,7 +5,7 @@ from dataclasses import replace
 from scheduler.core.gang import effects, machine_state
 from scheduler.core.gang.capacity import fleet_changes, node_health
 from scheduler.core.gang.handlers import gang_repairs, quota_charges
-from scheduler.core.gang.parts import holdings, node_supplies
+from scheduler.core.gang.parts import gang_allocations, node_supplies
 from scheduler.core.gang.reservations import calendars, reserved_nodes
 from scheduler.core.placement import scorings
 from scheduler.core.snapshot import snapshots
@@ -84,7 +84,7 @@ def handle_topology_change(
         state.rebuild_quota_ledger()
     broken = []
     for placed in [state.placed_gangs[each.gang.name] for each in displaced.gangs]:  # Their charges may have changed.
-        left = holdings.grants_surviving_topology_change(placed, before, compiled.topology)
+        left = gang_allocations.grants_surviving_topology_change(placed, before, compiled.topology)
         kept = {} if state.capacity.try_allocate_before_foreign_pods(tuple(left.values()), ()) else left
         if kept:  # Repairs read all running gangs, so none may keep the node indexes of the former topology.
             lost = snapshots.Grant(next(iter(kept.values())).node, pods=0)

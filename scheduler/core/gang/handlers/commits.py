@@ -7,7 +7,7 @@ from scheduler.core.gang.constraints import followed_gangs
 from scheduler.core.gang.handlers import gang_starts, notice_periods
 from scheduler.core.gang.preemption import eviction_search, rights
 from scheduler.core.gang.queries import demands
-from scheduler.core.gang.ways.proposals import Proposal, Strategy
+from scheduler.core.gang.strategies.proposals import Proposal, Strategy
 
 
 def try_commit_proposal(state: machine_state.MachineState, proposal: Proposal) -> bool:

@@ -7,13 +7,13 @@ from dataclasses import replace
 from scheduler.core.gang import effects, events, machine_state
 from scheduler.core.gang.constraints import replacements
 from scheduler.core.gang.handlers import commits, replica_handovers
-from scheduler.core.gang.parts import gang_memory, holdings, run_limits
+from scheduler.core.gang.parts import gang_allocations, run_limits, scheduling_histories
 from scheduler.core.gang.parts.reserved_capacity import Purpose
 from scheduler.core.gang.preemption import covered_gangs
 from scheduler.core.gang.queries import demands, exclusions, gang_times
 from scheduler.core.gang.reservations import calendars
-from scheduler.core.gang.ways import free_capacity
-from scheduler.core.gang.ways.proposals import Strategy
+from scheduler.core.gang.strategies import free_capacity
+from scheduler.core.gang.strategies.proposals import Strategy
 from scheduler.core.model import time_limits
 from scheduler.core.snapshot import plugin_gpus
 
@@ -242,7 +242,7 @@ def enforce_time_limits_and_reservations(state: machine_state.MachineState, now:
             )
             continue
         state.free_devices_and_quota(gang.name)
-        state.gang_history.start_back_off_until(placed, now + gang_memory.RETRY_MAX_S)
+        state.gang_history.start_back_off_until(placed, now + scheduling_histories.RETRY_MAX_S)
         state.gang_history.increment_eviction_count(gang.name)
         why, limit = effects.Eviction.TIME_LIMIT, time_limits.format_duration(limits.limit_s)
         state.outbox.emit(effects.Evict(gang, placed.placement, why, state.outbox.because, detail=limit))
@@ -265,7 +265,7 @@ def charge_quota_for_hidden_gang(state: machine_state.MachineState, event: event
     """Charge quota for a running gang whose devices cannot be tracked yet; return whether it was charged before."""
     counted = state.remove_hidden_gang(event.gang.name)
     state.gang_history.set_hidden_gang(
-        event.gang.name, gang_memory.HiddenGang(event.gang, event.held_as, now - event.ran_s)
+        event.gang.name, scheduling_histories.HiddenGang(event.gang, event.held_as, now - event.ran_s)
     )
     state.charge_quota_for_hidden_gang(event.gang)
     return counted
@@ -301,7 +301,7 @@ def adopt_running_gang(state: machine_state.MachineState, event: events.Adopted,
     if taken:
         state.outbox.emit(effects.Conflict(gang, taken, state.outbox.because))
         return counted
-    placed = holdings.PlacedGang(
+    placed = gang_allocations.PlacedGang(
         gang,
         placement,
         number,

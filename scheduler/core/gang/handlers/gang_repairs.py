@@ -6,13 +6,13 @@ from dataclasses import replace
 from scheduler.core.gang import effects, events, machine_state
 from scheduler.core.gang.constraints import replacements
 from scheduler.core.gang.handlers import commits, gang_starts
-from scheduler.core.gang.parts import holdings, reserved_capacity
+from scheduler.core.gang.parts import gang_allocations, reserved_capacity
 from scheduler.core.gang.parts.reserved_capacity import Purpose, Reservation
-from scheduler.core.gang.queries import demands, exclusions, gang_times, refilling, wait_reasons
+from scheduler.core.gang.queries import demands, exclusions, gang_times, pod_fitting, wait_reasons
 from scheduler.core.gang.queries.demands import Demand
 from scheduler.core.gang.reservations import reserved_nodes
-from scheduler.core.gang.ways import free_capacity, repairs
-from scheduler.core.gang.ways.proposals import Proposal, Strategy
+from scheduler.core.gang.strategies import free_capacity, repairs
+from scheduler.core.gang.strategies.proposals import Proposal, Strategy
 from scheduler.core.model import gangs, reasons
 from scheduler.core.placement import placements
 from scheduler.core.snapshot import snapshots
@@ -110,10 +110,10 @@ def restore_devices_of_lost_pods(state: machine_state.MachineState, event: event
     gang, rows = event.gang, state.scoring.topology.row
     if gang.name not in state.placed_gangs or exclusions.find_quota_rejection_for_growth(state, gang) is not None:
         return
-    free, kept = state.snapshot.copy(), refilling.grants_of_kept_pods(state, gang, event.stays)
+    free, kept = state.snapshot.copy(), pod_fitting.grants_of_kept_pods(state, gang, event.stays)
     for node in rows.keys() & event.nodes:
         free.set_schedulable(rows[node], True)
-    answer = refilling.place_missing_pods(
+    answer = pod_fitting.place_missing_pods(
         state, free, gangs.with_excluded_domains(gang, rows.keys() - event.nodes), kept
     )
     if isinstance(answer, placements.Placement) and len(answer.grants) == gang.size:
@@ -151,7 +151,7 @@ def _try_break_deadlock_by_eviction(state: machine_state.MachineState, name: str
     """
     short = state.reservations.with_purpose(Purpose.MISSING_PODS)
 
-    def order(placed: holdings.PlacedGang) -> tuple[int, bool, int]:
+    def order(placed: gang_allocations.PlacedGang) -> tuple[int, bool, int]:
         key = placed.gang.name
         guarded = key in state.gang_history.violated_budget_counts and short[key].owner.waits_in_place
         return -placed.gang.priority, not (guarded or placed.lacks_retries), placed.submission_number
@@ -194,7 +194,7 @@ def _may_preempt_for_new_pods(state: machine_state.MachineState, demand: Demand,
 
 
 def _requeue_if_better_than_waiting(
-    state: machine_state.MachineState, placed: holdings.PlacedGang, demand: Demand, has_started: bool
+    state: machine_state.MachineState, placed: gang_allocations.PlacedGang, demand: Demand, has_started: bool
 ) -> bool:
     """Free and requeue a placed gang whose new pods get no devices, if that serves it better; return whether it did.
 
@@ -213,7 +213,7 @@ def _requeue_if_better_than_waiting(
 
 
 def replace_lost_devices_or_evict(
-    state: machine_state.MachineState, placed: holdings.PlacedGang, kept: dict[int, snapshots.Grant], now: float
+    state: machine_state.MachineState, placed: gang_allocations.PlacedGang, kept: dict[int, snapshots.Grant], now: float
 ) -> None:
     """Replace the devices that a running gang lost in a topology change.
 
@@ -254,7 +254,7 @@ def free_devices_of_lost_pods(state: machine_state.MachineState, name: str, rank
 
 
 def _shrink_to_surviving_pods(
-    state: machine_state.MachineState, placed: holdings.PlacedGang, kept: dict[int, snapshots.Grant], now: float
+    state: machine_state.MachineState, placed: gang_allocations.PlacedGang, kept: dict[int, snapshots.Grant], now: float
 ) -> None:
     """Shrink a gang to its surviving pods in `kept`, renumbering their ranks, until replacements are requested."""
     keeps = tuple(sorted(kept))
@@ -265,7 +265,7 @@ def _shrink_to_surviving_pods(
     gang_starts.switch_placement(state, placed, rest, dict(enumerate(grants)), now, keeps)
 
 
-def _differs_only_by_decision_id(placed: holdings.PlacedGang, gang: gangs.Gang) -> bool:
+def _differs_only_by_decision_id(placed: gang_allocations.PlacedGang, gang: gangs.Gang) -> bool:
     """Return whether `gang` differs from the completely placed gang only by having gained a decision ID."""
     whole = len(placed.placement.grants) == gang.size
     return whole and bool(gang.decision_id) and placed.gang == replace(gang, decision_id="")

@@ -9,11 +9,11 @@ from scheduler.core.gang import effects, machine_state
 from scheduler.core.gang.constraints import followed_gangs, replacements, spread_placement
 from scheduler.core.gang.constraints.label_values import Answer
 from scheduler.core.gang.constraints.replacements import RunningGrants
-from scheduler.core.gang.parts import holdings, outboxes, queues, reserved_capacity
+from scheduler.core.gang.parts import gang_allocations, outboxes, queues, reserved_capacity
 from scheduler.core.gang.parts.reserved_capacity import Purpose, Reservation
-from scheduler.core.gang.queries import exclusions, placing, refilling, unplanned_victims
+from scheduler.core.gang.queries import exclusions, placing, pod_fitting, unplanned_victims
 from scheduler.core.gang.queries.trials import TrialState
-from scheduler.core.gang.reservations import short_gangs, unlent_nodes
+from scheduler.core.gang.reservations import missing_pod_nodes, unlent_nodes
 from scheduler.core.gang.state_views import StateView
 from scheduler.core.model import gangs, reasons
 from scheduler.core.placement import placements
@@ -38,7 +38,8 @@ def start_gang(
     state.capacity.allocate_grants(gang, placement.grants)
     state.increment_decision_count()
     state.register_placed_gang(
-        holdings.PlacedGang(gang, placement, entry.submission_number, state.decision_count, now), confirmed=False
+        gang_allocations.PlacedGang(gang, placement, entry.submission_number, state.decision_count, now),
+        confirmed=False,
     )
     started = effects.Start(gang, placement, state.decision_count, state.outbox.because)
     state.outbox.emit_start(started, outboxes.WaitBeforeStart(entry.since, entry.awaits_new_pods))
@@ -48,13 +49,15 @@ def start_gang(
         if each.owner.later_stage_roles:
             reserve_for_missing_followers(state, each.owner.name, now, starting=True)
         else:
-            _set_expected_follower_count(state, replace(each, until=now + short_gangs.LEADER_S), each.pods - gang.size)
+            _set_expected_follower_count(
+                state, replace(each, until=now + missing_pod_nodes.LEADER_S), each.pods - gang.size
+            )
     reserve_for_followers(state, gang, placement.grants, now)
 
 
 def switch_placement(
     state: machine_state.MachineState,
-    placed: holdings.PlacedGang,
+    placed: gang_allocations.PlacedGang,
     placement: placements.Placement,
     kept: RunningGrants,
     now: float,
@@ -70,7 +73,7 @@ def switch_placement(
     state.unregister_placed_gang(placed.gang.name)
     state.increment_decision_count()
     ran_s = placed.elapsed_run_time_s(now)
-    changed = holdings.PlacedGang(
+    changed = gang_allocations.PlacedGang(
         placement.gang,
         placement,
         placed.submission_number,
@@ -88,7 +91,7 @@ def switch_placement(
         update_follower_reservations(state, placement.gang)
         reserve_for_followers(state, placement.gang, placement.grants, now)
     elif followed is not None and placement.gang.later_stage_roles:
-        reserve_for_followers(state, placement.gang, placement.grants, followed.until - short_gangs.LEADER_S)
+        reserve_for_followers(state, placement.gang, placement.grants, followed.until - missing_pod_nodes.LEADER_S)
     elif followed is not None and _pod_counts_and_followers(placed.gang) == _pod_counts_and_followers(placement.gang):
         key = reserved_capacity.key_at_front_of_priority(placement.gang)
         state.reservations.add(replace(followed, owner=placement.gang, key=key))
@@ -110,16 +113,19 @@ def reserve_for_missing_pods(state: machine_state.MachineState, now: float) -> N
     asked = [
         (
             placing.build_restricted_request(state, each.owner),
-            refilling.grants_of_kept_pods(state, each.owner, each.stays),
+            pod_fitting.grants_of_kept_pods(state, each.owner, each.stays),
         )
         for each in short
     ]
-    fill = functools.partial(refilling.place_missing_pods, state)
+    fill = functools.partial(pod_fitting.place_missing_pods, state)
     for each, own, free in zip(
-        short, asked, short_gangs.find_nodes_for_missing_pods(state.placement_search_inputs, asked, fill), strict=True
+        short,
+        asked,
+        missing_pod_nodes.find_nodes_for_missing_pods(state.placement_search_inputs, asked, fill),
+        strict=True,
     ):
         nodes = unlent_nodes.extend_reservation_for_missing_pods(state, *own, free)
-        until = min(each.until, now + short_gangs.MISSING_PODS_S) if nodes else math.inf
+        until = min(each.until, now + missing_pod_nodes.MISSING_PODS_S) if nodes else math.inf
         state.reservations.add(replace(each, nodes=nodes, until=until))
 
 
@@ -140,18 +146,18 @@ def reserve_for_followers(
         return
     asked, others = placing.build_restricted_request(state, whole), state.reservations.with_purpose(Purpose.FOLLOWERS)
     taken = {node for name, other in others.items() if name != gang.name for node in other.nodes}
-    [nodes] = short_gangs.find_nodes_for_missing_pods(
+    [nodes] = missing_pod_nodes.find_nodes_for_missing_pods(
         state.placement_search_inputs, [(gangs.with_excluded_domains(asked, taken), by_rank)]
     )
     if taken and not nodes:
-        [nodes] = short_gangs.find_nodes_for_missing_pods(state.placement_search_inputs, [(asked, by_rank)])
+        [nodes] = missing_pod_nodes.find_nodes_for_missing_pods(state.placement_search_inputs, [(asked, by_rank)])
     if not nodes and state.foreign.terminating:  # The workers of the group that it replaces may still be terminating.
-        [nodes] = short_gangs.find_nodes_for_missing_pods(
+        [nodes] = missing_pod_nodes.find_nodes_for_missing_pods(
             state.placement_search_inputs.with_snapshot(state.capacity.free_capacity_after_terminations(whole)),
             [(asked, by_rank)],
         )
     nodes = nodes or _nodes_after_preempting_unplanned_pods(state, asked, by_rank)
-    key, until = reserved_capacity.key_at_front_of_priority(gang), now + short_gangs.LEADER_S
+    key, until = reserved_capacity.key_at_front_of_priority(gang), now + missing_pod_nodes.LEADER_S
     _set_expected_follower_count(
         state, Reservation(Purpose.FOLLOWERS, gang, key, nodes, until=until), whole.size - len(by_rank)
     )
@@ -187,7 +193,7 @@ def reserve_for_missing_followers(
     if name not in state.placed_gangs:
         return
     placed = state.placed_gangs[name]
-    if not starting and (name in reserved or placed.elapsed_run_time_s(now) >= short_gangs.LEADER_S):
+    if not starting and (name in reserved or placed.elapsed_run_time_s(now) >= missing_pod_nodes.LEADER_S):
         return
     state.reservations.remove(Purpose.FOLLOWERS, name)
     reserve_for_followers(
@@ -198,7 +204,7 @@ def reserve_for_missing_followers(
         _set_expected_follower_count(
             state,
             reserved[name],
-            whole.size - placed.gang.size - len(refilling.grants_of_followers(state, placed.gang)),
+            whole.size - placed.gang.size - len(pod_fitting.grants_of_followers(state, placed.gang)),
         )
 
 
@@ -240,7 +246,7 @@ def _leader_and_follower_grants_by_rank(
 ) -> dict[int, snapshots.Grant]:
     """Return the grants of a gang's leaders and of its placed followers, by their rank in `whole`, which has both."""
     return followed_gangs.existing_grants_by_rank(
-        gang, whole, grants, refilling.grants_of_followers(state, gang), state.scoring.topology
+        gang, whole, grants, pod_fitting.grants_of_followers(state, gang), state.scoring.topology
     )
 
 

@@ -13,10 +13,10 @@ from collections.abc import Iterable, Sequence
 from dataclasses import replace
 
 from scheduler.core.gang import effects, events, machine_state
-from scheduler.core.gang.parts import holdings, queues, reserved_capacity
+from scheduler.core.gang.parts import gang_allocations, queues, reserved_capacity
 from scheduler.core.gang.parts.eviction_notices import Notice, PostponedPreemption
 from scheduler.core.gang.parts.reserved_capacity import Purpose, Reservation
-from scheduler.core.gang.preemption import candidates, prospects
+from scheduler.core.gang.preemption import candidates, victim_prechecks
 from scheduler.core.gang.queries import demands, gang_times, longer_jobs, placing
 from scheduler.core.gang.queries.trials import TrialState
 from scheduler.core.model import gangs
@@ -92,7 +92,9 @@ def _idle_victims_with_stale_readings(state: machine_state.MachineState, victims
     return [each.gang.name for each in idle if each.activity_fresh_until < state.now and state.notices.gets_readings]
 
 
-def _eviction_reason_given_time_limits(placed: holdings.PlacedGang, reason: effects.Eviction) -> effects.Eviction:
+def _eviction_reason_given_time_limits(
+    placed: gang_allocations.PlacedGang, reason: effects.Eviction
+) -> effects.Eviction:
     """Return the idle or soft time limit as the reason for eviction if the gang is past one, and otherwise `reason`."""
     if placed.past_idle_limit:
         return effects.Eviction.IDLE
@@ -145,7 +147,7 @@ def may_need_further_notices(state: machine_state.MachineState) -> bool:
     }
     preemptors = list(distinct.values())
     if state.ledger.tree.has_tenant_objects:
-        found = prospects.build_precheck(
+        found = victim_prechecks.build_precheck(
             state.ledger, state.placed_gangs, state.now, state.gang_history.fair_share_preemptors
         )
         longer = longer_jobs.LongerJobs(state)
@@ -198,7 +200,7 @@ def _postponed_since(state: machine_state.MachineState, gang: gangs.Gang) -> flo
     return earlier.since if earlier else state.now
 
 
-def _notice_period_s(state: machine_state.MachineState, placed: holdings.PlacedGang) -> float:
+def _notice_period_s(state: machine_state.MachineState, placed: gang_allocations.PlacedGang) -> float:
     """Return the notice period of a placed gang: 0 if its pods have not started, or are terminating."""
     return (
         0.0 if placed.is_terminating or placed.expires < math.inf else gang_times.eviction_notice_s(state, placed.gang)
@@ -293,7 +295,9 @@ def force_wait_reason_report(state: machine_state.MachineState, name: str) -> No
         state.report_wait_reason(name)
 
 
-def _update_notice_of_gang(state: machine_state.MachineState, placed: holdings.PlacedGang, is_victim: bool) -> None:
+def _update_notice_of_gang(
+    state: machine_state.MachineState, placed: gang_allocations.PlacedGang, is_victim: bool
+) -> None:
     """Give, keep or withdraw one running gang's notice of eviction, emit any change, and set the next timer."""
     notices, name, now = state.notices, placed.gang.name, state.now
     given, notice = notices.given.pop(name, None), _notice_for_next_scheduled_eviction(state, placed)
@@ -320,7 +324,9 @@ def _update_notice_of_gang(state: machine_state.MachineState, placed: holdings.P
         state.outbox.emit(effects.Notice(placed.gang, notice.reason, left_s, state.outbox.because, notice.by))
 
 
-def _unneeded_notice_expiry(state: machine_state.MachineState, placed: holdings.PlacedGang, given: Notice) -> float:
+def _unneeded_notice_expiry(
+    state: machine_state.MachineState, placed: gang_allocations.PlacedGang, given: Notice
+) -> float:
     """Return when to withdraw a notice of eviction for which no preemptor is waiting."""
     if given.by and not state.is_tracking_gang(given.by.gang):
         return given.since + PERIODS_FOR_RETRY * _notice_period_s(state, placed)
@@ -328,7 +334,7 @@ def _unneeded_notice_expiry(state: machine_state.MachineState, placed: holdings.
 
 
 def _notice_for_next_scheduled_eviction(
-    state: machine_state.MachineState, placed: holdings.PlacedGang
+    state: machine_state.MachineState, placed: gang_allocations.PlacedGang
 ) -> Notice | None:
     """Return the notice of a gang's first eviction for its hard time limit or a reservation, which may not be due yet."""
     if not (period_s := gang_times.eviction_notice_s(state, placed.gang)):

@@ -9,8 +9,8 @@ from scheduler.core.gang.constraints import blocking_gangs, excluded_domains, fo
 from scheduler.core.gang.handlers import commits
 from scheduler.core.gang.parts import handovers
 from scheduler.core.gang.queries import demands, exclusions, placing, replicas, vacant_devices
-from scheduler.core.gang.ways import free_capacity
-from scheduler.core.gang.ways.proposals import Proposal, Strategy
+from scheduler.core.gang.strategies import free_capacity
+from scheduler.core.gang.strategies.proposals import Proposal, Strategy
 from scheduler.core.model import gangs
 
 

@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import NamedTuple
 
-from scheduler.core.gang.parts import holdings
+from scheduler.core.gang.parts import gang_allocations
 from scheduler.core.model import activities, gangs, time_limits
 
 MAX_REMEMBERED_WORKLOADS = 2000
@@ -41,7 +41,9 @@ def effective_time_limits(gang: gangs.Gang, admin_limits: time_limits.TimeLimits
     return Limits(least_s, max(least_s, soft_s), hard_s, idle_s)
 
 
-def with_time_limit_state_updated(placed: holdings.PlacedGang, limits: Limits, now: float) -> holdings.PlacedGang:
+def with_time_limit_state_updated(
+    placed: gang_allocations.PlacedGang, limits: Limits, now: float
+) -> gang_allocations.PlacedGang:
     """Return a running gang's allocation, updated with whether its minimum runtime and soft time limit are over at `now`.
 
     The time of the next such check is updated too. A changed idle time limit counts from `now`, as does its warning.

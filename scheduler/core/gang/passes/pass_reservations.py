@@ -6,7 +6,7 @@ from scheduler.core.gang import machine_state
 from scheduler.core.gang.handlers import gang_starts, notice_periods
 from scheduler.core.gang.parts import queues
 from scheduler.core.gang.parts.reserved_capacity import AHEAD_OF_ALL, Purpose
-from scheduler.core.gang.passes import absent_gangs, recovering_gangs
+from scheduler.core.gang.passes import gangs_awaiting_pods, recovering_gangs
 from scheduler.core.gang.queries import exclusions, lending, node_pools
 from scheduler.core.gang.reservations import nominal_quotas, reserved_nodes, reserved_quotas
 from scheduler.core.model import reasons
@@ -47,7 +47,7 @@ class PassReservations:
         if is_first_round or self._record_situation_if_new(len(state.queue.waiting), before, quota):
             self._reserve_for_starving_gangs()
         notice_periods.reset_postponed_preemptions(state)
-        absent_gangs.update_node_reservations(state)
+        gangs_awaiting_pods.update_node_reservations(state)
 
     def _reserve_for_starving_gangs(self) -> None:
         """Reserve quota and nodes for the starving gangs.

@@ -16,15 +16,15 @@ import math
 from collections.abc import Iterator, Set
 
 from scheduler.core.gang import machine_state, queue_config
-from scheduler.core.gang.constraints import one_model
+from scheduler.core.gang.constraints import one_gpu_model
 from scheduler.core.gang.handlers import commits, gang_starts, notice_periods
-from scheduler.core.gang.parts import gang_endings, holdings, queues
+from scheduler.core.gang.parts import expected_terminations, gang_allocations, queues
 from scheduler.core.gang.passes import (
-    absent_gangs,
     better_placements,
-    ending_pods,
+    gangs_awaiting_pods,
     pass_reservations,
     shortcuts,
+    terminating_pods,
     timetables,
 )
 from scheduler.core.gang.preemption import candidates, partial_victims, rights
@@ -40,8 +40,8 @@ from scheduler.core.gang.queries import (
     unlent_swaps,
 )
 from scheduler.core.gang.state_views import StateView
-from scheduler.core.gang.ways import free_capacity, moves, preemptions, replica_moves, victims
-from scheduler.core.gang.ways.proposals import Proposal, Strategy
+from scheduler.core.gang.strategies import free_capacity, moves, preemptions, replica_moves, victims
+from scheduler.core.gang.strategies.proposals import Proposal, Strategy
 from scheduler.core.model import causes, reasons
 from scheduler.core.placement import placements
 
@@ -209,7 +209,7 @@ class SchedulingPass:
         elif found.reason is reasons.Reason.SLOW:  # It waits for one GPU model.
             entry.request_group.declined_placement = None
             self._request_pass_at(
-                min(self.now + better_placements.RECHECK_S, one_model.wait_deadline_for_one_model(state, entry))
+                min(self.now + better_placements.RECHECK_S, one_gpu_model.wait_deadline_for_one_model(state, entry))
             )
         if found.permanent:
             state.dequeue_and_reject(entry, found)
@@ -236,7 +236,7 @@ class SchedulingPass:
             self._request_pass_at(better.check_at)
             cause = better.cause
         elif self._try_waiting_for_terminating_pods(entry, placement):
-            cause = causes.Cause.from_facts("EndingPods", wait_s=gang_endings.WAIT_S)
+            cause = causes.Cause.from_facts("EndingPods", wait_s=expected_terminations.WAIT_S)
         else:
             return None
         return reasons.Rejection(entry.gang.name, reasons.Reason.SLOW, placement.level, causes=(cause,))
@@ -248,7 +248,7 @@ class SchedulingPass:
 
         With a `placement`, the gang fits now and waits for a better one. Without one, it waits until it fits.
         """
-        soon = ending_pods.ClusterAfterTermination(self.state)
+        soon = terminating_pods.ClusterAfterTermination(self.state)
         if soon.should_delay_start(entry, placement) if placement else soon.has_quota_and_capacity(entry):
             return self.now < self.state.endings.begin_or_continue_wait(entry.request_group, bool(placement), self.now)
         self.state.endings.end_wait_of_group(entry.request_group, bool(placement))
@@ -288,7 +288,7 @@ class SchedulingPass:
         if not commits.try_commit_proposal(self.state, proposal):
             return False
         self._has_evicted = self.reservations.owners_changed = True
-        absent_gangs.update_node_reservations(self.state)
+        gangs_awaiting_pods.update_node_reservations(self.state)
         if not entry.has_left_queue:  # Further moves or preemptions are to follow.
             self._request_pass_soon()
         return True
@@ -296,7 +296,7 @@ class SchedulingPass:
     def _request_search_retries(self, entry: queues.QueueEntry, proposal: Proposal | None) -> None:
         """Request a pass for when time alone may change the result of a gang's search."""
         state = self.state
-        self._request_pass_at(one_model.wait_deadline_for_one_model(state, entry))
+        self._request_pass_at(one_gpu_model.wait_deadline_for_one_model(state, entry))
         if not proposal and state.ledger.reject_if_needs_unlent_gpus(entry.gang):
             self._request_pass_at(unlent_swaps.earliest_swap_time(state, entry))
         has_refilled = any(
@@ -374,7 +374,7 @@ class SchedulingPass:
             and self._must_defer_preemption(entry)
         )
 
-    def _may_be_partly_protected(self, placed: holdings.PlacedGang) -> bool:
+    def _may_be_partly_protected(self, placed: gang_allocations.PlacedGang) -> bool:
         """Return whether its user's protection, or its tenant's quota, may cover just a part of a running gang."""
         gang = placed.gang
         return bool(gang.protected_pods or (gang.min_member and placed.earlier_s and self.state.ledger.quotas))
@@ -441,7 +441,7 @@ class SchedulingPass:
                 self._commit_start(proposal)
             else:
                 failed.add(same)
-                self._request_pass_at(one_model.wait_deadline_for_one_model(state, entry) if fits else math.inf)
+                self._request_pass_at(one_gpu_model.wait_deadline_for_one_model(state, entry) if fits else math.inf)
 
     def _backfill_behind_head(self, head: queues.QueueEntry, later_entries: Iterator[queues.QueueEntry]) -> None:
         """Backfill: start later gangs that delay neither the blocked `head` nor, in mode ``backfill``, a gang in between.

@@ -10,12 +10,12 @@ from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field, replace
 from typing import NamedTuple
 
-from scheduler.core.gang.constraints import one_model
+from scheduler.core.gang.constraints import one_gpu_model
 from scheduler.core.gang.constraints.label_values import Answer
 from scheduler.core.gang.parts import queues
 from scheduler.core.gang.parts.reserved_capacity import Purpose
 from scheduler.core.gang.passes import pass_reservations, queue_walks
-from scheduler.core.gang.preemption import prospects, rights
+from scheduler.core.gang.preemption import rights, victim_prechecks
 from scheduler.core.gang.queries import (
     competing_pods,
     evictable_backfill,
@@ -28,8 +28,8 @@ from scheduler.core.gang.queries import (
 )
 from scheduler.core.gang.queries.demands import Demand
 from scheduler.core.gang.state_views import StateView
-from scheduler.core.gang.ways import moves, preemptions, replica_moves, victims
-from scheduler.core.gang.ways.proposals import Proposal
+from scheduler.core.gang.strategies import moves, preemptions, replica_moves, victims
+from scheduler.core.gang.strategies.proposals import Proposal
 from scheduler.core.model import gangs, reasons
 from scheduler.core.placement import placements
 
@@ -88,7 +88,7 @@ class PassShortcuts:
     _lent_gpus: dict[tuple[int, frozenset[str]], int] = field(default_factory=dict)
     _failed_attempts: set[_AttemptKey] = field(default_factory=set)
     _failed_searches: set[_VictimSearchKey] = field(default_factory=set)
-    _cached_precheck: _Cached[prospects.VictimPrecheck] | None = None
+    _cached_precheck: _Cached[victim_prechecks.VictimPrecheck] | None = None
     _cached_has_lower_priority: _Cached[bool] | None = None
     _cached_longer_jobs: _Cached[longer_jobs.LongerJobs] | None = None
 
@@ -253,7 +253,7 @@ class PassShortcuts:
             entitlement=entitlement,
             restrictions=(
                 *((each.purpose, each.owner.name) for each in against),
-                max(state.now, one_model.wait_deadline_for_one_model(state, entry)),
+                max(state.now, one_gpu_model.wait_deadline_for_one_model(state, entry)),
                 state.now < unlent_swaps.earliest_swap_time(state, entry),
             ),
             state_version=(
@@ -379,14 +379,14 @@ class PassShortcuts:
             and min(self._get_victim_precheck().lowest_elastic, state.queue.lowest_priority()) < waiter.priority
         )
 
-    def _get_victim_precheck(self) -> prospects.VictimPrecheck:
+    def _get_victim_precheck(self) -> victim_prechecks.VictimPrecheck:
         """Return the `VictimPrecheck` for the current state. It is built again after each decision or removal."""
         state = self.state
         version = state.decision_count, state.placed_gangs.removal_count
         if self._cached_precheck is None or self._cached_precheck.version != version:
             claimed, exempt = state.gang_history.fair_share_preemptors, exclusions.find_gangs_on_own_booked_nodes(state)
             self._cached_precheck = _Cached(
-                version, prospects.build_precheck(state.ledger, state.placed_gangs, state.now, claimed, exempt)
+                version, victim_prechecks.build_precheck(state.ledger, state.placed_gangs, state.now, claimed, exempt)
             )
         return self._cached_precheck.value
 

@@ -10,7 +10,7 @@ import math
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 
-from scheduler.core.gang.parts import holdings
+from scheduler.core.gang.parts import gang_allocations
 from scheduler.core.gang.queries import backfill
 from scheduler.core.model import gangs
 from scheduler.core.snapshot import snapshots
@@ -73,7 +73,7 @@ class ConservativeBackfillPolicy(EasyBackfillPolicy):
     """The backfill policy of mode ``backfill``, in which every waiting gang has GPUs reserved in a timetable."""
 
     snapshot: snapshots.Snapshot
-    placed_gangs: Iterable[holdings.PlacedGang]
+    placed_gangs: Iterable[gang_allocations.PlacedGang]
     now: float
     _timetable: FreeGpuTimetable | None = None
     _unreserved: list[gangs.Gang] = field(default_factory=list)
@@ -96,7 +96,7 @@ class ConservativeBackfillPolicy(EasyBackfillPolicy):
 
 
 def build_timetable(
-    snapshot: snapshots.Snapshot, placed_gangs: Iterable[holdings.PlacedGang], now: float
+    snapshot: snapshots.Snapshot, placed_gangs: Iterable[gang_allocations.PlacedGang], now: float
 ) -> FreeGpuTimetable:
     """Build the timetable of free GPUs from the running gangs' declared run times. Gangs without one never finish."""
     made = FreeGpuTimetable([now], [int(snapshot.gpu_free[snapshot.up].sum())])

@@ -8,8 +8,8 @@ from functools import cached_property
 from typing import Literal
 
 from scheduler.core.gang import effects
-from scheduler.core.gang.parts import holdings
-from scheduler.core.gang.preemption import borrowers, gpu_counts, rights
+from scheduler.core.gang.parts import gang_allocations
+from scheduler.core.gang.preemption import fair_share_victims, gpu_counts, rights
 from scheduler.core.gang.preemption.eviction_contexts import EvictionContext
 from scheduler.core.gang.preemption.rights import PreemptionGround
 from scheduler.core.gang.tenant_specs import ANY
@@ -107,7 +107,7 @@ class _CandidatesByGround:
 
     def __init__(self, own: rights.PreemptionRights) -> None:
         self._rights, self._gang, self._context = own, own.gang, own.context
-        self._by_ground = defaultdict[PreemptionGround, list[holdings.PlacedGang]](list)
+        self._by_ground = defaultdict[PreemptionGround, list[gang_allocations.PlacedGang]](list)
         self._kept_pod_counts: dict[str, int] = {}
         self._described: dict[str, victim_search.CandidateVictim | None] = {}
         for placed, right in own.iterate_preemptible_gangs():
@@ -198,7 +198,7 @@ class _CandidatesByGround:
         """Yield growing sets of gangs whose tenants borrow more than their fair share."""
         context = self._context
 
-        def weakest_first(each: holdings.PlacedGang) -> tuple[bool, bool, int, bool, bool, float, int]:
+        def weakest_first(each: gang_allocations.PlacedGang) -> tuple[bool, bool, int, bool, bool, float, int]:
             gang = each.gang
             protected = each.is_protected_by_user, bool(context.broken.get(gang.name))
             return (
@@ -211,8 +211,8 @@ class _CandidatesByGround:
             )
 
         if able := sorted(self._by_ground[PreemptionGround.FAIR_SHARE], key=weakest_first):
-            claim = borrowers.FairShareClaim(context.ledger, self._gang, context.now, context.has_waited)
-            sets = borrowers.generate_candidate_sets(claim, map(self._rights.smallest_possible_loss, able))
+            claim = fair_share_victims.FairShareClaim(context.ledger, self._gang, context.now, context.has_waited)
+            sets = fair_share_victims.generate_candidate_sets(claim, map(self._rights.smallest_possible_loss, able))
             yield from filter(None, (self._get_candidates_by_name(other.name for other in some) for some in sets))
 
     def candidates_in_gpu_shortage(self) -> Candidates:
@@ -243,7 +243,7 @@ class _CandidatesByGround:
         return list(filter(None, found))
 
     def _build_candidate(
-        self, placed: holdings.PlacedGang, kept_pod_count: int
+        self, placed: gang_allocations.PlacedGang, kept_pod_count: int
     ) -> victim_search.CandidateVictim | None:
         """Describe a gang as a candidate that keeps `kept_pod_count` pods, or return None if it cannot shrink now."""
         other, as_if = placed.gang, None
@@ -303,14 +303,17 @@ def may_preempt_victims_together(
         for other, _ in others
     ):
         return _uncharge_victims_while_borrowing(ledger, others, gang.tenant, (ANY,))
-    claim = borrowers.FairShareClaim(ledger, gang, context.now, context.has_waited)
+    claim = fair_share_victims.FairShareClaim(ledger, gang, context.now, context.has_waited)
     return all(each.gang.tenant != gang.tenant for each in victims) and all(
         claim.try_taking_victim(*other) for other in others
     )
 
 
 def _uncharge_victims_while_borrowing(
-    trial: quotas.Ledger, victims: Iterable[borrowers.VictimLoss], from_tenant: str | None, claims: Sequence[str]
+    trial: quotas.Ledger,
+    victims: Iterable[fair_share_victims.VictimLoss],
+    from_tenant: str | None,
+    claims: Sequence[str],
 ) -> bool:
     """Take the victims out of a scratch ledger one by one, and return whether `Ledger.runs_on_borrowed_quota` holds for each."""
     for before, after in victims:
@@ -345,7 +348,7 @@ def may_fair_share_victims_suffice(
     ):  # Victims can be exempt, or open further nodes.
         return True
     claim, gpus_by_tenant, on_node = (
-        borrowers.FairShareClaim(ledger, gang, context.now, context.has_waited),
+        fair_share_victims.FairShareClaim(ledger, gang, context.now, context.has_waited),
         Counter[str](),
         Counter[tuple[int, str]](),
     )

@@ -5,7 +5,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Protocol, Self
 
-from scheduler.core.gang.parts import gang_memory, holdings
+from scheduler.core.gang.parts import gang_allocations, scheduling_histories
 from scheduler.core.gang.tenant_specs import ANY
 from scheduler.core.gang.tenants import quota_cover, quotas
 from scheduler.core.gang.tenants.quota_cover import QuotaDemand
@@ -17,22 +17,22 @@ class _State(Protocol):
     """The part of `state_views.StateView`, which imports this package, that decides what the quotas cover."""
 
     @property
-    def placed_gangs(self) -> holdings.PlacedGangs: ...
+    def placed_gangs(self) -> gang_allocations.PlacedGangs: ...
 
     @property
     def ledger(self) -> quotas.Ledger: ...
 
     @property
-    def gang_history(self) -> gang_memory.SchedulingHistories: ...
+    def gang_history(self) -> scheduling_histories.SchedulingHistories: ...
 
 
 @dataclass(frozen=True, slots=True, eq=False)
 class CoveredGangs:
     """Which gangs the nominal quotas cover, valid until a gang starts, changes or ends."""
 
-    placed_gangs: holdings.PlacedGangs
+    placed_gangs: gang_allocations.PlacedGangs
     ledger: quotas.Ledger
-    hidden: Mapping[str, gang_memory.HiddenGang]
+    hidden: Mapping[str, scheduling_histories.HiddenGang]
     _by_tenant: dict[str, quota_cover.CoverAssignment] = field(default_factory=dict)
     _nearly_covered_by_tenant: dict[str, Mapping[str, int]] = field(default_factory=dict)
 
@@ -121,7 +121,7 @@ class CoveredGangs:
         return self._by_tenant[tenant]
 
     def _compute_cover_assignment(
-        self, tenant: str, hidden: Iterable[gang_memory.HiddenGang]
+        self, tenant: str, hidden: Iterable[scheduling_histories.HiddenGang]
     ) -> quota_cover.CoverAssignment:
         """Decide which pods of a tenant's running gangs its nominal quota covers."""
         demands = [
@@ -171,7 +171,7 @@ class CoveredGangs:
             )
 
 
-def _start_order_key(placed: holdings.PlacedGang) -> tuple[float, int]:
+def _start_order_key(placed: gang_allocations.PlacedGang) -> tuple[float, int]:
     # Rounding errors must not reorder gangs that started together.
     return round(placed.start_time_for_quota_order, 3), placed.submission_number
 

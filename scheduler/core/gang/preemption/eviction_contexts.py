@@ -5,8 +5,8 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import KW_ONLY, dataclass, field, replace
 
 from scheduler.core.gang import effects
-from scheduler.core.gang.parts import eviction_notices, gang_memory, holdings, shared_budgets
-from scheduler.core.gang.preemption import borrowers
+from scheduler.core.gang.parts import eviction_notices, gang_allocations, scheduling_histories, shared_budgets
+from scheduler.core.gang.preemption import fair_share_victims
 from scheduler.core.gang.tenants import accounts, quotas, tenant_trees
 from scheduler.core.model import divisions, gangs
 from scheduler.core.placement.evictions import spare_pods, victim_search
@@ -57,7 +57,7 @@ class EvictionContext:
         Returns the number of GPUs of the node in a row.
     """
 
-    placed_gangs: holdings.PlacedGangs
+    placed_gangs: gang_allocations.PlacedGangs
     ledger: quotas.Ledger
     before: float = math.inf
     broken: Mapping[str, int] = field(default_factory=dict)
@@ -65,7 +65,7 @@ class EvictionContext:
     now: float = 0.0
     shared: shared_budgets.SharedBudgets = field(default_factory=shared_budgets.SharedBudgets)
     quota_blocked: gangs.Gang | None = None
-    hidden: Mapping[str, gang_memory.HiddenGang] = field(default_factory=dict)
+    hidden: Mapping[str, scheduling_histories.HiddenGang] = field(default_factory=dict)
     is_oversubscribed: Callable[[gangs.Gang, Iterable[str]], bool] = field(default=lambda *_: False)
     overran: Collection[str] = ()
     paused: Mapping[str, str] = field(default_factory=dict)
@@ -75,7 +75,7 @@ class EvictionContext:
     has_waited: bool = True
     was_evicted: bool = False
     backfillers: frozenset[str] = frozenset()
-    is_much_longer_job: Callable[[holdings.PlacedGang], bool] = field(default=lambda _: False)
+    is_much_longer_job: Callable[[gang_allocations.PlacedGang], bool] = field(default=lambda _: False)
     node_gpus: Callable[[int], int] = field(default=lambda _: 0)
     scope: accounts.Excess = field(init=False, default=accounts.NO_EXCESS)
     _pool_deficit_milli: int = field(init=False, default=0)
@@ -136,9 +136,9 @@ class EvictionContext:
 
         This is `Holding.victim_sort_key`, raised above all borrowers if `is_own_quota_protected_work` holds.
         """
-        return self.placed_gangs[name].victim_sort_key + holdings.PRIORITY_RANGE * self.is_own_quota_protected_work(
-            name, gang
-        )
+        return self.placed_gangs[
+            name
+        ].victim_sort_key + gang_allocations.PRIORITY_RANGE * self.is_own_quota_protected_work(name, gang)
 
     def _quota_freed_by_eviction(self, gang: gangs.Gang) -> int:
         """Return how much quota the eviction of `gang` would free for the preemptor."""
@@ -229,10 +229,10 @@ class EvictionContext:
         """Return how many pods a victim keeps, or 0 if the whole gang is evicted."""
         return len(self.placed_gangs[victim.gang.name].placement.grants) - len(victim.grants)
 
-    def gang_before_and_after_preemption(self, victim: victim_search.CandidateVictim) -> borrowers.VictimLoss:
+    def gang_before_and_after_preemption(self, victim: victim_search.CandidateVictim) -> fair_share_victims.VictimLoss:
         """Return the victim's gang as charged to quota before and after preemption; the latter is None if no pod remains."""
         placed = self.placed_gangs[victim.gang.name]
-        return borrowers.VictimLoss(
+        return fair_share_victims.VictimLoss(
             placed.gang_with_allocated_pods_only(),
             gangs.subset_by_ranks(placed.gang, victim.kept_ranks) if victim.kept_ranks else None,
         )

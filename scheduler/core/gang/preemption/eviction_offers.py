@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from scheduler.core.gang import queue_config
-from scheduler.core.gang.parts import holdings
+from scheduler.core.gang.parts import gang_allocations
 from scheduler.core.gang.preemption.eviction_contexts import EvictionContext
 from scheduler.core.placement import placements
 from scheduler.core.placement.evictions import defragmentation, victim_search
@@ -29,7 +29,7 @@ class EvictionOffer:
     """
 
     strategy: queue_config.OfferKind
-    evicted_gangs: tuple[holdings.PlacedGang, ...]
+    evicted_gangs: tuple[gang_allocations.PlacedGang, ...]
     moves: tuple[defragmentation.Move, ...]
     placement: placements.Placement
     lost_gpu_s: tuple[int, ...] = ()

@@ -5,8 +5,14 @@ from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import replace
 from typing import NamedTuple
 
-from scheduler.core.gang.constraints import followed_gangs, label_values, mixed_gangs, separate_roles, spread_placement
-from scheduler.core.gang.parts import holdings, shared_budgets
+from scheduler.core.gang.constraints import (
+    followed_gangs,
+    gangs_with_companions,
+    label_values,
+    separate_roles,
+    spread_placement,
+)
+from scheduler.core.gang.parts import gang_allocations, shared_budgets
 from scheduler.core.gang.preemption import eviction_contexts
 from scheduler.core.gang.preemption.eviction_contexts import EvictionContext
 from scheduler.core.model import gangs, reasons
@@ -127,7 +133,7 @@ def primary_cost(cost: int, restart_cost: int, highest_importance: float, import
     """
     if importance == highest_importance:
         return cost
-    return restart_cost if highest_importance - importance < holdings.PRIORITY_RANGE / 2 else 0
+    return restart_cost if highest_importance - importance < gang_allocations.PRIORITY_RANGE / 2 else 0
 
 
 def _retry_until_within_budgets(
@@ -204,7 +210,7 @@ def violates_inter_pod_constraints(
     """Return whether the placement in a preemption plan violates the gang's spread or pod (anti-)affinity constraints."""
     if isinstance(plan, reasons.Rejection) or not (gang.has_inter_pod_rules or gang.companions):
         return False
-    if not mixed_gangs.leaves_capacity_for_companions(
+    if not gangs_with_companions.leaves_capacity_for_companions(
         victim_search.snapshot_without_victims(search.snapshot, plan.victims), gang, plan.placement
     ):
         return True
@@ -233,7 +239,7 @@ def choose_victims_under_pod_constraints(
     if on_one_value := [*_generate_plan_per_label_value(search, gang, victim_candidates, context)]:
         return min(on_one_value, key=lambda plan: compute_loss(plan.victims, gang, context))
     bound = spread_placement.pin_pods_to_placement_nodes(free.topology, gang, answer)
-    whole = mixed_gangs.add_companions_as_pinned_roles(free, emptied, bound, answer)
+    whole = gangs_with_companions.add_companions_as_pinned_roles(free, emptied, bound, answer)
     plan = preemption.plan_preemption(free, whole, search.score, victim_candidates, search.tiers)
     plan = preemption.add_victims_to_free_quota(
         search, whole, victim_candidates, plan, context.quota_to_free_milli(victim_candidates)
@@ -270,6 +276,6 @@ def _generate_plan_per_label_value(
 
 def _list_surviving_gangs(
     victims: Sequence[victim_search.CandidateVictim], context: EvictionContext
-) -> list[holdings.PlacedGang]:
+) -> list[gang_allocations.PlacedGang]:
     names = {victim.gang.name for victim in victims if not context.count_remaining_pods(victim)}
     return [placed for placed in context.placed_gangs if placed.gang.name not in names]

@@ -9,7 +9,7 @@ from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass, field
 
-from scheduler.core.gang.parts import holdings
+from scheduler.core.gang.parts import gang_allocations
 from scheduler.core.gang.preemption import covered_gangs
 from scheduler.core.gang.preemption.eviction_contexts import EvictionContext
 from scheduler.core.gang.tenant_specs import ANY
@@ -33,7 +33,7 @@ class CoveredJobExchanges:
     _small_borrowers_by_tenant: dict[str, list[gangs.Gang]] = field(default_factory=dict)
     _replaceable: dict[tuple[str, int], int] = field(default_factory=dict)
 
-    def may_exchange_job(self, victim: holdings.PlacedGang) -> bool:
+    def may_exchange_job(self, victim: gang_allocations.PlacedGang) -> bool:
         """Return whether a covered job of another tenant may be exchanged, if it is the only victim."""
         job = victim.gang_with_allocated_pods_only()
         if not (victim.may_be_preempted and victim.survives_eviction and quota_cover.can_give_up_cover(job)):
@@ -106,7 +106,7 @@ class CoveredJobExchanges:
             self._replaceable[tenant, priority] = most
         return self._replaceable[tenant, priority]
 
-    def _is_smaller_than_node(self, placed: holdings.PlacedGang) -> bool:
+    def _is_smaller_than_node(self, placed: gang_allocations.PlacedGang) -> bool:
         """Return whether a gang counts for less than a whole node."""
         node_milli = self.context.node_gpus(placed.placement.grants[0].node) * quotas.WHOLE
         return quotas.gang_cost_milli(placed.gang_with_allocated_pods_only()) < node_milli

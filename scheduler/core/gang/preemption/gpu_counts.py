@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from functools import cached_property
 from typing import NamedTuple
 
-from scheduler.core.gang.parts import holdings
+from scheduler.core.gang.parts import gang_allocations
 from scheduler.core.gang.tenants import quotas
 from scheduler.core.model import gangs
 from scheduler.core.placement import scorings
@@ -38,7 +38,10 @@ class GpuCountCheck:
     may_open_nodes: bool
 
     def may_fit_after_evictions(
-        self, candidates: Iterable[holdings.PlacedGang], exchanged: Collection[str], most_loss: Mapping[str, int]
+        self,
+        candidates: Iterable[gang_allocations.PlacedGang],
+        exchanged: Collection[str],
+        most_loss: Mapping[str, int],
     ) -> bool:
         """Return False only if no victims among `candidates` let the request fit.
 
@@ -71,7 +74,7 @@ class GpuCountCheck:
 
 
 def _max_freed_milli_by_node(
-    candidates: Iterable[holdings.PlacedGang], exchanged: Collection[str], most_loss: Mapping[str, int]
+    candidates: Iterable[gang_allocations.PlacedGang], exchanged: Collection[str], most_loss: Mapping[str, int]
 ) -> Mapping[int, int]:
     """Return the most milli-GPUs that victims can free on each node. A gang that shrinks might lose any of its pods."""
     freed = defaultdict[int, int](int)

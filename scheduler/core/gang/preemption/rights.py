@@ -12,8 +12,8 @@ from functools import cached_property
 from typing import NamedTuple
 
 from scheduler.core.gang.constraints import pool_replicas
-from scheduler.core.gang.parts import holdings, run_limits
-from scheduler.core.gang.preemption import borrowers, exchanges, kueue_policies, standings
+from scheduler.core.gang.parts import gang_allocations, run_limits
+from scheduler.core.gang.preemption import exchanges, fair_share_victims, kueue_policies, quota_entitlements
 from scheduler.core.gang.preemption.eviction_contexts import EvictionContext
 from scheduler.core.gang.tenants import quotas
 from scheduler.core.model import gangs
@@ -80,12 +80,12 @@ class PreemptionRights:
     shrink: bool = False
 
     def __post_init__(self) -> None:
-        self.entitlement = standings.QuotaEntitlement(self.gang, self.context)
+        self.entitlement = quota_entitlements.QuotaEntitlement(self.gang, self.context)
         self.cover = self.entitlement.cover
         self.exchanges = exchanges.CoveredJobExchanges(self.gang, self.context, self.cover)
         self._claimed: dict[object, bool] = {}
 
-    def find_right_to_preempt(self, victim: holdings.PlacedGang) -> PreemptionRight | None:
+    def find_right_to_preempt(self, victim: gang_allocations.PlacedGang) -> PreemptionRight | None:
         """Return the gang's right to preempt a running gang, or None."""
         other, ledger = victim.gang, self.context.ledger
         if (
@@ -128,7 +128,7 @@ class PreemptionRights:
             and self._borrows_reclaimable_quota(other)
         )
 
-    def find_right_in_gpu_shortage(self, victim: holdings.PlacedGang) -> PreemptionRight | None:
+    def find_right_in_gpu_shortage(self, victim: gang_allocations.PlacedGang) -> PreemptionRight | None:
         """Return a service's right over a covered job while the quotas exceed the usable GPUs.
 
         It can reach further than another right over the same gang.
@@ -138,7 +138,7 @@ class PreemptionRights:
         right = self._find_right_by_priority(victim, PreemptionGround.SHORTAGE)
         return right and self._apply_restrictions_to_right(victim, right)
 
-    def iterate_preemptible_gangs(self) -> Iterator[tuple[holdings.PlacedGang, PreemptionRight]]:
+    def iterate_preemptible_gangs(self) -> Iterator[tuple[gang_allocations.PlacedGang, PreemptionRight]]:
         """Yield all gangs that the gang may preempt, each with the right to do so."""
         placed_gangs = self.context.placed_gangs
         tenants = set(
@@ -166,7 +166,7 @@ class PreemptionRights:
             if (right := self.find_right_to_preempt(each)) and right.ground is PreemptionGround.EXCHANGE
         }
 
-    def may_move_gang(self, victim: holdings.PlacedGang) -> bool:
+    def may_move_gang(self, victim: gang_allocations.PlacedGang) -> bool:
         """Return whether a running gang may be restarted elsewhere for the gang.
 
         Moves never violate a disruption budget because, unlike a preemption, they can wait. A gang that must borrow
@@ -183,7 +183,7 @@ class PreemptionRights:
             or not self.cover.count_covered_pods(other)
         )
 
-    def may_move_replica(self, victim: holdings.PlacedGang) -> bool:
+    def may_move_replica(self, victim: gang_allocations.PlacedGang) -> bool:
         """Return whether a replica may be moved for the gang, which must be larger and covered by its quota.
 
         Priority counts only within a tenant. The replica must be covered too, and its tenant within its limits, or the
@@ -211,7 +211,7 @@ class PreemptionRights:
     def _is_covered_and_cannot_borrow(self, other: gangs.Gang) -> bool:
         return self.context.ledger.must_stay_within_nominal_quota(other) and bool(self.cover.count_covered_pods(other))
 
-    def _is_gang_movable(self, victim: holdings.PlacedGang) -> bool:
+    def _is_gang_movable(self, victim: gang_allocations.PlacedGang) -> bool:
         """Return whether a gang's protection, disruption budgets and constraints allow a move, whoever it is moved for."""
         other, ledger = victim.gang, self.context.ledger
         if not victim.may_be_moved or self.context.broken.get(other.name):
@@ -242,7 +242,7 @@ class PreemptionRights:
 
     # The grounds.
 
-    def _may_preempt_past_time_limit(self, victim: holdings.PlacedGang, is_own: bool) -> bool:
+    def _may_preempt_past_time_limit(self, victim: gang_allocations.PlacedGang, is_own: bool) -> bool:
         """Return whether the gang may preempt one that is past its soft or idle time limit.
 
         Another tenant's gang must be borrowing, and others must have no higher priority, or they would return at once.
@@ -263,7 +263,9 @@ class PreemptionRights:
         )
         return has_quota and self.cover.count_covered_pods(other) < len(victim.placement.grants)
 
-    def _find_right_by_priority(self, victim: holdings.PlacedGang, ground: PreemptionGround) -> PreemptionRight | None:
+    def _find_right_by_priority(
+        self, victim: gang_allocations.PlacedGang, ground: PreemptionGround
+    ) -> PreemptionRight | None:
         """Return the right over a gang of a lower priority, except for the pods that its user protects, or None."""
         other = victim.gang
         if other.priority_as_victim >= self.gang.priority:
@@ -272,7 +274,7 @@ class PreemptionRights:
             return PreemptionRight(ground)
         return PreemptionRight(ground, other.protected_pods) if other.protected_pods and not victim.cooldown else None
 
-    def _find_right_over_borrower(self, victim: holdings.PlacedGang) -> PreemptionRight | None:
+    def _find_right_over_borrower(self, victim: gang_allocations.PlacedGang) -> PreemptionRight | None:
         """Return the right to preempt the borrowed pods of another tenant's gang, or None.
 
         Its user's protection does not count here: that only made the quota cover it before other gangs.
@@ -294,7 +296,7 @@ class PreemptionRights:
             return PreemptionRight(PreemptionGround.FAIR_SHARE, covered)
         return None
 
-    def _find_right_by_exchange(self, victim: holdings.PlacedGang) -> PreemptionRight | None:
+    def _find_right_by_exchange(self, victim: gang_allocations.PlacedGang) -> PreemptionRight | None:
         """Return the right to evict a small covered job in exchange for a borrower, or None; see `exchanges`."""
         if not (self.entitlement.will_be_covered_by_quota and self._borrows_reclaimable_quota(victim.gang)):
             return None
@@ -325,7 +327,7 @@ class PreemptionRights:
             else self.cover.count_covered_pods(other)
         )
 
-    def _can_shrink_victim_to(self, victim: holdings.PlacedGang, pods: int) -> bool:
+    def _can_shrink_victim_to(self, victim: gang_allocations.PlacedGang, pods: int) -> bool:
         context = self.context
         return (
             self.shrink
@@ -371,7 +373,7 @@ class PreemptionRights:
         )
 
     def _apply_restrictions_to_right(
-        self, victim: holdings.PlacedGang, right: PreemptionRight
+        self, victim: gang_allocations.PlacedGang, right: PreemptionRight
     ) -> PreemptionRight | None:
         """Restrict a right by Kueue's policy, a rollout's surge and the victim's ability to shrink; None if it ends."""
         if victim.is_terminating:
@@ -389,7 +391,7 @@ class PreemptionRights:
             )
         return right if not right.keeps or (self.shrink and right.keeps < pods) else None
 
-    def smallest_possible_loss(self, victim: holdings.PlacedGang) -> borrowers.VictimLoss:
+    def smallest_possible_loss(self, victim: gang_allocations.PlacedGang) -> fair_share_victims.VictimLoss:
         """Return a victim as it is charged, and after the smallest possible preemption."""
         gang, context = victim.gang_with_allocated_pods_only(), self.context
         divisible = (
@@ -398,7 +400,7 @@ class PreemptionRights:
         return (
             context.gang_before_and_after_preemption(divisible.victim_losing_one_unit())
             if divisible
-            else borrowers.VictimLoss(gang, None)
+            else fair_share_victims.VictimLoss(gang, None)
         )
 
     # What restricts the preemptor, whoever the victim is.
@@ -437,13 +439,13 @@ class PreemptionRights:
         return pool_replicas.preemption_exempt_replicas(self.context.placed_gangs)
 
 
-def copy_without_timed_protection(victim: holdings.PlacedGang) -> holdings.PlacedGang:
+def copy_without_timed_protection(victim: gang_allocations.PlacedGang) -> gang_allocations.PlacedGang:
     """Return a running gang as it will be after its minimum runtime and its cooldown."""
     is_exempt = victim.protected or victim.hangs or victim.cooldown
     return replace(victim, protected=False, hangs=False, cooldown=False) if is_exempt else victim
 
 
-def copy_without_any_protection(victim: holdings.PlacedGang) -> holdings.PlacedGang:
+def copy_without_any_protection(victim: gang_allocations.PlacedGang) -> gang_allocations.PlacedGang:
     """Return a running gang as if neither its user nor a timer protected it."""
     return replace(copy_without_timed_protection(victim), gang=replace(victim.gang, preemptible=True))
 

@@ -7,7 +7,7 @@ from scheduler.core.gang.constraints import replacements
 from scheduler.core.gang.constraints.replacements import RunningGrants
 from scheduler.core.gang.parts import queues
 from scheduler.core.gang.preemption.eviction_contexts import EvictionContext
-from scheduler.core.gang.queries import exclusions, refilling
+from scheduler.core.gang.queries import exclusions, pod_fitting
 from scheduler.core.gang.state_views import StateView
 from scheduler.core.model import gangs
 from scheduler.core.snapshot import snapshots
@@ -50,7 +50,7 @@ def build_for_running_gang(state: StateView, gang: gangs.Gang, previous_ranks: S
     """Return the demand of a running gang whose pods have changed. `previous_ranks` has -1 for a new pod."""
     before, kept, old = (
         state.placed_gangs[gang.name].placement,
-        refilling.grants_of_kept_pods(state, gang, previous_ranks),
+        pod_fitting.grants_of_kept_pods(state, gang, previous_ranks),
         set(previous_ranks),
     )
     vacated = [grant for rank, grant in enumerate(before.grants) if rank not in old]

@@ -11,7 +11,7 @@ from collections.abc import Collection
 from scheduler.core.gang import state_views
 from scheduler.core.gang.parts import queues
 from scheduler.core.gang.parts.reserved_capacity import Purpose
-from scheduler.core.gang.preemption import covered_gangs, kueue_policies, standings
+from scheduler.core.gang.preemption import covered_gangs, kueue_policies, quota_entitlements
 from scheduler.core.gang.queries import gang_times, resumable_gangs
 from scheduler.core.gang.tenants import tenant_trees
 from scheduler.core.model import gangs
@@ -91,7 +91,7 @@ def _may_quota_protect_job(state: state_views.StateView, gang: gangs.Gang, host:
         *ledger.tree[host.tenant].path,
     ):
         return True
-    return bool(standings.QuotaEntitlement(gang, state.build_eviction_context(state.now)).reclaimable_models)
+    return bool(quota_entitlements.QuotaEntitlement(gang, state.build_eviction_context(state.now)).reclaimable_models)
 
 
 def _would_host_lose_reservation(state: state_views.StateView, host: gangs.Gang, backfiller: gangs.Gang) -> bool:

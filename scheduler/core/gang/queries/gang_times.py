@@ -7,7 +7,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from scheduler.core.gang import state_views
-from scheduler.core.gang.parts import deadlines, holdings, run_limits, sweeps
+from scheduler.core.gang.parts import deadlines, gang_allocations, run_limits, sweeps
 from scheduler.core.model import gangs, time_limits
 
 VECTORIZE_FROM_GANGS = 64
@@ -63,7 +63,7 @@ def allows_backfill_on_its_reservation(state: state_views.StateView, gang: gangs
     return state.deadline_delay_percent(gang) >= sweeps.USUAL_PERCENT
 
 
-def estimate_end_time(state: state_views.StateView, placed: holdings.PlacedGang, now: float = 0.0) -> float:
+def estimate_end_time(state: state_views.StateView, placed: gang_allocations.PlacedGang, now: float = 0.0) -> float:
     """Estimate when a running gang will finish, from the run times of similar gangs and its time limit."""
     now = max(state.now, now)
     return now + estimate_remaining_run_time_s(state, placed.gang, placed.elapsed_run_time_s(now))
@@ -79,7 +79,7 @@ def estimate_all_end_times(state: state_views.StateView) -> list[float]:
 
 
 def estimate_end_times_ignoring_limits(
-    state: state_views.StateView, placed_gangs: Sequence[holdings.PlacedGang]
+    state: state_views.StateView, placed_gangs: Sequence[gang_allocations.PlacedGang]
 ) -> NDArray[np.float64]:
     """Estimate the end times of many running gangs at once, like `estimate_end_time` without time limits."""
     table, rows = state.placed_gang_table_cache.refresh_and_find_rows(placed_gangs)

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from functools import cached_property
 
 from scheduler.core.gang import state_views
-from scheduler.core.gang.parts import deadlines, gang_memory, holdings, queues
+from scheduler.core.gang.parts import deadlines, gang_allocations, queues, scheduling_histories
 from scheduler.core.gang.preemption import covered_gangs, kueue_policies
 from scheduler.core.gang.queries import added_nodes, gang_times, resumable_gangs
 from scheduler.core.model import gangs
@@ -48,7 +48,7 @@ class LongerJobs:
     _longest_s: dict[str, float] = field(default_factory=dict)
 
     def is_preemptible_by_shorter_gang(
-        self, gang: gangs.Gang, victim: holdings.PlacedGang, at: float = -math.inf
+        self, gang: gangs.Gang, victim: gang_allocations.PlacedGang, at: float = -math.inf
     ) -> bool:
         """Return whether a waiting gang may preempt a much longer job now, or `at` a later time if nothing changes."""
         state = self.state
@@ -92,7 +92,7 @@ class LongerJobs:
         )
         return sorted(able, key=lambda each: -each[0])
 
-    def _remaining_s_if_restartable(self, victim: holdings.PlacedGang, at: float) -> float:
+    def _remaining_s_if_restartable(self, victim: gang_allocations.PlacedGang, at: float) -> float:
         """Return a job's expected remaining run time at some time, or 0 if it may not be restarted then."""
         state = self.state
         if at < victim.started_at + UNDISTURBED_S or not resumable_gangs.may_restart_now(state, victim):
@@ -129,10 +129,10 @@ def find_preemptible_times_by_job(state: state_views.StateView, gang: gangs.Gang
     }
 
 
-def _protected_until(state: state_views.StateView, job: holdings.PlacedGang, gpus: int) -> float:
+def _protected_until(state: state_views.StateView, job: gang_allocations.PlacedGang, gpus: int) -> float:
     """Return from when a gang of so many GPUs may preempt a longer job. An elastic job counts at its minimum size."""
     least = job.gang.gpus * job.gang.min_pods_to_start / job.gang.size
-    doublings = min(state.gang_history.history_of(job.gang.name).evictions, gang_memory.MAX_DOUBLINGS)
+    doublings = min(state.gang_history.history_of(job.gang.name).evictions, scheduling_histories.MAX_DOUBLINGS)
     return job.started_at + UNDISTURBED_S * max(float(1 << doublings), least / (MAX_SIZE_RATIO * max(1, gpus)))
 
 
@@ -157,7 +157,7 @@ def next_review_time(state: state_views.StateView) -> float:
 
 
 def _next_review_time_for_job(
-    state: state_views.StateView, job: holdings.PlacedGang, needs_s: list[float], sizes: set[int]
+    state: state_views.StateView, job: gang_allocations.PlacedGang, needs_s: list[float], sizes: set[int]
 ) -> float:
     """Return when a job's undisturbed time ends for one of the waiting `sizes`, or its remaining time next grows.
 

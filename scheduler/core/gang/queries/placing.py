@@ -13,7 +13,7 @@ from scheduler.core.gang.constraints import (
     excluded_domains,
     followed_gangs,
     joining_pods,
-    one_model,
+    one_gpu_model,
     spread_placement,
 )
 from scheduler.core.gang.constraints.label_values import Answer
@@ -21,7 +21,7 @@ from scheduler.core.gang.constraints.replacements import RunningGrants
 from scheduler.core.gang.constraints.soft_constraints import RequestAndPlacement
 from scheduler.core.gang.parts import queues
 from scheduler.core.gang.parts.reserved_capacity import Purpose
-from scheduler.core.gang.queries import backfill, exclusions, lending, preferences, queue_order, refilling
+from scheduler.core.gang.queries import backfill, exclusions, lending, pod_fitting, preferences, queue_order
 from scheduler.core.gang.queries.demands import Demand
 from scheduler.core.gang.state_views import StateView
 from scheduler.core.model import gangs, reasons
@@ -50,7 +50,7 @@ def place_demand(state: StateView, demand: Demand, request: gangs.Gang | None = 
 
 
 def _place_all_pods(choice: preferences.PlacementContext, request: gangs.Gang) -> Answer:
-    return one_model.place_preferring_one_model(choice.state, request, partial(_place_with_preferences, choice))
+    return one_gpu_model.place_preferring_one_model(choice.state, request, partial(_place_with_preferences, choice))
 
 
 def _place_on_models_with_quota(choice: preferences.PlacementContext, request: gangs.Gang) -> Answer:
@@ -158,7 +158,7 @@ def fits_under_hard_constraints(
     may_fit = has_capacity(state, free, request)
     if may_fit and (request.has_inter_pod_rules or request.companions):
         return isinstance(
-            refilling.place_missing_pods(state, free, request, {}, evicted_gangs=evicted_gangs), placements.Placement
+            pod_fitting.place_missing_pods(state, free, request, {}, evicted_gangs=evicted_gangs), placements.Placement
         )
     return may_fit
 

@@ -9,15 +9,15 @@ from dataclasses import dataclass, replace
 
 from scheduler.core.gang.constraints import (
     faster_placements,
-    one_model,
-    plain_gpus,
+    non_mig_gpus,
+    one_gpu_model,
     soft_constraints,
     spread_placement,
     spread_replacements,
 )
 from scheduler.core.gang.constraints.label_values import Answer
 from scheduler.core.gang.constraints.soft_constraints import RequestAndPlacement
-from scheduler.core.gang.queries import healthy_nodes, refilling, replicas
+from scheduler.core.gang.queries import healthy_nodes, pod_fitting, replicas
 from scheduler.core.gang.queries.demands import Demand
 from scheduler.core.gang.state_views import StateView
 from scheduler.core.model import gangs, reasons
@@ -42,9 +42,9 @@ class PlacementContext:
     def place_under_hard_constraints(self, request: gangs.Gang) -> Answer:
         """Place a variant of the demand's gang under the hard constraints alone, with the best score."""
         fill = (
-            refilling.place_missing_pods_with_followers
+            pod_fitting.place_missing_pods_with_followers
             if request.name in self.state.placed_gangs
-            else refilling.place_missing_pods
+            else pod_fitting.place_missing_pods
         )
         return fill(self.state, self.free, request, self.demand.kept, self.demand.chosen, self.evicted_gangs)
 
@@ -109,9 +109,9 @@ def _apply_replica_preferences(
 def _prefer_plain_gpus(
     choice: PlacementContext, request: gangs.Gang, answer: placements.Placement
 ) -> RequestAndPlacement:
-    if plain := plain_gpus.exclude_mig_gpus_if_used(choice.free.topology, request, answer, choice.demand.kept):
+    if plain := non_mig_gpus.exclude_mig_gpus_if_used(choice.free.topology, request, answer, choice.demand.kept):
         other = choice.place_under_hard_constraints(plain)
-        if plain_gpus.is_at_least_as_good(other, answer, choice.free.topology) and choice.is_spread_as_evenly(
+        if non_mig_gpus.is_at_least_as_good(other, answer, choice.free.topology) and choice.is_spread_as_evenly(
             other, answer
         ):
             return plain, replace(other, gang=answer.gang, wish=answer.wish)
@@ -148,9 +148,9 @@ def prefer_faster_nodes(
     """
 
     def slowness(placement: placements.Placement) -> tuple[int, float]:
-        wants_one = one_model.prefers_one_model(choice.state.config, choice.free.topology, request)
+        wants_one = one_gpu_model.prefers_one_model(choice.state.config, choice.free.topology, request)
         return len(
-            one_model.models_mixed_within_role(choice.state.scoring, placement)
+            one_gpu_model.models_mixed_within_role(choice.state.scoring, placement)
         ) if wants_one else 0, placement.crossing
 
     other = choice.place_under_hard_constraints(request) if any(slowness(answer)) else answer

@@ -1,7 +1,7 @@
 """Which gangs are resumable, and when a job may be restarted for the sake of another gang."""
 
 from scheduler.core.gang import state_views
-from scheduler.core.gang.parts import holdings
+from scheduler.core.gang.parts import gang_allocations
 from scheduler.core.model import gangs
 
 
@@ -32,7 +32,7 @@ def survives_restart(state: state_views.StateView, name: str) -> bool:
     return not state.config.awaits_pods or state.gang_history.history_of(name).restarts_on is not None
 
 
-def may_restart_now(state: state_views.StateView, placed: holdings.PlacedGang) -> bool:
+def may_restart_now(state: state_views.StateView, placed: gang_allocations.PlacedGang) -> bool:
     """Return whether a running job would outlive an eviction, and nothing protects it now."""
     name = placed.gang.name
     return (
@@ -40,7 +40,7 @@ def may_restart_now(state: state_views.StateView, placed: holdings.PlacedGang) -
     )
 
 
-def earliest_move_time(state: state_views.StateView, placed: holdings.PlacedGang) -> float:
+def earliest_move_time(state: state_views.StateView, placed: gang_allocations.PlacedGang) -> float:
     """Return from when a gang may be moved: once its current run is as long as all its time before.
 
     Its age then doubles from one move to the next, without a count that a new leader would have to know.

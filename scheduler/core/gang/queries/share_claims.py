@@ -3,7 +3,7 @@
 import math
 
 from scheduler.core.gang import state_views
-from scheduler.core.gang.preemption import prospects
+from scheduler.core.gang.preemption import victim_prechecks
 from scheduler.core.model import gangs
 
 REVIEWS_PER_PERIOD = 12
@@ -25,7 +25,7 @@ def next_review_time(state: state_views.StateView) -> float:
     if not (state.config.preempt and ledger.tree.has_tenant_objects and after_s and state.queue.waiting):
         return math.inf
     changes = any(now < each.at + SETTLED_HALF_LIVES * after_s for each in ledger.shares.past.values())
-    found = prospects.build_precheck(ledger, state.placed_gangs, now, state.gang_history.fair_share_preemptors)
+    found = victim_prechecks.build_precheck(ledger, state.placed_gangs, now, state.gang_history.fair_share_preemptors)
     orders = state.queue.equivalence_classes.values()
     able = (order for order in orders for _, _, first in order[:1] if found.is_below_fair_share(first.gang, later=True))
     unsettled = (each.gang for order in able for _, _, each in order if changes or now < each.since + after_s)

@@ -6,7 +6,7 @@ from dataclasses import dataclass, replace
 from functools import cached_property
 
 from scheduler.core.gang.capacity import cluster_capacity
-from scheduler.core.gang.parts import holdings
+from scheduler.core.gang.parts import gang_allocations
 from scheduler.core.gang.state_views import StateView
 from scheduler.core.model import gangs
 from scheduler.core.placement.evictions import victim_search
@@ -51,7 +51,7 @@ class TrialState:
             capacity.reallocate_freed_grants(self.taken)
         return capacity
 
-    def _build_placed_gangs_after_evictions(self) -> holdings.PlacedGangs:
+    def _build_placed_gangs_after_evictions(self) -> gang_allocations.PlacedGangs:
         placed_gangs = self.state.placed_gangs.copy()
         for victim in self.victims:
             before = placed_gangs.remove(victim.gang.name)

@@ -9,7 +9,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import replace
 
 from scheduler.core.gang import effects, events, machine_state, state_views
-from scheduler.core.gang.parts import holdings, reserved_capacity
+from scheduler.core.gang.parts import gang_allocations, reserved_capacity
 from scheduler.core.gang.parts.reserved_capacity import CalendarEntry, Purpose, Reservation
 from scheduler.core.gang.queries import gang_times
 from scheduler.core.gang.reservations import booked_quotas, calendar_nodes
@@ -192,7 +192,9 @@ def find_occupant_problems_of_booking(
         yield Cause.from_facts("BookingEvictsServices", nodes=nodes)
 
 
-def _is_expected_to_end_by(state: state_views.StateView, placed: holdings.PlacedGang, time: float, now: float) -> bool:
+def _is_expected_to_end_by(
+    state: state_views.StateView, placed: gang_allocations.PlacedGang, time: float, now: float
+) -> bool:
     """Return whether a placed gang's known run time or its time limit ends after `now`, and no later than `time`."""
     ends = (
         gang_times.longest_known_run_time_s(state, placed.gang),
@@ -210,7 +212,9 @@ def _build_reservation_from_booking(
     return Reservation(Purpose.CALENDAR, owner, key, nodes, needed_at=start, until=end, drain_s=entry.wanted.drain_s)
 
 
-def other_tenants_gangs_on_nodes(state: state_views.StateView, reserved: Reservation) -> Iterator[holdings.PlacedGang]:
+def other_tenants_gangs_on_nodes(
+    state: state_views.StateView, reserved: Reservation
+) -> Iterator[gang_allocations.PlacedGang]:
     """Yield the gangs that run on a reservation's nodes but do not belong to its tenant, oldest first."""
     if state.calendar.entries[reserved.owner.name].wanted.notice:
         return
@@ -221,7 +225,7 @@ def other_tenants_gangs_on_nodes(state: state_views.StateView, reserved: Reserva
             yield placed
 
 
-def reason_gang_cannot_be_evicted(state: state_views.StateView, placed: holdings.PlacedGang) -> str:
+def reason_gang_cannot_be_evicted(state: state_views.StateView, placed: gang_allocations.PlacedGang) -> str:
     """Return a code for why a gang may not be evicted for an advance reservation, or "" if it may.
 
     Protection that users have set does not count.

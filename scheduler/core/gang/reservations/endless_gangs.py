@@ -10,10 +10,10 @@ from dataclasses import dataclass, replace
 from functools import cached_property
 
 from scheduler.core.gang import state_views
-from scheduler.core.gang.constraints import followed_gangs, one_model
-from scheduler.core.gang.parts import holdings, queues, run_limits
+from scheduler.core.gang.constraints import followed_gangs, one_gpu_model
+from scheduler.core.gang.parts import gang_allocations, queues, run_limits
 from scheduler.core.gang.parts.reserved_capacity import Purpose
-from scheduler.core.gang.preemption import eviction_contexts, rights, standings
+from scheduler.core.gang.preemption import eviction_contexts, quota_entitlements, rights
 from scheduler.core.gang.preemption.rights import PreemptionGround
 from scheduler.core.gang.queries import evictable_backfill, exclusions, gang_times, unplanned_victims
 from scheduler.core.gang.reservations import node_choice
@@ -50,9 +50,9 @@ def gangs_outlasting_gpu_model_wait(state: state_views.StateView, entry: queues.
 
     Gangs that it can preempt are left out.
     """
-    return EndlessGangs(state, until=one_model.wait_deadline_for_one_model(state, entry)).non_preemptible_endless_gangs(
-        entry.gang
-    )
+    return EndlessGangs(
+        state, until=one_gpu_model.wait_deadline_for_one_model(state, entry)
+    ).non_preemptible_endless_gangs(entry.gang)
 
 
 @dataclass(eq=False)
@@ -120,7 +120,7 @@ class EndlessGangs:
         return self.find_endless_blockers(entry) if wanted and not was_evicted_as_idle(state, entry.gang) else ()
 
     @cached_property
-    def _endless_placed_gangs(self) -> list[holdings.PlacedGang]:
+    def _endless_placed_gangs(self) -> list[gang_allocations.PlacedGang]:
         state, before = self.state, self.state.now - gang_times.ENDLESS_S + 1
         old = (
             each for each in state.placed_gangs if each.gang.serves or each.gang.resident or each.started_at <= before
@@ -144,7 +144,7 @@ class EndlessGangs:
 
         They are all past their minimum runtimes and time limits by then.
         """
-        state, placed_gangs, ledger = self.state, holdings.PlacedGangs(), self.state.ledger.copy_without_usage()
+        state, placed_gangs, ledger = self.state, gang_allocations.PlacedGangs(), self.state.ledger.copy_without_usage()
         ledger.on_models, ledger.on_cards = state.ledger.on_models, state.ledger.on_cards
         hidden = {name: state.gang_history.hidden_gangs[name] for name in sorted(self._endless_hidden_gangs)}
         for each in map(rights.copy_without_timed_protection, self._endless_placed_gangs):
@@ -187,7 +187,9 @@ class EndlessGangs:
         grounds = {PreemptionGround.TIME_LIMIT}
         if state.config.preempt:
             grounds |= {PreemptionGround.PLACEHOLDER, PreemptionGround.PRIORITY}
-            if standings.QuotaEntitlement(gang, state.build_eviction_context(state.now)).will_be_covered_by_quota:
+            if quota_entitlements.QuotaEntitlement(
+                gang, state.build_eviction_context(state.now)
+            ).will_be_covered_by_quota:
                 grounds |= {PreemptionGround.RECLAIM, PreemptionGround.SHORTAGE}
         later = rights.PreemptionRights(
             gang, self._context_with_only_endless_gangs, state.config.shrink

@@ -11,7 +11,7 @@ from collections.abc import Iterable
 import numpy as np
 
 from scheduler.core.gang import machine_state, state_views
-from scheduler.core.gang.parts import drain_debts, holdings, queues
+from scheduler.core.gang.parts import drain_debts, gang_allocations, queues
 from scheduler.core.gang.parts.reserved_capacity import Purpose
 from scheduler.core.gang.reservations import unlent_nodes
 from scheduler.core.gang.tenants import quotas
@@ -87,7 +87,7 @@ def _record_drain(state: machine_state.MachineState, drain: drain_debts.Drain) -
 def record_overtaking_and_check_repeat(
     state: machine_state.MachineState,
     entry: queues.QueueEntry,
-    holders: Iterable[holdings.PlacedGang],
+    holders: Iterable[gang_allocations.PlacedGang],
     needed_at: float,
 ) -> bool:
     """Record it if only jobs that overtook a gang use its reserved capacity; return whether that has recurred.

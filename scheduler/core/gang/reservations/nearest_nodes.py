@@ -16,8 +16,8 @@ import numpy as np
 from numpy.typing import NDArray
 
 from scheduler.core.gang import state_views
-from scheduler.core.gang.constraints import one_model, separate_roles
-from scheduler.core.gang.parts import deadlines, holdings, queues
+from scheduler.core.gang.constraints import one_gpu_model, separate_roles
+from scheduler.core.gang.parts import deadlines, gang_allocations, queues
 from scheduler.core.gang.preemption import covered_gangs
 from scheduler.core.gang.queries import backfill, gang_times
 from scheduler.core.gang.reservations import endless_gangs, unlent_nodes
@@ -120,7 +120,7 @@ class NearestNodes:
         """Rank the nodes for a gang. If it would decline a mix of GPU models, use the model that is free soonest."""
         if (first := self.rank_nodes_for_gang(gang, staying)) is None:
             return None
-        variants = one_model.variants_if_nodes_mix_models(
+        variants = one_gpu_model.variants_if_nodes_mix_models(
             self.state.config, self.state.scoring, gang, np.flatnonzero(first.best)
         )
         staying = endless_gangs.gangs_outlasting_gpu_model_wait(self.state, entry) if variants else staying
@@ -247,10 +247,10 @@ class NearestNodes:
     # The running gangs.
 
     @cached_property
-    def _placed_gangs_by_stage(self) -> list[list[holdings.PlacedGang]]:
+    def _placed_gangs_by_stage(self) -> list[list[gang_allocations.PlacedGang]]:
         """The placed gangs, grouped by how easily their capacity can be had: reclaimable, borrowed, or within quota."""
         state = self.state
-        stages: list[list[holdings.PlacedGang]] = [[] for _ in STAGES]
+        stages: list[list[gang_allocations.PlacedGang]] = [[] for _ in STAGES]
         borrowing = set(filter(state.ledger.is_borrowing, state.ledger.used))
         cover = covered_gangs.CoveredGangs.from_state(state)
         for placed in state.placed_gangs:
@@ -320,5 +320,5 @@ class NearestNodes:
         return ends if any(end >= state.now + shortest_s for end, _ in ends) else []
 
 
-def _has_pods_outside_nominal_quota(cover: covered_gangs.CoveredGangs, placed: holdings.PlacedGang) -> bool:
+def _has_pods_outside_nominal_quota(cover: covered_gangs.CoveredGangs, placed: gang_allocations.PlacedGang) -> bool:
     return cover.count_covered_pods(placed.gang) < len(placed.placement.grants)

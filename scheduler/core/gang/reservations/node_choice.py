@@ -7,7 +7,7 @@ from dataclasses import replace
 from typing import NamedTuple
 
 from scheduler.core.gang import state_views
-from scheduler.core.gang.constraints import label_values, mixed_gangs, separate_roles
+from scheduler.core.gang.constraints import gangs_with_companions, label_values, separate_roles
 from scheduler.core.gang.queries import backfill
 from scheduler.core.model import gangs, reasons
 from scheduler.core.placement import engine, placements, searches
@@ -123,7 +123,7 @@ def find_nodes_with_fewest_busy_gpus(
         )
     if gang.companions and isinstance(answer, placements.Placement):
         emptied = victim_search.snapshot_without_victims(search.snapshot, victims)
-        if not mixed_gangs.leaves_capacity_for_companions(emptied, gang, answer):
+        if not gangs_with_companions.leaves_capacity_for_companions(emptied, gang, answer):
             answer = separate_roles.place_ignoring_other_gangs(search.with_snapshot(emptied), gang)
     return _node_names_of_placement(search, answer) if isinstance(answer, placements.Placement) else frozenset()
 

@@ -17,7 +17,7 @@ from scheduler.core.gang import machine_state, state_views
 from scheduler.core.gang.constraints import followed_gangs
 from scheduler.core.gang.parts import queues
 from scheduler.core.gang.parts.reserved_capacity import Purpose, Reservation
-from scheduler.core.gang.preemption import standings
+from scheduler.core.gang.preemption import quota_entitlements
 from scheduler.core.gang.queries import exclusions, gang_times, placing
 from scheduler.core.gang.reservations import endless_gangs, nearest_nodes
 from scheduler.core.gang.tenant_specs import ANY
@@ -216,7 +216,7 @@ def _has_used_preemption_claim(state: state_views.StateView, gang: gangs.Gang) -
     """
     if gang.name not in state.gang_history.fair_share_preemptors or not state.ledger.needs_small_jobs_to_borrow(gang):
         return False
-    return standings.QuotaEntitlement(gang, state.build_eviction_context(state.now)).displaces_higher_priority
+    return quota_entitlements.QuotaEntitlement(gang, state.build_eviction_context(state.now)).displaces_higher_priority
 
 
 def _has_quota_after_reclaim(state: state_views.StateView, entry: queues.QueueEntry) -> bool:

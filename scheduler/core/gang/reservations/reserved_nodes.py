@@ -22,7 +22,7 @@ from collections.abc import Container, Iterable, Iterator, Sequence
 from dataclasses import replace
 
 from scheduler.core.gang import machine_state, state_views
-from scheduler.core.gang.constraints import followed_gangs, one_model
+from scheduler.core.gang.constraints import followed_gangs, one_gpu_model
 from scheduler.core.gang.parts import queues
 from scheduler.core.gang.parts.reserved_capacity import AHEAD_OF_ALL, Purpose, Reservation
 from scheduler.core.gang.queries import (
@@ -484,7 +484,7 @@ def _choose_nodes_on_one_gpu_model(
     """
     first = _choose_nodes_to_reserve(state, gang, staying, now)
     rows = (state.scoring.topology.row[node] for node in first.nodes)
-    variants = one_model.variants_if_nodes_mix_models(state.config, state.scoring, gang, rows)
+    variants = one_gpu_model.variants_if_nodes_mix_models(state.config, state.scoring, gang, rows)
     staying = (
         endless_gangs.gangs_outlasting_gpu_model_wait(state, state.queue.waiting[gang.name]) if variants else staying
     )

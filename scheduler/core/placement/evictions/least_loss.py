@@ -9,7 +9,7 @@ from numpy.typing import NDArray
 
 from scheduler.core.model import gangs
 from scheduler.core.placement import engine, placements, searches
-from scheduler.core.placement.evictions import cheapest_places, node_headroom, preemption, victim_search
+from scheduler.core.placement.evictions import greedy_victims, node_headroom, preemption, victim_search
 from scheduler.core.placement.feasibility import domain_capacity, node_capacity, refusals
 
 Ints = domain_capacity.Ints
@@ -52,7 +52,7 @@ def find_cheapest_plan(
         return plan
     useful = bounds.nodes_that_may_cost_less(_total_victim_cost(plan))
     if len(candidates) > MAX_CANDIDATES and (
-        victims := cheapest_places.find_victims_greedily(search, gang, candidates, plan, trials, useful)
+        victims := greedy_victims.find_victims_greedily(search, gang, candidates, plan, trials, useful)
     ):
         other = preemption.add_victims_to_free_quota(
             search, gang, candidates, _plan_for_first_sufficient_set(search, gang, iter([victims]), plan), quota

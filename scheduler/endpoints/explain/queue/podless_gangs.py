@@ -11,7 +11,7 @@ from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.controller.lifecycle.views import workload_priorities
 from scheduler.core.model import gangs, requests
 from scheduler.inputs.claims import pod_requests
-from scheduler.inputs.cluster import caches, mirrored_objects, ownership, suspended_owners
+from scheduler.inputs.cluster import cached_objects, caches, ownership, suspended_owners
 from scheduler.inputs.objects import kueue, pod_defaults, pods
 from scheduler.inputs.workloads import gang_specs, identities, observed_gangs, operators, recognition
 
@@ -164,7 +164,7 @@ def _predicted(
             item if is_own else operators.registry().workloads[identity.kind].find_embedded_workload_template(item)
         )
         admitted = pod_defaults.applied(described, cache.pod_defaults(identity.namespace))
-        objects = mirrored_objects.CachedObjects(
+        objects = cached_objects.CachedObjects(
             cache,
             lambda kind, namespace, name, stored: (
                 admitted if (kind, name) == (identity.kind, identity.owner) else stored

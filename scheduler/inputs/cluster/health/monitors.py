@@ -9,7 +9,7 @@ from scheduler.core.gang import events
 from scheduler.core.gang.parts import node_faults
 from scheduler.core.model import health_signals
 from scheduler.core.snapshot import topologies
-from scheduler.inputs.cluster import caches, mirror, subscriptions, topology_managers
+from scheduler.inputs.cluster import caches, informer_store, subscriptions, topology_managers
 from scheduler.inputs.cluster.health import node_signals, returning_nodes, start_failures
 from scheduler.inputs.objects import nodes, pod_health, pods
 
@@ -223,7 +223,7 @@ class HealthMonitor:
         for name in names:
             self._dirty.setdefault(name, self.cache.live.node(name))
 
-    def _take(self, change: mirror.Change) -> None:
+    def _take(self, change: informer_store.Change) -> None:
         before, after = change.before, change.after
         if change.kind == "nodes":
             self._dirty.setdefault(change.key[1], before)

@@ -4,7 +4,7 @@ from collections import Counter
 from dataclasses import dataclass, field
 
 from scheduler.core.model import gangs
-from scheduler.inputs.cluster import mirror
+from scheduler.inputs.cluster import informer_store
 from scheduler.inputs.cluster.indexes import pod_sets
 from scheduler.inputs.objects import kueue
 
@@ -23,12 +23,12 @@ class KueueWorkloads:
         By Workload, the pods whose gangs depend on its admission. `_subscribed` is the inverse.
     """
 
-    store: mirror.InformerStore
-    by_owner: dict[str, set[mirror.Key]] = field(default_factory=dict)
-    _admitted: dict[str, set[mirror.Key]] = field(default_factory=dict)
-    _borrowing: dict[str, set[mirror.Key]] = field(default_factory=dict)
-    _subscribers: dict[mirror.Key, set[mirror.Key]] = field(default_factory=dict)
-    _subscribed: dict[mirror.Key, mirror.Key] = field(default_factory=dict)
+    store: informer_store.InformerStore
+    by_owner: dict[str, set[informer_store.Key]] = field(default_factory=dict)
+    _admitted: dict[str, set[informer_store.Key]] = field(default_factory=dict)
+    _borrowing: dict[str, set[informer_store.Key]] = field(default_factory=dict)
+    _subscribers: dict[informer_store.Key, set[informer_store.Key]] = field(default_factory=dict)
+    _subscribed: dict[informer_store.Key, informer_store.Key] = field(default_factory=dict)
 
     def admission(self, workload: kueue.Workload) -> gangs.QueueAdmission:
         """Return a Workload's ClusterQueue and its policy. An unreadable queue has Kueue's defaults: it never preempts."""
@@ -37,14 +37,14 @@ class KueueWorkloads:
         borrows = (workload.namespace, workload.name) in self._borrowing.get(name, ())
         return gangs.QueueAdmission(name, queue.cohort, queue.policy, borrows, queue.is_strict_fifo, workload.admitted)
 
-    def subscribe(self, pod: mirror.Key, workload: mirror.Key) -> None:
+    def subscribe(self, pod: informer_store.Key, workload: informer_store.Key) -> None:
         """Have `change` return a pod whenever the admission of a Workload may have changed, until the pod is deleted."""
         if pod in self.store["pods"]:
             self._unsubscribe(pod)
             self._subscribed[pod] = workload
             pod_sets.enter(self._subscribers, workload, pod, True)
 
-    def change(self, change: mirror.Change) -> list[mirror.Key]:
+    def change(self, change: informer_store.Change) -> list[informer_store.Key]:
         """Update the indexes for a watch event of any kind, and return the subscribed pods that it affects."""
         if change.kind == "pods" and change.after is None:
             self._unsubscribe(change.key)
@@ -56,11 +56,11 @@ class KueueWorkloads:
             return []
         return [pod for key in affected for pod in self._subscribers.get(key, ())]
 
-    def _unsubscribe(self, pod: mirror.Key) -> None:
+    def _unsubscribe(self, pod: informer_store.Key) -> None:
         if workload := self._subscribed.pop(pod, None):
             pod_sets.enter(self._subscribers, workload, pod, False)
 
-    def _workload(self, change: mirror.Change) -> set[mirror.Key]:
+    def _workload(self, change: informer_store.Change) -> set[informer_store.Key]:
         """Reindex a Workload, and return the Workloads whose admission may have changed."""
         before, after, queues = change.before, change.after, set()
         for workload, there in ((before, False), (after, True)):
@@ -73,14 +73,14 @@ class KueueWorkloads:
             return set() if before.admitted == after.admitted else {change.key}
         return {change.key}.union(*map(self._recount, queues))
 
-    def _recount(self, queue: str) -> set[mirror.Key]:
+    def _recount(self, queue: str) -> set[informer_store.Key]:
         """Update which Workloads of a ClusterQueue borrow, and return those for which that changed."""
         before, after = self._borrowing.pop(queue, set()), self._beyond_nominal(queue)
         if after:
             self._borrowing[queue] = after
         return before ^ after
 
-    def _beyond_nominal(self, name: str) -> set[mirror.Key]:
+    def _beyond_nominal(self, name: str) -> set[informer_store.Key]:
         """Return the Workloads whose devices exceed a ClusterQueue's nominal quota, which goes to the earliest admitted.
 
         The queue's own status is not used, because it lags behind admissions. Within one second the highest priority

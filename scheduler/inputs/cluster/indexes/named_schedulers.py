@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 
 from scheduler.common.apiserver import timestamps
 from scheduler.core.model import names
-from scheduler.inputs.cluster import mirror
+from scheduler.inputs.cluster import informer_store
 from scheduler.inputs.objects import pods
 
 PRESENT = (pods.DEFAULT_SCHEDULER, names.SCHEDULER)
@@ -36,7 +36,7 @@ class NamedSchedulers:
     unanswered: dict[str, pods.Pod] = field(default_factory=dict)
     _answered_at: dict[str, float] = field(default_factory=dict)
 
-    def change(self, change: mirror.Change) -> None:
+    def change(self, change: informer_store.Change) -> None:
         if change.before is not None:
             self.unanswered.pop(change.before.uid, None)
         pod: pods.Pod | None = change.after

@@ -4,12 +4,12 @@ import bisect
 from collections.abc import Container, Iterator, Sequence, Set
 from dataclasses import dataclass, field, replace
 
-from scheduler.inputs.cluster import mirror
+from scheduler.inputs.cluster import informer_store
 from scheduler.inputs.objects import pod_spreading, pods
 
-Sets = dict[str, set[mirror.Key]]
+Sets = dict[str, set[informer_store.Key]]
 
-NONE: Set[mirror.Key] = frozenset()
+NONE: Set[informer_store.Key] = frozenset()
 
 
 @dataclass(slots=True, eq=False)
@@ -30,15 +30,15 @@ class PodSets:
         Covers only labels that a selector has used, because many other labels have a unique value per pod.
     """
 
-    store: mirror.InformerStore
-    waiting: set[mirror.Key] = field(default_factory=set)
-    of_daemons: dict[str, list[mirror.Key]] = field(default_factory=dict)
-    unbound_daemons: set[mirror.Key] = field(default_factory=set)
+    store: informer_store.InformerStore
+    waiting: set[informer_store.Key] = field(default_factory=set)
+    of_daemons: dict[str, list[informer_store.Key]] = field(default_factory=dict)
+    unbound_daemons: set[informer_store.Key] = field(default_factory=set)
     _by_namespace: Sets = field(default_factory=dict)
     _by_node: Sets = field(default_factory=dict)
     _by_label: dict[str, Sets] = field(default_factory=dict)
     _readable: Container[str] | None = None
-    queued: set[mirror.Key] = field(default_factory=set)
+    queued: set[informer_store.Key] = field(default_factory=set)
 
     def for_question(self, readable: Container[str] | None) -> PodSets:
         """Return a copy for what-if queries whose selectors match only pods in the `readable` namespaces (None for all).
@@ -47,7 +47,7 @@ class PodSets:
         """
         return replace(self, _by_label=dict(self._by_label), _readable=readable)
 
-    def change(self, change: mirror.Change) -> None:
+    def change(self, change: informer_store.Change) -> None:
         """Update the indexes for an added, modified or deleted pod."""
         key = change.key
         for pod, there in ((change.before, False), (change.after, True)):
@@ -64,7 +64,7 @@ class PodSets:
             if pod.owner.kind == "DaemonSet":
                 self._enter_daemon(pod.owner.uid, key, there)
 
-    def _enter_daemon(self, owner: str, key: mirror.Key, there: bool) -> None:
+    def _enter_daemon(self, owner: str, key: informer_store.Key, there: bool) -> None:
         (self.unbound_daemons.add if there and key in self.waiting else self.unbound_daemons.discard)(key)
         keys = self.of_daemons.setdefault(owner, [])
         place = bisect.bisect_left(keys, key)
@@ -75,7 +75,7 @@ class PodSets:
         if not keys:
             del self.of_daemons[owner]
 
-    def of(self, keys: Set[mirror.Key]) -> list[pods.Pod]:
+    def of(self, keys: Set[informer_store.Key]) -> list[pods.Pod]:
         """Return the pods with the given keys, sorted by key."""
         every = self.store["pods"]
         return [every[key] for key in sorted(keys)]
@@ -96,7 +96,9 @@ class PodSets:
         """Return the pods in all namespaces that have the label `label=value`, sorted by key."""
         return self.of(self._labelled(label).get(value, NONE))
 
-    def selected(self, selector: pod_spreading.PodSelector, among: Set[mirror.Key] | None = None) -> Iterator[pods.Pod]:
+    def selected(
+        self, selector: pod_spreading.PodSelector, among: Set[informer_store.Key] | None = None
+    ) -> Iterator[pods.Pod]:
         """Yield the pods that match a selector, in no particular order. `among` restricts the search to the given keys."""
         every, namespaces = self.store["pods"], self.store["namespaces"]
         fewest = min(self._supersets(selector, among), key=lambda sets: sum(map(len, sets)))
@@ -108,8 +110,8 @@ class PodSets:
                 yield pod
 
     def _supersets(
-        self, selector: pod_spreading.PodSelector, among: Set[mirror.Key] | None
-    ) -> Iterator[Sequence[Set[mirror.Key]]]:
+        self, selector: pod_spreading.PodSelector, among: Set[informer_store.Key] | None
+    ) -> Iterator[Sequence[Set[informer_store.Key]]]:
         """Yield alternative index lookups for a selector. Each is a list of disjoint sets that contain all matching pods."""
         yield [self.store["pods"].keys() if among is None else among]
         if selector.among is None:
@@ -130,7 +132,7 @@ class PodSets:
         return self._by_label[label]
 
 
-def enter[Name](sets: dict[Name, set[mirror.Key]], name: Name, key: mirror.Key, there: bool) -> None:
+def enter[Name](sets: dict[Name, set[informer_store.Key]], name: Name, key: informer_store.Key, there: bool) -> None:
     """Add `key` to `sets[name]` if `there` is true, and remove it otherwise. Empty sets are deleted."""
     if there:
         sets.setdefault(name, set()).add(key)

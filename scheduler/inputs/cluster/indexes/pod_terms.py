@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 
-from scheduler.inputs.cluster import mirror
+from scheduler.inputs.cluster import informer_store
 from scheduler.inputs.cluster.indexes import pod_sets
 from scheduler.inputs.objects import pod_spreading, pods
 
@@ -14,7 +14,7 @@ Mark = tuple[str, ...]
 
 
 @dataclass(slots=True, eq=False)
-class PodTerms(Mapping[Term, set[mirror.Key]]):
+class PodTerms(Mapping[Term, set[informer_store.Key]]):
     """Maps each affinity term to the pods that declare it.
 
     Attributes
@@ -23,10 +23,10 @@ class PodTerms(Mapping[Term, set[mirror.Key]]):
         Terms by required label. A term can only select pods that match one of its index keys.
     """
 
-    _pods: dict[Term, set[mirror.Key]] = field(default_factory=dict)
+    _pods: dict[Term, set[informer_store.Key]] = field(default_factory=dict)
     _by_mark: dict[Mark, set[Term]] = field(default_factory=dict)
 
-    def __getitem__(self, term: Term) -> set[mirror.Key]:
+    def __getitem__(self, term: Term) -> set[informer_store.Key]:
         return self._pods[term]
 
     def __iter__(self) -> Iterator[Term]:
@@ -35,7 +35,7 @@ class PodTerms(Mapping[Term, set[mirror.Key]]):
     def __len__(self) -> int:
         return len(self._pods)
 
-    def change(self, key: mirror.Key, before: set[Term], after: set[Term]) -> list[Term]:
+    def change(self, key: informer_store.Key, before: set[Term], after: set[Term]) -> list[Term]:
         """Update the terms that a pod declares, and return the terms that no pod declared before."""
         new = [term for term in after if term not in self._pods]
         for term in before ^ after:

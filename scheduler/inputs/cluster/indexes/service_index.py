@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 
 from scheduler.core.model import plugin_resources
 from scheduler.core.model.gangs import ServiceName
-from scheduler.inputs.cluster import mirror
+from scheduler.inputs.cluster import informer_store
 from scheduler.inputs.cluster.indexes import pod_sets
 from scheduler.inputs.objects import pods, service_specs
 from scheduler.inputs.workloads import operators, services
@@ -15,9 +15,9 @@ from scheduler.inputs.workloads import operators, services
 class ServiceIndex:
     """The one place that knows which services exist, and which replicas they want and have."""
 
-    store: mirror.InformerStore
+    store: informer_store.InformerStore
     _specs: dict[ServiceName, service_specs.ServiceSpec] = field(default_factory=dict)
-    _pods: dict[ServiceName, set[mirror.Key]] = field(default_factory=dict)
+    _pods: dict[ServiceName, set[informer_store.Key]] = field(default_factory=dict)
     _assembled: dict[ServiceName, services.Service] = field(default_factory=dict)
 
     def __getitem__(self, name: ServiceName) -> services.Service:
@@ -37,7 +37,7 @@ class ServiceIndex:
     def with_pods(self) -> list[ServiceName]:
         return sorted(self._pods)
 
-    def change(self, change: mirror.Change) -> list[mirror.Key]:
+    def change(self, change: informer_store.Change) -> list[informer_store.Key]:
         """Apply a change of any kind, and return the pods whose `Replica` it changes."""
         if change.kind == "pods":
             for pod, there in ((change.before, False), (change.after, True)):
@@ -85,7 +85,7 @@ def of_pod(pod: pods.Pod | None) -> ServiceName | None:
     return own.service if own else None
 
 
-def of_object(change: mirror.Change) -> ServiceName | None:
+def of_object(change: informer_store.Change) -> ServiceName | None:
     """Return the service that a changed object defines, if any."""
     of_operators = (each.kind for each in operators.registry().serving if each.watches[0].store == change.kind)
     kind = services.SERVICE_KINDS_BY_STORE.get(change.kind) or next(of_operators, "")

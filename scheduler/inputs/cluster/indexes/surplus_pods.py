@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 
 from scheduler.core.model import names
-from scheduler.inputs.cluster import mirror
+from scheduler.inputs.cluster import informer_store
 from scheduler.inputs.objects import claims, kueue, pods
 from scheduler.inputs.workloads import gang_specs, ranks, well_known
 
@@ -21,7 +21,7 @@ _shared = operator.attrgetter(*(each.name for each in dataclasses.fields(pods.Po
 Order = tuple[int, list[str | int], str]
 
 
-def likeness(pod: pods.Pod, made: Mapping[mirror.Key, claims.Claim]) -> object:
+def likeness(pod: pods.Pod, made: Mapping[informer_store.Key, claims.Claim]) -> object:
     """Return what equal waiting pods have in common, or None for a pod that has to be read by itself."""
     if pod.gates != (names.GATE,) or pod.node or pod.deleting or pod.finished or pod.evicted:
         return None

@@ -9,7 +9,7 @@ from scheduler.controller.lifecycle.detectors import resumable_jobs
 from scheduler.controller.lifecycle.views.eviction import disruption_budgets
 from scheduler.controller.lifecycle.views.planning import plan_members
 from scheduler.core.gang import events
-from scheduler.inputs.cluster import gaps, mirror
+from scheduler.inputs.cluster import informer_gaps, informer_store
 
 BUDGETS = "budgets"
 """The informer store's name for PodDisruptionBudgets."""
@@ -34,7 +34,7 @@ class BudgetUpdates:
         for change in self.core.cache.present(BUDGETS):
             self.take(change)
 
-    def take(self, change: mirror.Change) -> None:
+    def take(self, change: informer_store.Change) -> None:
         """Update the index of PodDisruptionBudgets by namespace from a watch event."""
         if change.kind != BUDGETS:
             return
@@ -84,7 +84,7 @@ class BudgetUpdates:
         if gang.key not in machine.placed_gangs:
             return
         members = plan_members.evicted_with(self.core.cache, gang.workload)
-        broken = disruption_budgets.broken(budgets, members) + gaps.may_miss_disruption_budgets(
+        broken = disruption_budgets.broken(budgets, members) + informer_gaps.may_miss_disruption_budgets(
             self.core.cache.store, namespace
         )
         if not (broken or budgets or had or gang.key in machine.gang_history.violated_budget_counts):

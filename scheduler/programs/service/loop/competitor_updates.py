@@ -11,7 +11,7 @@ from scheduler.core.gang import events
 from scheduler.core.gang.parts.disruption_limits import Competitor
 from scheduler.core.model import levels, plugin_resources, requests
 from scheduler.inputs.claims import plugin_requests
-from scheduler.inputs.cluster import caches, fleet, foreign_usage, mirror, ownership
+from scheduler.inputs.cluster import caches, fleet, foreign_usage, informer_store, ownership
 from scheduler.inputs.node_rules import inter_pod_affinity, volume_binding
 from scheduler.inputs.objects import pods
 from scheduler.inputs.workloads import identities
@@ -44,7 +44,7 @@ class CompetitorUpdates:
         self._changed.update(self.core.cache.live.plugins.competitors)
         self.update(now)
 
-    def _take(self, change: mirror.Change) -> None:
+    def _take(self, change: informer_store.Change) -> None:
         if change.kind == "pods":
             both = (pod for pod in (change.before, change.after) if pod is not None)
             self._changed.update(pod.uid for pod in both if pod.unbound and pod.extended and not pod.gates)

@@ -40,7 +40,7 @@ from scheduler.core.gang.tenants import fair_shares
 from scheduler.core.model import advance_reservations, default_settings, health_signals, reasons, time_limits
 from scheduler.core.placement import scoring_policies
 from scheduler.core.placement.pricing import targets
-from scheduler.inputs.cluster import caches, fleet, foreign_usage, mirror
+from scheduler.inputs.cluster import caches, fleet, foreign_usage, informer_store
 from scheduler.inputs.cluster.health import monitors
 from scheduler.inputs.objects import kueue
 from scheduler.inputs.workloads import observed_gangs
@@ -590,7 +590,7 @@ class ControlLoop:
     def _count_foreign_usage(self, now: float) -> None:
         self._usage.update_foreign_usage(now)
 
-    def _note_holders(self, change: mirror.Change) -> None:
+    def _note_holders(self, change: informer_store.Change) -> None:
         """Flag wait messages for a refresh if an allocated claim that they may name changes its users or is being deleted."""
         if change.kind != "claims" or change.before is None or change.after is None:
             return

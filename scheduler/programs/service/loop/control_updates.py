@@ -10,7 +10,7 @@ from scheduler.controller.messages import control_messages
 from scheduler.controller.writer.kubernetes_events import Reason, Subject
 from scheduler.core.model import names
 from scheduler.core.model.queue_controls import PriorityOverride, QueueStop, Target
-from scheduler.inputs.cluster import control_targets, mirror
+from scheduler.inputs.cluster import control_targets, informer_store
 from scheduler.programs.service.loop import decisions
 
 
@@ -24,7 +24,7 @@ class ControlUpdates:
         self._tenants = core.machine.config.tenants
         self._namespaces: set[str] = set()
 
-    def take(self, change: mirror.Change) -> None:
+    def take(self, change: informer_store.Change) -> None:
         """Note that an object was held or released."""
         both = change.before, change.after
         if change.kind == "pods" and not any(pod and names.HOLD in pod.annotations for pod in both):

@@ -34,7 +34,7 @@ from scheduler.inputs.cluster import control_targets
 from scheduler.inputs.objects import pods
 from scheduler.inputs.workloads import gang_specs, identities, observed_gangs, operators
 from scheduler.inputs.workloads.groups import batch_pod_groups
-from scheduler.programs.service.loop import decisions, executors, intakes, suspensions
+from scheduler.programs.service.loop import decisions, executors, reconcile_batches, suspensions
 
 
 class Turn(NamedTuple):
@@ -65,7 +65,7 @@ class GangSync:
     """
 
     core: decisions.Decisions
-    intake: intakes.ReconcileBatch = field(default_factory=intakes.ReconcileBatch, init=False)
+    intake: reconcile_batches.ReconcileBatch = field(default_factory=reconcile_batches.ReconcileBatch, init=False)
     _late: late_writes.LateWrites = field(default_factory=late_writes.LateWrites)
     _unranked: dict[str, dict[str, float]] = field(default_factory=dict)
     _without_level: set[str] = field(default_factory=set)
@@ -202,10 +202,10 @@ class GangSync:
         gang = self.core.registry.gangs.get(key)
         return self.core.places.was_withheld(key) and not (gang and gang.withheld)
 
-    def _take(self, item: intakes.BatchItem, now: float) -> None:
+    def _take(self, item: reconcile_batches.BatchItem, now: float) -> None:
         """Do the next step of a batch."""
         core = self.core
-        if isinstance(item, intakes.ServedBacklogGang):
+        if isinstance(item, reconcile_batches.ServedBacklogGang):
             for gang in core.registry.stages(item.identity.key):
                 if not gang.workload.evicted:
                     core.run(node_shortages.update_conditions(core, gang, now), now)

@@ -4,13 +4,13 @@ import math
 from dataclasses import dataclass, field
 
 from scheduler.controller.writer import evictors, kubernetes_events
-from scheduler.inputs.cluster import caches, mirror
+from scheduler.inputs.cluster import caches, informer_store
 from scheduler.inputs.workloads import operators
 from scheduler.inputs.workloads.groups import group_labels, group_objects
 
 KINDS = {kind.watch.store: kind for kind in operators.registry().groups_by_key.values() if kind.podless_advice}
 
-Key = tuple[str, mirror.Key]
+Key = tuple[str, informer_store.Key]
 """The store of a PodGroup, and its key there."""
 
 
@@ -38,7 +38,7 @@ class PodlessGroups:
                 (store, key) for key, item in self.cache.store[store].items() if kind(*key, item).awaits_verdict()
             )
 
-    def take(self, change: mirror.Change) -> None:
+    def take(self, change: informer_store.Change) -> None:
         """Start watching a new or recreated PodGroup, and stop watching one when a pod of it is deleted."""
         if change.kind == "pods" and change.after is None and change.before is not None:
             key = change.key[0], group_labels.named(change.before.labels, change.before.annotations)

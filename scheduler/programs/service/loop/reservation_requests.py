@@ -13,7 +13,7 @@ from scheduler.core.gang.diagnosis import diagnoses
 from scheduler.core.gang.parts.reserved_capacity import Purpose
 from scheduler.core.gang.reservations import start_prospects
 from scheduler.core.model import gangs, names, reasons
-from scheduler.inputs.cluster import mirror
+from scheduler.inputs.cluster import informer_store
 from scheduler.inputs.objects import kueue
 from scheduler.inputs.workloads import identities, observed_gangs, operators
 from scheduler.programs.service.loop import capacity_offers, decisions, gang_updates
@@ -51,7 +51,7 @@ class ReservationRequests:
     _growing: dict[str, str] = field(default_factory=dict, kw_only=True)
     _offer_search: capacity_offers.ImmediateSearch = field(default_factory=capacity_offers.ImmediateSearch)
 
-    def changed(self, change: mirror.Change) -> None:
+    def changed(self, change: informer_store.Change) -> None:
         """Handle a change of a Kueue Workload: record whether it has ended, and schedule updates of outdated statuses."""
         if change.kind != kueue.WORKLOADS:
             return

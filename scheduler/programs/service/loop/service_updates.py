@@ -9,7 +9,7 @@ from scheduler.controller.lifecycle.services import bypassing_pods, deletion_cos
 from scheduler.controller.messages import service_messages
 from scheduler.controller.writer import kubernetes_events
 from scheduler.core.model.gangs import ServiceName
-from scheduler.inputs.cluster import mirror
+from scheduler.inputs.cluster import informer_store
 from scheduler.inputs.cluster.indexes import service_index
 from scheduler.inputs.objects import pods
 from scheduler.inputs.workloads import services
@@ -74,7 +74,7 @@ class ServiceUpdates:
             self._poll_at, self._limits.next_due, max(self._rest_until, min(self._due.values(), default=math.inf))
         )
 
-    def _take(self, change: mirror.Change) -> None:
+    def _take(self, change: informer_store.Change) -> None:
         if change.kind == "pods":
             self._take_pod(change.before, change.after)
         elif change.kind == "namespaces":

@@ -9,13 +9,13 @@ from dataclasses import dataclass, field
 from scheduler.controller.documents import registry
 from scheduler.controller.documents.kinds import tenants
 from scheduler.controller.lifecycle.services import bypassing_pods
-from scheduler.controller.lifecycle.views import held_devices
+from scheduler.controller.lifecycle.views import allocated_devices
 from scheduler.controller.messages import step_messages
 from scheduler.controller.writer import gang_placement, kubernetes_events, status_reasons
 from scheduler.core.gang import events
 from scheduler.core.model import names
 from scheduler.core.model.causes import Cause
-from scheduler.inputs.cluster import foreign_usage, gaps, quarantines
+from scheduler.inputs.cluster import foreign_usage, informer_gaps, quarantines
 from scheduler.inputs.objects import pods
 from scheduler.inputs.workloads import identities, observed_gangs
 from scheduler.programs.service.loop import decisions
@@ -50,7 +50,7 @@ class Suspensions:
         if site := quarantine.quarantining_exception(quarantines.ALL_GANGS, identity.namespace):
             return Cause.from_facts("NamespaceQuarantined", site=site)
         members = self.core.members(identity.key)
-        return gaps.find_gap_blocking_gang(store, identity, members) or self._lost_tenant(members)
+        return informer_gaps.find_gap_blocking_gang(store, identity, members) or self._lost_tenant(members)
 
     def step(self, identity: observed_gangs.Identity, now: float) -> bool:
         """Count and report a changed gang if it is suspended, and return whether it is."""
@@ -107,7 +107,7 @@ class Suspensions:
         if core.cache.quarantine.is_gang_ignored(identity.namespace, identity.name):
             return
         if gang := bypassing_pods.hidden_gang(core, identity.key, placed):
-            claims = (claim for pod in placed for claim in held_devices.claims_of(core.cache, pod).values())
+            claims = (claim for pod in placed for claim in allocated_devices.claims_of(core.cache, pod).values())
             core.decide(events.GangHidden(gang, foreign_usage.holders(placed, claims)), now)
         elif identity.key in core.machine.gang_history.hidden_gangs:
             core.decide(events.GangCancelled(identity.key), now)

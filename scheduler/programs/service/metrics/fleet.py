@@ -8,7 +8,7 @@ import numpy as np
 from numpy.typing import NDArray
 from prometheus_client import metrics_core
 
-from scheduler.core.gang.parts import holdings
+from scheduler.core.gang.parts import gang_allocations
 from scheduler.core.snapshot import snapshots, topologies
 from scheduler.programs.service.metrics.gauges import gauge
 
@@ -59,7 +59,7 @@ def models(fleet: topologies.Topology) -> Models:
 def families(
     snapshot: snapshots.Snapshot,
     kinds: Models,
-    placed_gangs: Iterable[holdings.PlacedGang],
+    placed_gangs: Iterable[gang_allocations.PlacedGang],
     failed: Masks | None = None,
     elsewhere: Mapping[str, Masks] | None = None,
 ) -> Iterator[metrics_core.Metric]:
@@ -118,7 +118,7 @@ def by_state(
     return np.bincount(cell, minlength=len(kinds.names) * len(STATES)).reshape(-1, len(STATES))
 
 
-def reserved(kinds: Models, placed_gangs: Iterable[holdings.PlacedGang]) -> list[int]:
+def reserved(kinds: Models, placed_gangs: Iterable[gang_allocations.PlacedGang]) -> list[int]:
     """Count the GPUs of reservations by model."""
     counts = [0] * len(kinds.names)
     for gang in placed_gangs:

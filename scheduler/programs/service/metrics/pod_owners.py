@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from prometheus_client import metrics_core
 
 from scheduler.controller.lifecycle.tracked_gangs import TrackedGang
-from scheduler.core.gang.parts import holdings
+from scheduler.core.gang.parts import gang_allocations
 from scheduler.core.model.gangs import Gang
 from scheduler.inputs.objects.pods import Pod
 from scheduler.inputs.workloads import identities, observed_gangs
@@ -16,7 +16,9 @@ MAX_PODS = 10_000
 """Bounds the time for which a scrape pauses the control loop."""
 
 
-def family(placed_gangs: Iterable[holdings.PlacedGang], tracked: Mapping[str, TrackedGang]) -> metrics_core.Metric:
+def family(
+    placed_gangs: Iterable[gang_allocations.PlacedGang], tracked: Mapping[str, TrackedGang]
+) -> metrics_core.Metric:
     return gauge(
         "muster_pod_info",
         f"1 for each bound pod of a running gang, up to {MAX_PODS:,}. The recording rules join it with the GPU "
@@ -28,7 +30,7 @@ def family(placed_gangs: Iterable[holdings.PlacedGang], tracked: Mapping[str, Tr
 
 
 def _rows(
-    placed_gangs: Iterable[holdings.PlacedGang], tracked: Mapping[str, TrackedGang]
+    placed_gangs: Iterable[gang_allocations.PlacedGang], tracked: Mapping[str, TrackedGang]
 ) -> Iterator[tuple[str | int, ...]]:
     for placed in placed_gangs:
         gang = tracked.get(placed.gang.name)

@@ -10,8 +10,8 @@ from prometheus_client import metrics_core
 from scheduler.controller.lifecycle import tracked_gangs
 from scheduler.controller.writer import gang_statuses
 from scheduler.core.gang import decision_machine
-from scheduler.core.gang.parts import holdings, queues
-from scheduler.core.gang.queries import summaries
+from scheduler.core.gang.parts import gang_allocations, queues
+from scheduler.core.gang.queries import tenant_summaries
 from scheduler.core.gang.tenants import quotas
 from scheduler.core.model import queue_controls, reasons
 from scheduler.core.placement.links import comparisons
@@ -93,7 +93,7 @@ def _waiting(
     )
 
 
-def _running(placed_gangs: Iterable[holdings.PlacedGang]) -> Iterator[metrics_core.Metric]:
+def _running(placed_gangs: Iterable[gang_allocations.PlacedGang]) -> Iterator[metrics_core.Metric]:
     """Yield how many gangs hold devices by the level of their tightest domain, and the bandwidth predicted for them."""
     bandwidths: dict[str, list[int]] = {}
     counts: Counter[str] = Counter()
@@ -137,7 +137,7 @@ def _links(tracked: Iterable[tracked_gangs.TrackedGang]) -> Iterator[metrics_cor
     )
 
 
-def _inactive(placed_gangs: Iterable[holdings.PlacedGang], called: Mapping[str, str]) -> metrics_core.Metric:
+def _inactive(placed_gangs: Iterable[gang_allocations.PlacedGang], called: Mapping[str, str]) -> metrics_core.Metric:
     wasteful = (each for each in placed_gangs if each.activity.is_idle_or_hung)
     counts = Counter((each.activity.value, called.get(each.gang.tenant, OTHER)) for each in wasteful)
     return gauge(
@@ -177,7 +177,7 @@ def _borrowing(
     core: decision_machine.MachineView, called: Mapping[str, str], now: float
 ) -> Iterator[metrics_core.Metric]:
     named = sorted(tenant for tenant, label in called.items() if label != OTHER and core.ledger.quotas)
-    rows = [(tenant, summaries.summarize_tenant(core, tenant, now)) for tenant in named]
+    rows = [(tenant, tenant_summaries.summarize_tenant(core, tenant, now)) for tenant in named]
     borrowed = ((tenant, own.borrowed) for tenant, own in rows)
     yield gauge(
         "muster_tenant_borrowed_gpus",

@@ -10,7 +10,7 @@ from scheduler.controller.kueue import workload_gang
 from scheduler.controller.lifecycle.views import gang_views, workload_priorities
 from scheduler.core.model import names, node_constraints, plugin_resources, requests
 from scheduler.endpoints.webhook.pod_rules import former_places
-from scheduler.inputs.cluster import caches, fleet, mirrored_objects, shared_claims, suspended_owners
+from scheduler.inputs.cluster import cached_objects, caches, fleet, shared_claims, suspended_owners
 from scheduler.inputs.node_rules import registry
 from scheduler.inputs.objects import kueue, node_selection, pod_defaults, pods
 from scheduler.inputs.workloads import gang_specs, identities, observed_gangs, operators, recognition, roles, well_known
@@ -207,7 +207,7 @@ class JobReader:
     def _of_templates(self, identity: observed_gangs.Identity, item: JsonObject) -> observed_gangs.ObservedGang | None:
         """Predict from the pod templates of an owner without pods its first gang that requests devices, or None."""
         admitted = pod_defaults.applied(item, self._cache.pod_defaults(identity.namespace))
-        objects = mirrored_objects.CachedObjects(
+        objects = cached_objects.CachedObjects(
             self._supposed, lambda kind, namespace, name, stored: admitted if stored is item else stored
         )
         with_devices = False

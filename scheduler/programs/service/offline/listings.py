@@ -10,7 +10,7 @@ from scheduler.common.apiserver import client
 from scheduler.common.apiserver.json_objects import JsonDict
 from scheduler.core.model import names
 from scheduler.endpoints.webhook.pod_rules import model_servers
-from scheduler.inputs.cluster import caches, fleet, mirror
+from scheduler.inputs.cluster import caches, fleet, informer_store
 from scheduler.inputs.objects import kueue, numa_zones, pods
 from scheduler.programs.service.offline import background_pods
 
@@ -48,7 +48,7 @@ class Resource:
     group: str
     plural: str
     versions: tuple[str, ...]
-    kinds: tuple[mirror.Kind, ...]
+    kinds: tuple[informer_store.Kind, ...]
 
     @property
     def name(self) -> str:

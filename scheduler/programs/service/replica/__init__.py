@@ -8,7 +8,7 @@ After an unexpected exception:
 - `scheduler/programs/service/replica/suspects.py` finds gangs, nodes and other objects in the variables of the traceback,
   innermost first
 - `scheduler/inputs/cluster/quarantines.py` chooses one of them, and times its next attempt
-- `scheduler/inputs/cluster/gaps.py` says who needs a kind or an object that the informer store lacks; a new kind needs a
+- `scheduler/inputs/cluster/informer_gaps.py` says who needs a kind or an object that the informer store lacks; a new kind needs a
   row there, unless it is an operator's
 - `scheduler/programs/service/loop/suspensions.py` keeps such gangs out of the life cycle, and charges and reports them
 - `scheduler/programs/service/replica/defects.py` counts failures, and restarts the side tasks that

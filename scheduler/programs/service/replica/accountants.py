@@ -10,9 +10,9 @@ from scheduler.common.apiserver import paths
 from scheduler.controller.writer import fenced_client, leader_listeners
 from scheduler.core.accounting import accounts, gpu_meters
 from scheduler.core.gang import effects, events
-from scheduler.core.gang.parts import holdings
+from scheduler.core.gang.parts import gang_allocations
 from scheduler.core.model import gangs
-from scheduler.inputs.cluster import mirror
+from scheduler.inputs.cluster import informer_store
 from scheduler.inputs.objects import pods
 from scheduler.inputs.workloads import identities, observed_gangs, services
 from scheduler.programs.service.loop import control_loop
@@ -43,12 +43,12 @@ class LivePods(gpu_meters.PodStatusSource):
         self._loop = loop
         self.terminating: set[str] = set()
 
-    def running_ranks(self, placed: holdings.PlacedGang) -> Container[int]:
+    def running_ranks(self, placed: gang_allocations.PlacedGang) -> Container[int]:
         cache, gang = self._loop.cache, self._loop.tracked.get(placed.gang.name)
         ranked = enumerate(gang.ranked if gang else ())
         return {rank for rank, uid in ranked if uid in cache.plans.holders and self._works(cache.pod_of(uid))}
 
-    def idle_gpu_count_by_rank(self, placed: holdings.PlacedGang) -> Mapping[int, int]:
+    def idle_gpu_count_by_rank(self, placed: gang_allocations.PlacedGang) -> Mapping[int, int]:
         idle, gang = self._loop.gpu_metrics.idle_gpus, self._loop.tracked.get(placed.gang.name)
         return {rank: idle[uid] for rank, uid in enumerate(gang.ranked if gang and idle else ()) if uid in idle}
 
@@ -132,7 +132,7 @@ class Accountant(leader_listeners.Listener):
                 if self.meter.refresh_rates_of_changed_nodes(self._loop.clock()):
                     self._unsaved.set()
 
-    def _changed(self, change: mirror.Change) -> None:
+    def _changed(self, change: informer_store.Change) -> None:
         before, after = change.before, change.after
         pod = after or before
         if not isinstance(pod, pods.Pod) or not (pod.node and pod.has_devices):

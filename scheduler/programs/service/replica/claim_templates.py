@@ -7,7 +7,7 @@ import asyncio
 import structlog
 
 from scheduler.common.apiserver import client, errors, paths
-from scheduler.inputs.cluster import caches, mirror
+from scheduler.inputs.cluster import caches, informer_store
 from scheduler.inputs.objects import extended_claims, pods
 
 RETRY_S = 0.5
@@ -42,7 +42,7 @@ async def _supply_usual(api: client.Client, cache: caches.ClusterCache) -> None:
     }
     namespaces: asyncio.Queue[str] = asyncio.Queue()
 
-    def changed(change: mirror.Change) -> None:
+    def changed(change: informer_store.Change) -> None:
         if change.kind == "namespaces" and change.after != change.before:
             namespaces.put_nowait(change.key[1])
 
@@ -64,7 +64,7 @@ async def _supply_named(api: client.Client, cache: caches.ClusterCache) -> None:
         for template in cache.missing_templates(pod):
             named.put_nowait((pod.namespace, template))
 
-    def changed(change: mirror.Change) -> None:
+    def changed(change: informer_store.Change) -> None:
         if change.kind == "pods" and change.before is None:
             look(change.after)
         elif change.kind == "templates" and change.after is None:

@@ -10,7 +10,7 @@ from scheduler.common.http import extender_messages
 from scheduler.core.model import plugin_resources, requests
 from scheduler.endpoints.extender import answers
 from scheduler.endpoints.webhook.pod_rules import extended_requests
-from scheduler.inputs.cluster import caches, mirror
+from scheduler.inputs.cluster import caches, informer_store
 from scheduler.inputs.objects import pods
 from scheduler.inputs.workloads import gang_specs, services
 from scheduler.programs.service import extender_preemption
@@ -89,7 +89,7 @@ class ExtenderAnswers:
         self._requests[uid] = request
         return request
 
-    def changed(self, cache: caches.ClusterCache, change: mirror.Change) -> None:
+    def changed(self, cache: caches.ClusterCache, change: informer_store.Change) -> None:
         """Invalidate the cached pod requests that a watch event may affect."""
         last = change.after if change.after is not None else change.before
         match change.kind:

@@ -6,7 +6,7 @@ import math
 from scheduler.common.apiserver import timestamps
 from scheduler.controller.messages import scheduler_names
 from scheduler.controller.writer import kubernetes_events
-from scheduler.inputs.cluster import caches, mirror
+from scheduler.inputs.cluster import caches, informer_store
 from scheduler.inputs.cluster.indexes import named_schedulers
 from scheduler.inputs.objects import pods
 from scheduler.programs.service.replica import missed_pods
@@ -20,7 +20,7 @@ async def report(cache: caches.ClusterCache, record: missed_pods.Record) -> None
     index, some = cache.schedulers, asyncio.Event()
     reported: dict[str, float] = {}
 
-    def changed(_: mirror.Change) -> None:
+    def changed(_: informer_store.Change) -> None:
         if index.unanswered:
             some.set()
 

@@ -11,7 +11,7 @@ import structlog
 
 from scheduler.common.apiserver import client, errors
 from scheduler.controller.writer import fenced_client, kubernetes_events
-from scheduler.inputs.cluster import caches, mirror, node_labels
+from scheduler.inputs.cluster import caches, informer_store, node_labels
 from scheduler.inputs.objects import nodes
 from scheduler.programs.service.replica import ignored_pods, missed_pods, run_time_records
 
@@ -47,7 +47,7 @@ async def keep(api: fenced_client.FencedClient, namespace: str, cache: caches.Cl
     """Save the labels whenever they change, until cancelled."""
     has_changed, written = asyncio.Event(), encode(cache.labels.recorded)
 
-    def changed(change: mirror.Change) -> None:
+    def changed(change: informer_store.Change) -> None:
         if change.kind == "topologies" or (change.kind == "nodes" and _state(change.before) != _state(change.after)):
             has_changed.set()
 

@@ -17,7 +17,7 @@ import structlog
 
 from scheduler.common.apiserver import client, errors, port_forwards
 from scheduler.programs.installation import observer_findings
-from scheduler.record import copies, journals
+from scheduler.record import journals, log_copies
 
 INTERVAL_S = 5.0
 """The time between two sends. The loss of the leader's node loses the decisions of about this long."""
@@ -75,7 +75,7 @@ class LogSender:
     folder: Path
     post: Callable[[bytes], Awaitable[bytes]]
     refused: Callable[[], None]
-    _sent: dict[str, copies.Position | None] = field(default_factory=dict)  # None once a log is refused
+    _sent: dict[str, log_copies.Position | None] = field(default_factory=dict)  # None once a log is refused
     _finished: set[str] = field(default_factory=set)
 
     async def send_new_log_lines(self) -> None:
@@ -87,16 +87,16 @@ class LogSender:
         self._finished = set(terms[:-2])  # The thread of the log before the newest may still be writing.
 
     async def _send_log_of_term(self, term: str) -> None:
-        while (start := self._sent.get(term, copies.Position())) is not None:
+        while (start := self._sent.get(term, log_copies.Position())) is not None:
             try:
-                batch = await asyncio.to_thread(copies.read_next_batch, self.folder, term, start)
+                batch = await asyncio.to_thread(log_copies.read_next_batch, self.folder, term, start)
             except FileNotFoundError:  # A log that was deleted in part must not hold up the later ones.
                 return
             if batch.end_position == start:
                 return
             try:
-                answer = await self.post(await asyncio.to_thread(copies.encode_batch, batch))
-                self._sent[term] = msgspec.json.decode(answer, type=copies.Position)
+                answer = await self.post(await asyncio.to_thread(log_copies.encode_batch, batch))
+                self._sent[term] = msgspec.json.decode(answer, type=log_copies.Position)
             except errors.ApiError as error:
                 if error.status != HTTPStatus.INSUFFICIENT_STORAGE:
                     raise

@@ -13,7 +13,7 @@ from scheduler.controller.messages import event_messages
 from scheduler.controller.writer import kubernetes_events
 from scheduler.core.gang import effects, events
 from scheduler.core.model import names
-from scheduler.inputs.cluster import caches, mirror, ownership
+from scheduler.inputs.cluster import caches, informer_store, ownership
 from scheduler.inputs.objects import pods
 from scheduler.inputs.workloads import replacements
 from scheduler.programs.service.replica import webhook_probes
@@ -47,7 +47,7 @@ class MissedPods:
 
     cache: caches.ClusterCache
     request: Callable[[events.EvictionRequested], None]
-    _pending: dict[mirror.Key, pods.Pod] = field(default_factory=dict)
+    _pending: dict[informer_store.Key, pods.Pod] = field(default_factory=dict)
     _evictions: dict[str, tuple[int, float]] = field(default_factory=dict)
     _some: asyncio.Event = field(default_factory=asyncio.Event)
     _reported: dict[str, float] = field(default_factory=dict, kw_only=True)
@@ -58,7 +58,7 @@ class MissedPods:
         self.cache.listen_in_task(self._changed)
         for key, pod in self.cache.store["pods"].items():
             if pod.extended:
-                self._changed(mirror.Change("pods", key, None, pod))
+                self._changed(informer_store.Change("pods", key, None, pod))
         while True:
             await self._some.wait()
             await asyncio.sleep(LOOK_S)
@@ -70,7 +70,7 @@ class MissedPods:
             if not self._pending:
                 self._some.clear()
 
-    def _changed(self, change: mirror.Change) -> None:
+    def _changed(self, change: informer_store.Change) -> None:
         if change.kind != "pods":
             return
         self._pending.pop(change.key, None)

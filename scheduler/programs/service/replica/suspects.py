@@ -11,9 +11,9 @@ from pathlib import Path
 from scheduler.controller.documents import in_force, interfaces, registry
 from scheduler.controller.lifecycle import tracked_gangs
 from scheduler.core.gang import events
-from scheduler.core.gang.parts import holdings, queues
+from scheduler.core.gang.parts import gang_allocations, queues
 from scheduler.core.model import gangs, nodes
-from scheduler.inputs.cluster import caches, mirror, quarantines
+from scheduler.inputs.cluster import caches, informer_store, quarantines
 from scheduler.inputs.cluster.quarantines import Suspect
 from scheduler.inputs.objects import node_devices, pods
 from scheduler.inputs.workloads import identities, observed_gangs, plans, services
@@ -35,7 +35,7 @@ def find(error: BaseException, cache: caches.ClusterCache, documents: in_force.D
     """Return the objects in the variables of the traceback's functions, innermost first."""
     frames = [frame for frame, _ in traceback.walk_tb(error.__traceback__)]
     values = [value for frame in reversed(frames) for value in _variables(frame)]
-    if change := next((value for value in values if isinstance(value, mirror.Change)), None):
+    if change := next((value for value in values if isinstance(value, informer_store.Change)), None):
         return [Suspect(change.kind, *change.key)]
     objects = _Objects(cache, documents)
     found = dict.fromkeys(each for value in values for each in objects.named_by(value))
@@ -81,7 +81,7 @@ class _Objects:
                 | observed_gangs.ObservedGang(identity=part)
                 | plans.Plan(identity=part)
                 | queues.QueueEntry(gang=part)
-                | holdings.PlacedGang(gang=part)
+                | gang_allocations.PlacedGang(gang=part)
                 | gangs.Gang(name=part)
                 | node_devices.NodeDevices(topology=part)
                 | nodes.NodeTopology(name=part)

@@ -34,7 +34,7 @@ from scheduler.controller.writer import (
 from scheduler.core.gang import decision_machine
 from scheduler.core.model import time_limits
 from scheduler.inputs import policies
-from scheduler.inputs.cluster import caches, fleet, mirror, node_domains, quarantines
+from scheduler.inputs.cluster import caches, fleet, informer_store, node_domains, quarantines
 from scheduler.programs.service import queue_settings
 from scheduler.programs.service.config import Config
 from scheduler.programs.service.loop import control_loop, executors
@@ -183,7 +183,7 @@ class Term:
                 if self._loop is not None:
                     await self._loop.close()
 
-    async def _caught_up(self) -> mirror.InformerStore:
+    async def _caught_up(self) -> informer_store.InformerStore:
         """Return the watch cache once it reflects all writes so far. A standby's cache catches up, and a new one lists."""
         store = self.cache.store
         store.invalidate()

@@ -5,12 +5,12 @@ import pickle
 import pytest
 
 from scheduler.controller.messages import refusal_messages, tenant_messages
-from scheduler.core.forecast import futures
+from scheduler.core.forecast import queue_simulations
 from scheduler.core.gang import effects, events, queue_config, tenant_specs
 from scheduler.core.gang.diagnosis import diagnoses
 from scheduler.core.gang.passes import scheduling_pass
-from scheduler.core.gang.queries import summaries
-from scheduler.core.gang.ways import victims
+from scheduler.core.gang.queries import tenant_summaries
+from scheduler.core.gang.strategies import victims
 from scheduler.record import journals, ledger, logs, replays
 from tests.core.gang.tenants.teams import B200, L40S, Teams, cluster, quota, tenant
 
@@ -88,7 +88,7 @@ def test_each_model_counts_by_its_weight(weights, share):
     teams = Teams.of(tenant("top", gpu_weights=weights), tenant("a", parent="top", weight=2))
     teams.submit("a", models=(L40S,))
     teams.submit("a", models=(B200,))
-    assert summaries.summarize_tenant(teams.machine, "a", teams.now).share == pytest.approx(share / 2, abs=0.01)
+    assert tenant_summaries.summarize_tenant(teams.machine, "a", teams.now).share == pytest.approx(share / 2, abs=0.01)
 
 
 def test_a_gang_goes_to_its_own_model_then_borrows_and_is_charged_for_what_it_gets():
@@ -238,7 +238,7 @@ def test_the_decision_log_repeats_past_use_and_keeps_the_limits(tmp_path):
 def test_a_forecast_in_another_process_follows_the_shares():
     teams = Teams.of(tenant("a"), tenant("b"), nodes=(2, 0), preempt=False)
     third, later = teams.submit("a", 3), teams.submit("b")
-    future = futures.QueueSimulation(
+    future = queue_simulations.QueueSimulation(
         pickle.loads(pickle.dumps(teams.machine.copy())), lambda gang, _: 100.0 * int(gang.name[2:])
     )
     assert [name for _, names in future.simulate_events() for name in names] == [later, third]

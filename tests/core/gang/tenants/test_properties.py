@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given, settings, strategies
 
 from scheduler.core.gang import events
-from scheduler.core.gang.preemption import candidates, prospects
+from scheduler.core.gang.preemption import candidates, victim_prechecks
 from scheduler.core.model import gangs
 from tests.core.gang.tenants.teams import B200, L40S, Teams, quota, tenant
 
@@ -75,7 +75,7 @@ def check_limits(teams, tree, idle):
 
 def check_prospects(machine):
     """The shortcut that spares a search for victims never hides one."""
-    found = prospects.build_precheck(
+    found = victim_prechecks.build_precheck(
         machine.ledger, machine.placed_gangs, machine.now, machine.gang_history.fair_share_preemptors
     )
     for entry in machine.queue.waiting.values():

@@ -19,7 +19,7 @@ from scheduler.core.gang.passes import pass_reservations
 from scheduler.core.gang.preemption import candidates, gpu_counts, rights
 from scheduler.core.gang.queries import gang_times, queue_order
 from scheduler.core.gang.reservations import reserved_nodes
-from scheduler.core.gang.ways import victims
+from scheduler.core.gang.strategies import victims
 from scheduler.core.model import gangs, requests
 from scheduler.core.placement.evictions import pod_counts, victim_search
 from scheduler.core.placement.score import known_costs

@@ -14,7 +14,7 @@ from scheduler.controller.writer import leader_listeners
 from scheduler.core.gang import effects, events
 from scheduler.endpoints import server
 from scheduler.endpoints.extender import extenders
-from scheduler.inputs.cluster import mirror
+from scheduler.inputs.cluster import informer_store
 from tests.endpoints import given
 from tests.support import live
 
@@ -39,7 +39,8 @@ async def test_what_the_ears_of_one_gang_take(home: live.Cluster) -> None:
     held = loop.machine.placed_gangs[gang.key]
     start = effects.Start(held.gang, held.placement, 1, "test")
     changes = [
-        mirror.Change("pods", ("default", member.pod.name), None, member.pod) for member in gang.workload.members
+        informer_store.Change("pods", ("default", member.pod.name), None, member.pod)
+        for member in gang.workload.members
     ]
 
     def lived(ears: tuple[leader_listeners.Listener, ...], trace: Callable[..., str]) -> None:

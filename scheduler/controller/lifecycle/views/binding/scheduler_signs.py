@@ -4,7 +4,7 @@ import math
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
-from scheduler.inputs.cluster import mirror
+from scheduler.inputs.cluster import informer_store
 from scheduler.inputs.objects import pods
 
 NO_NODES = "no node has room for this pod and the rest of its gang; it keeps its scheduling gate until there is some"
@@ -53,7 +53,7 @@ class SchedulerSigns:
     pause_s: float
     _periods: dict[str, tuple[float, float]] = field(default_factory=dict)
 
-    def take(self, change: mirror.Change) -> None:
+    def take(self, change: informer_store.Change) -> None:
         """Record activity of a pod's scheduler if the change binds or refuses the pod."""
         before, after = change.before, change.after
         if change.kind != "pods" or before is None or after is None or before.uid != after.uid:

@@ -7,7 +7,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from scheduler.core.gang import decision_machine
-from scheduler.core.gang.parts import holdings
+from scheduler.core.gang.parts import gang_allocations
 from scheduler.core.gang.queries import added_nodes, gang_times
 from scheduler.core.model import gangs, levels, reasons, requests
 from scheduler.core.placement.feasibility import node_capacity
@@ -74,7 +74,9 @@ def _gpus_together(gang: gangs.Gang, level: str) -> Iterator[int]:
         yield from (size * role.request.gpus for size in sizes if size > 1)
 
 
-def freed_within(machine: decision_machine.MachineView, seconds: float, now: float) -> list[holdings.PlacedGang]:
+def freed_within(
+    machine: decision_machine.MachineView, seconds: float, now: float
+) -> list[gang_allocations.PlacedGang]:
     """Return the gangs that are terminating, or expected to end within some `seconds`."""
     return [
         each
@@ -84,7 +86,7 @@ def freed_within(machine: decision_machine.MachineView, seconds: float, now: flo
 
 
 def may_fit_after(
-    machine: decision_machine.MachineView, pending: gangs.Gang, ends: Iterable[holdings.PlacedGang]
+    machine: decision_machine.MachineView, pending: gangs.Gang, ends: Iterable[gang_allocations.PlacedGang]
 ) -> bool:
     """Return whether each of some pods would have a node, once the terminating pods and the gangs in `ends` are gone."""
     freed = [grant for each in ends if each.gang.name != pending.name for grant in each.placement.grants]

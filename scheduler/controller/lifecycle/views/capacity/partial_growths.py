@@ -11,7 +11,7 @@ from scheduler.controller.lifecycle.views import running_parts
 from scheduler.core.gang import decision_machine
 from scheduler.core.gang.queries import demands, exclusions
 from scheduler.core.gang.queries.demands import Demand
-from scheduler.core.gang.ways import repairs
+from scheduler.core.gang.strategies import repairs
 from scheduler.core.model import gangs
 from scheduler.core.placement.feasibility import refusals
 from scheduler.inputs.workloads import observed_gangs, operators, roles

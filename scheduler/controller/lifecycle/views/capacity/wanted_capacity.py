@@ -8,7 +8,7 @@ from scheduler.core.gang.constraints import replacements
 from scheduler.core.gang.diagnosis import preemptible_gangs
 from scheduler.core.gang.parts.reserved_capacity import Purpose
 from scheduler.core.gang.preemption import rights
-from scheduler.core.gang.queries import placing, refilling
+from scheduler.core.gang.queries import placing, pod_fitting
 from scheduler.core.model import gangs
 from scheduler.core.placement import placements
 from scheduler.core.snapshot import snapshots
@@ -62,7 +62,7 @@ def needed_by(
             if entry
             else placing.build_restricted_request(machine, gang)
         )
-        answer = refilling.place_missing_pods(
+        answer = pod_fitting.place_missing_pods(
             machine, machine.capacity.free_capacity_after_terminations(gang, freed), asked, kept
         )
         grants = answer.grants if isinstance(answer, placements.Placement) else ()
@@ -97,4 +97,4 @@ def _lacking(
     )
     for name, short in machine.reservations.with_purpose(Purpose.MISSING_PODS).items():
         if name != holder and name in machine.placed_gangs:
-            yield short.owner, refilling.grants_of_kept_pods(machine, short.owner, short.stays)
+            yield short.owner, pod_fitting.grants_of_kept_pods(machine, short.owner, short.stays)

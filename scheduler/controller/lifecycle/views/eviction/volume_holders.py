@@ -12,7 +12,7 @@ from scheduler.controller.lifecycle import gang_registry, tracked_gangs
 from scheduler.controller.lifecycle.views import gang_views, workload_priorities
 from scheduler.core.gang import decision_machine
 from scheduler.core.gang.preemption import candidates
-from scheduler.core.gang.ways import repairs
+from scheduler.core.gang.strategies import repairs
 from scheduler.inputs.cluster import fleet, subscriptions
 from scheduler.inputs.objects import volumes
 from scheduler.inputs.workloads import identities, observed_gangs

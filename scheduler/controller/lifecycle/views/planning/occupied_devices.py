@@ -8,7 +8,7 @@ from scheduler.common.apiserver import timestamps
 from scheduler.controller.lifecycle.views.planning import plugin_capacity
 from scheduler.core.model import claims, devices, nodes
 from scheduler.core.model.resource_slices import vendors
-from scheduler.inputs.cluster import caches, mirror
+from scheduler.inputs.cluster import caches, informer_store
 from scheduler.inputs.objects import pods
 from scheduler.inputs.objects.claims import Claim
 from scheduler.inputs.workloads import plans
@@ -18,7 +18,7 @@ class Holder(NamedTuple):
     """An occupant of devices on a node: a claim, or a pod with device plugin resources if `claim` is None."""
 
     node: str
-    key: mirror.Key
+    key: informer_store.Key
     claim: Claim | None
 
 
@@ -53,13 +53,15 @@ def _claims(cache: caches.ClusterCache, new: plans.Plan) -> list[Holder]:
     return others
 
 
-def _crowding(cache: caches.ClusterCache, wanted: list[claims.Allocation], there: list[Holder]) -> set[mirror.Key]:
+def _crowding(
+    cache: caches.ClusterCache, wanted: list[claims.Allocation], there: list[Holder]
+) -> set[informer_store.Key]:
     """Return the claims that must be deallocated before the `wanted` shares of GPUs and CPUs fit.
 
     These are the claims of terminating pods if they free enough. Otherwise claims outside all plans are included,
     because the deletion of their evicted pods has not been observed yet.
     """
-    crowding: set[mirror.Key] = set()
+    crowding: set[informer_store.Key] = set()
     for device, (name, capacity) in {row.device: _capacity(cache, row) for row in wanted if row.share_id}.items():
         taken = {holder.key: _consumed(_rows(holder), device, name) for holder in there}
         excess = sum(taken.values()) + _consumed(wanted, device, name) - capacity
@@ -76,7 +78,7 @@ def _crowding(cache: caches.ClusterCache, wanted: list[claims.Allocation], there
     return crowding
 
 
-def _in_other_modes(wanted: list[claims.Allocation], there: list[Holder]) -> set[mirror.Key]:
+def _in_other_modes(wanted: list[claims.Allocation], there: list[Holder]) -> set[informer_store.Key]:
     """Return the claims that share a GPU of the `wanted` shares in another mode."""
     modes = {row.device: row.sharing for row in wanted if row.sharing is not None}
     shares = ((holder, row) for holder in there for row in _rows(holder) if row.device in modes)

@@ -5,7 +5,7 @@ from collections.abc import Collection, Iterator, Mapping
 from scheduler.controller.lifecycle import tracked_gangs
 from scheduler.core.gang import decision_machine, effects, events
 from scheduler.core.gang.preemption import candidates
-from scheduler.core.gang.queries import placing, refilling, replicas
+from scheduler.core.gang.queries import placing, pod_fitting, replicas
 from scheduler.core.placement import placements
 from scheduler.core.snapshot import snapshots
 from scheduler.inputs.workloads import plans
@@ -62,7 +62,7 @@ def find(
     def fits(yielding: Names) -> bool:
         yielded = (grant for name in yielding for grant in machine.placed_gangs[name].placement.grants)
         available = machine.capacity.free_capacity_for(placed.gang, [*own, *yielded]).copy()
-        answer = refilling.place_missing_pods(
+        answer = pod_fitting.place_missing_pods(
             machine, available, placing.build_restricted_request(machine, placed.gang), kept
         )
         if not isinstance(answer, placements.Placement) or levels.index(answer.level) < widest:

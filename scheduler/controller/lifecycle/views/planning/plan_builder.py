@@ -5,7 +5,7 @@ from collections.abc import Collection, Container, Iterable, Sequence
 from dataclasses import replace
 
 from scheduler.controller.lifecycle import tracked_gangs
-from scheduler.controller.lifecycle.views import gang_views, held_devices
+from scheduler.controller.lifecycle.views import allocated_devices, gang_views
 from scheduler.core.placement import placements
 from scheduler.core.snapshot import snapshots
 from scheduler.inputs.claims import device_assignment, pod_requests
@@ -102,7 +102,7 @@ def _assign_devices_to_claims(
         raise Unplannable(f"pod {pod.key}: node {node} has left the cluster")
     if machine.plugin_devices and pod.plugin_devices:
         return ()  # the kubelet chooses
-    own, store = held_devices.claims_of(view.cache, pod), view.cache.store
+    own, store = allocated_devices.claims_of(view.cache, pod), view.cache.store
     try:
         specs = pod_requests.asked(pod, store["claims"], store["templates"])
         for name in shared_claims.borrowed(pod, view.cache):

@@ -1,7 +1,7 @@
 """Whether the placement that the machine chose for a gang can still be written."""
 
 from scheduler.controller.lifecycle import tracked_gangs
-from scheduler.controller.lifecycle.views import gang_views, held_devices
+from scheduler.controller.lifecycle.views import allocated_devices, gang_views
 from scheduler.core.model import node_constraints, requests
 from scheduler.core.model.causes import Cause
 from scheduler.core.snapshot import node_masks
@@ -37,7 +37,7 @@ def first_obstacle(
             return Cause.from_facts("PodTerminating", pod=pod.name)
         if pod.node and pod.uid not in had:
             return Cause.from_facts("PodBoundElsewhere", pod=pod.name, node=pod.node)
-        if compiled is not None and pod.uid not in had and held_devices.unplugged(view.cache, pod, compiled):
+        if compiled is not None and pod.uid not in had and allocated_devices.unplugged(view.cache, pod, compiled):
             return Cause.from_facts("PodStranded", pod=pod.name, node=pod.place)
     return None
 

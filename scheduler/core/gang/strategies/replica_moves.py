@@ -10,18 +10,18 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from scheduler.core.gang.constraints import pool_replicas
-from scheduler.core.gang.parts import holdings, queues
+from scheduler.core.gang.parts import gang_allocations, queues
 from scheduler.core.gang.preemption import move_search, rights
 from scheduler.core.gang.queries import demands, exclusions
 from scheduler.core.gang.state_views import StateView
-from scheduler.core.gang.ways import drafts, moves, victims
-from scheduler.core.gang.ways.proposals import Proposal, Strategy
+from scheduler.core.gang.strategies import drafts, moves, victims
+from scheduler.core.gang.strategies.proposals import Proposal, Strategy
 from scheduler.core.model import gangs, requests
 from scheduler.core.placement.evictions import defragmentation, victim_search
 from scheduler.core.placement.feasibility import node_capacity
 from scheduler.core.snapshot import bulk, snapshots
 
-PlacedGangList = Sequence[holdings.PlacedGang]
+PlacedGangList = Sequence[gang_allocations.PlacedGang]
 Moves = Sequence[defragmentation.Move]
 
 MAX_SEARCHES_PER_PLAN = 4
@@ -118,7 +118,9 @@ def _search_for_move_plan(
     return plan
 
 
-def _find_movable_replicas(mover: moves.MoveSearcher, own: rights.PreemptionRights) -> list[holdings.PlacedGang]:
+def _find_movable_replicas(
+    mover: moves.MoveSearcher, own: rights.PreemptionRights
+) -> list[gang_allocations.PlacedGang]:
     """Return the replicas that a gang may move now, and note when further ones have run for long enough."""
     state = mover.state
     every = (
@@ -191,7 +193,7 @@ def _exclude_nodes_of_other_moves(
 
 
 def _build_replica_move_candidate(
-    state: StateView, placed: holdings.PlacedGang, free: snapshots.Snapshot, excluded_nodes: frozenset[str]
+    state: StateView, placed: gang_allocations.PlacedGang, free: snapshots.Snapshot, excluded_nodes: frozenset[str]
 ) -> victim_search.CandidateVictim | None:
     """Describe a replica for the search, or return None if no other node has capacity for it."""
     grants, rows = placed.placement.grants, list(placed.placement.nodes)

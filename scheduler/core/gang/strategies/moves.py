@@ -6,13 +6,13 @@ from dataclasses import dataclass, field, replace
 
 import numpy as np
 
-from scheduler.core.gang.parts import holdings, queues
+from scheduler.core.gang.parts import gang_allocations, queues
 from scheduler.core.gang.preemption import move_search, rights
 from scheduler.core.gang.queries import demands, exclusions, placing, resumable_gangs
 from scheduler.core.gang.state_views import StateView
+from scheduler.core.gang.strategies import drafts
+from scheduler.core.gang.strategies.proposals import Proposal, Strategy
 from scheduler.core.gang.tenants import quotas
-from scheduler.core.gang.ways import drafts
-from scheduler.core.gang.ways.proposals import Proposal, Strategy
 from scheduler.core.model import gangs, node_constraints
 from scheduler.core.placement import gpu_speeds
 from scheduler.core.placement.evictions import victim_search
@@ -36,7 +36,7 @@ class MoveSearcher:
     failed_search_count: int = 0
     full_search_count: int = 0
     retry_at: float = math.inf
-    _cached_blocking_gangs: dict[object, list[holdings.PlacedGang]] = field(default_factory=dict)
+    _cached_blocking_gangs: dict[object, list[gang_allocations.PlacedGang]] = field(default_factory=dict)
 
     def may_search_for_moves(self, entry: queues.QueueEntry) -> bool:
         """Return whether a gang may search for moves.
@@ -53,7 +53,7 @@ class MoveSearcher:
         )
         return first is entry or entry.gang.name in notices.from_earlier_passes
 
-    def find_movable_gangs(self, entry: queues.QueueEntry) -> list[holdings.PlacedGang]:
+    def find_movable_gangs(self, entry: queues.QueueEntry) -> list[gang_allocations.PlacedGang]:
         """Return the resumable gangs whose move may let a waiting gang fit, or none if a search is not worthwhile now.
 
         If time alone may change the answer, `retry_at` is set to that time.
@@ -123,7 +123,7 @@ class MoveSearcher:
             entry.search_after = state.now + move_search.SEARCH_RETRY_DELAY_S
         return None
 
-    def _build_search_key(self, entry: queues.QueueEntry, found: Sequence[holdings.PlacedGang]) -> object:
+    def _build_search_key(self, entry: queues.QueueEntry, found: Sequence[gang_allocations.PlacedGang]) -> object:
         """Return the inputs of a search for moves. A failed search is not repeated while they stay the same."""
         state = self.state
         able = (
@@ -139,7 +139,7 @@ class MoveSearcher:
 
     def _find_blocking_resumable_gangs(
         self, entry: queues.QueueEntry, excluded_nodes: frozenset[str], excluded_targets: frozenset[str]
-    ) -> list[holdings.PlacedGang]:
+    ) -> list[gang_allocations.PlacedGang]:
         """Return the movable gangs that block a waiting one, or none if moving them would free too few GPUs."""
         state, gang, fleet = self.state, entry.gang, self.state.scoring.topology
         free = np.bitwise_count(state.snapshot.free_mask).astype(np.int64) * quotas.WHOLE * state.snapshot.up
@@ -151,7 +151,7 @@ class MoveSearcher:
         sizes = (quotas.requested_pods_milli(1, role.request) for role in gang.roles)
         pod, pods = max(each for each in zip(sizes, refusals.minimum_pod_counts_by_role(gang), strict=True) if each[1])
 
-        def select_blocking(some: list[holdings.PlacedGang]) -> list[holdings.PlacedGang]:
+        def select_blocking(some: list[gang_allocations.PlacedGang]) -> list[gang_allocations.PlacedGang]:
             after = free.tolist()
             for grant in (grant for each in some for grant in each.placement.grants):
                 after[grant.node] += grant.mask.bit_count() * quotas.WHOLE
@@ -185,7 +185,7 @@ class MoveSearcher:
 
 def build_move_candidate(
     state: StateView,
-    placed: holdings.PlacedGang,
+    placed: gang_allocations.PlacedGang,
     excluded_nodes: frozenset[str],
     restart_constraints: node_constraints.NodeConstraints | None,
 ) -> victim_search.CandidateVictim:

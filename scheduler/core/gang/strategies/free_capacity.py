@@ -7,8 +7,8 @@ from scheduler.core.gang.queries import placing
 from scheduler.core.gang.queries.demands import Demand
 from scheduler.core.gang.queries.trials import TrialState
 from scheduler.core.gang.state_views import StateView
-from scheduler.core.gang.ways import checks
-from scheduler.core.gang.ways.proposals import Proposal, Strategy
+from scheduler.core.gang.strategies import checks
+from scheduler.core.gang.strategies.proposals import Proposal, Strategy
 from scheduler.core.model import gangs, reasons
 from scheduler.core.placement import placements
 

@@ -10,9 +10,9 @@ from scheduler.core.gang.preemption import eviction_search
 from scheduler.core.gang.queries import placing, unplanned_victims
 from scheduler.core.gang.queries.trials import TrialState
 from scheduler.core.gang.state_views import StateView
-from scheduler.core.gang.ways import checks, contested_starts, free_capacity
-from scheduler.core.gang.ways.proposals import Proposal, Strategy
-from scheduler.core.gang.ways.victims import MAX_VICTIM_SEARCHES, Candidates, VictimSearch
+from scheduler.core.gang.strategies import checks, contested_starts, free_capacity
+from scheduler.core.gang.strategies.proposals import Proposal, Strategy
+from scheduler.core.gang.strategies.victims import MAX_VICTIM_SEARCHES, Candidates, VictimSearch
 from scheduler.core.model import gangs, reasons
 from scheduler.core.placement import placements
 from scheduler.core.placement.evictions import victim_search

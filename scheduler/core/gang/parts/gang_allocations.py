@@ -50,7 +50,7 @@ class PlacedGang:
     resumable : bool
         See `resumable_gangs.is_resumable`.
     first_start : float
-        See `gang_memory.SchedulingHistory`.
+        See `scheduling_histories.SchedulingHistory`.
     is_unchecked : bool
         See `events.Adopted`.
     """

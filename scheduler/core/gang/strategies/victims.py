@@ -5,17 +5,17 @@ from dataclasses import dataclass, replace
 from functools import cached_property, partial
 
 from scheduler.core.gang import effects
-from scheduler.core.gang.constraints import blocking_gangs, one_model, replacements, spread_placement
+from scheduler.core.gang.constraints import blocking_gangs, one_gpu_model, replacements, spread_placement
 from scheduler.core.gang.constraints.label_values import Answer
-from scheduler.core.gang.parts import holdings
-from scheduler.core.gang.preemption import candidates, eviction_search, gpu_counts, partial_victims, standings
+from scheduler.core.gang.parts import gang_allocations
+from scheduler.core.gang.preemption import candidates, eviction_search, gpu_counts, partial_victims, quota_entitlements
 from scheduler.core.gang.queries import added_nodes, competing_pods, demands, placing, preferences, unlent_swaps
 from scheduler.core.gang.queries.demands import Demand
 from scheduler.core.gang.queries.trials import TrialState
 from scheduler.core.gang.reservations import unlent_nodes
 from scheduler.core.gang.state_views import StateView
-from scheduler.core.gang.ways import checks, drafts
-from scheduler.core.gang.ways.proposals import Proposal, Strategy
+from scheduler.core.gang.strategies import checks, drafts
+from scheduler.core.gang.strategies.proposals import Proposal, Strategy
 from scheduler.core.model import gangs, reasons
 from scheduler.core.placement import placements, searches
 from scheduler.core.placement.evictions import preemption, victim_search
@@ -62,7 +62,7 @@ class VictimSearch:
             found = self._search_avoiding_unlent_gpus(found, reason)
             if (entry := self.demand.entry) is None or not self._leaves_victim_gpus_unused(found):
                 return found
-            if standings.QuotaEntitlement(self.request, self.context).will_be_covered_by_quota:
+            if quota_entitlements.QuotaEntitlement(self.request, self.context).will_be_covered_by_quota:
                 return found if self.state.now >= unlent_swaps.earliest_swap_time(self.state, entry) else None
         return None
 
@@ -271,7 +271,7 @@ class VictimSearch:
 
         Gangs with a disruption budget come last.
         """
-        last = 4 * holdings.PRIORITY_RANGE
+        last = 4 * gang_allocations.PRIORITY_RANGE
         order = {
             each.gang.name: self._victim_importance(each) + last * bool(each.violated_budgets)
             for each in victim_candidates
@@ -347,7 +347,7 @@ class VictimSearch:
         if not (self.context.quota_blocked and is_smaller) or self.request.has_inter_pod_rules:
             return found
         answer = placing.place_demand(self.state, self.demand, self.request)
-        if isinstance(answer, reasons.Rejection) or one_model.unwanted_model_mix(self.state, answer):
+        if isinstance(answer, reasons.Rejection) or one_gpu_model.unwanted_model_mix(self.state, answer):
             return found
         other = replace(found, placement=answer)
         return found if checks.find_objection(other.simulate_evictions(self.state), other) else other
@@ -385,9 +385,9 @@ class VictimSearch:
         if entry is None:
             return isinstance(self.place_under_hard_constraints(request, free), placements.Placement)
         fits = placing.fits_under_hard_constraints(state, free, request)
-        if not (fits and one_model.should_wait_for_one_model(state.config, free.topology, request)):
+        if not (fits and one_gpu_model.should_wait_for_one_model(state.config, free.topology, request)):
             return fits
-        answer = one_model.place_preferring_one_model(
+        answer = one_gpu_model.place_preferring_one_model(
             state, request, partial(self.place_under_hard_constraints, free=free)
         )
         return isinstance(answer, placements.Placement) and not checks.should_decline_mixed_models(state, entry, answer)

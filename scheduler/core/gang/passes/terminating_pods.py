@@ -1,7 +1,7 @@
 """Delays starts while the pods of a gang terminate one by one, so that the order in which they do decides no placement.
 
 The measure is what the waiting gangs would get if all those pods were gone. A start is delayed only if it falls short of
-that, for the gang itself or for a larger one. `gang_endings` bounds the delay.
+that, for the gang itself or for a larger one. `expected_terminations` bounds the delay.
 """
 
 import itertools

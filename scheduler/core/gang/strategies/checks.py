@@ -8,14 +8,14 @@ from dataclasses import replace
 from typing import NamedTuple
 
 from scheduler.core.gang import effects
-from scheduler.core.gang.constraints import followed_gangs, mixed_gangs, one_model, separate_roles
+from scheduler.core.gang.constraints import followed_gangs, gangs_with_companions, one_gpu_model, separate_roles
 from scheduler.core.gang.parts import queues
 from scheduler.core.gang.preemption import candidates, rights
 from scheduler.core.gang.queries import added_nodes, competing_pods, demands, exclusions, placing, preferences
 from scheduler.core.gang.queries.trials import TrialState
 from scheduler.core.gang.reservations import endless_gangs, node_choice
 from scheduler.core.gang.state_views import StateView
-from scheduler.core.gang.ways.proposals import Proposal, Strategy
+from scheduler.core.gang.strategies.proposals import Proposal, Strategy
 from scheduler.core.model import reasons
 from scheduler.core.placement import placements, slowdowns
 from scheduler.core.placement.evictions import victim_search
@@ -80,14 +80,14 @@ def _check_single_gpu_model(trial: TrialState, proposal: Proposal) -> Objection 
         or not should_decline_mixed_models(trial.state, entry, proposal.placement)
     ):
         return None
-    return Objection(ONE_MODEL, refusal=one_model.build_waiting_rejection(trial.state, entry, proposal.placement))
+    return Objection(ONE_MODEL, refusal=one_gpu_model.build_waiting_rejection(trial.state, entry, proposal.placement))
 
 
 def should_decline_mixed_models(state: StateView, entry: queues.QueueEntry, placement: placements.Placement) -> bool:
     """Return whether a placement mixes GPU models, and its gang fits on one once the gangs that end in time are gone."""
     if (
-        not one_model.unwanted_model_mix(state, placement)
-        or one_model.wait_deadline_for_one_model(state, entry) <= state.now
+        not one_gpu_model.unwanted_model_mix(state, placement)
+        or one_gpu_model.wait_deadline_for_one_model(state, entry) <= state.now
     ):
         return False
     if added_nodes.uses_autoscaled_node_type(state, placement):
@@ -96,7 +96,7 @@ def should_decline_mixed_models(state: StateView, entry: queues.QueueEntry, plac
     free = node_choice.free_capacity_after_gangs_end(state, entry.gang, staying)
     later = preferences.PlacementContext(state, demands.build_for_waiting_gang(entry), free)
     request = placing.build_restricted_request(state, state.ledger.trimmed_to_quota(entry.gang))
-    each_model = one_model.single_model_variants(
+    each_model = one_gpu_model.single_model_variants(
         state.scoring, followed_gangs.add_all_future_followers(request, state.scoring.topology)
     )
     return any(isinstance(later.place_under_hard_constraints(each), placements.Placement) for each in each_model)
@@ -142,7 +142,7 @@ def _check_inter_pod_constraints(trial: TrialState, proposal: Proposal) -> Objec
         after = replace(
             trial, taken=[grant for each in proposal.moves for grant in each.placement.grants]
         ).simulated_state
-        if not mixed_gangs.leaves_capacity_for_companions(after.capacity.free_capacity_for(gang), gang, own):
+        if not gangs_with_companions.leaves_capacity_for_companions(after.capacity.free_capacity_for(gang), gang, own):
             return Objection("companions")
     is_broken = proposal.moves and separate_roles.violates_any_hard_rule(
         state.scoring.topology, gang, own, state.placed_gangs
@@ -155,7 +155,9 @@ def _check_moved_gangs(trial: TrialState, proposal: Proposal) -> Objection | Non
     state = trial.state
     for new in (each.placement for each in proposal.moves):
         old = state.placed_gangs[new.gang.name].placement
-        mixes_more = len(one_model.unwanted_model_mix(state, new)) > len(one_model.unwanted_model_mix(state, old))
+        mixes_more = len(one_gpu_model.unwanted_model_mix(state, new)) > len(
+            one_gpu_model.unwanted_model_mix(state, old)
+        )
         if mixes_more or new.crossing > slowdowns.crossing_slowdown_of_gang(state.scoring, old.gang, old.grants):
             return Objection("speed")
     shared = (

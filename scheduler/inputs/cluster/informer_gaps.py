@@ -6,7 +6,7 @@ from dataclasses import replace
 
 from scheduler.common.apiserver.json_objects import JsonObject
 from scheduler.core.model.causes import Cause
-from scheduler.inputs.cluster import mirror
+from scheduler.inputs.cluster import informer_store
 from scheduler.inputs.objects import kueue, numa_zones, pods, volumes
 from scheduler.inputs.workloads import identities, interfaces, observed_gangs, operators, services, watched_kinds
 
@@ -43,7 +43,7 @@ NEEDED_BY: dict[str, Callable[[pods.Pod], object]] = {
 
 
 def find_gap_blocking_gang(
-    store: mirror.InformerStore, gang: observed_gangs.Identity, members: Sequence[pods.Pod]
+    store: informer_store.InformerStore, gang: observed_gangs.Identity, members: Sequence[pods.Pod]
 ) -> Cause | None:
     """Return the missing kind or object without which a gang cannot be scheduled safely, as a cause, or None."""
     for kind in sorted(store.unavailable):
@@ -55,7 +55,7 @@ def find_gap_blocking_gang(
     return None
 
 
-def find_gap_blocking_admission_check(store: mirror.InformerStore, workload: kueue.Workload) -> Cause | None:
+def find_gap_blocking_admission_check(store: informer_store.InformerStore, workload: kueue.Workload) -> Cause | None:
     """Return the missing kind without which no devices can be reserved for a Kueue Workload, as a cause, or None."""
     templates = [podset.template for podset in workload.podsets]
     lacking = (
@@ -64,14 +64,14 @@ def find_gap_blocking_admission_check(store: mirror.InformerStore, workload: kue
     return next((Cause.from_facts("KindUnavailable", kind=kind) for kind in lacking), None)
 
 
-def may_miss_disruption_budgets(store: mirror.InformerStore, namespace: str) -> bool:
+def may_miss_disruption_budgets(store: informer_store.InformerStore, namespace: str) -> bool:
     """Return whether a namespace may have PodDisruptionBudgets that are missing from the informer store."""
     return "budgets" in store.unavailable or any(
         (kind, key[0]) == ("budgets", namespace) for kind, key in store.left_out
     )
 
 
-def nodes_with_unknown_capacity(store: mirror.InformerStore) -> Iterator[tuple[str, str]]:
+def nodes_with_unknown_capacity(store: informer_store.InformerStore) -> Iterator[tuple[str, str]]:
     """Yield (node, kind) for each left-out object without which the free capacity of that node is unknown."""
     for (kind, (_, name)), item in store.left_out.items():
         status = item.get("status") or {}

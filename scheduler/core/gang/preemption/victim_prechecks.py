@@ -9,8 +9,8 @@ from collections.abc import Collection
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from scheduler.core.gang.parts import holdings, queues
-from scheduler.core.gang.preemption import borrowers, rights
+from scheduler.core.gang.parts import gang_allocations, queues
+from scheduler.core.gang.preemption import fair_share_victims, rights
 from scheduler.core.gang.tenant_specs import ANY
 from scheduler.core.gang.tenants import quota_cover, quotas
 from scheduler.core.gang.tenants.tenant_trees import ROOT
@@ -73,9 +73,9 @@ class VictimPrecheck:
         return not self.ledger.is_entitled_to_nominal_quota(gang) and self._may_claim_fair_share(gang, later=True)
 
     def _may_claim_fair_share(self, gang: gangs.Gang, later: bool) -> bool:
-        return borrowers.may_preempt_for_fair_share(self.ledger, gang, self.claimed_share) and self.is_below_fair_share(
-            gang, later
-        )
+        return fair_share_victims.may_preempt_for_fair_share(
+            self.ledger, gang, self.claimed_share
+        ) and self.is_below_fair_share(gang, later)
 
     def is_below_fair_share(self, gang: gangs.Gang, later: bool) -> bool:
         """Return whether a gang's tenant would stay below its fair share with the gang.
@@ -140,7 +140,7 @@ class VictimPrecheck:
 
 def build_precheck(
     ledger: quotas.Ledger,
-    placed_gangs: holdings.PlacedGangs,
+    placed_gangs: gang_allocations.PlacedGangs,
     now: float,
     claimed_share: Collection[str],
     exempt: Collection[str] = (),

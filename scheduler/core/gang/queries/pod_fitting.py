@@ -6,10 +6,16 @@ from dataclasses import replace
 from functools import partial
 
 from scheduler.core.gang import state_views
-from scheduler.core.gang.constraints import followed_gangs, one_model, replacements, separate_roles, spread_replacements
+from scheduler.core.gang.constraints import (
+    followed_gangs,
+    one_gpu_model,
+    replacements,
+    separate_roles,
+    spread_replacements,
+)
 from scheduler.core.gang.constraints.label_values import Answer
 from scheduler.core.gang.constraints.replacements import RunningGrants
-from scheduler.core.gang.parts import holdings
+from scheduler.core.gang.parts import gang_allocations
 from scheduler.core.model import gangs, reasons, requests
 from scheduler.core.placement import placements
 from scheduler.core.placement.feasibility import node_capacity
@@ -36,7 +42,7 @@ def grants_of_followers(state: state_views.StateView, gang: gangs.Gang) -> tuple
 
 
 def find_ranks_irreplaceable_in_place(
-    state: state_views.StateView, placed: holdings.PlacedGang, lost: Collection[int]
+    state: state_views.StateView, placed: gang_allocations.PlacedGang, lost: Collection[int]
 ) -> tuple[int, ...]:
     """Return the ranks among `lost` whose replacements would not fit on their nodes, although other pods might.
 
@@ -134,7 +140,7 @@ def place_missing_pods(
     attempt = partial(
         replacements.place_missing_pods, available, kept=kept, score=state.scoring, tiers=state.tiers, chosen=chosen
     )
-    first = one_model.place_missing_pods_on_same_model(state, asked, kept, attempt)
+    first = one_gpu_model.place_missing_pods_on_same_model(state, asked, kept, attempt)
     if isinstance(first, reasons.Rejection) or not asked.balances:
         return first
     return spread_replacements.rebalance_new_pods(

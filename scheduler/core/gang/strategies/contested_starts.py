@@ -9,12 +9,12 @@ from dataclasses import replace
 
 from scheduler.core.gang import effects
 from scheduler.core.gang.constraints import followed_gangs
-from scheduler.core.gang.parts import holdings, queues
-from scheduler.core.gang.preemption import prospects, rights, standings
+from scheduler.core.gang.parts import gang_allocations, queues
+from scheduler.core.gang.preemption import quota_entitlements, rights, victim_prechecks
 from scheduler.core.gang.queries import demands, evictable_backfill, exclusions, placing
 from scheduler.core.gang.state_views import StateView
-from scheduler.core.gang.ways.proposals import Proposal
-from scheduler.core.gang.ways.victims import VictimSearch
+from scheduler.core.gang.strategies.proposals import Proposal
+from scheduler.core.gang.strategies.victims import VictimSearch
 from scheduler.core.model import gangs
 
 
@@ -31,7 +31,7 @@ def find_immediate_preemptor(state: StateView, proposal: Proposal | None) -> str
         replace(proposal.simulate_evictions(state), taken=proposal.needed_grants).simulated_state,
     )
     placement = followed_gangs.remove_followers_from_placement(gang, proposal.placement, state.scoring, state.tiers)
-    started = holdings.PlacedGang(
+    started = gang_allocations.PlacedGang(
         gang, placement, state.queue.waiting[gang.name].submission_number, state.decision_count + 1, state.now
     )
     after.placed_gangs.add(
@@ -54,7 +54,9 @@ def find_immediate_preemptor(state: StateView, proposal: Proposal | None) -> str
 def _would_borrow_quota(state: StateView, gang: gangs.Gang) -> bool:
     return (
         bool(state.ledger.quotas)
-        and not standings.QuotaEntitlement(gang, state.build_eviction_context(state.now)).will_be_covered_by_quota
+        and not quota_entitlements.QuotaEntitlement(
+            gang, state.build_eviction_context(state.now)
+        ).will_be_covered_by_quota
     )
 
 
@@ -75,7 +77,7 @@ def _find_starving_gang_that_would_fit(state: StateView, proposal: Proposal) -> 
     return ""
 
 
-def _find_possible_preemptors(state: StateView, started: holdings.PlacedGang) -> Iterable[queues.QueueEntry]:
+def _find_possible_preemptors(state: StateView, started: gang_allocations.PlacedGang) -> Iterable[queues.QueueEntry]:
     """Return the first waiting gang of each equivalence class, unless it certainly cannot preempt the `started` gang."""
     firsts = (entry for order in state.queue.equivalence_classes.values() for _, _, entry in order[:1])
     able = (
@@ -87,7 +89,7 @@ def _find_possible_preemptors(state: StateView, started: holdings.PlacedGang) ->
     able = (each for each in able if each.gang.priority > priority or (state.ledger.quotas and each.gang.tenant != own))
     if not state.ledger.tree.has_tenant_objects:
         return able
-    found = prospects.build_precheck(
+    found = victim_prechecks.build_precheck(
         state.ledger, state.placed_gangs, state.now, state.gang_history.fair_share_preemptors
     )
     return (each for each in able if found.may_have_victims(each.gang))

@@ -3,7 +3,7 @@
 import math
 from dataclasses import dataclass, field
 
-from scheduler.core.gang.parts import holdings, queues
+from scheduler.core.gang.parts import gang_allocations, queues
 
 EXPECTED_S = 30.0
 """How long after the end of one pod the rest of its gang is expected to follow."""
@@ -37,7 +37,7 @@ class ExpectedTerminations:
         """Expect the end of a running gang, because some of its pods or its peers have ended without replacements."""
         self._expected[name] = max(now + EXPECTED_S, self._expected.get(name, now))
 
-    def record_ended_gang(self, ended: holdings.PlacedGang, placed_gangs: holdings.PlacedGangs) -> None:
+    def record_ended_gang(self, ended: gang_allocations.PlacedGang, placed_gangs: gang_allocations.PlacedGangs) -> None:
         """Record that a gang has ended. If it led a service's replica, its workers are expected to end next."""
         self._expected.pop(ended.gang.name, None)
         if ended.gang.serves:
@@ -45,11 +45,13 @@ class ExpectedTerminations:
                 each.gang.name: math.inf for each in placed_gangs if ended.gang.name in each.gang.parents
             }
 
-    def gangs_about_to_end(self, placed_gangs: holdings.PlacedGangs, now: float) -> list[holdings.PlacedGang]:
+    def gangs_about_to_end(
+        self, placed_gangs: gang_allocations.PlacedGangs, now: float
+    ) -> list[gang_allocations.PlacedGang]:
         """Return the running gangs that are expected to end within moments."""
         return [placed_gangs[name] for name in self._expected if self._is_about_to_end(name, placed_gangs, now)]
 
-    def _is_about_to_end(self, name: str, placed_gangs: holdings.PlacedGangs, now: float) -> bool:
+    def _is_about_to_end(self, name: str, placed_gangs: gang_allocations.PlacedGangs, now: float) -> bool:
         """Return whether a gang is still placed and expected to end. Workers with a placed leader are not."""
         until = self._expected[name]
         if name not in placed_gangs or until <= now:
@@ -70,7 +72,7 @@ class ExpectedTerminations:
         """Return when a wait or an expected termination next times out, or infinity if no gang is waiting."""
         return min([*self._waits.values(), *self._expected.values()]) if self._waits else math.inf
 
-    def drop_expired_entries(self, placed_gangs: holdings.PlacedGangs, now: float) -> None:
+    def drop_expired_entries(self, placed_gangs: gang_allocations.PlacedGangs, now: float) -> None:
         """Drop the waits and expected terminations that have timed out.
 
         Call this after a scheduling pass, so that the gangs whose wait has ended are tried first.

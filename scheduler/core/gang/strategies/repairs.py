@@ -6,14 +6,14 @@ from dataclasses import replace
 
 from scheduler.core.gang import events
 from scheduler.core.gang.constraints import faster_placements, followed_gangs, spread_placement
-from scheduler.core.gang.parts import holdings
+from scheduler.core.gang.parts import gang_allocations
 from scheduler.core.gang.parts.reserved_capacity import Purpose
-from scheduler.core.gang.queries import demands, exclusions, placing, preferences, refilling, unplanned_victims
+from scheduler.core.gang.queries import demands, exclusions, placing, pod_fitting, preferences, unplanned_victims
 from scheduler.core.gang.queries.demands import Demand
 from scheduler.core.gang.queries.trials import TrialState
 from scheduler.core.gang.state_views import StateView
-from scheduler.core.gang.ways import free_capacity, preemptions, victims
-from scheduler.core.gang.ways.proposals import Proposal, Strategy
+from scheduler.core.gang.strategies import free_capacity, preemptions, victims
+from scheduler.core.gang.strategies.proposals import Proposal, Strategy
 from scheduler.core.model import gangs, reasons
 from scheduler.core.placement import engine, placements
 from scheduler.core.snapshot import bulk, snapshots
@@ -81,7 +81,7 @@ def _propose_nodes_of_lost_pods(state: StateView, demand: Demand) -> Proposal | 
     return free_capacity.propose_placement(state, Strategy.REPAIR, demand, bound)
 
 
-def do_new_pods_fit(state: StateView, demand: Demand, evicted_gang: holdings.PlacedGang | None = None) -> bool:
+def do_new_pods_fit(state: StateView, demand: Demand, evicted_gang: gang_allocations.PlacedGang | None = None) -> bool:
     """Return whether a running gang's new pods fit on free capacity, counting that of `evicted_gang` as free."""
     evicted_names, freed = ((evicted_gang.gang.name,), evicted_gang.placement.grants) if evicted_gang else ((), ())
     choice = preferences.PlacementContext(
@@ -134,7 +134,7 @@ def fits_after_evicting_gangs(
 
 
 def find_nodes_for_replacements(
-    state: StateView, placed: holdings.PlacedGang, ranks: Collection[int], excluded_nodes: Iterable[str]
+    state: StateView, placed: gang_allocations.PlacedGang, ranks: Collection[int], excluded_nodes: Iterable[str]
 ) -> list[str]:
     """Return the nodes whose free capacity would hold replacements for some running pods, or none if not all fit."""
     gang, grants = placed.gang_with_allocated_pods_only(), placed.placement.grants
@@ -147,7 +147,7 @@ def find_nodes_for_replacements(
     asked = gangs.with_excluded_domains(
         placing.build_restricted_request(state, gang, evicted_gangs=evicted_gangs), closed
     )
-    answer = refilling.place_missing_pods_with_followers(
+    answer = pod_fitting.place_missing_pods_with_followers(
         state, state.capacity.free_capacity_for(gang).copy(), asked, kept, evicted_gangs=evicted_gangs
     )
     if isinstance(answer, reasons.Rejection) or len(answer.grants) < len(grants):
@@ -156,7 +156,7 @@ def find_nodes_for_replacements(
 
 
 def find_grants_after_pod_loss(
-    state: StateView, placed: holdings.PlacedGang, ranks: Collection[int], promised: Iterable[snapshots.Grant]
+    state: StateView, placed: gang_allocations.PlacedGang, ranks: Collection[int], promised: Iterable[snapshots.Grant]
 ) -> list[snapshots.Grant]:
     """Return the free devices on which a running gang would work again without the pods `ranks`, or none.
 
@@ -172,7 +172,7 @@ def find_grants_after_pod_loss(
     asked = gangs.with_excluded_domains(
         placing.build_restricted_request(state, gang, evicted_gangs=() if kept else (gang.name,)), closed
     )
-    answer = refilling.place_missing_pods_with_followers(
+    answer = pod_fitting.place_missing_pods_with_followers(
         state, free.copy(), asked, kept, evicted_gangs=() if kept else (gang.name,)
     )
     stays = (
@@ -187,7 +187,7 @@ def find_grants_after_pod_loss(
             ),
             {},
         )
-        answer = refilling.place_missing_pods_with_followers(state, free, asked, kept, evicted_gangs=(gang.name,))
+        answer = pod_fitting.place_missing_pods_with_followers(state, free, asked, kept, evicted_gangs=(gang.name,))
     if isinstance(answer, reasons.Rejection) or len(answer.grants) < len(grants):
         return []
     return [grant for rank, grant in enumerate(answer.grants) if rank not in kept]

@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from functools import cached_property
 
-from scheduler.core.gang.preemption import borrowers, covered_gangs
+from scheduler.core.gang.preemption import covered_gangs, fair_share_victims
 from scheduler.core.gang.preemption.eviction_contexts import EvictionContext
 from scheduler.core.gang.tenant_specs import ANY
 from scheduler.core.gang.tenants import quota_cover, quotas
@@ -132,11 +132,15 @@ class QuotaEntitlement:
         return self.gang if self.gang.name in self.context.placed_gangs else quotas.smallest_startable_gang(self.gang)
 
     @cached_property
-    def fair_share_claim(self) -> borrowers.FairShareClaim | None:
+    def fair_share_claim(self) -> fair_share_victims.FairShareClaim | None:
         """The simulation with which the gang preempts for its tenant's fair share, or None if it may not, or need not."""
         gang, context = self.gang, self.context
         by_own_limit = context.quota_blocked is not None and context.scope.node == gang.tenant
         if by_own_limit or gang.name in context.placed_gangs or self.will_be_covered_by_quota:
             return None
-        may_claim = borrowers.may_preempt_for_fair_share(context.ledger, gang, context.claimed_share)
-        return borrowers.FairShareClaim(context.ledger, gang, context.now, context.has_waited) if may_claim else None
+        may_claim = fair_share_victims.may_preempt_for_fair_share(context.ledger, gang, context.claimed_share)
+        return (
+            fair_share_victims.FairShareClaim(context.ledger, gang, context.now, context.has_waited)
+            if may_claim
+            else None
+        )

@@ -4,7 +4,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import Any, Protocol
 
 from scheduler.common.apiserver.json_objects import JsonObject
-from scheduler.inputs.cluster import admission_facts, gang_index, mirror
+from scheduler.inputs.cluster import admission_facts, gang_index, informer_store
 from scheduler.inputs.cluster.indexes import pod_sets
 from scheduler.inputs.objects import pod_defaults, pods
 from scheduler.inputs.workloads import gang_specs, observed_gangs, operators, watched_kinds, well_known
@@ -16,7 +16,7 @@ CORE_STORES = {well_known.WORKLOAD: "workloads.raw", well_known.PRIORITY_CLASS: 
 class Sources(Protocol):
     """The parts of the cluster cache that back the read-only view for workload integrations."""
 
-    store: mirror.InformerStore
+    store: informer_store.InformerStore
     gangs: gang_index.GangIndex
     indexed: pod_sets.PodSets
     admission: admission_facts.AdmissionFacts

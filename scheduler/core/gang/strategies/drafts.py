@@ -3,14 +3,14 @@
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 
-from scheduler.core.gang.constraints import one_model
+from scheduler.core.gang.constraints import one_gpu_model
 from scheduler.core.gang.queries import placing
 from scheduler.core.gang.queries.demands import Demand
 from scheduler.core.gang.queries.trials import TrialState
 from scheduler.core.gang.state_views import StateView
-from scheduler.core.gang.ways import checks
-from scheduler.core.gang.ways.checks import Objection
-from scheduler.core.gang.ways.proposals import Proposal
+from scheduler.core.gang.strategies import checks
+from scheduler.core.gang.strategies.checks import Objection
+from scheduler.core.gang.strategies.proposals import Proposal
 from scheduler.core.model import gangs, reasons
 
 SearchResult = Proposal | Objection | None
@@ -69,6 +69,6 @@ def search_on_acceptable_gpu_models(
         return []
     return [
         each
-        for each in map(search, one_model.single_model_variants(state.scoring, request))
+        for each in map(search, one_gpu_model.single_model_variants(state.scoring, request))
         if isinstance(each, Proposal)
     ]

@@ -5,7 +5,7 @@ from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
-from scheduler.core.gang.parts import holdings, shared_budgets
+from scheduler.core.gang.parts import gang_allocations, shared_budgets
 from scheduler.core.model import gangs, node_constraints
 
 RETRY_S = 1.0
@@ -163,13 +163,13 @@ class SchedulingHistories:
         """Return when the next back-off ends, or infinity."""
         return min((each.until for each in self.gangs_in_back_off.values()), default=math.inf)
 
-    def start_exponential_back_off(self, placed: holdings.PlacedGang, now: float) -> None:
+    def start_exponential_back_off(self, placed: gang_allocations.PlacedGang, now: float) -> None:
         """Count a failure of a gang that has lost its devices, and start its exponential back-off."""
         failures = self.history_of(placed.gang.name).failures
         self._set_field(placed.gang.name, "failures", failures + 1)
         self.start_back_off_until(placed, now + min(RETRY_MAX_S, RETRY_S * 2 ** min(failures, MAX_DOUBLINGS)))
 
-    def start_back_off_until(self, placed: holdings.PlacedGang, until: float) -> None:
+    def start_back_off_until(self, placed: gang_allocations.PlacedGang, until: float) -> None:
         """Start a back-off that does not count as a failure."""
         self._set_field(placed.gang.name, "back_off", BackOff(until, placed.gang, placed.submission_number))
 

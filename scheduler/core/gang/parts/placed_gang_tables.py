@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 import numpy as np
 from numpy.typing import NDArray
 
-from scheduler.core.gang.parts import holdings
+from scheduler.core.gang.parts import gang_allocations
 from scheduler.core.model import gangs
 
 Floats = NDArray[np.float64]
@@ -31,17 +31,17 @@ class PlacedGangTable:
     with the same run time estimate, and `estimate_indexes` is each row's index into it.
     """
 
-    rows: Mapping[holdings.PlacedGang, int] = field(default_factory=dict)
+    rows: Mapping[gang_allocations.PlacedGang, int] = field(default_factory=dict)
     since: Floats = field(default_factory=lambda: np.empty(0))
     earlier_s: Floats = field(default_factory=lambda: np.empty(0))
     estimate_indexes: Ints = field(default_factory=lambda: np.empty(0, dtype=np.int64))
     example_gangs: Mapping[EstimateKey, gangs.Gang] = field(default_factory=dict)
 
-    def find_rows(self, placed_gangs: Sequence[holdings.PlacedGang]) -> Ints:
+    def find_rows(self, placed_gangs: Sequence[gang_allocations.PlacedGang]) -> Ints:
         """Return the row of each running gang, -1 for those that the table lacks."""
         return np.fromiter(map(self.rows.get, placed_gangs, itertools.repeat(-1)), np.int64, len(placed_gangs))
 
-    def with_gangs_appended(self, new: Sequence[holdings.PlacedGang]) -> PlacedGangTable:
+    def with_gangs_appended(self, new: Sequence[gang_allocations.PlacedGang]) -> PlacedGangTable:
         """Return a new table with rows appended for the running gangs in `new`."""
         own = [_run_time_estimate_key(placed.gang) for placed in new]
         asks = {
@@ -57,7 +57,7 @@ class PlacedGangTable:
             asks,
         )
 
-    def compacted_to_gangs(self, placed_gangs: Sequence[holdings.PlacedGang], rows: Ints) -> PlacedGangTable:
+    def compacted_to_gangs(self, placed_gangs: Sequence[gang_allocations.PlacedGang], rows: Ints) -> PlacedGangTable:
         """Return a table with only the rows of `placed_gangs`, which are `rows` in this table."""
         numbers, alike = np.unique(self.estimate_indexes[rows], return_inverse=True)
         every = list(self.example_gangs.items())
@@ -75,7 +75,9 @@ class TableCache:
 
     table: PlacedGangTable = field(default_factory=PlacedGangTable)
 
-    def refresh_and_find_rows(self, placed_gangs: Sequence[holdings.PlacedGang]) -> tuple[PlacedGangTable, Ints]:
+    def refresh_and_find_rows(
+        self, placed_gangs: Sequence[gang_allocations.PlacedGang]
+    ) -> tuple[PlacedGangTable, Ints]:
         """Update the cached table to include `placed_gangs`, and return it with the row of each."""
         table = self.table
         rows = table.find_rows(placed_gangs)

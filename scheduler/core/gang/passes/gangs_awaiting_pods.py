@@ -10,8 +10,8 @@ from scheduler.core.gang import machine_state
 from scheduler.core.gang.parts import queues
 from scheduler.core.gang.parts.reserved_capacity import Purpose, Reservation
 from scheduler.core.gang.queries import demands
-from scheduler.core.gang.ways import free_capacity, preemptions, victims
-from scheduler.core.gang.ways.proposals import Proposal, Strategy
+from scheduler.core.gang.strategies import free_capacity, preemptions, victims
+from scheduler.core.gang.strategies.proposals import Proposal, Strategy
 
 MAX_RESERVATIONS = 4
 """For how many such gangs nodes are reserved at a time. Each costs a search for victims."""
