@@ -253,7 +253,7 @@ class StatusWriter:
                 continue  # it was unprepared, or has another status, meanwhile
             try:
                 await self._write(entry)
-            except allocated_claims.ClaimError as gone:
+            except allocated_claims.ClaimError as claim_error:
                 log.debug("the status of a claim is not needed", claim=str(entry.reference), why=str(claim_error))
             except (claim_owner.UnreachableError, mig_instances.HardwareError) as error:
                 self._try_again(entry, error)

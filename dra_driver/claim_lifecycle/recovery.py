@@ -264,7 +264,7 @@ class Recovery:
                 allocated_claims.read(
                     await self.state.parts.claims.get(entry.reference), entry.reference, self.state.parts.driver
                 )
-            except allocated_claims.ClaimError as gone:
+            except allocated_claims.ClaimError as claim_error:
                 log.info("a half prepared claim is gone", claim=str(entry.reference), why=str(claim_error))
                 text = f"claim {entry.uid}: {{}}"
                 await self.troubles.attempt(

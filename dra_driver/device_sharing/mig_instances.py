@@ -12,7 +12,7 @@ from dra_driver import faultpoint
 from dra_driver.claims import preparation, prepared_claims
 from dra_driver.device_sharing.mig_hardware import Hardware, HardwareError, Instance
 
-__all__ = ["Hardware", "HardwareError", "InTheWayError", "Instance", "destroy", "ensure", "find", "orphans"]
+__all__ = ["Hardware", "HardwareError", "SlicesOccupiedError", "Instance", "destroy", "ensure", "find", "orphans"]
 
 
 class SlicesOccupiedError(preparation.DeviceError):
@@ -34,7 +34,7 @@ def ensure(
 
     Raises
     ------
-    InTheWayError
+    SlicesOccupiedError
     HardwareError
         Also where the GPU driver does not show the MIG device yet, without whose UUID no program finds it.
     """

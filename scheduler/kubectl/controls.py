@@ -114,7 +114,7 @@ def _targets(top: Object, chains: list[list[Object]]) -> tuple[list[Object], str
         return [top], ""
     if not (found := highest_read(chains)):
         raise Refused(f"{top} has no pods, and Muster does not support its kind directly; try again when it has pods")
-    some = reasons.join_names_with_remaining_count(sorted(map(str, found)), 3)
+    some = reasons.summarize_names(sorted(map(str, found)), 3)
     return found, f" This applies to {some}, but not to objects that the workload creates later."
 
 

@@ -93,7 +93,7 @@ def _start(start: Answer | None) -> str:
     speed = f", {start['bandwidthMbS'] / 1000:.0f} GB/s" if start["bandwidthMbS"] else ""
     wait = f", starts in {_duration(start['waitS'])}" if start["waitS"] else ""
     end = f", ends in {_duration(start['completionS'])}" if start.get("completionS") else ""
-    return f"{reasons.join_names_with_remaining_count(start['nodes'], 2)}{speed}{wait}{end}"
+    return f"{reasons.summarize_names(start['nodes'], 2)}{speed}{wait}{end}"
 
 
 def _duration(seconds: float) -> str:

@@ -53,7 +53,7 @@ def gang_briefly(paper: tables.Paper, answer: Answer) -> None:
         ("state", _state(answer) + (f" ({gang['reason']})" if cause else "")),
         ("placement" if is_placed and not cause else "cause", cause or gang["why"]),
         *(("also", each) for each in further),
-        ("nodes", reasons.join_names_with_remaining_count(nodes, 4)),
+        ("nodes", reasons.summarize_names(nodes, 4)),
         *link_views.facts(answer),
         ("run time", (answer.get("runTime") or {}).get("text", "") if is_placed else ""),
         ("quota", answer.get("charge", "") if is_placed else ""),
@@ -234,7 +234,7 @@ def calendar(paper: tables.Paper, answer: Answer) -> None:
             *(each[key] for key in ("name", "phase", "start", "end")),
             each["tenant"] or "(maintenance)",
             each["gpus"],
-            reasons.join_names_with_remaining_count(each["nodes"], 2),
+            reasons.summarize_names(each["nodes"], 2),
             each["message"],
         ]
         for each in answer["reservations"]
@@ -427,9 +427,7 @@ def _role(role: Answer) -> str:
 
 
 def _blockers(keys: Sequence[str]) -> str:
-    named = reasons.join_names_with_remaining_count(
-        [*dict.fromkeys(key for key in keys if key != readable_namespaces.ANOTHER)], 6
-    )
+    named = reasons.summarize_names([*dict.fromkeys(key for key in keys if key != readable_namespaces.ANOTHER)], 6)
     count = keys.count(readable_namespaces.ANOTHER)
     hidden = f"{reasons.format_count(count, 'running gang')} in namespaces that you may not read" if count else ""
     return ", and ".join(filter(None, (named, hidden)))

@@ -34,7 +34,7 @@ def _row(part: views.Answer) -> list[object]:
         part["state"],
         pods,
         part["gpus"],
-        reasons.join_names_with_remaining_count(part["nodes"], 2),
+        reasons.summarize_names(part["nodes"], 2),
         part["reason"],
     ]
 
@@ -46,7 +46,7 @@ def _argument(part: views.Answer) -> str:
 def pod(paper: tables.Paper, answer: views.Answer, gang: views.Answer, is_wide: bool) -> None:
     """Print the report on a pod. That on its `gang`, if any, follows while the gang waits, or with `is_wide`."""
     if used := answer.get("usedObject"):
-        users = f"{reasons.format_count(len(used['pods']), 'pod')}: {reasons.join_names_with_remaining_count(used['pods'], ROWS)}"
+        users = f"{reasons.format_count(len(used['pods']), 'pod')}: {reasons.summarize_names(used['pods'], ROWS)}"
         paper.line(f"{used['kind']} {answer['namespace']}/{used['name']} is used by {users}", "bold")
         if len(used["pods"]) > 1:
             paper.line("Details of the first follow. For another, run: kubectl muster explain pod/NAME")

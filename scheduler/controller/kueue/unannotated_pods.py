@@ -30,10 +30,10 @@ def text(cache: caches.ClusterCache, identity: observed_gangs.Identity, workload
         return ""
     if not workload.admitted:
         return (
-            f"the termination of its pods {reasons.join_names_with_remaining_count(names, NAMED)}, which were created before the admission: "
+            f"the termination of its pods {reasons.summarize_names(names, NAMED)}, which were created before the admission: "
             "delete them"
         )
     return (
-        f"its pods {reasons.join_names_with_remaining_count(names, NAMED)} lack the fields that Kueue sets at admission, and are placed when "
+        f"its pods {reasons.summarize_names(names, NAMED)} lack the fields that Kueue sets at admission, and are placed when "
         "they are created"
     )

@@ -37,9 +37,7 @@ def excluding(name: str, nodes: int, tenant: str, start: float | None, end: floa
 
 def _reservations(reservations: Sequence[str]) -> str:
     is_hidden = isinstance(reservations[0], wording.Hidden)
-    return (
-        reservations[0] if is_hidden else f"Reservation {reasons.join_names_with_remaining_count(reservations, NAMED)}"
-    )
+    return reservations[0] if is_hidden else f"Reservation {reasons.summarize_names(reservations, NAMED)}"
 
 
 def _too_few(wanted: int, available: int, level: str, reservations: Sequence[str]) -> str:
@@ -52,7 +50,7 @@ def _too_few(wanted: int, available: int, level: str, reservations: Sequence[str
 wording.define(
     DomainNotFound="the cluster has no node or domain {domain}; `kubectl muster topology` lists them",
     DomainAmbiguous=lambda domain, paths: (
-        f"several domains are called {domain}; use one of {reasons.join_names_with_remaining_count(paths, NAMED)}"
+        f"several domains are called {domain}; use one of {reasons.summarize_names(paths, NAMED)}"
     ),
     LevelNotFound=lambda level, levels: f"the cluster has no level {level}; write one of {', '.join(levels)}",
     NoMatchingNodes="no node with GPUs matches; check spec.nodeSelector, spec.domains and spec.gpuModel",
@@ -64,11 +62,11 @@ wording.define(
     BookingTakesNominal="the booking leaves {left} GPUs to the other tenants, whose nominal quotas are {others}, and "
     "they cannot reclaim booked nodes: book fewer, or move quota to this tenant",
     BookingHasOtherPods=lambda nodes: (
-        f"pods that Muster has not placed use GPUs of {reasons.join_names_with_remaining_count(nodes, NAMED)}, and will not be evicted: stop "
+        f"pods that Muster has not placed use GPUs of {reasons.summarize_names(nodes, NAMED)}, and will not be evicted: stop "
         "them, or restart them in a managed namespace"
     ),
     BookingEvictsServices=lambda nodes: (
-        f"the booking will evict replicas of services or protected gangs from {reasons.join_names_with_remaining_count(nodes, NAMED)}: book fewer "
+        f"the booking will evict replicas of services or protected gangs from {reasons.summarize_names(nodes, NAMED)}: book fewer "
         "GPUs, or move them before it starts"
     ),
     TooFewGPUs=_too_few,

@@ -47,7 +47,7 @@ class State:
     @property
     def message(self) -> str:
         """The status message: why the reservation is refused, which gangs block it, and its warnings, or ""."""
-        blocked = reasons.join_names_with_remaining_count(self.blocked_by, calendar_messages.NAMED)
+        blocked = reasons.summarize_names(self.blocked_by, calendar_messages.NAMED)
         blocked = blocked and f"gangs on its nodes may not be evicted: {blocked}"
         return "; ".join(filter(None, (self.refusal, blocked, *self.warnings)))
 

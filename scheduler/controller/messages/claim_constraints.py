@@ -17,7 +17,7 @@ NAMED = 3
 wording.define(
     SelectedWithoutAttribute=lambda attribute, nodes: (
         f"its claim has a constraint on {attribute}, and no device has this attribute on the nodes that it selects "
-        f"({reasons.join_names_with_ellipsis(nodes, NAMED)}); remove the constraint, or select other nodes"
+        f"({reasons.abbreviate_names(nodes, NAMED)}); remove the constraint, or select other nodes"
     ),
 )
 

@@ -20,7 +20,7 @@ SPARE_NODES = 64
 
 wording.define(
     HeldByPodsWithoutGPUs=lambda resource, pods: (
-        f"pods without GPUs are using the {resource} of the nodes that have free GPUs: {reasons.join_names_with_remaining_count(pods, NAMED)}"
+        f"pods without GPUs are using the {resource} of the nodes that have free GPUs: {reasons.summarize_names(pods, NAMED)}"
     )
 )
 

@@ -55,11 +55,7 @@ def _unused(claim: str, reserved: bool, deleting: bool) -> str:
 
 def _shared(claim: str, pods: Sequence[str]) -> str:
     """Format the message for a ResourceClaim of several gangs. The `pods` are in its namespace, and hidden with it."""
-    users = (
-        "several pods"
-        if isinstance(claim, wording.Hidden)
-        else f"pods {reasons.join_names_with_remaining_count(pods, FEW)}"
-    )
+    users = "several pods" if isinstance(claim, wording.Hidden) else f"pods {reasons.summarize_names(pods, FEW)}"
     return (
         f"GPUs are allocated to {wording.called('ResourceClaim', claim)}, which {users} share: some of them cannot be "
         "preempted, so Muster preempts none"

@@ -48,7 +48,7 @@ wording.define(
         + (f" ({'; '.join(obstacles)})" if obstacles else "")
     ),
     FullLabelValues=lambda label, values: (
-        f"none of its pods fits now where {label} is {reasons.join_names_with_ellipsis(values, NAMED)}"
+        f"none of its pods fits now where {label} is {reasons.abbreviate_names(values, NAMED)}"
     ),
     TooFewDomains=lambda wanted, count, level, skew: (
         f"its topology spread has minDomains {wanted}, and it may use {reasons.format_count(count, level)}, so each may "

@@ -39,30 +39,26 @@ def _staying(gangs: Sequence[str], never: bool, by_pods: bool, until: float | No
             "gang"
         )
         why += " and all earlier ranks"
-    return f"it cannot preempt these lower-priority workloads ({why}): {reasons.join_names_with_remaining_count(gangs, NAMED)}"
+    return f"it cannot preempt these lower-priority workloads ({why}): {reasons.summarize_names(gangs, NAMED)}"
 
 
 wording.define(
     LowerPriorityStays=_staying,
     BorrowersStay=lambda gangs: (
         "other tenants have borrowed GPUs, but these workloads are not preemptible and are within their tenant's "
-        f"quota: {reasons.join_names_with_remaining_count(gangs, NAMED)}"
+        f"quota: {reasons.summarize_names(gangs, NAMED)}"
     ),
     Cooldown=lambda ends: (
         "it cannot preempt workloads during their cooldown: "
-        + reasons.join_names_with_remaining_count(
-            [f"{name} until {timestamps.timestamp(at)}" for name, at in ends], NAMED
-        )
+        + reasons.summarize_names([f"{name} until {timestamps.timestamp(at)}" for name, at in ends], NAMED)
     ),
     MinRuntime=lambda ends: (
         "it cannot preempt workloads during their minimum runtime: "
-        + reasons.join_names_with_remaining_count(
-            [f"{name} until {timestamps.timestamp(at)}" for name, at in ends], NAMED
-        )
+        + reasons.summarize_names([f"{name} until {timestamps.timestamp(at)}" for name, at in ends], NAMED)
     ),
     NoticeEnds=lambda ends: (
         "the eviction notice ends for "
-        + reasons.join_names_with_remaining_count([f"{name} at {timestamps.timestamp(at)}" for name, at in ends], NAMED)
+        + reasons.summarize_names([f"{name} at {timestamps.timestamp(at)}" for name, at in ends], NAMED)
     ),
     OnlyGangsPreempted=(
         "lower-priority pods without devices are not preempted for pods with schedulerName: muster; recreate the gang "

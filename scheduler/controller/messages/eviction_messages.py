@@ -107,7 +107,7 @@ def _fill(template: str, facts: EvictionFacts) -> str:
 
 
 def _names(pods: Sequence[Pod]) -> str:
-    return reasons.join_names_with_ellipsis([pod.name for pod in pods], event_messages.NAMED)
+    return reasons.abbreviate_names([pod.name for pod in pods], event_messages.NAMED)
 
 
 def _for_whom(facts: EvictionFacts) -> str:
@@ -154,7 +154,7 @@ def _restart(facts: EvictionFacts) -> str:
         return _outlook(facts)
     return _after_loss(
         facts,
-        f"it will restart on {reasons.join_names_with_ellipsis(sorted(set(facts.new_nodes)), event_messages.NAMED)}",
+        f"it will restart on {reasons.abbreviate_names(sorted(set(facts.new_nodes)), event_messages.NAMED)}",
     )
 
 

@@ -264,7 +264,7 @@ def offered(offer: eviction_offers.EvictionOffer, named: Callable[[str], str] = 
     if offer.strategy == "defragment":
         moves = [f"{named(entry.running.gang.name)} to {entry.placement.domain_description}" for entry in offer.moves]
         return (
-            f"{place} other workloads were moved: {reasons.join_names_with_remaining_count(moves, VICTIMS)}; an administrator can allow that "
+            f"{place} other workloads were moved: {reasons.summarize_names(moves, VICTIMS)}; an administrator can allow that "
             "with --defragment execute"
         )
     victims = []
@@ -274,7 +274,7 @@ def offered(offer: eviction_offers.EvictionOffer, named: Callable[[str], str] = 
         name, pods = f"{named(entry.gang.name)} (priority {entry.gang.priority})", len(entry.placement.grants)
         victims.append(f"{pods - keeps} of the {pods} pods of {name}" if keeps else f"{name} at a loss of {work(lost)}")
     return (
-        f"{place} other workloads were preempted: {reasons.join_names_with_remaining_count(victims, VICTIMS)}; an administrator can allow that "
+        f"{place} other workloads were preempted: {reasons.summarize_names(victims, VICTIMS)}; an administrator can allow that "
         "with --preempt execute"
     )
 
@@ -291,7 +291,7 @@ def work(gpu_s: int) -> str:
 
 def _some(words: list[str]) -> str:
     """Join the first `NAMED` items, followed by a count of the rest."""
-    return reasons.join_names_with_remaining_count(words, NAMED)
+    return reasons.summarize_names(words, NAMED)
 
 
 def left_out(compiled: fleet.Compiled) -> str:
@@ -311,7 +311,7 @@ def by_reason(why: list[tuple[str, str]]) -> str:
     phrases = []
     for reason, count in sorted(Counter(reason for _, reason in why).items(), key=lambda each: (-each[1], each[0])):
         nodes = sorted({node for node, its in why if its == reason})
-        phrases.append(f"{count} ({reason}) [{reasons.join_names_with_ellipsis(nodes, EXAMPLES)}]")
+        phrases.append(f"{count} ({reason}) [{reasons.abbreviate_names(nodes, EXAMPLES)}]")
     return _some(phrases)
 
 

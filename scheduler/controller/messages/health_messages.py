@@ -19,9 +19,7 @@ STATES = {
 
 wording.define(
     NodeSignals=lambda signals: f"the node {state(signals)}",
-    DevicesUnhealthy=lambda devices: (
-        f"the kubelet reports {reasons.join_names_with_remaining_count(devices, NAMED)} as Unhealthy"
-    ),
+    DevicesUnhealthy=lambda devices: f"the kubelet reports {reasons.summarize_names(devices, NAMED)} as Unhealthy",
     ContainerNotStarted="a container fails with {error}",
     TooFewHealthy="the node's pods hold {used} of {resource}, but only {healthy} of these devices are healthy",
 )
@@ -53,7 +51,7 @@ def node(name: str, signals: Collection[str], excluded: bool) -> str:
 
 
 def widespread(signal: str, nodes: Collection[str]) -> str:
-    named = reasons.join_names_with_remaining_count(sorted(nodes), NAMED)
+    named = reasons.summarize_names(sorted(nodes), NAMED)
     return (
         f"the health signal {signal} is firing on a large part of the GPU nodes ({named}), so Muster treats it only "
         "as a warning"
@@ -63,7 +61,7 @@ def widespread(signal: str, nodes: Collection[str]) -> str:
 def unhealthy(ctx: Context, report: Report) -> str:
     """Describe the fault of a gang's first affected pod, and name the others."""
     first, *others = (f"{pod.name} on node {pod.node}" for pod in report.pods)
-    also = f"; also affected: {reasons.join_names_with_remaining_count(others, NAMED)}" if others else ""
+    also = f"; also affected: {reasons.summarize_names(others, NAMED)}" if others else ""
     return f"pod {first}: {wording.describe(filter(None, [report.cause]))}{also}{_outlook(ctx, report)}"
 
 

@@ -65,9 +65,7 @@ def of_gang(links: gang_links.GangLinks, names: Sequence[str] = ()) -> str:
     elif first.pods > 1:
         clauses = [f"each pod has {of_pod(first.links)}"]
     else:
-        clauses = [
-            (f"{reasons.join_names_with_remaining_count(names, NAMES)}: " if names else "") + of_pod(first.links)
-        ]
+        clauses = [(f"{reasons.summarize_names(names, NAMES)}: " if names else "") + of_pod(first.links)]
     clauses.append(BETWEEN[links.between])
     if by_kubelet := [each.links for each in links.groups if each.links.by_kubelet]:
         is_open = any(each.path == "unknown" and each.source == "assumed" for each in by_kubelet)

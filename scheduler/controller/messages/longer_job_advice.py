@@ -12,9 +12,7 @@ from scheduler.core.model.causes import Cause
 wording.define(
     LongerJobsYield=lambda ends: (
         "it can preempt much longer resumable jobs, but only after they have run undisturbed for at least an hour: "
-        + reasons.join_names_with_remaining_count(
-            [f"{name} at {timestamps.timestamp(at)}" for name, at in ends], eviction_advice.NAMED
-        )
+        + reasons.summarize_names([f"{name} at {timestamps.timestamp(at)}" for name, at in ends], eviction_advice.NAMED)
     )
 )
 

@@ -18,12 +18,12 @@ NAMED = 3
 wording.define(
     NoDevicePlugin="no node advertises {resource} from a device plugin; check that the plugin is running on the GPU nodes",
     QueueBypassed=lambda workloads: (
-        f"{reasons.join_names_with_remaining_count(workloads, NAMED)} bypassed Muster's queue and would take freed GPUs first, so Muster evicts "
+        f"{reasons.summarize_names(workloads, NAMED)} bypassed Muster's queue and would take freed GPUs first, so Muster evicts "
         "nothing to free those GPUs"
     ),
     PluginBesideDriver=lambda resource, nodes: (
         f"a DRA driver publishes the GPUs of the nodes that offer {resource}, so Muster places no pods there: "
-        f"{reasons.join_names_with_ellipsis(nodes, NAMED)}; remove the driver or the device plugin from them"
+        f"{reasons.abbreviate_names(nodes, NAMED)}; remove the driver or the device plugin from them"
     ),
 )
 
@@ -54,7 +54,7 @@ def taken(shortage: plugin_capacity.Shortage, namespace: str) -> str:
     """Explain why a node lacks the device plugin resources that a gang needs: allocatable shrank, or other pods took them."""
     if not shortage.holders:
         return f"node {shortage.node} has less allocatable {shortage.resource} than was planned"
-    holders = reasons.join_names_with_ellipsis(
+    holders = reasons.abbreviate_names(
         audiences.Audience(namespace).objects("pod", [pod.key for pod in shortage.holders]), NAMED
     )
     return f"pods that Muster did not place took the {shortage.resource} of node {shortage.node} first ({holders})"
@@ -67,7 +67,7 @@ def outrun(cache: caches.ClusterCache, refused: Sequence[pods.Pod]) -> str:
     """
     shortage = next(filter(None, (plugin_capacity.shortage_of(cache, pod) for pod in refused)), None)
     why = taken(shortage, refused[0].namespace) if shortage else refused[0].unbound
-    return f"{why}, so {reasons.join_names_with_ellipsis([pod.name for pod in refused], NAMED)} can't be bound"
+    return f"{why}, so {reasons.abbreviate_names([pod.name for pod in refused], NAMED)} can't be bound"
 
 
 def rejected(failed: Sequence[pods.Pod]) -> str:

@@ -12,7 +12,7 @@ from scheduler.inputs.objects import kueue
 
 
 def _forbids(queue: str, gangs: Sequence[str], readable: bool, within: bool) -> str:
-    victims = reasons.join_names_with_remaining_count(gangs, eviction_advice.NAMED)
+    victims = reasons.summarize_names(gangs, eviction_advice.NAMED)
     if not readable:
         return (
             f"Muster cannot read ClusterQueue {queue}, so it does not preempt {victims}; check that the queue exists, "

@@ -13,8 +13,8 @@ from scheduler.core.model.reasons import (
     Rejection,
     format_count,
     format_resource_amount,
-    join_names_with_ellipsis,
-    join_names_with_remaining_count,
+    abbreviate_names,
+    summarize_names,
     resource_display_name,
 )
 
@@ -229,13 +229,13 @@ wording.define(
     Selected=lambda count, total, gpus, nodes: f"only {count} of {total} nodes{_with_devices(gpus)} have {nodes}",
     SelectedWithoutDevices=lambda count, names: (
         f"{format_count(count, 'more node that it selects publishes', 'more nodes that it selects publish')} "
-        f"no such devices: {join_names_with_ellipsis(names, NAMED)}"
+        f"no such devices: {abbreviate_names(names, NAMED)}"
     ),
     Tainted=lambda count, taints: f"untolerated taints exclude {format_count(count, 'node')}: {_taints(taints)}",
     Excluded=lambda domains, causes: f"some nodes are excluded: {_exclusions(domains, causes)}",
-    NodeRule=lambda words, names: f"{words} [{join_names_with_ellipsis(names, NAMED)}]" if names else words,
+    NodeRule=lambda words, names: f"{words} [{abbreviate_names(names, NAMED)}]" if names else words,
     SpreadFull=lambda words, names, label: (
-        f"{words}, and {join_names_with_ellipsis(names, NAMED)} can take no more matching pods"
+        f"{words}, and {abbreviate_names(names, NAMED)} can take no more matching pods"
     ),
     EmptyTerm="the required node affinity of a pod has only empty terms, which match no node: fill them, or remove it",
     NoNodeInDomain=lambda role, domain, tainted: (
@@ -243,7 +243,7 @@ wording.define(
     ),
     DifferentNodes=lambda counts: (
         "the waiting pods need different nodes: "
-        + join_names_with_remaining_count(
+        + summarize_names(
             [f"{count} with {str(nodes) or 'any labels'}" for nodes, count in counts],
             reserved_capacity.MAX_NODES_IN_MESSAGE,
         )
@@ -317,7 +317,7 @@ wording.define(
         f"behind {wording.gang(gang)}, for which the quota of {wording.tenant(tenant)} is reserved"
     ),
     NodesReserved=lambda nodes: (
-        f"nodes are reserved for it as they become free: {join_names_with_remaining_count(nodes, reserved_capacity.MAX_NODES_IN_MESSAGE)}"
+        f"nodes are reserved for it as they become free: {summarize_names(nodes, reserved_capacity.MAX_NODES_IN_MESSAGE)}"
     ),
     OneModel=lambda wait_s, models: (
         f"it will wait up to {run_times.format_duration(wait_s)} until one model has capacity for all its pods; "

@@ -162,7 +162,7 @@ def stalled(_: Context, report: Report) -> str:
 def followers_reserved(ctx: Context, report: Report) -> str:
     kept = ctx.machine.reservations.with_purpose(Purpose.FOLLOWERS)[report.gang.key]
     follow = reasons.format_count(kept.pods, "more pod will follow", "more pods will follow")
-    nodes = reasons.join_names_with_remaining_count(sorted(kept.nodes), reserved_capacity.MAX_NODES_IN_MESSAGE)
+    nodes = reasons.summarize_names(sorted(kept.nodes), reserved_capacity.MAX_NODES_IN_MESSAGE)
     until = timestamps.timestamp(ctx.wall_clock() + report.seconds)
     return f"the gang is running, and {follow}; capacity is reserved on {nodes} until {until}"
 

@@ -15,7 +15,7 @@ NAMED = 2
 wording.define(
     NoProspect=lambda gangs: (
         "it needs capacity held by workloads that are not expected to end: "
-        f"{reasons.join_names_with_remaining_count(gangs, NAMED)}; stop or move these, let it preempt them, or add capacity"
+        f"{reasons.summarize_names(gangs, NAMED)}; stop or move these, let it preempt them, or add capacity"
     ),
     ReservationDebt=lambda until, percent: (
         f"workloads of the same priority may overtake it until {calendar_messages.moment(until)}, because nodes "

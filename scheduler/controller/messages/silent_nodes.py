@@ -23,19 +23,19 @@ NAMED = 3
 wording.define(
     SelectedWithoutGPUs=lambda nodes: (
         "the nodes that it selects publish no GPUs; check that they have GPUs and that their driver is running: "
-        f"{reasons.join_names_with_ellipsis(nodes, NAMED)}"
+        f"{reasons.abbreviate_names(nodes, NAMED)}"
     ),
     SelectedWithoutDriver=lambda nodes: (
         "nodes that it selects publish no devices any more; check that their driver is running: "
-        f"{reasons.join_names_with_ellipsis(nodes, NAMED)}"
+        f"{reasons.abbreviate_names(nodes, NAMED)}"
     ),
     InstanceTypeWithGPUs=lambda nodes: (
         "some nodes publish no GPUs, although their instance type has GPUs; check that their driver is running: "
-        f"{reasons.join_names_with_ellipsis(nodes, NAMED)}"
+        f"{reasons.abbreviate_names(nodes, NAMED)}"
     ),
     DevicePluginNodes=lambda resource, nodes: (
         f"nodes with a device plugin cannot serve claims, and {resource} becomes a claim in namespaces with the label "
-        f"{names.MANAGED}: {reasons.join_names_with_ellipsis(nodes, NAMED)}; run a DRA driver there instead of the plugin, or label the "
+        f"{names.MANAGED}: {reasons.abbreviate_names(nodes, NAMED)}; run a DRA driver there instead of the plugin, or label the "
         f"namespace {names.DEVICE_PLUGIN}=true and recreate the pod"
     ),
 )

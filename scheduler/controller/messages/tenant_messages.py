@@ -6,7 +6,7 @@ from scheduler.controller.messages import wording
 from scheduler.core.gang.tenants import tenant_trees
 from scheduler.core.model import names
 from scheduler.core.model.causes import Cause
-from scheduler.core.model.reasons import format_count, join_names_with_remaining_count
+from scheduler.core.model.reasons import format_count, summarize_names
 
 NAMED = 8
 """The maximum number of GPU models listed in a message."""
@@ -58,7 +58,7 @@ WORDS: dict[str, wording.Template] = dict(  # noqa: C408 - written like the argu
     TenantHasChildren="tenant {tenant} is a parent tenant, and only its children can run workloads: choose a child "
     f"with the label {names.TENANT}",
     ModelsWithQuota=lambda tenant, models: (
-        f"tenant {tenant} has enough unused quota for it only on {join_names_with_remaining_count(models, NAMED)}"
+        f"tenant {tenant} has enough unused quota for it only on {summarize_names(models, NAMED)}"
     ),
     OverFairShare=_over_fair_share,
     BehindUnusedQuota=lambda rival: f"{_borrows_first(rival)}, because that parent tenant has unused quota",
@@ -73,7 +73,7 @@ WORDS: dict[str, wording.Template] = dict(  # noqa: C408 - written like the argu
     AlsoInQuotasFile="--quotas names this tenant too, and that row is ignored: remove it",
     UnknownGpuModel=lambda model, known: (
         f"the cluster has no GPU model {model}, so it counts as 0 until such nodes join: "
-        + (f"its models are {join_names_with_remaining_count(known, NAMED)}" if known else "it has no GPUs yet")
+        + (f"its models are {summarize_names(known, NAMED)}" if known else "it has no GPUs yet")
     ),
     PercentOfPresentNodes="percentages refer to the present nodes, so the tenant's limit may keep the autoscaler from "
     "adding any: write spec.quotas as numbers of GPUs",

@@ -34,14 +34,14 @@ wording.define(
     AwaitedPodsStuck="{pods}",
     ReservedForGang=lambda gang, nodes: (
         f"nodes are reserved for {wording.gang(gang)}, so that other jobs stop overtaking it: "
-        f"{reasons.join_names_with_remaining_count(nodes, NAMED)}"
+        f"{reasons.summarize_names(nodes, NAMED)}"
     ),
     ReservedForPreemptor="capacity is reserved for {gang}, which is waiting for the workloads that it preempts to stop",
     ReservedForMissingPods=lambda gangs: (
-        f"capacity is reserved for the missing pods of {reasons.join_names_with_remaining_count(gangs, reserved_capacity.MAX_NODES_IN_MESSAGE)}"
+        f"capacity is reserved for the missing pods of {reasons.summarize_names(gangs, reserved_capacity.MAX_NODES_IN_MESSAGE)}"
     ),
     ReservedForFollowers=lambda gangs: (
-        f"capacity is reserved for the remaining pods of {reasons.join_names_with_remaining_count(gangs, reserved_capacity.MAX_NODES_IN_MESSAGE)}"
+        f"capacity is reserved for the remaining pods of {reasons.summarize_names(gangs, reserved_capacity.MAX_NODES_IN_MESSAGE)}"
     ),
 )
 

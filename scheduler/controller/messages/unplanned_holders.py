@@ -27,11 +27,11 @@ OBSTACLES = {
 
 wording.define(
     HeldByUnplannedPods=lambda pods, obstacle: (
-        f"lower-priority pods that Muster did not place hold the devices: {reasons.join_names_with_remaining_count(pods, NAMED)}; "
+        f"lower-priority pods that Muster did not place hold the devices: {reasons.summarize_names(pods, NAMED)}; "
         + OBSTACLES[obstacle]
     ),
     QuotaOfUnplannedPods=lambda pods: (
-        f"lower-priority pods that Muster did not place hold the quota: {reasons.join_names_with_remaining_count(pods, NAMED)}; "
+        f"lower-priority pods that Muster did not place hold the quota: {reasons.summarize_names(pods, NAMED)}; "
         "they are not preempted for quota, so delete them or raise the quota"
     ),
 )

@@ -51,7 +51,7 @@ def are_starting(wait: waits.Wait, nodes: Iterable[str]) -> bool:
 def state(nodes: Sequence[str], why: str, kind: Exclusion, only: str = "") -> str:
     """Format why nodes are unschedulable. `only` is a selector that no other node matches."""
     several = len(nodes) > 1
-    which = f"{'each of the nodes' if several else 'node'} {reasons.join_names_with_remaining_count(nodes, NAMED)}"
+    which = f"{'each of the nodes' if several else 'node'} {reasons.summarize_names(nodes, NAMED)}"
     which += f", the only {'ones' if several else 'one'} with {only}," if only else ""
     return f"{which} is excluded ({why})" if kind is Exclusion.NO_DEVICES else f"{which} {why}"
 
@@ -74,7 +74,7 @@ def describe(nodes: Sequence[str], why: str, kind: Exclusion, cure: str, only: s
 
 
 def _gpus(count: int, nodes: Sequence[str], why: str) -> str:
-    which = f"{reasons.format_count(count, 'GPU')} of {reasons.join_names_with_remaining_count(nodes, NAMED)} {'is' if count == 1 else 'are'}"
+    which = f"{reasons.format_count(count, 'GPU')} of {reasons.summarize_names(nodes, NAMED)} {'is' if count == 1 else 'are'}"
     return f"{which} unschedulable ({why}); have an administrator restore {'it' if count == 1 else 'them'}"
 
 

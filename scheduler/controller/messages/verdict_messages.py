@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from scheduler.controller.messages import wording
 from scheduler.core.model import devices, names
 from scheduler.core.model.causes import Cause
-from scheduler.core.model.reasons import format_count, join_names_with_remaining_count
+from scheduler.core.model.reasons import format_count, summarize_names
 
 NAMED = 2
 """The maximum number of tenants or workloads listed in a message."""
@@ -39,7 +39,7 @@ def _tenants(names: Sequence[str]) -> str:
 
 def _lend(tenants: Sequence[str]) -> str:
     has_hidden = any(isinstance(each, wording.Hidden) for each in tenants)
-    return f"raise the lendingLimit of {_tenants(tenants) if has_hidden else join_names_with_remaining_count(tenants, NAMED)}"
+    return f"raise the lendingLimit of {_tenants(tenants) if has_hidden else summarize_names(tenants, NAMED)}"
 
 
 def _do_not_lend(names: Sequence[str]) -> str:
@@ -67,7 +67,7 @@ def _must_borrow(tenant: str, used: int, nominal: int, need: int, gangs: Sequenc
             f"the workload has to borrow GPUs, because it needs {_gpus(need)} and the quota of tenant {tenant} is "
             f"{_number(nominal)}"
         )
-    holders = f" (for {join_names_with_remaining_count(gangs, NAMED)})" if gangs else ""
+    holders = f" (for {summarize_names(gangs, NAMED)})" if gangs else ""
     needs = f"it needs {_number(need)}, while " if used < nominal else ""
     return (
         f"the workload has to borrow GPUs, because {needs}tenant {tenant} has a quota of {_gpus(nominal)} and is "
@@ -88,7 +88,7 @@ wording.define(
     ", ",
     OverLimit=_over_limit,
     SharedLimit=lambda tenant, causes: f"{wording.describe(causes)}, although {tenant} itself has enough quota",
-    HeldBy=lambda gangs: f"for {join_names_with_remaining_count(gangs, NAMED)}",
+    HeldBy=lambda gangs: f"for {summarize_names(gangs, NAMED)}",
     NotLentBy=_not_lent,
     FreeButNotLent=lambda gpus, tenants: f"{_do_not_lend(tenants)} {gpus} of the free GPUs",
 )
@@ -117,7 +117,7 @@ wording.define(
     BlockedByRequests=_blocked_by_requests,
     QuotaAndCapacity="more quota alone would not start it, because the nodes do not have enough free capacity for it either",
     WaitForEnds="wait for running workloads to end",
-    WaitForGangs=lambda gangs: f"wait for {join_names_with_remaining_count(gangs, NAMED)} to end",
+    WaitForGangs=lambda gangs: f"wait for {summarize_names(gangs, NAMED)} to end",
     RequestLess="request fewer GPUs",
     AllowBorrowing=f'set {names.MAY_BORROW}: "true" to accept that a reclaim would end it',
     RaiseQuota="raise the quota",

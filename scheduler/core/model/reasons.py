@@ -350,19 +350,19 @@ def _format_partition_set(resource: str) -> str:
     return f"the partitions {resource.removesuffix(PARTITION_SETS).replace(devices.PROFILE_SEPARATOR, ' + ')}"
 
 
-def join_names_with_ellipsis(names: Sequence[str], max_shown: int) -> str:
+def abbreviate_names(names: Sequence[str], max_shown: int) -> str:
     """Join the first `max_shown` names, and add "..." if there are more.
 
-    >>> join_names_with_ellipsis(["a", "b", "c"], 2), join_names_with_ellipsis(["a", "b"], 2)
+    >>> abbreviate_names(["a", "b", "c"], 2), abbreviate_names(["a", "b"], 2)
     ('a, b, ...', 'a, b')
     """
     return ", ".join([*names[:max_shown], *["..."] * (len(names) > max_shown)])
 
 
-def join_names_with_remaining_count(names: Sequence[str], max_shown: int) -> str:
+def summarize_names(names: Sequence[str], max_shown: int) -> str:
     """Join the first `max_shown` names, and add the number of the others.
 
-    >>> join_names_with_remaining_count(["a", "b", "c"], 2), join_names_with_remaining_count(["a", "b"], 2)
+    >>> summarize_names(["a", "b", "c"], 2), summarize_names(["a", "b"], 2)
     ('a, b and 1 more', 'a, b')
     """
     return ", ".join(names[:max_shown]) + (f" and {len(names) - max_shown} more" if len(names) > max_shown else "")

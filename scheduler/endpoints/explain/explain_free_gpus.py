@@ -88,7 +88,7 @@ def _of_waiting(
     """Name the gangs that want some GPUs. If GPUs are not what the first lacks, add its own cause and remedy."""
     loop = explainer.loop
     named = list(dict.fromkeys(_name(explainer, part.gang.name) for part in parts if part.gang))
-    text = OF_WAITING[why].format(gangs=reasons.join_names_with_remaining_count(named, NAMED))
+    text = OF_WAITING[why].format(gangs=reasons.summarize_names(named, NAMED))
     shown = [(part.gang.name, part) for part in parts if part.gang and explainer.readable.shows(part.gang.name)]
     if why is IdleReason.TOO_FEW and len(shown) == len(parts):
         least = reasons.format_count(math.ceil(min(part.needed for part in parts)), "free GPU")

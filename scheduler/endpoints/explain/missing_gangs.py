@@ -36,7 +36,7 @@ def why(
             return _of_existing(
                 observed_gangs.called(known, namespace, name), f"{known.lower()} {name} -n {namespace}", {}
             )
-    return f"{missing}; check the name and -n. Workloads in this namespace: {reasons.join_names_with_remaining_count(others, NAMED) or 'none'}"
+    return f"{missing}; check the name and -n. Workloads in this namespace: {reasons.summarize_names(others, NAMED) or 'none'}"
 
 
 def _of_existing(called: str, arguments: str, item: JsonObject) -> str:

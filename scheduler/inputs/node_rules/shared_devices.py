@@ -37,7 +37,7 @@ def problem(members: Iterable[pods.Pod], cache: caches.ClusterCache) -> str:
     waiting = [pod for pod in members if shared_claims.may_share(pod) and not shared_claims.is_served(pod, cache)]
     for claim, users in shared_claims.with_users(waiting, cache):
         if any(inter_pod_affinity.are_apart(*pair, cache) for pair in itertools.combinations(users, 2)):
-            several = reasons.join_names_with_remaining_count([user.name for user in users], NAMED)
+            several = reasons.summarize_names([user.name for user in users], NAMED)
             why = "the claim requires them to be on one node, but their podAntiAffinity forbids that"
             remedy = "name a ResourceClaimTemplate in spec.resourceClaims, or use one pod"
             return f"ResourceClaim {claim.namespace}/{claim.name} is used by pods {several}: {why}; {remedy}"

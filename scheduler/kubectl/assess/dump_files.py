@@ -23,7 +23,7 @@ COMPLETE = "make the dump with the command in docs/reference/assess.md, or with 
 
 def read(paths: Sequence[Path], into: inputs.Input) -> None:
     """Read the Kubernetes objects of JSON or YAML files and folders into `into`. ``-`` is standard input. Raises `BadInput`."""
-    into.source = reasons.join_names_with_remaining_count([_called(path) for path in paths], 3)
+    into.source = reasons.summarize_names([_called(path) for path in paths], 3)
     other_versions = Counter[tuple[str, str]]()
     for path in (file for named in paths for file in _files(named)):
         file = _called(path)

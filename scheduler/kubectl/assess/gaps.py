@@ -58,7 +58,7 @@ def _of_nodes(cluster: clusters.Cluster) -> Iterator[str]:
     if sliced:
         yield (
             f"A device plugin offers only MIG partitions, time slices or cores on {reasons.format_count(len(sliced), 'node')} "
-            f"({reasons.join_names_with_ellipsis(sorted(sliced), NAMED)}). Their jobs are listed, but these units are not counted as GPUs."
+            f"({reasons.abbreviate_names(sorted(sliced), NAMED)}). Their jobs are listed, but these units are not counted as GPUs."
         )
     offered = {name for node in without_gpus for name, count in node.extended if count}
     if unknown := sorted(
@@ -66,11 +66,11 @@ def _of_nodes(cluster: clusters.Cluster) -> Iterator[str]:
     ):
         yield (
             "These resources are unknown to Muster, so neither they nor the jobs that request them are counted: "
-            f"{reasons.join_names_with_remaining_count(unknown, NAMED)}. If some are whole accelerators, list them in --extra-accelerators."
+            f"{reasons.summarize_names(unknown, NAMED)}. If some are whole accelerators, list them in --extra-accelerators."
         )
     planned = {machine.driver for machine in cluster.cache.live.machines()}
     if others := sorted({part.driver for part in cluster.cache.store["slices"].values()} - planned):
-        yield f"The devices of these DRA drivers are not counted as GPUs: {reasons.join_names_with_remaining_count(others, NAMED)}."
+        yield f"The devices of these DRA drivers are not counted as GPUs: {reasons.summarize_names(others, NAMED)}."
 
 
 def _of_levels(cluster: clusters.Cluster) -> Iterator[str]:
@@ -104,7 +104,7 @@ def _of_podless_groups(cluster: clusters.Cluster) -> Iterator[str]:
     )
     if named := sorted(f"{group.namespace}/{group.name}" for group in waiting):
         yield (
-            f"{reasons.format_count(len(named), 'PodGroup has', 'PodGroups have')} no pods yet ({reasons.join_names_with_ellipsis(named, NAMED)}). "
+            f"{reasons.format_count(len(named), 'PodGroup has', 'PodGroups have')} no pods yet ({reasons.abbreviate_names(named, NAMED)}). "
             "A job without pods is listed as pending only if Kueue holds it."
         )
 
@@ -114,7 +114,7 @@ def _of_scale_ups(cluster: clusters.Cluster) -> Iterator[str]:
     if named := sorted(job.key for job in cluster.jobs if scale_up_messages.requires_topology(job.seen.gang)):
         yield (
             f"Scale-ups are not assessed. {scale_up_messages.IGNORES_TOPOLOGY}. If you use it, "
-            f"{reasons.format_count(len(named), 'job')} could wait indefinitely ({reasons.join_names_with_ellipsis(named, NAMED)}): "
+            f"{reasons.format_count(len(named), 'job')} could wait indefinitely ({reasons.abbreviate_names(named, NAMED)}): "
             f"{scale_up_messages.SELECT_A_DOMAIN}."
         )
 
@@ -140,7 +140,7 @@ def _of_unknown_kinds(cluster: clusters.Cluster, read: inputs.Input) -> Iterator
         remedy = "" if read.listed_at else f" If the dump lacks their kinds, {dump_files.COMPLETE}."
         yield (
             f"The GPU pods of {reasons.format_count(len(named), 'owner')} are counted individually, so they are never "
-            f"reported as partly started or as spanning racks ({reasons.join_names_with_ellipsis(named, NAMED)}).{remedy} "
+            f"reported as partly started or as spanning racks ({reasons.abbreviate_names(named, NAMED)}).{remedy} "
             "docs/reference/workloads.md says which kinds are gangs, and how to add others."
         )
 
@@ -149,7 +149,7 @@ def _of_owners(cluster: clusters.Cluster) -> Iterator[str]:
     if lacking := [job.seen.waiting_for for job in cluster.jobs if job.lacks_owner]:
         yield (
             f"The size of {reasons.format_count(len(lacking), 'job')} is unknown, because the objects that describe them "
-            f"were not read ({reasons.join_names_with_ellipsis(lacking, NAMED)}). They are not reported as partly started or as "
+            f"were not read ({reasons.abbreviate_names(lacking, NAMED)}). They are not reported as partly started or as "
             "spanning racks."
         )
 

@@ -42,7 +42,7 @@ def find(cluster: clusters.Cluster) -> list[report_types.Priority]:
 
 def text(lost: Sequence[report_types.Priority]) -> str:
     """Return the clause that names the priorities."""
-    named = reasons.join_names_with_ellipsis([_name(each) for each in lost], NAMED)
+    named = reasons.abbreviate_names([_name(each) for each in lost], NAMED)
     return (
         "these priorities only affect the order of the queue, and do not preempt GPU pods in managed namespaces: "
         f"{named}"

@@ -25,4 +25,4 @@ class Finding:
 
 def some(names: Iterable[str]) -> str:
     """Join the first `NAMED` names in sorted order, followed by a count of the rest."""
-    return reasons.join_names_with_remaining_count(sorted(names), NAMED)
+    return reasons.summarize_names(sorted(names), NAMED)

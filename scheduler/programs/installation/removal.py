@@ -169,7 +169,7 @@ async def _disown(api: client.Client, report: Report) -> None:
     if contested := [node for node in nodes if node.contested]:
         report(
             f"kept the taint {names.OWNED}: on node {contested[0].name}, {contested[0].others[0]}, and Muster's driver "
-            f"publishes the same GPUs. Remove that driver from {reasons.join_names_with_remaining_count([node.name for node in contested], 3)}, "
+            f"publishes the same GPUs. Remove that driver from {reasons.summarize_names([node.name for node in contested], 3)}, "
             "then run this command again"
         )
         return

@@ -59,7 +59,11 @@ async def test_a_request_ends_when_its_time_is_up(ready: questions.Asker, monkey
 
 @pytest.mark.parametrize(
     ("path", "owner", "name"),
-    [("whatif", manifest, "parse"), ("whatif", explain_whatif, "_tried"), ("policy", policy_trials, "of_present")],
+    [
+        ("whatif", manifest, "parse"),
+        ("whatif", explain_whatif, "_tried"),
+        ("policy", policy_trials, "compare_policies_on_current_workload"),
+    ],
 )
 async def test_pods_are_scheduled_while_a_request_is_at_work(home, ready, monkeypatch, path, owner, name) -> None:
     began, may_end, work = threading.Event(), threading.Event(), getattr(owner, name)

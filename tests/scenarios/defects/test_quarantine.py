@@ -59,7 +59,7 @@ def test_a_gang_keeps_gpus_and_quota_and_is_tried_again_when_it_changes(tmp_path
         await asyncio.sleep(30)
         assert scenarios.running(cluster) == {"urgent"} and not sites.quarantined(cluster)
 
-    inject(monkeypatch, reconcile, "stage", has_odd_pod)
+    inject(monkeypatch, reconcile, "reconcile_stage", has_odd_pod)
     scenarios.run(tmp_path, monkeypatch, play, sites.FLEET, preempt="execute")
 
 
@@ -87,7 +87,7 @@ def test_a_defect_that_hits_every_gang_costs_few_terms_and_no_pod(tmp_path, monk
             await sites.submit(cluster, f"all-{number}", 1, 1, wait_s=2)
         before = sites.devices(cluster, "all")
         with monkeypatch.context() as patch:
-            inject(patch, reconcile, "stage", lambda *_: True)
+            inject(patch, reconcile, "reconcile_stage", lambda *_: True)
             await sites.submit(cluster, "new", wait_s=60)
         assert sites.failed_terms(cluster) == 3 and "all-gangs default" in sites.quarantined(cluster)
         await asyncio.sleep(120)

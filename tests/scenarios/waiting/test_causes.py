@@ -494,7 +494,7 @@ def test_roles_that_fit_one_by_one_are_summed_over_the_nodes_that_they_may_use(
 ) -> None:
     machine, ray = core(), replace(gang("ray", 1), roles=tuple(roles), min_member=0)
     with pytest.MonkeyPatch.context() as patched:  # it waits, as if its nodes were only in use
-        patched.setattr("scheduler.core.placement.feasibility.role_pools.permanent_rejection", lambda *_: None)
+        patched.setattr("scheduler.core.placement.feasibility.role_pools.find_permanent_rejection", lambda *_: None)
         reported = diagnoses.refine_rejection_in_effect(machine, machine.handle(events.GangSubmitted(ray), 0)[-1])
     assert isinstance(reported, effects.Wait)
     assert refusal_messages.summary(reported.rejection).startswith(reason) and lacks in refusal_messages.summary(

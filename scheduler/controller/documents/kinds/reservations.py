@@ -132,7 +132,7 @@ def status(loop: interfaces.Loop, name: str, _wanted: AdvanceReservation) -> Map
         reason = condition_reasons.Reservation.PODS_REMAIN.value
         words = (
             "terminating pods, or pods that belong to no gang, are still using GPUs of "
-            f"{reasons.join_names_with_remaining_count(used, calendar_messages.NAMED)}"
+            f"{reasons.summarize_names(used, calendar_messages.NAMED)}"
         )
     conditions = [{"type": "Ready", "status": str(reason == "Active"), "reason": reason, "message": words}]
     if state.refusal:

@@ -304,7 +304,7 @@ class TenantQueue:
         The number of its gangs in each request group.
     least_milli : int
         The lowest `RequestGroup.least_milli`.
-    kube_priority, guaranteed, serves
+    kube_scheduler_priority, guaranteed, serves
         The highest `Gang.kube_scheduler_priority` of the gangs that it has had, whether any avoided borrowing, and any was a service.
     """
 
@@ -313,7 +313,7 @@ class TenantQueue:
     order: list[RankedEntry] = field(default_factory=list)
     request_groups: dict[RequestGroup, int] = field(default_factory=dict)
     least_milli: int = sys.maxsize
-    kube_priority: int = -sys.maxsize
+    kube_scheduler_priority: int = -sys.maxsize
     guaranteed: bool = False
     serves: bool = False
 
@@ -321,7 +321,7 @@ class TenantQueue:
         insort(self.order, (entry.attempt_order_key, entry.entry_id, entry))
         self.request_groups[entry.request_group] = self.request_groups.get(entry.request_group, 0) + 1
         self.least_milli = min(self.least_milli, entry.request_group.least_milli)
-        self.kube_priority = max(self.kube_priority, entry.gang.kube_scheduler_priority)
+        self.kube_scheduler_priority = max(self.kube_scheduler_priority, entry.gang.kube_scheduler_priority)
         self.guaranteed |= entry.gang.guaranteed or entry.gang.avoids_borrowing
         self.serves |= entry.gang.serves
 

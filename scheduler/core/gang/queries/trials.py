@@ -33,7 +33,7 @@ class TrialState:
             return state
         parts: dict[str, object] = {"capacity": self._build_capacity_after_changes()}
         if self.victims:
-            parts["held"] = self._build_placed_gangs_after_evictions()
+            parts["placed_gangs"] = self._build_placed_gangs_after_evictions()
         if self.victims and state.ledger.quotas:
             parts["ledger"] = state.build_eviction_context(state.now).ledger_after_preempting(self.victims)
         fork = copy.copy(state)

@@ -52,6 +52,6 @@ def _blocked(machine: state_views.StateView) -> Iterator[tuple[str, str, str, in
             yield (
                 entry.gang.tenant,
                 entry.gang.name,
-                reasons.join_names_with_remaining_count(blockers, reserved_capacity.MAX_NODES_IN_MESSAGE),
+                reasons.summarize_names(blockers, reserved_capacity.MAX_NODES_IN_MESSAGE),
                 1,
             )

@@ -70,7 +70,7 @@ def hold_for_earlier_executors(
     for earlier, fits, what in limits:
         able, shares = [each for each in earlier if fits(each.share.whole)], [each.share for each in earlier]
         if able and turns.can_end(shares, fits) and not turns.can_end([*shares, own.share], fits):
-            first = reasons.join_names_with_remaining_count(sorted(other.gang.name for other in able), 1)
+            first = reasons.summarize_names(sorted(other.gang.name for other in able), 1)
             why = f"{what} that the executors of {first} need, by spec.minResources: otherwise they might wait forever"
             return holds.wait(workload, why, now + applications.PAUSE_S, release=True)
     return None
