@@ -95,7 +95,8 @@ def of(job_shape: jobs.JobShape, default: str = DEFAULT) -> Recording:
 def on(machine: shapes.NodeShape, filled: Sequence[int], roles: Sequence[gangs.Role] = ()) -> Recording:
     """Return what the collectives of a job have on idle machines of one domain, with `filled` GPUs on each.
 
-    If the `roles` have more pods with GPUs than there are nodes, the limit of `bandwidths.bandwidth_between_colocated_pods` applies.
+    If the `roles` have more pods with GPUs than there are nodes, the limit of
+    `bandwidths.bandwidth_between_colocated_pods` applies.
     """
     if sum(filled) < 2:
         return UNKNOWN

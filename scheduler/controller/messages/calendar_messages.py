@@ -66,8 +66,8 @@ wording.define(
         "them, or restart them in a managed namespace"
     ),
     BookingEvictsServices=lambda nodes: (
-        f"the booking will evict replicas of services or protected gangs from {reasons.summarize_names(nodes, NAMED)}: book fewer "
-        "GPUs, or move them before it starts"
+        f"the booking will evict replicas of services or protected gangs from "
+        f"{reasons.summarize_names(nodes, NAMED)}: book fewer GPUs, or move them before it starts"
     ),
     TooFewGPUs=_too_few,
     NoIdleNodes="only {available} of the {wanted} GPUs are usable; more nodes will be added as soon as enough are idle",

@@ -48,8 +48,9 @@ def without_level(group: group_objects.PodGroup, pod: Pod) -> str:
 def unowned(own: Sequence[str]) -> str:
     """Format the warning that the devices in `own` lack the taint that stops other schedulers from allocating them."""
     return (
-        f"{reasons.format_count(len(own), 'device')} ({reasons.abbreviate_names(own, 1)}) {'lack' if own[1:] else 'lacks'} the taint "
-        f"{ownership.TAINT}: any pod can get them without Muster; {REMEDY}"
+        f"{reasons.format_count(len(own), 'device')} ({reasons.abbreviate_names(own, 1)}) "
+        f"{'lack' if own[1:] else 'lacks'} the taint {ownership.TAINT}: "
+        f"any pod can get them without Muster; {REMEDY}"
     )
 
 

@@ -73,8 +73,8 @@ wording.define(
         f"for {run_times.format_duration(wait_s)}"
     ),
     PreemptionFutile=lambda domain, missing, unit: (
-        f"preemption would not help: {domain} would still lack {reasons.format_resource_amount(missing, unit)}, which other pods are "
-        "using"
+        f"preemption would not help: {domain} would still lack {reasons.format_resource_amount(missing, unit)}, "
+        "which other pods are using"
     ),
     PreemptionContested=(
         "it does not preempt other workloads now, because {gang} is also waiting and would immediately take the GPUs "

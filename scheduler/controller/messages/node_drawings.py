@@ -19,7 +19,8 @@ def draw(tree: node_trees.NodeTree, with_holders: bool = False) -> list[str]:
     r"""Return the lines of a node's drawing. Selected devices are in brackets, and `with_holders` names who has each GPU.
 
     >>> from scheduler.core.model.machine_models import catalog
-    >>> tree = node_trees.build_node_tree(catalog.build_node_of_model("h100-pcie-pairs", "a"), node_trees.holders_selecting_devices(["gpu-2", "gpu-3"]))
+    >>> node = catalog.build_node_of_model("h100-pcie-pairs", "a")
+    >>> tree = node_trees.build_node_tree(node, node_trees.holders_selecting_devices(["gpu-2", "gpu-3"]))
     >>> print(*draw(tree)[-6:], sep="\n")
     |  `- PCIe root   nic-0
     |- socket 1

@@ -261,7 +261,11 @@ wording.define(
     OnDifferentNodes=lambda units: (
         f"the nodes together have enough {resource_display_name(units[0])}, "
         f"but each pod also needs "
-        f"{' and '.join(dict.fromkeys(resource_display_name(requests.normalize_host_port_resource(unit)) for unit in units[1:]))} on the same node"
+        f"{
+            ' and '.join(
+                dict.fromkeys(resource_display_name(requests.normalize_host_port_resource(unit)) for unit in units[1:])
+            )
+        } on the same node"
     ),
     ScatteredGPUs="a pod needs {each} GPUs on one node, and no node has more than {most} free",
     ScatteredShare=lambda each: f"a pod needs {_gpus(each)} of one GPU, and no GPU has that much free",

@@ -33,7 +33,7 @@ WHOLE_GANG_MESSAGE = f"{names.EVICTED_BY}the gang of this pod is evicted"
 
 
 SPARE_POD_MESSAGE = "another gang needs the devices of this pod; its own gang continues with fewer pods"
-"""The condition message for a pod above its gang's minimum. Like any message but `WHOLE_GANG_MESSAGE`, it evicts only that pod."""
+"""The condition message for a pod above its gang's minimum. Only `WHOLE_GANG_MESSAGE` evicts other pods too."""
 
 
 CANCELLED_MESSAGE = "the pod keeps running: it could not be deleted, and no other gang needs its devices any more"

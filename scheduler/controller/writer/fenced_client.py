@@ -10,10 +10,10 @@ it resumes, for these reasons:
 2. Such a write targets a GangPlacement, a claim or a pod. A claim is allocated only after the API server has confirmed
    that its plan is in a GangPlacement, or that the claim is stamped (for a standalone pod), so the next leader finds
    it. Before deciding anything, that leader stamps every such unallocated claim and every gated pod of a plan
-   (`recovery.recover_unfinished_plans`). This changes the resourceVersion, so the delayed write, which carries the old version, is
-   refused. Status updates and deletions of GangPlacements carry a version too. The next leader finds these claims and
-   pods in lists, or in an informer store that is proven to be as fresh as a list (`watch.missed`). It decides only on
-   data that it has read in this way after stamping.
+   (`recovery.recover_unfinished_plans`). This changes the resourceVersion, so the delayed write, which carries the old
+   version, is refused. Status updates and deletions of GangPlacements carry a version too. The next leader finds these
+   claims and pods in lists, or in an informer store that is proven to be as fresh as a list (`watch.missed`). It
+   decides only on data that it has read in this way after stamping.
 3. If an eviction condition is written late, the current leader carries out that eviction. A pod is deleted only after
    all pods of its gang have the condition, so a late deletion is one that the new leader would make too (ADR 0008).
 4. A leader that reads a stamp or a plan of a later term stops (`Fenced`). So even a leader with a wrong clock, which
@@ -291,7 +291,7 @@ class FencedClient:
             raise Fenced(f"the leader of term {term} has taken over from that of term {self.term}")
 
     def raise_unless_writable(self, path: str, item: Mapping[str, Any], uid: str) -> None:
-        """Raise `Fenced` if a later leader has annotated the object, or `DeletedOrRecreated` if it is terminating or has another UID."""
+        """Raise `Fenced` if a later leader annotated the object, `DeletedOrRecreated` if it terminates or has a new UID."""
         self.raise_if_written_by_later_leader(item)
         if item["metadata"]["uid"] != uid or "deletionTimestamp" in item["metadata"]:
             raise DeletedOrRecreated(f"{path.rpartition('namespaces/')[2]} has been recreated, or is being deleted")

@@ -1,7 +1,7 @@
 """A fast path that counts how many identical gangs would start now, without placing them or copying the machine.
 
-It is exact for simple gangs (see `gangs.is_simple_single_role_gang`), provided that no other gang could start, be evicted or get nodes reserved
-first. All other cases need a simulation.
+It is exact for simple gangs (see `gangs.is_simple_single_role_gang`), provided that no other gang could start, be
+evicted or get nodes reserved first. All other cases need a simulation.
 """
 
 import sys

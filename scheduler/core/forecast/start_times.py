@@ -184,8 +184,12 @@ def _estimate_quantile(times: Sequence[float], quantile: float) -> float:
     The real start is one more sample, so it precedes the k-th of n with probability k / (n + 1). Plain sample quantiles
     are too narrow: with 12 samples, they cover 62 % of the starts instead of 80 %.
 
-    >>> _estimate_quantile([10, 20, 30, 40], 0.1), _estimate_quantile([10, 20, 30, 40], 0.5), _estimate_quantile([10, 20, 30, math.inf], 0.7)
-    (10, 25.0, inf)
+    >>> _estimate_quantile([10, 20, 30, 40], 0.1)
+    10
+    >>> _estimate_quantile([10, 20, 30, 40], 0.5)
+    25.0
+    >>> _estimate_quantile([10, 20, 30, math.inf], 0.7)
+    inf
     """
     place = min(max(quantile * (len(times) + 1), 1.0), len(times))
     before = int(place)

@@ -451,7 +451,8 @@ class Gang:
     own_priority : int or None
         The workload's own priority, if an administrator has overridden it with `priority`.
     avoids_borrowing : bool
-        Whether an eviction would end its work, and its user has not said whether it may borrow. See `Ledger.must_stay_within_nominal_quota`.
+        Whether an eviction would end its work, and its user has not said whether it may borrow. See
+        `Ledger.must_stay_within_nominal_quota`.
 
     Raises
     ------

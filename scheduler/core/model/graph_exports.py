@@ -68,7 +68,8 @@ def _render_graph_as_dot(graph: nx.Graph[str], name: str) -> str:
     for vertex, data in graph.nodes(data=True):
         label = "\\n".join(str(part) for part in (vertex, data.get("machine"), _gpu_count_label(data)) if part)
         lines.append(
-            f"  {_quote_dot_identifier(vertex)} [label={_quote_dot_identifier(label)}, shape={GRAPHVIZ_SHAPES.get(data['kind'], 'ellipse')}];"
+            f"  {_quote_dot_identifier(vertex)} [label={_quote_dot_identifier(label)}, "
+            f"shape={GRAPHVIZ_SHAPES.get(data['kind'], 'ellipse')}];"
         )
     for a, b, data in graph.edges(data=True):
         lines.append(f"  {_quote_dot_identifier(a)} {arrow} {_quote_dot_identifier(b)}{_dot_edge_attributes(data)};")

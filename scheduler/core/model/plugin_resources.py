@@ -211,8 +211,10 @@ def build_node_from_labels(name: str, labels: Labels, gpu_count: int) -> nodes.N
 
     Examples
     --------
-    >>> build_node_from_labels("a", {"node.kubernetes.io/instance-type": "p5.48xlarge"}, 8).machine, build_node_from_labels("a", {}, 2).machine
-    ('hgx-h100', 'extended-2xunknown')
+    >>> build_node_from_labels("a", {"node.kubernetes.io/instance-type": "p5.48xlarge"}, 8).machine
+    'hgx-h100'
+    >>> build_node_from_labels("a", {}, 2).machine
+    'extended-2xunknown'
     """
     if not gpu_count:
         return nodes.NodeTopology(name, "cpu")

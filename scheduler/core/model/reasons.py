@@ -282,10 +282,18 @@ def format_resource_amount(number: int, resource: str) -> str:
 
     >>> format_resource_amount(1, "GPUs"), format_resource_amount(1, "pod slots"), format_resource_amount(1, "example.com/nics")
     ('1 GPU', '1 pod slot', '1 example.com/nics')
-    >>> format_resource_amount(1, "ephemeral-storage"), format_resource_amount(1, "a node's port 80/TCP"), format_resource_amount(2, "a node's port 80/TCP")
-    ('1 MiB of ephemeral-storage', 'port 80/TCP on 1 node', 'port 80/TCP on 2 nodes')
-    >>> format_resource_amount(1000, "milli-CPU"), format_resource_amount(1500, "milli-CPU"), format_resource_amount(462848, "MiB of memory")
-    ('1 CPU', '1.5 CPUs', '452 GiB of memory')
+    >>> format_resource_amount(1, "ephemeral-storage")
+    '1 MiB of ephemeral-storage'
+    >>> format_resource_amount(1, "a node's port 80/TCP")
+    'port 80/TCP on 1 node'
+    >>> format_resource_amount(2, "a node's port 80/TCP")
+    'port 80/TCP on 2 nodes'
+    >>> format_resource_amount(1000, "milli-CPU")
+    '1 CPU'
+    >>> format_resource_amount(1500, "milli-CPU")
+    '1.5 CPUs'
+    >>> format_resource_amount(462848, "MiB of memory")
+    '452 GiB of memory'
     """
     if resource == "milli-CPU":
         return f"{number / 1000:.12g} CPU{'s' * (number != 1000)}"
@@ -333,8 +341,12 @@ def format_memory(mib: int) -> str:
 def resource_display_name(resource: str) -> str:
     """Return the user-facing name of a `Rejection.resource`, without an amount.
 
-    >>> resource_display_name("addresses for port 80/TCP"), resource_display_name("milli-CPU"), resource_display_name("1g.10gb,4g.40gb partition sets")
-    ('a free port 80/TCP', 'CPU', 'GPUs with capacity for the partitions 1g.10gb + 4g.40gb')
+    >>> resource_display_name("addresses for port 80/TCP")
+    'a free port 80/TCP'
+    >>> resource_display_name("milli-CPU")
+    'CPU'
+    >>> resource_display_name("1g.10gb,4g.40gb partition sets")
+    'GPUs with capacity for the partitions 1g.10gb + 4g.40gb'
     """
     if plain := {"milli-CPU": "CPU", "MiB of memory": "memory", "GPU milli": "GPU capacity"}.get(resource):
         return plain

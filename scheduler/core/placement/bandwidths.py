@@ -204,7 +204,8 @@ def predict_gang_bandwidths(  # noqa: PLR0913
     two or more; (2) on one node that is the answer; (3) else nodes of one NVLink fabric form a group, every other
     node a group of its own; with one group the answer is the lesser of (1) and the least `BandwidthTables.link`; (4) with more
     groups it is the lesser of (1) and ``1000 * least NIC sum of a group // factor``, the factor being that of the
-    level of the tightest domain that holds all nodes; (5) if a group has several nodes, it is at most `max_bandwidth_across_fabrics`.
+    level of the tightest domain that holds all nodes; (5) if a group has several nodes, it is at most
+    `max_bandwidth_across_fabrics`.
     """
     table = build_bandwidth_tables(snapshot_fleet, rule)
     gpus = np.bitwise_count(masks.astype(np.uint32)).astype(np.int64)
@@ -270,8 +271,8 @@ def bandwidth_between_colocated_pods(fleet: topologies.Topology, grants: Sequenc
     """Return the bandwidth between a gang's pods that share a node, or `NO_LIMIT` if only their links limit it.
 
     NCCL takes each pod for a host of its own, and connects hosts through their NICs unless they are in one multi-node
-    NVLink fabric (``ncclTopoCheckP2p`` in its paths.cc). `predict_gang_bandwidths` leaves this out, so placements are still ranked by
-    their links. Pods that share the host's namespaces and devices can use those.
+    NVLink fabric (``ncclTopoCheckP2p`` in its paths.cc). `predict_gang_bandwidths` leaves this out, so placements are
+    still ranked by their links. Pods that share the host's namespaces and devices can use those.
     """
     pods, fabric = Counter(grant.node for grant in grants if grant.mask), fabrics.nvlink_fabric_index_by_node(fleet)
     layout_indices = {node: int(fleet.shape[node]) for node, count in pods.items() if count > 1 and fabric[node] < 0}

@@ -41,10 +41,11 @@ def choose_devices_on_node(
 
     Notes
     -----
-    With best-subset, `localities.choose_fastest_devices` chooses whole GPUs together with their NICs, `partitions.choose_least_fragmenting_position` partitions,
-    and `_choose_gpus_for_multipart_requests` the GPUs of multi-part requests. A share goes to the fullest GPU that fits it. Shares and partitions
-    with NICs stay on the socket of a free NIC if they can, and break ties by its distance. Other ties go to the lowest
-    index. Each pod chooses from the devices that the earlier pods left.
+    With best-subset, `localities.choose_fastest_devices` chooses whole GPUs together with their NICs,
+    `partitions.choose_least_fragmenting_position` partitions, and `_choose_gpus_for_multipart_requests` the GPUs of
+    multi-part requests. A share goes to the fullest GPU that fits it. Shares and partitions with NICs stay on the
+    socket of a free NIC if they can, and break ties by its distance. Other ties go to the lowest index. Each pod
+    chooses from the devices that the earlier pods left.
     """
     if pod.groups is not None:
         return _choose_under_attribute_constraints(snapshot, pod, node, count, rule)
@@ -87,8 +88,9 @@ def choose_devices_for_role(
 
     Notes
     -----
-    The result is that of calling `choose_devices_on_node` for each node, except that pods with NICs prefer the same rails. The common
-    case, whole GPUs without NICs, is vectorised, and nodes in the same state get copies of the same grants.
+    The result is that of calling `choose_devices_on_node` for each node, except that pods with NICs prefer the same
+    rails. The common case, whole GPUs without NICs, is vectorised, and nodes in the same state get copies of the same
+    grants.
     """
     is_plain = pod.kind is requests.RequestKind.WHOLE and pod.groups is None and not pod.parts
     if is_plain and pod.nics and rule == "best-subset":

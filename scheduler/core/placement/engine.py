@@ -72,7 +72,8 @@ def place(
     first, and compares the prices of the whole gang. A group of roles that must share a domain is placed in the same way
     inside the gang's domain.
 
-    Alternative requests are tried in the order of `alternatives.list_gang_variants`, then of `mixed_requests.list_fitting_mixed_variants`.
+    Alternative requests are tried in the order of `alternatives.list_gang_variants`, then of
+    `mixed_requests.list_fitting_mixed_variants`.
 
     An elastic gang that does not fit entirely gets as many pods as fit, without its highest ranks.
     """

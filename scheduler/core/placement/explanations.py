@@ -147,7 +147,10 @@ def _describe_missing_capacity(
             who = f" of role {role.name}" if len(gang.roles) > 1 else ""
             who += " with their first alternative" * bool(role.request.alternatives)
             pods = f"{fits} of {reasons.format_count(role.count, 'pod')}{who}"
-            return f"has capacity for {pods}, limited by {_describe_limiting_resources(snapshot, pod, capacity, vertex, role.count)}"
+            return (
+                f"has capacity for {pods}, "
+                f"limited by {_describe_limiting_resources(snapshot, pod, capacity, vertex, role.count)}"
+            )
     return ""
 
 
@@ -159,7 +162,10 @@ def _describe_why_not_chosen(gang: gangs.Gang, placed: bool) -> str:
     holds = "has capacity for each role separately" if len(gang.roles) > 1 else "has capacity for all pods"
     if not placed:
         return f"{holds}, but no placement for the whole gang was found in it"
-    return f"{holds}, but the scoring policy ranked other {'nodes' if engine.is_unconstrained_single_pod(gang) else 'domains'} higher"
+    return (
+        f"{holds}, but the scoring policy ranked other "
+        f"{'nodes' if engine.is_unconstrained_single_pod(gang) else 'domains'} higher"
+    )
 
 
 def _describe_limiting_resources(

@@ -2,7 +2,8 @@
 
 The mix and the moments of its updates depend only on the sequence of submissions and on the nodes, never on placements
 or time. So the live scheduler and the simulator agree, and a compiled replay can compute all updates in advance.
-Whoever submits a gang calls `PodMixLearner.observe_submitted_gang` afterwards, and sends a new mix to the machine as `PodMixChanged`.
+Whoever submits a gang calls `PodMixLearner.observe_submitted_gang` afterwards, and sends a new mix to the machine as
+`PodMixChanged`.
 """
 
 from collections import Counter

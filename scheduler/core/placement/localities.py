@@ -25,8 +25,9 @@ RAIL_TRIES = 4
 class DeviceChoice(NamedTuple):
     """The masks of the GPUs and NICs for some pods on a node.
 
-    `loss` is the pods' mean loss to distances in thousandths, and `speed` their mean in the unit of `GpuSubsetTables.pod_speed_by_mask`.
-    `parts` has the GPU and NIC mask of each pod, in the order in which the ring of all their GPUs meets them.
+    `loss` is the pods' mean loss to distances in thousandths, and `speed` their mean in the unit of
+    `GpuSubsetTables.pod_speed_by_mask`. `parts` has the GPU and NIC mask of each pod, in the order in which the ring of
+    all their GPUs meets them.
     """
 
     gpus: int = 0

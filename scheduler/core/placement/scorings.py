@@ -179,7 +179,7 @@ class Scoring:
     def choose_best_node(
         self, snapshot: snapshots.Snapshot, wanted: demands.Demand, low: int = 0, high: int | None = None
     ) -> NodeChoice | None:
-        """Return the best node in ``[low, high)`` for one pod, None if it fits nowhere. It is the first in `sort_nodes_best_first`."""
+        """Return the best node in ``[low, high)`` for one pod, as in `sort_nodes_best_first`, or None if none fits."""
         row = self.refresh_cost_cache(snapshot, wanted)
         able = low + (row.cost[low:high] < cost_rows.INFEASIBLE).nonzero()[0]
         if not len(able):
@@ -193,7 +193,7 @@ class Scoring:
         return NodeChoice(node, row.gpu.item(node), least)
 
     def sort_nodes_best_first(self, row: cost_rows.NodeCostCache) -> NDArray[np.intp]:
-        """Return all nodes, the best for a pod first: by cost, then by `domain_tie_breaks.empty_node_sort_keys`, then by tie rank."""
+        """Return all nodes, the best for a pod first: by cost, `domain_tie_breaks.empty_node_sort_keys`, then tie rank."""
         return np.lexsort(
             (
                 self.topology.tie,

@@ -89,7 +89,8 @@ def node_constraints_of_gang(gang: gangs.Gang) -> frozenset[node_constraints.Nod
 def nodes_eligible_for_any_pod(fleet: topologies.Topology, gang: gangs.Gang) -> EligibleNodes:
     """Return masks of the nodes on which at least one pod of the gang is allowed.
 
-    A node is in `EligibleNodes.passing_permanent_constraints` or `EligibleNodes.passing_all_constraints` only if a single pod passes all the respective checks.
+    A node is in `EligibleNodes.passing_permanent_constraints` or `EligibleNodes.passing_all_constraints` only if a
+    single pod passes all the respective checks.
     """
     masks = [find_eligible_nodes(fleet, wanted) for wanted in node_constraints_of_gang(gang)]
     return EligibleNodes(

@@ -274,9 +274,9 @@ def _choose_nearest_free_nics(wires: wiring.Wiring, mask: int, count: int, free:
     """Return the mask of `count` NICs from `free` that are nearest to the GPUs of `mask` on PCIe.
 
     The node's best class of NICs is assigned first, nearest pairs first, and no GPU gets more than its share, rounded
-    up. That gives the least `distance_losses.mean_nic_distance_loss`. At equal loss, GPUs with fewer NICs go first, and a GPU prefers
-    the NICs paired with it (its rails). Without GPUs, the fastest NICs are chosen. Ties go to the lowest GPU, then the
-    lowest NIC.
+    up. That gives the least `distance_losses.mean_nic_distance_loss`. At equal loss, GPUs with fewer NICs go first, and
+    a GPU prefers the NICs paired with it (its rails). Without GPUs, the fastest NICs are chosen. Ties go to the lowest
+    GPU, then the lowest NIC.
     """
     gpus = [g for g in range(len(wires.slot_mbps)) if mask >> g & 1]
     nic_count_by_gpu = dict.fromkeys(gpus, 0)

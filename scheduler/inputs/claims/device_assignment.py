@@ -55,7 +55,10 @@ class _Deal:
             products = (product for product, count in need.cards for _ in range(count))
             pile = [self.accelerators[product].pop(0) for product in products if self.accelerators.get(product)]
         if len(pile) < need.rows:
-            problem = f"it needs {reasons.format_count(need.rows, 'device')} of type {need.kind}, and the plan has {len(pile)} left"
+            problem = (
+                f"it needs {reasons.format_count(need.rows, 'device')} of type {need.kind}, "
+                f"and the plan has {len(pile)} left"
+            )
             raise needs.RequestError(need.where, problem, passing=True)
         return pile
 

@@ -10,7 +10,8 @@ from scheduler.core.snapshot import trees
 class LiveFabric(fabrics.Fabric):
     """A fabric in which a changed node touches only its own vertex and the domains above it.
 
-    It always equals what `fabrics.build_from_domain_paths` builds from the nodes in name order, whatever the order of the changes.
+    It always equals what `fabrics.build_from_domain_paths` builds from the nodes in name order, whatever the order of
+    the changes.
 
     Attributes
     ----------

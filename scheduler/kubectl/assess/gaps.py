@@ -58,7 +58,8 @@ def _of_nodes(cluster: clusters.Cluster) -> Iterator[str]:
     if sliced:
         yield (
             f"A device plugin offers only MIG partitions, time slices or cores on {reasons.format_count(len(sliced), 'node')} "
-            f"({reasons.abbreviate_names(sorted(sliced), NAMED)}). Their jobs are listed, but these units are not counted as GPUs."
+            f"({reasons.abbreviate_names(sorted(sliced), NAMED)}). "
+            "Their jobs are listed, but these units are not counted as GPUs."
         )
     offered = {name for node in without_gpus for name, count in node.extended if count}
     if unknown := sorted(
@@ -104,7 +105,8 @@ def _of_podless_groups(cluster: clusters.Cluster) -> Iterator[str]:
     )
     if named := sorted(f"{group.namespace}/{group.name}" for group in waiting):
         yield (
-            f"{reasons.format_count(len(named), 'PodGroup has', 'PodGroups have')} no pods yet ({reasons.abbreviate_names(named, NAMED)}). "
+            f"{reasons.format_count(len(named), 'PodGroup has', 'PodGroups have')} no pods yet "
+            f"({reasons.abbreviate_names(named, NAMED)}). "
             "A job without pods is listed as pending only if Kueue holds it."
         )
 

@@ -170,7 +170,10 @@ def hand_over(node: node_owners.Node) -> str:
     """Return instructions for migrating a node from its current GPU plugin or driver to Muster's driver."""
     kinds = {owner.kind: owner.name for owner in node.others}
     if "device-plugin" in kinds:
-        label = f"kubectl label node {node.name} {other_owners.label_args_to_disable_component(other_owners.DEPLOY_PLUGIN)} --overwrite"
+        label = (
+            f"kubectl label node {node.name} "
+            f"{other_owners.label_args_to_disable_component(other_owners.DEPLOY_PLUGIN)} --overwrite"
+        )
         step = f"drain its GPU pods and remove the device plugin from it (with the GPU Operator: {label})"
     elif "driver" in kinds:
         step = f"drain its GPU pods and remove {kinds['driver']} from it"

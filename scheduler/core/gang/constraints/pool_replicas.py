@@ -94,7 +94,7 @@ class PastReplicas:
             del self._places[next(iter(self._places))]
 
     def recent_locations_of(self, replica: gangs.Replica, now: float) -> tuple[PastLocation, ...]:
-        """Return where inference replicas of the same pool and stage (such as prefill) ran in the last `LOCATION_RETENTION_S` seconds."""
+        """Return where replicas of the same pool and stage (such as prefill) ran in the last `LOCATION_RETENTION_S`."""
         every = self._places.get((replica.pool_or_service_name, replica.stage), ())
         return tuple(place for place in every if now - place.until <= LOCATION_RETENTION_S)
 
@@ -121,7 +121,7 @@ def preemption_exempt_replicas(placed_gangs: Iterable[gang_allocations.PlacedGan
 def is_exempt_from_preemption(
     placed: gang_allocations.PlacedGang, placed_gangs: Iterable[gang_allocations.PlacedGang]
 ) -> bool:
-    """Return whether a gang is one of the replicas that its inference pool protects from preemption; see `preemption_exempt_replicas`."""
+    """Return whether a gang is one of the `preemption_exempt_replicas` of its inference pool."""
     replica = placed.gang.replica
     return replica is not None and replica.warm > 0 and placed.gang.name in preemption_exempt_replicas(placed_gangs)
 

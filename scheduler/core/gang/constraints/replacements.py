@@ -75,7 +75,8 @@ def place_missing_pods(
     """Place a gang's missing pods near its running ones, and return the whole gang's placement or a rejection.
 
     `kept` has the running pods' grants, which must already be allocated in `snapshot`. If it is empty, the gang is
-    placed from scratch. `chosen` has those pods' request alternatives; see `alternatives_of_running_pods`. The snapshot is left unchanged.
+    placed from scratch. `chosen` has those pods' request alternatives; see `alternatives_of_running_pods`. The snapshot
+    is left unchanged.
     """
     score = score.with_policy_of_gang(gang)  # The partial gangs that are placed below do not name a policy.
     search, policy = searches.PlacementSearch(snapshot, score, tiers), score.policy.metadata.name

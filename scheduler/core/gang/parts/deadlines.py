@@ -3,9 +3,10 @@
 A gang's deadline is its submission time plus a delay that grows with its expected run time. The queue is sorted by
 deadline, except that gangs which need half of the cluster are tried first, so that one drain serves several of them.
 
-The run time is declared or learned; see `RunTimes.run_time_for_queue_order_s`. Without one, the delay grows with the GPU count, so small
-gangs go first and gangs of one size keep their order. All of this applies within one priority. For lower-priority
-gangs, see `deadline_against_lower_priorities`. Many waiting jobs of one template change the delay; see `sweeps`.
+The run time is declared or learned; see `RunTimes.run_time_for_queue_order_s`. Without one, the delay grows with the
+GPU count, so small gangs go first and gangs of one size keep their order. All of this applies within one priority. For
+lower-priority gangs, see `deadline_against_lower_priorities`. Many waiting jobs of one template change the delay; see
+`sweeps`.
 """
 
 import math
@@ -59,8 +60,8 @@ def starvation_deadline(
 ) -> float:
     """Return a gang's starvation deadline: the time after which new gangs may no longer overtake it.
 
-    `expected_s` comes from `RunTimes.run_time_for_queue_order_s`, and is 0 or None if the gang has no estimate. `percent` comes from
-    `Sweeps.deadline_delay_percent`.
+    `expected_s` comes from `RunTimes.run_time_for_queue_order_s`, and is 0 or None if the gang has no estimate.
+    `percent` comes from `Sweeps.deadline_delay_percent`.
     """
     if gang.keeps_order:
         return submitted

@@ -305,7 +305,8 @@ class TenantQueue:
     least_milli : int
         The lowest `RequestGroup.least_milli`.
     kube_scheduler_priority, guaranteed, serves
-        The highest `Gang.kube_scheduler_priority` of the gangs that it has had, whether any avoided borrowing, and any was a service.
+        The highest `Gang.kube_scheduler_priority` of the gangs that it has had, whether any avoided borrowing, and any
+        was a service.
     """
 
     tenant: str

@@ -5,9 +5,10 @@ A reservation allocates no devices. The modules of `scheduler/core/gang/reservat
 A reservation excludes the gangs behind its place in the queue, except those that are expected to end before it is
 needed. Starving gangs, gangs within their nominal quota, the missing pods of a running gang, the followers of a leader
 and the calendar (`scheduler/core/gang/reservations/calendars.py`) all use it. Another kind is one `Purpose` and one row of
-`POLICIES`; also review `Reservations.may_unblock_growth_since`, `Reservations.may_unblock_gang_at_position` and the explanations of a wait. Starts,
-growth, moves, backfill, cache keys and explanations all ask `exclusions.find_exclusions` which nodes a gang may not have.
-`scheduler/core/gang/reservations/endless_gangs.py` says whether the owner of a reservation can be expected to start.
+`POLICIES`; also review `Reservations.may_unblock_growth_since`, `Reservations.may_unblock_gang_at_position` and the
+explanations of a wait. Starts, growth, moves, backfill, cache keys and explanations all ask
+`exclusions.find_exclusions` which nodes a gang may not have. `scheduler/core/gang/reservations/endless_gangs.py` says
+whether the owner of a reservation can be expected to start.
 """
 
 import enum

@@ -1,7 +1,7 @@
 """The one predicate that says who may preempt or move whom.
 
-It is about a pair of gangs. `candidates.may_preempt_victims_together` checks what only holds for all victims together, and callers check
-whether preemption is enabled.
+It is about a pair of gangs. `candidates.may_preempt_victims_together` checks what only holds for all victims together,
+and callers check whether preemption is enabled.
 """
 
 import enum

@@ -96,7 +96,7 @@ def find_capacity_withheld_if_borrowing(
 def ledger_with_withheld_quota_used(
     state: state_views.StateView, gang: gangs.Gang, withheld: WithheldCapacity
 ) -> quotas.Ledger:
-    """Return a ledger in which the `find_withheld_capacity` quota counts as used, under the limits that its owners share with `gang`."""
+    """Return a ledger in which the withheld quota counts as used, under the limits that its owners share with `gang`."""
     ledger = state.ledger
     if not withheld.load:
         return ledger

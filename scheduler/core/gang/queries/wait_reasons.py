@@ -131,7 +131,7 @@ def _recompute_rejection(
 
 
 def flag_rejection_if_confined(gang: gangs.Gang, refused: reasons.Rejection) -> reasons.Rejection:
-    """Flag a rejection as `flag_rejection_if_confined` if only the gang's assigned domains were searched, not the whole cluster."""
+    """Flag a rejection as `confined` if only the gang's assigned domains were searched, not the whole cluster."""
     assigned = gang.within or any(role.places for role in gang.roles)
     return replace(refused, confined=True) if assigned and refused.nearest else refused
 

@@ -24,8 +24,8 @@ def find_nodes_for_missing_pods(
 ) -> list[frozenset[str]]:
     """Return, for each gang in turn, the nodes on which its missing pods fit after those of the earlier gangs.
 
-    `incomplete_gangs` pairs each gang with the grants of its running pods. `fill` defaults to `replacements.place_missing_pods`. The snapshot is
-    left unchanged.
+    `incomplete_gangs` pairs each gang with the grants of its running pods. `fill` defaults to
+    `replacements.place_missing_pods`. The snapshot is left unchanged.
     """
     fill = fill or functools.partial(replacements.place_missing_pods, score=search.score, tiers=search.tiers)
     trial, names = transactions.SnapshotTransaction(search.snapshot), []

@@ -1,9 +1,9 @@
 """Reserves nodes and quota for the gangs that are waiting within a nominal quota, so that borrowers cannot take them.
 
 Such a gang is called an owner here, and the tenant whose nominal quota has room for it is its guarantor. The
-reservations are computed from the state alone, so a new leader computes the same ones. `Reservations.capacity_withheld_from_borrower`
-says which borrowers they exclude. A reservation only excludes gangs whose guarantor is higher in the tree of tenants
-than its owner's, so no two gangs can wait for each other.
+reservations are computed from the state alone, so a new leader computes the same ones.
+`Reservations.capacity_withheld_from_borrower` says which borrowers they exclude. A reservation only excludes gangs
+whose guarantor is higher in the tree of tenants than its owner's, so no two gangs can wait for each other.
 
 If an owner is blocked by endless gangs, its reservation excludes only services, and is chosen after all others.
 """

@@ -120,7 +120,8 @@ def choose_small_jobs_to_displace[T](
     borrow. So such a job is displaced only if the jobs need less than one of the gang's pods, and can borrow what such
     pods leave over.
 
-    >>> choose_small_jobs_to_displace([("new", 1, False), ("large", 30, False), ("old", 4, True)], lacking=3, need=48, pod_milli=8)
+    >>> jobs = [("new", 1, False), ("large", 30, False), ("old", 4, True)]
+    >>> choose_small_jobs_to_displace(jobs, lacking=3, need=48, pod_milli=8)
     ('old',)
     """
     most = max_displaceable_milli(need)

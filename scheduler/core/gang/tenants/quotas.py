@@ -180,7 +180,7 @@ class Ledger:
         )
 
     def what_if_copy(self) -> Ledger:
-        """Return a cheap copy-on-write ledger for what-if calls to `adjust_usage_by_gang`. It is valid until this ledger changes."""
+        """Return a cheap copy-on-write ledger for what-if changes of usage. It is valid until this ledger changes."""
         used, guaranteed, use = (
             accounts.Overlay({}, self.used),
             accounts.Overlay({}, self.guaranteed),

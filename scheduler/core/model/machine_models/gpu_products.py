@@ -96,8 +96,10 @@ def most_specific_name_for_model(gpu: str, names: Iterable[str]) -> str:
 
     Examples
     --------
-    >>> most_specific_name_for_model("H100-PCIE-80GB", ["h100", "NVIDIA-H100-PCIe"]), most_specific_name_for_model("GB200-186GB", ["B200"])
-    ('NVIDIA-H100-PCIe', '')
+    >>> most_specific_name_for_model("H100-PCIE-80GB", ["h100", "NVIDIA-H100-PCIe"])
+    'NVIDIA-H100-PCIe'
+    >>> most_specific_name_for_model("GB200-186GB", ["B200"])
+    ''
     """
     product = gpu.rpartition(":")[2]  # The models of a device plugin have a prefix.
     own, known = set(_normalize_product_name(product).split()), find_gpu_model(product)
@@ -116,8 +118,12 @@ def find_machine_model_name(gpu: devices.GpuModel, count: int) -> str:
 
     Examples
     --------
-    >>> find_machine_model_name(find_gpu_model("NVIDIA-H100-80GB-HBM3"), 8), find_machine_model_name(find_gpu_model("a100"), 8), find_machine_model_name(find_gpu_model("H100"), 3)
-    ('hgx-h100', 'dgx-a100', '')
+    >>> find_machine_model_name(find_gpu_model("NVIDIA-H100-80GB-HBM3"), 8)
+    'hgx-h100'
+    >>> find_machine_model_name(find_gpu_model("a100"), 8)
+    'dgx-a100'
+    >>> find_machine_model_name(find_gpu_model("H100"), 3)
+    ''
     """
     twins = {kind: make(kind, "twin") for kind, make in catalog.KINDS.items()}
     twins = {kind: twin for kind, twin in twins.items() if [each.model for each in twin.gpus] == [gpu] * count}

@@ -58,7 +58,8 @@ def plan_preemption(
     Notes
     -----
     The cheapest victim set of any domain in `victim_search.candidate_domains` wins. Ties go to fewer victims, then to the
-    domain tried first. The set is always minimal, and optimal if a domain has at most `victim_search.MAX_EXHAUSTIVE_CANDIDATES` candidates.
+    domain tried first. The set is always minimal, and optimal if a domain has at most
+    `victim_search.MAX_EXHAUSTIVE_CANDIDATES` candidates.
     """
     # Explaining a rejection is slow, and the explanation is only needed if the search fails too.
     place = cache(partial(engine.place, snapshot, gang, score, tiers))

@@ -150,8 +150,8 @@ def candidate_domains(
 
     Notes
     -----
-    Each level up to the required one contributes the `MAX_DOMAINS_PER_LEVEL` domains that fit the most pods now, among those that fit
-    the role in `emptied`. Of several roles, only the first that has pods is considered.
+    Each level up to the required one contributes the `MAX_DOMAINS_PER_LEVEL` domains that fit the most pods now, among
+    those that fit the role in `emptied`. Of several roles, only the first that has pods is considered.
     """
     fabric_tree = snapshot.topology.tree
     counts = refusals.minimum_pod_counts_by_role(gang)
@@ -174,7 +174,7 @@ def candidate_domains(
 
 
 class VictimCostBounds:
-    """Lower bounds on the `cost_with_pdb_tie_break` of any set of one or more victims that lets a gang fit, from counts of GPUs."""
+    """Lower bounds on the `cost_with_pdb_tie_break` of any nonempty victim set that lets a gang fit, from GPU counts."""
 
     def __init__(self, snapshot: snapshots.Snapshot, movable: VictimTable, gang: gangs.Gang) -> None:
         self._snapshot, self._movable = snapshot, movable
@@ -259,8 +259,8 @@ def find_victims_in_domain(
     Notes
     -----
     Gangs are sorted by cost per milli-GPU freed in the domain, and bisection finds the shortest prefix that suffices.
-    Unnecessary victims are then dropped, most expensive first. With at most `MAX_EXHAUSTIVE_CANDIDATES` candidates, all cheaper sets are
-    tried too, cheapest first. Every trial uses a copy of the snapshot, so nothing needs undoing.
+    Unnecessary victims are then dropped, most expensive first. With at most `MAX_EXHAUSTIVE_CANDIDATES` candidates, all
+    cheaper sets are tried too, cheapest first. Every trial uses a copy of the snapshot, so nothing needs undoing.
     """
     inside = _sorted_victims_in_domain(snapshot, movable, domain)
     if not inside:

@@ -104,9 +104,9 @@ def choose_least_fragmenting_position(
 
     Notes
     -----
-    The criteria, in order, are an already partitioned GPU, the least loss of `remaining_capacity_scores`, the lowest GPU, and the first
-    placement. Positions that would block a further instance of the same profile are skipped, so repeated calls place as
-    many instances as `fitting_instances_by_used_slices` counts.
+    The criteria, in order, are an already partitioned GPU, the least loss of `remaining_capacity_scores`, the lowest
+    GPU, and the first placement. Positions that would block a further instance of the same profile are skipped, so
+    repeated calls place as many instances as `fitting_instances_by_used_slices` counts.
     """
     mine = fitting_instances_by_used_slices(placements)
     keys = [

@@ -38,8 +38,9 @@ def distribute_pods_like_kueue(
     3. When no domain does: a required level refuses; a preferred one climbs to the next coarser level and repeats;
        otherwise the domains are taken in order until all pods fit.
     4. Down to the segments' level (the nodes, without segments) the children of all chosen domains are pooled, and
-       `_fill_domains_in_kueue_order` chooses among the pool. Below it, and below the level of a spread limit, each domain's pods are dealt
-       to its own children: in segments of the next layer down to its level, below all layers one by one.
+       `_fill_domains_in_kueue_order` chooses among the pool. Below it, and below the level of a spread limit, each
+       domain's pods are dealt to its own children: in segments of the next layer down to its level, below all layers
+       one by one.
     """
     domain_level, chosen = _find_fitting_level_and_domains(fabric_tree, capacity, need, least_free, within)
     if not chosen:

@@ -23,9 +23,9 @@ def list_fitting_mixed_variants(
 ) -> Iterator[alternatives.GangVariant]:
     """Yield variants of the gang whose mix of alternative requests fits the free capacity.
 
-    This covers mixes that are too many for `alternatives.list_gang_variants` to enumerate. In each domain, the alternatives get pods
-    in order of preference. Large requests may leave nothing for the last pods, so a second attempt starts with the
-    smallest.
+    This covers mixes that are too many for `alternatives.list_gang_variants` to enumerate. In each domain, the
+    alternatives get pods in order of preference. Large requests may leave nothing for the last pods, so a second
+    attempt starts with the smallest.
     """
     if not any(role.request.mixes for role in gang.roles):
         return

@@ -50,8 +50,8 @@ def add_gpu_model_costs(
     """Add `TERMS` to the prices of some distributions of pods over nodes.
 
     Each term is a sum over the GPUs. ``pressure`` counts the demand that requires the GPU's model, ``mixed`` how much
-    slower than it the gang's slowest model is, and ``speed`` the `speed_prices.log_slowdown_by_node` of that model. A gang that mostly
-    waits for its links gains only a part of its model's lead.
+    slower than it the gang's slowest model is, and ``speed`` the `speed_prices.log_slowdown_by_node` of that model. A
+    gang that mostly waits for its links gains only a part of its model's lead.
     """
     score, weight, result = search.score, applicable_term_weights(search, pod), []
     speeds = gpu_speeds.relative_speed_by_node(score.topology, score.policy.spec.run_time.sorted_gpu_speeds)

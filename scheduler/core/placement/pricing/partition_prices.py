@@ -25,7 +25,8 @@ Ints = NDArray[np.int64]
 def gpu_value_by_used_slices(model: devices.GpuModel, wanted: targets.TargetWorkload) -> Ints:
     """Return a MIG GPU's remaining value to the expected workload, in micro-GPUs, for all 512 masks of used slices.
 
-    If the workload requests no partitions of this model, every profile counts by its slices, as in `partitions.remaining_capacity_scores`.
+    If the workload requests no partitions of this model, every profile counts by its slices, as in
+    `partitions.remaining_capacity_scores`.
     """
     total, demand = np.zeros(partitions.SLICE_MASK_COUNT), 0
     for profile in model.mig:

@@ -1,7 +1,7 @@
 """CompositePodGroups of scheduling.k8s.io, which make several PodGroups or nested composite groups start together.
 
-Pods reference only their PodGroup. `find_adopting_gang` follows its parents while they have a gang policy. All pods under the last
-such parent form one gang, with one role per PodGroup.
+Pods reference only their PodGroup. `find_adopting_gang` follows its parents while they have a gang policy. All pods
+under the last such parent form one gang, with one role per PodGroup.
 """
 
 import itertools

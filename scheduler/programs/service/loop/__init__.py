@@ -9,8 +9,9 @@ A thread writes the decision log (`scheduler/record/write_queues.py`). Each turn
 before it is carried out. After a wait of 0.25 s, no turn waits until the volume has caught up.
 
 A new leader queues all waiting gangs before it starts any, and so does the end of a stop
-(`scheduler/programs/service/loop/reconcile_batches.py`). A status that the last leader has written is not written again if it still
-holds, and plans are written before the statuses of other gangs (`scheduler/controller/writer/write_order.py`).
+(`scheduler/programs/service/loop/reconcile_batches.py`). A status that the last leader has written is not written again
+if it still holds, and plans are written before the statuses of other gangs
+(`scheduler/controller/writer/write_order.py`).
 
 The owners of state in this package:
 
