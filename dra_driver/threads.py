@@ -1,7 +1,7 @@
 """Threads for calls into the hardware, any of which may never return.
 
 Each kind of work has its own, so that a GPU driver that hangs takes none from those who write files. The interpreter
-would wait for them at its end; so the end of the process asks what is `calls_in_progress`.
+would wait for them at its end; so the end of the process checks `calls_in_progress`.
 """
 
 from __future__ import annotations

@@ -1,1 +1,1 @@
-"""Discovers the node's hardware and reads its health, behind the interface `probes.PlacementProbe`."""
+"""Discovers the node's hardware and reads its health, behind the interface `probes.Probe`."""

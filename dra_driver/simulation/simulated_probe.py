@@ -54,7 +54,7 @@ def machine(model: str, node_name: str, mig_gpus: int = 0) -> nodes.NodeTopology
 
 
 class SimulatedProbe:
-    """A `probes.PlacementProbe`. Its MIG instances end with the process; the next one restores them as it does after a reboot."""
+    """A `probes.Probe`. Its MIG instances end with the process; the next one restores them as it does after a reboot."""
 
     def __init__(self, simulated: nodes.NodeTopology) -> None:
         self._machine = simulated

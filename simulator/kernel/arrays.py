@@ -79,7 +79,8 @@ class Rule(NamedTuple):
     """Tables of the pod rule; `weight` in the order of `WEIGHT_NAMES`, `whole` per machine size (per 1024).
 
     `measured` is the workload for which a replay reports fragmentation. No decision reads it. `by_use` is the sum of
-    ``Scoring.at_use`` by step and node number, or empty if that adds nothing. `by_use_of_one` is for a pod of one GPU.
+    ``Scoring.machine_cost_terms_at_utilization`` by step and node number, or empty if that adds nothing.
+    `by_use_of_one` is for a pod of one GPU.
     """
 
     number: int

@@ -1,4 +1,4 @@
-"""The queues ``easy`` and ``backfill``, compiled: twin of ``scheduling_pass``, ``gang.backfill`` and ``gang.timetables``.
+"""The queues ``easy`` and ``backfill``, compiled: twin of ``scheduling_pass``, ``queries.backfill`` and ``timetables``.
 
 Jobs wait in one list for each priority, in row 0 of ``Run.head``. Future placements are searched as in the queue
 ``quick``, so both share a `states.State` and the code that was compiled for it.

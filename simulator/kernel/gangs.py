@@ -199,7 +199,7 @@ def _before(gangs, fabric, counts, c, first, other):  # type: ignore[no-untyped-
 
 @jit.hot
 def _fill(gangs, fabric, counts, c, domain, out):  # type: ignore[no-untyped-def]
-    """Write the nodes of a domain that get a pod into `out`, ascending; twin of ``packs.fill``."""
+    """Write the nodes of a domain that get a pod into `out`, ascending; twin of ``packs.distribute_pods_over_nodes``."""
     gangs.stack[0] = domain
     gangs.stack[1] = gangs.need[c]
     depth = 1
@@ -272,7 +272,10 @@ def _order(gangs, fabric, counts, c, low, high):  # type: ignore[no-untyped-def]
 
 @jit.inner
 def _fewest(gangs, fabric, counts, c, count, need):  # type: ignore[no-untyped-def]
-    """Move the chosen children to the front of ``gangs.order``, largest first, and count them; see ``packs.fewest``."""
+    """Move the chosen children to the front of ``gangs.order``, largest first, and count them.
+
+    See ``packs.choose_fewest_domains``.
+    """
     total = 0
     chosen = 0
     while total < need:
@@ -340,7 +343,7 @@ def _sort(gangs, fabric, counts, c, chosen):  # type: ignore[no-untyped-def]
 
 @jit.inner
 def mask_of(fabric, nodes, pods, p, node, count):  # type: ignore[no-untyped-def]
-    """Return the GPUs that `count` GPUs of pod p would be on a node; twin of ``bandwidths.unions``."""
+    """Return the GPUs that `count` GPUs of pod p would be on a node; twin of ``bandwidths.choose_gpu_masks_by_node``."""
     row, layout_index = fabric.row[node], fabric.shape[node]
     free = 0
     for g in range(nodes.gpus[row]):
@@ -351,7 +354,10 @@ def mask_of(fabric, nodes, pods, p, node, count):  # type: ignore[no-untyped-def
 
 @jit.inner
 def price_of(gangs, fabric, counts, nodes, pods, c, chosen, smaller=-1):  # type: ignore[no-untyped-def]
-    """Return price and bandwidth of a gang on these nodes; twin of ``gang_prices.prices``. See also `bandwidth`."""
+    """Return price and bandwidth of a gang on these nodes.
+
+    Twin of ``gang_prices.price_pod_distributions``. See also `bandwidth`.
+    """
     p, need = gangs.pod[c], gangs.need[c] + (smaller >= 0)
     speed = unpriced_bandwidth(gangs, fabric, nodes, pods, c, chosen, smaller)
     whole = pods.kind[p] == rules.WHOLE
@@ -398,7 +404,10 @@ def price_of(gangs, fabric, counts, nodes, pods, c, chosen, smaller=-1):  # type
 
 @jit.inner
 def crossing(fabric, chosen, count):  # type: ignore[no-untyped-def]
-    """Return the cost of the domains that a gang on some ascending nodes leaves; twin of ``slowdowns.of_packs``."""
+    """Return the cost of the domains that a gang on some ascending nodes leaves.
+
+    Twin of ``slowdowns.crossing_slowdowns_of_gangs``.
+    """
     level, cost = common_level(fabric, chosen[0], chosen[count - 1]), np.int64(0)
     for i in range(count):
         cost = max(cost, fabric.crossing[level, chosen[i]])
@@ -407,7 +416,10 @@ def crossing(fabric, chosen, count):  # type: ignore[no-untyped-def]
 
 @jit.inner
 def _models(fabric, counts, need, chosen, k, smaller, fewer, mb_s):  # type: ignore[no-untyped-def]
-    """Return the price of k GPUs on each of some nodes, and `fewer` on one, by model; twin of ``model_prices.added``."""
+    """Return the price of k GPUs on each of some nodes, and `fewer` on one, by model.
+
+    Twin of ``model_prices.add_gpu_model_costs``.
+    """
     least, slower = NO_LIMIT, 0
     for i in range(need):
         slower = max(slower, fabric.slower[chosen[i]])
@@ -426,7 +438,7 @@ def _models(fabric, counts, need, chosen, k, smaller, fewer, mb_s):  # type: ign
 
 @jit.inner
 def bandwidth(gangs, fabric, nodes, pods, c, chosen, smaller=-1):  # type: ignore[no-untyped-def]
-    """Predict the bandwidth of a gang with one pod on each of some nodes; twin of ``bandwidths.predict``.
+    """Predict the bandwidth of a gang with one pod on each of some nodes; twin of ``bandwidths.predict_gang_bandwidths``.
 
     The node `smaller`, if there is one, is among the chosen ones and has the last pod.
     """

@@ -217,7 +217,7 @@ def draw(rows, nodes, pods, rule, p, version):  # type: ignore[no-untyped-def]
 
 @jit.inner
 def opening_prices(rule, free, untouched_milli, prices):  # type: ignore[no-untyped-def]
-    """Fill in the scarcity price of every machine size; twin of ``opportunity.opening_prices``."""
+    """Fill in the scarcity price of every machine size; twin of ``opportunity.empty_node_penalties_by_size``."""
     for size in range(len(prices)):
         prices[size] = 0
         if rule.number == rules.OPPORTUNITY and rule.whole[size] > 0 and rule.weight[rules.W_SCARCITY] > 0:

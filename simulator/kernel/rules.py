@@ -172,7 +172,7 @@ def random_gpu(rule, nodes, pods, n, p, version):  # type: ignore[no-untyped-def
 
 @jit.inner
 def mix(seed, version, number):  # type: ignore[no-untyped-def]
-    """Hash integers; twin of ``score.tables.mix``."""
+    """Hash integers; twin of ``score.tables.hash_node_indices``."""
     x = np.uint64(number) + np.uint64(seed) * np.uint64(0x9E3779B97F4A7C15)
     x += np.uint64(version) * np.uint64(0xBF58476D1CE4E5B9)
     x = (x ^ (x >> np.uint64(30))) * np.uint64(0xBF58476D1CE4E5B9)
@@ -220,7 +220,7 @@ def _fgd(rule, nodes, pods, n, p, before, scratch):  # type: ignore[no-untyped-d
 
 @jit.hot
 def stranded(kappa, cpu, free):  # type: ignore[no-untyped-def]
-    """Return the free GPU that the CPU can't feed, micro-GPU; twin of ``opportunity.stranded``."""
+    """Return the free GPU that the CPU can't feed, micro-GPU; twin of ``opportunity.gpus_stranded_without_cpu``."""
     if len(kappa) == 0:
         return 0
     total = 0

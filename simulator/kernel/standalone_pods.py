@@ -1,4 +1,4 @@
-"""Adds GPU speeds and racks to the choice of a standalone pod's node: twin of ``speed_prices`` and ``broken_domains``."""
+"""Adds GPU speeds and racks to the choice of a standalone pod's node: twin of ``speed_prices`` and ``domain_tie_breaks``."""
 
 from scheduler.core.placement.score.domain_tie_breaks import RADIX
 from simulator.kernel import jit, rows, rules, tree

@@ -35,11 +35,12 @@ class Tree(NamedTuple):
 
     `child` lists the children of all vertices, those of v from ``first_child[v]`` to ``first_child[v + 1]``; `at` lists
     the vertices of all levels, those of level l from ``first_at[l]`` to ``first_at[l + 1]``. `row` is the kernel row of
-    every node, `shape` its machine shape. The fields from `union` to `fabric` are of ``bandwidths.Rates``, `worth_*`
-    those of ``gang_prices.FreePrices``, `factor` the per-mille oversubscription of every level. `pressure` and `speed`
+    every node, `shape` its machine shape. The fields from `union` to `fabric` are of ``bandwidths.BandwidthTables``, `worth_*`
+    those of ``gang_prices.FreeCapacityValues``, `factor` the per-mille oversubscription of every level. `pressure` and `speed`
     say for every node what `model_prices` knows of its GPU model. `rule` is the number of the domain rule, `alphabet`
     the rank of every vertex by the names on its path. `with_models` sets `pressure`, by step of use, and the speeds.
-    `model` and `model_gpus` are ``speed_prices.models``, and `run_*` the fields of ``broken_domains.Runs``.
+    `model` and `model_gpus` are ``speed_prices.number_gpu_models``, and `run_*` the fields of
+    ``domain_tie_breaks.SiblingNodeGroups``.
     """
 
     level: Ints
@@ -196,14 +197,14 @@ def recount(tree, counts, gpus, node, free):  # type: ignore[no-untyped-def]
 
 @jit.hot
 def use(tree, counts, node):  # type: ignore[no-untyped-def]
-    """Return the step of use of a node's GPU model; twin of ``speed_prices.use``."""
+    """Return the step of use of a node's GPU model; twin of ``speed_prices.utilization_steps``."""
     own = speed_prices.UTILIZATION_STEPS * counts.model_used[tree.model[node]] // tree.model_gpus[tree.model[node]]
     return own + speed_prices.UTILIZATION_STEPS * (tree.gpus - counts.free_in[0]) // tree.gpus
 
 
 @jit.inner
 def dearness(tree, counts, vertex):  # type: ignore[no-untyped-def]
-    """Return the tie-breaker between domains of equal capacity; twin of ``packs.dearness``.
+    """Return the tie-breaker between domains of equal capacity; twin of ``packs.emptiness_tie_keys``.
 
     It is the number of free GPUs for a node, and the number of untouched nodes for a larger domain.
     """

@@ -126,7 +126,7 @@ class Status:
     obstacle_event_at : float
         When that reason has lasted long enough for an Event. Every start briefly passes through several reasons.
     inactivity : (Activity, float) or None
-        While the gang is idle or hung, the activity and the `Holding.idle_deadline` of which an Event has warned.
+        While the gang is idle or hung, the activity and the `PlacedGang.idle_deadline` of which an Event has warned.
     is_reason_due : bool
         Whether the report of why the gang is waiting was postponed until the gang has been read again.
     is_loan_reported : bool

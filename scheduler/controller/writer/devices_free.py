@@ -65,7 +65,7 @@ async def await_and_reserve_plugin_devices(cache: caches.ClusterCache, new: plan
 
     Raises
     ------
-    Taken
+    PluginDevicesTaken
     TimeoutError
     """
     if plugin_capacity.has_competitor(cache, new):

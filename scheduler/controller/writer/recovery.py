@@ -104,7 +104,7 @@ class RecordedPlan:
         return planned.uid in self.pods and bool(self.pods[planned.uid].node)
 
     def nodes_missing_planned_devices(self, published: PublishedDevices) -> list[str]:
-        """Return the nodes that no longer publish the planned devices of a `pods_left_to_start` pod."""
+        """Return the nodes that no longer publish the planned devices of a pod in `pods_left_to_start`."""
         rows = (row for pod in self.pods_left_to_start for claim in pod.claims for row in claim.rows)
         return sorted({row.pool for row in rows if _device_key(row) not in published})
 

@@ -109,7 +109,7 @@ class FittingCopies:
         One copy, as prepared for the engine.
     free : Snapshot
         The free capacity before the copies start.
-    pod_capacity : Capacity
+    pod_capacity : RoleCapacity
         How many of their pods each node and domain of `free` can take.
     pods : ndarray of int64, shape (N,)
         How many of their pods each node gets.

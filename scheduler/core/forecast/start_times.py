@@ -52,8 +52,8 @@ class StartForecast:
     def with_scaled_interval(self, now: float, early: float, late: float) -> StartForecast:
         """Scale the bounds' distances from the median by `early` and `late`, on a logarithmic scale of the wait.
 
-        >>> StartForecast(40, 940, 1940).stretched(0, 1.0, 2.0)
-        Expected(earliest=40.0, median=940, latest=3940.0)
+        >>> StartForecast(40, 940, 1940).with_scaled_interval(0, 1.0, 2.0)
+        StartForecast(earliest=40.0, median=940, latest=3940.0)
         """
         wait_s = self.median - now + RESOLUTION_S
 
@@ -68,11 +68,11 @@ class StartForecast:
     def format_for_users(self, now: float) -> str:
         """Format the forecast for users, relative to `now`.
 
-        >>> StartForecast(700, 2500, 7300).in_words(100)
+        >>> StartForecast(700, 2500, 7300).format_for_users(100)
         'starts in about 40 min (80 % chance that it starts in 10 min to 2 h)'
-        >>> StartForecast(90, 100, 156).in_words(100)
+        >>> StartForecast(90, 100, 156).format_for_users(100)
         'starts within a minute if the running jobs finish as expected (80 % chance that it starts in 0 s to 56 s)'
-        >>> StartForecast(100, 110, 7300).in_words(100)
+        >>> StartForecast(100, 110, 7300).format_for_users(100)
         'may start within a minute, or take up to 2 h (80 % chance): it depends on when the running jobs finish'
         """
         if self.latest <= now:

@@ -122,7 +122,7 @@ class QueueConfig:
     reservation_idle_percent : float
         The share of GPU time that node reservations may leave idle in mode ``quick``; see `drain_debts`.
     fair_share_after_s : float
-        How long an imbalance must last before a gang preempts for its fair share; see `borrowers`. With 0, any
+        How long an imbalance must last before a gang preempts for its fair share; see `fair_share_victims`. With 0, any
         imbalance suffices at once.
     evicts_resumable : bool
         Resumable gangs are moved, and backfill on reserved nodes, even without `preempt` and `defragment`. With

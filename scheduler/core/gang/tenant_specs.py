@@ -19,7 +19,7 @@ class Amount:
     def to_gpu_count(self, cluster_gpus: int) -> int:
         """Return the amount in whole GPUs, rounded down. A percentage refers to `cluster_gpus`.
 
-        >>> Amount(25, percent=True).gpus(30), Amount(8).gpus(30)
+        >>> Amount(25, percent=True).to_gpu_count(30), Amount(8).to_gpu_count(30)
         (7, 8)
         """
         return math.floor(round(self.value * cluster_gpus / 100, 6) if self.percent else self.value)

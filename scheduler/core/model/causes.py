@@ -50,7 +50,7 @@ class Cause:
     def from_facts(cls, reason: str, source: Source = Source.NONE, **facts: object) -> Cause:
         """Build a cause of a gang's wait from a reason code and the named values that its message needs.
 
-        >>> Cause.from_facts("Role", role="worker").fact("role")
+        >>> Cause.from_facts("Role", role="worker").get_fact("role")
         'worker'
         """
         return cls(reason, source, tuple(facts.items()))

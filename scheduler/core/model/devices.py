@@ -274,7 +274,7 @@ class Gpu:
         Examples
         --------
         >>> profile = MigProfile("1g.10gb+me", 20, 1, 1, (0, 1, 2, 3, 4, 5, 6), 1, 9984)
-        >>> Gpu(3, GpuModel("H100", "Hopper", 81559, 7, (profile,))).partition_name(profile, 6)
+        >>> Gpu(3, GpuModel("H100", "Hopper", 81559, 7, (profile,))).partition_device_name(profile, 6)
         'gpu-3-mig-1g10gb-me-20-6'
         """
         slug = profile.name.replace(".", "").replace("+", "-")

@@ -383,7 +383,7 @@ class Gang:
         A domain to which another program has confined all pods, or "".
     movable : bool
         Whether a controller recreates deleted pods, so that the gang can be restarted elsewhere. For a running gang,
-        `Holding.survives_eviction` also considers its job's failure policy and retries.
+        `PlacedGang.survives_eviction` also considers its job's failure policy and retries.
     apart : Apart or None
         Anti-affinity to other gangs.
     waits_in_place : bool

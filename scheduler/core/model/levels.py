@@ -62,7 +62,7 @@ def merge_label_orders(orders: Iterable[Sequence[str]]) -> tuple[str, ...]:
     Examples
     --------
     >>> merged = merge_label_orders([("x/block", "x/rack"), ("x/block", "x/row", "x/rack")])
-    >>> [key for key in merged if key not in FINE]
+    >>> [key for key in merged if key not in FINE_LABELS]
     ['topology.kubernetes.io/region', 'topology.kubernetes.io/zone', 'x/block', 'x/row', 'x/rack']
     """
     merged: list[str] = []

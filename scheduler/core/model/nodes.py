@@ -137,7 +137,8 @@ class NodeTopology:
         Examples
         --------
         >>> gpus = tuple(devices.Gpu(i, devices.GpuModel("A100", "Ampere", 81920)) for i in range(4))
-        >>> NodeTopology("n", gpus=gpus, nvlinks=(NvLink(0, 2, 12, 25.0), NvLink(1, 3, 12, 25.0))).islands()
+        >>> node = NodeTopology("n", gpus=gpus, nvlinks=(NvLink(0, 2, 12, 25.0), NvLink(1, 3, 12, 25.0)))
+        >>> node.nvlink_connected_gpu_groups()
         ((0, 2), (1, 3))
         """
         island = list(range(len(self.gpus)))

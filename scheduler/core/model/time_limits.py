@@ -44,7 +44,7 @@ class TimeLimits:
     def with_defaults_from(self, parent: TimeLimits) -> TimeLimits:
         """Return these limits with each unset (None) value taken from `parent`.
 
-        >>> TimeLimits(limit_s=0).over(TimeLimits(60, None, 3600))
+        >>> TimeLimits(limit_s=0).with_defaults_from(TimeLimits(60, None, 3600))
         TimeLimits(min_runtime_s=60, soft_limit_s=None, limit_s=0, idle_limit_s=None)
         """
         return TimeLimits(

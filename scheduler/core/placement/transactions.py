@@ -16,10 +16,10 @@ class SnapshotTransaction:
     --------
     ::
 
-        plan = Plan(snapshot)
-        mark = plan.checkpoint()
-        plan.take(grant)
-        plan.rollback(mark)
+        transaction = SnapshotTransaction(snapshot)
+        mark = transaction.checkpoint()
+        transaction.allocate(grant)
+        transaction.rollback(mark)
     """
 
     snapshot: snapshots.Snapshot

@@ -56,7 +56,7 @@ class Wiring:
     nic_loss : Matrix
         The assumed loss of speed if a NIC serves a GPU, in thousandths, shape (G, K); see `distance_losses`.
     nic_grade : tuple of int, length K
-        0 for the rails, higher for each worse grade of NIC; () for machines without `has_rails`.
+        0 for the rails, higher for each worse grade of NIC; () for machines without `NodeTopology.has_nic_port_state`.
     paired_nics : Matrix
         The rails of each GPU in the order in which it takes them; () likewise.
     switched : bool

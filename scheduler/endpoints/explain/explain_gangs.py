@@ -340,7 +340,7 @@ class Explain:
         )
 
     def state(self, tracked: tracked_gangs.TrackedGang) -> str:
-        """Return the state in a gang's `summarize_gang`."""
+        """Return a gang's state as `summarize_gang` reports it."""
         return self._state(self._answered(tracked))
 
     def run_time(self, tracked: tracked_gangs.TrackedGang) -> answer_types.RunTime | None:

@@ -66,7 +66,7 @@ class ClusterLookup(Protocol):
 
         Raises
         ------
-        Contradiction
+        InvalidAnnotationsError
             The annotations of the pod and its owner conflict. The pod is denied.
         ValueError
             The pod is malformed. The webhook's failure policy admits it without a gate.

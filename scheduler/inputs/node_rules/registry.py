@@ -69,7 +69,7 @@ def _rules_overriding_hook(hook: str, rules: tuple[framework.NodeRule, ...]) -> 
 
 
 def run_pre_enqueue_hooks(pod: pods.Pod, cache: caches.ClusterCache) -> None:
-    """Run every rule's `run_pre_enqueue_hooks` hook, which raises `NotYet` if the pod must wait."""
+    """Run every rule's `pre_enqueue` hook, which raises `NotYet` if the pod must wait."""
     for rule in _rules_overriding_hook("pre_enqueue", RULES):
         rule.pre_enqueue(pod, cache)
 

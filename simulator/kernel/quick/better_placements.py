@@ -1,4 +1,4 @@
-"""Decides whether a job waits for a better placement: twin of ``better_placements``, ``paces`` and ``one_model``."""
+"""Decides whether a job waits for a better placement: twin of ``better_placements``, ``paces`` and ``one_gpu_model``."""
 
 import numpy as np
 
@@ -112,7 +112,7 @@ def _end_by(s, time, count):  # type: ignore[no-untyped-def]
 
 @jit.inner
 def _pace(s, job, mb_s):  # type: ignore[no-untyped-def]
-    """Return the ``paces.Pace`` of the placement in a job's slots, whose predicted bandwidth is `mb_s`."""
+    """Return the ``paces.SpeedFactors`` of the placement in a job's slots, whose predicted bandwidth is `mb_s`."""
     kind, chosen = s.jobs.kind[job], s.ganged.chosen
     c, size, slowest = s.classes.gang[kind], s.classes.size[kind], gangs.NO_LIMIT
     if c < 0 or not s.pods.gpus[s.classes.pod[kind]]:

@@ -18,7 +18,7 @@ from simulator.kernel.replay import NOBODY
 Ints = NDArray[np.int64]
 
 BACKFILL_UNTIL, DEBT, AT, OUTRANKED_AT = range(4)
-"""Columns of ``Drains.values``, as in `drain_debts.Drain` and ``Waiting``."""
+"""Columns of ``Drains.values``, as in `drain_debts.Drain` and ``QueueEntry``."""
 
 
 class Drains(NamedTuple):

@@ -1,4 +1,4 @@
-"""Pending jobs, in request groups and ordered by starvation deadline, compiled: twin of ``gang.queues``.
+"""Pending jobs, in request groups and ordered by starvation deadline, compiled: twin of ``gang.parts.queues``.
 
 A request group is a class of jobs with a power of two for their expected run times. The jobs of each are a skew heap, which
 needs no more memory than two numbers for each job.
@@ -38,7 +38,7 @@ class Queue(NamedTuple):
     ``queues.RequestGroup``. `shapes` lists the groups that have jobs, as many as `listed` says.
     `stack` is a buffer.
 
-    `priority_due` is ``Waiting.priority_deadline`` by job, and `waiting` counts the jobs of each urgency.
+    `priority_due` is ``QueueEntry.priority_deadline`` by job, and `waiting` counts the jobs of each urgency.
 
     By class: whether it is `large` and so tried first, its `outlook` beside the jobs that have no end, and when the debts
     of its nodes are `paid_at`.

@@ -1,4 +1,4 @@
-"""How long jobs are expected to run, compiled: twin of ``gang.run_times``."""
+"""How long jobs are expected to run, compiled: twin of ``gang.parts.run_times``."""
 
 from collections.abc import Sequence
 from typing import Any, NamedTuple
@@ -87,7 +87,7 @@ def new_run_times(
 
 
 def _own_kinds(examples: Sequence[gangs.Gang], row: Ints, templates: NDArray[Any]) -> Ints:
-    """Number the ``run_times.own_kinds`` of jobs. A gang for each template would take longer than the replay."""
+    """Number the ``run_times.same_template_categories`` of jobs. A gang for each template would take longer than the replay."""
     tenant = _numbered(np.array([gang.tenant for gang in examples]))[row]
     size = _numbered(np.array([gang.gpus for gang in examples]))[row]
     any_size = _numbered(_numbered(templates) * len(examples) + tenant)

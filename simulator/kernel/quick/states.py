@@ -48,8 +48,8 @@ class Rules(NamedTuple):
 
     By class, `best` is the bandwidth on an empty cluster, and `undeclared_s` the time until the deadline of a job that
     declares no run time. `earlier` only keeps its released position. Constants of the decision machine are passed too:
-    numba would keep code with their old values. `best_*` are the rest of ``paces.best``. `models` are the GPU models,
-    fastest first, if gangs wait for one.
+    numba would keep code with their old values. `best_*` are the rest of ``paces.best_possible_speed_factors``.
+    `models` are the GPU models, fastest first, if gangs wait for one.
     """
 
     stretch: float
@@ -72,7 +72,7 @@ class Rules(NamedTuple):
 class Plans(NamedTuple):
     """The current reservation and its end; `kept_rows` are the nodes.
 
-    `empty` has the free pod slots of each node without jobs. `backfill_until` is ``Waiting.backfill_until`` by job.
+    `empty` has the free pod slots of each node without jobs. `backfill_until` is ``QueueEntry.backfill_until`` by job.
 
     `running` and `ends` are buffers: the jobs that run, and by job its expected end.
 

@@ -18,7 +18,7 @@ from scheduler.core.snapshot import bulk, plugin_gpus, snapshots, topologies
 class ClusterCapacity:
     """Tracks the cluster's free capacity. It allocates and frees pods' resources without knowing their gangs.
 
-    `ignored` has the non-gang pods that count as gone. It is empty except in a `Trial`.
+    `ignored` has the non-gang pods that count as gone. It is empty except in a `TrialState`.
     """
 
     snapshot: snapshots.Snapshot

@@ -240,7 +240,7 @@ def remove_followers_from_placement(
 
 
 def map_ranks_to_leader_ranks(gang: gangs.Gang, with_followers: gangs.Gang) -> tuple[int, ...]:
-    """For each pod of the gang `add_all_future_followers`, return its rank in `gang`, or -1 if the pod is a follower.
+    """For each pod of the gang `with_followers`, return its rank in `gang`, or -1 if the pod is a follower.
 
     Followers are pods that a controller creates only after their leader pod is placed.
     """

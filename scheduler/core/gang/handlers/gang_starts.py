@@ -233,7 +233,7 @@ def update_follower_reservations(state: machine_state.MachineState, gang: gangs.
 def _later_roles_placed_near_leader(
     state: machine_state.MachineState, gang: gangs.Gang, leader: snapshots.Grant
 ) -> set[str]:
-    """Return the names of a gang's `later_roles` that are placed in the leader pod's required topology domain."""
+    """Return the names of a gang's `later_stage_roles` that are placed in the leader pod's required topology domain."""
     tree = state.scoring.topology.tree
     domains = tree.ancestor[tree.level_index(gang.constraint.required) or 0]
     later = (each for each in state.placed_gangs if each.gang.is_follower_of(gang.name))

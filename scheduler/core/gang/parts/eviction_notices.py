@@ -33,7 +33,7 @@ class PostponedPreemption:
     ----------
     since, decided_at : float
         When the preemptor began to wait, which a change of victims does not reset, and when they were last chosen.
-    victims : tuple of Running
+    victims : tuple of CandidateVictim
         Empty if the gang fits in what the victims of other gangs leave.
     grants : tuple of Grant
         What the preemptor and any moved gangs will take. Only valid during the scheduling pass that chose them.

@@ -34,7 +34,7 @@ class EvictionContext:
         The preemptor, if it is blocked by quota. The victims must then free quota as well as capacity.
     scope : Excess
         Where victims must free quota for `quota_blocked`, and how much; see `Ledger.where_victims_must_free_quota`.
-    hidden : Mapping of str to Hidden
+    hidden : Mapping of str to HiddenGang
         The running gangs that are charged, but whose devices are not tracked.
     is_oversubscribed : callable
         Returns whether the nominal quotas exceed the GPUs that a gang can expect, in total or for one of some GPU models.
@@ -134,7 +134,7 @@ class EvictionContext:
     def victim_importance(self, name: str, gang: gangs.Gang) -> float:
         """Return how reluctant `gang` is to preempt the named gang; lower values are preempted first.
 
-        This is `Holding.victim_sort_key`, raised above all borrowers if `is_own_quota_protected_work` holds.
+        This is `PlacedGang.victim_sort_key`, raised above all borrowers if `is_own_quota_protected_work` holds.
         """
         return self.placed_gangs[
             name

@@ -6,7 +6,7 @@ so history can forbid a preemption but never cause one. Tenants without a Tenant
 parent within its nominal quota can reclaim from any tenant.
 
 The imbalance must also be large and have lasted: the gang has waited for `QueueConfig.fair_share_after_s`, and its side
-`Shares.has_borrowed_far_less_than`. A parent's nominal quota is reclaimed at once.
+`FairShares.has_borrowed_far_less_than`. A parent's nominal quota is reclaimed at once.
 """
 
 from collections import defaultdict

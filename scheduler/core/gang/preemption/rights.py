@@ -36,7 +36,7 @@ class PreemptionGround(enum.Enum):
     EXCHANGE = enum.auto()
     """It is a small covered job, and a borrower of its tenant takes its place in the quota; see `exchanges`."""
     FAIR_SHARE = enum.auto()
-    """It borrows more than its fair share; see `borrowers`."""
+    """It borrows more than its fair share; see `fair_share_victims`."""
     SHORTAGE = enum.auto()
     """It is a job of a lower priority than a covered service, and the quotas exceed the usable GPUs."""
     LONGER = enum.auto()
@@ -54,7 +54,7 @@ GROUNDS_KNOWN_TO_SHORTCUTS = {
     "SHORTAGE",
     "LONGER",
 }
-"""The grounds that `prospects` and the other shortcuts allow for. Any further ground turns those shortcuts off."""
+"""The grounds that `victim_prechecks` and the other shortcuts allow for. Any further ground turns those shortcuts off."""
 
 
 def do_shortcuts_know_all_grounds() -> bool:

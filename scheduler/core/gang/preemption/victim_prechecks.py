@@ -34,7 +34,7 @@ class VictimPrecheck:
     lowest_priorities : dict of tenant to float
         The lowest priority among each tenant's preemptible gangs.
     last_ranks : dict of tenant to Rank
-        See `Preemptible.last_rank`.
+        See `PreemptibleSummary.last_rank`.
     lowest_elastic, lowest_placeholder : float
         The lowest priority of any elastic gang, and of any placeholder.
     shares : dict of parent tenant to list of _ShareAfterLoss

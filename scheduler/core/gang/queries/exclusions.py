@@ -48,7 +48,7 @@ def find_exclusions(
         The queue position of a waiting gang. Without one, a running gang adds pods, and any other gang is taken to be
         ahead of all that wait.
     lasts_s : int, optional
-        `Shape.lasts_s`, or 0 to rule out backfill. By default it is looked up in the queue.
+        `RequestGroup.lasts_s`, or 0 to rule out backfill. By default it is looked up in the queue.
     at : float, optional
         When the gang would start; by default now.
     hosts : collection of str

@@ -188,7 +188,7 @@ def build_restricted_request(
         The queue position of a waiting gang. For a running gang, nodes reserved for waiting gangs are excluded only
         when it grows beyond its minimum.
     lasts_s : int, optional
-        `Shape.lasts_s`. By default it is looked up in the queue.
+        `RequestGroup.lasts_s`. By default it is looked up in the queue.
     evicted_gangs : collection of str
         Gangs to treat as evicted, so that they exclude nothing.
     hosts : collection of str

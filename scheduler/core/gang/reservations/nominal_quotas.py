@@ -127,7 +127,7 @@ def _build_reservations_for_owners(
         ):
             continue
         least = ledger.restrict_to_models_with_quota(quotas.smallest_startable_gang(entry.gang), prefer_nominal=True)
-        # Followers need particular nodes, which their roles in the `minimum` do not state.
+        # Followers need particular nodes, which their roles in the `smallest_startable_gang` do not state.
         asked = (
             ledger.restrict_to_models_with_quota(entry.gang, prefer_nominal=True)
             if least.size > entry.gang.size

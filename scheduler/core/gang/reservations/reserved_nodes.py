@@ -11,8 +11,8 @@ fewest GPUs in use.
 When a predicted start passes, the nodes are chosen again, and kept for at least as long as the start is overdue by then.
 Otherwise the reservation could hop for ever to the nodes whose jobs are too young to have overrun.
 
-A gang that is only past its `priority_deadline`, or waits for a debt to be paid, gets nodes while a lower-priority gang
-waits for the same ones. Gangs of equal priority may still use those, and they add no debt.
+A gang that is only past its `QueueEntry.priority_deadline`, or waits for a debt to be paid, gets nodes while a
+lower-priority gang waits for the same ones. Gangs of equal priority may still use those, and they add no debt.
 """
 
 import heapq

@@ -128,9 +128,9 @@ class Ledger:
         The part of `used` that guaranteed gangs hold.
     confined : dict of tenant to int
         The part of `used` for the gangs that cannot restart; see `must_stay_within_nominal_quota`.
-    on_models : dict of gang name to Held
+    on_models : dict of gang name to MilliByModel
         Each running gang's usage by GPU model. Maintained only with Tenant objects.
-    on_cards : dict of gang name to Held
+    on_cards : dict of gang name to MilliByModel
         The same for the counted cards of the running gangs that have any; see `card_quotas`.
     job_sizes : dict of (tenant, GPU model) to dict of (int, int) to int
         How many gangs of each priority and milli-GPUs `quota_cover.can_give_up_cover`. The values are never mutated.
@@ -397,7 +397,7 @@ class Ledger:
         return accounts.Excess(max(beyond, found.milli), gang.tenant, model) if beyond else found
 
     def _excess_on_most_promising_model(self, gang: gangs.Gang, needs: dict[str, int]) -> accounts.Excess:
-        """Return a role's quota excess on its most promising GPU model, or `NONE` if some model has enough quota.
+        """Return a role's quota excess on its most promising GPU model, or `NO_EXCESS` if some model has enough quota.
 
         Models whose quota could ever suffice come first, then those within nominal quota, then the smallest excess.
         """

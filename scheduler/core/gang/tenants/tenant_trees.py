@@ -105,7 +105,7 @@ class TenantTree:
     withheld_models : tuple of str
         The GPU models, or `ANY`, for which some nominal quota is not lent, and no nodes can be added.
     limited : bool
-        Whether any tenant has `ceilings_that_apply_to`.
+        Whether any tenant has ceilings; see `ceilings_that_apply_to`.
     """
 
     nodes: Mapping[str, TenantNode] = field(default_factory=dict)

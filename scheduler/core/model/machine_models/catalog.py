@@ -59,8 +59,8 @@ def build_node_of_model(kind: str, name: str) -> nodes.NodeTopology:
 
     Examples
     --------
-    >>> machine = build("dgx-1v", "node-0")
-    >>> len(machine.gpus), len(machine.nics), machine.link_counts()[0][3]
+    >>> machine = build_node_of_model("dgx-1v", "node-0")
+    >>> len(machine.gpus), len(machine.nics), machine.nvlink_count_matrix()[0][3]
     (8, 4, 2)
     """
     if kind not in KINDS:
@@ -112,7 +112,7 @@ def fill_in_assumed_nvlinks(machine: nodes.NodeTopology, labels: Mapping[str, st
     Examples
     --------
     >>> node = fill_in_assumed_nvlinks(build_node_without_links("a", 8, gpu_models.H100_SXM5_80, 0, 0))
-    >>> node.links.value, round(node.link_gbps()[0][7]), node.network_mb_s
+    >>> node.links.value, round(node.nvlink_bandwidth_matrix()[0][7]), node.network_mb_s
     ('assumed', 478, 50000)
     >>> fill_in_assumed_nvlinks(build_node_without_links("b", 4, "GB300", 0, 0)).links.value
     'unknown'

@@ -53,7 +53,7 @@ def find_moves(
 
     Parameters
     ----------
-    running : sequence of Running
+    running : sequence of CandidateVictim
         The gangs allocated in the snapshot. Only preemptible gangs are moved.
     most : int
         The maximum number of gangs to move.
@@ -62,7 +62,7 @@ def find_moves(
 
     Returns
     -------
-    Defragmentation
+    DefragmentationPlan
         Only a plan. The snapshot is not modified.
     Rejection
         Why the gang does not fit, with a cause stating that no moves were found.

@@ -39,7 +39,7 @@ def find_cheapest_plan(
 
     Parameters
     ----------
-    candidates : sequence of Running
+    candidates : sequence of CandidateVictim
         The candidate victims, including those of `plan`. Of more than `MAX_CANDIDATES`, only the plan's victims and the gangs
         with the lowest cost per milli-GPU are compared.
     trials : int

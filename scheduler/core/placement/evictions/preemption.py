@@ -17,7 +17,7 @@ class PreemptionPlan:
 
     Attributes
     ----------
-    victims : tuple of Running
+    victims : tuple of CandidateVictim
         Gangs or parts of them, all of lower priority; none can be spared. Empty when the gang fits as it is.
     placement : Placement
         Valid after all grants of the victims have been released.
@@ -42,7 +42,7 @@ def plan_preemption(
 
     Parameters
     ----------
-    running : sequence of Running
+    running : sequence of CandidateVictim
         The gangs allocated in `snapshot`. Only preemptible gangs of lower priority become victims.
     trials : int
         After this many fit checks, the cheapest victims so far are returned, even if some are unnecessary. If none were
@@ -50,7 +50,7 @@ def plan_preemption(
 
     Returns
     -------
-    Preemption
+    PreemptionPlan
         Only a plan. `snapshot` is not modified.
     Rejection
         The gang does not fit even without all possible victims.

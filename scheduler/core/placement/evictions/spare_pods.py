@@ -34,7 +34,7 @@ class ShrinkableVictim:
 
     Attributes
     ----------
-    whole : Running
+    whole : CandidateVictim
         The candidate with all its grants.
     gang : Gang
         Its pods that have grants.
@@ -47,7 +47,7 @@ class ShrinkableVictim:
     stalls : bool
         Whether its other pods cannot work without the lost ones, so that any part costs as much as the whole.
     quota_of : callable
-        Returns `Running.quota` for some of its pods.
+        Returns `CandidateVictim.quota` for some of its pods.
     """
 
     whole: victim_search.CandidateVictim

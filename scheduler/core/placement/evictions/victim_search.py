@@ -248,12 +248,12 @@ def find_victims_in_domain(
         Returns whether the preemptor fits a snapshot. Freeing more capacity must never make it false.
     ceiling : int
         The total `cost_with_pdb_tie_break` of the set must be below this.
-    need : Need, optional
+    need : MinimumGpuNeed, optional
         A condition without which `fits` is false. It saves most calls of `fits`, and does not change the result.
 
     Returns
     -------
-    tuple of Running or None
+    tuple of CandidateVictim or None
         A minimal set: `fits` is false if any victim stays. None if no set suffices below the ceiling.
 
     Notes

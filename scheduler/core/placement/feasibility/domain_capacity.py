@@ -1,7 +1,7 @@
 """How many pods of a role every domain of the fabric can hold, under all of its topology constraints.
 
 The domains form a tree and the pods of a role are equal, so these capacities are exact: a role fits into a domain if
-and only if the domain's `in_whole_segments` capacity reaches its count. That is how infeasibility is proved from counts.
+and only if the domain's capacity `in_whole_segments` reaches its count. That is how infeasibility is proved from counts.
 """
 
 from collections.abc import Sequence

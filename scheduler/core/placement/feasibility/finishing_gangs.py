@@ -23,7 +23,7 @@ def count_gangs_that_must_finish(
 
     Parameters
     ----------
-    role_capacity : Capacity
+    role_capacity : RoleCapacity
         The current capacity, considering only the required level.
     leaving : iterable of sequence of Grant
         The grants of each gang, in the order in which they are freed. If all are not enough, their number is returned.

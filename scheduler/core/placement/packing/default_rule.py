@@ -45,7 +45,7 @@ def rank_pod_distributions(
 
     Parameters
     ----------
-    capacity : Capacity
+    capacity : RoleCapacity
         The capacity for this role on this snapshot.
 
     Notes

@@ -11,7 +11,7 @@ from scheduler.inputs.objects import pods
 from scheduler.inputs.workloads import interfaces, observed_gangs
 
 OPERATORS = (
-    # A pod belongs to the first of these that has an `owner_name` for it.
+    # A pod belongs to the first of these whose `owner_name_of_pod` returns a name for it.
     "scheduler.inputs.workloads.operators.annotated_gangs:Annotated",
     "scheduler.inputs.workloads.operators.jobsets:JobSet",
     "scheduler.inputs.workloads.operators.leader_worker_sets:LeaderWorkerSet",  # before the pod group that Kueue puts on its pods

@@ -146,7 +146,7 @@ class ControlLoop:
     ----------
     tracked : dict of key to TrackedGang
         Gangs that exist or still hold resources.
-    expected : dict of key to Expected
+    expected : dict of key to StartForecast
         The forecast start times of waiting gangs, by `clock`. They are computed outside the loop.
     past_use : tuple of PastUse
         The tenants' borrowing under previous leaders, which `begin` restores.

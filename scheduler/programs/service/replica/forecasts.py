@@ -44,9 +44,9 @@ class Forecasts(leader_listeners.Listener):
 
     Attributes
     ----------
-    _reported : dict of gang to Expected or None
+    _reported : dict of gang to StartForecast or None
         The forecast in each gang's status, or None if a previous leader wrote it.
-    _recorded : dict of gang to (Expected or None, float)
+    _recorded : dict of gang to (StartForecast or None, float)
         The forecast in each gang's last Event (None once withdrawn), and the time of that Event.
     _news : int
         Counts the events that outdate a forecast at once.
