@@ -81,7 +81,9 @@ def measurements(seeds: int = SEEDS) -> Iterator[tuple[str, figure.Measurement]]
 
     @functools.cache
     def result(case: str, lends_all: bool) -> dict[str, float]:
-        baseline = mock.patch("scheduler.core.gang.reservations.nominal_quotas.refresh_reservations", return_value=False)
+        baseline = mock.patch(
+            "scheduler.core.gang.reservations.nominal_quotas.refresh_reservations", return_value=False
+        )
         with baseline if lends_all else contextlib.nullcontext():
             return replayed(*CASES[case], seeds)
 

@@ -12,7 +12,7 @@ from dra_driver import faultpoint
 from dra_driver.claims import preparation, prepared_claims
 from dra_driver.device_sharing.mig_hardware import Hardware, HardwareError, Instance
 
-__all__ = ["Hardware", "HardwareError", "SlicesOccupiedError", "Instance", "destroy", "ensure", "find", "orphans"]
+__all__ = ["Hardware", "HardwareError", "Instance", "SlicesOccupiedError", "destroy", "ensure", "find", "orphans"]
 
 
 class SlicesOccupiedError(preparation.DeviceError):

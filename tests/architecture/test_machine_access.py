@@ -22,7 +22,7 @@ SCHEDULER = Path(__file__).resolve().parents[2] / "scheduler"
 
 DRIVE_COPIES = (
     "core/forecast/capacities",
-    "core/forecast/futures",
+    "core/forecast/queue_simulations",
     "core/forecast/policy_trials",
     "endpoints/explain/explain_capacities",
     "endpoints/explain/explain_whatif",
@@ -42,12 +42,12 @@ PARTS = {
     "faults": node_faults.NodeFaults,
     "foreign": foreign_pods.ForeignPods,
     "health": node_health.NodeHealth,
-    "held": gang_allocations.PlacedGangs,
+    "placed_gangs": gang_allocations.PlacedGangs,
     "ledger": quotas.Ledger,
     "queue": queues.Queue,
-    "records": scheduling_histories.SchedulingHistories,
+    "gang_history": scheduling_histories.SchedulingHistories,
     "reservations": reserved_capacity.Reservations,
-    "runs": run_times.RunTimes,
+    "run_time_history": run_times.RunTimes,
     "snapshot": snapshots.Snapshot,
 }
 CHANGES = re.compile(r"(add|assume|drop|expire|hold|occupy|put|remove|set|take|vacate)(_|$)")
@@ -65,7 +65,10 @@ def test_only_drivers_have_more_than_a_view() -> None:
     whole = r"(?<!Journal \| )decision_machine\.Machine\b|machine_state\.MachineState"
     assert found(whole, but=("core/gang/", *DRIVERS)) == []
     assert (
-        found(whole, "core/gang/queries") == found(whole, "core/gang/ways") == found(whole, "core/gang/diagnosis") == []
+        found(whole, "core/gang/queries")
+        == found(whole, "core/gang/strategies")
+        == found(whole, "core/gang/diagnosis")
+        == []
     )
 
 
@@ -79,7 +82,12 @@ def test_no_part_is_changed_through_a_view() -> None:
     call = rf"\b(machine|state)(\.capacity)?\.({'|'.join(changes)})\("
     assert found(call, "core/gang/handlers")
     assert found(call, but=("core/gang/", *DRIVE_COPIES)) == []
-    assert found(call, "core/gang/queries") == found(call, "core/gang/ways") == found(call, "core/gang/diagnosis") == []
+    assert (
+        found(call, "core/gang/queries")
+        == found(call, "core/gang/strategies")
+        == found(call, "core/gang/diagnosis")
+        == []
+    )
 
 
 def test_no_part_knows_the_machine() -> None:

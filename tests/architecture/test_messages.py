@@ -203,7 +203,7 @@ def causes() -> Iterator[tuple[str, set[str] | None]]:
     for node in calls():
         match node:
             case ast.Call(func=maker, args=[ast.Constant(value=str(reason)), *_], keywords=facts):
-                if ast.unparse(maker).removeprefix("causes.") in ("Cause", "Cause.of"):
+                if ast.unparse(maker).removeprefix("causes.") in ("Cause", "Cause.from_facts"):
                     names = {fact.arg for fact in facts} - {"source"}
                     yield reason, None if None in names else names
 

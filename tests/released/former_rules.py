@@ -4,13 +4,13 @@ import dataclasses
 
 import numpy as np
 import pytest
-from scheduler.core.gang.ways import drafts
 
 from scheduler.core.gang.constraints import followed_gangs
 from scheduler.core.gang.parts import deadlines, run_times
 from scheduler.core.gang.passes import terminating_pods
 from scheduler.core.gang.preemption import quota_entitlements, rights
 from scheduler.core.gang.queries import evictable_backfill, resumable_gangs
+from scheduler.core.gang.strategies import drafts
 from scheduler.core.model import gangs
 from scheduler.core.placement import bandwidths, device_choice, localities
 from scheduler.core.placement.pricing import machine_demand
@@ -100,7 +100,7 @@ def use_former_queue(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(run_times.RunTimes, "run_time_for_queue_order_s", own_s)
     monkeypatch.setattr(deadlines, "BOUNDS", dataclasses.replace(deadlines.BOUNDS, longest_s=168 * 3600.0))
     monkeypatch.setattr(
-        terminating_pods.ClusterAfterTermination, "__init__", lambda soon, _: setattr(soon, "gangs", {})
+        terminating_pods.ClusterAfterTermination, "__init__", lambda soon, _: setattr(soon, "terminating_gangs", {})
     )
     monkeypatch.setattr(terminating_pods.ClusterAfterTermination, "__bool__", lambda _: False)
     monkeypatch.setattr(machine_demand, "extra_pressure_for_single_gpu_pod", lambda fleet, _: np.zeros_like(fleet.gpus))

@@ -103,7 +103,7 @@ def blocks() -> Iterator[str]:
     sources.check_calls(writers, WRITING_A_STATUS, sources.codes(STATUS), STATUS)
     for owner, finder in (("Tenant", "tenants/tenant_trees"), ("Reservation", "reservations/calendar_nodes")):
         sources.check_calls(
-            [f"scheduler/core/gang/{finder}.py"], {"Cause", "of"}, sources.codes(CONDITIONS, owner), CONDITIONS
+            [f"scheduler/core/gang/{finder}.py"], {"Cause", "from_facts"}, sources.codes(CONDITIONS, owner), CONDITIONS
         )
     yield markdown.paragraph(INTRODUCTION)
     seen = set()

@@ -11,11 +11,11 @@ from scheduler.core.model.nodes import WITHOUT_IMEX
 from scheduler.core.model.reasons import (
     Reason,
     Rejection,
+    abbreviate_names,
     format_count,
     format_resource_amount,
-    abbreviate_names,
-    summarize_names,
     resource_display_name,
+    summarize_names,
 )
 
 NAMED = 3

@@ -120,7 +120,7 @@ def best_possible_speed_factors(gang: gangs.Gang, score: scorings.Scoring, tiers
     nodes = nodes[~bandwidths.nodes_with_unknown_links(fleet)[nodes]]
     kinds = set(zip(fleet.shape[nodes].tolist(), (wanted.eligible & fleet.all_gpus)[nodes].tolist(), strict=True))
     rings = (
-        fleet.shapes[layout_index].all_reduce_mb_s(fleet.shapes[layout_index].best(pod.gpus, usable))
+        fleet.shapes[layout_index].all_reduce_mb_s(fleet.shapes[layout_index].best_free_gpu_mask(pod.gpus, usable))
         for layout_index, usable in kinds
     )
     return pace._replace(mb_s=min([pace.mb_s, *rings]))

@@ -54,7 +54,7 @@ async def test_no_more_requests_than_flight_are_on_their_way_of_lone_pods_either
 
 async def test_bindings_have_their_own_limit_and_end_with_the_term() -> None:
     api, terms = Slow(), [True]
-    writer = pen(api, leads=lambda: terms[0])
+    writer = pen(api, is_leader=lambda: terms[0])
     *first, late = [
         asyncio.create_task(writer.bind_pod(f"/{i}", {})) for i in range(fenced_client.MAX_BINDINGS_IN_FLIGHT + 1)
     ]
@@ -70,7 +70,7 @@ async def test_bindings_have_their_own_limit_and_end_with_the_term() -> None:
 
 async def test_a_write_that_waits_for_its_turn_is_not_sent_after_the_term() -> None:
     api, terms = Slow(), [True]
-    writer = pen(api, leads=lambda: terms[0])
+    writer = pen(api, is_leader=lambda: terms[0])
     first = [asyncio.create_task(writer.patch(f"/{i}", {})) for i in range(fenced_client.MAX_IN_FLIGHT)]
     late = asyncio.create_task(writer.patch("/late", {}))
     await until(lambda: api.now == fenced_client.MAX_IN_FLIGHT)

@@ -159,7 +159,7 @@ def test_cause_and_forecasts_know_the_end():
     assert capacities.forecast_capacity_for_copies(days.machine, gang("one", 1), 10).now == 3
     assert capacities.forecast_capacity_for_copies(days.machine.copy(1200), gang("four", 4), 10).wait_s == 800
     days.submit(gang("all", 6))
-    text = refusal_messages.text(days.machine.why("all"))
+    text = refusal_messages.text(days.machine.wait_reason("all"))
     assert "Reservation service holds 3 nodes for maintenance until 1970-01-01T00:33:20Z" in text
     assert list(queue_simulations.QueueSimulation(days.machine.copy(), lambda *_: 60).simulate_gang_starts()) == [
         (2000, "all")
@@ -172,7 +172,7 @@ def test_a_protected_gang_is_evicted_once_it_may_be():
     days.send(events.BudgetsChanged("all", 1))
     days.book(SERVICE)
     days.until(1050)
-    assert calendars.reason_gang_cannot_be_evicted(days.machine, days.machine.held["all"]) == "MinRuntime"
+    assert calendars.reason_gang_cannot_be_evicted(days.machine, days.machine.placed_gangs["all"]) == "MinRuntime"
     days.until(2500)
     assert days.history() == [("all", 0, 1100, Eviction.RESERVED), ("all", 2000, INF, None)]
 
@@ -299,9 +299,9 @@ def test_no_move_to_reserved_nodes_is_offered():
     days.send(events.NodeUncordoned(R1[0]))
     days.submit(gang("rack", 3, required="rack"))
     days.until(1000)
-    assert days.machine.offer("rack", 1000).moves
+    assert days.machine.propose_eviction_offer("rack", 1000).moves
     days.book(replace(SERVICE, domains=("r1",)))
-    assert days.machine.offer("rack", 1000) is None
+    assert days.machine.propose_eviction_offer("rack", 1000) is None
 
 
 def test_a_gang_loses_the_last_node_while_others_are_booked():

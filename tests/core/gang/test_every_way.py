@@ -179,7 +179,7 @@ def longer_job(site, own):
 def offer(site, own):
     site.set(preempt=False, offers=("preempt",))
     preemption(site, own)
-    return site.machine.offer("own", site.now).placement
+    return site.machine.propose_eviction_offer("own", site.now).placement
 
 
 def moved_gang(site, own, resumable=True):
@@ -252,7 +252,7 @@ def test_nodes(way, scene, rule):
         with mock.patch.object(commits, "try_commit_proposal", wraps=commits.try_commit_proposal) as commit:
             offered = scene(site, own)
         assert site.nodes(offered) == list(good)
-        assert [call.args[1].way for call in commit.call_args_list[:1]] == ([] if offered else [way])
+        assert [call.args[1].strategy for call in commit.call_args_list[:1]] == ([] if offered else [way])
 
 
 # Who is evicted. One urgent pod needs a whole node of rack c. The gangs named "right" should go, and no other.

@@ -36,7 +36,7 @@ class Pools(AgingDays):
         self.submit(job(name, model, pods, hours, gpus, **fields), hours * HOUR)
 
     def causes(self, name, source):
-        return list(source(SimpleNamespace(machine=self.machine, refusal=self.machine.why(name), epoch_s=0.0)))
+        return list(source(SimpleNamespace(machine=self.machine, refusal=self.machine.wait_reason(name), epoch_s=0.0)))
 
 
 def pools(l40s=2, b200=2, **config):

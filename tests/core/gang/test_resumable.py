@@ -147,7 +147,7 @@ def test_the_time_between_moves_doubles(mode, restarts):
 def test_the_run_time_that_is_learned_is_that_of_all_runs():
     core = scattered()
     submit(core, gang("node", 1), 400)
-    with mock.patch.object(type(core.run_time_history), "learn") as learn:
+    with mock.patch.object(type(core.run_time_history), "record_run_time") as learn:
         core.handle(events.GangFinished("small"), 1000)
     assert learn.call_args.args[1] == 1000
 

@@ -156,10 +156,10 @@ def test_a_start_that_is_not_confirmed_does_not_end_the_reservation():
     days.send(events.Bound("runs"))
     days.job("first", 6, DAY)
     days.until(1000)
-    number = days.machine.held["first"].submission_number
-    assert days.machine.drains.has_active_reservation(number)
+    number = days.machine.placed_gangs["first"].submission_number
+    assert days.machine.reservation_debts.has_active_reservation(number)
     days.send(events.Bound("first"))
-    assert not days.machine.drains.has_active_reservation(number)
+    assert not days.machine.reservation_debts.has_active_reservation(number)
 
 
 def test_no_reservation_begins_until_the_debt_is_paid():

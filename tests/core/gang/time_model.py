@@ -68,7 +68,7 @@ class Days:
         """Let gangs finish and the machine tick up to a time, or until nothing happens any more."""
         for _ in range(500):
             ends = [(run.start + self.lasts_s[name], name) for name, run in self.running.items()]
-            (end, name), tick = min(ends, default=(math.inf, "")), self.machine.next_tick()
+            (end, name), tick = min(ends, default=(math.inf, "")), self.machine.next_timer_at()
             if min(end, tick) > time or min(end, tick) == math.inf:
                 self.now = self.now if time == math.inf else time
                 return
@@ -90,7 +90,7 @@ class AgingDays(Days):
     def until(self, time):
         while self.now < time:
             ends = [run.start + self.lasts_s[name] for name, run in self.running.items()]
-            ages = self.machine.ages_at(self.now)
+            ages = self.machine.next_queue_aging_time(self.now)
             super().until(min(time, ages, *ends))
             if self.now == ages:
                 self.send(events.QueueAged())

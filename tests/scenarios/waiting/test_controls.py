@@ -100,7 +100,7 @@ def test_a_held_gang_reserves_and_requests_nothing(pods):
         assert ("small" in running(site), reasons(site)) == (pods == 3, {"Unschedulable"})
         await use(site, controls.hold, "job/large")
         assert (running(site), reasons(site)) == (["first", "small"], {"SchedulingGated"})
-        assert not any(each.backfill_until for each in site.cluster.home.scheduler.loop.machine.drains)
+        assert not any(each.backfill_until for each in site.cluster.home.scheduler.loop.machine.reservation_debts)
         for name in ("a7", "a8", "a9"):
             node_pools.join(site.cluster, node_pools.new_node(name, "a"))
         await site.wait(20)

@@ -153,7 +153,7 @@ def test_a_wait_names_all_that_blocks_it(users, capped, with_minimum, parent_of_
     blockers |= {limited for owner, _, _ in users for limited in paths[owner] & capped}
     wait = SimpleNamespace(
         machine=days.machine,
-        refusal=days.machine.why(name),
+        refusal=days.machine.wait_reason(name),
         workload=SimpleNamespace(gang=days.machine.queue.waiting[name].gang, members=()),
         objects=gang_specs.NOTHING,
         cooldown_end=lambda other: math.inf if running[other][2] == "cooldown" else 0,

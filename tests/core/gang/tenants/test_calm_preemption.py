@@ -154,7 +154,7 @@ def test_a_gang_that_waits_for_faster_links_preempts_only_when_that_wait_is_over
     days.job("long", 1, 100 * HOUR, gpus=3, priority=2)
     days.job("short", 1, 100 * HOUR if overruns else 600, gpus=3, priority=2, expected_s=600)
     days.job("training", 2, 10 * HOUR, gpus=1, priority=1)
-    assert days.machine.why("training").reason is reasons.Reason.SLOW
+    assert days.machine.wait_reason("training").reason is reasons.Reason.SLOW
     days.job("filler", 1, 100 * HOUR, gpus=1)
     days.until(599)
     assert days.waiting == {"training"} and not evictions(days)

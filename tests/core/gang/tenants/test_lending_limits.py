@@ -37,7 +37,7 @@ def test_a_starving_borrower_gets_nodes_and_does_not_freeze_its_team(borrow):
     days.job("sweep", 1, 10 * HOUR, tenant="speech")
     days.job("large", 4, 600, tenant="vision")
     days.until(5 * HOUR)
-    assert (days.machine.why("large").reason, days.reserved_for()) == (Reason.GPUS, "large")
+    assert (days.machine.wait_reason("large").reason, days.reserved_for()) == (Reason.GPUS, "large")
     days.job("debug", 1, 24 * HOUR, gpus=1, tenant="vision")
     days.job("extra", 2, 48 * HOUR, tenant="speech")
     days.until(30 * HOUR)
@@ -172,7 +172,7 @@ def lived(days, seed, gpus=(4,), tenants="ab"):
             if entry.gang.tenant == "notebooks":
                 assert sum(run.gang.tenant == "notebooks" for run in days.running.values()) == 4
             else:
-                assert machine.why(name).reason is not Reason.QUOTA
+                assert machine.wait_reason(name).reason is not Reason.QUOTA
                 assert machine.config.mode == "fifo" or name not in machine.reservations.with_purpose(Purpose.QUOTA)
     days.until(300 * HOUR)
     assert not days.waiting and all(run.end < math.inf for run in days.runs)

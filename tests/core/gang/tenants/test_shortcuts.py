@@ -234,7 +234,7 @@ def test_a_pass_visits_few_gangs_of_a_long_queue():
 @pytest.mark.parametrize("team", ["a", "over its quota"])
 def test_a_new_ground_for_preemption_needs_no_change_to_a_shortcut(monkeypatch, preempt, team):
     """The ground holds for one of two identical gangs, as a waiting time would."""
-    grounds = enum.Enum("Ground", [*rights.PreemptionGround.__members__, "WHIM"])
+    grounds = enum.Enum("PreemptionGround", [*rights.PreemptionGround.__members__, "WHIM"])
     tenants = teams.tenant("a", teams.quota(24)), teams.tenant("over its quota", teams.quota(0, borrow=24))
     site = teams.Teams.of(*tenants, preempt=preempt)
     victim = site.submit(team, 6)
