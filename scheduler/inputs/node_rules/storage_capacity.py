@@ -108,7 +108,7 @@ def _nodes_with_storage(storage_class: str, largest: int, total: int, cache: cac
     for (_, name), node in cache.store["nodes"].items():
         own = dict(node.labels) if others else {}
         pools = [pool for label in node.labels for pool in by_label.get(label, ())]
-        pools += (pool for pool in others if all(each.holds(own.get(each.key)) for each in pool.nodes))
+        pools += (pool for pool in others if all(each.matches_value(own.get(each.key)) for each in pool.nodes))
         # A `free_mib` of 0 means unknown.
         free = sum(max(pool.free_mib, pool.mib) if pool.free_mib else total for pool in pools)
         if free >= total and any(pool.mib >= largest for pool in pools):

@@ -29,11 +29,11 @@ def under_new_leader(core, now, failed=()):
     other = installed.HealthyMachine(core.scoring, core.config)
     for node in failed:
         other.handle(events.NodeFailed(node), now)
-    other.handle(events.DrainsRestored(tuple(core.drains)), now)
+    other.handle(events.DrainsRestored(tuple(core.reservation_debts)), now)
     for each in core.placed_gangs:
         hosts = core.gang_history.history_of(each.gang.name).hosts
         times = {
-            "ran_s": each.ran_s(now),
+            "ran_s": each.elapsed_run_time_s(now),
             "waited_s": now - core.gang_history.first_submission_time(each.gang.name, now),
         }
         times["evictions"] = core.gang_history.history_of(each.gang.name).evictions

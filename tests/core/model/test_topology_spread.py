@@ -49,7 +49,9 @@ def test_pods_are_within_the_limit_if_kube_scheduler_can_bind_them_all(counter, 
 def test_filling_the_emptiest_domains_raises_the_limit_most(counter, pods):
     filled = counter.with_pods_added_evenly(pods)
     every = itertools.combinations_with_replacement(counter.pods, pods)
-    assert filled.current_pod_limit_per_domain == max(counter.with_added_pods(Counter(new)).limit for new in every)
+    assert filled.current_pod_limit_per_domain == max(
+        counter.with_added_pods(Counter(new)).current_pod_limit_per_domain for new in every
+    )
     assert sum(filled.pods.values()) == sum(counter.pods.values()) + pods
 
 

@@ -96,7 +96,7 @@ def described(live):
     return (
         [getattr(compiled, part.name) for part in fields(compiled) if part.name != "scoring"],
         arrays(compiled.topology),
-        [(shape.example, list(shape.devices)) for shape in known.shapes],
+        [(shape.example, list(shape.devices)) for shape in known.device_sets],
         (known.nodes, known.plugged, [group.nodes for group in known.foreign]),
         dict(live.unowned()),
     )

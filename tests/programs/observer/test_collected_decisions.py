@@ -29,7 +29,7 @@ class Observer:
     async def find(self):
         pass
 
-    async def post(self, body):
+    async def post_log_batch(self, body):
         if self.outage:
             raise self.outage.pop()
         try:
@@ -104,7 +104,7 @@ async def test_a_log_without_room_is_counted_once_and_holds_up_no_later_one(tmp_
     run(own, 0, 120, "t1")
     run(own, 0, 3, "t2")
     async with served(log_copies.CopiedLogFolder(volume, 10_000)) as observer:
-        sender = log_senders.LogSender(own, observer.post, lambda: refused.append(1))
+        sender = log_senders.LogSender(own, observer.post_log_batch, lambda: refused.append(1))
         await sender.send_new_log_lines()
         await sender.send_new_log_lines()
     assert len(refused) == 1 and logs(volume) == {"t2": logs(own)["t2"]}

@@ -40,7 +40,8 @@ BLOCKS = re.findall(r"^```yaml\n(.*?)^```$", TEXT, re.M | re.S)
 def test_each_example_is_a_part_of_a_file(block: str) -> None:
     first, *lines = block.splitlines()
     file = ROOT / first.removeprefix("# ")
-    assert file.parent in (EXAMPLES, EXAMPLES.with_name("notice")), f"{first}: the first line names the file"
+    folders = EXAMPLES, EXAMPLES.with_name("notice"), ROOT / "deploy/driver/examples"
+    assert file.parent in folders, f"{first}: the first line names the file"
     assert "\n".join(lines) in file.read_text(), f"{file.name} has it otherwise"
 
 

@@ -59,7 +59,7 @@ def test_annotating_a_running_borrower_takes_no_quota_from_its_owner(new_leader)
 
 def test_muster_knows_which_gangs_would_restart():
     def restarting(teams):
-        return {each.gang.name for each in scenarios.machine(teams.cluster).placed_gangs if each.restarts}
+        return {each.gang.name for each in scenarios.machine(teams.cluster).placed_gangs if each.survives_eviction}
 
     async def play(teams):
         await teams.task("bare", "a", 1)

@@ -60,7 +60,7 @@ def state(loop):
     return {
         "free": [array.tolist() for array in free],
         "held": {holding.gang.name: (holding.gang, holding.placement.grants) for holding in machine.placed_gangs},
-        "queue": [(entry.gang, entry.number) for entry in machine.queue.entries_in_order()],
+        "queue": [(entry.gang, entry.submission_number) for entry in machine.queue.entries_in_order()],
         "reported": dict(loop.foreign.reported),
         "taken": {holder: machine.foreign.grant_charged_to(holder) for holder in machine.foreign._by_holder},
         "foreign": (

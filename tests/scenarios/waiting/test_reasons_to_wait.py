@@ -248,6 +248,9 @@ def test_an_updated_replica_names_the_older_ones(waits: str, revision: str, node
         identity=leader_worker_sets.replica("ml", "w", waits), members=[SimpleNamespace(pod=own)]
     )
     workload.gang = gangs.Gang("ml/w", (gangs.Role("worker", 1, requests.PodRequest(gpus=1)),))
-    refusal, machine = reasons.Rejection("ml/w", reasons.Reason.GPUS), SimpleNamespace(charged=lambda gang: gang)
+    refusal, machine = (
+        reasons.Rejection("ml/w", reasons.Reason.GPUS),
+        SimpleNamespace(with_current_quota_charge=lambda gang: gang),
+    )
     wait = SimpleNamespace(cache=cache, workload=workload, refusal=refusal, machine=machine)
     assert ("scale the set down" in wording.describe(operator_advice.older_replicas(cast("Any", wait)))) is named

@@ -18,7 +18,7 @@ from scheduler.core.snapshot import snapshots
 class Strategy(enum.Enum):
     """How a demand gets its devices.
 
-    ``tests/core/gang/test_every_way.py`` fails for a strategy that is not in its table.
+    ``tests/core/gang/test_every_strategy.py`` fails for a strategy that is not in its table.
     """
 
     START = "a waiting gang takes free capacity in its turn"

@@ -37,7 +37,7 @@ def every_late_gang(state, now, shapes):
     quick = state.config.mode == "quick"
     others = (each for each in queue.entries_in_order() if each.deadline <= now)
     every = heapq.merge(*late, key=lambda each: each.key[0]) if quick else others
-    return queue_order.in_scheduling_order(state, (each for each in every if each.shape in shapes))
+    return queue_order.in_scheduling_order(state, (each for each in every if each.request_group in shapes))
 
 
 @contextlib.contextmanager

@@ -145,7 +145,9 @@ async def test_a_service_is_not_expected_to_end_as_the_jobs_of_its_tenant_do() -
     machine.handle(events.GangFinished("job"), 5)
     machine.handle(events.GangSubmitted(gang("old", 6)), 10)
     machine.handle(events.GangSubmitted(gang("surge", 6)), 20)
-    pod = types.SimpleNamespace(gone=False, ends="", owner=types.SimpleNamespace(kind="StatefulSet"))
+    pod = types.SimpleNamespace(
+        is_finished_or_abandoned=False, ends="", owner=types.SimpleNamespace(kind="StatefulSet")
+    )
     workload = types.SimpleNamespace(members=(types.SimpleNamespace(pod=pod),))
     tracked = {"old": types.SimpleNamespace(workload=workload)}
     loop = types.SimpleNamespace(

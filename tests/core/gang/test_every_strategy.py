@@ -230,7 +230,7 @@ def applies(rule, scene):
     return not (rule in (cached_weights, nearness) and scene in (growth, preempting_growth, equal_victims_of_growth))
 
 
-def test_every_way_is_in_the_table():
+def test_every_strategy_is_in_the_table():
     assert all(SCENES.get(strategy) for strategy in Strategy)
 
 
