@@ -7,6 +7,7 @@ import asyncio
 import contextlib
 import dataclasses
 import functools
+import os
 import re
 import subprocess
 import sys
@@ -99,7 +100,9 @@ class Stage:
         """Run `kubectl muster`, and return what it prints."""
         where = (f"--kubeconfig={self.home.kubeconfig}", f"--server=http://127.0.0.1:{self.port}")
         argv = [sys.executable, "-m", "scheduler.kubectl.cli", *words, *where]
-        done = await asyncio.to_thread(subprocess.run, argv, capture_output=True, text=True, check=False)
+        # The shell may still have the settings for another Muster, such as those of a playground.
+        env = {name: value for name, value in os.environ.items() if not name.startswith("MUSTER_")}
+        done = await asyncio.to_thread(subprocess.run, argv, env=env, capture_output=True, text=True, check=False)
         if done.returncode:
             raise RuntimeError(f"kubectl muster {' '.join(words)}: {done.stderr}")
         return done.stdout

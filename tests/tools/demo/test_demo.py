@@ -99,7 +99,8 @@ def _picture(svg: str) -> Picture:
 def demo(tmp_path_factory: pytest.TempPathFactory) -> Demo:
     out = tmp_path_factory.mktemp("demo")
     argv = [sys.executable, "-m", "tools.demo", f"--out={out}"]
-    env = os.environ | {"COLUMNS": "120"}
+    of_stopped_playground = {"MUSTER_CA": str(out / "deleted.crt"), "MUSTER_SERVER": "https://127.0.0.1:1"}
+    env = os.environ | {"COLUMNS": "120"} | of_stopped_playground
     done = subprocess.run(argv, cwd=ROOT, env=env, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
     objects = json.loads((out / "demo-objects.json").read_text())
