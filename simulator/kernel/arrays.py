@@ -80,7 +80,8 @@ class Rule(NamedTuple):
 
     `measured` is the workload for which a replay reports fragmentation. No decision reads it. `by_use` is the sum of
     ``Scoring.machine_cost_terms_at_utilization`` by step and node number, or empty if that adds nothing.
-    `by_use_of_one` is for a pod of one GPU.
+    `by_use_of_one` is for a pod of one GPU. `access` is ``CapacityPrices.whole_node_access`` by row, and `least_access`
+    its minimum.
     """
 
     number: int
@@ -94,6 +95,8 @@ class Rule(NamedTuple):
     peak_start: Ints
     peak_masks: Ints
     whole: Ints
+    access: Ints
+    least_access: int
     weight: Ints
     seed: int
     measured: Target = _NO_TARGET
@@ -176,6 +179,8 @@ def rule_of(scored: scorings.Scoring, measured: fragmentation.FragmentationMeasu
         peak_start=tables.rings.start,
         peak_masks=tables.rings.masks,
         whole=whole,
+        access=tables.prices.whole_node_access[order],
+        least_access=int(tables.prices.whole_node_access.min(initial=1000)),
         weight=np.array([tables.weights.get(name, 0) for name in WEIGHT_NAMES], dtype=np.int64),
         seed=scored.seed,
         measured=_target(fleet, measured or tables.whole),

@@ -382,7 +382,7 @@ def _lone(run, nodes, pods, rule, scored, p):  # type: ignore[no-untyped-def]
     if rule.number == rules.RANDOM:
         return rows.draw(scored, nodes, pods, rule, p, run.totals[VERSION])
     rows.opening_prices(rule, run.totals[FREE], run.untouched, run.prices)
-    return rows.choose(scored, nodes, pods, p, run.prices, run.untouched)
+    return rows.choose(scored, nodes, pods, rule, p, run.prices, run.untouched)
 
 
 @jit.hot

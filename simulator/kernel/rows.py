@@ -158,7 +158,7 @@ def _minima(rows, p, block):  # type: ignore[no-untyped-def]
 
 
 @jit.hot
-def choose(rows, nodes, pods, p, prices, sizes):  # type: ignore[no-untyped-def]
+def choose(rows, nodes, pods, rule, p, prices, sizes):  # type: ignore[no-untyped-def]
     """Return the best node for pod p, -1 where it fits nowhere.
 
     `prices` has the scarcity price of every machine size; a pod of a whole machine's size pays none. `sizes` has the GPU
@@ -168,7 +168,7 @@ def choose(rows, nodes, pods, p, prices, sizes):  # type: ignore[no-untyped-def]
     for size in range(len(prices)):
         priced = priced or prices[size] > 0
     priced = priced and pods.kind[p] != rules.CPU
-    least = _least_price(pods, p, prices, sizes) if priced else 0
+    least = _least_price(pods, p, prices, sizes) * rule.least_access // 1000 if priced else 0
     best = NONE
     node = -1
     for block in range(rows.touched.shape[1]):
@@ -181,7 +181,7 @@ def choose(rows, nodes, pods, p, prices, sizes):  # type: ignore[no-untyped-def]
             if priced and rows.opens[n]:
                 size = nodes.gpus[n]
                 if pods.kind[p] == rules.SHARE or pods.gpus[p] < size:
-                    value += prices[size]
+                    value += prices[size] * rule.access[n] // 1000
             if value < best:
                 best = value
                 node = n

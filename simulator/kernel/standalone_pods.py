@@ -35,7 +35,7 @@ def _better(scored, nodes, pods, rule, fabric, counts, prices, p, n, best):  # t
     if cost >= rows.NONE:
         return best
     if scored.opens[n] and (pods.kind[p] == rules.SHARE or pods.gpus[p] < nodes.gpus[n]):
-        cost += prices[nodes.gpus[n]]
+        cost += prices[nodes.gpus[n]] * rule.access[n] // 1000
     if pods.gpus[p] == 1 and len(rule.by_use_of_one):
         cost += rule.by_use_of_one[tree.use(fabric, counts, node), node] * pods.milli[p]
     elif len(rule.by_use):

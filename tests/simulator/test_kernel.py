@@ -29,7 +29,7 @@ if kernel.AVAILABLE:
         if rule.number == rules.RANDOM:
             return rows.draw(scored, nodes, pods, rule, p, version)
         rows.opening_prices(rule, free, untouched, prices)
-        row = rows.choose(scored, nodes, pods, p, prices, untouched)
+        row = rows.choose(scored, nodes, pods, rule, p, prices, untouched)
         return standalone_pods.improve(scored, nodes, pods, rule, fabric, counts, prices, p, row)
 
     @jit.outer
@@ -138,6 +138,16 @@ def test_choices_and_costs_are_the_engine_s(
         elif (taken := states.place(snapshot, pod, pick)) is not None:
             held.append(taken)
             both.copy_node(taken.node)
+
+
+def test_an_empty_node_whose_model_no_large_pod_accepts_is_not_spared() -> None:
+    """Pods with four GPUs select P4, so the tighter fit wins although it is the last empty node of its size."""
+    t4 = states.MODELS[1]
+    fleet = states.fleet([states.machine("a", 16, 256_000, t4), states.machine("b", 4, 256_000, t4)])
+    both = twin(snapshots.empty(fleet), "opportunity-cost")
+    number = ASKED.index(requests.PodRequest(gpus=2))
+    chosen = both.scored.choose_best_node(both.snapshot, both.scored.compile_request(ASKED[number]))
+    assert chosen is not None and both.choose(number) == (chosen.node, chosen.gpu) == (1, -1)
 
 
 @settings(max_examples=60)

@@ -338,7 +338,10 @@ class Scoring:
     def _empty_node_penalties_by_size(
         self, snapshot: snapshots.Snapshot, wanted: demands.Demand
     ) -> Iterator[NDArray[np.int64]]:
-        """Yield per-node penalties for putting the pod on a scarce empty node, one array for each node size above the pod's."""
+        """Yield per-node penalties for putting the pod on a scarce empty node, one array for each node size above the pod's.
+
+        An empty node is worth keeping only for pods that accept its GPU model, so the penalty is lower if few do.
+        """
         is_whole = wanted.kind is requests.RequestKind.WHOLE
         larger = [size for size in self.tables.prices.whole_node_shares if not is_whole or wanted.gpus < size]
         if (
@@ -348,7 +351,7 @@ class Scoring:
         ):
             for size, price in opportunity.empty_node_penalties_by_size(self.tables, snapshot).items():
                 if price and size in larger:
-                    yield price * (empty & (self.topology.gpus == size))
+                    yield price * self.tables.prices.whole_node_access // 1000 * (empty & (self.topology.gpus == size))
 
 
 def add_rule(name: str, rule: cost_rows.Rule) -> scoring_policies.ScoringPolicy:

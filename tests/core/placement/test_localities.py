@@ -13,6 +13,7 @@ from scheduler.core.gang.constraints import replacements
 from scheduler.core.model import distances, gangs, requests
 from scheduler.core.model.machine_models import catalog
 from scheduler.core.placement import engine, localities, scorings
+from scheduler.core.placement.pricing import targets
 from scheduler.core.snapshot import distance_losses, rings, shapes, snapshots
 from scheduler.inputs import policies
 from tests.core.placement import fleets
@@ -156,6 +157,24 @@ def test_an_idle_node_beats_a_nic_on_the_other_socket(policy):
     snapshot = cluster("hgx-h100", (0b1111_1110, 0b0111_1111), *[(0, 0)] * 3)
     [(_, gpus, nics)] = devices(start(snapshot, role(1, 1), policy=policy))
     assert gpus == nics
+
+
+@pytest.mark.parametrize("nics", [1, 2])
+def test_a_pod_does_not_get_distant_nics_to_spare_idle_nodes_that_the_large_pods_do_not_accept(nics):
+    """As in the playground: most large pods select the H100 nodes, which are full, and two H200 nodes are idle."""
+    kinds = ["hgx-h100"] * 16 + ["hgx-h200"] * 4 + ["h100-pcie-pairs"] * 2
+    built = {f"n{row:02}": catalog.build_node_of_model(kind, f"n{row:02}") for row, kind in enumerate(kinds)}
+    snapshot = snapshots.empty(fleets.fleet(dict.fromkeys(built, ("b", "r")), built))
+    for node, gpus in [*((node, 0xFF) for node in range(18)), (20, 0b11)]:
+        snapshot.take(snapshots.Grant(node, gpus, snapshots.FULL))
+    h100 = (built["n00"].gpus[0].model.name,)
+    counts = [(8, h100, 33), (8, (), 4), (4, h100, 3), (4, (), 4), (1, h100, 4)]
+    mix = targets.build_workload_from_requests(
+        (requests.PodRequest(gpus=gpus, gpu_models=models), count) for gpus, models, count in counts
+    )
+    scoring = scoring_of(snapshot).with_learned_pod_mix(mix)
+    placement = engine.place(snapshot, gangs.Gang("g", (role(2, nics),)), scoring)
+    assert devices(placement) == [(18, [0, 1], [0, 1][:nics])]
 
 
 def test_a_replica_leaves_a_used_node_for_a_nic_on_its_own_socket():

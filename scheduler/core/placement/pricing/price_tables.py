@@ -46,6 +46,8 @@ class CapacityPrices:
         The demand that requires the node's GPU model or its MIG mode, in thousandths of the capacity of such nodes.
     whole_node_shares : dict of int to int
         By GPUs per node, the fraction (of 1024) of the GPU demand that needs whole nodes of that size.
+    whole_node_access : ndarray of int64, shape (N,)
+        The thousandths of the penalty for using an empty node that apply, by the demand for the node's GPU model.
     implied_demand : ndarray of int64, shape (N,)
         The demand that the node's size and links draw, in the same unit.
     pod_pressure : ndarray of int64, shape (N,)
@@ -59,6 +61,7 @@ class CapacityPrices:
     gpu_per_cpu: NDArray[np.int64]
     pressure: NDArray[np.int64]
     whole_node_shares: dict[int, int]
+    whole_node_access: NDArray[np.int64]
     implied_demand: NDArray[np.int64] | int = 0
     pod_pressure: NDArray[np.int64] = field(init=False)
     machines_differ: bool = field(init=False)
@@ -78,15 +81,14 @@ def compile_capacity_prices(fleet: topologies.Topology, wanted: targets.TargetWo
     kappa = gpu_per_cpu_at_quantiles(wanted) * 1000 // cpu_only_pod_cost_factor(fleet, wanted)
     pressure = gpu_model_demand_by_node(fleet, wanted) + machine_demand.demand_for_mig_nodes(fleet, wanted)
     unselected = machine_demand.demand_for_size_and_links(fleet, wanted)
-    return CapacityPrices(
-        value_by_free_gpu_milli(wanted), kappa, pressure, demand_fraction_by_pod_size(wanted), unselected
-    )
+    shares, access = demand_fraction_by_pod_size(wanted), whole_node_access_by_node(fleet, wanted)
+    return CapacityPrices(value_by_free_gpu_milli(wanted), kappa, pressure, shares, access, unselected)
 
 
 def build_zero_prices(fleet: topologies.Topology) -> CapacityPrices:
     """Return tables that value all free capacity at zero, for scoring rules that do not read them."""
-    nothing = np.zeros(0, dtype=np.int64)
-    return CapacityPrices(np.zeros(WHOLE + 1, dtype=np.int64), nothing, np.zeros(len(fleet.nodes), dtype=np.int64), {})
+    nothing, zero_by_node = np.zeros(0, dtype=np.int64), np.zeros(len(fleet.nodes), dtype=np.int64)
+    return CapacityPrices(np.zeros(WHOLE + 1, dtype=np.int64), nothing, zero_by_node, {}, zero_by_node)
 
 
 @lru_cache(maxsize=32)
@@ -239,3 +241,19 @@ def demand_fraction_by_pod_size(wanted: targets.TargetWorkload) -> dict[int, int
         if item.pod.kind is requests.RequestKind.WHOLE and item.pod.gpus > 1:
             demand[item.pod.gpus] = demand.get(item.pod.gpus, 0) + item.count * item.pod.total_gpu_milli
     return {gpus: milli * 1024 // total for gpus, milli in sorted(demand.items())}
+
+
+def whole_node_access_by_node(fleet: topologies.Topology, wanted: targets.TargetWorkload) -> NDArray[np.int64]:
+    """Return how much each node is needed whole, in thousandths of the mean for nodes of its size, and at most 1000.
+
+    The expected pods that fill a node are divided evenly among the nodes whose GPU model they accept. If no such pod
+    selects a model, the result is 1000 everywhere.
+    """
+    model = topologies.first_gpu_model_by_node(fleet)
+    need, pods = np.zeros((2, len(fleet.nodes)), dtype=np.int64)
+    for item in wanted.items:
+        if item.pod.kind is requests.RequestKind.WHOLE and (filled := fleet.gpus == item.pod.gpus).any():
+            accepted = filled & np.isin(model, item.pod.gpu_models) if item.pod.gpu_models else filled
+            need[accepted] += 1000 * item.count * int(filled.sum()) // max(1, int(accepted.sum()))
+            pods[filled] += item.count
+    return np.where(pods > 0, np.minimum(1000, need // np.maximum(pods, 1)), 1000)

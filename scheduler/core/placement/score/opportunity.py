@@ -11,7 +11,7 @@ gpu_left       the fraction left free on a shared GPU
 pressure       the use of a machine that other pods need for its GPU model, size or links
 left_cpu       for pods without GPUs, the node's free GPUs divided by 8
 bandwidth      a pod's GPUs, times the fraction of its speed that it loses to slow links, a second socket or distant NICs
-scarcity       grows as empty nodes run short (`empty_node_penalties_by_size`)
+scarcity       grows as empty nodes run short, if the pods that need them accept the GPU model (`empty_node_penalties_by_size`)
 speed          the pod's GPUs, times how much longer it runs on their model (`speed_prices`)
 
 `Scoring` adds the last two, and adjusts `pressure` to the use of each model, as these depend on the whole cluster. It also

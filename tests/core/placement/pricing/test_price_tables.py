@@ -196,6 +196,21 @@ def test_whole_machines_are_counted_by_gpu_demand() -> None:
     assert price_tables.demand_fraction_by_pod_size(targets.TargetWorkload(())) == {}
 
 
+def test_a_whole_node_is_needed_only_by_the_pods_of_its_size_that_accept_its_model() -> None:
+    p4, t4 = states.MODELS
+    kinds = [(8, t4), (8, p4), (4, t4), (2, t4), (0, t4)]
+    fleet = states.fleet([states.machine(f"n{row}", gpus, model=model) for row, (gpus, model) in enumerate(kinds)])
+    wanted = targets.build_workload_from_requests([(whole(8), 1), (whole(8, 0, "P4"), 3), (whole(4, 0, "P4"), 1)])
+    assert price_tables.whole_node_access_by_node(fleet, wanted).tolist() == [250, 1000, 0, 1000, 1000]
+
+
+def test_whole_nodes_are_equally_needed_if_pods_select_each_model_in_proportion_to_its_nodes() -> None:
+    p4, t4 = states.MODELS
+    fleet = states.fleet([states.machine(f"n{row}", 8, model=model) for row, model in enumerate([p4, t4, t4])])
+    wanted = targets.build_workload_from_requests([(whole(8, 0, "P4"), 1), (whole(8, 0, "T4"), 2)])
+    assert price_tables.whole_node_access_by_node(fleet, wanted).tolist() == [1000] * 3
+
+
 def test_rules_without_weights_get_tables_of_nothing() -> None:
     wanted = targets.build_workload_from_requests([(share(500, 4000), 3), (whole(1, 4000, "T4"), 3)])
     made = states.compiled("fgd", FLEET, wanted).tables.prices
