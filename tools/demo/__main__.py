@@ -21,7 +21,7 @@ REPORT, OBJECTS = "demo.html", "demo-objects.json"
 
 CAVEAT = (
     "First fit is a model of kube-scheduler's allocator, with the same slices, requests and devices in use. These cases "
-    "were chosen to show a difference. To see how often it occurs, read Devices in benchmarks/README.md."
+    "were chosen to show a difference. To see how often it occurs, read Devices in docs/benchmarks.md."
 )
 
 

@@ -17,7 +17,7 @@ METHOD = (
     "These situations were chosen to show a difference. On an idle node, first fit usually chooses well, because Muster's "
     "driver lists the devices in a suitable order. With kube-scheduler, a claim can also require an NVLink pair or a "
     "common NUMA node through matchAttribute. The claims here have no such constraint. The section Devices in "
-    "benchmarks/README.md shows how often each approach gives poor devices over thousands of pods.",
+    "docs/benchmarks.md shows how often each approach gives poor devices over thousands of pods.",
     "The API server and the GPUs are mocks, and the demo plays the kubelet and the workloads' controllers. No container "
     "runs, so bandwidths are predictions.",
 )

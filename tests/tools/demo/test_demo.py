@@ -115,6 +115,11 @@ def assert_reported(demo: Demo, step: int, side: int, picture: Picture, words: s
     assert f"<b>{title}</b>{words}" in demo.section(step)
 
 
+def test_the_readme_shows_the_real_output(demo: Demo) -> None:
+    [shown] = re.findall(r"^```text\n(.*?)^```$", (ROOT / "README.md").read_text(), re.M | re.S)
+    assert shown in demo.printed
+
+
 def test_the_driver_has_published_every_node(demo: Demo) -> None:
     assert f"published {len(demo.of_kind('ResourceSlice'))} ResourceSlices" in demo.step(1)
     for node in demo.of_kind("Node"):
