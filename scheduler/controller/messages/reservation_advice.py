@@ -41,7 +41,7 @@ def is_waiting_futile(wait: waits.Wait, found: Sequence[Cause]) -> bool:
     # Reserved nodes become available again, and unmanaged pods may end at any time.
     if not endless.non_preemptible_endless_gangs(entry.gang) or unavailable_nodes.reserved_against(wait):
         return False
-    return any(name in machine.placed_gangs for name in endless.find_endless_blockers(entry))
+    return any(name in machine.placed_gangs for name in endless.find_endless_blockers(entry, with_backfillers=False))
 
 
 def not_reserved(wait: waits.Wait) -> Iterator[Cause]:

@@ -310,6 +310,7 @@ class Ledger:
     ) -> None:
         """S5: nobody leaves without the cause that is given."""
         nodes = {node for node, *_ in self.pods[gang.name]}
+        assert not (by and by.gang) or self.known[by.gang].preempts, f"S5: {by.gang} must never preempt"
         match reason:
             case effects.Eviction.NODE_FAILED:
                 assert any("failed" in self.down[node] for node in nodes)
@@ -333,7 +334,8 @@ class Ledger:
                     is_loan = not self.has_quotas or self.spare(gang.tenant) < 0
                     assert is_loan or gang.tenant == owner.tenant, f"S16: {gang.name} is within its quota"
                 # It has overtaken a gang that still waits. The owner may have inherited that gang's reservation.
-                assert self.started_at[gang.name] >= min(map(self.submitted_at.get, self.waiting()))
+                rivals = (name for name in self.waiting() if self.pool(self.known[name]) & self.pool(owner))
+                assert self.started_at[gang.name] >= min(map(self.submitted_at.get, rivals)), "S17: another pool"
             case effects.Eviction.YIELDED:
                 self._check_yield(gang, self.known[by.gang], now)
             case effects.Eviction.MOVED:
@@ -344,6 +346,10 @@ class Ledger:
                     pod.node not in self.nodes or any(gpu >= len(self.nodes[pod.node].gpus) for gpu in _touched(pod))
                     for pod in self.pods[gang.name]
                 )
+
+    def pool(self, gang: gangs.Gang) -> set[str]:
+        """Return the nodes that would take some pod of a gang, whatever its size."""
+        return {name for name, node in self.nodes.items() if any(takes(node, role.request) for role in gang.roles)}
 
     def _check_yield(self, gang: gangs.Gang, shorter: gangs.Gang, now: float) -> None:
         """S20: a job yields only after its time, to a job that was never evicted, and to another tenant only a loan."""

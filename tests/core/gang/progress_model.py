@@ -103,6 +103,17 @@ def check_prospect(cluster: Cluster, reserved: Reservation) -> None:
     assert _could_start(cluster, owner, ended), f"S14 {reserved.purpose}: {owner.name} has no prospect"
 
 
+def check_backfillers_can_leave(cluster: Cluster) -> None:
+    """S7: no gang that never preempts has nodes reserved while it needs the GPUs of a waiting gang's backfillers."""
+    core, book = cluster.core, cluster.book
+    for owner in (each.owner for each in core.reservations.of_starving_gangs if not each.owner.preempts):
+        # Only hosts with equal requests are certain to be in its pool.
+        requested = {role.request for role in owner.roles}
+        hosts = {name for name in book.waiting() if requested & {role.request for role in book.known[name].roles}}
+        ended = [name for name in book.pods if hosts.isdisjoint(core.gang_history.history_of(name).hosts)]
+        assert len(ended) == len(book.pods) or fits(cluster, owner, ended=ended), f"S7: backfill delays {owner.name}"
+
+
 def check_start(cluster: Cluster, reserved: Reservation, stream: Stream) -> None:
     """S14: in a future without faults, the gang of a reservation starts although jobs keep arriving.
 

@@ -49,7 +49,7 @@ def forbids(book: ledger.Ledger, reserved: Reservation, gang: gangs.Gang, now: f
         both_displace = reserved.displaces and book.need(gang) <= book.nominal(gang.tenant)
         return borrows and book.need(gang) > 0 and not (returns_at_once or ends_in_time or both_displace)
     if reserved.purpose is Purpose.STARVING:
-        if ledger.is_resumable(gang) or _could_be_evicted(book, gang, owner):
+        if owner.preempts and (ledger.is_resumable(gang) or _could_be_evicted(book, gang, owner)):
             return False  # S14 checks that it gives way.
         return now + _shortest_s(gang) > reserved.needed_at + 0.001 and is_behind(book, reserved, gang, now)
     return True

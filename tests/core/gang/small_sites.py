@@ -38,11 +38,14 @@ def under_new_leader(core, now, failed=()):
         }
         times["evictions"] = core.gang_history.history_of(each.gang.name).evictions
         times["before_moves_s"] = each.started_at - each.start_time_for_quota_order
-        other.handle(events.Adopted(each.gang, each.placement.grants, queued_us=each.number, hosts=hosts, **times), now)
+        other.handle(
+            events.Adopted(each.gang, each.placement.grants, queued_us=each.submission_number, hosts=hosts, **times),
+            now,
+        )
     for each in core.queue.entries_in_order():
         record = core.gang_history.history_of(each.gang.name)
         stored = {"evictions": record.evictions, "deadline_percent": record.deadline_percent}
         waited_s = now - core.gang_history.first_submission_time(each.gang.name, each.since)
-        other.handle(events.GangSubmitted(each.gang, waited_s, each.number, **stored), now)
+        other.handle(events.GangSubmitted(each.gang, waited_s, each.submission_number, **stored), now)
     other.handle(events.QueueAged(), now)
     return other

@@ -1,12 +1,15 @@
 """With preemption, any job that can restart uses the nodes of a starving gang until that gang evicts it."""
 
+from dataclasses import replace
+
 import pytest
 
 from scheduler.core.forecast import queue_simulations
 from scheduler.core.gang import decision_machine, effects, events
 from scheduler.core.model import gangs, time_limits
 from tests.core.gang.small_sites import DAY_S, evicted, machine, run_on, submit, under_new_leader
-from tests.core.gang.tenants.teams import quota, tenant
+from tests.core.gang.tenants.teams import B200, L40S, cluster, quota, tenant
+from tests.core.gang.test_node_pools import job
 from tests.support import installed, small_core
 from tests.support.small_core import gang
 
@@ -179,3 +182,80 @@ def test_a_job_does_not_reclaim_what_the_starving_gang_would_take_from_it_at_onc
     submit(core, gang("large", 2, tenant="a"), 10)
     core.handle(events.QueueAged(), 1500)
     assert core.reservations.of_starving_gangs and not submit(core, guest(tenant="a"), 2000)
+
+
+# Gangs with `preemptionPolicy: Never`.
+
+NEVER_CASES = {
+    "higher priority": ((), {"priority": 10}, {}),
+    "borrowers": (teams(default=0, web=0, urgent=0), {"priority": 10, "tenant": "urgent"}, {"tenant": "web"}),
+    "within its quota": (teams(default=0, web=0, urgent=8), {"tenant": "urgent"}, {"tenant": "web"}),
+}
+
+
+def reservation_owners(core):
+    return [each.owner.name for each in core.reservations.of_starving_gangs]
+
+
+@pytest.mark.regression
+@pytest.mark.parametrize("new_leader", [False, True])
+@pytest.mark.parametrize("mode", ["quick", "skip"])
+@pytest.mark.parametrize("case", NEVER_CASES)
+def test_a_gang_that_never_preempts_leaves_the_reservation_to_the_host_of_a_backfiller(case, mode, new_leader):
+    tenants, polite, backfiller = NEVER_CASES[case]
+    core = reserved(tenants=tenants, mode=mode, reservation_idle_percent=100.0)
+    submit(core, guest(**backfiller), 2000)
+    submit(core, gang("polite", 2, preempts=False, **polite), 2100)
+    core.handle(events.QueueAged(), 3500)
+    core = under_new_leader(core, 3600) if new_leader else core
+    assert "guest" in core.placed_gangs and reservation_owners(core) == ["large"]
+    assert evicted(core.handle(events.GangFinished("blocker"), 4000)) == [("guest", BACKFILL)]
+    assert "large" in core.placed_gangs
+    assert not evicted(core.handle(events.GangFinished("large"), 5000)) and "polite" in core.placed_gangs
+
+
+@pytest.mark.parametrize("ends", [events.GangFinished("guest"), events.GangCancelled("large")], ids=str)
+def test_a_gang_that_never_preempts_gets_the_reservation_once_the_backfill_is_over(ends):
+    core = reserved(reservation_idle_percent=100.0)
+    submit(core, guest(), 2000)
+    submit(core, gang("polite", 2, priority=10, preempts=False), 2100)
+    core.handle(events.QueueAged(), 3500)
+    core.handle(ends, 3510)
+    assert reservation_owners(core) == ["polite"]
+
+
+@pytest.mark.regression
+def test_a_gang_that_never_preempts_reserves_nodes_without_backfillers_if_those_suffice():
+    """The backfiller is expected to end first, but nothing could remove it if it ran for longer."""
+    core = reserved(reservation_idle_percent=100.0)
+    submit(core, guest(expected_s=3600.0), 2000)
+    submit(core, gang("polite", 1, priority=10, preempts=False), 2100)
+    core.handle(events.QueueAged(), 3500)
+    [own] = core.reservations.of_starving_gangs
+    assert own.owner.name == "polite" and own.nodes == {
+        *small_core.nodes_of(core.placed_gangs["blocker"].placement, core)
+    }
+
+
+# Node pools.
+
+
+@pytest.mark.regression
+@pytest.mark.parametrize("new_leader", [False, True])
+@pytest.mark.parametrize("tenants", [(), teams(default=0)], ids=["no quotas", "Tenants"])
+def test_a_starving_gang_does_not_evict_the_backfiller_of_another_pool(tenants, new_leader):
+    """`guest` has a node in each pool. It has overtaken `host`, but was running before `later` was submitted."""
+    config = installed.queue(patience_s=1000.0, tenants=tenants, reservation_idle_percent=100.0)
+    core = installed.HealthyMachine(cluster(2, 1), config)
+    submit(core, job("blocker", L40S, 1, 24), 0)
+    submit(core, job("host", L40S, 2, 1), 1)
+    core.handle(events.QueueAged(), 1500)
+    roles = (job("", L40S, 1, 0).roles[0], replace(job("", B200, 1, 0).roles[0], name="other"))
+    submit(core, gangs.Gang("guest", roles, expected_s=5 * DAY_S), 2000)
+    assert "guest" in core.placed_gangs
+    submit(core, job("later", B200, 1, 1), 2100)
+    assert not evicted(core.handle(events.QueueAged(), 3500))
+    core = under_new_leader(core, 3600) if new_leader else core
+    assert "guest" in core.placed_gangs and sorted(reservation_owners(core)) == ["host", "later"]
+    assert evicted(core.handle(events.GangFinished("blocker"), 4000)) == [("guest", BACKFILL)]
+    assert {each.gang.name for each in core.placed_gangs} == {"host", "later"}

@@ -25,7 +25,7 @@ from scheduler.core.model.machine_models import gpu_models
 from scheduler.core.placement import engine, placements, scoring_policies, scorings
 from scheduler.core.snapshot import snapshots, topologies
 from simulator import oracle
-from tests.core.gang import ledger, progress_model, watched_cluster
+from tests.core.gang import ledger, progress_model, small_sites, watched_cluster
 from tests.core.gang.tenants import teams
 from tests.core.gang.watched_cluster import LONGEST_S
 from tests.core.placement import fleets
@@ -131,6 +131,7 @@ def wishes(draw: strategies.DrawFn) -> dict[str, Any]:
         "priority": draw(among(0, 0, 0, 1, 2, -1)),
         "tenant": draw(TENANT),
         "preemptible": draw(among(True, True, False)),
+        "preempts": draw(among(True, True, True, False)),
         "notice_s": draw(among(0.0, 0.0, 120.0)),
         "resumable": draw(among(True, None)),
     }
@@ -526,6 +527,11 @@ class Fleet(RuleBasedStateMachine):
             progress_model.check_start(self.cluster, every[new], self.stream)
 
     @invariant()
+    def backfill_delays_no_reservation(self) -> None:
+        """S7."""
+        progress_model.check_backfillers_can_leave(self.cluster)
+
+    @invariant()
     def who_waits_has_to(self) -> None:
         """S7, S11: a reason for everybody, and true: by quota, by the engine and, for whole gangs, by the solver."""
         blocked = False
@@ -694,6 +700,33 @@ def test_the_invariants_hold_while_teams_preempt_and_backfill(seed: int) -> None
         state.reservations_end_in_a_start()
         state.who_waits_has_to()
     assert state.book.evictions[effects.Eviction.BACKFILL if seed < 2 else effects.Eviction.PREEMPTED]
+
+
+@pytest.mark.slow
+@pytest.mark.regression
+@pytest.mark.parametrize("seed", [0, 1, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(2, 12))])
+def test_the_invariants_hold_among_backfillers_and_gangs_that_never_preempt(seed: int) -> None:
+    """A new leader knows no reservations, so it must come to the same rule from the backfillers alone."""
+    dice, state = random.Random(seed), Fleet()
+    queue = {"mode": ("quick", "skip")[seed // 6], "patience_s": 5.0, "reservation_idle_percent": 100.0}
+    quotas = (None, (8, math.inf, 8, math.inf, None), (4, math.inf, 4, math.inf, math.inf))[seed % 3]
+    state.start([[4]] * 4, queue, quotas, ("best-fit", "tas-best-fit"), [], progress_model.Stream(1, 60.0))
+    blocker, large = {"pods": {"pair": 1}, "lasts_s": 2000.0}, {"pods": {"node": 4}, "lasts_s": 600.0}
+    for step in range(30):
+        small = {"pods": {dice.choice(["pair", "node"]): 1}, "resumable": dice.random() < 0.5}
+        polite = {"pods": {"node": dice.choice([3, 4, 4])}, "lasts_s": 600.0, "priority": 1, "preempts": False}
+        wish = (blocker, large, small, small, polite)[step % 5] | {"tenant": dice.choice(["ml", "ml", "web"])}
+        state.submit([wish], 60 if step % 5 else 2 * LONGEST_S)
+        state.wait(70)
+        state.every_gang_is_in_one_place()
+        state.idle_gpus_are_explained()
+        state.backfill_delays_no_reservation()
+        state.reservations_end_in_a_start()
+        state.who_waits_has_to()
+        new_leader = small_sites.under_new_leader(state.core, state.cluster.now)
+        if new_leader.queue.waiting.keys() == state.core.queue.waiting.keys():
+            progress_model.check_backfillers_can_leave(replace(state.cluster, core=new_leader))
+    assert state.book.evictions[effects.Eviction.BACKFILL] or seed == 11  # That seed draws no such eviction.
 
 
 @pytest.mark.regression

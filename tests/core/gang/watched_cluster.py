@@ -126,7 +126,8 @@ class Cluster:
             assert decision in kept, f"S15: the start of {name} is withdrawn after it has evicted others"
         core.preemptors.clear()
         for claimant in filter(None, map(_victim_of, answer)):
-            assert claimant.gang in kept.values(), f"S15: {claimant.gang} preempts, and gets no devices"
+            is_booking = not claimant.gang
+            assert is_booking or claimant.gang in kept.values(), f"S15: {claimant.gang} preempts, and gets no devices"
         book.note_reservations(core.reservations, self.now)
         return answer
 

@@ -6,13 +6,13 @@ may backfill, but only a resumable one has agreed to lose GPUs within its quota 
 
 import functools
 import hashlib
-from collections.abc import Collection
+from collections.abc import Collection, Iterator
 
 from scheduler.core.gang import state_views
 from scheduler.core.gang.parts import queues
 from scheduler.core.gang.parts.reserved_capacity import Purpose
 from scheduler.core.gang.preemption import covered_gangs, kueue_policies, quota_entitlements
-from scheduler.core.gang.queries import gang_times, resumable_gangs
+from scheduler.core.gang.queries import gang_times, node_pools, resumable_gangs
 from scheduler.core.gang.tenants import tenant_trees
 from scheduler.core.model import gangs
 
@@ -121,37 +121,45 @@ def hash_gang_name(name: str) -> str:
     return f"sha256-{hashlib.sha256(name.encode()).hexdigest()[:16]}" if "/" in name else name
 
 
+def find_backfillers_in_pool(state: state_views.StateView, name: str) -> list[str]:
+    """Return the running backfillers that have a waiting host which is the named gang, or shares a node pool with it."""
+    hosts_by_backfiller, waiting = state.gang_history.reservation_owners_by_backfiller, state.queue.waiting
+    if not hosts_by_backfiller or (entry := waiting.get(name)) is None:
+        return []
+    return [
+        other
+        for other, hosts in hosts_by_backfiller.items()
+        if other in state.placed_gangs
+        and any(node_pools.can_use_same_node(state, entry, host) for host in _find_waiting_hosts(state, hosts))
+    ]
+
+
 def find_evictable_backfillers(state: state_views.StateView, name: str) -> frozenset[str]:
     """Return the backfillers that a starving gang may evict now.
 
-    A reservation can pass to a gang that goes first, such as one of a higher priority. That gang inherits the backfillers
-    for as long as their hosts wait behind it. Otherwise nobody could evict them, and they would delay both.
+    A reservation can pass to a gang of the same node pool that goes first, such as one of a higher priority. That gang
+    inherits the backfillers for as long as their hosts wait behind it. Otherwise nobody could evict them, and they would
+    delay both. A gang that never preempts cannot inherit them, so it reserves nothing that they use; see `endless_gangs`.
     """
-    entry = state.queue.waiting.get(name) if state.gang_history.reservation_owners_by_backfiller else None
-    if entry is None:
+    if not (backfillers := find_backfillers_in_pool(state, name)):
         return frozenset()
-    running = (
-        (state.placed_gangs[other], own)
-        for other, own in state.gang_history.reservation_owners_by_backfiller.items()
-        if other in state.placed_gangs
-    )
-    there = (each for each, own in running if _is_any_host_waiting(state, own))
+    host = state.queue.waiting[name].gang
     able = (
         each.gang
-        for each in there
+        for each in (state.placed_gangs[other] for other in backfillers)
         if is_evictable_as_backfiller(state, each.gang) and resumable_gangs.may_restart_now(state, each)
     )
-    willing = (gang for gang in able if resumable_gangs.may_evict_without_higher_priority(state, gang, entry.gang))
+    willing = (gang for gang in able if resumable_gangs.may_evict_without_higher_priority(state, gang, host))
     cover = covered_gangs.CoveredGangs.from_state(state)
-    return frozenset(gang.name for gang in willing if not _is_backfiller_protected(state, cover, gang, entry.gang))
+    return frozenset(gang.name for gang in willing if not _is_backfiller_protected(state, cover, gang, host))
 
 
-def _is_any_host_waiting(state: state_views.StateView, names: Collection[str]) -> bool:
-    """Return whether any of the named hosts is still waiting. A new leader knows some only by `hash_gang_name`."""
-    waiting, aliases = state.queue.waiting, {name for name in names if "/" not in name}
-    return any(name in waiting for name in names) or (
-        bool(aliases) and not aliases.isdisjoint(map(hash_gang_name, waiting))
-    )
+def _find_waiting_hosts(state: state_views.StateView, names: Collection[str]) -> Iterator[queues.QueueEntry]:
+    """Yield those of the named hosts that are still waiting. A new leader knows some only by `hash_gang_name`."""
+    waiting = state.queue.waiting
+    yield from (waiting[name] for name in names if name in waiting)
+    if aliases := {name for name in names if "/" not in name}:
+        yield from (entry for name, entry in waiting.items() if hash_gang_name(name) in aliases)
 
 
 def _is_backfiller_protected(

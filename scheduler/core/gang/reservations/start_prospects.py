@@ -26,7 +26,8 @@ def assess_whether_gang_will_start(state: state_views.StateView, name: str) -> P
     """
     if (entry := state.queue.waiting.get(name)) is None:
         return Prospect.NONE
-    gang, staying = entry.gang, endless_gangs.EndlessGangs(state).non_preemptible_endless_gangs(entry.gang)
+    gang = entry.gang
+    staying = endless_gangs.EndlessGangs(state).non_preemptible_endless_gangs(gang, with_backfillers=False)
     if _fits_with_followers(state, gang, node_choice.free_capacity_after_gangs_end(state, gang, staying)):
         return Prospect.CERTAIN
     unmanaged = state.foreign.running_gpu_users()
