@@ -102,10 +102,11 @@ def why_unsupported(
     return ""
 
 
-def may_lend_reserved_nodes(trace: jobs.Trace, queue: queue_config.QueueConfig) -> bool:
-    """Return whether jobs may start on the nodes of a starving gang and be evicted later, which only the engine does.
+def may_backfill_reserved_nodes(trace: jobs.Trace, queue: queue_config.QueueConfig) -> bool:
+    """Return whether jobs may start on nodes reserved for a starving gang, to be evicted later.
 
-    A compiled replay of such jobs is exact until it reserves nodes, and then raises `NeedsEngineError`.
+    Only the Python engine does that. A compiled replay of such jobs is exact until it reserves nodes, and then
+    raises `NeedsEngineError`.
     """
     can_restart = any(resumable_gangs.is_restartable_job(job_request.gang) for job_request in trace.shapes)
     return queue.preempt and queue.mode == "quick" and can_restart
@@ -118,7 +119,7 @@ def _example_gangs_by_tenant_and_request(trace: jobs.Trace) -> tuple[list[Gang],
     return [trace.gang(job) for job in firsts.tolist()], row.astype(np.int64)
 
 
-def _can_pod_span_sockets(empty: snapshots.Snapshot, pod: demands.Demand) -> bool:
+def _can_pod_span_sockets(empty: snapshots.Snapshot, pod: demands.CompiledRequest) -> bool:
     """Return whether the GPUs of a pod could be on different CPU sockets, on any kind of node on which it fits."""
     fleet = empty.topology
     layouts = np.unique(fleet.shape[node_capacity.count_fitting_pods_by_node(empty, pod) > 0]).tolist()
@@ -239,7 +240,7 @@ class CompiledReplay:
         if len(distinct) > 1:
             self.slowed = self.slowed._replace(speed_rank=rank.astype(np.int64))
         self.strict = queue.mode == "fifo"
-        self._may_lend = may_lend_reserved_nodes(trace, queue)
+        self._may_lend = may_backfill_reserved_nodes(trace, queue)
         self.refused = _rejections_on_empty_cluster(trace, scored, tiers)
         submitted = peers.submitted(trace, scored, queue.preempt)
         self.classes, self.pods, self.ganged, kind, examples = _build_job_classes(submitted, scored, self.refused)
@@ -265,15 +266,18 @@ class CompiledReplay:
             self.run.time[NEXT_SAMPLE] = float(trace.submit_s[0])
         begin(self.run, self.nodes, self.rule, self.rows)
 
-    def with_pod_mix_learning(self, learns: bool = True) -> Self:
-        """Make the replay learn the pod mix, as ``Replay.learns`` does, and return it. Call this before it begins."""
+    def set_pod_mix_learning(self, learns: bool = True) -> Self:
+        """Make the replay learn from submitted jobs which pods to expect, as ``Replay.learns`` does, and return it.
+
+        Call this before it begins.
+        """
         if learns:
             template_gangs = [job_request.gang for job_request in self.trace.shapes]
             updates = learned_mixes.precompute_mix_updates(template_gangs, self.trace.shape, self.scored.topology)
             self._updates = [MixUpdate(*each) for each in updates][::-1]
         return self
 
-    def with_fragmentation_target(self, pods: targets.TargetWorkload) -> Self:
+    def set_fragmentation_workload(self, pods: targets.TargetWorkload) -> Self:
         """Make the replay report fragmentation for `pods`, as ``Replay.measured`` does, and return it.
 
         Call this before it begins.
@@ -282,7 +286,7 @@ class CompiledReplay:
         self.rule = arrays.rule_of(self.scored, self._measure)
         return self
 
-    def with_domain_crossing_costs(self, costs: crossings.Costs) -> Self:
+    def set_domain_crossing_costs(self, costs: crossings.Costs) -> Self:
         """Set how much slower gangs run across domains, as ``Replay.crossing_costs`` does, and return the replay.
 
         Call this before it begins.
@@ -309,11 +313,11 @@ class CompiledReplay:
         if self.quick is not None and self.quick.rules.least_bandwidth:
             for number, gang in enumerate(self._examples):
                 if gang.gpus > 1 and (moves_pods if gang.size == 1 else moves_gangs):
-                    self._store_best_pace_of_job_class(self.quick.rules, number)
+                    self._store_best_speeds_of_job_class(self.quick.rules, number)
 
-    def _store_best_pace_of_job_class(self, rules: states.Rules, kind: int) -> None:
+    def _store_best_speeds_of_job_class(self, rules: states.Rules, kind: int) -> None:
         """Store in `rules` the best bandwidth, crossing cost and speed that jobs of the class `kind` can get."""
-        pace = paces.best_possible_speed_factors(self._examples[kind], self.scored, self.tiers)
+        pace = paces.speed_factors_in_empty_cluster(self._examples[kind], self.scored, self.tiers)
         rules.best[kind], rules.best_crossing[kind], rules.best_speed[kind] = pace.mb_s, pace.crossing, pace.speed
 
     def _build_lookahead_state(self, queue: queue_config.QueueConfig, examples: list[Gang]) -> LookaheadState:
@@ -327,9 +331,9 @@ class CompiledReplay:
             states_speeds=bool(self.scored.policy.spec.run_time.sorted_gpu_speeds),
         )
         waiting = queues.new_queue(self.jobs.urgency, len(examples))
-        usable = list(map(machine_state.MachineState(self.scored, queue).usable_capacity_for, examples))
+        usable = list(map(machine_state.MachineState(self.scored, queue).usable_nodes_in_empty_cluster, examples))
         for kind, gang in enumerate(examples):
-            self._store_best_pace_of_job_class(rules, kind)
+            self._store_best_speeds_of_job_class(rules, kind)
             waiting.large[kind] = 2 * quotas.minimum_size_cost_milli(gang) >= usable[kind].gpus * quotas.WHOLE > 0
         templates = self.trace.job_templates()
         least_milli = np.array(list(map(quotas.minimum_size_cost_milli, examples)), dtype=np.int64)
@@ -359,14 +363,14 @@ class CompiledReplay:
             if self._run_compiled_steps(until - int(totals[HANDLED])):
                 if totals[HANDLED] == until:
                     return True
-                self._compute_pending_job_slowdown()
+                self._supply_missing_job_slowdown()
             elif self._updates:
                 self._apply_next_pod_mix()
             else:
                 return False
 
-    def _compute_pending_job_slowdown(self) -> None:
-        """Compute the slowdown of the job at which compiled code has paused, because it lacks that job's run time."""
+    def _supply_missing_job_slowdown(self) -> None:
+        """Compute and store the slowdown of the job at which compiled code has paused for lack of its run time."""
         job, place = int(self.run.heap_job[self.run.totals[HEAP]]), int(self.run.totals[PLACE])
         number, slot = int(self.trace.shape[job]), int(self.jobs.slot[job])
         job_request = self.trace.shapes[number]
@@ -391,6 +395,7 @@ class CompiledReplay:
         return more
 
     def _raise_if_several_node_pools(self, plans: states.Plans) -> None:
+        """Raise `NeedsEngineError` if nodes would have to be reserved in several node pools at once."""
         if plans.kept[states.SEVERAL_POOLS]:
             raise NeedsEngineError("jobs wait in several node pools, and it reserves nodes in only one at a time")
 
@@ -540,7 +545,7 @@ def _build_gang_role_arrays(
     """Return rows for every role of the gangs of several pods, and the first row of each example; -1 for a single pod."""
     fleet, rule = scored.topology, scored.policy.spec.gangs.devices
     search = searches.PlacementSearch(snapshots.empty(fleet), scored)
-    priced = any(any(model_prices.applicable_term_weights(search, scored.compile_request(pod))) for pod in wanted)
+    priced = any(any(model_prices.applicable_gpu_model_weights(search, scored.compile_request(pod))) for pod in wanted)
     models = arrays.gpu_models(fleet) if priced else []
     roles: list[Role] = []
     bounds, first_row, totals = [], [], []

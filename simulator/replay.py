@@ -407,7 +407,7 @@ class Replay:
             account = accounts.Account(self._clock.now, self._clock.now, hourly=False)
             self._usage = gpu_meters.Meter(self.machine, account)
         self._arrived += 1
-        gang = demands.apply_mig_mode_restriction(self.scored.topology, self._submitted.gang(row))
+        gang = demands.keep_multi_gpu_gang_off_mig(self.scored.topology, self._submitted.gang(row))
         self._row[gang.name] = row
         self._remaining_s[row] = float(self.trace.duration_s[row])
         self._queued_s[row] = self._clock.now
@@ -432,6 +432,7 @@ class Replay:
             self._drop_job_state(row)
 
     def _record_job_checkpoint(self, item: CheckpointSaved) -> None:
+        """Record the progress that a checkpoint saved and tell the decision machine, unless that run of the job is over."""
         row = item.job
         if self.jobs.starts[row] == item.start and self.jobs.state[row] == outcomes.State.RUNNING:
             self._saved_s[row] = item.began_s - self._started_s[row] - self._restart_overhead_s(row)
@@ -453,9 +454,9 @@ class Replay:
         self.jobs.end_s[row] = self._clock.now
         self._done += 1
         self._drop_job_state(row)
-        self._release_job_devices(name)
+        self._report_finish_and_lingering_pods(name)
 
-    def _release_job_devices(self, name: str) -> None:
+    def _report_finish_and_lingering_pods(self, name: str) -> None:
         """Tell the decision machine that a job has finished, but keep occupied what its terminating pods still use."""
         placement, nodes, remains = (
             self.machine.placed_gangs[name].placement,
@@ -561,7 +562,7 @@ class Replay:
             if self.queue.reservation_s and isinstance(effect, effects.Start):
                 self.machine.handle(events.Bound(effect.gang.name), now)
         if self._usage is not None:
-            self._usage.refresh_rates_of_changed_nodes(now)
+            self._usage.refresh_usage_of_changed_nodes(now)
         # A search for moves of jobs that do not resume is not worth waking for: it is repeated when something happens.
         waits_for_time = (
             self.queue.least_bandwidth

@@ -189,9 +189,9 @@ def run_compiled(
         `compiled_refusal` has something to say, or the replay ends with a `compiled.NeedsEngineError`.
     """
     running = compiled.CompiledReplay(made.trace, made.scored(), made.queue, times=made.runtime, speeds=made.speeds)
-    running.with_pod_mix_learning(made.learns).with_fragmentation_target(
+    running.set_pod_mix_learning(made.learns).set_fragmentation_workload(
         target_of(made.trace)
-    ).with_domain_crossing_costs(made.crossing_costs)
+    ).set_domain_crossing_costs(made.crossing_costs)
     empty = snapshots.empty(running.scored.topology)
     busiest = Busiest(empty, free=int(empty.gpu_free.sum()))
 

@@ -115,7 +115,10 @@ class Cluster:
     def next_event(self) -> tuple[events.Event, float]:
         """Take the next event, with its time."""
         machine = self.machine
-        tick, ages = machine.next_timer_at(), max(self._aged_at + AGING_S, machine.next_queue_aging_time(self._aged_at))
+        tick, ages = (
+            machine.next_timer_at(),
+            max(self._aged_at + AGING_S, machine.next_queue_deadline_or_review_at(self._aged_at)),
+        )
         while self._planned[0][0] <= min(tick, ages):
             now, _, event = heapq.heappop(self._planned)
             match event:

@@ -85,7 +85,7 @@ def replayed(trace: jobs.Trace, cell: Cell, policy: str = policies.DEFAULT) -> M
     """Replay jobs until the last one arrives, under a policy with its default queue but without preemption."""
     scored = scoring(policy, cell.gpus)
     queue = defaults.queue(scored.policy, preempt=False)  # Compiled code does not lend the nodes of a starving gang.
-    run = compiled.CompiledReplay(trace, scored, queue).with_pod_mix_learning(policy == policies.DEFAULT)
+    run = compiled.CompiledReplay(trace, scored, queue).set_pod_mix_learning(policy == policies.DEFAULT)
     while coming := len(trace) - run.submitted_job_count:
         run.advance(min(coming, compiled.EVENTS_PER_CHUNK))
     return measures(run.build_outcome(), cell.largest) | {

@@ -108,11 +108,11 @@ async def _skip_rediscovery() -> None:
 
 
 async def _default_imex_channel(namespace: str, count: int) -> int:
-    """Give all namespaces the same IMEX channel."""
+    """Return 0, so that all namespaces use the same IMEX channel (NVIDIA's access key for NVLink between nodes)."""
     return 0
 
 
-async def _default_ownership() -> ownership.Ownership:
+async def _ownership_without_other_gpu_manager() -> ownership.Ownership:
     """Return the ownership decision for a node on which no other program manages the GPUs."""
     return ownership.Ownership()
 
@@ -156,7 +156,7 @@ class Collaborators:
     claims: ClaimReader
     dynamic_mig: bool = True
     in_use: Callable[[], Awaitable[Collection[tuple[str, str]] | None]] = _claims_in_use_unknown
-    decision: Callable[[], Awaitable[ownership.Ownership]] = _default_ownership
+    decision: Callable[[], Awaitable[ownership.Ownership]] = _ownership_without_other_gpu_manager
     rediscover: Callable[[], Awaitable[None]] = _skip_rediscovery
     released: Callable[[], bool] = lambda: False
     warn: Callable[[str, str], None] = lambda reason, message: None
@@ -337,7 +337,7 @@ class ClaimOwner:
             preparation.raise_if_multi_gpu_claim_has_mig(entry)
             await self.unusable.refuse(entry, machine)
             spans_nodes = wanted.place is not None and wanted.place.size > 1 and not wanted.single_node
-            if spans_nodes and has_channel and (why := await self._check_imex_and_warn()):
+            if spans_nodes and has_channel and (why := await self._find_imex_problem_and_warn()):
                 raise preparation.DeviceError(why)
         if had_record and (await self.parts.decision()).stands_by:
             entry = replace(entry, phase=prepared_claims.Phase.COMPLETED)
@@ -352,11 +352,14 @@ class ClaimOwner:
         Raises one of `EXPECTED_ERRORS`.
         """
         missing = await asyncio.to_thread(driver_programs.missing, self.parts.programs, mps=True)
-        if await asyncio.to_thread(self.parts.container.needs_imex, machine) and await self._check_imex_and_warn():
+        if (
+            await asyncio.to_thread(self.parts.container.needs_imex, machine)
+            and await self._find_imex_problem_and_warn()
+        ):
             missing.append(nodes.IMEX)
         return tuple(missing)
 
-    async def _check_imex_and_warn(self) -> str:
+    async def _find_imex_problem_and_warn(self) -> str:
         """Return why an IMEX channel would not work, or "" if it would. A problem is also reported as a warning."""
         if problem := await imex_daemons.problem(self.parts.container.files.root, self.parts.programs):
             problem += f", so NCCL can't use NVLink between nodes; {imex_daemons.REMEDY}"
@@ -392,11 +395,13 @@ class ClaimOwner:
             await self.unusable.make_nodes(sorted({device.pci_bus_id for device in entry.devices if device.gpu_uuid}))
             machine = await self._ensure_mig_modes(entry, machine)
         made = await (
-            self._confirm_in_standby(entry, decision) if decision.stands_by else self._set_up_devices(entry, decision)
+            self._verify_claim_in_standby(entry, decision)
+            if decision.stands_by
+            else self._set_up_devices(entry, decision)
         )
         if made != self.parts.store.read().claims.get(entry.uid):
             await self._save_to_checkpoint(made)
-        await self.run_in_hardware_thread(self._write_files, made, machine)
+        await self.run_in_hardware_thread(self._write_cdi_and_metadata_files, made, machine)
         return made
 
     async def _ensure_mig_modes(self, entry: prepared_claims.Claim, machine: nodes.NodeTopology) -> nodes.NodeTopology:
@@ -428,12 +433,13 @@ class ClaimOwner:
     def _report_mig_mode_change(self, gpu: devices.Gpu, how: str) -> None:
         self._note(event_reasons.MIG_MODE_CHANGED, f"{gpu.name} ({gpu.uuid}): MIG mode was switched {how}")
 
-    async def _confirm_in_standby(
+    async def _verify_claim_in_standby(
         self, entry: prepared_claims.Claim, decision: ownership.Ownership
     ) -> prepared_claims.Claim:
-        """In stand-by, check that a claim's devices are still set up, keep its MPS daemon, and return its record.
+        """Check, without changing hardware, that a claim's devices are still set up, and return its record.
 
-        Raise `StandingByError` if the hardware would have to be changed.
+        This is for stand-by, in which another program manages the node's GPUs. The claim's MPS daemon is kept. Raise
+        `StandingByError` if the hardware would have to be changed.
         """
         parts = self.parts
         # A reboot removes the CDI files, and the MPS daemon with them.
@@ -474,6 +480,10 @@ class ClaimOwner:
         return replace(made, phase=prepared_claims.Phase.COMPLETED)
 
     def _may_adopt_mig_instances(self, decision: ownership.Ownership) -> bool:
+        """Return whether the driver may take over MIG instances that it did not create.
+
+        It never may while it rebuilds a lost checkpoint.
+        """
         return decision.adopts_mig_instances and not self.parts.store.read().rebuilding
 
     async def _save_to_checkpoint(self, entry: prepared_claims.Claim) -> None:
@@ -522,7 +532,7 @@ class ClaimOwner:
             )
         return instance.uuid
 
-    def _write_files(self, entry: prepared_claims.Claim, machine: nodes.NodeTopology) -> None:
+    def _write_cdi_and_metadata_files(self, entry: prepared_claims.Claim, machine: nodes.NodeTopology) -> None:
         """Write the files that the container runtime and the containers read; does nothing if they are there."""
         parts = self.parts
         mounts = parts.metadata.ensure(entry, contents.described(entry, machine))
@@ -649,7 +659,7 @@ class ClaimOwner:
 
         Without dynamic MIG there are none, because claims then use the instances that the administrator has created.
         """
-        self._raise_if_gpus_closed()
+        self._raise_if_stopping_or_released()
         return await self.mig.foreign(gpu_uuid) if self.parts.dynamic_mig else ()
 
     async def list_static_mig_instances(self, gpu_uuid: str) -> Sequence[mig_instances.Instance]:
@@ -657,7 +667,7 @@ class ClaimOwner:
 
         Those of prepared claims count even if a reboot has removed them, because the administrator may restore them.
         """
-        self._raise_if_gpus_closed()
+        self._raise_if_stopping_or_released()
         listed = await self.run_in_hardware_thread(self.parts.hardware.instances, gpu_uuid)
         claimed_devices = (each for entry in self.parts.store.read().claims.values() for each in entry.devices)
         places = (
@@ -668,7 +678,7 @@ class ClaimOwner:
             *(mig_instances.Instance(gpu_uuid, place.profile_id, place.start, place.size, -1) for place in places),
         ]
 
-    def _raise_if_gpus_closed(self) -> None:
+    def _raise_if_stopping_or_released(self) -> None:
         """Raise `HardwareError` if the driver is stopping, or has released the GPUs for an administrator."""
         if self._closed:
             raise mig_instances.HardwareError("the driver is stopping")

@@ -105,7 +105,7 @@ def build_claim_record(
         prepared_claims.Phase.STARTED,
         tuple(devices),
         _build_mps_settings(wanted, devices, settings),
-        alone and _should_order_gpus(devices, settings),
+        alone and _should_expose_gpus_in_claim_order(devices, settings),
         place=wanted.place,
     )
     raise_on_device_conflict(entry, checkpoint)
@@ -294,7 +294,7 @@ def _with_sharing_config(made: prepared_claims.Device, config: sharing_configs.C
         return made
     if sharing_configs.mps_settings_of(config) is not None:
         return replace(made, mps=True)
-    interval = sharing_configs.time_slice_interval_of(config)
+    interval = sharing_configs.time_slice_index_of_config(config)
     if interval and made.kind is prepared_claims.Kind.MIG:
         raise DeviceError(f"device {made.pool}/{made.name} is in MIG mode, which has no time slices; {MIG_MODE_REMEDY}")
     return replace(made, time_slices=prepared_claims.TimeSlices(interval)) if interval else made
@@ -329,7 +329,7 @@ def _build_mps_settings(
     )
 
 
-def _should_order_gpus(
+def _should_expose_gpus_in_claim_order(
     devices: Sequence[prepared_claims.Device], settings: Sequence[sharing_configs.Config | None]
 ) -> bool:
     """Return whether containers should see the GPUs in the claim's order.

@@ -207,7 +207,7 @@ def identity(device: prepared_claims.Device) -> str:
 
 def described(entry: prepared_claims.Claim, machine: nodes.NodeTopology) -> dict[str, device_metadata.Attributes]:
     """Return the attributes of a claim's devices as the ResourceSlices have them, by the key of the device."""
-    known = device_attributes.build_node_context(machine, lists=False, shares=True)
+    known = device_attributes.build_nvlink_context(machine, lists=False, shares=True)
     devices = claims.devices_by_name(machine)
     attributes = {}
     for device in entry.devices:

@@ -144,7 +144,7 @@ class _Ledger:
                 if not (self.first_release and account.nodes):
                     self._release_gang_devices(gang.name)
                     account.asked = (gang,)
-                    yield from self._record_allocation(gang.name, (gang,), grants)
+                    yield from self._record_and_audit_allocation(gang.name, (gang,), grants)
             case events.TopologyChanged(scoring):
                 self.fleet, self._tree = scoring.topology, None
             case events.NodeSupplyChanged(supply):
@@ -171,7 +171,7 @@ class _Ledger:
             yield "S3", f"gang {name} starts while it holds devices"
         had = 0 if starts and not is_moved else account.milli
         self._release_gang_devices(name)
-        yield from self._record_allocation(name, whole or versions, decision.grants)
+        yield from self._record_and_audit_allocation(name, whole or versions, decision.grants)
         if account.milli > had and (starts or not self.first_release):
             yield from self._find_quota_violations(name, account.placed[0].tenant)
 
@@ -182,7 +182,7 @@ class _Ledger:
         if decision.kind is effects.Start or not account.placed:
             return tuple(dict.fromkeys((*account.asked, *account.placed)))
         if decision.keeps and decision.eviction is None:  # The gang continues without its pods on a lost node.
-            return tuple(gangs.subset_without_role_layout(gang, decision.keeps) for gang in account.placed)
+            return tuple(gangs.subset_without_topology_rules(gang, decision.keeps) for gang in account.placed)
         if decision.keeps and any(
             each.division.is_guess or each.min_pods_to_keep_running <= len(decision.keeps)
             for each in (*account.placed, *account.asked)
@@ -192,7 +192,7 @@ class _Ledger:
         changed = isinstance(event, events.GangChanged) and event.gang.name == decision.gang
         return account.asked if changed and not decision.keeps else account.placed
 
-    def _record_allocation(
+    def _record_and_audit_allocation(
         self, name: str, versions: tuple[gangs.Gang, ...], grants: Sequence[snapshots.Grant]
     ) -> _Violations:
         """Charge a gang's devices to its nodes and its tenant, and yield a violation for each unknown device."""
@@ -273,6 +273,7 @@ class _Ledger:
 
 
 def _device_uses_of_grant(node: nodes.NodeTopology, grant: snapshots.Grant) -> list[_DeviceUse]:
+    """Return what a pod's allocation takes of each GPU and NIC of its node: thousandths, or MIG slices."""
     uses = [_DeviceUse(f"GPU {node.gpus[gpu].name}", slices=slices) for gpu, slices in grant.partitions]
     on_plugin = plugin_resources.is_device_plugin_node(node)
     uses += [

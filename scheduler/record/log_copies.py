@@ -129,7 +129,7 @@ class CopiedLogFolder:
     _lock: threading.Lock = field(default_factory=threading.Lock, init=False)
 
     def list_terms_with_logs(self) -> list[str]:
-        """Return the terms that have a log, oldest first."""
+        """Return the leadership terms that have a decision log, oldest first."""
         return journals.terms(self.folder) if self.folder.is_dir() else []
 
     def read_next_batch(self, term: str, start: Position) -> Batch:

@@ -41,7 +41,7 @@ def uncrossed(
         return None
     slowest = min(gpus, key=link_ranks(fleet).__getitem__)
     machine, filled = fleet.shapes[int(fleet.shape[slowest])], list(gpus.values())
-    if slowdowns.build_slowdown_table(fleet, costs)[_finest(fleet), slowest]:  # Leaving a node has a cost too.
+    if slowdowns.slowdown_by_level_and_node(fleet, costs)[_finest(fleet), slowest]:  # Leaving a node has a cost too.
         filled = recordings.packed(filled, machine.gpus)
     return recordings.on(machine, [min(count, machine.gpus) for count in filled], gang.roles)
 
@@ -54,8 +54,8 @@ def link_ranks(fleet: topologies.Topology) -> slowdowns.Ints:
 
 
 def cost_ranks(fleet: topologies.Topology, costs: Costs) -> slowdowns.Ints:
-    """Rank the entries of `slowdowns.build_slowdown_table`, the dearest first. Those of different levels differ."""
-    table = slowdowns.build_slowdown_table(fleet, costs)
+    """Rank the entries of `slowdowns.slowdown_by_level_and_node`, the dearest first. Those of different levels differ."""
+    table = slowdowns.slowdown_by_level_and_node(fleet, costs)
     keys = np.arange(len(table))[:, None] - table * len(table)
     return np.searchsorted(np.unique(keys), keys).astype(np.int64)
 

@@ -65,7 +65,7 @@ def command(given: inputs.Arguments, job: str, name: str, seed: int, as_json: bo
         console.refuse(f"--job: the trace {made.trace.name} has no job {job!r}{hint}")
     driven, decisions = watch(made.replay, job)
     snapshot = before(driven, job)
-    gang = demands.apply_mig_mode_restriction(snapshot.topology, made.trace.gang(int(row[0])))
+    gang = demands.keep_multi_gpu_gang_off_mig(snapshot.topology, made.trace.gang(int(row[0])))
     story = explanations.explain_placement(snapshot, gang, driven.scored)
     submitted = float(made.trace.submit_s[int(row[0])])
     if as_json:

@@ -96,7 +96,7 @@ def expect(trace: Path, name: str) -> None:
     """
     read = traces.read(trace)
     console.note(read.notes)
-    expected = expected_pods.summarize_pod_requests(pods.recorded(read).requests())
+    expected = expected_pods.expected_pods_from_requests(pods.recorded(read).requests())
     made = (
         replace(each, policy=scoring_policies.with_expected_pods(each.policy, expected))
         for each in proposals.load(name)

@@ -88,7 +88,7 @@ def read(items: Iterable[Item]) -> Sources:
         node = str(group[0]["spec"].get("nodeName") or "")
         is_ours = driver == claims.DRIVER or muster_reader.ANNOTATION in _annotations(group[0])
         if node and (is_ours or driver == nvidia_reader.DRIVER):
-            sources.described.setdefault(node, {})[driver] = accelerator_cards.convert_cards_for_scheduling(
+            sources.described.setdefault(node, {})[driver] = accelerator_cards.with_main_accelerators_as_gpus(
                 node_slices.decode_node_from_slices(group)
             )
         elif node and (driver in vendors.ACCELERATORS or driver in vendors.NICS):

@@ -12,7 +12,7 @@ from simulator.trace import caveats, content
 from simulator.trace.dumps import gpu_requests
 from simulator.trace.formats import kubernetes
 
-LEVEL_LABELS = levels.merge_label_orders(())
+LEVEL_LABELS = levels.merge_topology_label_orders(())
 """Labels that the live scheduler takes for levels by itself; data centres may have others for blocks and racks."""
 
 UNOFFERED = "with GPUs that are left out, as they are neither allocatable nor in a ResourceSlice of the dump"

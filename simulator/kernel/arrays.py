@@ -79,7 +79,7 @@ class Rule(NamedTuple):
     """Tables of the pod rule; `weight` in the order of `WEIGHT_NAMES`, `whole` per machine size (per 1024).
 
     `measured` is the workload for which a replay reports fragmentation. No decision reads it. `by_use` is the sum of
-    ``Scoring.machine_cost_terms_at_utilization`` by step and node number, or empty if that adds nothing.
+    ``Scoring.hardware_costs_per_milli_gpu`` by step and node number, or empty if that adds nothing.
     `by_use_of_one` is for a pod of one GPU. `access` is ``CapacityPrices.whole_node_access`` by row, and `least_access`
     its minimum.
     """
@@ -191,7 +191,7 @@ def rule_of(scored: scorings.Scoring, measured: fragmentation.FragmentationMeasu
 
 def _by_use(scored: scorings.Scoring, one_gpu: bool) -> Ints:
     return (
-        np.add(*scored.machine_cost_terms_at_utilization(EVERY_STEP, one_gpu).values())
+        np.add(*scored.hardware_costs_per_milli_gpu(EVERY_STEP, one_gpu).values())
         if scored.costs_depend_on_utilization(one_gpu)
         else NO_TABLE
     )

@@ -106,7 +106,7 @@ def tree_of(
     compiled = fleet.tree
     children = domain_capacity.build_tree_index(compiled).children
     rates = bandwidths.build_bandwidth_tables(fleet, gangs.devices)
-    worth = gang_prices.build_free_capacity_values(fleet)
+    worth = gang_prices.build_fragmentation_cost_tables(fleet)
     weights = scoring_policies.effective_gang_weights(gangs)
     row = np.empty(len(fleet.nodes), dtype=np.int64)
     row[np.argsort(fleet.tie)] = np.arange(len(fleet.nodes))
@@ -137,14 +137,14 @@ def tree_of(
         worth_domain=worth.domain,
         worth_start=worth.start,
         factor=tiers.oversubscription_by_level(compiled),
-        crossing=slowdowns.build_slowdown_table(fleet, stated),
+        crossing=slowdowns.slowdown_by_level_and_node(fleet, stated),
         crossing_weight=gang_prices.weight_of_lost_run_time(gangs),
-        joined=fabrics.merged_multi_node_fabric_indices(fleet),
-        unpriced_factor=slowdowns.oversubscription_without_configured_levels(
+        joined=fabrics.fabric_indices_if_all_merged(fleet),
+        unpriced_factor=slowdowns.without_double_counted_oversubscription(
             fleet, stated, tiers
         ).oversubscription_by_level(compiled),
         weight=np.array(
-            [*(weights.get(name, 0) for name in gang_prices.TERMS), *model_prices.configured_term_weights(gangs)]
+            [*(weights.get(name, 0) for name in gang_prices.TERMS), *model_prices.configured_gpu_model_weights(gangs)]
         ),
         gpus=fleet.total_gpus,
         model=model,
@@ -161,7 +161,7 @@ def tree_of(
 def with_models(tree: Tree, scored: scorings.Scoring) -> Tree:
     """Return the tree with the prices of GPU models, which depend on the policy and the pod mix."""
     return tree._replace(
-        pressure=model_prices.gang_pressure_at_utilization(scored, arrays.EVERY_STEP),
+        pressure=model_prices.gpu_model_scarcity_cost_by_node(scored, arrays.EVERY_STEP),
         speed=gpu_speeds.relative_speed_by_node(scored.topology, scored.policy.spec.run_time.sorted_gpu_speeds),
         slower=scored.slowdown_by_node,
         slowest=int(scored.slowdown_by_node.max(initial=0)),
@@ -197,14 +197,14 @@ def recount(tree, counts, gpus, node, free):  # type: ignore[no-untyped-def]
 
 @jit.hot
 def use(tree, counts, node):  # type: ignore[no-untyped-def]
-    """Return the step of use of a node's GPU model; twin of ``speed_prices.utilization_steps``."""
+    """Return the step of use of a node's GPU model; twin of ``speed_prices.gpu_utilization_steps_by_node``."""
     own = speed_prices.UTILIZATION_STEPS * counts.model_used[tree.model[node]] // tree.model_gpus[tree.model[node]]
     return own + speed_prices.UTILIZATION_STEPS * (tree.gpus - counts.free_in[0]) // tree.gpus
 
 
 @jit.inner
 def dearness(tree, counts, vertex):  # type: ignore[no-untyped-def]
-    """Return the tie-breaker between domains of equal capacity; twin of ``packs.emptiness_tie_keys``.
+    """Return the tie-breaker between domains of equal capacity; twin of ``packs.emptiness_by_domain``.
 
     It is the number of free GPUs for a node, and the number of untouched nodes for a larger domain.
     """

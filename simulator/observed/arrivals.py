@@ -190,7 +190,7 @@ class _Fit:
         self._roles: list[tuple[NDArray[np.intp], int, int]] = []
         left = gang.min_pods_to_start
         for role in gang.roles:
-            suits = node_masks.find_eligible_nodes(fleet, role.request.nodes).passing_permanent_constraints
+            suits = node_masks.find_eligible_nodes(fleet, role.request.nodes).allowed_by_permanent_constraints
             suits = suits & np.isin(models, role.request.gpu_models) if role.request.gpu_models else suits
             self._roles.append((np.flatnonzero(suits), role.request.gpus, min(role.count, left)))
             left -= min(role.count, left)

@@ -236,7 +236,7 @@ def _like(job: histories.Job, pod: records.PodRun, fleet: topologies.Topology) -
     """Return a request for as many GPUs of the same model as a pod had; None if its job does not explain its node."""
     row = fleet.row[pod.node]
     for nodes in (role.request.nodes for role in job.gang.roles):
-        if node_masks.find_eligible_nodes(fleet, nodes).passing_permanent_constraints[row]:
+        if node_masks.find_eligible_nodes(fleet, nodes).allowed_by_permanent_constraints[row]:
             return requests.PodRequest(gpus=pod.gpus, gpu_models=(fleet.nodes[row].gpus[0].model.name,), nodes=nodes)
     return None
 

@@ -209,7 +209,7 @@ class Ready:
     @property
     def may_need_engine(self) -> bool:
         """Whether preemption or a refusal can keep a replay from compiled code."""
-        return bool(self.refusal) or compiled.may_lend_reserved_nodes(self.case.trace, self.case.queue)
+        return bool(self.refusal) or compiled.may_backfill_reserved_nodes(self.case.trace, self.case.queue)
 
     @property
     def can_estimate(self) -> bool:
@@ -249,7 +249,7 @@ class Ready:
     def _compiled(self, seed: int, stopped: Stopped) -> Result | None:
         case, trace = self.case, self.case.demand(seed)
         running = compiled.CompiledReplay(trace, self.scored, case.queue, times=case.runtime, speeds=case.terms.speeds)
-        running.with_pod_mix_learning(case.learns).with_domain_crossing_costs(case.terms.crossing_costs)
+        running.set_pod_mix_learning(case.learns).set_domain_crossing_costs(case.terms.crossing_costs)
         with contextlib.suppress(compiled.NeedsEngineError):
             if not pieces.drive(running, compiled.EVENTS_PER_CHUNK, stopped=stopped):
                 own = running.jobs

@@ -50,7 +50,9 @@ class Setting:
     def patience_s(self) -> float:
         """Return for how long a gang may be overtaken, 0 for ever; the queue ``quick`` has a bound of its own."""
         return (
-            deadlines.overtaking_limits(self.queue).longest_s if self.queue.mode == "quick" else self.queue.patience_s
+            deadlines.limits_on_being_overtaken(self.queue).longest_s
+            if self.queue.mode == "quick"
+            else self.queue.patience_s
         )
 
     def changes(self, base: Setting) -> str:
@@ -280,7 +282,7 @@ def bandwidths(base: Setting) -> Iterator[Setting]:
 def expecting(base: Setting, trace: jobs.Trace) -> Setting:
     """Return a setting whose policy expects the pods of a trace."""
     policy = scoring_policies.with_expected_pods(
-        _with(base, {}).policy, expected_pods.summarize_pod_requests(recorded(trace).requests())
+        _with(base, {}).policy, expected_pods.expected_pods_from_requests(recorded(trace).requests())
     )
     return replace(base, policy=policy)
 

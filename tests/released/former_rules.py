@@ -61,12 +61,12 @@ def use_former_devices(monkeypatch: pytest.MonkeyPatch) -> None:
 def use_former_backfill(monkeypatch: pytest.MonkeyPatch) -> None:
     """Only resumable jobs ran on a starving gang's nodes until it evicted them, and none preempted there."""
     monkeypatch.setattr(evictable_backfill, "is_evictable_as_backfiller", resumable_gangs.is_resumable)
-    monkeypatch.setattr(evictable_backfill, "find_own_tenant_hosts", lambda *_: [])
+    monkeypatch.setattr(evictable_backfill, "find_same_tenant_reservation_owners", lambda *_: [])
 
 
 def use_former_ties(monkeypatch: pytest.MonkeyPatch) -> None:
     """A standalone pod took the first of equal nodes, even in an idle rack."""
-    monkeypatch.setattr(domain_tie_breaks, "empty_node_sort_keys", lambda _, nodes: np.zeros_like(nodes))
+    monkeypatch.setattr(domain_tie_breaks, "sort_keys_sparing_idle_domains", lambda _, nodes: np.zeros_like(nodes))
 
 
 def use_former_preemptors(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -86,7 +86,7 @@ def use_former_overrides(monkeypatch: pytest.MonkeyPatch) -> None:
 
         return init
 
-    monkeypatch.setattr(gangs.Gang, "priority_for_quota_coverage", property(own_priority))
+    monkeypatch.setattr(gangs.Gang, "priority_for_nominal_quota", property(own_priority))
     for kind in (rights.PreemptionRights, quota_entitlements.QuotaEntitlement):
         monkeypatch.setattr(kind, "__init__", unraised(kind.__init__))
 
@@ -103,7 +103,7 @@ def use_former_queue(monkeypatch: pytest.MonkeyPatch) -> None:
         terminating_pods.ClusterAfterTermination, "__init__", lambda soon, _: setattr(soon, "terminating_gangs", {})
     )
     monkeypatch.setattr(terminating_pods.ClusterAfterTermination, "__bool__", lambda _: False)
-    monkeypatch.setattr(machine_demand, "extra_pressure_for_single_gpu_pod", lambda fleet, _: np.zeros_like(fleet.gpus))
+    monkeypatch.setattr(machine_demand, "cost_of_blocking_whole_node", lambda fleet, _: np.zeros_like(fleet.gpus))
 
 
 def with_running_followers(gang: gangs.Gang, _: object) -> gangs.Gang:

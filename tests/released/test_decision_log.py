@@ -148,7 +148,7 @@ def use_former_rules(monkeypatch: pytest.MonkeyPatch, folder: Path) -> None:
     # All gangs of a tenant that borrows counted as reclaimable when nodes were chosen for an owner (events-quotas7).
     monkeypatch.setattr(nearest_nodes, "_has_pods_outside_nominal_quota", lambda *_: True)
     # The followers of a Job's leader needed no quota at its start, as if they were running already (events-fifo5).
-    monkeypatch.setattr(followed_gangs, "mark_whether_followers_run", former_rules.with_running_followers)
+    monkeypatch.setattr(followed_gangs, "with_followers_running_state", former_rules.with_running_followers)
     if folder == SEVENTH:
         return
     # A gang whose workload had overrun kept its equals from preempting (g51 in events-idle).

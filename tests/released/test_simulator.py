@@ -67,7 +67,7 @@ def use_former_prices(monkeypatch: pytest.MonkeyPatch, tray: int) -> None:
     monkeypatch.setattr(machine_demand, "demand_for_mig_nodes", lambda fleet, _: 0)
     monkeypatch.setattr(
         machine_demand,
-        "demand_for_size_and_links",
+        "multi_gpu_demand_by_node",
         lambda fleet, _: tray * machine_demand._nodes_on_multi_node_nvlink(fleet),
     )
 

@@ -167,8 +167,8 @@ def same_replay(
     measured = targets.build_workload_from_requests(trace.requests())
     twin = (
         compiled.CompiledReplay(trace, scored, queue, times=times, speeds=fast)
-        .with_pod_mix_learning(learns)
-        .with_fragmentation_target(measured)
+        .set_pod_mix_learning(learns)
+        .set_fragmentation_workload(measured)
     )
     while twin.advance(steps):
         pass
@@ -333,7 +333,7 @@ def test_a_learned_mix_is_the_same_replay(name: str, mode: queue_config.Mode, se
     queue = defaults.queue(scored.policy, mode, preempt=False)
     same_replay(trace, scored, queue, 1 + 50 * seed, learns=True)
     learned, unaware = (
-        compiled.CompiledReplay(trace, scored, queue).with_pod_mix_learning(learns) for learns in (True, False)
+        compiled.CompiledReplay(trace, scored, queue).set_pod_mix_learning(learns) for learns in (True, False)
     )
     learned.run_to_end()
     unaware.run_to_end()
@@ -564,7 +564,7 @@ def test_jobs_that_can_preempt_nothing_are_compiled_under_the_defaults(name: str
         shapes = tuple(replace(each, gang=replace(each.gang, movable=False)) for each in trace.shapes)
         trace = replace(trace, shapes=shapes)
     log, fast = same_replay(trace, scored, queue, 50), compiled.CompiledReplay(trace, scored, queue).run_to_end()
-    with mock.patch.object(shortcuts, "_does_waiting_gang_outrank_any", return_value=True):
+    with mock.patch.object(shortcuts, "_may_any_preempt_by_priority", return_value=True):
         searching = replay.Replay(trace, scored, queue).run()
     for column in COLUMNS:
         np.testing.assert_array_equal(getattr(fast.jobs, column), getattr(searching.jobs, column), column)

@@ -121,7 +121,7 @@ def test_choices_and_costs_are_the_engine_s(
         wanted = both.scored.compile_request(ASKED[number])
         chosen = both.scored.choose_best_node(snapshot, wanted)
         assert both.choose(number) == ((chosen.node, chosen.gpu) if chosen else (-1, -1))
-        row = both.scored.refresh_cost_cache(snapshot, wanted)
+        row = both.scored.up_to_date_node_costs(snapshot, wanted)
         if rule != "random":
             costs = both.rows.cost[number][np.argsort(both.nodes.order)]
             able = row.cost < cost_rows.INFEASIBLE

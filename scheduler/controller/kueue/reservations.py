@@ -198,7 +198,7 @@ class Reservations:
             )
             return
         try:
-            if cause := informer_gaps.find_gap_blocking_admission_check(self.cache.store, workload):
+            if cause := informer_gaps.find_missing_kind_for_workload(self.cache.store, workload):
                 raise gang_specs.NotYet(step_messages.text(cause))
             gang = workload_gang.of(workload, self.loop.view, self.loop.compiled)
             if cause := self.loop.view.suspension(gang.identity):

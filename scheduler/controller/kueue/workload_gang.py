@@ -160,7 +160,7 @@ def _gang(
     # A MultiKueue copy has no owner UID: its job is created only in the cluster that admits it.
     first, operator = None, operators.registry().workloads.get(identity.kind)
     if operator and asked.owner.uid:
-        unfinished = operator.remaining_pod_sets(identity, asked.podsets, view.objects)
+        unfinished = operator.pod_sets_without_finished_pods(identity, asked.podsets, view.objects)
         asked = replace(asked, podsets=tuple(podset for podset in unfinished if podset.count) or asked.podsets)
         first = _of_owner(identity, asked, view, compiled)
     _check_shared_claims(identity, asked, view)

@@ -39,7 +39,7 @@ def adopt(ctx: Context, gang: TrackedGang, now: float) -> Step[bool]:
             yield from _wait_for(ctx, gang, node, now)
             return True
         gang.hidden = False
-        if gang.key in ctx.machine.gang_history.hidden_gangs:
+        if gang.key in ctx.machine.gang_history.untracked_gangs:
             yield Decide(events.GangCancelled(gang.key))
         running = running_parts.remaining(view, _without_problem(running), compiled) or running
         grants = allocated_devices.grants(view.cache, running, compiled) if running is not gang.workload else None
@@ -264,8 +264,8 @@ def _wait_for(ctx: Context, gang: TrackedGang, node: str, now: float) -> Step[No
         own = (claim for pod in pods for claim in allocated_devices.claims_of(ctx.cache, pod).values())
         held_as = foreign_usage.holders(pods, own)
         if (
-            machine.gang_history.find_hidden_gang(gang.key) != running.gang
-            or machine.gang_history.hidden_gangs[gang.key].holders != held_as
+            machine.gang_history.find_untracked_gang(gang.key) != running.gang
+            or machine.gang_history.untracked_gangs[gang.key].holders != held_as
         ):
             yield Decide(events.GangHidden(running.gang, held_as, _ran_s(ctx, running, now)))
     gang.hidden = True

@@ -127,7 +127,7 @@ def _suits(placement: placements.Placement, asked: gangs.Gang, available: snapsh
     ):
         return False
     fit = {
-        wanted: node_masks.find_eligible_nodes(fleet, wanted).passing_permanent_constraints & available.up
+        wanted: node_masks.find_eligible_nodes(fleet, wanted).allowed_by_permanent_constraints & available.up
         for wanted in node_masks.node_constraints_of_gang(asked)
     }
     picks = placement.choices or (0,) * len(placement.grants)

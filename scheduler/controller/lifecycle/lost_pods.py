@@ -160,7 +160,7 @@ class LostPods:
                 key, is_due = self._gang_key_of_pod(pod), verdict.at <= today
                 if (key, is_due) not in places:
                     places[key, is_due] = has_place(key, now, is_due)
-                verdict = verdict if places[key, is_due] else self._schedule_without_spare_capacity(node)
+                verdict = verdict if places[key, is_due] else self._removal_time_if_no_node_fits(node)
             if verdict.at <= today and not node.is_off:
                 returning.note_removal(pod, node)
             self._verdicts[pod.uid] = verdict
@@ -240,7 +240,7 @@ class LostPods:
             return None
         return RemovalSchedule(RemovalDelay.NO_CONSENT)
 
-    def _schedule_without_spare_capacity(self, node: nodes.Node) -> RemovalSchedule:
+    def _removal_time_if_no_node_fits(self, node: nodes.Node) -> RemovalSchedule:
         """Return the postponed removal time for a pod whose replacement would not fit anywhere else."""
         wait_s = max(self.after_s, node_selection.DEFAULT_TOLERATION_S - REMOVAL_LEAD_TIME_S)
         return RemovalSchedule(RemovalDelay.NO_PLACE, timestamps.seconds(node.unreachable_since) + wait_s)

@@ -152,6 +152,6 @@ def _members(topology: topologies.Topology, group: NodeGroup) -> NDArray[np.bool
     )
     suits = [each or bool(group.accelerators) for each in has_gpus]
     return (
-        node_masks.find_eligible_nodes(topology, group.nodes).passing_permanent_constraints
+        node_masks.find_eligible_nodes(topology, group.nodes).allowed_by_permanent_constraints
         & np.array(suits, dtype=np.bool_)[topology.shape]
     )

@@ -130,12 +130,13 @@ def may_stay(ctx: Context, gang: TrackedGang, by: effects.Claimant | None = None
         or rights.may_take_unused_devices(other, asked)
         or (
             other.tenant != asked.tenant
-            and preemptible_gangs.eventual_preemption_rights(machine, other).may_reclaim_from_borrower(asked)
+            and preemptible_gangs.preemption_rights_after_waiting(machine, other).may_reclaim_from_borrower(asked)
         )
     )
     rivals = (other for other in rivals if preemptible_gangs.can_use_any_of_nodes(machine, other, nodes))
     if any(
-        other.name in machine.placed_gangs or preemptible_gangs.could_start_by_preempting(machine, other, asked)
+        other.name in machine.placed_gangs
+        or preemptible_gangs.could_start_by_preempting_everything(machine, other, asked)
         for other in rivals
     ):
         return False

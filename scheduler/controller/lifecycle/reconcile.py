@@ -75,8 +75,11 @@ def determine_gang_phase(ctx: Context, gang: TrackedGang, terminating: bool) -> 
     return gang_phases.Reserved if gang.plan is None else gang_phases.Running
 
 
-def ungate_pods_needing_no_plan(ctx: Context, identity: Identity) -> Step[None]:
-    """Ungate pods that need no plan, and remove the old placement from standalone pods whose claim was deallocated."""
+def ungate_strays_and_drop_stale_plans(ctx: Context, identity: Identity) -> Step[None]:
+    """Remove the scheduling gate from a workload's pods that need no device plan (strays), and drop stale plans.
+
+    A standalone pod whose claim was deallocated loses its old placement.
+    """
     yield from map(Ungate, ctx.view.strays(identity))
     for pod in ctx.members(identity.key) if identity.kind == "Pod" else ():
         if pod.ungated and pod.uid not in ctx.cache.plans.planned and pins.is_displaced(pod, ctx.cache):
@@ -124,7 +127,7 @@ def reconcile_stage(ctx: Context, workload: ObservedGang, now: float) -> Step[No
     new_owner = yield from _end_gang_if_superseded(ctx, workload, now)
     before = ctx.registry.gangs.get(workload.identity.key)
     terminating = gang_ends.is_terminating(ctx, workload, displaced=before is None or before.plan is None)
-    is_vacant = before is not None and _try_reserve_for_replacement(ctx, before, workload, terminating, now)
+    is_vacant = before is not None and _reserve_or_release_for_replacement(ctx, before, workload, terminating, now)
     terminating = terminating and not is_vacant
     since = before.phase.incomplete_since if before and isinstance(before.phase, gang_phases.Degraded) else None
     if terminating and before is not None and _has_run_and_can_be_ended(before):
@@ -136,7 +139,7 @@ def reconcile_stage(ctx: Context, workload: ObservedGang, now: float) -> Step[No
         return  # wait until its preempted pods are deleted, or it would request new devices for them
     if before is not None:
         ctx.refused.learn_rejected(before, now)
-    workload = _with_quota_priority_and_exclusions(ctx, before, workload, now)
+    workload = _with_resource_quota_and_restrictions(ctx, before, workload, now)
     yield from _end_previous_gangs_of_pods(ctx, workload, now)
     if not ctx.writes.abandoned.isdisjoint(member.pod.uid for member in workload.members):
         return  # it is reconciled again when these pods' claims are deallocated
@@ -147,12 +150,12 @@ def reconcile_stage(ctx: Context, workload: ObservedGang, now: float) -> Step[No
     if isinstance(phase, gang_phases.Terminating):
         phase.start_incomplete(since or now)  # a second wait would leave an outdated message in its status
     yield from STEPS_BY_PHASE[type(phase)](ctx, gang, now)
-    if not (is_vacant or isinstance(phase, gang_phases.Vanished)) and _is_queued_without_future_pods(ctx, gang):
+    if not (is_vacant or isinstance(phase, gang_phases.Vanished)) and _is_queued_but_evicted_for_good(ctx, gang):
         ctx.places.keep(gang.key, now, now + ctx.patience.respawn_s)  # a user may recreate its pods
         yield from transitions.withdraw(ctx, gang, now)
 
 
-def _try_reserve_for_replacement(
+def _reserve_or_release_for_replacement(
     ctx: Context, gang: TrackedGang, workload: ObservedGang, terminating: bool, now: float
 ) -> bool:
     """Reserve the devices of a terminating gang for its service's replacement, and return whether they are reserved.
@@ -179,7 +182,7 @@ def _sync_kueue_admission(ctx: Context, workload: ObservedGang) -> Step[None]:
 def _end_gang_if_superseded(ctx: Context, workload: ObservedGang, now: float) -> Step[bool]:
     """End the tracked gang of this name if a new workload has replaced it, or if its eviction was cancelled.
 
-    Return whether its pods keep running under a recreated owner.
+    The result does not say whether it was ended. It is True if its pods keep running under a recreated owner.
     """
     before = ctx.registry.gangs.get(workload.identity.key)
     if before is None:
@@ -196,7 +199,7 @@ def _end_gang_if_superseded(ctx: Context, workload: ObservedGang, now: float) ->
     return new_owner
 
 
-def _with_quota_priority_and_exclusions(
+def _with_resource_quota_and_restrictions(
     ctx: Context, before: TrackedGang | None, workload: ObservedGang, now: float
 ) -> ObservedGang:
     """Return the gang reduced to its ResourceQuota, with its priority, and without nodes that have refused it."""
@@ -264,11 +267,11 @@ def _has_live_pods(workload: ObservedGang) -> bool:
 
 
 def _has_run_and_can_be_ended(gang: TrackedGang) -> bool:
-    """Return whether a gang has or had a plan, and neither a write nor Kueue still needs it."""
+    """Return whether a gang has or had a plan, has no write in progress, and has no devices reserved for Kueue."""
     return (gang.plan is not None or gang.has_old_pods) and gang.settled and not gang.reserver
 
 
-def _is_queued_without_future_pods(ctx: Context, gang: TrackedGang) -> bool:
+def _is_queued_but_evicted_for_good(ctx: Context, gang: TrackedGang) -> bool:
     """Return whether an evicted gang is queued although its pods will not be recreated, so that it would block devices."""
     return transitions.is_withdrawable(ctx, gang) and replacements.is_evicted_for_good(gang.workload, ctx.objects)
 

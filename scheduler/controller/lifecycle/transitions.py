@@ -137,7 +137,7 @@ def write(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
         plan = plan.started(
             start, hosts, first if first != start else "", link_records.annotation(ctx.compiled.topology, gang)
         )
-        if victims := unplanned_victims.find_pods_blocking_placed_gang(
+        if victims := unplanned_victims.find_victims_on_overcommitted_nodes(
             ctx.machine, placed.gang, (pod.node for pod in plan.pods)
         ):
             plan = replace(plan, displaces=frozenset(holder.removeprefix("pod/") for holder in victims))

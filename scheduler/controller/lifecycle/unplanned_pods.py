@@ -111,14 +111,14 @@ def _constrained(ctx: Context, pod: pods.Pod) -> pods.Pod:
     claims = [cache.claim(pod.namespace, ref.claim) for ref in pod.claims]
     if pod.plugin_devices or any(claim is None or claim.rows is None for claim in claims):
         raise gang_specs.NotYet("its devices")
-    return registry.with_node_constraints(pod, ctx.view.context(ctx.compiled))
+    return registry.apply_node_rules_and_subscribe(pod, ctx.view.context(ctx.compiled))
 
 
 def _requirements(ctx: Context, pod: pods.Pod) -> Iterator[node_constraints.Requirement]:
     """Yield what the decision machine enforces for planned pods: the node of shared devices, and topology spread."""
     for claim in (ctx.cache.claim(pod.namespace, ref.claim) for ref in pod.claims):
         if claim is not None and claim.node:
-            yield node_constraints.require_node_names((claim.node,), "", causes.Source.ALLOCATED_CLAIMS)
+            yield node_constraints.build_allowed_nodes_requirement((claim.node,), "", causes.Source.ALLOCATED_CLAIMS)
     terms = {(term.topology, pod_spreading.group(term.pods)): term for term in pod.spread}
     written = ctx.cache.pod_of(pod.uid) or pod  # volumes and other pods do not change which domains count
     for rule in pod.shared_rules:
@@ -134,13 +134,13 @@ def _candidates(ctx: Context, pod: pods.Pod, failed: Mapping[str, int]) -> Itera
     fleet, free = ctx.compiled.topology, ctx.machine.snapshot
     fits = (free.cpu_free >= pod.cpu_milli) & (free.memory_free >= pod.memory_mib) & (free.pods_free > 0)
     for resource, amount in (*pod.resources, *pod.extended):
-        fits &= free.free_amount_by_node(resource) >= amount
+        fits &= free.free_extra_resource_by_node(resource) >= amount
     if (own := ctx.cache.plans.set_aside.get(pod.uid, "")) in fleet.row:
         fits[fleet.row[own]] = True
     usable = fits | shared_claims.is_counted(pod, ctx.cache.plans.holders, ctx.cache)
     usable &= node_masks.find_eligible_nodes(
         fleet, framework.requiring(pod.nodes, _requirements(ctx, pod))
-    ).passing_all_constraints
+    ).allowed_by_all_constraints
     liked = np.zeros(len(fleet.nodes))
     for weight, term in pod.nodes.preferred:
         liked += (

@@ -136,7 +136,7 @@ class UnschedulableNodes:
         placed, topology = self.ctx.placed_gang(gang), self.ctx.compiled.topology
         if placed is None:
             return set()
-        suiting = node_masks.nodes_eligible_for_any_pod(topology, placed.gang).passing_permanent_constraints
+        suiting = node_masks.nodes_eligible_for_any_pod(topology, placed.gang).allowed_by_permanent_constraints
         return {topology.nodes[grant.node].name for grant in placed.placement.grants if not suiting[grant.node]}
 
     def _spoilt(self, gang: TrackedGang) -> bool:

@@ -36,5 +36,5 @@ def hung(_ctx: Context, _report: Report) -> str:
 @waits.when()
 def paused(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     """Yield a cause if the gang may not preempt, because its workload was evicted as idle."""
-    if preemptor := run_limits.find_preemptor_of_paused_workload(gang, wait.machine.disruptions.paused):
+    if preemptor := run_limits.find_preemptor_of_idle_workload(gang, wait.machine.disruptions.paused):
         yield Cause.from_facts("EvictedAsIdle", preemptor=preemptor)

@@ -16,7 +16,10 @@ def named(refusal: reasons.Rejection, gang: gangs.Gang | None, live: fleet.Fleet
     options = [option for role in gang.roles for option in (role.request, *role.request.alternatives) if option.gpus]
     products = {product for option in options for product in option.gpu_models or ("",)}
     cards = {
-        gpu.model.name for alike in live.catalog().machines for gpu in alike[0].topology.gpus if gpu.is_accelerator_card
+        gpu.model.name
+        for alike in live.catalog().machines
+        for gpu in alike[0].topology.gpus
+        if gpu.is_accelerator_planned_as_gpu
     }
     if not (products and products <= cards):
         return refusal

@@ -47,7 +47,7 @@ def _causes(state: state_views.StateView, gang: gangs.Gang) -> Iterator[Cause]:
                 pod, state.scoring.topology, earlier_charges.find_former_charging_rule(state, gang.name)
             )
         ):
-            by_cpu, own = found.resource == "cpu", quotas.requested_device_milli(1, pod)
+            by_cpu, own = found.resource == "cpu", quotas.requested_milli_ignoring_alternatives(1, pod)
             allocatable = found.node.cpu_milli if by_cpu else found.node.memory_mib
             yield Cause.from_facts(
                 "ChargedForBlocked",

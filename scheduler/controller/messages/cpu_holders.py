@@ -57,7 +57,7 @@ def _crowded_nodes(wait: waits.Wait, gang: gangs.Gang, lacks_cpu: bool) -> Itera
     for role in (role for role in gang.roles if role.request.gpus):
         each = role.request.cpu_milli if lacks_cpu else role.request.memory_mib
         crowded |= free < each * np.minimum(gpus // role.request.gpus, role.count)
-    usable = node_masks.nodes_eligible_for_any_pod(snapshot.topology, gang).passing_all_constraints & snapshot.up
+    usable = node_masks.nodes_eligible_for_any_pod(snapshot.topology, gang).allowed_by_all_constraints & snapshot.up
     return (snapshot.topology.nodes[row].name for row in np.flatnonzero(crowded & usable).tolist())
 
 

@@ -269,6 +269,7 @@ def _choose_remedy_template(refusal: Rejection, workload: observed_gangs.Observe
 
 
 def _remedy_for_excluded_nodes(refusal: Rejection) -> str:
+    """Return the advice for the user of a gang that waits because it may not use enough of the nodes."""
     if causes.TOO_FEW_NODES in refusal.causes:
         return "restore or add nodes"
     if not any(cause.reason in ("Excluded", "AllExcluded") for cause in refusal.causes):

@@ -177,7 +177,7 @@ def reserved(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     if grants := [grant for grant in terminating if grant and grant.mask]:
         suiting = (
             _suiting(machine, gang)
-            * node_masks.nodes_eligible_for_any_pod(machine.scoring.topology, gang).passing_permanent_constraints
+            * node_masks.nodes_eligible_for_any_pod(machine.scoring.topology, gang).allowed_by_permanent_constraints
         )
         if any(grant.mask & int(suiting[grant.node]) for grant in grants):
             yield Cause("TerminatingCounted")

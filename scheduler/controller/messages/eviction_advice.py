@@ -233,7 +233,7 @@ def _lower_priority(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     never = by_pods or not batch_pod_groups.preempts(members, wait.objects)
     evicts_from = batch_pod_groups.evicts_from(members, wait.objects)
     delayed = evicts_from > time.time()
-    own = preemptible_gangs.eventual_preemption_rights(machine, gang)
+    own = preemptible_gangs.preemption_rights_after_waiting(machine, gang)
 
     def has_lower_priority(each: gang_allocations.PlacedGang) -> bool:
         right = own.find_right_to_preempt(rights.copy_without_any_protection(each))
@@ -261,12 +261,12 @@ def _protected(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     staying = [machine.placed_gangs[name] for name in sorted(names.intersection(each.name for each in exempt))]
     if not staying:
         return
-    cover = preemptible_gangs.eventual_preemption_rights(machine, gang).cover
+    cover = preemptible_gangs.preemption_rights_after_waiting(machine, gang).cover
     by_users = [
         each.gang
         for each in staying
         if each.is_protected_by_user
-        and (not machine.ledger.quotas or each.gang.tenant == gang.tenant or cover.count_covered_pods(each.gang))
+        and (not machine.ledger.quotas or each.gang.tenant == gang.tenant or cover.count_pods_within_quota(each.gang))
     ]
     of_others = tuple(each.name for each in by_users if each.tenant != gang.tenant and not each.preemptible)
     if of_others and machine.ledger.quotas:
@@ -307,7 +307,7 @@ def _on_its_nodes(
     """Return the gangs in `others` with a pod on a node that `gang` may use. With `up`, only schedulable nodes count."""
     if not (others := list(others)):
         return []
-    usable = node_masks.nodes_eligible_for_any_pod(machine.scoring.topology, gang).passing_all_constraints & (
+    usable = node_masks.nodes_eligible_for_any_pod(machine.scoring.topology, gang).allowed_by_all_constraints & (
         machine.snapshot.up if up else True
     )
     return [each.gang for each in others if any(usable[grant.node] for grant in each.placement.grants)]

@@ -29,7 +29,8 @@ def founded(state: state_views.StateView, waiting: Iterable[str], terminating_in
         asked = node_masks.node_constraints_of_gang(gang)
         if asked not in judged:
             judged[asked] = (
-                int(lead[node_masks.nodes_eligible_for_any_pod(fleet, gang).passing_permanent_constraints].sum()) >= 0
+                int(lead[node_masks.nodes_eligible_for_any_pod(fleet, gang).allowed_by_permanent_constraints].sum())
+                >= 0
             )
         return judged[asked]
 

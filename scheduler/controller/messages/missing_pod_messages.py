@@ -60,7 +60,7 @@ def lost_from_group(ctx: Context, gang: TrackedGang, lost: list[str], kept_s: fl
 def below_minimum(ctx: Context, gang: TrackedGang) -> str:
     """Format the status of a PodGroup that runs below its minimum, or was deleted while a pod has failed, else ""."""
     everyone = ctx.members(gang.key)
-    lacking = operators.of(gang.workload.identity).count_pods_below_minimum(
+    lacking = operators.of(gang.workload.identity).count_pods_short_of_minimum(
         gang.workload.identity, everyone, ctx.objects
     )
     if not lacking:

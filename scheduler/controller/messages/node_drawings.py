@@ -20,7 +20,7 @@ def draw(tree: node_trees.NodeTree, with_holders: bool = False) -> list[str]:
 
     >>> from scheduler.core.model.machine_models import catalog
     >>> node = catalog.build_node_of_model("h100-pcie-pairs", "a")
-    >>> tree = node_trees.build_node_tree(node, node_trees.holders_selecting_devices(["gpu-2", "gpu-3"]))
+    >>> tree = node_trees.build_node_tree(node, node_trees.selection_markers_by_device(["gpu-2", "gpu-3"]))
     >>> print(*draw(tree)[-6:], sep="\n")
     |  `- PCIe root   nic-0
     |- socket 1

@@ -67,7 +67,7 @@ def idle_drivers(wait: waits.Wait) -> Iterator[Cause]:
     )
     if executor is None or (there := node_masks.node_rows_of_domain(fleet, refusal.nearest)) is None:
         return
-    usable = node_masks.find_eligible_nodes(fleet, executor.nodes).passing_permanent_constraints[there]
+    usable = node_masks.find_eligible_nodes(fleet, executor.nodes).allowed_by_permanent_constraints[there]
     nodes = (node for node, is_usable in zip(fleet.nodes[there], usable, strict=True) if is_usable)
     running = [pod for node in nodes for pod in cache.indexed.on_node(node.name)]
     if of_gpus and any(pod.has_devices and not (pod.finished or _is_idle_driver(cache, pod)) for pod in running):

@@ -61,7 +61,7 @@ def explain_exceeded_fair_share(wait: waits.Wait, gang: gangs.Gang) -> Iterator[
         return
     if not ledger.has_quota_for(gang) and ledger.where_victims_must_free_quota(gang).node == gang.tenant:
         return
-    if _is_behind_gang_of_same_tenant(machine, machine.queue.waiting[gang.name]):
+    if _is_blocked_by_own_tenant_reservation(machine, machine.queue.waiting[gang.name]):
         return
     heads = (
         entry.gang for group in machine.queue.request_groups.values() if (entry := group.first_entry()) is not None
@@ -75,7 +75,7 @@ def explain_exceeded_fair_share(wait: waits.Wait, gang: gangs.Gang) -> Iterator[
         if ahead and (ledger.has_quota_for(other) or ledger.where_victims_must_free_quota(other).node != other.tenant):
             own, rival = (side[-1] for side in ledger.tree.paths_below_common_ancestor(gang.tenant, other.tenant))
             own_share, rival_share = (
-                ledger.shares.current_share(ledger.use, each, machine.now) for each in (own, rival)
+                ledger.shares.borrowing_per_weight(ledger.use, each, machine.now) for each in (own, rival)
             )
             if own_share > rival_share:
                 weight, rival_weight = ledger.tree[own].weight, ledger.tree[rival].weight
@@ -87,7 +87,7 @@ def explain_exceeded_fair_share(wait: waits.Wait, gang: gangs.Gang) -> Iterator[
             return
 
 
-def _is_behind_gang_of_same_tenant(state: state_views.StateView, entry: queues.QueueEntry) -> bool:
+def _is_blocked_by_own_tenant_reservation(state: state_views.StateView, entry: queues.QueueEntry) -> bool:
     """Return whether a gang is kept from nodes or quota that are reserved for a starving gang of its own tenant."""
     nodes = exclusions.find_exclusions(state, entry.gang, entry.key).reservations_with_purpose(Purpose.STARVING)
     quota = exclusions.find_blocking_starving_quota_reservation(state, entry)

@@ -48,7 +48,7 @@ def not_preempted(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     free = machine.capacity.free_capacity_without_pods(gang, freed_holders, own)
     if not placing.fits_under_hard_constraints(machine, free, gang):
         return
-    able = unplanned_victims.find_candidate_pods(machine, gang).keys()
+    able = unplanned_victims.find_victim_pod_priorities(machine, gang).keys()
     if placing.fits_under_hard_constraints(
         machine, machine.capacity.free_capacity_without_pods(gang, able | machine.foreign.terminating, own), gang
     ):
@@ -64,7 +64,7 @@ def not_preempted(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
 def hold_quota(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     """Yield a cause naming such pods of the gang's own tenant, as many as must go for the quota to allow it."""
     machine, least = wait.machine, gangs.truncate_to_first_pods(gang, gang.min_pods_to_start)
-    own = [each for each in machine.gang_history.hidden_gangs.values() if each.gang.tenant == gang.tenant]
+    own = [each for each in machine.gang_history.untracked_gangs.values() if each.gang.tenant == gang.tenant]
     if not own or gang.name in machine.placed_gangs or machine.ledger.has_quota_for(least):
         return
     lower, trial, named = dict(_lower_priority(wait, gang)), machine.ledger.what_if_copy(), set[str]()

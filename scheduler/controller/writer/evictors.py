@@ -139,13 +139,13 @@ class Evictor:
                 if is_lost or has_begun:
                     await self._set_eviction_condition(pod, mark)
                     has_begun = True
-                    await self._delete_without_job_finalizer(pod, is_lost)
+                    await self._drop_job_finalizer_and_delete(pod, is_lost)
                 return
             except (*errors.FAILED, fenced_client.Contended) as error:
                 log.error("lost pod not removed yet", pod=pod.key, problem=f"{type(error).__name__}: {error}")
             await asyncio.sleep(RETRY_BACKOFF.pause_s(failures))
 
-    async def _delete_without_job_finalizer(self, pod: pods.Pod, by_force: bool) -> None:
+    async def _drop_job_finalizer_and_delete(self, pod: pods.Pod, by_force: bool) -> None:
         """Delete a pod without its Job's finalizer, which a Job with a failure policy keeps until the kubelet reports."""
         if await self.api.read_and_patch(_pod_api_path(pod), pod.uid, _patch_removing_job_finalizer):
             faultpoint.reach("pod-untracked")
@@ -205,6 +205,7 @@ class Evictor:
             await asyncio.sleep(RETRY_BACKOFF.pause_s(failures))
 
     async def _set_eviction_condition(self, pod: pods.Pod, mark: Condition) -> None:
+        """Write the status condition `mark`, which says why a pod is evicted, and usually Muster's own copy of it."""
         keeps_record = (
             pod.evicted and mark["message"] != WHOLE_GANG_MESSAGE
         )  # preserve an earlier eviction of the whole gang

@@ -98,13 +98,16 @@ IsLatestTerm = Callable[[int], Awaitable[bool]]
 """A callback that returns whether the given term is still the latest, so that no later leader exists."""
 
 
-async def assume_later_leader_exists(_: int) -> bool:
-    """Return False, for "a later leader may exist". This is the default check when there is no Lease to read."""
+async def never_confirm_latest_term(_: int) -> bool:
+    """Return False: this leadership term is not known to be the latest, so a later leader may exist.
+
+    This is the default check when there is no Lease to read.
+    """
     return False
 
 
-async def assume_no_later_leader(_: int) -> bool:
-    """Return True, for "no later leader exists". This is the check when leader election is off."""
+async def always_confirm_latest_term(_: int) -> bool:
+    """Return True: this leadership term is the latest. This is the check when leader election is off."""
     return True
 
 
@@ -136,7 +139,7 @@ class FencedClient:
     retry_timeout_s: float = RETRY_TIMEOUT_S
     on_fenced: Callable[[], None] = lambda: None
     _request_slots: asyncio.Semaphore = field(default_factory=lambda: asyncio.Semaphore(MAX_IN_FLIGHT))
-    is_latest_term: IsLatestTerm = field(default=assume_later_leader_exists, kw_only=True)
+    is_latest_term: IsLatestTerm = field(default=never_confirm_latest_term, kw_only=True)
     _binding_slots: asyncio.Semaphore = field(
         default_factory=lambda: asyncio.Semaphore(MAX_BINDINGS_IN_FLIGHT), init=False
     )

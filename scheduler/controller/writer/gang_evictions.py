@@ -55,7 +55,7 @@ class GangEvictions:
         text = eviction_messages.of_gang(replace(facts, stopped=facts.stopped or bool(jobs), lookup=self._workload))
         is_free = rule.requeues and self.cache.admission.may_suspend
         victims = (
-            job_suspender.victims_with_leader_pods(self.cache, gang.workload, facts.pods) if is_free else facts.pods
+            job_suspender.victims_plus_deviceless_pods(self.cache, gang.workload, facts.pods) if is_free else facts.pods
         )
         suspend = self._suspension(gang.workload, victims, facts.reason.value) if rule.requeues else None
 

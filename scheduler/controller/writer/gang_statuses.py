@@ -62,7 +62,7 @@ def pod_counts(gang: tracked_gangs.TrackedGang, cache: caches.ClusterCache) -> g
     if operator.has_single_group_minimum and gang.plan is not None:
         # The gang of a PodGroup is the pods that exist, so only its minimum shows that one is missing.
         objects = cached_objects.CachedObjects(cache)
-        lacking = operator.count_pods_below_minimum(workload.identity, cache.gangs.members(gang.key), objects)
+        lacking = operator.count_pods_short_of_minimum(workload.identity, cache.gangs.members(gang.key), objects)
         size = max(size, sum(not (pod.is_finished_or_abandoned or pod.deleting) for pod in gang.pods) + lacking)
     return gang_placement.PodCounts(placed, max(size + sharing, placed))
 

@@ -37,10 +37,13 @@ class KueueRequeuer(Protocol):
     def try_requeue_job(self, victims: Sequence[pods.Pod], reason: str) -> bool: ...
 
 
-def victims_with_leader_pods(
+def victims_plus_deviceless_pods(
     cache: caches.ClusterCache, workload: observed_gangs.ObservedGang, victims: Sequence[pods.Pod]
 ) -> list[pods.Pod]:
-    """Add to the victims of a JobSet's later stage its other pods without devices, which may fail without their workers."""
+    """Return the `victims` and, if they are a later stage of a JobSet, its bound pods without devices.
+
+    Those pods, such as a leader, may fail without their workers.
+    """
     others = (
         cache.gangs.members(identities.base(workload.identity).key) if identities.parents(workload.identity) else ()
     )
@@ -89,17 +92,21 @@ async def suspend_job(
     except (*errors.FAILED, fenced_client.Contended) as error:
         log.warning("job not suspended; its pods are evicted one by one", job=job.path, problem=str(error))
         return list(victims)
-    return await _await_pod_deletion(cache, victims)
+    return await _pods_left_after_deletion_wait(cache, victims)
 
 
 async def suspend_job_through_kueue(
     kueue: KueueRequeuer, cache: caches.ClusterCache, reason: str, victims: Sequence[pods.Pod]
 ) -> list[pods.Pod]:
     """Have Kueue suspend a job, wait for its controller, and return the `victims` that the controller has not deleted."""
-    return await _await_pod_deletion(cache, victims) if kueue.try_requeue_job(victims, reason) else list(victims)
+    return (
+        await _pods_left_after_deletion_wait(cache, victims)
+        if kueue.try_requeue_job(victims, reason)
+        else list(victims)
+    )
 
 
-async def _await_pod_deletion(cache: caches.ClusterCache, victims: Sequence[pods.Pod]) -> list[pods.Pod]:
+async def _pods_left_after_deletion_wait(cache: caches.ClusterCache, victims: Sequence[pods.Pod]) -> list[pods.Pod]:
     """Wait up to `CONTROLLER_TIMEOUT_S` for the job's controller to delete the `victims`, and return the rest."""
     left, end = list(victims), time.monotonic() + CONTROLLER_TIMEOUT_S
     while (left := [pod for pod in left if _is_pod_active(cache.pod_of(pod.uid))]) and time.monotonic() < end:

@@ -88,7 +88,7 @@ class PlanWriter:
     seen: pod_writer.Seen = pod_writer.nothing
     observer: leader_listeners.Observer = field(default_factory=leader_listeners.Observer)
     conditions: allocation_status.Conditions = allocation_status.unconditional
-    is_latest_term: fenced_client.IsLatestTerm = field(default=fenced_client.assume_later_leader_exists, kw_only=True)
+    is_latest_term: fenced_client.IsLatestTerm = field(default=fenced_client.never_confirm_latest_term, kw_only=True)
     uuids: claim_writer.Uuids = field(default=claim_writer.no_uuids, kw_only=True)
     obstacle: Callable[[plans.Plan], str] = field(default=lambda _: "", kw_only=True)
     caught_up: Callable[[], Awaitable[informer_store.InformerStore]] | None = field(default=None, kw_only=True)
@@ -179,9 +179,9 @@ class PlanWriter:
             raise StartFailed(fenced_client.describe_error(error), new) from error
         except WRITE_ERRORS as error:
             why = fenced_client.describe_error(error)
-            await self._roll_back_standalone_pod(new, why)
+            await self._deallocate_standalone_pod_claims(new, why)
             raise StartFailed(why) from error
-        await self._ungate_or_bind_pods(new, new.pods, functools.partial(self._roll_back_standalone_pod, new))
+        await self._ungate_or_bind_pods(new, new.pods, functools.partial(self._deallocate_standalone_pod_claims, new))
 
     async def finish_partial_plan(self, whole: plans.Plan, pending: Iterable[plans.PlannedPod]) -> None:
         """Finish a partly written plan by allocating the claims of its `pending` pods and ungating them.
@@ -236,7 +236,8 @@ class PlanWriter:
             await self.claims.take_back(whole.identity.namespace, planned)
             await self.records.clear(whole.identity, why)
 
-    async def _roll_back_standalone_pod(self, new: plans.Plan, why: str) -> None:
+    async def _deallocate_standalone_pod_claims(self, new: plans.Plan, why: str) -> None:
+        """Deallocate the claims of a standalone pod whose start has failed. Raise `StartFailed` if that fails too."""
         with _wrap_rollback_errors(new, why), self.observer.stage(new.identity.key, "rollback"):
             await self.claims.take_back(new.identity.namespace, new.pods)
 

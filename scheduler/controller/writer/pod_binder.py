@@ -66,7 +66,7 @@ class PodBinder:
         """Return whether Muster binds a planned pod itself, instead of ungating it for kube-scheduler."""
         return (pod := self.cache.pod_of(planned.uid)) is not None and pod.binds_directly
 
-    async def wait_until_bindable(
+    async def provision_volumes_and_await_fit(
         self, planned: Sequence[PlannedPod], report: Callable[[str], Awaitable[None]]
     ) -> None:
         """Have the pods' volumes provisioned, and wait for them and for terminating pods. A long wait is reported.
@@ -80,15 +80,15 @@ class PodBinder:
         """
         nominated: list[BindTarget] = []
         try:
-            await self._provision_and_wait(planned, report, nominated)
+            await self._provision_nominate_and_wait(planned, report, nominated)
         except (*errors.FAILED, fenced_client.Refused):
             await self.api.run_concurrently(self._set_nominated_node(pod, None) for pod, _ in nominated)
             raise
 
-    async def _provision_and_wait(
+    async def _provision_nominate_and_wait(
         self, planned: Sequence[PlannedPod], report: Callable[[str], Awaitable[None]], nominated: list[BindTarget]
     ) -> None:
-        """Do the work of `wait_until_bindable`. Pods whose ``nominatedNodeName`` is set are appended to `nominated`."""
+        """Do the work of `provision_volumes_and_await_fit`, and list in `nominated` the pods that get a nominated node."""
         loop = asyncio.get_running_loop()
         began, selected, yields_until = loop.time(), set[str](), math.inf
         while targets := self._pods_to_bind(planned):
@@ -130,7 +130,10 @@ class PodBinder:
             await asyncio.sleep(POLL_S)
 
     async def yield_to_other_schedulers(self, planned: Sequence[PlannedPod]) -> None:
-        """Give pending pods of other schedulers their turn on the planned nodes. Raise `Unbindable` if they fill one."""
+        """Wait briefly so that other schedulers can bind their pending pods to the planned nodes first.
+
+        Raise `Unbindable` if those pods fill one of the nodes.
+        """
         loop, nodes = asyncio.get_running_loop(), {place.uid: place.node for _, place in self._pods_to_bind(planned)}
         until = loop.time() + patience.BACKOFF_S
         if not (nodes and NodeFilters(self.cache, nodes).contested_node(time.time())):
@@ -312,7 +315,7 @@ def _will_fit_after_terminations(misfit: Misfit) -> bool:
 
 
 def _pods_by_unreserved_claim(targets: Iterable[BindTarget]) -> dict[str, list[pods.Pod]]:
-    """Return the users of each claim that was not certainly reserved for its pod when it was allocated."""
+    """Return, by claim name, the pods that may still have to be added to the claim's `reservedFor` before binding."""
     users: dict[str, list[pods.Pod]] = {}
     for pod, place in targets:
         allocated = {claim.name for claim in place.claims}

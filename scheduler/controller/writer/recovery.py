@@ -243,7 +243,10 @@ async def recover_unfinished_plans(writer: plan_writer.PlanWriter) -> int:
 
 
 def _should_skip_recovery(plan: plans.Plan, store: informer_store.InformerStore) -> bool:
-    """Return whether a plan's recovery has failed before, or would mistake a left-out object for a deleted one."""
+    """Return whether a plan's recovery has failed before, or the watch cache omits one of its pods or claims.
+
+    Recovery would mistake such an object for a deleted one.
+    """
     space = plan.identity.namespace
     for pod in plan.pods if store.left_out else ():
         own = ("pods", (space, pod.name)), *(("claims", (space, claim.name)) for claim in pod.claims)

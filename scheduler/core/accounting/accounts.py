@@ -107,8 +107,11 @@ class Account:
     _models: dict[str, None] = field(default_factory=dict)
     _tenants: set[str] = field(default_factory=lambda: {""})
 
-    def add_to_rates(self, deltas: Rates, now: float) -> None:
-        """Add `deltas` to the milli-GPUs that each key has from `now` on. The usage before `now` is booked first."""
+    def adjust_current_gpu_usage(self, deltas: Rates, now: float) -> None:
+        """Add `deltas` to the milli-GPUs in use from `now` on, by tenant, workload, GPU model and state.
+
+        The GPU time before `now` is booked first.
+        """
         for key, milli in deltas.items():
             if milli:
                 self._accrue_usage_of_key(key, now)
@@ -118,7 +121,7 @@ class Account:
                     del self.rates[key], self._since[key]
 
     def accrue_usage_until(self, now: float) -> None:
-        """Book the GPU time of all keys up to `now`, at their current rates."""
+        """Book all GPU time up to `now`, assuming that the milli-GPUs in use have not changed since the last booking."""
         for key in self.rates:
             self._accrue_usage_of_key(key, now)
         for period, seconds in (
@@ -240,7 +243,7 @@ class Account:
         self.began = max(self.began, min(end, self.until))
 
     def _accrue_usage_of_key(self, key: Key, now: float) -> None:
-        """Book the GPU time of one key from its last update up to `now`."""
+        """Book the GPU time of one tenant, workload, GPU model and state (`key`) from its last update up to `now`."""
         since = self._since.get(key, now)
         if since < now:
             self._add_usage_to_periods(key, self.rates[key], since, now)

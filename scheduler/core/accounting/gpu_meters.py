@@ -139,22 +139,22 @@ class Meter:
                         effect.gang, lost_work_state_for_eviction(effect.shrunk), now
                     )
             elif isinstance(effect, effects.EvictPods):
-                self.record_pod_loss(effect.gang.name, lost_work_state_for_eviction(effect.reason), now)
+                self.record_work_lost_with_pod(effect.gang.name, lost_work_state_for_eviction(effect.reason), now)
         if self.machine.snapshot is not self._snapshot:
             self._mark_changed_nodes_stale()
             for node in sorted(self._stale.difference(self._snapshot.topology.row)):
                 for name in self._gangs.get(node, ()):
-                    self.record_pod_loss(name, State.LOST_TO_FAILURES, now)
+                    self.record_work_lost_with_pod(name, State.LOST_TO_FAILURES, now)
 
-    def record_pod_loss(self, name: str, cause: State, now: float) -> None:
-        """Record that a gang has lost a pod. It goes back to its last checkpoint, unless it can run without the pod."""
+    def record_work_lost_with_pod(self, name: str, cause: State, now: float) -> None:
+        """Book a gang's GPU time since its last checkpoint as lost because it lost a pod, unless it can run without it."""
         if name in self.machine.placed_gangs:
             placed = self.machine.placed_gangs[name]
             if len(placed.placement.grants) <= placed.gang.min_pods_to_keep_running:
                 self._record_work_lost_since_checkpoint(placed.gang, cause, now)
 
-    def refresh_rates_of_changed_nodes(self, now: float) -> bool:
-        """Recompute the GPU usage of changed nodes, and update the account. Return whether any rate changed."""
+    def refresh_usage_of_changed_nodes(self, now: float) -> bool:
+        """Recompute who uses the GPUs of changed nodes, and update the account. Return whether any usage has changed."""
         self._mark_changed_nodes_stale()
         self._refresh_reserved_nodes(now)
         if not self._stale:
@@ -174,11 +174,11 @@ class Meter:
                 continue
             names = self._gangs[node] = [placed.gang.name for placed in self.machine.placed_gangs.on_node(rows[node])]
             shares |= {
-                name: self._refresh_gang_and_get_shares(self.machine.placed_gangs[name])
+                name: self._record_gang_and_get_gpu_usage(self.machine.placed_gangs[name])
                 for name in names
                 if name not in shares
             }
-            self._rates[node] = self._compute_rates_of_node(
+            self._rates[node] = self._compute_gpu_usage_of_node(
                 rows[node], [each for name in names for each in shares[name][rows[node]]]
             )
             for key, milli in self._rates[node].items():
@@ -188,7 +188,7 @@ class Meter:
         self.account.set_omitted_accelerator_kinds(
             frozenset(+self._nodes_of_kind if self._kinds else ()), self.epoch_s + now
         )
-        self.account.add_to_rates(change, self.epoch_s + now)
+        self.account.adjust_current_gpu_usage(change, self.epoch_s + now)
         return any(change.values())
 
     def _record_work_lost_since_checkpoint(self, gang: gangs.Gang, cause: State, now: float) -> None:
@@ -240,7 +240,7 @@ class Meter:
             self._kinds[node] = {each.kind for each in others}
             self._nodes_of_kind.update(self._kinds[node])
 
-    def _refresh_gang_and_get_shares(self, placed: gang_allocations.PlacedGang) -> dict[int, list[Share]]:
+    def _record_gang_and_get_gpu_usage(self, placed: gang_allocations.PlacedGang) -> dict[int, list[Share]]:
         """Return, by node, which GPUs a placed gang has and whether they are used, idle or reserved.
 
         This also stores the gang's last checkpoint and its work at risk, which the machine forgets at an eviction.
@@ -282,7 +282,7 @@ class Meter:
             elif pod.taken is not None:
                 yield Share(UNAVAILABLE, pod.taken)
 
-    def _compute_rates_of_node(self, row: int, shares: list[Share]) -> accounts.Rates:
+    def _compute_gpu_usage_of_node(self, row: int, shares: list[Share]) -> accounts.Rates:
         """Return a node's milli-GPUs by tenant, workload, model and state. They add up to all its GPUs.
 
         `shares` has the GPUs of its gangs. Those of foreign pods, and failed GPUs, are appended to it.

@@ -93,13 +93,13 @@ class Batches:
         known = self._differences.pop(asked, RunTimeVariation())
         first_s = self._first_s.get(batch)
         if first_s:
-            within = _update_mean_log_ratio(known.within, ran_s, first_s, known.pairs)
+            within = _mean_log_ratio_after_sample(known.within, ran_s, first_s, known.pairs)
             known = replace(known, within=within, pairs=known.pairs + 1)
             self._first_s[batch] = 0.0  # Use only one pair from each batch.
         elif first_s is None:
             store_in_bounded_history(self._first_s, batch, ran_s)
             others = known.firsts_s
-            between = _update_mean_log_ratio(known.between, ran_s, others[0], len(others) - 1) if others else 0.0
+            between = _mean_log_ratio_after_sample(known.between, ran_s, others[0], len(others) - 1) if others else 0.0
             known = replace(known, between=between, firsts_s=(*others, ran_s)[-COMPARED_BATCH_DISTANCE:])
         store_in_bounded_history(self._differences, asked, known)
 
@@ -112,8 +112,11 @@ class Batches:
         return name if batch in self._uncorrelated_batches else batch
 
 
-def _update_mean_log_ratio(mean: float, one_s: float, other_s: float, sample_count: int) -> float:
-    """Update a moving average with the absolute log ratio of two run times, given its number of earlier samples."""
+def _mean_log_ratio_after_sample(mean: float, one_s: float, other_s: float, sample_count: int) -> float:
+    """Return the moving average `mean` after adding the absolute log ratio of two run times.
+
+    `sample_count` is the number of its earlier samples.
+    """
     difference = abs(math.log(one_s / other_s))
     return mean + (difference - mean) * max(MIN_SAMPLE_WEIGHT, 1 / (1 + sample_count))
 

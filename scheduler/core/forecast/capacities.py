@@ -151,7 +151,9 @@ def _forecast_without_simulation(
     refused = block.for_gang(following)
     alone = copy.copy(machine)
     alone.placed_gangs, alone.queue = gang_allocations.PlacedGangs(), queues.Queue()
-    alone.queue.add(following, 0, machine.now).request_group.block_with_rejection(refused, machine.snapshot.version)
+    alone.queue.add(following, 0, machine.now).request_group.cache_rejection_and_skip_group(
+        refused, machine.snapshot.version
+    )
     counted = Capacity(copies.number, replace(alone.wait_reason(following.name) or refused, gang=gang.name))
     later = next_capacity.find_when_next_copy_fits(machine, copies)
     if later is None:
@@ -161,7 +163,7 @@ def _forecast_without_simulation(
     ) <= later.time or next_capacity.could_waiting_gang_take_capacity(machine, later):
         return None
     return replace(
-        counted, after=next_capacity.gangs_on_forecast_nodes(machine, later), wait_s=later.time - machine.now
+        counted, after=next_capacity.gangs_on_nodes_of_next_copy(machine, later), wait_s=later.time - machine.now
     )
 
 
@@ -173,7 +175,7 @@ def _simulate_copies_as_one_gang(
     Returns the result and that scheduler state, or None if they do not all start or one more starts too.
     """
     trial, joined = machine.copy(), gang_copies.merge_copies_into_one_gang(_numbered_copy_of_gang(gang, 0), number)
-    trial.preempt_without_notice()
+    trial.disable_notices_and_preempt_now()
     trial.handle(events.GangSubmitted(joined), machine.now)
     following = _numbered_copy_of_gang(gang, number)
     answer = trial.handle(events.GangSubmitted(following), machine.now)
@@ -199,7 +201,7 @@ def _simulate_submitting_copies(
 ) -> tuple[Capacity, decision_machine.Machine]:
     """Simulate submitting up to `max_copies` of a gang until one waits; return the result and the simulated state."""
     trial = machine.copy()
-    trial.preempt_without_notice()
+    trial.disable_notices_and_preempt_now()
     evicted: dict[str, None] = {}
     for number in range(max_copies):
         copied = _numbered_copy_of_gang(gang, number)
@@ -222,7 +224,7 @@ def count_copies_startable_now(machine: decision_machine.Machine, gang: gangs.Ga
     return _simulate_submitting_copies(machine, gang, max_copies)[0].now if counted is None else counted
 
 
-def count_replicas_after_jobs_finish(
+def count_extra_replicas_once_jobs_end(
     machine: decision_machine.Machine, gang: gangs.Gang, max_copies: int, can_add_nodes: bool
 ) -> int:
     """Return how many more replicas of a service, up to `max_copies`, would start by waiting in the queue.
@@ -232,7 +234,7 @@ def count_replicas_after_jobs_finish(
     """
     trial = machine.copy()
     running = [(each.gang, each.started_at) for each in trial.placed_gangs]
-    running += [(each.gang, each.started_at) for each in trial.gang_history.hidden_gangs.values()]
+    running += [(each.gang, each.started_at) for each in trial.gang_history.untracked_gangs.values()]
     jobs = [
         own.name
         for own, at in running
@@ -241,8 +243,8 @@ def count_replicas_after_jobs_finish(
     holders = [
         holder
         for name in jobs
-        if name in trial.gang_history.hidden_gangs
-        for holder in trial.gang_history.hidden_gangs[name].holders
+        if name in trial.gang_history.untracked_gangs
+        for holder in trial.gang_history.untracked_gangs[name].holders
     ]
     for name in (*trial.queue.gang_names_in_order(), *trial.gang_history.gangs_in_back_off, *jobs):
         gang_events.remove_gang(trial, name)
@@ -264,7 +266,7 @@ def can_all_copies_start_now(machine: decision_machine.Machine, wanted: Sequence
         machine.copy(),
         [_numbered_copy_of_gang(gang, copied, leaders) for gang in wanted for copied in range(number)],
     )
-    trial.preempt_without_notice()
+    trial.disable_notices_and_preempt_now()
     for copied in copies:
         trial.handle(events.GangSubmitted(copied), machine.now)
         if copied.name not in trial.placed_gangs:

@@ -102,7 +102,7 @@ def extrapolate_start_times(
 
     Gangs whose start cannot be estimated by counting GPUs are left out.
     """
-    machine, lines, ends = future.machine, dict[Hashable, GpuCountQueue](), future.end_times_of_running_gangs()
+    machine, queues_by_key, ends = future.machine, dict[Hashable, GpuCountQueue](), future.end_times_of_running_gangs()
 
     def queued(gang: gangs.Gang, key: queues.Key, name: str) -> QueuedGang:
         return QueuedGang(
@@ -114,26 +114,26 @@ def extrapolate_start_times(
 
     for name, time in ends.items():
         gang = machine.placed_gangs[name].gang_with_allocated_pods_only()
-        lines.setdefault(_queue_key_of_gang(machine, gang), GpuCountQueue()).ends.append(
+        queues_by_key.setdefault(_key_of_competing_gangs(machine, gang), GpuCountQueue()).ends.append(
             (time, quotas.gang_cost_milli(gang))
         )
     for entry in _entries_fitting_after_gangs_end(machine, ends):
-        if line := lines.get(_queue_key_of_gang(machine, entry.gang)):
-            line.add(queued(entry.gang, entry.key, entry.gang.name))
+        if gpu_queue := queues_by_key.get(_key_of_competing_gangs(machine, entry.gang)):
+            gpu_queue.add(queued(entry.gang, entry.key, entry.gang.name))
     period_s = past_gangs.MIN_HISTORY_S
     for time, gang in itertools.islice(future.arrivals, past_gangs.MAX_REPLAYED_SUBMISSIONS):
         period_s = max(period_s, time - future.now)
-        if line := lines.get(_queue_key_of_gang(machine, gang)):
-            line.arrivals.append(
-                (time, queued(gang, (-gang.priority, machine.deadline_and_run_time(gang, time)[0], 0), ""))
+        if gpu_queue := queues_by_key.get(_key_of_competing_gangs(machine, gang)):
+            gpu_queue.arrivals.append(
+                (time, queued(gang, (-gang.priority, machine.starvation_deadline_and_run_time(gang, time)[0], 0), ""))
             )
-    for line in lines.values():
-        yield from line.simulate_start_times(
+    for gpu_queue in queues_by_key.values():
+        yield from gpu_queue.simulate_start_times(
             period_s, 0.0 if machine.config.mode_rules.forbids_overtaking else overtaking
         )
 
 
-def _queue_key_of_gang(machine: decision_machine.MachineView, gang: gangs.Gang) -> Hashable:
+def _key_of_competing_gangs(machine: decision_machine.MachineView, gang: gangs.Gang) -> Hashable:
     """Return a key that is equal for gangs which compete for the same GPUs: by tenant, models and node selection."""
     models = frozenset((role.request.gpu_models, role.request.mig) for role in gang.roles)
     nodes = frozenset((each.selector, each.terms) for each in node_masks.node_constraints_of_gang(gang))

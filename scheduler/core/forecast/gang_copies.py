@@ -70,7 +70,7 @@ def find_fitting_copies(machine: decision_machine.MachineView, gang: gangs.Gang)
         return None
     if machine.queue.has_starving_gang_above_priority(machine.now, gang.priority):
         return None  # Submitting the gang could trigger a reservation.
-    deadline, lasts_s = machine.deadline_and_run_time(gang, machine.now)
+    deadline, lasts_s = machine.starvation_deadline_and_run_time(gang, machine.now)
     key = -gang.priority, deadline, sys.maxsize
     ahead = any(
         queue_order.effective_queue_key(machine, gang, key) < each.key
@@ -127,7 +127,7 @@ class FittingCopies:
         counts = node_capacity.count_fitting_pods_by_node(
             later, self.scoring.compile_request(self.asked.roles[0].request)
         )
-        return domain_capacity.count_pods_per_domain(
+        return domain_capacity.count_fitting_pods_by_domain(
             later.topology.tree, counts - self.pods, self.pod_capacity.constraints
         )
 
@@ -165,7 +165,7 @@ def pod_capacity_by_domain(
     """Return how many pods of a single-role gang each node and domain can take."""
     [role] = asked.roles
     limit = domain_capacity.resolve_role_constraints(free.topology.tree, asked.constraint, role)
-    return role_choice.capacity_in_cluster(free, scoring.compile_request(role.request), limit)
+    return role_choice.role_capacity_in_cluster(free, scoring.compile_request(role.request), limit)
 
 
 def _would_next_pass_change_nothing(machine: decision_machine.MachineView) -> bool:

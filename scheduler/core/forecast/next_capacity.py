@@ -54,7 +54,7 @@ def find_when_next_copy_fits(
     ends = expected_ends.estimate_end_times(machine, placed_gangs)
     order = expected_ends.indices_of_earliest_ends(ends, GANGS_CHECKED_BY_COUNTING)
     leaving = (placed_gangs[row].placement.grants for row in order)
-    least = finishing_gangs.count_gangs_that_must_finish(
+    least = finishing_gangs.min_gangs_that_must_finish(
         copies.free, scoring.compile_request(role.request), copies.pod_capacity, role.count, leaving
     )
     soon = order[:least]  # At least this many gangs must finish.
@@ -102,7 +102,7 @@ def _could_gang_fit(machine: decision_machine.MachineView, free: snapshots.Snaps
     )
 
 
-def gangs_on_forecast_nodes(machine: decision_machine.MachineView, opening: NextFit) -> tuple[str, ...]:
+def gangs_on_nodes_of_next_copy(machine: decision_machine.MachineView, opening: NextFit) -> tuple[str, ...]:
     """Return the names of the gangs that now run on the nodes which the next copy is forecast to get.
 
     The engine is only called if its choice of nodes could change the result.

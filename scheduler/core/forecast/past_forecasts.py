@@ -67,7 +67,10 @@ class ForecastCalibrator:
 
 
 def _adjusted_interval_factor(factor: float, was_outside_bound: bool) -> float:
-    """Update the factor that widens one bound of start time forecasts: up if a start was outside it, otherwise down."""
+    """Return the new factor that widens one bound of start time forecasts.
+
+    It is larger if a gang has started outside that bound, and otherwise smaller.
+    """
     share = start_times.QUANTILES[0]
     return min(
         MAX_INTERVAL_FACTOR,

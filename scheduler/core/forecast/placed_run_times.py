@@ -29,7 +29,7 @@ class PlacedRunTimes:
 
     def __init__(self) -> None:
         self._scoring = functools.lru_cache(16)(_default_scoring_with_costs)
-        self._best = functools.lru_cache(1024)(_pace_of_best_placement)
+        self._best = functools.lru_cache(1024)(_speed_factors_in_empty_cluster)
 
     def slowdown_versus_best_placement(
         self,
@@ -40,7 +40,9 @@ class PlacedRunTimes:
         """Return a gang's run time on `placement`, divided by that on its best placement in the empty cluster."""
         score = self._scoring(machine.snapshot.topology, run_time_costs.model_dump_json(by_alias=True))
         best = self._best(score, machine.tiers, replace(placement.gang, name="best"))
-        return _pace_of_placement(placement, score, machine.tiers).total_run_time_ratio(best) if best else 1.0
+        return (
+            _speed_factors_with_slowest_gpu(placement, score, machine.tiers).total_run_time_ratio(best) if best else 1.0
+        )
 
 
 def _default_scoring_with_costs(fleet: topologies.Topology, costs_json: str) -> scorings.Scoring:
@@ -53,15 +55,15 @@ def _default_scoring_with_costs(fleet: topologies.Topology, costs_json: str) -> 
     return scorings.compile_scoring(scoring_policies.with_run_time_settings(default, costs), fleet)
 
 
-def _pace_of_best_placement(
+def _speed_factors_in_empty_cluster(
     score: scorings.Scoring, tiers: bandwidths.Tiers, gang: gangs.Gang
 ) -> paces.SpeedFactors | None:
     """Return the speed factors of a gang's placement in the empty cluster, or None if it does not fit there."""
     answer = engine.place(snapshots.empty(score.topology), gang, score, tiers)
-    return _pace_of_placement(answer, score, tiers) if isinstance(answer, placements.Placement) else None
+    return _speed_factors_with_slowest_gpu(answer, score, tiers) if isinstance(answer, placements.Placement) else None
 
 
-def _pace_of_placement(
+def _speed_factors_with_slowest_gpu(
     placement: placements.Placement, score: scorings.Scoring, tiers: bandwidths.Tiers
 ) -> paces.SpeedFactors:
     """Return the factors that determine a gang's speed on a placement: links, crossed domains and the slowest GPU."""

@@ -230,6 +230,7 @@ class PolicySimulation:
 
 
 def _summarize_start(placement: placements.Placement, snapshot: snapshots.Snapshot, wait_s: float) -> Start:
+    """Return a gang's start as a policy comparison reports it: nodes, domain, bandwidth, wait and policy."""
     nodes = tuple(sorted(snapshot.topology.nodes[row].name for row in placement.nodes))
     return Start(nodes, placement.domain, placement.bandwidth_mb_s, round(wait_s, 1), placement.policy)
 
@@ -250,6 +251,7 @@ class _StrandedGpuMeter:
     _measure: fragmentation.FragmentationMeasure | None = None
 
     def count_stranded_gpus(self, snapshot: snapshots.Snapshot) -> float:
+        """Return how many free GPUs a typical pod can't use because of fragmentation, averaged over the request mix."""
         if self._measure is None or self._topology is not snapshot.topology:
             self._measure = fragmentation.compile_fragmentation_measure(snapshot.topology, self.target)
             self._topology = snapshot.topology
@@ -295,6 +297,7 @@ class PolicyTrial:
         return tried.with_defaults_from(in_force)
 
     def replay_step_on_both_sides(self, step: Step) -> None:
+        """Replay a recorded event in both simulations: under the current scoring policies, and under the proposed ones."""
         self.before.replay_step(step)
         self.after.replay_step(step)
 

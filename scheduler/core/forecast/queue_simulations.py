@@ -87,7 +87,7 @@ class QueueSimulation:
             # The debt counts from the moment at which a reservation begins.
             reserved = self.machine.reservations.of_starving_gangs
             may_begin = not reserved or node_pools.request_groups_unaffected_by(self.machine, reserved)
-            ages = self.machine.next_queue_aging_time(self.now) if may_begin else math.inf
+            ages = self.machine.next_queue_deadline_or_review_at(self.now) if may_begin else math.inf
             if ages < min(tick, arrives, ends):
                 yield self._simulate_event(events.QueueAged(), ages)
             elif tick < min(arrives, ends):

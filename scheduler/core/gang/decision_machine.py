@@ -60,7 +60,7 @@ class MachineView(state_views.StateView, Protocol):
 
     def next_eviction_check_at(self) -> float: ...
 
-    def next_queue_aging_time(self, after: float) -> float: ...
+    def next_queue_deadline_or_review_at(self, after: float) -> float: ...
 
     def is_waiting_for_missing_pods(self, name: str) -> bool: ...
 
@@ -89,25 +89,27 @@ class Machine(machine_state.MachineState):
             started_at = now - event.ran_s if isinstance(event, events.GangHidden) else None
             if (gang := self.with_current_quota_charge(event.gang, started_at)) is not event.gang:
                 event = replace(event, gang=gang)
-        idle_budget.add_idle_time_to_debts(self, now)
+        # 1. Apply what has expired by now, and then the event itself.
+        idle_budget.charge_idle_time_to_budgets(self, now)
         free_gpus = calendars.free_gpus_before_event(self)
-        freed = gang_events.expire_starts_and_reservations(self, now) | replica_handovers.end_handover_if_due(
-            self, event, now
-        )
-        freed |= self._apply_event(event, now)
+        needs_pass = gang_events.expire_unbound_starts_and_reservations(self, now)
+        needs_pass |= replica_handovers.end_replica_replacement_if_due(self, event, now)
+        needs_pass |= self._apply_event(event, now)
         calendars.update_bookings_after_event(self, event, free_gpus)
-        if freed:
+        if needs_pass:
             self.queue.unblock_groups_that_may_fit(self.snapshot.free_gpu_count)
-        if replica_handovers.defer_pass_if_handover_open(self):
+        # 2. During a series of submissions, schedule only once all its gangs are queued.
+        if replica_handovers.defer_scheduling_if_replacing_replicas(self):
             return self.outbox.emitted
         if self.backlog is not None:
             self.backlog += self.outbox.queued
             self.outbox.queued.clear()
             if not isinstance(event, events.BacklogServed):
                 return self.outbox.emitted
-        if freed or self.outbox.queued:
+        # 3. Run a scheduling pass, and set the timers for what time alone will allow.
+        if needs_pass or self.outbox.queued:
             changed = (
-                freed
+                needs_pass
                 or self.snapshot.version != self._snapshot_version_of_last_pass
                 or nominal_quotas.may_queued_gangs_change_reservations(self)
             )
@@ -122,7 +124,10 @@ class Machine(machine_state.MachineState):
             if self._next_victim_search_at > now + self.config.fair_share_after_s / share_claims.REVIEWS_PER_PERIOD:
                 self._next_victim_search_at = min(self._next_victim_search_at, share_claims.next_review_time(self))
             if notice_periods.may_need_further_notices(self):
-                notice_periods.give_notice_for_subsequent_preemptions(self, self.copy().preempt_without_notice())
+                notice_periods.give_notice_for_subsequent_preemptions(
+                    self, self.copy().disable_notices_and_preempt_now()
+                )
+        # 4. Update the notices of eviction, and report why the newly queued gangs are waiting.
         notice_periods.update_notices_after_event(self)
         if self.backlog is not None:
             self.outbox.queued += self.backlog[:BACKLOG_BATCH_SIZE]
@@ -131,7 +136,7 @@ class Machine(machine_state.MachineState):
             self.report_wait_reason(name)
         return self.outbox.emitted
 
-    def preempt_without_notice(self) -> list[effects.Effect]:
+    def disable_notices_and_preempt_now(self) -> list[effects.Effect]:
         """Turn off notices of eviction, carry out the postponed preemptions at once, and return the effects.
 
         Call this only on a copy of the machine, to find out what can start rather than when.
@@ -161,11 +166,12 @@ class Machine(machine_state.MachineState):
             self.notices.pass_at,
         )
 
-    def next_queue_aging_time(self, after: float) -> float:
+    def next_queue_deadline_or_review_at(self, after: float) -> float:
         """Return the first time after `after` at which waiting alone changes how a gang is scheduled, or infinity.
 
-        This is when a gang may no longer be overtaken, the idle time of a reservation is paid off, or a reservation is
-        to be reviewed. At that time a scheduling pass may start other gangs, or reserve other nodes and quota.
+        This is when a gang may no longer be overtaken, the budget for idle GPU time allows another reservation, or a
+        reservation is to be reviewed. At that time a scheduling pass may start other gangs, or reserve other nodes
+        and quota.
         """
         heads = filter(None, (group.first_entry() for group in self.queue.request_groups.values()))
         times = [time for each in self.reservations for time in (each.needed_at, each.review_at)]
@@ -218,12 +224,11 @@ class Machine(machine_state.MachineState):
 
     def _fire_due_timers(self, now: float) -> bool:
         """Fire the timers that are due, and return whether a scheduling pass is needed."""
-        freed = gang_events.enforce_time_limits_and_reservations(self, now) | gang_events.requeue_gangs_after_back_off(
-            self, now
-        )
+        needs_pass = gang_events.enforce_time_limits_and_reservations(self, now)
+        needs_pass |= gang_events.requeue_gangs_after_back_off(self, now)
         search = self._next_victim_search_at <= now
         if search:
             self._next_victim_search_at = math.inf
         if self._next_move_search_at <= now:
             self._next_move_search_at, search = math.inf, True
-        return freed or search or self.notices.pass_at <= now
+        return needs_pass or search or self.notices.pass_at <= now

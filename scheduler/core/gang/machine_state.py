@@ -62,7 +62,7 @@ from scheduler.core.placement.feasibility import node_capacity, role_pools
 from scheduler.core.snapshot import snapshots
 
 MAX_CACHE_ENTRIES = 1000
-"""The maximum number of entries in the caches of `best_possible_pace` and `usable_capacity_for`."""
+"""The maximum number of entries in the caches of `speed_on_best_placement` and `usable_nodes_in_empty_cluster`."""
 
 
 @dataclass(slots=True, eq=False, repr=False)
@@ -108,7 +108,7 @@ class MachineState:
     calendar: reserved_capacity.Calendar = field(default_factory=reserved_capacity.Calendar)
     disruptions: disruption_limits.DisruptionLimits = field(default_factory=disruption_limits.DisruptionLimits)
     reservation_debts: drain_debts.DrainDebts = field(default_factory=drain_debts.DrainDebts)
-    endings: expected_terminations.ExpectedTerminations = field(
+    terminations: expected_terminations.ExpectedTerminations = field(
         default_factory=expected_terminations.ExpectedTerminations
     )
     faults: node_faults.NodeFaults = field(default_factory=node_faults.NodeFaults)
@@ -198,24 +198,24 @@ class MachineState:
         )
         return refused or separate_roles.find_permanent_rejection(self.placement_search_inputs, gang)
 
-    def best_possible_pace(self, gang: gangs.Gang) -> paces.SpeedFactors:
-        """Return how fast a gang would run on its best possible placement. This caches `paces.best_possible_speed_factors`."""
+    def speed_on_best_placement(self, gang: gangs.Gang) -> paces.SpeedFactors:
+        """Return how fast a gang would run on its best possible placement. This caches `paces.speed_factors_in_empty_cluster`."""
         asks = gang.roles, gang.constraint, gang.min_member, gang.within, self.scoring.with_policy_of_gang(gang)
         if asks not in self.best_pace_cache:
             if len(self.best_pace_cache) >= MAX_CACHE_ENTRIES:
                 self.best_pace_cache.clear()
-            self.best_pace_cache[asks] = paces.best_possible_speed_factors(gang, self.scoring, self.tiers)
+            self.best_pace_cache[asks] = paces.speed_factors_in_empty_cluster(gang, self.scoring, self.tiers)
         return self.best_pace_cache[asks]
 
     def with_current_quota_charge(self, gang: gangs.Gang, started_at: float | None = None) -> gangs.Gang:
-        """Return a gang with its current quota charge, including the GPUs that its CPU and memory requests block.
+        """Return a gang with its current quota charge, including GPUs that its CPU and memory requests leave unusable.
 
         Call this before asking the ledger about a gang that the machine does not track. `started_at` is when a running
         gang first started, if the machine does not know that yet.
         """
         config, gang = (
             self.config,
-            followed_gangs.mark_whether_followers_run(gang, (each.gang for each in self.placed_gangs)),
+            followed_gangs.with_followers_running_state(gang, (each.gang for each in self.placed_gangs)),
         )
         if not config.charge_blocked_gpus:
             return gang
@@ -225,7 +225,7 @@ class MachineState:
             gang, self.scoring.topology, earlier_charges.find_former_charging_rule(self, gang.name, started_at)
         )
 
-    def usable_capacity_for(self, gang: gangs.Gang) -> drain_debts.UsableCapacity:
+    def usable_nodes_in_empty_cluster(self, gang: gangs.Gang) -> drain_debts.UsableCapacity:
         """Return the nodes on which a gang's pods could run in an empty cluster, and their number of GPUs."""
         pods = tuple(role.request for role in list(filter(quotas.role_cost_milli, gang.roles)) or gang.roles)
         if pods not in self._usable_capacity_cache:
@@ -245,7 +245,7 @@ class MachineState:
             return False
         return (
             2 * quotas.requested_gpu_milli(quotas.smallest_startable_gang(gang))
-            >= self.usable_capacity_for(gang).gpus * quotas.WHOLE
+            >= self.usable_nodes_in_empty_cluster(gang).gpus * quotas.WHOLE
             > 0
         )
 
@@ -266,12 +266,12 @@ class MachineState:
             now=now,
             shared=shared_budgets.SharedBudgets(self.disruptions.allowed, self.gang_history.disruption_budgets_by_gang),
             quota_blocked=quota_blocked,
-            hidden=self.gang_history.hidden_gangs,
+            hidden=self.gang_history.untracked_gangs,
             is_oversubscribed=partial(usable_gpus.do_quotas_exceed_usable_gpus, self),
             paused=self.disruptions.paused,
             overran=self.disruptions.overran,
             claimed_share=self.gang_history.fair_share_preemptors,
-            find_unreachable_gangs=partial(exclusions.find_gangs_on_excluded_bookings, self),
+            find_unreachable_gangs=partial(exclusions.find_gangs_on_nodes_booked_against, self),
             notices=self.notices.given,
             node_gpus=self.scoring.topology.gpus.item,
             has_waited=share_claims.has_waited_for_fair_share(self, waiting_gang, now),
@@ -339,8 +339,8 @@ class MachineState:
         # Reuse the recorded GPU models, because node indexes are stale during a topology change.
         for placed in self.placed_gangs:
             self._charge_quota(placed, before.on_models.get(placed.gang.name))
-        for hidden in self.gang_history.hidden_gangs.values():
-            self.charge_quota_for_hidden_gang(hidden.gang, before.on_models.get(hidden.gang.name))
+        for hidden in self.gang_history.untracked_gangs.values():
+            self.charge_gang_with_untracked_devices(hidden.gang, before.on_models.get(hidden.gang.name))
         shares.refresh_all_tenants(self.ledger.use, self.now)
         self.queue.clear_cached_predictions()
         self.queue.set_grouping_by_tenant(bool(self.ledger.quotas))
@@ -368,27 +368,27 @@ class MachineState:
         percent = self.deadline_delay_percent(gang)
         if self.config.mode_rules.by_deadline:
             self.gang_history.set_deadline_delay_percent(gang.name, percent)
-        (due, lasts_s), is_recovering = self.deadline_and_run_time(gang, now), gang.name in self.recoveries
+        (due, lasts_s), is_recovering = self.starvation_deadline_and_run_time(gang, now), gang.name in self.recoveries
         due = queues.RECOVERING if is_recovering else due
         entry = self.queue.add(gang, number, now, due, lasts_s, self.is_large_enough_to_go_first(gang))
         entry.declined_at = now if now < self.now else math.inf
         submitted, own_s = self.gang_history.first_submission_time(gang.name, now), self._queueing_run_time_s(gang)
-        starves_at = deadlines.starvation_deadline_in_mode(submitted, gang, own_s, self.config, percent)
+        starves_at = deadlines.starvation_deadline_for_queue_mode(submitted, gang, own_s, self.config, percent)
         entry.deadline = submitted if is_recovering else starves_at
         if self.config.mode_rules.by_deadline or resumable_gangs.is_resumable(self, gang):
             self.gang_history.set_first_submission_time(gang.name, submitted)
         if self.config.mode_rules.by_deadline:
-            self.queue.set_priority_deadline(
+            self.queue.set_deadline_against_lower_priorities(
                 entry, deadlines.deadline_against_lower_priorities(submitted, gang, self.config, own_s)
             )
             self.queue.reposition_entry(entry, self.reservation_debts.has_active_reservation(number), entry.is_large)
-        if self.foreign.nominated or self.reservations.may_unblock_gang_at_position(entry.key):
+        if self.foreign.nominated or self.reservations.may_use_reserved_nodes_at_position(entry.key):
             entry.request_group.blocked = (
                 False  # Identical gangs may have been rejected only because of their queue position.
             )
         self.outbox.record_queued_gang(gang.name)
 
-    def deadline_and_run_time(self, gang: gangs.Gang, now: float) -> tuple[float, int]:
+    def starvation_deadline_and_run_time(self, gang: gangs.Gang, now: float) -> tuple[float, int]:
         """Return the time after which a gang may no longer be overtaken, and its rounded expected run time.
 
         Both are 0 unless the queue mode is ``quick``, in which short gangs go first.
@@ -412,7 +412,7 @@ class MachineState:
             return recorded
         has_quotas = bool(self.ledger.quotas)
         nominal = self.ledger.tree[gang.tenant].quota_limit().nominal if has_quotas else 0
-        cluster = self.usable_capacity_for(gang).gpus * quotas.WHOLE
+        cluster = self.usable_nodes_in_empty_cluster(gang).gpus * quotas.WHOLE
         return self.queue.sweeps.deadline_delay_percent(gang, min(nominal or cluster, cluster), has_quotas)
 
     def _queueing_run_time_s(self, gang: gangs.Gang) -> float:
@@ -429,13 +429,15 @@ class MachineState:
         self.reservations.remove(Purpose.ABSENT, entry.gang.name)
         self.outbox.emit(
             effects.Reject(
-                entry.gang, wait_reasons.flag_rejection_if_confined(entry.gang, rejection), self.outbox.because
+                entry.gang, wait_reasons.with_partial_search_flag(entry.gang, rejection), self.outbox.because
             )
         )
 
-    def report_rejection_if_changed(self, entry: queues.QueueEntry, refused: reasons.Rejection) -> None:
+    def report_wait_reason_if_changed(self, entry: queues.QueueEntry, refused: reasons.Rejection) -> None:
         """Emit a `Wait` effect for a gang, if the reason has changed significantly since the last one."""
-        if refusal_changes.is_worth_reporting(entry.reported_reason, entry.furthest_reported_stage, refused.reason):
+        if refusal_changes.is_reason_change_worth_reporting(
+            entry.reported_reason, entry.furthest_reported_stage, refused.reason
+        ):
             entry.reported_reason = refused.reason
             entry.furthest_reported_stage = max(
                 entry.furthest_reported_stage, refusal_changes.STAGE.get(refused.reason, -1)
@@ -450,7 +452,7 @@ class MachineState:
         """Emit the wait reason of a newly queued gang, unless it was already reported or the gang has started."""
         entry = self.queue.waiting.get(name)
         if entry is not None:
-            self.report_rejection_if_changed(entry, wait_reasons.find_basic_reason(self, entry))
+            self.report_wait_reason_if_changed(entry, wait_reasons.find_basic_reason(self, entry))
 
     # Allocating and freeing devices.
 
@@ -473,7 +475,7 @@ class MachineState:
             placed = replace(placed, gang=gang)
         self._charge_quota(placed)
         if placed.gang.notice_s:
-            self.notices.schedule_check_of_gang(placed.gang.name)
+            self.notices.schedule_notice_check_of_gang(placed.gang.name)
         self.placed_gangs.add(self.with_current_tenant_settings(placed))
 
     def with_current_tenant_settings(self, placed: gang_allocations.PlacedGang) -> gang_allocations.PlacedGang:
@@ -494,30 +496,32 @@ class MachineState:
                 if use_by_model is None
                 else use_by_model
             )
-            self.ledger.record_devices(placed.gang_with_allocated_pods_only(), use_by_model, placed.placement.grants)
+            self.ledger.record_allocated_device_models(
+                placed.gang_with_allocated_pods_only(), use_by_model, placed.placement.grants
+            )
         self.ledger.record_start_or_end(
             placed.gang_with_allocated_pods_only(), +1, self.now, self.ledger.on_models.get(placed.gang.name, ())
         )
 
-    def charge_quota_for_hidden_gang(
+    def charge_gang_with_untracked_devices(
         self, gang: gangs.Gang, use_by_model: cluster_models.MilliByModel | None = None
     ) -> None:
         """Charge quota for a running gang whose devices cannot be tracked, by GPU model as far as that is known."""
         if self.ledger.tree.has_tenant_objects:
-            grants = tuple(self.foreign.grants_charged_to(self.gang_history.pods_and_claims_of_hidden_gang(gang.name)))
+            grants = tuple(self.foreign.grants_charged_to(self.gang_history.untracked_gang_pods_and_claims(gang.name)))
             use_by_model = (
                 cluster_models.allocated_milli_by_model(self.scoring.topology, grants)
                 if use_by_model is None
                 else use_by_model
             )
-            self.ledger.record_devices(gang, use_by_model, grants)
+            self.ledger.record_allocated_device_models(gang, use_by_model, grants)
         self.ledger.record_start_or_end(gang, +1, self.now, self.ledger.on_models.get(gang.name, ()))
 
-    def remove_hidden_gang(self, name: str) -> bool:
+    def uncharge_gang_with_untracked_devices(self, name: str) -> bool:
         """Stop charging quota for a running gang whose devices could not be tracked; return whether there was one."""
-        gang = self.gang_history.find_hidden_gang(name)
+        gang = self.gang_history.find_untracked_gang(name)
         if gang is not None:
-            self.gang_history.set_hidden_gang(name, None)
+            self.gang_history.set_untracked_gang(name, None)
             self.ledger.record_gang_end(gang, self.now)
         return gang is not None
 
@@ -575,7 +579,9 @@ class MachineState:
         """
         if placed.past_idle_limit and not placed.is_terminating:
             why = effects.Eviction.IDLE
-            self.disruptions.set_preemption_pause(run_limits.stable_workload_key(placed.gang), by.gang if by else "")
+            self.disruptions.pause_or_resume_workload_preempting(
+                run_limits.stable_workload_key(placed.gang), by.gang if by else ""
+            )
         elif placed.past_soft_or_idle_limit and not placed.is_terminating:
             why = effects.Eviction.SOFT_LIMIT
             self.disruptions.record_soft_limit_overrun(placed.gang)
@@ -637,7 +643,7 @@ class MachineState:
             fresh.take_allowing_overcommit(grant)
         snapshots.check_same_occupancy(self.snapshot, fresh)
         used: dict[str, int] = {}
-        hidden = (each.gang for each in self.gang_history.hidden_gangs.values())
+        hidden = (each.gang for each in self.gang_history.untracked_gangs.values())
         for counted in (*(placed.gang_with_allocated_pods_only() for placed in self.placed_gangs), *hidden):
             used[counted.tenant] = used.get(counted.tenant, 0) + self.ledger.full_cost_milli(
                 self.with_current_quota_charge(counted)

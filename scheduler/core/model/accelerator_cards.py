@@ -19,10 +19,11 @@ KIND_RANKS = {"gpu-amd": 0, "tpu": 1, "npu": 2, "fpga": 4}
 OTHER_KIND_RANK = 3
 
 
-def convert_cards_for_scheduling(machine: nodes.NodeTopology) -> nodes.NodeTopology:
-    """Return the node in the form that the scheduler plans with.
+def with_main_accelerators_as_gpus(machine: nodes.NodeTopology) -> nodes.NodeTopology:
+    """Return the node in the form that the scheduler plans with: its main accelerators appear as GPUs.
 
-    The accelerator cards of its main kind become entries of `gpus`. All other cards are only counted by product.
+    On a node without GPUs, the accelerators of its main kind become entries of `gpus`. All other accelerators
+    are only counted by product.
     """
     if not machine.accelerators:
         return machine
@@ -37,12 +38,12 @@ def convert_cards_for_scheduling(machine: nodes.NodeTopology) -> nodes.NodeTopol
     )
     if not whole:
         return replace(machine, accelerators=counted)
-    gpus = tuple(_convert_card_to_gpu(card, index) for index, card in enumerate(whole))
+    gpus = tuple(_convert_accelerator_to_gpu(card, index) for index, card in enumerate(whole))
     return replace(machine, gpus=gpus, accelerators=counted, links=nodes.Links.UNKNOWN)
 
 
-def is_counted_by_product(card: devices.Accelerator) -> bool:
-    """Return whether requests identify this card by its product name, and not by a general kind such as ``fpga``.
+def is_requested_by_product_name(card: devices.Accelerator) -> bool:
+    """Return whether requests identify a non-GPU accelerator by its product name, and not by a kind like ``fpga``.
 
     It is False for a device plugin's slices, and for the cards in logs up to 0.6.0, which are counted by kind.
     """
@@ -58,7 +59,7 @@ def _unambiguous_product_name(card: devices.Accelerator, machine: nodes.NodeTopo
     return (f"{card.model}-{card.kind}" if is_ambiguous else card.model or card.kind).replace("/", "-")
 
 
-def _convert_card_to_gpu(card: devices.Accelerator, index: int) -> devices.Gpu:
+def _convert_accelerator_to_gpu(card: devices.Accelerator, index: int) -> devices.Gpu:
     return devices.Gpu(
         index,
         devices.GpuModel(card.model, "Unknown", 0),

@@ -267,7 +267,7 @@ def _parse_gang_annotations(reader: _AnnotationParser) -> GangAnnotations:
         expected_s=reader.parse_expected_run_time_s(),
         preemptible=_parse_preemptible(reader),
         decision_id=reader.parse_name(names.DECISION, _ID, DECISION_LENGTH, "an id of letters, digits, -, _, . and :"),
-        alike=reader.parse_match_attributes(),
+        alike=reader.parse_device_attributes_to_match(),
         separate_gpus=bool(reader.parse_boolean(names.SEPARATE_GPUS)),
         communicates=reader.parse_boolean(names.COMMUNICATES),
         mixes_models=bool(reader.parse_boolean(names.MIXED_MODELS)),
@@ -280,7 +280,7 @@ def _parse_gang_annotations(reader: _AnnotationParser) -> GangAnnotations:
 
 
 def warnings_about_ignored_annotations(annotations: Mapping[str, str]) -> tuple[str, ...]:
-    """Return warnings about invalid hints, and about the first few unrecognized ``muster.dev/`` annotations."""
+    """Return warnings about invalid optional annotations (`HINTS`), and the first few unknown ``muster.dev/`` ones."""
     reader = _AnnotationParser(annotations, "")
     if any(key in annotations for key in HINTS):
         _parse_gang_annotations(reader)
@@ -403,7 +403,7 @@ class _AnnotationParser:
             self._record_invalid_value(key, (text or "")[:80], str(remedy))
             return 0.0
 
-    def parse_match_attributes(self) -> tuple[str, ...]:
+    def parse_device_attributes_to_match(self) -> tuple[str, ...]:
         """Parse the list of attributes on which a gang's devices must agree, dropping any driver prefix."""
         text = self.annotations.get(names.ALIKE)
         if text is None:

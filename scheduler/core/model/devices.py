@@ -254,8 +254,8 @@ class Gpu:
         return self.device_name or f"gpu-{self.index}"
 
     @property
-    def is_accelerator_card(self) -> bool:
-        """Whether it is a card of ``accelerator.muster.dev`` that is planned like a GPU; see `accelerator_cards`."""
+    def is_accelerator_planned_as_gpu(self) -> bool:
+        """Whether it is a non-GPU device of ``accelerator.muster.dev``, planned like a GPU; see `accelerator_cards`."""
         return self.device_name.startswith(CARD_PREFIX)
 
     @property

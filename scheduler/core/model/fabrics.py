@@ -137,7 +137,7 @@ class Fabric:
     def _update_edge_costs(
         self, domains: Iterable[str], added_nodes: Iterable[NodeTopology], removed_nodes: Iterable[NodeTopology] = ()
     ) -> set[str]:
-        """Recompute the ``oversubscription`` and ``crossing`` of the tree's edges after nodes were added or removed.
+        """Recompute the bandwidth costs (``oversubscription`` and ``crossing``) of tree edges after nodes came or went.
 
         `domains` are the domains on the paths to those nodes. Return all domains whose edges may have changed.
         """

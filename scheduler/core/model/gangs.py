@@ -515,7 +515,10 @@ class Gang:
 
     @property
     def later_stage_roles(self) -> tuple[Role, ...]:
-        """The roles of the later stages that run together with this gang. Its first role carries them."""
+        """The roles of the workload's later stages: pods that are created after this gang's, and then run with them.
+
+        Its first role carries them.
+        """
         followers = self.roles[0].followers
         return followers.roles if followers else ()
 
@@ -557,7 +560,7 @@ class Gang:
         return -(2**31) if self.binds_directly else self.kube_scheduler_priority
 
     @property
-    def priority_for_quota_coverage(self) -> int:
+    def priority_for_nominal_quota(self) -> int:
         """The priority that decides whether the gang counts as within its tenant's nominal quota.
 
         It ignores an administrator's lowering of the priority, so that this does not turn the gang into a borrower.
@@ -629,7 +632,7 @@ def _role_validation_errors(role: Role) -> Iterator[str]:
 
 
 def with_later_stage_roles(gang: Gang, roles: Iterable[Role]) -> Gang:
-    """Return a copy of `gang` in which `roles` are the roles of the later stages that run together with it."""
+    """Return a copy of `gang` with `roles` as its later stages: pods created after its own, which run with them."""
     later = tuple(roles)
     if later == gang.later_stage_roles:
         return gang
@@ -701,7 +704,7 @@ def truncate_to_first_pods(gang: Gang, pods: int) -> Gang:
     return replace(gang, roles=tuple(roles), min_member=min(gang.min_member, pods))
 
 
-def subset_without_role_layout(gang: Gang, ranks: Collection[int]) -> Gang:
+def subset_without_topology_rules(gang: Gang, ranks: Collection[int]) -> Gang:
     """Return `gang` reduced to the pods in `ranks`, without its roles' segments, spread limits and assigned domains.
 
     A segment is a group of consecutive pods of a role that must share one domain.

@@ -56,12 +56,12 @@ NO_CLUSTER = "00000000-0000-0000-0000-000000000000"
 """The cluster UUID that NVML reports for a GPU outside any multi-node NVLink fabric."""
 
 
-def merge_label_orders(orders: Iterable[Sequence[str]]) -> tuple[str, ...]:
+def merge_topology_label_orders(orders: Iterable[Sequence[str]]) -> tuple[str, ...]:
     """Merge several coarse-to-fine lists of topology labels with the built-in ones. Earlier lists win conflicts.
 
     Examples
     --------
-    >>> merged = merge_label_orders([("x/block", "x/rack"), ("x/block", "x/row", "x/rack")])
+    >>> merged = merge_topology_label_orders([("x/block", "x/rack"), ("x/block", "x/row", "x/rack")])
     >>> [key for key in merged if key not in FINE_LABELS]
     ['topology.kubernetes.io/region', 'topology.kubernetes.io/zone', 'x/block', 'x/row', 'x/rack']
     """

@@ -130,12 +130,12 @@ class Requirement:
         return f"{self.key} {'in' if self.operator == 'In' else 'not in'} ({', '.join(self.values)})"
 
 
-def require_node_names(nodes: Iterable[str], why: str, source: causes.Source) -> Requirement:
+def build_allowed_nodes_requirement(nodes: Iterable[str], why: str, source: causes.Source) -> Requirement:
     """Build a transient requirement that allows only the named nodes, with `why` as its explanation."""
     return Requirement(NODE_NAME_FIELD, "In", tuple(nodes), field=True, passing=why, source=source)
 
 
-def exclude_node_names(nodes: Iterable[str], why: str, source: causes.Source) -> Requirement:
+def build_excluded_nodes_requirement(nodes: Iterable[str], why: str, source: causes.Source) -> Requirement:
     """Build a transient requirement that excludes the named nodes, with `why` as its explanation."""
     return Requirement(NODE_NAME_FIELD, "NotIn", tuple(nodes), field=True, passing=why, source=source)
 

@@ -40,7 +40,10 @@ class SpreadCounter[Domain: (int, str)]:
 
     @property
     def fixed_pod_limit_per_domain(self) -> int:
-        """The per-domain pod limit that does not depend on other domains: `max_pods`, or `max_skew` below ``minDomains``."""
+        """The most pods that a domain may hold, however many the other domains hold.
+
+        It is `max_pods`, lowered to `max_skew` while there are fewer domains than ``minDomains``.
+        """
         skew = self.max_skew if len(self.pods) < self.min_domains else 0
         return min(skew or UNLIMITED, self.max_pods or UNLIMITED)
 

@@ -37,7 +37,7 @@ def list_gang_variants(gang: gangs.Gang) -> Iterator[GangVariant]:
     """
     yield from itertools.islice(list_uniform_variants(gang), MAX_VARIANTS)
     if len(gang.roles) == 1:
-        yield from itertools.islice(_list_two_request_variants(gang, gang.roles[0]), MAX_VARIANTS)
+        yield from itertools.islice(_variants_mixing_two_alternatives(gang, gang.roles[0]), MAX_VARIANTS)
 
 
 def list_uniform_variants(gang: gangs.Gang) -> Iterator[GangVariant]:
@@ -63,7 +63,7 @@ def can_mix_alternatives(role: gangs.Role) -> bool:
     return not (together or capped)
 
 
-def _list_two_request_variants(gang: gangs.Gang, role: gangs.Role) -> Iterator[GangVariant]:
+def _variants_mixing_two_alternatives(gang: gangs.Gang, role: gangs.Role) -> Iterator[GangVariant]:
     """Yield variants that split the role between two alternatives, with the fewest pods on the fallback first."""
     if gang.min_member or not can_mix_alternatives(role):
         return

@@ -68,9 +68,10 @@ class Tiers:
 
 @lru_cache(maxsize=8)
 def _default_oversubscription_by_level(tree: trees.CompiledTree) -> list[int]:
-    """Return each level's oversubscription in thousandths, as the topology states it.
+    """Return each level's network oversubscription in thousandths, as the topology states it (1000 means none).
 
-    It is the largest among the edges at which the level's domains divide into several children.
+    A level gets the largest factor among the links from its domains to their children. Domains whose nodes are all
+    in one child do not count.
     """
     nodes = tree.last_node - tree.first_node
     forks = np.flatnonzero(nodes[1:] < nodes[tree.parent[1:]]) + 1
@@ -107,7 +108,7 @@ class BandwidthTables:
     ring, nic : ndarray of int64
         ``[start[layout] + mask]``: bandwidth of the best ring inside, and of the NICs beside the mask.
     socket_loss : ndarray of int64
-        ``[start[layout] + mask]``: see `GpuSubsetTables.cross_socket_loss_by_mask`.
+        ``[start[layout] + mask]``: see `GpuSubsetTables.cross_socket_slowdown_by_mask`.
     dense : ndarray of bool, shape (S,)
         False for layouts with too many GPUs for tables; `BandwidthTables` has no valid entries for them.
     link : ndarray of int64, shape (S,)
@@ -138,7 +139,7 @@ def build_bandwidth_tables(fleet: topologies.Topology, rule: scoring_policies.De
     for hardware_layout in fleet.shapes:
         tabulated = hardware_layout.gpus <= subsets.DENSE_GPUS
         unions.append(
-            _tabulate_gpu_choices(fleet, hardware_layout.gpus, rule, len(unions))
+            _tabulate_chosen_gpu_masks(fleet, hardware_layout.gpus, rule, len(unions))
             if tabulated
             else np.zeros(0, dtype=np.int64)
         )
@@ -147,7 +148,7 @@ def build_bandwidth_tables(fleet: topologies.Topology, rule: scoring_policies.De
         )
         nics.append(
             _tabulate_network_bandwidths(
-                hardware_layout.tables, hardware_layout.gpus, *_network_speed_and_nic_presence(hardware_layout)
+                hardware_layout.tables, hardware_layout.gpus, *_configured_speed_and_has_nic(hardware_layout)
             )
             if tabulated
             else np.zeros(0, dtype=np.int64)
@@ -159,7 +160,7 @@ def build_bandwidth_tables(fleet: topologies.Topology, rule: scoring_policies.De
         ring=np.concatenate([*rings, TABLE_SENTINEL]),
         nic=np.concatenate([*nics, TABLE_SENTINEL]),
         socket_loss=np.concatenate(
-            [*(each.tables.cross_socket_loss_by_mask for each in compress(fleet.shapes, dense)), TABLE_SENTINEL]
+            [*(each.tables.cross_socket_slowdown_by_mask for each in compress(fleet.shapes, dense)), TABLE_SENTINEL]
         ),
         start=_concatenation_offsets(rings),
         dense=dense,
@@ -222,7 +223,7 @@ def predict_gang_bandwidths(  # noqa: PLR0913
     outside = np.full(len(starts), NO_LIMIT, dtype=np.int64)
     if (count > 1).any():
         if as_one_fabric:
-            table = replace(table, fabric=fabrics.merged_multi_node_fabric_indices(snapshot_fleet))
+            table = replace(table, fabric=fabrics.fabric_indices_if_all_merged(snapshot_fleet))
         outside = _inter_node_bandwidths(snapshot_fleet, table, tiers, nodes, np.where(used, nic, -1), starts)
     answer = np.where(count > 1, np.minimum(inside, outside), inside)
     return np.where(total > 1, answer, 0)
@@ -260,9 +261,10 @@ def _inter_node_bandwidths(
 
 
 def max_bandwidth_across_fabrics[Number: (int, Ints)](link_mb_s: Number, count: Number) -> Number:
-    """Return the most bus bandwidth that a collective over `count` multi-node NVLink fabrics reaches, for two or more.
+    """Return the highest bus bandwidth, in MB/s, of a collective that spans `count` multi-node NVLink fabrics.
 
-    Each fabric reduces its own data first, and then sends only the other fabrics' part, ``(count - 1) / count``.
+    `count` is at least two. Each fabric reduces its own data first, and then sends only the other fabrics' share,
+    ``(count - 1) / count``.
     """
     return link_mb_s * EXCHANGE_PERCENT * count // (100 * (count - 1))
 
@@ -326,7 +328,7 @@ def _tabulate_network_bandwidths(
 
 def network_bandwidth_of_gpus(hardware_layout: shapes.NodeShape, mask: int) -> int:
     """Return the bandwidth at which the GPUs of a mask reach other nodes."""
-    return _compute_network_bandwidth(hardware_layout.tables, *_network_speed_and_nic_presence(hardware_layout), mask)
+    return _compute_network_bandwidth(hardware_layout.tables, *_configured_speed_and_has_nic(hardware_layout), mask)
 
 
 @fleet_caches.cache_per_topology(1 << 14)
@@ -356,7 +358,7 @@ def _nic_bandwidth_percent_reaching_gpus(hardware_layout: shapes.NodeShape, mask
     return node_graphs.EDGE_PERCENT[distances.Distance.SYS] if is_distant else 100
 
 
-def _network_speed_and_nic_presence(hardware_layout: shapes.NodeShape) -> tuple[int, bool]:
+def _configured_speed_and_has_nic(hardware_layout: shapes.NodeShape) -> tuple[int, bool]:
     """Return a node type's configured network MB/s per GPU, and whether it has a working NIC with a published speed."""
     linked = any(
         not (nic.link_down or nic.driver) for nic in hardware_layout.machine.nics
@@ -384,7 +386,7 @@ def nodes_with_unknown_links(fleet: topologies.Topology) -> NDArray[np.bool_]:
     )[fleet.shape]
 
 
-def are_links_assumed(fleet: topologies.Topology, grants: Iterable[snapshots.Grant]) -> bool:
+def uses_assumed_gpu_links(fleet: topologies.Topology, grants: Iterable[snapshots.Grant]) -> bool:
     """Return whether any GPU node of the grants has assumed (not discovered) links, and none has unknown links."""
     links = {fleet.nodes[grant.node].links for grant in grants if grant.mask}
     return Links.ASSUMED in links and Links.UNKNOWN not in links
@@ -418,7 +420,9 @@ def choose_gpu_masks_by_node(
     return masks
 
 
-def _tabulate_gpu_choices(fleet: topologies.Topology, gpus: int, rule: scoring_policies.DeviceRule, row: int) -> Ints:
+def _tabulate_chosen_gpu_masks(
+    fleet: topologies.Topology, gpus: int, rule: scoring_policies.DeviceRule, row: int
+) -> Ints:
     """Tabulate which GPUs pods would get on one node type, for every GPU count and set of free GPUs, as a flat array."""
     if rule == "best-subset":
         return fleet.shapes[row].best_gpu_mask_table.astype(np.int64).ravel()

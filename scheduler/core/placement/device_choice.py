@@ -19,7 +19,7 @@ GpusByPod = tuple[tuple[int, tuple[int, ...]], ...]
 
 def choose_devices_on_node(
     snapshot: snapshots.Snapshot,
-    pod: demands.Demand,
+    pod: demands.CompiledRequest,
     node: int,
     count: int,
     rule: scoring_policies.DeviceRule,
@@ -42,7 +42,7 @@ def choose_devices_on_node(
     Notes
     -----
     With best-subset, `localities.choose_fastest_devices` chooses whole GPUs together with their NICs,
-    `partitions.choose_least_fragmenting_position` partitions, and `_choose_gpus_for_multipart_requests` the GPUs of
+    `partitions.choose_least_fragmenting_position` partitions, and `_choose_gpus_for_several_selectors` the GPUs of
     multi-part requests. A share goes to the fullest GPU that fits it. Shares and partitions with NICs stay on the
     socket of a free NIC if they can, and break ties by its distance. Other ties go to the lowest index. Each pod
     chooses from the devices that the earlier pods left.
@@ -53,14 +53,14 @@ def choose_devices_on_node(
         case requests.RequestKind.CPU:
             parts: Iterable[tuple[int, tuple[int, ...]]] = ((0, ()),) * count
         case _ if pod.parts:
-            parts = _choose_gpus_for_multipart_requests(snapshot, pod, node, count, rule, gpu)
+            parts = _choose_gpus_for_several_selectors(snapshot, pod, node, count, rule, gpu)
         case requests.RequestKind.WHOLE if pod.nics and rule == "best-subset":
             return list(_choose_whole_gpus_with_nics(snapshot, pod, [node], [count]))
         case requests.RequestKind.WHOLE:
             free = int(snapshot.free_mask[node]) & int(pod.eligible[node])
             parts = divide_gpus_among_pods(_hardware_layout_of_node(snapshot, node), pod.gpus, count, free, rule)
         case requests.RequestKind.SHARE:
-            parts = _choose_gpus_for_shares(snapshot, pod, node, count, rule, gpu)
+            parts = _choose_gpus_for_fractional_pods(snapshot, pod, node, count, rule, gpu)
         case requests.RequestKind.MIG:
             return _choose_mig_devices(snapshot, pod, node, count, rule)
     milli, sharing = pod.gpu_milli if pod.gpus else 0, pod.request.sharing
@@ -74,7 +74,7 @@ def choose_devices_on_node(
 
 def choose_devices_for_role(
     snapshot: snapshots.Snapshot,
-    pod: demands.Demand,
+    pod: demands.CompiledRequest,
     nodes: Sequence[int],
     counts: Sequence[int],
     rule: scoring_policies.DeviceRule,
@@ -116,7 +116,7 @@ def choose_devices_for_role(
 
 
 def _choose_whole_gpus_with_nics(
-    snapshot: snapshots.Snapshot, pod: demands.Demand, nodes: Sequence[int], counts: Sequence[int]
+    snapshot: snapshots.Snapshot, pod: demands.CompiledRequest, nodes: Sequence[int], counts: Sequence[int]
 ) -> Iterator[snapshots.Grant]:
     """Yield the grants of pods with whole GPUs and NICs, in rank order."""
     cpu, memory, more, rest = pod.cpu_milli, pod.memory_mib, pod.request.accelerators, pod.request.resources
@@ -190,9 +190,9 @@ def _hardware_layout_of_node(snapshot: snapshots.Snapshot, node: int) -> shapes.
     return snapshot.topology.shapes[int(snapshot.topology.shape[node])]
 
 
-def _choose_gpus_for_shares(
+def _choose_gpus_for_fractional_pods(
     snapshot: snapshots.Snapshot,
-    pod: demands.Demand,
+    pod: demands.CompiledRequest,
     node: int,
     count: int,
     rule: scoring_policies.DeviceRule,
@@ -224,17 +224,18 @@ def _choose_gpus_for_shares(
     return parts
 
 
-def _choose_gpus_for_multipart_requests(
+def _choose_gpus_for_several_selectors(
     snapshot: snapshots.Snapshot,
-    pod: demands.Demand,
+    pod: demands.CompiledRequest,
     node: int,
     count: int,
     rule: scoring_policies.DeviceRule,
     gpu: int,
 ) -> list[tuple[int, tuple[int, ...]]]:
-    """Choose GPUs for `count` pods whose requests have several parts with different selectors, by bipartite matching.
+    """Choose GPUs for `count` pods that each request several sets of GPUs with different selectors.
 
-    Where the selectors allow it, the pods get the same GPUs as a request without parts would.
+    It uses bipartite matching, and returns each pod's GPU mask and ring order. Where the selectors allow it, the
+    pods get the same GPUs as a request with one selector would.
     """
     hardware_layout, free, eligible = (
         _hardware_layout_of_node(snapshot, node),
@@ -258,7 +259,7 @@ def _choose_gpus_for_multipart_requests(
 
 
 def _choose_mig_devices(
-    snapshot: snapshots.Snapshot, pod: demands.Demand, node: int, count: int, rule: scoring_policies.DeviceRule
+    snapshot: snapshots.Snapshot, pod: demands.CompiledRequest, node: int, count: int, rule: scoring_policies.DeviceRule
 ) -> list[snapshots.Grant]:
     """Return grants with MIG partitions and NICs for `count` pods on a node."""
     fleet = snapshot.topology
@@ -279,7 +280,8 @@ def _choose_mig_devices(
         )
     if devices.PROFILE_SEPARATOR in pod.request.mig:
         partitions_by_pod = [
-            _split_combined_partitions(hardware_layout, pod.request.mig, instances) for instances in partitions_by_pod
+            _split_into_single_mig_partitions(hardware_layout, pod.request.mig, instances)
+            for instances in partitions_by_pod
         ]
     masks = [_gpu_mask_of_partitions(instances) for instances in partitions_by_pod]
     nics = _choose_nearest_nics(snapshot, pod, node, masks)
@@ -290,7 +292,7 @@ def _choose_mig_devices(
     ]
 
 
-def _split_combined_partitions(
+def _split_into_single_mig_partitions(
     hardware_layout: shapes.NodeShape, profiles: str, places: Sequence[tuple[int, int]]
 ) -> tuple[tuple[int, int], ...]:
     """Split slice masks that cover several MIG profiles together into one ``(GPU, slice mask)`` per partition."""
@@ -299,7 +301,7 @@ def _split_combined_partitions(
 
 
 def _choose_under_attribute_constraints(
-    snapshot: snapshots.Snapshot, pod: demands.Demand, node: int, count: int, rule: scoring_policies.DeviceRule
+    snapshot: snapshots.Snapshot, pod: demands.CompiledRequest, node: int, count: int, rule: scoring_policies.DeviceRule
 ) -> list[snapshots.Grant]:
     """Choose devices on a node for `count` pods with ``matchAttribute`` or ``distinctAttribute`` constraints, in turn."""
     work, given, apart = (
@@ -337,7 +339,7 @@ def _choose_under_attribute_constraints(
 
 
 def _allocate_from_distinct_groups(
-    work: snapshots.Snapshot, pod: demands.Demand, node: int, rule: scoring_policies.DeviceRule
+    work: snapshots.Snapshot, pod: demands.CompiledRequest, node: int, rule: scoring_policies.DeviceRule
 ) -> Iterator[snapshots.Grant]:
     """Allocate one pod's GPUs and NICs in `work`, each from a different attribute group, and yield the partial grants.
 
@@ -365,7 +367,7 @@ def _allocate_from_distinct_groups(
 
 
 def _choose_distinct_attribute_groups(
-    work: snapshots.Snapshot, pod: demands.Demand, node: int
+    work: snapshots.Snapshot, pod: demands.CompiledRequest, node: int
 ) -> tuple[tuple[int, ...], tuple[int, ...]]:
     """Choose distinct attribute groups for one pod's GPUs and NICs so that the most further pods still fit.
 
@@ -379,7 +381,8 @@ def _choose_distinct_attribute_groups(
     assert pod.groups is not None
     free, members = _free_eligible_nic_mask(work, pod, node), pod.groups.nics[int(work.topology.shape[node])].tolist()
     by_grade = sorted(
-        order, key=lambda group: _hardware_layout_of_node(work, node).best_free_nic_grade(free & members[group])
+        order,
+        key=lambda group: _hardware_layout_of_node(work, node).quality_rank_of_best_free_nic(free & members[group]),
     )
     for of_gpus in combinations([group for group in order if gpus[0, group]], pod.gpus) if pods else ():
         for of_nics in combinations([group for group in by_grade if nics[0, group] and group not in of_gpus], pod.nics):
@@ -390,7 +393,7 @@ def _choose_distinct_attribute_groups(
 
 
 def _allocate_constrained_device_sets(
-    work: snapshots.Snapshot, pod: demands.Demand, node: int, rule: scoring_policies.DeviceRule, pods: int
+    work: snapshots.Snapshot, pod: demands.CompiledRequest, node: int, rule: scoring_policies.DeviceRule, pods: int
 ) -> Iterator[snapshots.Grant]:
     """Allocate one pod's devices in `work` under its ``matchAttribute`` or ``distinctAttribute``, and yield each set.
 
@@ -419,7 +422,7 @@ def _allocate_constrained_device_sets(
         usable = [free_nics & members for members in pod.groups.nics[int(work.topology.shape[node])].tolist()]
         best = {group: _fastest_gpus_in_attribute_group(work, pod, node, group, rule) for _, group in able}
         *_, group = min(
-            (hardware_layout.best_free_nic_grade(usable[group]), -best[group].speed, sets, group)
+            (hardware_layout.quality_rank_of_best_free_nic(usable[group]), -best[group].speed, sets, group)
             for sets, group in able
         )
         mask, nics = 0, 0
@@ -445,7 +448,7 @@ def _allocate_constrained_device_sets(
 
 
 def _fastest_gpus_in_attribute_group(
-    work: snapshots.Snapshot, pod: demands.Demand, node: int, group: int, rule: scoring_policies.DeviceRule
+    work: snapshots.Snapshot, pod: demands.CompiledRequest, node: int, group: int, rule: scoring_policies.DeviceRule
 ) -> localities.DeviceChoice:
     """Return the fastest whole GPUs for one ``matchAttribute`` set in an attribute group. Other requests get none."""
     assert pod.groups is not None
@@ -478,7 +481,7 @@ def _allocate_mig_slices(
     """Choose ``(GPU, slice mask)`` for `count` MIG partitions, and mark the slices in `used`."""
 
     def cost(place: tuple[int, int]) -> tuple[int, ...]:
-        *packing, gpu = partitions.position_sort_key(hardware_layout, used, place)
+        *packing, gpu = partitions.mig_position_sort_key(hardware_layout, used, place)
         return nic_losses[gpu] >= distance_losses.NIC_ON_OTHER_SOCKET, *packing, nic_losses[gpu], gpu
 
     equally_far = [
@@ -513,7 +516,7 @@ def _gpu_mask_of_partitions(instances: Sequence[tuple[int, int]]) -> int:
 
 
 def _choose_nearest_nics(
-    snapshot: snapshots.Snapshot, pod: demands.Demand, node: int, masks: Sequence[int]
+    snapshot: snapshots.Snapshot, pod: demands.CompiledRequest, node: int, masks: Sequence[int]
 ) -> list[int]:
     """Return a NIC mask for each pod's GPU mask, giving each pod in turn the nearest NICs that are still free."""
     if not pod.nics:
@@ -529,6 +532,6 @@ def _choose_nearest_nics(
     return dealt
 
 
-def _free_eligible_nic_mask(snapshot: snapshots.Snapshot, pod: demands.Demand, node: int) -> int:
+def _free_eligible_nic_mask(snapshot: snapshots.Snapshot, pod: demands.CompiledRequest, node: int) -> int:
     """Return the mask of the free NICs of a node that suit a pod."""
     return int(pod.free_matching_nic_masks(snapshot.nic_mask, slice(node, node + 1))[0])

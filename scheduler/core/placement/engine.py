@@ -33,7 +33,7 @@ ROOT = searches.ROOT
 
 def warm_topology_caches(score: scorings.Scoring) -> None:
     """Warm the per-topology caches, so that the first gang does not wait for them (20 ms for 500 nodes)."""
-    gang_prices.build_free_capacity_values(score.topology)
+    gang_prices.build_fragmentation_cost_tables(score.topology)
     bandwidths.build_bandwidth_tables(score.topology, score.policy.spec.gangs.devices)
     domain_capacity.build_tree_index(score.topology.tree)
 
@@ -80,7 +80,7 @@ def place(
     nameless = _rejection_for_unknown_level(snapshot.topology, gang)
     if nameless is not None:
         return nameless
-    within = _narrow_search_domain(snapshot.topology, gang, within)
+    within = _intersect_with_assigned_domain(snapshot.topology, gang, within)
     if within < 0:
         return assigned_domains.missing_domain_rejection(gang, gang.within)
     if gang.alike:
@@ -108,7 +108,7 @@ def find_permanent_rejection(gang: gangs.Gang, score: scorings.Scoring) -> reaso
     if unknown:
         return unknown
     if gang.alike:
-        return _permanent_rejection_for_matching_attributes(gang, score)
+        return _permanent_match_attribute_rejection(gang, score)
     if not alternatives.has_alternative_requests(gang):
         return refusals.find_permanent_rejection(score.topology, gang)
     answers = [
@@ -118,7 +118,7 @@ def find_permanent_rejection(gang: gangs.Gang, score: scorings.Scoring) -> reaso
     return answers[0] if all(answers) and not _mixed_requests_fit_empty_cluster(gang, score) else None
 
 
-def _permanent_rejection_for_matching_attributes(gang: gangs.Gang, score: scorings.Scoring) -> reasons.Rejection | None:
+def _permanent_match_attribute_rejection(gang: gangs.Gang, score: scorings.Scoring) -> reasons.Rejection | None:
     """Return a permanent rejection if the gang fits with no value of the attributes that its devices must share, or None."""
     each = [
         (words, find_permanent_rejection(variant, score))
@@ -137,14 +137,16 @@ def _mixed_requests_fit_empty_cluster(gang: gangs.Gang, score: scorings.Scoring)
     return any(mixed_requests.list_fitting_mixed_variants(search, refusals.without_transient_constraints(gang)))
 
 
-def _list_request_variants(search: searches.PlacementSearch, gang: gangs.Gang) -> Iterator[alternatives.GangVariant]:
+def _generate_request_variants(
+    search: searches.PlacementSearch, gang: gangs.Gang
+) -> Iterator[alternatives.GangVariant]:
     """Yield the variants of a gang with alternative requests, in the order in which they are tried."""
     return itertools.chain(
         alternatives.list_gang_variants(gang), mixed_requests.list_fitting_mixed_variants(search, gang)
     )
 
 
-def _narrow_search_domain(fleet: topologies.Topology, gang: gangs.Gang, within: int) -> int:
+def _intersect_with_assigned_domain(fleet: topologies.Topology, gang: gangs.Gang, within: int) -> int:
     """Return the vertex of the smaller of the domains `within` and `gang.within`, or -1 if they are disjoint."""
     if not gang.within:
         return within
@@ -205,7 +207,7 @@ def _place_first_fitting_variant(
     If none fits, return the first rejection that is not permanent, or else the first rejection.
     """
     refused: reasons.Rejection | None = None
-    for variant in _list_request_variants(search, gang):
+    for variant in _generate_request_variants(search, gang):
         answer = _place_without_alternatives(search, variant.gang)
         if isinstance(answer, placements.Placement):
             choices = variant.choices[: len(answer.grants)]
@@ -250,7 +252,7 @@ def _place_standalone_pod(
     ):
         mb_s = fleet.shapes[int(fleet.shape[choice.node])].all_reduce_mb_s(grants[0].mask)
     cost = (("cost", choice.cost),)  # `explanations.explain_placement` breaks the cost down into terms.
-    node, assumed = fleet.nodes[choice.node].name, bandwidths.are_links_assumed(fleet, grants)
+    node, assumed = fleet.nodes[choice.node].name, bandwidths.uses_assumed_gpu_links(fleet, grants)
     return placements.Placement(gang, grants, node, fleet.tree.levels[-1], mb_s, cost, links_assumed=assumed)
 
 
@@ -258,7 +260,7 @@ def _place_gang(search: searches.PlacementSearch, gang: gangs.Gang) -> placement
     """Place all pods of a gang or, failing that, as many as fit but at least its minimum."""
     chosen = _choose_nodes_for_roles(search, gang, [role.count for role in gang.roles])
     if chosen is None and gang.min_pods_to_start < gang.size:
-        chosen = _choose_largest_partial_size(search, gang)
+        chosen = _choose_nodes_for_reduced_gang(search, gang)
     if chosen is None:
         wanted = [search.score.compile_request(role.request) for role in gang.roles]
         return refusals.diagnose_rejection(search.snapshot, gang, wanted, search.within)
@@ -277,7 +279,7 @@ def minimum_size_fits(
     For a single role this only compares counts and chooses no devices, and the gang also fits any snapshot with more
     free capacity.
     """
-    within = _narrow_search_domain(snapshot.topology, gang, within)
+    within = _intersect_with_assigned_domain(snapshot.topology, gang, within)
     if within < 0:
         return False
     if gang.alike:
@@ -287,7 +289,9 @@ def minimum_size_fits(
         )
     search = searches.PlacementSearch(snapshot, score.with_policy_of_gang(gang), tiers, within)
     if alternatives.has_alternative_requests(gang):
-        return any(_fits_without_alternatives(search, variant.gang) for variant in _list_request_variants(search, gang))
+        return any(
+            _fits_without_alternatives(search, variant.gang) for variant in _generate_request_variants(search, gang)
+        )
     return _fits_without_alternatives(search, gang)
 
 
@@ -300,13 +304,13 @@ def _fits_without_alternatives(search: searches.PlacementSearch, gang: gangs.Gan
         return several_roles.do_all_roles_fit(search, gang, counts)
     row = next(row for row, count in enumerate(counts) if count)
     limit = domain_capacity.resolve_role_constraints(search.topology_tree, gang.constraint, gang.roles[row])
-    capacity = role_choice.capacity_in_search_domain(
+    capacity = role_choice.role_capacity_in_search_domain(
         search, search.score.compile_request(gang.roles[row].request), limit
     )
     return bool(len(domain_capacity.finest_fitting_domains(search.topology_tree, capacity, counts[row], search.within)))
 
 
-def _choose_largest_partial_size(
+def _choose_nodes_for_reduced_gang(
     search: searches.PlacementSearch, gang: gangs.Gang
 ) -> list[role_choice.RolePlacement] | None:
     """Choose nodes for the largest reduced size of an elastic gang that fits, or return None if none does.
@@ -337,6 +341,6 @@ def _choose_nodes_for_roles(
     [row] = filled
     pod = search.score.compile_request(gang.roles[row].request)
     limit = domain_capacity.resolve_role_constraints(search.topology_tree, gang.constraint, gang.roles[row])
-    capacity = role_choice.capacity_in_cluster(search.snapshot, pod, limit)
+    capacity = role_choice.role_capacity_in_cluster(search.snapshot, pod, limit)
     only = role_choice.choose_nodes_for_role(search, pod, capacity, counts[row])
     return None if only is None else [role_choice.with_devices_chosen(search, pod, only)]

@@ -65,7 +65,7 @@ def to_target_workload(pods: Iterable[ExpectedPod], fleet: topologies.Topology) 
     return targets.build_workload_from_requests((each.to_pod_request(present), each.count) for each in pods)
 
 
-def summarize_pod_requests(pods: Iterable[tuple[requests.PodRequest, int]]) -> tuple[ExpectedPod, ...]:
+def expected_pods_from_requests(pods: Iterable[tuple[requests.PodRequest, int]]) -> tuple[ExpectedPod, ...]:
     """Convert pod requests to a ScoringPolicy's ``expectedPods``, merging rare ones and skipping what it cannot express."""
     counts: Counter[requests.PodRequest] = Counter()
     for pod, count in pods:

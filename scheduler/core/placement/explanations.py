@@ -117,7 +117,9 @@ def _list_skipped_domains(
     wanted = [score.compile_request(role.request) for role in gang.roles]
     limits = [domain_capacity.resolve_role_constraints(tree, gang.constraint, role) for role in gang.roles]
     capacities = [
-        domain_capacity.count_pods_per_domain(tree, node_capacity.count_fitting_pods_by_node(snapshot, pod), limit)
+        domain_capacity.count_fitting_pods_by_domain(
+            tree, node_capacity.count_fitting_pods_by_node(snapshot, pod), limit
+        )
         for pod, limit in zip(wanted, limits, strict=True)
     ]
     shown = {candidate.domain for candidate in compared}
@@ -136,7 +138,7 @@ def _list_skipped_domains(
 def _describe_missing_capacity(
     snapshot: snapshots.Snapshot,
     gang: gangs.Gang,
-    wanted: Sequence[demands.Demand],
+    wanted: Sequence[demands.CompiledRequest],
     capacities: Sequence[domain_capacity.RoleCapacity],
     vertex: int,
 ) -> str:
@@ -169,7 +171,11 @@ def _describe_why_not_chosen(gang: gangs.Gang, placed: bool) -> str:
 
 
 def _describe_limiting_resources(
-    snapshot: snapshots.Snapshot, pod: demands.Demand, capacity: domain_capacity.RoleCapacity, vertex: int, need: int
+    snapshot: snapshots.Snapshot,
+    pod: demands.CompiledRequest,
+    capacity: domain_capacity.RoleCapacity,
+    vertex: int,
+    need: int,
 ) -> str:
     """Name each resource of which a domain has too little for `need` pods, and topology constraints that cost pods."""
     tree = snapshot.topology.tree

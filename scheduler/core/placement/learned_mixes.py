@@ -101,7 +101,7 @@ class PodMixLearner:
         return History(self.submissions, tuple(self._weights.items()), tuple(self._published.items()))
 
     def last_published_mix(self) -> targets.TargetWorkload:
-        """Return the mix of the last update."""
+        """Return the weighted mix of expected pod requests that the learner last published for scoring."""
         items = (targets.TargetItem(kind.to_pod_request(), weight) for kind, weight in sorted(self._published.items()))
         return targets.TargetWorkload(tuple(items)).with_rare_kinds_merged()
 
@@ -109,7 +109,7 @@ class PodMixLearner:
         """Count a gang that has just been submitted, and return the new mix if it is updated now."""
         if not self.submissions:
             self.seed_with_whole_node_pods(fleet)
-        return self.last_published_mix() if self.count_submission(pod_weights_of_gang(gang, fleet)) else None
+        return self.last_published_mix() if self.record_and_publish_if_due(pod_weights_of_gang(gang, fleet)) else None
 
     def seed_with_whole_node_pods(self, fleet: topologies.Topology) -> None:
         """Start the mix with `PRIOR_PODS` pods that fill the largest nodes, if nodes differ in size.
@@ -120,7 +120,7 @@ class PodMixLearner:
         if len(sizes := np.unique(fleet.gpus[fleet.gpus > 0]).tolist()) > 1:
             self._weights[Kind(sizes[-1], devices.WHOLE_GPU_MILLI, "", (), 0)] = PRIOR_PODS * NEW_POD_WEIGHT
 
-    def count_submission(self, weights: Weights) -> bool:
+    def record_and_publish_if_due(self, weights: Weights) -> bool:
         """Add the pod weights of one submitted gang, publish a new mix if one is due, and return whether it did."""
         for kind, weight in weights:
             self._weights[kind] += weight
@@ -149,14 +149,15 @@ class PodMixLearner:
 def precompute_mix_updates(
     distinct_gangs: Sequence[gangs.Gang], submitted: NDArray[np.integer[Any]], fleet: topologies.Topology
 ) -> Iterator[tuple[int, targets.TargetWorkload]]:
-    """Yield the updates of a new `PodMixLearner`, each with the number of submissions that precede it.
+    """Yield each pod mix that a new `PodMixLearner` would publish, with the number of submissions that precede it.
+
 
     `submitted` has the index into `distinct_gangs` of each submission, in order.
     """
     learner, weights = PodMixLearner(), [pod_weights_of_gang(gang, fleet) for gang in distinct_gangs]
     learner.seed_with_whole_node_pods(fleet)
     for gang_index in submitted.tolist():
-        if learner.count_submission(weights[gang_index]):
+        if learner.record_and_publish_if_due(weights[gang_index]):
             yield learner.submissions, learner.last_published_mix()
 
 
@@ -168,8 +169,11 @@ def pod_weights_of_gang(gang: gangs.Gang, fleet: topologies.Topology) -> Weights
 
 @fleet_caches.cache_per_topology(256)
 def _pod_kind_of_request(fleet: topologies.Topology, pod: requests.PodRequest) -> Kind | None:
-    """Reduce a request to its kind. Node selectors and taints count by the GPU models that they leave."""
-    allowed = node_masks.find_eligible_nodes(fleet, pod.nodes).passing_permanent_constraints
+    """Reduce a request to what the learned pod mix tracks (GPUs, GPU models, CPU), or None if it fits no GPU node.
+
+    Node selectors and taints count by the GPU models that they leave.
+    """
+    allowed = node_masks.find_eligible_nodes(fleet, pod.nodes).allowed_by_permanent_constraints
     capacity = _mig_capacity_by_node(pod, fleet) if pod.mig else fleet.gpus
     large = (capacity >= max(1, pod.gpus)) & (fleet.cpu_milli >= pod.cpu_milli)
     by_shape = topologies.first_gpu_model_by_node_shape(fleet)

@@ -89,11 +89,11 @@ def _choose_for_pods_together(
     """
     wires, all_gpus, all_nics = tables.wires, gpus * pods, nics * pods
     masks = tables.free_subsets_of_size(all_gpus, free)
-    loss = distance_losses.mean_cross_socket_loss(wires.sockets, masks, gpus, pods)
+    loss = distance_losses.mean_cross_socket_slowdown(wires.sockets, masks, gpus, pods)
     on_own_rail = np.zeros_like(masks)
     if nics:
         usable = wires.without_unneeded_worse_nics(all_nics, free_nics)
-        loss = loss + distance_losses.mean_nic_distance_loss(wires.nic_loss, masks, all_gpus, all_nics, usable)
+        loss = loss + distance_losses.mean_nic_distance_slowdown(wires.nic_loss, masks, all_gpus, all_nics, usable)
         served = sum(1 << gpu for gpu, own in enumerate(wires.paired_nics) if any(usable >> nic & 1 for nic in own))
         on_own_rail = np.minimum(np.bitwise_count(masks & served).astype(np.int64), all_nics)
     speed = tables.link_speed_factor_by_mask[masks] * (1000 - loss) // 1000
@@ -120,10 +120,10 @@ def nic_distance_loss_by_gpu(tables: subsets.GpuSubsetTables, nics: int, free_ni
     if not 0 < nics <= free_nics.bit_count():
         return (0,) * tables.gpus
     gpus, usable = 1 << np.arange(tables.gpus), tables.wires.without_unneeded_worse_nics(nics, free_nics)
-    return tuple(distance_losses.mean_nic_distance_loss(tables.wires.nic_loss, gpus, 1, nics, usable).tolist())
+    return tuple(distance_losses.mean_nic_distance_slowdown(tables.wires.nic_loss, gpus, 1, nics, usable).tolist())
 
 
-def nic_distance_losses_on_nodes(snapshot: snapshots.Snapshot, pod: demands.Demand, nodes: Ints) -> Ints:
+def nic_distance_losses_on_nodes(snapshot: snapshots.Snapshot, pod: demands.CompiledRequest, nodes: Ints) -> Ints:
     """Return the `nic_distance_loss_by_gpu` of a pod on each of `nodes`, shape (n, G)."""
     losses = np.zeros((len(nodes), snapshot.topology.width), dtype=np.int64)
     for row, node in enumerate(
@@ -133,7 +133,7 @@ def nic_distance_losses_on_nodes(snapshot: snapshots.Snapshot, pod: demands.Dema
     return losses
 
 
-def can_lose_speed_to_distance(fleet: topologies.Topology, pod: demands.Demand) -> bool:
+def can_lose_speed_to_distance(fleet: topologies.Topology, pod: demands.CompiledRequest) -> bool:
     """Return whether any choice of devices in the cluster could slow the pod, by a second socket or a distant NIC."""
     if pod.kind is not requests.RequestKind.WHOLE:
         return False
@@ -143,14 +143,14 @@ def can_lose_speed_to_distance(fleet: topologies.Topology, pod: demands.Demand) 
 
 
 def choose_devices_per_node(
-    snapshot: snapshots.Snapshot, pod: demands.Demand, nodes: Ints, pods: Ints
+    snapshot: snapshots.Snapshot, pod: demands.CompiledRequest, nodes: Ints, pods: Ints
 ) -> list[DeviceChoice]:
     """Return the fastest GPUs and NICs on each of `nodes` for its count in `pods`, regardless of the other nodes."""
     return [_fastest_devices_on_node(node, pod) for node in _collect_node_device_states(snapshot, pod, nodes, pods)]
 
 
 def choose_rail_aligned_devices(
-    snapshot: snapshots.Snapshot, pod: demands.Demand, nodes: Ints, pods: Ints
+    snapshot: snapshots.Snapshot, pod: demands.CompiledRequest, nodes: Ints, pods: Ints
 ) -> list[DeviceChoice]:
     """Return the GPUs and NICs for one role's pods on each of `nodes`, preferring the same rails on all of them.
 
@@ -179,19 +179,23 @@ def gpu_milli_lost_to_distance(fleet: topologies.Topology, grants: Iterable[snap
         if grant.mask and grant.milli == snapshots.FULL:
             tables, gpus = fleet.shapes[fleet.shape[grant.node]].tables, grant.mask.bit_count()
             loss = choose_fastest_devices(tables, gpus, grant.nic_mask.bit_count(), 1, grant.mask, grant.nic_mask).loss
-            worst = max(worst, loss + _loss_for_other_rails(grant.nic_mask, rails))
+            worst = max(worst, loss + _speed_loss_for_off_rail_nics(grant.nic_mask, rails))
             total += gpus
     return total * worst
 
 
-def _loss_for_other_rails(nics: int, rails: int) -> int:
-    """Return the mean speed loss, in thousandths, for `nics` outside `rails`, or 0 if either mask is empty."""
+def _speed_loss_for_off_rail_nics(nics: int, rails: int) -> int:
+    """Return the mean speed loss, in thousandths, for `nics` outside `rails`, or 0 if either mask is empty.
+
+    A rail is the NICs of one index on all nodes.
+    """
     return distance_losses.NIC_ON_OTHER_RAIL * (nics & ~rails).bit_count() // nics.bit_count() if nics and rails else 0
 
 
 def _collect_node_device_states(
-    snapshot: snapshots.Snapshot, pod: demands.Demand, nodes: Ints, pods: Ints
+    snapshot: snapshots.Snapshot, pod: demands.CompiledRequest, nodes: Ints, pods: Ints
 ) -> list[_NodeDeviceState]:
+    """Return, for each of `nodes`, its wiring tables, its count in `pods`, and the free GPUs and NICs that suit `pod`."""
     fleet = snapshot.topology
     tables = [fleet.shapes[layout_index].tables for layout_index in fleet.shape[nodes].tolist()]
     free = snapshot.free_mask[nodes] & pod.eligible[nodes]
@@ -199,12 +203,13 @@ def _collect_node_device_states(
     return list(map(_NodeDeviceState, tables, pods.tolist(), free.tolist(), free_nics.tolist(), strict=False))
 
 
-def _fastest_devices_on_node(node: _NodeDeviceState, pod: demands.Demand) -> DeviceChoice:
+def _fastest_devices_on_node(node: _NodeDeviceState, pod: demands.CompiledRequest) -> DeviceChoice:
     return choose_fastest_devices(node.tables, pod.gpus, pod.nics, node.pods, node.free, node.free_nics)
 
 
-def _candidate_rail_masks(repeats: Counter[_NodeDeviceState], pod: demands.Demand) -> Sequence[int]:
-    """Return the NIC masks to try as the common rails of a role.
+def _candidate_rail_masks(repeats: Counter[_NodeDeviceState], pod: demands.CompiledRequest) -> Sequence[int]:
+    """Return the sets of NIC indexes (rails) that all nodes of a role could try to use in common, as bitmasks.
+
 
     They are chosen for the nodes with the most pods: first from the devices that are free on all nodes, then from their
     own.
@@ -216,12 +221,12 @@ def _candidate_rail_masks(repeats: Counter[_NodeDeviceState], pod: demands.Deman
     return list(dict.fromkeys(filter(None, (_fastest_devices_on_node(node, pod).nics for node in tries))))
 
 
-def _choose_preferring_rails(node: _NodeDeviceState, pod: demands.Demand, rails: int) -> DeviceChoice:
+def _choose_preferring_rails(node: _NodeDeviceState, pod: demands.CompiledRequest, rails: int) -> DeviceChoice:
     """Return a node's best devices if each NIC outside the mask `rails` costs speed. It takes no worse grade of NIC."""
     usable = node.tables.wires.without_unneeded_worse_nics(pod.nics * node.pods, node.free_nics)
 
     def with_loss(choice: DeviceChoice) -> DeviceChoice:
-        loss = choice.loss + _loss_for_other_rails(choice.nics, rails)
+        loss = choice.loss + _speed_loss_for_off_rail_nics(choice.nics, rails)
         return choice._replace(loss=loss, speed=choice.speed * (1000 - loss) // (1000 - choice.loss))
 
     choices = (

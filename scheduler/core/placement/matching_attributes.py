@@ -79,7 +79,7 @@ def list_variants_by_attribute_value(fleet: topologies.Topology, gang: gangs.Gan
         yield words, gangs.with_excluded_domains(replace(gang, alike=()), names)
 
 
-def restrict_to_granted_values(
+def restrict_to_granted_attribute_values(
     fleet: topologies.Topology, gang: gangs.Gang, grants: Iterable[snapshots.Grant]
 ) -> gangs.Gang:
     """Restrict a gang whose devices must agree on attributes, such as the driver version, to the values in `grants`."""

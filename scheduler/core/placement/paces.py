@@ -44,7 +44,7 @@ class SpeedFactors(NamedTuple):
         """Return how many times as long the pod runs here as on the `other` placement, because of distant NICs."""
         return _run_time_ratio_for_bandwidths(self.nic_percent, other.nic_percent)
 
-    def run_time_ratio_from_crossing(self, other: SpeedFactors) -> float:
+    def run_time_ratio_from_spanning_domains(self, other: SpeedFactors) -> float:
         """Return how many times as long the gang runs here as on the `other` placement, because it spans domains."""
         return (1000 + self.crossing) / (1000 + other.crossing)
 
@@ -56,7 +56,7 @@ class SpeedFactors(NamedTuple):
         """Return how many times as long the gang runs here as on the `other` placement, for all causes together."""
         return (
             self.run_time_ratio_from_bandwidth(other)
-            * self.run_time_ratio_from_crossing(other)
+            * self.run_time_ratio_from_spanning_domains(other)
             * self.run_time_ratio_from_gpu_speed(other)
             * self.run_time_ratio_from_nics(other)
         )
@@ -70,9 +70,10 @@ def _run_time_ratio_for_bandwidths(own: int, other: int) -> float:
 def speed_factors_of_placement(
     placement: placements.Placement, score: scorings.Scoring, tiers: bandwidths.Tiers
 ) -> SpeedFactors:
-    """Return what sets a gang's run time on a placement.
+    """Return what determines a gang's run time on a placement: bandwidth, domains spanned, GPU speed and NIC distance.
 
-    A single pod gets no GPU speed; see `best_possible_speed_factors`.
+
+    A single pod gets no GPU speed; see `speed_factors_in_empty_cluster`.
     """
     if len(placement.grants) == 1:
         return SpeedFactors(
@@ -81,7 +82,7 @@ def speed_factors_of_placement(
         )
     score, fleet, grants = score.with_policy_of_gang(placement.gang), score.topology, placement.grants
     stated = score.policy.spec.run_time
-    tiers = slowdowns.oversubscription_without_configured_levels(fleet, stated.crossing_costs_by_level, tiers)
+    tiers = slowdowns.without_double_counted_oversubscription(fleet, stated.crossing_costs_by_level, tiers)
     mb_s = role_choice.bandwidth_ignoring_pod_isolation(fleet, grants, score, tiers, as_one_fabric=True)
     speeds = gpu_speeds.relative_speed_by_node(fleet, stated.sorted_gpu_speeds)[
         [grant.node for grant in grants if grant.mask]
@@ -93,7 +94,7 @@ def speed_factors_of_placement(
     )
 
 
-def best_possible_speed_factors(gang: gangs.Gang, score: scorings.Scoring, tiers: bandwidths.Tiers) -> SpeedFactors:
+def speed_factors_in_empty_cluster(gang: gangs.Gang, score: scorings.Scoring, tiers: bandwidths.Tiers) -> SpeedFactors:
     """Return the speed factors of the placement that a gang would get in the empty cluster.
 
     A single pod counts on no more than the slowest machine that it accepts, so it never waits for a faster kind. Slow

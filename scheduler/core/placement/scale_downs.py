@@ -33,7 +33,7 @@ def replica_removal_order(
     nodes, gpus, alone = np.array(replicas, dtype=np.int64).reshape(-1, 3).T
     used = fleet.gpus[nodes].astype(np.int64) * snapshots.FULL - snapshot.gpu_free[nodes].sum(axis=1, dtype=np.int64)
     levels = [np.unique(above[nodes], return_inverse=True)[1] for above in fleet.tree.ancestor[1:]]
-    paired = _rank_replicas_by_partner_pairing(fleet.tree.ancestor[1:], nodes, partners)
+    paired = _keep_priority_near_other_stages(fleet.tree.ancestor[1:], nodes, partners)
     has_pair = np.isin(nodes, nodes[paired > 0])
     left, removed = np.arange(len(replicas)), []
     while len(left):
@@ -47,7 +47,7 @@ def replica_removal_order(
                 last |= own == 1
             skews |= (own < count.max()) & (count.max() > len(left) // 2)
         if len(left) == 2 and spread != "none" and not paired.any():
-            last = _separate_domains_have_capacity(snapshot, nodes[left], int(gpus[left].max()))
+            last = _replica_fits_in_each_nodes_domain(snapshot, nodes[left], int(gpus[left].max()))
         vacates = (alone[left] > 0) & ~needed & ~has_pair[left]
         crowded = [-own for own in beside]
         packing = [last, paired[left], ~vacates, skews & ~vacates, np.where(vacates, on_node, used[left])]
@@ -59,13 +59,14 @@ def replica_removal_order(
     return removed
 
 
-def _rank_replicas_by_partner_pairing(
+def _keep_priority_near_other_stages(
     ancestors: NDArray[np.integer], nodes: NDArray[np.int64], partners: Sequence[int]
 ) -> NDArray[np.int64]:
-    """Return which replicas to keep for pairing with `partners`, the nodes of the pool's other stages.
+    """Return how important it is to keep each replica because it is near a replica of another serving stage.
 
-    The replica of the closest pair gets 2, that of a second pair far from the first gets 1, and the others get 0. Both
-    stages choose the same pairs, because no criterion depends on which of them asks.
+    `partners` has the nodes of the pool's other stages. The replica of the closest pair gets 2, that of a second
+    pair far from the first gets 1, and the others get 0. Both stages choose the same pairs, because no criterion
+    depends on which of them asks.
     """
     ranks = np.zeros(len(nodes), dtype=np.int64)
     own, other = (each.ravel() for each in np.meshgrid(np.unique(nodes), np.unique(np.array(partners, dtype=np.int64))))
@@ -78,7 +79,7 @@ def _rank_replicas_by_partner_pairing(
     return ranks
 
 
-def _separate_domains_have_capacity(
+def _replica_fits_in_each_nodes_domain(
     snapshot: snapshots.Snapshot, pair: NDArray[np.int64], gpus: int
 ) -> NDArray[np.bool_]:
     """Return for two nodes whether a replica fits in the largest domain that has the one but not the other.

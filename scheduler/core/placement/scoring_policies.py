@@ -336,7 +336,7 @@ def with_expected_pods(chosen: ScoringPolicy, pods: Expected) -> ScoringPolicy:
 
 
 def with_run_time_settings(chosen: ScoringPolicy, run_time: RunTime) -> ScoringPolicy:
-    """Return a copy of the policy with `run_time` as its costs of crossing and its GPU speeds."""
+    """Return a copy of the policy with `run_time`: the GPU models' speeds, and the slowdowns from spanning domains."""
     return chosen.model_copy(update={"spec": chosen.spec.model_copy(update={"run_time": run_time})})
 
 

@@ -88,7 +88,7 @@ class Scoring:
     target: targets.TargetWorkload
     tables: tables.ScoringTables
     seed: int = 0
-    _demands: dict[requests.PodRequest, demands.Demand] = field(default_factory=dict)
+    _demands: dict[requests.PodRequest, demands.CompiledRequest] = field(default_factory=dict)
     _cost_caches: dict[requests.PodRequest, cost_rows.NodeCostCache] = field(default_factory=dict)
     _known_costs: known_costs.KnownCosts = field(default_factory=known_costs.KnownCosts, init=False)
     slowdown_by_node: NDArray[np.int64] = field(init=False)
@@ -131,7 +131,7 @@ class Scoring:
         return same
 
     def with_learned_pod_mix(self, mix: targets.TargetWorkload) -> Scoring:
-        """Return a scoring with a learned `target`. Policies that have `expectedPods` score as before."""
+        """Return a scoring that expects future pods to be like `mix`. Policies with `expectedPods` score as before."""
         other = self.copy_with_empty_caches()
         other.target, other.learned, other._demands = mix, True, dict(self._demands)
         if not self.policy.spec.expected:
@@ -167,7 +167,7 @@ class Scoring:
             return compile_scoring(chosen, self.topology, self.target, self.seed)
         return Scoring(chosen, self.topology, self.target, replace(self.tables, weights=weights), self.seed)
 
-    def compile_request(self, pod: requests.PodRequest) -> demands.Demand:
+    def compile_request(self, pod: requests.PodRequest) -> demands.CompiledRequest:
         """Return a pod's request resolved against the cluster, with the eligible GPUs of each node. The result is cached."""
         demand = self._demands.get(pod)
         if demand is None:
@@ -177,10 +177,10 @@ class Scoring:
         return demand
 
     def choose_best_node(
-        self, snapshot: snapshots.Snapshot, wanted: demands.Demand, low: int = 0, high: int | None = None
+        self, snapshot: snapshots.Snapshot, wanted: demands.CompiledRequest, low: int = 0, high: int | None = None
     ) -> NodeChoice | None:
         """Return the best node in ``[low, high)`` for one pod, as in `sort_nodes_best_first`, or None if none fits."""
-        row = self.refresh_cost_cache(snapshot, wanted)
+        row = self.up_to_date_node_costs(snapshot, wanted)
         able = low + (row.cost[low:high] < cost_rows.INFEASIBLE).nonzero()[0]
         if not len(able):
             return None
@@ -193,7 +193,7 @@ class Scoring:
         return NodeChoice(node, row.gpu.item(node), least)
 
     def sort_nodes_best_first(self, row: cost_rows.NodeCostCache) -> NDArray[np.intp]:
-        """Return all nodes, the best for a pod first: by cost, `domain_tie_breaks.empty_node_sort_keys`, then tie rank."""
+        """Return all nodes, best first: by a pod's cost, `domain_tie_breaks.sort_keys_sparing_idle_domains`, then tie rank."""
         return np.lexsort(
             (
                 self.topology.tie,
@@ -205,51 +205,54 @@ class Scoring:
     def _costs_with_cluster_terms(self, row: cost_rows.NodeCostCache) -> NDArray[np.int64]:
         """Return a pod's cost on each node: the cached cost, plus the terms that depend on the rest of the cluster."""
         cost = sum(self._empty_node_penalties_by_size(row.snapshot, row.wanted), row.cost)
-        if terms := self._machine_cost_terms_for_pod(row.snapshot, row.wanted):
+        if terms := self._speed_and_contention_costs(row.snapshot, row.wanted):
             return np.where(cost < cost_rows.INFEASIBLE, sum(terms.values(), cost), cost)
         return cost
 
-    def _uses_gpu_opportunity_cost(self, wanted: demands.Demand) -> bool:
+    def _uses_gpu_opportunity_cost(self, wanted: demands.CompiledRequest) -> bool:
         """Return whether the pod requests GPUs and the policy's rule for pods is opportunity-cost."""
         return self.policy.spec.pods.rule == "opportunity-cost" and wanted.gpus > 0
 
     def _domain_tie_break_keys(self, row: cost_rows.NodeCostCache, nodes: NDArray[np.int64]) -> NDArray[np.int64]:
         """Return sort keys for nodes of equal cost, which prefer racks that are in use. Other rules get zeros."""
         return (
-            domain_tie_breaks.empty_node_sort_keys(row.snapshot, nodes)
+            domain_tie_breaks.sort_keys_sparing_idle_domains(row.snapshot, nodes)
             if self._uses_gpu_opportunity_cost(row.wanted)
             else np.zeros_like(nodes)
         )
 
-    def _machine_cost_terms_for_pod(
-        self, snapshot: snapshots.Snapshot, wanted: demands.Demand
+    def _speed_and_contention_costs(
+        self, snapshot: snapshots.Snapshot, wanted: demands.CompiledRequest
     ) -> dict[str, NDArray[np.int64]]:
-        """Return by name what each node's kind of machine adds to a pod's cost, at the current GPU utilization."""
+        """Return a pod's extra costs on each node for slow GPUs ("speed") and GPUs that others need ("pressure").
+
+        They apply at the current GPU utilization. The result is empty if the pod's costs do not depend on that.
+        """
         one_gpu = wanted.gpus == 1 and wanted.kind is not requests.RequestKind.MIG
         if not (self.costs_depend_on_utilization(one_gpu) and self._uses_gpu_opportunity_cost(wanted)):
             return {}
-        terms = self.machine_cost_terms_at_utilization(speed_prices.utilization_steps(snapshot), one_gpu)
+        terms = self.hardware_costs_per_milli_gpu(speed_prices.gpu_utilization_steps_by_node(snapshot), one_gpu)
         return {name: each * wanted.total_gpu_milli for name, each in terms.items()}
 
     def costs_depend_on_utilization(self, one_gpu: bool) -> bool:
-        """Return whether a pod's costs change with GPU utilization; see `machine_cost_terms_at_utilization`."""
+        """Return whether a pod's costs change with GPU utilization; see `hardware_costs_per_milli_gpu`."""
         return self.speeds_differ or (one_gpu and self.tables.prices.machines_differ)
 
-    def machine_cost_terms_at_utilization(
+    def hardware_costs_per_milli_gpu(
         self, steps: NDArray[np.int64], one_gpu: bool = False
     ) -> dict[str, NDArray[np.int64]]:
-        """Return by name the terms that each node's kind of machine adds to the cost of a milli-GPU.
+        """Return each node's extra costs per milli-GPU for slow GPUs ("speed") and GPUs that others need ("pressure").
 
-        `steps` is each node's result of `speed_prices.utilization_steps`.
+        `steps` is each node's result of `speed_prices.gpu_utilization_steps_by_node`.
         """
         speed, pressure = (self.tables.weights.get(name, 0) for name in ("bandwidth", "pressure"))
         constant = self.tables.prices.pod_pressure
-        current = speed_prices.pressure_at_utilization(
+        current = speed_prices.gpu_model_contention_cost(
             self.effective_utilization_steps(steps), constant, self.slowdown_by_node, speed, pressure
         )
         if one_gpu:
-            blocked = machine_demand.extra_pressure_for_single_gpu_pod(self.topology, self.tables.prices.implied_demand)
-            current = current + speed_prices.scale_pressure_by_utilization(
+            blocked = machine_demand.cost_of_blocking_whole_node(self.topology, self.tables.prices.implied_demand)
+            current = current + speed_prices.discount_cost_of_idle_fast_gpus(
                 self.effective_utilization_steps(steps), blocked, self.slowdown_by_node
             )
         return {"speed": speed * self.slowdown_by_node, "pressure": pressure * (current - constant)}
@@ -262,16 +265,16 @@ class Scoring:
         return np.full_like(steps, 2 * speed_prices.UTILIZATION_STEPS) if self.policy.spec.expected else steps
 
     def list_best_nodes(
-        self, snapshot: snapshots.Snapshot, wanted: demands.Demand, low: int, high: int, most: int
+        self, snapshot: snapshots.Snapshot, wanted: demands.CompiledRequest, low: int, high: int, most: int
     ) -> list[NodeChoice]:
         """Return the best nodes in ``[low, high)`` for one pod, at most `most`; the first is what `choose_best_node` returns."""
-        row = self.refresh_cost_cache(snapshot, wanted)
+        row = self.up_to_date_node_costs(snapshot, wanted)
         cost, order = self._costs_with_cluster_terms(row), self.sort_nodes_best_first(row)
         able = order[(low <= order) & (order < high) & (cost[order] < cost_rows.INFEASIBLE)]
         return [NodeChoice(n, int(row.gpu[n]), int(cost[n])) for n in able[:most].tolist()]
 
     def break_down_cost(
-        self, snapshot: snapshots.Snapshot, wanted: demands.Demand, chosen: NodeChoice
+        self, snapshot: snapshots.Snapshot, wanted: demands.CompiledRequest, chosen: NodeChoice
     ) -> placements.Terms:
         """Break the cost of a node choice down into its nonzero weighted terms, which add up to the cost.
 
@@ -287,12 +290,12 @@ class Scoring:
                 alone = replace(self.tables, weights=dict.fromkeys(self.tables.weights, 0) | {name: weight})
                 terms[name] = int(opportunity.score_by_opportunity_cost(alone, snapshot, wanted, nodes)[0][0])
             terms["scarcity"] = int(self.empty_node_penalty_by_node(snapshot, wanted)[chosen.node])
-            for name, each in self._machine_cost_terms_for_pod(snapshot, wanted).items():
+            for name, each in self._speed_and_contention_costs(snapshot, wanted).items():
                 terms[name] = terms.get(name, 0) + int(each[chosen.node])
         return tuple((name, term) for name, term in terms.items() if term) or (("cost", chosen.cost),)
 
     def build_first_fit_grant(
-        self, snapshot: snapshots.Snapshot, wanted: demands.Demand, chosen: NodeChoice
+        self, snapshot: snapshots.Snapshot, wanted: demands.CompiledRequest, chosen: NodeChoice
     ) -> snapshots.Grant:
         """Return a standalone pod's allocation on the chosen node: the chosen GPU for a fraction, else the lowest free GPUs.
 
@@ -310,12 +313,17 @@ class Scoring:
         )
 
     def pod_costs_on_nodes(
-        self, snapshot: snapshots.Snapshot, wanted: demands.Demand, nodes: NDArray[np.int64]
+        self, snapshot: snapshots.Snapshot, wanted: demands.CompiledRequest, nodes: NDArray[np.int64]
     ) -> NDArray[np.int64]:
-        """Return the cost of one pod on each of `nodes`; `cost_rows.INFEASIBLE` where it doesn't fit."""
-        return self.refresh_cost_cache(snapshot, wanted).cost[nodes]
+        """Return the cost of one pod on each of `nodes`; `cost_rows.INFEASIBLE` where it doesn't fit.
 
-    def refresh_cost_cache(self, snapshot: snapshots.Snapshot, wanted: demands.Demand) -> cost_rows.NodeCostCache:
+        Terms that depend on the rest of the cluster, such as the penalty for using an empty node, are not included.
+        """
+        return self.up_to_date_node_costs(snapshot, wanted).cost[nodes]
+
+    def up_to_date_node_costs(
+        self, snapshot: snapshots.Snapshot, wanted: demands.CompiledRequest
+    ) -> cost_rows.NodeCostCache:
         """Return the request's cached costs on all nodes, after rescoring the nodes that changed."""
         row = self._cost_caches.get(wanted.request)
         if row is None or row.snapshot is not snapshot:
@@ -330,13 +338,15 @@ class Scoring:
             row.rescore_changed_nodes(RULES.get(rule) or _added_rules[rule], self.tables)
         return row
 
-    def empty_node_penalty_by_node(self, snapshot: snapshots.Snapshot, wanted: demands.Demand) -> NDArray[np.int64]:
+    def empty_node_penalty_by_node(
+        self, snapshot: snapshots.Snapshot, wanted: demands.CompiledRequest
+    ) -> NDArray[np.int64]:
         """Return the pod's extra cost on each node for using a scarce empty node."""
         nothing = np.zeros(len(snapshot.up), dtype=np.int64)
         return sum(self._empty_node_penalties_by_size(snapshot, wanted), nothing)
 
     def _empty_node_penalties_by_size(
-        self, snapshot: snapshots.Snapshot, wanted: demands.Demand
+        self, snapshot: snapshots.Snapshot, wanted: demands.CompiledRequest
     ) -> Iterator[NDArray[np.int64]]:
         """Yield per-node penalties for putting the pod on a scarce empty node, one array for each node size above the pod's.
 

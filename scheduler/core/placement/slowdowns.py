@@ -34,7 +34,7 @@ def domains_of_configured_level(tree: trees.CompiledTree, level: str) -> NDArray
 
 
 @fleet_caches.cache_per_topology(16)
-def build_slowdown_table(fleet: topologies.Topology, stated: ConfiguredCrossings) -> Ints:
+def slowdown_by_level_and_node(fleet: topologies.Topology, stated: ConfiguredCrossings) -> Ints:
     """Tabulate ``[level, node]``: the slowdown of a gang on the node, if its smallest common domain is of the level."""
     tree = fleet.tree
     edges = np.append(tree.crossing, 0)  # A level that a branch leaves out is the vertex -1.
@@ -54,7 +54,9 @@ def crossing_slowdowns_of_gangs(
     """
     ends = np.append(starts[1:], len(nodes))
     common = fleet.tree.lowest_common_domain_levels(nodes[starts], nodes[ends - 1])
-    return np.maximum.reduceat(build_slowdown_table(fleet, stated)[np.repeat(common, ends - starts), nodes], starts)
+    return np.maximum.reduceat(
+        slowdown_by_level_and_node(fleet, stated)[np.repeat(common, ends - starts), nodes], starts
+    )
 
 
 def crossing_slowdown_of_grants(
@@ -83,16 +85,17 @@ def crossing_slowdown_of_gang(score: scorings.Scoring, gang: gangs.Gang, grants:
 @fleet_caches.cache_per_topology(16)
 def has_any_crossing_cost(fleet: topologies.Topology, stated: ConfiguredCrossings) -> bool:
     """Return whether spanning several domains slows a gang at any level of the topology."""
-    return bool(build_slowdown_table(fleet, stated).any())
+    return bool(slowdown_by_level_and_node(fleet, stated).any())
 
 
 @fleet_caches.cache_per_topology(16)
-def oversubscription_without_configured_levels(
+def without_double_counted_oversubscription(
     fleet: topologies.Topology, stated: ConfiguredCrossings, tiers: bandwidths.Tiers
 ) -> bandwidths.Tiers:
-    """Return `tiers` without oversubscription above the finest level whose crossing cost the policy configures.
+    """Return `tiers` without the network oversubscription that the policy's configured slowdowns already include.
 
-    The configured cost already includes the effect of that oversubscription.
+    That is all oversubscription above the finest level for which the policy says how much slower a gang runs if
+    it spans several domains.
     """
     tree = fleet.tree
     finest = max(

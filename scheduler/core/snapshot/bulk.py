@@ -112,7 +112,7 @@ def copy_occupancy_to_new_topology(
     return after
 
 
-def take_copies_where_they_fit(
+def try_take_copies_per_node(
     snapshot: snapshots.Snapshot, grant: snapshots.Grant, nodes: Sequence[int], counts: Sequence[int]
 ) -> list[bool]:
     """Allocate the CPU, memory and pod slots of `grant` `counts[i]` times on each of the distinct `nodes[i]`.
@@ -228,7 +228,10 @@ def _adjust_pod_counts_by_size(snapshot: snapshots.Snapshot, grants: Sequence[sn
 
 
 def can_take_all(free: snapshots.Snapshot, grants: Sequence[snapshots.Grant]) -> bool:
-    """Return whether all `grants` can be allocated in the snapshot, without changing it."""
+    """Return whether all `grants` fit in the snapshot, and none joins a GPU that is shared in another mode.
+
+    The snapshot is not changed.
+    """
     try:
         take_all(free.copy(), grants)
     except snapshots.InvariantError:

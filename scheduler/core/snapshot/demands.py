@@ -26,7 +26,7 @@ Layouts = tuple[MigLayout, ...]
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class Demand:
+class CompiledRequest:
     """A pod's request, with precomputed bitmasks of the matching devices on each node of one cluster topology.
 
     Attributes
@@ -74,20 +74,20 @@ class Demand:
         return self.request.total_gpu_milli
 
 
-def compile_pod_request(fleet: topologies.Topology, pod: requests.PodRequest) -> Demand:
+def compile_pod_request(fleet: topologies.Topology, pod: requests.PodRequest) -> CompiledRequest:
     """Precompute which GPUs and NICs of each node match a pod's request. The caller caches it by request and topology."""
     compiled = [_matching_gpus_and_mig_layouts(shape.machine.gpus, pod) for shape in fleet.shapes]
     eligible = np.array([mask for mask, _ in compiled], dtype=np.uint32)[fleet.shape]
-    nics = _mask_out_excluded_devices(fleet, pod, pod.nodes.closed, eligible)
-    parts = tuple((part.count, _gpu_masks_matching_part(fleet, part) & eligible) for part in pod.gpu_parts)
+    nics = _exclude_gpus_and_get_nic_masks(fleet, pod, pod.nodes.closed, eligible)
+    parts = tuple((part.count, _gpu_masks_matching_subrequest(fleet, part) & eligible) for part in pod.gpu_parts)
     if parts:
         masks = np.stack([mask for _, mask in parts])
         eligible = np.bitwise_or.reduce(masks) * masks.all(axis=0)
     nodes: node_masks.EligibleNodes | None = node_masks.find_eligible_nodes(fleet, pod.nodes)
-    if nodes is not None and nodes.passing_all_constraints.all():
+    if nodes is not None and nodes.allowed_by_all_constraints.all():
         nodes = None
     mig_layouts = tuple(layouts for _, layouts in compiled) if pod.mig else ()
-    return Demand(
+    return CompiledRequest(
         request=pod,
         kind=pod.kind,
         cpu_milli=pod.cpu_milli,
@@ -95,7 +95,7 @@ def compile_pod_request(fleet: topologies.Topology, pod: requests.PodRequest) ->
         gpus=pod.gpus,
         gpu_milli=pod.gpu_milli,
         nics=pod.nics,
-        eligible=eligible if nodes is None else np.where(nodes.passing_all_constraints, eligible, np.uint32(0)),
+        eligible=eligible if nodes is None else np.where(nodes.allowed_by_all_constraints, eligible, np.uint32(0)),
         partitions=tuple(layouts[0].slice_masks if layouts else () for layouts in mig_layouts),
         admitted=nodes,
         groups=device_groups.group_devices_for_constraints(fleet, pod),
@@ -111,24 +111,24 @@ def has_gpu_fixed_in_mig_mode(fleet: topologies.Topology) -> bool:
     return any(gpu.stays_in_mig_mode for shape in fleet.shapes for gpu in shape.machine.gpus)
 
 
-def apply_mig_mode_restriction(fleet: topologies.Topology, gang: gangs.Gang) -> gangs.Gang:
+def keep_multi_gpu_gang_off_mig(fleet: topologies.Topology, gang: gangs.Gang) -> gangs.Gang:
     """Return the gang, kept off GPUs that stay in MIG mode if it needs several GPUs and the cluster has such GPUs."""
     return mig_modes.forbid_mig_mode_if_multi_gpu(gang) if has_gpu_fixed_in_mig_mode(fleet) else gang
 
 
-def _gpu_masks_matching_part(fleet: topologies.Topology, part: requests.GpuPart) -> NDArray[np.uint32]:
-    """Return, for each node, the mask of the GPUs that match one part of a pod's GPU request."""
+def _gpu_masks_matching_subrequest(fleet: topologies.Topology, part: requests.GpuPart) -> NDArray[np.uint32]:
+    """Return each node's mask of the GPUs that match `part`, one of a pod's several differing requests for GPUs."""
     single = requests.PodRequest(
         gpus=1, gpu_milli=1 if part.shared else devices.WHOLE_GPU_MILLI, gpu_models=part.models
     )
     masks = np.array(
         [_matching_gpus_and_mig_layouts(shape.machine.gpus, single)[0] for shape in fleet.shapes], dtype=np.uint32
     )[fleet.shape]
-    _mask_out_excluded_devices(fleet, single, part.closed, masks)
+    _exclude_gpus_and_get_nic_masks(fleet, single, part.closed, masks)
     return masks
 
 
-def _mask_out_excluded_devices(
+def _exclude_gpus_and_get_nic_masks(
     fleet: topologies.Topology, pod: requests.PodRequest, names: Iterable[str], eligible: NDArray[np.uint32]
 ) -> NDArray[np.uint32] | None:
     """Clear the excluded GPUs in `names` from `eligible`, in place, and return per-node masks of the allowed NICs.

@@ -71,7 +71,7 @@ def _group_node_devices_by_attributes(machine: nodes.NodeTopology, attributes: S
     every: tuple[devices.Gpu | devices.Nic, ...] = (*machine.gpus, *machine.nics)
     # Muster's driver derives the rails from its own NICs. It does not know those of a network driver.
     own = replace(machine, nics=tuple(nic for nic in machine.nics if not nic.driver))
-    known = device_attributes.build_node_context(own, lists=False, shares=False)
+    known = device_attributes.build_nvlink_context(own, lists=False, shares=False)
     for device in every:
         values = tuple(_device_attribute_value(known, device, attribute) for attribute in attributes)
         if None not in values:

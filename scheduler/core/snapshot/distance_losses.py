@@ -34,13 +34,13 @@ NIC_ON_OTHER_RAIL = 200
 """The loss for a NIC whose rail the rest of the gang does not use. Its traffic crosses the spine, if there is one."""
 
 
-def mean_cross_socket_loss(sockets: Sequence[int], masks: Ints, gpus: int, pods: int) -> Ints:
+def mean_cross_socket_slowdown(sockets: Sequence[int], masks: Ints, gpus: int, pods: int) -> Ints:
     """Return the mean slowdown, in thousandths, that pods suffer from having GPUs on more than one CPU socket.
 
     There is one result for each of the GPU `masks`, which `pods` pods with `gpus` GPUs each divide among them.
     `sockets` has the mask of each socket's GPUs.
 
-    >>> mean_cross_socket_loss((0x0F, 0xF0), np.array([0b0011_0011, 0b0001_0111]), gpus=2, pods=2).tolist()
+    >>> mean_cross_socket_slowdown((0x0F, 0xF0), np.array([0b0011_0011, 0b0001_0111]), gpus=2, pods=2).tolist()
     [0, 50]
     """
     if not fits_one_socket_but_may_span(sockets, gpus):
@@ -54,7 +54,7 @@ def fits_one_socket_but_may_span(sockets: Sequence[int], gpus: int) -> bool:
     return len(sockets) > 1 and 1 < gpus <= max(socket.bit_count() for socket in sockets)
 
 
-def mean_nic_distance_loss(losses: Sequence[Sequence[int]], masks: Ints, gpus: int, nics: int, free: int) -> Ints:
+def mean_nic_distance_slowdown(losses: Sequence[Sequence[int]], masks: Ints, gpus: int, nics: int, free: int) -> Ints:
     """Return the mean slowdown, in thousandths, that a pod suffers from the distance between its GPUs and its NICs.
 
     There is one result for each of the `masks` of `gpus` GPUs, which gets the best `nics` NICs in the mask `free`.

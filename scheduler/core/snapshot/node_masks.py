@@ -42,17 +42,17 @@ class EligibleNodes:
     open: Mask | None = None
 
     @property
-    def passing_permanent_constraints(self) -> Mask:
+    def allowed_by_permanent_constraints(self) -> Mask:
         """Return the nodes that pass the selector, affinity and taint checks, ignoring transient constraints."""
         return np.asarray(self.selected & self.tolerated)
 
     @property
-    def passing_all_constraints(self) -> Mask:
+    def allowed_by_all_constraints(self) -> Mask:
         """A mask of the nodes that pass all of a pod's checks: selector, affinity, taints and temporary exclusions."""
         return (
-            self.passing_permanent_constraints
+            self.allowed_by_permanent_constraints
             if self.open is None
-            else np.asarray(self.passing_permanent_constraints & self.open)
+            else np.asarray(self.allowed_by_permanent_constraints & self.open)
         )
 
 
@@ -89,13 +89,13 @@ def node_constraints_of_gang(gang: gangs.Gang) -> frozenset[node_constraints.Nod
 def nodes_eligible_for_any_pod(fleet: topologies.Topology, gang: gangs.Gang) -> EligibleNodes:
     """Return masks of the nodes on which at least one pod of the gang is allowed.
 
-    A node is in `EligibleNodes.passing_permanent_constraints` or `EligibleNodes.passing_all_constraints` only if a
+    A node is in `EligibleNodes.allowed_by_permanent_constraints` or `EligibleNodes.allowed_by_all_constraints` only if a
     single pod passes all the respective checks.
     """
     masks = [find_eligible_nodes(fleet, wanted) for wanted in node_constraints_of_gang(gang)]
     return EligibleNodes(
         *np.logical_or.reduce(
-            [(mask.selected, mask.passing_permanent_constraints, mask.passing_all_constraints) for mask in masks]
+            [(mask.selected, mask.allowed_by_permanent_constraints, mask.allowed_by_all_constraints) for mask in masks]
         )
     )
 
@@ -155,7 +155,7 @@ def domain_or_label_value_of_node(fleet: topologies.Topology, key: str, node: in
     return fleet.tree.names[vertex] if vertex >= 0 else None
 
 
-def domains_or_label_peers_of_nodes(fleet: topologies.Topology, key: str, nodes: Iterable[int]) -> list[str]:
+def domains_or_nodes_sharing_label(fleet: topologies.Topology, key: str, nodes: Iterable[int]) -> list[str]:
     """Return the domains of `nodes` at the level `key`, or else all nodes that share a value of the label `key` with them."""
     domains = {domain for node in nodes if (domain := domain_or_label_value_of_node(fleet, key, node)) is not None}
     if fleet.tree.level_index(key) is not None:
@@ -207,6 +207,6 @@ def _dictionary_encode[Value: Hashable](values: Iterable[Value]) -> EncodedColum
 def is_gang_allowed_in_any_domain(fleet: topologies.Topology, gang: gangs.Gang, domains: Iterable[int]) -> bool:
     """Return whether the gang's selectors, volumes and tolerations allow any of its pods in any of `domains`."""
     usable = fleet.tree.sum_by_domain(
-        nodes_eligible_for_any_pod(fleet, gang).passing_permanent_constraints.astype(np.int64)
+        nodes_eligible_for_any_pod(fleet, gang).allowed_by_permanent_constraints.astype(np.int64)
     )
     return any(usable[vertex] for vertex in domains)

@@ -17,7 +17,7 @@ def uses_device_plugin_devices(snapshot: snapshots.Snapshot, grant: snapshots.Gr
     return bool(has_devices) and plugin_resources.is_device_plugin_node(snapshot.topology.nodes[grant.node])
 
 
-def renumber_to_free_gpus(snapshot: snapshots.Snapshot, grant: snapshots.Grant) -> snapshots.Grant:
+def renumber_device_plugin_gpus(snapshot: snapshots.Snapshot, grant: snapshots.Grant) -> snapshots.Grant:
     """Renumber a pod's GPUs to free indices on a device-plugin node, where only their count is known.
 
     An allocation on any other node is returned unchanged.
@@ -27,7 +27,7 @@ def renumber_to_free_gpus(snapshot: snapshots.Snapshot, grant: snapshots.Grant) 
     return _renumber_to_lowest_free_gpus(grant, _unallocated_gpu_mask(snapshot, grant.node))
 
 
-def renumber_all_to_free_gpus(
+def renumber_all_device_plugin_gpus(
     snapshot: snapshots.Snapshot, grants: Sequence[snapshots.Grant], gpus_being_released: Callable[[int], int]
 ) -> tuple[snapshots.Grant, ...]:
     """Renumber the pods' GPUs on device-plugin nodes, where only their count is known, to distinct free indices.
@@ -49,7 +49,7 @@ def renumber_all_to_free_gpus(
     return tuple(moved)
 
 
-def has_gpu_index_conflict(snapshot: snapshots.Snapshot, grants: Iterable[snapshots.Grant]) -> bool:
+def uses_taken_device_plugin_gpus(snapshot: snapshots.Snapshot, grants: Iterable[snapshots.Grant]) -> bool:
     """Return whether any of these pod allocations on a device-plugin node uses GPU indices that are no longer free.
 
     The indices are only nominal there, and other pods may have been renumbered to them in the meantime.

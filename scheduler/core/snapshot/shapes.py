@@ -74,8 +74,11 @@ class NodeShape:
         """
         return self.tables.best_free_nic_mask(mask, count, free)
 
-    def best_free_nic_grade(self, free: int) -> int:
-        """Return the quality rank of the best NIC in the bitmask `free`. It is 0 for the node's best NICs or an empty mask."""
+    def quality_rank_of_best_free_nic(self, free: int) -> int:
+        """Return the quality rank of the best NIC in the bitmask `free`. Lower is better.
+
+        It is 0 for the node's best NICs or an empty mask.
+        """
         grades = self.tables.wires.nic_grade
         return min((grade for nic, grade in enumerate(grades) if free >> nic & 1), default=0)
 

@@ -63,7 +63,7 @@ class Grant:
     @property
     def gpus(self) -> tuple[int, ...]:
         """The indices of the pod's GPUs in the order of its local ranks, or ascending if no order was chosen."""
-        return self.order or _set_bit_indices(self.mask)
+        return self.order or _bit_positions_in_mask(self.mask)
 
     @property
     def gpu_milli(self) -> int:
@@ -91,7 +91,7 @@ class Grant:
 
 
 @lru_cache(maxsize=1024)
-def _set_bit_indices(mask: int) -> tuple[int, ...]:
+def _bit_positions_in_mask(mask: int) -> tuple[int, ...]:
     return tuple(i for i in range(mask.bit_length()) if mask >> i & 1)
 
 
@@ -203,7 +203,7 @@ class Snapshot:
             self.milli_used_by_other_modes(grant.sharing, grant.node)[list(grant.gpus)].any()
         )
 
-    def free_amount_by_node(self, name: str) -> NDArray[np.int64]:
+    def free_extra_resource_by_node(self, name: str) -> NDArray[np.int64]:
         """Return each node's free amount of a resource other than CPU, memory, pod slots and devices."""
         amounts, used = self.topology.resource_capacity_by_node(name), self.resources_used.get(name)
         return amounts if used is None else amounts - used
@@ -290,7 +290,7 @@ class Snapshot:
             (self.cpu_free[n] >= grant.cpu_milli or not grant.cpu_milli)
             and (self.memory_free[n] >= grant.memory_mib or not grant.memory_mib)
             and self.pods_free[n] >= grant.pods
-            and all(self.free_amount_by_node(name)[n] >= amount for name, amount in grant.resources)
+            and all(self.free_extra_resource_by_node(name)[n] >= amount for name, amount in grant.resources)
             and self._are_devices_free(grant)
         )
         if not free or not self.up[n]:
@@ -336,7 +336,7 @@ class Snapshot:
                 self._free_accelerator_count(kind, n) + count <= self._total_accelerator_count(kind, n)
                 for kind, count in grant.accelerators
             )
-            and all(self._used_amount_on_node(name, n) >= amount for name, amount in grant.resources)
+            and all(self._used_extra_resource_on_node(name, n) >= amount for name, amount in grant.resources)
             and (not grant.milli or self._are_gpus_allocated(grant))
             and all(int(self.slices_used[n, gpu]) & slices == slices for gpu, slices in grant.partitions)
         )
@@ -347,7 +347,7 @@ class Snapshot:
         """Return how many accelerators of a kind a node has."""
         return sum(a.kind == kind for a in self.topology.nodes[n].accelerators)
 
-    def _used_amount_on_node(self, name: str, n: int) -> int:
+    def _used_extra_resource_on_node(self, name: str, n: int) -> int:
         return int(self.resources_used[name][n]) if name in self.resources_used else 0
 
     def _are_gpus_allocated(self, grant: Grant) -> bool:
@@ -464,7 +464,7 @@ def check_same_occupancy(snapshot: Snapshot, other: Snapshot) -> None:
         if not np.array_equal(free, other.accelerators_free[kind]):
             raise InvariantError(f"free {kind} accelerators are not what the gangs' grants leave")
     for name in sorted(snapshot.resources_used.keys() | other.resources_used.keys()):
-        if not np.array_equal(snapshot.free_amount_by_node(name), other.free_amount_by_node(name)):
+        if not np.array_equal(snapshot.free_extra_resource_by_node(name), other.free_extra_resource_by_node(name)):
             raise InvariantError(f"free {name} is not what the gangs' grants leave")
     for mode in sorted(snapshot.shared.keys() | other.shared.keys()):
         if np.any(snapshot.shared.get(mode, 0) != other.shared.get(mode, 0)):

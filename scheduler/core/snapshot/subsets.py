@@ -81,12 +81,12 @@ class GpuSubsetTables:
         )
 
     @cached_property
-    def cross_socket_loss_by_mask(self) -> Ints:
+    def cross_socket_slowdown_by_mask(self) -> Ints:
         """For each bitmask of GPUs, the thousandths of its speed that a pod loses if they span several CPU sockets."""
         loss = np.zeros(1 << self.gpus, dtype=np.int64)
         for size in range(2, self.gpus):
             masks = np.flatnonzero(self.gpu_count_by_mask == size)
-            loss[masks] = distance_losses.mean_cross_socket_loss(self.wires.sockets, masks, size, pods=1)
+            loss[masks] = distance_losses.mean_cross_socket_slowdown(self.wires.sockets, masks, size, pods=1)
         return loss
 
     @cached_property
@@ -95,7 +95,7 @@ class GpuSubsetTables:
 
         It accounts for their all-reduce bandwidth, and for the loss from spanning CPU sockets.
         """
-        return self.link_speed_factor_by_mask * (1000 - self.cross_socket_loss_by_mask) // 1000
+        return self.link_speed_factor_by_mask * (1000 - self.cross_socket_slowdown_by_mask) // 1000
 
     @cached_property
     def best_speed_by_count_and_mask(self) -> Ints:
@@ -274,7 +274,7 @@ def _choose_nearest_free_nics(wires: wiring.Wiring, mask: int, count: int, free:
     """Return the mask of `count` NICs from `free` that are nearest to the GPUs of `mask` on PCIe.
 
     The node's best class of NICs is assigned first, nearest pairs first, and no GPU gets more than its share, rounded
-    up. That gives the least `distance_losses.mean_nic_distance_loss`. At equal loss, GPUs with fewer NICs go first, and
+    up. That gives the least `distance_losses.mean_nic_distance_slowdown`. At equal loss, GPUs with fewer NICs go first, and
     a GPU prefers the NICs paired with it (its rails). Without GPUs, the fastest NICs are chosen. Ties go to the lowest
     GPU, then the lowest NIC.
     """

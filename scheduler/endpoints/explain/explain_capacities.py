@@ -80,7 +80,7 @@ class Count:
         possible = not refusal.permanent or node_demand.would_end(refusal, self.machine.scoring.topology.tree, gang)
         nodes_come = possible and bool(self.trial.explainer.loop.cache.admission.autoscaler)
         return max(
-            0, capacities.count_replicas_after_jobs_finish(self.machine, gang, self.most, nodes_come) - counted.now
+            0, capacities.count_extra_replicas_once_jobs_end(self.machine, gang, self.most, nodes_come) - counted.now
         )
 
     def _at_once(self, gang: gangs.Gang) -> int:

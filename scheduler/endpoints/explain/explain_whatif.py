@@ -128,7 +128,7 @@ class Trial:
         machine, end = self.machine, time.monotonic() + SEARCH_S
         assert machine is not None
         again = any(machine.is_tracking_gang(gang_of(asked).name) for asked in self.wanted)
-        self.refusals, running = [], {*(each.gang.name for each in self.running), *machine.gang_history.hidden_gangs}
+        self.refusals, running = [], {*(each.gang.name for each in self.running), *machine.gang_history.untracked_gangs}
         budget = time_budgets.for_searching()
         for asked in self.wanted:
             budget.check()
@@ -288,7 +288,7 @@ def _evicted(machine: decision_machine.Machine, gang: gangs.Gang) -> preemption.
     if not machine.config.preempt:
         return None
     after, context = machine.copy(), machine.build_eviction_context(machine.now)
-    after.preempt_without_notice()
+    after.disable_notices_and_preempt_now()
     kept = {
         effect.gang.name: effect.placement.grants if isinstance(effect, effects.Refill) else ()
         for effect in after.handle(events.GangSubmitted(gang), machine.now)
@@ -331,7 +331,9 @@ def _tried(machine: decision_machine.Machine, gang: gangs.Gang, starts: bool) ->
 
     If `starts` is true and the gang fits, its devices stay allocated in `machine`.
     """
-    entry = machine.queue.add(gang, sys.maxsize, machine.now, *machine.deadline_and_run_time(gang, machine.now))
+    entry = machine.queue.add(
+        gang, sys.maxsize, machine.now, *machine.starvation_deadline_and_run_time(gang, machine.now)
+    )
     if machine.queue.has_starving_gang_above_priority(machine.now, gang.priority):
         reserved_nodes.refresh_starving_gang_reservations(machine, machine.now)  # as its submission would
     demand = demands.build_for_waiting_gang(entry)

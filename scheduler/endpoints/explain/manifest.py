@@ -242,12 +242,12 @@ class _Reader:
         try:
             if queue := batch_pod_groups.closed_queue([pod], self.objects):
                 raise gang_specs.NotYet(queue)
-            pod = registry.with_node_constraints(
+            pod = registry.apply_node_rules_and_subscribe(
                 replace(self._with_volumes(pod), uid=uid), self.view.context(self.compiled)
             )
         except gang_specs.NotYet as missing:
             why = f"it would wait for {missing}"
-            nowhere = node_constraints.require_node_names((), why, causes.Source.NONE)
+            nowhere = node_constraints.build_allowed_nodes_requirement((), why, causes.Source.NONE)
             pod = replace(pod, nodes=replace(pod.nodes, selector=tuple(sorted((*pod.nodes.selector, nowhere)))))
         return pod_requests.of(pod, self._specs(pod), self.cache.device_classes(), self.cache.live)
 

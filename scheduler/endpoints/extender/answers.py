@@ -133,7 +133,11 @@ class ExtenderAnswers:
         self._rule = first_fit.rule(scorings.RULES[self.score.policy.spec.pods.rule], fleet)
 
     def filter(self, pod: extender_messages.Pod, names: Sequence[str]) -> extenders.FilterVerdict:
-        """Filter nodes for a pod: only its planned node, else all but those where it would take devices of others."""
+        """Answer kube-scheduler's filter call: return which of the nodes `names` a pod may use, and why not the others.
+
+        A pod that Muster has placed may use only its planned node. Any other pod may use all nodes but those where it
+        would take the devices of others.
+        """
         planned = self.plans.get(pod.metadata.uid)
         if planned is not None:
             return self._filter_to_planned_node(planned, names)
@@ -151,10 +155,10 @@ class ExtenderAnswers:
         if queued and not queued.has_claims:
             causes[[at for at in lacking.tolist() if names[at] != nominated and queued.yields_on(names[at])]] = 0
             return extenders.FilterVerdict(names, causes, (PLANNED,), 1, self._node_table.quoted(names, nodes))
-        causes[lacking] = self._filter_message_indices(self.score.compile_request(asked), nodes[lacking])
+        causes[lacking] = self._no_fit_reason_indices(self.score.compile_request(asked), nodes[lacking])
         causes[self._mask_of_nodes_exempt_from_filter(queued, nodes, causes)] = extenders.FITS
         if nominated:
-            causes[self._mask_of_named_node(nominated, names, nodes) & (causes >= FIRST_RESOLVABLE_INDEX)] = (
+            causes[self._mask_selecting_one_node(nominated, names, nodes) & (causes >= FIRST_RESOLVABLE_INDEX)] = (
                 extenders.FITS
             )
         return extenders.FilterVerdict(
@@ -170,7 +174,7 @@ class ExtenderAnswers:
         """Return the rank of each node in `names` for a pod. A higher rank is better."""
         planned = self.plans.get(pod.metadata.uid)
         if planned is not None:
-            return self._mask_of_named_node(planned, names, nodes).astype(np.int64)
+            return self._mask_selecting_one_node(planned, names, nodes).astype(np.int64)
         asked = self.wanted(pod)
         queued = self.queued(pod) if asked else None
         # The least score, 10 points times the extender's weight, would already outweigh a spread.
@@ -220,7 +224,7 @@ class ExtenderAnswers:
         return itertools.compress(
             names,
             ~self._mask_of_nodes_exempt_from_filter(
-                queued, nodes, self._filter_message_indices(self.score.compile_request(asked), nodes)
+                queued, nodes, self._no_fit_reason_indices(self.score.compile_request(asked), nodes)
             ),
         )
 
@@ -263,7 +267,7 @@ class ExtenderAnswers:
         )
         return {name: victims[name] for name, fit in zip(names, fits.tolist(), strict=True) if fit}
 
-    def _demands_with_alternatives(self, asked: requests.PodRequest) -> list[demands.Demand]:
+    def _demands_with_alternatives(self, asked: requests.PodRequest) -> list[demands.CompiledRequest]:
         return [self.score.compile_request(option) for option in (asked, *asked.alternatives)]
 
     def _mask_of_fitting_nodes(self, asked: requests.PodRequest, nodes: Ints) -> NDArray[np.bool_]:
@@ -290,17 +294,17 @@ class ExtenderAnswers:
         """Return a filter result in which only the planned node passes."""
         nodes = self._node_table.rows(names)
         reason = f"muster: the pod is assigned to node {planned}, as part of its gang"
-        causes = np.where(self._mask_of_named_node(planned, names, nodes), extenders.FITS, 0)
+        causes = np.where(self._mask_selecting_one_node(planned, names, nodes), extenders.FITS, 0)
         return extenders.FilterVerdict(names, causes, (reason,), 1, self._node_table.quoted(names, nodes))
 
-    def _mask_of_named_node(self, planned: str, names: Sequence[str], nodes: Ints) -> NDArray[np.bool_]:
+    def _mask_selecting_one_node(self, planned: str, names: Sequence[str], nodes: Ints) -> NDArray[np.bool_]:
         """Return a mask over `names` that is true for the planned node, even if Muster no longer tracks that node."""
         row = self._node_table.row(planned)
         if row == node_names.UNKNOWN:
             return np.array([name == planned for name in names], dtype=np.bool_)
         return np.asarray(nodes == row)
 
-    def _filter_message_indices(self, wanted: demands.Demand, nodes: Ints) -> Ints:
+    def _no_fit_reason_indices(self, wanted: demands.CompiledRequest, nodes: Ints) -> Ints:
         """Return for each node why the pod does not fit, as an index into the filter failure messages `FILTER_MESSAGES`."""
         suited = np.bitwise_count(wanted.eligible[nodes] & self.snapshot.topology.all_gpus[nodes])
         least = wanted.gpus if wanted.kind is requests.RequestKind.WHOLE else min(wanted.gpus, 1)
@@ -310,7 +314,7 @@ class ExtenderAnswers:
         causes = [nodes == node_names.UNKNOWN, ~bare.up[nodes], suited < least, with_capacity & (wanted.gpus > 0)]
         return np.select(causes, [0, 1, 2, 3], 4)
 
-    def _get_or_create_ranking(self, wanted: demands.Demand) -> NodeRanking:
+    def _get_or_create_ranking(self, wanted: demands.CompiledRequest) -> NodeRanking:
         """Get or create the cached node scores and ranking for a pod's resource request, without refreshing them."""
         order = self._rankings.get(wanted.request)
         if order is None:
@@ -320,13 +324,13 @@ class ExtenderAnswers:
             order = self._rankings[wanted.request] = NodeRanking(row, np.zeros(len(self.snapshot.up), dtype=np.int64))
         return order
 
-    def _refresh_node_costs(self, wanted: demands.Demand) -> cost_rows.NodeCostCache:
+    def _refresh_node_costs(self, wanted: demands.CompiledRequest) -> cost_rows.NodeCostCache:
         """Refresh and return each node's score (lower is better) for a pod's resource request, without ranking the nodes."""
         row = self._get_or_create_ranking(wanted).row
         row.rescore_changed_nodes(self._rule, self.score.tables)
         return row
 
-    def _refresh_node_ranking(self, wanted: demands.Demand) -> NodeRanking:
+    def _refresh_node_ranking(self, wanted: demands.CompiledRequest) -> NodeRanking:
         """Return the ranking of all nodes for a pod's resource request, recomputing it if their scores changed."""
         order, row = self._get_or_create_ranking(wanted), self._refresh_node_costs(wanted)
         if order.version != row.version:

@@ -27,7 +27,9 @@ def rule(priced: cost_rows.Rule, fleet: topologies.Topology) -> cost_rows.Rule:
     """
     orders = tuple(listed(layout.machine) for layout in fleet.shapes)
 
-    def by_first_fit(t: tables.ScoringTables, s: snapshots.Snapshot, w: demands.Demand, nodes: Ints) -> published.Costs:
+    def by_first_fit(
+        t: tables.ScoringTables, s: snapshots.Snapshot, w: demands.CompiledRequest, nodes: Ints
+    ) -> published.Costs:
         if w.kind is not requests.RequestKind.SHARE:
             return priced(replace(t, rings=_rings(t.rings, orders)), s, w, nodes)
         return priced(t, s, replace(w, eligible=_put(w.eligible, nodes, given(s, w, nodes, orders))), nodes)
@@ -49,7 +51,7 @@ class FirstFitRings(rings.PodSpeedTables):
 
     orders: tuple[tuple[int, ...], ...]
 
-    def pod_speed_on_nodes(self, snapshot: snapshots.Snapshot, wanted: demands.Demand, nodes: Ints) -> Ints:
+    def pod_speed_on_nodes(self, snapshot: snapshots.Snapshot, wanted: demands.CompiledRequest, nodes: Ints) -> Ints:
         """Return, for each of `nodes`, the pod's speed on the devices that kube-scheduler would allocate."""
         first_free = replace(
             snapshot, free_mask=_put(snapshot.free_mask, nodes, given(snapshot, wanted, nodes, self.orders))
@@ -66,7 +68,7 @@ def _rings(best: rings.PodSpeedTables, orders: tuple[tuple[int, ...], ...]) -> F
 
 
 def given(
-    s: snapshots.Snapshot, w: demands.Demand, nodes: Ints, orders: Sequence[tuple[int, ...]]
+    s: snapshots.Snapshot, w: demands.CompiledRequest, nodes: Ints, orders: Sequence[tuple[int, ...]]
 ) -> NDArray[np.uint32]:
     """Return the bitmask of GPUs that kube-scheduler's first-fit allocator would pick on each of the feasible `nodes`.
 

@@ -96,7 +96,7 @@ class ClusterLookup(Protocol):
     def enforced_tenant_of_namespace(self, namespace: str) -> str:
         """Return the tenant that overrides the labels of a namespace's pods, or an empty string."""
 
-    def device_class_of_resource(self, resource: str) -> str:
+    def class_for_unconfigured_resource(self, resource: str) -> str:
         """Return the DeviceClass to claim for an extended resource that is not configured, or "" for no claim."""
 
     def opts_out_of_claim_conversion(self, namespace: str, resource: str) -> bool:
@@ -182,14 +182,17 @@ def review_pod(
         verdict = replace(verdict, warnings=(*shares, *verdict.warnings))
     if pod.spec.scheduler_name not in (None, pods.DEFAULT_SCHEDULER):
         verdict = replace(verdict, warnings=(*warn(whole()["spec"]), *verdict.warnings))
-    patch = (*patch, *verdict.patch, *_upgrade_marker_patch(lookup, asked.namespace, pod))
+    patch = (*patch, *verdict.patch, *_driver_upgrade_marker_patch(lookup, asked.namespace, pod))
     return admission_review.allowed(asked.uid, patch, verdict.warnings), verdict
 
 
-def _upgrade_marker_patch(lookup: ClusterLookup, namespace: str, pod: admission_review.Pod) -> Iterator[PatchOperation]:
-    """Yield JSON patch operations so that the pod has `other_owners.UPGRADE_MARKER` only if it may use Muster's GPUs.
+def _driver_upgrade_marker_patch(
+    lookup: ClusterLookup, namespace: str, pod: admission_review.Pod
+) -> Iterator[PatchOperation]:
+    """Yield the JSON patch that marks a pod for eviction in GPU driver upgrades, only if it may use Muster's GPUs.
 
-    A DaemonSet gets no benefit of the doubt: the GPU Operator cannot evict its pods, so the upgrade would fail.
+    The mark is the resource `other_owners.UPGRADE_MARKER`, and it is removed from any other pod. A DaemonSet gets
+    no benefit of the doubt: the GPU Operator cannot evict its pods, so the upgrade would fail.
     """
     uses = _may_use_muster_driver_gpus(lookup, namespace, pod.spec)
     if uses is None:
@@ -232,7 +235,9 @@ def _resources_to_convert_to_claims(
     """Return the convertible extended resources with their DeviceClasses, or {} if the pod requests none of them."""
     asked = {resource for resource, _ in _extended_resource_requests(spec)}
     classes = dict(lookup.resources_to_convert_to_claims(spec.node_name))
-    classes |= {resource: name for resource in sorted(asked) if (name := lookup.device_class_of_resource(resource))}
+    classes |= {
+        resource: name for resource in sorted(asked) if (name := lookup.class_for_unconfigured_resource(resource))
+    }
     classes = {
         resource: name
         for resource, name in classes.items()
@@ -331,7 +336,7 @@ def decide_pod_admission(
         patch = (
             *_patch_removing_old_placement(before, entire),
             *_scheduling_gate_patch(pod.spec),
-            *_topology_spread_patch(entire["spec"]),
+            *_spread_ignores_affinity_patch(entire["spec"]),
             *stamps,
         )
     except InvalidAnnotationsError as error:
@@ -416,7 +421,7 @@ def _patch_removing_old_placement(before: JsonObject, after: JsonObject) -> Iter
         yield _json_patch_add(("spec", "affinity"), after["spec"]["affinity"])
 
 
-def _topology_spread_patch(spec: JsonObject) -> Iterator[PatchOperation]:
+def _spread_ignores_affinity_patch(spec: JsonObject) -> Iterator[PatchOperation]:
     """Yield the JSON patch that makes spread constraints ignore the node affinity with which Muster pins the pod."""
     for index in pinned_spreads.to_ignore(spec) if spec.get("schedulerName") != names.SCHEDULER else ():
         yield _json_patch_add(("spec", "topologySpreadConstraints", str(index), "nodeAffinityPolicy"), "Ignore")

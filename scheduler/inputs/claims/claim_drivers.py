@@ -246,7 +246,7 @@ def _closed(nodes: set[str], name: str, tainted: bool = False) -> Iterator[node_
     """Yield a requirement that excludes `nodes` for lacking devices of the class `name`, unless `nodes` is empty."""
     if nodes:
         why = f"{TOO_FEW}{name}{' without a taint' if tainted else ''}"
-        yield node_constraints.exclude_node_names(sorted(nodes), why, causes.Source.OTHER_DEVICES)
+        yield node_constraints.build_excluded_nodes_requirement(sorted(nodes), why, causes.Source.OTHER_DEVICES)
 
 
 def supply(kind: DeviceKind, classes: Classes, catalog: device_catalog.Catalog) -> Supply:

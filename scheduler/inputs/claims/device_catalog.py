@@ -47,7 +47,7 @@ class PublishedDevice:
     def is_card(self) -> bool:
         """Return whether the device is a card of ``accelerator.muster.dev``, either whole or counted."""
         return (
-            self.real.is_accelerator_card
+            self.real.is_accelerator_planned_as_gpu
             if isinstance(self.real, devices.Gpu)
             else isinstance(self.real, devices.Accelerator)
         )

@@ -418,7 +418,7 @@ def _merged(where: str, wanted: list[needs.Need], rules: tuple[requests.DeviceCo
         gpus=count,
         gpu_milli=milli,
         sharing=gpus[0].sharing if gpus else "",
-        no_mig_mode=any(sharing_configs.time_slice_interval_of(need.config) for need in gpus),
+        no_mig_mode=any(sharing_configs.time_slice_index_of_config(need.config) for need in gpus),
         mig=profile if kind == "mig" else "",
         nics=sum(need.count for need in wanted if need.kind == "nic"),
         gpu_models=models or (),

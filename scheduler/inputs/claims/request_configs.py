@@ -60,7 +60,7 @@ def requirements(
             groups = (alike for alike in catalog.machines if program in alike[0].topology.lacks)
             if lacking := sorted(node.topology.name for alike in groups for node in alike):
                 why = f"its sharing configuration needs {program} (install it on the nodes that lack it)"
-                found.add(node_constraints.exclude_node_names(lacking, why, causes.Source.HOST_PROGRAMS))
+                found.add(node_constraints.build_excluded_nodes_requirement(lacking, why, causes.Source.HOST_PROGRAMS))
         mps = sharing_configs.mps_settings_of(need.config)
         for uuid in (key for key in (mps.pinned_device_memory_limits if mps else ()) if not key.isdecimal()):
             served = [
@@ -71,7 +71,9 @@ def requirements(
                 'it by its uuid, or give the limit by position, from "0")'
             )
             found.add(
-                node_constraints.require_node_names(_sure_of(uuid, served, catalog), why, causes.Source.HOST_PROGRAMS)
+                node_constraints.build_allowed_nodes_requirement(
+                    _sure_of(uuid, served, catalog), why, causes.Source.HOST_PROGRAMS
+                )
             )
     return tuple(sorted(found))
 

@@ -165,7 +165,7 @@ def _read_custom(kind: watched_kinds.WatchedKind[Any], item: JsonDict) -> Any:
     """
     value = kind.read(item)
     if operator := operators.registry().workloads.get(kind.kind):
-        for template in operator.templates_of_later_pods(value):
+        for template in operator.templates_reservable_in_advance(value):
             with contextlib.suppress(ValueError):
                 node_selection.read(template.get("spec") or {})
         if operator.is_service:
@@ -426,7 +426,7 @@ class ClusterCache:
             self.look_for(node_selection.read(change.after.get("scheduling") or {}))
         elif change.after is not None and (watch := operators.registry().stores.get(change.kind)):
             operator = operators.registry().workloads.get(watch.kind)
-            for template in operator.templates_of_later_pods(change.after) if operator else ():
+            for template in operator.templates_reservable_in_advance(change.after) if operator else ():
                 with contextlib.suppress(ValueError):  # an invalid template is reported with its gang
                     self.look_for(node_selection.read(template.get("spec") or {}))
         self.recount(self.services.change(change))

@@ -42,12 +42,12 @@ NEEDED_BY: dict[str, Callable[[pods.Pod], object]] = {
 """Which pods need a kind. Those of an operator need its kinds, and all pods with devices need any other."""
 
 
-def find_gap_blocking_gang(
+def find_missing_input_for_gang(
     store: informer_store.InformerStore, gang: observed_gangs.Identity, members: Sequence[pods.Pod]
 ) -> Cause | None:
     """Return the missing kind or object without which a gang cannot be scheduled safely, as a cause, or None."""
     for kind in sorted(store.unavailable):
-        if _pods_need_kind(kind, members):
+        if _pods_depend_on_api_kind(kind, members):
             return Cause.from_facts("KindUnavailable", kind=kind)
     for (kind, (namespace, name)), item in store.left_out.items():
         if namespace in ("", gang.namespace) and _gang_needs_object(kind, item, gang, members):
@@ -55,11 +55,13 @@ def find_gap_blocking_gang(
     return None
 
 
-def find_gap_blocking_admission_check(store: informer_store.InformerStore, workload: kueue.Workload) -> Cause | None:
+def find_missing_kind_for_workload(store: informer_store.InformerStore, workload: kueue.Workload) -> Cause | None:
     """Return the missing kind without which no devices can be reserved for a Kueue Workload, as a cause, or None."""
     templates = [podset.template for podset in workload.podsets]
     lacking = (
-        kind for kind in sorted(store.unavailable) if kind in ADMISSION_CHECK_KINDS or _pods_need_kind(kind, templates)
+        kind
+        for kind in sorted(store.unavailable)
+        if kind in ADMISSION_CHECK_KINDS or _pods_depend_on_api_kind(kind, templates)
     )
     return next((Cause.from_facts("KindUnavailable", kind=kind) for kind in lacking), None)
 
@@ -72,7 +74,7 @@ def may_miss_disruption_budgets(store: informer_store.InformerStore, namespace: 
 
 
 def nodes_with_unknown_capacity(store: informer_store.InformerStore) -> Iterator[tuple[str, str]]:
-    """Yield (node, kind) for each left-out object without which the free capacity of that node is unknown."""
+    """Yield (node, kind) for each node whose free capacity is unknown, as the store lacks an object of that kind."""
     for (kind, (_, name)), item in store.left_out.items():
         status = item.get("status") or {}
         if kind == "nodes":
@@ -84,7 +86,7 @@ def nodes_with_unknown_capacity(store: informer_store.InformerStore) -> Iterator
             yield from ((row.get("pool", ""), kind) for row in rows)
 
 
-def _pods_need_kind(kind: str, members: Sequence[pods.Pod]) -> bool:
+def _pods_depend_on_api_kind(kind: str, members: Sequence[pods.Pod]) -> bool:
     """Return whether scheduling any of the pods depends on the objects of a watched kind."""
     if kind in OPTIONAL_KINDS:
         return False
@@ -118,7 +120,7 @@ def _gang_needs_object(kind: str, item: JsonObject, gang: observed_gangs.Identit
             return _may_pod_belong_to_gang(item, gang)
     if watch and watch.affects is watched_kinds.Affects.OWNED:
         members = [pod for pod in members if name in (gang.owner, pod.owner.name)]
-    return _pods_need_kind(kind, members)
+    return _pods_depend_on_api_kind(kind, members)
 
 
 def _may_pod_belong_to_gang(item: JsonObject, gang: observed_gangs.Identity) -> bool:

@@ -454,7 +454,7 @@ class InformerStore:
         self._note_synced(name)
 
     def _read(self, kind: Kind, key: Key, change: watch.Changed) -> Any:
-        if kind.withholds and (site := self.quarantine.quarantining_exception(kind.name, *key)):
+        if kind.withholds and (site := self.quarantine.exception_behind_quarantine(kind.name, *key)):
             problem = f"internal error: {site}"
         else:
             try:

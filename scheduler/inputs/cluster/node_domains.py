@@ -102,7 +102,7 @@ def _ordered(given: Paths, labels: Sequence[str], orders: Iterable[Sequence[str]
     return (
         ()
         if given.levels
-        else tuple(labels) or tuple(key for key in levels.merge_label_orders(orders) if key != levels.CLIQUE)
+        else tuple(labels) or tuple(key for key in levels.merge_topology_label_orders(orders) if key != levels.CLIQUE)
     )
 
 

@@ -21,7 +21,7 @@ def requests_muster_devices(spec: claims.Spec, cache: caches.ClusterCache) -> bo
     """Return whether a claim requests devices that Muster allocates, or None if that depends on a missing DeviceClass."""
     answers = [
         _is_request_for_muster_devices(exact, cache)
-        for exact in _requests_within_selector_budget(spec, cache)
+        for exact in _requests_without_costly_selectors(spec, cache)
         if not exact.admin
     ]
     if any(answers):
@@ -30,11 +30,11 @@ def requests_muster_devices(spec: claims.Spec, cache: caches.ClusterCache) -> bo
 
 
 def merge_claim_specs(specs: Iterable[claims.Spec]) -> claims.Spec:
-    """Return the requests of a pod's claims as one claim, so that their selectors share one budget."""
+    """Return the requests of a pod's claims as one claim, so that one limit on evaluation cost covers all selectors."""
     return claims.Spec(tuple(request for spec in specs for request in spec.requests))
 
 
-def _requests_within_selector_budget(spec: claims.Spec, cache: caches.ClusterCache) -> list[claims.Request]:
+def _requests_without_costly_selectors(spec: claims.Spec, cache: caches.ClusterCache) -> list[claims.Request]:
     """Return a claim's requests and alternatives.
 
     If its selectors are too costly to evaluate, only their DeviceClasses count.
@@ -56,7 +56,7 @@ def _is_request_for_muster_devices(request: claims.Request, cache: caches.Cluste
 
 def may_use_muster_driver_gpus(spec: claims.Spec, cache: caches.ClusterCache) -> bool | None:
     """Return whether a claim may take GPUs of Muster's own driver, or None if that depends on a missing DeviceClass."""
-    options = _requests_within_selector_budget(spec, cache)
+    options = _requests_without_costly_selectors(spec, cache)
     answers = {
         _is_request_for_muster_driver(option, cache)
         for option in options
@@ -164,7 +164,7 @@ def _is_adopted_from_unmanaged_namespace(pod: pods.Pod, cache: caches.ClusterCac
     allocated = [claim for claim in made if claim is not None and claim.rows is not None]
     if allocated and len(allocated) == len(made):
         return any(claim.uuids or names.TERM in (claim.annotations or ()) for claim in allocated)
-    wanted = requests_muster_allocates(pod, cache)
+    wanted = device_requests_muster_allocates(pod, cache)
     nodes = find_nodes_with_matching_devices(
         (request for request in wanted if not ownership_rules.tolerates(request)), cache
     )
@@ -216,7 +216,7 @@ def filter_nodes_by_pod_affinity(nodes: frozenset[str], pod: pods.Pod, cache: ca
 def requests_muster_only_devices(spec: claims.Spec, cache: caches.ClusterCache) -> bool:
     """Return whether a claim matches devices that a taint reserves for Muster, or that come from Muster's driver."""
     nodes = find_nodes_with_matching_devices(
-        (option for option in _requests_within_selector_budget(spec, cache) if not option.admin), cache
+        (option for option in _requests_without_costly_selectors(spec, cache) if not option.admin), cache
     )
     machines = map(cache.live.machine, nodes.unowned)
     return bool(nodes.owned) or any(machine is not None and machine.driver == DRIVER for machine in machines)
@@ -276,7 +276,7 @@ def class_of_unconfigured_resource(resource: str, cache: caches.ClusterCache) ->
     return claimed_resources.unlisted_class(resource, cache.store["classes"], cache.live)
 
 
-def was_missed_by_webhook(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
+def is_stuck_without_claim_conversion(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
     """Return whether a pod can never start because the webhook failed to convert its extended resources to claims."""
     resource_class = (
         None if pod.node or not cache.managed(pod.namespace) else find_dra_only_extended_resource(pod, cache)
@@ -296,7 +296,7 @@ def admin_access_requests(pod: pods.Pod, cache: caches.ClusterCache) -> Iterator
     return ((claim, request) for claim, request in _requests_for_muster_devices(pod, cache) if request.admin)
 
 
-def requests_muster_allocates(pod: pods.Pod, cache: caches.ClusterCache) -> list[claims.Request]:
+def device_requests_muster_allocates(pod: pods.Pod, cache: caches.ClusterCache) -> list[claims.Request]:
     """Return a pod's non-admin requests for devices that Muster allocates, with `firstAvailable` lists flattened."""
     return [request for _, request in _requests_for_muster_devices(pod, cache) if not request.admin]
 
@@ -311,11 +311,16 @@ def _requests_for_muster_devices(pod: pods.Pod, cache: caches.ClusterCache) -> I
 
 
 def _requests_and_alternatives(pod: pods.Pod, cache: caches.ClusterCache) -> Iterator[tuple[str, claims.Request]]:
-    """Yield (claim or template name, request) for each request or alternative, without selectors beyond the budget."""
+    """Yield (claim or template name, request) for each of a pod's device requests or their alternatives.
+
+    Selectors that are too costly to evaluate are left out.
+    """
     specs = list(_claim_specs_of_pod(pod, cache))
     claim_names = (name for name, spec in specs for _ in selector_costs.request_options([spec]))
     return zip(
-        claim_names, _requests_within_selector_budget(merge_claim_specs(spec for _, spec in specs), cache), strict=True
+        claim_names,
+        _requests_without_costly_selectors(merge_claim_specs(spec for _, spec in specs), cache),
+        strict=True,
     )
 
 
@@ -365,7 +370,7 @@ def describe_blocking_device_taint(pod: pods.Pod, cache: caches.ClusterCache) ->
             f"{TAINT}; {TOLERATION_REMEDY}"
         )
     whole = merge_claim_specs(spec for _, spec in _claim_specs_of_pod(pod, cache))
-    if _requests_within_selector_budget(whole, cache) != list(selector_costs.request_options([whole])):
+    if _requests_without_costly_selectors(whole, cache) != list(selector_costs.request_options([whole])):
         return ""
     for claim, request in all_device_requests(pod, cache):
         if all(_passthrough_lacks_toleration(option, cache) for option in request.alternatives or (request,)):

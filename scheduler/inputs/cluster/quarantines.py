@@ -74,18 +74,25 @@ class Quarantine:
     _failures: Counter[Suspect] = field(default_factory=Counter)
     _failed_at: float = 0.0
 
-    def quarantining_exception(self, kind: str, namespace: str = "", name: str = "") -> str:
+    def exception_behind_quarantine(self, kind: str, namespace: str = "", name: str = "") -> str:
         """Return the type and source line of the exception for which an object is quarantined, or "" if it is not."""
         entry = self.entries.get(Suspect(kind, namespace, name)) if self.entries else None
         return entry.failure.site if entry else ""
 
     def is_gang_ignored(self, namespace: str, gang: str) -> bool:
-        """Return whether a gang has failed even in quarantine, so that it is neither recovered nor charged."""
+        """Return whether a gang caused an exception even in quarantine, so that Muster skips it altogether.
+
+        It is then neither recovered nor charged.
+        """
         entry = self.entries.get(Suspect(GANGS, namespace, gang))
         return entry is not None and entry.is_ignored
 
     def quarantine_likeliest_suspect(self, failure: Failure) -> Suspect | None:
-        """Quarantine the likeliest suspect and return it, or None if none is left."""
+        """Exclude from scheduling the object that most likely caused an exception. Return it, or None if none is left.
+
+        A gang that is already quarantined becomes ignored altogether. If many gangs of a namespace fail at the same
+        line, all its gangs are quarantined. If a gang turns out to be the cause, the last suspect is released.
+        """
         if failure.at > self._failed_at + BACKOFF_RESET_S:
             self._failures = Counter(self.entries.keys())
         self._failed_at = failure.at
@@ -102,14 +109,14 @@ class Quarantine:
         if (
             chosen.kind == GANGS
             and alike >= NAMESPACE_QUARANTINE_THRESHOLD
-            and not self.quarantining_exception(ALL_GANGS, chosen.namespace)
+            and not self.exception_behind_quarantine(ALL_GANGS, chosen.namespace)
         ):
             chosen = Suspect(ALL_GANGS, chosen.namespace)
         self.entries[chosen] = QuarantineEntry(failure)
         self._failures[chosen] += 1
         return chosen
 
-    def refresh_and_list_due_retries(self, state_of: Callable[[Suspect], object], now: float) -> list[Suspect]:
+    def prune_and_list_due_retries(self, state_of: Callable[[Suspect], object], now: float) -> list[Suspect]:
         """Drop the entries of deleted gangs, and return the quarantined objects that are due for a retry.
 
         Of the unchanged objects that failed at the same source line, only one is retried first. If it fails again, the
@@ -136,6 +143,7 @@ class Quarantine:
         self.entries.pop(suspect, None)
 
     def _can_escalate_to_ignoring(self, suspect: Suspect) -> bool:
+        """Return whether a quarantined object is a gang that is not yet ignored, the last resort if it still fails."""
         return suspect.kind == GANGS and not self.entries[suspect].is_ignored
 
     def _find_gang_common_to_last_failures(self, failure: Failure) -> Suspect | None:

@@ -58,7 +58,7 @@ class WebhookLookup:
         cache = self.cache()
         return cache is None or cache.admission.may_suspend
 
-    def device_class_of_resource(self, resource: str) -> str:
+    def class_for_unconfigured_resource(self, resource: str) -> str:
         """Return the DeviceClass to claim for a resource that is not listed in `classes`, or "" if listed or not converted."""
         cache = self.cache()
         if resource in self.classes:
@@ -86,7 +86,7 @@ class WebhookLookup:
     def _is_planned(self, resource: str) -> bool:
         if plugin_resources.is_accelerator_resource(resource):
             return True
-        return resource in self.classes or ("/" in resource and bool(self.device_class_of_resource(resource)))
+        return resource in self.classes or ("/" in resource and bool(self.class_for_unconfigured_resource(resource)))
 
     def limit_ranges(self, namespace: str) -> Sequence[JsonObject]:
         cache = self.cache()

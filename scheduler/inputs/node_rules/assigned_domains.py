@@ -86,8 +86,8 @@ def advice(observed: observed_gangs.ObservedGang, fleet: topologies.Topology, sp
                     f"; free GPUs do not help: its leader runs in {name}, and its pods select no node there: delete "
                     "them if they were created for an earlier leader, else correct their selector"
                 )
-        elif not own.passing_permanent_constraints[there].any() and any(
-            other.passing_permanent_constraints[there].any() for other in admitted.values()
+        elif not own.allowed_by_permanent_constraints[there].any() and any(
+            other.allowed_by_permanent_constraints[there].any() for other in admitted.values()
         ):
             return (
                 f"; free GPUs do not help: Kueue has assigned {name} to role {assigned.role}, whose pods select or "

@@ -40,7 +40,7 @@ class DeviceOwnership(framework.NodeRule):
         if not cache.live.unowned() or not pod.claims or not pod.uid or pod.node or pod.ungated:
             return request
         nodes = ownership.find_nodes_with_matching_devices(
-            ownership.requests_muster_allocates(pod, cache), cache
+            ownership.device_requests_muster_allocates(pod, cache), cache
         ).unowned
         why = f"nodes whose devices are left to kube-scheduler outside namespaces with the label {names.MANAGED}=true"
         if ownership.has_opted_in_to_muster(pod, cache):
@@ -52,7 +52,7 @@ class DeviceOwnership(framework.NodeRule):
                 "nodes left to kube-scheduler while pods of unmanaged namespaces wait for their devices (the chart "
                 "value ownedNodes hands nodes to Muster)"
             )
-        excluded = node_constraints.exclude_node_names(sorted(nodes), why, causes.Source.OWNERSHIP)
+        excluded = node_constraints.build_excluded_nodes_requirement(sorted(nodes), why, causes.Source.OWNERSHIP)
         return request.map_node_constraints(lambda own: framework.requiring(own, (excluded,))) if nodes else request
 
 
@@ -90,5 +90,5 @@ def _wanted_nodes(pod: pods.Pod, cache: caches.ClusterCache) -> frozenset[str]:
     classes = (device_classes.of_resource(cache.store["classes"].values(), resource) for resource, _ in pod.extended)
     by_limit = [claims.Request(own.name, own.name) for own in classes if own is not None]
     return ownership.find_nodes_with_matching_devices(
-        (*ownership.requests_muster_allocates(pod, cache), *by_limit), cache
+        (*ownership.device_requests_muster_allocates(pod, cache), *by_limit), cache
     ).unowned

@@ -55,7 +55,9 @@ class DynamicResources(framework.NodeRule):
             if first is not None and len(set(reach.values())) > 1 and (there := reach.get(cache.node_of(first))):
                 near = tuple(sorted(node for node, devices in reach.items() if devices == there))
                 why = f"pod {first.name} gets devices for claim {claim.name} that can't be used there"
-                several.append(((node_constraints.require_node_names(near, why, causes.Source.ALLOCATED_CLAIMS),),))
+                several.append(
+                    ((node_constraints.build_allowed_nodes_requirement(near, why, causes.Source.ALLOCATED_CLAIMS),),)
+                )
         return volumes.joined(nodes, several) if several else nodes
 
     def constrain(self, seen: observed_gangs.ObservedGang, context: framework.Context) -> observed_gangs.ObservedGang:
@@ -338,7 +340,9 @@ def _nodes(claim: claims.Claim) -> volumes.Terms:
     # This lasts until the claim's last pod has terminated.
     why = f"the devices of claim {claim.name} can't be used there"
     if claim.node:
-        return ((node_constraints.require_node_names((claim.node,), why, causes.Source.ALLOCATED_CLAIMS),),)
+        return (
+            (node_constraints.build_allowed_nodes_requirement((claim.node,), why, causes.Source.ALLOCATED_CLAIMS),),
+        )
     return tuple(
         tuple(replace(each, passing=why, source=causes.Source.ALLOCATED_CLAIMS) for each in term)
         for term in claim.reach

@@ -30,7 +30,9 @@ class Imex(framework.NodeRule):
             return replace(
                 seen, gang=framework.on_one_value(gang, {role.name for role in gang.roles}, levels.IMEX_REACH)
             )
-        excluded = node_constraints.exclude_node_names(isolated, nodes.WITHOUT_IMEX, causes.Source.HOST_PROGRAMS)
+        excluded = node_constraints.build_excluded_nodes_requirement(
+            isolated, nodes.WITHOUT_IMEX, causes.Source.HOST_PROGRAMS
+        )
         return replace(seen, gang=gangs.map_node_constraints(gang, lambda own: framework.requiring(own, (excluded,))))
 
 

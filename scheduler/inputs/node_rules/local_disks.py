@@ -46,7 +46,7 @@ class LocalDisks(framework.NodeRule):
             else:
                 able.append(named.get(node, node))
         why = f"too few free PersistentVolumes for its {len(wanted)} claims"
-        yield node_constraints.require_node_names(sorted(able), why, causes.Source.VOLUMES)
+        yield node_constraints.build_allowed_nodes_requirement(sorted(able), why, causes.Source.VOLUMES)
 
     def constrain(self, seen: observed_gangs.ObservedGang, context: framework.Context) -> observed_gangs.ObservedGang:
         """Add per-node pod limits from free local storage, shared with other gangs that need the same StorageClass.

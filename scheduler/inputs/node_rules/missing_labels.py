@@ -25,7 +25,7 @@ class MissingLabels(framework.NodeRule):
         if not missing:
             return nodes
         why = f"nodes that have lost the label {' or '.join(missing)}"
-        excluded = node_constraints.exclude_node_names(
+        excluded = node_constraints.build_excluded_nodes_requirement(
             cache.labels.nodes_without(missing), why, causes.Source.ABSENT_LABELS
         )
         return framework.requiring(nodes, (excluded,))

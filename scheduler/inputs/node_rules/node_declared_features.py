@@ -27,4 +27,4 @@ class NodeDeclaredFeatures(framework.NodeRule):
                 sorted(node.name for node in context.cache.store["nodes"].values() if feature in node.features)
             )
             why = f"its kubelet does not declare {feature}"
-            yield node_constraints.require_node_names(able, why, causes.Source.NODE_FEATURES)
+            yield node_constraints.build_allowed_nodes_requirement(able, why, causes.Source.NODE_FEATURES)

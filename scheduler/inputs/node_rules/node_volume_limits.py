@@ -40,7 +40,7 @@ class NodeVolumeLimits(framework.NodeRule):
         for driver, (own, shared) in _by_driver([pod], cache).items():
             if shared and (full := [node for node, left in _left(pod, driver, shared, cache) if left < own]):
                 why = f"no more volumes of {driver} can be attached"
-                yield node_constraints.exclude_node_names(full, why, causes.Source.VOLUMES)
+                yield node_constraints.build_excluded_nodes_requirement(full, why, causes.Source.VOLUMES)
         yield from with_drivers(pod, cache)
 
     def resources(self, pod: pods.Pod, cache: caches.ClusterCache) -> Iterable[tuple[str, int]]:
@@ -72,11 +72,11 @@ def with_drivers(pod: pods.Pod, cache: caches.ClusterCache) -> Iterator[node_con
         why = f"the storage driver {driver} is not on the node"
         if storage is not None and storage.expected:
             able = sorted(name for (_, name), node in cache.store["csinodes"].items() if driver in node.drivers)
-            yield node_constraints.require_node_names(able, why, causes.Source.VOLUMES)
+            yield node_constraints.build_allowed_nodes_requirement(able, why, causes.Source.VOLUMES)
         elif cache.live.limited(driver) and (
             lacking := cache.cached(REGISTRATIONS, driver, functools.partial(_lacking, driver, cache))
         ):
-            yield node_constraints.exclude_node_names(lacking, why, causes.Source.VOLUMES)
+            yield node_constraints.build_excluded_nodes_requirement(lacking, why, causes.Source.VOLUMES)
 
 
 def _lacking(driver: str, cache: caches.ClusterCache) -> tuple[str, ...]:

@@ -74,8 +74,11 @@ def run_pre_enqueue_hooks(pod: pods.Pod, cache: caches.ClusterCache) -> None:
         rule.pre_enqueue(pod, cache)
 
 
-def with_node_constraints(pod: pods.Pod, context: framework.Context) -> pods.Pod:
-    """Return a pod or template with all rules' node constraints and resources added. Raise `NotYet` if it must wait."""
+def apply_node_rules_and_subscribe(pod: pods.Pod, context: framework.Context) -> pods.Pod:
+    """Return a pod or template with all rules' node constraints and resources added.
+
+    It also subscribes the pod to the changes that can alter those rules' results. Raise `NotYet` if it must wait.
+    """
     cache, nodes = context.cache, pod.nodes
     for rule in (
         _rules_overriding_hook("applies_to", RULES) if not (pod.node or names.PLANNED_RANK in pod.annotations) else ()
@@ -86,11 +89,11 @@ def with_node_constraints(pod: pods.Pod, context: framework.Context) -> pods.Pod
             nodes = rule.amend(pod, nodes, cache)
             if more := tuple(rule.filter(pod, context)):
                 nodes = framework.requiring(nodes, more)
-                _requeue_if_labels_untracked(pod, more, cache)
+                _requeue_and_raise_if_label_untracked(pod, more, cache)
     return with_extra_node_resources(pod if nodes is pod.nodes else replace(pod, nodes=nodes), cache)
 
 
-def _requeue_if_labels_untracked(
+def _requeue_and_raise_if_label_untracked(
     pod: pods.Pod, required: tuple[node_constraints.Requirement, ...], cache: caches.ClusterCache
 ) -> None:
     """Raise `NotYet` and requeue the gang if a requirement uses a node label that is not tracked yet.

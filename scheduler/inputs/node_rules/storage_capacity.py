@@ -37,7 +37,7 @@ class StorageCapacity(framework.NodeRule):
             able = cache.cached(self.wake_ups, asked, functools.partial(_nodes_with_storage, *asked, cache))
             together = f" for its {len(each)} volumes together" if len(each) > 1 else ""
             why = f"too little free storage of class {name}{together}"
-            yield node_constraints.require_node_names(able, why, causes.Source.VOLUMES)
+            yield node_constraints.build_allowed_nodes_requirement(able, why, causes.Source.VOLUMES)
 
 
 def claim_of(

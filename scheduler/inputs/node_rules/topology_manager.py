@@ -42,7 +42,7 @@ class TopologyManager(framework.NodeRule):
 
     def filter(self, pod: pods.Pod, context: framework.Context) -> Iterator[node_constraints.Requirement]:
         if rejecting := _nodes(pod, context.cache)[Verdict.REJECTS]:
-            excluded = node_constraints.exclude_node_names(rejecting, WHY, causes.Source.TOPOLOGY_MANAGER)
+            excluded = node_constraints.build_excluded_nodes_requirement(rejecting, WHY, causes.Source.TOPOLOGY_MANAGER)
             yield replace(excluded, kept_by=tuple(_blocking_gangs(pod, node, context.cache) for node in rejecting))
 
 

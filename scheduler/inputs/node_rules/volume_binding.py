@@ -169,7 +169,7 @@ def _nodes(pod: pods.Pod, volume: pod_resources.ClaimedVolume, cache: caches.Clu
                 f"PersistentVolumeClaim {volume.claim} is promised to node {claim.selected}, which no longer exists; "
                 f"unless its storage driver does so, remove the claim's annotation {volumes.SELECTED_NODE}"
             )
-        return ((node_constraints.require_node_names((claim.selected,), why, causes.Source.VOLUMES),),)
+        return ((node_constraints.build_allowed_nodes_requirement((claim.selected,), why, causes.Source.VOLUMES),),)
     if beside := shared_volumes.beside(pod, volume.claim, cache):
         return beside
     if not storage.makes:

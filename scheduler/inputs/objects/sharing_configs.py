@@ -235,7 +235,7 @@ def find_effective_config(
 
 def config_kinds_for_device(device: claims.Device) -> tuple[Kind, ...]:
     """Return the kinds of configuration that a device takes."""
-    if isinstance(device, devices.Gpu) and not device.is_accelerator_card:
+    if isinstance(device, devices.Gpu) and not device.is_accelerator_planned_as_gpu:
         return (GpuConfig, MigDeviceConfig) if device.stays_in_mig_mode else (GpuConfig,)
     return (MigDeviceConfig,) if isinstance(device, claims.Partition) else ()
 
@@ -247,8 +247,11 @@ def mps_settings_of(config: Config | None) -> MpsConfig | None:
     return config.sharing.mps or MpsConfig()
 
 
-def time_slice_interval_of(config: Config | None) -> int:
-    """Return the length of the time slices that a configuration sets; 0 is the default, the only one in MIG mode."""
+def time_slice_index_of_config(config: Config | None) -> int:
+    """Return the index in `TIME_SLICE_INTERVALS` of the time slice length that a configuration sets.
+
+    0 is the default, and the only one in MIG mode.
+    """
     return (
         time_slice_interval_index(config.sharing.time_slicing)
         if config and config.sharing and config.sharing.time_slicing
@@ -265,7 +268,7 @@ def sharing_mode_name(time_slices: int, *, mps: bool) -> str:
 
 def sharing_mode_of_config(config: Config | None) -> str:
     """Return the sharing mode of a share with a configuration."""
-    return sharing_mode_name(time_slice_interval_of(config), mps=mps_settings_of(config) is not None)
+    return sharing_mode_name(time_slice_index_of_config(config), mps=mps_settings_of(config) is not None)
 
 
 def required_host_programs(*, mps: bool) -> tuple[str, ...]:

@@ -88,9 +88,9 @@ class CustomWorkload(interfaces.WorkloadOperator):
             needed = any(part.slots and gang_specs.has_devices(part.template) for part in parts)
         except ValueError:
             return True
-        return needed or not self.has_device_templates(stage, objects)
+        return needed or not self.any_template_requests_devices(stage, objects)
 
-    def has_device_templates(self, identity: observed_gangs.Identity, objects: gang_specs.Objects) -> bool:
+    def any_template_requests_devices(self, identity: observed_gangs.Identity, objects: gang_specs.Objects) -> bool:
         try:
             item = objects.after_admission(identity.namespace, self.object_with_gang_settings(identity, objects))
         except ValueError:

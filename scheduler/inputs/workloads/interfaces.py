@@ -103,18 +103,20 @@ class Operator:
         return False
 
     def affinity_subgroup_of_pod(self, pod: pods.Pod) -> str | None:
-        """Return the subgroup for which the project's webhook added affinity terms to a pod, or None."""
+        """Return the subgroup of pods for which the operator's own webhook added affinity terms to a pod, or None."""
         return None
 
     def is_subgroup_affinity_term(self, term: pod_spreading.AffinityTerm) -> bool:
-        """Return whether the project's webhook added this affinity term to place a subgroup."""
+        """Return whether the operator's own webhook added this affinity term to place a subgroup of its pods."""
         return False
 
     def extend_start_requirements(self, members: Sequence[pods.Pod], needs: task_minimums.Needs) -> task_minimums.Needs:
         """Return a group's start requirements, extended with tasks that can only be inferred from its pods."""
         return needs
 
-    def accounts_for_min_resources(self, workload: observed_gangs.ObservedGang, group: group_objects.PodGroup) -> bool:
+    def min_resources_needs_no_warning(
+        self, workload: observed_gangs.ObservedGang, group: group_objects.PodGroup
+    ) -> bool:
         """Return whether a PodGroup's ``minResources`` needs no warning, because it is honored or redundant."""
         return False
 
@@ -226,7 +228,7 @@ class GangOperator(Operator, ABC):
         """Return whether Muster can watch this operator's owner objects. If not, their pods are treated as ownerless."""
         return True
 
-    def has_device_templates(self, identity: observed_gangs.Identity, objects: gang_specs.Objects) -> bool:
+    def any_template_requests_devices(self, identity: observed_gangs.Identity, objects: gang_specs.Objects) -> bool:
         """Return whether the owner has pod templates that request devices, even if those pods come later or join another gang."""
         return False
 
@@ -284,7 +286,7 @@ class GangOperator(Operator, ABC):
         """Return the later gang whose pods must share a domain with pod `index` of `role` in the gang `leader`, or None."""
         return None
 
-    def count_pods_below_minimum(
+    def count_pods_short_of_minimum(
         self, identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: gang_specs.Objects
     ) -> int:
         """Return how many pods a running group lacks to reach its minimum. Succeeded pods count toward the minimum."""
@@ -419,7 +421,7 @@ class WorkloadOperator(GangOperator):
         """If `item` is a higher-level object that creates this operator's kind, return its template for that, else None."""
         return None
 
-    def templates_of_later_pods(self, item: JsonObject) -> Iterable[JsonObject]:
+    def templates_reservable_in_advance(self, item: JsonObject) -> Iterable[JsonObject]:
         """Return the templates for which capacity may be reserved before any of their pods exists."""
         return ()
 
@@ -459,7 +461,7 @@ class WorkloadOperator(GangOperator):
         """Return whether the owner is certain to restart, with `spare` restarts left, if the Job of these pods fails."""
         return False
 
-    def remaining_pod_sets(
+    def pod_sets_without_finished_pods(
         self, identity: observed_gangs.Identity, admitted: tuple[kueue.PodSet, ...], objects: gang_specs.Objects
     ) -> tuple[kueue.PodSet, ...]:
         """Return the pod sets of a readmitted Kueue Workload, with their counts reduced by the pods that have finished."""
@@ -607,7 +609,7 @@ class BatchScheduler(Operator):
         """Return the webhook's warnings about the annotations of a pod or template."""
         return ()
 
-    def partly_supported_keys(
+    def extra_keys_with_warnings(
         self, workload: observed_gangs.ObservedGang, objects: gang_specs.Objects
     ) -> Mapping[str, str]:
         """Return the labels and annotations outside `known_keys` that affect a gang, each with a warning or "".

@@ -70,7 +70,7 @@ def _candidates(cluster: clusters.Cluster) -> Iterator[tuple[SpreadJob, gangs.Ga
             continue
         if len(job.bound) < gang.size:
             bound = {pod.uid for pod in job.bound}
-            gang = gangs.subset_without_role_layout(
+            gang = gangs.subset_without_topology_rules(
                 gang, {member.rank for member in job.seen.members if member.pod.uid in bound}
             )
         every, name = {role.name for role in gang.roles}, tree.levels[level]

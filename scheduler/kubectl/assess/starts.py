@@ -57,7 +57,10 @@ def submissions(cluster: clusters.Cluster, restart: bool) -> list[Submission]:
         job, gang = each.job, each.gang
         time_s, is_large = _created_s(job), False
         if gang is not None and not job.in_kueue:
-            time_s, is_large = queue.deadline_and_run_time(gang, time_s)[0], queue.is_large_enough_to_go_first(gang)
+            time_s, is_large = (
+                queue.starvation_deadline_and_run_time(gang, time_s)[0],
+                queue.is_large_enough_to_go_first(gang),
+            )
         return job.in_kueue, -priority(job), not is_large, time_s, job.key
 
     return sorted(asked, key=position)
@@ -81,7 +84,7 @@ def _submission(job: jobs.Job, whole: bool) -> Submission:
         pending = {pod.uid for pod in job.pending}
         ranks = {member.rank for member in job.seen.members if member.pod.uid in pending}
         gang = (
-            replace(gangs.subset_without_role_layout(gang, ranks), min_member=max(1, job.needed - len(job.bound)))
+            replace(gangs.subset_without_topology_rules(gang, ranks), min_member=max(1, job.needed - len(job.bound)))
             if ranks
             else None
         )

@@ -57,7 +57,7 @@ class NodeRecorder:
         """
         state = self._record.state
         orders = (order.labels for _, order in sorted(self._cache.store["topologies"].items()))
-        state.level_labels = list(self._cache.options.level_labels or levels.merge_label_orders(orders))
+        state.level_labels = list(self._cache.options.level_labels or levels.merge_topology_label_orders(orders))
         for name in sorted(self.touched):
             node: nodes.Node | None = self._cache.store["nodes"].get(("", name))
             serves = node is not None and self._describe(node, compiled) and not (node.away or node.unschedulable)

@@ -103,7 +103,7 @@ class Scheduler:
         self.meters = metering.new(lambda: self.loop, lambda: self.leading, failed)
         self.tracing = startup.begin(self.config.otlp_endpoint, self.identity, self.meters.registry, os.environ)
         self._answers = extender_answers.ExtenderAnswers(lambda: self.loop)
-        self._latest = fenced_client.assume_no_later_leader
+        self._latest = fenced_client.always_confirm_latest_term
         self._mounted = files.Files.of(dict(self.config))
 
     async def run(self) -> None:

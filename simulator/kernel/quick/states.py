@@ -48,7 +48,7 @@ class Rules(NamedTuple):
 
     By class, `best` is the bandwidth on an empty cluster, and `undeclared_s` the time until the deadline of a job that
     declares no run time. `earlier` only keeps its released position. Constants of the decision machine are passed too:
-    numba would keep code with their old values. `best_*` are the rest of ``paces.best_possible_speed_factors``.
+    numba would keep code with their old values. `best_*` are the rest of ``paces.speed_factors_in_empty_cluster``.
     `models` are the GPU models, fastest first, if gangs wait for one.
     """
 
@@ -114,7 +114,7 @@ class State(NamedTuple):
 
 def new_rules(config: queue_config.QueueConfig, examples: Sequence[Gang], best: Sequence[int]) -> Rules:
     """Flatten the settings for classes of jobs, by an example and the best bandwidth of each."""
-    bounds = deadlines.overtaking_limits(config)
+    bounds = deadlines.limits_on_being_overtaken(config)
     return Rules(
         stretch=bounds.stretch,
         longest_s=float(bounds.longest_s),

@@ -30,7 +30,7 @@ class DevicePlaces:
 
     fleet: fabrics.Fabric
     flavors: Mapping[str, objects.Flavor]
-    level_labels: Sequence[str] = levels.merge_label_orders(())
+    level_labels: Sequence[str] = levels.merge_topology_label_orders(())
     placed: dict[str, placements.Placement] = field(default_factory=dict)
     snapshot: snapshots.Snapshot = field(init=False)
     levels: fleet_levels.FleetLevels = field(init=False)

@@ -15,7 +15,9 @@ def labels_of(setup: objects.Setup) -> tuple[str, ...]:
     several = (*setup.workloads, *(admitted.workload for admitted in setup.admitted))
     asked = {label for each in several for pods in each.pod_sets for label in pods.levels or ()}
     orders += [(label,) for label in sorted(asked - known)]
-    return levels.merge_label_orders([[label for label in order if label != levels.HOSTNAME] for order in orders])
+    return levels.merge_topology_label_orders(
+        [[label for label in order if label != levels.HOSTNAME] for order in orders]
+    )
 
 
 @dataclass(slots=True, eq=False)

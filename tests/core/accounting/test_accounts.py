@@ -28,7 +28,7 @@ def hourly(*steps):
     meter = gpu_meters.Meter(machine, accounts.Account())
     for hour, event in enumerate(steps):
         meter.record_decision(event, machine.handle(event, hour * HOUR_S), hour * HOUR_S)
-        meter.refresh_rates_of_changed_nodes(hour * HOUR_S)
+        meter.refresh_usage_of_changed_nodes(hour * HOUR_S)
     meter.account.accrue_usage_until(len(steps) * HOUR_S)
     return meter.account
 
@@ -92,8 +92,8 @@ def test_the_record_stays_small_and_keeps_the_sums_of_tenants(monkeypatch, entri
     account, draw = accounts.Account(), random.Random(0)
     for step in range(1200):
         key = Key(f"t{step % 2}", f"ml/{draw.randbytes(60).hex()}", "H100", State.USED)
-        account.add_to_rates({key: 1000}, step * 2 * HOUR_S)
-        account.add_to_rates({key: -1000}, (step + 1) * 2 * HOUR_S)
+        account.adjust_current_gpu_usage({key: 1000}, step * 2 * HOUR_S)
+        account.adjust_current_gpu_usage({key: -1000}, (step + 1) * 2 * HOUR_S)
     account.accrue_usage_until(100 * DAY_S)
     text = usage_records.encode(account)
     read = usage_records.decode(text)

@@ -89,7 +89,11 @@ def test_smoke_tests_do_not_overrule_a_declaration(tests: int, pods: int, apart_
         handle(events.GangSubmitted(each), now)
     assert [entry.gang.name for entry in machine.queue.entries_in_order()] == ["hour", "second"]
     assert gang_times.estimate_all_end_times(machine) == [now + days_s]
-    assert machine.deadline_and_run_time(real, now)[1] >= gang_times.longest_known_run_time_s(machine, real) == days_s
+    assert (
+        machine.starvation_deadline_and_run_time(real, now)[1]
+        >= gang_times.longest_known_run_time_s(machine, real)
+        == days_s
+    )
     assert (
         past.sample_run_times_s(real, 0.0) == []
         and machine.run_time_history.run_time_at_quantile_s(real, 0.0, 0.5) == days_s

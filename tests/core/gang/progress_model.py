@@ -141,7 +141,7 @@ def check_start(cluster: Cluster, reserved: Reservation, stream: Stream) -> None
         limit = next((each for each in limits if each <= limit), math.inf)
         if owner.name in book.started_at or (overtaken and limit == math.inf):
             return
-        if not costly and idle_budget.unpaid_idle_gpu_seconds(future.core, future.now):
+        if not costly and idle_budget.outstanding_idle_gpu_seconds(future.core, future.now):
             bound += LONGEST_S / 3
         if future.now > bound:
             break

@@ -37,7 +37,7 @@ def test_the_first_drop_that_suffices_is_found_and_a_true_shortage_costs_one_sea
     ],
 )
 def test_the_source_of_a_requirement_decides_the_reason(source: Source, reason: Reason) -> None:
-    machine, rule = core(), node_constraints.require_node_names(NAMES[:1], "any words", source)
+    machine, rule = core(), node_constraints.build_allowed_nodes_requirement(NAMES[:1], "any words", source)
     asked = gangs.map_node_constraints(gang("g", 2, 4), lambda nodes: replace(nodes, selector=(rule,)))
     event = events.GangSubmitted(asked)
     [effect] = machine.handle(event, 0)

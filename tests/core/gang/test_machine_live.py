@@ -42,7 +42,7 @@ def test_a_gang_on_devices_that_are_not_published_counts_until_it_is_adopted_or_
             only(machine.handle(events.GangFinished("hidden"), 2), effects.Start)
         else:
             assert not machine.handle(events.Adopted(hidden, (gpus(0b1111), replace(gpus(0b1111), node=1))), 2)
-        assert machine.ledger.used == {"ours": 4000 if ends else 8000} and not machine.gang_history.hidden_gangs
+        assert machine.ledger.used == {"ours": 4000 if ends else 8000} and not machine.gang_history.untracked_gangs
         machine.check_invariants()
 
 
@@ -300,7 +300,7 @@ def test_what_is_left_of_a_gang_is_made_whole_or_leaves() -> None:
         ]
         if free:
             assert isinstance(answer, effects.Refill) and answer.ranks == (1,)
-            assert not machine.placed_gangs["g"].crippled
+            assert not machine.placed_gangs["g"].has_unreplaced_pods
         else:
             assert isinstance(answer, effects.Evict)
             assert {node[:2] for node in nodes_of(machine.placed_gangs["g"].placement, machine)} == {"r1"}, (

@@ -13,7 +13,7 @@ def told(reasons_of_a_stay: list[Reason]) -> list[Reason]:
     """Return what a gang is told whose reason changes like this."""
     said, furthest, out = None, -1, []
     for reason in reasons_of_a_stay:
-        if refusal_changes.is_worth_reporting(said, furthest, reason):
+        if refusal_changes.is_reason_change_worth_reporting(said, furthest, reason):
             said, furthest = reason, max(furthest, refusal_changes.STAGE.get(reason, -1))
             out.append(reason)
     return out

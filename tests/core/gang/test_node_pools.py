@@ -128,7 +128,7 @@ def test_a_later_reservation_does_not_end_that_of_a_gang_which_can_use_both_pool
 
     days = cluster()
     assert days.reserved_for() == "b either" and reserved_nodes.are_reservations_up_to_date(days.machine, days.now)
-    assert cluster(idle_budget.drain_records_as_of(days.machine, days.now)).reserved_for() == "b either"
+    assert cluster(idle_budget.idle_time_records_as_of(days.machine, days.now)).reserved_for() == "b either"
 
 
 def test_gangs_that_are_confined_to_different_racks_each_get_a_reservation():

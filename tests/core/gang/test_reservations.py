@@ -23,7 +23,9 @@ def reserved(*each):
 
 def excluded(reservations, asking, key, lasts_s=None):
     return {
-        node for each in reservations.node_reservations_excluding(asking, key, lasts_s, 100.0) for node in each.nodes
+        node
+        for each in reservations.node_reservations_that_exclude_gang(asking, key, lasts_s, 100.0)
+        for node in each.nodes
     }
 
 

@@ -117,7 +117,7 @@ def test_a_gang_moves_whoever_covers_it(nominal, theirs):
 
 def covered(core):
     cover = covered_gangs.CoveredGangs.from_state(core)
-    return {each.gang.name for each in core.placed_gangs if cover.count_covered_pods(each.gang)}
+    return {each.gang.name for each in core.placed_gangs if cover.count_pods_within_quota(each.gang)}
 
 
 def test_a_moved_gang_keeps_its_cover_until_another_eviction():

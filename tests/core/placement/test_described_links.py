@@ -112,7 +112,7 @@ def test_facts_words_and_tree_agree_with_the_slices(kind: str) -> None:
             assert sorted(map(ORDER.index, links.nics), reverse=True) == distances
             assert ("on another" in text) == (3 in distances) and (truth.sockets or "socket" not in text)
             assert text.endswith("with a NIC on its PCIe switch") == (distances == [0] * len(gpus))
-        tree = node_trees.build_node_tree(machine, node_trees.holders_selecting_devices(gpus + nics))
+        tree = node_trees.build_node_tree(machine, node_trees.selection_markers_by_device(gpus + nics))
         assert sorted(re.findall(r"\[(\S+)\]", "\n".join(node_drawings.draw(tree)))) == sorted(gpus + nics)
         assert sorted(device.name for device in tree.all_devices()) == truth.gpus + truth.nics
         drawn = {frozenset(pair) for group in tree.nvlinks for pair in combinations(group, 2)}
@@ -160,7 +160,7 @@ def test_what_is_worse_and_why_agrees_with_a_search_of_all_devices(kind: str) ->
         snapshot.take(pod_links.grant_from_device_names(machine, taken))
         gang = gangs.Gang("pod", (gangs.Role("pod", 1, requests.PodRequest(gpus=len(gpus), nics=len(nics))),))
         placement = placements.Placement(gang, (grant,), "a", "node")
-        comparison = comparisons.compare_links_with_best(
+        comparison = comparisons.rate_placement_link_quality(
             gang, placement, score, moment=comparisons.ClusterAtPlacement(snapshot)
         )
         said = {each.kind for each in comparison.shortfalls} - {"bandwidth"}
@@ -172,7 +172,7 @@ def test_what_is_worse_and_why_agrees_with_a_search_of_all_devices(kind: str) ->
         if "nvlink" in possible:
             [sentence] = link_messages.of_comparison(comparison, gang_links.describe_gang_links(fleet, placement))
             assert sentence.startswith("the best place has NVLink between")
-        reserved = comparisons.compare_links_with_best(
+        reserved = comparisons.rate_placement_link_quality(
             gang, placement, score, moment=comparisons.ClusterAtPlacement(snapshot, [{"a"}])
         )
         assert not said or {each.reason for each in reserved.shortfalls} == {"reserved" if free else "taken"}

@@ -124,7 +124,7 @@ def test_partitions_go_to_cut_gpus_first_and_spare_the_large_shapes() -> None:
 
 
 def test_worth_falls_with_every_slice_and_most_with_the_first() -> None:
-    table = partitions.remaining_capacity_scores(gpu_models.A100_SXM4_80).tolist()
+    table = partitions.mig_capacity_score_table(gpu_models.A100_SXM4_80).tolist()
     assert table[0] == max(table) and table[-1] == 0
     for mask in range(512):
         for bit in range(9):

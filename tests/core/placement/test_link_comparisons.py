@@ -42,7 +42,7 @@ def compare(
         scorings.compile_scoring(policies.load("muster"), FLEET),
         comparisons.ClusterAtPlacement(snapshot, [{reserved}], ran),
     )
-    found = comparisons.compare_links_with_best(placement.gang, placement, score, moment=moment)
+    found = comparisons.rate_placement_link_quality(placement.gang, placement, score, moment=moment)
     text = "; ".join(link_messages.of_comparison(found, gang_links.describe_gang_links(FLEET, placement)))
     return [(each.kind, each.reason) for each in found.shortfalls], text
 
@@ -90,7 +90,7 @@ def test_every_gpu_model_that_the_request_accepts_is_compared(models: tuple[str,
     own = snapshots.Grant(fleet.row["bridged"], 0b11, snapshots.FULL, nic_mask=0b11)
     gang = gangs.build_single_pod_gang("job", requests.PodRequest(gpus=2, nics=2, gpu_models=models))
     score = scorings.compile_scoring(policies.load("muster"), fleet)
-    found = comparisons.compare_links_with_best(gang, placements.Placement(gang, (own,), "", "node"), score)
+    found = comparisons.rate_placement_link_quality(gang, placements.Placement(gang, (own,), "", "node"), score)
     assert {each.kind for each in found.shortfalls} == kinds and (found.quality == "best") == (not kinds)
 
 
@@ -104,6 +104,6 @@ def test_a_gang_is_not_called_best_if_a_rack_of_other_gpus_could_hold_it() -> No
     own = tuple(snapshots.Grant(fleet.row[name], 0xFF, snapshots.FULL) for name in ("a0", "b0"))
     score = scorings.compile_scoring(policies.load("muster"), fleet)
     assert (
-        comparisons.compare_links_with_best(gang, placements.Placement(gang, own, "", "cluster"), score).quality
+        comparisons.rate_placement_link_quality(gang, placements.Placement(gang, own, "", "cluster"), score).quality
         != "best"
     )

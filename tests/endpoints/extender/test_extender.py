@@ -156,7 +156,7 @@ def test_prioritize_ranks_as_the_engine_does_scarcity_and_all() -> None:
     engine = [place.node for place in priced.list_best_nodes(decided.snapshot, wanted, 0, 4, 4)]
     ranks = decided.ranks(given.pod(2), names).places.tolist()
     assert sorted(range(4), key=lambda n: -ranks[n]) == engine and len(set(ranks)) == 4
-    plain = priced.refresh_cost_cache(decided.snapshot, wanted).cost
+    plain = priced.up_to_date_node_costs(decided.snapshot, wanted).cost
     assert sorted(range(4), key=lambda n: (int(plain[n]), int(decided.snapshot.topology.tie[n]))) != engine
 
 

@@ -42,7 +42,7 @@ class Cluster:
     def enforced_tenant_of_namespace(self, namespace: str) -> str:
         return ""
 
-    def device_class_of_resource(self, resource: str) -> str:
+    def class_for_unconfigured_resource(self, resource: str) -> str:
         return ""
 
     def opts_out_of_claim_conversion(self, namespace: str, resource: str) -> bool:

@@ -59,7 +59,7 @@ def _allocated(cluster: mock_clusters.MockCluster) -> int:
 
 def _held(cluster: mock_clusters.MockCluster) -> dict[str, int]:
     machine = scenarios.machine(cluster)
-    assert not machine.gang_history.hidden_gangs
+    assert not machine.gang_history.untracked_gangs
     return {each.gang.name: sum(len(grant.gpus) for grant in each.placement.grants) for each in machine.placed_gangs}
 
 

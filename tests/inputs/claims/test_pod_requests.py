@@ -598,7 +598,7 @@ def with_channels(*nodes_with: str, count: int = 1) -> fleet.Fleet:
 def without_channels(*names: str) -> node_constraints.NodeConstraints:
     why = f"nodes that publish too few devices of class {CHANNELS}"
     return node_constraints.NodeConstraints(
-        (node_constraints.exclude_node_names(names, why, causes.Source.OTHER_DEVICES),)
+        (node_constraints.build_excluded_nodes_requirement(names, why, causes.Source.OTHER_DEVICES),)
     )
 
 

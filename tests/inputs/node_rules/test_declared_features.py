@@ -15,6 +15,6 @@ def test_only_a_node_that_is_known_to_declare_a_feature_takes_its_pods(declared:
     there = cache(nodes={"metadata": {"name": "n"}, "status": {"declaredFeatures": declared}})
     container = {"name": "c", "restartPolicyRules": [{"action": "RestartAllContainers"}]}
     pod = pods.read({"metadata": {"namespace": "ml", "name": "w"}, "spec": {"containers": [container]}})
-    [requirement] = registry.with_node_constraints(pod, framework.Context(there, None)).nodes.selector
+    [requirement] = registry.apply_node_rules_and_subscribe(pod, framework.Context(there, None)).nodes.selector
     assert requirement.matches_value("n") is able
     assert not requirement.matches_value("joins-later")

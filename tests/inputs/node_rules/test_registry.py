@@ -28,7 +28,7 @@ class Maintenance(framework.NodeRule):
 
     def filter(self, pod: pods.Pod, context: framework.Context) -> Iterator[node_constraints.Requirement]:
         named = sorted(name for _, name in context.cache.store["runtimeclasses"])
-        yield node_constraints.exclude_node_names(named, "it is in maintenance", causes.Source.NONE)
+        yield node_constraints.build_excluded_nodes_requirement(named, "it is in maintenance", causes.Source.NONE)
 
 
 @pytest.fixture

@@ -20,7 +20,7 @@ ZONE = "topology.kubernetes.io/zone"
 
 def admission(pod: pods.Pod, there: caches.ClusterCache) -> node_constraints.NodeConstraints:
     """Return the nodes that the rules leave a pod without a topology spread, which alone reads the compiled fleet."""
-    return registry.with_node_constraints(pod, framework.Context(there, None)).nodes
+    return registry.apply_node_rules_and_subscribe(pod, framework.Context(there, None)).nodes
 
 
 def test_a_zone_that_a_volume_asks_for_is_not_called_the_pods_own_wish() -> None:

@@ -153,7 +153,7 @@ def test_pods_have_in_another_fleet_what_they_would_get_there_one_by_one(seed):
         )
         for amounts in ("cpu_free", "pods_free", "free_mask"):
             assert (getattr(snapshot, amounts) == getattr(model, amounts)).all()
-        assert (snapshot.free_amount_by_node("disk") == model.free_amount_by_node("disk")).all()
+        assert (snapshot.free_extra_resource_by_node("disk") == model.free_extra_resource_by_node("disk")).all()
 
 
 @pytest.mark.parametrize("mounts", [False, True])

@@ -85,7 +85,7 @@ def basic_event(dice, machine, step):
         (
             2,
             events.GangCancelled(
-                dice.choice(sorted({*machine.queue.waiting, *machine.gang_history.hidden_gangs}) or [name])
+                dice.choice(sorted({*machine.queue.waiting, *machine.gang_history.untracked_gangs}) or [name])
             ),
         ),
         (6 if machine.config.reservation_s else 1, events.Bound(name)),

@@ -217,7 +217,7 @@ def test_a_standby_survives_too_and_takes_over_from_a_leader_that_keeps_failing(
             assert (
                 first.leading
                 and second.live
-                and second.errors.quarantine.quarantining_exception("gangs", "default", "job-bad")
+                and second.errors.quarantine.exception_behind_quarantine("gangs", "default", "job-bad")
             )
             own = first.errors.quarantine
             inject(

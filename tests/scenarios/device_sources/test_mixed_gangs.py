@@ -31,7 +31,7 @@ def test_each_card_is_charged_once(pods: tuple[requests.PodRequest, ...], gpus: 
     )
     gang = gangs.Gang("mixed", tuple(gangs.Role(f"r{place}", 1, pod) for place, pod in enumerate(pods)), tenant="a")
     held = tuple(sorted(gpus.items()))
-    ledger.record_devices(gang, held, [snapshots.Grant(0, accelerators=((FPGA, counted),))])
+    ledger.record_allocated_device_models(gang, held, [snapshots.Grant(0, accelerators=((FPGA, counted),))])
     ledger.record_start_or_end(gang, +1, 0, held)
     assert ledger.use.used_milli("a", FPGA) == ledger.milli_charged_for_model(gang, FPGA) == gpus[FPGA] + 1000 * counted
     ledger.record_gang_end(gang, 1)

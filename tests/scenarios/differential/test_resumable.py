@@ -97,7 +97,7 @@ def test_a_moved_job_keeps_its_cover_under_a_new_leader():
     def covered(site):
         machine = site.cluster.home.scheduler.loop.machine
         cover = covered_gangs.CoveredGangs.from_state(machine)
-        return {each.gang.name for each in machine.placed_gangs if cover.count_covered_pods(each.gang)}
+        return {each.gang.name for each in machine.placed_gangs if cover.count_pods_within_quota(each.gang)}
 
     def with_quota(site):
         spec = {"quotas": [{"nominal": 2}]}

@@ -153,7 +153,7 @@ async def test_a_claim_counts_in_the_quota_until_its_last_pod_is_gone(limited: l
     for name, heir in itertools.pairwise(sharers):
         await delete(limited, name)
         await limited.until(functools.partial(holds, heir))
-        assert not await holds("next") and not machine.gang_history.hidden_gangs
+        assert not await holds("next") and not machine.gang_history.untracked_gangs
     await delete(limited, sharers[-1])
     await limited.bound("next")
 

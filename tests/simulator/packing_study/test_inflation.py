@@ -174,7 +174,7 @@ def test_a_run_adds_up(name: str) -> None:
         assert (choice.node if choice else -1) == node
         if choice:
             snapshot.take(scored.build_first_fit_grant(snapshot, wanted, choice))
-    measure = fragmentation.compile_fragmentation_measure(made.fleet, work.target().keep_most_frequent_requests())
+    measure = fragmentation.compile_fragmentation_measure(made.fleet, work.target().with_only_frequent_requests())
     rest = measure.unusable_gpu_capacity(snapshot.gpu_free.astype(np.int64), snapshot.cpu_free, np.arange(5))
     assert (int(run.fragmentation[-1]), run.fragmentation_scale) == (int(rest.sum()), measure.total)
 
@@ -263,7 +263,7 @@ def test_compiled_and_interpreted_runs_are_identical_on_real_lists(
 def test_the_published_cut_of_the_default_trace(traces: Path) -> None:
     """35 of 91 shapes, no multi-GPU pod among them; the ten most popular as the study has them."""
     whole = openb(traces, "default").target()
-    popular = whole.keep_most_frequent_requests()
+    popular = whole.with_only_frequent_requests()
     assert (whole.total_pod_count, len(whole.items), len(popular.items)) == (8152, 91, 35)
     weight = dict.fromkeys(requests.RequestKind, 0)
     for item in popular.items:
@@ -286,7 +286,7 @@ def test_the_published_fragmentation_of_a_node(traces: Path) -> None:
     """Golden values of an eight-GPU node over the default trace's target, milli-GPU."""
     fleet = states.fleet([states.machine("a", 8, 96_000)])
     measure = fragmentation.compile_fragmentation_measure(
-        fleet, openb(traces, "default").target().keep_most_frequent_requests()
+        fleet, openb(traces, "default").target().with_only_frequent_requests()
     )
     full = [1000] * 8
     given_states = [(full, 96_000), ([300] + full[1:], 90_000), (full, 4000)]

@@ -24,7 +24,7 @@ def detect(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
     machine, running = ctx.machine, ctx.machine.placed_gangs[gang.key].gang
     cover = covered_gangs.CoveredGangs.from_state(machine)
     if machine.ledger.minimum_cost_milli(running) and (
-        machine.ledger.is_larger_than_nominal_quota(running) or not cover.count_covered_pods(running)
+        machine.ledger.is_larger_than_nominal_quota(running) or not cover.count_pods_within_quota(running)
     ):
         gang.status.is_loan_reported = True
         yield Report(gang, Topic.BORROWS_WITHOUT_RESTART)

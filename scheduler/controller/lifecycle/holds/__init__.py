@@ -35,7 +35,10 @@ def hold_until_devices_are_distinct(
 
 
 def _apply_only_before_start(hold: Hold) -> Hold:
-    """Restrict a scheduling precondition to complete gangs that have no plan and no pod assigned to a node."""
+    """Wrap a check that can delay a gang (a hold), so that it runs only before the gang starts.
+
+    That is, the gang is complete, has no plan, and has no pod assigned to a node.
+    """
 
     def guarded(ctx: Context, gang: TrackedGang, workload: ObservedGang, now: float) -> Verdict | None:
         if gang.plan is not None or not workload.complete or any(member.pod.place for member in workload.members):
@@ -45,14 +48,14 @@ def _apply_only_before_start(hold: Hold) -> Hold:
     return guarded
 
 
-def _adapt_operator_hold(hold: holds.Hold) -> Hold:
-    """Convert a hold that a workload integration defines to a `Hold` that applies only before the gang starts."""
+def _convert_integration_hold(hold: holds.Hold) -> Hold:
+    """Wrap a workload integration's check that can delay a gang as a `Hold` that applies only before its start."""
     return _apply_only_before_start(lambda ctx, _, workload, now: hold(ctx, workload, now))
 
 
 HOLDS: tuple[Hold, ...] = (
     _apply_only_before_start(stopped_jobs.hold_stopped),
-    *(_adapt_operator_hold(hold) for operator in operators.registry().all for hold in operator.gang_holds),
+    *(_convert_integration_hold(hold) for operator in operators.registry().all for hold in operator.gang_holds),
     self_affinity.confine_to_peer_volumes,
     _apply_only_before_start(hold_until_devices_are_distinct),
     _apply_only_before_start(unknown_schedulers.hold_until_scheduler_answers),

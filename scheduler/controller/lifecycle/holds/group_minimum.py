@@ -90,7 +90,7 @@ def _too_small(ctx: Context, own: gangs.Gang, others: list[pods.Pod], needed: in
     if refusal is not None and refusal.permanent and all(tenant == own.tenant for _, tenant in asked):
         return (
             Cause("LargerFleet")
-            if ctx.machine.ledger.reject_if_needs_unlent_gpus(whole)
+            if ctx.machine.ledger.find_unlent_gpus_rejection(whole)
             else Cause.from_facts("LargerQuota", tenant=own.tenant)
         )
     if needed < len(asked) and len({request for request, _ in asked}) > 1:

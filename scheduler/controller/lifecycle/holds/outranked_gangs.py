@@ -49,7 +49,7 @@ def hold_member(ctx: Context, gang: TrackedGang, asked: gangs.Gang, member: pods
         own | preemptible_gangs.names_of_possible_victims(machine, asked),
         min(each.gang.kube_scheduler_priority for each in exposed),
     )
-    usable = node_masks.find_eligible_nodes(fleet, member.nodes).passing_all_constraints & machine.snapshot.up
+    usable = node_masks.find_eligible_nodes(fleet, member.nodes).allowed_by_all_constraints & machine.snapshot.up
     if (usable & _has_capacity(machine, member, leaving, least)).any():
         return None
     theirs = {each.gang.name for each in exposed}

@@ -263,7 +263,7 @@ def _has_no_node(ctx: Context, gang: gangs.Gang, pod: pods.Pod) -> bool:
     machine, fleet = ctx.machine, ctx.compiled.topology
     if len(fleet.nodes) < len(ctx.cache.store["nodes"]):
         return False
-    admitted = node_masks.find_eligible_nodes(fleet, pod.nodes).passing_all_constraints.copy()
+    admitted = node_masks.find_eligible_nodes(fleet, pod.nodes).allowed_by_all_constraints.copy()
     admitted[[fleet.row[name] for name in ctx.cache.live.unfit(pod.nodes) if name in fleet.row]] = False
 
     def able(available: snapshots.Snapshot) -> list[int]:

@@ -101,7 +101,7 @@ def _ungates(ctx: Context, gang: TrackedGang, asked: gangs.Gang, nodes: _Nodes) 
         yield from (Ungate(pod, gated_members.too_full(ctx, gang.key, pod)) for pod in nodeless)
         return
     every = (*nodes.found.early, *nodes.found.late, *gangs_with_companions.role_and_node_of_pods(asked, placement))
-    left = gangs_with_companions.subtract_non_device_resources(nodes.free, placement)
+    left = gangs_with_companions.snapshot_minus_non_device_resources(nodes.free, placement)
     for index, (role, node) in enumerate(every[: len(members)]):
         pod = members.pop(next(turn for turn, each in enumerate(members) if each.role == role)).pod
         expected = left.topology.nodes[node].name

@@ -59,7 +59,7 @@ class ClaimInheritance:
         self._seen |= self.ctx.cache.pending.unsettled
         counted = {gang.name: gang for gang in self._orphans()}
         for name, gang in counted.items():
-            if self.ctx.machine.gang_history.find_hidden_gang(name) != gang:
+            if self.ctx.machine.gang_history.find_untracked_gang(name) != gang:
                 yield Decide(events.GangHidden(gang))
         for name in sorted(self._counted - counted.keys()):
             yield Decide(events.GangCancelled(name))
@@ -86,7 +86,8 @@ class ClaimInheritance:
         """
         placed_request = self.ctx.machine.placed_gangs[gang.key].gang
         both = replace(
-            placed_request, roles=(*placed_request.roles, *self.ctx.machine.gang_history.hidden_gangs[name].gang.roles)
+            placed_request,
+            roles=(*placed_request.roles, *self.ctx.machine.gang_history.untracked_gangs[name].gang.roles),
         )
         # This order keeps the tenant's usage the same in every scheduling pass.
         yield Decide(events.GangHidden(replace(both, name=name)))
@@ -120,7 +121,7 @@ class ClaimInheritance:
     def _counted_for(self, claim: claims.Claim) -> tuple[pods.Pod | None, str]:
         """Return the remaining pod and the tenant that a shared claim is charged to, or (None, "")."""
         cache = self.ctx.cache
-        if (orphan := self.ctx.machine.gang_history.find_hidden_gang(_name(claim))) is not None:
+        if (orphan := self.ctx.machine.gang_history.find_untracked_gang(_name(claim))) is not None:
             return shared_claims.heir(claim, cache), orphan.tenant
         pod, tenant = cache.pod_of(cache.plans.receivers.get(claim.uid, "")), self._planned_for(claim)
         return (pod, tenant) if pod is not None and tenant is not None and shared_claims.stays(pod) else (None, "")
@@ -137,7 +138,7 @@ class ClaimInheritance:
         """
         machine = self.ctx.machine
         own = (
-            machine.gang_history.find_hidden_gang(_name(claim))
+            machine.gang_history.find_untracked_gang(_name(claim))
             for claim in self._unsettled()
             if self._planned_for(claim) == tenant
         )

@@ -236,7 +236,7 @@ def is_below_minimum(ctx: Context, gang: TrackedGang) -> bool:
     if not all(pod.node for pod in gang.pods) or all(pod.deleting for pod in gang.pods):
         return False
     everyone = ctx.members(identity.key)
-    if operators.of(identity).count_pods_below_minimum(identity, everyone, ctx.objects):
+    if operators.of(identity).count_pods_short_of_minimum(identity, everyone, ctx.objects):
         return True
     return any(pod.phase == "Failed" for pod in everyone) and is_pod_group_missing(gang, everyone, ctx.objects)
 
@@ -258,7 +258,7 @@ def count_new(gang: TrackedGang) -> int:
 def count_lacking(ctx: Context, gang: TrackedGang) -> int:
     """Return how many pods a PodGroup lacks for its minimum."""
     everyone = ctx.members(gang.key)
-    lacking = operators.of(gang.workload.identity).count_pods_below_minimum(
+    lacking = operators.of(gang.workload.identity).count_pods_short_of_minimum(
         gang.workload.identity, everyone, ctx.objects
     )
     return lacking or lost_without_group(gang, everyone, ctx.objects)

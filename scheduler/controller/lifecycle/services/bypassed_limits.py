@@ -86,7 +86,7 @@ def _has_started_below_minimum(ctx: Context, gang: TrackedGang) -> bool:
     """
     workload, own, ranked = gang.workload, _pods_that_bypassed_queue(ctx, gang), set(gang.ranked)
     needed = workload.gang.min_pods_to_keep_running if workload.gang else workload.needed
-    if not 0 < len(own) == len(gang.ranked) < needed or ctx.machine.placed_gangs[gang.key].crippled:
+    if not 0 < len(own) == len(gang.ranked) < needed or ctx.machine.placed_gangs[gang.key].has_unreplaced_pods:
         return False
     if all(pod.node or pod.uid in ranked or _is_terminating_or_evicted(ctx, pod) for pod in gang.pods):
         return False
@@ -131,9 +131,9 @@ def _pods_that_bypassed_queue(ctx: Context, gang: TrackedGang) -> dict[int, pods
 
 
 def _eviction_candidates(ctx: Context, key: str, bypassed: dict[int, pods.Pod]) -> Iterator[EvictionUnit]:
-    """Yield the parts of a gang that can be evicted separately, from among its pods that bypassed the queue.
+    """Yield the groups of a gang's pods that can be evicted separately, from those that bypassed the queue.
 
-    First comes each pod above the gang's minimum, highest rank first, and then all the others as one part.
+    First comes each pod above the gang's minimum, highest rank first, and then all the others as one group.
     """
     counted, gang = ctx.machine.placed_gangs[key].gang_with_allocated_pods_only(), ctx.registry.gangs[key]
     ranks = sorted((rank for rank in bypassed if rank < counted.size), reverse=True)
@@ -168,7 +168,7 @@ def _find_pending_pods_over_quota(ctx: Context, trial: quotas.Ledger, over_limit
         if not (pod.ungated or pod.is_finished_or_abandoned or gang_builder.is_replaceable(pod))
     )
     own = [pod for pod in missed if ownership.was_created_in_managed_namespace(pod, ctx.cache)]
-    blocking_tenants = _tenants_blocking_quota_owners(ctx) if own else set()
+    blocking_tenants = _tenants_taking_others_nominal_quota(ctx) if own else set()
     for pod in sorted(own, key=lambda pod: (pod.created, pod.key)):
         if (gang := bypassing_pods.hidden_gang(ctx, bypassing_pods.gang_name(pod), [pod])) is None:
             continue
@@ -181,7 +181,7 @@ def _find_pending_pods_over_quota(ctx: Context, trial: quotas.Ledger, over_limit
             trial.adjust_usage_by_gang(gang, +1)
 
 
-def _tenants_blocking_quota_owners(ctx: Context) -> set[str]:
+def _tenants_taking_others_nominal_quota(ctx: Context) -> set[str]:
     """Return the tenants whose pending pods would take GPUs for which another tenant is waiting within its quota."""
     machine = ctx.machine
     heads = (entry.gang for group in machine.queue.request_groups.values() if (entry := group.first_entry()))

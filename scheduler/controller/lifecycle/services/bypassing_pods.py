@@ -53,7 +53,7 @@ def count(ctx: Context, name: str, changed: Sequence[pods.Pod], now: float) -> S
         return None
     exceeds = not before and not ctx.machine.ledger.has_quota_for(ctx.machine.with_current_quota_charge(gang))
     claims = (claim for pod in members for claim in allocated_devices.claims_of(ctx.cache, pod).values())
-    holders, hidden = foreign_usage.holders(members, claims), ctx.machine.gang_history.hidden_gangs.get(name)
+    holders, hidden = foreign_usage.holders(members, claims), ctx.machine.gang_history.untracked_gangs.get(name)
     if hidden is None or (hidden.gang, hidden.holders) != (gang, holders):
         ran_s = max([0.0, *(-ctx.seconds_until(pod.started) for pod in members if pod.started)])
         yield Decide(events.GangHidden(gang, holders, ran_s))

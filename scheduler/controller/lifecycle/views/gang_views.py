@@ -165,14 +165,14 @@ class GangView:
             why = f"{other} places these pods itself" if other else "no pod requests a device that Muster manages"
             remedy = "remove it, and use pod affinity or Kueue's topology-aware scheduling"
             if unmanaged := [pod for pod in members if not ownership.requests_no_muster_devices(pod, self.cache)]:
-                if not any(ownership.requests_muster_allocates(pod, self.cache) for pod in unmanaged):
+                if not any(ownership.device_requests_muster_allocates(pod, self.cache) for pod in unmanaged):
                     return  # their claims are not in the cache yet
                 why = f"Muster does not manage namespace {identity.namespace}, so kube-scheduler places these pods"
                 remedy = f"label the namespace {names.MANAGED}=true and recreate them"
             elif any(ownership.requests_plugin_accelerators(pod, self.cache) for pod in members):
                 why = "these pods were created without Muster's gate, so kube-scheduler places them"
                 remedy = f"recreate them in a namespace with the label {names.MANAGED}=true"
-            elif not other and operators.of(identity).has_device_templates(identity, self.objects):
+            elif not other and operators.of(identity).any_template_requests_devices(identity, self.objects):
                 return
             problem = f"{identity.where}: metadata.annotations[{wish}]: has no effect, since {why}; {remedy}"
             yield _refused(identity, members, problem)
@@ -246,7 +246,7 @@ class GangView:
 
     def wanted(self, pod: pods.Pod, compiled: fleet.Compiled) -> requests.PodRequest:
         """Return a pod's resource request and node constraints. Raise `ValueError` with the reason if it can't be planned."""
-        filtered = functools.partial(registry.with_node_constraints, context=self.context(compiled))
+        filtered = functools.partial(registry.apply_node_rules_and_subscribe, context=self.context(compiled))
         return dynamic_resources.request_of(pod, filtered, self.cache)
 
     def may_come(self, workload: observed_gangs.ObservedGang, compiled: fleet.Compiled) -> bool:

@@ -38,7 +38,7 @@ def compare_now(
         )
     ]
     moment = comparisons.ClusterAtPlacement(machine.snapshot, reserved, had_running_pods)
-    return comparisons.compare_links_with_best(gang, placement, machine.scoring, machine.tiers, moment)
+    return comparisons.rate_placement_link_quality(gang, placement, machine.scoring, machine.tiers, moment)
 
 
 def annotation(fleet: topologies.Topology, gang: tracked_gangs.TrackedGang) -> str:
@@ -60,7 +60,7 @@ def restore(machine: state_views.StateView, gang: tracked_gangs.TrackedGang) -> 
         if (record := _parse(text)) and record.devices == _digest(fleet, placement):
             shortfalls = tuple(_without_unknown_names(fleet, each) for each in record.shortfalls)
             return comparisons.Comparison(quality=record.quality, shortfalls=shortfalls)
-    return comparisons.compare_links_with_best(placement.gang, placement, machine.scoring, machine.tiers)
+    return comparisons.rate_placement_link_quality(placement.gang, placement, machine.scoring, machine.tiers)
 
 
 def _parse(text: str) -> _Record | None:

@@ -108,7 +108,9 @@ def of(
             parents=identities.parents(workload.identity),
         )
         return _closed_up(workload, gang, left)
-    return _closed_up(workload, gangs.subset_without_role_layout(workload.gang, {member.rank for member in left}), left)
+    return _closed_up(
+        workload, gangs.subset_without_topology_rules(workload.gang, {member.rank for member in left}), left
+    )
 
 
 def some(

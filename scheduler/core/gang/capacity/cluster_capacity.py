@@ -147,11 +147,11 @@ class ClusterCapacity:
         tolerates = self.foreign.profiles or common_device_tolerations(gang)
         nodes = (
             self.node_names_of(grants)
-            if contested or tolerates or plugin_gpus.has_gpu_index_conflict(self.snapshot, grants)
+            if contested or tolerates or plugin_gpus.uses_taken_device_plugin_gpus(self.snapshot, grants)
             else ()
         )
         for node in nodes:
-            self.foreign.release_usage_on_node(self.snapshot, node)
+            self.foreign.temporarily_uncharge_node(self.snapshot, node)
         down = (
             [node for node in {grant.node for grant in grants} if not self.snapshot.up[node]]
             if self.health.entrances
@@ -170,7 +170,7 @@ class ClusterCapacity:
         bulk.release_all(self.snapshot, grants)
         self.pass_freed_capacity_to_foreign_pods(grants)
 
-    def release_grants_for_replacement(self, grants: Sequence[snapshots.Grant]) -> None:
+    def release_grants_without_reassigning(self, grants: Sequence[snapshots.Grant]) -> None:
         """Free pod allocations that are about to be replaced, without passing the capacity on to non-gang pods."""
         bulk.release_all(self.snapshot, grants)
 
@@ -181,24 +181,24 @@ class ClusterCapacity:
             self.foreign.recount_usage_if_overcommitted(self.snapshot, node)
             self._mark_free_tainted_gpus_failed(node)
 
-    def reallocate_freed_grants(self, grants: Sequence[snapshots.Grant]) -> None:
+    def take_back_freed_grants(self, grants: Sequence[snapshots.Grant]) -> None:
         """Restore pod allocations that were just freed, taking them back from non-gang pods and device taints if necessary."""
         nodes = self.node_names_of(grants)
         for node, gpu in sorted(self.health.tainted_gpus & self.health.failed_gpus):
             if node in nodes:
                 self.set_gpu_failed(node, gpu, False)
         for node in nodes:
-            self.foreign.release_usage_on_node(self.snapshot, node)
-        replacements.try_allocating_all_grants(self.snapshot, grants)
+            self.foreign.temporarily_uncharge_node(self.snapshot, node)
+        replacements.allocate_all_or_describe_conflict(self.snapshot, grants)
         for node in nodes:
             self.foreign.charge_usage_on_node(self.snapshot, node)
             self._mark_free_tainted_gpus_failed(node)
 
-    def try_allocate_before_foreign_pods(self, grants: Sequence[snapshots.Grant], nodes: Sequence[str]) -> str:
+    def allocate_or_describe_conflict(self, grants: Sequence[snapshots.Grant], nodes: Sequence[str]) -> str:
         """Allocate all `grants` or none, taking precedence over non-gang pods on `nodes`; return the conflict, or ""."""
         for node in nodes:
-            self.foreign.release_usage_on_node(self.snapshot, node)
-        taken = replacements.try_allocating_all_grants(self.snapshot, grants)
+            self.foreign.temporarily_uncharge_node(self.snapshot, node)
+        taken = replacements.allocate_all_or_describe_conflict(self.snapshot, grants)
         for node in nodes:
             self.foreign.charge_usage_on_node(self.snapshot, node)
         return taken
@@ -206,7 +206,7 @@ class ClusterCapacity:
     def remap_grants_to_free_gpus(self, grants: Sequence[snapshots.Grant]) -> tuple[snapshots.Grant, ...]:
         """Remap the grants of running pods on device-plugin nodes to GPU indexes that no other gang has."""
         nodes = self.snapshot.topology.nodes
-        return plugin_gpus.renumber_all_to_free_gpus(
+        return plugin_gpus.renumber_all_device_plugin_gpus(
             self.snapshot, grants, lambda row: self.foreign.occupied_gpu_mask(nodes[row].name)
         )
 
@@ -265,7 +265,7 @@ class ClusterCapacity:
     def set_gpu_failed(self, node: str, gpu: int, failed: bool) -> None:
         """Mark a GPU that no gang holds as failed or repaired, and recount the usage of the node's non-gang pods."""
         self.health.set_gpu_failed(node, gpu, failed)
-        self.foreign.release_usage_on_node(self.snapshot, node)
+        self.foreign.temporarily_uncharge_node(self.snapshot, node)
         self.snapshot.set_gpu_failed(self.snapshot.topology.row[node], gpu, failed)
         self.foreign.charge_usage_on_node(self.snapshot, node)
 
@@ -278,7 +278,7 @@ class ClusterCapacity:
         """Mark the tainted GPUs of a node that are free as failed."""
         for name, gpu in sorted(self.health.tainted_gpus_in_use()):
             if name == node:
-                self.foreign.release_usage_on_node(self.snapshot, node)
+                self.foreign.temporarily_uncharge_node(self.snapshot, node)
                 free = self.snapshot.is_gpu_free(self.snapshot.topology.row[node], gpu)
                 self.foreign.charge_usage_on_node(self.snapshot, node)
                 if free:

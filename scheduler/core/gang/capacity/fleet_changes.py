@@ -38,7 +38,9 @@ def migrate_allocations_to_new_topology(
     names = {placed.gang.name for row in left for placed in placed_gangs.on_node(row)}
     displaced = [placed for placed in placed_gangs if placed.gang.name in names]
     for placed in displaced:
-        capacity.release_grants_for_replacement([grant for grant in placed.placement.grants if target[grant.node] >= 0])
+        capacity.release_grants_without_reassigning(
+            [grant for grant in placed.placement.grants if target[grant.node] >= 0]
+        )
     placed_gangs.translate_node_indexes(target.tolist(), skipped_gangs=names)
     came = (fleet.nodes[row].name for row in np.flatnonzero(source < 0).tolist())
     nodes = {*came, *(before.nodes[row].name for row in left)}

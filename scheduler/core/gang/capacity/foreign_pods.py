@@ -158,7 +158,7 @@ class ForeignPods:
         if nominated_priority is not None:
             self.nominated.add(holder)
         if self.nominated and not self.nominated.isdisjoint(self._by_node[node]):
-            self.release_usage_on_node(snapshot, node)  # Running pods are charged before nominated ones.
+            self.temporarily_uncharge_node(snapshot, node)  # Running pods are charged before nominated ones.
             self.charge_usage_on_node(snapshot, node)
         else:
             self._charge_holder(snapshot, holder)
@@ -191,7 +191,7 @@ class ForeignPods:
         self._rows = self._rows or rows
         counts = Counter(node for _, node in places)
         nodes = [node for node in counts if node not in busy and self._rows.get(node, -1) == rows.get(node)]
-        fits = bulk.take_copies_where_they_fit(
+        fits = bulk.try_take_copies_per_node(
             snapshot, use, [rows[node] for node in nodes], [counts[node] for node in nodes]
         )
         served = {
@@ -204,15 +204,15 @@ class ForeignPods:
             else:
                 self._by_holder[holder] = pod
                 self._by_node.setdefault(node, {})[holder] = None
-        self._adjust_priority_count(preemptible_priority, len(places) - len(left))
+        self._adjust_preemptible_pod_count(preemptible_priority, len(places) - len(left))
         return left
 
     def set_preemptible_priority(self, holder: str, priority: int | None) -> None:
         """Record the priority at which kube-scheduler can preempt a non-gang pod, or None if it cannot."""
         pod = self._by_holder[holder]
         if pod.yields != priority:
-            self._adjust_priority_count(pod.yields, -1)
-            self._adjust_priority_count(priority, +1)
+            self._adjust_preemptible_pod_count(pod.yields, -1)
+            self._adjust_preemptible_pod_count(priority, +1)
             self._by_holder[holder] = pod.with_charge_and_priority(pod.taken, priority)
 
     def set_device_plugin_pod_priority(self, holder: str, pod: PreemptionRank | None) -> bool:
@@ -247,7 +247,7 @@ class ForeignPods:
         own = {profile for pod in asked for profile in pod.mig.split(devices.PROFILE_SEPARATOR)}
         return {holder for holder, profile in self.profiles.items() if own and profile not in own}
 
-    def _adjust_priority_count(self, priority: int | None, change: int) -> None:
+    def _adjust_preemptible_pod_count(self, priority: int | None, change: int) -> None:
         """Add `change` to the number of preemptible non-gang pods with this `priority`."""
         if priority is not None:
             self._preemptible_priority_counts[priority] += change
@@ -355,7 +355,7 @@ class ForeignPods:
         staying = {
             holder: pod for holder, pod in there.items() if holder not in ignored_holders and should_count(holder)
         }
-        free = {name: snapshot.free_amount_by_node(name) for name, _ in grant.resources}
+        free = {name: snapshot.free_extra_resource_by_node(name) for name, _ in grant.resources}
         free |= {"cpu": snapshot.cpu_free, "memory": snapshot.memory_free, "pods": snapshot.pods_free}
         left = Counter({name: max(0, int(amounts[grant.node])) for name, amounts in free.items()})
         for holder, pod in there.items():
@@ -387,7 +387,7 @@ class ForeignPods:
             bulk.release_all(free, list(self._iterate_charged_grants(staying)))
             for holder in staying:
                 wanted = replace(self._by_holder[holder].wanted, node=free.topology.row[node])
-                _allocate_free_part(free, plugin_gpus.renumber_to_free_gpus(free, wanted))
+                _allocate_available_portion(free, plugin_gpus.renumber_device_plugin_gpus(free, wanted))
         return free
 
     def remove_holder(self, snapshot: snapshots.Snapshot, holder: str) -> bool:
@@ -402,7 +402,7 @@ class ForeignPods:
         self._tainted.discard(holder)
         if pod is None:
             return False
-        self._adjust_priority_count(pod.yields, -1)
+        self._adjust_preemptible_pod_count(pod.yields, -1)
         if taken is not None:
             snapshot.release(taken)
         del self._by_node[pod.node][holder]
@@ -444,10 +444,10 @@ class ForeignPods:
     def recount_usage_if_overcommitted(self, snapshot: snapshots.Snapshot, node: str) -> None:
         """Recount the usage of non-gang pods, claims and device taints on an overcommitted node, after resources were freed."""
         if node in self.overcommitted_nodes:
-            self.release_usage_on_node(snapshot, node)
+            self.temporarily_uncharge_node(snapshot, node)
             self.charge_usage_on_node(snapshot, node)
 
-    def release_usage_on_node(self, snapshot: snapshots.Snapshot, node: str) -> None:
+    def temporarily_uncharge_node(self, snapshot: snapshots.Snapshot, node: str) -> None:
         """Temporarily free the resources of a node's non-gang pods, claims and device taints.
 
         `charge_usage_on_node` subtracts them again.
@@ -494,7 +494,7 @@ class ForeignPods:
             else:
                 others.append(holder)
         whole = _sum_grants_without_devices(self._rows[node], plain)
-        if not plain or _free_part_of_grant(snapshot, whole) != whole:
+        if not plain or _available_portion_of_grant(snapshot, whole) != whole:
             return holders
         snapshot.take_allowing_overcommit(whole)
         return others
@@ -503,10 +503,12 @@ class ForeignPods:
         """Yield the resources that count as used by each pod, claim or device taint outside Muster's gangs."""
         return self._iterate_charged_grants(self._by_holder)
 
-    def grants_awaited_by(self, gang: gangs.Gang, ignored_holders: Collection[str] = ()) -> list[snapshots.Grant]:
-        """Return the resources that a starving gang waits for, although nobody knows when they become free.
+    def grants_awaited_by_starving_gang(
+        self, gang: gangs.Gang, ignored_holders: Collection[str] = ()
+    ) -> list[snapshots.Grant]:
+        """Return the resources of foreign pods that a long-waiting (starving) gang waits for, with no known end time.
 
-        These are the resources of terminating pods. A gang that keeps its order also waits for running pods with GPUs.
+        These are the resources of terminating pods. A gang with `keeps_order` also waits for running pods with GPUs.
         """
         holders = self.terminating | self.running_gpu_users() if gang.keeps_order else self.terminating
         return list(self._iterate_charged_grants(sorted(holders.difference(ignored_holders))))
@@ -531,8 +533,8 @@ class ForeignPods:
         row = snapshot.topology.row.get(pod.node)
         if row is None:
             return
-        wanted = plugin_gpus.renumber_to_free_gpus(snapshot, _with_node_index(pod.wanted, row))
-        taken = _allocate_free_part(snapshot, wanted)
+        wanted = plugin_gpus.renumber_device_plugin_gpus(snapshot, _with_node_index(pod.wanted, row))
+        taken = _allocate_available_portion(snapshot, wanted)
         self._by_holder[holder] = pod.with_charge_and_priority(taken, pod.yields)
         if taken is not wanted and taken != wanted:
             self.overcommitted_nodes.add(pod.node)
@@ -568,20 +570,20 @@ def _sum_grants_without_devices(row: int, grants: Sequence[snapshots.Grant]) -> 
     )
 
 
-def _allocate_free_part(snapshot: snapshots.Snapshot, wanted: snapshots.Grant) -> snapshots.Grant:
+def _allocate_available_portion(snapshot: snapshots.Snapshot, wanted: snapshots.Grant) -> snapshots.Grant:
     """Allocate the part of `wanted` that is free, even on an unschedulable node, and return that part."""
     row = wanted.node
     up = bool(snapshot.up[row])
     if not up:
         snapshot.set_schedulable(row, True)
-    possible = _free_part_of_grant(snapshot, wanted)
+    possible = _available_portion_of_grant(snapshot, wanted)
     snapshot.take_allowing_overcommit(possible)  # Running gangs may already overcommit the node's CPU.
     if not up:
         snapshot.set_schedulable(row, False)
     return possible
 
 
-def _free_part_of_grant(snapshot: snapshots.Snapshot, wanted: snapshots.Grant) -> snapshots.Grant:
+def _available_portion_of_grant(snapshot: snapshots.Snapshot, wanted: snapshots.Grant) -> snapshots.Grant:
     """Return the part of a grant that is free on its node."""
     row = wanted.node
     if _is_cpu_and_memory_only(wanted) and (
@@ -614,7 +616,7 @@ def _free_part_of_grant(snapshot: snapshots.Snapshot, wanted: snapshots.Grant) -
         resources=tuple(
             (name, most)
             for name, amount in wanted.resources
-            if (most := min(amount, int(snapshot.free_amount_by_node(name)[row]))) > 0
+            if (most := min(amount, int(snapshot.free_extra_resource_by_node(name)[row]))) > 0
         ),
     )
 

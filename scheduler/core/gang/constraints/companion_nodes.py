@@ -87,7 +87,9 @@ def requested_resource_amounts(request: requests.PodRequest) -> Counter[str]:
 def free_amount_per_node(free: snapshots.Snapshot, resource: str) -> NDArray[np.int64]:
     """Return a copy of each node's free amount of a resource, named as in `requested_resource_amounts`."""
     usual = {"cpu": free.cpu_free, "memory": free.memory_free, "pods": free.pods_free}
-    return np.array(usual[resource] if resource in usual else free.free_amount_by_node(resource), dtype=np.int64)
+    return np.array(
+        usual[resource] if resource in usual else free.free_extra_resource_by_node(resource), dtype=np.int64
+    )
 
 
 def count_pods_by_label_value(
@@ -155,7 +157,7 @@ class _CompanionSearch:
     def iterate_complete_assignments(self, placed: Pods) -> Iterator[Assignment]:
         """Yield each assignment of all companions that extends the pods in `placed`, until the step limit is used up."""
         early = sum(role.count for role in self.companions.roles if role.name not in self.late)
-        if len(placed) == early and not self._can_bind_workers_after(placed):
+        if len(placed) == early and not self._workers_satisfy_rules_with_companions(placed):
             return
         if len(placed) == self.companions.size:
             yield Assignment(placed[:early], placed[early:])
@@ -179,7 +181,7 @@ class _CompanionSearch:
     def _mask_usable_nodes(self, role: gangs.Role, placed: Pods) -> node_masks.Mask:
         """Return a mask of the nodes that have capacity for one more pod of a role, and that its rules allow."""
         mask = (
-            node_masks.find_eligible_nodes(self.free.topology, role.request.nodes).passing_all_constraints
+            node_masks.find_eligible_nodes(self.free.topology, role.request.nodes).allowed_by_all_constraints
             & self.free.up
         )
         for resource, amount in self._needs[role.name].items():
@@ -194,8 +196,11 @@ class _CompanionSearch:
                 mask &= mask_nodes_allowed_by_rule(self.free, tie, placed)
         return mask
 
-    def _can_bind_workers_after(self, early: Pods) -> bool:
-        """Return whether the rules of the pods with devices hold, given the companions that are bound before them."""
+    def _workers_satisfy_rules_with_companions(self, early: Pods) -> bool:
+        """Return whether the pods with devices (workers) satisfy their affinity and spread rules.
+
+        `early` has the companions that are bound before them.
+        """
         for tie in self.companions.ties:
             if not (nodes := [node for role, node in self.workers if role == tie.role]):
                 continue
@@ -228,7 +233,10 @@ class _CompanionSearch:
         return [row for turn in turns for row in turn if row is not None]
 
     def _node_costs_for_rule(self, tie: gangs.Tie, placed: Pods, gpus: NDArray[np.int64]) -> NDArray[np.float64]:
-        """Rank the nodes by how likely the pods with devices satisfy a rule if a companion goes there. Lower is better."""
+        """Return a cost for each node as the place of a companion. Lower is better.
+
+        It says how unlikely the pods with devices are then to satisfy the affinity or spread rule `tie`.
+        """
         column = node_masks.topology_key_values_by_node(self.free.topology, tie.label)
         if not self.workers:
             in_domain = np.bincount(column.code, gpus).astype(np.float64)[column.code]

@@ -72,7 +72,7 @@ def mask_nodes_counted_for_spread(
 ) -> node_masks.Mask:
     """Return a mask of the nodes that count for a spread constraint, by node selector and ``nodeTaintsPolicy``."""
     nodes = node_masks.find_eligible_nodes(fleet, wanted)
-    return nodes.selected if rule.tainted else nodes.passing_all_constraints
+    return nodes.selected if rule.tainted else nodes.allowed_by_all_constraints
 
 
 def _find_same_spread_rule(gang: gangs.Gang, rule: gangs.Balance) -> gangs.Balance | None:

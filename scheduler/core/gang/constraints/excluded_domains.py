@@ -20,7 +20,7 @@ def domains_with_anti_affine_gangs(
         if other.apart is None or other.apart.group != gang.apart.group or other.name == gang.name:
             continue
         for level in {gang.apart.level, other.apart.level}:
-            yield from node_masks.domains_or_label_peers_of_nodes(fleet, level, placed.placement.nodes)
+            yield from node_masks.domains_or_nodes_sharing_label(fleet, level, placed.placement.nodes)
 
 
 def domains_at_spread_limit(

@@ -31,7 +31,7 @@ More pods fill whole nodes, which the normal search does well. Pinning 500 pods 
 """
 
 
-def propose_faster_placements(
+def propose_inputs_for_more_bandwidth(
     search: searches.PlacementSearch, gang: gangs.Gang, kept: replacements.RunningGrants, answer: placements.Placement
 ) -> Iterator[tuple[snapshots.Snapshot, gangs.Gang]]:
     """Yield inputs that place a running gang's missing pods with more predicted bandwidth than `answer`, fastest first.

@@ -43,7 +43,7 @@ def add_colocated_followers(gang: gangs.Gang, fleet: topologies.Topology) -> gan
     return gang
 
 
-def mark_whether_followers_run(gang: gangs.Gang, running: Iterable[gangs.Gang]) -> gangs.Gang:
+def with_followers_running_state(gang: gangs.Gang, running: Iterable[gangs.Gang]) -> gangs.Gang:
     """Return a gang of leader pods, marked with whether its followers are among the `running` gangs.
 
     Running followers are charged to the quota already. The workers of a service end with their leader, but those of a
@@ -126,7 +126,7 @@ def _build_gang_of_missing_leaders(
         avoiding = {(level, name) for level, pair in apart if role.name in pair for name in pair if name != role.name}
         for level, name in avoiding | ({(role.followers.level, role.name)} if role.followers else set()):
             part = gangs.with_excluded_domains(
-                part, node_masks.domains_or_label_peers_of_nodes(fleet, level, nodes), name
+                part, node_masks.domains_or_nodes_sharing_label(fleet, level, nodes), name
             )
     return part
 
@@ -222,7 +222,7 @@ def remove_followers_from_placement(
     """
     if len(answer.grants) <= gang.size:
         return answer if answer.gang is gang else replace(answer, gang=gang)
-    ranks = [rank for rank, own in enumerate(map_ranks_to_leader_ranks(gang, answer.gang)) if own >= 0]
+    ranks = [rank for rank, own in enumerate(original_rank_of_each_pod(gang, answer.gang)) if own >= 0]
     grants = [answer.grants[rank] for rank in ranks]
     fleet, nodes = score.topology, [grant.node for grant in grants]
     domain = domain_capacity.smallest_common_domain(fleet.tree, min(nodes), max(nodes))
@@ -234,12 +234,12 @@ def remove_followers_from_placement(
         level=fleet.tree.levels[int(fleet.tree.level[domain])],
         bandwidth_mb_s=role_choice.predict_bandwidth_of_grants(fleet, grants, score.with_policy_of_gang(gang), tiers),
         choices=tuple(answer.choices[rank] for rank in ranks) if answer.choices else (),
-        links_assumed=bandwidths.are_links_assumed(fleet, grants),
+        links_assumed=bandwidths.uses_assumed_gpu_links(fleet, grants),
         crossing=slowdowns.crossing_slowdown_of_gang(score, gang, grants),
     )
 
 
-def map_ranks_to_leader_ranks(gang: gangs.Gang, with_followers: gangs.Gang) -> tuple[int, ...]:
+def original_rank_of_each_pod(gang: gangs.Gang, with_followers: gangs.Gang) -> tuple[int, ...]:
     """For each pod of the gang `with_followers`, return its rank in `gang`, or -1 if the pod is a follower.
 
     Followers are pods that a controller creates only after their leader pod is placed.
@@ -265,7 +265,7 @@ def existing_grants_by_rank(
     """
     by_rank, left, role, domain = {}, list(follower_grants), gang.roles[0], None
     roles = [role for _, role, _ in gang.pods_in_rank_order()]
-    for rank, leader in enumerate(map_ranks_to_leader_ranks(gang, whole)):
+    for rank, leader in enumerate(original_rank_of_each_pod(gang, whole)):
         if leader >= 0:
             by_rank[rank], role = grants[leader], roles[leader]
             domain = _domain_shared_with_followers(role, grants[leader], fleet)

@@ -37,7 +37,7 @@ def place_so_companions_fit(
     attempts = (
         restricted_gang
         for found in companion_nodes.iterate_assignments_without_workers(free, companions)
-        for restricted_gang in _attempts_around_assigned_companions(free, bare, companions, found)
+        for restricted_gang in _worker_inputs_given_companion_nodes(free, bare, companions, found)
     )
     for left, restricted_gang in itertools.islice(attempts, MAX_EXTRA_SEARCHES):
         answer = ask(search.with_snapshot(left), restricted_gang)
@@ -82,7 +82,7 @@ def assign_nodes_to_companions(
     """
     assert gang.companions is not None
     return companion_nodes.assign_nodes_given_workers(
-        subtract_non_device_resources(free, answer), gang.companions, role_and_node_of_pods(gang, answer)
+        snapshot_minus_non_device_resources(free, answer), gang.companions, role_and_node_of_pods(gang, answer)
     )
 
 
@@ -92,7 +92,7 @@ def role_and_node_of_pods(gang: gangs.Gang, answer: placements.Placement) -> com
     )
 
 
-def subtract_non_device_resources(free: snapshots.Snapshot, answer: placements.Placement) -> snapshots.Snapshot:
+def snapshot_minus_non_device_resources(free: snapshots.Snapshot, answer: placements.Placement) -> snapshots.Snapshot:
     """Return a copy of `free` in which a placement's CPU, memory and other non-device resources are allocated."""
     left = free.copy()
     for each in answer.grants:
@@ -127,7 +127,7 @@ def add_companions_as_pinned_roles(
     return replace(bound, roles=(*bound.roles, *roles), constraint=gangs.TopologyConstraint(), within="")
 
 
-def _attempts_around_assigned_companions(
+def _worker_inputs_given_companion_nodes(
     free: snapshots.Snapshot, gang: gangs.Gang, companions: gangs.Companions, found: Assignment
 ) -> Iterator[tuple[snapshots.Snapshot, gangs.Gang]]:
     """Yield (snapshot, gang) pairs for placing the pods with devices after the companions have got the nodes in `found`.

@@ -45,14 +45,14 @@ def order_pods_by_label_value(
     return answer
 
 
-def propose_pod_counts_by_node(
+def pod_counts_keeping_segments_whole(
     fleet: topologies.Topology,
     rule: gangs.LabelRule,
     chosen: Sequence[int],
     fit: NDArray[np.integer],
     limits: Mapping[str, int],
 ) -> Iterator[Counter[int]]:
-    """Yield pod counts by node in which each segment of a role lies within one value of a node label.
+    """Yield pod counts by node in which each segment (group of consecutive pods) gets one value of a node label.
 
     The first result uses the values with the least capacity. The second prefers the values of the `chosen` nodes, which
     the engine gave to the role's pods. `fit` is how many pods each node can take, and `limits` how many each value may.
@@ -83,7 +83,11 @@ def propose_pod_counts_by_node(
 def narrow_rule_to_missing_pods(
     fleet: topologies.Topology, rule: gangs.LabelRule, segment: int, missing: int, mates: Sequence[int]
 ) -> gangs.LabelRule:
-    """Return the rule for `missing` pods of one segment, whose other pods run on the nodes `mates`."""
+    """Return a copy of a label rule that applies only to the `missing` pods of one segment.
+
+    A segment is a group of consecutive pods that must share one value of a node label. Its other pods run on the
+    nodes `mates`, whose value the missing pods must get too.
+    """
     values = tuple(_label_values_of_nodes(fleet, rule, mates[:1])) or rule.values[segment : segment + 1]
     return replace(rule, size=missing, values=values)
 

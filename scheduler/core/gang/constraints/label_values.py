@@ -94,7 +94,7 @@ def violates_label_rules(fleet: topologies.Topology, gang: gangs.Gang, answer: p
     return _LabelRuleChecker(fleet, gang).find_violated_rule(answer) is not None
 
 
-def confine_to_each_label_value(fleet: topologies.Topology, gang: gangs.Gang) -> list[gangs.Gang]:
+def gang_variants_per_label_value(fleet: topologies.Topology, gang: gangs.Gang) -> list[gangs.Gang]:
     """If some of a gang's pods must share a label value, return the gang confined to each value in turn."""
     rule, rules = (
         next((rule for rule in gang.label_rules if rule.kind == "together"), None),
@@ -106,7 +106,7 @@ def confine_to_each_label_value(fleet: topologies.Topology, gang: gangs.Gang) ->
     usable = (
         column.values[code]
         for code in np.unique(
-            column.code[node_masks.nodes_eligible_for_any_pod(fleet, gang).passing_permanent_constraints]
+            column.code[node_masks.nodes_eligible_for_any_pod(fleet, gang).allowed_by_permanent_constraints]
         )
     )
     values = sorted(value for value in usable if value is not None)
@@ -148,7 +148,7 @@ class _PlacementAttempt:
             for node, pods in self.capacity[roles].items():
                 free.take_allowing_overcommit(snapshots.Grant(node, pods=0, resources=((name, size - pods),)))
             parts = (
-                replace(r, request=_add_resource_to_request(r.request, name)) if r.name in roles else r
+                replace(r, request=_request_with_extra_resource(r.request, name)) if r.name in roles else r
                 for r in gang.roles
             )
             gang = replace(gang, roles=tuple(parts))
@@ -164,8 +164,9 @@ class _PlacementAttempt:
         return replace(answer, grants=tuple(grants))
 
 
-def _add_resource_to_request(request: requests.PodRequest, resource: str) -> requests.PodRequest:
-    others = tuple(_add_resource_to_request(other, resource) for other in request.alternatives)
+def _request_with_extra_resource(request: requests.PodRequest, resource: str) -> requests.PodRequest:
+    """Return a copy of a pod's request in which it and each alternative also ask for one unit of `resource`."""
+    others = tuple(_request_with_extra_resource(other, resource) for other in request.alternatives)
     return replace(request, resources=tuple(sorted((*request.resources, (resource, 1)))), alternatives=others)
 
 
@@ -212,7 +213,7 @@ class _LabelRuleChecker:
         elif self.by_role:
             yield from self._attempts_limiting_each_role(attempt, new, rule)
         else:
-            yield self._limit_pods_on_overfull_values(attempt, new, rule)
+            yield self._attempt_capping_overfull_domains(attempt, new, rule)
 
     def confine_to_label_value(
         self, attempt: _PlacementAttempt, rule: gangs.LabelRule, value: str
@@ -295,16 +296,20 @@ class _LabelRuleChecker:
         return [value for *_, value in sorted((-liked[value], -milli[code], value) for code, value in enough)]
 
     def _find_matching_segment_rule(self, rule: gangs.LabelRule) -> gangs.LabelRule | None:
-        """Return the rule that divides the same role into segments by the same label (maybe `rule`), or None."""
+        """Return the rule (maybe `rule`) that makes groups of the same role's pods share a value of the same label.
+
+        Return None if there is none.
+        """
         same = (each for each in self.gang.label_rules if (each.label, each.roles) == (rule.label, rule.roles))
         return next((each for each in same if each.kind == "segments"), None)
 
     def _attempts_with_whole_segments(
         self, attempt: _PlacementAttempt, new: Pods, rule: gangs.LabelRule, search: searches.PlacementSearch
     ) -> Iterator[_PlacementAttempt]:
-        """Yield attempts that fix a role's pod count on each node, so that each of its segments has one label value.
+        """Yield placement attempts with a fixed pod count per node, so that each segment gets one node label value.
 
-        Roles that have anti-affinity to it are excluded from those values.
+        A segment is a group of consecutive pods of a role. Roles that have anti-affinity to that role are excluded from
+        those values.
         """
         [role] = (role for role in attempt.gang.roles if role.name in rule.roles)
         apart = [
@@ -329,7 +334,7 @@ class _LabelRuleChecker:
             * inside
         )
         chosen = [node for name, node in new if name == role.name]
-        for pods in label_segments.propose_pod_counts_by_node(self.fleet, rule, chosen, fit, limits):
+        for pods in label_segments.pod_counts_keeping_segments_whole(self.fleet, rule, chosen, fit, limits):
             if pods == attempt.capacity.get(rule.roles):
                 return
             taken = self._mask_nodes_with_label_values(
@@ -356,7 +361,7 @@ class _LabelRuleChecker:
         placed = {role for role, node in new if shared[node]}
         yield from (self._exclude_roles_from_nodes(attempt, shared, (role,)) for role in rule.roles if role in placed)
 
-    def _limit_pods_on_overfull_values(
+    def _attempt_capping_overfull_domains(
         self, attempt: _PlacementAttempt, new: Pods, rule: gangs.LabelRule
     ) -> _PlacementAttempt:
         """Return a placement attempt in which each node label value with too many pods keeps only its first pods."""

@@ -11,7 +11,7 @@ from scheduler.core.placement.feasibility import domain_capacity
 from scheduler.core.snapshot import fleet_caches, topologies
 
 
-def exclude_mig_gpus_if_used(
+def variant_avoiding_mig_gpus(
     fleet: topologies.Topology, gang: gangs.Gang, answer: placements.Placement, kept: Collection[int] = ()
 ) -> gangs.Gang | None:
     """Return `gang` with MIG-enabled GPUs excluded for its whole-GPU roles.
@@ -30,7 +30,7 @@ def exclude_mig_gpus_if_used(
     return gang
 
 
-def is_at_least_as_good(
+def is_as_fast_and_compact(
     other: placements.Placement | reasons.Rejection, answer: placements.Placement, fleet: topologies.Topology
 ) -> TypeGuard[placements.Placement]:
     """Return whether `other` places the same pods on the same GPU models as `answer`, at least as fast and as compactly."""

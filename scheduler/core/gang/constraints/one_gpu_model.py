@@ -63,7 +63,7 @@ def place_preferring_one_model(state: View, gang: gangs.Gang, attempt: Callable[
     )
 
 
-def place_missing_pods_on_same_model(
+def place_missing_pods_preferring_same_model(
     state: View, gang: gangs.Gang, kept: RunningGrants, attempt: Callable[[gangs.Gang], Answer]
 ) -> Answer:
     """Place the missing pods of a running gang with `attempt`, on the model of its `kept` pods if that has capacity."""
@@ -112,7 +112,7 @@ def wait_deadline_for_one_model(state: View, entry: queues.QueueEntry) -> float:
     return min(deadlines.starvation_deadline(entry.since, gang, own_s, state.config), entry.since + wait_s)
 
 
-def build_waiting_rejection(
+def build_one_model_wait_rejection(
     state: View, entry: queues.QueueEntry, placement: placements.Placement
 ) -> reasons.Rejection:
     """Return the rejection of a gang that waits for one model instead of taking a mixed placement."""
@@ -147,7 +147,7 @@ def models_mixed_within_role(score: scorings.Scoring, placement: placements.Plac
     return ()
 
 
-def variants_if_nodes_mix_models(
+def single_model_variants_if_mixed(
     config: queue_config.QueueConfig, score: scorings.Scoring, gang: gangs.Gang, nodes: Iterable[int]
 ) -> list[gangs.Gang]:
     """Return the gang's `single_model_variants` if `nodes` have a mix of GPU models that it would decline, else []."""

@@ -168,15 +168,15 @@ def improve_replica_placement(
         node_capacity.count_fitting_pods_by_node(search.snapshot, search.score.compile_request(gang.roles[0].request))
         > 0
     )
-    spread = _score_nodes_by_topology(search, gang, others, free)
+    spread = _score_nodes_by_replica_preferences(search, gang, others, free)
     whole = spread * (LOADED + 1) + _score_nodes_by_model_cache(
-        search.snapshot, gang, known, _mask_unneeded_idle_nodes(search.snapshot, free, spread)
+        search.snapshot, gang, known, _idle_nodes_no_better_than_used(search.snapshot, free, spread)
     )
     reached = min(int(whole[grant.node]) for grant in answer.grants)
     if reached % (LOADED + 1) == LOADED and not _did_all_gpus_run_model(fleet, answer, past):
         reached -= 1
     for grade in np.unique(whole[free & (whole > reached)])[::-1][:MAX_NODE_SETS_TRIED]:
-        closed = [*_largest_domains_without_nodes(fleet.tree, whole >= grade)]
+        closed = [*_largest_domains_outside_mask(fleet.tree, whole >= grade)]
         if grade % (LOADED + 1) == LOADED:
             closed += _exclusions_for_gpus_without_model(fleet, past)
         better = place(gangs.with_excluded_domains(gang, closed))
@@ -203,7 +203,7 @@ def prefer_partly_used_node(
     fits = node_capacity.count_fitting_pods_by_node(snapshot, search.score.compile_request(gang.roles[0].request)) > 0
     used = fits & ~_mask_idle_nodes(snapshot) & (fleet.shape == fleet.shape[row])
     other = (
-        place(gangs.with_excluded_domains(gang, [*_largest_domains_without_nodes(fleet.tree, used)]))
+        place(gangs.with_excluded_domains(gang, [*_largest_domains_outside_mask(fleet.tree, used)]))
         if used.any()
         else None
     )
@@ -222,7 +222,7 @@ def domains_that_reduce_redundancy(
 ) -> list[str]:
     """Return the domains to which a replica on `nodes` cannot move without making its service less redundant."""
     levels = _score_nodes_by_redundancy(tree, _build_replica_group(siblings))
-    return [*_largest_domains_without_nodes(tree, levels >= levels[list(nodes)].min())]
+    return [*_largest_domains_outside_mask(tree, levels >= levels[list(nodes)].min())]
 
 
 def redundancy_scores(tree: trees.CompiledTree, placement: placements.Placement, peers: Sequence[Peer]) -> list[int]:
@@ -256,7 +256,7 @@ class _ReplicaGroup:
         """Return each pod's domain at `level`, or -1 if it is in none."""
         return np.asarray(tree.ancestor[level][self.nodes], dtype=np.int64)
 
-    def count_replicas_in_each_nodes_domain(self, tree: trees.CompiledTree, level: int) -> Ints:
+    def count_domain_replicas_per_node(self, tree: trees.CompiledTree, level: int) -> Ints:
         """Return, for each node, how many of the replicas have a pod in that node's domain at `level`."""
         domains, size = self.domain_of_each_pod(tree, level) + 1, len(tree.names) + 1
         if len(self.nodes) > len(self.peers):
@@ -267,6 +267,7 @@ class _ReplicaGroup:
 
 
 def _build_replica_group(peers: Sequence[Peer]) -> _ReplicaGroup:
+    """Index the running replicas in `peers` as two arrays: the replica number and the node of each of their pods."""
     pods = [(number, node) for number, peer in enumerate(peers) for node in peer.nodes]
     replicas, nodes = np.array(pods, dtype=np.int64).reshape(-1, 2).T
     return _ReplicaGroup(peers, replicas, nodes)
@@ -299,7 +300,7 @@ def _group_related_replicas(peers: Iterable[Peer], replica: gangs.Replica) -> _R
     return _RelatedReplicas(*map(_build_replica_group, (own, rivals, siblings, partners)))
 
 
-def _score_nodes_by_topology(
+def _score_nodes_by_replica_preferences(
     search: searches.PlacementSearch, gang: gangs.Gang, others: _RelatedReplicas, free: NDArray[np.bool_]
 ) -> Ints:
     """Score each node for a new replica by the topology preferences. Higher is better.
@@ -319,7 +320,7 @@ def _score_nodes_by_topology(
     first = _score_nodes_by_redundancy(tree, others.siblings) * (int(near.max()) + 1) + near
     score = (first << levels) + _score_nodes_by_even_spread(search, gang, others.own)
     zone = next((level for level in range(levels) if _is_zone_level(tree, level)), 0)
-    spared = _mask_unneeded_idle_nodes(search.snapshot, free, score >> (levels - 1 - zone))
+    spared = _idle_nodes_no_better_than_used(search.snapshot, free, score >> (levels - 1 - zone))
     on_used = score[free & ~_mask_idle_nodes(search.snapshot)].max(initial=0)
     return np.where(spared, np.minimum(score, on_used), score)
 
@@ -328,7 +329,7 @@ def _score_nodes_by_redundancy(tree: trees.CompiledTree, siblings: _ReplicaGroup
     """Count for each node the levels at which a replica of the service runs outside the node's domain."""
     levels = range(1, len(tree.levels))
     return np.asarray(
-        np.sum([siblings.count_replicas_in_each_nodes_domain(tree, level) < len(siblings) for level in levels], axis=0)
+        np.sum([siblings.count_domain_replicas_per_node(tree, level) < len(siblings) for level in levels], axis=0)
     )
 
 
@@ -346,14 +347,14 @@ def _score_nodes_by_partner_closeness(
     outnumbered, accompanied = np.zeros((2, tree.ancestor.shape[1]), dtype=np.int64)
     for level in range(1, levels):
         theirs, ours = (
-            partners.count_replicas_in_each_nodes_domain(tree, level),
-            rivals.count_replicas_in_each_nodes_domain(tree, level),
+            partners.count_domain_replicas_per_node(tree, level),
+            rivals.count_domain_replicas_per_node(tree, level),
         )
         outnumbered[theirs > ours] = level
         if level < levels - 1:
             accompanied[theirs > 0] = level
     for zone in (level for level in range(1, levels) if begins_pair and _is_zone_level(tree, level)):
-        accompanied[partners.count_replicas_in_each_nodes_domain(tree, zone) == 0] = accompanied.max()
+        accompanied[partners.count_domain_replicas_per_node(tree, zone) == 0] = accompanied.max()
     return np.asarray(outnumbered * levels + accompanied)
 
 
@@ -362,9 +363,9 @@ def _is_zone_level(tree: trees.CompiledTree, level: int) -> bool:
 
 
 def _score_nodes_by_even_spread(search: searches.PlacementSearch, gang: gangs.Gang, own: _ReplicaGroup) -> Ints:
-    """Score each node for spreading replicas, with one bit for each level at which its domain is below its share.
+    """Score each node by whether its domains have less than an even share of the replicas in `own`.
 
-    The coarsest level has the highest bit.
+    Each level at which that holds sets one bit of the score. The coarsest level has the highest bit.
     """
     tree, able = search.topology_tree, search.score.compile_request(gang.roles[0].request).eligible > 0
     apart = np.zeros(len(able), dtype=np.int64)
@@ -372,7 +373,7 @@ def _score_nodes_by_even_spread(search: searches.PlacementSearch, gang: gangs.Ga
         domains = int((np.bincount(tree.ancestor[level][able] + 1)[1:] > 0).sum())
         parts = min(MIN_DOMAINS_PER_STAGE, max(1, domains))
         most = -(-(len(own) + 1) // parts)
-        apart = apart * 2 + (own.count_replicas_in_each_nodes_domain(tree, level) < most)
+        apart = apart * 2 + (own.count_domain_replicas_per_node(tree, level) < most)
     return apart
 
 
@@ -380,7 +381,9 @@ def _mask_idle_nodes(snapshot: snapshots.Snapshot) -> NDArray[np.bool_]:
     return np.asarray(snapshot.free_mask == snapshot.topology.all_gpus)
 
 
-def _mask_unneeded_idle_nodes(snapshot: snapshots.Snapshot, free: NDArray[np.bool_], spread: Ints) -> NDArray[np.bool_]:
+def _idle_nodes_no_better_than_used(
+    snapshot: snapshots.Snapshot, free: NDArray[np.bool_], spread: Ints
+) -> NDArray[np.bool_]:
     """Return a mask of the idle nodes that a replica does not need, because a used node has as good a `spread` score."""
     idle = _mask_idle_nodes(snapshot)
     return np.asarray(idle & (spread <= spread[free & ~idle].max(initial=-1)))
@@ -389,11 +392,11 @@ def _mask_unneeded_idle_nodes(snapshot: snapshots.Snapshot, free: NDArray[np.boo
 def _score_nodes_by_model_cache(
     snapshot: snapshots.Snapshot, gang: gangs.Gang, known: ModelLocations, spared: NDArray[np.bool_]
 ) -> Ints:
-    """Score each node by model caching.
+    """Score each node by how much of the replica's ML model it probably still has. Higher is better.
 
-    The score is `LOADED` if the GPUs that last ran the model are free and match the request, `CACHED` if the node runs
-    or ran the model or has its image, and otherwise 0. A `spared` node scores only for a replacement, or in a pool,
-    whose servers may sleep on their GPUs.
+    The score is `LOADED` if the GPUs that last ran the model are free and match the request, `CACHED` if the node
+    runs or ran the model or has its image, and otherwise 0. `spared` marks idle nodes that should stay free. They
+    score only for a replacement, or in a pool, whose servers may sleep on their GPUs.
     """
     fleet, asked, replica = snapshot.topology, gang.roles[0].request, gang.replica
     assert replica is not None
@@ -433,7 +436,7 @@ def _did_all_gpus_run_model(
     return all((place.node, gpu) in had for place in own for gpu in place.gpus)
 
 
-def _largest_domains_without_nodes(tree: trees.CompiledTree, open_nodes: NDArray[np.bool_]) -> Iterator[str]:
+def _largest_domains_outside_mask(tree: trees.CompiledTree, open_nodes: NDArray[np.bool_]) -> Iterator[str]:
     """Yield the names of the largest domains that contain none of `open_nodes`."""
     before = np.concatenate(([0], np.cumsum(open_nodes)))
     empty = before[tree.last_node] == before[tree.first_node]
@@ -461,7 +464,7 @@ def _describe_met_preferences(
             break
     if own and replica.spread:
         level = next((at for at in range(1, len(tree.levels)) if len(tree.domains_at_level(at)) > 1), 0)
-        beside = int(own.count_replicas_in_each_nodes_domain(tree, level)[node])
+        beside = int(own.count_domain_replicas_per_node(tree, level)[node])
         yield f"{_describe_domain_of_node(tree, level, node)} has {beside or 'none'} of the service's other replicas"
     if any(answer.grants[0].mask and place.node == fleet.nodes[node].name for place in past):
         yield f"its model ran on {'these GPUs' if _did_all_gpus_run_model(fleet, answer, past) else 'this node'} before"

@@ -75,7 +75,7 @@ def place_missing_pods(
     """Place a gang's missing pods near its running ones, and return the whole gang's placement or a rejection.
 
     `kept` has the running pods' grants, which must already be allocated in `snapshot`. If it is empty, the gang is
-    placed from scratch. `chosen` has those pods' request alternatives; see `alternatives_of_running_pods`. The snapshot
+    placed from scratch. `chosen` has those pods' request alternatives; see `alternatives_chosen_for_running_pods`. The snapshot
     is left unchanged.
     """
     score = score.with_policy_of_gang(gang)  # The partial gangs that are placed below do not name a policy.
@@ -86,7 +86,7 @@ def place_missing_pods(
     trial, grants, picks = transactions.SnapshotTransaction(snapshot), dict(kept), dict(chosen)
     try:
         for group in _group_missing_pods(
-            matching_attributes.restrict_to_granted_values(snapshot.topology, gang, kept.values()), kept
+            matching_attributes.restrict_to_granted_attribute_values(snapshot.topology, gang, kept.values()), kept
         ):
             answer = _place_group_near_running_pods(search, gang, group, grants)
             if isinstance(answer, reasons.Rejection):
@@ -97,7 +97,7 @@ def place_missing_pods(
                 picks[rank] = answer.choices[turn] if answer.choices else 0
     finally:
         trial.rollback()
-    crowded = _reject_if_over_spread_limit(snapshot.topology, gang, grants)
+    crowded = _find_spread_limit_rejection(snapshot.topology, gang, grants)
     if crowded:
         return crowded
     placement = build_placement_from_grants(
@@ -124,7 +124,7 @@ def build_gang_of_missing_pods(fleet: topologies.Topology, gang: gangs.Gang, kep
     return new
 
 
-def alternatives_of_running_pods(before: placements.Placement, kept: RunningGrants) -> dict[int, int]:
+def alternatives_chosen_for_running_pods(before: placements.Placement, kept: RunningGrants) -> dict[int, int]:
     """Return the index of the request alternative that each pod in `kept` got in `before`, by its new rank."""
     if not before.choices:
         return {}
@@ -144,12 +144,12 @@ def build_placement_from_grants(
     domain = domain_capacity.smallest_common_domain(fleet.tree, min(nodes), max(nodes))
     level = fleet.tree.levels[int(fleet.tree.level[domain])]
     mb_s = role_choice.predict_bandwidth_of_grants(fleet, grants, score.with_policy_of_gang(gang), tiers)
-    assumed = bandwidths.are_links_assumed(fleet, grants)
+    assumed = bandwidths.uses_assumed_gpu_links(fleet, grants)
     name, crossing = fleet.tree.names[domain], slowdowns.crossing_slowdown_of_gang(score, gang, grants)
     return placements.Placement(gang, grants, name, level, mb_s, links_assumed=assumed, crossing=crossing)
 
 
-def try_allocating_all_grants(snapshot: snapshots.Snapshot, grants: Sequence[snapshots.Grant]) -> str:
+def allocate_all_or_describe_conflict(snapshot: snapshots.Snapshot, grants: Sequence[snapshots.Grant]) -> str:
     """Allocate all grants or none, even on unschedulable nodes; return "" on success, otherwise the conflict."""
     taken: list[snapshots.Grant] = []
     for grant in grants:
@@ -236,7 +236,7 @@ def _place_group_near_running_pods(
     to its running pods. If it has none, the new pods may go to another domain together.
     """
     alone = gangs.TopologyConstraint(
-        _finest_level(search.topology_tree, _required_levels_without_running_pods(gang, group, grants))
+        _finest_level(search.topology_tree, _required_levels_with_undecided_domain(gang, group, grants))
     )
     role = gangs.Role(
         group.role.name, len(group.ranks), group.role.request, alone, group.segment, group.role.spread, group.places
@@ -329,7 +329,7 @@ def _enclosing_domains_smallest_first(
     mates = [grants[rank].node for rank in group.mates]
     beside, shared = _colocated_nodes_and_required_level(tree, gang, group.role, grants)
     near = mates or _nodes_of_role(gang, group.role, grants) or beside or [grant.node for grant in grants.values()]
-    free = _required_levels_without_running_pods(gang, group, grants)
+    free = _required_levels_with_undecided_domain(gang, group, grants)
     bound = group.role.constraint.required, *group.beside
     required = {gang.constraint.required, shared, *(level for level in bound if level not in free)}
     top = tree.level_index(_finest_level(tree, required)) or 0
@@ -339,7 +339,7 @@ def _enclosing_domains_smallest_first(
         vertex = int(tree.parent[vertex])
 
 
-def _required_levels_without_running_pods(
+def _required_levels_with_undecided_domain(
     gang: gangs.Gang, group: _MissingPodGroup, grants: RunningGrants
 ) -> tuple[str, ...]:
     """Return the levels at which a group's pods must share a domain that no running pod determines yet."""
@@ -366,7 +366,7 @@ def _finest_level(tree: trees.CompiledTree, levels: Iterable[str]) -> str:
     return max((level for level in levels if level), key=lambda level: tree.level_index(level) or 0, default="")
 
 
-def _reject_if_over_spread_limit(
+def _find_spread_limit_rejection(
     fleet: topologies.Topology, gang: gangs.Gang, grants: RunningGrants
 ) -> reasons.Rejection | None:
     """Return a rejection if the grants put more pods of a role in one domain than its spread limit allows, else None."""

@@ -82,14 +82,14 @@ def find_permanent_rejection(search: searches.PlacementSearch, gang: gangs.Gang)
     fleet = search.snapshot.topology
     whole = refusals.without_transient_constraints(followed_gangs.add_colocated_followers(gang, fleet))
     anonymous = gangs.Gang("", whole.roles, constraint=gang.constraint, within=gang.within, alike=gang.alike)
-    rules = _find_unsatisfiable_rules(
+    rules = _find_unsatisfiable_anti_affinity(
         fleet, replace(anonymous, roles_apart=gang.roles_apart), search.score, search.tiers
     )
     return _build_anti_affinity_rejection(rules).for_gang(gang, permanent=True) if rules else None
 
 
 @fleet_caches.cache_per_topology(1024)
-def _find_unsatisfiable_rules(
+def _find_unsatisfiable_anti_affinity(
     fleet: topologies.Topology, gang: gangs.Gang, score: scorings.Scoring, tiers: bandwidths.Tiers
 ) -> tuple[gangs.RolesApart, ...]:
     """Return the role anti-affinity rules that together rule out every placement in an empty cluster; () if unproven."""
@@ -97,7 +97,7 @@ def _find_unsatisfiable_rules(
         searches.PlacementSearch(node_capacity.empty_cluster_snapshot(fleet), score, tiers),
         set[gangs.RolesApart](),
     )
-    if counted := [rule for rule in gang.roles_apart if _has_too_few_domains(empty, gang, rule)]:
+    if counted := [rule for rule in gang.roles_apart if _too_few_domains_to_separate_roles(empty, gang, rule)]:
         return (counted[0],)
     # In a large cluster the proof would use up its attempts, as both roles move from domain to domain together.
     quick_answer, _ = _search_with_roles_apart(empty, gang, [], pins_first_role=True)
@@ -123,8 +123,10 @@ def _find_unsatisfiable_rules(
     return ()
 
 
-def _has_too_few_domains(search: searches.PlacementSearch, gang: gangs.Gang, rule: gangs.RolesApart) -> bool:
-    """Return whether two anti-affine roles each fit alone, but together need more domains than are usable."""
+def _too_few_domains_to_separate_roles(
+    search: searches.PlacementSearch, gang: gangs.Gang, rule: gangs.RolesApart
+) -> bool:
+    """Return whether two anti-affine roles each fit alone, but together need more domains than they can use."""
     level = search.topology_tree.level_index(rule.level)
     roles = [role for role in gang.roles if role.name in rule.roles]
     if level is None or len(roles) < 2:

@@ -42,7 +42,7 @@ def apply_soft_constraints(
     """
     fleet, best, missed = search.snapshot.topology, (gang, answer), []
     for narrower in variants_without_non_preferred_nodes(gang, preferring, placed_gangs, fleet):
-        if better := _place_same_number_of_pods(search, narrower, answer, placed_gangs):
+        if better := _place_if_pod_count_matches(search, narrower, answer, placed_gangs):
             best = better
             break
         missed.append(narrower)
@@ -54,23 +54,25 @@ def apply_soft_constraints(
         return best
     best_gang, best_placement = best
     spread_gang, spread_out = apply_soft_spread(search, best_gang, best_placement, placed_gangs)
-    if best_gang == gang or not any(crowding := _count_colocated_pairs_per_rule(fleet, gang, spread_out, placed_gangs)):
+    if best_gang == gang or not any(
+        crowding := _colocated_pairs_per_soft_spread(fleet, gang, spread_out, placed_gangs)
+    ):
         return spread_gang, spread_out
     # There may be too few of the emptiest domains. Adding domains with matching pods then spreads the gang better.
     plain = replace(preferring, balances=())
     attempts = (
-        _place_same_number_of_pods(search, narrower, answer, placed_gangs)
+        _place_if_pod_count_matches(search, narrower, answer, placed_gangs)
         for narrower in variants_without_non_preferred_nodes(gang, plain, placed_gangs, fleet)
     )
     wider_gang, wider = apply_soft_spread(search, *next(filter(None, attempts), (gang, answer)), placed_gangs)
     return (
         (wider_gang, wider)
-        if _count_colocated_pairs_per_rule(fleet, gang, wider, placed_gangs) < crowding
+        if _colocated_pairs_per_soft_spread(fleet, gang, wider, placed_gangs) < crowding
         else (spread_gang, spread_out)
     )
 
 
-def _place_same_number_of_pods(
+def _place_if_pod_count_matches(
     search: searches.PlacementSearch,
     gang: gangs.Gang,
     answer: placements.Placement,
@@ -106,7 +108,7 @@ def _minimize_non_preferred_nodes(
         return placed
     if not around[answer.grants[0].node]:
         _, moved = (
-            _place_same_number_of_pods(
+            _place_if_pod_count_matches(
                 search, gangs.with_excluded_domains(gang, _node_names_in_mask(fleet, ~around)), answer, placed_gangs
             )
             or placed
@@ -117,7 +119,7 @@ def _minimize_non_preferred_nodes(
         narrow = gang
         for name, nodes in closed.items():
             narrow = gangs.with_excluded_domains(narrow, nodes.difference(worse[:count]), name)
-        _, trial = _place_same_number_of_pods(search, narrow, answer, placed_gangs) or (narrow, None)
+        _, trial = _place_if_pod_count_matches(search, narrow, answer, placed_gangs) or (narrow, None)
         if (
             trial is not None
             and trial.has_links_as_good_as(answer)
@@ -153,7 +155,7 @@ def _domain_with_most_preferred_capacity(
     return np.asarray(above == sums.argmax(), dtype=np.bool_) if sums.any() else None
 
 
-def _count_colocated_pairs_per_rule(
+def _colocated_pairs_per_soft_spread(
     fleet: topologies.Topology,
     gang: gangs.Gang,
     answer: placements.Placement,
@@ -181,7 +183,7 @@ def variants_without_non_preferred_nodes(
 
     The preferences are read from the roles of `preferring`.
     """
-    for names in _exclusions_by_role_strictest_first(preferring, placed_gangs, fleet):
+    for names in _avoided_nodes_by_role_strictest_first(preferring, placed_gangs, fleet):
         closed = gang
         for role, its_names in names.items():
             closed = gangs.with_excluded_domains(closed, its_names, role)
@@ -237,7 +239,7 @@ def _place_with_preference_as_requirement(
     if spread_placement.find_violated_spread_rule(search.snapshot.topology, bound, answer, placed_gangs) is None:
         return bound, answer
     capped = _cap_pods_per_domain(bound, preference, (preference.most or preference.skew) + slack)
-    return _place_same_number_of_pods(search, capped, answer, placed_gangs) or _place_same_number_of_pods(
+    return _place_if_pod_count_matches(search, capped, answer, placed_gangs) or _place_if_pod_count_matches(
         search, bound, answer, placed_gangs
     )
 
@@ -291,43 +293,45 @@ def build_missing_pods_with_soft_spread(
     return gangs.Gang(gang.name, tuple(roles), balances=tuple(map(count_running_pods_in, preferences)))
 
 
-def _exclusions_by_role_strictest_first(
+def _avoided_nodes_by_role_strictest_first(
     gang: gangs.Gang,
     placed_gangs: Iterable[gang_allocations.PlacedGang],
     fleet: topologies.Topology,
 ) -> Iterator[Mapping[str, Names]]:
     """Yield mappings from role to the nodes and domains that it prefers to avoid, from strictest to most relaxed."""
     tiers = {
-        role.name: _node_sets_by_penalty_count(
+        role.name: _avoided_node_tiers_for_penalties(
             fleet, role.request.nodes.tolerations, _soft_spread_levels_of_role(gang, role)
         )
         for role in gang.roles
     }
     for tier in range(max(map(len, tiers.values()))):
-        yield from _add_affinity_and_spread_exclusions(
-            gang, {name: _node_set_at_step(own, tier) for name, own in tiers.items()}, placed_gangs, fleet
+        yield from _affinity_and_spread_exclusion_tiers(
+            gang, {name: _node_set_at_clamped_index(own, tier) for name, own in tiers.items()}, placed_gangs, fleet
         )
 
 
 def _soft_spread_levels_of_role(gang: gangs.Gang, role: gangs.Role) -> tuple[str, ...]:
+    """Return the topology levels of the soft spread rules with a maximum skew that apply to a role."""
     return tuple(rule.level for rule in gang.balances if rule.soft and rule.skew and rule.applies_to_role(role.name))
 
 
-def _add_affinity_and_spread_exclusions(
+def _affinity_and_spread_exclusion_tiers(
     gang: gangs.Gang,
     avoided: dict[str, Names],
     placed_gangs: Iterable[gang_allocations.PlacedGang],
     fleet: topologies.Topology,
 ) -> Iterator[Mapping[str, Names]]:
     """Yield per-role exclusions for preferred affinity and soft spread, strictest first. Each includes `avoided`."""
-    preferences = {role.name: list(_node_sets_by_affinity_score(fleet, role.request)) for role in gang.roles}
+    preferences = {role.name: list(_avoided_node_tiers_for_affinity(fleet, role.request)) for role in gang.roles}
     if not (gang.balances or any(avoided.values()) or any(preferences.values())):
         return
     excess = list(excluded_domains.spread_excess_by_domain(gang, placed_gangs, fleet, soft=True))
     crowded = frozenset(fleet.tree.names[vertex] for vertex, _ in excess)
     steps = range(max(1, *map(len, preferences.values())))
     graded = [
-        {name: avoided[name] | _node_set_at_step(worse, step) for name, worse in preferences.items()} for step in steps
+        {name: avoided[name] | _node_set_at_clamped_index(worse, step) for name, worse in preferences.items()}
+        for step in steps
     ]
     sets = [{name: names | crowded for name, names in each.items()} for each in graded]
     less = list(graded)
@@ -336,7 +340,7 @@ def _add_affinity_and_spread_exclusions(
     eased = (
         {name: names | fuller for name, names in each.items()}
         for each in (*less, avoided)
-        for fuller in (*_node_sets_by_spread_excess(fleet, excess), frozenset())
+        for fuller in (*_avoided_node_tiers_for_spread(fleet, excess), frozenset())
     )
     seen: list[Mapping[str, Names]] = []
     for each in itertools.chain(sets, eased):
@@ -345,7 +349,7 @@ def _add_affinity_and_spread_exclusions(
             yield each
 
 
-def _node_sets_by_spread_excess(fleet: topologies.Topology, excess: Sequence[tuple[int, int]]) -> Iterator[Names]:
+def _avoided_node_tiers_for_spread(fleet: topologies.Topology, excess: Sequence[tuple[int, int]]) -> Iterator[Names]:
     """Yield shrinking sets of nodes to avoid, each tolerating a larger violation of the soft spread limits."""
     if not excess:
         return
@@ -363,27 +367,30 @@ def _sample_geometrically(steps: NDArray[np.int64]) -> NDArray[np.int64]:
     return steps[np.geomspace(1, len(steps), MAX_SCORE_TIERS).round().astype(np.int64) - 1]
 
 
-def _node_set_at_step(worse: Sequence[Names], step: int) -> Names:
+def _node_set_at_clamped_index(worse: Sequence[Names], step: int) -> Names:
     """Return the node set at index `step`, the last one if there are fewer, or an empty set if there is none."""
     return worse[min(step, len(worse) - 1)] if worse else frozenset()
 
 
-def _node_sets_by_affinity_score(fleet: topologies.Topology, pod: requests.PodRequest) -> Iterator[Names]:
-    """Yield the nodes that score below the best preferred-affinity weight, then below the second best, and so on."""
+def _avoided_node_tiers_for_affinity(fleet: topologies.Topology, pod: requests.PodRequest) -> Iterator[Names]:
+    """Yield shrinking sets of nodes to avoid for a pod's preferred node affinity.
+
+    The first has the nodes below the best total weight, the next those below the second best, and so on.
+    """
     if not pod.nodes.preferred:
         return
     grades = np.zeros(len(fleet.nodes), dtype=np.int64)
     for weight, term in pod.nodes.preferred:
         fulfilled = node_constraints.NodeConstraints(terms=(term,), tolerations=node_constraints.TOLERATE_ALL_TAINTS)
         grades += weight * node_masks.find_eligible_nodes(fleet, fulfilled).selected
-    able = node_masks.find_eligible_nodes(fleet, pod.nodes).passing_all_constraints
+    able = node_masks.find_eligible_nodes(fleet, pod.nodes).allowed_by_all_constraints
     best = np.unique(grades[able])[:0:-1]
     for grade in _sample_geometrically(best):
         yield _node_names_in_mask(fleet, grades < grade)
 
 
 @lru_cache(maxsize=16)
-def _node_sets_by_penalty_count(
+def _avoided_node_tiers_for_penalties(
     fleet: topologies.Topology, tolerations: tuple[node_constraints.Toleration, ...], spread: tuple[str, ...]
 ) -> tuple[Names, ...]:
     """Return shrinking sets of nodes to avoid: those with any penalty, then those with more, and finally none.

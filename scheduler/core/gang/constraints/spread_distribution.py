@@ -76,9 +76,9 @@ def distribute_pods_over_domains(
 
 
 def _candidate_spread_minimums(counters: Sequence[domain_counts.LevelCounter], size: int) -> Iterator[tuple[int, ...]]:
-    """Yield candidates for each spread's minimum pod count after adding `size` pods.
+    """Yield guesses, one per spread rule, at the pod count of its emptiest domain after adding `size` pods.
 
-    Low values come first, because they use the fewest domains.
+    The skew is measured from that count. Low values come first, because they use the fewest domains.
     """
     ranges = [
         range(counter.pods_in_emptiest_domain, (sum(counter.pods.values()) + size) // len(counter.pods) + 1)

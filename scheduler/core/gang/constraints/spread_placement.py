@@ -28,7 +28,7 @@ def place_under_spread_rules(
 ) -> placements.Placement | reasons.Rejection:
     """Place a gang with the engine; if that violates its spread constraints, retry with the pods pinned to domains."""
     answer = _place_with_bin_packing_fallback(search, gang)
-    if not _required_rules_of_multi_pod_gang(gang) or (isinstance(answer, reasons.Rejection) and answer.permanent):
+    if not _hard_spread_rules_if_multi_pod(gang) or (isinstance(answer, reasons.Rejection) and answer.permanent):
         return answer
     fleet, others = search.snapshot.topology, list(placed_gangs)
     rule = find_violated_spread_rule(fleet, gang, answer, others)
@@ -71,7 +71,7 @@ def find_violated_spread_rule(
     placed_gangs: Iterable[gang_allocations.PlacedGang],
 ) -> gangs.Balance | None:
     """Return the first hard spread constraint that `answer` violates, or None. A rejection violates them all."""
-    rules = _required_rules_of_multi_pod_gang(gang)
+    rules = _hard_spread_rules_if_multi_pod(gang)
     if not rules or isinstance(answer, reasons.Rejection):
         return next(iter(rules), None)
     for rule, level, counter in domain_counts.iterate_required_rules_with_counts(gang, list(placed_gangs), fleet):
@@ -107,7 +107,7 @@ def order_elastic_pods_round_robin(
     """
     level = min(
         filter(
-            None, (fleet.tree.level_index(rule.level) for rule in _required_rules_of_multi_pod_gang(gang) if rule.skew)
+            None, (fleet.tree.level_index(rule.level) for rule in _hard_spread_rules_if_multi_pod(gang) if rule.skew)
         ),
         default=0,
     )
@@ -123,7 +123,7 @@ def order_elastic_pods_round_robin(
     return replace(answer, grants=tuple(answer.grants[rank] for rank in order), choices=choices)
 
 
-def _required_rules_of_multi_pod_gang(gang: gangs.Gang) -> list[gangs.Balance]:
+def _hard_spread_rules_if_multi_pod(gang: gangs.Gang) -> list[gangs.Balance]:
     """Return the gang's hard spread constraints, or [] for a single pod, which is already excluded from full domains."""
     return domain_counts.required_spread_rules(gang) if gang.size > 1 else []
 
@@ -137,26 +137,26 @@ def pinned_variants_satisfying_spread(
     """
     counters = (
         domain_counts.iterate_required_rules_with_counts(gang, placed_gangs, search.snapshot.topology)
-        if _required_rules_of_multi_pod_gang(gang)
+        if _hard_spread_rules_if_multi_pod(gang)
         else ()
     )
     rules = [(rule, level, counter) for rule, level, counter in counters if level]
     if not rules:
         return
     whole = False
-    for bound in _pin_within_each_required_domain(search, gang, rules, gang.size):
+    for bound in _pinned_variant_per_required_domain(search, gang, rules, gang.size):
         whole = True
         yield bound
     low, high, best = gang.min_pods_to_start, gang.size - 1, None
     while not whole and low <= high:  # If more pods can be spread, so can fewer.
         middle = (low + high) // 2
-        part = next(_pin_within_each_required_domain(search, gang, rules, middle), None)
+        part = next(_pinned_variant_per_required_domain(search, gang, rules, middle), None)
         low, high, best = (low, middle - 1, best) if part is None else (middle + 1, high, part)
     if best is not None:
         yield best
 
 
-def _pin_within_each_required_domain(
+def _pinned_variant_per_required_domain(
     search: searches.PlacementSearch, gang: gangs.Gang, rules: RulesWithCounts, size: int
 ) -> Iterator[gangs.Gang]:
     """Yield variants of `gang` whose first `size` pods are assigned to domains that satisfy its spread constraints.
@@ -246,16 +246,17 @@ def _try_pinning_pods_to_domains(
         bound[role.name] = replace(part, places=places)
         if role is not needed[-1] and not _try_allocating_role(work, gang, bound[role.name]):
             return None
-    if narrowest_first and _do_new_pods_exceed_limit(before, rules):
+    if narrowest_first and _do_new_pods_violate_spread(before, rules):
         return None
     return replace(gang, roles=tuple(bound[role.name] for role in gang.roles if role.name in bound), min_member=0)
 
 
 def _without_skew(counter: domain_counts.LevelCounter) -> domain_counts.LevelCounter:
+    """Return a copy of a spread rule's pod counter that enforces only its fixed limit per domain, not its skew."""
     return replace(counter, max_skew=0, max_pods=counter.fixed_pod_limit_per_domain)
 
 
-def _do_new_pods_exceed_limit(before: RulesWithCounts, after: RulesWithCounts) -> bool:
+def _do_new_pods_violate_spread(before: RulesWithCounts, after: RulesWithCounts) -> bool:
     """Return whether a domain that has received pods is above the limit of a constraint."""
     return any(
         new.domains_over_limit(domain for domain, pods in new.pods.items() if pods > old.pods[domain])
@@ -265,7 +266,7 @@ def _do_new_pods_exceed_limit(before: RulesWithCounts, after: RulesWithCounts) -
 
 def _count_usable_domains(search: searches.PlacementSearch, role: gangs.Role, level: int) -> int:
     """Return how many domains of a level have a node that the pods of a role may use."""
-    usable = node_masks.find_eligible_nodes(search.snapshot.topology, role.request.nodes).passing_all_constraints
+    usable = node_masks.find_eligible_nodes(search.snapshot.topology, role.request.nodes).allowed_by_all_constraints
     return len(np.unique(search.topology_tree.ancestor[level][usable]))
 
 
@@ -313,7 +314,7 @@ def _distribute_role_over_domains(
     inside = gangs.build_nested_segment((segment.level, segment.size) for segment in finer)
     inner = replace(role, constraint=gangs.TopologyConstraint(), segment=inside)
     limit = domain_capacity.resolve_role_constraints(tree, gangs.TopologyConstraint(), inner)
-    free = role_choice.capacity_in_search_domain(
+    free = role_choice.role_capacity_in_search_domain(
         search, search.score.compile_request(role.request), limit
     ).in_whole_segments
     return (

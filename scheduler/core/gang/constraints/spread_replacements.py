@@ -18,7 +18,7 @@ MAX_MOVED_PODS = 16
 """The maximum number of pods that are moved. Each costs one more search."""
 
 
-def rebalance_new_pods(
+def enforce_spread_on_new_pods(
     search: searches.PlacementSearch,
     gang: gangs.Gang,
     running: replacements.RunningGrants,
@@ -113,7 +113,7 @@ def _variants_with_missing_pods_pinned(
     fleet, tree = search.snapshot.topology, search.topology_tree
     rules = (
         replace(rule, there=(*rule.there, *((tree.names[vertex], 1) for vertex in own.values())))
-        for rule, _, own in _required_rules_counting_own_pods(fleet, gang, running, placed_gangs)
+        for rule, _, own in _hard_spread_counts_with_own_pods(fleet, gang, running, placed_gangs)
     )
     missing = Counter(role.name for rank, role, _ in gang.pods_in_rank_order() if rank not in running)
     roles = tuple(gangs.Role(role.name, missing[role.name], role.request) for role in gang.roles if missing[role.name])
@@ -134,7 +134,7 @@ def _variants_with_missing_pods_pinned(
         yield replace(gang, roles=tuple(whole), min_member=0)
 
 
-def is_spread_no_worse(
+def does_not_newly_violate_spread(
     fleet: topologies.Topology,
     running: replacements.RunningGrants,
     other: placements.Placement,
@@ -185,7 +185,7 @@ def _place_ranks_again(
     return fill(left, gang, others, {rank: pick for rank, pick in enumerate(answer.choices) if rank not in moved})
 
 
-def _required_rules_counting_own_pods(
+def _hard_spread_counts_with_own_pods(
     fleet: topologies.Topology,
     gang: gangs.Gang,
     grants: replacements.RunningGrants,
@@ -211,7 +211,7 @@ def _domains_full_for_role(
     """Return the domains that can't take one more pod of a role."""
     counters = (
         counter
-        for rule, counter, _ in _required_rules_counting_own_pods(fleet, gang, grants, placed_gangs)
+        for rule, counter, _ in _hard_spread_counts_with_own_pods(fleet, gang, grants, placed_gangs)
         if rule.applies_to_role(role)
     )
     return {fleet.tree.names[vertex] for counter in counters for vertex in counter.full_domains()}
@@ -225,7 +225,7 @@ def _find_new_pod_violating_spread(
     placed_gangs: Sequence[gang_allocations.PlacedGang],
 ) -> tuple[int, str, str] | None:
     """Return the rank, role and domain of a new pod that violates a hard spread constraint, or None."""
-    for _, counter, own in _required_rules_counting_own_pods(fleet, gang, dict(enumerate(answer.grants)), placed_gangs):
+    for _, counter, own in _hard_spread_counts_with_own_pods(fleet, gang, dict(enumerate(answer.grants)), placed_gangs):
         new = {vertex: rank for rank, vertex in own.items() if rank not in running}
         if over := counter.domains_over_limit(new):
             fullest = max(over, key=counter.pods.__getitem__)

@@ -82,14 +82,14 @@ def find_gangs_that_must_end(
 
     running = sorted((_running_gangs_among(state, among)), key=preference_key)
     check = FitCheck(state, gang, on_one_model=True)
-    if check.try_fit_without(running) is None:
+    if check.find_placement_without_gangs(running) is None:
         check = replace(check, on_one_model=False)
-        if check.try_fit_without(running) is None:
+        if check.find_placement_without_gangs(running) is None:
             return None
     count = bisect.bisect_left(
-        range(len(running)), True, key=lambda first: bool(check.try_fit_without(running[:first]))
+        range(len(running)), True, key=lambda first: bool(check.find_placement_without_gangs(running[:first]))
     )
-    found = check.try_fit_without(running[:count]) if count else None
+    found = check.find_placement_without_gangs(running[:count]) if count else None
     return found and _minimize_blockers(check, found)
 
 
@@ -106,7 +106,7 @@ class FitCheck:
         entry = self.state.queue.waiting.get(self.gang.name)
         return exclusions.find_exclusions(self.state, self.gang, entry.key if entry else None).nodes
 
-    def try_fit_without(self, ended_gangs: Sequence[RunningGang]) -> Blockers | None:
+    def find_placement_without_gangs(self, ended_gangs: Sequence[RunningGang]) -> Blockers | None:
         """Return `ended_gangs` and the gang's placement if it has quota and capacity without them, else None."""
         state, ledger, names = self.state, self.state.ledger.what_if_copy(), {each.gang.name for each in ended_gangs}
         for each in ended_gangs if ledger.quotas else ():
@@ -120,7 +120,7 @@ class FitCheck:
         listed = {
             holder
             for each in ended_gangs
-            for holder in state.gang_history.pods_and_claims_of_hidden_gang(each.gang.name)
+            for holder in state.gang_history.untracked_gang_pods_and_claims(each.gang.name)
         }
         free = state.capacity.free_capacity_after_terminations(
             self.gang, [grant for each in ended_gangs for grant in each.grants], staying_pods=listed
@@ -140,10 +140,11 @@ class FitCheck:
 
 
 def _running_gangs_among(state: state_views.StateView, among: Container[str] | None) -> Iterator[RunningGang]:
+    """Yield the running gangs named in `among`, or all for None, including those whose devices cannot be tracked."""
     for each in (each for each in state.placed_gangs if among is None or each.gang.name in among):
         yield RunningGang(each.gang_with_allocated_pods_only(), each.placement.grants, known_end_time(state, each))
-    taken = {gang.name: grants for gang, grants in node_choice.hidden_gangs_with_grants(state)}
-    for name, hidden in state.gang_history.hidden_gangs.items():
+    taken = {gang.name: grants for gang, grants in node_choice.untracked_gangs_with_grants(state)}
+    for name, hidden in state.gang_history.untracked_gangs.items():
         if among is None or name in among:
             yield RunningGang(hidden.gang, taken.get(name, ()))
 
@@ -159,5 +160,9 @@ def _minimize_blockers(check: FitCheck, found: Blockers) -> Blockers:
         for is_elsewhere in (False, True)
     )
     return victim_search.drop_victims_by_bisection(
-        every, groups, found, lambda rest, _: check.try_fit_without(rest) if rest else None, MAX_SPARING_ATTEMPTS
+        every,
+        groups,
+        found,
+        lambda rest, _: check.find_placement_without_gangs(rest) if rest else None,
+        MAX_SPARING_ATTEMPTS,
     )[1]

@@ -34,7 +34,7 @@ class _DomainOutlook(NamedTuple):
     vertex: int
 
 
-def name_domain_that_frees_sooner(probe: probes.PlacementProbe, refusal: Rejection) -> Rejection:
+def report_domain_that_frees_sooner(probe: probes.PlacementProbe, refusal: Rejection) -> Rejection:
     """Return the rejection with a better domain named as the closest to fitting, if there is one.
 
     Another domain is better if the one that the engine named never becomes free, or if known run times free it earlier.
@@ -55,7 +55,7 @@ def name_domain_that_frees_sooner(probe: probes.PlacementProbe, refusal: Rejecti
     if best.free_at < UNKNOWN:
         best = min(able, key=lambda each: (each.free_at, -each.pods, -each.gpus))
     there = (
-        probe.find_shortage_by_counting(probe.effective_request, within=best.vertex)
+        probe.rejection_from_resource_totals(probe.effective_request, within=best.vertex)
         if best.vertex != named
         else refusal
     )

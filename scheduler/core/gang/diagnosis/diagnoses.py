@@ -62,7 +62,7 @@ CAPACITY_STEPS: tuple[Step[probes.PlacementProbe], ...] = (
     (ALL_REASONS, user_constraints.blame_selectors_or_taints),
     ({Reason.SEARCH_LIMIT}, shortfalls.prove_shortage_including_followers),
     (ALL_REASONS, shortfalls.correct_unusable_closest_domain),
-    ({Reason.GPUS, Reason.SHAPE, Reason.DOMAIN}, closest_domains.name_domain_that_frees_sooner),
+    ({Reason.GPUS, Reason.SHAPE, Reason.DOMAIN}, closest_domains.report_domain_that_frees_sooner),
     ({Reason.DOMAIN}, shortfalls.add_non_device_shortages_in_domain),
     ({Reason.GPUS}, shortfalls.recount_shortage_over_all_alternatives),
     ({Reason.SEARCH_LIMIT}, shortfalls.prove_shortage_on_usable_nodes),
@@ -71,13 +71,13 @@ CAPACITY_STEPS: tuple[Step[probes.PlacementProbe], ...] = (
     ({Reason.CLOSED}, relaxations.blame_topology_spread),
     (SHORTAGES, relaxations.blame_taints_or_unschedulable_nodes),
     (SHORTAGES, shortfalls.add_other_lacking_resources),
-    ({*SHORTAGES, Reason.QUOTA}, shortfalls.add_later_stages_cause),
+    ({*SHORTAGES, Reason.QUOTA}, shortfalls.add_cause_for_future_pods),
 )
 
 TOPOLOGY_STEPS: tuple[Step[probes.PlacementProbe], ...] = (
     (ALL_REASONS, _add_reserved_nodes_cause),
     (ALL_REASONS, shortfalls.correct_unusable_closest_domain),
-    (ALL_REASONS, user_constraints.restate_as_leader_domain_shortage),
+    (ALL_REASONS, user_constraints.restate_as_too_few_leader_domains),
     ({Reason.SPREAD}, user_constraints.move_spread_level_into_cause),
 )
 
@@ -88,13 +88,13 @@ GROWTH_STEPS: tuple[Step[growth.GrowthProbe], ...] = (
     (SHORTAGES, growth.replace_shortage_with_blocking_rule),
     ({Reason.TOO_LARGE}, growth.restate_too_large_as_shortage),
     (SHORTAGES, user_constraints.add_segment_size_cause),
-    (LEADER_DOMAIN_REASONS, user_constraints.restate_as_leader_domain_shortage),
+    (LEADER_DOMAIN_REASONS, user_constraints.restate_as_too_few_leader_domains),
 )
 
 PERMANENT_REJECTION_STEPS: tuple[Step[probes.PlacementProbe], ...] = (
     (ALL_REASONS, user_constraints.blame_selectors_or_taints),
     (ALL_REASONS, user_constraints.omit_closest_domain_for_spread),
-    (LEADER_DOMAIN_REASONS, user_constraints.restate_as_leader_domain_shortage),
+    (LEADER_DOMAIN_REASONS, user_constraints.restate_as_too_few_leader_domains),
 )
 
 
@@ -174,6 +174,10 @@ def _is_local_disk_shortage(refusal: Rejection) -> bool:
 def _apply_refinement_steps[P: probes.PlacementProbe](
     probe: P, refusal: Rejection, steps: Iterable[Step[P]]
 ) -> Rejection:
+    """Pass a rejection through each of `steps` that applies to its current reason, and return the result.
+
+    A rejection for GPUs that other tenants do not lend is returned unchanged.
+    """
     if refusal.get_fact_of_cause("NotLentBy", "tenants"):  # The steps look at the nodes, where the gang fits.
         return refusal
     for among, step in steps:

@@ -45,7 +45,7 @@ class GrowthProbe(probes.PlacementProbe):
         )
 
     @cached_property
-    def unplaced_pod_counts(self) -> list[tuple[gangs.Role, int]]:
+    def unplaced_pod_counts_by_role(self) -> list[tuple[gangs.Role, int]]:
         """The roles that have unplaced pods, with the number of those."""
         running = Counter(role.name for _, role, _ in self.effective_request.pods_at_ranks(self.running_grants_by_rank))
         return [(role, count) for role in self.effective_request.roles if (count := role.count - running[role.name])]
@@ -54,7 +54,7 @@ class GrowthProbe(probes.PlacementProbe):
     def new_pods_as_gang(self) -> gangs.Gang:
         """The unplaced pods as a separate gang, without topology or inter-pod constraints."""
         counts = Counter[requests.PodRequest]()
-        for role, count in self.unplaced_pod_counts:
+        for role, count in self.unplaced_pod_counts_by_role:
             counts[role.request] += count
         roles = (gangs.Role(f"new-{turn}", counts[pod], replace(pod, caps=())) for turn, pod in enumerate(counts))
         return gangs.Gang(self.gang.name, tuple(roles))
@@ -77,7 +77,7 @@ def correct_unusable_closest_domain(probe: GrowthProbe, refusal: Rejection) -> R
         return shortfalls.correct_unusable_closest_domain(probes.PlacementProbe(probe.machine, probe.gang), refusal)
     tree, asked = probe.fleet.tree, probe.effective_request
     named = trees.vertex_index_by_name(tree).get(refusal.nearest, 0) if refusal.level else 0
-    roles = [role for role, _ in probe.unplaced_pod_counts]
+    roles = [role for role, _ in probe.unplaced_pod_counts_by_role]
     pod_requests = {request for role in roles for request in (role.request, *role.request.alternatives)}
     if not named or not roles or tree.sum_by_domain(probe.pod_capacity_of_empty_nodes(*pod_requests))[named]:
         return refusal
@@ -97,7 +97,7 @@ def correct_unusable_closest_domain(probe: GrowthProbe, refusal: Rejection) -> R
         return replace(refusal, nearest="")  # The engine does not report which new pod failed.
     gpus = tree.sum_by_domain(np.bitwise_count(probe.free_capacity.free_mask).astype(np.int64) * (fit > 0))
     vertex = int(np.where(domain_capacity > 0, gpus, -1).argmax())
-    there = probe.find_shortage_by_counting(
+    there = probe.rejection_from_resource_totals(
         gangs.Gang(asked.name, (gangs.Role(role.name, segment.size, role.request),)), within=vertex
     )
     if there.permanent or there.reason is Reason.SEARCH_LIMIT:
@@ -131,7 +131,7 @@ def recount_shortage_for_all_new_pods(probe: GrowthProbe, refusal: Rejection) ->
     sums = filter(
         None,
         (
-            probe.find_shortage_by_counting(probe.new_pods_as_gang, within=vertex),
+            probe.rejection_from_resource_totals(probe.new_pods_as_gang, within=vertex),
             probe.find_shortage_on_usable_nodes(probe.new_pods_as_gang, vertex),
         ),
     )

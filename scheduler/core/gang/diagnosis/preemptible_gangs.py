@@ -10,7 +10,7 @@ from scheduler.core.placement import engine
 from scheduler.core.snapshot import node_masks, snapshots
 
 
-def eventual_preemption_rights(
+def preemption_rights_after_waiting(
     machine: decision_machine.MachineView, gang: gangs.Gang, partly: bool = True
 ) -> rights.PreemptionRights:
     """Return the preemption rights that a gang will have once it has waited long enough to claim its fair share.
@@ -30,7 +30,7 @@ def names_of_possible_victims(
 
     With `partly`, include gangs of which their users protect some pods.
     """
-    own = eventual_preemption_rights(machine, gang, partly)
+    own = preemption_rights_after_waiting(machine, gang, partly)
     return {
         each.gang.name
         for each in machine.placed_gangs
@@ -82,13 +82,15 @@ def capacity_after_all_preemptions(
     return foreign.snapshot_without_holders(machine.snapshot, removed_pods, grants)
 
 
-def could_start_by_preempting(machine: decision_machine.MachineView, gang: gangs.Gang, victim: gangs.Gang) -> bool:
+def could_start_by_preempting_everything(
+    machine: decision_machine.MachineView, gang: gangs.Gang, victim: gangs.Gang
+) -> bool:
     """Return whether a waiting gang could get quota and capacity by preempting `victim` and every other candidate."""
     ledger = machine.ledger
     if not (
         gang.tenant == victim.tenant
         or ledger.has_quota_for(gang)
-        or eventual_preemption_rights(machine, gang).entitlement.reclaimable_models
+        or preemption_rights_after_waiting(machine, gang).entitlement.reclaimable_models
     ):
         return False
     return engine.minimum_size_fits(
@@ -103,4 +105,4 @@ def can_use_any_of_nodes(machine: decision_machine.MachineView, gang: gangs.Gang
     """Return whether the selectors and tolerations of any pod of the gang allow one of `nodes`."""
     fleet = machine.scoring.topology
     rows = [fleet.row[name] for name in nodes if name in fleet.row]
-    return bool(node_masks.nodes_eligible_for_any_pod(fleet, gang).passing_permanent_constraints[rows].any())
+    return bool(node_masks.nodes_eligible_for_any_pod(fleet, gang).allowed_by_permanent_constraints[rows].any())

@@ -58,7 +58,7 @@ class PlacementProbe:
         """Return whether `gang`, a variant of the probed gang, fits now."""
         return engine.minimum_size_fits(self.free_capacity, gang, self.machine.scoring, self.machine.tiers)
 
-    def find_shortage_by_counting(
+    def rejection_from_resource_totals(
         self, gang: gangs.Gang, free: snapshots.Snapshot | None = None, within: int = 0
     ) -> reasons.Rejection:
         """Return the shortage that counting resources proves for `gang`, or a `SEARCH_LIMIT` rejection if it proves none."""
@@ -67,12 +67,15 @@ class PlacementProbe:
 
     def may_fit_when_idle(self, gang: gangs.Gang) -> bool:
         """Return whether counting resources leaves it possible that `gang` fits once nothing else runs."""
-        return self.find_shortage_by_counting(gang, self.capacity_if_cluster_idle).reason is reasons.Reason.SEARCH_LIMIT
+        return (
+            self.rejection_from_resource_totals(gang, self.capacity_if_cluster_idle).reason
+            is reasons.Reason.SEARCH_LIMIT
+        )
 
     def find_shortage_on_usable_nodes(self, gang: gangs.Gang, within: int = 0) -> reasons.Rejection | None:
         """Return the combined shortage of the gang's roles on their usable nodes, whichever alternatives they get, or None."""
         wanted = [
-            role_pools.smallest_demand_of_alternatives(role.request, self.machine.scoring.compile_request)
+            role_pools.lower_bound_demand_of_alternatives(role.request, self.machine.scoring.compile_request)
             for role in gang.roles
         ]
         return role_pools.find_shared_pool_shortage(self.free_capacity, gang, wanted, within)

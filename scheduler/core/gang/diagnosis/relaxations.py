@@ -56,7 +56,7 @@ def blame_node_exclusions(probe: probes.PlacementProbe, refusal: Rejection) -> R
     )
     if found is None:
         return refusal
-    return _add_capacity_elsewhere_cause(
+    return _restate_as_capacity_elsewhere(
         refusal, _reason_for_domain_exclusion(probe) if found is without_excluded_domains else Reason.CLOSED
     )
 
@@ -66,7 +66,7 @@ def blame_rules_among_own_pods(probe: probes.PlacementProbe, refusal: Rejection)
     if not first_relaxation_that_fits(probe.effective_request, probe.fits_now, _without_rules_among_own_pods):
         return refusal
     spread = any(rule.skew and not rule.soft for rule in probe.effective_request.balances)
-    return _add_capacity_elsewhere_cause(refusal, Reason.SPREAD if spread else Reason.CLOSED)
+    return _restate_as_capacity_elsewhere(refusal, Reason.SPREAD if spread else Reason.CLOSED)
 
 
 def blame_topology_spread(probe: probes.PlacementProbe, refusal: Rejection) -> Rejection:
@@ -95,7 +95,7 @@ def blame_taints_or_unschedulable_nodes(probe: probes.PlacementProbe, refusal: R
         return refusal
 
     def may_fit(variant: gangs.Gang) -> bool:
-        answer = probe.find_shortage_by_counting(variant, probe.capacity_if_cluster_idle)
+        answer = probe.rejection_from_resource_totals(variant, probe.capacity_if_cluster_idle)
         return answer.permanent or answer.reason is Reason.SEARCH_LIMIT
 
     tolerating = replace(gang, roles=tuple(map(_drop_transient_rules_except_taints, gang.roles)))
@@ -127,7 +127,8 @@ def remove_irrelevant_spread_causes(probe: probes.PlacementProbe, refusal: Rejec
     )
 
 
-def _add_capacity_elsewhere_cause(refusal: Rejection, reason: reasons.Reason) -> Rejection:
+def _restate_as_capacity_elsewhere(refusal: Rejection, reason: reasons.Reason) -> Rejection:
+    """Give a rejection the new `reason`, and a cause which says that capacity is free where the gang may not go."""
     cause = Cause.from_facts("CapacityElsewhere", missing=refusal.missing, unit=refusal.resource)
     return replace(refusal, reason=reason, nearest="").with_causes_prepended(cause)
 

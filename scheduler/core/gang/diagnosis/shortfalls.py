@@ -30,7 +30,7 @@ def correct_unusable_closest_domain(probe: probes.PlacementProbe, refusal: Rejec
     if domain_capacity[named] or not domain_capacity.any():
         return refusal
     return refusal.with_shortage_from(
-        probe.find_shortage_by_counting(probe.effective_request, within=int(domain_capacity.argmax()))
+        probe.rejection_from_resource_totals(probe.effective_request, within=int(domain_capacity.argmax()))
     )
 
 
@@ -42,7 +42,7 @@ def prove_shortage_including_followers(probe: probes.PlacementProbe, refusal: Re
     """
     if not any(role.followers for role in probe.gang.roles):
         return refusal
-    summed = probe.find_shortage_by_counting(
+    summed = probe.rejection_from_resource_totals(
         replace(
             probe.effective_request,
             roles=tuple(replace(role, followers=None) for role in probe.effective_request.roles),
@@ -53,8 +53,8 @@ def prove_shortage_including_followers(probe: probes.PlacementProbe, refusal: Re
     return _replace_with_proven_shortage(refusal, summed.with_causes_prepended(LATER_STAGES))
 
 
-def add_later_stages_cause(probe: probes.PlacementProbe, refusal: Rejection) -> Rejection:
-    """State that a shortage includes the pods of later stages, which the user cannot see yet."""
+def add_cause_for_future_pods(probe: probes.PlacementProbe, refusal: Rejection) -> Rejection:
+    """Add a cause saying that a shortage counts pods which the workload creates later, so the user cannot see them."""
     counted = probe.gang.later_stage_roles and probe.effective_request.size > probe.gang.size
     return refusal.with_causes_prepended(LATER_STAGES) if counted and LATER_STAGES not in refusal.causes else refusal
 

@@ -29,8 +29,8 @@ def blame_selectors_or_taints(probe: probes.PlacementProbe, refusal: Rejection) 
             )
             if (
                 there is not None
-                and own.passing_permanent_constraints.any()
-                and not own.passing_permanent_constraints[there].any()
+                and own.allowed_by_permanent_constraints.any()
+                and not own.allowed_by_permanent_constraints[there].any()
             ):
                 tainted = bool(own.selected[there].any())
                 cause = Cause.from_facts("NoNodeInDomain", role=role.name, domain=name, tainted=tainted)
@@ -39,7 +39,7 @@ def blame_selectors_or_taints(probe: probes.PlacementProbe, refusal: Rejection) 
     return refusal
 
 
-def restate_as_leader_domain_shortage(probe: probes.PlacementProbe, refusal: Rejection) -> Rejection:
+def restate_as_too_few_leader_domains(probe: probes.PlacementProbe, refusal: Rejection) -> Rejection:
     """Reword a rejection to state that too few domains can hold a leader pod together with its followers.
 
     Followers are pods that a controller creates only after their leader pod is placed. The placement engine reports
@@ -60,7 +60,7 @@ def restate_as_leader_domain_shortage(probe: probes.PlacementProbe, refusal: Rej
     [asked] = placing.build_restricted_request(probe.machine, gang).roles
     group = gangs.Role(role.name, size, replace(asked.request, caps=()))
     whole = gangs.Gang(gang.name, (group,), constraint=gangs.TopologyConstraint(level))
-    own = probe.find_shortage_by_counting(whole, probe.machine.capacity.free_capacity_for(gang))
+    own = probe.rejection_from_resource_totals(whole, probe.machine.capacity.free_capacity_for(gang))
     if own.reason is not Reason.DOMAIN or own.permanent != refusal.permanent:
         return refusal
     return replace(refusal.with_shortage_from(own), level=level)

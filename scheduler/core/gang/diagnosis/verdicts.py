@@ -128,7 +128,7 @@ class VerdictCache:
 
     def clear_if_outdated(self, machine: decision_machine.MachineView) -> None:
         """Clear the cache if capacity or quota usage has changed, if the cache is full, or if no gang is waiting."""
-        use = machine.ledger.tree, machine.ledger.use.used_milli(ROOT), len(machine.gang_history.hidden_gangs)
+        use = machine.ledger.tree, machine.ledger.use.used_milli(ROOT), len(machine.gang_history.untracked_gangs)
         version = (
             machine.snapshot.version,
             machine.decision_count,
@@ -155,7 +155,7 @@ class _VerdictBuilder:
         machine, refusal = self.machine, self.refusal
         stated = next((each for each in refusal.causes if each.reason in ("NotLent", "LimitReached")), None)
         at_limit = bool(self._exceeded_limit_causes) or (
-            self.gang.guaranteed and self._quota_excess.node == self.gang.tenant
+            self.gang.guaranteed and self._exceeded_quota_limit.node == self.gang.tenant
         )
         is_own = stated is None or (at_limit and not self._can_start_without_borrowing)
         # Where nodes come on demand, the tenant's limit is what keeps them away.
@@ -169,7 +169,7 @@ class _VerdictBuilder:
         if not refusal.permanent and self._capacity_shortage_ignoring_quota is not None:
             verdict = self.explain_gpu_shortage(self._capacity_shortage_ignoring_quota)
             return replace(verdict, further=verdict.further + self._exceeded_limit_causes)
-        return self._explain_shared_limit(stated)
+        return self._explain_limit_shared_by_tenants(stated)
 
     def explain_gpu_shortage(self, shortage: Rejection) -> Verdict:
         """Return the verdict for a shortage of GPUs, adding why the tenant's quota does not get the gang those GPUs.
@@ -223,19 +223,19 @@ class _VerdictBuilder:
             further += (Cause("QuotaAndCapacity"),)
         if (
             (wait := self._build_wait_remedy()) == WAIT
-            and self._running_gangs_of_own_tenant
+            and self._own_tenant_gang_names_if_few
             and refusal.get_fact_of_cause("OverLimit", "child") == ""
         ):
             limit = self._exceeded_limit_causes[0]
             refusal = refusal.with_cause_replaced(
-                limit, limit, Cause.from_facts("HeldBy", gangs=self._running_gangs_of_own_tenant)
+                limit, limit, Cause.from_facts("HeldBy", gangs=self._own_tenant_gang_names_if_few)
             )
         borrow = (Cause("AllowBorrowing"),) if refusal.get_fact_of_cause("CannotRestart", "tenant") else ()
         return Verdict(refusal, (wait, *self._suggest_less_cpu_or_memory(), *borrow, more), further)
 
-    def _explain_shared_limit(self, stated: Cause) -> Verdict:
+    def _explain_limit_shared_by_tenants(self, stated: Cause) -> Verdict:
         """Return the verdict on a gang that fits on the nodes, but not under a limit that it shares with other tenants."""
-        refusal, tenant, model = self.refusal, self.gang.tenant, self._quota_excess.model
+        refusal, tenant, model = self.refusal, self.gang.tenant, self._exceeded_quota_limit.model
         if self._can_start_without_borrowing:
             reason = Reason.TOO_LARGE if refusal.permanent else Reason.GPUS
             refusal = replace(refusal, reason=reason, nearest=self.machine.scoring.topology.tree.names[0])
@@ -248,7 +248,7 @@ class _VerdictBuilder:
             )
         if not self._tenants_withholding_quota:
             return Verdict(refusal)
-        left = max(0, self._minimum_cost_milli - self._quota_excess.milli)
+        left = max(0, self._minimum_cost_milli - self._exceeded_quota_limit.milli)
         unlent = Cause.from_facts(
             "NotLentBy",
             tenants=self._tenants_withholding_quota,
@@ -262,29 +262,31 @@ class _VerdictBuilder:
     # Quota.
 
     @cached_property
-    def _ledger_to_check_against(self) -> quotas.Ledger:
+    def _ledger_emptied_if_rejection_permanent(self) -> quotas.Ledger:
+        """The quota ledger: without any usage for a permanent rejection, and otherwise as it is now."""
         return self.machine.ledger.copy_without_usage() if self.refusal.permanent else self.machine.ledger
 
     @cached_property
     def _minimum_cost_milli(self) -> int:
-        return self._ledger_to_check_against.minimum_cost_milli(self.gang)
+        """The quota, in milli-GPUs, that the gang needs to start at its minimum size."""
+        return self._ledger_emptied_if_rejection_permanent.minimum_cost_milli(self.gang)
 
     @cached_property
-    def _quota_excess(self) -> accounts.Excess:
-        return self._ledger_to_check_against.find_exceeded_limit(self.gang)
+    def _exceeded_quota_limit(self) -> accounts.Excess:
+        return self._ledger_emptied_if_rejection_permanent.find_exceeded_limit(self.gang)
 
     @cached_property
     def _can_start_without_borrowing(self) -> bool:
-        return self._ledger_to_check_against.can_start_without_borrowing(self.gang)
+        return self._ledger_emptied_if_rejection_permanent.can_start_without_borrowing(self.gang)
 
     @cached_property
     def _exceeded_limit_causes(self) -> tuple[Cause, ...]:
         """The limits of Tenant objects that the gang exceeds, the lowest first."""
-        tree, found = self._ledger_to_check_against.tree, list[Cause]()
+        tree, found = self._ledger_emptied_if_rejection_permanent.tree, list[Cause]()
         for tenant in (name for name in tree[self.gang.tenant].path if tree[name].is_object):
-            for model in dict.fromkeys((self._quota_excess.model, ANY)):
+            for model in dict.fromkeys((self._exceeded_quota_limit.model, ANY)):
                 used, most = (
-                    self._ledger_to_check_against.use.used_milli(tenant, model),
+                    self._ledger_emptied_if_rejection_permanent.use.used_milli(tenant, model),
                     tree[tenant].quota_limit(model).ceiling,
                 )
                 if model in tree[tenant].stated and used + self._minimum_cost_milli > most:
@@ -305,13 +307,13 @@ class _VerdictBuilder:
     @cached_property
     def _tenants_withholding_quota(self) -> tuple[str, ...]:
         """The other tenants whose unlent quota counts against an exceeded limit."""
-        use, tenant = self._ledger_to_check_against.use, self.gang.tenant
+        use, tenant = self._ledger_emptied_if_rejection_permanent.use, self.gang.tenant
         return use.tenants_withholding_idle_quota(
-            tenant, self._quota_excess.model, use.highest_ancestor_over_limit(tenant, self._minimum_cost_milli)
+            tenant, self._exceeded_quota_limit.model, use.highest_ancestor_over_limit(tenant, self._minimum_cost_milli)
         )
 
     @cached_property
-    def _running_gangs_of_own_tenant(self) -> tuple[str, ...]:
+    def _own_tenant_gang_names_if_few(self) -> tuple[str, ...]:
         """The tenant's running gangs with GPUs, the largest first, or none if there are more than `MAX_NAMED_GANGS`."""
         found = list[tuple[int, str]]()
         for each in self.machine.placed_gangs:
@@ -325,7 +327,7 @@ class _VerdictBuilder:
 
     def _causes_if_gang_must_borrow(self) -> Iterator[Cause]:
         """Yield a cause if the gang and its tenant's current usage together exceed the nominal quota."""
-        tenant, ledger = self.gang.tenant, self._ledger_to_check_against
+        tenant, ledger = self.gang.tenant, self._ledger_emptied_if_rejection_permanent
         used, nominal = ledger.use.used_milli(tenant), ledger.tree[tenant].quota_limit().nominal
         if used + self._minimum_cost_milli > nominal:
             yield Cause.from_facts(
@@ -334,23 +336,24 @@ class _VerdictBuilder:
                 used=used,
                 nominal=nominal,
                 need=self._minimum_cost_milli,
-                gangs=self._running_gangs_of_own_tenant,
+                gangs=self._own_tenant_gang_names_if_few,
             )
 
     def _borrowing_gangs_of_other_tenants(self) -> list[blockers.RunningGang]:
         """Return the running gangs of other tenants that are borrowing.
 
-        Neither their own tenant's quota covers them, nor that of an ancestor which this gang's tenant does not share.
+        They are within neither their own tenant's nominal quota, nor that of an ancestor which this gang's tenant
+        does not share.
         """
-        machine, ledger = self.machine, self._ledger_to_check_against
+        machine, ledger = self.machine, self._ledger_emptied_if_rejection_permanent
         borrowers = {name for name in ledger.used if name != self.gang.tenant and ledger.is_borrowing(name)}
         if not borrowers:
             return []
-        cover = preemptible_gangs.eventual_preemption_rights(machine, self.gang).cover
+        cover = preemptible_gangs.preemption_rights_after_waiting(machine, self.gang).cover
         loans = (
             each
             for each in machine.placed_gangs
-            if each.gang.tenant in borrowers and not cover.count_covered_pods(each.gang)
+            if each.gang.tenant in borrowers and not cover.count_pods_within_quota(each.gang)
         )
         return [
             blockers.RunningGang(each.gang_with_allocated_pods_only(), each.placement.grants)
@@ -363,13 +366,13 @@ class _VerdictBuilder:
     ) -> Sequence[blockers.RunningGang]:
         """Return running gangs whose preemption would let the gang fit, or none.
 
-        These are the borrowing gangs in `loans`, and if necessary covered jobs that may be preempted in exchange for
-        them.
+        These are the borrowing gangs in `loans` and, if necessary, jobs within their nominal quota that may be
+        preempted in exchange for them.
         """
         machine = self.machine
-        if not loans or blockers.FitCheck(machine, self.gang).try_fit_without(loans):
+        if not loans or blockers.FitCheck(machine, self.gang).find_placement_without_gangs(loans):
             return loans
-        own = preemptible_gangs.eventual_preemption_rights(machine, self.gang)
+        own = preemptible_gangs.preemption_rights_after_waiting(machine, self.gang)
         covered = {
             each.gang.name
             for each, right in own.iterate_preemptible_gangs()
@@ -391,8 +394,8 @@ class _VerdictBuilder:
         ]
         if (
             others
-            and self._ledger_to_check_against.can_start_without_borrowing(self.gang)
-            and blockers.FitCheck(self.machine, self.gang).try_fit_without(others)
+            and self._ledger_emptied_if_rejection_permanent.can_start_without_borrowing(self.gang)
+            and blockers.FitCheck(self.machine, self.gang).find_placement_without_gangs(others)
         ):
             yield self._cause_if_cpu_or_memory_blocks() or Cause.from_facts(
                 "CoveredInTheWay", tenant=tenant, borrowers=_tenant_names_of(loans)
@@ -419,7 +422,7 @@ class _VerdictBuilder:
             if use.used_milli(name) + more > use.tree[name].quota_limit().nominal
         )
         theirs = [each for each in holders.values() if each.gang.tenant in over]
-        if not (theirs and blockers.FitCheck(machine, self.gang).try_fit_without(theirs)):
+        if not (theirs and blockers.FitCheck(machine, self.gang).find_placement_without_gangs(theirs)):
             return None
         return Cause.from_facts(
             "BlockedByRequests",
@@ -450,7 +453,7 @@ class _VerdictBuilder:
         probe = probes.PlacementProbe(self.machine, self.gang, self.machine.queue.waiting.get(self.gang.name))
         if probe.entry is None or alternatives.has_alternative_requests(probe.effective_request):
             return None
-        answer = probe.find_shortage_by_counting(probe.effective_request, probe.capacity_if_cluster_idle)
+        answer = probe.rejection_from_resource_totals(probe.effective_request, probe.capacity_if_cluster_idle)
         return None if answer.reason is Reason.SEARCH_LIMIT else answer
 
     # Remedies.
@@ -458,8 +461,8 @@ class _VerdictBuilder:
     def _build_wait_remedy(self) -> Cause:
         """Return the remedy of waiting. If the tenant has few running jobs, name those whose end would suffice."""
         found = (
-            blockers.find_gangs_that_must_end(self.machine, self.gang, self._running_gangs_of_own_tenant)
-            if self._running_gangs_of_own_tenant and not self.grows
+            blockers.find_gangs_that_must_end(self.machine, self.gang, self._own_tenant_gang_names_if_few)
+            if self._own_tenant_gang_names_if_few and not self.grows
             else None
         )
         if found is None or any(each.gang.serves for each in found.running_gangs):
@@ -476,8 +479,8 @@ class _VerdictBuilder:
         fleet, plain = self.machine.scoring.topology, blocked_gpus.with_blocked_gpu_charges(self.gang, None)
         if (
             plain is not self.gang
-            and not self._ledger_to_check_against.has_quota_for(self.gang)
-            and self._ledger_to_check_against.has_quota_for(plain)
+            and not self._ledger_emptied_if_rejection_permanent.has_quota_for(self.gang)
+            and self._ledger_emptied_if_rejection_permanent.has_quota_for(plain)
         ):
             pods = (pod for role in self.gang.roles for pod in (role.request, *role.request.alternatives))
             if resources := {found.resource for pod in pods if (found := blocked_gpus.gpus_blocked_by_pod(pod, fleet))}:
@@ -488,7 +491,7 @@ class _VerdictBuilder:
         """Yield the remedy of enabling preemption, if it is off and evicting the borrowers would let the gang fit."""
         if self.gang.preempts and not self.machine.config.preempt:
             able = preemptible_gangs.names_of_possible_victims(self.machine, self.gang)
-            if blockers.FitCheck(self.machine, self.gang).try_fit_without(
+            if blockers.FitCheck(self.machine, self.gang).find_placement_without_gangs(
                 [each for each in loans if each.gang.name in able]
             ):
                 yield Cause("EnablePreemption")

@@ -12,7 +12,10 @@ from scheduler.core.snapshot import snapshots
 
 
 def handle_node_down(state: machine_state.MachineState, node: str, why: node_health.Outage, now: float) -> bool:
-    """Take a cordoned or failed node out of service. The gangs on a failed node are evicted."""
+    """Take a cordoned or failed node out of service, and return whether that is a new outage.
+
+    The gangs on a failed node are evicted.
+    """
     row = state.scoring.topology.row.get(node)
     if row is None or state.capacity.health.is_down(node, why):
         return False
@@ -35,7 +38,10 @@ def handle_node_up(state: machine_state.MachineState, node: str, why: node_healt
 
 
 def handle_gpu_failure(state: machine_state.MachineState, node: str, gpu: int, evict: bool, now: float) -> bool:
-    """Mark a GPU as failed: with `evict` at once, evicting its gangs, and otherwise as soon as it is free."""
+    """Mark a GPU as failed: with `evict` at once, evicting its gangs, and otherwise as soon as it is free.
+
+    Returns whether a scheduling pass is needed.
+    """
     row = state.scoring.topology.row.get(node)
     if row is None or gpu >= int(state.scoring.topology.gpus[row]):
         return False
@@ -85,7 +91,7 @@ def handle_topology_change(
     broken = []
     for placed in [state.placed_gangs[each.gang.name] for each in displaced.gangs]:  # Their charges may have changed.
         left = gang_allocations.grants_surviving_topology_change(placed, before, compiled.topology)
-        kept = {} if state.capacity.try_allocate_before_foreign_pods(tuple(left.values()), ()) else left
+        kept = {} if state.capacity.allocate_or_describe_conflict(tuple(left.values()), ()) else left
         if kept:  # Repairs read all running gangs, so none may keep the node indexes of the former topology.
             lost = snapshots.Grant(next(iter(kept.values())).node, pods=0)
             grants = tuple(kept.get(rank, lost) for rank in range(len(placed.placement.grants)))

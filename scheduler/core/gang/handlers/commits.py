@@ -15,7 +15,7 @@ def try_commit_proposal(state: machine_state.MachineState, proposal: Proposal) -
     demand, now = proposal.demand, state.now
     if proposal.victims_and_moved_gangs:
         needed = proposal.needed_grants if demand.entry else ()
-        if notice_periods.give_notice_and_postpone_eviction(
+        if notice_periods.postpone_eviction_if_notice_needed(
             state, demand.gang, proposal.reason, proposal.victims_and_moved_gangs, needed
         ):
             return False
@@ -35,7 +35,9 @@ def try_commit_proposal(state: machine_state.MachineState, proposal: Proposal) -
     )
     if demand.entry is None:
         state.capacity.release_grants(demand.vacated)
-        gang_starts.switch_placement(state, state.placed_gangs[demand.gang.name], placement, demand.kept, now)
+        gang_starts.apply_placement_to_running_gang(
+            state, state.placed_gangs[demand.gang.name], placement, demand.kept, now
+        )
     elif proposal.later_moves is None:
         gang_starts.start_gang(state, demand.entry, placement, now)
     else:
@@ -52,10 +54,10 @@ def _must_wait_for_next_event(state: machine_state.MachineState, proposal: Propo
         each.kept_ranks and each.gang.name in state.outbox.gangs_given_new_pods()
         for each in proposal.victims_and_moved_gangs
     )
-    return shrinks_again or evicts_new_preemptor(state, proposal)
+    return shrinks_again or evicts_just_started_preemptor(state, proposal)
 
 
-def evicts_new_preemptor(state: machine_state.MachineState, proposal: Proposal) -> bool:
+def evicts_just_started_preemptor(state: machine_state.MachineState, proposal: Proposal) -> bool:
     """Return whether a proposal evicts a gang that this event has started by evicting, shrinking or moving others.
 
     Such a start is never withdrawn, because its victims would then lose their devices to a gang that may have no right
@@ -73,8 +75,8 @@ def _preempt_victims(state: machine_state.MachineState, proposal: Proposal) -> N
     rivals = eviction_search.select_useful_candidates(state.snapshot.topology, gang, proposal.candidates)
     why = {name: eviction_search.why_cheaper_were_spared(name, left, rivals, context) for name in left}
     reclaim = rights.PreemptionRights(gang, context) if reason is effects.Eviction.RECLAIMED else None
-    displaces = reclaim is not None and reclaim.entitlement.displaces_higher_priority
-    exchanged = proposal.exchanged_victims(state) if reclaim else set()
+    displaces = reclaim is not None and reclaim.entitlement.makes_higher_priority_borrow
+    exchanged = proposal.victims_within_nominal_quota(state) if reclaim else set()
     if reason is effects.Eviction.FAIR_SHARE or displaces:
         state.gang_history.mark_as_fair_share_preemptor(gang.name)
     for name, keeps in left.items():

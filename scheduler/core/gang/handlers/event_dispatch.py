@@ -30,11 +30,11 @@ def apply_event(state: MachineState, event: events.UntimedEvent, now: float) -> 
     if isinstance(event, events.ForeignPodEvent):
         return _apply_foreign_pod_event(state, event)
     if isinstance(event, events.BatchEvent):
-        return _apply_batch_event(state, event, now)
+        return _begin_or_end_submission_batch(state, event, now)
     if isinstance(event, events.GangPodsEvent):
         return _apply_gang_pods_event(state, event, now)
     if isinstance(event, events.PreemptionTermsEvent):
-        return _apply_preemption_terms_event(state, event, now)
+        return _apply_preemptibility_event(state, event, now)
     if isinstance(event, events.NodeEvent):
         return _apply_node_event(state, event, now)
     if isinstance(event, events.ConfigurationEvent):
@@ -57,18 +57,18 @@ def _apply_gang_lifecycle_event(state: MachineState, event: events.GangLifecycle
         case events.GangCancelled(name):
             return gang_events.remove_gang(state, name)
         case events.GangsWithheld(names):
-            return gang_events.remove_withheld_gangs(state, names)
+            return gang_events.remove_held_or_stopped_gangs(state, names)
         case events.BindFailed(name):
             return gang_events.release_and_back_off(state, name, now)
         case events.EvictionRequested():
             return gang_events.evict_on_request(state, event, now)
         case events.Reconsidered(name, yielding):
-            return gang_events.release_and_place_again(state, name, yielding, now)
+            return gang_events.evict_victims_and_place_again(state, name, yielding, now)
         case events.Adopted(holders=holders):
             left = state.capacity.remove_foreign_usage(holders)
             return gang_events.adopt_running_gang(state, event, now) or left
         case events.GangHidden():
-            return gang_events.charge_quota_for_hidden_gang(state, event, now)
+            return gang_events.charge_gang_with_untracked_devices(state, event, now)
         case _:
             assert_never(event)
 
@@ -90,11 +90,11 @@ def _apply_foreign_pod_event(state: MachineState, event: events.ForeignPodEvent)
             assert_never(event)
 
 
-def _apply_batch_event(state: MachineState, event: events.BatchEvent, now: float) -> bool:
+def _begin_or_end_submission_batch(state: MachineState, event: events.BatchEvent, now: float) -> bool:
     """Begin or end a series of submissions that defers scheduling."""
     match event:
         case events.HandoverBegan(names):
-            replica_handovers.begin_handover(state, names, now)
+            replica_handovers.begin_replica_replacement(state, names, now)
             return False
         case events.HandoverEnded():
             return False
@@ -123,7 +123,7 @@ def _apply_gang_pods_event(state: MachineState, event: events.GangPodsEvent, now
             return gang_events.update_recovery_state(state, event)
         case events.EndsExpected(names):
             for name in names:
-                state.endings.expect_termination(name, now)
+                state.terminations.expect_termination(name, now)
             return False
         case events.GangEnding(name, is_terminating):
             changes = name in state.placed_gangs and state.placed_gangs[name].is_terminating != is_terminating
@@ -134,7 +134,7 @@ def _apply_gang_pods_event(state: MachineState, event: events.GangPodsEvent, now
             assert_never(event)
 
 
-def _apply_preemption_terms_event(state: MachineState, event: events.PreemptionTermsEvent, now: float) -> bool:
+def _apply_preemptibility_event(state: MachineState, event: events.PreemptionTermsEvent, now: float) -> bool:
     """Record whether a gang may preempt, be preempted or be moved."""
     match event:
         case events.BudgetAllows(budget, pods):
@@ -179,7 +179,9 @@ def _apply_preemption_terms_event(state: MachineState, event: events.PreemptionT
                 state.placed_gangs.set_preemption_exemption(name, hangs, cooldown)
             return changes and (cooldown or not hangs)
         case events.PreemptionPaused(workload, preemptor):
-            return state.disruptions.set_preemption_pause(workload, preemptor) or bool(state.reservations)
+            return state.disruptions.pause_or_resume_workload_preempting(workload, preemptor) or bool(
+                state.reservations
+            )
         case _:
             assert_never(event)
 
@@ -224,7 +226,7 @@ def _apply_configuration_event(state: MachineState, event: events.ConfigurationE
             return True
         case events.TenantsChanged(tenants):
             state.config = replace(state.config, tenants=tenants)
-            state.notices.schedule_check_of_all_gangs()
+            state.notices.schedule_notice_check_of_all()
             quota_charges.update_all_quota_charges(state)
             state.rebuild_quota_ledger()
             if state.scoring.assignment.tenants:
@@ -261,7 +263,7 @@ def _apply_restored_state_event(state: MachineState, event: events.RestoredState
             notice_periods.restore_notice(state, event, now)
             return False
         case events.EvictionRestored():
-            notice_periods.temporarily_allow_terminating_devices(state)
+            notice_periods.briefly_allow_terminating_pods_devices(state)
             return False
         case events.PastUseRestored(past):
             state.ledger.shares.restore_average_borrowing(past, now)

@@ -24,7 +24,8 @@ MAX_HIGHER_PRIORITY_CHECKS = 8
 def submit_gang(state: machine_state.MachineState, event: events.GangSubmitted, now: float) -> bool:
     """Queue a new gang, unless it is a duplicate or can never run; return whether capacity may have become free.
 
-    A gang for which a placeholder or its leaders have set capacity aside starts ahead of the queue.
+    A gang starts ahead of the queue if capacity was set aside for it, by a placeholder gang that it replaces or
+    by the leader pods that it follows.
     """
     if state.is_tracking_gang(event.gang.name):
         return False
@@ -70,8 +71,8 @@ def confirm_gang_start(state: machine_state.MachineState, name: str) -> bool:
     matters = owners_wait and placed.expires < math.inf and ledger.is_borrowing(placed.gang.tenant)
     cover = covered_gangs.CoveredGangs.from_state(state)
     exposes = bool(matters) and (
-        cover.has_provisional_cover(placed.gang.tenant)
-        or 0 < cover.count_covered_pods(placed.gang) < len(placed.placement.grants)
+        cover.is_quota_assignment_provisional(placed.gang.tenant)
+        or 0 < cover.count_pods_within_quota(placed.gang) < len(placed.placement.grants)
     )
     state.placed_gangs.confirm_allocation(name)
     state.reservation_debts.end_reservations_of_gang(placed.submission_number, placed.gang.tenant)
@@ -90,22 +91,22 @@ def record_run_time(state: machine_state.MachineState, name: str, now: float) ->
 
 def remove_gang(state: machine_state.MachineState, name: str) -> bool:
     """Remove a gang from all state and free its devices; return whether a scheduling pass is needed."""
-    was_hidden = state.remove_hidden_gang(name)
+    was_hidden = state.uncharge_gang_with_untracked_devices(name)
     state.gang_history.delete_history(name)
     if was_hidden:
         return True
     if name in state.placed_gangs:
-        state.endings.record_ended_gang(state.free_devices_and_quota(name), state.placed_gangs)
+        state.terminations.record_end_and_expect_workers(state.free_devices_and_quota(name), state.placed_gangs)
         return True
     # The head of a strict queue may have been the one that held the others back.
     return state.queue.remove(name) is not None
 
 
-def remove_withheld_gangs(state: machine_state.MachineState, names: tuple[str, ...]) -> bool:
+def remove_held_or_stopped_gangs(state: machine_state.MachineState, names: tuple[str, ...]) -> bool:
     """Remove gangs that were put on hold or stopped, unless they have devices; return whether any was queued.
 
-    Their reservations end but the debts stay, so that holding and releasing a gang cannot drain nodes beyond the budget
-    for idle GPU time.
+    Their reservations end, but the idle GPU time that those caused stays on record, so that holding and releasing
+    a gang cannot drain nodes beyond the budget for idle GPU time.
     """
     entries = [entry for name in names if (entry := state.queue.waiting.get(name))]
     for entry in entries:
@@ -148,7 +149,7 @@ def release_and_back_off(state: machine_state.MachineState, name: str, now: floa
     return True
 
 
-def release_and_place_again(
+def evict_victims_and_place_again(
     state: machine_state.MachineState, name: str, preempted_gangs: tuple[str, ...], now: float
 ) -> bool:
     """Free and place again a gang whose allocated devices are still in use, after evicting `preempted_gangs`.
@@ -217,7 +218,7 @@ def update_recovery_state(state: machine_state.MachineState, event: events.Recov
 
 def update_gpu_activity(state: machine_state.MachineState, event: events.ActivityChanged, now: float) -> bool:
     """Record whether a running gang's GPUs are idle, hung or active; return whether its eviction must be reviewed."""
-    was_awaited = state.notices.record_activity_reading(event.name)
+    was_awaited = state.notices.stop_awaiting_gpu_activity_reading(event.name)
     if event.name not in state.placed_gangs:
         return False
     placed = replace(state.placed_gangs[event.name], activity_fresh_until=now + (event.fresh_s or math.inf))
@@ -246,12 +247,12 @@ def enforce_time_limits_and_reservations(state: machine_state.MachineState, now:
         state.gang_history.increment_eviction_count(gang.name)
         why, limit = effects.Eviction.TIME_LIMIT, time_limits.format_duration(limits.limit_s)
         state.outbox.emit(effects.Evict(gang, placed.placement, why, state.outbox.because, detail=limit))
-    evicted = calendars.enforce_reservations_if_due(state, limits_reached=bool(reached))
+    evicted = calendars.evict_for_bookings_if_due(state, limits_reached=bool(reached))
     return bool(reached) or evicted
 
 
-def expire_starts_and_reservations(state: machine_state.MachineState, now: float) -> bool:
-    """Roll back starts that were not confirmed in time, and end the reservations that have expired."""
+def expire_unbound_starts_and_reservations(state: machine_state.MachineState, now: float) -> bool:
+    """Roll back starts that were not confirmed in time, and end expired reservations; return whether there were any."""
     expired = calendars.expire_reservations(state)
     unconfirmed = state.placed_gangs.expired_allocations(now)
     for placed in unconfirmed:
@@ -261,13 +262,13 @@ def expire_starts_and_reservations(state: machine_state.MachineState, now: float
     return expired or bool(unconfirmed)
 
 
-def charge_quota_for_hidden_gang(state: machine_state.MachineState, event: events.GangHidden, now: float) -> bool:
+def charge_gang_with_untracked_devices(state: machine_state.MachineState, event: events.GangHidden, now: float) -> bool:
     """Charge quota for a running gang whose devices cannot be tracked yet; return whether it was charged before."""
-    counted = state.remove_hidden_gang(event.gang.name)
-    state.gang_history.set_hidden_gang(
+    counted = state.uncharge_gang_with_untracked_devices(event.gang.name)
+    state.gang_history.set_untracked_gang(
         event.gang.name, scheduling_histories.HiddenGang(event.gang, event.held_as, now - event.ran_s)
     )
-    state.charge_quota_for_hidden_gang(event.gang)
+    state.charge_gang_with_untracked_devices(event.gang)
     return counted
 
 
@@ -279,7 +280,7 @@ def adopt_running_gang(state: machine_state.MachineState, event: events.Adopted,
     gang, grants = event.gang, event.grants
     if gang.name in state.placed_gangs:
         return _replace_allocation_of_tracked_gang(state, event)
-    counted = state.remove_hidden_gang(gang.name)
+    counted = state.uncharge_gang_with_untracked_devices(gang.name)
     waiting = state.queue.remove(gang.name)
     retry = state.gang_history.history_of(gang.name).back_off
     if retry is not None:
@@ -297,7 +298,7 @@ def adopt_running_gang(state: machine_state.MachineState, event: events.Adopted,
     first = [
         grant for grant in grants if event.crowded or plugin_gpus.uses_device_plugin_devices(state.snapshot, grant)
     ]
-    taken = state.capacity.try_allocate_before_foreign_pods(grants, state.capacity.node_names_of(first))
+    taken = state.capacity.allocate_or_describe_conflict(grants, state.capacity.node_names_of(first))
     if taken:
         state.outbox.emit(effects.Conflict(gang, taken, state.outbox.because))
         return counted
@@ -307,7 +308,7 @@ def adopt_running_gang(state: machine_state.MachineState, event: events.Adopted,
         number,
         state.decision_count,
         now,
-        crippled=event.crippled,
+        has_unreplaced_pods=event.crippled,
         earlier_s=event.ran_s,
         lacks_retries=event.lacks_retries,
         is_unchecked=event.is_unchecked,
@@ -340,7 +341,7 @@ def restore_start_time(state: machine_state.MachineState, name: str, started_at:
                 placed, gang_times.effective_time_limits(state, placed.gang), state.now
             )
         )
-        state.notices.schedule_check_of_gang(name)
+        state.notices.schedule_notice_check_of_gang(name)
 
 
 def _replace_allocation_of_tracked_gang(state: machine_state.MachineState, event: events.Adopted) -> bool:
@@ -350,18 +351,18 @@ def _replace_allocation_of_tracked_gang(state: machine_state.MachineState, event
         return False
     nodes = state.capacity.node_names_of((*before.placement.grants, *grants))
     state.unregister_placed_gang(gang.name)
-    state.capacity.release_grants_for_replacement(before.placement.grants)
+    state.capacity.release_grants_without_reassigning(before.placement.grants)
     grants = state.capacity.remap_grants_to_free_gpus(grants)
     placement = replacements.build_placement_from_grants(
         state.snapshot.topology, gang, grants, state.scoring, state.tiers
     )
     # A device taint may have taken the devices that the holders of a returned pod just freed.
-    taken = state.capacity.try_allocate_before_foreign_pods(grants, nodes)
+    taken = state.capacity.allocate_or_describe_conflict(grants, nodes)
     if taken:
         state.outbox.emit(effects.Conflict(gang, taken, state.outbox.because))
     else:
         state.register_placed_gang(
-            replace(before, gang=gang, placement=placement, crippled=event.crippled), event.confirmed
+            replace(before, gang=gang, placement=placement, has_unreplaced_pods=event.crippled), event.confirmed
         )
     state.capacity.pass_freed_capacity_to_foreign_pods(before.placement.grants)
     return True

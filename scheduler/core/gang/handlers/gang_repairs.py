@@ -19,7 +19,10 @@ from scheduler.core.snapshot import snapshots
 
 
 def apply_gang_change(state: machine_state.MachineState, event: events.GangChanged, now: float) -> bool:
-    """Apply a change in a gang's pods: update a waiting gang, or resize a running one if capacity and quota allow."""
+    """Apply a change in a gang's pods: update a waiting gang, or resize a running one if capacity and quota allow.
+
+    Returns whether a scheduling pass is needed.
+    """
     gang, stays = event.gang, event.stays
     entry = state.queue.waiting.get(gang.name)
     if entry is not None:
@@ -32,7 +35,7 @@ def apply_gang_change(state: machine_state.MachineState, event: events.GangChang
         has_estimate = state.gang_history.history_of(gang.name).lasts_s is not None
         if has_estimate and entry.gang.expected_s != gang.expected_s:  # The user changed the estimate.
             state.gang_history.set_run_time_estimate(gang.name, state.run_time_history.run_time_for_queue_order_s(gang))
-        if differs := _comparison_key_while_queued(entry.gang) != _comparison_key_while_queued(gang):
+        if differs := _fields_whose_change_requeues_gang(entry.gang) != _fields_whose_change_requeues_gang(gang):
             state.queue.remove(gang.name)
             state.enqueue_or_reject(gang, entry.submission_number, entry.since)
         return returns or differs
@@ -48,18 +51,18 @@ def apply_gang_change(state: machine_state.MachineState, event: events.GangChang
     before = state.reservations.remove(Purpose.MISSING_PODS, gang.name)
     opened = resized or (before is not None and bool(before.nodes))
     if placed.gang == gang and stays == tuple(range(len(grants))):
-        state.placed_gangs.set_gang_division(gang.name, gang.division)
+        state.placed_gangs.set_tolerable_pod_losses(gang.name, gang.division)
         return opened
     demand = demands.build_for_running_gang(state, gang, stays)
     if gang.size == len(demand.kept) < len(grants):
-        state.endings.expect_termination(gang.name, now)
+        state.terminations.expect_termination(gang.name, now)
     found = repairs.propose_on_free_capacity(state, demand, event)
     proposal = (
         found
         if isinstance(found, Proposal)
         else repairs.propose_preemption(state, demand, _may_preempt_for_new_pods(state, demand, event))
     )
-    if (proposal and commits.try_commit_proposal(state, proposal)) or _requeue_if_better_than_waiting(
+    if (proposal and commits.try_commit_proposal(state, proposal)) or _requeue_gang_if_restart_helps(
         state, placed, demand, has_started=bool(stays)
     ):
         if placed.elapsed_run_time_s(now) >= gang_times.run_time_considered_endless_s(
@@ -78,7 +81,7 @@ def apply_gang_change(state: machine_state.MachineState, event: events.GangChang
     return opened
 
 
-def _comparison_key_while_queued(gang: gangs.Gang) -> tuple[object, ...]:
+def _fields_whose_change_requeues_gang(gang: gangs.Gang) -> tuple[object, ...]:
     """Return a gang with the fields that its equality ignores, but whose change requeues a waiting gang."""
     has_survivors = any(role.followers and role.followers.are_running for role in gang.roles)
     return gang, gang.companions, gang.replica and gang.replica.enough, has_survivors
@@ -118,7 +121,7 @@ def restore_devices_of_lost_pods(state: machine_state.MachineState, event: event
     )
     if isinstance(answer, placements.Placement) and len(answer.grants) == gang.size:
         placed = state.unregister_placed_gang(gang.name)
-        state.capacity.reallocate_freed_grants([grant for rank, grant in enumerate(answer.grants) if rank not in kept])
+        state.capacity.take_back_freed_grants([grant for rank, grant in enumerate(answer.grants) if rank not in kept])
         state.register_placed_gang(replace(placed, gang=gang, placement=replace(answer, gang=gang)), confirmed=True)
 
 
@@ -136,8 +139,8 @@ def _update_pod_resource_requests(state: machine_state.MachineState, event: even
     if not changed:
         return False
     had, has = [before[rank] for rank in changed], [grants[rank] for rank in changed]
-    state.capacity.release_grants_for_replacement(had)
-    state.capacity.reallocate_freed_grants(has)  # The pods are running, so this may overcommit the node.
+    state.capacity.release_grants_without_reassigning(had)
+    state.capacity.take_back_freed_grants(has)  # The pods are running, so this may overcommit the node.
     state.placed_gangs.replace_placement(placed, replace(placed.placement, grants=tuple(grants)))
     state.capacity.pass_freed_capacity_to_foreign_pods(has)
     return True
@@ -193,7 +196,7 @@ def _may_preempt_for_new_pods(state: machine_state.MachineState, demand: Demand,
     )
 
 
-def _requeue_if_better_than_waiting(
+def _requeue_gang_if_restart_helps(
     state: machine_state.MachineState, placed: gang_allocations.PlacedGang, demand: Demand, has_started: bool
 ) -> bool:
     """Free and requeue a placed gang whose new pods get no devices, if that serves it better; return whether it did.
@@ -202,7 +205,7 @@ def _requeue_if_better_than_waiting(
     just frees them. Any other keeps its allocation, including nodes that may come back.
     """
     gang, has_quota = demand.gang, exclusions.has_quota_to_grow(state, demand.gang)
-    has_lost_pods = len(demand.kept) < gang.min_pods_to_start and (placed.crippled or demand.vacated)
+    has_lost_pods = len(demand.kept) < gang.min_pods_to_start and (placed.has_unreplaced_pods or demand.vacated)
     if has_lost_pods and repairs.should_restart_elsewhere(state, demand):
         state.capacity.release_grants(state.unregister_placed_gang(gang.name).placement.grants)
         state.requeue_and_emit_eviction(replace(placed, gang=gang), effects.Eviction.MEMBER_LOST, state.now)
@@ -259,10 +262,10 @@ def _shrink_to_surviving_pods(
     """Shrink a gang to its surviving pods in `kept`, renumbering their ranks, until replacements are requested."""
     keeps = tuple(sorted(kept))
     grants, picks = tuple(kept[rank] for rank in keeps), placed.placement.choices
-    gang = gangs.subset_without_role_layout(placed.gang, keeps)
+    gang = gangs.subset_without_topology_rules(placed.gang, keeps)
     rest = replacements.build_placement_from_grants(state.snapshot.topology, gang, grants, state.scoring, state.tiers)
     rest = replace(rest, choices=tuple(picks[rank] for rank in keeps) if picks else ())
-    gang_starts.switch_placement(state, placed, rest, dict(enumerate(grants)), now, keeps)
+    gang_starts.apply_placement_to_running_gang(state, placed, rest, dict(enumerate(grants)), now, keeps)
 
 
 def _differs_only_by_decision_id(placed: gang_allocations.PlacedGang, gang: gangs.Gang) -> bool:

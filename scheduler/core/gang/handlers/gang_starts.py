@@ -29,7 +29,7 @@ def start_gang(
         placement = spread_placement.order_elastic_pods_round_robin(state.scoring.topology, gang, placement)
     placement = replace(placement, policy=state.scoring.with_policy_of_gang(gang).policy.metadata.name)
     state.gang_history.set_backfilled_reservation_owners(
-        gang.name, exclusions.find_hosts_of_placement(state, entry, placement)
+        gang.name, exclusions.find_evicting_reservation_owners(state, entry, placement)
     )
     state.queue.remove(gang.name)
     for purpose in (Purpose.ABSENT, Purpose.RECOVERY):
@@ -55,7 +55,7 @@ def start_gang(
     reserve_for_followers(state, gang, placement.grants, now)
 
 
-def switch_placement(
+def apply_placement_to_running_gang(
     state: machine_state.MachineState,
     placed: gang_allocations.PlacedGang,
     placement: placements.Placement,
@@ -79,7 +79,7 @@ def switch_placement(
         placed.submission_number,
         state.decision_count,
         now,
-        crippled=bool(keeps),
+        has_unreplaced_pods=bool(keeps),
         earlier_s=ran_s,
         saved_at=placed.saved_at,
         hangs=placed.hangs,
@@ -88,7 +88,7 @@ def switch_placement(
     )
     state.register_placed_gang(changed, confirmed=True)  # The gang is running, so its allocation must not expire.
     if new:
-        update_follower_reservations(state, placement.gang)
+        shrink_reservations_for_placed_followers(state, placement.gang)
         reserve_for_followers(state, placement.gang, placement.grants, now)
     elif followed is not None and placement.gang.later_stage_roles:
         reserve_for_followers(state, placement.gang, placement.grants, followed.until - missing_pod_nodes.LEADER_S)
@@ -124,7 +124,7 @@ def reserve_for_missing_pods(state: machine_state.MachineState, now: float) -> N
         missing_pod_nodes.find_nodes_for_missing_pods(state.placement_search_inputs, asked, fill),
         strict=True,
     ):
-        nodes = unlent_nodes.extend_reservation_for_missing_pods(state, *own, free)
+        nodes = unlent_nodes.nodes_to_reserve_for_missing_pods(state, *own, free)
         until = min(each.until, now + missing_pod_nodes.MISSING_PODS_S) if nodes else math.inf
         state.reservations.add(replace(each, nodes=nodes, until=until))
 
@@ -137,7 +137,7 @@ def reserve_for_followers(
     Followers are pods that a controller creates only after their leader pod is placed.
     """
     if gang.later_stage_roles:
-        placed = _later_roles_placed_near_leader(state, gang, grants[0])
+        placed = _follower_roles_in_leader_domain(state, gang, grants[0])
         gang = gangs.with_later_stage_roles(gang, (role for role in gang.later_stage_roles if role.name not in placed))
     whole = followed_gangs.add_all_future_followers(gang, state.scoring.topology)
     if whole.size == gang.size or whole.size <= len(
@@ -208,7 +208,7 @@ def reserve_for_missing_followers(
         )
 
 
-def update_follower_reservations(state: machine_state.MachineState, gang: gangs.Gang) -> None:
+def shrink_reservations_for_placed_followers(state: machine_state.MachineState, gang: gangs.Gang) -> None:
     """Shrink or end the node reservations that leader pods hold for `gang`, their followers, now that it has devices.
 
     Followers are pods that a controller creates only after their leader pod is placed.
@@ -230,7 +230,7 @@ def update_follower_reservations(state: machine_state.MachineState, gang: gangs.
         )
 
 
-def _later_roles_placed_near_leader(
+def _follower_roles_in_leader_domain(
     state: machine_state.MachineState, gang: gangs.Gang, leader: snapshots.Grant
 ) -> set[str]:
     """Return the names of a gang's `later_stage_roles` that are placed in the leader pod's required topology domain."""

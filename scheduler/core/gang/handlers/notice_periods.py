@@ -46,7 +46,7 @@ by protecting its gangs in turn.
 KNOWN_IN_ADVANCE = effects.Eviction.TIME_LIMIT, effects.Eviction.RESERVED
 
 
-def give_notice_and_postpone_eviction(
+def postpone_eviction_if_notice_needed(
     state: machine_state.MachineState,
     gang: gangs.Gang,
     reason: effects.Eviction,
@@ -101,8 +101,11 @@ def _eviction_reason_given_time_limits(
     return effects.Eviction.SOFT_LIMIT if placed.past_soft_or_idle_limit else reason
 
 
-def try_sharing_victims(state: machine_state.MachineState, entry: queues.QueueEntry) -> bool:
-    """Let a gang wait without victims of its own if it fits in what postponed preemptions leave; return whether it does."""
+def try_waiting_for_others_victims(state: machine_state.MachineState, entry: queues.QueueEntry) -> bool:
+    """Let a gang wait for the victims of other gangs' postponed preemptions, and return whether it now does.
+
+    That needs no victims of its own, and works if it fits in the capacity and quota that those gangs leave over.
+    """
     notices = state.notices
     if not notices.postponed:
         return False
@@ -187,7 +190,7 @@ def give_notice_for_subsequent_preemptions(
                 [context.build_candidate(state.placed_gangs[each].gang) for each in reasons],
             )
             for victim in victims:
-                give_notice_and_postpone_eviction(state, gang, reasons[victim.gang.name], [victim], ())
+                postpone_eviction_if_notice_needed(state, gang, reasons[victim.gang.name], [victim], ())
             # It waits for the other preemptors even if its own victims are ready.
             notices.postponed[name] = PostponedPreemption(_postponed_since(state, gang), state.now, tuple(victims), ())
             if name not in notices.from_earlier_passes:
@@ -228,7 +231,7 @@ def _reserve_free_capacity_for_preemptor(
         )
 
 
-def reset_postponed_preemptions(state: machine_state.MachineState) -> None:
+def set_aside_postponed_preemptions(state: machine_state.MachineState) -> None:
     """Set the postponed preemptions aside before a scheduling pass, which renews those that are still needed."""
     notices = state.notices
     notices.pass_at = math.inf
@@ -253,7 +256,7 @@ def restore_notice(state: machine_state.MachineState, event: events.NoticeRestor
         notices.pass_at = now
 
 
-def temporarily_allow_terminating_devices(state: machine_state.MachineState) -> None:
+def briefly_allow_terminating_pods_devices(state: machine_state.MachineState) -> None:
     """Let any gang start on the devices of terminating pods for a while, since an earlier leader has evicted them."""
     state.notices.may_use_terminating_until = state.now + RESTORED_NOTICE_GRACE_S
 

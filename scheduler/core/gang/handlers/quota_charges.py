@@ -22,9 +22,9 @@ def update_all_quota_charges(state: machine_state.MachineState) -> bool:
         if (gang := state.with_current_quota_charge(placed.gang)) is not placed.gang:
             state.placed_gangs.update_and_reschedule_timer(replace(placed, gang=gang))
             changed = True
-    for name, hidden in list(state.gang_history.hidden_gangs.items()):
+    for name, hidden in list(state.gang_history.untracked_gangs.items()):
         if (gang := state.with_current_quota_charge(hidden.gang)) is not hidden.gang:
-            state.gang_history.set_hidden_gang(name, hidden._replace(gang=gang))
+            state.gang_history.set_untracked_gang(name, hidden._replace(gang=gang))
             changed = True
     for each in list(state.reservations) if changed else ():
         state.reservations.add(replace(each, owner=state.with_current_quota_charge(each.owner)))
@@ -33,7 +33,7 @@ def update_all_quota_charges(state: machine_state.MachineState) -> bool:
 
 def _representative_waiting_gangs(state: machine_state.MachineState) -> Iterator[gangs.Gang]:
     """Yield one of each group of identical waiting gangs, or all of them if their charges can depend on their names."""
-    has_hidden = any(name in state.queue.waiting for name in state.gang_history.hidden_gangs)
+    has_hidden = any(name in state.queue.waiting for name in state.gang_history.untracked_gangs)
     for group in state.queue.request_groups.values():
         if (head := group.first_entry()) and (has_hidden or any(role.followers for role in head.gang.roles)):
             yield from (each.gang for _, _, each in group.heap if not each.has_left_queue)

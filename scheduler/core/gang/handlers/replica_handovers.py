@@ -14,7 +14,7 @@ from scheduler.core.gang.strategies.proposals import Proposal, Strategy
 from scheduler.core.model import gangs
 
 
-def begin_handover(state: machine_state.MachineState, names: Sequence[str], now: float) -> None:
+def begin_replica_replacement(state: machine_state.MachineState, names: Sequence[str], now: float) -> None:
     """Record the nodes, quota and queue positions of replicas that are about to be removed, for their replacements."""
     ended = tuple(gang for name in names if (gang := vacant_devices.find_gang_by_name(state, name)))
     if not ended:
@@ -33,8 +33,11 @@ def begin_handover(state: machine_state.MachineState, names: Sequence[str], now:
     state.handover = handovers.Handover(now, ended, milli, tuple(positions), nodes, was_moved=was_moved)
 
 
-def end_handover_if_due(state: machine_state.MachineState, event: events.Event, now: float) -> bool:
-    """End the open handover unless `event` is part of it; return whether one has ended."""
+def end_replica_replacement_if_due(state: machine_state.MachineState, event: events.Event, now: float) -> bool:
+    """Close the open handover unless `event` is part of it, and return whether one was closed.
+
+    A handover is the batch of events in which a service's replicas are removed and their replacements submitted.
+    """
     handover = state.handover
     if handover is None or (now == handover.at and not isinstance(event, events.HandoverBegan | events.HandoverEnded)):
         return False
@@ -44,8 +47,11 @@ def end_handover_if_due(state: machine_state.MachineState, event: events.Event, 
     return True
 
 
-def defer_pass_if_handover_open(state: machine_state.MachineState) -> bool:
-    """Return whether a handover is open. The gangs that this event has queued then wait for its end."""
+def defer_scheduling_if_replacing_replicas(state: machine_state.MachineState) -> bool:
+    """Hold back the gangs that this event has queued while a service's replicas are being replaced (a handover).
+
+    Returns whether a handover is open. The caller then skips the scheduling pass until it ends.
+    """
     if state.handover is not None:
         state.handover = replace(state.handover, queued=(*state.handover.queued, *state.outbox.queued))
     return state.handover is not None
@@ -73,7 +79,7 @@ def submit_replacement_replica(
         return
 
     request = (
-        _restrict_like_running_gang(state, gang, handover)
+        _request_ignoring_future_reservations(state, gang, handover)
         if inherits
         else placing.build_restricted_request(state, gang, entry.key)
     )
@@ -108,10 +114,13 @@ def _proposal_preference_key(state: machine_state.MachineState, proposal: Propos
     )
 
 
-def _restrict_like_running_gang(
+def _request_ignoring_future_reservations(
     state: machine_state.MachineState, gang: gangs.Gang, handover: handovers.Handover
 ) -> gangs.Gang:
-    """Prepare a gang for the engine like a running gang that replaces its pods: only active reservations exclude it."""
+    """Return a replacement replica with its excluded domains, ignoring reservations whose nodes are not needed yet.
+
+    A running gang that replaces its pods is treated the same way.
+    """
     fleet, placed_gangs = state.scoring.topology, state.placed_gangs
     closed = {
         *excluded_domains.domains_with_anti_affine_gangs(gang, placed_gangs, fleet),

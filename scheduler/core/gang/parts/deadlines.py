@@ -65,12 +65,12 @@ def starvation_deadline(
     """
     if gang.keeps_order:
         return submitted
-    bounds = overtaking_limits(config)
+    bounds = limits_on_being_overtaken(config)
     usual_s = bounds.stretch * (expected_s or default_run_time_for_size_s(gang))
     return submitted + min(bounds.longest_s, usual_s * (percent / sweeps.USUAL_PERCENT))
 
 
-def starvation_deadline_in_mode(
+def starvation_deadline_for_queue_mode(
     submitted: float,
     gang: gangs.Gang,
     expected_s: float | None,
@@ -107,7 +107,7 @@ def deadline_against_lower_priorities(
     )
 
 
-def overtaking_limits(config: queue_config.QueueConfig) -> OvertakingLimits:
+def limits_on_being_overtaken(config: queue_config.QueueConfig) -> OvertakingLimits:
     """Return the limits on how long a waiting gang may be overtaken.
 
     These are the defaults, except that in ``quick`` mode (short gangs first) a configured `patience_s` sets the cap.

@@ -83,7 +83,7 @@ class DisruptionLimits:
         if len(self.overran) > run_limits.MAX_REMEMBERED_WORKLOADS:
             del self.overran[next(iter(self.overran))]
 
-    def set_preemption_pause(self, workload: str, preemptor: str) -> bool:
+    def pause_or_resume_workload_preempting(self, workload: str, preemptor: str) -> bool:
         """Forbid a workload to preempt, because it was evicted as idle for `preemptor`. With "", allow it again.
 
         Returns whether a pause has ended.

@@ -54,15 +54,19 @@ class Drain:
 
     @property
     def key(self) -> Key:
+        """The gang's submission number, and the tenant for a reservation of quota or "" for one of nodes."""
         return self.number, self.tenant
 
-    def with_debt_updated(self, idle_gpus: int, percent: float, now: float) -> Drain:
-        """Return a copy with the debt as of `now`, given that `idle_gpus` have been idle since `at`."""
+    def with_idle_gpu_time_added(self, idle_gpus: int, percent: float, now: float) -> Drain:
+        """Return a copy with the debt as of `now`, given that `idle_gpus` have been idle since `at`.
+
+        The debt is the idle GPU-seconds that the reservation has caused beyond a budget of `percent` of its `gpus`.
+        """
         growth = idle_gpus - percent / 100 * self.gpus
         return replace(self, debt_gpu_s=max(0.0, self.debt_gpu_s + growth * max(0.0, now - self.at)), at=now)
 
-    def debt_paid_off_at(self, percent: float, gpus: int = 0) -> float:
-        """Return when the debt of idle GPU time is paid off, at a rate of `percent` of the usable GPUs.
+    def idle_budget_restored_at(self, percent: float, gpus: int = 0) -> float:
+        """Return when the reservation's idle GPU time is back within the budget, which is `percent` of the usable GPUs.
 
         That is sooner for a gang that can use more `gpus` than the gang of this reservation.
         """
@@ -101,28 +105,30 @@ class DrainDebts:
             (turn for turn, key in enumerate(self._drains) if key == (submission_number, "")), len(self._drains)
         )
 
-    def quota_debt_paid_off_at(self, tenant: str, percent: float) -> float:
-        """Return when the idle time of a tenant's quota reservations is paid off, so that another one may begin."""
+    def next_quota_reservation_allowed_at(self, tenant: str, percent: float) -> float:
+        """Return when a tenant may reserve quota again, because its earlier reservations' idle time is within budget."""
         return max(
-            (each.debt_paid_off_at(percent) for each in self if each.debt_gpu_s and each.tenant == tenant),
+            (each.idle_budget_restored_at(percent) for each in self if each.debt_gpu_s and each.tenant == tenant),
             default=-math.inf,
         )
 
-    def node_debt_paid_off_at(self, usable: UsableCapacity, node_indexes: Mapping[str, int], percent: float) -> float:
-        """Return when the idle time of the reservations on the `usable` nodes is paid off, and another may begin."""
+    def next_node_reservation_allowed_at(
+        self, usable: UsableCapacity, node_indexes: Mapping[str, int], percent: float
+    ) -> float:
+        """Return when the `usable` nodes may be reserved again, because earlier reservations' idle time is within budget."""
         owed = (
             each
             for each in self
             if each.debt_gpu_s and any(usable.nodes[node_indexes[node]] for node in each.nodes if node in node_indexes)
         )
-        return max((each.debt_paid_off_at(percent, usable.gpus) for each in owed), default=-math.inf)
+        return max((each.idle_budget_restored_at(percent, usable.gpus) for each in owed), default=-math.inf)
 
-    def begin_or_extend_reservation(self, new: Drain, percent: float) -> float:
+    def reserve_and_get_backfill_deadline(self, new: Drain, percent: float) -> float:
         """Begin a reservation, or continue it with more nodes and a new predicted start.
 
         Returns the time by which backfilling gangs must end, which is the earliest start that was ever predicted.
         """
-        before = self._drains.get(new.key, new).with_debt_updated(0, percent, new.at)
+        before = self._drains.get(new.key, new).with_idle_gpu_time_added(0, percent, new.at)
         until = min(time for time in (before.backfill_until, new.backfill_until) if time is not None)
         nodes = tuple(sorted({*before.nodes, *new.nodes}))
         if not self.has_active_reservation(*new.key):
@@ -131,19 +137,22 @@ class DrainDebts:
         return until
 
     def add_idle_gpu_time(self, key: Key, idle_gpus: int, percent: float, now: float) -> None:
-        """Update a reservation's debt to `now`, given that `idle_gpus` have been idle since the last update."""
-        self._drains[key] = self._drains[key].with_debt_updated(idle_gpus, percent, now)
+        """Add to a reservation's record the time up to `now` for which `idle_gpus` have been idle, less the budget."""
+        self._drains[key] = self._drains[key].with_idle_gpu_time_added(idle_gpus, percent, now)
 
     def end_reservations_of_gang(self, submission_number: int, tenant: str) -> None:
-        """End a gang's reservations, if it has any. The debts stay."""
+        """End a gang's reservations, if it has any. The idle GPU time that they caused still counts against the budget."""
         for key in self._drains.keys() & {(submission_number, ""), (submission_number, tenant)}:
             self._drains[key] = replace(self._drains[key], backfill_until=None)
 
-    def drop_paid_off_debts(self, waiting: Container[int], percent: float, now: float) -> None:
-        """Drop the records without debt, except the active reservations of the `waiting` submission numbers."""
+    def drop_records_within_idle_budget(self, waiting: Container[int], percent: float, now: float) -> None:
+        """Drop the records of reservations whose idle GPU time is back within the budget.
+
+        The active reservations of the `waiting` submission numbers stay.
+        """
         self._drains = {
             each.key: each
             for each in self
             if (each.number in waiting and self.has_active_reservation(*each.key))
-            or each.debt_paid_off_at(percent) > now
+            or each.idle_budget_restored_at(percent) > now
         }

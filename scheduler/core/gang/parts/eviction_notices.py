@@ -103,7 +103,7 @@ class Notices:
         """Return, by name, the running gangs that queued gangs will preempt once the notice periods are over."""
         return {victim.gang.name: victim for each in self.postponed.values() for victim in each.victims}
 
-    def record_activity_reading(self, name: str) -> bool:
+    def stop_awaiting_gpu_activity_reading(self, name: str) -> bool:
         """Record that a gang's GPU activity was measured again, and return whether an eviction was waiting for that."""
         was_awaited = name in self.unconfirmed
         self.unconfirmed.discard(name)
@@ -115,12 +115,12 @@ class Notices:
         if self.unconfirmed:
             self.unconfirmed, self.pass_at = set(), now
 
-    def schedule_check_of_gang(self, name: str) -> None:
+    def schedule_notice_check_of_gang(self, name: str) -> None:
         """Request a check, at the end of this event, of whether a running gang needs a notice of eviction."""
         self.unchecked.add(name)
 
-    def schedule_check_of_all_gangs(self) -> None:
-        """Request that check for all running gangs, because time limits or advance reservations have changed."""
+    def schedule_notice_check_of_all(self) -> None:
+        """Request a check of which running gangs need a notice of eviction, after time limits or reservations changed."""
         self.check_at = -math.inf
 
     def discard_notice(self, name: str) -> None:

@@ -37,7 +37,9 @@ class ExpectedTerminations:
         """Expect the end of a running gang, because some of its pods or its peers have ended without replacements."""
         self._expected[name] = max(now + EXPECTED_S, self._expected.get(name, now))
 
-    def record_ended_gang(self, ended: gang_allocations.PlacedGang, placed_gangs: gang_allocations.PlacedGangs) -> None:
+    def record_end_and_expect_workers(
+        self, ended: gang_allocations.PlacedGang, placed_gangs: gang_allocations.PlacedGangs
+    ) -> None:
         """Record that a gang has ended. If it led a service's replica, its workers are expected to end next."""
         self._expected.pop(ended.gang.name, None)
         if ended.gang.serves:
@@ -58,7 +60,7 @@ class ExpectedTerminations:
             return False
         return until < math.inf or not any(parent in placed_gangs for parent in placed_gangs[name].gang.parents)
 
-    def begin_or_continue_wait(self, group: queues.RequestGroup, fits: bool, now: float) -> float:
+    def get_or_set_wait_deadline(self, group: queues.RequestGroup, fits: bool, now: float) -> float:
         """Let a request group wait for the gangs that are about to end, and return when its wait ends."""
         return self._waits.setdefault((group.key, fits), now + WAIT_S)
 

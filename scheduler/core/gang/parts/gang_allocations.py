@@ -29,7 +29,7 @@ class PlacedGang:
         The sequence number of the decision that allocated the devices.
     expires : float
         When the allocation is rolled back unless confirmed. Infinite once confirmed.
-    crippled : bool
+    has_unreplaced_pods : bool
         Whether some pods have lost their devices and have no replacements yet.
     earlier_s : float
         How long it ran before `since`, on other devices or under another leader.
@@ -61,7 +61,7 @@ class PlacedGang:
     decision: int
     since: float
     expires: float = math.inf
-    crippled: bool = False
+    has_unreplaced_pods: bool = False
     earlier_s: float = 0.0
     saved_at: float = -math.inf
     is_terminating: bool = False
@@ -89,7 +89,7 @@ class PlacedGang:
 
     @property
     def start_time_for_quota_order(self) -> float:
-        """The start time that decides in which order its tenant's nominal quota covers the gang. A move keeps it."""
+        """The start time that decides which of a tenant's gangs count as within its nominal quota. A move keeps it."""
         return min(self.started_at, self.first_start)
 
     @property
@@ -238,7 +238,7 @@ def _summarize_preemptible_gangs(
             default=math.inf,
         ),
         losses,
-        max(quota_cover.cover_order_key(each.gang) for each in placed_gangs),
+        max(quota_cover.nominal_quota_order_key(each.gang) for each in placed_gangs),
     )
 
 
@@ -315,10 +315,10 @@ class PlacedGangs:
             self._preemptible[tenant] = _summarize_preemptible_gangs(self.of_tenant(tenant), on_models)
         return self._preemptible[tenant]
 
-    def cached_quota_cover(
+    def cached_gangs_within_nominal_quota(
         self, tenant: str, inputs: object, assign: Callable[[], quota_cover.CoverAssignment]
     ) -> quota_cover.CoverAssignment:
-        """Return which of a tenant's gangs its nominal quota covers, as computed by `assign`.
+        """Return which of a tenant's gangs are within its nominal quota, as computed by `assign`.
 
         The result is cached until a gang of the tenant or the other `inputs` change.
         """
@@ -346,7 +346,7 @@ class PlacedGangs:
         self._add_to_node_index(name, placed.placement)
         if placed.expires < math.inf:
             self._expiring.add(name)
-        self._set_timer(placed)
+        self._schedule_time_limit_check(placed)
 
     def remove(self, name: str) -> PlacedGang:
         placed = self._by_name.pop(name)
@@ -360,14 +360,14 @@ class PlacedGangs:
         self._covers.pop(tenant, None)
         self._remove_from_node_index(name, placed.placement)
         self._expiring.discard(name)
-        self._clear_timer(placed)
+        self._cancel_time_limit_check(placed)
         return placed
 
     def update_and_reschedule_timer(self, placed: PlacedGang) -> None:
         """Store a running gang's allocation after its time-limit fields have changed, and reschedule its timer."""
-        self._clear_timer(self._by_name[placed.gang.name])
+        self._cancel_time_limit_check(self._by_name[placed.gang.name])
         self._store_and_invalidate_caches(placed)
-        self._set_timer(placed)
+        self._schedule_time_limit_check(placed)
 
     def next_time_limit_check_at(self) -> float:
         """Return when the next running gang reaches its minimum runtime or a time limit, or infinity."""
@@ -378,14 +378,14 @@ class PlacedGangs:
         count = bisect.bisect(self._checks, now, key=lambda check: check[0])
         return [self._by_name[name] for _, name in self._checks[:count]]
 
-    def _set_timer(self, placed: PlacedGang) -> None:
+    def _schedule_time_limit_check(self, placed: PlacedGang) -> None:
         """Schedule a gang's next time limit check, and list the gang if it is past its soft or idle time limit."""
         if placed.check_at < math.inf:
             bisect.insort(self._checks, (placed.check_at, placed.gang.name))
         if placed.past_soft_or_idle_limit:
             self.past_soft_or_idle_limit.add(placed.gang.name)
 
-    def _clear_timer(self, placed: PlacedGang) -> None:
+    def _cancel_time_limit_check(self, placed: PlacedGang) -> None:
         if placed.check_at < math.inf:
             del self._checks[bisect.bisect_left(self._checks, (placed.check_at, placed.gang.name))]
         self.past_soft_or_idle_limit.discard(placed.gang.name)
@@ -400,7 +400,7 @@ class PlacedGangs:
         """Record the time of a gang's last checkpoint."""
         self._store_and_invalidate_caches(replace(self._by_name[name], saved_at=at))
 
-    def set_gang_division(self, name: str, division: divisions.Division) -> None:
+    def set_tolerable_pod_losses(self, name: str, division: divisions.Division) -> None:
         """Record which of its pods a gang can lose without failing. Its placement does not depend on that."""
         before = self._by_name[name]
         if before.gang.division != division:
@@ -411,7 +411,10 @@ class PlacedGangs:
         self._store_and_invalidate_caches(replace(self._by_name[name], is_terminating=is_terminating))
 
     def set_preemption_exemption(self, name: str, hangs: bool, cooldown: bool = False) -> None:
-        """Record whether a gang is temporarily exempt from preemption; see `events.GangHangs`."""
+        """Record whether a gang is temporarily exempt from preemption, for example because its pods do not terminate.
+
+        See `events.GangHangs` for `hangs` and `cooldown`.
+        """
         self._store_and_invalidate_caches(replace(self._by_name[name], hangs=hangs, cooldown=cooldown))
 
     def set_kueue_admission(self, name: str, admitted_by: gangs.QueueAdmission | None) -> None:
@@ -425,8 +428,8 @@ class PlacedGangs:
         A gang that gets more retries while it `lacks_pods` may move, however long ago it lost them.
         """
         before = self._by_name[name]
-        crippled = before.crippled or (lacks_pods and before.lacks_retries and not lacks)
-        self._store_and_invalidate_caches(replace(before, lacks_retries=lacks, crippled=crippled))
+        has_unreplaced_pods = before.has_unreplaced_pods or (lacks_pods and before.lacks_retries and not lacks)
+        self._store_and_invalidate_caches(replace(before, lacks_retries=lacks, has_unreplaced_pods=has_unreplaced_pods))
 
     def unconfirmed_allocations(self) -> list[PlacedGang]:
         """Return the gangs whose pods have not started on their devices yet, by name."""

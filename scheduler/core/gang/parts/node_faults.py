@@ -48,7 +48,10 @@ class NodeFaults:
     def set_health_signals(
         self, node: str, signals: tuple[str, ...], repaired: Collection[str], fleet: topologies.Topology, now: float
     ) -> None:
-        """Replace the signals of a node. `repaired` names those of the ended ones that were failures."""
+        """Replace a node's active health alerts with `signals`, and record a repair if one of its own failures ended.
+
+        `repaired` names the ended signals that were failures.
+        """
         if any(self.is_signal_specific_to_node(signal, node) for signal in repaired):
             self.repaired_at = self.recent_repair_times(now) | {node: now}
         for signal in set(self.signals.pop(node, ())).difference(signals):
@@ -93,7 +96,7 @@ class NodeFaults:
         return [signal for signal in self.signals.get(node, ()) if not self.is_signal_widespread(signal, fleet)]
 
     def faulty_nodes(self, fleet: topologies.Topology) -> set[str]:
-        """Return the nodes with a signal that is not widespread."""
+        """Return the nodes with a health signal, ignoring signals on so many nodes that they are probably false alarms."""
         return {
             node for signal in self._firing.keys() - self.widespread_signals(fleet) for node in self._firing[signal]
         }

@@ -27,6 +27,7 @@ class NodeGroup:
 
     @classmethod
     def from_pod_request(cls, pod: requests.PodRequest) -> NodeGroup:
+        """Describe the kind of node that an autoscaler would have to add for a pod."""
         nodes = replace(pod.nodes.user_declared_constraints, tolerations=pod.nodes.tolerations)
         resources = tuple(sorted(set(filter(None, map(plugin_resources.resource_prefix_of_model, pod.gpu_models)))))
         return cls(nodes, () if resources else pod.gpu_models, resources, tuple(kind for kind, _ in pod.accelerators))
@@ -77,6 +78,6 @@ class NodeSupply:
         """The GPU models of which the autoscaler will add no nodes (`fixed_models`), or None without an autoscaler."""
         return self.fixed_models if self.autoscaled else None
 
-    def is_group_at_maximum_size(self, group: NodeGroup) -> bool:
+    def has_scale_up_failed_for(self, group: NodeGroup) -> bool:
         """Return whether a request for more nodes has failed for this group, or for a group that includes it."""
         return any(each.includes_group(group) and each.fits <= group.fits for each in self.full)

@@ -95,7 +95,7 @@ class QueueEntry:
     priority_deadline : float
         When lower-priority gangs must stop overtaking it. Infinite unless that is before `deadline`.
     deadline : float
-        From when it starves; see `deadlines.starvation_deadline_in_mode`.
+        From when it starves; see `deadlines.starvation_deadline_for_queue_mode`.
     is_large : bool
         Whether it needs half of the GPUs that it can use, or more, and is therefore tried first.
     backfill_until, quota_backfill_until : float
@@ -146,7 +146,11 @@ class QueueEntry:
 
     @property
     def sort_deadline(self) -> float:
-        """The second part of `key`: the starvation deadline, `FRONT`, `RECOVERING`, or 0 outside mode ``quick``."""
+        """The time by which the entry sorts within its priority: usually its starvation deadline, earliest first.
+
+        This second part of `key` can also be `FRONT` or `RECOVERING`, which sort first. It is 0 outside queue mode
+        ``quick``.
+        """
         _, deadline, _ = self.key
         return deadline
 
@@ -182,7 +186,7 @@ class QueueEntry:
         """
         return min(self.deadline, self.priority_deadline)
 
-    def is_only_past_priority_deadline(self, now: float) -> bool:
+    def blocks_only_lower_priorities(self, now: float) -> bool:
         """Return whether lower-priority gangs may no longer overtake this gang, while gangs of equal priority still may."""
         return self.priority_deadline <= now < self.deadline
 
@@ -273,7 +277,7 @@ class RequestGroup:
             heapq.heappop(self.heap)
         return None
 
-    def block_with_rejection(
+    def cache_rejection_and_skip_group(
         self, refused: reasons.Rejection, version: int, excluded_reserved_nodes: frozenset[str] = frozenset()
     ) -> None:
         """Cache a rejection for this group of gangs with identical requests, and skip the group until capacity is freed."""
@@ -410,16 +414,21 @@ class Queue:
         entry.key = entry.negated_priority, FRONT if at_front else entry.deadline, entry.submission_number
         entry.is_large = is_large
         entry.request_group.heap.sort()  # A sorted list is a heap.
-        lines = [self.tenant_queues[entry.gang.priority][entry.gang.tenant].order] if self.by_tenant else []
-        for order in (self._order, entry.request_group.heap, self.equivalence_classes[entry.equivalence_class], *lines):
+        tenant_orders = [self.tenant_queues[entry.gang.priority][entry.gang.tenant].order] if self.by_tenant else []
+        for order in (
+            self._order,
+            entry.request_group.heap,
+            self.equivalence_classes[entry.equivalence_class],
+            *tenant_orders,
+        ):
             del order[bisect_left(order, before)]
             insort(order, (entry.attempt_order_key, entry.entry_id, entry))
 
     def entries_at_front_of_priority(self) -> list[QueueEntry]:
-        """Return the gangs whose reservations have begun, in queue order."""
+        """Return, in queue order, the gangs that go first in their priority: their reservation has begun or they recover."""
         return list(_entries_past_deadline(self._order, FRONT, math.inf))
 
-    def set_priority_deadline(self, entry: QueueEntry, deadline: float) -> None:
+    def set_deadline_against_lower_priorities(self, entry: QueueEntry, deadline: float) -> None:
         """Set an earlier time after which lower-priority gangs may no longer overtake a gang that was just queued."""
         if deadline < entry.deadline:
             entry.priority_deadline = deadline
@@ -479,7 +488,7 @@ class Queue:
             self._rebuild_request_groups()
         return changed
 
-    def reset_after_calendar_change(self, by_run_time: bool) -> None:
+    def reset_after_advance_reservation_change(self, by_run_time: bool) -> None:
         """Let all waiting gangs be tried again after the advance reservations changed.
 
         `by_run_time` is whether gangs with identical requests are grouped separately by tenant and run time. The last
@@ -503,7 +512,7 @@ class Queue:
         ] = {}  # The former group stands for the requests, which are slow to hash.
         for _, _, entry in self._order:
             gang, former = entry.gang, entry.request_group
-            alike = former, _borrowing_key_fields(gang), _run_time_key_fields(gang)
+            alike = former, _fields_that_affect_borrowing(gang), _fields_that_affect_advance_reservations(gang)
             if alike not in found:
                 found[alike] = self._get_or_create_request_group(gang, former.lasts_s)
             entry.request_group = found[alike]
@@ -581,12 +590,12 @@ class Queue:
         """Yield the gangs past their starvation deadline, by their keys. The queue must not change during iteration."""
         return _entries_past_deadline(self._order, now, math.inf)
 
-    def entries_only_past_priority_deadline(self, now: float, above_priority: float) -> Iterator[QueueEntry]:
+    def entries_blocking_only_lower_priorities(self, now: float, above_priority: float) -> Iterator[QueueEntry]:
         """Yield the gangs over `above_priority` that only gangs of equal priority may still overtake."""
         return (
             entry
             for entry in _entries_past_deadline(self._priority_order, now, -above_priority)
-            if entry.is_only_past_priority_deadline(now)
+            if entry.blocks_only_lower_priorities(now)
         )
 
     def has_gangs_past_any_deadline(self, now: float) -> bool:
@@ -648,9 +657,9 @@ class Queue:
         terms = self.by_tenant and (
             quotas.minimum_size_cost_milli(gang),
             quota_cover.service_identity(gang),
-            *_borrowing_key_fields(gang),
+            *_fields_that_affect_borrowing(gang),
         )
-        run_time = (lasts_s, *_run_time_key_fields(gang)) if self.by_run_time else lasts_s
+        run_time = (lasts_s, *_fields_that_affect_advance_reservations(gang)) if self.by_run_time else lasts_s
         return RequestGroupKey(request, gang.tenant if self.by_tenant else "", terms, run_time)
 
     def _add_to_group_and_indexes(self, entry: QueueEntry) -> None:
@@ -709,13 +718,13 @@ def _entries_past_deadline(order: list[RankedEntry], now: float, negated_priorit
         place = bisect_left(order, ((priority + 1,),), others)
 
 
-def _borrowing_key_fields(gang: gangs.Gang) -> tuple[object, ...]:
+def _fields_that_affect_borrowing(gang: gangs.Gang) -> tuple[object, ...]:
     """Return the fields, other than roles and tenant, that determine what a gang may borrow and reclaim."""
     as_victim = gang.preemptible, gang.notice_s > 0, gang.time_limit_s, gang.serves
     return gang.guaranteed, gang.avoids_borrowing, gang.parents, as_victim, gang.replica and gang.replica.created
 
 
-def _run_time_key_fields(gang: gangs.Gang) -> tuple[object, ...]:
+def _fields_that_affect_advance_reservations(gang: gangs.Gang) -> tuple[object, ...]:
     """Return the fields, other than roles, that determine whether a gang may use an advance reservation's nodes."""
     return gang.tenant, gang.template, gang.serves, gang.expected_s, gang.time_limit_s
 
@@ -744,3 +753,8 @@ def _tolerates_device_or_lifecycle_taints(pod: requests.PodRequest) -> bool:
 def _whole_gpus_of_pod(pod: requests.PodRequest) -> int:
     """Return the number of whole GPUs that a pod requests, which is 0 for a share or a MIG partition."""
     return pod.gpus if pod.kind is requests.RequestKind.WHOLE else 0
+
+
+def priority_of_key(key: Key) -> int:
+    negated_priority, _, _ = key
+    return -negated_priority

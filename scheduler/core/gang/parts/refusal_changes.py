@@ -36,7 +36,7 @@ Quota has no stage, because it blocks a gang regardless of free capacity.
 """
 
 
-def is_worth_reporting(reported: Reason | None, furthest_reported_stage: int, reason: Reason) -> bool:
+def is_reason_change_worth_reporting(reported: Reason | None, furthest_reported_stage: int, reason: Reason) -> bool:
     """Return whether a gang's wait reason should be reported: it now fails a later check, or switches to or from quota.
 
     `reported` is the last reason reported since the gang was queued, and `furthest_reported_stage` the position of the

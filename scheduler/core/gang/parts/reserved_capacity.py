@@ -5,7 +5,7 @@ A reservation allocates no devices. The modules of `scheduler/core/gang/reservat
 A reservation excludes the gangs behind its place in the queue, except those that are expected to end before it is
 needed. Starving gangs, gangs within their nominal quota, the missing pods of a running gang, the followers of a leader
 and the calendar (`scheduler/core/gang/reservations/calendars.py`) all use it. Another kind is one `Purpose` and one row of
-`POLICIES`; also review `Reservations.may_unblock_growth_since`, `Reservations.may_unblock_gang_at_position` and the
+`POLICIES`; also review `Reservations.may_unblock_growth_since`, `Reservations.may_use_reserved_nodes_at_position` and the
 explanations of a wait. Starts, growth, moves, backfill, cache keys and explanations all ask
 `exclusions.find_exclusions` which nodes a gang may not have. `scheduler/core/gang/reservations/endless_gangs.py` says
 whether the owner of a reservation can be expected to start.
@@ -135,7 +135,7 @@ class Reservation:
     drain_s : float
         For `CALENDAR`, as in `AdvanceReservation`.
     guarantor : str
-        For `NOMINAL`, the owner's `Ledger.lowest_tenant_with_unused_quota`.
+        For `NOMINAL`, the owner's `Ledger.lowest_tenant_whose_quota_fits`.
     reclaims : bool
         For `NOMINAL`, whether the owner will preempt borrowers once that lets it start.
     load : tuple of ((tenant, model), int)
@@ -150,7 +150,7 @@ class Reservation:
     awaits_new_pods : bool
         For `MISSING_PODS`, whether those pods have yet to be created.
     displaces : bool
-        For `NOMINAL`, see `Ledger.needs_small_jobs_to_borrow`.
+        For `NOMINAL`, see `Ledger.would_turn_small_jobs_into_borrowers`.
     predicted_at : float
         For `STARVING`, the earliest start that was ever predicted. `overdue_starts` can move `needed_at` beyond it.
     """
@@ -228,7 +228,7 @@ class BorrowingTerms(NamedTuple):
     serves: bool = False
 
     def has_weaker_claim_than(self, owner: Reservation, tree: tenant_trees.TenantTree) -> bool:
-        """Return whether the gang for which another tenant's nominal quota is reserved goes before this borrower.
+        """Return whether this borrower must yield to `owner`, a reservation for a gang within another nominal quota.
 
         Of two gangs, at most one goes before the other.
         """
@@ -376,7 +376,7 @@ class Reservations:
 
     # The reservations that exclude a gang.
 
-    def node_reservations_excluding(
+    def node_reservations_that_exclude_gang(
         self,
         gang: gangs.Gang,
         key: queues.Key,
@@ -409,7 +409,7 @@ class Reservations:
             )
         return found
 
-    def advance_reservations_excluding(
+    def advance_reservations_that_exclude_gang(
         self, tenants: Collection[str], run_s: float, left_s: float, now: float
     ) -> list[Reservation]:
         """Return the advance reservations that exclude a gang, regardless of its queue position.
@@ -458,8 +458,9 @@ class Reservations:
     ) -> Reservation | None:
         """Return the first reservation whose quota a waiting gang would use up; with `fifo`, any of its own tenant.
 
-        The `served` gangs only wait for notices to end. Their notices would add up if they blocked a gang that leaves
-        them enough quota, or has to free its own. `goes_before` says which owners it may overtake by fair share.
+        `served` names the reservation owners that only wait for their victims' eviction notices to end. The notice
+        periods would add up if they blocked a gang that leaves them enough quota, or has to free its own.
+        `goes_before` says which owners the gang may overtake by fair share.
         """
         gang = entry.gang
         for each in self._competing_quota_reservations(gang, ledger):
@@ -496,7 +497,7 @@ class Reservations:
             else None
         )
 
-    def may_unblock_gang_at_position(self, key: queues.Key) -> bool:
+    def may_use_reserved_nodes_at_position(self, key: queues.Key) -> bool:
         """Return whether a gang at queue position `key` might use reserved nodes that identical gangs were denied."""
         by_place = (each for each in self if POLICIES[each.purpose].by_position)
         return any(key < each.key if each.purpose is Purpose.STARVING else each.nodes or each.pods for each in by_place)

@@ -105,7 +105,7 @@ class RunTimes:
             return self.estimate_total_run_time_s(gang) or 1.0
         runs = self._runs_of_first_known_category(
             same_template_categories(gang)
-            if _is_resident_or_standalone_pod(gang) or len(self._tenants) < 2
+            if _may_be_interactive_or_endless(gang) or len(self._tenants) < 2
             else history_categories(gang)
         )
         return float(max(1, sum(runs) // len(runs))) if runs else 0.0
@@ -118,7 +118,7 @@ class RunTimes:
         """Return whether a gang is expected to end only because other tenants' or unlike gangs did, or without any data."""
         if gang.serves or gang.resident or self.has_declared_time_or_own_history(gang):
             return False
-        return _is_resident_or_standalone_pod(gang) or fallback_categories(gang)[0] not in self._runs
+        return _may_be_interactive_or_endless(gang) or fallback_categories(gang)[0] not in self._runs
 
     def run_time_at_quantile_s(self, gang: gangs.Gang, ran_s: float, share: float) -> float | None:
         """Return the `share` quantile (0 < share < 1) of the total run time of a gang that has run for `ran_s`, or None."""
@@ -173,10 +173,10 @@ class RunTimes:
                 del self._tenants[kind.tenant]
 
 
-def _is_resident_or_standalone_pod(gang: gangs.Gang) -> bool:
-    """Return whether a gang is resident or a standalone pod, for which the runs of other templates predict nothing.
+def _may_be_interactive_or_endless(gang: gangs.Gang) -> bool:
+    """Return whether a gang is resident (it has no end) or a standalone pod (it may be a notebook).
 
-    A standalone pod may be a notebook, and a resident gang has no end.
+    The runs of other templates predict nothing for either.
     """
     return gang.resident or gang.template.startswith(run_limits.STANDALONE_POD_PREFIX)
 

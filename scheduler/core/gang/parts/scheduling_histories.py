@@ -184,25 +184,25 @@ class SchedulingHistories:
     # Running gangs that could not be adopted.
 
     @property
-    def hidden_gangs(self) -> Mapping[str, HiddenGang]:
+    def untracked_gangs(self) -> Mapping[str, HiddenGang]:
         """By name, the running gangs that count against quota although their devices cannot be tracked yet."""
         return self._indexes["hidden"]
 
-    def find_hidden_gang(self, name: str) -> gangs.Gang | None:
+    def find_untracked_gang(self, name: str) -> gangs.Gang | None:
         """Return the named gang if it is running but its devices cannot be tracked yet, otherwise None."""
         hidden = self.history_of(name).hidden
         return hidden.gang if hidden else None
 
-    def pods_and_claims_of_hidden_gang(self, name: str) -> Collection[str]:
+    def untracked_gang_pods_and_claims(self, name: str) -> Collection[str]:
         """Return the pods and claims through which the devices of an untracked running gang are counted."""
-        hidden = self.hidden_gangs.get(name)
+        hidden = self.untracked_gangs.get(name)
         return hidden.holders if hidden else ()
 
-    def pods_and_claims_of_all_hidden_gangs(self) -> set[str]:
-        """Return the pods and claims through which the devices of any hidden gang are counted."""
-        return {holder for each in self.hidden_gangs.values() for holder in each.holders}
+    def all_untracked_pods_and_claims(self) -> set[str]:
+        """Return the pods and claims through which the devices of all untracked running gangs are counted."""
+        return {holder for each in self.untracked_gangs.values() for holder in each.holders}
 
-    def set_hidden_gang(self, name: str, hidden: HiddenGang | None) -> None:
+    def set_untracked_gang(self, name: str, hidden: HiddenGang | None) -> None:
         """Record that a running gang's devices cannot be tracked yet or, with None, clear that."""
         self._set_field(name, "hidden", hidden)
 

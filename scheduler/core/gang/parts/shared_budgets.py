@@ -30,8 +30,11 @@ class SharedBudgets:
                 going[budget] += min(pods, lost.get(gang, pods)) if lost else pods
         return sum(max(0, pods - self.allowed.get(budget, pods)) for budget, pods in going.items())
 
-    def gangs_over_budget_after(self, evicted_gangs: Iterable[str]) -> set[str]:
-        """Spend the budgets on `evicted_gangs`, in order, and return the other gangs that then exceed one."""
+    def gangs_protected_after_evicting(self, evicted_gangs: Iterable[str]) -> set[str]:
+        """Return the gangs whose eviction would exceed a disruption budget once `evicted_gangs` have used the budgets.
+
+        They use them in order. One that no longer fits uses nothing, and is in the result too. Nothing is changed.
+        """
         left, going = dict(self.allowed), set()
         for gang in evicted_gangs:
             cover = self.covers.get(gang, ())

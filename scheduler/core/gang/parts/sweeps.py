@@ -54,7 +54,9 @@ class Sweeps:
     def deadline_delay_percent(self, gang: gangs.Gang, round_milli: int, has_quotas: bool) -> int:
         """Return the delay until the starvation deadline of a gang that is submitted now, in percent of the usual delay.
 
-        Where there are quotas, they protect a gang from the sweeps of other tenants.
+        A sweep is many waiting jobs of one template. The delay grows by 100% for each `round_milli` milli-GPUs waiting
+        in the gang's own sweep, and is below 100% only if a large other sweep competes with it. Where there are quotas,
+        they protect a gang from the sweeps of other tenants.
         """
         if _is_exempt_from_sweeps(gang) or not round_milli:
             return USUAL_PERCENT
@@ -74,5 +76,8 @@ def _sweep_key(gang: gangs.Gang) -> Key:
 
 
 def _is_exempt_from_sweeps(gang: gangs.Gang) -> bool:
-    """Return whether sweeps do not affect a gang: it is a service's replica, or Kueue has decided its position."""
+    """Return whether a gang is unaffected by sweeps, which are many waiting jobs of one template.
+
+    That is so for a service's replica, and for a gang whose position Kueue has decided.
+    """
     return gang.serves or gang.keeps_order

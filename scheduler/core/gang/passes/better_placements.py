@@ -67,7 +67,7 @@ def find_wait_for_faster_placement(
     if is_exempt or not config.may_wait_for_faster_placement or added_nodes.uses_autoscaled_node_type(state, placement):
         return None
     free = paces.speed_factors_of_placement(placement, state.scoring, state.tiers)
-    by_hardware, by_crossing = _estimate_slowdowns(state, gang, free, state.best_possible_pace(gang))
+    by_hardware, by_crossing = _estimate_slowdowns(state, gang, free, state.speed_on_best_placement(gang))
     if (
         max(by_hardware, by_crossing) <= 0
         or (expected_s := state.run_time_history.estimate_total_run_time_s(gang)) is None
@@ -76,7 +76,9 @@ def find_wait_for_faster_placement(
     since, own_s = entry.since, state.run_time_history.run_time_for_queue_order_s(gang)
     deadline = deadlines.starvation_deadline(since, gang, own_s, config)
     for_hardware = since + by_hardware * expected_s
-    until = min(deadline, max(for_hardware, since + by_crossing * deadlines.overtaking_limits(config).longest_s))
+    until = min(
+        deadline, max(for_hardware, since + by_crossing * deadlines.limits_on_being_overtaken(config).longest_s)
+    )
     until = min(until, _wait_deadline_under_kueue(entry, max(by_hardware, by_crossing) * expected_s, state.now))
     horizon = min(
         until, max(for_hardware, state.now + by_crossing * max(own_s, deadlines.default_run_time_for_size_s(gang)))
@@ -99,9 +101,10 @@ def find_wait_for_faster_placement(
 
 
 def _wait_deadline_under_kueue(entry: queues.QueueEntry, gain_s: float, now: float) -> float:
-    """Return when a gang must stop waiting because it holds Kueue's quota, which is idle meanwhile.
+    """Return when a gang must stop waiting for a faster placement, because it holds Kueue's quota idle meanwhile.
 
-    An admitted Workload does not wait at all, since Kueue's timeouts could end its job.
+    It waits at most `gain_s`, the run time that it would save. A Workload with a timed admission does not wait at
+    all, since Kueue's timeouts could end its job. The result is infinite for a gang outside Kueue.
     """
     if (admission := entry.gang.admitted_by) is None:
         return math.inf
@@ -123,9 +126,10 @@ def _has_much_slower_nic(state: machine_state.MachineState, own: paces.SpeedFact
 def _estimate_slowdowns(
     state: machine_state.MachineState, gang: gangs.Gang, own: paces.SpeedFactors, other: paces.SpeedFactors
 ) -> tuple[float, float]:
-    """Return the fractions of run time that `own` adds to the `other` pace: by hardware, and by domain crossings.
+    """Return by which fractions a gang runs longer at the speed `own` than at `other`: by hardware, and by crossings.
 
-    Small differences of bandwidth, and speeds from data sheets, are left out, since they are too uncertain to wait for.
+    Crossings are traffic between network domains. Small differences of bandwidth, and speeds from data sheets, are
+    left out, since they are too uncertain to wait for.
     """
     links = own.run_time_ratio_from_bandwidth(other) if _has_much_less_bandwidth(state, own, other) else 1.0
     gpus = (
@@ -134,7 +138,7 @@ def _estimate_slowdowns(
         else 1.0
     )
     nics = own.run_time_ratio_from_nics(other) if _has_much_slower_nic(state, own, other) else 1.0
-    return links * gpus * nics - 1, own.run_time_ratio_from_crossing(other) - 1
+    return links * gpus * nics - 1, own.run_time_ratio_from_spanning_domains(other) - 1
 
 
 def _predict_placement_at_time(

@@ -24,7 +24,7 @@ class PassReservations:
     blocking_quota_owners : set of str
         The gangs whose quota reservations have blocked other gangs in this pass.
     needs_another_round : bool
-        Whether the queue must be walked again, as `refresh_after_round` has found.
+        Whether the queue must be walked again, as `refresh_and_flag_another_round` has found.
     """
 
     state: machine_state.MachineState
@@ -37,7 +37,11 @@ class PassReservations:
     _seen_situations: set[object] = field(default_factory=set)
 
     def refresh_before_round(self, is_first_round: bool) -> None:
-        """Reserve for missing pods, starving gangs and gangs whose pods are being recreated, and reopen the notices."""
+        """Update the reservations before a round, which is one walk through the queue.
+
+        They are for missing pods, starving gangs and gangs whose pods are being recreated. Preemptions that were
+        postponed by a notice of eviction are reset, so that they are tried again.
+        """
         state = self.state
         recovering_gangs.update_node_reservations(state)
         if is_first_round:
@@ -46,7 +50,7 @@ class PassReservations:
         before, quota = state.reservations.of_starving_gangs, frozenset(state.reservations.with_purpose(Purpose.QUOTA))
         if is_first_round or self._record_situation_if_new(len(state.queue.waiting), before, quota):
             self._reserve_for_starving_gangs()
-        notice_periods.reset_postponed_preemptions(state)
+        notice_periods.set_aside_postponed_preemptions(state)
         gangs_awaiting_pods.update_node_reservations(state)
 
     def _reserve_for_starving_gangs(self) -> None:
@@ -71,15 +75,15 @@ class PassReservations:
         self._seen_situations.add((self.state.decision_count, situation))
         return len(self._seen_situations) > count
 
-    def record_gang_start(self, placement: placements.Placement) -> None:
+    def mark_outdated_by_gang_start(self, placement: placements.Placement) -> None:
         """Note which reservations a gang's start ends or makes out of date."""
         # Its start ends that reservation, which unblocks gangs that have had their turn.
         for purpose in (Purpose.ABSENT, Purpose.RECOVERY):
             self._has_released_capacity |= placement.gang.name in self.state.reservations.with_purpose(purpose)
         if not self.owners_changed and self.state.reservations.with_purpose(Purpose.NOMINAL):
-            self.owners_changed = nominal_quotas.may_start_change_reservations(self.state, placement)
+            self.owners_changed = nominal_quotas.could_placement_change_reservations(self.state, placement)
 
-    def refresh_after_round(self) -> None:
+    def refresh_and_flag_another_round(self) -> None:
         """Refresh the reservations after a round, and set `needs_another_round`.
 
         A round is needed if a reservation has ended, or if a gang got its reserved quota but did not fit. That gang
@@ -111,7 +115,7 @@ class PassReservations:
             return self.block_if_quota_is_reserved(entry)
         refused = ledger.find_quota_rejection(entry.gang) if entry.reported_reason is not reasons.Reason.QUOTA else None
         if refused is not None:
-            self.state.report_rejection_if_changed(entry, refused)
+            self.state.report_wait_reason_if_changed(entry, refused)
         return True
 
     def block_if_quota_is_reserved(self, entry: queues.QueueEntry) -> bool:
@@ -124,8 +128,11 @@ class PassReservations:
             self.blocking_quota_owners.add(reserved.owner.name)
         return reserved is not None
 
-    def unchecked_reservation_keys(self, tenant: str) -> list[queues.Key]:
-        """Return the queue keys of the quota reservations that could block a tenant's gangs, and have blocked none yet."""
+    def keys_of_possibly_blocking_reservations(self, tenant: str) -> list[queues.Key]:
+        """Return the queue keys of the quota reservations that could block a tenant's gangs, and have blocked none yet.
+
+        `AHEAD_OF_ALL` stands for the reservations of nominal quota, until one of those has blocked a borrower.
+        """
         reserved, ledger = self.state.reservations, self.state.ledger
         keys = [
             each.key

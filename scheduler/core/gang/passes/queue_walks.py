@@ -79,14 +79,18 @@ class QueueWalk:
             )
         for entry in in_turn:
             if (equivalence_class := entry.equivalence_class) in self._classes_lacking_capacity or (
-                equivalence_class in self._classes_lacking_quota and not _is_quota_block_unreported(entry)
+                equivalence_class in self._classes_lacking_quota and not _is_quota_rejection_unreported(entry)
             ):
                 continue
             same, has_notice = (
                 self._build_failure_key(entry, find_preemption_traits(state, entry)),
                 self._has_given_eviction_notice(entry),
             )
-            if has_notice or same not in self._failures or (self._failures[same] and _is_quota_block_unreported(entry)):
+            if (
+                has_notice
+                or same not in self._failures
+                or (self._failures[same] and _is_quota_rejection_unreported(entry))
+            ):
                 before = self._state_version()
                 yield entry
                 if before != self._state_version():
@@ -110,7 +114,7 @@ class QueueWalk:
         )
         between = (
             key
-            for key in self.reservations.unchecked_reservation_keys(entry.gang.tenant)
+            for key in self.reservations.keys_of_possibly_blocking_reservations(entry.gang.tenant)
             if first.key <= key < last.key
         )
         failed = [
@@ -123,7 +127,11 @@ class QueueWalk:
     def _build_failure_key(self, entry: queues.QueueEntry, traits: PreemptionTraits = NO_TRAITS) -> _FailureKey:
         """Return the key that a gang shares with all gangs whose attempt would fail if its own does."""
         behind = max(
-            (key for key in self.reservations.unchecked_reservation_keys(entry.gang.tenant) if key < entry.key),
+            (
+                key
+                for key in self.reservations.keys_of_possibly_blocking_reservations(entry.gang.tenant)
+                if key < entry.key
+            ),
             default=None,
         )
         return _FailureKey(entry.equivalence_class, behind, traits)
@@ -152,26 +160,31 @@ class QueueWalk:
         notices = self.state.notices
         version: tuple[tuple[int, ...], list[queues.Key]] = (), []
         while version != (
-            version := (self._state_version(), self.reservations.unchecked_reservation_keys(tenant_queue.tenant))
+            version := (
+                self._state_version(),
+                self.reservations.keys_of_possibly_blocking_reservations(tenant_queue.tenant),
+            )
         ):
             _, unchecked = version
-            reserved = [key for key in unchecked if key[0] <= -tenant_queue.priority]
+            reserved = [key for key in unchecked if queues.priority_of_key(key) >= tenant_queue.priority]
             may_skip = self.reservations.are_up_to_date() and not reserved
             hopeful, over_quota = (
-                self._classify_request_groups(tenant_queue) if may_skip else (set(tenant_queue.request_groups), set())
+                self._find_viable_and_over_quota_groups(tenant_queue)
+                if may_skip
+                else (set(tenant_queue.request_groups), set())
             )
             any_notice = notices.from_earlier_passes or notices.postponed
             for entry in borrowers if hopeful or over_quota or any_notice else ():
                 group = entry.request_group
                 if (
                     group in hopeful
-                    or (group in over_quota and _is_quota_block_unreported(entry))
+                    or (group in over_quota and _is_quota_rejection_unreported(entry))
                     or (any_notice and self._has_given_eviction_notice(entry))
                 ):
                     yield entry
                     if version != (
                         self._state_version(),
-                        self.reservations.unchecked_reservation_keys(tenant_queue.tenant),
+                        self.reservations.keys_of_possibly_blocking_reservations(tenant_queue.tenant),
                     ):
                         break
                     if (
@@ -184,7 +197,7 @@ class QueueWalk:
                         if not (hopeful or over_quota or any_notice):
                             break
 
-    def _classify_request_groups(
+    def _find_viable_and_over_quota_groups(
         self, tenant_queue: queues.TenantQueue
     ) -> tuple[set[queues.RequestGroup], set[queues.RequestGroup]]:
         """Return the request groups of a tenant's queue that may start or evict, and those that quota does not allow."""
@@ -224,14 +237,15 @@ def find_preemption_traits(state: state_views.StateView, entry: queues.QueueEntr
     has_own_host = any(each.owner.tenant == gang.tenant for each in state.reservations.of_starving_gangs)
     return PreemptionTraits(
         has_overrun=bool(limits.overran) and run_limits.stable_workload_key(gang) in limits.overran,
-        is_paused=bool(run_limits.find_preemptor_of_paused_workload(gang, limits.paused)),
+        is_paused=bool(run_limits.find_preemptor_of_idle_workload(gang, limits.paused)),
         has_claimed_share=gang.name in state.gang_history.fair_share_preemptors,
         has_stopped_waiting_for_nodes=added_nodes.has_stopped_waiting_for_nodes(state, gang.name),
         cannot_preempt_longer_jobs=may_have_longer_jobs and not longer_jobs.may_preempt_longer_jobs(state, entry),
-        awaits_unlent_swap=state.now < unlent_swaps.earliest_swap_time(state, entry),
-        cannot_backfill_for_own_tenant=has_own_host and not evictable_backfill.can_backfill(state, entry),
+        awaits_unlent_swap=state.now < unlent_swaps.earliest_start_on_unlent_gpus(state, entry),
+        cannot_backfill_for_own_tenant=has_own_host
+        and not evictable_backfill.is_eligible_for_evictable_backfill(state, entry),
     )
 
 
-def _is_quota_block_unreported(entry: queues.QueueEntry) -> bool:
+def _is_quota_rejection_unreported(entry: queues.QueueEntry) -> bool:
     return entry.reported_reason is not reasons.Reason.QUOTA

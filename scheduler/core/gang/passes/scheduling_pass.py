@@ -97,28 +97,33 @@ class SchedulingPass:
             # 1. Update the reservations of nodes and quota.
             self.reservations.refresh_before_round(is_first_round=number == 1)
             # 2. Order the queue, and let each gang try the strategies in turn.
-            if self._try_waiting_gangs(may_evict=True):
+            if self._schedule_queue_and_report_evicted(may_evict=True):
                 # 3. Hand out what victims have freed beyond the need. They may also fit elsewhere themselves.
                 state.queue.unblock_groups_that_may_fit(state.snapshot.free_gpu_count)
-                self._try_waiting_gangs(may_evict=False)
+                self._schedule_queue_and_report_evicted(may_evict=False)
             if state.decision_count >= self._decision_limit:
                 return False
             # 4. Start jobs that can restart, and fit nowhere else, on the nodes of starving gangs.
             self._backfill_on_reserved_nodes()
             # 5. Repeat if a reservation has ended, or if a waiting gang may preempt one that has just started.
-            has_started = state.decision_count != decisions and number < MAX_ROUNDS
-            self.reservations.refresh_after_round()
-            if not (self.reservations.needs_another_round or (has_started and self._may_new_starts_be_preempted())):
+            may_repeat_for_new_starts = state.decision_count != decisions and number < MAX_ROUNDS
+            self.reservations.refresh_and_flag_another_round()
+            if not (
+                self.reservations.needs_another_round
+                or (may_repeat_for_new_starts and self._may_new_starts_be_preempted())
+            ):
                 break
-        state.endings.drop_expired_entries(state.placed_gangs, self.now)
-        self._request_pass_at(state.endings.next_wait_expiry())
+        state.terminations.drop_expired_entries(state.placed_gangs, self.now)
+        self._request_pass_at(state.terminations.next_wait_expiry())
         return True
 
-    def _try_waiting_gangs(self, may_evict: bool) -> bool:
+    def _schedule_queue_and_report_evicted(self, may_evict: bool) -> bool:
         """Try to schedule the waiting gangs in queue order, and return whether any has evicted others."""
         state, rules = self.state, self.state.config.mode_rules
         self._has_evicted = False
-        in_turn = self.shortcuts.iterate_gangs_worth_trying(lambda: may_evict and not self._has_deferred_preemptors())
+        in_turn = self.shortcuts.iterate_gangs_worth_trying(
+            lambda: may_evict and not self._has_exhausted_preemptions_of_pass()
+        )
         for entry in in_turn:
             if state.decision_count >= self._decision_limit:
                 break
@@ -169,15 +174,15 @@ class SchedulingPass:
         if search.fits_after_pods_terminate:
             yield preemptions.propose_capacity_of_terminating_pods(search)
             return
-        if may_move and self.mover.find_movable_gangs(entry) and not search.do_terminating_gangs_suffice:
+        if may_move and self.mover.find_gangs_to_move_or_set_retry(entry) and not search.do_terminating_gangs_suffice:
             yield self.mover.propose_moving_resumable_gangs(entry)  # Nobody has to wait after such a move.
         preemption = self.shortcuts.propose_preemption_with_cache(entry, search)
-        is_last_resort = preemption is not None and search.evicts_covered_jobs(preemption)
+        is_last_resort = preemption is not None and search.evicts_jobs_within_nominal_quota(preemption)
         yield None if is_last_resort else preemption
         if any(each.since >= self.now and self._may_be_partly_protected(each) for each in self.state.placed_gangs):
             self._request_pass_soon()
         if not search.do_terminating_gangs_suffice:
-            yield replica_moves.propose_next_moves(self.mover, entry, search) if may_search_moves else None
+            yield replica_moves.propose_next_replica_moves(self.mover, entry, search) if may_search_moves else None
             yield self.mover.propose_defragmentation(entry) if may_move else None
             yield preemption or preemptions.propose_preempting_gangs_and_pods(search)
 
@@ -194,14 +199,14 @@ class SchedulingPass:
             state.snapshot.free_gpu_count
         ) or self.shortcuts.block_if_too_few_borrowable_gpus(entry):
             return None
-        if self._would_be_evicted_next(entry):
+        if self._would_deferred_preemptors_evict(entry):
             self._request_pass_soon()
             return None
         found = free_capacity.propose_placement_or_reject(
             state, Strategy.START, demands.build_for_waiting_gang(entry), self.shortcuts.place_with_rejection_cache
         )
         if isinstance(found, Proposal):
-            slow = self._try_waiting_for_better_placement(entry, found.placement)
+            slow = self._defer_start_if_better_soon(entry, found.placement)
             entry.request_group.declined_placement = found.placement if slow else None
             if slow is None:
                 return found
@@ -216,17 +221,17 @@ class SchedulingPass:
             self.reservations.owners_changed = True
         else:
             found = add_terminating_pods_cause(state, entry, found)
-            entry.request_group.block_with_rejection(
+            entry.request_group.cache_rejection_and_skip_group(
                 found, state.snapshot.version, exclusions.find_exclusions(state, entry.gang, entry.key).nodes
             )
-            state.report_rejection_if_changed(entry, found)
+            state.report_wait_reason_if_changed(entry, found)
         return None
 
     def _commit_start(self, proposal: Proposal) -> None:
-        self.reservations.record_gang_start(proposal.placement)
+        self.reservations.mark_outdated_by_gang_start(proposal.placement)
         commits.try_commit_proposal(self.state, proposal)
 
-    def _try_waiting_for_better_placement(
+    def _defer_start_if_better_soon(
         self, entry: queues.QueueEntry, placement: placements.Placement
     ) -> reasons.Rejection | None:
         """Return a rejection, and schedule a retry, if the gang should wait for a faster placement."""
@@ -250,8 +255,10 @@ class SchedulingPass:
         """
         soon = terminating_pods.ClusterAfterTermination(self.state)
         if soon.should_delay_start(entry, placement) if placement else soon.has_quota_and_capacity(entry):
-            return self.now < self.state.endings.begin_or_continue_wait(entry.request_group, bool(placement), self.now)
-        self.state.endings.end_wait_of_group(entry.request_group, bool(placement))
+            return self.now < self.state.terminations.get_or_set_wait_deadline(
+                entry.request_group, bool(placement), self.now
+            )
+        self.state.terminations.end_wait_of_group(entry.request_group, bool(placement))
         return False
 
     def _request_pass_at(self, time: float) -> None:
@@ -270,10 +277,10 @@ class SchedulingPass:
         if entry.awaits_new_pods or self.shortcuts.has_equivalent_gang_failed(entry):
             return AttemptOutcome.NO_CAPACITY
         may_have_victims = entry.gang.preempts and not self.shortcuts.certainly_has_no_victims(entry)
-        if may_have_victims and not (self._try_postponing_search(entry) or self._try_sharing_victims(entry)):
+        if may_have_victims and not (self._try_postponing_search(entry) or self._try_awaiting_others_victims(entry)):
             proposal = next(filter(None, self._generate_eviction_proposals(entry)), None)
             self._request_search_retries(entry, proposal)
-            if proposal and self._commit_evictions(entry, proposal):
+            if proposal and self._try_committing_evictions(entry, proposal):
                 return AttemptOutcome.TOOK_CAPACITY
         if name not in state.notices.postponed:
             self.shortcuts.record_failed_eviction_attempt(entry)
@@ -282,7 +289,7 @@ class SchedulingPass:
             notice_periods.force_wait_reason_report(state, name)
         return AttemptOutcome.AWAITS_NOTICE
 
-    def _commit_evictions(self, entry: queues.QueueEntry, proposal: Proposal) -> bool:
+    def _try_committing_evictions(self, entry: queues.QueueEntry, proposal: Proposal) -> bool:
         """Commit a proposal that evicts. Return False if its victims only got notice."""
         self._preemptor_count += not proposal.moves and entry.gang.name not in self.state.notices.from_earlier_passes
         if not commits.try_commit_proposal(self.state, proposal):
@@ -297,13 +304,13 @@ class SchedulingPass:
         """Request a pass for when time alone may change the result of a gang's search."""
         state = self.state
         self._request_pass_at(one_gpu_model.wait_deadline_for_one_model(state, entry))
-        if not proposal and state.ledger.reject_if_needs_unlent_gpus(entry.gang):
-            self._request_pass_at(unlent_swaps.earliest_swap_time(state, entry))
+        if not proposal and state.ledger.find_unlent_gpus_rejection(entry.gang):
+            self._request_pass_at(unlent_swaps.earliest_start_on_unlent_gpus(state, entry))
         has_refilled = any(
             each in state.placed_gangs and state.placed_gangs[each].can_shrink
             for each in state.outbox.gangs_given_new_pods()
         )
-        if has_refilled or (proposal and commits.evicts_new_preemptor(state, proposal)):
+        if has_refilled or (proposal and commits.evicts_just_started_preemptor(state, proposal)):
             self._request_pass_soon()
         if state.config.defragment and not proposal:
             self._request_pass_at(entry.search_after)
@@ -312,15 +319,15 @@ class SchedulingPass:
         """Let a gang wait instead of searching for victims now, if it has a reason to, and return whether it waits."""
         state = self.state
         # The search itself knows the pods that are terminating already.
-        has_terminating_gangs = state.endings.gangs_about_to_end(state.placed_gangs, self.now)
+        gangs_about_to_end = state.terminations.gangs_about_to_end(state.placed_gangs, self.now)
         if (
-            has_terminating_gangs
+            gangs_about_to_end
             and entry.gang.name not in state.notices.from_earlier_passes
             and self._try_waiting_for_terminating_pods(entry)
         ):
             return True
         # While its wait for faster links pays, a gang does not evict those that have taken the placement it declined.
-        if entry.request_group.declined_placement and self._try_waiting_for_better_placement(
+        if entry.request_group.declined_placement and self._defer_start_if_better_soon(
             entry, entry.request_group.declined_placement
         ):
             return True
@@ -329,7 +336,7 @@ class SchedulingPass:
             return True
         return False
 
-    def _try_sharing_victims(self, entry: queues.QueueEntry) -> bool:
+    def _try_awaiting_others_victims(self, entry: queues.QueueEntry) -> bool:
         """Let a gang wait for what other gangs' victims free after their notice, and return whether it does.
 
         With Tenant objects, or without preemption, it must have a right to evict somebody.
@@ -340,14 +347,16 @@ class SchedulingPass:
             context = state.build_eviction_context(self.now, gang)
             own = rights.PreemptionRights(gang, context, config.shrink).iterate_preemptible_gangs()
             able = own if config.preempt else candidates.generate_candidate_sets(gang, context, without_preemption=True)
-            may_move = self.mover.find_movable_gangs(entry) or self.mover.may_defragment(entry.search_after)
+            may_move = self.mover.find_gangs_to_move_or_set_retry(entry) or self.mover.may_defragment(
+                entry.search_after
+            )
             if not (
                 may_move
                 or any(able)
                 or replica_moves.may_tenant_move_replicas(state, gang.tenant, entry.request_group.least_milli)
             ):
                 return False
-        return notice_periods.try_sharing_victims(state, entry)
+        return notice_periods.try_waiting_for_others_victims(state, entry)
 
     def _must_defer_preemption(self, entry: queues.QueueEntry) -> bool:
         """Return whether a gang must wait for the next pass, because `MAX_PREEMPTORS` have preempted in this one.
@@ -360,14 +369,14 @@ class SchedulingPass:
             and entry.gang.name not in self.state.notices.from_earlier_passes
         )
 
-    def _has_deferred_preemptors(self) -> bool:
+    def _has_exhausted_preemptions_of_pass(self) -> bool:
         """Return whether this pass has reached `MAX_PREEMPTORS`, and has already requested the pass for the others."""
         return (
             self._preemptor_count >= MAX_PREEMPTORS and self.search_again_at <= self.now + partial_victims.RETRY_DELAY_S
         )
 
-    def _would_be_evicted_next(self, entry: queues.QueueEntry) -> bool:
-        """Return whether a gang would borrow while preemptors wait for the next pass. They would evict it first."""
+    def _would_deferred_preemptors_evict(self, entry: queues.QueueEntry) -> bool:
+        """Return whether a gang would borrow quota while preemptors are deferred to the next pass, and would evict it."""
         return (
             self._preemptor_count >= MAX_PREEMPTORS
             and not self.state.ledger.is_entitled_to_nominal_quota(entry.gang)
@@ -375,7 +384,7 @@ class SchedulingPass:
         )
 
     def _may_be_partly_protected(self, placed: gang_allocations.PlacedGang) -> bool:
-        """Return whether its user's protection, or its tenant's quota, may cover just a part of a running gang."""
+        """Return whether only some pods of a running gang may be safe from preemption, by its user's choice or by quota."""
         gang = placed.gang
         return bool(gang.protected_pods or (gang.min_member and placed.earlier_s and self.state.ledger.quotas))
 
@@ -426,10 +435,10 @@ class SchedulingPass:
             )
             if same in failed or entry.request_group.declined_placement or entry.gang.name in state.notices.postponed:
                 continue
-            hosts = evictable_backfill.find_backfill_hosts(state, entry)
+            hosts = evictable_backfill.find_owners_allowing_backfill(state, entry)
             if not hosts or self.reservations.block_if_lacking_quota(entry):
                 continue
-            if self._would_be_evicted_next(entry):
+            if self._would_deferred_preemptors_evict(entry):
                 self._request_pass_soon()
                 continue
             demand = demands.build_for_waiting_gang(entry, hosts)
@@ -477,7 +486,7 @@ class SchedulingPass:
             if not would_delay and (proposal := self._propose_start_or_report_rejection(entry)):
                 known[alike] = backfill.BackfillCandidate(state.snapshot.version, proposal.placement)
                 ahead = ahead or placing.estimate_head_reservation(state, head)
-                if starts := between.allows_overtaking(gang, ahead) and backfill.try_admitting_gang(
+                if starts := between.allows_overtaking(gang, ahead) and backfill.try_admitting_backfiller(
                     state, gang, known[alike], ahead
                 ):
                     self._commit_start(proposal)
@@ -497,7 +506,7 @@ def fits_after_pods_terminate(state: StateView, entry: queues.QueueEntry, stayin
 
     The terminating pods named in `staying_pods` are assumed to stay. Returns False if nothing is terminating.
     """
-    if not state.foreign.terminating or state.ledger.reject_if_needs_unlent_gpus(entry.gang):
+    if not state.foreign.terminating or state.ledger.find_unlent_gpus_rejection(entry.gang):
         return False
     gang = placing.build_request_for_waiting_gang(state, entry)
     removed_pods = (

@@ -77,13 +77,13 @@ class _VictimSearchKey(NamedTuple):
 class PassShortcuts:
     """Caches and cheap checks with which one pass skips attempts and searches that would fail.
 
-    The checks for evictions may ask `MoveSearcher.find_movable_gangs`, which notes when a move may become possible.
+    The checks for evictions may ask `MoveSearcher.find_gangs_to_move_or_set_retry`, which notes when a move may become possible.
     """
 
     state: StateView
     reservations: pass_reservations.PassReservations
     mover: moves.MoveSearcher
-    are_enabled: bool = field(default_factory=rights.do_shortcuts_know_all_grounds)
+    are_enabled: bool = field(default_factory=rights.are_preemption_shortcuts_valid)
     _cached_rejections: dict[_PlacementKey, reasons.Rejection] = field(default_factory=dict)
     _lent_gpus: dict[tuple[int, frozenset[str]], int] = field(default_factory=dict)
     _failed_attempts: set[_AttemptKey] = field(default_factory=set)
@@ -105,7 +105,7 @@ class PassShortcuts:
         if not (
             self._may_evict_non_resumable_gangs()
             or state.notices.from_earlier_passes
-            or self._may_any_evict_resumable_gangs(blocked)
+            or self._may_any_evict_restartable_jobs(blocked)
         ):
             # Until somebody evicts, one rejection stands for all identical gangs, whatever their priorities.
             for entry in queue_order.iterate_request_group_heads(state):
@@ -119,7 +119,7 @@ class PassShortcuts:
             else:
                 return
         yield from queue_walks.QueueWalk(
-            state, self.reservations, lambda *line: may_evict() and self._may_tenant_queue_evict(*line)
+            state, self.reservations, lambda queue, milli: may_evict() and self._may_tenant_queue_evict(queue, milli)
         )
 
     def possible_preemptors(self) -> Iterator[gangs.Gang]:
@@ -163,7 +163,7 @@ class PassShortcuts:
             rows = [free.topology.row[node] for node in withheld if node in free.topology.row]
             self._lent_gpus[key] = free.free_gpu_count - sum(mask.bit_count() for mask in free.free_mask[rows].tolist())
         if group.whole_gpus > self._lent_gpus[key]:
-            group.block_with_rejection(group.refusal, -1, withheld)
+            group.cache_rejection_and_skip_group(group.refusal, -1, withheld)
         return group.blocked
 
     def place_with_rejection_cache(self, state: StateView, demand: Demand) -> Answer:
@@ -216,13 +216,15 @@ class PassShortcuts:
         """Return True if a cheap check proves that a gang has no victims, and can move nobody."""
         state, gang = self.state, entry.gang
         if self.are_enabled and not self._may_evict_non_resumable_gangs():
-            return not self._may_evict_resumable_gangs(entry)
+            return not self._may_evict_resumable_or_backfiller(entry)
         if (
             not (self.are_enabled and state.ledger.tree.has_tenant_objects)
             or gang.name in state.notices.from_earlier_passes
         ):
             return False
-        if self._may_defragment_or_displace_pods(gang, entry.search_after) or self._may_evict_resumable_gangs(entry):
+        if self._may_defragment_or_displace_pods(gang, entry.search_after) or self._may_evict_resumable_or_backfiller(
+            entry
+        ):
             return False
         may_move = replica_moves.may_tenant_move_replicas(state, gang.tenant, entry.request_group.least_milli)
         return not (may_move or self._get_victim_precheck().may_have_victims(gang))
@@ -254,7 +256,7 @@ class PassShortcuts:
             restrictions=(
                 *((each.purpose, each.owner.name) for each in against),
                 max(state.now, one_gpu_model.wait_deadline_for_one_model(state, entry)),
-                state.now < unlent_swaps.earliest_swap_time(state, entry),
+                state.now < unlent_swaps.earliest_start_on_unlent_gpus(state, entry),
             ),
             state_version=(
                 state.decision_count,
@@ -298,7 +300,7 @@ class PassShortcuts:
             or self._cached_has_lower_priority.version != state.placed_gangs.removal_count
         ):
             self._cached_has_lower_priority = _Cached(
-                state.placed_gangs.removal_count, _does_waiting_gang_outrank_any(state)
+                state.placed_gangs.removal_count, _may_any_preempt_by_priority(state)
             )
         return self._cached_has_lower_priority.value
 
@@ -313,7 +315,7 @@ class PassShortcuts:
             )
         )
 
-    def _may_evict_resumable_gangs(self, entry: queues.QueueEntry) -> bool:
+    def _may_evict_resumable_or_backfiller(self, entry: queues.QueueEntry) -> bool:
         """Return False if counts of GPUs prove that a gang cannot start by evicting backfillers or resumable gangs."""
         state = self.state
         if entry.has_left_queue or not self._has_resumable_or_backfill_jobs():
@@ -328,7 +330,7 @@ class PassShortcuts:
                 or entry.request_group.whole_gpus <= state.snapshot.free_gpu_count + gpus
             ):
                 return True
-        return self._may_preempt_longer_jobs(entry) or bool(self.mover.find_movable_gangs(entry))
+        return self._may_preempt_longer_jobs(entry) or bool(self.mover.find_gangs_to_move_or_set_retry(entry))
 
     def _may_preempt_longer_jobs(self, entry: queues.QueueEntry) -> bool:
         """Return False if no resumable job may be preempted for its longer run time, by this gang or an equivalent one."""
@@ -340,19 +342,19 @@ class PassShortcuts:
             self._cached_longer_jobs = _Cached(version, longer_jobs.LongerJobs(state))
         return self._cached_longer_jobs.value.may_have_victims_for(entry)
 
-    def _may_any_evict_resumable_gangs(self, groups: Iterable[queues.RequestGroup], tenant: str = "") -> bool:
-        """Return whether `_may_evict_resumable_gangs` holds for a starving gang, or the head of a request group.
+    def _may_any_evict_restartable_jobs(self, groups: Iterable[queues.RequestGroup], tenant: str = "") -> bool:
+        """Return whether `_may_evict_resumable_or_backfiller` holds for a starving gang, or the head of a request group.
 
         With a `tenant`, only that tenant's starving gangs count.
         """
         owners = (each.owner for each in self.state.reservations.of_starving_gangs if tenant in ("", each.owner.tenant))
         starving = (self.state.queue.waiting.get(each.name) for each in owners)
         entries = filter(None, itertools.chain(starving, (each.first_entry() for each in groups)))
-        return self._has_resumable_or_backfill_jobs() and any(map(self._may_evict_resumable_gangs, entries))
+        return self._has_resumable_or_backfill_jobs() and any(map(self._may_evict_resumable_or_backfiller, entries))
 
     def _may_tenant_queue_evict(self, tenant_queue: queues.TenantQueue, milli: int) -> bool:
         """Return False if no gang in a tenant's queue that needs at least `milli` of quota would search for victims."""
-        if self._may_any_evict_resumable_gangs(tenant_queue.request_groups, tenant_queue.tenant):
+        if self._may_any_evict_restartable_jobs(tenant_queue.request_groups, tenant_queue.tenant):
             return True
         if replica_moves.may_tenant_move_replicas(self.state, tenant_queue.tenant, milli):
             return True
@@ -391,7 +393,7 @@ class PassShortcuts:
         return self._cached_precheck.value
 
 
-def _does_waiting_gang_outrank_any(state: StateView) -> bool:
+def _may_any_preempt_by_priority(state: StateView) -> bool:
     """Return whether a waiting gang has a higher priority than another gang, or than a pod that could be preempted."""
     if (first := state.queue.first_entry()) is None:
         return False

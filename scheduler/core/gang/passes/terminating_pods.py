@@ -29,7 +29,7 @@ class ClusterAfterTermination:
     def __init__(self, state: machine_state.MachineState) -> None:
         self.state = state
         self.terminating_gangs = {
-            each.gang.name: each for each in state.endings.gangs_about_to_end(state.placed_gangs, state.now)
+            each.gang.name: each for each in state.terminations.gangs_about_to_end(state.placed_gangs, state.now)
         }
 
     def __bool__(self) -> bool:
@@ -71,7 +71,7 @@ class ClusterAfterTermination:
         gang = entry.gang
         if (
             len(placement.grants) == gang.size == 1
-            and placement.bandwidth_mb_s >= self.state.best_possible_pace(gang).mb_s
+            and placement.bandwidth_mb_s >= self.state.speed_on_best_placement(gang).mb_s
         ):
             return False
         later = _place_with_followers(

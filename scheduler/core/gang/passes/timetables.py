@@ -80,12 +80,16 @@ class ConservativeBackfillPolicy(EasyBackfillPolicy):
 
     def allows_overtaking(self, gang: gangs.Gang, head_reservation: backfill.HeadReservation) -> bool:
         """Return whether a gang can start now without delaying any waiting gang ahead of it, by GPU count."""
+        return self._get_timetable(head_reservation).find_first_shortage(gang) is None
+
+    def _get_timetable(self, head_reservation: backfill.HeadReservation) -> FreeGpuTimetable:
+        """Return the timetable with a slot for every skipped gang. It is computed lazily, because few passes need it."""
         if self._timetable is None:
             self._timetable = build_timetable(self.snapshot, self.placed_gangs, self.now)
             self._timetable.reserve_earliest_slot(head_reservation.head, head_reservation.time)
         while self._unreserved:
             self._timetable.reserve_earliest_slot(self._unreserved.pop(0))
-        return self._timetable.find_first_shortage(gang) is None
+        return self._timetable
 
     def record_considered_gang(self, gang: gangs.Gang, started: bool) -> None:
         """Subtract a started gang's GPUs from the timetable, or list a skipped gang to get a reservation."""

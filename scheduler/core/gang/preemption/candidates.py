@@ -95,7 +95,7 @@ def _generate_sets_in_order(
         yield effects.Eviction.PREEMPTED, first + lower
     if exchanged and len(lower) > len(leaving):
         yield effects.Eviction.RECLAIMED, first + lower + reclaimed + exchanged
-    if covered := able.candidates_in_gpu_shortage():
+    if covered := able.candidates_if_quotas_oversubscribed():
         every = {each.gang.name: each for each in first + lower + reclaimed + covered}
         yield effects.Eviction.SHORTAGE, list(every.values())
     if longer := able.much_longer_jobs():
@@ -121,12 +121,12 @@ class _CandidatesByGround:
     def may_free_enough_gpus(self, counts: gpu_counts.GpuCountCheck, names: Iterable[str]) -> bool:
         """Return False only if no victims among the named gangs both free enough GPUs and pass `may_preempt_victims_together`."""
         return counts.may_fit_after_evictions(
-            map(self._context.placed_gangs.__getitem__, names), *self._exchange_limits
+            map(self._context.placed_gangs.__getitem__, names), *self._exchange_victims_and_max_losses
         )
 
     @cached_property
-    def _exchange_limits(self) -> tuple[set[str], dict[str, int]]:
-        """The covered gangs that may only be exchanged for borrowers, and the milli-GPUs each tenant may then lose.
+    def _exchange_victims_and_max_losses(self) -> tuple[set[str], dict[str, int]]:
+        """The gangs within quota that may be evicted only in a borrower's place, and the milli-GPUs each tenant may lose.
 
         Both are empty for a service and under quotas by model, whose rights also depend on the nodes that a search is
         trying.
@@ -136,7 +136,7 @@ class _CandidatesByGround:
         covered = [
             each.gang
             for each in able
-            if own.cover.count_covered_pods(each.gang) >= len(each.placement.grants) and not each.past_idle_limit
+            if own.cover.count_pods_within_quota(each.gang) >= len(each.placement.grants) and not each.past_idle_limit
         ]
         tenants = {each.tenant for each in covered}
         return {each.name for each in covered}, {
@@ -144,6 +144,7 @@ class _CandidatesByGround:
         }
 
     def candidates_with_ground(self, ground: PreemptionGround) -> Candidates:
+        """Return the running gangs that the gang may preempt for one reason, such as priority or a time limit."""
         return self._get_candidates_by_name(each.gang.name for each in self._by_ground[ground])
 
     def select_own_victims_before_borrowers(self, lower_priorities: Candidates) -> Candidates:
@@ -152,23 +153,23 @@ class _CandidatesByGround:
         if context.quota_blocked is not None and context.scope.node == gang.tenant:
             return lower_priorities
         if (
-            own.will_be_covered_by_quota
+            own.will_be_within_nominal_quota
             if gang.name in context.placed_gangs
             else context.ledger.is_entitled_to_nominal_quota(gang)
         ):
             return []
-        if not own.reclaimable_models and context.ledger.lowest_tenant_with_unused_quota(gang) != tenant_trees.ROOT:
+        if not own.reclaimable_models and context.ledger.lowest_tenant_whose_quota_fits(gang) != tenant_trees.ROOT:
             return []
         if (
-            own.reclaimable_models and not own.will_be_covered_by_quota
+            own.reclaimable_models and not own.will_be_within_nominal_quota
         ):  # A small job spares the large ones to which it leaves the cover.
             need = quotas.minimum_size_cost_milli(gang)
             large = (
                 each.gang
                 for each in lower_priorities
-                if need <= quota_cover.max_displaceable_milli(quotas.gang_cost_milli(each.gang))
+                if need <= quota_cover.max_milli_to_turn_into_borrowers(quotas.gang_cost_milli(each.gang))
             )
-            spared = {each.name for each in large}.intersection(own.covered_pods_after_start)
+            spared = {each.name for each in large}.intersection(own.pods_within_quota_after_start)
             dearest = max((each.eviction_cost for each in lower_priorities if each.gang.name not in spared), default=0)
             return [each for each in lower_priorities if each.eviction_cost <= dearest]
         return lower_priorities
@@ -176,7 +177,7 @@ class _CandidatesByGround:
     def borrowers_outside_department(self) -> Candidates:
         """Return the borrowers outside the department in whose unused quota the gang fits, if there is one."""
         ledger = self._context.ledger
-        department = ledger.lowest_tenant_with_unused_quota(self._gang)
+        department = ledger.lowest_tenant_whose_quota_fits(self._gang)
         able = () if department == tenant_trees.ROOT else self._by_ground[PreemptionGround.RECLAIM]
         outside = (each for each in able if department not in ledger.tree[each.gang.tenant].path)
         return self._get_candidates_by_name(each.gang.name for each in outside if not each.is_protected_by_user)
@@ -211,12 +212,12 @@ class _CandidatesByGround:
             )
 
         if able := sorted(self._by_ground[PreemptionGround.FAIR_SHARE], key=weakest_first):
-            claim = fair_share_victims.FairShareClaim(context.ledger, self._gang, context.now, context.has_waited)
+            claim = fair_share_victims.FairShareSimulation(context.ledger, self._gang, context.now, context.has_waited)
             sets = fair_share_victims.generate_candidate_sets(claim, map(self._rights.smallest_possible_loss, able))
             yield from filter(None, (self._get_candidates_by_name(other.name for other in some) for some in sets))
 
-    def candidates_in_gpu_shortage(self) -> Candidates:
-        """Return the gangs whose covered pods a service may preempt, since the cluster cannot honour all quotas."""
+    def candidates_if_quotas_oversubscribed(self) -> Candidates:
+        """Return the gangs whose pods a service may preempt even within their quota, since the quotas exceed the GPUs."""
         partly = (each for each in self._by_ground[PreemptionGround.RECLAIM] if self._kept_pod_counts[each.gang.name])
         limited = (*partly, *self._by_ground[PreemptionGround.EXCHANGE])
         further = (
@@ -280,7 +281,7 @@ def may_preempt_victims_together(
     ]
     if not lent:
         return True
-    if own.exchanges.find_tenant_losing_guarantee(victims, own.victims_needing_exchange(lent)):
+    if own.exchanges.find_tenant_losing_guarantee(victims, own.victims_evicted_instead_of_borrowers(lent)):
         return False
     ledger = context.ledger_after_preempting(each for each in victims if not context.is_other_tenants_work(each, gang))
     others = sorted(
@@ -295,27 +296,30 @@ def may_preempt_victims_together(
             if plan.gang.tenant != gang.tenant:
                 ledger.adjust_usage_by_gang(plan.gang_with_allocated_pods_only(), -1)
     if all(placed_gangs[each.gang.name].past_soft_or_idle_limit for each in lent):
-        return _uncharge_victims_while_borrowing(ledger, others, None, (ANY,))
+        return _try_uncharging_as_borrowers(ledger, others, None, (ANY,))
     if all(own.may_reclaim_from_borrower(other) for other, _ in others):
-        return _uncharge_victims_while_borrowing(ledger, others, gang.tenant, own.entitlement.reclaimable_models)
+        return _try_uncharging_as_borrowers(ledger, others, gang.tenant, own.entitlement.reclaimable_models)
     if all(
         context.is_much_longer_job(each := placed_gangs[other.name]) or each.past_soft_or_idle_limit
         for other, _ in others
     ):
-        return _uncharge_victims_while_borrowing(ledger, others, gang.tenant, (ANY,))
-    claim = fair_share_victims.FairShareClaim(ledger, gang, context.now, context.has_waited)
+        return _try_uncharging_as_borrowers(ledger, others, gang.tenant, (ANY,))
+    claim = fair_share_victims.FairShareSimulation(ledger, gang, context.now, context.has_waited)
     return all(each.gang.tenant != gang.tenant for each in victims) and all(
-        claim.try_taking_victim(*other) for other in others
+        claim.try_uncharging_fair_victim(*other) for other in others
     )
 
 
-def _uncharge_victims_while_borrowing(
+def _try_uncharging_as_borrowers(
     trial: quotas.Ledger,
     victims: Iterable[fair_share_victims.VictimLoss],
     from_tenant: str | None,
     claims: Sequence[str],
 ) -> bool:
-    """Take the victims out of a scratch ledger one by one, and return whether `Ledger.runs_on_borrowed_quota` holds for each."""
+    """Remove the victims from a scratch ledger in turn, and return whether each was still borrowing quota in its turn.
+
+    It stops at the first for which `Ledger.runs_on_borrowed_quota` does not hold.
+    """
     for before, after in victims:
         if not trial.runs_on_borrowed_quota(before, from_tenant, claims):
             return False
@@ -340,7 +344,7 @@ def may_fair_share_victims_suffice(
         len(models) != 1
         or in_parts
         or pod.alternatives
-        or not (pod.total_gpu_milli and rights.do_shortcuts_know_all_grounds())
+        or not (pod.total_gpu_milli and rights.are_preemption_shortcuts_valid())
     ):
         return True
     if (
@@ -348,7 +352,7 @@ def may_fair_share_victims_suffice(
     ):  # Victims can be exempt, or open further nodes.
         return True
     claim, gpus_by_tenant, on_node = (
-        fair_share_victims.FairShareClaim(ledger, gang, context.now, context.has_waited),
+        fair_share_victims.FairShareSimulation(ledger, gang, context.now, context.has_waited),
         Counter[str](),
         Counter[tuple[int, str]](),
     )
@@ -356,8 +360,8 @@ def may_fair_share_victims_suffice(
     for tenant, grant in grants:
         gpus_by_tenant[tenant] += grant.mask.bit_count()
         on_node[grant.node, sides[tenant]] += grant.mask.bit_count()
-    most = claim.take_max_fair_gpus(gpus_by_tenant, models.pop())
-    usable = node_masks.find_eligible_nodes(free.topology, replace(pod.nodes, selector=())).passing_all_constraints
+    most = claim.uncharge_and_count_max_fair_gpus(gpus_by_tenant, models.pop())
+    usable = node_masks.find_eligible_nodes(free.topology, replace(pod.nodes, selector=())).allowed_by_all_constraints
     milli, pods = free.gpu_free.sum(axis=1), refusals.minimum_pod_counts_by_role(gang)[0]
     if milli[usable].sum() + sum(most.values()) * quotas.WHOLE < pods * pod.total_gpu_milli:
         return False

@@ -38,51 +38,53 @@ class CoveredGangs:
 
     @classmethod
     def from_state(cls, state: _State) -> Self:
-        return cls(state.placed_gangs, state.ledger, state.gang_history.hidden_gangs)
+        return cls(state.placed_gangs, state.ledger, state.gang_history.untracked_gangs)
 
-    def count_covered_pods(self, gang: gangs.Gang) -> int:
-        """Return how many pods of a running gang its tenant's quota covers."""
-        return self._get_cover_assignment(gang.tenant).pods.get(gang.name, 0)
+    def count_pods_within_quota(self, gang: gangs.Gang) -> int:
+        """Return how many pods of a running gang are within its tenant's nominal quota. Its other pods borrow."""
+        return self._get_quota_assignment(gang.tenant).pods.get(gang.name, 0)
 
-    def count_nearly_covered_pods(self, gang: gangs.Gang) -> int:
-        """Return how many pods of a gang would be covered if small services and protected gangs borrowed instead."""
+    def count_pods_nearly_within_quota(self, gang: gangs.Gang) -> int:
+        """Return how many pods of a gang would be within nominal quota if small services and protected gangs borrowed."""
         if gang.tenant not in self._nearly_covered_by_tenant:
             demands, nominal = (
-                self._get_cover_assignment(gang.tenant).demands,
+                self._get_quota_assignment(gang.tenant).demands,
                 self._nominal_quota_by_model(gang.tenant),
             )
             differs = not all(each.can_borrow for each in demands)
             self._nearly_covered_by_tenant[gang.tenant] = (
-                quota_cover.assign_nominal_quota(demands, nominal, may_displace_any_gang=True) if differs else {}
+                quota_cover.count_pods_within_nominal_quota(demands, nominal, may_displace_any_gang=True)
+                if differs
+                else {}
             )
-        return max(self.count_covered_pods(gang), self._nearly_covered_by_tenant[gang.tenant].get(gang.name, 0))
+        return max(self.count_pods_within_quota(gang), self._nearly_covered_by_tenant[gang.tenant].get(gang.name, 0))
 
     def is_own_or_borrowing_job(self, tenant: str, victim: gangs.Gang) -> bool:
         """Return whether a running job belongs to `tenant`, or runs only on borrowed quota.
 
-        A nearly covered job of another tenant does not count, because it would reclaim its GPUs at once.
+        Another tenant's job that is nearly within its nominal quota does not count: it would reclaim its GPUs at once.
         """
         if not self.ledger.quotas or victim.tenant == tenant:
             return True
-        return self.ledger.runs_on_borrowed_quota(victim, tenant) and not self.count_nearly_covered_pods(victim)
+        return self.ledger.runs_on_borrowed_quota(victim, tenant) and not self.count_pods_nearly_within_quota(victim)
 
-    def has_provisional_cover(self, tenant: str) -> bool:
-        """Return whether a gang of the tenant is covered only until the pods of a planned gang have started."""
-        return self._get_cover_assignment(tenant).is_provisional
+    def is_quota_assignment_provisional(self, tenant: str) -> bool:
+        """Return whether a gang of the tenant is within nominal quota only until a planned gang's pods have started."""
+        return self._get_quota_assignment(tenant).is_provisional
 
-    def covered_pods_after_start(
-        self, gang: gangs.Gang, model: str, *, any_gives_way: bool = False
+    def pods_within_quota_after_start(
+        self, gang: gangs.Gang, model: str, *, may_displace_any_gang: bool = False
     ) -> Mapping[str, int]:
-        """Count the covered pods of each of the tenant's gangs, once `gang` runs with all its pods on a GPU model."""
+        """Return, by gang of the tenant, how many pods are within nominal quota once all of `gang` runs on a GPU model."""
         is_running = gang.name in self.placed_gangs
         start = _start_order_key(self.placed_gangs[gang.name]) if is_running else (math.inf, 0)
         # Protection gives a waiting gang no cover, or users could reclaim with it beyond their quota.
         own = self._generate_quota_demands(
             gang, start, is_running and self.placed_gangs[gang.name].is_protected_by_user, model=model
         )
-        others = (each for each in self._get_cover_assignment(gang.tenant).demands if each.name != gang.name)
-        return quota_cover.assign_nominal_quota(
-            [*others, *own], self._nominal_quota_by_model(gang.tenant), may_displace_any_gang=any_gives_way
+        others = (each for each in self._get_quota_assignment(gang.tenant).demands if each.name != gang.name)
+        return quota_cover.count_pods_within_nominal_quota(
+            [*others, *own], self._nominal_quota_by_model(gang.tenant), may_displace_any_gang=may_displace_any_gang
         )
 
     def fits_quota_without_outranked_gangs(self, gang: gangs.Gang, model: str) -> bool:
@@ -92,38 +94,41 @@ class CoveredGangs:
         """
         trial, own = self.ledger.what_if_copy(), self._generate_quota_demands(gang, (math.inf, 0), protected=False)
         firsts = (
-            quota_cover.first_replica_of_each_service([*self._get_cover_assignment(gang.tenant).demands, *own])
+            quota_cover.first_replica_of_each_service([*self._get_quota_assignment(gang.tenant).demands, *own])
             if gang.serves
             else ()
         )
         for each in self.placed_gangs.of_tenant(gang.tenant):
-            if quota_cover.may_claim_quota_from(gang, each.gang, firsts) and not (
+            if quota_cover.outranks_for_nominal_quota(gang, each.gang, firsts) and not (
                 each.is_protected_by_user
                 or each.gang.guaranteed
                 or self.ledger.must_stay_within_nominal_quota(each.gang)
             ):
                 trial.adjust_usage_by_gang(each.gang_with_allocated_pods_only(), -1)
-        return trial.has_cover_for(
-            gang, model, self.ledger.charged_card_milli_by_product(gang).get(model) or quotas.gang_cost_milli(gang)
+        return trial.could_get_nominal_quota(
+            gang,
+            model,
+            self.ledger.charged_accelerator_milli_by_product(gang).get(model) or quotas.gang_cost_milli(gang),
         )
 
     def _nominal_quota_by_model(self, tenant: str) -> dict[str, int]:
         node = self.ledger.tree[tenant]
         return {model: 0 if node.has_children else node.quota_limit(model).nominal for model in (ANY, *node.stated)}
 
-    def _get_cover_assignment(self, tenant: str) -> quota_cover.CoverAssignment:
+    def _get_quota_assignment(self, tenant: str) -> quota_cover.CoverAssignment:
+        """Return which pods of a tenant's running gangs are within its nominal quota. The result is cached."""
         if tenant not in self._by_tenant:
             hidden = [each for each in self.hidden.values() if each.gang.tenant == tenant]
             inputs = self._nominal_quota_by_model(tenant), hidden
-            self._by_tenant[tenant] = self.placed_gangs.cached_quota_cover(
-                tenant, inputs, lambda: self._compute_cover_assignment(tenant, hidden)
+            self._by_tenant[tenant] = self.placed_gangs.cached_gangs_within_nominal_quota(
+                tenant, inputs, lambda: self._compute_quota_assignment(tenant, hidden)
             )
         return self._by_tenant[tenant]
 
-    def _compute_cover_assignment(
+    def _compute_quota_assignment(
         self, tenant: str, hidden: Iterable[scheduling_histories.HiddenGang]
     ) -> quota_cover.CoverAssignment:
-        """Decide which pods of a tenant's running gangs its nominal quota covers."""
+        """Decide which pods of a tenant's running gangs are within its nominal quota, and so which ones borrow."""
         demands = [
             demand._replace(tier=quota_cover.FIXED, can_borrow=False)
             for each in hidden
@@ -138,10 +143,12 @@ class CoveredGangs:
         nominal = self._nominal_quota_by_model(tenant)
         if unchecked := {each.gang.name for each in self.placed_gangs.of_tenant(tenant) if each.is_unchecked}:
             demands = quota_cover.demote_gangs_started_as_borrowers(demands, unchecked, nominal)
-        pods = final = quota_cover.assign_nominal_quota(demands, nominal)
+        pods = final = quota_cover.count_pods_within_nominal_quota(demands, nominal)
         # A gang that may never start makes no other gang a borrower.
         if planned := {each.gang.name for each in self.placed_gangs.of_tenant(tenant) if each.expires < math.inf}:
-            started = quota_cover.assign_nominal_quota((each for each in demands if each.name not in planned), nominal)
+            started = quota_cover.count_pods_within_nominal_quota(
+                (each for each in demands if each.name not in planned), nominal
+            )
             pods = final | {name: max(count, final.get(name, 0)) for name, count in started.items()}
         return quota_cover.CoverAssignment(demands, pods, pods != final)
 
@@ -149,15 +156,18 @@ class CoveredGangs:
         self, gang: gangs.Gang, start: tuple[float, int], protected: bool, model: str = ANY
     ) -> Iterator[QuotaDemand]:
         """Yield a demand for each size at which a gang can run. `model` is for a gang that has no GPUs yet."""
-        rank, can_borrow = quota_cover.cover_order_key(gang), quota_cover.can_give_up_cover(gang) and not protected
+        rank, can_borrow = (
+            quota_cover.nominal_quota_order_key(gang),
+            quota_cover.can_be_turned_into_borrower(gang) and not protected,
+        )
         pod_milli, service = quotas.largest_pod_cost_milli(gang), quota_cover.service_identity(gang)
         cards = {
             name: each
-            for name, each in self.ledger.charged_card_milli_by_product(gang).items()
+            for name, each in self.ledger.charged_accelerator_milli_by_product(gang).items()
             if self.ledger.tree.has_quota_naming_model(gang.tenant, name)
         }
         is_fixed = gang.guaranteed or self.ledger.must_stay_within_nominal_quota(gang)
-        for step, (pods, milli) in enumerate(_list_working_sizes(gang)):
+        for step, (pods, milli) in enumerate(_list_viable_pods_and_milli(gang)):
             is_protected = protected and (not step or pods <= (gang.protected_pods or pods))
             tier = quota_cover.PROTECTED if is_protected else quota_cover.ORDINARY
             amounts = {ANY: milli}
@@ -176,7 +186,7 @@ def _start_order_key(placed: gang_allocations.PlacedGang) -> tuple[float, int]:
     return round(placed.start_time_for_quota_order, 3), placed.submission_number
 
 
-def _list_working_sizes(gang: gangs.Gang) -> list[tuple[int, int]]:
+def _list_viable_pods_and_milli(gang: gangs.Gang) -> list[tuple[int, int]]:
     """Return the pods and the milli-GPUs of each size at which a gang works, beginning with the least for a start."""
     least = min(gang.min_pods_to_start, gang.min_pods_to_keep_running)
     if least == gang.size or any(role.followers for role in gang.roles):

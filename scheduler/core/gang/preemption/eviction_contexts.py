@@ -41,7 +41,7 @@ class EvictionContext:
     overran, paused
         See `DisruptionLimits`.
     claimed_share : collection of str
-        The gangs that have preempted for their fair share or by `QuotaEntitlement.displaces_higher_priority`, and may not
+        The gangs that have preempted for their fair share or by `QuotaEntitlement.makes_higher_priority_borrow`, and may not
         do so again.
     find_unreachable_gangs : callable
         Returns the running gangs that a gang may not preempt, because it could not use their booked nodes.
@@ -129,7 +129,7 @@ class EvictionContext:
         own = bool(self.ledger.quotas) and placed.gang.tenant == gang.tenant
         if not own or placed.is_terminating or placed.past_soft_or_idle_limit:
             return False
-        return gang.name in self.placed_gangs or self.ledger.lowest_tenant_with_unused_quota(gang) != tenant_trees.ROOT
+        return gang.name in self.placed_gangs or self.ledger.lowest_tenant_whose_quota_fits(gang) != tenant_trees.ROOT
 
     def victim_importance(self, name: str, gang: gangs.Gang) -> float:
         """Return how reluctant `gang` is to preempt the named gang; lower values are preempted first.
@@ -144,7 +144,7 @@ class EvictionContext:
         """Return how much quota the eviction of `gang` would free for the preemptor."""
         if self.quota_blocked is None:
             return 0
-        if self._lacks_cover and self.ledger.may_turn_into_borrower(self.quota_blocked, gang):
+        if self._lacks_cover and self.ledger.may_make_other_gang_borrow(self.quota_blocked, gang):
             return 0
         node = tenant_trees.QUOTA_FILE_PARENT if self._pool_deficit_milli else self._tenant_that_must_free_quota()
         if node and node not in self.ledger.tree[gang.tenant].path:
@@ -157,7 +157,7 @@ class EvictionContext:
         lacks_devices = self._pool_deficit_milli or (
             self.scope.milli and self.ledger.use.is_cluster_capacity_limit(self.scope.node)
         )
-        return milli - quotas.blocked_part_of_cost(part, milli) if lacks_devices else milli
+        return milli - quotas.cost_milli_of_blocked_gpus(part, milli) if lacks_devices else milli
 
     def _tenant_that_must_free_quota(self) -> str:
         """Return the tenant whose victims count towards the lacking quota.
@@ -194,16 +194,16 @@ class EvictionContext:
         divisible = spare_pods.ShrinkableVictim(
             whole,
             gang,
-            units=tuple(spare_pods.list_eviction_units(gang, max(gang.protected_pods, division.leaders, covered)))[
-                ::-1
-            ],
+            units=tuple(
+                spare_pods.list_evictable_pod_groups(gang, max(gang.protected_pods, division.leaders, covered))
+            )[::-1],
             spare=len(grants) - self.min_pods_to_keep(victim),
             minimums=division.minimums,
             may_end=whole is victim and not victim.protected_pod_count,
             stalls=len(grants) <= gang.min_pods_to_keep_running,
             quota_of=self._quota_freed_by_pods,
         )
-        return divisible if divisible.filter_losable_units(divisible.units) else None
+        return divisible if divisible.evictable_subset_of_groups(divisible.units) else None
 
     def prorate_lost_work(self, victim: victim_search.CandidateVictim, gpu_s: int) -> int:
         """Return how much of the work `gpu_s` a victim loses: all, or the lost pods' share if the others continue."""
@@ -222,7 +222,7 @@ class EvictionContext:
     def is_other_tenants_work(self, victim: victim_search.CandidateVictim, gang: gangs.Gang) -> bool:
         """Return whether a victim is another tenant's, and is not idle, a placeholder or a backfiller."""
         placed = self.placed_gangs[victim.gang.name]
-        exempt = placed.past_idle_limit or self.ledger.is_placeholder_preemptible_by(placed.gang, gang)
+        exempt = placed.past_idle_limit or self.ledger.is_idle_filler_preemptible_by(placed.gang, gang)
         return victim.gang.tenant != gang.tenant and not (exempt or victim.gang.name in self.backfillers)
 
     def count_remaining_pods(self, victim: victim_search.CandidateVictim) -> int:

@@ -59,7 +59,7 @@ def choose_victims(
     for _ in range(MAX_BUDGET_RETRIES):  # Victims that are each within a budget can violate it together.
         if isinstance(plan, reasons.Rejection) or not _count_pods_over_budgets(plan, context.shared):
             break
-        staying = context.shared.gangs_over_budget_after(victim.gang.name for victim in plan.victims)
+        staying = context.shared.gangs_protected_after_evicting(victim.gang.name for victim in plan.victims)
         others = [victim for victim in free if victim.gang.name not in staying]
         if len(others) in (0, len(free)):
             break
@@ -146,7 +146,7 @@ def _retry_until_within_budgets(
     for _ in range(MAX_BUDGET_RETRIES):
         if isinstance(latest, reasons.Rejection) or not _count_pods_over_budgets(latest, shared):
             break
-        protected |= shared.gangs_over_budget_after(victim.gang.name for victim in latest.victims)
+        protected |= shared.gangs_protected_after_evicting(victim.gang.name for victim in latest.victims)
         latest = choose(protected)
         best = latest if _count_pods_over_budgets(latest, shared) < _count_pods_over_budgets(best, shared) else best
     return best
@@ -165,7 +165,7 @@ def select_useful_candidates(
     fleet: topologies.Topology, gang: gangs.Gang, victim_candidates: Sequence[victim_search.CandidateVictim]
 ) -> list[victim_search.CandidateVictim]:
     """Return the preemption candidates that would free quota for `gang`, or that run on a node its pods can use."""
-    usable = node_masks.nodes_eligible_for_any_pod(fleet, gang).passing_permanent_constraints
+    usable = node_masks.nodes_eligible_for_any_pod(fleet, gang).allowed_by_permanent_constraints
     return [other for other in victim_candidates if other.quota or any(usable[grant.node] for grant in other.grants)]
 
 
@@ -263,7 +263,7 @@ def _generate_plan_per_label_value(
     context: EvictionContext,
 ) -> Iterator[preemption.PreemptionPlan]:
     """Yield a valid preemption for each value of the node label that the gang's pods must share, where there is one."""
-    for confined in label_values.confine_to_each_label_value(search.snapshot.topology, gang):
+    for confined in label_values.gang_variants_per_label_value(search.snapshot.topology, gang):
         plan = preemption.plan_preemption(search.snapshot, confined, search.score, victim_candidates, search.tiers)
         plan = preemption.add_victims_to_free_quota(
             search, confined, victim_candidates, plan, context.quota_to_free_milli(victim_candidates)

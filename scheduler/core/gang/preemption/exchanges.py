@@ -33,10 +33,13 @@ class CoveredJobExchanges:
     _small_borrowers_by_tenant: dict[str, list[gangs.Gang]] = field(default_factory=dict)
     _replaceable: dict[tuple[str, int], int] = field(default_factory=dict)
 
-    def may_exchange_job(self, victim: gang_allocations.PlacedGang) -> bool:
-        """Return whether a covered job of another tenant may be exchanged, if it is the only victim."""
+    def may_evict_instead_of_borrower(self, victim: gang_allocations.PlacedGang) -> bool:
+        """Return whether another tenant's job may be evicted although it is within quota, if it is the only victim.
+
+        This is an exchange: small borrowers of the same tenant take over the job's quota, so the tenant loses none.
+        """
         job = victim.gang_with_allocated_pods_only()
-        if not (victim.may_be_preempted and victim.survives_eviction and quota_cover.can_give_up_cover(job)):
+        if not (victim.may_be_preempted and victim.survives_eviction and quota_cover.can_be_turned_into_borrower(job)):
             return False
         milli = quotas.gang_cost_milli(job)
         is_part_of_more = job.parents or any(role.followers for role in job.roles)
@@ -46,14 +49,15 @@ class CoveredJobExchanges:
             or not self._is_smaller_than_node(victim)
         ):
             return False
-        return milli - _max_unusable_remainder_milli([job]) <= self._replaceable_covered_milli(
-            job.tenant, job.priority_for_quota_coverage
+        return milli - _max_unusable_remainder_milli([job]) <= self._milli_replaceable_by_borrowers(
+            job.tenant, job.priority_for_nominal_quota
         )
 
     def find_tenant_losing_guarantee(self, victims: Victims, exchanged: Collection[str]) -> str | None:
-        """Return a tenant that would lose a part of its guarantee if all `victims` were evicted, or None.
+        """Return a tenant that would lose the use of some of its nominal quota if all `victims` were evicted, or None.
 
-        `exchanged` names the victims that need an exchange. Only their tenants are examined.
+        `exchanged` names the victims that are within quota, and are evicted in the place of their tenant's borrowers.
+        Only their tenants are examined.
         """
         by_tenant = defaultdict[str, list[gangs.Gang]](list)
         for name in sorted(each.gang.name for each in victims if each.gang.name in exchanged):
@@ -69,7 +73,10 @@ class CoveredJobExchanges:
         return None
 
     def max_quota_loss_milli(self, tenant: str) -> int:
-        """Return the most milli-GPUs that a tenant can lose and keep its guarantee, if one of its jobs is exchanged."""
+        """Return the most milli-GPUs that a tenant can lose and still use its nominal quota, to within one GPU.
+
+        This applies if one of its jobs within quota is evicted in a borrower's place.
+        """
         ledger = self.context.ledger
         return max(0, ledger.use.used_milli(tenant) - ledger.tree[tenant].quota_limit().nominal) + quotas.WHOLE - 1
 
@@ -96,11 +103,11 @@ class CoveredJobExchanges:
             affordable.append(row)
         return set(affordable[-1:])  # The losses of several tenants together overdraw their department.
 
-    def _replaceable_covered_milli(self, tenant: str, priority: int) -> int:
-        """Return how much of a tenant's covered jobs of one priority its small borrowers could replace."""
+    def _milli_replaceable_by_borrowers(self, tenant: str, priority: int) -> int:
+        """Return how many milli-GPUs of a tenant's jobs within quota, of one priority, its small borrowers could replace."""
         if (tenant, priority) not in self._replaceable:
             successors = (
-                each for each in self._list_small_borrowers(tenant) if each.priority_for_quota_coverage >= priority
+                each for each in self._list_small_borrowers(tenant) if each.priority_for_nominal_quota >= priority
             )
             most = min(sum(map(quotas.gang_cost_milli, successors)), self.context.ledger.use.borrowed_milli(tenant))
             self._replaceable[tenant, priority] = most
@@ -112,14 +119,17 @@ class CoveredJobExchanges:
         return quotas.gang_cost_milli(placed.gang_with_allocated_pods_only()) < node_milli
 
     def _list_small_borrowers(self, tenant: str) -> list[gangs.Gang]:
-        """Return a tenant's uncovered gangs that are smaller than a node, and neither terminating nor past a time limit."""
+        """Return a tenant's wholly borrowing gangs that are smaller than a node, not terminating and not past a limit.
+
+        The limits are the soft and the idle time limit.
+        """
         if tenant not in self._small_borrowers_by_tenant:
             every = self.context.placed_gangs.of_tenant(tenant)
             lasting = (each for each in every if not (each.is_terminating or each.past_soft_or_idle_limit))
             self._small_borrowers_by_tenant[tenant] = [
                 each.gang_with_allocated_pods_only()
                 for each in lasting
-                if not self.cover.count_covered_pods(each.gang) and self._is_smaller_than_node(each)
+                if not self.cover.count_pods_within_quota(each.gang) and self._is_smaller_than_node(each)
             ]
         return self._small_borrowers_by_tenant[tenant]
 
@@ -140,11 +150,11 @@ class CoveredJobExchanges:
         """
         balance = Counter[int]()
         for each in self._list_small_borrowers(tenant):
-            balance[each.priority_for_quota_coverage] += quotas.gang_cost_milli(each)
+            balance[each.priority_for_nominal_quota] += quotas.gang_cost_milli(each)
         counted = {*exchanged, *(each.name for each in self._list_small_borrowers(tenant))}
         for before, stays in map(self.context.gang_before_and_after_preemption, victims):
             if before.tenant == tenant and before.name in counted:
-                balance[before.priority_for_quota_coverage] -= quotas.gang_cost_milli(before) - (
+                balance[before.priority_for_nominal_quota] -= quotas.gang_cost_milli(before) - (
                     quotas.gang_cost_milli(stays) if stays else 0
                 )
         return max(-sum(balance[each] for each in balance if each >= least) for least in balance)

@@ -20,7 +20,7 @@ from scheduler.core.model import gangs
 
 
 @dataclass(slots=True, eq=False)
-class FairShareClaim:
+class FairShareSimulation:
     """A simulated fair-share preemption: a scratch ledger in which `gang` has started, and victims are removed in turn."""
 
     ledger: quotas.Ledger
@@ -34,18 +34,18 @@ class FairShareClaim:
         self._scratch_ledger = self.ledger.what_if_copy()
         self._scratch_ledger.adjust_usage_by_gang(self.gang, +1)
 
-    def try_taking_victim(self, victim: gangs.Gang, stays: gangs.Gang | None = None) -> bool:
+    def try_uncharging_fair_victim(self, victim: gangs.Gang, stays: gangs.Gang | None = None) -> bool:
         """Remove a victim's usage from the simulation if fair sharing allows preempting it; return whether it does.
 
         `stays` is the part of an elastic victim that keeps running.
         """
-        fair = self.may_take_victim(victim, stays)
+        fair = self.is_fair_to_preempt(victim, stays)
         if fair:
-            self._charge_victim_loss(victim, stays, -1)
+            self._adjust_usage_by_victim_loss(victim, stays, -1)
             self._answers.clear()
         return fair
 
-    def may_take_victim(self, victim: gangs.Gang, stays: gangs.Gang | None = None) -> bool:
+    def is_fair_to_preempt(self, victim: gangs.Gang, stays: gangs.Gang | None = None) -> bool:
         """Return whether fair sharing allows preempting a victim, without recording the preemption."""
         model_usage, milli = self.ledger.on_models.get(victim.name, ()), quotas.gang_cost_milli(victim)
         loss = milli - quotas.gang_cost_milli(stays) if stays else milli
@@ -54,13 +54,13 @@ class FairShareClaim:
                 [(model, _)] = model_usage
                 ahead = self.has_fair_claim_against(victim.tenant, model, loss)
             else:
-                self._charge_victim_loss(victim, stays, -1)
+                self._adjust_usage_by_victim_loss(victim, stays, -1)
                 ahead = self.has_fair_claim_against(victim.tenant)
-                self._charge_victim_loss(victim, stays, +1)
+                self._adjust_usage_by_victim_loss(victim, stays, +1)
             self._answers[alike] = ahead and self._scratch_ledger.runs_on_borrowed_quota(victim, self.gang.tenant)
         return self._answers[alike]
 
-    def take_max_fair_gpus(self, gpus_by_tenant: Mapping[str, int], model: str) -> dict[str, int]:
+    def uncharge_and_count_max_fair_gpus(self, gpus_by_tenant: Mapping[str, int], model: str) -> dict[str, int]:
         """Take as many whole GPUs as could be fair from each `compared_subtree`, and return these upper bounds.
 
         This uses up the simulation. Near subtrees come first, since their losses lower the shares of the gang's
@@ -85,7 +85,7 @@ class FairShareClaim:
         """Return the candidate's tenant, or its ancestor, whose share is compared with the preemptor's subtree."""
         return self.ledger.tree.paths_below_common_ancestor(self.gang.tenant, tenant).other[-1]
 
-    def _charge_victim_loss(self, victim: gangs.Gang, stays: gangs.Gang | None, sign: int) -> None:
+    def _adjust_usage_by_victim_loss(self, victim: gangs.Gang, stays: gangs.Gang | None, sign: int) -> None:
         """Remove from the simulation the usage that a victim loses if `sign` is -1, or put it back if it is +1."""
         self._scratch_ledger.adjust_usage_by_gang(victim, sign)
         if stays is not None:
@@ -101,8 +101,10 @@ class FairShareClaim:
         own, other = tree.paths_below_common_ancestor(self.gang.tenant, tenant)
         if not (own and other):
             return False
-        present, with_past = self.ledger.shares.hypothetical_shares(self._scratch_ledger.use, own[-1], self.now)
-        theirs, theirs_with_past = self.ledger.shares.hypothetical_shares(
+        present, with_past = self.ledger.shares.borrowing_per_weight_after_adding(
+            self._scratch_ledger.use, own[-1], self.now
+        )
+        theirs, theirs_with_past = self.ledger.shares.borrowing_per_weight_after_adding(
             self._scratch_ledger.use, other[-1], self.now, model, -loss
         )
         both = tree[self.gang.tenant].is_object and tree[tenant].is_object
@@ -129,7 +131,7 @@ class VictimLoss(NamedTuple):
     after: gangs.Gang | None
 
 
-def generate_candidate_sets(claim: FairShareClaim, losses: Iterable[VictimLoss]) -> Iterator[list[gangs.Gang]]:
+def generate_candidate_sets(claim: FairShareSimulation, losses: Iterable[VictimLoss]) -> Iterator[list[gangs.Gang]]:
     """Yield growing sets of fair-share preemption candidates, starting with the tenant that has the highest share.
 
     Each of the `losses` must be fair on its own. The caller must still check that its victims are fair together.
@@ -139,13 +141,13 @@ def generate_candidate_sets(claim: FairShareClaim, losses: Iterable[VictimLoss])
 
     def rank(tenant: str) -> list[float]:
         return [
-            ledger.shares.current_share(ledger.use, name, now)
+            ledger.shares.borrowing_per_weight(ledger.use, name, now)
             for name in reversed(tree.paths_below_common_ancestor(gang.tenant, tenant).other)
         ]
 
     ranks = {tenant: rank(tenant) for tenant in {other.tenant for other, _ in each}}
     each.sort(key=lambda loss: ranks[loss.before.tenant], reverse=True)
-    together = [loss.before for loss in each if claim.try_taking_victim(*loss)]
+    together = [loss.before for loss in each if claim.try_uncharging_fair_victim(*loss)]
     highest = [other for other in together if other.tenant == together[0].tenant]
     yield highest
     if len(together) > len(highest):

@@ -12,7 +12,7 @@ def allows_preemption(preemptor: gangs.Gang, victim: gangs.Gang) -> bool:
     own, other = preemptor.admitted_by, victim.admitted_by
     if own is None or other is None or not other.queue:
         return True
-    priority = victim.priority_for_quota_coverage  # Lowering a gang gives nobody a right to preempt it.
+    priority = victim.priority_for_nominal_quota  # Lowering a gang gives nobody a right to preempt it.
     policy, is_lower = own.policy, priority < preemptor.priority
     if own.queue == other.queue:
         return is_lower and policy.within_queue in ("LowerPriority", "LowerOrNewerEqualPriority")

@@ -9,6 +9,7 @@ from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
+from typing import NamedTuple
 
 from scheduler.core.gang.constraints import spread_placement
 from scheduler.core.gang.preemption import candidates, eviction_search
@@ -38,6 +39,16 @@ COST_BITS = 22
 """Lost work is scaled down to this many bits, so that sums of costs fit in the search's 64-bit integers."""
 
 Plan = preemption.PreemptionPlan
+
+
+class _LossKey(NamedTuple):
+    """What a set of victims loses, in the order in which sets are compared."""
+
+    pods_over_budget: int
+    primary_cost: int
+    cost_gpu_s: int
+    pods: int
+    whole_gangs: int
 
 
 def minimize_pod_losses(
@@ -93,7 +104,11 @@ class _PartialEvictionSearch:
             self._importance[each.gang.name] for each in self.first_victims or self.victim_candidates
         )
         self._quota_to_free = context.quota_to_free_milli(self.victim_candidates)
-        options = [each for each in (*self._generate_pod_level_victims(), self._trim_first_victims()) if each]
+        options = [
+            each
+            for each in (*self._generate_pod_and_gang_victim_sets(), self._first_victims_with_fewest_pods())
+            if each
+        ]
         for victims in sorted(options, key=self._loss_sort_key):
             if self.first_victims and (
                 victims == list(self.first_victims)
@@ -109,14 +124,14 @@ class _PartialEvictionSearch:
             ):
                 yield Plan(tuple(victims), answer, sum(each.eviction_cost for each in victims))
 
-    def _loss_sort_key(self, victims: Sequence[CandidateVictim]) -> tuple[int, ...]:
+    def _loss_sort_key(self, victims: Sequence[CandidateVictim]) -> _LossKey:
         """Return the sort key of a set of victims: disruption budgets, costs, pods, and whole gangs."""
         context = self.context
         costs = [(each, context.partial_eviction_cost_gpu_s(each)) for each in victims]
         first = sum(self._primary_cost(each.gang.name, each, cost) for each, cost in costs)
         pods = {each.gang.name: len(each.grants) for each in victims if each.kept_ranks}
         excess = context.shared.count_pods_over_budget((each.gang.name for each in victims), pods)
-        return (
+        return _LossKey(
             excess,
             first,
             sum(cost for _, cost in costs),
@@ -146,7 +161,7 @@ class _PartialEvictionSearch:
         )
         return self._primary_cost(name, pod, work + context.restart_cost_gpu_s(name, 1))
 
-    def _trim_first_victims(self) -> list[CandidateVictim]:
+    def _first_victims_with_fewest_pods(self) -> list[CandidateVictim]:
         """Return the first victims, each without the pods that need not go. The most important keep theirs first."""
         victims, search = {each.gang.name: each for each in self.first_victims}, self.search
 
@@ -167,16 +182,16 @@ class _PartialEvictionSearch:
     def _cheapest_first_sort_key(self, victim: CandidateVictim) -> tuple[float, float, str]:
         return self._importance[victim.gang.name], victim.eviction_cost / victim.freed_gpu_milli, victim.gang.name
 
-    def _generate_pod_level_victims(self) -> Iterator[list[CandidateVictim]]:
+    def _generate_pod_and_gang_victim_sets(self) -> Iterator[list[CandidateVictim]]:
         """Yield lists of victims, chosen among single pods or segments of gangs that can shrink, and among all other gangs.
 
         A failed search yields an empty list. The search knows no minimum sizes. If it takes too much of a gang, that
         gang then either offers fewer pods, or can only be evicted whole.
         """
         able = [each for each in self.victim_candidates if self._importance[each.gang.name] <= self._highest_importance]
-        excess, most, *_ = self._loss_sort_key(self.first_victims)
-        if self.first_victims and not excess:
-            able = [each for each in able if self._min_primary_cost(each) <= most]
+        loss = self._loss_sort_key(self.first_victims)
+        if self.first_victims and not loss.pods_over_budget:
+            able = [each for each in able if self._min_primary_cost(each) <= loss.primary_cost]
         able = eviction_search.select_useful_candidates(self.search.snapshot.topology, self.gang, able)
         divided = self._select_shrinkable_candidates([each for each in able if each.gang.preemptible])
         whole = [each for each in able if each.gang.name not in divided and not each.violated_budgets]
@@ -184,9 +199,9 @@ class _PartialEvictionSearch:
             victims, lost = self._choose_cheapest_gangs_and_units(
                 whole, divided, {name: list(each.units) for name, each in divided.items()}
             )
-            overdrawn = [name for name, units in lost.items() if not divided[name].can_lose_units(units)]
+            overdrawn = [name for name, units in lost.items() if not divided[name].can_evict_only_groups(units)]
             if not overdrawn:
-                yield victims + [divided[name].victim_losing_units(units) for name, units in lost.items()]
+                yield victims + [divided[name].victim_losing_pod_groups(units) for name, units in lost.items()]
                 return
             yield self._choose_victims_within_minimums(whole, divided)
             whole += [each.whole for each in map(divided.pop, overdrawn) if each.may_end]
@@ -200,11 +215,11 @@ class _PartialEvictionSearch:
         offered = {name: _losable_units_per_node(each) for name, each in divided.items()}
         for _ in range(MAX_ROUNDS):
             victims, lost = self._choose_cheapest_gangs_and_units(whole, divided, offered)
-            overdrawn = [name for name, units in lost.items() if not divided[name].can_lose_units(units)]
+            overdrawn = [name for name, units in lost.items() if not divided[name].can_evict_only_groups(units)]
             if not overdrawn:
-                return victims + [divided[name].victim_losing_units(units) for name, units in lost.items()]
+                return victims + [divided[name].victim_losing_pod_groups(units) for name, units in lost.items()]
             for name in overdrawn:
-                offered[name] = divided[name].filter_losable_units(dict.fromkeys((*lost[name], *offered[name])))
+                offered[name] = divided[name].evictable_subset_of_groups(dict.fromkeys((*lost[name], *offered[name])))
         return []
 
     def _select_shrinkable_candidates(
@@ -275,9 +290,11 @@ def _losable_units_per_node(victim: ShrinkableVictim) -> list[EvictionUnit]:
     able = {
         unit
         for some in on_node.values()
-        for unit in (some if victim.can_lose_units(some) else victim.filter_losable_units(some))
+        for unit in (some if victim.can_evict_only_groups(some) else victim.evictable_subset_of_groups(some))
     }
-    able.update(victim.filter_losable_units(victim.units) if any(each.optional for each in victim.minimums) else ())
+    able.update(
+        victim.evictable_subset_of_groups(victim.units) if any(each.optional for each in victim.minimums) else ()
+    )
     return [unit for unit in victim.units if unit in able]
 
 

@@ -20,6 +20,7 @@ class QuotaEntitlement:
 
     @cached_property
     def cover(self) -> covered_gangs.CoveredGangs:
+        """The calculator of which running pods are within their tenants' nominal quotas."""
         return covered_gangs.CoveredGangs(self.context.placed_gangs, self.context.ledger, self.context.hidden)
 
     @cached_property
@@ -29,7 +30,7 @@ class QuotaEntitlement:
     @cached_property
     def reclaimable_models(self) -> list[str]:
         """The GPU models whose nominal quota the gang may reclaim, with `ANY` for a quota that names none."""
-        if self.gang.name in self.context.claimed_share and self.displaces_higher_priority:
+        if self.gang.name in self.context.claimed_share and self.makes_higher_priority_borrow:
             return []
         stated = self.context.ledger.tree[self.gang.tenant].stated
         return sorted({model if model in stated else ANY for model in self._models_with_quota_claim})
@@ -43,32 +44,34 @@ class QuotaEntitlement:
         able = sorted(ledger.gpu_models_with_quota(gang, prefer_nominal=True)) if ledger.tree.by_model else []
         stated = ledger.tree[gang.tenant].stated
         models = [
-            model for model in able if model in stated or not ledger.tree.models.is_non_gpu_card_product(model)
+            model for model in able if model in stated or not ledger.tree.models.is_non_gpu_accelerator(model)
         ] or [ANY]
         if gang.name in placed_gangs:
-            return models if self.cover.covered_pods_after_start(gang, ANY).get(gang.name) == gang.size else []
-        if ledger.is_entitled_to_nominal_quota(gang) or self.is_nearly_covered:
+            return models if self.cover.pods_within_quota_after_start(gang, ANY).get(gang.name) == gang.size else []
+        if ledger.is_entitled_to_nominal_quota(gang) or self.is_nearly_within_quota:
             return models
         outranks = (
             gang.tenant in placed_gangs.tenants()
-            and quota_cover.cover_order_key(gang, is_first=True)
+            and quota_cover.nominal_quota_order_key(gang, is_first=True)
             < placed_gangs.preemptible_summary(gang.tenant, ledger.on_models).last_rank
         )
         return [model for model in models if outranks and self.cover.fits_quota_without_outranked_gangs(gang, model)]
 
     @cached_property
-    def covered_pods_after_start(self) -> Mapping[str, int]:
-        """The covered pods of the tenant's gangs once the gang has its pods, if none of them is preempted."""
+    def pods_within_quota_after_start(self) -> Mapping[str, int]:
+        """By gang of the tenant, how many pods are within nominal quota once the gang has its pods, if none is preempted."""
         models = [
             each
             for each in self._models_with_quota_claim
-            if not self.context.ledger.tree.models.is_non_gpu_card_product(each)
+            if not self.context.ledger.tree.models.is_non_gpu_accelerator(each)
         ]
-        return self.cover.covered_pods_after_start(self._gang_at_required_size, models[0] if len(models) == 1 else ANY)
+        return self.cover.pods_within_quota_after_start(
+            self._gang_at_required_size, models[0] if len(models) == 1 else ANY
+        )
 
     @cached_property
-    def is_nearly_covered(self) -> bool:
-        """Whether a waiting gang would be covered if small services and protected gangs could borrow instead."""
+    def is_nearly_within_quota(self) -> bool:
+        """Whether a waiting gang would be within nominal quota if small services and protected gangs borrowed instead."""
         gang, ledger = self._gang_at_required_size, self.context.ledger
         if (
             gang.name in self.context.placed_gangs
@@ -76,40 +79,42 @@ class QuotaEntitlement:
             or not ledger.exceeds_nominal_by_under_one_pod(gang)
         ):
             return False
-        return self.cover.covered_pods_after_start(gang, ANY, any_gives_way=True).get(gang.name) == gang.size
+        return (
+            self.cover.pods_within_quota_after_start(gang, ANY, may_displace_any_gang=True).get(gang.name) == gang.size
+        )
 
     @cached_property
-    def displaces_higher_priority(self) -> bool:
-        """Whether the quota covers a waiting gang only if a small job of a higher priority borrows in its place.
+    def makes_higher_priority_borrow(self) -> bool:
+        """Whether a waiting gang fits in the nominal quota only if a small job of a higher priority borrows in its place.
 
         It may use such a claim only once. That job can be reclaimed and then preempt it, which would go on for ever.
         """
         gang, placed_gangs = self.gang, self.context.placed_gangs
         own = (each.gang for each in placed_gangs.of_tenant(gang.tenant))
-        higher = (each.name for each in own if each.priority_for_quota_coverage > gang.priority_for_quota_coverage)
+        higher = (each.name for each in own if each.priority_for_nominal_quota > gang.priority_for_nominal_quota)
         return (
             gang.name not in placed_gangs
             and bool(self._models_with_quota_claim)
-            and any(name not in self.covered_pods_after_start for name in higher)
+            and any(name not in self.pods_within_quota_after_start for name in higher)
         )
 
     @cached_property
-    def will_be_covered_by_quota(self) -> bool:
-        """Whether the gang has a claim, and its tenant's quota will cover it."""
+    def will_be_within_nominal_quota(self) -> bool:
+        """Whether the gang may reclaim its tenant's nominal quota, and all its required pods will be within that quota."""
         return (
             bool(self.reclaimable_models)
-            and self.covered_pods_after_start.get(self.gang.name, 0) >= self._gang_at_required_size.size
+            and self.pods_within_quota_after_start.get(self.gang.name, 0) >= self._gang_at_required_size.size
         )
 
     @cached_property
-    def is_covered_service_in_shortage(self) -> bool:
-        """Whether the gang is a covered replica of a service, in a cluster that cannot honour all quotas.
+    def is_entitled_service_in_shortage(self) -> bool:
+        """Whether the gang is a service's replica within its nominal quota, while the quotas exceed the usable GPUs.
 
         It must also fit in the quota beside the gangs of its tenant that it may not preempt. Otherwise that tenant
-        would borrow at the cost of another one's covered job.
+        would borrow at the cost of a job that is within another one's quota.
         """
         gang = self.gang
-        if not (gang.serves and self.will_be_covered_by_quota and self.are_quotas_oversubscribed):
+        if not (gang.serves and self.will_be_within_nominal_quota and self.are_quotas_oversubscribed):
             return False
         staying = self.context.ledger.copy_without_usage()
         staying.on_models, staying.on_cards = self.context.ledger.on_models, self.context.ledger.on_cards
@@ -132,15 +137,15 @@ class QuotaEntitlement:
         return self.gang if self.gang.name in self.context.placed_gangs else quotas.smallest_startable_gang(self.gang)
 
     @cached_property
-    def fair_share_claim(self) -> fair_share_victims.FairShareClaim | None:
+    def fair_share_claim(self) -> fair_share_victims.FairShareSimulation | None:
         """The simulation with which the gang preempts for its tenant's fair share, or None if it may not, or need not."""
         gang, context = self.gang, self.context
         by_own_limit = context.quota_blocked is not None and context.scope.node == gang.tenant
-        if by_own_limit or gang.name in context.placed_gangs or self.will_be_covered_by_quota:
+        if by_own_limit or gang.name in context.placed_gangs or self.will_be_within_nominal_quota:
             return None
         may_claim = fair_share_victims.may_preempt_for_fair_share(context.ledger, gang, context.claimed_share)
         return (
-            fair_share_victims.FairShareClaim(context.ledger, gang, context.now, context.has_waited)
+            fair_share_victims.FairShareSimulation(context.ledger, gang, context.now, context.has_waited)
             if may_claim
             else None
         )

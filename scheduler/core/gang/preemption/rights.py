@@ -28,7 +28,7 @@ class PreemptionGround(enum.Enum):
     BACKFILL = enum.auto()
     """It has started on the nodes of a starving gang, and the preemptor is starving; see `evictable_backfill`."""
     PLACEHOLDER = enum.auto()
-    """It only fills idle GPUs; see `Ledger.is_placeholder_priority`."""
+    """It only fills idle GPUs; see `Ledger.is_idle_filler_priority`."""
     PRIORITY = enum.auto()
     """It has a lower priority and, with quotas, the preemptor's tenant."""
     RECLAIM = enum.auto()
@@ -57,7 +57,8 @@ GROUNDS_KNOWN_TO_SHORTCUTS = {
 """The grounds that `victim_prechecks` and the other shortcuts allow for. Any further ground turns those shortcuts off."""
 
 
-def do_shortcuts_know_all_grounds() -> bool:
+def are_preemption_shortcuts_valid() -> bool:
+    """Return whether the checks that skip victim searches know every `PreemptionGround`, and so may be used."""
     return GROUNDS_KNOWN_TO_SHORTCUTS.issuperset(PreemptionGround.__members__)
 
 
@@ -92,7 +93,7 @@ class PreemptionRights:
             other.name == self.gang.name
             or not victim.is_reclaimable
             or self._is_barred_from_preempting
-            or other.name in self._unreachable_gangs
+            or other.name in self._gangs_excluded_as_victims
         ):
             return None
         is_own = not ledger.quotas or other.tenant == self.gang.tenant
@@ -102,38 +103,41 @@ class PreemptionRights:
             return PreemptionRight(PreemptionGround.BACKFILL)
         elif is_own:
             # A borrower that has lost its GPUs must not pass that loss on to work that cannot restart.
-            is_spared = other.name in self._warm_replica_names or (
-                self.context.was_evicted and self._is_covered_and_cannot_borrow(other)
+            is_spared = other.name in self._preemption_exempt_replica_names or (
+                self.context.was_evicted and self._is_within_quota_and_cannot_borrow(other)
             )
             right = None if is_spared else self._find_right_by_priority(victim, PreemptionGround.PRIORITY)
-        elif victim.may_be_preempted and ledger.is_placeholder_preemptible_by(other, self.gang):
+        elif victim.may_be_preempted and ledger.is_idle_filler_preemptible_by(other, self.gang):
             right = PreemptionRight(PreemptionGround.PLACEHOLDER)
         else:
             right = (
                 self._find_right_over_borrower(victim)
-                or self._find_right_by_exchange(victim)
+                or self._find_right_in_borrowers_place(victim)
                 or self.find_right_in_gpu_shortage(victim)
             )
         right = right or (PreemptionRight(PreemptionGround.LONGER) if self.context.is_much_longer_job(victim) else None)
         return right and self._apply_restrictions_to_right(victim, right)
 
-    def may_preempt_hidden_gang(self, other: gangs.Gang) -> bool:
-        """Return whether the quotas let kube-scheduler preempt unplanned pods that count against a tenant."""
+    def may_preempt_untracked_gang(self, other: gangs.Gang) -> bool:
+        """Return whether the quotas let kube-scheduler preempt `other`, whose pods run on devices not yet tracked.
+
+        Muster did not plan those pods, but they count against a tenant.
+        """
         ledger = self.context.ledger
-        if other.tenant == self.gang.tenant or ledger.is_placeholder_preemptible_by(other, self.gang):
+        if other.tenant == self.gang.tenant or ledger.is_idle_filler_preemptible_by(other, self.gang):
             return True
         return (
-            self.entitlement.will_be_covered_by_quota
-            and not self.cover.count_covered_pods(other)
+            self.entitlement.will_be_within_nominal_quota
+            and not self.cover.count_pods_within_quota(other)
             and self._borrows_reclaimable_quota(other)
         )
 
     def find_right_in_gpu_shortage(self, victim: gang_allocations.PlacedGang) -> PreemptionRight | None:
-        """Return a service's right over a covered job while the quotas exceed the usable GPUs.
+        """Return a service's right to preempt a job even within its quota, while quotas exceed the usable GPUs, or None.
 
         It can reach further than another right over the same gang.
         """
-        if victim.gang.serves or not self.entitlement.is_covered_service_in_shortage:
+        if victim.gang.serves or not self.entitlement.is_entitled_service_in_shortage:
             return None
         right = self._find_right_by_priority(victim, PreemptionGround.SHORTAGE)
         return right and self._apply_restrictions_to_right(victim, right)
@@ -143,7 +147,7 @@ class PreemptionRights:
         placed_gangs = self.context.placed_gangs
         tenants = set(
             filter(self._may_tenant_have_victims, placed_gangs.tenants())
-            if do_shortcuts_know_all_grounds()
+            if are_preemption_shortcuts_valid()
             else placed_gangs.tenants()
         )
         tenants.update(placed_gangs[name].gang.tenant for name in self.context.backfillers if name in placed_gangs)
@@ -154,11 +158,13 @@ class PreemptionRights:
         able = (each for each in placed_gangs if each.gang.tenant in tenants or each.past_soft_or_idle_limit)
         return ((each, right) for each in able if (right := self.find_right_to_preempt(each)))
 
-    def victims_needing_exchange(self, victims: Iterable[victim_search.CandidateVictim]) -> set[str]:
-        """Return the names of those victims that the gang may preempt only in exchange for borrowers."""
+    def victims_evicted_instead_of_borrowers(self, victims: Iterable[victim_search.CandidateVictim]) -> set[str]:
+        """Return the names of the victims that are within quota, and may be evicted only in a borrower's place."""
         every = (self.context.placed_gangs[each.gang.name] for each in victims)
         covered = (
-            each for each in every if each.gang.tenant != self.gang.tenant and self.cover.count_covered_pods(each.gang)
+            each
+            for each in every
+            if each.gang.tenant != self.gang.tenant and self.cover.count_pods_within_quota(each.gang)
         )
         return {
             each.gang.name
@@ -180,18 +186,18 @@ class PreemptionRights:
             victim.resumable
             or is_own
             or self.entitlement.fits_nominal_quota
-            or not self.cover.count_covered_pods(other)
+            or not self.cover.count_pods_within_quota(other)
         )
 
     def may_move_replica(self, victim: gang_allocations.PlacedGang) -> bool:
-        """Return whether a replica may be moved for the gang, which must be larger and covered by its quota.
+        """Return whether a replica may be moved for the gang, which must be larger and within its nominal quota.
 
-        Priority counts only within a tenant. The replica must be covered too, and its tenant within its limits, or the
-        replacement might get no quota.
+        Priority counts only within a tenant. The replica must be within nominal quota too, and its tenant within its
+        limits, or the replacement might get no quota.
         """
         gang, other = self.gang, victim.gang
         if (
-            not self.entitlement.will_be_covered_by_quota
+            not self.entitlement.will_be_within_nominal_quota
             or self._is_barred_from_preempting
             or quotas.gang_cost_milli(other) >= quotas.minimum_size_cost_milli(gang)
         ):
@@ -201,15 +207,17 @@ class PreemptionRights:
         if (
             other.parents
             or other.roles_apart
-            or not (self._is_gang_movable(victim) and self.cover.count_covered_pods(other))
+            or not (self._is_gang_movable(victim) and self.cover.count_pods_within_quota(other))
         ):
             return False
         without = self.context.ledger.what_if_copy()
         without.adjust_usage_by_gang(victim.gang_with_allocated_pods_only(), -1)
         return without.has_quota_for(other)
 
-    def _is_covered_and_cannot_borrow(self, other: gangs.Gang) -> bool:
-        return self.context.ledger.must_stay_within_nominal_quota(other) and bool(self.cover.count_covered_pods(other))
+    def _is_within_quota_and_cannot_borrow(self, other: gangs.Gang) -> bool:
+        return self.context.ledger.must_stay_within_nominal_quota(other) and bool(
+            self.cover.count_pods_within_quota(other)
+        )
 
     def _is_gang_movable(self, victim: gang_allocations.PlacedGang) -> bool:
         """Return whether a gang's protection, disruption budgets and constraints allow a move, whoever it is moved for."""
@@ -221,7 +229,7 @@ class PreemptionRights:
             return False
         # A move must keep the GPU model, which cannot be enforced for a gang on several models.
         is_mixed = ledger.tree.by_model and len(ledger.on_models.get(other.name, ())) > 1
-        return not (is_mixed or other.name in self._warm_replica_names)
+        return not (is_mixed or other.name in self._preemption_exempt_replica_names)
 
     def _may_tenant_have_victims(self, tenant: str) -> bool:
         """Return False if the gang may preempt none of a tenant's gangs that are within their time limits."""
@@ -229,8 +237,8 @@ class PreemptionRights:
         if (
             not ledger.quotas
             or tenant == self.gang.tenant
-            or self.entitlement.is_covered_service_in_shortage
-            or ledger.is_placeholder_priority(tenant, -1)
+            or self.entitlement.is_entitled_service_in_shortage
+            or ledger.is_idle_filler_priority(tenant, -1)
         ):
             return True
         if not (ledger.tree.by_model or ledger.tree[tenant].has_children or ledger.is_borrowing(tenant)):
@@ -261,7 +269,7 @@ class PreemptionRights:
         has_quota = self.context.quota_blocked is None or self.context.ledger.is_within_tenant_limits(
             self.context.quota_blocked
         )
-        return has_quota and self.cover.count_covered_pods(other) < len(victim.placement.grants)
+        return has_quota and self.cover.count_pods_within_quota(other) < len(victim.placement.grants)
 
     def _find_right_by_priority(
         self, victim: gang_allocations.PlacedGang, ground: PreemptionGround
@@ -290,17 +298,19 @@ class PreemptionRights:
             return (
                 PreemptionRight(PreemptionGround.RECLAIM, covered) if self._borrows_reclaimable_quota(other) else None
             )
-        if self.entitlement.fair_share_claim is not None and self.entitlement.fair_share_claim.may_take_victim(
+        if self.entitlement.fair_share_claim is not None and self.entitlement.fair_share_claim.is_fair_to_preempt(
             *self.smallest_possible_loss(victim)
         ):
             return PreemptionRight(PreemptionGround.FAIR_SHARE, covered)
         return None
 
-    def _find_right_by_exchange(self, victim: gang_allocations.PlacedGang) -> PreemptionRight | None:
-        """Return the right to evict a small covered job in exchange for a borrower, or None; see `exchanges`."""
-        if not (self.entitlement.will_be_covered_by_quota and self._borrows_reclaimable_quota(victim.gang)):
+    def _find_right_in_borrowers_place(self, victim: gang_allocations.PlacedGang) -> PreemptionRight | None:
+        """Return the right to evict a small job within quota whose quota a borrower takes over, or None; see `exchanges`."""
+        if not (self.entitlement.will_be_within_nominal_quota and self._borrows_reclaimable_quota(victim.gang)):
             return None
-        return PreemptionRight(PreemptionGround.EXCHANGE) if self.exchanges.may_exchange_job(victim) else None
+        return (
+            PreemptionRight(PreemptionGround.EXCHANGE) if self.exchanges.may_evict_instead_of_borrower(victim) else None
+        )
 
     def _borrows_reclaimable_quota(self, other: gangs.Gang) -> bool:
         """Return whether `other` borrows quota that the gang may reclaim.
@@ -322,9 +332,9 @@ class PreemptionRights:
         exist, and must not evict a large gang that borrows less than one pod.
         """
         return (
-            self.cover.count_nearly_covered_pods(other)
+            self.cover.count_pods_nearly_within_quota(other)
             if self.entitlement.are_quotas_oversubscribed
-            else self.cover.count_covered_pods(other)
+            else self.cover.count_pods_within_quota(other)
         )
 
     def _can_shrink_victim_to(self, victim: gang_allocations.PlacedGang, pods: int) -> bool:
@@ -344,11 +354,11 @@ class PreemptionRights:
         """
         standing = self.entitlement
         if not standing.reclaimable_models or (
-            standing.will_be_covered_by_quota and not standing.displaces_higher_priority
+            standing.will_be_within_nominal_quota and not standing.makes_higher_priority_borrow
         ):
-            return standing.will_be_covered_by_quota
-        if standing.will_be_covered_by_quota or standing.is_nearly_covered:
-            return self.cover.count_nearly_covered_pods(borrower) == self.cover.count_covered_pods(borrower)
+            return standing.will_be_within_nominal_quota
+        if standing.will_be_within_nominal_quota or standing.is_nearly_within_quota:
+            return self.cover.count_pods_nearly_within_quota(borrower) == self.cover.count_pods_within_quota(borrower)
         return borrower.priority_as_victim < self.gang.priority
 
     def _uses_claimed_model_without_quota(self, other: gangs.Gang) -> bool:
@@ -365,11 +375,14 @@ class PreemptionRights:
         )
 
     def _is_safe_from_counter_reclaim(self, other: gangs.Gang) -> bool:
-        """Return whether `other` could not reclaim from the gang in turn. Pods with cards can be under two quotas."""
+        """Return whether `other` could not reclaim from the gang in turn.
+
+        Pods with both GPUs and other accelerators can be under two quotas.
+        """
         ledger = self.context.ledger
         only_theirs = ledger.tree[other.tenant].stated - ledger.tree[self.gang.tenant].stated
-        return self.entitlement.will_be_covered_by_quota and only_theirs.isdisjoint(
-            (*ledger.usable_gpu_models(self.gang), *ledger.charged_card_milli_by_product(self.gang))
+        return self.entitlement.will_be_within_nominal_quota and only_theirs.isdisjoint(
+            (*ledger.usable_gpu_models(self.gang), *ledger.charged_accelerator_milli_by_product(self.gang))
         )
 
     def _apply_restrictions_to_right(
@@ -398,7 +411,7 @@ class PreemptionRights:
             context.find_shrink_options(context.build_candidate(gang)) if self.shrink and victim.can_shrink else None
         )
         return (
-            context.gang_before_and_after_preemption(divisible.victim_losing_one_unit())
+            context.gang_before_and_after_preemption(divisible.victim_losing_last_pod_group())
             if divisible
             else fair_share_victims.VictimLoss(gang, None)
         )
@@ -412,7 +425,7 @@ class PreemptionRights:
         waits = context.quota_blocked is not None and gang.name not in context.placed_gangs
         return bool(
             (waits and context.ledger.guaranteed_milli_over_nominal(gang))
-            or run_limits.find_preemptor_of_paused_workload(gang, context.paused)
+            or run_limits.find_preemptor_of_idle_workload(gang, context.paused)
         )
 
     @cached_property
@@ -431,11 +444,12 @@ class PreemptionRights:
         return sum(not any(name in placed_gangs for name in each.parents) for each in peers) >= replica.enough
 
     @cached_property
-    def _unreachable_gangs(self) -> Collection[str]:
+    def _gangs_excluded_as_victims(self) -> Collection[str]:
+        """The names of the running gangs that this gang may not choose as victims, whatever its rights."""
         return self.context.find_unreachable_gangs(self.gang)
 
     @cached_property
-    def _warm_replica_names(self) -> frozenset[str]:
+    def _preemption_exempt_replica_names(self) -> frozenset[str]:
         return pool_replicas.preemption_exempt_replicas(self.context.placed_gangs)
 
 

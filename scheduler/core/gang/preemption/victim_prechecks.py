@@ -57,12 +57,12 @@ class VictimPrecheck:
     def may_have_victims(self, gang: gangs.Gang) -> bool:
         """Return False only if `gang` certainly has no preemption candidates."""
         ledger = self.ledger
-        if self._may_preempt_by_priority_or_overrun(gang.tenant, gang.priority):
+        if self._may_preempt_by_priority_or_time(gang.tenant, gang.priority):
             return True
         if (
             ledger.is_entitled_to_nominal_quota(gang)
             or ledger.exceeds_nominal_by_under_one_pod(gang)
-            or self._outranks_own_tenants_gang(gang.tenant, quota_cover.cover_order_key(gang, is_first=True))
+            or self._outranks_own_tenants_gang(gang.tenant, quota_cover.nominal_quota_order_key(gang, is_first=True))
         ):
             over_jobs = gang.serves and min(self.lowest_priorities.values(), default=math.inf) < gang.priority
             return bool(self.shares) or ledger.tree.by_model or over_jobs
@@ -91,7 +91,7 @@ class VictimPrecheck:
     def may_tenant_queue_have_victims(self, tenant_queue: queues.TenantQueue, milli: int) -> bool:
         """Return False only if `may_have_victims` does for all gangs in a tenant's queue that need at least `milli`."""
         tenant, priority = tenant_queue.tenant, tenant_queue.priority
-        if self._may_preempt_by_priority_or_overrun(tenant, priority) or self.ledger.may_fit_in_nominal_quota(
+        if self._may_preempt_by_priority_or_time(tenant, priority) or self.ledger.may_fit_in_nominal_quota(
             tenant, milli
         ):
             return True
@@ -104,10 +104,10 @@ class VictimPrecheck:
         )
 
     def _outranks_own_tenants_gang(self, tenant: str, rank: quota_cover.Rank) -> bool:
-        """Return whether a gang of this `rank` gets quota cover before some preemptible gang of its own tenant."""
+        """Return whether a gang of this `rank` gets nominal quota before some preemptible gang of its own tenant."""
         return rank < self.last_ranks.get(tenant, rank)
 
-    def _may_preempt_by_priority_or_overrun(self, tenant: str, priority: int) -> bool:
+    def _may_preempt_by_priority_or_time(self, tenant: str, priority: int) -> bool:
         """Return whether a placeholder or a gang of the tenant has a lower priority, or a gang is past a time limit."""
         lowest = min(self.lowest_priorities.get(tenant, math.inf), self.lowest_placeholder)
         return lowest < priority or tenant in self.overrun or ROOT in self.overrun
@@ -121,7 +121,9 @@ class VictimPrecheck:
             later,
         )  # Many models and sizes weigh the same.
         if question not in self._answers:
-            present, with_past = ledger.shares.hypothetical_shares(ledger.use, tenant, self.now, model, milli)
+            present, with_past = ledger.shares.borrowing_per_weight_after_adding(
+                ledger.use, tenant, self.now, model, milli
+            )
 
             def yields(theirs: float, theirs_with_past: float, sibling: str) -> bool:
                 if sibling == tenant or not present:
@@ -149,7 +151,7 @@ def build_precheck(
     found, tree, use = VictimPrecheck(ledger, now, claimed_share), ledger.tree, ledger.use
     for each in (placed_gangs[name] for name in placed_gangs.past_soft_or_idle_limit):
         found.overrun.add(ROOT if each.past_idle_limit or ledger.is_borrowing(each.gang.tenant) else each.gang.tenant)
-    if not rights.do_shortcuts_know_all_grounds():
+    if not rights.are_preemption_shortcuts_valid():
         found.overrun.add(ROOT)
     least: dict[tuple[str, str], int] = {}
     for tenant in placed_gangs.tenants():
@@ -159,7 +161,7 @@ def build_precheck(
             min(found.lowest_elastic, own.lowest_elastic),
         )
         found.last_ranks[tenant] = own.last_rank
-        if ledger.is_placeholder_priority(tenant, own.lowest):
+        if ledger.is_idle_filler_priority(tenant, own.lowest):
             found.lowest_placeholder = min(found.lowest_placeholder, own.lowest)
         for model, losses in own.losses.items() if node.has_children or use.is_borrowing(tenant) else ():
             if (milli := next((milli for milli, gang in losses if gang not in exempt), None)) is not None:
@@ -167,6 +169,6 @@ def build_precheck(
                     least[name, model] = min(milli, least.get((name, model), milli))
     for (name, model), milli in least.items():
         found.shares.setdefault(tree[name].parent, []).append(
-            _ShareAfterLoss(*ledger.shares.hypothetical_shares(use, name, now, model, -milli), name)
+            _ShareAfterLoss(*ledger.shares.borrowing_per_weight_after_adding(use, name, now, model, -milli), name)
         )
     return found

@@ -19,7 +19,7 @@ def can_autoscaler_add_nodes(state: StateView, gang: gangs.Gang) -> bool:
     return supply.autoscaled and not (
         supply.full
         and any(
-            supply.is_group_at_maximum_size(NodeGroup.from_pod_request(pod))
+            supply.has_scale_up_failed_for(NodeGroup.from_pod_request(pod))
             for pod in _count_device_pods_by_request(gang)
         )
     )
@@ -35,7 +35,7 @@ def should_wait_for_new_nodes(state: StateView, pending: gangs.Gang) -> bool:
     supply = state.node_supply
     return not (
         any(each.fits for each in supply.full)
-        and any(map(supply.is_group_at_maximum_size, find_node_groups_to_request(state, pending)))
+        and any(map(supply.has_scale_up_failed_for, find_node_groups_to_request(state, pending)))
     )
 
 

@@ -71,7 +71,7 @@ class BackfillCandidate:
     leaves_head_on_time: bool | None = None
 
 
-def try_admitting_gang(
+def try_admitting_backfiller(
     state: StateView, gang: gangs.Gang, candidate: BackfillCandidate, head_reservation: HeadReservation
 ) -> bool:
     """Return whether a gang can start without delaying the head of the queue, and if so count it in the reservation."""

@@ -29,23 +29,26 @@ SPARE_NODES = 32
 
 
 def find_competitors_and_nodes(state: state_views.StateView, gang: gangs.Gang) -> Iterator[tuple[Competitor, set[str]]]:
-    """Yield the competitors of a gang, each with the nodes on which both could run."""
+    """Yield the pending pods that would get freed devices before a gang, each with the nodes on which both could run."""
     fleet = state.scoring.topology
     for each in _list_competitors(state, gang):
         both = (
             _count_fitting_pods_per_node(state, node_capacity.empty_cluster_snapshot(fleet), each) > 0
-        ) & state.usable_capacity_for(gang).nodes
+        ) & state.usable_nodes_in_empty_cluster(gang).nodes
         if nodes := {fleet.nodes[row].name for row in np.flatnonzero(both & state.snapshot.up).tolist()}:
             yield each, nodes
 
 
 def has_wait_for_competitors_expired(state: state_views.StateView, entry: queues.QueueEntry | None) -> bool:
-    """Return whether there are competitors, and a gang has waited long enough to reclaim its quota despite them."""
+    """Return whether a gang has waited long enough to reclaim its quota, although competitors exist.
+
+    Competitors are pending pods that would get the freed devices first. Without any, the result is False.
+    """
     return bool(state.disruptions.competitors) and entry is not None and entry.since + COMPETITOR_TIMEOUT_S <= state.now
 
 
 def find_contested_nodes(state: state_views.StateView, gang: gangs.Gang) -> set[str]:
-    """Return the nodes on which both the gang and one of its competitors could run."""
+    """Return the nodes that suit both the gang and a pending pod which would get freed devices before it."""
     return {node for _, nodes in find_competitors_and_nodes(state, gang) for node in nodes}
 
 
@@ -70,7 +73,7 @@ def find_nodes_lost_to_competitors(
     if (rest := _copy_with_grants_taken(after, needed)) is not None:
         beside = np.minimum.reduce([_count_fitting_pods_per_node(state, rest, each) for each in coming])
         contested = {row for row in contested if beside[row] < pods}
-    gpus, usable = np.bitwise_count(after.free_mask), state.usable_capacity_for(gang).nodes & after.up
+    gpus, usable = np.bitwise_count(after.free_mask), state.usable_nodes_in_empty_cluster(gang).nodes & after.up
     most = max([1, *(int(gpus[row]) for row in contested)])
     spare = [row for row in {grant.node for grant in freed} - rows if usable[row] and gpus[row] >= most]
     # A pod that is too large for the gang's nodes can still take a spare one.

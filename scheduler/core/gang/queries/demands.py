@@ -54,7 +54,7 @@ def build_for_running_gang(state: StateView, gang: gangs.Gang, previous_ranks: S
         set(previous_ranks),
     )
     vacated = [grant for rank, grant in enumerate(before.grants) if rank not in old]
-    return Demand(gang, None, kept, replacements.alternatives_of_running_pods(before, kept), vacated)
+    return Demand(gang, None, kept, replacements.alternatives_chosen_for_running_pods(before, kept), vacated)
 
 
 def build_eviction_context(state: StateView, demand: Demand) -> EvictionContext:

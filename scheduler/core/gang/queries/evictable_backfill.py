@@ -24,8 +24,11 @@ def is_evictable_as_backfiller(state: state_views.StateView, gang: gangs.Gang) -
     return resumable_gangs.is_resumable(state, gang)
 
 
-def can_backfill(state: state_views.StateView, entry: queues.QueueEntry) -> bool:
-    """Return whether a waiting gang is eligible, has its pods, and is known to outlive an eviction."""
+def is_eligible_for_evictable_backfill(state: state_views.StateView, entry: queues.QueueEntry) -> bool:
+    """Return whether a waiting gang may start on reserved nodes, at the risk of being evicted for their owner.
+
+    Its kind and the settings must allow that, its pods must exist, and it must be known to outlive an eviction.
+    """
     gang = entry.gang
     return (
         not entry.awaits_new_pods
@@ -34,7 +37,9 @@ def can_backfill(state: state_views.StateView, entry: queues.QueueEntry) -> bool
     )
 
 
-def find_backfill_hosts(state: state_views.StateView, entry: queues.QueueEntry, tenant: str = "") -> list[str]:
+def find_owners_allowing_backfill(
+    state: state_views.StateView, entry: queues.QueueEntry, tenant: str = ""
+) -> list[str]:
     """Return the starving gangs, of one or any tenant, on whose nodes a waiting job may start now."""
     gang, waiting = entry.gang, state.queue.waiting
     owners = [
@@ -42,31 +47,42 @@ def find_backfill_hosts(state: state_views.StateView, entry: queues.QueueEntry, 
         for name, each in state.reservations.with_purpose(Purpose.STARVING).items()
         if tenant in ("", each.owner.tenant) and name != gang.name and name in waiting
     ]
-    if not (owners and can_backfill(state, entry)) or gang_times.effective_time_limits(state, gang).min_runtime_s:
+    if (
+        not (owners and is_eligible_for_evictable_backfill(state, entry))
+        or gang_times.effective_time_limits(state, gang).min_runtime_s
+    ):
         return []
     able = (
-        each for each in owners if each.name not in state.notices.postponed and could_host_evict_job(state, each, gang)
+        each
+        for each in owners
+        if each.name not in state.notices.postponed and could_starving_gang_evict_job(state, each, gang)
     )
-    return [each.name for each in able if not _would_host_lose_reservation(state, each, gang)]
+    return [each.name for each in able if not _would_owner_lose_reservation(state, each, gang)]
 
 
-def find_own_tenant_hosts(state: state_views.StateView, entry: queues.QueueEntry) -> list[str]:
+def find_same_tenant_reservation_owners(state: state_views.StateView, entry: queues.QueueEntry) -> list[str]:
     """Return the starving gangs of a job's own tenant on whose nodes it may start, if the job is within its quota.
 
     It may even preempt there. A team could otherwise not reclaim its quota from the borrowers on nodes that are
     reserved for its own large gang.
     """
-    own = find_backfill_hosts(state, entry, entry.gang.tenant) if state.config.preempt and state.ledger.quotas else []
+    own = (
+        find_owners_allowing_backfill(state, entry, entry.gang.tenant)
+        if state.config.preempt and state.ledger.quotas
+        else []
+    )
     return own if own and state.ledger.is_entitled_to_nominal_quota(entry.gang) else []
 
 
 def may_start_on_reserved_nodes(state: state_views.StateView, entry: queues.QueueEntry) -> bool:
-    """Return False if the nodes of its hosts cannot let a waiting job start now."""
+    """Return False if a waiting job certainly cannot start now on nodes that are reserved for starving gangs."""
     is_small = entry.request_group.whole_gpus <= state.snapshot.free_gpu_count
-    return bool(find_backfill_hosts(state, entry) if is_small else find_own_tenant_hosts(state, entry))
+    return bool(
+        find_owners_allowing_backfill(state, entry) if is_small else find_same_tenant_reservation_owners(state, entry)
+    )
 
 
-def could_host_evict_job(state: state_views.StateView, host: gangs.Gang, gang: gangs.Gang) -> bool:
+def could_starving_gang_evict_job(state: state_views.StateView, host: gangs.Gang, gang: gangs.Gang) -> bool:
     """Return whether a starving gang could evict a waiting job that starts on its nodes, if the job outlives that."""
     if not (
         is_evictable_as_backfiller(state, gang) and resumable_gangs.may_evict_without_higher_priority(state, gang, host)
@@ -78,15 +94,16 @@ def could_host_evict_job(state: state_views.StateView, host: gangs.Gang, gang: g
 
 
 def _may_quota_protect_job(state: state_views.StateView, gang: gangs.Gang, host: gangs.Gang) -> bool:
-    """Return whether a quota could protect a waiting job from a host, so that the job would delay it without a right.
+    """Return whether a quota could protect a waiting job from `host`, the starving gang on whose nodes it would start.
 
-    Even a borrower gets cover when other jobs of its tenant end. That matters only to a host within its own quota,
-    because covered jobs overtake any other host in the first place.
+    The job would then delay that gang without a right. Even a borrower gets nominal quota when other jobs of
+    its tenant end. That matters only to a host within its own quota, because jobs within quota overtake any other
+    host in the first place.
     """
     ledger = state.ledger
     if not ledger.quotas or gang.tenant == host.tenant:
         return False
-    if ledger.is_entitled_to_nominal_quota(host) or ledger.lowest_tenant_with_unused_quota(gang) not in (
+    if ledger.is_entitled_to_nominal_quota(host) or ledger.lowest_tenant_whose_quota_fits(gang) not in (
         tenant_trees.ROOT,
         *ledger.tree[host.tenant].path,
     ):
@@ -94,7 +111,7 @@ def _may_quota_protect_job(state: state_views.StateView, gang: gangs.Gang, host:
     return bool(quota_entitlements.QuotaEntitlement(gang, state.build_eviction_context(state.now)).reclaimable_models)
 
 
-def _would_host_lose_reservation(state: state_views.StateView, host: gangs.Gang, backfiller: gangs.Gang) -> bool:
+def _would_owner_lose_reservation(state: state_views.StateView, host: gangs.Gang, backfiller: gangs.Gang) -> bool:
     """Return whether a backfiller would use the quota of a starving gang, whose nodes then go to another tenant's owner.
 
     The starving gang could no longer evict it, and neither could that owner.
@@ -121,8 +138,11 @@ def hash_gang_name(name: str) -> str:
     return f"sha256-{hashlib.sha256(name.encode()).hexdigest()[:16]}" if "/" in name else name
 
 
-def find_backfillers_in_pool(state: state_views.StateView, name: str) -> list[str]:
-    """Return the running backfillers that have a waiting host which is the named gang, or shares a node pool with it."""
+def find_backfillers_in_same_node_pool(state: state_views.StateView, name: str) -> list[str]:
+    """Return the running jobs that backfilled on nodes reserved for the named gang, or for one of its node pool.
+
+    The gang for which the nodes were reserved must still be waiting.
+    """
     hosts_by_backfiller, waiting = state.gang_history.reservation_owners_by_backfiller, state.queue.waiting
     if not hosts_by_backfiller or (entry := waiting.get(name)) is None:
         return []
@@ -130,7 +150,9 @@ def find_backfillers_in_pool(state: state_views.StateView, name: str) -> list[st
         other
         for other, hosts in hosts_by_backfiller.items()
         if other in state.placed_gangs
-        and any(node_pools.can_use_same_node(state, entry, host) for host in _find_waiting_hosts(state, hosts))
+        and any(
+            node_pools.can_use_same_node(state, entry, host) for host in _find_waiting_reservation_owners(state, hosts)
+        )
     ]
 
 
@@ -141,7 +163,7 @@ def find_evictable_backfillers(state: state_views.StateView, name: str) -> froze
     inherits the backfillers for as long as their hosts wait behind it. Otherwise nobody could evict them, and they would
     delay both. A gang that never preempts cannot inherit them, so it reserves nothing that they use; see `endless_gangs`.
     """
-    if not (backfillers := find_backfillers_in_pool(state, name)):
+    if not (backfillers := find_backfillers_in_same_node_pool(state, name)):
         return frozenset()
     host = state.queue.waiting[name].gang
     able = (
@@ -154,8 +176,10 @@ def find_evictable_backfillers(state: state_views.StateView, name: str) -> froze
     return frozenset(gang.name for gang in willing if not _is_backfiller_protected(state, cover, gang, host))
 
 
-def _find_waiting_hosts(state: state_views.StateView, names: Collection[str]) -> Iterator[queues.QueueEntry]:
-    """Yield those of the named hosts that are still waiting. A new leader knows some only by `hash_gang_name`."""
+def _find_waiting_reservation_owners(
+    state: state_views.StateView, names: Collection[str]
+) -> Iterator[queues.QueueEntry]:
+    """Yield the queue entries of the named starving gangs. A new leader knows some only by `hash_gang_name`."""
     waiting = state.queue.waiting
     yield from (waiting[name] for name in names if name in waiting)
     if aliases := {name for name in names if "/" not in name}:
@@ -165,7 +189,7 @@ def _find_waiting_hosts(state: state_views.StateView, names: Collection[str]) ->
 def _is_backfiller_protected(
     state: state_views.StateView, cover: covered_gangs.CoveredGangs, gang: gangs.Gang, host: gangs.Gang
 ) -> bool:
-    """Return whether a quota or Kueue's policy protects a running backfiller from its host.
+    """Return whether a quota or Kueue's policy protects a backfiller from `host`, on whose reserved nodes it runs.
 
     A resumable job is spared only if it would take its GPUs back from a borrowing host at once.
     """
@@ -173,4 +197,4 @@ def _is_backfiller_protected(
         return not (kueue_policies.allows_preemption(host, gang) and cover.is_own_or_borrowing_job(host.tenant, gang))
     if not (state.config.preempt and state.ledger.quotas and gang.preempts) or gang.tenant == host.tenant:
         return False
-    return bool(cover.count_covered_pods(gang)) and not state.ledger.is_entitled_to_nominal_quota(host)
+    return bool(cover.count_pods_within_quota(gang)) and not state.ledger.is_entitled_to_nominal_quota(host)

@@ -72,7 +72,7 @@ def find_exclusions(
         for each in (*found, *_find_excluding_advance_reservations(state, gang, time))
         if at is None or each.until > at
     ]
-    found = _drop_reservations_of_hosts(found, hosts)
+    found = _without_backfilled_reservations(found, hosts)
     nodes = withheld.nodes.union(*(each.nodes for each in found)) if found else withheld.nodes
     return Exclusions((*found, *withheld.reservations), nodes, withheld)
 
@@ -82,11 +82,15 @@ def _node_reservations_ahead_of_gang(
 ) -> list[Reservation]:
     """Return the reservations of nodes that exclude a waiting gang because of its queue position."""
     entry = state.queue.waiting.get(gang.name)
-    hosts = evictable_backfill.find_own_tenant_hosts(state, entry) if entry is not None and lasts_s != 0 else ()
+    hosts = (
+        evictable_backfill.find_same_tenant_reservation_owners(state, entry)
+        if entry is not None and lasts_s != 0
+        else ()
+    )
     lasts_s = entry.request_group.lasts_s if lasts_s is None and entry is not None else lasts_s
     place = functools.partial(queue_order.queue_key_against_starving_gang, state, gang, key)
-    found = _drop_reservations_of_hosts(
-        state.reservations.node_reservations_excluding(gang, key, lasts_s, at, place), hosts
+    found = _without_backfilled_reservations(
+        state.reservations.node_reservations_that_exclude_gang(gang, key, lasts_s, at, place), hosts
     )
     if (
         state.reservations.with_purpose(Purpose.ABSENT)
@@ -111,14 +115,18 @@ def _node_reservations_ahead_of_gang(
     )
 
 
-def _drop_reservations_of_hosts(reservations: list[Reservation], hosts: Collection[str]) -> list[Reservation]:
+def _without_backfilled_reservations(reservations: list[Reservation], hosts: Collection[str]) -> list[Reservation]:
+    """Return `reservations` without those of the `hosts`, the starving gangs on whose nodes a gang may backfill."""
     return [each for each in reservations if each.purpose is not Purpose.STARVING or each.owner.name not in hosts]
 
 
-def find_hosts_of_placement(
+def find_evicting_reservation_owners(
     state: state_views.StateView, entry: queues.QueueEntry, placement: placements.Placement
 ) -> tuple[str, ...]:
-    """Return the starving gangs that could evict a job if it starts there, even if it is expected to end in time."""
+    """Return the starving gangs whose reserved nodes `placement` uses, and that could evict the job from them.
+
+    They count even if the job is expected to end in time.
+    """
     gang = entry.gang
     if not (
         state.reservations.with_purpose(Purpose.STARVING) and evictable_backfill.is_evictable_as_backfiller(state, gang)
@@ -128,7 +136,9 @@ def find_hosts_of_placement(
     owners = (
         each.owner for each in reserved.reservations_with_purpose(Purpose.STARVING) if not each.nodes.isdisjoint(nodes)
     )
-    return tuple(sorted(each.name for each in owners if evictable_backfill.could_host_evict_job(state, each, gang)))
+    return tuple(
+        sorted(each.name for each in owners if evictable_backfill.could_starving_gang_evict_job(state, each, gang))
+    )
 
 
 def _is_reserved_for_other_tenants_borrower(
@@ -170,13 +180,13 @@ def _find_excluding_advance_reservations(
     run_s, limits = gang_times.longest_known_run_time_s(state, gang), gang_times.effective_time_limits(state, gang)
     # A gang that overruns its estimate could not be evicted during its minimum runtime.
     run_s = max(run_s, limits.min_runtime_s) - ran_s if run_s > ran_s else math.inf
-    found = state.reservations.advance_reservations_excluding(
+    found = state.reservations.advance_reservations_that_exclude_gang(
         state.tenant_and_ancestors(gang.tenant), run_s, limits.limit_s - ran_s, at
     )
     return [each for each in found if each.needed_at <= at or each.nodes.isdisjoint(own)]
 
 
-def find_gangs_on_excluded_bookings(state: state_views.StateView, gang: gangs.Gang) -> set[str]:
+def find_gangs_on_nodes_booked_against(state: state_views.StateView, gang: gangs.Gang) -> set[str]:
     """Return the gangs that run entirely on nodes from which advance reservations exclude `gang`."""
     return _gangs_entirely_on_reserved_nodes(state, _find_excluding_advance_reservations(state, gang, state.now))
 
@@ -230,7 +240,7 @@ def _nodes_reserved_ahead_of_entry(state: state_views.StateView, entry: queues.Q
 
 def find_blocking_quota_reservation(state: state_views.StateView, entry: queues.QueueEntry) -> Reservation | None:
     """Return the reservation of quota for another gang that this waiting gang would use up by starting, or None."""
-    return find_blocking_starving_quota_reservation(state, entry) or lending.find_blocking_owner_reservation(
+    return find_blocking_starving_quota_reservation(state, entry) or lending.find_blocking_nominal_reservation(
         state, entry.gang
     )
 
@@ -291,7 +301,7 @@ def find_quota_rejection_for_growth(state: state_views.StateView, gang: gangs.Ga
         both = state.ledger.full_cost_milli(gang) - state.ledger.full_cost_milli(had) + (reserved.quota or 0)
         if not state.ledger.has_quota_for_more_milli(gang.tenant, both):
             return build_reserved_quota_rejection(gang, reserved)
-    if refused is None and (owed := lending.find_blocking_owner_reservation(state, gang, had)) is not None:
+    if refused is None and (owed := lending.find_blocking_nominal_reservation(state, gang, had)) is not None:
         return build_reserved_quota_rejection(gang, owed)
     return refused
 

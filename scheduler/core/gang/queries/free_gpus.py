@@ -88,14 +88,16 @@ def _generate_idle_groups(
     blocked = [(entry.gang, entry.request_group.count) for entry in refused]
     # GPUs that are not lent are free because of a quota, although the gang that wants them lacks capacity.
     unqueued = [
-        (gang, Reason.QUOTA if _is_blocked_by_unlent_gpus(state, gang) else reason) for gang, reason in unqueued
+        (gang, Reason.QUOTA if _is_blocked_by_lending_limits(state, gang) else reason) for gang, reason in unqueued
     ]
     over_quota = (gang for gang, reason in unqueued if reason is Reason.QUOTA and gang.name not in state.placed_gangs)
     only_quota = set()
     for gang, copies in (*blocked, *((each, 1) for each in over_quota)):
         if (usable := remaining_gpus * _nodes_that_fit_a_pod(state, gang)).sum() >= _minimum_gpus(gang):
             only_quota.add(gang.name)
-            yield IdleGpuGroup(IdleReason.QUOTA, _take_first_gpus(usable, copies * _requested_gpus(gang)), gang=gang)
+            yield IdleGpuGroup(
+                IdleReason.QUOTA, _truncate_counts_to_total(usable, copies * _requested_gpus(gang)), gang=gang
+            )
     for entry in (entry for entry in heads if entry.gang.name not in only_quota):
         if (wanted := remaining_gpus * _nodes_with_suitable_free_gpu(state, entry.gang)).any():
             yield _explain_idle_gpus_for_waiting(state, entry, wanted)
@@ -113,7 +115,7 @@ def _generate_idle_groups(
     yield IdleGpuGroup(IdleReason.UNWANTED, remaining_gpus.copy())
 
 
-def _is_blocked_by_unlent_gpus(state: state_views.StateView, gang: gangs.Gang) -> bool:
+def _is_blocked_by_lending_limits(state: state_views.StateView, gang: gangs.Gang) -> bool:
     """Return whether a gang is within its limits, but would need free GPUs that other tenants do not lend."""
     had = state.placed_gangs[gang.name].gang_with_allocated_pods_only() if gang.name in state.placed_gangs else None
     return state.ledger.is_within_tenant_limits(gang, had) and not state.ledger.has_quota_for(gang, had)
@@ -145,7 +147,9 @@ def _explain_idle_gpus_for_waiting(
     if wait_reasons.find_basic_reason(state, entry, is_external_query=True).reason in {*LAYOUT_REASONS, Reason.QUOTA}:
         return IdleGpuGroup(IdleReason.SCATTERED, wanted, gang=gang)
     return IdleGpuGroup(
-        IdleReason.OTHER, _take_first_gpus(wanted, entry.request_group.count * _requested_gpus(gang)), gang=gang
+        IdleReason.OTHER,
+        _truncate_counts_to_total(wanted, entry.request_group.count * _requested_gpus(gang)),
+        gang=gang,
     )
 
 
@@ -158,16 +162,16 @@ def _explain_idle_gpus_for_growing(
     )
     usable = remaining_gpus * _nodes_that_fit_a_pod(state, gang)
     if reason is Reason.QUOTA and usable.any():
-        return IdleGpuGroup(IdleReason.QUOTA, _take_first_gpus(usable, pending), gang=gang)
+        return IdleGpuGroup(IdleReason.QUOTA, _truncate_counts_to_total(usable, pending), gang=gang)
     wanted = remaining_gpus * _nodes_with_suitable_free_gpu(state, gang)
     if reason in {*LAYOUT_REASONS, Reason.GPUS, Reason.QUOTA}:
         return IdleGpuGroup(
             IdleReason.TOO_FEW if wanted.sum() < pending else IdleReason.SCATTERED, wanted, gang=gang, needed=pending
         )
-    return IdleGpuGroup(IdleReason.OTHER, _take_first_gpus(wanted, pending), gang=gang)
+    return IdleGpuGroup(IdleReason.OTHER, _truncate_counts_to_total(wanted, pending), gang=gang)
 
 
-def _iterate_gpu_pod_demands(state: state_views.StateView, gang: gangs.Gang) -> Iterator[demands.Demand]:
+def _iterate_gpu_pod_demands(state: state_views.StateView, gang: gangs.Gang) -> Iterator[demands.CompiledRequest]:
     asked = (each for role in gang.roles for each in (role.request, *role.request.alternatives))
     return (state.scoring.compile_request(each) for each in asked if each.gpus)
 
@@ -195,6 +199,6 @@ def _minimum_gpus(gang: gangs.Gang) -> float:
     return _requested_gpus(gangs.truncate_to_first_pods(gang, gang.min_pods_to_start))
 
 
-def _take_first_gpus(gpus: Counts, total: float) -> Counts:
-    """Return the first `total` of these GPUs, rounded up."""
+def _truncate_counts_to_total(gpus: Counts, total: float) -> Counts:
+    """Return the GPU counts per node, cut off so that they add up to at most `total`, rounded up."""
     return np.diff(np.minimum(np.cumsum(gpus), math.ceil(total)), prepend=0)

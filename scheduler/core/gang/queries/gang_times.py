@@ -57,8 +57,8 @@ def run_time_for_backfill_s(state: state_views.StateView, gang: gangs.Gang, own_
 def allows_backfill_on_its_reservation(state: state_views.StateView, gang: gangs.Gang) -> bool:
     """Return whether gangs that should finish in time may use what is reserved for a waiting gang.
 
-    They may not if the gang goes ahead of a sweep. Most jobs of a sweep were queued before any had run, so their run
-    times are guesses.
+    They may not if the gang goes ahead of a sweep, which is many waiting jobs of one template. Most of those were
+    queued before any had run, so their run times are guesses.
     """
     return state.deadline_delay_percent(gang) >= sweeps.USUAL_PERCENT
 

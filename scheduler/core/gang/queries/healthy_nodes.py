@@ -24,13 +24,13 @@ KUBELET_CONFIRMED_SIGNALS = (health_signals.UNHEALTHY_GPUS, health_signals.START
 Search = Callable[[gangs.Gang], placements.Placement | None]
 
 
-def move_to_healthiest_nodes(
+def place_again_on_healthiest_nodes(
     state: state_views.StateView,
     placed: RequestAndPlacement,
     place: Callable[[gangs.Gang], Answer],
     kept: Collection[int] = (),
 ) -> RequestAndPlacement:
-    """Move the pods of a placement, except the ranks in `kept`, to the healthiest nodes that have capacity.
+    """Return a placement like the given one on the healthiest nodes that have capacity. The ranks in `kept` stay.
 
     The gang comes back with the avoided nodes excluded, so that weaker preferences do not undo the choice.
     """

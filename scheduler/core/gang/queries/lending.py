@@ -16,14 +16,14 @@ from scheduler.core.placement import placements
 NOTHING_WITHHELD = WithheldCapacity()
 
 
-def reject_if_gpus_are_unlent(
+def answer_respecting_lending_limits(
     state: state_views.StateView, gang: gangs.Gang, answer: placements.Placement | reasons.Rejection
 ) -> placements.Placement | reasons.Rejection:
     """Return the engine's answer for a waiting gang, or a rejection if it needs free GPUs that other tenants do not lend.
 
     If the engine has rejected the gang already, those GPUs are added to the missing ones.
     """
-    if (refusal := state.ledger.reject_if_needs_unlent_gpus(gang)) is None:
+    if (refusal := state.ledger.find_unlent_gpus_rejection(gang)) is None:
         return answer
     if isinstance(answer, placements.Placement) or (refusal.permanent and not answer.permanent):
         return refusal
@@ -67,14 +67,14 @@ def find_withheld_capacity(state: state_views.StateView, gang: gangs.Gang) -> Wi
     if gang.name in state.placed_gangs:
         placed = state.placed_gangs[gang.name]
         if ledger.full_cost_milli(gang) <= ledger.full_cost_milli(placed.gang_with_allocated_pods_only()) or (
-            placed.crippled and gang.min_pods_to_start == gang.size
+            placed.has_unreplaced_pods and gang.min_pods_to_start == gang.size
         ):
             return NOTHING_WITHHELD
         ledger, gang = ledger.what_if_copy(), replace(gang, min_member=0)
         ledger.adjust_usage_by_gang(placed.gang_with_allocated_pods_only(), -1)
     if ledger.can_start_without_borrowing(gang) or not (gang.gpus or ledger.minimum_cost_milli(gang)):
         return NOTHING_WITHHELD
-    return find_capacity_withheld_if_borrowing(state, gang, ledger.lowest_tenant_with_unused_quota(gang))
+    return find_capacity_withheld_if_borrowing(state, gang, ledger.lowest_tenant_whose_quota_fits(gang))
 
 
 def find_capacity_withheld_if_borrowing(
@@ -108,10 +108,13 @@ def ledger_with_withheld_quota_used(
     return ledger
 
 
-def find_blocking_owner_reservation(
+def find_blocking_nominal_reservation(
     state: state_views.StateView, gang: gangs.Gang, had: gangs.Gang | None = None
 ) -> Reservation | None:
-    """Return the reservation of an owner whose quota a gang would borrow by starting, or by growing from `had`."""
+    """Return the reservation of a waiting gang whose nominal quota `gang` would borrow, or None.
+
+    It would borrow by starting, or by growing from `had`.
+    """
     if not state.ledger.tree.limited or not (against := find_withheld_capacity(state, gang)).load:
         return None
     found = ledger_with_withheld_quota_used(state, gang, against).find_exceeded_limit(gang, had)

@@ -111,7 +111,7 @@ def may_preempt_longer_jobs(state: state_views.StateView, entry: queues.QueueEnt
     return has_end and not (gang.keeps_order or state.gang_history.history_of(gang.name).evictions)
 
 
-def find_preemptible_times_by_job(state: state_views.StateView, gang: gangs.Gang) -> dict[str, float]:
+def preemptible_from_by_longer_job(state: state_views.StateView, gang: gangs.Gang) -> dict[str, float]:
     """Return the longer jobs that a waiting gang may preempt now or later, each with the time from which it may."""
     entry, longer = state.queue.waiting.get(gang.name), LongerJobs(state)
     if entry is None or not may_preempt_longer_jobs(state, entry):
@@ -153,10 +153,10 @@ def next_review_time(state: state_views.StateView) -> float:
     needs_s = [float(MIN_RUN_TIME_RATIO * lasts_s) for lasts_s in {each.lasts_s for each in groups}]
     sizes = {first.gang.gpus for each in groups if (first := each.first_entry())}
     running = (state.placed_gangs[name] for name in state.placed_gangs.resumable) if needs_s else ()
-    return min((_next_review_time_for_job(state, each, needs_s, sizes) for each in running), default=math.inf)
+    return min((_next_preemptibility_change_time(state, each, needs_s, sizes) for each in running), default=math.inf)
 
 
-def _next_review_time_for_job(
+def _next_preemptibility_change_time(
     state: state_views.StateView, job: gang_allocations.PlacedGang, needs_s: list[float], sizes: set[int]
 ) -> float:
     """Return when a job's undisturbed time ends for one of the waiting `sizes`, or its remaining time next grows.

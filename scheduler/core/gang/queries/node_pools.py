@@ -19,7 +19,7 @@ def usable_node_mask(state: state_views.StateView, group: queues.RequestGroup) -
     """Return the nodes that identical waiting gangs could use in an empty cluster, or `ALL_NODES` if there are none yet."""
     if not group.usable and (head := group.first_entry()):
         nodes = int.from_bytes(
-            np.packbits(state.usable_capacity_for(head.gang).nodes, bitorder="little").tobytes(), "little"
+            np.packbits(state.usable_nodes_in_empty_cluster(head.gang).nodes, bitorder="little").tobytes(), "little"
         )
         if head.gang.within and (rows := node_masks.node_rows_of_domain(state.scoring.topology, head.gang.within)):
             nodes &= (1 << int(rows.stop)) - (1 << int(rows.start))

@@ -43,7 +43,7 @@ def place_demand(state: StateView, demand: Demand, request: gangs.Gang | None = 
     else:
         answer = _place_all_pods(choice, request or build_request(state, demand))
     if request is None and demand.entry:
-        answer = lending.reject_if_gpus_are_unlent(state, demand.gang, answer)
+        answer = lending.answer_respecting_lending_limits(state, demand.gang, answer)
     if isinstance(answer, reasons.Rejection):
         return answer
     return followed_gangs.remove_followers_from_placement(request or demand.gang, answer, state.scoring, state.tiers)
@@ -147,7 +147,7 @@ def _place_only_on_nodes(
 
 
 def has_capacity(state: StateView, free: snapshots.Snapshot, request: gangs.Gang) -> bool:
-    """Return whether `free` has the resources for all pods of a request. Rules between pods may still keep it out."""
+    """Return whether `free` has the resources for a request's minimum size. Rules between pods may still keep it out."""
     return engine.minimum_size_fits(free, request, state.scoring, state.tiers)
 
 

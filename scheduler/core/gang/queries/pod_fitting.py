@@ -140,9 +140,9 @@ def place_missing_pods(
     attempt = partial(
         replacements.place_missing_pods, available, kept=kept, score=state.scoring, tiers=state.tiers, chosen=chosen
     )
-    first = one_gpu_model.place_missing_pods_on_same_model(state, asked, kept, attempt)
+    first = one_gpu_model.place_missing_pods_preferring_same_model(state, asked, kept, attempt)
     if isinstance(first, reasons.Rejection) or not asked.balances:
         return first
-    return spread_replacements.rebalance_new_pods(
+    return spread_replacements.enforce_spread_on_new_pods(
         state.placement_search_inputs.with_snapshot(available), asked, kept, first, list(others)
     )

@@ -51,7 +51,7 @@ class PlacementContext:
     def is_spread_as_evenly(self, other: placements.Placement, answer: placements.Placement) -> bool:
         """Return whether `other` spreads the pods of a running gang at least as evenly as `answer`."""
         kept = self.demand.kept
-        return not kept or spread_replacements.is_spread_no_worse(
+        return not kept or spread_replacements.does_not_newly_violate_spread(
             self.free.topology, kept, other, answer, self.state.placed_gangs
         )
 
@@ -59,7 +59,7 @@ class PlacementContext:
 def _prefer_healthy_nodes(
     choice: PlacementContext, request: gangs.Gang, answer: placements.Placement
 ) -> RequestAndPlacement:
-    return healthy_nodes.move_to_healthiest_nodes(
+    return healthy_nodes.place_again_on_healthiest_nodes(
         choice.state, (request, answer), choice.place_under_hard_constraints, choice.demand.kept
     )
 
@@ -106,12 +106,13 @@ def _apply_replica_preferences(
     ) if answer.wish else request, answer
 
 
-def _prefer_plain_gpus(
+def _prefer_non_mig_gpus(
     choice: PlacementContext, request: gangs.Gang, answer: placements.Placement
 ) -> RequestAndPlacement:
-    if plain := non_mig_gpus.exclude_mig_gpus_if_used(choice.free.topology, request, answer, choice.demand.kept):
+    """Switch to a placement without MIG-enabled GPUs, if one is at least as good and as evenly spread."""
+    if plain := non_mig_gpus.variant_avoiding_mig_gpus(choice.free.topology, request, answer, choice.demand.kept):
         other = choice.place_under_hard_constraints(plain)
-        if non_mig_gpus.is_at_least_as_good(other, answer, choice.free.topology) and choice.is_spread_as_evenly(
+        if non_mig_gpus.is_as_fast_and_compact(other, answer, choice.free.topology) and choice.is_spread_as_evenly(
             other, answer
         ):
             return plain, replace(other, gang=answer.gang, wish=answer.wish)
@@ -122,7 +123,7 @@ def _prefer_fast_links_to_kept_pods(
     choice: PlacementContext, request: gangs.Gang, answer: placements.Placement
 ) -> RequestAndPlacement:
     if choice.demand.kept and len(answer.grants) == request.size:
-        for fewer_gpus, bound in faster_placements.propose_faster_placements(
+        for fewer_gpus, bound in faster_placements.propose_inputs_for_more_bandwidth(
             choice.search_on_free_capacity, request, choice.demand.kept, answer
         ):
             other = replace(choice, free=fewer_gpus).place_under_hard_constraints(bound)
@@ -136,10 +137,11 @@ def _prefer_fast_links_to_kept_pods(
 def _prefer_separate_gpus_for_shares(
     choice: PlacementContext, request: gangs.Gang, answer: placements.Placement
 ) -> RequestAndPlacement:
+    """Put pods that request fractions of a GPU on different GPUs, if the gang prefers that and they fit."""
     return request, separate_shares.retry_on_separate_gpus(choice.place_under_hard_constraints, request, answer)
 
 
-def prefer_faster_nodes(
+def prefer_one_domain_and_gpu_model(
     choice: PlacementContext, request: gangs.Gang, answer: placements.Placement
 ) -> RequestAndPlacement:
     """Avoid crossing network domains, and mixing GPU models.
@@ -163,7 +165,7 @@ PREFERENCES = (
     _prefer_healthy_nodes,
     _prefer_meeting_soft_constraints,
     _apply_replica_preferences,
-    _prefer_plain_gpus,
+    _prefer_non_mig_gpus,
     _prefer_fast_links_to_kept_pods,
     _prefer_separate_gpus_for_shares,
 )

@@ -134,17 +134,17 @@ def iterate_request_group_heads(state: state_views.StateView) -> Iterator[queues
         priority, borrowers = _first_negated_priority(heads), dict[str, list[queues.GroupHead]]()
         for entry in pop_entries(heads, priority):
             if effective_queue_key(state, entry.gang, entry.key) > entry.key:
-                borrowers.setdefault(_fair_share_tenant(state, entry), []).append(
+                borrowers.setdefault(_tenant_for_fair_share_order(state, entry), []).append(
                     (entry.attempt_order_key, entry.entry_id, entry.request_group)
                 )
             else:
                 yield entry
         if borrowers:
-            lines = {
+            tenant_queues = {
                 tenant: (_first_deadline_and_number(own), pop_entries(own, priority))
                 for tenant, own in borrowers.items()
             }
-            yield from state.ledger.shares.merge_in_fair_share_order(state.ledger.use, lines, state.now)
+            yield from state.ledger.shares.merge_in_fair_share_order(state.ledger.use, tenant_queues, state.now)
 
 
 def _first_negated_priority(heads: list[queues.GroupHead]) -> int:
@@ -161,12 +161,12 @@ def _order_by_fair_share(state: QuotaView, borrowers: Sequence[queues.QueueEntry
     """Order borrowing gangs of one priority by their tenants' fair shares."""
     by_tenant: dict[str, list[queues.QueueEntry]] = {}
     for entry in borrowers:
-        by_tenant.setdefault(_fair_share_tenant(state, entry), []).append(entry)
-    lines = {tenant: (own[0].key, iter(own)) for tenant, own in by_tenant.items()}
-    return state.ledger.shares.merge_in_fair_share_order(state.ledger.use, lines, state.now)
+        by_tenant.setdefault(_tenant_for_fair_share_order(state, entry), []).append(entry)
+    tenant_queues = {tenant: (own[0].key, iter(own)) for tenant, own in by_tenant.items()}
+    return state.ledger.shares.merge_in_fair_share_order(state.ledger.use, tenant_queues, state.now)
 
 
-def _fair_share_tenant(state: QuotaView, entry: queues.QueueEntry) -> str:
+def _tenant_for_fair_share_order(state: QuotaView, entry: queues.QueueEntry) -> str:
     """Return the tenant by whose share a borrower is ordered. Without Tenant objects, all have one and keep their order."""
     return entry.gang.tenant if state.ledger.tree.has_tenant_objects else ""
 

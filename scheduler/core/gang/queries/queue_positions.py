@@ -53,13 +53,13 @@ def _in_fifo_order(trial: _SimulatedQuotas, entries: list[queues.QueueEntry]) ->
     Quota is reserved for each tenant's first gang, so its later gangs wait for the next round.
     """
     for _ in range(MAX_ROUNDS):
-        lines: dict[str, deque[queues.QueueEntry]] = {}
+        tenant_queues: dict[str, deque[queues.QueueEntry]] = {}
         for entry in entries:
-            lines.setdefault(entry.gang.tenant, deque()).append(entry)
+            tenant_queues.setdefault(entry.gang.tenant, deque()).append(entry)
         for entry in queue_order.in_scheduling_order(trial, entries):
-            if entry is lines[entry.gang.tenant][0]:
-                yield lines[entry.gang.tenant].popleft()
-        deferred = {entry for line in lines.values() for entry in line}
+            if entry is tenant_queues[entry.gang.tenant][0]:
+                yield tenant_queues[entry.gang.tenant].popleft()
+        deferred = {entry for tenant_queue in tenant_queues.values() for entry in tenant_queue}
         entries = [entry for entry in entries if entry in deferred]
     yield from queue_order.in_scheduling_order(trial, entries)
 

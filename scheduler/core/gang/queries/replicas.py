@@ -84,7 +84,7 @@ def list_gangs_of_service(state: state_views.StateView, service: gangs.ServiceNa
     """Return a service's gangs that have devices, including those that Muster did not place."""
     every = (
         *(each.gang for each in state.placed_gangs),
-        *(each.gang for each in state.gang_history.hidden_gangs.values()),
+        *(each.gang for each in state.gang_history.untracked_gangs.values()),
     )
     return [each for each in every if each.replica and each.replica.service == service]
 
@@ -99,7 +99,7 @@ def list_peer_replicas(state: state_views.StateView, gang: gangs.Gang) -> list[p
         return same and other.name != gang.name and not is_follower_of_placed_leader(state, other)
 
     found = [(each.gang, each.placement.nodes) for each in state.placed_gangs if is_peer(each.gang)]
-    for hidden in state.gang_history.hidden_gangs.values():
+    for hidden in state.gang_history.untracked_gangs.values():
         if is_peer(hidden.gang):
             found.append((hidden.gang, tuple(grant.node for grant in state.foreign.grants_charged_to(hidden.holders))))
     return [pool_replicas.Peer(other.replica, nodes) for other, nodes in found if other.replica and nodes]

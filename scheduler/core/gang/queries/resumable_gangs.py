@@ -6,7 +6,7 @@ from scheduler.core.model import gangs
 
 
 def is_resumable(state: state_views.StateView, gang: gangs.Gang) -> bool:
-    """Return whether a job has opted in, itself or through its tenant."""
+    """Return whether a job may be evicted to resume later: it or its tenant has opted in, and it can restart."""
     declared = gang.resumable
     if declared is None:
         declared = bool(state.config.tenants) and state.ledger.tree[gang.tenant].resumable

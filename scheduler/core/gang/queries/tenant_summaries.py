@@ -34,7 +34,7 @@ def summarize_tenant(state: state_views.StateView, tenant: str, now: float) -> T
         use.borrowed_milli(tenant) / WHOLE,
         sum(state.queue.of_tenant[name] for name in _iterate_tenant_and_descendants(use.tree, tenant)),
         shares.average_past_borrowing(use, tenant, now) / WHOLE,
-        shares.current_share(use, tenant, now) / WHOLE,
+        shares.borrowing_per_weight(use, tenant, now) / WHOLE,
         state.ledger.use.blocked.get((tenant, ANY), 0) / WHOLE,
     )
 

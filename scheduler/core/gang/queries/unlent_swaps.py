@@ -14,9 +14,9 @@ WAIT_S = 300.0
 """How long a job waits before a swap. It still starts within minutes, as its quota promises."""
 
 
-def earliest_swap_time(state: state_views.StateView, entry: queues.QueueEntry) -> float:
-    """Return from when a covered gang may start on unlent GPUs, and evict jobs to replace them.
+def earliest_start_on_unlent_gpus(state: state_views.StateView, entry: queues.QueueEntry) -> float:
+    """Return from when a gang within quota may start on idle GPUs that others do not lend, evicting jobs in return.
 
-    A service does not wait.
+    The evictions free other GPUs to replace those. A service does not wait.
     """
     return entry.since + WAIT_S if state.ledger.tree.withheld_models and not entry.gang.serves else -math.inf

@@ -8,6 +8,7 @@ pod counts as a victim only if it comes after every pod that has to stay.
 import bisect
 import math
 from collections.abc import Callable, Collection, Iterable, Iterator, Set
+from typing import NamedTuple
 
 from scheduler.core.gang.capacity import foreign_pods
 from scheduler.core.gang.preemption import rights
@@ -29,7 +30,7 @@ def may_preempt_unplanned_pods(state: StateView, gang: gangs.Gang) -> bool:
     )
 
 
-def find_candidate_pods(
+def find_victim_pod_priorities(
     state: StateView, gang: gangs.Gang, evicted: Collection[snapshots.Grant] = ()
 ) -> dict[str, int]:
     """Return the possible victims with their priorities, once the planned pods with the grants `evicted` are gone.
@@ -41,29 +42,32 @@ def find_candidate_pods(
     foreign, fleet, below = state.foreign, state.scoring.topology, gang.kube_preemption_priority_threshold
     nodes = {foreign.node_of(holder) for holder, pod in foreign.on_plugins.items() if pod.priority < below}
     usable, covered = (
-        node_masks.nodes_eligible_for_any_pod(fleet, gang).passing_all_constraints,
+        node_masks.nodes_eligible_for_any_pod(fleet, gang).allowed_by_all_constraints,
         find_quota_protected_pods(state, gang),
     )
     own = (node for node in sorted(nodes) if node in fleet.row and usable[fleet.row[node]])
     return dict(each for node in own for each in _find_candidates_on_node(state, gang, node, covered, evicted))
 
 
-def find_candidates_outside_hidden_gangs(state: StateView, gang: gangs.Gang) -> set[str]:
-    """Return the possible victims that belong to no hidden gang. A reservation can count on their devices."""
-    able = set(find_candidate_pods(state, gang))
-    return able and able - state.gang_history.pods_and_claims_of_all_hidden_gangs()
+def find_victim_pods_outside_gangs(state: StateView, gang: gangs.Gang) -> set[str]:
+    """Return the unplanned pods that the gang may preempt, except those of gangs that count against a quota.
+
+    A reservation can count on their devices.
+    """
+    able = set(find_victim_pod_priorities(state, gang))
+    return able and able - state.gang_history.all_untracked_pods_and_claims()
 
 
 def find_quota_protected_pods(state: StateView, gang: gangs.Gang) -> set[str]:
     """Return the pods and claims that other tenants' quotas protect: all but placeholders and what the gang may reclaim."""
     ledger = state.ledger
-    if not (ledger.quotas and state.gang_history.hidden_gangs):
+    if not (ledger.quotas and state.gang_history.untracked_gangs):
         return set()
     own = rights.PreemptionRights(gang, state.build_eviction_context(state.now))
     return {
         holder
-        for each in state.gang_history.hidden_gangs.values()
-        if not own.may_preempt_hidden_gang(each.gang)
+        for each in state.gang_history.untracked_gangs.values()
+        if not own.may_preempt_untracked_gang(each.gang)
         for holder in each.holders
     }
 
@@ -112,7 +116,9 @@ def find_fewest_victim_pods(
     """
     foreign = state.foreign
     able = {
-        holder: priority for holder, priority in find_candidate_pods(state, gang).items() if priority < below_priority
+        holder: priority
+        for holder, priority in find_victim_pod_priorities(state, gang).items()
+        if priority < below_priority
     }
 
     def place_without(removed_pods: Iterable[str], pods: int) -> placements.Placement | None:
@@ -141,12 +147,27 @@ def find_fewest_victim_pods(
     return frozenset(min(choices, key=lambda some: [costs[holder] for holder in some][::-1])) | foreign.terminating
 
 
+class _VictimCost(NamedTuple):
+    priority: int
+    pods_lost_on_node: int
+    largest_pod_gpus: int
+
+
+class _VictimRank(NamedTuple):
+    """The sort key of a victim. The fields after `cost` only break ties."""
+
+    cost: _VictimCost
+    node: str
+    negated_gpus: int
+    holder: str
+
+
 def _victim_costs_cheapest_first(
     state: StateView, gang: gangs.Gang, priorities: dict[str, int]
-) -> dict[str, tuple[int, int, int]]:
+) -> dict[str, _VictimCost]:
     """Sort victims by their cost: their priority, then how many pods and GPUs their node loses for one more pod of the gang."""
     need, free = max(1, _min_gpus_per_pod(gang)), state.capacity.free_capacity_after_terminations(gang)
-    keys: dict[str, tuple[int, int, int, str, int, str]] = {}
+    ranks: list[_VictimRank] = []
     for node in set(map(state.foreign.node_of, priorities)):
         sizes = {
             holder: pod.wanted.mask.bit_count()
@@ -155,16 +176,19 @@ def _victim_costs_cheapest_first(
         }
         lacking = need - int(free.free_mask[free.topology.row[node]]).bit_count() % need
         largest = max(1, *sizes.values())
-        cost = math.ceil(lacking / largest), largest, node
-        keys |= {holder: (priorities[holder], *cost, -gpus, holder) for holder, gpus in sizes.items()}
-    return {key[-1]: key[:3] for key in sorted(keys.values())}
+        lost_pods = math.ceil(lacking / largest)
+        ranks += (
+            _VictimRank(_VictimCost(priorities[holder], lost_pods, largest), node, -gpus, holder)
+            for holder, gpus in sizes.items()
+        )
+    return {rank.holder: rank.cost for rank in sorted(ranks)}
 
 
-def find_pods_blocking_placed_gang(state: StateView, gang: gangs.Gang, nodes: Iterable[str]) -> set[str]:
+def find_victims_on_overcommitted_nodes(state: StateView, gang: gangs.Gang, nodes: Iterable[str]) -> set[str]:
     """Return the possible victims on those nodes of a placed gang where kube-scheduler has to preempt for it."""
     full = set(filter(state.foreign.are_devices_overcommitted, nodes))
     return (
-        {holder for holder in find_candidate_pods(state, gang) if state.foreign.node_of(holder) in full}
+        {holder for holder in find_victim_pod_priorities(state, gang) if state.foreign.node_of(holder) in full}
         if full
         else set()
     )

@@ -20,15 +20,15 @@ class ReplacementMatch(NamedTuple):
 
 
 def find_gang_by_name(state: state_views.StateView, name: str) -> gangs.Gang | None:
-    """Return the running, waiting or hidden gang of a name."""
+    """Return the named gang if it is placed, waiting, or running on devices not yet tracked; otherwise None."""
     entry = state.placed_gangs[name] if name in state.placed_gangs else state.queue.waiting.get(name)
-    return entry.gang if entry else state.gang_history.find_hidden_gang(name)
+    return entry.gang if entry else state.gang_history.find_untracked_gang(name)
 
 
 def get_gang_grants(state: state_views.StateView, name: str) -> Sequence[snapshots.Grant]:
     if name in state.placed_gangs:
         return state.placed_gangs[name].placement.grants
-    return state.foreign.grants_charged_to(state.gang_history.pods_and_claims_of_hidden_gang(name))
+    return state.foreign.grants_charged_to(state.gang_history.untracked_gang_pods_and_claims(name))
 
 
 def get_gang_gpu_milli(state: state_views.StateView, name: str) -> int:
@@ -66,7 +66,7 @@ def _place_replacements(
     state: state_views.StateView, new: Sequence[gangs.Gang], ended: Sequence[str]
 ) -> list[placements.Placement]:
     """Place gangs one after the other until one does not fit, on the nodes of `ended` if possible."""
-    holders = {holder for name in ended for holder in state.gang_history.pods_and_claims_of_hidden_gang(name)}
+    holders = {holder for name in ended for holder in state.gang_history.untracked_gang_pods_and_claims(name)}
     ended_grants = [grant for name in ended if name in state.placed_gangs for grant in get_gang_grants(state, name)]
     free = state.capacity.free_capacity_without_pods(new[0], holders, ended_grants).copy()
     elsewhere = set(free.topology.row).difference(

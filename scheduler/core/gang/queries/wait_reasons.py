@@ -23,7 +23,7 @@ def find_basic_reason(
         return exclusions.build_reserved_quota_rejection(entry.gang, reserved)
     return (
         refused
-        or _get_current_rejection(state, entry, is_external_query)
+        or _get_or_recompute_rejection(state, entry, is_external_query)
         or _build_behind_head_rejection(entry, state.queue.first_entry())
     )
 
@@ -36,7 +36,7 @@ def add_gang_specific_causes(
         refused = refused.with_causes_appended(causes.QUOTA_RESERVED)
     if entry.gang.name in state.notices.postponed:
         refused = refused.with_causes_appended(causes.NOTICE_GIVEN)
-    refused = flag_rejection_if_confined(entry.gang, refused)
+    refused = with_partial_search_flag(entry.gang, refused)
     if refused.reason not in (reasons.Reason.QUOTA, reasons.Reason.QUEUED):
         refused = refused.with_causes_appended(
             *advance_reservation_causes(state, entry.gang), *withheld_gpu_causes(state, entry.gang, entry.key)
@@ -55,7 +55,10 @@ def advance_reservation_causes(state: state_views.StateView, gang: gangs.Gang) -
     """Yield the advance reservations that keep a gang off nodes which it could use otherwise."""
     fleet = state.scoring.topology
     for each in exclusions.find_exclusions(state, gang).reservations_with_purpose(Purpose.CALENDAR):
-        name, usable = each.owner.name, node_masks.nodes_eligible_for_any_pod(fleet, gang).passing_permanent_constraints
+        name, usable = (
+            each.owner.name,
+            node_masks.nodes_eligible_for_any_pod(fleet, gang).allowed_by_permanent_constraints,
+        )
         booking, nodes = (
             state.calendar.entries[name].booking,
             sum(bool(usable[fleet.row[node]]) for node in each.nodes if node in fleet.row),
@@ -81,14 +84,14 @@ def withheld_gpu_causes(
         return
     idle = node_masks.nodes_eligible_for_any_pod(
         fleet, gang
-    ).passing_permanent_constraints & state.snapshot.gpu_free.any(axis=1)
+    ).allowed_by_permanent_constraints & state.snapshot.gpu_free.any(axis=1)
     for each in against.reservations:
         if nodes := sorted(node for node in each.nodes if node in fleet.row and idle[fleet.row[node]]):
             yield Cause.from_facts("OwnerWaits", gang=each.owner.name, tenant=each.guarantor, nodes=tuple(nodes))
             return
 
 
-def _get_current_rejection(
+def _get_or_recompute_rejection(
     state: state_views.StateView, entry: queues.QueueEntry, is_external_query: bool
 ) -> reasons.Rejection | None:
     """Return the rejection cached for a gang's request group, recomputed if free capacity has changed, or None.
@@ -130,7 +133,7 @@ def _recompute_rejection(
     return before if before.reason is reasons.Reason.SLOW else None
 
 
-def flag_rejection_if_confined(gang: gangs.Gang, refused: reasons.Rejection) -> reasons.Rejection:
+def with_partial_search_flag(gang: gangs.Gang, refused: reasons.Rejection) -> reasons.Rejection:
     """Flag a rejection as `confined` if only the gang's assigned domains were searched, not the whole cluster."""
     assigned = gang.within or any(role.places for role in gang.roles)
     return replace(refused, confined=True) if assigned and refused.nearest else refused

@@ -47,25 +47,25 @@ def rebook_all_reservations(state: machine_state.MachineState, restored: Collect
     calendar, entries = state.calendar, dict(state.calendar.entries)
     # Booked reservations go first, because they may free nodes.
     for name in sorted(entries, key=lambda name: entries[name].booking is None):
-        entries |= _book_and_relocate_conflicts(state, entries, name, calendar.epoch_s, restored)
+        entries |= _plan_booking_and_relocations(state, entries, name, calendar.epoch_s, restored)
     state.calendar = replace(calendar, entries=entries, check_at=state.now if entries else math.inf)
     made = (_build_reservation_from_booking(state, entry, entry.booking) for entry in entries.values() if entry.booking)
     state.reservations.replace_all_with_purpose(
         Purpose.CALENDAR, {each.owner.name: each for each in made if each.until > state.now}
     )
     state.ledger.set_advance_reservation_milli(booked_quotas.active_booked_milli_by_tenant(state))
-    state.notices.schedule_check_of_all_gangs()
-    state.queue.reset_after_calendar_change(bool(state.reservations.with_purpose(Purpose.CALENDAR)))
+    state.notices.schedule_notice_check_of_all()
+    state.queue.reset_after_advance_reservation_change(bool(state.reservations.with_purpose(Purpose.CALENDAR)))
 
 
 def dry_run_booking(state: state_views.StateView, wanted: AdvanceReservation, epoch_s: float) -> CalendarEntry:
     """Dry-run the booking of a new or edited advance reservation, and return the resulting calendar entry."""
     before = state.calendar.entries.get(wanted.name)
     entries = {**state.calendar.entries, wanted.name: CalendarEntry(wanted, before.booking if before else None)}
-    return _book_and_relocate_conflicts(state, entries, wanted.name, epoch_s)[wanted.name]
+    return _plan_booking_and_relocations(state, entries, wanted.name, epoch_s)[wanted.name]
 
 
-def _book_and_relocate_conflicts(
+def _plan_booking_and_relocations(
     state: state_views.StateView,
     entries: Mapping[str, CalendarEntry],
     name: str,
@@ -319,7 +319,7 @@ def next_check_time(state: state_views.StateView) -> float:
     )
 
 
-def enforce_reservations_if_due(state: machine_state.MachineState, limits_reached: bool) -> bool:
+def evict_for_bookings_if_due(state: machine_state.MachineState, limits_reached: bool) -> bool:
     """Evict other tenants' gangs from the nodes of active advance reservations; return whether any was evicted.
 
     This runs only if a check is scheduled, or if a gang has reached its minimum runtime or a time limit.

@@ -28,7 +28,7 @@ CACHE_TTL_S = 60.0
 
 def was_evicted_as_idle(state: state_views.StateView, gang: gangs.Gang) -> bool:
     """Return whether a gang's workload was evicted as idle. It would probably not use what is reserved for it."""
-    return bool(run_limits.find_preemptor_of_paused_workload(gang, state.disruptions.paused))
+    return bool(run_limits.find_preemptor_of_idle_workload(gang, state.disruptions.paused))
 
 
 def first_entry_not_evicted_as_idle(
@@ -83,11 +83,11 @@ class EndlessGangs:
 
         Reports to users pass `with_backfillers=False`, because backfillers do end.
         """
-        names = self._endless_hidden_gangs.union(each.gang.name for each in self._endless_placed_gangs)
+        names = self._endless_untracked_gang_names.union(each.gang.name for each in self._endless_placed_gangs)
         if gang.preempts:
             return names.difference(self._endless_gangs_preemptible_by(gang)) if self._endless_placed_gangs else names
         return names.union(
-            evictable_backfill.find_backfillers_in_pool(self.state, gang.name) if with_backfillers else ()
+            evictable_backfill.find_backfillers_in_same_node_pool(self.state, gang.name) if with_backfillers else ()
         )
 
     def find_endless_blockers(self, entry: queues.QueueEntry, with_backfillers: bool = True) -> tuple[str, ...]:
@@ -99,7 +99,7 @@ class EndlessGangs:
         """
         staying = self.non_preemptible_endless_gangs(entry.gang, with_backfillers)
         if not (entry.gang.keeps_order or entry.gang.name in self.state.reservations.with_purpose(Purpose.STARVING)):
-            staying |= self._unmanaged_gpu_pods - unplanned_victims.find_candidates_outside_hidden_gangs(
+            staying |= self._unmanaged_gpu_pods - unplanned_victims.find_victim_pods_outside_gangs(
                 self.state, entry.gang
             )
         if not staying:
@@ -137,14 +137,14 @@ class EndlessGangs:
         return [each for each in asked if not each.is_terminating and self._is_endless(each.gang, each.started_at)]
 
     @cached_property
-    def _endless_hidden_gangs(self) -> frozenset[str]:
+    def _endless_untracked_gang_names(self) -> frozenset[str]:
         """The names of the endless gangs among the running gangs whose devices cannot be tracked yet."""
-        hidden = self.state.gang_history.hidden_gangs.items()
+        hidden = self.state.gang_history.untracked_gangs.items()
         return frozenset(name for name, each in hidden if self._is_endless(each.gang, each.started_at))
 
     @cached_property
     def _unmanaged_gpu_pods(self) -> set[str]:
-        return self.state.foreign.running_gpu_users() - self.state.gang_history.pods_and_claims_of_all_hidden_gangs()
+        return self.state.foreign.running_gpu_users() - self.state.gang_history.all_untracked_pods_and_claims()
 
     @cached_property
     def _context_with_only_endless_gangs(self) -> eviction_contexts.EvictionContext:
@@ -154,7 +154,7 @@ class EndlessGangs:
         """
         state, placed_gangs, ledger = self.state, gang_allocations.PlacedGangs(), self.state.ledger.copy_without_usage()
         ledger.on_models, ledger.on_cards = state.ledger.on_models, state.ledger.on_cards
-        hidden = {name: state.gang_history.hidden_gangs[name] for name in sorted(self._endless_hidden_gangs)}
+        hidden = {name: state.gang_history.untracked_gangs[name] for name in sorted(self._endless_untracked_gang_names)}
         for each in map(rights.copy_without_timed_protection, self._endless_placed_gangs):
             is_idle = each.idle_deadline < math.inf
             ends = is_idle or gang_times.effective_time_limits(state, each.gang).soft_limit_s < math.inf
@@ -197,7 +197,7 @@ class EndlessGangs:
             grounds |= {PreemptionGround.PLACEHOLDER, PreemptionGround.PRIORITY}
             if quota_entitlements.QuotaEntitlement(
                 gang, state.build_eviction_context(state.now)
-            ).will_be_covered_by_quota:
+            ).will_be_within_nominal_quota:
                 grounds |= {PreemptionGround.RECLAIM, PreemptionGround.SHORTAGE}
         later = rights.PreemptionRights(
             gang, self._context_with_only_endless_gangs, state.config.shrink
@@ -222,7 +222,7 @@ class EndlessGangs:
 
     def _gangs_charged_to_quota(self) -> Iterator[gangs.Gang]:
         yield from (each.gang_with_allocated_pods_only() for each in self.state.placed_gangs)
-        yield from (each.gang for each in self.state.gang_history.hidden_gangs.values())
+        yield from (each.gang for each in self.state.gang_history.untracked_gangs.values())
 
     def _gangs_using_needed_nodes(self, gang: gangs.Gang, staying: frozenset[str]) -> list[str]:
         """Return those of the `staying` gangs that must end before `gang` fits, preferring nodes with few of them."""
@@ -237,7 +237,7 @@ class EndlessGangs:
             for name in sorted(staying & self._unmanaged_gpu_pods)
             if (grant := state.foreign.grant_charged_to(name))
         }
-        victims = unplanned_victims.find_candidates_outside_hidden_gangs(state, gang)
+        victims = unplanned_victims.find_victim_pods_outside_gangs(state, gang)
         count = Counter(grant.node for grants in own.values() for grant in grants)
         order = sorted(own, key=lambda name: min((count[grant.node], grant.node) for grant in own[name]))
         gang = gangs.with_excluded_domains(gang, exclusions.find_exclusions(state, gang).nodes)

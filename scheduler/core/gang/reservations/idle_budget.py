@@ -18,8 +18,8 @@ from scheduler.core.gang.tenants import quotas
 from scheduler.core.model import gangs
 
 
-def does_reservation_add_debt(state: state_views.StateView, gang: gangs.Gang) -> bool:
-    """Return whether the GPU time that a gang's reservation leaves idle counts as debt.
+def does_idle_time_count_against_budget(state: state_views.StateView, gang: gangs.Gang) -> bool:
+    """Return whether the GPU time that a gang's reservation leaves idle counts as debt, which postpones later ones.
 
     It does not for a gang whose order is set by Kueue, because that order holds at any cost.
     """
@@ -33,13 +33,15 @@ def reservation_postponed_until(state: state_views.StateView, entry: queues.Queu
     would keep it down for weeks.
     """
     gang, drains, percent = entry.gang, state.reservation_debts, state.config.reservation_idle_percent
-    if not any(drains) or gang.serves or not does_reservation_add_debt(state, gang):
+    if not any(drains) or gang.serves or not does_idle_time_count_against_budget(state, gang):
         return -math.inf
     if entry.is_at_front_of_priority or drains.has_active_reservation(entry.submission_number, gang.tenant):
         return -math.inf
     if not state.ledger.is_within_tenant_limits(gang):
-        return drains.quota_debt_paid_off_at(gang.tenant, percent)
-    return drains.node_debt_paid_off_at(state.usable_capacity_for(gang), state.scoring.topology.row, percent)
+        return drains.next_quota_reservation_allowed_at(gang.tenant, percent)
+    return drains.next_node_reservation_allowed_at(
+        state.usable_nodes_in_empty_cluster(gang), state.scoring.topology.row, percent
+    )
 
 
 def reserves_against_equal_priority(state: state_views.StateView, entry: queues.QueueEntry, now: float) -> bool:
@@ -47,18 +49,20 @@ def reserves_against_equal_priority(state: state_views.StateView, entry: queues.
     return entry.is_at_front_of_priority or (entry.deadline <= now and reservation_postponed_until(state, entry) <= now)
 
 
-def start_charging_for_nodes(
+def track_idle_and_get_backfill_deadline(
     state: machine_state.MachineState, entry: queues.QueueEntry, nodes: frozenset[str], start: float
 ) -> float:
     """Start or continue counting the idle GPU time of the `nodes` reserved for a gang that is expected at time `start`.
 
     Returns the time by which backfilled jobs on those nodes must finish.
     """
-    gpus = state.usable_capacity_for(entry.gang).gpus
-    return _record_drain(state, drain_debts.Drain(entry.submission_number, tuple(nodes), gpus, start, 0.0, state.now))
+    gpus = state.usable_nodes_in_empty_cluster(entry.gang).gpus
+    return _store_and_get_backfill_deadline(
+        state, drain_debts.Drain(entry.submission_number, tuple(nodes), gpus, start, 0.0, state.now)
+    )
 
 
-def start_charging_for_quota(state: machine_state.MachineState, entry: queues.QueueEntry) -> None:
+def track_idle_time_of_reserved_quota(state: machine_state.MachineState, entry: queues.QueueEntry) -> None:
     """Start or resume counting the idle GPU time of the quota that is reserved for a gang.
 
     For this debt, the GPUs that the tenant may use take the place of the cluster's size.
@@ -71,17 +75,19 @@ def start_charging_for_quota(state: machine_state.MachineState, entry: queues.Qu
         )
         // quotas.WHOLE
     )
-    _record_drain(state, drain_debts.Drain(entry.submission_number, (), gpus, state.now, 0.0, state.now, tenant))
+    _store_and_get_backfill_deadline(
+        state, drain_debts.Drain(entry.submission_number, (), gpus, state.now, 0.0, state.now, tenant)
+    )
 
 
-def _record_drain(state: machine_state.MachineState, drain: drain_debts.Drain) -> float:
+def _store_and_get_backfill_deadline(state: machine_state.MachineState, drain: drain_debts.Drain) -> float:
     """Store the idle-time record of a reservation, and return the time by which backfilled jobs must finish."""
     percent = state.config.reservation_idle_percent
     if not state.reservation_debts.has_active_reservation(*drain.key):
-        state.reservation_debts.drop_paid_off_debts(
+        state.reservation_debts.drop_records_within_idle_budget(
             {each.submission_number for each in state.queue.waiting.values()}, percent, state.now
         )
-    return state.reservation_debts.begin_or_extend_reservation(drain, percent)
+    return state.reservation_debts.reserve_and_get_backfill_deadline(drain, percent)
 
 
 def record_overtaking_and_check_repeat(
@@ -116,14 +122,17 @@ def record_overtaking_and_check_repeat(
 
 
 def abandon_started_reservations(state: machine_state.MachineState, entry: queues.QueueEntry) -> None:
-    """End a waiting gang's claim to its started reservations, so that its next one waits until their debt is paid."""
+    """End a waiting gang's claim to its started reservations.
+
+    Its next one waits until the idle budget has made up for the GPU time that they have left idle.
+    """
     entry.reserved_since, entry.outranked_at = math.inf, -math.inf
     state.reservation_debts.end_reservations_of_gang(entry.submission_number, entry.gang.tenant)
     state.queue.reposition_entry(entry, at_front=False, is_large=entry.is_large)
 
 
-def add_idle_time_to_debts(state: machine_state.MachineState, now: float) -> None:
-    """Add the GPU time that reservations have left idle since the last event to their debts.
+def charge_idle_time_to_budgets(state: machine_state.MachineState, now: float) -> None:
+    """Add the GPU time that reservations have left idle since the last event to their debts, which postpone new ones.
 
     Call it before an event changes anything.
     """
@@ -131,20 +140,20 @@ def add_idle_time_to_debts(state: machine_state.MachineState, now: float) -> Non
         state.reservation_debts.add_idle_gpu_time(key, gpus, state.config.reservation_idle_percent, now)
 
 
-def drain_records_as_of(state: state_views.StateView, now: float) -> tuple[drain_debts.Drain, ...]:
+def idle_time_records_as_of(state: state_views.StateView, now: float) -> tuple[drain_debts.Drain, ...]:
     """Return the idle-time records of all reservations, including the idle time between the last event and `now`."""
     idle, percent = idle_gpus_by_reservation(state), state.config.reservation_idle_percent
     return tuple(
-        each.with_debt_updated(idle[each.key], percent, now) if each.key in idle else each
+        each.with_idle_gpu_time_added(idle[each.key], percent, now) if each.key in idle else each
         for each in state.reservation_debts
     )
 
 
-def unpaid_idle_gpu_seconds(state: state_views.StateView, now: float) -> float:
-    """Return the idle GPU time of reservations that is not paid for yet."""
+def outstanding_idle_gpu_seconds(state: state_views.StateView, now: float) -> float:
+    """Return the GPU-seconds that reservations have left idle, and that the idle budget has not yet made up for."""
     return sum(
-        each.with_debt_updated(0, state.config.reservation_idle_percent, now).debt_gpu_s
-        for each in drain_records_as_of(state, now)
+        each.with_idle_gpu_time_added(0, state.config.reservation_idle_percent, now).debt_gpu_s
+        for each in idle_time_records_as_of(state, now)
     )
 
 
@@ -156,7 +165,7 @@ def idle_gpus_by_reservation(state: state_views.StateView) -> dict[drain_debts.K
             rows = [free.topology.row[node] for node in reserved.nodes if node in free.topology.row]
             idle = int((np.bitwise_count(free.free_mask[rows]) * free.up[rows]).sum())
             unlent = (
-                unlent_nodes.count_free_unlent_milli(state, reserved.owner) // quotas.WHOLE
+                unlent_nodes.free_milli_other_tenants_withhold(state, reserved.owner) // quotas.WHOLE
             )  # They are idle anyway.
             found[number, ""] = max(0, idle - unlent)
     for entry in filter(None, map(state.queue.waiting.get, state.reservations.with_purpose(Purpose.QUOTA))):

@@ -110,7 +110,7 @@ class NearestNodes:
         alike = access, gang.roles, gang.constraint, gang.within, gang.alike, gang.label_rules, gang.roles_apart
         if alike not in self._rankings:
             if access not in self._free:
-                self._free[access] = self._free_capacity_by_stage(gang, staying)
+                self._free[access] = self._free_capacity_by_ease_of_reclaim(gang, staying)
             self._rankings[alike] = self._compute_node_ranking(gang, self._free[access])
         return self._rankings[alike]
 
@@ -120,7 +120,7 @@ class NearestNodes:
         """Rank the nodes for a gang. If it would decline a mix of GPU models, use the model that is free soonest."""
         if (first := self.rank_nodes_for_gang(gang, staying)) is None:
             return None
-        variants = one_gpu_model.variants_if_nodes_mix_models(
+        variants = one_gpu_model.single_model_variants_if_mixed(
             self.state.config, self.state.scoring, gang, np.flatnonzero(first.best)
         )
         staying = endless_gangs.gangs_outlasting_gpu_model_wait(self.state, entry) if variants else staying
@@ -147,12 +147,12 @@ class NearestNodes:
         Those GPUs are idle quota that other tenants do not lend; see `unlent_nodes`.
         """
         state = self.state
-        lacking = max(unlent_nodes.count_free_unlent_milli(state, each, model) for each in owners)
+        lacking = max(unlent_nodes.free_milli_other_tenants_withhold(state, each, model) for each in owners)
         able = unlent_nodes.mask_nodes_with_gpu_model(state, model) & state.snapshot.up & ~self._taken
         chosen = np.zeros_like(able)
-        for stage, free in self._free_capacity_by_stage(owners[0], staying).items():
+        for stage, free in self._free_capacity_by_ease_of_reclaim(owners[0], staying).items():
             milli = free.gpu_free.sum(axis=1, dtype=np.int64) * able
-            rows = np.lexsort((-milli, self._remaining_gpu_seconds_by_stage[stage]))
+            rows = np.lexsort((-milli, self._node_work_left_by_ease_of_reclaim[stage]))
             rows = rows[(milli[rows] > 0) & ~chosen[rows]]
             before = milli[chosen].sum() + np.cumsum(milli[rows]) - milli[rows]
             chosen[rows[before < lacking]] = True
@@ -160,10 +160,10 @@ class NearestNodes:
 
     def can_start_by_reclaiming(self, gang: gangs.Gang, ranking: NodeRanking) -> bool:
         """Return whether a gang fits on free and reclaimable capacity, without GPUs that others do not lend."""
-        if not (ranking.fits_on_free_or_reclaimable and self.state.ledger.reject_if_needs_unlent_gpus(gang)):
+        if not (ranking.fits_on_free_or_reclaimable and self.state.ledger.find_unlent_gpus_rejection(gang)):
             return ranking.fits_on_free_or_reclaimable
         trial = self.state.ledger.what_if_copy()
-        for each in self._placed_gangs_by_stage[RECLAIMABLE]:
+        for each in self._placed_gangs_by_ease_of_reclaim[RECLAIMABLE]:
             trial.adjust_usage_by_gang(each.gang_with_allocated_pods_only(), -1)
         return trial.has_quota_for(gang)
 
@@ -198,7 +198,10 @@ class NearestNodes:
         )
 
     def _build_pod_slots_for_role(self, role: gangs.Role, free: dict[int, snapshots.Snapshot]) -> PodSlots:
-        """Return how many more pods of a role each node can take in each stage, and at what cost."""
+        """Return how many more pods of a role each node can take in each stage, and at what cost.
+
+        The stages are free capacity, and then that of the reclaimable, the borrowing and all other gangs.
+        """
         alternatives = [self.state.scoring.compile_request(pod) for pod in (role.request, *role.request.alternatives)]
         before, parts = np.zeros(len(self._taken), dtype=np.int64), []
         for stage, snapshot in free.items():
@@ -211,7 +214,7 @@ class NearestNodes:
             )
             rows = np.flatnonzero(pods > before)
             parts.append(
-                (rows, (pods - before)[rows], STAGE_COST[stage] + self._remaining_gpu_seconds_by_stage[stage][rows])
+                (rows, (pods - before)[rows], STAGE_COST[stage] + self._node_work_left_by_ease_of_reclaim[stage][rows])
             )
             before = pods
         return PodSlots(*map(np.concatenate, zip(*parts, strict=True)))
@@ -247,7 +250,7 @@ class NearestNodes:
     # The running gangs.
 
     @cached_property
-    def _placed_gangs_by_stage(self) -> list[list[gang_allocations.PlacedGang]]:
+    def _placed_gangs_by_ease_of_reclaim(self) -> list[list[gang_allocations.PlacedGang]]:
         """The placed gangs, grouped by how easily their capacity can be had: reclaimable, borrowed, or within quota."""
         state = self.state
         stages: list[list[gang_allocations.PlacedGang]] = [[] for _ in STAGES]
@@ -260,23 +263,28 @@ class NearestNodes:
             stages[RECLAIMABLE if at_hand else BORROWED if borrows else WITHIN_QUOTA].append(placed)
         return stages
 
-    def _free_capacity_by_stage(self, gang: gangs.Gang, staying: frozenset[str]) -> dict[int, snapshots.Snapshot]:
-        """Return, for each stage, the capacity open to a gang once the gangs of that and earlier stages have ended.
+    def _free_capacity_by_ease_of_reclaim(
+        self, gang: gangs.Gang, staying: frozenset[str]
+    ) -> dict[int, snapshots.Snapshot]:
+        """Return the capacity open to a gang in each stage: now, and as the reclaimable, borrowing and other gangs end.
 
-        The `staying` gangs never end.
+        Each stage includes the earlier ones. The `staying` gangs never end.
         """
         free, grants = {}, list[snapshots.Grant]()
-        for stage, running in enumerate(self._placed_gangs_by_stage):
+        for stage, running in enumerate(self._placed_gangs_by_ease_of_reclaim):
             grants += (grant for each in running if each.gang.name not in staying for grant in each.placement.grants)
             if running or stage == FREE:
                 free[stage] = self.state.capacity.free_capacity_after_terminations(gang, grants)
         return free
 
     @cached_property
-    def _remaining_gpu_seconds_by_stage(self) -> Ints:
-        """The GPU-seconds of work left on each node, by stage. An undeclared run counts as at most half done."""
+    def _node_work_left_by_ease_of_reclaim(self) -> Ints:
+        """The GPU-seconds of work left on each node, for each group of `_placed_gangs_by_ease_of_reclaim`.
+
+        An undeclared run counts as at most half done.
+        """
         work = [[0.0] * len(self._taken) for _ in STAGES]
-        for on_node, running in zip(work, self._placed_gangs_by_stage, strict=True):
+        for on_node, running in zip(work, self._placed_gangs_by_ease_of_reclaim, strict=True):
             for placed in running:
                 gang, ran_s = placed.gang, placed.elapsed_run_time_s(self.state.now)
                 left_s = (
@@ -308,7 +316,7 @@ class NearestNodes:
         heads = filter(None, (group.first_entry() for group in state.queue.request_groups.values()))
         distinct = {(each.gang.tenant, each.gang.time_limit_s): each.gang for each in heads}
         shortest_s = min(gang_times.effective_time_limits(state, gang).limit_s for gang in distinct.values())
-        for stage, running in enumerate(self._placed_gangs_by_stage) if shortest_s < math.inf else ():
+        for stage, running in enumerate(self._placed_gangs_by_ease_of_reclaim) if shortest_s < math.inf else ():
             for placed in running:
                 gang, run_s = placed.gang, 0.0
                 if stage != RECLAIMABLE and state.run_time_history.has_reliable_estimate(gang):
@@ -321,4 +329,4 @@ class NearestNodes:
 
 
 def _has_pods_outside_nominal_quota(cover: covered_gangs.CoveredGangs, placed: gang_allocations.PlacedGang) -> bool:
-    return cover.count_covered_pods(placed.gang) < len(placed.placement.grants)
+    return cover.count_pods_within_quota(placed.gang) < len(placed.placement.grants)

@@ -34,13 +34,18 @@ class NodesAndStart(NamedTuple):
 def running_gangs_with_grants(state: state_views.StateView) -> Iterator[tuple[gangs.Gang, tuple[snapshots.Grant, ...]]]:
     """Yield each running gang with the resources that its end will free."""
     yield from ((placed.gang, placed.placement.grants) for placed in state.placed_gangs)
-    yield from hidden_gangs_with_grants(state)
+    yield from untracked_gangs_with_grants(state)
 
 
-def hidden_gangs_with_grants(state: state_views.StateView) -> Iterator[tuple[gangs.Gang, tuple[snapshots.Grant, ...]]]:
-    """Yield each running gang whose devices cannot be tracked yet, with the resources that its end will free, if any."""
+def untracked_gangs_with_grants(
+    state: state_views.StateView,
+) -> Iterator[tuple[gangs.Gang, tuple[snapshots.Grant, ...]]]:
+    """Yield each running gang whose devices cannot be tracked yet (a hidden gang), with the grants its end will free.
+
+    A gang whose end frees nothing is left out.
+    """
     counted: set[str] = set()
-    for gang, holders, _ in state.gang_history.hidden_gangs.values():
+    for gang, holders, _ in state.gang_history.untracked_gangs.values():
         taken = [state.foreign.grant_charged_to(holder) for holder in holders if holder not in counted]
         counted.update(holders)
         if grants := tuple(grant for grant in taken if grant is not None):
@@ -52,11 +57,11 @@ def free_capacity_after_releasing(
 ) -> snapshots.Snapshot:
     """Return the capacity open to a gang without the grants `freed`, the non-gang `pods` and all terminating pods.
 
-    Use it in every search that frees the grants of `running_gangs_with_grants`. Those grants include the pods of hidden
-    gangs, so such a pod stays here until its gang's grants are freed, even if it is terminating. Otherwise it would be
-    freed twice.
+    Use it in every search that frees the grants of `running_gangs_with_grants`. Those grants include the pods of
+    hidden gangs (running gangs whose devices cannot be tracked yet), so such a pod stays here until its gang's
+    grants are freed, even if it is terminating. Otherwise it would be freed twice.
     """
-    removed_pods = (state.foreign.terminating | pods) - state.gang_history.pods_and_claims_of_all_hidden_gangs()
+    removed_pods = (state.foreign.terminating | pods) - state.gang_history.all_untracked_pods_and_claims()
     return state.capacity.free_capacity_without_pods(gang, removed_pods, freed)
 
 

@@ -74,10 +74,10 @@ def _may_fit_in_nominal_quota(state: state_views.StateView, entry: queues.QueueE
     for each in state.reservations.with_purpose(Purpose.NOMINAL).values():
         if each.guarantor == gang.tenant and each.key < entry.key and not (ledger.tree.by_model or each.services_only):
             ledger.use.add_usage(gang.tenant, ANY, each.quota or 0)
-    return ledger.lowest_tenant_with_unused_quota(gang) != ROOT
+    return ledger.lowest_tenant_whose_quota_fits(gang) != ROOT
 
 
-def may_start_change_reservations(state: state_views.StateView, placement: placements.Placement) -> bool:
+def could_placement_change_reservations(state: state_views.StateView, placement: placements.Placement) -> bool:
     """Return whether starting a gang can change the reservations: it uses up nominal quota, or takes a reserved node."""
     nodes, every = (
         state.capacity.node_names_of(placement.grants),
@@ -96,7 +96,7 @@ def _compute_needed_reservations(state: state_views.StateView) -> list[Reservati
     if not (owners := _find_gangs_within_nominal_quota(state)):
         return []
     nearest, endless = nearest_nodes.NearestNodes(state), endless_gangs.EndlessGangs(state, caches_results=True)
-    found = {each.owner.name: each for each in _build_reservations_for_owners(state, owners, nearest, endless)}
+    found = {each.owner.name: each for each in _reservations_for_gangs_in_quota(state, owners, nearest, endless)}
     for model in state.ledger.tree.withheld_models:
         every = (each.owner for each in found.values())
         if affected := [
@@ -112,19 +112,20 @@ def _compute_needed_reservations(state: state_views.StateView) -> list[Reservati
     return list(found.values())
 
 
-def _build_reservations_for_owners(
+def _reservations_for_gangs_in_quota(
     state: state_views.StateView,
     owners: list[_Owner],
     nearest: nearest_nodes.NearestNodes,
     endless: endless_gangs.EndlessGangs,
 ) -> Iterator[Reservation]:
-    """Yield one reservation for each request group in `owners`, for as many of its gangs as the nominal quota holds."""
+    """Yield a reservation for each group of identical gangs that wait within a nominal quota (the `owners`).
+
+    Each is for as many of the group's gangs as the nominal quota holds.
+    """
     ledger = state.ledger.copy()
     blocked = {entry for _, entry in owners if endless.find_endless_blockers(entry)}
     for guarantor, entry in sorted(owners, key=lambda each: each.entry in blocked):
-        if ledger.lowest_tenant_with_unused_quota(entry.gang) != guarantor or not _has_quota_after_reclaim(
-            state, entry
-        ):
+        if ledger.lowest_tenant_whose_quota_fits(entry.gang) != guarantor or not _has_quota_after_reclaim(state, entry):
             continue
         least = ledger.restrict_to_models_with_quota(quotas.smallest_startable_gang(entry.gang), prefer_nominal=True)
         # Followers need particular nodes, which their roles in the `smallest_startable_gang` do not state.
@@ -145,10 +146,10 @@ def _build_reservations_for_owners(
             if name not in (least.tenant, QUOTA_FILE_PARENT)
         ]
         before, copies = {key: ledger.use.used_plus_unlent_milli(key) for key in shared}, 0
-        displaces = ledger.needs_small_jobs_to_borrow(least)
+        displaces = ledger.would_turn_small_jobs_into_borrowers(least)
         while copies < entry.request_group.count and (
             not copies
-            or (ledger.lowest_tenant_with_unused_quota(least), ledger.needs_small_jobs_to_borrow(least))
+            or (ledger.lowest_tenant_whose_quota_fits(least), ledger.would_turn_small_jobs_into_borrowers(least))
             == (guarantor, displaces)
         ):
             ledger.adjust_usage_by_gang(least, +1)
@@ -194,29 +195,34 @@ def _find_gangs_within_nominal_quota(state: state_views.StateView) -> list[_Owne
     ):
         gang = entry.gang
         if (
-            (guarantor := ledger.lowest_tenant_with_unused_quota(gang)) != ROOT
+            (guarantor := ledger.lowest_tenant_whose_quota_fits(gang)) != ROOT
             and ledger.minimum_cost_milli(gang)
-            and not _has_used_preemption_claim(state, gang)
+            and not _has_spent_its_one_preemption(state, gang)
         ):
             found.append(_Owner(guarantor, entry))
     return sorted(
         found,
         key=lambda each: (
             ledger.tree[each.entry.gang.tenant].path.index(each.guarantor),
-            ledger.needs_small_jobs_to_borrow(each.entry.gang),
+            ledger.would_turn_small_jobs_into_borrowers(each.entry.gang),
             each.entry.key,
         ),
     )
 
 
-def _has_used_preemption_claim(state: state_views.StateView, gang: gangs.Gang) -> bool:
+def _has_spent_its_one_preemption(state: state_views.StateView, gang: gangs.Gang) -> bool:
     """Return whether a gang has used its one chance to displace higher-priority gangs, and so now waits like a borrower.
 
-    See `QuotaEntitlement.displaces_higher_priority`.
+    See `QuotaEntitlement.makes_higher_priority_borrow`.
     """
-    if gang.name not in state.gang_history.fair_share_preemptors or not state.ledger.needs_small_jobs_to_borrow(gang):
+    if (
+        gang.name not in state.gang_history.fair_share_preemptors
+        or not state.ledger.would_turn_small_jobs_into_borrowers(gang)
+    ):
         return False
-    return quota_entitlements.QuotaEntitlement(gang, state.build_eviction_context(state.now)).displaces_higher_priority
+    return quota_entitlements.QuotaEntitlement(
+        gang, state.build_eviction_context(state.now)
+    ).makes_higher_priority_borrow
 
 
 def _has_quota_after_reclaim(state: state_views.StateView, entry: queues.QueueEntry) -> bool:

@@ -83,7 +83,7 @@ def _end_and_gpus_of_earlier_jobs(
 
 
 def _may_overtake_starving_gang(state: state_views.StateView, job: gangs.Gang, starving: gangs.Gang) -> bool:
-    """Return whether another tenant's quota covers a running job, while the starving gang has to borrow."""
+    """Return whether a running job is within another tenant's nominal quota, while the starving gang has to borrow."""
     if not state.ledger.quotas or job.tenant == starving.tenant or state.ledger.is_entitled_to_nominal_quota(starving):
         return False
-    return bool(covered_gangs.CoveredGangs.from_state(state).count_covered_pods(job))
+    return bool(covered_gangs.CoveredGangs.from_state(state).count_pods_within_quota(job))

@@ -44,7 +44,7 @@ RETRY_DELAY_S = 60.0
 
 
 def refresh_starving_gang_reservations(state: machine_state.MachineState, now: float) -> None:
-    """Reserve nodes for the starving gangs whose turn it is, keeping the reservations that are still valid."""
+    """Reserve nodes for the starving gangs that are first in line, keep valid reservations, and release the rest."""
     if state.config.mode_rules.by_deadline and not state.queue.has_gangs_past_any_deadline(now):
         _release_reservations(state, state.reservations.of_starving_gangs)
         return
@@ -52,7 +52,7 @@ def refresh_starving_gang_reservations(state: machine_state.MachineState, now: f
     for entry in state.queue.entries_at_front_of_priority():
         if endless.find_endless_blockers(entry) or _record_overtaking_and_check_repeat(state, entry, endless):
             idle_budget.abandon_started_reservations(state, entry)
-    ahead = _reservations_that_keep_their_turn(state, now, endless)
+    ahead = _valid_reservations_without_higher_rival(state, now, endless)
     while reserved := _reserve_for_next_starving_gang(state, now, endless, ahead):
         ahead.append(overdue_starts.refresh_backfill_deadline(state, reserved))
     _release_reservations(state, [each for each in state.reservations.of_starving_gangs if each not in ahead])
@@ -74,11 +74,11 @@ def _reserve_for_next_starving_gang(
         gang = gangs.with_excluded_domains(
             _build_request_to_reserve_for(state, entry), {node for each in ahead for node in each.nodes}
         )
-        nodes, start = _choose_nodes_on_one_gpu_model(
+        nodes, start = _choose_nodes_preferring_one_model(
             state, gang, endless.non_preemptible_endless_gangs(entry.gang), now
         )
         if nodes:
-            nodes, start = unlent_nodes.add_nodes_for_unlent_gpus(
+            nodes, start = unlent_nodes.with_extra_nodes_for_unlent_gpus(
                 state, entry.gang, nodes, start, endless.non_preemptible_endless_gangs(entry.gang)
             )
             _release_reservations(
@@ -129,9 +129,9 @@ def _add_node_reservation(
     against_equals = idle_budget.reserves_against_equal_priority(state, entry, now)
     if against_equals:
         entry.reserved_since = min(entry.reserved_since, now)
-    if against_equals and idle_budget.does_reservation_add_debt(state, gang):
+    if against_equals and idle_budget.does_idle_time_count_against_budget(state, gang):
         state.queue.reposition_entry(entry, at_front=True, is_large=entry.is_large)
-        limit = idle_budget.start_charging_for_nodes(state, entry, nodes, until)
+        limit = idle_budget.track_idle_and_get_backfill_deadline(state, entry, nodes, until)
     else:
         limit = entry.backfill_until = min(entry.backfill_until, until)
     key = queue_order.effective_queue_key(state, gang, entry.key) if against_equals else entry.key_at_end_of_priority
@@ -177,7 +177,7 @@ def _release_reservations(state: machine_state.MachineState, ended: Iterable[Res
 def are_reservations_up_to_date(state: state_views.StateView, now: float) -> bool:
     """Return whether the right starving gangs have node reservations, and all of those are still valid."""
     endless = endless_gangs.EndlessGangs(state)
-    ahead = _reservations_that_keep_their_turn(state, now, endless)
+    ahead = _valid_reservations_without_higher_rival(state, now, endless)
     while entry := next(_starving_gangs_eligible_to_reserve(state, now, endless, ahead), None):
         own = _find_still_valid_reservation(state, entry, now, endless, ahead)
         if own is None or own not in state.reservations.of_starving_gangs:
@@ -188,7 +188,7 @@ def are_reservations_up_to_date(state: state_views.StateView, now: float) -> boo
     return len(ahead) == len(state.reservations.of_starving_gangs)
 
 
-def _reservations_that_keep_their_turn(
+def _valid_reservations_without_higher_rival(
     state: state_views.StateView, now: float, endless: endless_gangs.EndlessGangs
 ) -> list[Reservation]:
     """Return the existing reservations that stay ahead of all new ones: valid ones that no higher priority competes for.
@@ -248,10 +248,14 @@ def _find_still_valid_reservation(
 def _are_reserved_nodes_taken_indefinitely(
     state: state_views.StateView, reserved: Reservation, endless: endless_gangs.EndlessGangs
 ) -> bool:
-    """Return whether an endless gang has started on the reserved nodes, or they are withheld indefinitely."""
+    """Return whether a gang that is not expected to end has started on the reserved nodes, or they are withheld.
+
+    See `_nodes_forbidden_to_serving_gang` for nodes that are withheld indefinitely.
+    """
     staying = _endless_gangs_on_nodes(state, reserved.nodes, endless.non_preemptible_endless_gangs(reserved.owner))
     return not (
-        staying <= reserved.beside and reserved.nodes.isdisjoint(_nodes_withheld_from_service(state, reserved.owner))
+        staying <= reserved.beside
+        and reserved.nodes.isdisjoint(_nodes_forbidden_to_serving_gang(state, reserved.owner))
     )
 
 
@@ -263,7 +267,7 @@ def _endless_gangs_on_nodes(
     return staying.intersection(each.gang.name for node in rows for each in state.placed_gangs.on_node(node))
 
 
-def _nodes_withheld_from_service(state: state_views.StateView, gang: gangs.Gang) -> set[str]:
+def _nodes_forbidden_to_serving_gang(state: state_views.StateView, gang: gangs.Gang) -> set[str]:
     """Return the nodes that a service may not use, because they are reserved for gangs within a nominal quota.
 
     Only the reservations of gangs that may wait for ever count. The result is empty if `gang` is not a service.
@@ -396,7 +400,7 @@ def _overdue_gangs_in_reservation_order(
             state, (entry for entry in filter_by_request_group(every) if entry.deadline <= now)
         )
     if not state.ledger.tree.has_tenant_objects:
-        both = queue.entries_past_deadline(now), queue.entries_only_past_priority_deadline(now, lowest)
+        both = queue.entries_past_deadline(now), queue.entries_blocking_only_lower_priorities(now, lowest)
         return queue_order.in_scheduling_order(
             state, filter_by_request_group(heapq.merge(*both, key=lambda entry: entry.negated_priority))
         )
@@ -404,7 +408,7 @@ def _overdue_gangs_in_reservation_order(
     def position(entry: queues.QueueEntry) -> tuple[float, ...]:
         return (
             (1, *entry.priority_deadline_sort_key, entry.entry_id)
-            if entry.is_only_past_priority_deadline(now)
+            if entry.blocks_only_lower_priorities(now)
             else (0, *entry.key, entry.entry_id)
         )
 
@@ -412,7 +416,7 @@ def _overdue_gangs_in_reservation_order(
         yield from tenant_queue.entries_past_deadline(now)
         if tenant_queue.priority > lowest:
             yield from sorted(
-                (entry for _, _, entry in tenant_queue.order if entry.is_only_past_priority_deadline(now)), key=position
+                (entry for _, _, entry in tenant_queue.order if entry.blocks_only_lower_priorities(now)), key=position
             )
 
     return queue_order.merge_tenant_queues_in_order(
@@ -460,22 +464,24 @@ def is_reservation_useless(state: state_views.StateView, reserved: Reservation) 
     )
     if entry is None or not entry.request_group.blocked or any(awaited):
         return False
-    if any(grant.node in rows for grant in state.foreign.grants_awaited_by(reserved.owner)):
+    if any(grant.node in rows for grant in state.foreign.grants_awaited_by_starving_gang(reserved.owner)):
         return False
-    return not any(grant.node in rows for _, grants in node_choice.hidden_gangs_with_grants(state) for grant in grants)
+    return not any(
+        grant.node in rows for _, grants in node_choice.untracked_gangs_with_grants(state) for grant in grants
+    )
 
 
 def _build_request_to_reserve_for(state: state_views.StateView, entry: queues.QueueEntry) -> gangs.Gang:
     """Return the gang to reserve nodes for: trimmed to its quota, plus the pods that its controller will create later."""
     asked = gangs.with_excluded_domains(
         placing.build_restricted_request(state, state.ledger.trimmed_to_quota(entry.gang)),
-        _nodes_withheld_from_service(state, entry.gang),
+        _nodes_forbidden_to_serving_gang(state, entry.gang),
     )
     whole = entry.gang.min_pods_to_start == entry.gang.size
     return followed_gangs.add_all_future_followers(asked, state.scoring.topology) if whole else asked
 
 
-def _choose_nodes_on_one_gpu_model(
+def _choose_nodes_preferring_one_model(
     state: state_views.StateView, gang: gangs.Gang, staying: frozenset[str], now: float
 ) -> node_choice.NodesAndStart:
     """Choose the nodes to reserve for a gang, and return them with its expected start.
@@ -484,7 +490,7 @@ def _choose_nodes_on_one_gpu_model(
     """
     first = _choose_nodes_to_reserve(state, gang, staying, now)
     rows = (state.scoring.topology.row[node] for node in first.nodes)
-    variants = one_gpu_model.variants_if_nodes_mix_models(state.config, state.scoring, gang, rows)
+    variants = one_gpu_model.single_model_variants_if_mixed(state.config, state.scoring, gang, rows)
     staying = (
         endless_gangs.gangs_outlasting_gpu_model_wait(state, state.queue.waiting[gang.name]) if variants else staying
     )
@@ -503,7 +509,7 @@ def _choose_nodes_to_reserve(
     backfillers = evictable_backfill.find_evictable_backfillers(state, gang.name)
     lent = [grant for name in sorted(backfillers) for grant in state.placed_gangs[name].placement.grants]
     staying |= backfillers
-    victims = unplanned_victims.find_candidates_outside_hidden_gangs(state, gang)
+    victims = unplanned_victims.find_victim_pods_outside_gangs(state, gang)
     if not state.config.mode_rules.by_deadline:
         # Nodes with terminating pods become free first, and would go to later gangs.
         search = (
@@ -518,10 +524,9 @@ def _choose_nodes_to_reserve(
             for other, grants in node_choice.running_gangs_with_grants(state)
             if other.name not in staying
         )
-        if (
-            nodes := node_choice.find_nodes_with_fewest_busy_gpus(search, gang, finite_gangs)
-        ) or not state.config.mode_rules.by_deadline:
-            return node_choice.NodesAndStart(nodes, -math.inf)
+        return node_choice.NodesAndStart(
+            node_choice.find_nodes_with_fewest_busy_gpus(search, gang, finite_gangs), -math.inf
+        )
     # A gang that neither has an end nor stays is terminating, or can be preempted.
     of_gangs = [
         (next(time for time in (end, each.check_at, now + RETRY_DELAY_S) if time < math.inf), each.placement.grants)
@@ -534,16 +539,16 @@ def _choose_nodes_to_reserve(
         (
             now
             + gang_times.estimate_remaining_run_time_s(
-                state, other, now - state.gang_history.hidden_gangs[other.name].started_at
+                state, other, now - state.gang_history.untracked_gangs[other.name].started_at
             ),
             grants,
         )
-        for other, grants in node_choice.hidden_gangs_with_grants(state)
+        for other, grants in node_choice.untracked_gangs_with_grants(state)
     ]
     nodes, start = node_choice.find_nodes_with_earliest_start(
         state.placement_search_inputs, gang, [*of_gangs, *of_hidden], now
     )
-    if not nodes and (awaited := state.foreign.grants_awaited_by(gang, ignored_holders=victims)):
+    if not nodes and (awaited := state.foreign.grants_awaited_by_starving_gang(gang, ignored_holders=victims)):
         last = max([now, *(end for end, _ in of_gangs)]) + RETRY_DELAY_S
         later = node_choice.find_nodes_with_earliest_start(
             state.placement_search_inputs, gang, [*of_gangs, (last, awaited)], now

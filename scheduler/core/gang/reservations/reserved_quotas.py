@@ -41,11 +41,11 @@ def refresh_quota_reservations(state: machine_state.MachineState) -> None:
             begun = state.reservation_debts.has_active_reservation(entry.submission_number, entry.gang.tenant)
             begins = (
                 not begun
-                and idle_budget.does_reservation_add_debt(state, entry.gang)
+                and idle_budget.does_idle_time_count_against_budget(state, entry.gang)
                 and not _is_within_quota(state, entry)
             )
             if begins or (begun and name not in before):
-                idle_budget.start_charging_for_quota(state, entry)
+                idle_budget.track_idle_time_of_reserved_quota(state, entry)
         if each.needed_at > -math.inf:
             entry.quota_backfill_until = min(entry.quota_backfill_until, each.needed_at)
 
@@ -98,7 +98,7 @@ def compute_needed_reservations(state: state_views.StateView, caches_results: bo
             applies = each.gang.priority > lowest or idle_budget.reserves_against_equal_priority(state, each, state.now)
             if fifo or (
                 applies
-                and _check_fit_in_idle_cluster(state, each, caches_results)
+                and _would_fit_in_idle_cluster(state, each, caches_results)
                 and not endless.find_endless_blockers(each)
             ):
                 yield each
@@ -121,7 +121,7 @@ def _is_over_quota_and_cannot_borrow(state: state_views.StateView, group: queues
     return entry is not None and entry.gang.avoids_borrowing and not state.ledger.is_within_tenant_limits(entry.gang)
 
 
-def _check_fit_in_idle_cluster(state: state_views.StateView, entry: queues.QueueEntry, caches_results: bool) -> bool:
+def _would_fit_in_idle_cluster(state: state_views.StateView, entry: queues.QueueEntry, caches_results: bool) -> bool:
     """Return whether a waiting gang would fit on the healthy, unbooked nodes if no other gang ran.
 
     With `caches_results`, the answer is stored in the request group for `endless_gangs.CACHE_TTL_S`.

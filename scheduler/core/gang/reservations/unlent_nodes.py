@@ -20,7 +20,7 @@ from scheduler.core.model import gangs
 from scheduler.core.snapshot import node_masks, snapshots
 
 
-def add_nodes_for_unlent_gpus(
+def with_extra_nodes_for_unlent_gpus(
     state: state_views.StateView, gang: gangs.Gang, nodes: frozenset[str], start: float, staying: frozenset[str]
 ) -> tuple[frozenset[str], float]:
     """Extend a gang's reserved `nodes` by enough nodes for the idle GPUs that other tenants do not lend.
@@ -36,7 +36,7 @@ def add_nodes_for_unlent_gpus(
     )
     rows, usable = (
         [fleet.row[node] for node in nodes],
-        node_masks.nodes_eligible_for_any_pod(fleet, gang).passing_permanent_constraints,
+        node_masks.nodes_eligible_for_any_pod(fleet, gang).allowed_by_permanent_constraints,
     )
     requested = quotas.requested_gpu_milli(quotas.smallest_startable_gang(gang))
     at_once, soon, ever = (
@@ -46,7 +46,7 @@ def add_nodes_for_unlent_gpus(
         suits = mask_nodes_with_gpu_model(state, model)
         if not suits[rows].any():
             continue
-        lacking = requested + count_free_unlent_milli(state, gang, model) - int((ever * suits)[rows].sum())
+        lacking = requested + free_milli_other_tenants_withhold(state, gang, model) - int((ever * suits)[rows].sum())
         for row in np.lexsort((at_once, ~usable, -ever, -soon)).tolist():
             if lacking <= 0:
                 break
@@ -56,7 +56,7 @@ def add_nodes_for_unlent_gpus(
     return frozenset(fleet.nodes[row].name for row in rows), start
 
 
-def extend_reservation_for_missing_pods(
+def nodes_to_reserve_for_missing_pods(
     state: state_views.StateView, gang: gangs.Gang, kept: replacements.RunningGrants, nodes: frozenset[str]
 ) -> frozenset[str]:
     """Extend the free `nodes` for a running gang's missing pods by nodes for GPUs that other tenants do not lend.
@@ -71,11 +71,11 @@ def extend_reservation_for_missing_pods(
         replacements.build_gang_of_missing_pods(state.scoring.topology, gang, kept),
         (each.gang.name for each in state.placed_gangs),
     )
-    extended, _ = add_nodes_for_unlent_gpus(state, missing, nodes, -math.inf, frozenset(running))
+    extended, _ = with_extra_nodes_for_unlent_gpus(state, missing, nodes, -math.inf, frozenset(running))
     return extended
 
 
-def count_free_unlent_milli(state: state_views.StateView, gang: gangs.Gang, model: str = ANY) -> int:
+def free_milli_other_tenants_withhold(state: state_views.StateView, gang: gangs.Gang, model: str = ANY) -> int:
     """Return how many free milli-GPUs a gang must leave unused, because other tenants do not lend them.
 
     Free GPUs on nodes that are down count as those first.
@@ -84,11 +84,13 @@ def count_free_unlent_milli(state: state_views.StateView, gang: gangs.Gang, mode
         return 0
     down = int(state.snapshot.gpu_free[~state.snapshot.up & mask_nodes_with_gpu_model(state, model)].sum())
     return max(
-        0, state.ledger.use.idle_unlent_milli_after(gang.tenant, model, quotas.minimum_size_cost_milli(gang)) - down
+        0,
+        state.ledger.use.idle_unlent_milli_after_adding(gang.tenant, model, quotas.minimum_size_cost_milli(gang))
+        - down,
     )
 
 
-def choose_least_useful_free_gpus(state: state_views.StateView, request: gangs.Gang) -> list[snapshots.Grant]:
+def choose_gpus_to_leave_unlent(state: state_views.StateView, request: gangs.Gang) -> list[snapshots.Grant]:
     """Choose which free GPUs to set aside as the ones that other tenants do not lend.
 
     GPUs that cannot hold a pod of `request` are chosen first, and then those on the nodes with the fewest free GPUs.
@@ -96,11 +98,11 @@ def choose_least_useful_free_gpus(state: state_views.StateView, request: gangs.G
     free, grants = state.snapshot, list[snapshots.Grant]()
     masks, usable = (
         free.free_mask * free.up,
-        node_masks.nodes_eligible_for_any_pod(free.topology, request).passing_all_constraints,
+        node_masks.nodes_eligible_for_any_pod(free.topology, request).allowed_by_all_constraints,
     )
     pod_gpus = max(1, quotas.largest_pod_request_milli(request) // quotas.WHOLE)
     for model in sorted(state.ledger.tree.withheld_models, reverse=True):  # Those of a model count for `ANY` too.
-        count = count_free_unlent_milli(state, request, model) // quotas.WHOLE - len(grants) * (model == ANY)
+        count = free_milli_other_tenants_withhold(state, request, model) // quotas.WHOLE - len(grants) * (model == ANY)
         ranked = []
         for row in np.flatnonzero(masks * mask_nodes_with_gpu_model(state, model)).tolist():
             gpus = snapshots.Grant(row, int(masks[row]), snapshots.FULL).gpus

@@ -37,17 +37,17 @@ ONE_MODEL, COMPETITORS = "one model", "competitors"
 def find_objection(trial: TrialState, proposal: Proposal) -> Objection | None:
     """Return why a proposal may not be committed, or None if it may. `trial` is from `Proposal.simulate_evictions`."""
     rules = (
-        _check_quota_and_fairness,
-        _check_single_gpu_model,
-        _check_competing_pods,
-        _check_freed_capacity,
-        _check_inter_pod_constraints,
-        _check_moved_gangs,
+        _find_quota_or_fairness_objection,
+        _find_mixed_models_objection,
+        _find_competing_pods_objection,
+        _find_unfreed_capacity_objection,
+        _find_inter_pod_rule_objection,
+        _find_move_speed_or_budget_objection,
     )
     return next(filter(None, (rule(trial, proposal) for rule in rules)), None)
 
 
-def _check_quota_and_fairness(trial: TrialState, proposal: Proposal) -> Objection | None:
+def _find_quota_or_fairness_objection(trial: TrialState, proposal: Proposal) -> Objection | None:
     """Object unless the gang has quota once its victims are gone, and it may preempt all of them together."""
     state, demand = trial.state, proposal.demand
     after = (
@@ -67,11 +67,13 @@ def _check_quota_and_fairness(trial: TrialState, proposal: Proposal) -> Objectio
     if candidates.may_preempt_victims_together(proposal.request, proposal.victims, context):
         return None
     own = rights.PreemptionRights(proposal.request, context, shrink=True)
-    rows = own.exchanges.nodes_to_avoid(proposal.victims, proposal.exchanged_victims(state), proposal.candidates)
+    rows = own.exchanges.nodes_to_avoid(
+        proposal.victims, proposal.victims_within_nominal_quota(state), proposal.candidates
+    )
     return Objection("quota", {state.scoring.topology.nodes[row].name for row in rows})
 
 
-def _check_single_gpu_model(trial: TrialState, proposal: Proposal) -> Objection | None:
+def _find_mixed_models_objection(trial: TrialState, proposal: Proposal) -> Objection | None:
     """Object if the gang should wait for a single GPU model, unless it would lose the capacity set aside for it."""
     entry = proposal.demand.entry
     if (
@@ -80,7 +82,9 @@ def _check_single_gpu_model(trial: TrialState, proposal: Proposal) -> Objection 
         or not should_decline_mixed_models(trial.state, entry, proposal.placement)
     ):
         return None
-    return Objection(ONE_MODEL, refusal=one_gpu_model.build_waiting_rejection(trial.state, entry, proposal.placement))
+    return Objection(
+        ONE_MODEL, refusal=one_gpu_model.build_one_model_wait_rejection(trial.state, entry, proposal.placement)
+    )
 
 
 def should_decline_mixed_models(state: StateView, entry: queues.QueueEntry, placement: placements.Placement) -> bool:
@@ -102,7 +106,7 @@ def should_decline_mixed_models(state: StateView, entry: queues.QueueEntry, plac
     return any(isinstance(later.place_under_hard_constraints(each), placements.Placement) for each in each_model)
 
 
-def _check_competing_pods(trial: TrialState, proposal: Proposal) -> Objection | None:
+def _find_competing_pods_objection(trial: TrialState, proposal: Proposal) -> Objection | None:
     """Object if the devices that the evictions free would go to other pending pods first."""
     state = trial.state
     if proposal.ignores_competitors or all(state.placed_gangs[each.gang.name].is_terminating for each in trial.victims):
@@ -115,7 +119,7 @@ def _check_competing_pods(trial: TrialState, proposal: Proposal) -> Objection | 
     return Objection(COMPETITORS, lost) if lost else None
 
 
-def _check_freed_capacity(trial: TrialState, proposal: Proposal) -> Objection | None:
+def _find_unfreed_capacity_objection(trial: TrialState, proposal: Proposal) -> Objection | None:
     """Object if what the victims leave will not be free: a tainted GPU, or a node that non-gang pods overcommit."""
     capacity = trial.state.capacity
     if not (trial.victims or proposal.strategy is Strategy.PREEMPTION) or is_needed_capacity_free(trial, proposal):
@@ -132,7 +136,7 @@ def is_needed_capacity_free(trial: TrialState, proposal: Proposal) -> bool:
     )
 
 
-def _check_inter_pod_constraints(trial: TrialState, proposal: Proposal) -> Objection | None:
+def _find_inter_pod_rule_objection(trial: TrialState, proposal: Proposal) -> Objection | None:
     """Object if moves break the gang's spread or affinity, or leave no node for its pods without devices.
 
     The search for moves knows neither of these.
@@ -150,7 +154,7 @@ def _check_inter_pod_constraints(trial: TrialState, proposal: Proposal) -> Objec
     return Objection("rules between pods") if is_broken else None
 
 
-def _check_moved_gangs(trial: TrialState, proposal: Proposal) -> Objection | None:
+def _find_move_speed_or_budget_objection(trial: TrialState, proposal: Proposal) -> Objection | None:
     """Object if a moved gang would run slower, or if the moves together violate a shared disruption budget."""
     state = trial.state
     for new in (each.placement for each in proposal.moves):

@@ -22,7 +22,7 @@ def find_immediate_preemptor(state: StateView, proposal: Proposal | None) -> str
     """Return the name of a waiting gang that would at once evict the gang which a proposal starts by preemption, or ""."""
     if not (proposal and proposal.victims and proposal.demand.entry):
         return ""
-    if host := _find_starving_gang_that_would_fit(state, proposal):
+    if host := _find_starving_gang_that_would_evict(state, proposal):
         return host
     if proposal.reason is not effects.Eviction.YIELDED and not _would_borrow_quota(state, proposal.demand.gang):
         return ""  # Only its own tenant could take the devices, and a quota must not wait for that.
@@ -56,18 +56,18 @@ def _would_borrow_quota(state: StateView, gang: gangs.Gang) -> bool:
         bool(state.ledger.quotas)
         and not quota_entitlements.QuotaEntitlement(
             gang, state.build_eviction_context(state.now)
-        ).will_be_covered_by_quota
+        ).will_be_within_nominal_quota
     )
 
 
-def _find_starving_gang_that_would_fit(state: StateView, proposal: Proposal) -> str:
+def _find_starving_gang_that_would_evict(state: StateView, proposal: Proposal) -> str:
     """Return the name of a starving gang that fits once the victims are gone, and on whose nodes the gang would backfill.
 
     Returns "" if there is none.
     """
     entry = state.queue.waiting[proposal.demand.gang.name]
-    for name in exclusions.find_hosts_of_placement(state, entry, proposal.placement):
-        if name in evictable_backfill.find_backfill_hosts(state, entry):
+    for name in exclusions.find_evicting_reservation_owners(state, entry, proposal.placement):
+        if name in evictable_backfill.find_owners_allowing_backfill(state, entry):
             host, others = state.queue.waiting[name], evictable_backfill.find_evictable_backfillers(state, name)
             others -= {each.gang.name for each in proposal.victims}
             lent = [grant for other in sorted(others) for grant in state.placed_gangs[other].placement.grants]

@@ -17,8 +17,8 @@ SearchResult = Proposal | Objection | None
 """What a search ends with: a checked proposal, why its draft has failed, or None without a draft."""
 
 
-def refine_and_check_draft(state: StateView, draft: Proposal) -> Proposal | Objection:
-    """Return a draft as a checked proposal, with each gang on the nodes that it prefers, or else the check's objection.
+def apply_preferences_and_check_proposal(state: StateView, draft: Proposal) -> Proposal | Objection:
+    """Return the unchecked proposal `draft` with each gang on the nodes that it prefers, or else why it is invalid.
 
     A gang stays on the nodes that the search chose only if its preferred ones fail the check.
     """

@@ -39,9 +39,9 @@ class MoveSearcher:
     _cached_blocking_gangs: dict[object, list[gang_allocations.PlacedGang]] = field(default_factory=dict)
 
     def may_search_for_moves(self, entry: queues.QueueEntry) -> bool:
-        """Return whether a gang may search for moves.
+        """Return whether a waiting gang is the first of its equivalent gangs, or has already given victims notice.
 
-        Only the first of equivalent gangs does, so they share its pauses.
+        Only such a gang searches for moves, so equivalent gangs share its pauses between searches.
         """
         notices, equivalent_entries = (
             self.state.notices,
@@ -53,7 +53,7 @@ class MoveSearcher:
         )
         return first is entry or entry.gang.name in notices.from_earlier_passes
 
-    def find_movable_gangs(self, entry: queues.QueueEntry) -> list[gang_allocations.PlacedGang]:
+    def find_gangs_to_move_or_set_retry(self, entry: queues.QueueEntry) -> list[gang_allocations.PlacedGang]:
         """Return the resumable gangs whose move may let a waiting gang fit, or none if a search is not worthwhile now.
 
         If time alone may change the answer, `retry_at` is set to that time.
@@ -102,13 +102,13 @@ class MoveSearcher:
         return proposal
 
     def propose_moving_resumable_gangs(self, entry: queues.QueueEntry) -> Proposal | None:
-        """Propose to move some gangs from `find_movable_gangs`.
+        """Propose to move some gangs from `find_gangs_to_move_or_set_retry`.
 
         A failed search is recorded, so that it is not repeated.
         """
         state, found, closed = (
             self.state,
-            self.find_movable_gangs(entry),
+            self.find_gangs_to_move_or_set_retry(entry),
             exclusions.excluded_nodes_for_resumable_moves(self.state, entry),
         )
         among = [
@@ -140,10 +140,13 @@ class MoveSearcher:
     def _find_blocking_resumable_gangs(
         self, entry: queues.QueueEntry, excluded_nodes: frozenset[str], excluded_targets: frozenset[str]
     ) -> list[gang_allocations.PlacedGang]:
-        """Return the movable gangs that block a waiting one, or none if moving them would free too few GPUs."""
+        """Return the movable gangs that block a waiting one, or none if moving them would free too few GPUs.
+
+        If one of them may only be moved later, `retry_at` is lowered to that time.
+        """
         state, gang, fleet = self.state, entry.gang, self.state.scoring.topology
         free = np.bitwise_count(state.snapshot.free_mask).astype(np.int64) * quotas.WHOLE * state.snapshot.up
-        usable, holes = state.usable_capacity_for(gang).nodes & state.snapshot.up, free.copy()
+        usable, holes = state.usable_nodes_in_empty_cluster(gang).nodes & state.snapshot.up, free.copy()
         usable[[fleet.row[node] for node in excluded_nodes if node in fleet.row]] = False
         holes[[fleet.row[node] for node in excluded_targets if node in fleet.row]] = 0
         if free[usable].sum() < entry.request_group.whole_gpus * quotas.WHOLE:
@@ -172,7 +175,8 @@ class MoveSearcher:
         settled = (
             each
             for each in found
-            if each.expires == math.inf and not (each.is_terminating or each.crippled or each.gang.roles_apart)
+            if each.expires == math.inf
+            and not (each.is_terminating or each.has_unreplaced_pods or each.gang.roles_apart)
         )
         able = (
             each for each in settled if resumable_gangs.may_restart_now(state, each) and each.gang.name not in taken
@@ -191,7 +195,7 @@ def build_move_candidate(
 ) -> victim_search.CandidateVictim:
     """Describe a placed gang as a candidate for the move search, restricted to nodes on which it runs no slower.
 
-    It loses no work by the move, so its cost is its size, or 1 once it has notice.
+    It loses no work by the move, so its cost is its size, or 1 once it has been notified of an eviction.
     """
     name, fleet = placed.gang.name, state.scoring.topology
     excluded_nodes |= exclusions.find_exclusions(state, replace(placed.gang, name="")).nodes
@@ -204,7 +208,7 @@ def build_move_candidate(
         excluded_nodes |= {
             fleet.nodes[row].name
             for row in np.flatnonzero(
-                ~node_masks.find_eligible_nodes(fleet, restart_constraints).passing_all_constraints
+                ~node_masks.find_eligible_nodes(fleet, restart_constraints).allowed_by_all_constraints
             )
         }
     gang = gangs.with_excluded_domains(
@@ -230,7 +234,7 @@ def propose_cheapest_moves(
         )
         if plan is None:
             return None
-        return drafts.refine_and_check_draft(
+        return drafts.apply_preferences_and_check_proposal(
             state, Proposal(Strategy.MOVE, demand, request, plan.placement, moves=plan.moves)
         )
 

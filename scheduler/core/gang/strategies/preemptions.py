@@ -56,7 +56,7 @@ def propose_preempting_gangs_and_pods(search: VictimSearch) -> Proposal | None:
             None,
             (
                 _discard_if_preempted_at_once(search.state, each)
-                for each in _generate_proposals_removing_more_pods(search)
+                for each in _proposals_also_removing_foreign_pods(search)
             ),
         ),
         None,
@@ -68,14 +68,14 @@ def _discard_if_preempted_at_once(state: StateView, proposal: Proposal | None) -
     return None if contested_starts.find_immediate_preemptor(state, proposal) else proposal
 
 
-def _generate_proposals_removing_more_pods(search: VictimSearch) -> Iterator[Proposal | None]:
+def _proposals_also_removing_foreign_pods(search: VictimSearch) -> Iterator[Proposal | None]:
     """Yield the results of victim searches that count on the removal of more and more kinds of non-gang pods."""
     state, demand = search.state, search.demand
     if pods := _find_preemptible_foreign_pods(search):
         yield VictimSearch(state, demand, pods).propose_cheapest_victims()
     if state.foreign.members and not search.has_followers:
         victim_candidates = {
-            each.gang.name for _, able in search.candidate_sets() for each in able if not each.kept_ranks
+            each.gang.name for _, able in search.victim_candidate_sets() for each in able if not each.kept_ranks
         }
         if members := {pod: name for pod, name in state.foreign.members.items() if name in victim_candidates}:
             yield _SearchCountingCompanionPods(state, demand, pods, members).propose_cheapest_victims()
@@ -90,7 +90,10 @@ def _find_preemptible_foreign_pods(search: VictimSearch) -> frozenset[str]:
 
 
 def propose_preempting_unplanned_pods(search: VictimSearch, below_priority: float = math.inf) -> Proposal | None:
-    """Propose nodes on which kube-scheduler will preempt unplanned pods with devices. No gang is evicted."""
+    """Propose nodes on which kube-scheduler will preempt unplanned pods: device users that Muster has not placed.
+
+    No gang is evicted.
+    """
     if (
         not unplanned_victims.may_preempt_unplanned_pods(search.state, search.request)
         or search.context.quota_blocked
@@ -108,6 +111,7 @@ def propose_preempting_unplanned_pods(search: VictimSearch, below_priority: floa
 def _find_fewest_unplanned_victims(
     search: VictimSearch, victims: Candidates, below_priority: float = math.inf
 ) -> frozenset[str]:
+    """Return the fewest pods that Muster has not placed and that must go, besides `victims`, for the gang to fit."""
     demand = search.demand
 
     def attempt(view: StateView) -> object:
@@ -157,13 +161,14 @@ class _SearchCountingCompanionPods(VictimSearch):
     def draft_preemption(
         self, request: gangs.Gang, victim_candidates: Candidates, removed_pods: frozenset[str]
     ) -> Proposal | None:
+        """Return an unchecked proposal that counts on the victims' companion pods ending with them, or None."""
         hoped = set(self.gang_by_pod)
         for _ in range(MAX_VICTIM_SEARCHES):
             if (found := super().draft_preemption(request, victim_candidates, removed_pods | hoped)) is None:
                 break
             found = replace(
                 found,
-                removed_pods=self.add_terminating_pods_if_needed(removed_pods)
+                removed_pods=self.with_terminating_pods_if_needed(removed_pods)
                 | self.companion_pods_of_victims(found.victims),
             )
             staying = _select_pods_on_needed_nodes(self.state, found, hoped - found.removed_pods)
@@ -183,7 +188,8 @@ class _SearchEvictingForCompanionPods(_SearchCountingCompanionPods):
     def draft_preemption(
         self, request: gangs.Gang, victim_candidates: Candidates, removed_pods: frozenset[str]
     ) -> Proposal | None:
-        state, theirs, removed_pods = self.state, defaultdict(list), self.add_terminating_pods_if_needed(removed_pods)
+        """Return an unchecked proposal that may evict a gang only for what its companion pods hold, or None."""
+        state, theirs, removed_pods = self.state, defaultdict(list), self.with_terminating_pods_if_needed(removed_pods)
         for pod, name in self.gang_by_pod.items():
             if pod not in removed_pods and (taken := state.foreign.grant_charged_to(pod)):
                 theirs[name].append(taken)
@@ -191,7 +197,7 @@ class _SearchEvictingForCompanionPods(_SearchCountingCompanionPods):
         larger = [replace(each, grants=(*each.grants, *theirs[name])) for name, each in whole.items()]
         plan = eviction_search.choose_victims(
             state.placement_search_inputs.with_snapshot(self.free_capacity_without_pods(removed_pods)),
-            self.select_new_pods(request),
+            self.request_without_kept_pods(request),
             larger,
             self.context,
         )
@@ -215,19 +221,21 @@ class _SearchPreemptingUnplannedPods(VictimSearch):
     """A victim search on nodes where kube-scheduler also preempts unplanned pods with devices."""
 
     def build_gpu_count_check(self) -> None:
-        return None  # Which of those pods go depends on the candidates.
+        """Return None, so that this search rules out no candidates by counting GPUs."""
+        return  # Which of those pods go depends on the candidates.
 
     def draft_preemption(
         self, request: gangs.Gang, victim_candidates: Candidates, removed_pods: frozenset[str]
     ) -> Proposal | None:
-        removed_pods = self._unplanned_candidates_after_evicting(victim_candidates)
+        """Return an unchecked proposal that evicts gangs together with pods that Muster has not placed, or None."""
+        removed_pods = self._preemptible_unplanned_pods_after(victim_candidates)
         for _ in range(MAX_VICTIM_SEARCHES):
             if (
                 not removed_pods
                 or (found := super().draft_preemption(request, victim_candidates, removed_pods)) is None
             ):
                 break
-            if victims := self._add_victims_on_same_nodes(found, victim_candidates):
+            if victims := self._with_extra_victims_on_same_nodes(found, victim_candidates):
                 return replace(
                     found,
                     victims=victims,
@@ -236,14 +244,15 @@ class _SearchPreemptingUnplannedPods(VictimSearch):
             removed_pods -= _select_pods_on_needed_nodes(self.state, found, removed_pods)
         return None
 
-    def _unplanned_candidates_after_evicting(self, victims: Candidates) -> frozenset[str]:
+    def _preemptible_unplanned_pods_after(self, victims: Candidates) -> frozenset[str]:
+        """Return the pods that Muster has not placed and that could be preempted once the `victims` are gone."""
         return frozenset(
-            unplanned_victims.find_candidate_pods(
+            unplanned_victims.find_victim_pod_priorities(
                 self.state, self.request, set(victim_search.grants_of_victims(victims))
             )
         )
 
-    def _add_victims_on_same_nodes(self, found: Proposal, victim_candidates: Candidates) -> Candidates:
+    def _with_extra_victims_on_same_nodes(self, found: Proposal, victim_candidates: Candidates) -> Candidates:
         """Return the victims, with the gangs on the same nodes that kube-scheduler might preempt instead of unplanned pods.
 
         Returns none if even these free too little.
@@ -251,7 +260,7 @@ class _SearchPreemptingUnplannedPods(VictimSearch):
 
         def suffice(*some: victim_search.CandidateVictim) -> bool:
             free = self.free_capacity_without_pods(
-                self._unplanned_candidates_after_evicting(some) | self.state.foreign.terminating,
+                self._preemptible_unplanned_pods_after(some) | self.state.foreign.terminating,
                 victim_search.grants_of_victims(some),
             )
             may_fit = victim_search.total_freed_quota(some) >= self.context.quota_to_free_milli(

@@ -74,11 +74,11 @@ class Proposal:
         own = (grant for rank, grant in enumerate(self.placement.grants) if rank not in self.demand.kept)
         return [*own, *(grant for each in self.moves for grant in each.placement.grants)]
 
-    def exchanged_victims(self, state: StateView) -> set[str]:
-        """Return the names of the victims that a quota covers, and that are evicted only in exchange for borrowers."""
+    def victims_within_nominal_quota(self, state: StateView) -> set[str]:
+        """Return the names of the victims within a nominal quota, which are evicted only in exchange for borrowers."""
         if (names := self._exchanged) is None:
             own = rights.PreemptionRights(self.request, build_eviction_context(state, self.demand), state.config.shrink)
-            object.__setattr__(self, "_exchanged", names := own.victims_needing_exchange(self.victims))
+            object.__setattr__(self, "_exchanged", names := own.victims_evicted_instead_of_borrowers(self.victims))
         return names
 
     def simulate_evictions(self, state: StateView) -> TrialState:

@@ -155,7 +155,7 @@ def find_nodes_for_replacements(
     return state.capacity.node_names_of([grant for rank, grant in enumerate(answer.grants) if rank not in kept])
 
 
-def find_grants_after_pod_loss(
+def find_grants_to_replace_lost_pods(
     state: StateView, placed: gang_allocations.PlacedGang, ranks: Collection[int], promised: Iterable[snapshots.Grant]
 ) -> list[snapshots.Grant]:
     """Return the free devices on which a running gang would work again without the pods `ranks`, or none.

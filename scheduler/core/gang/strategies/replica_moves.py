@@ -37,7 +37,7 @@ def may_tenant_move_replicas(state: StateView, tenant: str, milli: int) -> bool:
     )
 
 
-def propose_next_moves(
+def propose_next_replica_moves(
     mover: moves.MoveSearcher, entry: queues.QueueEntry, preemptor: victims.VictimSearch
 ) -> Proposal | None:
     """Propose the next moves for a gang that preemption alone cannot start."""
@@ -98,7 +98,9 @@ def _search_for_move_plan(
         mover.retry_at = min(mover.retry_at, state.now + move_search.SEARCH_RETRY_DELAY_S)
         return None
     own = rights.PreemptionRights(entry.gang, preemptor.context)
-    if not (own.entitlement.will_be_covered_by_quota and (able := _find_movable_replicas(mover, own))):
+    if not (
+        own.entitlement.will_be_within_nominal_quota and (able := _find_movable_replicas_and_set_retry(mover, own))
+    ):
         return None
     victim_candidates = [each for each, right in own.iterate_preemptible_gangs() if not (right.keeps or each in able)]
     names = [each.gang.name for each in (*able, *victim_candidates)]
@@ -118,7 +120,7 @@ def _search_for_move_plan(
     return plan
 
 
-def _find_movable_replicas(
+def _find_movable_replicas_and_set_retry(
     mover: moves.MoveSearcher, own: rights.PreemptionRights
 ) -> list[gang_allocations.PlacedGang]:
     """Return the replicas that a gang may move now, and note when further ones have run for long enough."""
@@ -173,7 +175,7 @@ def _plan_moves_after_preemption(
     draft = Proposal(
         Strategy.REPLICA_MOVE, demand, gang, plan.placement, frozenset(state.foreign.terminating), preempted
     )
-    return drafts.refine_and_check_draft(
+    return drafts.apply_preferences_and_check_proposal(
         state, replace(draft, moves=[_exclude_nodes_of_other_moves(state, each, plan.moves) for each in plan.moves])
     )
 

@@ -25,7 +25,6 @@ MAX_VICTIM_SEARCHES = 8
 """The maximum number of victim searches for one gang. Each retry excludes the nodes on which the last one failed."""
 
 Candidates = Sequence[victim_search.CandidateVictim]
-Plan = preemption.PreemptionPlan
 
 
 @dataclass(eq=False)
@@ -47,7 +46,7 @@ class VictimSearch:
     def propose_cheapest_victims(self) -> Proposal | None:
         """Propose the cheapest victims from the first set of candidates that has enough."""
         for reason, victim_candidates in (
-            () if self.fits_after_pods_terminate else self.candidate_sets(self.build_gpu_count_check())
+            () if self.fits_after_pods_terminate else self.victim_candidate_sets(self.build_gpu_count_check())
         ):
             if self.do_terminating_gangs_suffice:
                 victim_candidates = [
@@ -55,30 +54,37 @@ class VictimSearch:
                 ]
             if not (victim_candidates and self._may_candidates_suffice(reason, victim_candidates)):
                 continue
-            if (found := self._propose_least_loss(reason, victim_candidates)) is None:
+            if (found := self._propose_least_costly_eviction(reason, victim_candidates)) is None:
                 continue
             if not self.is_blocked_by_unlent_gpus:
                 return self._avoid_nodes_of_larger_victims(found)
             found = self._search_avoiding_unlent_gpus(found, reason)
-            if (entry := self.demand.entry) is None or not self._leaves_victim_gpus_unused(found):
+            if (entry := self.demand.entry) is None or not self._has_victim_off_needed_nodes(found):
                 return found
-            if quota_entitlements.QuotaEntitlement(self.request, self.context).will_be_covered_by_quota:
-                return found if self.state.now >= unlent_swaps.earliest_swap_time(self.state, entry) else None
+            if quota_entitlements.QuotaEntitlement(self.request, self.context).will_be_within_nominal_quota:
+                return (
+                    found if self.state.now >= unlent_swaps.earliest_start_on_unlent_gpus(self.state, entry) else None
+                )
         return None
 
-    def evicts_covered_jobs(self, proposal: Proposal) -> bool:
-        """Return whether a proposal evicts covered jobs in exchange for borrowers. Moves are then tried first."""
-        is_reclaim = proposal.reason is effects.Eviction.RECLAIMED and not self.do_terminating_gangs_suffice
-        return is_reclaim and bool(proposal.exchanged_victims(self.state))
+    def evicts_jobs_within_nominal_quota(self, proposal: Proposal) -> bool:
+        """Return whether a proposal evicts jobs within a nominal quota in exchange for borrowers.
 
-    def _propose_least_loss(self, reason: effects.Eviction, victim_candidates: Candidates) -> Proposal | None:
+        Moves are then tried first.
+        """
+        is_reclaim = proposal.reason is effects.Eviction.RECLAIMED and not self.do_terminating_gangs_suffice
+        return is_reclaim and bool(proposal.victims_within_nominal_quota(self.state))
+
+    def _propose_least_costly_eviction(
+        self, reason: effects.Eviction, victim_candidates: Candidates
+    ) -> Proposal | None:
         """Return the proposal with the least loss among some candidates, over all acceptable GPU models, or None."""
         found = drafts.search_on_acceptable_gpu_models(
             self.state, self.request, partial(self._choose_victims_on_preferred_nodes, reason, victim_candidates)
         )
         return min(found, key=self._compute_loss, default=None)
 
-    def candidate_sets(
+    def victim_candidate_sets(
         self, counts: gpu_counts.GpuCountCheck | None = None
     ) -> Iterator[tuple[effects.Eviction, Candidates]]:
         """Yield the sets of gangs that the demand may preempt, each with its eviction reason, in the order to try them."""
@@ -101,7 +107,7 @@ class VictimSearch:
             return None
         return gpu_counts.GpuCountCheck(
             self.request,
-            lambda: self.free_capacity_without_pods(self.add_terminating_pods_if_needed(self.removed_pods)),
+            lambda: self.free_capacity_without_pods(self.with_terminating_pods_if_needed(self.removed_pods)),
             self.state.scoring,
             blocking_gangs.may_be_excluded_by_other_gangs(self.demand.gang),
         )
@@ -113,7 +119,7 @@ class VictimSearch:
 
         Of those that lose exactly as much, take the ones on preferred nodes.
         """
-        found = self._choose_victims_passing_checks(reason, victim_candidates, request)
+        found = self._search_until_no_objection(reason, victim_candidates, request)
         if not (isinstance(found, Proposal) and (rivals := self._find_equally_cheap_candidates(found))):
             return found
         choice = preferences.PlacementContext(
@@ -121,10 +127,10 @@ class VictimSearch:
             self.demand,
             self.free_capacity_without_pods(found.removed_pods, victim_search.grants_of_victims(rivals)),
         )
-        for preference in (*preferences.PREFERENCES, preferences.prefer_faster_nodes):
+        for preference in (*preferences.PREFERENCES, preferences.prefer_one_domain_and_gpu_model):
             narrower, better = preference(choice, request, found.placement)
             if narrower is not request and better.nodes != found.placement.nodes:
-                other = self._choose_victims_passing_checks(reason, victim_candidates, narrower)
+                other = self._search_until_no_objection(reason, victim_candidates, narrower)
                 if not (isinstance(other, Proposal) and self._compute_loss(other) == self._compute_loss(found)):
                     break  # A weaker preference might choose against this one.
                 found = other
@@ -146,12 +152,12 @@ class VictimSearch:
             else ()
         )
 
-    def _choose_victims_passing_checks(
+    def _search_until_no_objection(
         self, reason: effects.Eviction, victim_candidates: Candidates, request: gangs.Gang
     ) -> drafts.SearchResult:
-        """Choose victims among some candidates.
+        """Return a proposal with victims among some candidates to which no check objects, if the search finds one.
 
-        If the check objects, search again without the nodes to which it objects.
+        If a check objects, search again without the nodes to which it objects.
         """
         state, excluded = self.state, set[str]()
         last_resort: drafts.SearchResult = None
@@ -162,7 +168,7 @@ class VictimSearch:
                 )
             ) is None:
                 break
-            found = drafts.refine_and_check_draft(
+            found = drafts.apply_preferences_and_check_proposal(
                 state, draft := replace(draft, reason=reason, candidates=victim_candidates)
             )
             if isinstance(found, Proposal) or found.rule == checks.ONE_MODEL:
@@ -170,8 +176,10 @@ class VictimSearch:
             if found.nodes <= excluded:
                 break
             if found.rule == checks.COMPETITORS:
-                if not isinstance(last_resort, Proposal) and self._may_evict_despite_competitors(draft):
-                    last_resort = drafts.refine_and_check_draft(state, replace(draft, ignores_competitors=True))
+                if not isinstance(last_resort, Proposal) and self._may_reclaim_despite_pending_pods(draft):
+                    last_resort = drafts.apply_preferences_and_check_proposal(
+                        state, replace(draft, ignores_competitors=True)
+                    )
                 if excluded:  # Other victims may free too little for those pods too, so avoid all their nodes.
                     excluded |= competing_pods.find_contested_nodes(state, self.request)
             excluded |= found.nodes
@@ -184,14 +192,14 @@ class VictimSearch:
 
         It assumes that the `removed_pods` are gone, and that everything allocated to the victims becomes free.
         """
-        removed_pods = self.add_terminating_pods_if_needed(removed_pods)
+        removed_pods = self.with_terminating_pods_if_needed(removed_pods)
         search = self.state.placement_search_inputs.with_snapshot(self.free_capacity_without_pods(removed_pods))
         plan = self.choose_cheapest_victims(search, request, victim_candidates)
         # Victims may also keep the gang off nodes by anti-affinity or spread. A narrowed request has tried that already.
         may_open = request is self.request and blocking_gangs.may_be_excluded_by_other_gangs(self.demand.gang)
         whole = [each for each in victim_candidates if not each.kept_ranks] if may_open else []
         opening = (
-            self._build_trial_placement_search(
+            self._build_victim_search_by_placing(
                 search, self.build_request_after_evicting, whole
             ).find_victims_that_lift_exclusions(whole)
             if whole
@@ -207,9 +215,9 @@ class VictimSearch:
 
     def choose_cheapest_victims(
         self, search: searches.PlacementSearch, request: gangs.Gang, victim_candidates: Candidates
-    ) -> Plan | None:
+    ) -> preemption.PreemptionPlan | None:
         """Choose the victims that lose least, so that the demand's new pods fit."""
-        new = self.select_new_pods(request)
+        new = self.request_without_kept_pods(request)
         plan = eviction_search.choose_victims(search, new, victim_candidates, self.context)
         if eviction_search.violates_inter_pod_constraints(search, new, plan, self.context):
             plan = eviction_search.choose_victims_under_pod_constraints(search, new, victim_candidates, self.context)
@@ -220,12 +228,12 @@ class VictimSearch:
             return whole
         # The new pods are tied to the others in a way that the engine does not know, as by a segment or a spread.
         if (
-            tied := self._build_trial_placement_search(
+            tied := self._build_victim_search_by_placing(
                 search, lambda _: request, victim_candidates
             ).find_minimal_victims(victim_candidates)
         ) is None:
             return None
-        pinned = self.select_new_pods(
+        pinned = self.request_without_kept_pods(
             spread_placement.pin_pods_to_placement_nodes(search.snapshot.topology, request, tied.placement)
         )
         return (
@@ -239,9 +247,9 @@ class VictimSearch:
         self,
         search: searches.PlacementSearch,
         new: gangs.Gang,
-        plan: Plan | reasons.Rejection,
+        plan: preemption.PreemptionPlan | reasons.Rejection,
         victim_candidates: Candidates,
-    ) -> Plan | None:
+    ) -> preemption.PreemptionPlan | None:
         """Return a plan whose victims lose only the pods that are needed, if shrinking is enabled.
 
         None for a rejection.
@@ -251,9 +259,11 @@ class VictimSearch:
             if self.state.config.shrink
             else plan
         )
-        return less if isinstance(less, Plan) else None
+        return less if isinstance(less, preemption.PreemptionPlan) else None
 
-    def _place_beside_kept_pods(self, search: searches.PlacementSearch, request: gangs.Gang, plan: Plan) -> Plan | None:
+    def _place_beside_kept_pods(
+        self, search: searches.PlacementSearch, request: gangs.Gang, plan: preemption.PreemptionPlan
+    ) -> preemption.PreemptionPlan | None:
         """Return a plan with a placement for the whole gang, including the pods that it keeps, or None if there is none."""
         evicted_gangs = {each.gang.name for each in plan.victims if not each.kept_ranks}
         answer = self.place_under_hard_constraints(
@@ -261,7 +271,7 @@ class VictimSearch:
         )
         return replace(plan, placement=answer) if isinstance(answer, placements.Placement) else None
 
-    def _build_trial_placement_search(
+    def _build_victim_search_by_placing(
         self,
         search: searches.PlacementSearch,
         asked: blocking_gangs.RequestAfterEvictions,
@@ -288,7 +298,7 @@ class VictimSearch:
     def _victim_importance(self, victim: victim_search.CandidateVictim) -> float:
         return self.context.victim_importance(victim.gang.name, self.request)
 
-    def _compute_loss(self, found: Plan | Proposal) -> eviction_search.Loss:
+    def _compute_loss(self, found: preemption.PreemptionPlan | Proposal) -> eviction_search.Loss:
         return eviction_search.compute_loss(found.victims, self.request, self.context)
 
     def _may_candidates_suffice(self, reason: effects.Eviction, victim_candidates: Candidates) -> bool:
@@ -300,7 +310,7 @@ class VictimSearch:
             self.context,
         )
 
-    def _may_evict_despite_competitors(self, draft: Proposal) -> bool:
+    def _may_reclaim_despite_pending_pods(self, draft: Proposal) -> bool:
         """Return whether a gang may reclaim its quota although pending pods may take the freed devices.
 
         It must have waited long enough, and be able to reclaim again for each node that those pods take.
@@ -323,19 +333,22 @@ class VictimSearch:
         return not competing_pods.find_nodes_lost_to_competitors(self.state, self.request, freed, draft.needed_grants)
 
     def _search_avoiding_unlent_gpus(self, found: Proposal, reason: effects.Eviction) -> Proposal:
-        """Search again as in a cluster without the unlent GPUs, so that they stay free while the victims terminate.
+        """Return the result of searching again without the idle GPUs that other tenants do not lend, or else `found`.
 
-        If that fails, breaks a budget or takes a higher priority, the gang uses them, and those of its victims become
-        the unlent ones.
+        Those GPUs then stay free while the victims terminate. If the search fails, breaks a budget or takes a higher
+        priority, the gang uses them, and those of its victims become the unlent ones.
         """
         smaller = TrialState(
-            self.state, taken=unlent_nodes.choose_least_useful_free_gpus(self.state, self.request)
+            self.state, taken=unlent_nodes.choose_gpus_to_leave_unlent(self.state, self.request)
         ).simulated_state
-        other = replace(self, state=smaller)._propose_least_loss(reason, found.candidates)
+        other = replace(self, state=smaller)._propose_least_costly_eviction(reason, found.candidates)
         return other if other and self._compute_loss(other).severity <= self._compute_loss(found).severity else found
 
-    def _leaves_victim_gpus_unused(self, found: Proposal) -> bool:
-        """Return whether a victim is evicted only so that its GPUs become the unlent ones; see `unlent_swaps`."""
+    def _has_victim_off_needed_nodes(self, found: Proposal) -> bool:
+        """Return whether a running victim is on none of the needed nodes.
+
+        It is evicted only so that its GPUs become the idle ones that other tenants do not lend; see `unlent_swaps`.
+        """
         taken, placed_gangs = {grant.node for grant in found.needed_grants}, self.state.placed_gangs
         running = (each for each in found.victims if not placed_gangs[each.gang.name].is_terminating)
         return any(taken.isdisjoint(grant.node for grant in each.grants) for each in running)
@@ -359,7 +372,7 @@ class VictimSearch:
         request = placing.build_request(self.state, self.demand, evicted_gangs)
         return self.state.ledger.trimmed_to_quota(request, within_nominal=True) if self.demand.entry else request
 
-    def select_new_pods(self, request: gangs.Gang) -> gangs.Gang:
+    def request_without_kept_pods(self, request: gangs.Gang) -> gangs.Gang:
         """Return the part of a request that needs devices, without the pods that the demand keeps."""
         kept = self.demand.kept
         return replacements.build_gang_of_missing_pods(self.state.scoring.topology, request, kept) if kept else request
@@ -392,7 +405,7 @@ class VictimSearch:
         )
         return isinstance(answer, placements.Placement) and not checks.should_decline_mixed_models(state, entry, answer)
 
-    def add_terminating_pods_if_needed(self, pods: frozenset[str]) -> frozenset[str]:
+    def with_terminating_pods_if_needed(self, pods: frozenset[str]) -> frozenset[str]:
         """Return `pods` with the terminating pods added, unless the gang fits without that, or has followers."""
         terminating = self.state.foreign.terminating
         return (
@@ -414,13 +427,13 @@ class VictimSearch:
             or self.has_acceptable_placement(self.free_capacity_without_pods(self.removed_pods))
         ):
             return False
-        return added_nodes.should_wait_for_new_nodes(state, self.select_new_pods(self.request))
+        return added_nodes.should_wait_for_new_nodes(state, self.request_without_kept_pods(self.request))
 
     @cached_property
     def is_blocked_by_unlent_gpus(self) -> bool:
         """Whether the demand has quota, but the free GPUs are too few without those that other tenants do not lend."""
         return bool(
-            self.context.quota_blocked and self.context.ledger.reject_if_needs_unlent_gpus(self.context.quota_blocked)
+            self.context.quota_blocked and self.context.ledger.find_unlent_gpus_rejection(self.context.quota_blocked)
         )
 
     @cached_property

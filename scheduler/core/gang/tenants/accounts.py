@@ -84,8 +84,8 @@ class Accounts:
             self.load[key] = before + more
             more = max(withheld, before + more) - max(withheld, before)
 
-    def add_blocked_usage(self, tenant: str, model: str, milli: int) -> None:
-        """Record that `milli` of what was added to a tenant's usage are only blocked."""
+    def record_unrequested_blocked_milli(self, tenant: str, model: str, milli: int) -> None:
+        """Record that `milli` of a tenant's added usage are GPUs that its pods only block with their CPU or memory."""
         path = self.tree[tenant].path
         for name in (*path, ROOT) if self.tree.has_tenant_objects else path:
             self.blocked[name, model] = self.blocked.get((name, model), 0) + milli
@@ -140,7 +140,7 @@ class Accounts:
             elif over > 0 and name == ROOT and before + more == self.used_milli(ROOT, model) + milli:
                 over = 0  # No idle quota is withheld, so the cluster is just full. The engine explains that better.
             elif over > 0 and name == ROOT and self.booked and self.fits_in_leaf_nominal_quota(tenant, model, milli):
-                over -= self._milli_borrowed_through_bookings(
+                over -= self._borrowed_milli_in_advance_reservations(
                     model
                 )  # It cannot be reclaimed, so it must not block an owner.
             if over > found.milli:
@@ -148,7 +148,7 @@ class Accounts:
             more = max(limit.withheld, before + more) - max(limit.withheld, before)
         return found
 
-    def idle_unlent_milli_after(self, tenant: str, model: str, milli: int) -> int:
+    def idle_unlent_milli_after_adding(self, tenant: str, model: str, milli: int) -> int:
         """Return the idle milli-GPUs that lending limits withhold, once a tenant uses `milli` more."""
         after = self.what_if_copy()
         after.add_usage(tenant, model, milli)
@@ -164,7 +164,7 @@ class Accounts:
             if any(tree[name].quota_limit(each).withheld > self.used_milli(name, each) for each in {model, ANY})
         )
 
-    def _milli_borrowed_through_bookings(self, model: str) -> int:
+    def _borrowed_milli_in_advance_reservations(self, model: str) -> int:
         """Return the milli-GPUs that tenants use above their nominal quotas, but within advance reservations."""
         beyond = {
             name: self.used_milli(name, model) - self.tree[name].quota_limit(model).nominal for name in self.booked
@@ -199,7 +199,7 @@ class Accounts:
         node = self.tree[name]
         if model == ANY:
             return self.used_milli(name) + milli <= node.quota_limit().nominal
-        if self.tree.models.is_non_gpu_card_product(model):
+        if self.tree.models.is_non_gpu_accelerator(model):
             is_stated = model in node.stated or (node.has_children and node.quota_limit(model).nominal > 0)
             return not is_stated or self.used_milli(name, model) + milli <= node.quota_limit(model).nominal
         if milli > 0 and node.quota_limit(model) is tenant_trees.NO_GPUS:

@@ -52,16 +52,19 @@ def with_blocked_gpu_charges(
 
     If `fleet` is None, those charges are removed. The result is the same object if no charge has changed.
     """
-    if fleet is None and not any(map(_may_have_charge, gang.roles)):
+    if fleet is None and not any(map(_may_have_blocked_gpu_charge, gang.roles)):
         return gang
     roles = tuple(
-        _role_with_charges(role, lambda pod: None if fleet is None else gpus_blocked_by_pod(pod, fleet, earlier))
+        _role_with_blocked_gpu_charges(
+            role, lambda pod: None if fleet is None else gpus_blocked_by_pod(pod, fleet, earlier)
+        )
         for role in gang.roles
     )
     return gang if _are_identical_objects(roles, gang.roles) else replace(gang, roles=roles)
 
 
-def _may_have_charge(role: gangs.Role) -> bool:
+def _may_have_blocked_gpu_charge(role: gangs.Role) -> bool:
+    """Return whether a role may carry a charge for blocked GPUs, on its request, an alternative or its followers."""
     return bool(role.request.blocked_milli or role.request.alternatives or role.followers)
 
 
@@ -70,11 +73,11 @@ def _are_identical_objects(new: tuple[object, ...], old: tuple[object, ...]) -> 
     return all(one is other for one, other in zip(new, old, strict=True))
 
 
-def _role_with_charges(role: gangs.Role, rule: Rule) -> gangs.Role:
-    request, followers = _pod_request_with_charge(role.request, rule), role.followers
+def _role_with_blocked_gpu_charges(role: gangs.Role, rule: Rule) -> gangs.Role:
+    request, followers = _request_with_blocked_gpu_charge(role.request, rule), role.followers
     if followers is not None:
-        asks = followers.asks and _pod_request_with_charge(followers.asks, rule)
-        later = tuple(_role_with_charges(each, rule) for each in followers.roles)
+        asks = followers.asks and _request_with_blocked_gpu_charge(followers.asks, rule)
+        later = tuple(_role_with_blocked_gpu_charges(each, rule) for each in followers.roles)
         if not _are_identical_objects((asks, *later), (followers.asks, *followers.roles)):
             followers = replace(followers, asks=asks, roles=later)
     if request is role.request and followers is role.followers:
@@ -82,10 +85,10 @@ def _role_with_charges(role: gangs.Role, rule: Rule) -> gangs.Role:
     return replace(role, request=request, followers=followers)
 
 
-def _pod_request_with_charge(pod: requests.PodRequest, rule: Rule) -> requests.PodRequest:
+def _request_with_blocked_gpu_charge(pod: requests.PodRequest, rule: Rule) -> requests.PodRequest:
     found = rule(pod)
     milli = found.milli if found else 0
-    alternatives = pod.alternatives and tuple(_pod_request_with_charge(each, rule) for each in pod.alternatives)
+    alternatives = pod.alternatives and tuple(_request_with_blocked_gpu_charge(each, rule) for each in pod.alternatives)
     if milli == pod.blocked_milli and (not alternatives or _are_identical_objects(alternatives, pod.alternatives)):
         return pod
     return replace(pod, blocked_milli=milli, alternatives=alternatives)
@@ -99,8 +102,8 @@ def gpus_blocked_by_pod(
     `earlier` selects the rule of an earlier release. A pod without GPUs is not charged, and neither is one that fits on
     no node.
     """
-    own = quotas.requested_device_milli(1, pod)
-    if earlier == "requested" or _fits_cpu_and_memory_share_everywhere(pod, own, fleet):
+    own = quotas.requested_milli_ignoring_alternatives(1, pod)
+    if earlier == "requested" or _blocks_no_extra_gpus_anywhere(pod, own, fleet):
         return None
     return _median_or_least_blocked_gpus(
         fleet, replace(pod, nodes=_constraints_from_pod_spec_only(pod.nodes)), earlier == "most-generous"
@@ -116,7 +119,7 @@ def _median_or_least_blocked_gpus(
     The result is None if that is no more than the pod requests. Each node may have its own size, differing by a few
     MiB.
     """
-    own = quotas.requested_device_milli(1, pod)
+    own = quotas.requested_milli_ignoring_alternatives(1, pod)
     sizes = _count_suitable_nodes_by_size(fleet, pod.gpus > 0, pod.gpu_models, pod.accelerators, pod.nodes)
     costs = sorted(
         (found, count * size.gpu_milli)
@@ -135,17 +138,15 @@ def gpus_blocked_on_assigned_node(pod: requests.PodRequest, fleet: topologies.To
 
     The pod's quota charge may be lower.
     """
-    own = quotas.requested_device_milli(1, pod)
-    if _fits_cpu_and_memory_share_everywhere(pod, own, fleet):
+    own = quotas.requested_milli_ignoring_alternatives(1, pod)
+    if _blocks_no_extra_gpus_anywhere(pod, own, fleet):
         return None
     node = NodeSize(*(int(each[row]) for each in (_gpu_milli_by_node(fleet), fleet.cpu_milli, fleet.memory_mib)))
     found = _gpus_blocked_on_node_size(pod, own, node)
     return found if found and found.milli > own else None
 
 
-def _fits_cpu_and_memory_share_everywhere(
-    pod: requests.PodRequest, requested_milli: int, fleet: topologies.Topology
-) -> bool:
+def _blocks_no_extra_gpus_anywhere(pod: requests.PodRequest, requested_milli: int, fleet: topologies.Topology) -> bool:
     """Return whether a pod requests no more CPU and memory per GPU than every node has, and so blocks no further GPUs."""
     cpu_share, memory_share = _least_cpu_and_memory_per_milli(fleet)
     return not requested_milli or (

@@ -53,8 +53,8 @@ class ClusterModels:
         """The number of devices of each model or product that a quota can name."""
         return dict(Counter(self.gpus) + Counter(self.cards)) if self.cards else self.gpus
 
-    def is_non_gpu_card_product(self, model: str) -> bool:
-        """Return whether a product occurs only as a counted card, such as an FPGA, and never as a node's GPU."""
+    def is_non_gpu_accelerator(self, model: str) -> bool:
+        """Return whether a product occurs only as a non-GPU accelerator, such as an FPGA, and never as a node's GPU."""
         return model in self.cards and model not in self.gpus
 
     def find_model_by_name(self, name: str) -> str | None:
@@ -64,7 +64,7 @@ class ClusterModels:
                 return found
         return None
 
-    def topology_names_of_models(self, models: Collection[str]) -> set[str]:
+    def model_names_with_plugin_prefixes(self, models: Collection[str]) -> set[str]:
         """Return the names that the topology and requests use for `models`, including device-plugin prefixes."""
         return {name for name in self._in_fleet if strip_resource_prefix(name) in models}
 
@@ -80,7 +80,7 @@ class ClusterModels:
         found = self._usable.get(key)
         if found is None and self.fleet is not None:
             shapes = np.unique(
-                self.fleet.shape[node_masks.find_eligible_nodes(self.fleet, nodes).passing_permanent_constraints]
+                self.fleet.shape[node_masks.find_eligible_nodes(self.fleet, nodes).allowed_by_permanent_constraints]
             ).tolist()
             there = frozenset(gpu.model.name for shape in shapes for gpu in self.fleet.shapes[shape].machine.gpus)
             if len(self._usable) >= CACHE_SIZE:
@@ -106,7 +106,7 @@ def count_cluster_gpu_models(fleet: topologies.Topology) -> ClusterModels:
         kind
         for kind, on_node in fleet.accelerators.items()
         for card in fleet.nodes[int(on_node.argmax())].accelerators
-        if card.kind == kind and accelerator_cards.is_counted_by_product(card)
+        if card.kind == kind and accelerator_cards.is_requested_by_product_name(card)
     )
     cards = {kind: int(fleet.accelerators[kind].sum()) for kind in sorted(set(with_cards))}
     return ClusterModels(fleet, dict(sorted(counts.items())), weights, frozenset(memory_mib), cards=cards)

@@ -74,7 +74,7 @@ class FairShares:
         """Refresh all entries after the tenant tree has changed, and drop tenants whose share has decayed to zero."""
         for name in list(self.past):
             self.record_borrowing_change(use, name, now)
-            if not self.current_share(use, name, now):
+            if not self.borrowing_per_weight(use, name, now):
                 del self.past[name]
 
     def average_past_borrowing(self, use: accounts.Accounts, name: str, now: float) -> float:
@@ -104,7 +104,7 @@ class FairShares:
         gpu_weight = use.borrowed_milli(other, weighted=True) / max(1, use.borrowed_milli(other))
         return theirs - own >= MIN_EVICTION_IMBALANCE * node.quota_limit().nominal * gpu_weight
 
-    def current_share(self, use: accounts.Accounts, name: str, now: float) -> float:
+    def borrowing_per_weight(self, use: accounts.Accounts, name: str, now: float) -> float:
         """Return a tenant's share: current plus average borrowing in weighted milli-GPUs, divided by its weight.
 
         The average is rounded, so that the microseconds between events do not affect decisions.
@@ -116,7 +116,7 @@ class FairShares:
             else 0.0
         )
 
-    def hypothetical_shares(
+    def borrowing_per_weight_after_adding(
         self, use: accounts.Accounts, name: str, now: float, model: str = ANY, milli: int = 0
     ) -> tuple[float, float]:
         """Return the share that a tenant would have with `milli` more milli-GPUs of `model` than it uses in `use`.
@@ -131,7 +131,7 @@ class FairShares:
         """Return the key that orders a tenant among its siblings for borrowing, lowest first."""
         node = use.tree[name]
         spare = node.has_children and use.used_milli(name) < node.quota_limit().nominal and not use.is_borrowing(name)
-        return not spare, self.current_share(use, name, now)
+        return not spare, self.borrowing_per_weight(use, name, now)
 
     def may_borrow_before(self, use: accounts.Accounts, one: str, other: str, now: float) -> bool:
         """Return whether fair sharing lets tenant `one` borrow before tenant `other`."""

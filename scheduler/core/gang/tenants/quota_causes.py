@@ -42,7 +42,7 @@ def explain_unlent_gpus(
     """
     tenants, unlent = (
         use.tenants_withholding_idle_quota(tenant, found.model),
-        use.idle_unlent_milli_after(tenant, found.model, need),
+        use.idle_unlent_milli_after_adding(tenant, found.model, need),
     )
     if not tenants:
         return []

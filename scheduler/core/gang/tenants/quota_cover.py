@@ -29,14 +29,14 @@ class Rank(NamedTuple):
     service_created: float
 
 
-def cover_order_key(gang: gangs.Gang, is_first: bool = False) -> Rank:
-    """Return the key that orders a tenant's gangs for its nominal quota. The lowest key is covered first.
+def nominal_quota_order_key(gang: gangs.Gang, is_first: bool = False) -> Rank:
+    """Return the key that orders a tenant's gangs for its nominal quota. The lowest key gets that quota first.
 
     `is_first` is whether the gang is the first replica of its service. It is ignored for a job.
     """
     replica = gang.replica if gang.serves else None
     created = replica.created if replica else 0.0
-    return Rank(-gang.priority_for_quota_coverage, not gang.serves, not (is_first and gang.serves), created)
+    return Rank(-gang.priority_for_nominal_quota, not gang.serves, not (is_first and gang.serves), created)
 
 
 def service_identity(gang: gangs.Gang) -> Hashable:
@@ -46,17 +46,17 @@ def service_identity(gang: gangs.Gang) -> Hashable:
     return (gang.replica.service, gang.replica.pool, gang.replica.stage) if gang.replica else gang.template or gang.name
 
 
-def may_claim_quota_from(gang: gangs.Gang, running: gangs.Gang, firsts: Container[str]) -> bool:
+def outranks_for_nominal_quota(gang: gangs.Gang, running: gangs.Gang, firsts: Container[str]) -> bool:
     """Return whether a waiting gang outranks a `running` gang of its tenant, and so may count on that gang's quota.
 
     Lowering the waiting gang's priority ends this claim. Otherwise another tenant's borrower would be evicted instead.
     """
-    own, theirs = (cover_order_key(each, each.name in firsts) for each in (gang, running))
+    own, theirs = (nominal_quota_order_key(each, each.name in firsts) for each in (gang, running))
     return own._replace(negated_priority=-gang.priority) < theirs
 
 
-def can_give_up_cover(gang: gangs.Gang) -> bool:
-    """Return whether a gang may be turned into a borrower, so that the nominal quota covers a much larger gang instead.
+def can_be_turned_into_borrower(gang: gangs.Gang) -> bool:
+    """Return whether a gang may be turned into a borrower, so that a much larger gang gets the nominal quota.
 
     A gang that could not restart after being reclaimed may not.
     """
@@ -68,7 +68,7 @@ class QuotaDemand(NamedTuple):
 
     A gang has one for its minimum, and one that `is_optional` for each other size at which it works. `start` has the
     time, and the submission number for gangs that have started together. `pod_milli` is for its largest pod. `rank` is
-    that of a further replica until `assign_nominal_quota` has seen all demands.
+    that of a further replica until `count_pods_within_nominal_quota` has seen all demands.
     """
 
     tier: int
@@ -92,25 +92,25 @@ class CoverAssignment(NamedTuple):
     is_provisional: bool
 
 
-def max_displaceable_milli(need: int) -> int:
-    """Return how many milli-GPUs of small jobs may become borrowers, so that the quota covers a gang's `need`.
+def max_milli_to_turn_into_borrowers(need: int) -> int:
+    """Return how many milli-GPUs of small jobs may become borrowers, so that `need` fits in the nominal quota.
 
-    The tenant then gains at least twice the cover that those jobs lose. A closer trade does harm: jobs that have
-    started within the quota become borrowers, and the borrowed GPUs are scattered over nodes, where their lender cannot
-    use them.
+    The tenant then gains at least twice the nominal quota that those jobs lose. A closer trade does harm: jobs
+    that have started within the quota become borrowers, and the borrowed GPUs are scattered over nodes, where
+    their lender cannot use them.
     """
     return need // 3
 
 
-def may_get_cover(need: int, unused: int) -> bool:
-    """Return whether the nominal quota might cover a gang of at least `need` milli-GPUs while `unused` are left.
+def might_fit_in_unused_quota(need: int, unused: int) -> bool:
+    """Return whether a gang of at least `need` milli-GPUs might fit in a nominal quota with `unused` left.
 
-    This is a quick check that allows for displacing small jobs. Only False is certain.
+    This is a quick check that allows for turning small jobs into borrowers. Only False is certain.
     """
-    return need - max_displaceable_milli(need) <= unused
+    return need - max_milli_to_turn_into_borrowers(need) <= unused
 
 
-def choose_small_jobs_to_displace[T](
+def choose_jobs_to_become_borrowers[T](
     jobs: Sequence[tuple[T, int, bool]], lacking: int, need: int, pod_milli: int
 ) -> tuple[T, ...]:
     """Choose small jobs to become borrowers, to free the `lacking` part of a gang's `need`; () if none suffice.
@@ -121,10 +121,10 @@ def choose_small_jobs_to_displace[T](
     pods leave over.
 
     >>> jobs = [("new", 1, False), ("large", 30, False), ("old", 4, True)]
-    >>> choose_small_jobs_to_displace(jobs, lacking=3, need=48, pod_milli=8)
+    >>> choose_jobs_to_become_borrowers(jobs, lacking=3, need=48, pod_milli=8)
     ('old',)
     """
-    most = max_displaceable_milli(need)
+    most = max_milli_to_turn_into_borrowers(need)
     equals = _find_subset_with_sum_between(
         ((job, milli) for job, milli, outranks in jobs if not outranks), lacking, most
     )
@@ -146,7 +146,7 @@ def _find_subset_with_sum_between[T](jobs: Iterable[tuple[T, int]], least: int, 
 def first_replica_of_each_service(demands: Iterable[QuotaDemand]) -> set[str]:
     """Return the name of the first replica of each service or pool stage, without which it would be down.
 
-    The first replica is the one that the quota covers first. A leader's workers are included with it.
+    The first replica is the one that gets nominal quota first. A leader's workers are included with it.
     """
     replicas = sorted(each for each in demands if each.service is not None)
     names = {each.name for each in replicas}
@@ -159,13 +159,13 @@ def _ranked_as_first_replica(demand: QuotaDemand) -> QuotaDemand:
     return demand._replace(rank=demand.rank._replace(is_not_first_replica=False))
 
 
-def assign_nominal_quota(
+def count_pods_within_nominal_quota(
     demands: Iterable[QuotaDemand], nominal: Amounts, *, may_displace_any_gang: bool = False
 ) -> dict[str, int]:
-    """Assign a tenant's nominal quota to its gangs, and return the number of covered pods of each gang that has any.
+    """Divide a tenant's nominal quota among its gangs, and return how many pods of each gang are within it.
 
-    `nominal` has the GPU models that a quota limits. With `may_displace_any_gang`, services and protected gangs are
-    displaced like jobs of a higher priority.
+    Gangs with no such pod are left out. `nominal` has the GPU models that a quota limits. With
+    `may_displace_any_gang`, services and protected gangs are turned into borrowers like jobs of a higher priority.
     """
     cover = _CoverAllocator(dict(nominal), may_displace_any_gang)
     every = list(demands)
@@ -173,21 +173,21 @@ def assign_nominal_quota(
     for demand in sorted(
         _ranked_as_first_replica(each) if each.name in firsts and not each.is_optional else each for each in every
     ):
-        cover.cover_demand_if_possible(demand)
+        cover.give_nominal_quota_if_possible(demand)
     return {name: demand.pods for name, demand in cover.covered.items()}
 
 
 def demote_gangs_started_as_borrowers(
     demands: Sequence[QuotaDemand], unchecked: Container[str], nominal: Amounts
 ) -> list[QuotaDemand]:
-    """Return `demands` with those `unchecked` gangs that started as borrowers moved from the tier `FIXED` to `ORDINARY`.
+    """Return `demands` with the `unchecked` gangs that started as borrowers moved from tier `FIXED` to `ORDINARY`.
 
-    A gang started as a borrower if it does not fit in the quota together with the gangs that started earlier. It must
-    not take the cover from any other gang.
+    A gang started as a borrower if it does not fit in the quota together with the gangs that started earlier. It
+    must not take nominal quota from any other gang.
     """
     in_turn = _CoverAllocator(dict(nominal), may_displace_any_gang=False)
     for demand in sorted((each for each in demands if not each.is_optional), key=lambda each: each.start):
-        in_turn.cover_demand_if_possible(demand._replace(can_borrow=False))
+        in_turn.give_nominal_quota_if_possible(demand._replace(can_borrow=False))
 
     def is_unearned(demand: QuotaDemand) -> bool:
         return demand.tier == FIXED and demand.name in unchecked and demand.name not in in_turn.covered
@@ -203,10 +203,10 @@ class _CoverAllocator:
     may_displace_any_gang: bool
     covered: dict[str, QuotaDemand] = field(default_factory=dict)
 
-    def cover_demand_if_possible(self, demand: QuotaDemand) -> None:
-        """Cover a demand if the remaining quota suffices, or if small jobs can be displaced for it.
+    def give_nominal_quota_if_possible(self, demand: QuotaDemand) -> None:
+        """Give a demand nominal quota if enough remains, or if small jobs can become borrowers instead.
 
-        It replaces a smaller covered demand of the same gang.
+        It replaces a smaller demand of the same gang that already has nominal quota.
         """
         had = self.covered.get(demand.name)
         if had is not None and had.pods >= demand.pods:
@@ -216,7 +216,7 @@ class _CoverAllocator:
             for model, left in self.left.items()
             if (more := demand.amounts.get(model, 0) - (had.amounts.get(model, 0) if had else 0)) > max(0, left)
         }
-        small = self._find_demands_to_displace(demand, lacking) if lacking else ()
+        small = self._find_jobs_to_become_borrowers(demand, lacking) if lacking else ()
         if lacking and not small:
             return
         for each in (had,) if had else small:
@@ -224,10 +224,10 @@ class _CoverAllocator:
         self._charge_remaining_quota(demand, +1)
         self.covered[demand.name] = demand
 
-    def _find_demands_to_displace(self, demand: QuotaDemand, lacking: Amounts) -> tuple[QuotaDemand, ...]:
-        """Return the covered small jobs that would become borrowers to free the `lacking` quota for `demand`, or ()."""
+    def _find_jobs_to_become_borrowers(self, demand: QuotaDemand, lacking: Amounts) -> tuple[QuotaDemand, ...]:
+        """Return the small jobs within nominal quota that would become borrowers to free `lacking` for `demand`, or ()."""
         need, milli = demand.amounts[ANY], max(lacking.values())
-        if demand.is_optional or demand.tier == YIELDING or milli > max_displaceable_milli(need):
+        if demand.is_optional or demand.tier == YIELDING or milli > max_milli_to_turn_into_borrowers(need):
             return ()
         jobs = [
             (each, each.amounts[ANY], each.rank < demand.rank or not each.can_borrow)
@@ -235,7 +235,7 @@ class _CoverAllocator:
             if (each.can_borrow or self.may_displace_any_gang)
             and all(each.amounts.get(model) == each.amounts[ANY] for model in lacking)
         ]
-        return choose_small_jobs_to_displace(jobs, milli, need, demand.pod_milli)
+        return choose_jobs_to_become_borrowers(jobs, milli, need, demand.pod_milli)
 
     def _charge_remaining_quota(self, demand: QuotaDemand, sign: int) -> None:
         for model in self.left:

@@ -75,7 +75,7 @@ def pods_cost_milli(count: int, pod: requests.PodRequest) -> int:
 
 def _alternative_cost_milli(count: int, pod: requests.PodRequest) -> int:
     """Return the quota cost in milli-GPUs of `count` pods with this request, ignoring its alternatives."""
-    return count * pod.blocked_milli or requested_device_milli(count, pod)
+    return count * pod.blocked_milli or requested_milli_ignoring_alternatives(count, pod)
 
 
 def requested_gpu_milli(gang: gangs.Gang) -> int:
@@ -83,7 +83,7 @@ def requested_gpu_milli(gang: gangs.Gang) -> int:
     return sum(requested_pods_milli(role.count, role.request) for role in gang.roles)
 
 
-def blocked_part_of_cost(gang: gangs.Gang, milli: int) -> int:
+def cost_milli_of_blocked_gpus(gang: gangs.Gang, milli: int) -> int:
     """Return how much of `milli`, a gang's quota cost or a part of it, is for GPUs that its CPU or memory only blocks."""
     for role in gang.roles:
         if role.request.blocked_milli or role.request.alternatives:
@@ -95,20 +95,20 @@ def blocked_part_of_cost(gang: gangs.Gang, milli: int) -> int:
 def requested_pods_milli(count: int, pod: requests.PodRequest) -> int:
     """Return the size of some equal pods in milli-GPUs, without the GPUs that they only block."""
     if pod.alternatives:
-        return max(requested_device_milli(count, each) for each in (pod, *pod.alternatives))
-    return requested_device_milli(count, pod)
+        return max(requested_milli_ignoring_alternatives(count, each) for each in (pod, *pod.alternatives))
+    return requested_milli_ignoring_alternatives(count, pod)
 
 
 def largest_pod_request_milli(gang: gangs.Gang) -> int:
     return max(requested_pods_milli(1, role.request) for role in gang.roles)
 
 
-def requested_device_milli(count: int, pod: requests.PodRequest) -> int:
+def requested_milli_ignoring_alternatives(count: int, pod: requests.PodRequest) -> int:
     """Return the milli-GPUs of the devices that some equal pods request, without their alternatives."""
     if pod.accelerators:
         slices = ((kind, number) for kind, number in pod.accelerators if plugin_resources.is_plugin_resource_name(kind))
         gpus = sum(number * plugin_resources.gpu_fraction_per_unit(resource) for resource, number in slices)
-        return int(count * WHOLE * gpus) + requested_device_milli(count, replace(pod, accelerators=()))
+        return int(count * WHOLE * gpus) + requested_milli_ignoring_alternatives(count, replace(pod, accelerators=()))
     if not pod.mig:
         return count * pod.total_gpu_milli
     return int(count * pod.gpus * WHOLE * gpu_models.mig_profile_compute_fraction(pod.mig))
@@ -133,7 +133,7 @@ class Ledger:
     on_cards : dict of gang name to MilliByModel
         The same for the counted cards of the running gangs that have any; see `card_quotas`.
     job_sizes : dict of (tenant, GPU model) to dict of (int, int) to int
-        How many gangs of each priority and milli-GPUs `quota_cover.can_give_up_cover`. The values are never mutated.
+        How many gangs of each priority and milli-GPUs `quota_cover.can_be_turned_into_borrower`. The values are never mutated.
     reclaims : bool
         Whether preemption is enabled. Without it no job borrows for a waiting gang, since nobody could end that loan.
     """
@@ -223,32 +223,38 @@ class Ledger:
         return dict(_split_milli_by_model(milli, self.on_models.get(name, ())))
 
     def _charged_milli_by_model(self, gang: gangs.Gang) -> list[tuple[str, int]]:
-        """Return the milli-GPUs that a running gang is charged for each GPU model and card product."""
+        """Return the milli-GPUs that a running gang is charged for each GPU model and non-GPU accelerator product."""
         milli_by_model = _split_milli_by_model(self.full_cost_milli(gang), self.on_models.get(gang.name, ()))
         if gang.name not in self.on_cards:
             return milli_by_model
-        return list((Counter(dict(milli_by_model)) + Counter(self.charged_card_milli_by_product(gang))).items())
+        return list((Counter(dict(milli_by_model)) + Counter(self.charged_accelerator_milli_by_product(gang))).items())
 
-    def charged_card_milli_by_product(self, gang: gangs.Gang) -> Mapping[str, int]:
-        """Return the milli-cards that a gang, or a part of one, is charged for non-GPU accelerator cards, by product.
+    def charged_accelerator_milli_by_product(self, gang: gangs.Gang) -> Mapping[str, int]:
+        """Return the non-GPU accelerators that a gang, or some of its pods, is charged for, in thousandths by product.
 
         A waiting gang is charged for the most that any of its alternatives needs.
         """
         if gang.name not in self.on_models:
-            return card_quotas.max_card_milli_by_product(self.tree.models, gang.roles)
-        held = self.on_cards.get(gang.name)
-        parts = _split_milli_by_model(card_quotas.max_total_card_milli(self.tree.models, gang), held) if held else ()
+            return card_quotas.max_accelerator_milli_by_product(self.tree.models, gang.roles)
+        charged = self.on_cards.get(gang.name)
+        parts = (
+            _split_milli_by_model(card_quotas.max_total_accelerator_milli(self.tree.models, gang), charged)
+            if charged
+            else ()
+        )
         return {product: milli for product, milli in parts if product != card_quotas.UNCHARGED}
 
-    def record_devices(
+    def record_allocated_device_models(
         self, gang: gangs.Gang, gpus: cluster_models.MilliByModel, grants: Iterable[snapshots.Grant]
     ) -> None:
         """Record which GPU models and non-GPU cards a gang has got, before `record_start_or_end` charges for them."""
         self.on_models[gang.name] = gpus
-        if cards := card_quotas.allocated_card_milli_by_product(self.tree.models, grants):
+        if cards := card_quotas.granted_accelerator_milli_by_product(self.tree.models, grants):
             # A pod that could have had whole cards is charged for GPUs, even if it got counted ones.
             prepaid = Counter(dict(_split_milli_by_model(self.full_cost_milli(gang), gpus))) - Counter(dict(gpus))
-            self.on_cards[gang.name] = card_quotas.charge_proportions_by_product(self.tree.models, gang, cards, prepaid)
+            self.on_cards[gang.name] = card_quotas.accelerator_charge_shares_by_product(
+                self.tree.models, gang, cards, prepaid
+            )
 
     def record_gang_end(self, gang: gangs.Gang, now: float) -> None:
         """Record the end of a running gang: subtract its usage, update the fair-share history, and forget its devices."""
@@ -296,16 +302,16 @@ class Ledger:
             self.confined[gang.tenant] = self.confined.get(gang.tenant, 0) + sign * need
         for model, milli in _split_milli_by_model(need, milli_by_model) if milli_by_model else ():
             self.use.add_usage(gang.tenant, model, sign * milli)
-        if self.quotas and (blocked := blocked_part_of_cost(gang, need)):
+        if self.quotas and (blocked := cost_milli_of_blocked_gpus(gang, need)):
             for model, milli in ((ANY, blocked), *_split_milli_by_model(blocked, milli_by_model)):
-                self.use.add_blocked_usage(gang.tenant, model, sign * milli)
-        for product, milli in self.charged_card_milli_by_product(gang).items() if self.tree.models.cards else ():
+                self.use.record_unrequested_blocked_milli(gang.tenant, model, sign * milli)
+        for product, milli in self.charged_accelerator_milli_by_product(gang).items() if self.tree.models.cards else ():
             self.use.add_usage(gang.tenant, product, sign * milli)
-        if self.reclaims and self.quotas and quota_cover.can_give_up_cover(gang):
+        if self.reclaims and self.quotas and quota_cover.can_be_turned_into_borrower(gang):
             for model in (ANY, *dict(milli_by_model)) if self.tree.by_model and len(milli_by_model) == 1 else (ANY,):
                 sizes = dict(self.job_sizes.get((gang.tenant, model), {}))
-                if count := sizes.pop((gang.priority_for_quota_coverage, need), 0) + sign:
-                    sizes[gang.priority_for_quota_coverage, need] = count
+                if count := sizes.pop((gang.priority_for_nominal_quota, need), 0) + sign:
+                    sizes[gang.priority_for_nominal_quota, need] = count
                 self.job_sizes[gang.tenant, model] = sizes
 
     # Which gangs may start, and on which GPU models.
@@ -314,18 +320,18 @@ class Ledger:
         """Return the GPU models that at least one pod of the gang can use, ignoring quota."""
         return frozenset[str]().union(*(self.tree.models.models_usable_by_pod(role.request) for role in gang.roles))
 
-    def _needs_by_role_and_model(self, gang: gangs.Gang) -> list[dict[str, int]]:
-        """For each role with GPUs, map its usable GPU models to the total milli-GPUs of all roles that can use that model.
+    def _needed_milli_by_role_and_model(self, gang: gangs.Gang) -> list[dict[str, int]]:
+        """For each role with GPUs, map its usable GPU models to the total milli-GPUs of all roles that can use the model.
 
-        A role with counted cards has further entries for their products.
+        A role with non-GPU accelerators has further entries for their products.
         """
         roles = [(self.tree.models.models_usable_by_pod(role.request), role_cost_milli(role)) for role in gang.roles]
         needs = {model: sum(milli for own, milli in roles if model in own) for usable, _ in roles for model in usable}
-        if cards := card_quotas.max_card_milli_by_product(self.tree.models, gang.roles):
+        if cards := card_quotas.max_accelerator_milli_by_product(self.tree.models, gang.roles):
             for product in cards:
                 needs.setdefault(product, 0)
             for role, (usable, as_gpus) in zip(gang.roles, roles, strict=True):
-                for product, milli in card_quotas.max_card_milli_by_product(self.tree.models, (role,)).items():
+                for product, milli in card_quotas.max_accelerator_milli_by_product(self.tree.models, (role,)).items():
                     if self.tree.has_quota_naming_model(
                         gang.tenant, product
                     ):  # One pod has a product either whole or counted.
@@ -337,7 +343,7 @@ class Ledger:
     def must_stay_within_nominal_quota(self, gang: gangs.Gang) -> bool:
         """Return whether a gang must stay within its nominal quota, because it could not restart after a reclaim.
 
-        Such a gang is called confined, and the quota covers it before all others. Unlike a guaranteed gang, it can be
+        Such a gang is called confined, and gets nominal quota before all others. Unlike a guaranteed gang, it can be
         preempted within its tenant, and it borrows if the quota could never hold it.
         """
         return (
@@ -347,7 +353,7 @@ class Ledger:
             and not self.is_larger_than_nominal_quota(gang)
         )
 
-    def may_turn_into_borrower(self, gang: gangs.Gang, other: gangs.Gang) -> bool:
+    def may_make_other_gang_borrow(self, gang: gangs.Gang, other: gangs.Gang) -> bool:
         """Return whether a `gang` that may not borrow can start by making the `other` gang of its tenant a borrower.
 
         A guaranteed gang does that to any gang that may borrow. A gang that cannot restart does it only to jobs that
@@ -356,9 +362,9 @@ class Ledger:
         """
         if gang.guaranteed:
             return not (other.guaranteed or self.must_stay_within_nominal_quota(other))
-        return quota_cover.can_give_up_cover(other) and other.priority_for_quota_coverage <= gang.priority
+        return quota_cover.can_be_turned_into_borrower(other) and other.priority_for_nominal_quota <= gang.priority
 
-    def milli_of_undisplaceable_gangs(self, gang: gangs.Gang, model: str = ANY) -> int:
+    def milli_that_must_stay_nominal(self, gang: gangs.Gang, model: str = ANY) -> int:
         """Return the milli-GPUs that its tenant uses for the gangs that `gang` cannot turn into borrowers."""
         tenant = gang.tenant
         if gang.guaranteed:
@@ -385,18 +391,18 @@ class Ledger:
         else:
             applies = self.must_stay_within_nominal_quota(gang)
         return (
-            max(0, self.milli_of_undisplaceable_gangs(gang, model) + need - node.quota_limit(model).nominal)
+            max(0, self.milli_that_must_stay_nominal(gang, model) + need - node.quota_limit(model).nominal)
             if applies
             else 0
         )
 
-    def _excess_on_model(self, gang: gangs.Gang, model: str, need: int) -> accounts.Excess:
+    def _quota_excess_on_model(self, gang: gangs.Gang, model: str, need: int) -> accounts.Excess:
         """Return which limit a gang would exceed with `need` more milli-GPUs of one GPU model, and by how much."""
-        found = self.use.find_exceeded_limit(gang.tenant, model, need, blocked_part_of_cost(gang, need))
+        found = self.use.find_exceeded_limit(gang.tenant, model, need, cost_milli_of_blocked_gpus(gang, need))
         beyond = self.forbidden_borrowing_milli(gang, model, need)
         return accounts.Excess(max(beyond, found.milli), gang.tenant, model) if beyond else found
 
-    def _excess_on_most_promising_model(self, gang: gangs.Gang, needs: dict[str, int]) -> accounts.Excess:
+    def _quota_excess_on_best_model(self, gang: gangs.Gang, needs: dict[str, int]) -> accounts.Excess:
         """Return a role's quota excess on its most promising GPU model, or `NO_EXCESS` if some model has enough quota.
 
         Models whose quota could ever suffice come first, then those within nominal quota, then the smallest excess.
@@ -405,10 +411,13 @@ class Ledger:
 
         def distance(each: accounts.Excess) -> tuple[bool, bool, int]:
             need = needs[each.model]
-            never = idle.find_exceeded_limit(gang.tenant, each.model, need, blocked_part_of_cost(gang, need)).milli > 0
+            never = (
+                idle.find_exceeded_limit(gang.tenant, each.model, need, cost_milli_of_blocked_gpus(gang, need)).milli
+                > 0
+            )
             return never, not self.use.fits_in_leaf_nominal_quota(gang.tenant, each.model, need), each.milli
 
-        found = [self._excess_on_model(gang, model, need) for model, need in needs.items()]
+        found = [self._quota_excess_on_model(gang, model, need) for model, need in needs.items()]
         return min(found, key=distance) if all(each.milli for each in found) else accounts.NO_EXCESS
 
     def find_exceeded_limit(self, gang: gangs.Gang, already_charged: gangs.Gang | None = None) -> accounts.Excess:
@@ -417,14 +426,16 @@ class Ledger:
         For a growing gang, `already_charged` has the pods that are running.
         """
         need = self._additional_milli_needed(gang, already_charged)
-        found = self._excess_on_model(gang, ANY, need)
+        found = self._quota_excess_on_model(gang, ANY, need)
         if not self.tree.by_model or (
-            need <= 0 and not card_quotas.max_card_milli_by_product(self.tree.models, gang.roles)
+            need <= 0 and not card_quotas.max_accelerator_milli_by_product(self.tree.models, gang.roles)
         ):
             return found
         has = dict(self._charged_milli_by_model(already_charged)) if already_charged is not None else {}
-        for needs in self._needs_by_role_and_model(smallest_startable_gang(gang) if already_charged is None else gang):
-            own = self._excess_on_most_promising_model(
+        for needs in self._needed_milli_by_role_and_model(
+            smallest_startable_gang(gang) if already_charged is None else gang
+        ):
+            own = self._quota_excess_on_best_model(
                 gang, {model: milli - has.get(model, 0) for model, milli in needs.items()}
             )
             if own.milli and not (found.model and found.milli >= own.milli):
@@ -438,10 +449,12 @@ class Ledger:
         With `prefer_nominal`, a role that can avoid borrowing contributes only the models within nominal quota.
         """
         found = set[str]()
-        for needs in self._needs_by_role_and_model(gang):
-            able = [model for model, need in needs.items() if not self._excess_on_model(gang, model, need).milli]
-            mine = [model for model in able if prefer_nominal and self.has_cover_for(gang, model, needs[model])]
-            found.update(mine or able or [self._excess_on_most_promising_model(gang, needs).model])
+        for needs in self._needed_milli_by_role_and_model(gang):
+            able = [model for model, need in needs.items() if not self._quota_excess_on_model(gang, model, need).milli]
+            mine = [
+                model for model in able if prefer_nominal and self.could_get_nominal_quota(gang, model, needs[model])
+            ]
+            found.update(mine or able or [self._quota_excess_on_best_model(gang, needs).model])
         return found
 
     def restrict_to_models_with_quota(self, gang: gangs.Gang, prefer_nominal: bool = False) -> gangs.Gang:
@@ -457,11 +470,11 @@ class Ledger:
         has = dict(self._charged_milli_by_model(already_charged))
         needs = {
             model: need - has.get(model, 0)
-            for each in self._needs_by_role_and_model(gang)
+            for each in self._needed_milli_by_role_and_model(gang)
             for model, need in each.items()
         }
         return self._restrict_to_models(
-            gang, {model for model in needs if not self._excess_on_model(gang, model, needs[model]).milli}
+            gang, {model for model in needs if not self._quota_excess_on_model(gang, model, needs[model]).milli}
         )
 
     def restrict_to_current_models(self, gang: gangs.Gang) -> gangs.Gang:
@@ -474,7 +487,7 @@ class Ledger:
 
     def _restrict_to_models(self, gang: gangs.Gang, models: set[str]) -> gangs.Gang:
         every = all(self.tree.models.models_usable_by_pod(role.request) <= models for role in gang.roles)
-        cards = card_quotas.max_card_milli_by_product(self.tree.models, gang.roles)
+        cards = card_quotas.max_accelerator_milli_by_product(self.tree.models, gang.roles)
         barred = [
             product
             for product in cards
@@ -482,7 +495,9 @@ class Ledger:
         ]
         if every and not barred:
             return gang
-        return cluster_models.restrict_gang_to_models(gang, self.tree.models.topology_names_of_models(models), barred)
+        return cluster_models.restrict_gang_to_models(
+            gang, self.tree.models.model_names_with_plugin_prefixes(models), barred
+        )
 
     def guaranteed_milli_over_nominal(self, gang: gangs.Gang, need: int | None = None) -> int:
         """Return by how many milli-GPUs a gang would take its tenant's guaranteed gangs over the nominal quota, or 0.
@@ -558,7 +573,7 @@ class Ledger:
         """
         return self.tree.has_tenant_objects and found.node == tenant_trees.ROOT
 
-    def reject_if_needs_unlent_gpus(self, gang: gangs.Gang) -> reasons.Rejection | None:
+    def find_unlent_gpus_rejection(self, gang: gangs.Gang) -> reasons.Rejection | None:
         """Return the rejection of a gang that is within its limits, but needs GPUs that other tenants do not lend."""
         return (
             self.find_quota_rejection(gang)
@@ -587,14 +602,14 @@ class Ledger:
             return None
         need = self._additional_milli_needed(gang, already_charged)
         if self.guaranteed_milli_over_nominal(gang, need):
-            return self._reject_guaranteed_gang_over_nominal(
+            return self._build_guaranteed_gang_rejection(
                 gang, need, permanent=already_charged is None and self.is_larger_than_nominal_quota(gang)
             )
         idle = self.copy_without_usage()
         never = idle.find_exceeded_limit(gang) if already_charged is None else accounts.NO_EXCESS
         found = never if never.milli else self.find_exceeded_limit(gang, already_charged)
         if found.model in (
-            cards := self.charged_card_milli_by_product(
+            cards := self.charged_accelerator_milli_by_product(
                 smallest_startable_gang(gang) if already_charged is None else gang
             )
         ):
@@ -628,7 +643,7 @@ class Ledger:
         causes = quota_causes.explain_exceeded_quota(self.use, gang.tenant, found, need, pods)
         return _build_quota_rejection(gang, missing, never.milli > 0, *causes)
 
-    def _reject_guaranteed_gang_over_nominal(self, gang: gangs.Gang, need: int, permanent: bool) -> reasons.Rejection:
+    def _build_guaranteed_gang_rejection(self, gang: gangs.Gang, need: int, permanent: bool) -> reasons.Rejection:
         """Build the rejection for a gang that would have to borrow quota but, being guaranteed, may not."""
         nominal, used_milli = self._quota_of_tenant(gang.tenant).nominal, self.guaranteed.get(gang.tenant, 0)
         missing = need - nominal * WHOLE if permanent else self.guaranteed_milli_over_nominal(gang, need)
@@ -639,7 +654,7 @@ class Ledger:
     def _explain_forbidden_borrowing(self, gang: gangs.Gang, model: str, need: int) -> Cause:
         """Build the cause for a gang that would have to borrow, but is guaranteed or cannot restart."""
         used, nominal = (
-            self.milli_of_undisplaceable_gangs(gang, model),
+            self.milli_that_must_stay_nominal(gang, model),
             self.tree[gang.tenant].quota_limit(model).nominal // WHOLE,
         )
         if gang.guaranteed:
@@ -668,24 +683,24 @@ class Ledger:
         in_all = self.use.fits_in_nominal_quota(name, ANY, self.full_cost_milli(gang))
         if not self.tree.by_model:
             return in_all
-        by_role = self._needs_by_role_and_model(gang)
+        by_role = self._needed_milli_by_role_and_model(gang)
         if not in_all and (not by_role or ANY in self.tree[name].stated):
             return False
         return all(any(self.use.fits_in_nominal_quota(name, *each) for each in needs.items()) for needs in by_role)
 
-    def has_cover_for(self, gang: gangs.Gang, model: str, need: int) -> bool:
-        """Return whether the nominal quota of a new gang's tenant would cover `need` milli-GPUs of a model.
+    def could_get_nominal_quota(self, gang: gangs.Gang, model: str, need: int) -> bool:
+        """Return whether a new gang would get `need` milli-GPUs of a model within its tenant's nominal quota.
 
         It does if enough of it is unused, or if small running jobs can count as borrowers instead.
         """
         use, tenant, node = self.use, gang.tenant, self.tree[gang.tenant]
         if use.fits_in_leaf_nominal_quota(tenant, model, need):
             return True
-        if self.tree.models.is_non_gpu_card_product(model):
+        if self.tree.models.is_non_gpu_accelerator(model):
             return False
         limited = [each for each in (ANY, model) if each in node.stated] or [ANY]
         unused = min(node.quota_limit(each).nominal - use.used_milli(tenant, each) for each in limited)
-        if node.has_children or not quota_cover.may_get_cover(need, unused):
+        if node.has_children or not quota_cover.might_fit_in_unused_quota(need, unused):
             return False
         if any(
             use.used_milli(tenant, each) + need > node.quota_limit(each).ceiling
@@ -695,11 +710,13 @@ class Ledger:
             return False
         sizes = self.job_sizes.get((tenant, limited[-1]), {})
         jobs = [
-            (None, milli, priority > gang.priority_for_quota_coverage) for priority, milli in Counter(sizes).elements()
+            (None, milli, priority > gang.priority_for_nominal_quota) for priority, milli in Counter(sizes).elements()
         ]
-        return bool(quota_cover.choose_small_jobs_to_displace(jobs, need - unused, need, largest_pod_cost_milli(gang)))
+        return bool(
+            quota_cover.choose_jobs_to_become_borrowers(jobs, need - unused, need, largest_pod_cost_milli(gang))
+        )
 
-    def lowest_tenant_with_unused_quota(self, gang: gangs.Gang) -> str:
+    def lowest_tenant_whose_quota_fits(self, gang: gangs.Gang) -> str:
         """Return the tenant or its lowest ancestor whose unused nominal quota holds a waiting gang, else `ROOT`.
 
         The gang's own tenant also counts if small running jobs can become borrowers instead.
@@ -719,26 +736,26 @@ class Ledger:
     def needs_quota_other_would_borrow(self, owner: gangs.Gang, other: gangs.Gang) -> bool:
         """Return whether `owner` is waiting within a nominal quota that the waiting gang `other` would have to borrow."""
         own, theirs = self.tree.paths_below_common_ancestor(owner.tenant, other.tenant)
-        if self.needs_small_jobs_to_borrow(other):
+        if self.would_turn_small_jobs_into_borrowers(other):
             return bool(own) and self.can_start_without_borrowing(owner)
         return (
-            self.lowest_tenant_with_unused_quota(owner) in own
-            and self.lowest_tenant_with_unused_quota(other) not in theirs
+            self.lowest_tenant_whose_quota_fits(owner) in own
+            and self.lowest_tenant_whose_quota_fits(other) not in theirs
         )
 
     def is_entitled_to_nominal_quota(self, gang: gangs.Gang) -> bool:
-        """Return whether its tenant's nominal quota would cover a waiting gang's minimum size, without any preemption.
+        """Return whether a waiting gang's minimum size fits in its tenant's nominal quota, without any preemption.
 
         Small running jobs of the tenant may have to count as borrowers instead.
         """
         if gang.tenant not in self.quotas:
             return False
-        by_role = self._needs_by_role_and_model(smallest_startable_gang(gang)) if self.use.tree.by_model else []
+        by_role = self._needed_milli_by_role_and_model(smallest_startable_gang(gang)) if self.use.tree.by_model else []
         if not by_role or ANY in self.tree[gang.tenant].stated:
             need = minimum_size_cost_milli(gang)
-            if not (self.may_fit_in_nominal_quota(gang.tenant, need) and self.has_cover_for(gang, ANY, need)):
+            if not (self.may_fit_in_nominal_quota(gang.tenant, need) and self.could_get_nominal_quota(gang, ANY, need)):
                 return False
-        return all(any(self.has_cover_for(gang, *each) for each in needs.items()) for needs in by_role)
+        return all(any(self.could_get_nominal_quota(gang, *each) for each in needs.items()) for needs in by_role)
 
     def can_start_without_borrowing(self, gang: gangs.Gang) -> bool:
         """Return whether a gang can start without its tenant borrowing anything."""
@@ -758,8 +775,8 @@ class Ledger:
             0 < need <= node.quota_limit(each).withheld - self.use.used_milli(gang.tenant, each) for each in models
         )
 
-    def needs_small_jobs_to_borrow(self, gang: gangs.Gang) -> bool:
-        """Return whether the nominal quota covers a waiting gang only if small running jobs become borrowers instead.
+    def would_turn_small_jobs_into_borrowers(self, gang: gangs.Gang) -> bool:
+        """Return whether a waiting gang fits in the nominal quota only if small running jobs become borrowers instead.
 
         Such a gang gets nothing that another tenant is waiting for within its nominal quota.
         """
@@ -772,17 +789,19 @@ class Ledger:
         """
         need = minimum_size_cost_milli(gang)
         lacking = self.use.used_milli(gang.tenant) + need - self.tree[gang.tenant].quota_limit().nominal
-        return 0 < lacking <= quota_cover.max_displaceable_milli(need) and lacking < largest_pod_cost_milli(gang)
+        return 0 < lacking <= quota_cover.max_milli_to_turn_into_borrowers(need) and lacking < largest_pod_cost_milli(
+            gang
+        )
 
     def may_fit_in_nominal_quota(self, tenant: str, milli: int) -> bool:
-        """Return whether a tenant's nominal quota might cover a gang of at least `milli`. Only False is certain."""
+        """Return whether a gang of at least `milli` might fit in a tenant's nominal quota. Only False is certain."""
         use = self.use
         if use.tree.by_model:
             return any(
                 use.fits_in_leaf_nominal_quota(tenant, model, min(milli, 1))
                 for model in (ANY, *use.tree[tenant].stated)
             )
-        return tenant in self.quotas and quota_cover.may_get_cover(
+        return tenant in self.quotas and quota_cover.might_fit_in_unused_quota(
             milli, use.tree[tenant].quota_limit().nominal - use.used_milli(tenant)
         )
 
@@ -813,7 +832,7 @@ class Ledger:
         """Return whether a tenant uses more than its nominal quota."""
         return self.use.is_borrowing(tenant) if self.quotas else self.used.get(tenant, 0) > 0
 
-    def is_placeholder_priority(self, tenant: str, priority: float) -> bool:
+    def is_idle_filler_priority(self, tenant: str, priority: float) -> bool:
         """Return whether a tenant's gangs of this priority are placeholders, which only fill idle GPUs.
 
         They are if the priority is negative and the tenant has neither a quota nor a Tenant object.
@@ -822,14 +841,14 @@ class Ledger:
             priority < 0 and self.tree.has_tenant_objects and not (tenant in self.quotas or self.tree[tenant].is_object)
         )
 
-    def is_placeholder_preemptible_by(self, running: gangs.Gang, gang: gangs.Gang) -> bool:
+    def is_idle_filler_preemptible_by(self, running: gangs.Gang, gang: gangs.Gang) -> bool:
         """Return whether `running` is a placeholder gang of another tenant, which `gang` may preempt by priority alone.
 
         A placeholder only fills idle GPUs, and has no right to get them back.
         """
         priority = running.priority_as_victim
         return (
-            self.is_placeholder_priority(running.tenant, priority)
+            self.is_idle_filler_priority(running.tenant, priority)
             and running.tenant != gang.tenant
             and priority < gang.priority
         )
@@ -837,7 +856,7 @@ class Ledger:
     def could_fit_after_reclaim(self, gang: gangs.Gang) -> bool:
         """Return whether quota would allow a gang if its tenant ran nothing else and no other tenant borrowed."""
         use, tenant = self.use, gang.tenant
-        by_role = self._needs_by_role_and_model(smallest_startable_gang(gang)) if self.tree.by_model else []
+        by_role = self._needed_milli_by_role_and_model(smallest_startable_gang(gang)) if self.tree.by_model else []
         on_models = all(any(use.could_fit_after_reclaim(tenant, *each) for each in needs.items()) for needs in by_role)
         able = (
             on_models
@@ -855,7 +874,7 @@ class Ledger:
         same = gang.tenant == other.tenant
         if not self.minimum_cost_milli(gang) or (not same and self.can_start_without_borrowing(gang)):
             return False
-        if same and other.avoids_borrowing and self.may_turn_into_borrower(other, gang):
+        if same and other.avoids_borrowing and self.may_make_other_gang_borrow(other, gang):
             other = replace(other, avoids_borrowing=False)  # Only a limit can make this job stand in its way.
         if same and self.quotas:
             theirs, ceiling = minimum_size_cost_milli(other), self.tree[gang.tenant].quota_limit().ceiling
@@ -871,7 +890,9 @@ class Ledger:
         for model in () if same else (ANY, *self.tree.models.device_count_by_model):
             if used_milli := self.use.used_milli(other.tenant, model):
                 trial.use.add_usage(other.tenant, model, -used_milli)
-                trial.use.add_blocked_usage(other.tenant, model, -self.use.blocked.get((other.tenant, model), 0))
+                trial.use.record_unrequested_blocked_milli(
+                    other.tenant, model, -self.use.blocked.get((other.tenant, model), 0)
+                )
         trial.adjust_usage_by_gang(self.trimmed_to_quota(gang), +1)
         if same or not self.tree.has_tenant_objects:
             return not trial.is_within_tenant_limits(other)

@@ -307,7 +307,7 @@ class _TreeBuilder:
             # Counted cards are not borrowed from a quota that omits their product, although whole ones are barred.
             stated = frozenset(limits).union(self.models.gpus.keys() - self.models.cards.keys())
             limits = dict.fromkeys(self.models.gpus, NO_GPUS) | limits
-            of_gpus = [limit for model, limit in limits.items() if not self.models.is_non_gpu_card_product(model)]
+            of_gpus = [limit for model, limit in limits.items() if not self.models.is_non_gpu_accelerator(model)]
             limits[ANY] = Limit(
                 nominal=sum(each.nominal for each in of_gpus),
                 ceiling=min(sum(each.ceiling for each in of_gpus), UNLIMITED),
@@ -365,12 +365,13 @@ class _TreeBuilder:
                 if nominal := self.nodes[child].quota_limit(model).nominal:
                     lower = nominal * has // promised // WHOLE * WHOLE
                     self.nodes[child] = _with_lower_nominal_quota(
-                        self.nodes[child], model, lower, self.models.is_non_gpu_card_product(model)
+                        self.nodes[child], model, lower, self.models.is_non_gpu_accelerator(model)
                     )
                     self._record_problem(child, problem)
 
 
 def _is_limited_by_percent(quota: tenant_specs.GpuQuota) -> bool:
+    """Return whether a quota has a borrowing limit, and that limit or its nominal amount is a non-zero percentage."""
     return quota.borrowing_limit is not None and any(
         amount and amount.percent and amount.value for amount in (quota.nominal, quota.borrowing_limit)
     )

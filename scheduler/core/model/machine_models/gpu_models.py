@@ -76,6 +76,7 @@ def build_seven_slice_mig_profiles(
 
 
 def _memory_by_partition_size(memory_mib: int) -> tuple[int, int, int, int]:
+    """Return the MiB of a MIG partition with 1, 2, 4 and 8 of a GPU's eight memory slices."""
     return memory_mib // 8, memory_mib // 4, memory_mib // 2, memory_mib
 
 

@@ -71,7 +71,7 @@ class NodeContext:
     shares: bool
 
 
-def build_node_context(machine: nodes.NodeTopology, *, lists: bool, shares: bool) -> NodeContext:
+def build_nvlink_context(machine: nodes.NodeTopology, *, lists: bool, shares: bool) -> NodeContext:
     """Compute a node's NVLink islands and pairs, as the context for building its device entries."""
     machine = mig_modes.without_nvlinks_of_mig_gpus(machine)
     island = {gpu: members[0] for members in machine.nvlink_connected_gpu_groups() for gpu in members}
@@ -101,7 +101,7 @@ def build_gpu_entry(context: NodeContext, gpu: devices.Gpu) -> Entry:
         "nvlinkIsland": _int_attribute(context.island.get(gpu.index, -1)),
         "nvlinkPair": _int_attribute(context.pair.get(gpu.index, -1)),
         **{
-            nvlink_peers.attribute_name_for_chunk(i): _string_attribute(text)
+            nvlink_peers.nvlink_peers_attribute_name(i): _string_attribute(text)
             for i, text in enumerate(nvlink_peers.encode_gpu_links(context.machine, gpu.index))
         },
     }

@@ -26,7 +26,8 @@ Weights = dict[tuple[int, int], int]
 def pair_gpus_by_nvlink(machine: nodes.NodeTopology) -> Pairs:
     """Pair up the GPUs that have NVLinks, preferring the most links, then PCIe proximity, then adjacent indexes.
 
-    A bridge is its own pair; behind NVSwitches the pairs are neighbours on PCIe. GPUs without NVLink are in no pair.
+    Two GPUs joined by an NVLink bridge form a pair; behind NVSwitches the pairs are neighbours on PCIe. GPUs
+    without NVLink are in no pair.
     """
     weights = []
     for link in machine.nvlinks:
@@ -120,15 +121,16 @@ def _join_blocks_by_strongest_links(weight: Weights, blocks: Iterable[tuple[int,
     for block in blocks:
         ends: dict[int, tuple[int, ...]] = {}
         for tail in permutations(block):
-            longer = min((begin + tail for begin in best), key=lambda chain: _gpu_order_sort_key(weight, chain))
+            longer = min((begin + tail for begin in best), key=lambda chain: _strongest_chain_first_key(weight, chain))
             ends[tail[-1]] = min(
-                longer, ends.get(tail[-1], longer), key=lambda chain: _gpu_order_sort_key(weight, chain)
+                longer, ends.get(tail[-1], longer), key=lambda chain: _strongest_chain_first_key(weight, chain)
             )
         best = list(ends.values())
-    return min(best, key=lambda chain: _gpu_order_sort_key(weight, chain))
+    return min(best, key=lambda chain: _strongest_chain_first_key(weight, chain))
 
 
-def _gpu_order_sort_key(weight: Weights, chain: tuple[int, ...]) -> tuple[int, tuple[int, ...]]:
+def _strongest_chain_first_key(weight: Weights, chain: tuple[int, ...]) -> tuple[int, tuple[int, ...]]:
+    """Return a key that sorts GPU orders by the total link strength between neighbours, strongest first."""
     return -sum(weight[min(pair), max(pair)] for pair in pairwise(chain)), chain
 
 
@@ -139,6 +141,7 @@ def _connection_strength(machine: nodes.NodeTopology, a: int, b: int) -> int:
 
 
 def _total_weight_within(weight: Weights, gpus: tuple[int, ...]) -> int:
+    """Return the sum of the connection strengths of all pairs among `gpus`."""
     return sum(weight[pair] for pair in combinations(gpus, 2))
 
 

@@ -116,7 +116,7 @@ def mig_profiles_from_partitions(partitions: Sequence[fields.PublishedDevice]) -
     for profile, at in starts.items():
         some = next(iter(at.values()))
         width = some.int_attribute("memorySlices", 1)
-        fitting = 1 if "+me" in profile else _count_non_overlapping_instances(sorted(at), width)
+        fitting = 1 if "+me" in profile else _count_non_overlapping_mig_instances(sorted(at), width)
         where = tuple(sorted(at))
         numbers = some.int_attribute("profileId", 0), some.int_attribute("computeSlices", 1), width
         engines = devices.Engines(
@@ -274,18 +274,18 @@ def _parse_nvlink_peers(d: fields.PublishedDevice, own: int) -> list[tuple[int, 
     """Parse all of a GPU's ``nvlinkPeers`` attributes into (peer, link count, GB/s per link) tuples."""
     links: list[tuple[int, int, float]] = []
     part = 0
-    while text := d.string_attribute(nvlink_peers.attribute_name_for_chunk(part)):
+    while text := d.string_attribute(nvlink_peers.nvlink_peers_attribute_name(part)):
         try:
             links.extend(nvlink_peers.parse_gpu_links(own, text))
         except ValueError as error:
             raise d.build_field_error(
-                f"attributes.{nvlink_peers.attribute_name_for_chunk(part)}", str(error)
+                f"attributes.{nvlink_peers.nvlink_peers_attribute_name(part)}", str(error)
             ) from error
         part += 1
     return links
 
 
-def _count_non_overlapping_instances(starts: Sequence[int], width: int) -> int:
+def _count_non_overlapping_mig_instances(starts: Sequence[int], width: int) -> int:
     """Return how many MIG instances of `width` slices fit without overlap, given their sorted possible `starts`."""
     count, end = 0, 0
     for start in starts:

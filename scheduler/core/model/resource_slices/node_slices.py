@@ -115,7 +115,7 @@ def encode_node_as_slices(
     taints = dict(taints or {})
     for name in (nic.device_name for nic in machine.nics if nic.link_down):
         taints[name] = [*taints.get(name, ()), device_attributes.LINK_DOWN]
-    known = device_attributes.build_node_context(machine, lists=features.lists, shares=features.consumable)
+    known = device_attributes.build_nvlink_context(machine, lists=features.lists, shares=features.consumable)
     cut = [
         gpu for gpu in _gpus_in_first_fit_order(machine) if features.partitionable and gpu.mig_enabled and gpu.model.mig
     ]
@@ -197,6 +197,7 @@ def _entries_of_mig_gpu(context: device_attributes.NodeContext, gpu: devices.Gpu
 
 
 def _build_counter_sets(mig_gpus: Sequence[devices.Gpu]) -> list[dict[str, Any]]:
+    """Return the DRA ``sharedCounters`` entry of each MIG GPU: the capacity that its partitions draw from."""
     return [
         {"name": device_attributes.counter_set_name(gpu), "counters": device_attributes.all_mig_counters(gpu)}
         for gpu in mig_gpus

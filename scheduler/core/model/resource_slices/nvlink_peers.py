@@ -16,7 +16,7 @@ _ENTRY = re.compile(r"(\d{1,4})@(\d+(?:\.\d+)?(?:e[+-]?\d+)?):([\d,-]+)")
 _RANGE = re.compile(r"(\d{1,3})(?:-(\d{1,3}))?")
 
 
-def attribute_name_for_chunk(part: int) -> str:
+def nvlink_peers_attribute_name(part: int) -> str:
     """Return the attribute name for a chunk of the NVLink text: ``nvlinkPeers``, ``nvlinkPeers1``, and so on."""
     return f"{ATTRIBUTE}{part or ''}"
 

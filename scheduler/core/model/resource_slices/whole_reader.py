@@ -82,6 +82,7 @@ def with_network_driver_nics(
 
 
 def _product_name(d: fields.PublishedDevice) -> str:
+    """Return a device's product name from its vendor's attributes, or the driver's name if it has none."""
     return next(filter(None, map(d.string_attribute, vendors.conventions_of_driver(d.driver).product)), d.driver)
 
 

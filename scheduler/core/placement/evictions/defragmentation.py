@@ -87,10 +87,10 @@ def find_moves(
     budget = victim_search.FitCheckBudget(trials)
     least = victim_search.VictimCostBounds(snapshot, pool, gang) if trials == victim_search.NO_LIMIT else None
     need = pod_counts.compute_minimum_gpu_need(snapshot, emptied, gang, score) if least else None
-    for domain in victim_search.candidate_domains(snapshot, emptied, gang, score):
+    for domain in victim_search.domains_where_eviction_may_help(snapshot, emptied, gang, score):
         if least and least.must_cost_at_least(domain, ceiling):
             continue
-        fits = budget.wrap_fit_check(
+        fits = budget.with_call_limit(
             partial(engine.minimum_size_fits, gang=gang, score=score, tiers=tiers, within=domain)
         )
         try:
@@ -100,7 +100,7 @@ def find_moves(
         plan = (
             None
             if moved_gangs is None or len(moved_gangs) > most
-            else _place_gang_and_relocate_victims(search.restricted_to_domain(domain), moved_gangs, gang, restrict)
+            else _plan_placement_and_relocations(search.restricted_to_domain(domain), moved_gangs, gang, restrict)
         )
         if plan is not None:
             best = plan
@@ -108,13 +108,13 @@ def find_moves(
     return best or answer.with_causes_appended(Cause("NoMoves"))
 
 
-def _place_gang_and_relocate_victims(
+def _plan_placement_and_relocations(
     search: searches.PlacementSearch,
     moved_gangs: Sequence[victim_search.CandidateVictim],
     gang: gangs.Gang,
     restrict: Restriction | None,
 ) -> DefragmentationPlan | None:
-    """Plan to place `gang` without the `moved_gangs`, and then to place those. Return None if any does not fit."""
+    """Return a plan that puts `gang` where `moved_gangs` made room and those elsewhere, or None if any does not fit."""
     available = victim_search.snapshot_without_victims(search.snapshot, moved_gangs)
     placement = engine.place(available, gang, search.score, search.tiers, search.within)
     if not isinstance(placement, placements.Placement):

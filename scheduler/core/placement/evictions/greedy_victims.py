@@ -74,7 +74,7 @@ def find_victims_greedily(
     return _first_sufficient_victim_set(
         snapshot,
         sets,
-        budget.wrap_fit_check(lambda headroom: engine.minimum_size_fits(headroom, gang, search.score, search.tiers)),
+        budget.with_call_limit(lambda headroom: engine.minimum_size_fits(headroom, gang, search.score, search.tiers)),
     )
 
 
@@ -98,7 +98,10 @@ def _first_sufficient_victim_set(
 
 
 def _nodes_with_cheapest_evictions(
-    snapshot: snapshots.Snapshot, pod: demands.Demand, candidates: Sequence[victim_search.CandidateVictim], rows: Ints
+    snapshot: snapshots.Snapshot,
+    pod: demands.CompiledRequest,
+    candidates: Sequence[victim_search.CandidateVictim],
+    rows: Ints,
 ) -> list[int]:
     """Return up to `MAX_NODES` of `rows` with the lowest estimated eviction cost for one more pod.
 
@@ -144,7 +147,7 @@ class _GreedySearch:
 
     def choose_victims(self, lacking: int) -> list[int]:
         """Return the indices of victims whose eviction lets `lacking` more pods fit, or [] if that is impossible."""
-        pods = {headroom.row: self._count_pods_fitting_now(headroom) for headroom in self.headrooms}
+        pods = {headroom.row: self._max_pods_without_chosen_victims(headroom) for headroom in self.headrooms}
         while lacking > 0:
             steps = [
                 (Fraction(price, min(gain, lacking)), len(turns), turns)
@@ -160,7 +163,7 @@ class _GreedySearch:
                 headroom for headroom in self.headrooms if not leaving.isdisjoint(headroom.victim_indices.tolist())
             ):
                 del self._options[headroom.row]
-                before, pods[headroom.row] = pods[headroom.row], self._count_pods_fitting_now(headroom)
+                before, pods[headroom.row] = pods[headroom.row], self._max_pods_without_chosen_victims(headroom)
                 lacking -= pods[headroom.row] - before
         return sorted(self._chosen_victims)
 
@@ -168,7 +171,7 @@ class _GreedySearch:
         """Return a 0/1 vector that marks which of the node's gangs are already chosen as victims."""
         return np.array([turn in self._chosen_victims for turn in headroom.victim_indices.tolist()], dtype=np.int64)
 
-    def _count_pods_fitting_now(self, headroom: node_headroom.NodeHeadroom) -> int:
+    def _max_pods_without_chosen_victims(self, headroom: node_headroom.NodeHeadroom) -> int:
         """Return an upper bound on the pods that fit on a node without the victims that are chosen so far."""
         return int(headroom.max_pods_after_evictions(self._chosen_victim_flags(headroom)[None])[0])
 

@@ -63,7 +63,7 @@ def find_cheapest_plan(
         each for each in _shortlist_victims(candidates, plan) if each.cost_with_pdb_tie_break < _total_victim_cost(plan)
     ]
     sets = _list_cheaper_victim_sets(
-        movable, _total_victim_cost(plan), quota, partial(_victim_sets_that_might_suffice, search, gang, movable)
+        movable, _total_victim_cost(plan), quota, partial(_mask_of_promising_victim_sets, search, gang, movable)
     )
     return _plan_for_first_sufficient_set(search, gang, itertools.islice(sets, trials), plan)
 
@@ -99,8 +99,8 @@ def _shortlist_victims(
     victims = {victim.gang.name for victim in plan.victims}
 
     def order(candidate: victim_search.CandidateVictim) -> tuple[bool, float, str]:
-        held = sum(max(1, grant.gpu_milli) for grant in candidate.grants)
-        return candidate.gang.name not in victims, candidate.eviction_cost / held, candidate.gang.name
+        gpu_milli = sum(max(1, grant.gpu_milli) for grant in candidate.grants)
+        return candidate.gang.name not in victims, candidate.eviction_cost / gpu_milli, candidate.gang.name
 
     movable = sorted((candidate for candidate in candidates if candidate.gang.preemptible), key=order)[:MAX_CANDIDATES]
     while (
@@ -133,7 +133,7 @@ def _list_cheaper_victim_sets(
         yield tuple(movable[turn] for turn in np.flatnonzero(sets[row]).tolist())
 
 
-def _victim_sets_that_might_suffice(
+def _mask_of_promising_victim_sets(
     search: searches.PlacementSearch, gang: gangs.Gang, movable: Sequence[victim_search.CandidateVictim], sets: Ints
 ) -> NDArray[np.bool_]:
     """Return for each victim set whether each role, on its own, might fit. It is True unless counts rule that out."""

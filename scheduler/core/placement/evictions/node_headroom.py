@@ -35,7 +35,7 @@ class NodeHeadroom:
     """
 
     snapshot: snapshots.Snapshot
-    pod: demands.Demand
+    pod: demands.CompiledRequest
     row: int
     victim_indices: Ints
     milli: Ints
@@ -63,7 +63,7 @@ class NodeHeadroom:
             has_blocking_share = snapshot.milli_used_by_other_modes(pod.request.sharing, row) > sets @ self.other_modes
             free = np.where(has_blocking_share & (free < snapshots.FULL), 0, free)
         if pod.parts:
-            fit = device_capacity.count_fitting_multipart_pods(free // pod.gpu_milli, pod, slice(row, row + 1))
+            fit = device_capacity.count_fitting_multi_selector_pods(free // pod.gpu_milli, pod, slice(row, row + 1))
             return np.minimum(fit.astype(np.int64), self.most)
         usable = device_capacity.eligible_gpu_matrix(pod, snapshot.topology.width, slice(row, row + 1))
         if pod.kind is requests.RequestKind.MIG:
@@ -83,7 +83,7 @@ def all_subsets_matrix(size: int) -> Ints:
 
 def build_node_headrooms(
     snapshot: snapshots.Snapshot,
-    pod: demands.Demand,
+    pod: demands.CompiledRequest,
     movable: Sequence[victim_search.CandidateVictim],
     rows: Collection[int],
     most: device_capacity.Counts,
@@ -105,13 +105,20 @@ def build_node_headrooms(
 
 
 def _build_headroom_of_node(
-    snapshot: snapshots.Snapshot, pod: demands.Demand, row: int, there: dict[int, list[snapshots.Grant]], most: int
+    snapshot: snapshots.Snapshot,
+    pod: demands.CompiledRequest,
+    row: int,
+    there: dict[int, list[snapshots.Grant]],
+    most: int,
 ) -> NodeHeadroom:
     """Tabulate one node's free resources and those of its candidate victims. `there` has the grants of each victim."""
     names = [name for name, _ in pod.request.resources]
     each = np.array([1, pod.cpu_milli, pod.memory_mib, pod.nics, *(amount for _, amount in pod.request.resources)])
     free = [snapshot.pods_free[row], snapshot.cpu_free[row], snapshot.memory_free[row]]
-    free += [int(snapshot.nic_mask[row]).bit_count(), *(snapshot.free_amount_by_node(name)[row] for name in names)]
+    free += [
+        int(snapshot.nic_mask[row]).bit_count(),
+        *(snapshot.free_extra_resource_by_node(name)[row] for name in names),
+    ]
     milli, other_modes, slices = np.zeros((3, len(there), snapshot.topology.width), dtype=np.int64)
     amounts = np.zeros((len(there), len(each)), dtype=np.int64)
     for place, grants in enumerate(there.values()):

@@ -22,7 +22,7 @@ class MinimumGpuNeed:
     free: Sequence[int]
     most: Sequence[int]
 
-    def count_pods_fitting_on_node(self, node: int, freed: int) -> int:
+    def max_pods_after_freeing(self, node: int, freed: int) -> int:
         """Return an upper bound on the pods that fit on a node once evictions have `freed` so many milli-GPUs there."""
         return min(self.most[node], (self.free[node] + freed) // self.milli)
 
@@ -53,17 +53,17 @@ class MissingPodCounter:
     _freed: dict[int, int] = field(default_factory=dict)
 
     def __post_init__(self) -> None:
-        self.missing_pods = self.need.pods - sum(self.need.count_pods_fitting_on_node(node, 0) for node in self.nodes)
+        self.missing_pods = self.need.pods - sum(self.need.max_pods_after_freeing(node, 0) for node in self.nodes)
 
-    def count_grants_as_freed(self, grants: Iterable[snapshots.Grant], sign: int = 1) -> None:
+    def record_grants_as_freed(self, grants: Iterable[snapshots.Grant], sign: int = 1) -> None:
         """Count grants as free, or with a `sign` of -1 as taken again."""
         for grant in grants:
             if grant.node in self.nodes:
                 before = self._freed.get(grant.node, 0)
                 after = self._freed[grant.node] = before + sign * grant.gpu_milli
-                self.missing_pods -= self.need.count_pods_fitting_on_node(
+                self.missing_pods -= self.need.max_pods_after_freeing(
                     grant.node, after
-                ) - self.need.count_pods_fitting_on_node(grant.node, before)
+                ) - self.need.max_pods_after_freeing(grant.node, before)
 
     def would_fit_after_freeing(self, grants: Sequence[snapshots.Grant]) -> bool:
         """Return whether all pods would fit if these grants were free too."""
@@ -74,7 +74,7 @@ class MissingPodCounter:
         gained = 0
         for node, milli in more.items():
             before = self._freed.get(node, 0)
-            gained += self.need.count_pods_fitting_on_node(node, before + milli) - self.need.count_pods_fitting_on_node(
+            gained += self.need.max_pods_after_freeing(node, before + milli) - self.need.max_pods_after_freeing(
                 node, before
             )
         return gained >= self.missing_pods

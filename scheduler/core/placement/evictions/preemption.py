@@ -57,7 +57,8 @@ def plan_preemption(
 
     Notes
     -----
-    The cheapest victim set of any domain in `victim_search.candidate_domains` wins. Ties go to fewer victims, then to the
+    The cheapest victim set of any domain in `victim_search.domains_where_eviction_may_help` wins.
+    Ties go to fewer victims, then to the
     domain tried first. The set is always minimal, and optimal if a domain has at most
     `victim_search.MAX_EXHAUSTIVE_CANDIDATES` candidates.
     """
@@ -91,10 +92,10 @@ def plan_preemption(
     least = victim_search.VictimCostBounds(snapshot, movable, gang) if trials == victim_search.NO_LIMIT else None
     need = pod_counts.compute_minimum_gpu_need(snapshot, emptied, gang, score) if least else None
     try:
-        for domain in victim_search.candidate_domains(snapshot, emptied, gang, score):
+        for domain in victim_search.domains_where_eviction_may_help(snapshot, emptied, gang, score):
             if least and least.must_cost_at_least(domain, ceiling):
                 continue
-            fits = budget.wrap_fit_check(
+            fits = budget.with_call_limit(
                 partial(engine.minimum_size_fits, gang=gang, score=score, tiers=tiers, within=domain)
             )
             cleared = victim_search.find_victims_in_domain(snapshot, movable, domain, fits, ceiling, need)
@@ -102,7 +103,7 @@ def plan_preemption(
                 best = victims = cleared
                 ceiling = sum(victim.cost_with_pdb_tie_break for victim in cleared)
         # All victims are needed within their domain, but some may not be once the gang can use the whole cluster.
-        anywhere = budget.wrap_fit_check(partial(engine.minimum_size_fits, gang=gang, score=score, tiers=tiers))
+        anywhere = budget.with_call_limit(partial(engine.minimum_size_fits, gang=gang, score=score, tiers=tiers))
         victims = victim_search.drop_unneeded_victims(snapshot, victims, anywhere)
     except victim_search.SearchLimitReached:
         if best is None:

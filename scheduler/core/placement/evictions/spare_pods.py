@@ -16,8 +16,12 @@ class EvictionUnit(NamedTuple):
     ranks: range
 
 
-def list_eviction_units(gang: gangs.Gang, staying: int) -> Iterator[EvictionUnit]:
-    """Yield a gang's units in rank order, without those that contain one of its first `staying` pods."""
+def list_evictable_pod_groups(gang: gangs.Gang, staying: int) -> Iterator[EvictionUnit]:
+    """Yield the groups of a gang's pods that can only be evicted together, in rank order.
+
+    A group (an `EvictionUnit`) is a segment or a single pod, or a whole role that does not divide into segments.
+    Groups that contain one of the gang's first `staying` pods are left out.
+    """
     first, sizes = 0, dict(gang.division.segments)
     for role in gang.roles:
         step = role.segment.size if role.segment else sizes.get(role.name, 1)
@@ -59,8 +63,11 @@ class ShrinkableVictim:
     stalls: bool
     quota_of: Callable[[gangs.Gang], int]
 
-    def filter_losable_units(self, wanted: Iterable[EvictionUnit]) -> list[EvictionUnit]:
-        """Return those of `wanted` that the gang can lose together. Earlier ones take precedence."""
+    def evictable_subset_of_groups(self, wanted: Iterable[EvictionUnit]) -> list[EvictionUnit]:
+        """Return the pod groups of `wanted` that can be evicted together while the gang keeps its minimum sizes.
+
+        Earlier groups take precedence.
+        """
         counts = Counter({role.name: role.count for role in self.gang.roles})
         minimums = {role: each for each in self.minimums for role in each.roles}
         left = {each: sum(counts[role] for role in each.roles) for each in self.minimums}
@@ -77,13 +84,13 @@ class ShrinkableVictim:
             spare -= pods
         return taken
 
-    def can_lose_units(self, lost: Sequence[EvictionUnit]) -> bool:
-        """Return whether losing these units, highest ranks first, takes no further pod with them."""
+    def can_evict_only_groups(self, lost: Sequence[EvictionUnit]) -> bool:
+        """Return whether these pod groups, highest ranks first, can be evicted without ending any further pod."""
         is_all = sum(len(unit.ranks) for unit in lost) == len(self.whole.grants)
-        return self.may_end if is_all else len(self.filter_losable_units(lost)) == len(lost)
+        return self.may_end if is_all else len(self.evictable_subset_of_groups(lost)) == len(lost)
 
-    def victim_losing_units(self, lost: Iterable[EvictionUnit]) -> victim_search.CandidateVictim:
-        """Return the victim that loses just these units."""
+    def victim_losing_pod_groups(self, lost: Iterable[EvictionUnit]) -> victim_search.CandidateVictim:
+        """Return a victim for evicting only these pod groups, with their grants, eviction cost and freed quota."""
         whole, ranks = self.whole, {rank for unit in lost for rank in unit.ranks}
         keeps = tuple(rank for rank in range(len(whole.grants)) if rank not in ranks)
         if not keeps:
@@ -97,39 +104,43 @@ class ShrinkableVictim:
         return replace(
             part,
             cost=cost,
-            quota=whole.quota and whole.quota - self.quota_of(gangs.subset_without_role_layout(self.gang, set(keeps))),
+            quota=whole.quota
+            and whole.quota - self.quota_of(gangs.subset_without_topology_rules(self.gang, set(keeps))),
         )
 
     def victim_losing_most_pods(self) -> victim_search.CandidateVictim:
         """Return the victim that loses as many pods as it can, from its highest rank down."""
-        return self.victim_losing_units(self.filter_losable_units(self.units))
+        return self.victim_losing_pod_groups(self.evictable_subset_of_groups(self.units))
 
-    def victim_losing_one_unit(self) -> victim_search.CandidateVictim:
-        """Return the victim that loses only its last unit."""
-        return self.victim_losing_units(self.filter_losable_units(self.units)[:1])
+    def victim_losing_last_pod_group(self) -> victim_search.CandidateVictim:
+        """Return a victim for evicting only the gang's last pod group that it can run without."""
+        return self.victim_losing_pod_groups(self.evictable_subset_of_groups(self.units)[:1])
 
     def find_smallest_sufficient_loss(
         self, suffices: Callable[[victim_search.CandidateVictim], bool]
     ) -> victim_search.CandidateVictim | None:
-        """Return the victim that loses only the units that `suffices` needs, or None if the gang cannot afford that."""
+        """Return a victim for evicting only the pod groups needed to make `suffices` true.
+
+        Return None if no eviction suffices, or if the gang cannot run without those groups.
+        """
 
         def needed(certain: list[EvictionUnit], some: list[EvictionUnit]) -> list[EvictionUnit]:
             """Halving takes few checks if few units are needed. `certain` suffices with `some`, and not without."""
             if len(some) == 1:
                 return some
             high, low = some[: len(some) // 2], some[len(some) // 2 :]
-            if suffices(self.victim_losing_units(certain + high)):
+            if suffices(self.victim_losing_pod_groups(certain + high)):
                 return needed(certain, high)
             low = needed(certain + high, low)
-            return low if suffices(self.victim_losing_units(certain + low)) else needed(certain + low, high) + low
+            return low if suffices(self.victim_losing_pod_groups(certain + low)) else needed(certain + low, high) + low
 
-        if not suffices(self.victim_losing_units(self.units)):
+        if not suffices(self.victim_losing_pod_groups(self.units)):
             return None
         lost = needed([], list(self.units))
-        if not self.can_lose_units(lost):
-            others = self.filter_losable_units(dict.fromkeys((*lost, *self.units)))
-            lost = needed([], others) if suffices(self.victim_losing_units(others)) else []
-        return self.victim_losing_units(lost) if lost and self.can_lose_units(lost) else None
+        if not self.can_evict_only_groups(lost):
+            others = self.evictable_subset_of_groups(dict.fromkeys((*lost, *self.units)))
+            lost = needed([], others) if suffices(self.victim_losing_pod_groups(others)) else []
+        return self.victim_losing_pod_groups(lost) if lost and self.can_evict_only_groups(lost) else None
 
 
 def proportional_share_rounded_up(amount: int, part: int, whole: int) -> int:

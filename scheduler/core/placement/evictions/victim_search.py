@@ -44,7 +44,7 @@ class FitCheckBudget:
 
     left: int = NO_LIMIT
 
-    def wrap_fit_check(self, fits: Fits) -> Fits:
+    def with_call_limit(self, fits: Fits) -> Fits:
         """Wrap `fits` so that each call uses up one unit of the budget, and raises `SearchLimitReached` if none is left."""
 
         def ask(snapshot: snapshots.Snapshot) -> bool:
@@ -86,7 +86,7 @@ class CandidateVictim:
 
     @property
     def freed_gpu_milli(self) -> int:
-        """The milli-GPUs of its grants, at least 1 for each."""
+        """The milli-GPUs that evicting this victim frees. A pod without GPUs counts as 1."""
         return sum(max(1, grant.gpu_milli) for grant in self.grants)
 
     @property
@@ -124,6 +124,7 @@ def total_freed_quota(victims: Iterable[CandidateVictim]) -> int:
 
 
 def build_victim_table(movable: Sequence[CandidateVictim]) -> VictimTable:
+    """Return arrays with one row per grant of the candidate victims: its node, milli-GPUs (at least 1) and victim."""
     rows = [
         (grant.node, max(1, grant.gpu_milli), turn) for turn, holder in enumerate(movable) for grant in holder.grants
     ]
@@ -138,7 +139,7 @@ def snapshot_without_victims(snapshot: snapshots.Snapshot, victims: Sequence[Can
     return available
 
 
-def candidate_domains(
+def domains_where_eviction_may_help(
     snapshot: snapshots.Snapshot, emptied: snapshots.Snapshot, gang: gangs.Gang, score: scorings.Scoring
 ) -> list[int]:
     """Return the domains in which evictions could let the gang fit, finest level and smallest shortfall first.
@@ -158,10 +159,10 @@ def candidate_domains(
     row = next(row for row, count in enumerate(counts) if count)
     limit = domain_capacity.resolve_role_constraints(fabric_tree, gang.constraint, gang.roles[row])
     wanted = score.compile_request(gang.roles[row].request)
-    able = domain_capacity.count_pods_per_domain(
+    able = domain_capacity.count_fitting_pods_by_domain(
         fabric_tree, node_capacity.count_fitting_pods_by_node(emptied, wanted), limit
     )
-    current = domain_capacity.count_pods_per_domain(
+    current = domain_capacity.count_fitting_pods_by_domain(
         fabric_tree, node_capacity.count_fitting_pods_by_node(snapshot, wanted), limit
     )
     required = fabric_tree.level_index(gang.constraint.required) if gang.constraint.required else 0
@@ -195,7 +196,7 @@ class VictimCostBounds:
         self._min_cost_by_node = [0 if free >= pods[0] else math.inf for free in self._free]
         for node, freed in on_node.items():
             if self._free[node] < pods[0]:
-                self._min_cost_by_node[node] = self._min_cost_to_free(pods[0] - self._free[node], freed)
+                self._min_cost_by_node[node] = self._cost_lower_bound_for_freeing(pods[0] - self._free[node], freed)
 
     def must_cost_at_least(self, domain: int, ceiling: int) -> bool:
         """Return True only if all victims that let the gang fit in a domain are sure to cost `ceiling` or more."""
@@ -204,7 +205,7 @@ class VictimCostBounds:
         if min(self._min_cost_by_node[rows]) >= ceiling:
             return True
         return (
-            self._min_cost_to_free(
+            self._cost_lower_bound_for_freeing(
                 self._need - sum(self._free[rows]),
                 _gpu_milli_by_victim_in_domain(self._snapshot, self._movable, domain),
             )
@@ -215,7 +216,7 @@ class VictimCostBounds:
         """Return the nodes on which victims that cost less than `ceiling` might let a pod of the first role fit."""
         return {node for node, burden in enumerate(self._min_cost_by_node) if burden < ceiling}
 
-    def _min_cost_to_free(self, lacking: int, freed: dict[int, int]) -> float:
+    def _cost_lower_bound_for_freeing(self, lacking: int, freed: dict[int, int]) -> float:
         """Return a lower bound on the cost of victims that free `lacking` milli-GPUs.
 
         The most expensive victim costs at least as much as the one with which the cheapest gangs reach that amount. And
@@ -294,15 +295,15 @@ def _choose_victims_by_gpu_counts(
     for victim in inside:
         if tally.missing_pods <= 0:
             break
-        tally.count_grants_as_freed(victim.grants)
+        tally.record_grants_as_freed(victim.grants)
         chosen[id(victim)] = victim
     for spared in sorted(chosen.values(), key=_most_expensive_first_key):
-        tally.count_grants_as_freed(spared.grants, -1)
+        tally.record_grants_as_freed(spared.grants, -1)
         if tally.missing_pods > 0:
-            tally.count_grants_as_freed(spared.grants)
+            tally.record_grants_as_freed(spared.grants)
         else:
             del chosen[id(spared)]
-    tally.count_grants_as_freed(grants_of_victims(chosen.values()), -1)
+    tally.record_grants_as_freed(grants_of_victims(chosen.values()), -1)
     return tuple(chosen.values())
 
 

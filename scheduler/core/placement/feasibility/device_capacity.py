@@ -22,11 +22,11 @@ ALL = slice(None)
 
 
 def count_pods_fitting_free_gpus(
-    snapshot: snapshots.Snapshot, pod: demands.Demand, part: NodeSelection = ALL
+    snapshot: snapshots.Snapshot, pod: demands.CompiledRequest, part: NodeSelection = ALL
 ) -> Counts:
     """Return how many pods fit on each node of `part`, considering only GPUs. Unschedulable nodes may be counted."""
     if pod.parts:
-        return count_fitting_multipart_pods(
+        return count_fitting_multi_selector_pods(
             snapshot.free_milli_for_sharing_mode(pod.request.sharing, part) // np.int32(pod.gpu_milli), pod, part
         )
     match pod.kind:
@@ -45,12 +45,20 @@ def count_pods_fitting_free_gpus(
 
 
 def count_pods_from_free_devices(free: NDArray[np.uint8], each: int) -> NDArray[np.uint8]:
-    """Divide the nodes' free devices by a pod's request. A node has far fewer than 255, but a pod may request more."""
+    """Return how many pods of `each` devices fit on each node, given its number of `free` devices.
+
+    A node has far fewer than 255 devices, but a pod may request more.
+    """
     return free // np.uint8(min(each, 255))
 
 
-def count_fitting_multipart_pods(places: NDArray[np.integer], pod: demands.Demand, part: NodeSelection) -> Counts:
-    """Return how many pods with a multi-part GPU request fit, if each requested GPU must be a distinct matching device.
+def count_fitting_multi_selector_pods(
+    places: NDArray[np.integer], pod: demands.CompiledRequest, part: NodeSelection
+) -> Counts:
+    """Return how many pods fit on each node if a pod requests several sets of GPUs ("parts") with different selectors.
+
+    Each requested GPU must be a distinct device that matches its selector.
+
 
     Parameters
     ----------
@@ -74,7 +82,7 @@ def count_fitting_multipart_pods(places: NDArray[np.integer], pod: demands.Deman
 
 
 def count_fitting_mig_partitions(
-    snapshot: snapshots.Snapshot, pod: demands.Demand, part: NodeSelection = ALL
+    snapshot: snapshots.Snapshot, pod: demands.CompiledRequest, part: NodeSelection = ALL
 ) -> Counts:
     """Return how many more partitions of the pod's profile every node holds, in the best order of placing them."""
     used = snapshot.slices_used[part]
@@ -84,19 +92,19 @@ def count_fitting_mig_partitions(
     return np.asarray(np.where(usable, capacity, 0).sum(axis=1, dtype=np.int32))
 
 
-def eligible_gpu_matrix(pod: demands.Demand, width: int, part: NodeSelection = ALL) -> NDArray[np.bool_]:
+def eligible_gpu_matrix(pod: demands.CompiledRequest, width: int, part: NodeSelection = ALL) -> NDArray[np.bool_]:
     """Return the eligible GPUs of every node as a row of flags, shape (N, width)."""
     columns = np.arange(width, dtype=np.uint32)
     return (pod.eligible[part, None] >> columns & np.uint32(1)).astype(np.bool_)
 
 
-def _are_all_gpus_eligible(fleet: topologies.Topology, pod: demands.Demand, part: NodeSelection) -> bool:
+def _are_all_gpus_eligible(fleet: topologies.Topology, pod: demands.CompiledRequest, part: NodeSelection) -> bool:
     """Return whether every GPU of the nodes matches the request. In that common case no masking is needed."""
     return bool((pod.eligible[part] == fleet.all_gpus[part]).all())
 
 
 def count_pods_under_device_constraints(
-    snapshot: snapshots.Snapshot, pod: demands.Demand, part: NodeSelection = ALL
+    snapshot: snapshots.Snapshot, pod: demands.CompiledRequest, part: NodeSelection = ALL
 ) -> Counts:
     """Return how many pods fit on each node under the pod's device constraints. Unschedulable nodes may be counted.
 
@@ -139,7 +147,7 @@ def count_pods_with_distinct_groups(gpus: Counts, nics: Counts, own_gpus: int, o
 
 
 def count_free_devices_by_group(
-    snapshot: snapshots.Snapshot, pod: demands.Demand, part: NodeSelection
+    snapshot: snapshots.Snapshot, pod: demands.CompiledRequest, part: NodeSelection
 ) -> tuple[Counts, Counts]:
     """Count the available GPUs and NICs separately, by node and attribute group, for a pod with a distinct constraint.
 
@@ -154,7 +162,9 @@ def count_free_devices_by_group(
     return gpus, nics
 
 
-def count_device_sets_by_group(snapshot: snapshots.Snapshot, pod: demands.Demand, part: NodeSelection = ALL) -> Counts:
+def count_device_sets_by_group(
+    snapshot: snapshots.Snapshot, pod: demands.CompiledRequest, part: NodeSelection = ALL
+) -> Counts:
     """Count how many of a pod's sets of matching devices fit, by node of `part` and by attribute group.
 
     An attribute group is the devices of a node with one value of the constrained attribute, such as one NUMA node.
@@ -184,13 +194,13 @@ def count_device_sets_by_group(snapshot: snapshots.Snapshot, pod: demands.Demand
         amount,
     ) in rule.takes:  # The groups of one NUMA node share its resource, so the first ones get it.
         there = pod.groups.numa[layout_indices] == numa
-        left = np.maximum(snapshot.free_amount_by_node(resource)[part], 0) // amount
+        left = np.maximum(snapshot.free_extra_resource_by_node(resource)[part], 0) // amount
         served = np.minimum((sets_per_group * there).cumsum(axis=1), left[:, None])
         sets_per_group = np.where(there, np.diff(served, axis=1, prepend=0), sets_per_group).astype(np.int32)
     return sets_per_group
 
 
-def describe_device_constraints(pod: demands.Demand) -> str:
+def describe_device_constraints(pod: demands.CompiledRequest) -> str:
     """Describe the pod's device constraints for a message, such as "sets of devices that agree in numa"."""
     rules = pod.request.device_constraints
     verb = "differ" if rules[0].distinct else "agree"

@@ -69,7 +69,7 @@ class RoleConstraints:
         """
         return ((self.segment, self.segment_size), *self.inner)
 
-    def indivisible_pod_count(self, level: int) -> int:
+    def largest_segment_within_level(self, level: int) -> int:
         """Return the size of the largest segment that cannot be split across domains of `level`, or 1 if there is none.
 
         A segment is a group of consecutive pods of a role that must share one domain.
@@ -151,7 +151,7 @@ class RoleCapacity:
     in_whole_segments: Ints
 
 
-def count_pods_per_domain(
+def count_fitting_pods_by_domain(
     fabric_tree: trees.CompiledTree, counts: node_capacity.Counts | Ints, limit: RoleConstraints
 ) -> RoleCapacity:
     """Compute how many pods of a role fit in every domain, applying spread limits and segments to per-node counts.
@@ -180,7 +180,9 @@ def count_pods_per_domain(
     for level, rounds, number in sorted(steps, key=lambda step: (-step[0], step[1])):
         if not rounds:
             below = fabric_tree.level >= level
-            per_domain[below] = np.minimum(per_domain[below], number - number % limit.indivisible_pod_count(level))
+            per_domain[below] = np.minimum(
+                per_domain[below], number - number % limit.largest_segment_within_level(level)
+            )
         else:
             at = fabric_tree.level == level
             per_domain[at] -= per_domain[at] % number

@@ -10,9 +10,9 @@ from scheduler.core.placement.feasibility import domain_capacity
 from scheduler.core.snapshot import demands, snapshots
 
 
-def count_gangs_that_must_finish(
+def min_gangs_that_must_finish(
     snapshot: snapshots.Snapshot,
-    pod: demands.Demand,
+    pod: demands.CompiledRequest,
     role_capacity: domain_capacity.RoleCapacity,
     need: int,
     leaving: Iterable[Sequence[snapshots.Grant]],

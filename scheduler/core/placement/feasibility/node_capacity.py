@@ -45,7 +45,7 @@ class ResourceLimit:
 
 
 def count_fitting_pods_by_node(
-    snapshot: snapshots.Snapshot, pod: demands.Demand, lo: int = 0, hi: int | None = None
+    snapshot: snapshots.Snapshot, pod: demands.CompiledRequest, lo: int = 0, hi: int | None = None
 ) -> Counts:
     """Return how many pods of one request every node of an interval can take now.
 
@@ -82,21 +82,23 @@ def count_fitting_pods_by_node(
     for kind, count in pod.request.accelerators:
         np.minimum(fit, _free_accelerators_by_node(snapshot, kind)[part] // count, out=fit)
     for name, amount in pod.request.resources:
-        np.minimum(fit, snapshot.free_amount_by_node(name)[part] // amount, out=fit)
+        np.minimum(fit, snapshot.free_extra_resource_by_node(name)[part] // amount, out=fit)
     np.maximum(fit, 0, out=fit)
     fit *= snapshot.up[part]
     return fit.astype(np.int32)
 
 
 def max_pods_over_alternatives(
-    snapshot: snapshots.Snapshot, pod: requests.PodRequest, compiled: Callable[[requests.PodRequest], demands.Demand]
+    snapshot: snapshots.Snapshot,
+    pod: requests.PodRequest,
+    compiled: Callable[[requests.PodRequest], demands.CompiledRequest],
 ) -> Counts:
     """Return an upper bound on the pods that fit on each node, by summing over the request and its alternatives."""
     first, *others = (count_fitting_pods_by_node(snapshot, compiled(variant)) for variant in (pod, *pod.alternatives))
     return sum(others, first)
 
 
-def pod_limits_by_resource(snapshot: snapshots.Snapshot, pod: demands.Demand) -> Iterator[ResourceLimit]:
+def pod_limits_by_resource(snapshot: snapshots.Snapshot, pod: demands.CompiledRequest) -> Iterator[ResourceLimit]:
     """Yield a `ResourceLimit` for each requested resource, GPUs first, with the pods per node that this resource alone allows.
 
     `count_fitting_pods_by_node` equals the minimum of their `pods`. The limits are computed only to explain a rejection.
@@ -127,7 +129,7 @@ def pod_limits_by_resource(snapshot: snapshots.Snapshot, pod: demands.Demand) ->
     for kind, count in pod.request.accelerators:
         plain.append((reasons.Reason.ACCELERATORS, kind, count, _free_accelerators_by_node(snapshot, kind)))
     for name, count in pod.request.resources:
-        plain.append((reasons.Reason.RESOURCE, name, count, snapshot.free_amount_by_node(name)))
+        plain.append((reasons.Reason.RESOURCE, name, count, snapshot.free_extra_resource_by_node(name)))
     is_open = np.logical_and(pod.eligible, up).astype(np.int64)
     for reason, unit, each, amount in plain:
         if each:
@@ -135,7 +137,7 @@ def pod_limits_by_resource(snapshot: snapshots.Snapshot, pod: demands.Demand) ->
             yield ResourceLimit(reason, unit, each, usable, np.minimum(usable // each, UNLIMITED).astype(np.int32))
 
 
-def _free_gpu_units_by_node(snapshot: snapshots.Snapshot, pod: demands.Demand) -> NDArray[np.int64]:
+def _free_gpu_units_by_node(snapshot: snapshots.Snapshot, pod: demands.CompiledRequest) -> NDArray[np.int64]:
     """Return each node's free GPU capacity in the unit of the request: whole GPUs, milli-GPUs or MIG partitions."""
     match pod.kind:
         case requests.RequestKind.WHOLE:
@@ -149,12 +151,12 @@ def _free_gpu_units_by_node(snapshot: snapshots.Snapshot, pod: demands.Demand) -
             return device_capacity.count_fitting_mig_partitions(snapshot, pod).astype(np.int64)
 
 
-def _gpu_units_per_pod(pod: demands.Demand) -> int:
+def _gpu_units_per_pod(pod: demands.CompiledRequest) -> int:
     """Return a pod's GPU request in its own unit: whole GPUs, milli-GPUs or MIG partitions."""
     return pod.total_gpu_milli if pod.kind is requests.RequestKind.SHARE else pod.gpus
 
 
-def _gpu_unit_name(pod: demands.Demand) -> str:
+def _gpu_unit_name(pod: demands.CompiledRequest) -> str:
     """Return the unit of a pod's GPU request for messages, such as "GPUs" or "GPU milli"."""
     if pod.kind is requests.RequestKind.SHARE:
         return "GPU milli"
@@ -163,7 +165,7 @@ def _gpu_unit_name(pod: demands.Demand) -> str:
     return f"{pod.request.mig} partitions" if pod.kind is requests.RequestKind.MIG else "GPUs"
 
 
-def _gpu_shortage_reason(pod: demands.Demand) -> reasons.Reason:
+def _gpu_shortage_reason(pod: demands.CompiledRequest) -> reasons.Reason:
     """Return the reason code for a pod that lacks GPUs or MIG partitions."""
     return reasons.Reason.PARTITION if pod.kind is requests.RequestKind.MIG else reasons.Reason.GPUS
 

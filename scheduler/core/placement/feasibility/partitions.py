@@ -51,7 +51,7 @@ def tabulate_fitting_instances_by_gpu(layouts: demands.Layouts, width: int) -> N
 
 
 def count_fitting_instances_per_gpu(
-    pod: demands.Demand, layout_indices: NDArray[np.integer], used: NDArray[np.integer]
+    pod: demands.CompiledRequest, layout_indices: NDArray[np.integer], used: NDArray[np.integer]
 ) -> NDArray[np.int32]:
     """Return how many MIG instances of the pod's profile still fit on each GPU of some nodes.
 
@@ -69,7 +69,7 @@ def count_fitting_instances_per_gpu(
 
 
 @lru_cache(maxsize=64)
-def remaining_capacity_scores(model: devices.GpuModel) -> NDArray[np.int32]:
+def mig_capacity_score_table(model: devices.GpuModel) -> NDArray[np.int32]:
     """Score the remaining MIG capacity of a GPU for each of the 512 masks of used slices.
 
     The score sums, over all profiles, the instances that still fit times their memory slices. A full-size profile
@@ -83,9 +83,9 @@ def remaining_capacity_scores(model: devices.GpuModel) -> NDArray[np.int32]:
 
 
 @lru_cache(maxsize=512)
-def remaining_capacity_scores_by_gpu(hardware_layout: shapes.NodeShape) -> tuple[tuple[int, ...], ...]:
+def mig_capacity_score_tables_by_gpu(hardware_layout: shapes.NodeShape) -> tuple[tuple[int, ...], ...]:
     """Return, for each GPU of a node type, a table that scores its remaining MIG capacity by the mask of used slices."""
-    return tuple(tuple(remaining_capacity_scores(gpu.model).tolist()) for gpu in hardware_layout.machine.gpus)
+    return tuple(tuple(mig_capacity_score_table(gpu.model).tolist()) for gpu in hardware_layout.machine.gpus)
 
 
 def choose_least_fragmenting_position(
@@ -104,14 +104,14 @@ def choose_least_fragmenting_position(
 
     Notes
     -----
-    The criteria, in order, are an already partitioned GPU, the least loss of `remaining_capacity_scores`, the lowest
+    The criteria, in order, are an already partitioned GPU, the least loss of `mig_capacity_score_table`, the lowest
     GPU, and the first placement. Positions that would block a further instance of the same profile are skipped, so
     repeated calls place as many instances as `fitting_instances_by_used_slices` counts.
     """
     mine = fitting_instances_by_used_slices(placements)
     keys = [
         (not used[gpu], table[used[gpu]] - table[used[gpu] | mask], gpu, turn)
-        for gpu, table in enumerate(remaining_capacity_scores_by_gpu(hardware_layout))
+        for gpu, table in enumerate(mig_capacity_score_tables_by_gpu(hardware_layout))
         if usable >> gpu & 1
         for turn, mask in enumerate(placements)
         if not used[gpu] & mask and mine[used[gpu] | mask] == mine[used[gpu]] - 1
@@ -122,7 +122,7 @@ def choose_least_fragmenting_position(
     return gpu, placements[turn]
 
 
-def position_sort_key(
+def mig_position_sort_key(
     hardware_layout: shapes.NodeShape, used: Sequence[int], place: tuple[int, int]
 ) -> tuple[bool, int, int]:
     """Return the sort key of a ``(GPU, slice mask)`` position for a MIG instance. Lower is better.
@@ -130,7 +130,7 @@ def position_sort_key(
     Already partitioned GPUs come first, then the least loss of remaining MIG capacity, then the lowest GPU.
     """
     gpu, mask = place
-    table = remaining_capacity_scores_by_gpu(hardware_layout)[gpu]
+    table = mig_capacity_score_tables_by_gpu(hardware_layout)[gpu]
     return not used[gpu], table[used[gpu]] - table[used[gpu] | mask], gpu
 
 

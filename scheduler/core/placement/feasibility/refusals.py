@@ -25,7 +25,7 @@ def unknown_level_rejection(
 
 
 def diagnose_rejection(
-    snapshot: snapshots.Snapshot, gang: gangs.Gang, wanted: Sequence[demands.Demand], within: int = 0
+    snapshot: snapshots.Snapshot, gang: gangs.Gang, wanted: Sequence[demands.CompiledRequest], within: int = 0
 ) -> reasons.Rejection:
     """Diagnose why the engine found no placement for a gang, and return the rejection.
 
@@ -82,7 +82,7 @@ def without_transient_constraints(gang: gangs.Gang) -> gangs.Gang:
 
 
 def list_free_and_needed_totals(
-    snapshot: snapshots.Snapshot, wanted: Sequence[demands.Demand], counts: Sequence[int]
+    snapshot: snapshots.Snapshot, wanted: Sequence[demands.CompiledRequest], counts: Sequence[int]
 ) -> Iterator[tuple[reasons.Reason, str, Ints, int]]:
     """Yield ``(reason, unit, free amount per domain, total needed by all roles)`` for GPUs, CPU, memory and pod slots."""
     whole = [pod.gpus if pod.kind is requests.RequestKind.WHOLE else 0 for pod in wanted]
@@ -144,7 +144,7 @@ def _rejection_in_empty_cluster(
 
 
 def _find_rejection_by_counts(
-    snapshot: snapshots.Snapshot, gang: gangs.Gang, wanted: Sequence[demands.Demand], within: int = 0
+    snapshot: snapshots.Snapshot, gang: gangs.Gang, wanted: Sequence[demands.CompiledRequest], within: int = 0
 ) -> reasons.Rejection | None:
     """Return why the gang's minimum size does not fit the snapshot, or None if counts do not rule it out."""
     counts = minimum_pod_counts_by_role(gang)
@@ -190,7 +190,11 @@ def _has_larger_shortfall(block: reasons.Rejection, other: reasons.Rejection) ->
 
 
 def _rejection_for_roles_together(
-    snapshot: snapshots.Snapshot, gang: gangs.Gang, wanted: Sequence[demands.Demand], counts: Sequence[int], within: int
+    snapshot: snapshots.Snapshot,
+    gang: gangs.Gang,
+    wanted: Sequence[demands.CompiledRequest],
+    counts: Sequence[int],
+    within: int,
 ) -> reasons.Rejection | None:
     """Return why the roles do not fit in one domain together, or None if counts do not rule that out."""
     alike, summed = (
@@ -201,10 +205,14 @@ def _rejection_for_roles_together(
 
 
 def _rejection_for_identical_roles(
-    snapshot: snapshots.Snapshot, gang: gangs.Gang, wanted: Sequence[demands.Demand], counts: Sequence[int], within: int
+    snapshot: snapshots.Snapshot,
+    gang: gangs.Gang,
+    wanted: Sequence[demands.CompiledRequest],
+    counts: Sequence[int],
+    within: int,
 ) -> reasons.Rejection | None:
     """Merge the unconstrained roles with identical requests, and return a rejection if their combined pods do not fit."""
-    together: dict[gangs.Role, tuple[demands.Demand, int]] = {}
+    together: dict[gangs.Role, tuple[demands.CompiledRequest, int]] = {}
     for role, pod, count in zip(gang.roles, wanted, counts, strict=True):
         unnamed = gangs.Role("", 1, role.request)
         if replace(role, name="", count=1) == unnamed and not role.request.caps:
@@ -220,7 +228,7 @@ def _rejection_for_identical_roles(
 
 def find_rejection_for_role(
     snapshot: snapshots.Snapshot,
-    pod: demands.Demand,
+    pod: demands.CompiledRequest,
     limit: domain_capacity.RoleConstraints,
     need: int,
     within: int = 0,
@@ -243,7 +251,7 @@ def find_rejection_for_role(
         counts *= short_resources.node_mask_of_domain(snapshot, within)
     if before is not None:
         counts = (counts - before).astype(np.int32)
-    capacity = domain_capacity.count_pods_per_domain(fabric_tree, counts, limit)
+    capacity = domain_capacity.count_fitting_pods_by_domain(fabric_tree, counts, limit)
     vertex, most = domain_capacity.find_domain_fitting_most_pods(fabric_tree, capacity, within)
     if most >= need:
         return None
@@ -274,7 +282,7 @@ def _blocking_topology_reason(
     def holds(without: domain_capacity.RoleConstraints) -> bool:
         return (
             domain_capacity.find_domain_fitting_most_pods(
-                fabric_tree, domain_capacity.count_pods_per_domain(fabric_tree, counts, without)
+                fabric_tree, domain_capacity.count_fitting_pods_by_domain(fabric_tree, counts, without)
             ).pods
             >= need
         )
@@ -290,7 +298,11 @@ def _blocking_topology_reason(
 
 
 def _rejection_for_total_resources(
-    snapshot: snapshots.Snapshot, gang: gangs.Gang, wanted: Sequence[demands.Demand], counts: Sequence[int], within: int
+    snapshot: snapshots.Snapshot,
+    gang: gangs.Gang,
+    wanted: Sequence[demands.CompiledRequest],
+    counts: Sequence[int],
+    within: int,
 ) -> reasons.Rejection | None:
     """Return a rejection if no domain of the required level has enough of some resource for all roles together."""
     fabric_tree = snapshot.topology.tree

@@ -29,16 +29,16 @@ def find_permanent_rejection(fleet: topologies.Topology, gang: gangs.Gang) -> re
 def _rejection_in_empty_cluster(fleet: topologies.Topology, gang: gangs.Gang) -> reasons.Rejection | None:
     """Return a rejection if the roles together exceed their eligible nodes in the empty cluster, otherwise None."""
     wanted = [
-        smallest_demand_of_alternatives(role.request, partial(demands.compile_pod_request, fleet))
+        lower_bound_demand_of_alternatives(role.request, partial(demands.compile_pod_request, fleet))
         for role in gang.roles
     ]
     block = find_shared_pool_shortage(node_capacity.empty_cluster_snapshot(fleet), gang, wanted)
     return replace(block, reason=reasons.Reason.TOO_LARGE) if block and not block.level else block
 
 
-def smallest_demand_of_alternatives(
-    request: requests.PodRequest, compiled: Callable[[requests.PodRequest], demands.Demand]
-) -> demands.Demand:
+def lower_bound_demand_of_alternatives(
+    request: requests.PodRequest, compiled: Callable[[requests.PodRequest], demands.CompiledRequest]
+) -> demands.CompiledRequest:
     """Merge a pod's alternative requests into a lower bound: the smallest amounts, and every GPU that any accepts."""
     each = [compiled(pod) for pod in (request, *request.alternatives)]
     return replace(
@@ -51,7 +51,7 @@ def smallest_demand_of_alternatives(
 
 
 def find_shared_pool_shortage(
-    snapshot: snapshots.Snapshot, gang: gangs.Gang, wanted: Sequence[demands.Demand], within: int = 0
+    snapshot: snapshots.Snapshot, gang: gangs.Gang, wanted: Sequence[demands.CompiledRequest], within: int = 0
 ) -> reasons.Rejection | None:
     """Return a rejection if the roles' total needs exceed a pool of nodes that they are limited to, otherwise None.
 
@@ -81,7 +81,7 @@ def find_shared_pool_shortage(
 
 
 def _list_free_and_needed_in_pool(
-    snapshot: snapshots.Snapshot, pool: Gpus, pods: Sequence[tuple[demands.Demand, int]]
+    snapshot: snapshots.Snapshot, pool: Gpus, pods: Sequence[tuple[demands.CompiledRequest, int]]
 ) -> Iterator[tuple[reasons.Reason, str, NDArray[np.integer], int]]:
     """Yield ``(reason, unit, free amount per node, total needed)`` for each resource of the ``(demand, count)`` pairs."""
     whole = [(pod.gpus, count) for pod, count in pods if pod.kind is requests.RequestKind.WHOLE and pod.gpus]

@@ -18,7 +18,7 @@ DEVICE_REASONS = (reasons.Reason.GPUS, reasons.Reason.PARTITION, reasons.Reason.
 
 def resource_shortage_rejection(
     snapshot: snapshots.Snapshot,
-    pod: demands.Demand,
+    pod: demands.CompiledRequest,
     need: int,
     domain: int,
     within: int,
@@ -48,7 +48,7 @@ def resource_shortage_rejection(
             replace(each, free=each.free - before * each.each, pods=(each.pods - before).astype(np.int32))
             for each in free_limits
         ]
-    empty, oversized = _limits_in_empty_cluster(snapshot.topology, pod, within)
+    empty, oversized = _empty_cluster_limits_and_rejection(snapshot.topology, pod, within)
     if oversized:
         return oversized
     alone = [int(limit.pods.sum(dtype=np.int64)) for limit in free_limits]
@@ -84,7 +84,7 @@ def resource_shortage_rejection(
 
 
 def resources_whose_freeing_suffices(
-    snapshot: snapshots.Snapshot, pod: demands.Demand, need: int
+    snapshot: snapshots.Snapshot, pod: demands.CompiledRequest, need: int
 ) -> Iterator[node_capacity.ResourceLimit]:
     """Yield each resource that, if entirely freed, would let `need` pods fit. Yield nothing if they already fit."""
     now = list(node_capacity.pod_limits_by_resource(snapshot, pod))
@@ -100,7 +100,7 @@ def resources_whose_freeing_suffices(
             yield limit
 
 
-def _fragmented_gpus_cause(pod: demands.Demand, limit: node_capacity.ResourceLimit) -> Cause:
+def _fragmented_gpus_cause(pod: demands.CompiledRequest, limit: node_capacity.ResourceLimit) -> Cause:
     """Return the cause for a pod that fits on no node because the free GPU capacity is fragmented."""
     is_share = pod.kind is requests.RequestKind.SHARE
     if pod.parts and pod.gpus > 1:
@@ -111,8 +111,8 @@ def _fragmented_gpus_cause(pod: demands.Demand, limit: node_capacity.ResourceLim
 
 
 @fleet_caches.cache_per_topology(16)
-def _limits_in_empty_cluster(
-    fleet: topologies.Topology, pod: demands.Demand, within: int
+def _empty_cluster_limits_and_rejection(
+    fleet: topologies.Topology, pod: demands.CompiledRequest, within: int
 ) -> tuple[Limits, reasons.Rejection | None]:
     """Return a pod's limits in the empty cluster, which callers must not change, and why it fits no node at all."""
     idle = node_capacity.empty_cluster_snapshot(fleet)
@@ -141,7 +141,7 @@ def node_mask_of_domain(snapshot: snapshots.Snapshot, domain: int) -> NDArray[np
     return mask
 
 
-def _resource_limits_in_domain(snapshot: snapshots.Snapshot, pod: demands.Demand, domain: int) -> Limits:
+def _resource_limits_in_domain(snapshot: snapshots.Snapshot, pod: demands.CompiledRequest, domain: int) -> Limits:
     """Return, for each requested resource, how many such pods it allows on each node, with zeros outside `domain`."""
     every = node_capacity.pod_limits_by_resource(snapshot, pod)
     if not domain:

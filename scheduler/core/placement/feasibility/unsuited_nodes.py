@@ -15,7 +15,7 @@ MAX_LISTED_NAMES = 3
 
 
 def no_eligible_node_rejection(
-    fleet: topologies.Topology, pod: demands.Demand, level: str, need: int
+    fleet: topologies.Topology, pod: demands.CompiledRequest, level: str, need: int
 ) -> reasons.Rejection:
     """Return the rejection for a pod with no eligible node, blaming the first filter that eliminates them all.
 
@@ -51,7 +51,7 @@ def no_eligible_node_rejection(
     return reasons.Rejection("", reason, level, missing=need, causes=(cause,))
 
 
-def list_node_exclusion_causes(fleet: topologies.Topology, pod: demands.Demand) -> Iterator[Cause]:
+def list_node_exclusion_causes(fleet: topologies.Topology, pod: demands.CompiledRequest) -> Iterator[Cause]:
     """Yield causes that describe which nodes the pod's selector, untolerated taints and other rules eliminate."""
     if pod.admitted is None:
         return
@@ -76,7 +76,9 @@ def list_node_exclusion_causes(fleet: topologies.Topology, pod: demands.Demand) 
         yield Cause.from_facts("Excluded", domains=domains, causes=rules)
 
 
-def list_spread_rule_causes(tree: trees.CompiledTree, gang: gangs.Gang, pod: demands.Demand) -> Iterable[Cause]:
+def list_spread_rule_causes(
+    tree: trees.CompiledTree, gang: gangs.Gang, pod: demands.CompiledRequest
+) -> Iterable[Cause]:
     """Return a cause for each of the gang's hard spread rules at a level where the pod has excluded domains."""
     vertices = trees.vertex_index_by_name(tree)
     levels = {int(tree.level[vertices[name]]) for name in pod.request.nodes.closed if name in vertices}
@@ -88,7 +90,7 @@ def list_spread_rule_causes(tree: trees.CompiledTree, gang: gangs.Gang, pod: dem
 
 
 def _excluded_domains_and_causes(
-    fleet: topologies.Topology, pod: demands.Demand, able: node_masks.Mask
+    fleet: topologies.Topology, pod: demands.CompiledRequest, able: node_masks.Mask
 ) -> tuple[tuple[str, ...], tuple[Cause, ...]]:
     """Return the pod's excluded domains that contain nodes of `able`, and a cause for each transient requirement."""
     vertices, first, last = trees.vertex_index_by_name(fleet.tree), fleet.tree.first_node, fleet.tree.last_node
@@ -121,7 +123,7 @@ def _cause_for_spread_rule(rule: gangs.Balance) -> Cause:
     return Cause.from_facts("PodsPerDomain", label=rule.level, most=rule.most)
 
 
-def _nodes_with_matching_devices(fleet: topologies.Topology, pod: demands.Demand) -> node_masks.Mask:
+def _nodes_with_matching_devices(fleet: topologies.Topology, pod: demands.CompiledRequest) -> node_masks.Mask:
     """Return a mask of the nodes with devices that match the pod, ignoring its node constraints."""
     return _eligible_node_mask_cached(fleet, replace(pod.request, nodes=node_constraints.EVERYWHERE))
 
@@ -133,7 +135,7 @@ def _eligible_node_mask_cached(fleet: topologies.Topology, pod: requests.PodRequ
 
 
 def _count_untolerated_taints(
-    fleet: topologies.Topology, pod: demands.Demand, nodes: node_masks.Mask
+    fleet: topologies.Topology, pod: demands.CompiledRequest, nodes: node_masks.Mask
 ) -> tuple[tuple[node_constraints.Taint, int], ...]:
     """Return the taints of some nodes that a pod does not tolerate, with their counts, the most frequent first."""
     wanted = pod.request.nodes
@@ -143,7 +145,7 @@ def _count_untolerated_taints(
     return tuple(sorted(Counter(barring).items(), key=lambda entry: (-entry[1], entry[0])))
 
 
-def _describe_requested_devices(pod: demands.Demand) -> str:
+def _describe_requested_devices(pod: demands.CompiledRequest) -> str:
     """Describe the requested devices for a message, such as "GPUs of A or B"."""
     kind = f"{pod.request.mig} partitions" if pod.kind is requests.RequestKind.MIG else "GPUs"
     return f"{kind} of {' or '.join(pod.request.gpu_models)}" if pod.request.gpu_models else kind

@@ -29,7 +29,7 @@ class DeviceOption(NamedTuple):
     mb_s: int
 
 
-def describe_grant_as_option(fleet: topologies.Topology, grant: snapshots.Grant) -> DeviceOption:
+def device_links_and_bandwidth(fleet: topologies.Topology, grant: snapshots.Grant) -> DeviceOption:
     """Return how the devices of a grant are connected, and their bandwidth, for comparison with other devices."""
     links, hardware_layout = gang_links.describe_links_of_grant(fleet, grant), fleet.shapes[fleet.shape[grant.node]]
     is_known = links.path in PATHS and grant.milli == snapshots.FULL and not links.by_kubelet
@@ -38,7 +38,8 @@ def describe_grant_as_option(fleet: topologies.Topology, grant: snapshots.Grant)
 
 
 def list_link_improvements(own: DeviceOption, other: DeviceOption) -> tuple[Gain, ...]:
-    """Return in what `other` is better, or () if it is not better as a whole.
+    """Return the aspects (NVLink, sockets, NICs, bandwidth) in which `other` beats `own`; () if not better overall.
+
 
     More NVLink outweighs everything else. Otherwise `other` must be worse in nothing. It may have any GPU model that the
     request accepts. What is unknown on either side is not compared.
@@ -63,7 +64,7 @@ def list_link_improvements(own: DeviceOption, other: DeviceOption) -> tuple[Gain
 
 
 def best_devices_in_empty_cluster(
-    fleet: topologies.Topology, pod: demands.Demand, own: DeviceOption
+    fleet: topologies.Topology, pod: demands.CompiledRequest, own: DeviceOption
 ) -> DeviceOption | None:
     """Return the best devices that the empty cluster has for a pod, or None if none are better than its `own`."""
     best = None
@@ -74,7 +75,10 @@ def best_devices_in_empty_cluster(
 
 
 def find_better_free_devices(
-    snapshot: snapshots.Snapshot, pod: demands.Demand, own: DeviceOption, among: NDArray[np.bool_] | None = None
+    snapshot: snapshots.Snapshot,
+    pod: demands.CompiledRequest,
+    own: DeviceOption,
+    among: NDArray[np.bool_] | None = None,
 ) -> DeviceOption | None:
     """Return free devices that are better than a pod's `own`, on one of the nodes `among`, or None."""
     return next(
@@ -83,12 +87,13 @@ def find_better_free_devices(
 
 
 @fleet_caches.cache_per_topology(256)
-def _options_in_empty_cluster(fleet: topologies.Topology, pod: demands.Demand) -> tuple[DeviceOption, ...]:
+def _options_in_empty_cluster(fleet: topologies.Topology, pod: demands.CompiledRequest) -> tuple[DeviceOption, ...]:
+    """Return the sets of devices that a pod could get in the empty cluster, each with its links and bandwidth."""
     return tuple(_list_free_device_options(node_capacity.empty_cluster_snapshot(fleet), pod))
 
 
 def _list_free_device_options(
-    snapshot: snapshots.Snapshot, pod: demands.Demand, among: NDArray[np.bool_] | None = None
+    snapshot: snapshots.Snapshot, pod: demands.CompiledRequest, among: NDArray[np.bool_] | None = None
 ) -> Iterator[DeviceOption]:
     """Yield free devices for a pod on one node of each kind and state, the engine's choice first."""
     fleet, fits = snapshot.topology, node_capacity.count_fitting_pods_by_node(snapshot, pod) > 0
@@ -105,7 +110,7 @@ def _list_free_device_options(
     order = np.lexsort(states)
     is_first = np.diff(states[:, order], prepend=-1).any(axis=0)
     for row in np.sort(rows[order[is_first]]).tolist():
-        yield describe_grant_as_option(
+        yield device_links_and_bandwidth(
             fleet, device_choice.choose_devices_on_node(snapshot, pod, row, 1, "best-subset")[0]
         )
         if pod.kind is requests.RequestKind.WHOLE and pod.groups is None and not pod.parts:
@@ -135,4 +140,4 @@ def _options_for_all_gpu_subsets(
         snapshots.Grant(node, mask, snapshots.FULL, nic_mask=hardware_layout.best_free_nic_mask(mask, *nics))
         for mask in masks
     )
-    return tuple(dict.fromkeys(describe_grant_as_option(fleet, grant) for grant in grants))
+    return tuple(dict.fromkeys(device_links_and_bandwidth(fleet, grant) for grant in grants))

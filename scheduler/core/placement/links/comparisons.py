@@ -82,21 +82,28 @@ class ClusterAtPlacement:
         return set[str]().union(*self.reservations)
 
 
-def compare_links_with_best(
+def rate_placement_link_quality(
     gang: gangs.Gang,
     placement: placements.Placement,
     score: scorings.Scoring,
     tiers: bandwidths.Tiers = bandwidths.DEFAULT,
     moment: ClusterAtPlacement | None = None,
 ) -> Comparison:
-    """Compare a placement with the best for `gang`, as it was submitted. Without `moment`, no reasons are known."""
+    """Rate a placement's device and network links against the best that the cluster could give `gang` as submitted.
+
+    The result is best, worse (with the shortfalls), unknown, or single if no devices communicate. Without `moment`,
+    the cluster's state at placement, the reasons for the shortfalls are not known.
+    """
     fleet, grants = score.topology, placement.grants
     is_joint = gang.communicates and sum(bool(grant.mask) for grant in grants) > 1
     linked = [rank for rank, grant in enumerate(grants) if _has_communicating_devices(grant)]
     if not (linked or is_joint):
         return Comparison(quality="single")
     search = _ShortfallFinder(gang, placement, score, tiers, moment)
-    shortfalls = (*search.shortfalls_inside_pods(linked), *(search.shortfalls_between_pods() if is_joint else ()))
+    shortfalls = (
+        *search.link_shortfalls_inside_pods(linked),
+        *(search.link_shortfalls_between_pods() if is_joint else ()),
+    )
     if shortfalls:
         return Comparison(quality="worse", shortfalls=shortfalls)
     is_open = any(_has_uncertain_links(fleet, grants[rank]) for rank in linked) or (
@@ -131,8 +138,11 @@ class _ShortfallFinder:
     def topology(self) -> topologies.Topology:
         return self.score.topology
 
-    def shortfalls_inside_pods(self, ranks: Collection[int]) -> Iterator[Shortfall]:
-        """Yield the shortfalls inside the pods. The reason of each is that of the first pod that has it."""
+    def link_shortfalls_inside_pods(self, ranks: Collection[int]) -> Iterator[Shortfall]:
+        """Yield each way in which the pods' own GPUs and NICs are linked worse than the empty cluster would allow.
+
+        The reason of each shortfall is that of the first pod that has it.
+        """
         grants, wanted = self.placement.grants, self._demands_by_rank()
         counts, first = Counter[tuple[object, ...]](), dict[tuple[object, ...], int]()
         for rank in (rank for rank in ranks if rank < len(wanted) and wanted[rank].gpus):
@@ -142,7 +152,7 @@ class _ShortfallFinder:
             first.setdefault(alike, rank)
         found: dict[Kind, Shortfall] = {}
         for alike, rank in first.items():
-            own = better_devices.describe_grant_as_option(self.topology, grants[rank])
+            own = better_devices.device_links_and_bandwidth(self.topology, grants[rank])
             if (best := better_devices.best_devices_in_empty_cluster(self.topology, wanted[rank], own)) is None:
                 continue
             kinds = better_devices.list_link_improvements(own, best)
@@ -155,17 +165,17 @@ class _ShortfallFinder:
                 found[kind] = msgspec.structs.replace(found[kind], pods=found[kind].pods + counts[alike])
         return iter(found.values())
 
-    def shortfalls_between_pods(self) -> Iterator[Shortfall]:
-        """Yield the shortfalls between the pods."""
-        if spread := self._find_spread_shortfall():
+    def link_shortfalls_between_pods(self) -> Iterator[Shortfall]:
+        """Yield each way in which the pods are linked to each other worse than they could be, such as a wider domain."""
+        if spread := self._find_needless_domain_spanning():
             yield spread
         if gang_links.interconnect_between_pods(self.topology, self.placement.grants) == "network":
-            yield from filter(None, (self._find_rail_shortfall(), self._find_separate_pods_shortfall()))
+            yield from filter(None, (self._find_nic_rail_mismatch(), self._find_unused_nvlinks_between_pods()))
 
-    def _demands_by_rank(self) -> list[demands.Demand]:
+    def _demands_by_rank(self) -> list[demands.CompiledRequest]:
         """Return what each pod requested. Of alternative requests, it is the one that the pod got."""
         choices = self.placement.choices or (0,) * len(self.placement.grants)
-        known: dict[tuple[str, int], demands.Demand] = {}
+        known: dict[tuple[str, int], demands.CompiledRequest] = {}
         for (_, role, _), choice in zip(self.gang.pods_in_rank_order(), choices, strict=False):
             if (role.name, choice) not in known:
                 request: requests.PodRequest = (role.request, *role.request.alternatives)[choice]
@@ -184,9 +194,9 @@ class _ShortfallFinder:
         return free
 
     def _reason_for_worse_devices(
-        self, grant: snapshots.Grant, pod: demands.Demand, own: better_devices.DeviceOption
+        self, grant: snapshots.Grant, pod: demands.CompiledRequest, own: better_devices.DeviceOption
     ) -> tuple[Reason, str]:
-        """Return why a pod did not get better devices, and a node on which some were free."""
+        """Return why a pod did not get better-linked devices, and a node on which some were free, or ""."""
         if self.moment is None or self.moment.had_running_pods:
             return "running" if self.moment else "unrecorded", ""
         free, is_reserved = self._snapshot_without_grants([grant]), np.zeros(len(self.topology.nodes), dtype=np.bool_)
@@ -213,7 +223,7 @@ class _ShortfallFinder:
         is_known = {self.placement.level, *engine.hard_constraint_levels(self.gang)} <= set(levels)
         return levels[levels.index(self.placement.level) + 1 : -1] if is_known else ()
 
-    def _find_spread_shortfall(self) -> Shortfall | None:
+    def _find_needless_domain_spanning(self) -> Shortfall | None:
         """Return a shortfall if the gang spans several domains of a level although one could hold it, otherwise None.
 
         The shortfall names the finest such level above the node.
@@ -227,7 +237,11 @@ class _ShortfallFinder:
             if not self._fits_in_one_domain(empty, placed, level):
                 break
             best = level
-        return Shortfall(kind="spread", reason=self._reason_for_spread(placed, best), level=best) if best else None
+        return (
+            Shortfall(kind="spread", reason=self._reason_for_spanning_domains(placed, best), level=best)
+            if best
+            else None
+        )
 
     def _gang_restricted_to_granted_models(self) -> gangs.Gang:
         """Return the placed pods, restricted to the GPU models that they got. Other machines need not be better."""
@@ -242,7 +256,7 @@ class _ShortfallFinder:
             roles.append(replace(role, request=replace(role.request, gpu_models=own)) if own else role)
         return replace(placed, roles=tuple(roles))
 
-    def _reason_for_spread(self, placed: gangs.Gang, level: str) -> Reason:
+    def _reason_for_spanning_domains(self, placed: gangs.Gang, level: str) -> Reason:
         """Return why the gang was not placed in a single domain of `level`."""
         if self.moment is None or self.moment.had_running_pods:
             return "running" if self.moment else "unrecorded"
@@ -259,8 +273,11 @@ class _ShortfallFinder:
         whole = replace(gang, min_member=0, constraint=replace(gang.constraint, required=level))
         return engine.minimum_size_fits(snapshot, whole, self.score, self.tiers)
 
-    def _find_rail_shortfall(self) -> Shortfall | None:
-        """Return a shortfall if identically wired nodes use NICs on different rails, so traffic must change rails."""
+    def _find_nic_rail_mismatch(self) -> Shortfall | None:
+        """Return a shortfall if identically wired nodes use NICs on different rails, otherwise None.
+
+        A rail is the NICs of one index on all nodes. Traffic between such nodes must change rails.
+        """
         nics_by_node: dict[int, int] = {}
         for grant in self.placement.grants:
             if grant.mask and grant.nic_mask:
@@ -275,7 +292,7 @@ class _ShortfallFinder:
             common &= mask | int(self.moment.snapshot.nic_mask[node])
         return Shortfall(kind="rails", reason="taken" if common.bit_count() < masks[-1].bit_count() else "outweighed")
 
-    def _find_separate_pods_shortfall(self) -> Shortfall | None:
+    def _find_unused_nvlinks_between_pods(self) -> Shortfall | None:
         """Return a shortfall if pods that share a node would be faster as one pod, which could use its NVLinks."""
         grants, unions = self.placement.grants, dict[int, int]()
         for grant in grants:

@@ -81,7 +81,11 @@ class NodeTree(_Value, frozen=True):
 def build_node_tree(
     machine: nodes.NodeTopology, holders: Mapping[str, Sequence[DeviceHolder]] | None = None, failed: Iterable[str] = ()
 ) -> NodeTree:
-    """Return the tree of a node. `holders` and `failed` name whole GPUs and NICs as the ResourceSlices do."""
+    """Return a node's GPUs and NICs as a tree for display, grouped by CPU socket and PCIe branch.
+
+    `holders` says who uses each device, and `failed` which are broken. Both name whole GPUs and NICs as the
+    ResourceSlices do.
+    """
     by_kubelet, holders, failed = plugin_resources.is_device_plugin_node(machine), holders or {}, set(failed)
     located = {} if by_kubelet else holders
     parts: dict[int, dict[tuple[str, str], list[TreeDevice]]] = {}
@@ -92,7 +96,7 @@ def build_node_tree(
         has_failed = not by_kubelet and (leaf.failed or leaf.name in failed)
         leaf = msgspec.structs.replace(leaf, holders=tuple(located.get(leaf.name, ())), failed=has_failed)
         parts.setdefault(pod_links.socket_of_device(machine, device), {}).setdefault(branch, []).append(leaf)
-    kind: Literal["socket", "numa"] = "socket" if pod_links.reports_all_sockets(machine) else "numa"
+    kind: Literal["socket", "numa"] = "socket" if pod_links.has_complete_cpu_socket_data(machine) else "numa"
     return NodeTree(
         node=machine.name,
         machine=machine.machine,
@@ -110,7 +114,7 @@ def build_node_tree(
     )
 
 
-def holders_selecting_devices(names: Iterable[str]) -> dict[str, list[DeviceHolder]]:
+def selection_markers_by_device(names: Iterable[str]) -> dict[str, list[DeviceHolder]]:
     """Return `holders` for `build_node_tree` that mark the named GPUs, MIG partitions and NICs as selected."""
     holders: dict[str, list[DeviceHolder]] = {}
     for name in names:
@@ -135,7 +139,7 @@ def _build_pcie_branches(parts: Mapping[tuple[str, str], Sequence[TreeDevice]]) 
 
 
 def _nvlink_connected_gpu_groups(machine: nodes.NodeTopology) -> tuple[tuple[str, ...], ...]:
-    """Return the groups of GPU names for `NodeTree.nvlinks`."""
+    """Return the names of the GPUs that NVLink joins: as groups if every group is fully linked, else as linked pairs."""
     links = pod_links.working_nvlinks_among(machine, machine.gpus)
     peers: dict[int, set[int]] = {}
     for link in links:

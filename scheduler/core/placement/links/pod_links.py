@@ -68,9 +68,11 @@ def describe_pod_links(machine: nodes.NodeTopology, grant: snapshots.Grant) -> P
         milli=grant.milli,
         path=path,
         nvlink_pairs=pairs.get(path, 0),
-        sockets=len({socket_of_device(machine, gpu) for gpu in located}) if reports_all_sockets(machine) else 0,
+        sockets=len({socket_of_device(machine, gpu) for gpu in located})
+        if has_complete_cpu_socket_data(machine)
+        else 0,
         numa_nodes=len({gpu.numa for gpu in located}),
-        has_sockets=reports_all_sockets(machine),
+        has_sockets=has_complete_cpu_socket_data(machine),
         gpu_reach=max(reaches, key=REACHES.index, default="unknown"),
         nics=_nic_proximities_to_gpus(machine, gpus if is_exact else [], grant.nic_mask),
         by_kubelet=not is_exact,
@@ -100,7 +102,7 @@ def grant_from_device_names(
     )
 
 
-def reports_all_sockets(machine: nodes.NodeTopology) -> bool:
+def has_complete_cpu_socket_data(machine: nodes.NodeTopology) -> bool:
     """Return whether the node reports the socket of every NUMA node that has a GPU or NIC."""
     located = (device for group in (machine.gpus, machine.nics) for device in group)
     return bool(machine.sockets) and all(device.numa < len(machine.sockets) for device in located)
@@ -108,11 +110,14 @@ def reports_all_sockets(machine: nodes.NodeTopology) -> bool:
 
 def socket_of_device(machine: nodes.NodeTopology, device: distances.Position) -> int:
     """Return a device's socket, or its NUMA node if the node reports no sockets, or -1 if that is unknown too."""
-    return machine.sockets[device.numa] if device.numa >= 0 and reports_all_sockets(machine) else device.numa
+    return machine.sockets[device.numa] if device.numa >= 0 and has_complete_cpu_socket_data(machine) else device.numa
 
 
 def nearest_shared_component(machine: nodes.NodeTopology, a: distances.Position, b: distances.Position) -> Reach:
-    """Return the nearest part of the node that two devices share."""
+    """Return the closest hardware that two devices share: PCIe "switch", PCIe "root" or CPU "socket".
+
+    The result is "remote" if they are on different sockets, and "unknown" without their NUMA nodes.
+    """
     distance = distances.pcie_distance(a, b)
     if distance <= distances.Distance.PXB:
         return "switch"

@@ -60,15 +60,22 @@ def inner_of_nested_domains(fabric_tree: trees.CompiledTree, vertex: int, within
 vertices = trees.vertex_index_by_name
 
 
-def count_unfitting_pods_by_node(snapshot: snapshots.Snapshot, pod: demands.Demand, where: AssignedDomains) -> Ints:
+def count_unfitting_pods_by_node(
+    snapshot: snapshots.Snapshot, pod: demands.CompiledRequest, where: AssignedDomains
+) -> Ints:
     """Return, for each preassigned node, how many of its assigned pods do not fit."""
     assert where.nodes is not None
     capacity = node_capacity.count_fitting_pods_by_node(snapshot, pod)[where.nodes]
     return np.asarray(np.maximum(np.array(where.counts, dtype=np.int64) - capacity, 0))
 
 
-def no_capacity_rejection(
-    snapshot: snapshots.Snapshot, gang: gangs.Gang, role: gangs.Role, pod: demands.Demand, vertex: int, need: int
+def assigned_domain_full_rejection(
+    snapshot: snapshots.Snapshot,
+    gang: gangs.Gang,
+    role: gangs.Role,
+    pod: demands.CompiledRequest,
+    vertex: int,
+    need: int,
 ) -> reasons.Rejection:
     """Return the rejection for a role whose `need` pods do not fit in its preassigned domain `vertex`."""
     tree = snapshot.topology.tree

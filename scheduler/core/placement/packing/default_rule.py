@@ -39,7 +39,7 @@ class ScoredDistribution:
 
 
 def rank_pod_distributions(
-    search: searches.PlacementSearch, pod: demands.Demand, capacity: domain_capacity.RoleCapacity, need: int
+    search: searches.PlacementSearch, pod: demands.CompiledRequest, capacity: domain_capacity.RoleCapacity, need: int
 ) -> list[ScoredDistribution]:
     """Return scored candidate distributions of `need` pods over nodes, cheapest first, or [] if the role does not fit.
 
@@ -51,7 +51,7 @@ def rank_pod_distributions(
     Notes
     -----
     1. `domain_capacity.finest_fitting_domains` gives the domains of the finest level at which the whole role fits.
-    2. They are sorted by free GPUs, capacity for this role, `packs.emptiness_tie_keys` and preorder, all ascending. The first
+    2. They are sorted by free GPUs, capacity for this role, `packs.emptiness_by_domain` and preorder, all ascending. The first
        `MAX_DOMAINS_TO_PRICE` are used, or `MAX_NODES_TO_PRICE` of each GPU model if they are nodes.
     3. A node gives one pack, and steps 4 and 5 are then skipped. `packs.distribute_pods_over_nodes` packs a larger
        domain in each of `FILL_STRATEGIES`.
@@ -74,34 +74,37 @@ def rank_pod_distributions(
 
 
 def score_and_sort_distributions(
-    search: searches.PlacementSearch, pod: demands.Demand, candidates: Sequence[packs.PodDistribution]
+    search: searches.PlacementSearch, pod: demands.CompiledRequest, candidates: Sequence[packs.PodDistribution]
 ) -> list[ScoredDistribution]:
     """Price distributions of equally many pods over nodes, and return them cheapest first."""
     if not candidates:
         return []
-    priced = gang_prices.price_with_crossing_costs(search, pod, candidates)
-    if any(model_prices.applicable_term_weights(search, pod)):
+    priced = gang_prices.price_with_domain_spanning_costs(search, pod, candidates)
+    if any(model_prices.applicable_gpu_model_weights(search, pod)):
         priced = model_prices.add_gpu_model_costs(search, pod, candidates, priced)
     order = sorted(range(len(candidates)), key=lambda turn: (priced[turn].total, turn))
     return [ScoredDistribution(candidates[turn], priced[turn]) for turn in order]
 
 
 def _list_candidate_distributions(
-    search: searches.PlacementSearch, pod: demands.Demand, role_capacity: domain_capacity.RoleCapacity, need: int
+    search: searches.PlacementSearch,
+    pod: demands.CompiledRequest,
+    role_capacity: domain_capacity.RoleCapacity,
+    need: int,
 ) -> Iterator[packs.PodDistribution]:
     """Yield candidate distributions of `need` pods over nodes, for scoring.
 
     They use the smallest domains that fit, then only the nodes of each GPU model, then only the emptiest nodes.
     """
     tree = search.topology_tree
-    dear = packs.emptiness_tie_keys(search.snapshot)
+    dear = packs.emptiness_by_domain(search.snapshot)
     vertices = _fitting_domains_fullest_first(search, role_capacity, need, dear)
     if not len(vertices):
         return
     nodes = domain_capacity.build_tree_index(tree).node[vertices]
     if nodes[0] >= 0:
         model_of_node = speed_prices.number_gpu_models(search.snapshot.topology).model_of_node
-        model = model_of_node[nodes] * any(model_prices.applicable_term_weights(search, pod))
+        model = model_of_node[nodes] * any(model_prices.applicable_gpu_model_weights(search, pod))
         first = np.sort(
             np.concatenate([np.flatnonzero(model == each)[:MAX_NODES_TO_PRICE] for each in np.unique(model)])
         )
@@ -119,15 +122,15 @@ def _list_candidate_distributions(
     yield from packed(role_capacity, FILL_STRATEGIES)
     level = int(tree.level[vertices[0]])
     coarsest = role_capacity.constraints.preferred if level >= role_capacity.constraints.preferred else 0
-    if any(model_prices.applicable_term_weights(search, pod)):
+    if any(model_prices.applicable_gpu_model_weights(search, pod)):
         for capacity in model_prices.split_capacity_by_gpu_model(search.snapshot.topology, role_capacity.pods):
-            own = domain_capacity.count_pods_per_domain(tree, capacity, role_capacity.constraints)
+            own = domain_capacity.count_fitting_pods_by_domain(tree, capacity, role_capacity.constraints)
             vertices = _fitting_domains_fullest_first(search, own, need, dear)
             if len(vertices) and tree.level[vertices[0]] >= coarsest:
                 yield from packed(own, SUBSET_FILL_STRATEGIES)
     least = int(role_capacity.pods.max()) if pod.kind is requests.RequestKind.WHOLE else 0
     while least > 1:
-        wide = domain_capacity.count_pods_per_domain(
+        wide = domain_capacity.count_fitting_pods_by_domain(
             tree, np.where(role_capacity.pods >= least, role_capacity.pods, 0), role_capacity.constraints
         )
         vertices = _fitting_domains_fullest_first(search, wide, need, dear)
@@ -140,14 +143,15 @@ def _list_candidate_distributions(
 
 def _distributions_with_close_devices(
     search: searches.PlacementSearch,
-    pod: demands.Demand,
+    pod: demands.CompiledRequest,
     role_capacity: domain_capacity.RoleCapacity,
     need: int,
     best: packs.PodDistribution,
 ) -> Iterator[packs.PodDistribution]:
-    """Yield distributions over the nodes whose free devices are closest together, and over the empty nodes.
+    """Yield distributions of pods over the nodes whose free devices are closest together, and over the empty nodes.
 
-    Empty nodes have all rails free. Like the other candidates, these keep a preferred level that `best` satisfies.
+    On empty nodes every NIC is free, so all of them can use the same NIC indexes (rails). Like the other
+    candidates, these keep a preferred level that `best` satisfies.
     """
     snapshot, tree = search.snapshot, search.topology_tree
     nodes = np.flatnonzero(role_capacity.pods)
@@ -158,9 +162,9 @@ def _distributions_with_close_devices(
     coarsest = (
         role_capacity.constraints.preferred if tree.level[best.domain] >= role_capacity.constraints.preferred else 0
     )
-    dear = packs.emptiness_tie_keys(snapshot)
+    dear = packs.emptiness_by_domain(snapshot)
     for allowed in (closest, packs.nodes_with_all_gpus_free(snapshot.topology, snapshot)):
-        capacity = domain_capacity.count_pods_per_domain(
+        capacity = domain_capacity.count_fitting_pods_by_domain(
             tree, np.where(allowed, role_capacity.pods, 0), role_capacity.constraints
         )
         for vertex in _fitting_domains_fullest_first(search, capacity, need, dear)[:MAX_DOMAINS_TO_PRICE].tolist():

@@ -107,7 +107,11 @@ class _BinPacker:
         return rest(0, pods)
 
     def _list_maximal_node_fillings(self, most: Counts, free: Amounts, begun: Counts) -> Iterator[Counts]:
-        """Yield every maximal filling of a node that extends `begun`, the pod counts of the first roles, within `free`."""
+        """Yield the pod counts per role that fit into a node's `free` resources and leave no room for another pod.
+
+        Each starts with `begun`, the counts of the first roles, and stays within `most`. Every call uses up one of
+        `steps_left`.
+        """
         self.steps_left -= 1
         if self.steps_left <= 0:
             return

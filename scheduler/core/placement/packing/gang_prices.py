@@ -60,7 +60,7 @@ class FreeCapacityValues:
 
 
 @lru_cache(maxsize=4096)
-def tabulate_value_of_free_units(size: int, unit: int) -> Ints:
+def tabulate_free_capacity_usefulness(size: int, unit: int) -> Ints:
     """Tabulate the value to later gangs of having 0..`size` free pieces (GPUs or nodes) in a domain of `size` pieces.
 
     Parameters
@@ -84,23 +84,23 @@ def tabulate_value_of_free_units(size: int, unit: int) -> Ints:
 
 
 @lru_cache(maxsize=16)
-def build_free_capacity_values(fleet: topologies.Topology) -> FreeCapacityValues:
+def build_fragmentation_cost_tables(fleet: topologies.Topology) -> FreeCapacityValues:
     """Return the cached tables that value the free GPUs of each node and the empty nodes of each domain."""
     node = np.zeros((fleet.width + 1, fleet.width + 1), dtype=np.int64)
     for gpus in range(1, fleet.width + 1):
-        node[gpus, : gpus + 1] = tabulate_value_of_free_units(gpus, 1000)
+        node[gpus, : gpus + 1] = tabulate_free_capacity_usefulness(gpus, 1000)
     nodes = fleet.tree.sum_by_domain((fleet.gpus > 0).astype(np.int64))
     gpus_in = fleet.tree.sum_by_domain(fleet.gpus.astype(np.int64))
     units = 1000 * gpus_in // np.maximum(nodes, 1)
     _, firsts, table_of = np.unique(nodes * (units.max() + 1) + units, return_index=True, return_inverse=True)
-    tables = [tabulate_value_of_free_units(int(nodes[vertex]), int(units[vertex])) for vertex in firsts]
+    tables = [tabulate_free_capacity_usefulness(int(nodes[vertex]), int(units[vertex])) for vertex in firsts]
     start = np.cumsum([0, *(len(table) for table in tables[:-1])], dtype=np.int64)[table_of]
     return FreeCapacityValues(node, np.concatenate(tables), start, tuple(range(1, len(fleet.tree.levels) - 1)))
 
 
 def price_pod_distributions(
     snapshot: snapshots.Snapshot,
-    pod: demands.Demand,
+    pod: demands.CompiledRequest,
     packs: Sequence[packs.PodDistribution],
     gangs: scoring_policies.GangScoring,
     tiers: bandwidths.Tiers,
@@ -112,7 +112,7 @@ def price_pod_distributions(
     The terms, all milli-GPU, summed over the nodes and domains that the pack touches:
 
     * ``bandwidth``: GPUs of the pack times the per mille by which its predicted bandwidth falls short of
-      `best_possible_bandwidth`. Leaving an NVLink domain is left to `price_with_crossing_costs`.
+      `best_possible_bandwidth`. Leaving an NVLink domain is left to `price_with_domain_spanning_costs`.
     * ``nodes``: loss of `FreeCapacityValues.node`, from the free GPUs before to those after.
     * ``domains``: for every domain strictly between root and node, loss of `FreeCapacityValues.domain`, from its untouched
       nodes
@@ -161,9 +161,12 @@ def add_device_distance_cost(price: PlacementCost, lost: int, gangs: scoring_pol
 
 
 def _choose_devices_for_distributions(
-    snapshot: snapshots.Snapshot, pod: demands.Demand, packs: Sequence[packs.PodDistribution], fixed: Ints | None
+    snapshot: snapshots.Snapshot,
+    pod: demands.CompiledRequest,
+    packs: Sequence[packs.PodDistribution],
+    fixed: Ints | None,
 ) -> list[localities.DeviceChoice]:
-    """Return the devices on each node of each pack. If the GPU masks are `fixed`, only the NICs are chosen."""
+    """Return the devices on each node of each distribution of pods. If the GPU masks are `fixed`, choose only NICs."""
     choices: list[localities.DeviceChoice] = []
     for pack in packs:
         if fixed is not None:
@@ -173,8 +176,8 @@ def _choose_devices_for_distributions(
     return choices
 
 
-def price_with_crossing_costs(
-    search: searches.PlacementSearch, pod: demands.Demand, candidates: Sequence[packs.PodDistribution]
+def price_with_domain_spanning_costs(
+    search: searches.PlacementSearch, pod: demands.CompiledRequest, candidates: Sequence[packs.PodDistribution]
 ) -> list[PlacementCost]:
     """Price candidate distributions of pods over nodes, including the run time lost by spanning several domains.
 
@@ -187,7 +190,7 @@ def price_with_crossing_costs(
         pod,
         candidates,
         spec.gangs,
-        slowdowns.oversubscription_without_configured_levels(fleet, stated, search.tiers),
+        slowdowns.without_double_counted_oversubscription(fleet, stated, search.tiers),
     )
     if not (
         search.communicates
@@ -231,7 +234,7 @@ def _concatenate_distributions(packs: Sequence[packs.PodDistribution]) -> tuple[
 
 def _bandwidth_shortfall_per_mille(
     fleet: topologies.Topology,
-    pod: demands.Demand,
+    pod: demands.CompiledRequest,
     rule: scoring_policies.DeviceRule,
     gpus: int,
     speed: Ints,
@@ -286,7 +289,7 @@ def _fragmentation_costs(snapshot: snapshots.Snapshot, nodes: Ints, gpus: Ints, 
     A pack is a candidate distribution of the pods of one role over nodes.
     """
     fleet = snapshot.topology
-    value = build_free_capacity_values(fleet)
+    value = build_fragmentation_cost_tables(fleet)
     size = fleet.gpus[nodes]
     free = np.bitwise_count(snapshot.free_mask[nodes]).astype(np.int64)
     losses = np.zeros((2, len(starts)), dtype=np.int64)
@@ -304,7 +307,7 @@ def _fragmentation_costs(snapshot: snapshots.Snapshot, nodes: Ints, gpus: Ints, 
 def _count_nodes_and_domains_used(fleet: topologies.Topology, nodes: Ints, starts: Ints) -> Ints:
     """Count the nodes plus the intermediate domains, such as racks, that each candidate placement uses."""
     span = np.diff(np.append(starts, len(nodes)))
-    for level in build_free_capacity_values(fleet).intermediate_levels:
+    for level in build_fragmentation_cost_tables(fleet).intermediate_levels:
         vertex, _, owner = _group_nodes_by_domain(fleet, level, nodes, starts)
         np.add.at(span, owner, (vertex >= 0).astype(np.int64))
     return span

@@ -54,7 +54,7 @@ def distribute_pods_like_kueue(
             groups = [([vertex for vertex, _ in shares], need)]
         else:
             groups = [([vertex], pods) for vertex, pods in shares]
-        together = capacity.constraints.indivisible_pod_count(level + 1)
+        together = capacity.constraints.largest_segment_within_level(level + 1)
         shares = [
             share
             for parents, pods in groups
@@ -69,7 +69,7 @@ def distribute_pods_like_kueue(
     return packs.PodDistribution(common, numbers[order], pods_on[order])
 
 
-def node_rank_order(fabric_tree: trees.CompiledTree, nodes: Ints) -> NDArray[np.intp]:
+def kueue_node_rank_order(fabric_tree: trees.CompiledTree, nodes: Ints) -> NDArray[np.intp]:
     """Return the order in which Kueue's ungater gives ranks to nodes: by the names on their paths, as strings."""
     return np.argsort(domain_capacity.build_tree_index(fabric_tree).alphabetical_rank[fabric_tree.vertex[nodes]])
 
@@ -171,7 +171,7 @@ def _pod_capacity_of_domains(
         level = int(fabric_tree.level[rows].min())
         finer = [(own, size) for own, size in capacity.constraints.inner if own > level]
         limit = capacity.constraints.without_pod_limits().with_segments(finer)
-        return domain_capacity.count_pods_per_domain(fabric_tree, capacity.pods, limit).per_domain[rows]
+        return domain_capacity.count_fitting_pods_by_domain(fabric_tree, capacity.pods, limit).per_domain[rows]
     return capacity.prefix_sums[fabric_tree.last_node[rows]] - capacity.prefix_sums[fabric_tree.first_node[rows]]
 
 

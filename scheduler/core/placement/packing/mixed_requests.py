@@ -87,7 +87,7 @@ def _allocate_role_across_alternatives(
             search.topology_tree, gangs.TopologyConstraint(), replace(role, request=asked[pick])
         )
         pod = search.score.compile_request(asked[pick])
-        capacity = role_choice.capacity_in_search_domain(search, pod, limit)
+        capacity = role_choice.role_capacity_in_search_domain(search, pod, limit)
         count = (
             min(left, domain_capacity.find_domain_fitting_most_pods(search.topology_tree, capacity, search.within).pods)
             if differ

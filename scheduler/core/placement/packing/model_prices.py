@@ -21,42 +21,46 @@ TERMS = ("pressure", "mixed", "speed")
 """Terms of the price, integers in milli-GPU."""
 
 
-def configured_term_weights(gangs: scoring_policies.GangScoring) -> tuple[int, ...]:
-    """Return a policy's weight for each of `TERMS`."""
+def configured_gpu_model_weights(gangs: scoring_policies.GangScoring) -> tuple[int, ...]:
+    """Return a policy's weights for the GPU model costs in `TERMS`: scarcity, mixing of models, and speed."""
     known = scoring_policies.effective_gang_weights(gangs)
     return known.get("pressure", 0), known.get("mixed", 0), gang_prices.weight_of_lost_run_time(gangs)
 
 
-def applicable_term_weights(search: searches.PlacementSearch, pod: demands.Demand) -> tuple[int, ...]:
-    """Return `configured_term_weights`, or zeros if the cluster has one GPU model or the pod requests no whole GPUs."""
+def applicable_gpu_model_weights(search: searches.PlacementSearch, pod: demands.CompiledRequest) -> tuple[int, ...]:
+    """Return `configured_gpu_model_weights`, or zeros if the cluster has one GPU model or the pod requests no whole GPUs."""
     differs = pod.kind is requests.RequestKind.WHOLE and len(gpu_model_names(search.score.topology)) > 1
-    return configured_term_weights(search.score.policy.spec.gangs) if differs else (0,) * len(TERMS)
+    return configured_gpu_model_weights(search.score.policy.spec.gangs) if differs else (0,) * len(TERMS)
 
 
-def gang_pressure_at_utilization(score: scorings.Scoring, steps: Ints) -> Ints:
-    """Return what a gang pays on each node for taking a GPU model that other pods need, at the utilization `steps`."""
-    pressure, _, speed = configured_term_weights(score.policy.spec.gangs)
-    return speed_prices.pressure_at_utilization(
+def gpu_model_scarcity_cost_by_node(score: scorings.Scoring, steps: Ints) -> Ints:
+    """Return, for each node, the scoring cost per GPU of taking a GPU model that other pods need.
+
+    `steps` is the utilization, as `speed_prices.gpu_utilization_steps_by_node` returns it.
+    """
+    pressure, _, speed = configured_gpu_model_weights(score.policy.spec.gangs)
+    return speed_prices.gpu_model_contention_cost(
         score.effective_utilization_steps(steps), score.tables.prices.pressure, score.slowdown_by_node, speed, pressure
     )
 
 
 def add_gpu_model_costs(
     search: searches.PlacementSearch,
-    pod: demands.Demand,
+    pod: demands.CompiledRequest,
     candidates: Sequence[packs.PodDistribution],
     priced: Sequence[gang_prices.PlacementCost],
 ) -> list[gang_prices.PlacementCost]:
-    """Add `TERMS` to the prices of some distributions of pods over nodes.
+    """Return `priced` with the costs of each candidate's GPU models added: scarcity, mixing of models, and slowness.
+
 
     Each term is a sum over the GPUs. ``pressure`` counts the demand that requires the GPU's model, ``mixed`` how much
     slower than it the gang's slowest model is, and ``speed`` the `speed_prices.log_slowdown_by_node` of that model. A
     gang that mostly waits for its links gains only a part of its model's lead.
     """
-    score, weight, result = search.score, applicable_term_weights(search, pod), []
+    score, weight, result = search.score, applicable_gpu_model_weights(search, pod), []
     speeds = gpu_speeds.relative_speed_by_node(score.topology, score.policy.spec.run_time.sorted_gpu_speeds)
     pressure, slowest = (
-        gang_pressure_at_utilization(score, speed_prices.utilization_steps(search.snapshot)),
+        gpu_model_scarcity_cost_by_node(score, speed_prices.gpu_utilization_steps_by_node(search.snapshot)),
         int(score.slowdown_by_node.max()),
     )
     enough = rings.HALF_PACE_MB_S

@@ -54,7 +54,7 @@ def distribute_pods_over_nodes(
     Parameters
     ----------
     need : int
-        At most ``capacity.whole[domain]``.
+        At most ``capacity.in_whole_segments[domain]``.
     strategy : {"fewest", "even", "fullest", "in-order"}
         * ``fewest`` uses as few children of each domain as possible. See `choose_fewest_domains`.
         * ``even`` is like ``fewest``, but gives the chosen nodes of a domain equal numbers of pods.
@@ -71,7 +71,7 @@ def distribute_pods_over_nodes(
     family = domain_capacity.build_tree_index(fabric_tree)
     first, last = int(fabric_tree.first_node[domain]), int(fabric_tree.last_node[domain])
     counts = np.zeros(last - first, dtype=np.int64)
-    unit = capacity.constraints.indivisible_pod_count(len(fabric_tree.levels) - 1)
+    unit = capacity.constraints.largest_segment_within_level(len(fabric_tree.levels) - 1)
     pending = [(domain, need)]
     while pending:
         vertex, wanted = pending.pop()
@@ -188,7 +188,7 @@ def _strategy_above_nodes(manner: FillStrategy) -> FillStrategy:
     return "in-order" if manner == "in-order" else "fewest"
 
 
-def emptiness_tie_keys(snapshot: snapshots.Snapshot) -> Ints:
+def emptiness_by_domain(snapshot: snapshots.Snapshot) -> Ints:
     """Return a tie-breaking key per domain, shape (V,), that sorts partly used domains before empty ones.
 
     The key is the number of entirely free GPUs for a node, and the number of entirely free nodes for a larger domain.

@@ -51,7 +51,7 @@ def _place_role_in_assigned_domains(
         lacking = np.flatnonzero(assigned_domains.count_unfitting_pods_by_node(work, pod, places))
         if len(lacking):
             turn = int(lacking[0])
-            return assigned_domains.no_capacity_rejection(
+            return assigned_domains.assigned_domain_full_rejection(
                 work, gang, role, pod, places.vertices[turn], places.counts[turn]
             )
         rule = search.score.policy.spec.gangs.devices
@@ -61,12 +61,12 @@ def _place_role_in_assigned_domains(
     available = search.with_snapshot(work.copy())
     for vertex, count in zip(places.vertices, places.counts, strict=True):
         place = available.restricted_to_domain(vertex)
-        capacity = role_choice.capacity_in_search_domain(
+        capacity = role_choice.role_capacity_in_search_domain(
             place, pod, _constraints_inside_domain(fabric_tree, role, vertex, count)
         )
         chosen = role_choice.choose_nodes_for_role(place, pod, capacity, count)
         if chosen is None:
-            return assigned_domains.no_capacity_rejection(available.snapshot, gang, role, pod, vertex, count)
+            return assigned_domains.assigned_domain_full_rejection(available.snapshot, gang, role, pod, vertex, count)
         new = role_choice.with_devices_chosen(place, pod, chosen).grants
         bulk.take_all(available.snapshot, new)
         grants += new

@@ -25,27 +25,27 @@ class RolePlacement:
     runners_up: tuple[default_rule.ScoredDistribution, ...] = ()
 
 
-def capacity_in_cluster(
-    snapshot: snapshots.Snapshot, pod: demands.Demand, limit: domain_capacity.RoleConstraints
+def role_capacity_in_cluster(
+    snapshot: snapshots.Snapshot, pod: demands.CompiledRequest, limit: domain_capacity.RoleConstraints
 ) -> domain_capacity.RoleCapacity:
     """Return how many pods of a role every node and domain can take now."""
-    return domain_capacity.count_pods_per_domain(
+    return domain_capacity.count_fitting_pods_by_domain(
         snapshot.topology.tree, node_capacity.count_fitting_pods_by_node(snapshot, pod), limit
     )
 
 
-def capacity_in_search_domain(
-    search: searches.PlacementSearch, pod: demands.Demand, limit: domain_capacity.RoleConstraints
+def role_capacity_in_search_domain(
+    search: searches.PlacementSearch, pod: demands.CompiledRequest, limit: domain_capacity.RoleConstraints
 ) -> domain_capacity.RoleCapacity:
     """Return how many pods of a role the nodes of the search's domain, and the domains in it, can take now."""
     low, high = search.node_index_range
     counts = np.zeros(len(search.snapshot.up), dtype=np.int32)
     counts[low:high] = node_capacity.count_fitting_pods_by_node(search.snapshot, pod, low, high)
-    return domain_capacity.count_pods_per_domain(search.topology_tree, counts, limit)
+    return domain_capacity.count_fitting_pods_by_domain(search.topology_tree, counts, limit)
 
 
 def choose_nodes_for_role(
-    search: searches.PlacementSearch, pod: demands.Demand, capacity: domain_capacity.RoleCapacity, need: int
+    search: searches.PlacementSearch, pod: demands.CompiledRequest, capacity: domain_capacity.RoleCapacity, need: int
 ) -> RolePlacement | None:
     """Choose nodes for `need` pods of one role, with the packing algorithm that the ScoringPolicy selects.
 
@@ -81,19 +81,21 @@ def _choose_first_fit_nodes(
     )
 
 
-def with_devices_chosen(search: searches.PlacementSearch, pod: demands.Demand, chosen: RolePlacement) -> RolePlacement:
+def with_devices_chosen(
+    search: searches.PlacementSearch, pod: demands.CompiledRequest, chosen: RolePlacement
+) -> RolePlacement:
     """Choose devices on the nodes of `chosen`, and return a copy that includes their grants."""
     return replace(chosen, grants=choose_device_grants(search.snapshot, pod, chosen.pack, search.score))
 
 
 def choose_device_grants(
-    snapshot: snapshots.Snapshot, pod: demands.Demand, chosen: packs.PodDistribution, score: scorings.Scoring
+    snapshot: snapshots.Snapshot, pod: demands.CompiledRequest, chosen: packs.PodDistribution, score: scorings.Scoring
 ) -> tuple[snapshots.Grant, ...]:
     """Choose devices for one role's pods on their chosen nodes, and return each pod's allocation in rank order."""
     rules = score.policy.spec.gangs
     nodes, pods = chosen.nodes, chosen.pods
     if rules.domains in ("tas-best-fit", "tas-least-free"):
-        order = kueue_rules.node_rank_order(snapshot.topology.tree, nodes)
+        order = kueue_rules.kueue_node_rank_order(snapshot.topology.tree, nodes)
         nodes, pods = nodes[order], pods[order]
     return device_choice.choose_devices_for_role(snapshot, pod, nodes.tolist(), pods.tolist(), rules.devices)
 
@@ -118,7 +120,7 @@ def build_gang_placement(
         bandwidth_mb_s=predict_bandwidth_of_grants(fleet, grants, score, tiers),
         terms=_sum_score_terms(chosen),
         runners_up=_runner_up_domains(fleet, chosen[0]),
-        links_assumed=bandwidths.are_links_assumed(fleet, grants),
+        links_assumed=bandwidths.uses_assumed_gpu_links(fleet, grants),
         crossing=slowdowns.crossing_slowdown_of_gang(score, gang, grants),
     )
 

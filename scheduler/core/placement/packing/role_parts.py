@@ -27,7 +27,7 @@ class RolePart:
     """
 
     row: int
-    pod: demands.Demand
+    pod: demands.CompiledRequest
     limit: domain_capacity.RoleConstraints
     count: int
     shared: gangs.TopologyConstraint | None = None
@@ -39,14 +39,16 @@ class RolePart:
         return self.shared or self.row
 
     @property
-    def is_stricter_than_members(self) -> bool:
-        """Whether this merged part applies to all its roles together a constraint that each has only for itself."""
+    def is_stricter_than_unmerged_roles(self) -> bool:
+        """Whether merging roles made a constraint that each has only for itself apply to all of them together."""
         apart = self.limit.caps or self.limit.spread != domain_capacity.NO_LEVEL
         return bool(self.members and (apart or (self.limit.required and not self.shared)))
 
 
-def build_parts_for_roles(search: searches.PlacementSearch, gang: gangs.Gang, counts: Sequence[int]) -> list[RolePart]:
-    """Return a part for each role that has pods in `counts`."""
+def compile_roles_for_placement(
+    search: searches.PlacementSearch, gang: gangs.Gang, counts: Sequence[int]
+) -> list[RolePart]:
+    """Return a `RolePart` (compiled request, constraints and pod count) for each role that has pods in `counts`."""
     shared = {
         role.name: domain_capacity.constraint_of_role_group(search.topology_tree, group)
         for group in gang.colocated_role_groups
@@ -66,7 +68,7 @@ def build_parts_for_roles(search: searches.PlacementSearch, gang: gangs.Gang, co
 def merge_similar_roles(
     search: searches.PlacementSearch, parts: Sequence[RolePart], pick: Callable[[Iterable[int]], int]
 ) -> list[RolePart]:
-    """Merge the parts that differ at most in CPUs and memory. `pick` chooses these amounts among the members'."""
+    """Merge the roles that differ at most in CPU and memory. `pick`, such as `min`, chooses the merged amounts."""
     equal: dict[object, list[RolePart]] = {}
     for part in parts:
         request = part.pod.request
@@ -84,9 +86,9 @@ def merge_similar_roles(
     return [one(members) if len(members) > 1 else members[0] for members in equal.values()]
 
 
-def choose_placement_for_part(search: searches.PlacementSearch, part: RolePart) -> ByRole | None:
-    """Choose nodes and devices for one part in the searched domain, or return None."""
-    capacity = role_choice.capacity_in_search_domain(search, part.pod, part.limit)
+def place_single_or_merged_role(search: searches.PlacementSearch, part: RolePart) -> ByRole | None:
+    """Choose nodes and devices in the searched domain for one role, or for several merged into one, or return None."""
+    capacity = role_choice.role_capacity_in_search_domain(search, part.pod, part.limit)
     nodes = role_choice.choose_nodes_for_role(search, part.pod, capacity, part.count)
     if nodes is None:
         return None
@@ -97,7 +99,8 @@ def choose_placement_for_part(search: searches.PlacementSearch, part: RolePart) 
 def _divide_grants_among_roles(
     snapshot: snapshots.Snapshot, part: RolePart, chosen: role_choice.RolePlacement
 ) -> ByRole | None:
-    """Divide a merged part's grants among its roles, or return None if the nodes lack the CPUs or memory for that.
+    """Divide a merged role's grants among its original roles, or return None if the nodes lack the CPU or memory.
+
 
     Each role gets the first grants whose nodes have enough of both.
     """

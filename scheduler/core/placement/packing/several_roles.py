@@ -29,9 +29,9 @@ def choose_placement_for_roles(
     search: searches.PlacementSearch, gang: gangs.Gang, counts: Sequence[int]
 ) -> list[role_choice.RolePlacement] | None:
     """Choose nodes and devices for `counts` pods of each role, or return None. Roles without pods are left out."""
-    limit, parts = _gang_level_constraints(search, gang), role_parts.build_parts_for_roles(search, gang, counts)
+    limit, parts = _gang_level_constraints(search, gang), role_parts.compile_roles_for_placement(search, gang, counts)
     chosen = _choose_cheapest_placement(
-        search, limit, parts, list(_list_placements_merging_equal_roles(search, limit, parts))
+        search, limit, parts, list(_list_placements_merged_roles_first(search, limit, parts))
     )
     return None if chosen is None else [chosen[part.row] for part in parts]
 
@@ -39,8 +39,8 @@ def choose_placement_for_roles(
 def do_all_roles_fit(search: searches.PlacementSearch, gang: gangs.Gang, counts: Sequence[int]) -> bool:
     """Return whether a placement is found for `counts` pods of each role."""
     return any(
-        _list_placements_merging_equal_roles(
-            search, _gang_level_constraints(search, gang), role_parts.build_parts_for_roles(search, gang, counts)
+        _list_placements_merged_roles_first(
+            search, _gang_level_constraints(search, gang), role_parts.compile_roles_for_placement(search, gang, counts)
         )
     )
 
@@ -56,7 +56,7 @@ def _uses_opportunity_cost_rule(search: searches.PlacementSearch) -> bool:
     return search.score.policy.spec.gangs.domains == "opportunity-cost"
 
 
-def _list_placements_merging_equal_roles(
+def _list_placements_merged_roles_first(
     search: searches.PlacementSearch, limit: domain_capacity.RoleConstraints, parts: Sequence[RolePart]
 ) -> Iterator[_Candidate]:
     """Yield placements with equal roles merged: at their smallest request, at their largest, and then not merged.
@@ -78,7 +78,7 @@ def _list_placements_merging_equal_roles(
             yield found
         if (
             found
-            and not any(part.is_stricter_than_members for part in least)
+            and not any(part.is_stricter_than_unmerged_roles for part in least)
             and not _count_roles_missing_preferred_level(search, parts, found)
         ):
             return
@@ -91,7 +91,7 @@ def _list_placements_merging_equal_roles(
 def _list_candidate_placements(
     search: searches.PlacementSearch, limit: domain_capacity.RoleConstraints, parts: Sequence[RolePart]
 ) -> Iterator[_Candidate]:
-    """Yield placements: around the only part with GPUs, in the tightest domains, and in those of each GPU model."""
+    """Yield placements: around the only role with GPUs, in the tightest domains, and in those of each GPU model."""
     if not _uses_opportunity_cost_rule(search):
         yield from _placements_in_smallest_domains(search, limit, parts, 1)
         return
@@ -102,7 +102,7 @@ def _list_candidate_placements(
         if len(parts) == 1 or (found and search.topology_tree.level[found.domain] >= limit.preferred):
             return
     yield from _placements_in_smallest_domains(search, limit, parts, default_rule.MAX_DOMAINS_TO_PRICE)
-    if any(any(model_prices.applicable_term_weights(search, part.pod)) for part in main):
+    if any(any(model_prices.applicable_gpu_model_weights(search, part.pod)) for part in main):
         usable = search.snapshot.topology.gpus.astype(np.int64) * np.all([part.pod.eligible for part in main], axis=0)
         for gpus in model_prices.split_capacity_by_gpu_model(search.snapshot.topology, usable):
             own = {part: replace(part, pod=replace(part.pod, eligible=part.pod.eligible * (gpus > 0))) for part in main}
@@ -114,9 +114,9 @@ def _list_candidate_placements(
 def _place_around_main_role(
     search: searches.PlacementSearch, limit: domain_capacity.RoleConstraints, main: RolePart, rest: Sequence[RolePart]
 ) -> _Candidate | None:
-    """Place one part as if it were the whole gang, and the rest in the smallest domain around it that holds them."""
+    """Place `main` as if it were the whole gang, and the other roles in the smallest domain around it that holds them."""
     required, preferred = max(limit.required, main.limit.required), max(limit.preferred, main.limit.preferred)
-    chosen = role_parts.choose_placement_for_part(
+    chosen = role_parts.place_single_or_merged_role(
         search, replace(main, limit=replace(main.limit, required=required, preferred=preferred))
     )
     if chosen is None:
@@ -127,7 +127,7 @@ def _place_around_main_role(
     beside = search.with_snapshot(search.snapshot.copy())
     bulk.take_all(beside.snapshot, [grant for role in chosen.values() for grant in role.grants])
     while domain >= search.within and search.topology_tree.level[domain] >= limit.required:
-        if others := _place_roles_in_any_order(beside.restricted_to_domain(domain), rest):
+        if others := _place_roles_in_first_working_order(beside.restricted_to_domain(domain), rest):
             return _Candidate(domain, chosen | others)
         domain = int(search.topology_tree.parent[domain])
     return None
@@ -141,7 +141,7 @@ def _placements_in_smallest_domains(
     for domain in _domains_fitting_all_roles(search, limit, parts)[:MAX_DOMAINS]:
         if len(levels) == most or (levels and search.topology_tree.level[domain] < levels[0]):
             return
-        if chosen := _place_roles_in_any_order(search.restricted_to_domain(domain), parts):
+        if chosen := _place_roles_in_first_working_order(search.restricted_to_domain(domain), parts):
             levels.append(search.topology_tree.level[domain])
             yield _Candidate(domain, chosen)
 
@@ -193,14 +193,14 @@ def _count_roles_missing_preferred_level(
 
 
 def _were_placed_as_one(roles: ByRole, parts: Sequence[RolePart]) -> bool:
-    """Return whether the parts were placed as one, so that the runners-up of each are those of all."""
+    """Return whether the roles were placed as one merged role, so that the runners-up of each are those of all."""
     return len({roles[part.row].pack for part in parts}) == 1
 
 
 def _score_candidate_placement(
     search: searches.PlacementSearch, parts: Sequence[RolePart], candidate: _Candidate
 ) -> default_rule.ScoredDistribution:
-    """Price the GPUs that some parts got, as if one role had requested exactly those."""
+    """Price the GPUs that the roles in `parts` got, as if one role had requested exactly those."""
     grants = [grant for part in parts for role in part.members or (part,) for grant in candidate.roles[role.row].grants]
     masks = np.zeros_like(search.snapshot.free_mask)
     np.bitwise_or.at(masks, [grant.node for grant in grants], np.array([grant.mask for grant in grants], masks.dtype))
@@ -215,8 +215,8 @@ def _score_candidate_placement(
     )
 
 
-def _place_roles_in_any_order(search: searches.PlacementSearch, parts: Sequence[RolePart]) -> ByRole | None:
-    """Place the parts one by one in the searched domain, in the first order that succeeds, or return None."""
+def _place_roles_in_first_working_order(search: searches.PlacementSearch, parts: Sequence[RolePart]) -> ByRole | None:
+    """Place the roles one by one in the searched domain, in the first order that succeeds, or return None."""
     tries = (
         _allocate_roles_in_order(search.with_snapshot(search.snapshot.copy()), order)
         for order in _list_role_orders(search, parts)
@@ -236,7 +236,7 @@ def _list_role_orders(search: searches.PlacementSearch, parts: Sequence[RolePart
     yield hardest
     yield hardest[::-1]
     capacity = {
-        part.row: role_choice.capacity_in_search_domain(search, part.pod, part.limit).per_domain for part in parts
+        part.row: role_choice.role_capacity_in_search_domain(search, part.pod, part.limit).per_domain for part in parts
     }
     scarcest = _order_with_groups_adjacent(sorted(hardest, key=lambda part: int(np.count_nonzero(capacity[part.row]))))
     if scarcest not in (hardest, hardest[::-1]):
@@ -266,7 +266,7 @@ def _allocate_roles_in_order(search: searches.PlacementSearch, order: Sequence[R
 def _place_role_or_group(search: searches.PlacementSearch, parts: Sequence[RolePart]) -> ByRole | None:
     """Place one role in the searched domain, or several roles that must stay together in one domain inside it."""
     if len(parts) == 1:
-        return role_parts.choose_placement_for_part(search, parts[0])
+        return role_parts.place_single_or_merged_role(search, parts[0])
     limit, parts = _constraints_of_role_group(search, parts), [replace(part, shared=None) for part in parts]
     return _choose_cheapest_placement(search, limit, parts, list(_list_candidate_placements(search, limit, parts)))
 
@@ -298,7 +298,7 @@ def _domains_fitting_all_roles(
     nodes = np.minimum(fabric_tree.first_node, len(snapshot.up) - 1)
     able = (fabric_tree.level >= limit.required) & (fabric_tree.ancestor[limit.required][nodes] >= 0)
     able[: search.within] = able[fabric_tree.end[search.within] :] = False
-    capacities = [role_choice.capacity_in_cluster(snapshot, part.pod, part.limit) for part in parts]
+    capacities = [role_choice.role_capacity_in_cluster(snapshot, part.pod, part.limit) for part in parts]
     for part, capacity in zip(parts, capacities, strict=True):
         able &= capacity.in_whole_segments >= part.count
     if _needs_one_node_per_pod(

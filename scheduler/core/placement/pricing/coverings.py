@@ -32,8 +32,12 @@ class CoveringProgram:
     patterns: list[Ints] = field(default_factory=list)
     _optima: list[tuple[Floats, Floats]] = field(default_factory=list, init=False)
 
-    def solve_for_request_prices(self, pods: Ints) -> Floats:
-        """Return what one request of each kind is worth, in GPUs, or 0 if there is none. No filling is worth over 1."""
+    def solve_for_gpus_per_request(self, pods: Ints) -> Floats:
+        """Return how much of a GPU one request of each kind uses up when `pods` are packed onto the fewest GPUs.
+
+        `pods` counts the requests of each kind, and a kind with none gets 0. The results are the duals of the linear
+        program, so those of any requests that fit together on one GPU add up to at most 1.
+        """
         # A slight, uneven excess breaks all ties between pivots, so that the method cannot cycle.
         demand = np.where(pods > 0, pods, -1) + 1e-5 * np.log(np.arange(len(pods)) + np.pi)
         for inverse, duals in self._optima:
@@ -44,7 +48,10 @@ class CoveringProgram:
         return duals
 
     def _run_simplex(self, demand: Floats) -> tuple[Floats, Floats]:
-        """Return the inverse of an optimal basis, and its duals. The first basis gives each request a GPU of its own."""
+        """Solve the linear program for `demand`, and return the inverse of an optimal basis and its duals.
+
+        The first basis gives each request a GPU of its own. Newly found ways to fill a GPU are added to `patterns`.
+        """
         kinds = len(demand)
         inverse, paid = np.diag(np.sign(demand)), (demand > 0).astype(np.float64)
         columns = np.vstack([-np.eye(kinds), *self.patterns])  # Surplus is free, and a pattern costs one GPU.

@@ -25,23 +25,23 @@ FABRIC_FACTOR = 2
 """How much more a multi-node NVLink fabric draws of the pods that fill its nodes, as those of gangs do."""
 
 
-def combine_required_and_implied_demand(required: Ints, unselected: Ints | int) -> Ints:
-    """Return each node's pressure: the demand that requires the node, plus the result of `demand_for_size_and_links`.
+def total_demand_by_node(required: Ints, unselected: Ints | int) -> Ints:
+    """Return how much the expected pods need each node (its "pressure"), as the sum of two kinds of demand.
 
-    Beyond `MAX_PRESSURE_DIFFERENCE` both parts are scaled down alike, which keeps the order of the machines.
+    `required` comes from pods that can run only on such a node, and `unselected` is the result of
+    `multi_gpu_demand_by_node`. Beyond `MAX_PRESSURE_DIFFERENCE` both are scaled down alike, which keeps the
+    order of the machines.
     """
     return (required + unselected) * MAX_PRESSURE_DIFFERENCE // int(np.max(unselected, initial=MAX_PRESSURE_DIFFERENCE))
 
 
-def extra_pressure_for_single_gpu_pod(fleet: topologies.Topology, unselected: Ints | int) -> Ints:
+def cost_of_blocking_whole_node(fleet: topologies.Topology, unselected: Ints | int) -> Ints:
     """Return the extra cost, on each node, of a single-GPU pod that keeps larger pods from using the whole node.
 
     It is the demand for the node's other GPUs. Such a pod loses nothing on slow links. If it paid for its own GPU only,
     it would rather fill a gap on a machine with NVLink than use an empty PCIe machine, which large pods should avoid.
     """
-    return combine_required_and_implied_demand(np.zeros(len(fleet.nodes), dtype=np.int64), unselected) * np.maximum(
-        fleet.gpus - 1, 0
-    )
+    return total_demand_by_node(np.zeros(len(fleet.nodes), dtype=np.int64), unselected) * np.maximum(fleet.gpus - 1, 0)
 
 
 def demand_for_mig_nodes(fleet: topologies.Topology, wanted: targets.TargetWorkload) -> Ints:
@@ -61,7 +61,7 @@ def demand_for_mig_nodes(fleet: topologies.Topology, wanted: targets.TargetWorkl
     return able[fleet.shape] * min(MAX_PRESSURE_DIFFERENCE, 1000 * partitions * fleet.total_gpus // (total * capacity))
 
 
-def demand_for_size_and_links(fleet: topologies.Topology, wanted: targets.TargetWorkload) -> Ints:
+def multi_gpu_demand_by_node(fleet: topologies.Topology, wanted: targets.TargetWorkload) -> Ints:
     """Return the expected demand for each node because of its GPU count and links.
 
     The unit is thousandths of the node's capacity, above the least demand for any node. Pods of several GPUs are

@@ -26,7 +26,7 @@ def gpu_value_by_used_slices(model: devices.GpuModel, wanted: targets.TargetWork
     """Return a MIG GPU's remaining value to the expected workload, in micro-GPUs, for all 512 masks of used slices.
 
     If the workload requests no partitions of this model, every profile counts by its slices, as in
-    `partitions.remaining_capacity_scores`.
+    `partitions.mig_capacity_score_table`.
     """
     total, demand = np.zeros(partitions.SLICE_MASK_COUNT), 0
     for profile in model.mig:
@@ -37,7 +37,7 @@ def gpu_value_by_used_slices(model: devices.GpuModel, wanted: targets.TargetWork
             total += slices * (fitting / fitting[0])
             demand += slices
     if not demand:
-        plain = partitions.remaining_capacity_scores(model).astype(np.int64)
+        plain = partitions.mig_capacity_score_table(model).astype(np.int64)
         return np.asarray(plain * price_tables.MICRO // max(1, int(plain[0])))
     return np.asarray(np.rint(total / demand * price_tables.MICRO), dtype=np.int64)
 
@@ -64,7 +64,7 @@ def tabulate_mig_gpu_values(fleet: topologies.Topology, wanted: targets.TargetWo
 
 
 @lru_cache(maxsize=256)
-def tabulate_next_instance_positions(
+def next_mig_slices_and_losses(
     hardware_layout: shapes.NodeShape, width: int, placements: tuple[int, ...]
 ) -> tuple[Ints, Ints]:
     """Tabulate the slices that the next MIG instance takes on each GPU of a node type, and the MIG capacity score lost.
@@ -77,7 +77,7 @@ def tabulate_next_instance_positions(
     capacity = partitions.fitting_instances_by_used_slices(placements)
     masks = np.zeros((width, partitions.SLICE_MASK_COUNT), dtype=np.int64)
     losses = np.zeros((width, partitions.SLICE_MASK_COUNT), dtype=np.int64)
-    for gpu, worth in enumerate(partitions.remaining_capacity_scores_by_gpu(hardware_layout)):
+    for gpu, worth in enumerate(partitions.mig_capacity_score_tables_by_gpu(hardware_layout)):
         for used in range(partitions.SLICE_MASK_COUNT):
             able = [m for m in placements if not used & m and capacity[used | m] == capacity[used] - 1]
             if able:
@@ -87,7 +87,7 @@ def tabulate_next_instance_positions(
 
 
 @lru_cache(maxsize=256)
-def tabulate_next_positions_across_layouts(
+def next_mig_slices_for_mixed_gpus(
     hardware_layout: shapes.NodeShape, width: int, layouts: demands.Layouts
 ) -> tuple[Ints, Ints]:
     """Tabulate the next MIG instance's slices and the capacity score lost, for GPUs that may differ in MIG layout."""
@@ -95,6 +95,6 @@ def tabulate_next_positions_across_layouts(
     for among, placements in layouts:
         gpus = [gpu for gpu in range(width) if among >> gpu & 1]
         masks[gpus], losses[gpus] = (
-            table[gpus] for table in tabulate_next_instance_positions(hardware_layout, width, placements)
+            table[gpus] for table in next_mig_slices_and_losses(hardware_layout, width, placements)
         )
     return masks, losses

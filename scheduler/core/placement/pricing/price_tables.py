@@ -68,7 +68,7 @@ class CapacityPrices:
 
     def __post_init__(self) -> None:
         object.__setattr__(
-            self, "pod_pressure", machine_demand.combine_required_and_implied_demand(self.pressure, self.implied_demand)
+            self, "pod_pressure", machine_demand.total_demand_by_node(self.pressure, self.implied_demand)
         )
         object.__setattr__(self, "machines_differ", bool(np.any(self.implied_demand)))
 
@@ -78,10 +78,10 @@ def compile_capacity_prices(fleet: topologies.Topology, wanted: targets.TargetWo
 
     A hundred sizes of fractional GPU requests take a second or two, and that part is cached per workload.
     """
-    kappa = gpu_per_cpu_at_quantiles(wanted) * 1000 // cpu_only_pod_cost_factor(fleet, wanted)
+    kappa = gpu_per_cpu_at_quantiles(wanted) * 1000 // cpu_scarcity_factor_milli(fleet, wanted)
     pressure = gpu_model_demand_by_node(fleet, wanted) + machine_demand.demand_for_mig_nodes(fleet, wanted)
-    unselected = machine_demand.demand_for_size_and_links(fleet, wanted)
-    shares, access = demand_fraction_by_pod_size(wanted), whole_node_access_by_node(fleet, wanted)
+    unselected = machine_demand.multi_gpu_demand_by_node(fleet, wanted)
+    shares, access = demand_fraction_by_pod_size(wanted), whole_node_demand_by_node(fleet, wanted)
     return CapacityPrices(value_by_free_gpu_milli(wanted), kappa, pressure, shares, access, unselected)
 
 
@@ -109,9 +109,9 @@ def value_by_free_gpu_milli(wanted: targets.TargetWorkload, seed: int = 0) -> ND
     sizes, weights = _gpu_share_sizes_and_counts(wanted)
     if not len(sizes):
         return np.where(np.arange(WHOLE + 1) == WHOLE, MICRO, 0).astype(np.int64)
-    program = _build_covering_program(sizes)
+    program = _build_gpu_bin_packing_lp(sizes)
     mean = sum(
-        share * _best_value_by_free_capacity(sizes, program.solve_for_request_prices(pods))
+        share * _best_value_by_free_capacity(sizes, program.solve_for_gpus_per_request(pods))
         for pods, share in resample_pod_counts(weights, seed)
     )
     table: NDArray[np.int64] = np.rint(np.asarray(mean) * MICRO).astype(np.int64)
@@ -129,7 +129,7 @@ def _gpu_share_sizes_and_counts(wanted: targets.TargetWorkload) -> tuple[NDArray
     return np.array(sizes, dtype=np.int64), np.array([counts[s] for s in sizes], dtype=np.float64)
 
 
-def _build_covering_program(sizes: NDArray[np.int64]) -> coverings.CoveringProgram:
+def _build_gpu_bin_packing_lp(sizes: NDArray[np.int64]) -> coverings.CoveringProgram:
     """Return the linear program that serves fractional requests of these sizes with the fewest GPUs."""
     return coverings.CoveringProgram(partial(_most_valuable_gpu_filling, sizes), list(np.diag(WHOLE // sizes)))
 
@@ -196,7 +196,7 @@ def gpu_per_cpu_at_quantiles(wanted: targets.TargetWorkload) -> NDArray[np.int64
     return np.asarray(np.rint(WHOLE * STRANDED_SCALE / kept), dtype=np.int64)
 
 
-def cpu_only_pod_cost_factor(fleet: topologies.Topology, wanted: targets.TargetWorkload) -> int:
+def cpu_scarcity_factor_milli(fleet: topologies.Topology, wanted: targets.TargetWorkload) -> int:
     """Return the factor, in thousandths and at least 1000, by which CPU-only pods raise the cost of CPU in scoring.
 
     While the workload requests less CPU per GPU than the cluster has, CPU-only pods use what GPU pods leave over.
@@ -243,7 +243,7 @@ def demand_fraction_by_pod_size(wanted: targets.TargetWorkload) -> dict[int, int
     return {gpus: milli * 1024 // total for gpus, milli in sorted(demand.items())}
 
 
-def whole_node_access_by_node(fleet: topologies.Topology, wanted: targets.TargetWorkload) -> NDArray[np.int64]:
+def whole_node_demand_by_node(fleet: topologies.Topology, wanted: targets.TargetWorkload) -> NDArray[np.int64]:
     """Return how much each node is needed whole, in thousandths of the mean for nodes of its size, and at most 1000.
 
     The expected pods that fill a node are divided evenly among the nodes whose GPU model they accept. If no such pod

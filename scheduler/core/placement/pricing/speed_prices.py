@@ -51,7 +51,7 @@ def number_gpu_models(fleet: topologies.Topology) -> NumberedModels:
     return NumberedModels(model, np.bincount(model, fleet.gpus).astype(np.int64))
 
 
-def utilization_steps(snapshot: snapshots.Snapshot) -> Ints:
+def gpu_utilization_steps_by_node(snapshot: snapshots.Snapshot) -> Ints:
     """Return for each node the utilization of its GPU model plus that of all GPUs, each from 0 to `UTILIZATION_STEPS`.
 
     A GPU counts as used unless it is entirely free. The whole cluster counts because the pods that need a model come
@@ -64,7 +64,7 @@ def utilization_steps(snapshot: snapshots.Snapshot) -> Ints:
     )[model]
 
 
-def pressure_at_utilization(steps: Ints, pressure: Ints, slow: Ints, speed_weight: int, pressure_weight: int) -> Ints:
+def gpu_model_contention_cost(steps: Ints, pressure: Ints, slow: Ints, speed_weight: int, pressure_weight: int) -> Ints:
     """Return each node's pressure, the cost of taking a GPU model that other pods need, at the utilization `steps`.
 
     `pressure` is the constant part, and `slow` the result of `log_slowdown_by_node`. An idle fast model has no
@@ -73,9 +73,13 @@ def pressure_at_utilization(steps: Ints, pressure: Ints, slow: Ints, speed_weigh
     """
     lead = speed_weight * (slow.max(initial=0) - slow)
     full = pressure + np.minimum(lead // max(1, pressure_weight), LEVERAGE * pressure)
-    return scale_pressure_by_utilization(steps, full, slow * bool(speed_weight))
+    return discount_cost_of_idle_fast_gpus(steps, full, slow * bool(speed_weight))
 
 
-def scale_pressure_by_utilization(steps: Ints, pressure: Ints, slow: Ints) -> Ints:
-    """Return the part of each node's `pressure` that applies at utilization `steps`: all for the slowest model."""
+def discount_cost_of_idle_fast_gpus(steps: Ints, pressure: Ints, slow: Ints) -> Ints:
+    """Return each node's `pressure`, the cost of taking a GPU that other pods need, lowered while GPUs are idle.
+
+    `steps` is the result of `gpu_utilization_steps_by_node`, and `slow` that of `log_slowdown_by_node`. Nodes of the slowest
+    GPU model keep their full cost.
+    """
     return np.where(slow < slow.max(initial=0), pressure * PROTECTION[steps] // 1000, pressure)

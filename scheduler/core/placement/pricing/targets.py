@@ -38,7 +38,7 @@ class TargetWorkload:
         """Return the number of pods."""
         return sum(item.count for item in self.items)
 
-    def keep_most_frequent_requests(self, share_milli: int = 950) -> TargetWorkload:
+    def with_only_frequent_requests(self, share_milli: int = 950) -> TargetWorkload:
         """Return the expected workload reduced to its most frequent requests, which cover `share_milli` thousandths of pods.
 
         Notes
@@ -68,14 +68,17 @@ class TargetWorkload:
         ranked[MAX_KINDS // 4 :] = sorted(ranked[MAX_KINDS // 4 :], key=lambda item: item not in needed)
         counts = [item.count for item in ranked[:MAX_KINDS]]
         for item, similar in zip(
-            ranked[MAX_KINDS:], _most_similar_kept_kinds([item.pod for item in ranked]), strict=True
+            ranked[MAX_KINDS:], _nearest_common_request_indices([item.pod for item in ranked]), strict=True
         ):
             counts[similar] += item.count
         return build_workload_from_requests(zip((item.pod for item in ranked), counts, strict=False))
 
 
-def _most_similar_kept_kinds(pods: list[requests.PodRequest]) -> list[int]:
-    """Return, for each pod after the first `MAX_KINDS`, the index of the nearest of those. GPU models matter most."""
+def _nearest_common_request_indices(pods: list[requests.PodRequest]) -> list[int]:
+    """Return, for each request after the first `MAX_KINDS`, the index of the most similar one among those first.
+
+    GPU models matter most.
+    """
     numbers: dict[object, int] = {}
     names = [[numbers.setdefault(name, len(numbers)) for name in (pod.mig, pod.gpu_models)] for pod in pods]
     traits = np.hstack([[(pod.cpu_milli, pod.gpu_milli, pod.gpus) for pod in pods], names]).T

@@ -9,7 +9,7 @@ from numpy.typing import NDArray
 from scheduler.core.placement.score import feasible, published, tables
 from scheduler.core.snapshot import demands, snapshots
 
-Rule = Callable[[tables.ScoringTables, snapshots.Snapshot, demands.Demand, NDArray[np.int64]], published.Costs]
+Rule = Callable[[tables.ScoringTables, snapshots.Snapshot, demands.CompiledRequest, NDArray[np.int64]], published.Costs]
 
 INFEASIBLE = np.iinfo(np.int64).max // 2
 """Cost of a node that can't take the pod: above every cost, and far enough from overflow to add to."""
@@ -27,7 +27,7 @@ class NodeCostCache:
         The snapshot version that the row reflects.
     """
 
-    wanted: demands.Demand
+    wanted: demands.CompiledRequest
     snapshot: snapshots.Snapshot
     cost: NDArray[np.int64]
     _: KW_ONLY
@@ -54,7 +54,7 @@ class NodeCostCache:
             self.cost[chosen], self.gpu[chosen] = rule(tables_, self.snapshot, self.wanted, chosen)
 
 
-def create_cost_cache(snapshot: snapshots.Snapshot, wanted: demands.Demand) -> NodeCostCache:
+def create_cost_cache(snapshot: snapshots.Snapshot, wanted: demands.CompiledRequest) -> NodeCostCache:
     """Return an empty cost cache for a request. Its first refresh scores all nodes."""
     nodes = len(snapshot.up)
     return NodeCostCache(wanted, snapshot, np.full(nodes, INFEASIBLE), gpu=np.full(nodes, -1, dtype=np.int8))

@@ -42,7 +42,7 @@ def group_sibling_nodes(fleet: topologies.Topology) -> SiblingNodeGroups:
     return SiblingNodeGroups(np.append(first, len(begins)), above, gpus, np.cumsum(begins) - 1)
 
 
-def empty_node_sort_keys(snapshot: snapshots.Snapshot, nodes: Ints) -> Ints:
+def sort_keys_sparing_idle_domains(snapshot: snapshots.Snapshot, nodes: Ints) -> Ints:
     """Return a sort key for each of `nodes` that puts empty nodes in partly used domains before those in idle ones.
 
     The key is 0 for a node in use and in a cluster without racks. Empty nodes go by the GPUs of the idle domains above

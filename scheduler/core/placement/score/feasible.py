@@ -9,7 +9,7 @@ from scheduler.core.snapshot import demands, snapshots
 
 
 def nodes_that_fit_pod(
-    snapshot: snapshots.Snapshot, demand: demands.Demand, nodes: NDArray[np.int64]
+    snapshot: snapshots.Snapshot, demand: demands.CompiledRequest, nodes: NDArray[np.int64]
 ) -> NDArray[np.bool_]:
     """Return for each of `nodes` whether one pod fits there now, devices and all, shape (n,).
 
@@ -26,7 +26,7 @@ def nodes_that_fit_pod(
         free = snapshot.accelerators_free.get(kind)
         ok &= np.zeros(len(nodes), np.bool_) if free is None else free[nodes] >= count
     for name, amount in demand.request.resources:
-        ok &= snapshot.free_amount_by_node(name)[nodes] >= amount
+        ok &= snapshot.free_extra_resource_by_node(name)[nodes] >= amount
     if demand.groups is not None:
         ok &= device_capacity.count_pods_under_device_constraints(snapshot, demand, nodes) >= 1
     if demand.parts:
@@ -44,7 +44,7 @@ def nodes_that_fit_pod(
 
 
 def gpus_that_fit_share(
-    snapshot: snapshots.Snapshot, demand: demands.Demand, nodes: NDArray[np.int64]
+    snapshot: snapshots.Snapshot, demand: demands.CompiledRequest, nodes: NDArray[np.int64]
 ) -> NDArray[np.bool_]:
     """Return which GPUs of `nodes` can take the pod's share, shape (n, G)."""
     return eligible_gpu_matrix(demand, nodes, snapshot.gpu_free.shape[1]) & (
@@ -52,14 +52,14 @@ def gpus_that_fit_share(
     )
 
 
-def eligible_gpu_matrix(demand: demands.Demand, nodes: NDArray[np.int64], width: int) -> NDArray[np.bool_]:
+def eligible_gpu_matrix(demand: demands.CompiledRequest, nodes: NDArray[np.int64], width: int) -> NDArray[np.bool_]:
     """Expand the eligible-GPU masks of `nodes` into a Boolean matrix of shape (n, width)."""
     bits = demand.eligible[nodes, None] >> np.arange(width, dtype=np.uint32)[None, :] & np.uint32(1)
     return bits.astype(np.bool_)
 
 
 def _count_fitting_mig_instances(
-    snapshot: snapshots.Snapshot, demand: demands.Demand, nodes: NDArray[np.int64]
+    snapshot: snapshots.Snapshot, demand: demands.CompiledRequest, nodes: NDArray[np.int64]
 ) -> NDArray[np.int64]:
     """Count the MIG instances that still fit, in the best order of placing them."""
     used = snapshot.slices_used[nodes]

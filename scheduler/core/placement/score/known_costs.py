@@ -26,7 +26,7 @@ class KnownCosts:
     """
 
     _costs: dict[tuple[object, ...], int] = field(default_factory=dict)
-    _keys_by_demand: dict[demands.Demand, tuple[int, ...] | None] = field(default_factory=dict)
+    _keys_by_demand: dict[demands.CompiledRequest, tuple[int, ...] | None] = field(default_factory=dict)
 
     def rescore_changed_nodes(self, row: cost_rows.NodeCostCache, scoring_tables: tables.ScoringTables) -> None:
         """Update a request's opportunity costs on the changed nodes, computing only those of new node states."""
@@ -60,11 +60,12 @@ class KnownCosts:
         row.version = snapshot.version
 
     def _cache_key_of_request(
-        self, scoring_tables: tables.ScoringTables, fleet: topologies.Topology, demand: demands.Demand
+        self, scoring_tables: tables.ScoringTables, fleet: topologies.Topology, demand: demands.CompiledRequest
     ) -> tuple[int, ...] | None:
-        """Return what the rule reads of a request, or None unless it is only for whole GPUs, CPU and memory.
+        """Return a cache key with the fields of a request that its opportunity cost depends on.
 
-        Its node constraints matter for the best speeds that they allow.
+        It is None unless the request is only for whole GPUs, CPU and memory. Its node constraints matter for the best
+        speeds that they allow.
         """
         if demand not in self._keys_by_demand:
             if len(self._keys_by_demand) >= MAX_DEMANDS:

@@ -15,7 +15,7 @@ Ints = NDArray[np.int64]
 
 
 def score_by_least_allocated(
-    scoring_tables: tables.ScoringTables, snapshot: snapshots.Snapshot, demand: demands.Demand, nodes: Ints
+    scoring_tables: tables.ScoringTables, snapshot: snapshots.Snapshot, demand: demands.CompiledRequest, nodes: Ints
 ) -> published.Costs:
     """Prefer the nodes with the highest mean percentage of resources left free after placing the pod."""
     total = np.zeros(len(nodes), dtype=np.int64)
@@ -26,7 +26,7 @@ def score_by_least_allocated(
 
 
 def score_by_most_allocated(
-    scoring_tables: tables.ScoringTables, snapshot: snapshots.Snapshot, demand: demands.Demand, nodes: Ints
+    scoring_tables: tables.ScoringTables, snapshot: snapshots.Snapshot, demand: demands.CompiledRequest, nodes: Ints
 ) -> published.Costs:
     """Prefer the nodes with the highest mean percentage of resources allocated after placing the pod."""
     total = np.zeros(len(nodes), dtype=np.int64)
@@ -37,7 +37,7 @@ def score_by_most_allocated(
 
 
 def score_by_first_fit(
-    scoring_tables: tables.ScoringTables, snapshot: snapshots.Snapshot, demand: demands.Demand, nodes: Ints
+    scoring_tables: tables.ScoringTables, snapshot: snapshots.Snapshot, demand: demands.CompiledRequest, nodes: Ints
 ) -> published.Costs:
     """Prefer the first node, and for a share its first GPU that fits, as DRA's structured allocator does."""
     if demand.kind is not requests.RequestKind.SHARE:
@@ -47,7 +47,7 @@ def score_by_first_fit(
 
 
 def _capacity_and_free_after_placing(
-    snapshot: snapshots.Snapshot, demand: demands.Demand, nodes: Ints
+    snapshot: snapshots.Snapshot, demand: demands.CompiledRequest, nodes: Ints
 ) -> list[tuple[Ints, Ints]]:
     """Return per-node ``(capacity, free after placing the pod)`` for CPU, memory and, if requested, GPUs."""
     fleet = snapshot.topology

@@ -15,7 +15,7 @@ scarcity       grows as empty nodes run short, if the pods that need them accept
 speed          the pod's GPUs, times how much longer it runs on their model (`speed_prices`)
 
 `Scoring` adds the last two, and adjusts `pressure` to the use of each model, as these depend on the whole cluster. It also
-adds `machine_demand.extra_pressure_for_single_gpu_pod`.
+adds `machine_demand.cost_of_blocking_whole_node`.
 
 FGD measures what a node can no longer run, whereas the prices measure what else the capacity could have been used for.
 The scarcity price makes the weights robust. Without it the weight `open` must be exact, and with it any weight can vary
@@ -37,7 +37,7 @@ MICRO = price_tables.MICRO
 
 
 def score_by_opportunity_cost(
-    scoring_tables: tables.ScoringTables, snapshot: snapshots.Snapshot, demand: demands.Demand, nodes: Ints
+    scoring_tables: tables.ScoringTables, snapshot: snapshots.Snapshot, demand: demands.CompiledRequest, nodes: Ints
 ) -> published.Costs:
     """Score each node for a pod by the capacity that later pods would lose; return the costs and any shared GPU chosen.
 
@@ -117,7 +117,12 @@ def empty_node_penalty(weight: int, share: int, free: int, untouched_milli: int)
 
 
 def _fragmentation_cost(
-    scoring_tables: tables.ScoringTables, free: Ints, cpu: Ints, after: Ints, demand: demands.Demand, nodes: Ints
+    scoring_tables: tables.ScoringTables,
+    free: Ints,
+    cpu: Ints,
+    after: Ints,
+    demand: demands.CompiledRequest,
+    nodes: Ints,
 ) -> Ints:
     """Return the weighted growth of fragmentation in nano-GPUs, by node and state in `after`, shape (n, W)."""
     if not scoring_tables.weights["fragmentation"]:
@@ -127,7 +132,7 @@ def _fragmentation_cost(
 
 
 def _speed_shortfall_per_mille(
-    scoring_tables: tables.ScoringTables, snapshot: snapshots.Snapshot, demand: demands.Demand, nodes: Ints
+    scoring_tables: tables.ScoringTables, snapshot: snapshots.Snapshot, demand: demands.CompiledRequest, nodes: Ints
 ) -> Ints:
     """Return how much slower the pod runs on each node than on the cluster's best devices, in thousandths."""
     if demand.gpus < 2 and not demand.nics:
@@ -150,7 +155,7 @@ def _speed_shortfall_per_mille(
 def _whole_gpu_pod_costs(
     scoring_tables: tables.ScoringTables,
     snapshot: snapshots.Snapshot,
-    demand: demands.Demand,
+    demand: demands.CompiledRequest,
     free: Ints,
     cpu: Ints,
     nodes: Ints,
@@ -175,7 +180,7 @@ def _whole_gpu_pod_costs(
 def _gpu_share_pod_costs(
     scoring_tables: tables.ScoringTables,
     snapshot: snapshots.Snapshot,
-    demand: demands.Demand,
+    demand: demands.CompiledRequest,
     free: Ints,
     cpu: Ints,
     nodes: Ints,
@@ -202,7 +207,7 @@ def _gpu_share_pod_costs(
 
 
 def _cpu_only_pod_costs(
-    scoring_tables: tables.ScoringTables, snapshot: snapshots.Snapshot, demand: demands.Demand, nodes: Ints
+    scoring_tables: tables.ScoringTables, snapshot: snapshots.Snapshot, demand: demands.CompiledRequest, nodes: Ints
 ) -> Ints:
     """Return the cost of a CPU-only pod on each node, based on the free GPUs that it would leave short of CPU."""
     free = snapshot.gpu_free[nodes].astype(np.int64)
@@ -216,17 +221,17 @@ def _cpu_only_pod_costs(
 
 
 def _mig_pod_costs(
-    scoring_tables: tables.ScoringTables, snapshot: snapshots.Snapshot, demand: demands.Demand, nodes: Ints
+    scoring_tables: tables.ScoringTables, snapshot: snapshots.Snapshot, demand: demands.CompiledRequest, nodes: Ints
 ) -> Ints:
     """Return the cost of a MIG pod on each node, including the value lost by the GPUs that would carry its partitions."""
     lost, cut, slowed = np.zeros((3, len(nodes)), dtype=np.int64)
     for number, hardware_layout in enumerate(snapshot.topology.shapes):
         here = np.flatnonzero(snapshot.topology.shape[nodes] == number)
         if len(here) and demand.partitions[number]:
-            masks, losses = partition_prices.tabulate_next_positions_across_layouts(
+            masks, losses = partition_prices.next_mig_slices_for_mixed_gpus(
                 hardware_layout, snapshot.topology.width, demand.layouts[number]
             )
-            lost[here], cut[here], slowed[here] = _simulate_mig_placement(
+            lost[here], cut[here], slowed[here] = _estimate_mig_placement_losses(
                 scoring_tables.partitions[number], masks, losses, snapshot, demand, nodes[here]
             )
     total, cpu = snapshot.gpu_free[nodes].sum(axis=1, dtype=np.int64), snapshot.cpu_free[nodes]
@@ -243,8 +248,8 @@ def _mig_pod_costs(
     return np.asarray(cost + scoring_tables.weights["open"] * MICRO * nodes_with_all_gpus_free(snapshot, nodes))
 
 
-def _simulate_mig_placement(
-    worth: Ints, masks: Ints, losses: Ints, snapshot: snapshots.Snapshot, demand: demands.Demand, nodes: Ints
+def _estimate_mig_placement_losses(
+    worth: Ints, masks: Ints, losses: Ints, snapshot: snapshots.Snapshot, demand: demands.CompiledRequest, nodes: Ints
 ) -> tuple[Ints, Ints, Ints]:
     """Simulate placing a pod's MIG instances on nodes of one hardware type, each where it fragments the GPUs least.
 

@@ -19,7 +19,7 @@ GPU_SCALE = 8_000
 """The study's normalisers: the largest machine's milli-CPU and milli-GPU."""
 
 
-def best_fit_gpu(s: snapshots.Snapshot, w: demands.Demand, nodes: Ints) -> NDArray[np.int8]:
+def best_fit_gpu(s: snapshots.Snapshot, w: demands.CompiledRequest, nodes: Ints) -> NDArray[np.int8]:
     """Return each node's fullest GPU that fits a fractional request, lowest index first, or -1 for any other request."""
     if w.kind is not requests.RequestKind.SHARE:
         return np.full(len(nodes), -1, dtype=np.int8)
@@ -29,7 +29,7 @@ def best_fit_gpu(s: snapshots.Snapshot, w: demands.Demand, nodes: Ints) -> NDArr
 
 
 def score_by_best_fit(
-    scoring_tables: tables.ScoringTables, snapshot: snapshots.Snapshot, demand: demands.Demand, nodes: Ints
+    scoring_tables: tables.ScoringTables, snapshot: snapshots.Snapshot, demand: demands.CompiledRequest, nodes: Ints
 ) -> Costs:
     """Prefer the nodes with the least CPU and GPU left after placing the pod.
 
@@ -41,7 +41,7 @@ def score_by_best_fit(
 
 
 def score_by_dot_product(
-    scoring_tables: tables.ScoringTables, snapshot: snapshots.Snapshot, demand: demands.Demand, nodes: Ints
+    scoring_tables: tables.ScoringTables, snapshot: snapshots.Snapshot, demand: demands.CompiledRequest, nodes: Ints
 ) -> Costs:
     """Prefer the nodes with the smallest dot product of free and requested resources."""
     free = snapshot.gpu_free[nodes].sum(axis=1, dtype=np.int64)
@@ -51,7 +51,7 @@ def score_by_dot_product(
 
 
 def score_by_clustering_similar_pods(
-    scoring_tables: tables.ScoringTables, snapshot: snapshots.Snapshot, demand: demands.Demand, nodes: Ints
+    scoring_tables: tables.ScoringTables, snapshot: snapshots.Snapshot, demand: demands.CompiledRequest, nodes: Ints
 ) -> Costs:
     """Prefer nodes that already run the same kind of pod: with a fractional GPU, or with the same number of whole GPUs."""
     if demand.kind is requests.RequestKind.CPU:
@@ -65,7 +65,7 @@ def score_by_clustering_similar_pods(
 
 
 def score_by_packing_used_gpus(
-    scoring_tables: tables.ScoringTables, snapshot: snapshots.Snapshot, demand: demands.Demand, nodes: Ints
+    scoring_tables: tables.ScoringTables, snapshot: snapshots.Snapshot, demand: demands.CompiledRequest, nodes: Ints
 ) -> Costs:
     """Prefer partly used GPUs to free ones, and partly used nodes to empty ones."""
     gpu = best_fit_gpu(snapshot, demand, nodes)
@@ -89,7 +89,7 @@ def score_by_packing_used_gpus(
 
 
 def score_by_fragmentation_growth(
-    scoring_tables: tables.ScoringTables, snapshot: snapshots.Snapshot, demand: demands.Demand, nodes: Ints
+    scoring_tables: tables.ScoringTables, snapshot: snapshots.Snapshot, demand: demands.CompiledRequest, nodes: Ints
 ) -> Costs:
     """Prefer the nodes whose fragmentation grows least (Fragmentation Gradient Descent), on its scale of 0..99."""
     free, cpu = snapshot.gpu_free[nodes].astype(np.int64), snapshot.cpu_free[nodes]
@@ -106,7 +106,7 @@ def score_by_fragmentation_growth(
 
 
 def score_pseudo_randomly(
-    scoring_tables: tables.ScoringTables, snapshot: snapshots.Snapshot, demand: demands.Demand, nodes: Ints
+    scoring_tables: tables.ScoringTables, snapshot: snapshots.Snapshot, demand: demands.CompiledRequest, nodes: Ints
 ) -> Costs:
     """Rank nodes and GPUs pseudo-randomly, by a hash of the seed, the snapshot's version and the node.
 

@@ -32,7 +32,7 @@ class PodSpeedTables:
     sizes: Ints
 
     def best_speed_in_empty_cluster(
-        self, wanted: demands.Demand, fleet: topologies.Topology, unknown: bool = False
+        self, wanted: demands.CompiledRequest, fleet: topologies.Topology, unknown: bool = False
     ) -> int:
         """Return the best speed for one pod in the empty cluster, or 0 for a single GPU without NICs.
 
@@ -44,7 +44,7 @@ class PodSpeedTables:
         nodes = (
             np.arange(len(fleet.nodes))
             if wanted.admitted is None
-            else np.flatnonzero(wanted.admitted.passing_all_constraints)
+            else np.flatnonzero(wanted.admitted.allowed_by_all_constraints)
         )
         first = nodes[np.unique(fleet.shape[nodes], return_index=True)[1]]
         first = first[bandwidths.nodes_with_unknown_links(fleet)[first] == unknown]
@@ -52,11 +52,13 @@ class PodSpeedTables:
             self._speed_on_best_free_devices(node_capacity.empty_cluster_snapshot(fleet), wanted, first).max(initial=0)
         )
 
-    def pod_speed_on_nodes(self, snapshot: snapshots.Snapshot, wanted: demands.Demand, nodes: Ints) -> Ints:
+    def pod_speed_on_nodes(self, snapshot: snapshots.Snapshot, wanted: demands.CompiledRequest, nodes: Ints) -> Ints:
         """Return the pod's speed on the devices that it would get on each of `nodes`, or 0 where too few are free."""
         return self._speed_on_best_free_devices(snapshot, wanted, nodes)
 
-    def _speed_on_best_free_devices(self, snapshot: snapshots.Snapshot, wanted: demands.Demand, nodes: Ints) -> Ints:
+    def _speed_on_best_free_devices(
+        self, snapshot: snapshots.Snapshot, wanted: demands.CompiledRequest, nodes: Ints
+    ) -> Ints:
         if wanted.nics:
             choices = localities.choose_devices_per_node(snapshot, wanted, nodes, np.ones_like(nodes))
             return np.array([choice.speed for choice in choices], dtype=np.int64)

@@ -63,7 +63,8 @@ def scale_policy_weights(weights: Mapping[str, int]) -> dict[str, int]:
 def compile_scoring_tables(
     fleet: topologies.Topology, wanted: targets.TargetWorkload, weights: Mapping[str, int], seed: int
 ) -> ScoringTables:
-    popular = fragmentation.compile_fragmentation_measure(fleet, wanted.keep_most_frequent_requests())
+    """Precompute the fragmentation, capacity value, MIG and speed tables that the scoring rules read."""
+    popular = fragmentation.compile_fragmentation_measure(fleet, wanted.with_only_frequent_requests())
     reported = fragmentation.compile_fragmentation_measure(fleet, wanted)
     return ScoringTables(
         popular=popular,

@@ -130,7 +130,7 @@ def _own_rules(state: state_views.StateView, entry: queues.QueueEntry, now: floa
 
 
 def _deadline_rule(state: state_views.StateView, entry: queues.QueueEntry) -> str:
-    gang, config, bounds = entry.gang, state.config, deadlines.overtaking_limits(state.config)
+    gang, config, bounds = entry.gang, state.config, deadlines.limits_on_being_overtaken(state.config)
     if not config.mode_rules.by_deadline:
         return f"{run_times.format_duration(config.patience_s)} after its submission"
     if gang.keeps_order:

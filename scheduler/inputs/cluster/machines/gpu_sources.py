@@ -91,5 +91,5 @@ def decode_node_topology(driver: str, parts: Sequence[resource_slices.ResourceSl
     """Decode the ResourceSlices of one pool into the node's hardware topology."""
     items = resource_slices.pool_slices(parts)
     if has_dedicated_slice_reader(driver):
-        return accelerator_cards.convert_cards_for_scheduling(node_slices.decode_node_from_slices(items))
+        return accelerator_cards.with_main_accelerators_as_gpus(node_slices.decode_node_from_slices(items))
     return whole_reader.parse_node_topology(parts[0].pool, fields.parse_devices(items))

@@ -119,7 +119,9 @@ def _fields(
     followed = {
         QUEUE: workload.gang is not None and workload.gang.tenant == group.queue,
         PRIORITY: bool(group.priority_class(objects)),
-        "spec.minResources": any(each.accounts_for_min_resources(workload, group) for each in operators.registry().all),
+        "spec.minResources": any(
+            each.min_resources_needs_no_warning(workload, group) for each in operators.registry().all
+        ),
     }
     if fields := [field for field in fields if not followed.get(field)]:
         remedies = (PRIORITY, PRIORITY_REMEDY), (QUEUE, QUEUE_REMEDY)
@@ -168,7 +170,9 @@ def unknown(workload: observed_gangs.ObservedGang, objects: gang_specs.Objects) 
         keys |= unknown - group.selecting() if unknown and group else unknown
     texts = {key: f"{key} is not read; {remedy_for(key)}" for key in sorted(keys)[: annotations.MAX_REPORTED_TYPOS]}
     for scheduler in operators.registry().schedulers if texts else ():
-        texts |= {key: text for key, text in scheduler.partly_supported_keys(workload, objects).items() if key in texts}
+        texts |= {
+            key: text for key, text in scheduler.extra_keys_with_warnings(workload, objects).items() if key in texts
+        }
     return list(filter(None, texts.values()))
 
 

@@ -58,7 +58,7 @@ class Coscheduling(interfaces.GroupOperator, interfaces.BatchScheduler):
         whole = pod_group_specs.of_any_pods(identity, members, group.where, least, edited=edited)
         return (replace(whole, owner=group.reference, item=item),)
 
-    def count_pods_below_minimum(
+    def count_pods_short_of_minimum(
         self, identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: gang_specs.Objects
     ) -> int:
         if (item := self.find_owner_object(identity, objects)) is None:

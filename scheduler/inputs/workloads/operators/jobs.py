@@ -232,7 +232,7 @@ class Job(interfaces.WorkloadOperator):
         # The pod counts even if it has lost its finalizer, because the cached status may not show its failure yet.
         return not (waits or is_over or failure_reasons(item, [replace(pod, deleting=False)]))
 
-    def remaining_pod_sets(
+    def pod_sets_without_finished_pods(
         self, identity: observed_gangs.Identity, admitted: tuple[kueue.PodSet, ...], objects: gang_specs.Objects
     ) -> tuple[kueue.PodSet, ...]:
         """Reduce a readmitted Job's pod sets to its unfinished pods that have a slot in the topology assignment.

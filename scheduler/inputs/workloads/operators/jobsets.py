@@ -141,7 +141,7 @@ class JobSet(interfaces.WorkloadOperator):
     def stages_waiting_for_first(self, stages: Sequence[gang_specs.GangSpec]) -> list[observed_gangs.Identity]:
         return concurrent_stages.blocked(stages)
 
-    def templates_of_later_pods(self, item: JsonObject) -> Iterator[JsonObject]:
+    def templates_reservable_in_advance(self, item: JsonObject) -> Iterator[JsonObject]:
         spec = item.get("spec") or {}
         later = (job for job in spec.get("replicatedJobs") or () if job.get("dependsOn") or _is_in_order(spec))
         return (_job_spec(job).get("template") or {} for job in later)
@@ -184,7 +184,7 @@ class JobSet(interfaces.WorkloadOperator):
         templates = (_job_spec(job).get("template") or {} for job in replicated)
         return not staged and any(gang_specs.gets_claims(template, claimed) for template in templates)
 
-    def remaining_pod_sets(
+    def pod_sets_without_finished_pods(
         self, identity: observed_gangs.Identity, admitted: tuple[kueue.PodSet, ...], objects: gang_specs.Objects
     ) -> tuple[kueue.PodSet, ...]:
         """Remove finished pods from a readmitted JobSet's pod sets.

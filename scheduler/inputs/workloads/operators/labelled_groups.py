@@ -97,7 +97,7 @@ class BatchGroup(interfaces.GroupOperator):
     def object_with_gang_settings(self, identity: observed_gangs.Identity, objects: gang_specs.Objects) -> JsonObject:
         return described(objects.members(identity), objects)
 
-    def count_pods_below_minimum(
+    def count_pods_short_of_minimum(
         self, identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: gang_specs.Objects
     ) -> int:
         try:

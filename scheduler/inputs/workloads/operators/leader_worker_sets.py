@@ -169,7 +169,7 @@ class LeaderWorkerSet(interfaces.WorkloadOperator):
     def find_follower_gang(self, leader: observed_gangs.Identity, role: str, index: int) -> observed_gangs.Identity:
         return identities.staged(leader, WORKERS)
 
-    def templates_of_later_pods(self, item: JsonObject) -> Iterator[JsonObject]:
+    def templates_reservable_in_advance(self, item: JsonObject) -> Iterator[JsonObject]:
         yield ((item.get("spec") or {}).get("leaderWorkerTemplate") or {}).get("workerTemplate") or {}
 
     def placeholder_label_values(self, identity: observed_gangs.Identity, part: gang_specs.RoleSpec) -> tuple[str, str]:

@@ -86,7 +86,7 @@ class MPIJob(kubeflow.TrainingJob):
         later = replace(whole, parts=(launcher,), in_all_stages=whole.full)
         return (replace(whole, parts=(replace(launcher, slots=(), numbers=()), workers), later=(later,)),)
 
-    def templates_of_later_pods(self, item: JsonObject) -> Iterable[JsonObject]:
+    def templates_reservable_in_advance(self, item: JsonObject) -> Iterable[JsonObject]:
         return self.templates(item) if _waits_for_workers(item.get("spec") or {}) else ()
 
     def could_fail_from_eviction(

@@ -66,7 +66,7 @@ class PodGroup(interfaces.GroupOperator):
             ),
         )
 
-    def count_pods_below_minimum(
+    def count_pods_short_of_minimum(
         self, identity: observed_gangs.Identity, members: Sequence[pods.Pod], objects: gang_specs.Objects
     ) -> int:
         if (item := self.find_owner_object(identity, objects)) is None:

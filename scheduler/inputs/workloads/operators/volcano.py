@@ -249,7 +249,9 @@ class Volcano(interfaces.BatchScheduler):
     def preemption_cooldown_s(self, pod: pods.Pod) -> float:
         return _cooldown_s(pod) or 0.0
 
-    def accounts_for_min_resources(self, workload: observed_gangs.ObservedGang, group: group_objects.PodGroup) -> bool:
+    def min_resources_needs_no_warning(
+        self, workload: observed_gangs.ObservedGang, group: group_objects.PodGroup
+    ) -> bool:
         return any(member.pod.owner.api_version == JOB_API for member in workload.members)
 
     def explain_missing_pods(self, identity: observed_gangs.Identity, objects: gang_specs.Objects) -> str:

@@ -345,7 +345,7 @@ class Executor:
 
         async def write() -> None:
             try:
-                await self.writer.binder.wait_until_bindable(place, report)
+                await self.writer.binder.provision_volumes_and_await_fit(place, report)
                 await self.writer.binder.bind_pods(None, place)
             except plan_writer.WRITE_ERRORS as error:
                 self.cache.assume(pod.uid, "")
@@ -430,7 +430,7 @@ class Executor:
                     if before is None and gang.dry_run != tracked_gangs.DryRun(""):
                         await self.writer.dry_run_start(new.identity, new.pods)
                     await devices_free.await_and_reserve_plugin_devices(self.cache, new)
-                    await self.writer.binder.wait_until_bindable(
+                    await self.writer.binder.provision_volumes_and_await_fit(
                         [pod for pod in new.pods if pod.uid not in ran], report
                     )
                 self.unbegun.pop(asyncio.current_task(), None)

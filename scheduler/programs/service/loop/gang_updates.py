@@ -194,7 +194,7 @@ class GangSync:
             self.intake.add(ordered)
             return
         self.intake.add(gang for gang in ordered if gang.key not in waiting)
-        self.intake.add_backlog([gang for gang in ordered if gang.key in backlog])
+        self.intake.add_gangs_to_queue_together([gang for gang in ordered if gang.key in backlog])
         self.intake.add(gang for gang in ordered if gang.key in waiting and gang.key not in backlog)
 
     def _is_released(self, key: str) -> bool:
@@ -246,7 +246,7 @@ class GangSync:
         core = self.core
         if self.suspended.step(identity, now):
             return
-        core.run(reconcile.ungate_pods_needing_no_plan(core, identity), now)
+        core.run(reconcile.ungate_strays_and_drop_stale_plans(core, identity), now)
         core.cache.gangs.unsubscribe_started(identity.key)
         seen = list(core.view.see(identity, core.compiled))
         core.run(reconcile.reconcile_all_stages(core, identity, seen, now), now)

@@ -50,8 +50,8 @@ class ReconcileBatch:
         """Add gangs that are to be reconciled in this order."""
         self.batch.extend(gangs)
 
-    def add_backlog(self, gangs: Sequence[Identity]) -> None:
-        """Add waiting gangs of which none may start before all are queued."""
+    def add_gangs_to_queue_together(self, gangs: Sequence[Identity]) -> None:
+        """Add waiting gangs to the batch so that all of them enter the scheduling queue before any may start."""
         # Nodes are reserved for a starving gang only in the scheduling pass after its refusal.
         self.batch.extend((events.BacklogBegan(), *gangs, events.BacklogServed(), events.QueueAged()))
         self.batch.extend(map(ServedBacklogGang, gangs))

@@ -45,12 +45,12 @@ class Suspensions:
         identity = identities.base(identity)
         if any(self.core.registry.stages(identity.key)):
             return None
-        if site := quarantine.quarantining_exception(quarantines.GANGS, identity.namespace, identity.name):
+        if site := quarantine.exception_behind_quarantine(quarantines.GANGS, identity.namespace, identity.name):
             return Cause.from_facts("GangQuarantined", site=site)
-        if site := quarantine.quarantining_exception(quarantines.ALL_GANGS, identity.namespace):
+        if site := quarantine.exception_behind_quarantine(quarantines.ALL_GANGS, identity.namespace):
             return Cause.from_facts("NamespaceQuarantined", site=site)
         members = self.core.members(identity.key)
-        return informer_gaps.find_gap_blocking_gang(store, identity, members) or self._lost_tenant(members)
+        return informer_gaps.find_missing_input_for_gang(store, identity, members) or self._lost_tenant(members)
 
     def step(self, identity: observed_gangs.Identity, now: float) -> bool:
         """Count and report a changed gang if it is suspended, and return whether it is."""
@@ -77,7 +77,7 @@ class Suspensions:
         if (key := identity.key) in self._resumed:
             self._resumed.remove(key)
             machine, gang = self.core.machine, self.core.registry.gangs.get(key)
-            if key in machine.gang_history.hidden_gangs and not (
+            if key in machine.gang_history.untracked_gangs and not (
                 machine.is_tracking_gang(key) or (gang and gang.hidden)
             ):
                 self.core.decide(events.GangCancelled(key), now)
@@ -109,7 +109,7 @@ class Suspensions:
         if gang := bypassing_pods.hidden_gang(core, identity.key, placed):
             claims = (claim for pod in placed for claim in allocated_devices.claims_of(core.cache, pod).values())
             core.decide(events.GangHidden(gang, foreign_usage.holders(placed, claims)), now)
-        elif identity.key in core.machine.gang_history.hidden_gangs:
+        elif identity.key in core.machine.gang_history.untracked_gangs:
             core.decide(events.GangCancelled(identity.key), now)
 
     def _report(self, identity: observed_gangs.Identity, members: Sequence[pods.Pod], cause: Cause) -> None:

@@ -118,7 +118,7 @@ class Accountant(leader_listeners.Listener):
 
     async def _count(self) -> None:
         await asyncio.sleep(READ_S)  # a new leader writes its first plans before every node is read
-        self.meter.refresh_rates_of_changed_nodes(self._began)
+        self.meter.refresh_usage_of_changed_nodes(self._began)
         async with asyncio.TaskGroup() as group:
             group.create_task(self._save(dict(self.meter.account.rates)), name="usage record")
             while True:
@@ -129,7 +129,7 @@ class Accountant(leader_listeners.Listener):
                 self._stale.clear()
                 while self._pods.terminating:
                     self.meter.mark_node_stale(self._pods.terminating.pop())
-                if self.meter.refresh_rates_of_changed_nodes(self._loop.clock()):
+                if self.meter.refresh_usage_of_changed_nodes(self._loop.clock()):
                     self._unsaved.set()
 
     def _changed(self, change: informer_store.Change) -> None:
@@ -142,7 +142,9 @@ class Accountant(leader_listeners.Listener):
         if before is None or after is None or not _runs(before) or _loss(before):
             return
         if cause := accounts.State.LOST_TO_FAILURES if after.crashes > before.crashes else _loss(after):
-            self.meter.record_pod_loss(self._loop.cache.plans.holders.get(pod.uid, ""), cause, self._loop.clock())
+            self.meter.record_work_lost_with_pod(
+                self._loop.cache.plans.holders.get(pod.uid, ""), cause, self._loop.clock()
+            )
 
     async def _save(self, first_rates: accounts.Rates) -> None:
         """Write the record regularly, but never before the previous leader's has been read."""

@@ -32,7 +32,7 @@ async def keep(api: fenced_client.FencedClient, namespace: str, loop: control_lo
     while True:
         await asyncio.sleep(CHECK_S)
         now = loop.clock()
-        drains = idle_budget.drain_records_as_of(loop.machine, now)
+        drains = idle_budget.idle_time_records_as_of(loop.machine, now)
         if drains == written or (_limits(drains) == _limits(tried) and now < again_at):
             continue
         tried, again_at = drains, now + run_time_records.REST_S

@@ -101,10 +101,10 @@ class Defects:
     async def await_retries(self, cache: caches.ClusterCache) -> list[quarantines.Suspect]:
         """Wait until quarantined objects are to be tried again and return them, or nothing once all are gone."""
         state_of, now = functools.partial(_state, cache), asyncio.get_running_loop().time
-        self.quarantine.refresh_and_list_due_retries(state_of, now())
+        self.quarantine.prune_and_list_due_retries(state_of, now())
         while self.quarantine.entries:
             await asyncio.sleep(REVIEW_S)
-            if due := self.quarantine.refresh_and_list_due_retries(state_of, now()):
+            if due := self.quarantine.prune_and_list_due_retries(state_of, now()):
                 return due
         return []
 

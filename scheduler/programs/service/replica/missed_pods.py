@@ -133,7 +133,9 @@ class MissedPods:
 
 
 def _lacks_claims(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
-    return cache.once(("missed", pod.namespace, pod.extended), lambda: ownership.was_missed_by_webhook(pod, cache))
+    return cache.once(
+        ("missed", pod.namespace, pod.extended), lambda: ownership.is_stuck_without_claim_conversion(pod, cache)
+    )
 
 
 def _needs_webhook(pod: pods.Pod, cache: caches.ClusterCache) -> bool:

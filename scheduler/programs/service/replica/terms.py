@@ -118,7 +118,7 @@ class Term:
     log_ended: Callable[[], None]
     cache: caches.ClusterCache = field(init=False)
     over: asyncio.Event = field(default_factory=asyncio.Event)
-    latest: fenced_client.IsLatestTerm = field(default=fenced_client.assume_later_leader_exists, kw_only=True)
+    latest: fenced_client.IsLatestTerm = field(default=fenced_client.never_confirm_latest_term, kw_only=True)
     secret: str = field(default="", kw_only=True)
     mounted: files.Files | None = field(default=None, kw_only=True)
     standby: control_loop.ControlLoop | None = field(default=None, kw_only=True)
@@ -215,7 +215,7 @@ class Term:
         hasty = fenced_client.FencedClient(
             self.api, self.number, writer.is_leader, retry_timeout_s=0.0, on_fenced=self.observer.fenced
         )
-        remembers = bool(self.number) and not self.errors.quarantine.quarantining_exception(quarantines.HISTORY)
+        remembers = bool(self.number) and not self.errors.quarantine.exception_behind_quarantine(quarantines.HISTORY)
         runs, past_use = await run_time_records.restore(hasty, self.config.namespace) if remembers else ((), ())
         past_faults = await fault_records.restore(hasty, self.config.namespace) if self.number else {}
         self._charge = await charge_records.restore(hasty, self.config, self.cache) if self.number else None

@@ -85,4 +85,4 @@ def test_a_full_group_stands_only_for_pods_that_no_other_node_could_take():
     assert NodeGroup().includes_group(selects) and not selects.includes_group(NodeGroup())
     assert NodeGroup().includes_group(of_model) and not of_model.includes_group(NodeGroup())
     assert tolerates.includes_group(NodeGroup()) and not NodeGroup().includes_group(tolerates)
-    assert not NodeSupply(True, full=(NodeGroup(fits=True),)).is_group_at_maximum_size(NodeGroup())
+    assert not NodeSupply(True, full=(NodeGroup(fits=True),)).has_scale_up_failed_for(NodeGroup())

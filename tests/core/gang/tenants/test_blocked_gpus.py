@@ -162,7 +162,7 @@ def test_the_capacity_for_copies_counts_what_they_block():
         == capacities.max_copies_in_empty_cluster(machine, [gang], 99)
         == 8
     )
-    assert capacities.count_replicas_after_jobs_finish(machine, gang, 99, can_add_nodes=True) == 8
+    assert capacities.count_extra_replicas_once_jobs_end(machine, gang, 99, can_add_nodes=True) == 8
 
 
 def test_running_and_waiting_gangs_follow_the_nodes_that_come_and_go():

@@ -33,7 +33,7 @@ SEEDS = [int(each) for each in os.environ.get("MUSTER_SEEDS", "1").split()]
 
 def every_late_gang(state, now, shapes):
     queue = state.queue
-    late = queue.entries_past_deadline(now), queue.entries_only_past_priority_deadline(now, queue.lowest_priority())
+    late = queue.entries_past_deadline(now), queue.entries_blocking_only_lower_priorities(now, queue.lowest_priority())
     quick = state.config.mode == "quick"
     others = (each for each in queue.entries_in_order() if each.deadline <= now)
     every = heapq.merge(*late, key=lambda each: each.key[0]) if quick else others

@@ -12,7 +12,7 @@ from tests.core.placement import fleets
 
 def capacity(fleet: topologies.Topology, counts: list[int], **bounds: int) -> domain_capacity.RoleCapacity:
     """Return capacities for given pods per node."""
-    return domain_capacity.count_pods_per_domain(
+    return domain_capacity.count_fitting_pods_by_domain(
         fleet.tree, np.array(counts, dtype=np.int32), domain_capacity.RoleConstraints(**bounds)
     )
 
@@ -70,7 +70,7 @@ def test_whole_capacity_is_the_largest_count_that_brute_force_places_inside(
     )
     role = gang.roles[0]
     limit = domain_capacity.resolve_role_constraints(fleet.tree, gangs.TopologyConstraint(), role)
-    held = domain_capacity.count_pods_per_domain(fleet.tree, np.array(counts, dtype=np.int32), limit)
+    held = domain_capacity.count_fitting_pods_by_domain(fleet.tree, np.array(counts, dtype=np.int32), limit)
     unbound = gangs.Gang("g", gang.roles)
     for vertex in range(len(fleet.tree.names)):
         low, high = int(fleet.tree.first_node[vertex]), int(fleet.tree.last_node[vertex])

@@ -66,7 +66,7 @@ MASKS: list[tuple[NodeConstraints, str]] = [
 @pytest.mark.parametrize(("wanted", "mask"), MASKS)
 def test_masks(wanted: NodeConstraints, mask: str) -> None:
     admitted = node_masks.find_eligible_nodes(pools(DEDICATED), wanted)
-    assert "".join("1" if side else "0" for side in admitted.passing_all_constraints) == mask
+    assert "".join("1" if side else "0" for side in admitted.allowed_by_all_constraints) == mask
 
 
 @pytest.mark.parametrize(("wanted", "mask"), MASKS)

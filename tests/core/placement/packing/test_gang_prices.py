@@ -20,7 +20,7 @@ def prices(snapshot: snapshots.Snapshot, gpus: int, *packs: dict[int, int]) -> l
 
 
 def test_buddy_worth_is_about_what_is_free_and_drops_most_at_the_first_piece() -> None:
-    table = gang_prices.tabulate_value_of_free_units(8, 1000).tolist()
+    table = gang_prices.tabulate_free_capacity_usefulness(8, 1000).tolist()
     assert table[0] == 0 and table[8] == 8000
     losses = [table[i + 1] - table[i] for i in range(8)]
     assert max(losses) == losses[7] == 3750 and losses[0] == min(losses) == 250
@@ -31,8 +31,11 @@ def test_terms_of_one_pack() -> None:
     (price,) = prices(snapshots.empty(fleet), 1, {0: 1})
     terms = dict(price.terms)
     assert terms["bandwidth"] == 0
-    assert terms["nodes"] == int(np.diff(gang_prices.tabulate_value_of_free_units(4, 1000))[-1])
-    rack, block = gang_prices.tabulate_value_of_free_units(2, 4000), gang_prices.tabulate_value_of_free_units(4, 4000)
+    assert terms["nodes"] == int(np.diff(gang_prices.tabulate_free_capacity_usefulness(4, 1000))[-1])
+    rack, block = (
+        gang_prices.tabulate_free_capacity_usefulness(2, 4000),
+        gang_prices.tabulate_free_capacity_usefulness(4, 4000),
+    )
     assert terms["domains"] == rack[2] - rack[1] + block[4] - block[3]
     assert terms["span"] == 3000
     weights = scoring_policies.effective_gang_weights(scoring_policies.GangScoring())

@@ -65,9 +65,9 @@ def test_what_the_target_does_not_ask_for_is_valued_by_its_slices() -> None:
     assert (
         table.tolist()
         == (
-            partitions.remaining_capacity_scores(A100).astype(np.int64)
+            partitions.mig_capacity_score_table(A100).astype(np.int64)
             * 1_000_000
-            // partitions.remaining_capacity_scores(A100)[0]
+            // partitions.mig_capacity_score_table(A100)[0]
         ).tolist()
     )
     other = targets.build_workload_from_requests([(requests.PodRequest(gpus=1, mig=NAMES[0], gpu_models=("H100",)), 5)])
@@ -114,7 +114,7 @@ def cut_fleets(draw: strategies.DrawFn) -> snapshots.Snapshot:
     return snapshot
 
 
-def fits(snapshot: snapshots.Snapshot, wanted: demands.Demand, row: int) -> bool:
+def fits(snapshot: snapshots.Snapshot, wanted: demands.CompiledRequest, row: int) -> bool:
     """Return whether the device rule finds all instances of a pod."""
     try:
         return len(device_choice.choose_devices_on_node(snapshot, wanted, row, 1, "best-subset")) == 1
@@ -156,7 +156,7 @@ def test_the_price_is_the_worth_lost_where_the_device_rule_puts_the_partitions(
     weights = dict.fromkeys(states.scoring_policies.POD_WEIGHTS["opportunity-cost"], 0) | {"value": 1000}
     scoring = states.compiled("opportunity-cost", snapshot.topology, wanted, **weights)
     pod = scoring.compile_request(mig(name, count))
-    row = scoring.refresh_cost_cache(snapshot, pod)
+    row = scoring.up_to_date_node_costs(snapshot, pod)
     for at in np.flatnonzero(feasible.nodes_that_fit_pod(snapshot, pod, np.arange(len(snapshot.up)))).tolist():
         work = snapshot.copy()
         for grant in device_choice.choose_devices_on_node(snapshot, pod, at, 1, "best-subset"):

@@ -42,7 +42,7 @@ def test_the_duals_solve_the_covering_programme_over_all_patterns(
     pods = np.array(data.draw(strategies.lists(strategies.integers(0, 50), min_size=len(sizes), max_size=len(sizes))))
     if not pods.any():
         return
-    duals = price_tables._build_covering_program(np.array(sizes)).solve_for_request_prices(pods)
+    duals = price_tables._build_gpu_bin_packing_lp(np.array(sizes)).solve_for_gpus_per_request(pods)
     matrix = np.array(patterns(sizes), dtype=np.float64)
     best = optimize.linprog(np.ones(len(matrix)), A_ub=-matrix.T, b_ub=-pods, method="highs")
     assert duals @ pods == pytest.approx(best.fun, abs=1e-6)
@@ -145,7 +145,7 @@ def test_ratios_of_zero_are_left_out_of_the_quantiles() -> None:
 def test_cpu_is_dearer_only_where_the_target_asks_for_more_than_the_fleet_has() -> None:
     """The fleet has ten cores per GPU. GPU pods ask for eight; CPU-only pods bring that to nine, ten and twelve."""
     prices = [
-        price_tables.cpu_only_pod_cost_factor(
+        price_tables.cpu_scarcity_factor_milli(
             FLEET,
             targets.build_workload_from_requests([(whole(1, 8000), 10), (requests.PodRequest(cpu_milli=1000), n)]),
         )
@@ -154,10 +154,10 @@ def test_cpu_is_dearer_only_where_the_target_asks_for_more_than_the_fleet_has() 
     assert prices == [1000, 1000, 1000, 1250, 1500]
     between = targets.build_workload_from_requests([(whole(1, 8000), 100), (requests.PodRequest(cpu_milli=1000), 175)])
     assert (
-        price_tables.cpu_only_pod_cost_factor(FLEET, between) == 1000 + 500 * 218 // 1000
+        price_tables.cpu_scarcity_factor_milli(FLEET, between) == 1000 + 500 * 218 // 1000
     )  # 975 per mille is half way up
     assert (
-        price_tables.cpu_only_pod_cost_factor(
+        price_tables.cpu_scarcity_factor_milli(
             FLEET, targets.build_workload_from_requests([(requests.PodRequest(cpu_milli=1000), 9)])
         )
         == 1000
@@ -201,14 +201,14 @@ def test_a_whole_node_is_needed_only_by_the_pods_of_its_size_that_accept_its_mod
     kinds = [(8, t4), (8, p4), (4, t4), (2, t4), (0, t4)]
     fleet = states.fleet([states.machine(f"n{row}", gpus, model=model) for row, (gpus, model) in enumerate(kinds)])
     wanted = targets.build_workload_from_requests([(whole(8), 1), (whole(8, 0, "P4"), 3), (whole(4, 0, "P4"), 1)])
-    assert price_tables.whole_node_access_by_node(fleet, wanted).tolist() == [250, 1000, 0, 1000, 1000]
+    assert price_tables.whole_node_demand_by_node(fleet, wanted).tolist() == [250, 1000, 0, 1000, 1000]
 
 
 def test_whole_nodes_are_equally_needed_if_pods_select_each_model_in_proportion_to_its_nodes() -> None:
     p4, t4 = states.MODELS
     fleet = states.fleet([states.machine(f"n{row}", 8, model=model) for row, model in enumerate([p4, t4, t4])])
     wanted = targets.build_workload_from_requests([(whole(8, 0, "P4"), 1), (whole(8, 0, "T4"), 2)])
-    assert price_tables.whole_node_access_by_node(fleet, wanted).tolist() == [1000] * 3
+    assert price_tables.whole_node_demand_by_node(fleet, wanted).tolist() == [1000] * 3
 
 
 def test_rules_without_weights_get_tables_of_nothing() -> None:

@@ -36,11 +36,11 @@ def test_a_target_does_not_depend_on_the_order_of_the_requests(
 
 def test_the_cut_takes_the_shortest_prefix_that_reaches_the_share() -> None:
     made = targets.build_workload_from_requests([(ONE, 90), (SHARE, 5), (CPU, 4), (EIGHT, 1)])
-    assert [item.pod for item in made.keep_most_frequent_requests().items] == [ONE, SHARE]  # exactly 95 %
-    assert [item.pod for item in made.keep_most_frequent_requests(951).items] == [ONE, SHARE, CPU]
-    assert [item.pod for item in made.keep_most_frequent_requests(900).items] == [ONE]
-    assert len(made.keep_most_frequent_requests(1000).items) == 4
-    assert targets.TargetWorkload(()).keep_most_frequent_requests().items == ()
+    assert [item.pod for item in made.with_only_frequent_requests().items] == [ONE, SHARE]  # exactly 95 %
+    assert [item.pod for item in made.with_only_frequent_requests(951).items] == [ONE, SHARE, CPU]
+    assert [item.pod for item in made.with_only_frequent_requests(900).items] == [ONE]
+    assert len(made.with_only_frequent_requests(1000).items) == 4
+    assert targets.TargetWorkload(()).with_only_frequent_requests().items == ()
 
 
 def test_ties_of_popularity_are_broken_as_published() -> None:
@@ -57,4 +57,4 @@ def test_ties_of_popularity_are_broken_as_published() -> None:
         requests.PodRequest(cpu_milli=7000, gpus=8),
     ]
     made = targets.build_workload_from_requests([(pod, 3 if place == 0 else 2) for place, pod in enumerate(ranked)])
-    assert [item.pod for item in made.keep_most_frequent_requests(1000).items] == ranked
+    assert [item.pod for item in made.with_only_frequent_requests(1000).items] == ranked

@@ -54,8 +54,10 @@ def test_best_fit_takes_the_gpu_with_the_least_sufficient_residual() -> None:
     snapshot = used(
         score, snapshots.Grant(0, 0b0010, 600), snapshots.Grant(0, 0b0100, 500), snapshots.Grant(0, 0b1000, 500)
     )
-    assert score.refresh_cost_cache(snapshot, score.compile_request(HALF)).gpu.tolist()[0] == 2
-    assert score.refresh_cost_cache(snapshot, score.compile_request(replace(HALF, gpu_milli=600))).gpu.tolist()[0] == 0
+    assert score.up_to_date_node_costs(snapshot, score.compile_request(HALF)).gpu.tolist()[0] == 2
+    assert (
+        score.up_to_date_node_costs(snapshot, score.compile_request(replace(HALF, gpu_milli=600))).gpu.tolist()[0] == 0
+    )
 
 
 def test_dot_product_prefers_the_smaller_product() -> None:
@@ -127,7 +129,7 @@ def test_fgd_scores_the_fall_of_fragmentation() -> None:
     snapshot = used(score, snapshots.Grant(1, 0b0001, 500))
     # n0: 500 milli become a sliver: 100 / (1 + e^0.5) = 37.8. n1: the sliver of 500 goes: 100 / (1 + e^-0.5) = 62.2.
     assert costs(score, snapshot, HALF) == [-37, -62, -37]
-    assert score.refresh_cost_cache(snapshot, score.compile_request(HALF)).gpu.tolist() == [0, 0, 0]
+    assert score.up_to_date_node_costs(snapshot, score.compile_request(HALF)).gpu.tolist() == [0, 0, 0]
 
 
 def test_fgd_sees_gpus_without_cpu() -> None:

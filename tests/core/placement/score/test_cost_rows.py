@@ -51,7 +51,7 @@ def test_incremental_is_naive(
         step(snapshot, held, pod, pick)
         wanted = kept.compile_request(asked[turn % len(asked)])
         naive = scorings.Scoring(kept.policy, kept.topology, kept.target, kept.tables, kept.seed)
-        mine, fresh = kept.refresh_cost_cache(snapshot, wanted), naive.refresh_cost_cache(snapshot, wanted)
+        mine, fresh = kept.up_to_date_node_costs(snapshot, wanted), naive.up_to_date_node_costs(snapshot, wanted)
         assert mine.cost.tolist() == fresh.cost.tolist()
         assert mine.gpu.tolist() == fresh.gpu.tolist()
         assert kept.choose_best_node(snapshot, wanted) == naive.choose_best_node(snapshot, wanted)
@@ -63,7 +63,7 @@ def counted(scored: list[int]) -> cost_rows.Rule:
     def rule(
         t: tables.ScoringTables,
         s: snapshots.Snapshot,
-        w: demands.Demand,
+        w: demands.CompiledRequest,
         nodes: np.ndarray[tuple[int], np.dtype[np.int64]],
     ) -> published.Costs:
         scored.extend(nodes.tolist())
@@ -94,13 +94,13 @@ def test_a_node_that_can_no_longer_take_the_pod_is_struck_off_and_comes_back() -
     fleet = states.fleet([states.machine("a", 1), states.machine("b", 1)])
     snapshot, scoring = snapshots.empty(fleet), states.compiled("first-fit", fleet)
     wanted = scoring.compile_request(requests.PodRequest(gpus=1, gpu_milli=600))
-    assert scoring.refresh_cost_cache(snapshot, wanted).gpu.tolist() == [0, 0]
+    assert scoring.up_to_date_node_costs(snapshot, wanted).gpu.tolist() == [0, 0]
     held = snapshots.Grant(0, 1, 500)
     snapshot.take(held)
-    row = scoring.refresh_cost_cache(snapshot, wanted)
+    row = scoring.up_to_date_node_costs(snapshot, wanted)
     assert (row.cost.tolist(), row.gpu.tolist()) == ([cost_rows.INFEASIBLE, 1], [-1, 0])
     snapshot.release(held)
-    assert scoring.refresh_cost_cache(snapshot, wanted).cost.tolist() == [0, 1]
+    assert scoring.up_to_date_node_costs(snapshot, wanted).cost.tolist() == [0, 1]
 
 
 def test_a_copy_is_never_answered_from_the_row_of_its_original() -> None:

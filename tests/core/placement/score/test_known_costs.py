@@ -47,7 +47,7 @@ def test_remembered_costs_are_those_of_the_rule(seed, most, monkeypatch):
         elif grant := states.place(snapshot, draw_pod(dice), dice.randrange(1 << 16)):
             held.append(grant)
         wanted = scoring.compile_request(draw_pod(dice))
-        expected, found = cost_rows.create_cost_cache(snapshot, wanted), scoring.refresh_cost_cache(snapshot, wanted)
+        expected, found = cost_rows.create_cost_cache(snapshot, wanted), scoring.up_to_date_node_costs(snapshot, wanted)
         expected.rescore_changed_nodes(opportunity.score_by_opportunity_cost, scoring.tables)
         assert (found.cost.tolist(), found.gpu.tolist()) == (expected.cost.tolist(), expected.gpu.tolist())
         assert len(scoring._known_costs._costs) <= most
@@ -57,7 +57,10 @@ def test_a_state_is_scored_once_for_all_snapshots():
     scoring, snapshot = states.compiled("opportunity-cost", FLEET, MIX), snapshots.empty(FLEET)
     wanted = scoring.compile_request(requests.PodRequest(gpus=2))
     states.loads(snapshot, 0, (0b11, 1000, 8000))
-    scoring.refresh_cost_cache(snapshot, wanted)
+    scoring.up_to_date_node_costs(snapshot, wanted)
     states.loads(other := snapshot.copy(), 5, (0b11, 1000, 8000))
     with mock.patch.object(opportunity, "score_by_opportunity_cost", side_effect=AssertionError):
-        assert scoring.refresh_cost_cache(other, wanted).cost[5] == scoring.refresh_cost_cache(snapshot, wanted).cost[0]
+        assert (
+            scoring.up_to_date_node_costs(other, wanted).cost[5]
+            == scoring.up_to_date_node_costs(snapshot, wanted).cost[0]
+        )

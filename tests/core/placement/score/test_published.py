@@ -148,7 +148,7 @@ def test_fgd_is_the_published_score(
     snapshot: snapshots.Snapshot, pod: requests.PodRequest, wanted: targets.TargetWorkload
 ) -> None:
     """The score of the fall of fragmentation over the popular part; for shares the first GPU that reaches the best."""
-    popular = wanted.keep_most_frequent_requests()
+    popular = wanted.with_only_frequent_requests()
     costs = scored(snapshot, pod, states.compiled("fgd", snapshot.topology, wanted))
     for row, answer in costs.items():
         before = expected(snapshot, row, popular)

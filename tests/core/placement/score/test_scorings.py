@@ -99,7 +99,7 @@ def test_the_scarcity_price_falls_on_untouched_larger_machines_only(
     assert (cheapest is None) == (other is None)
     if cheapest is None or other is None:
         return
-    row = priced.refresh_cost_cache(snapshot, priced.compile_request(pod)).cost
+    row = priced.up_to_date_node_costs(snapshot, priced.compile_request(pod)).cost
     size = snapshot.topology.gpus[other.node]
     every = int(snapshot.topology.all_gpus[other.node])
     untouched = every and int(snapshot.free_mask[other.node]) == every

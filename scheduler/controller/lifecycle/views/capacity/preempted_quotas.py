@@ -47,7 +47,7 @@ def _victims(
     """Return the cheapest gangs that a gang may preempt, and without which it would be within its limits, or none."""
     if not (machine.config.preempt and gang.preempts) or machine.ledger.is_within_tenant_limits(gang):
         return ()
-    if machine.ledger.lowest_tenant_with_unused_quota(gang) == tenant_trees.ROOT and not any(
+    if machine.ledger.lowest_tenant_whose_quota_fits(gang) == tenant_trees.ROOT and not any(
         each.gang.priority_as_victim < gang.priority for each in machine.placed_gangs
     ):
         return ()

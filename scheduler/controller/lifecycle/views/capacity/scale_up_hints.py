@@ -159,10 +159,7 @@ class _Choice:
         ):
             return []
         return sorted(
-            {
-                int(self._tree.vertex[grant.node])
-                for grant in unlent_nodes.choose_least_useful_free_gpus(machine, pending)
-            }
+            {int(self._tree.vertex[grant.node]) for grant in unlent_nodes.choose_gpus_to_leave_unlent(machine, pending)}
         )
 
     def _outside(self, domains: Sequence[int]) -> Iterator[Requirement]:

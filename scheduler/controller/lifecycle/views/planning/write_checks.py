@@ -72,7 +72,7 @@ def _outdated(view: gang_views.GangView, gang: tracked_gangs.TrackedGang, compil
             return True
         choices = [choice.nodes for choice in (asked, *asked.alternatives)]
         able |= {
-            nodes: node_masks.find_eligible_nodes(compiled.topology, nodes).passing_all_constraints
+            nodes: node_masks.find_eligible_nodes(compiled.topology, nodes).allowed_by_all_constraints
             for nodes in choices
             if nodes not in able
         }

@@ -15,7 +15,9 @@ class Spark(interfaces.Operator):
     gang_holds = (executors.hold_for_executors, drivers.hold_for_earlier_executors)
     pod_holds = (driver_gates.hold_driver,)
 
-    def accounts_for_min_resources(self, workload: observed_gangs.ObservedGang, group: group_objects.PodGroup) -> bool:
+    def min_resources_needs_no_warning(
+        self, workload: observed_gangs.ObservedGang, group: group_objects.PodGroup
+    ) -> bool:
         has_driver = any(applications.is_driver(member.pod) for member in workload.members)
         counts_gpus = applications.MIN_GPUS in (group.spec.get("minResources") or ())
         return applications.are_executors(workload) or (has_driver and counts_gpus)

@@ -63,7 +63,7 @@ def _waiting(cluster: holds.ClusterView, nodes: node_constraints.NodeConstraints
     Yield nothing if the matching nodes have no GPUs, because no executors run there.
     """
     fleet, available = cluster.machine.scoring.topology, cluster.machine.snapshot
-    usable = node_masks.find_eligible_nodes(fleet, nodes).passing_all_constraints & available.up
+    usable = node_masks.find_eligible_nodes(fleet, nodes).allowed_by_all_constraints & available.up
     if not fleet.gpus[usable].any():
         return
     every = list(_applications(cluster, nodes, usable))

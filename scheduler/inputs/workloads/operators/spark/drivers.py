@@ -57,7 +57,7 @@ def hold_for_earlier_executors(
         fleet = machine.scoring.topology
         return (
             milli
-            <= int(fleet.gpus[node_masks.find_eligible_nodes(fleet, own.nodes).passing_all_constraints].sum())
+            <= int(fleet.gpus[node_masks.find_eligible_nodes(fleet, own.nodes).allowed_by_all_constraints].sum())
             * quotas.WHOLE
         )
 

@@ -65,7 +65,7 @@ def _advance(loop: control_loop.ControlLoop, before: dict[str, Pause], now: floa
         if pause is None or pause.preemptor != preemptor:
             pause = Pause(preemptor, now + activities.MAX_PREEMPTION_PAUSE_S)
         if now < pause.until and (
-            loop.machine.is_tracking_gang(preemptor) or preemptor in loop.machine.gang_history.hidden_gangs
+            loop.machine.is_tracking_gang(preemptor) or preemptor in loop.machine.gang_history.untracked_gangs
         ):
             current[workload] = pause
         else:
