@@ -139,7 +139,7 @@ class Cause:
         remove = f"remove {'the device plugin' if self.owner == PLUGIN else self.owner} from the node"
         label = OPERATOR_LABELS.get(self.owner)
         return (
-            f"{remove} (with the GPU Operator, label the node {other_owners.label_args_to_disable_component(label)})"
+            f"{remove} (with the GPU Operator, label the node {other_owners.disable_component_and_mig_label_args(label)})"
             if label
             else remove
         )

@@ -64,14 +64,14 @@ class NeedsEngineError(ValueError):
 
 def why_unsupported(
     trace: jobs.Trace,
-    scored: scorings.Scoring,
+    scoring: scorings.Scoring,
     queue: queue_config.QueueConfig,
-    broken: faults.Faults = faults.Faults(),
-    times: runtimes.RuntimeModel = runtimes.RecordedRuntimes(),
+    simulated_faults: faults.Faults = faults.Faults(),
+    runtime_model: runtimes.RuntimeModel = runtimes.RecordedRuntimes(),
 ) -> str:
-    """Return why compiled code can't replay a trace with these settings, or "" if it can.
+    """Return why the compiled simulator can't replay a trace with these settings, or "" if it can.
 
-    It supports every model of `times`.
+    It supports every `runtime_model`.
     """
     if not kernel.AVAILABLE:
         return kernel.PROBLEM
@@ -85,17 +85,17 @@ def why_unsupported(
         return "it does not move or evict resumable jobs"
     if queue.limits.soft_limit_s or queue.limits.limit_s:
         return "it knows no time limits"
-    if queue.mode not in ("fifo", "skip") and scored.policy.spec.pods.rule == "random":
+    if queue.mode not in ("fifo", "skip") and scoring.policy.spec.pods.rule == "random":
         return f"it draws no random nodes in the queue {queue.mode}"
     if (queue.mode != "quick" and queue.patience_s) or (queue.mode == "skip" and queue.least_bandwidth):
         return "it keeps nodes for gangs, and lets them wait for better places, in the queue quick only"
-    if broken.any:
+    if simulated_faults.any:
         return "it knows no failures and no maintenance"
-    if any(job_request.gpus > 8 for job_request in scored.topology.shapes):
+    if any(job_request.gpus > 8 for job_request in scoring.topology.shapes):
         return "it knows no nodes with more than eight GPUs"
-    empty = snapshots.empty(scored.topology)
-    for number, job_request in enumerate(peers.submitted(trace, scored).shapes):
-        why = _why_gang_unsupported(job_request.gang, scored, empty)
+    empty = snapshots.empty(scoring.topology)
+    for number, job_request in enumerate(peers.submitted(trace, scoring).shapes):
+        why = _why_gang_unsupported(job_request.gang, scoring, empty)
         if why:
             example = trace.names[trace.shape == number][:1].tolist()
             return f"{f'job {example[0]}' if example else job_request.gang.name}: {why}"
@@ -119,17 +119,17 @@ def _example_gangs_by_tenant_and_request(trace: jobs.Trace) -> tuple[list[Gang],
     return [trace.gang(job) for job in firsts.tolist()], row.astype(np.int64)
 
 
-def _can_pod_span_sockets(empty: snapshots.Snapshot, pod: demands.CompiledRequest) -> bool:
+def _can_pod_span_sockets(empty_snapshot: snapshots.Snapshot, pod: demands.CompiledRequest) -> bool:
     """Return whether the GPUs of a pod could be on different CPU sockets, on any kind of node on which it fits."""
-    fleet = empty.topology
-    layouts = np.unique(fleet.shape[node_capacity.count_fitting_pods_by_node(empty, pod) > 0]).tolist()
+    fleet = empty_snapshot.topology
+    layouts = np.unique(fleet.shape[node_capacity.count_fitting_pods_by_node(empty_snapshot, pod) > 0]).tolist()
     return any(
         distance_losses.fits_one_socket_but_may_span(fleet.shapes[layout].tables.wires.sockets, pod.gpus)
         for layout in layouts
     )
 
 
-def _why_gang_unsupported(gang: Gang, scored: scorings.Scoring, empty: snapshots.Snapshot) -> str:
+def _why_gang_unsupported(gang: Gang, scoring: scorings.Scoring, empty_snapshot: snapshots.Snapshot) -> str:
     """Return why compiled code can't place a gang, or "" if it can."""
     role = gang.roles[0]
     if gang.serves or gang.resident or gang.keeps_order or gang.time_limit_s:
@@ -140,30 +140,37 @@ def _why_gang_unsupported(gang: Gang, scored: scorings.Scoring, empty: snapshots
         return "it knows no jobs that mix GPU models or do not communicate"
     if gang.min_pods_to_start < gang.size or role.segment or role.spread:
         return "it knows no gangs with a minimum, segments or spread"
-    if len(gang.roles) > 1 and not _is_workers_plus_smaller_last_pod(gang, int(scored.topology.gpus.max())):
+    if len(gang.roles) > 1 and not _is_workers_plus_smaller_last_pod(gang, int(scoring.topology.gpus.max())):
         return "it knows several roles only as equal workers and a smaller last pod, each on a node of its own"
     if not arrays.supported(role.request):
         return "it knows no MIG partitions, NICs or other accelerators"
     if (
         gang.size > 1
-        and demands.has_gpu_fixed_in_mig_mode(scored.topology)
+        and demands.has_gpu_fixed_in_mig_mode(scoring.topology)
         and any(each.request.gpus == 1 for each in gang.roles)
     ):
         return "it does not keep a gang's single GPUs off those in MIG mode"
-    levels = scored.topology.tree.levels
+    levels = scoring.topology.tree.levels
     unknown = [level for level in engine.hard_constraint_levels(gang) if level not in levels]
     if unknown:
         return f"the fleet has no level {unknown[0]}"
     if gang.size == 1:
         return "a standalone pod has a required level" if gang.constraint.required or role.constraint.required else ""
-    if int(node_capacity.count_fitting_pods_by_node(empty, scored.compile_request(role.request)).max(initial=0)) > 1:
+    if (
+        int(
+            node_capacity.count_fitting_pods_by_node(empty_snapshot, scoring.compile_request(role.request)).max(
+                initial=0
+            )
+        )
+        > 1
+    ):
         return "a node can hold several pods of the gang"
-    if role.count > 1 and _can_pod_span_sockets(empty, scored.compile_request(role.request)):
+    if role.count > 1 and _can_pod_span_sockets(empty_snapshot, scoring.compile_request(role.request)):
         return "it does not look for nodes on which each pod of a gang stays on one socket"
     if (
         len(gang.roles) > 1
-        and not engine.minimum_size_fits(empty, gang, scored)
-        and engine.find_permanent_rejection(gang, scored) is None
+        and not engine.minimum_size_fits(empty_snapshot, gang, scoring)
+        and engine.find_permanent_rejection(gang, scoring) is None
     ):
         return "the gang fits nowhere, and the engine lets it wait as it has no proof of that"
     return ""
@@ -277,7 +284,7 @@ class CompiledReplay:
             self._updates = [MixUpdate(*each) for each in updates][::-1]
         return self
 
-    def set_fragmentation_workload(self, pods: targets.TargetWorkload) -> Self:
+    def measure_fragmentation_for_pods(self, pods: targets.TargetWorkload) -> Self:
         """Make the replay report fragmentation for `pods`, as ``Replay.measured`` does, and return it.
 
         Call this before it begins.
@@ -315,28 +322,32 @@ class CompiledReplay:
                 if gang.gpus > 1 and (moves_pods if gang.size == 1 else moves_gangs):
                     self._store_best_speeds_of_job_class(self.quick.rules, number)
 
-    def _store_best_speeds_of_job_class(self, rules: states.Rules, kind: int) -> None:
-        """Store in `rules` the best bandwidth, crossing cost and speed that jobs of the class `kind` can get."""
-        pace = paces.speed_factors_in_empty_cluster(self._examples[kind], self.scored, self.tiers)
-        rules.best[kind], rules.best_crossing[kind], rules.best_speed[kind] = pace.mb_s, pace.crossing, pace.speed
+    def _store_best_speeds_of_job_class(self, rules: states.Rules, job_class: int) -> None:
+        """Store in `rules` the best bandwidth, crossing cost and speed that jobs of the class `job_class` can get."""
+        pace = paces.speed_factors_in_empty_cluster(self._examples[job_class], self.scored, self.tiers)
+        rules.best[job_class], rules.best_crossing[job_class], rules.best_speed[job_class] = (
+            pace.mb_s,
+            pace.crossing,
+            pace.speed,
+        )
 
-    def _build_lookahead_state(self, queue: queue_config.QueueConfig, examples: list[Gang]) -> LookaheadState:
+    def _build_lookahead_state(self, queue: queue_config.QueueConfig, example_gangs: list[Gang]) -> LookaheadState:
         """Build the state that only the queue modes which look ahead need.
 
-        `examples` has one gang for each class of jobs.
+        `example_gangs` has one gang for each class of jobs.
         """
         models = one_gpu_model.model_indexes_fastest_first(self.scored) if queue.may_wait_for_faster_placement else []
-        rules = states.new_rules(queue, examples, [0] * len(examples))._replace(
+        rules = states.new_rules(queue, example_gangs, [0] * len(example_gangs))._replace(
             models=np.array(models if len(models) > 1 else [], dtype=np.int64),
             states_speeds=bool(self.scored.policy.spec.run_time.sorted_gpu_speeds),
         )
-        waiting = queues.new_queue(self.jobs.urgency, len(examples))
-        usable = list(map(machine_state.MachineState(self.scored, queue).usable_nodes_in_empty_cluster, examples))
-        for kind, gang in enumerate(examples):
+        waiting = queues.new_queue(self.jobs.urgency, len(example_gangs))
+        usable = list(map(machine_state.MachineState(self.scored, queue).usable_nodes_in_empty_cluster, example_gangs))
+        for kind, gang in enumerate(example_gangs):
             self._store_best_speeds_of_job_class(rules, kind)
             waiting.large[kind] = 2 * quotas.minimum_size_cost_milli(gang) >= usable[kind].gpus * quotas.WHOLE > 0
         templates = self.trace.job_templates()
-        least_milli = np.array(list(map(quotas.minimum_size_cost_milli, examples)), dtype=np.int64)
+        least_milli = np.array(list(map(quotas.minimum_size_cost_milli, example_gangs)), dtype=np.int64)
         round_milli = np.array([each.gpus * quotas.WHOLE for each in usable], dtype=np.int64)
         return LookaheadState(
             rules,
@@ -502,16 +513,16 @@ class CompiledReplay:
 
 
 def _rejections_on_empty_cluster(
-    trace: jobs.Trace, scored: scorings.Scoring, tiers: bandwidths.Tiers
+    trace: jobs.Trace, scoring: scorings.Scoring, tiers: bandwidths.Tiers
 ) -> dict[int, reasons.Rejection]:
     """Return the engine's rejection for each `JobShape` that does not fit even on the empty cluster, by its index."""
-    empty = snapshots.empty(scored.topology)
-    answers = ((n, engine.place(empty, job_request.gang, scored, tiers)) for n, job_request in enumerate(trace.shapes))
+    empty = snapshots.empty(scoring.topology)
+    answers = ((n, engine.place(empty, job_request.gang, scoring, tiers)) for n, job_request in enumerate(trace.shapes))
     return {n: answer for n, answer in answers if isinstance(answer, reasons.Rejection)}
 
 
 def _build_job_classes(
-    trace: jobs.Trace, scored: scorings.Scoring, refused: dict[int, reasons.Rejection]
+    trace: jobs.Trace, scoring: scorings.Scoring, rejection_by_job_shape: dict[int, reasons.Rejection]
 ) -> tuple[Classes, arrays.Pods, gangs.Gangs, Ints, list[Gang]]:
     """Group jobs that the queue treats as equal into classes, and build the arrays that describe them.
 
@@ -525,31 +536,34 @@ def _build_job_classes(
     firsts = [class_of_request.index(c) for c in range(len(keys))]
     examples = [trace.shapes[n].gang for n in firsts]
     wanted = list(dict.fromkeys(role.request for gang in examples for role in gang.roles))
-    ganged, first_row = _build_gang_role_arrays(examples, wanted, scored)
+    ganged, first_row = _build_gang_role_arrays(examples, wanted, scoring)
     classes = Classes(
         pod=np.array([wanted.index(gang.roles[0].request) for gang in examples], dtype=np.int64),
         gang=np.array(first_row, dtype=np.int64),
         size=np.array([gang.size for gang in examples], dtype=np.int64),
         whole=np.array([sum(map(_count_whole_gpus, gang.roles)) for gang in examples], dtype=np.int64),
-        never=np.array([n in refused for n in firsts], dtype=np.bool_),
+        never=np.array([n in rejection_by_job_shape for n in firsts], dtype=np.bool_),
         last=np.array([wanted.index(gang.roles[-1].request) for gang in examples], dtype=np.int64),
     )
-    pods = arrays.pods_of(scored, wanted)
+    pods = arrays.pods_of(scoring, wanted)
     kind = np.array(class_of_request, dtype=np.int64)[trace.shape] if len(trace) else np.zeros(0, dtype=np.int64)
     return classes, pods, ganged, kind, examples
 
 
 def _build_gang_role_arrays(
-    examples: list[Gang], wanted: list[requests.PodRequest], scored: scorings.Scoring
+    example_gangs: list[Gang], distinct_pod_requests: list[requests.PodRequest], scoring: scorings.Scoring
 ) -> tuple[gangs.Gangs, list[int]]:
     """Return rows for every role of the gangs of several pods, and the first row of each example; -1 for a single pod."""
-    fleet, rule = scored.topology, scored.policy.spec.gangs.devices
-    search = searches.PlacementSearch(snapshots.empty(fleet), scored)
-    priced = any(any(model_prices.applicable_gpu_model_weights(search, scored.compile_request(pod))) for pod in wanted)
+    fleet, rule = scoring.topology, scoring.policy.spec.gangs.devices
+    search = searches.PlacementSearch(snapshots.empty(fleet), scoring)
+    priced = any(
+        any(model_prices.applicable_model_cost_weights(search, scoring.compile_request(pod)))
+        for pod in distinct_pod_requests
+    )
     models = arrays.gpu_models(fleet) if priced else []
     roles: list[Role] = []
     bounds, first_row, totals = [], [], []
-    for gang in examples:
+    for gang in example_gangs:
         first_row.append(len(roles) * (1 + len(models)) if gang.size > 1 else -1)
         for role in gang.roles if gang.size > 1 else ():
             whole = gang.constraint if role is gang.roles[-1] else TopologyConstraint(gang.constraint.required)
@@ -566,7 +580,7 @@ def _build_gang_role_arrays(
         return np.repeat(np.array(each, dtype=np.int64), 1 + len(models))
 
     ganged = gangs.new_gangs(
-        np.array([wanted.index(role.request) for role in roles], dtype=np.int64),
+        np.array([distinct_pod_requests.index(role.request) for role in roles], dtype=np.int64),
         np.array([role.count for role in roles], dtype=np.int64),
         np.array([bound.required for bound in bounds], dtype=np.int64),
         tree.NOTHING,
@@ -575,7 +589,7 @@ def _build_gang_role_arrays(
         np.array([bound.preferred for bound in bounds], dtype=np.int64),
         models,
     )
-    for gang, row in zip(examples, first_row, strict=True):
+    for gang, row in zip(example_gangs, first_row, strict=True):
         if len(gang.roles) > 1:
             own = row + np.arange(1 + len(models))
             ganged.last[own] = own + len(own)
@@ -589,16 +603,18 @@ def _count_whole_gpus(role: Role) -> int:
     return role.count * role.request.gpus if role.request.kind is requests.RequestKind.WHOLE else 0
 
 
-def _build_initial_job_arrays(trace: jobs.Trace, kind: Ints, classes: Classes) -> Jobs:
+def _build_initial_job_arrays(trace: jobs.Trace, class_by_job: Ints, classes: Classes) -> Jobs:
     """Return the arrays with one row for each job of a trace, in their state before the replay begins."""
     total = len(trace)
     levels = np.unique(-trace.priority.astype(np.int64))
     return Jobs(
         submit=trace.submit_s.astype(np.float64),
         duration=trace.duration_s.astype(np.float64),
-        kind=kind,
+        kind=class_by_job,
         urgency=np.searchsorted(levels, -trace.priority.astype(np.int64)),
-        slot=np.cumsum(np.concatenate([[0], classes.size[kind][:-1]])).astype(np.int64) if total else kind,
+        slot=np.cumsum(np.concatenate([[0], classes.size[class_by_job][:-1]])).astype(np.int64)
+        if total
+        else class_by_job,
         state=np.zeros(total, dtype=np.int8),
         start=np.full(total, np.nan),
         end=np.full(total, np.nan),

@@ -54,9 +54,13 @@ class OutputFolder:
             yield Path(name)
             self._move_new_files_into_place(Path(name))
 
-    def _move_new_files_into_place(self, fresh: Path) -> None:
-        """Move the files from `fresh` into the folder, delete the last run's other files, and list the digests."""
-        new = {path.relative_to(fresh).as_posix(): _sha256_of_file(path) for path in fresh.rglob("*") if path.is_file()}
+    def _move_new_files_into_place(self, staging_folder: Path) -> None:
+        """Move the files from `staging_folder` into the folder, delete the last run's other files, and list the digests."""
+        new = {
+            path.relative_to(staging_folder).as_posix(): _sha256_of_file(path)
+            for path in staging_folder.rglob("*")
+            if path.is_file()
+        }
         old = self._unchanged_files_of_earlier_run()
         self._raise_if_overwriting_user_files(new, old)  # The user may have added files during a long run.
         self.path.mkdir(parents=True, exist_ok=True)
@@ -66,16 +70,16 @@ class OutputFolder:
                 (self.path / name).unlink()
         for name in sorted(new):
             (self.path / name).parent.mkdir(exist_ok=True)
-            (fresh / name).replace(self.path / name)
+            (staging_folder / name).replace(self.path / name)
         self._write_digest_list(new.items())
 
-    def _raise_if_overwriting_user_files(self, names: Iterable[str], own: Collection[str]) -> None:
-        """Raise `BadInput` if writing one of `names` would replace an input, or a file that is not in `own`."""
+    def _raise_if_overwriting_user_files(self, names: Iterable[str], files_of_earlier_run: Collection[str]) -> None:
+        """Raise `BadInput` if writing one of `names` would replace an input, or a file that is not in `files_of_earlier_run`."""
         for name in sorted(names):
             outputs.raise_if_output_is_input(self.path / name, self.inputs)
             path = self.path / name
             is_taken = os.path.lexists(path) or (os.path.lexists(path.parent) and not path.parent.is_dir())
-            if name not in own and (is_taken or not self._is_path_inside_folder(name)):
+            if name not in files_of_earlier_run and (is_taken or not self._is_path_inside_folder(name)):
                 raise bad_input.BadInput(
                     f"holds other files: {name} would be replaced, but Muster did not write it, or it was edited",
                     file=str(self.path),

@@ -317,10 +317,10 @@ class Replay:
             evictions=dict(sorted(self._evictions.items())),
             partial=partial,
             gpu_time=self._meter.read(running, now),
-            account=self._settle_gpu_hour_account(now),
+            account=self._accrue_gpu_hours_until(now),
         )
 
-    def _settle_gpu_hour_account(self, now: float) -> accounts.Account | None:
+    def _accrue_gpu_hours_until(self, now: float) -> accounts.Account | None:
         """Advance the account of GPU-hours to `now` and return it.
 
         If the replay may continue, this is done on a copy.
@@ -331,12 +331,14 @@ class Replay:
         account.accrue_usage_until(now)
         return account
 
-    def _record_lost_gpu_time(self, row: int, placement: placements.Placement, first: float, last: float) -> None:
-        """Record that a job made no progress from `first` to `last`, charged to the cause of its latest eviction."""
-        self._meter.lose(placement, first, last)
-        if self._usage is not None and last > first:
+    def _record_lost_gpu_time(
+        self, job_index: int, placement: placements.Placement, from_s: float, until_s: float
+    ) -> None:
+        """Record that a job made no progress from `from_s` to `until_s`, charged to the cause of its latest eviction."""
+        self._meter.lose(placement, from_s, until_s)
+        if self._usage is not None and until_s > from_s:
             self._usage.account.reclassify_usage_as_lost(
-                placement.gang.tenant, placement.gang.name, self._restarted_by[row], first, last
+                placement.gang.tenant, placement.gang.name, self._restarted_by[job_index], from_s, until_s
             )
 
     def _handle_next_event(self) -> bool:
@@ -385,11 +387,11 @@ class Replay:
         ):
             return True
         return self._pending_repairs > 0 and any(
-            map(self._could_start_on_empty_cluster, self.machine.queue.waiting.values())
+            map(self._has_quota_and_fits_empty_cluster, self.machine.queue.waiting.values())
         )
 
-    def _could_start_on_empty_cluster(self, entry: queues.QueueEntry) -> bool:
-        """Return whether a waiting gang could start on the empty, fully repaired cluster.
+    def _has_quota_and_fits_empty_cluster(self, entry: queues.QueueEntry) -> bool:
+        """Return whether a waiting gang is within its quota and would fit on the empty, fully repaired cluster.
 
         This is asked when nothing is running.
         """
@@ -402,19 +404,22 @@ class Replay:
             self._never_fits[key] = not isinstance(answer, placements.Placement)
         return not self._never_fits[key]
 
-    def _submit_job(self, row: int) -> None:
+    def _submit_job(self, job_index: int) -> None:
+        """Mark a job of the trace as pending, submit its gang to the decision machine, and update the learned pod mix."""
         if self.accounted and self._usage is None:
             account = accounts.Account(self._clock.now, self._clock.now, hourly=False)
             self._usage = gpu_meters.Meter(self.machine, account)
         self._arrived += 1
-        gang = demands.keep_multi_gpu_gang_off_mig(self.scored.topology, self._submitted.gang(row))
-        self._row[gang.name] = row
-        self._remaining_s[row] = float(self.trace.duration_s[row])
-        self._queued_s[row] = self._clock.now
-        self.jobs.state[row] = outcomes.State.PENDING
-        self.jobs.reference_s[row] = self.trace.duration_s[row]
+        gang = demands.keep_multi_gpu_gang_off_mig(self.scored.topology, self._submitted.gang(job_index))
+        self._row[gang.name] = job_index
+        self._remaining_s[job_index] = float(self.trace.duration_s[job_index])
+        self._queued_s[job_index] = self._clock.now
+        self.jobs.state[job_index] = outcomes.State.PENDING
+        self.jobs.reference_s[job_index] = self.trace.duration_s[job_index]
         if gang.name in self.withdrawn_s:
-            self._clock.add(max(self.withdrawn_s[gang.name], self._clock.now), clock.Rank.TICK, JobWithdrawal(row))
+            self._clock.add(
+                max(self.withdrawn_s[gang.name], self._clock.now), clock.Rank.TICK, JobWithdrawal(job_index)
+            )
         # As in a live scheduler, runs that end later do not change the deadline of an evicted job.
         self._process_event_and_sample(
             events.GangSubmitted(gang, lasts_s=self.machine.run_time_history.run_time_for_queue_order_s(gang))
@@ -423,13 +428,13 @@ class Replay:
         if counts and (mix := self._learner.observe_submitted_gang(gang, self.scored.topology)):
             self._process_event_and_regrow_jobs(events.PodMixChanged(mix))
 
-    def _withdraw_job_if_pending(self, row: int) -> None:
-        if self.jobs.state[row] == outcomes.State.PENDING:
-            self.jobs.state[row] = outcomes.State.REJECTED
-            self.jobs.wait_s[row] += self._clock.now - self._queued_s[row]
+    def _withdraw_job_if_pending(self, job_index: int) -> None:
+        if self.jobs.state[job_index] == outcomes.State.PENDING:
+            self.jobs.state[job_index] = outcomes.State.REJECTED
+            self.jobs.wait_s[job_index] += self._clock.now - self._queued_s[job_index]
             self._done += 1
-            self._process_event_and_sample(events.GangCancelled(str(self.trace.names[row])))
-            self._drop_job_state(row)
+            self._process_event_and_sample(events.GangCancelled(str(self.trace.names[job_index])))
+            self._drop_job_state(job_index)
 
     def _record_job_checkpoint(self, item: CheckpointSaved) -> None:
         """Record the progress that a checkpoint saved and tell the decision machine, unless that run of the job is over."""
@@ -439,6 +444,7 @@ class Replay:
             self._process_event_and_sample(events.CheckpointWritten(str(self.trace.names[row])))
 
     def _finish_job(self, item: JobFinish) -> None:
+        """Record that a job has finished and tell the decision machine, unless an eviction or resize outdated this timer."""
         row = item.job
         if self.jobs.starts[row] != item.start or self.jobs.state[row] != outcomes.State.RUNNING:
             return
@@ -481,12 +487,12 @@ class Replay:
             back = faults.Incident((events.Vacated(kept.holder),), repair=True)
             self._schedule_incident(self._clock.now + kept.kept_s, back)
 
-    def _drop_job_state(self, row: int) -> None:
+    def _drop_job_state(self, job_index: int) -> None:
         """Drop what is only needed while a job is alive."""
         for memory in (self._remaining_s, self._queued_s, self._slowdowns, self._restarted_by, self._saved_s):
-            memory.pop(row, None)
-        self._elastic.pop(row, None)
-        self._row.pop(str(self.trace.names[row]), None)
+            memory.pop(job_index, None)
+        self._elastic.pop(job_index, None)
+        self._row.pop(str(self.trace.names[job_index]), None)
 
     def _handle_incident(self, item: faults.Incident) -> None:
         """Pass node failures or repairs to the decision machine. After a random failure, schedule the next one."""
@@ -519,9 +525,9 @@ class Replay:
         for time, happening in drawn:
             self._schedule_incident(time, happening)
 
-    def _schedule_incident(self, time: float, happening: faults.Incident) -> None:
-        self._clock.add(time, clock.Rank.REPAIR if happening.repair else clock.Rank.FAILURE, happening)
-        self._pending_repairs += happening.repair
+    def _schedule_incident(self, time: float, incident: faults.Incident) -> None:
+        self._clock.add(time, clock.Rank.REPAIR if incident.repair else clock.Rank.FAILURE, incident)
+        self._pending_repairs += incident.repair
 
     def _process_event_and_sample(self, event: events.Event) -> None:
         """Pass an event to the decision machine, then sample the cluster if the sampling interval has passed."""
@@ -600,6 +606,7 @@ class Replay:
             self._meter.serve(node, usable if serves else 0, self._clock.now)
 
     def _simulate_effect(self, effect: effects.Effect, now: float) -> None:
+        """Apply one decision of the scheduler, such as a start, an eviction or a rejection, to the simulated job."""
         row = self._row[effect.gang.name]
         match effect:
             case effects.Start():
@@ -627,98 +634,108 @@ class Replay:
                     f"reservation of {effect.gang.name} expired, though it was confirmed at once"
                 )
 
-    def _start_job(self, row: int, placement: placements.Placement, now: float) -> None:
+    def _start_job(self, job_index: int, placement: placements.Placement, now: float) -> None:
         """Record that a job has started with a placement, and schedule its end."""
         jobs = self.jobs
-        if not jobs.starts[row]:
-            jobs.start_s[row] = now
-        jobs.starts[row] += 1
-        jobs.state[row] = outcomes.State.RUNNING
-        jobs.wait_s[row] += now - self._queued_s[row]
-        jobs.nodes[row] = len(placement.nodes)
-        jobs.level[row] = self.scored.topology.tree.levels.index(placement.level)
-        jobs.bandwidth_mb_s[row] = placement.bandwidth_mb_s
-        jobs.placed[row] = len(placement.grants)
-        self._refusals.pop(row, None)
+        if not jobs.starts[job_index]:
+            jobs.start_s[job_index] = now
+        jobs.starts[job_index] += 1
+        jobs.state[job_index] = outcomes.State.RUNNING
+        jobs.wait_s[job_index] += now - self._queued_s[job_index]
+        jobs.nodes[job_index] = len(placement.nodes)
+        jobs.level[job_index] = self.scored.topology.tree.levels.index(placement.level)
+        jobs.bandwidth_mb_s[job_index] = placement.bandwidth_mb_s
+        jobs.placed[job_index] = len(placement.grants)
+        self._refusals.pop(job_index, None)
         if self.queue.preempt and self.queue.shrink and placement.gang.min_member:
-            before = self._elastic.get(row)
-            self._elastic[row] = shrunk_jobs.Run(before.full if before and before.is_shrunk else placement, placement)
-        self._schedule_job_finish(row, placement, now)
+            before = self._elastic.get(job_index)
+            self._elastic[job_index] = shrunk_jobs.Run(
+                before.full if before and before.is_shrunk else placement, placement
+            )
+        self._schedule_job_finish(job_index, placement, now)
 
-    def _schedule_job_finish(self, row: int, placement: placements.Placement, now: float) -> None:
-        self._started_s[row], run = now, self._elastic.get(row)
-        number = int(self.trace.shape[row])
-        self.jobs.reference_mb_s[row] = self._pace.references.get_or_compute(
+    def _schedule_job_finish(self, job_index: int, placement: placements.Placement, now: float) -> None:
+        self._started_s[job_index], run = now, self._elastic.get(job_index)
+        number = int(self.trace.shape[job_index])
+        self.jobs.reference_mb_s[job_index] = self._pace.references.get_or_compute(
             number, self.trace.shapes[number]
         ).bandwidth_mb_s
-        stretch = self._slowdowns[row] = self._slowdown_of_placement(row, placement) * (run.slowdown if run else 1.0)
-        end = now + self._restart_overhead_s(row) + self._remaining_s[row] * stretch
+        stretch = self._slowdowns[job_index] = self._slowdown_of_placement(job_index, placement) * (
+            run.slowdown if run else 1.0
+        )
+        end = now + self._restart_overhead_s(job_index) + self._remaining_s[job_index] * stretch
         if run:
             run.end_s = end
-        self._clock.add(end, clock.Rank.FINISH, JobFinish(row, int(self.jobs.starts[row])))
+        self._clock.add(end, clock.Rank.FINISH, JobFinish(job_index, int(self.jobs.starts[job_index])))
 
-    def _resize_elastic_job(self, row: int, placement: placements.Placement, now: float) -> None:
+    def _resize_elastic_job(self, job_index: int, placement: placements.Placement, now: float) -> None:
         """Continue an elastic job with a different set of pods.
 
         It keeps its progress, as if it had written a checkpoint.
         """
-        run, started, again_s = self._elastic[row], self._started_s[row], self._restart_overhead_s(row)
+        run, started, again_s = (
+            self._elastic[job_index],
+            self._started_s[job_index],
+            self._restart_overhead_s(job_index),
+        )
         restarted_s = min(now - started, again_s)
         self._meter.use(run.placement, started, now)
         self._update_gpus_in_service(run.placement.nodes)
-        self._record_lost_gpu_time(row, run.placement, started, started + restarted_s)
-        self.jobs.run_s[row] += now - started
-        self.jobs.lost_s[row] += restarted_s
-        self._remaining_s[row] = max(0.0, self._remaining_s[row] - (now - started - restarted_s) / self._slowdowns[row])
-        self._saved_s.pop(row, None)
+        self._record_lost_gpu_time(job_index, run.placement, started, started + restarted_s)
+        self.jobs.run_s[job_index] += now - started
+        self.jobs.lost_s[job_index] += restarted_s
+        self._remaining_s[job_index] = max(
+            0.0, self._remaining_s[job_index] - (now - started - restarted_s) / self._slowdowns[job_index]
+        )
+        self._saved_s.pop(job_index, None)
         run.placement, run.restart_s = placement, again_s - restarted_s
-        self._schedule_job_finish(row, placement, now)
+        self._schedule_job_finish(job_index, placement, now)
 
-    def _restart_overhead_s(self, row: int) -> float:
+    def _restart_overhead_s(self, job_index: int) -> float:
         """Return the time that the current run of a job spends on restarting."""
-        if (run := self._elastic.get(row)) and run.restart_s is not None:
+        if (run := self._elastic.get(job_index)) and run.restart_s is not None:
             return run.restart_s
-        if self.jobs.starts[row] < 2:
+        if self.jobs.starts[job_index] < 2:
             return 0.0
-        resumes = self.broken.resume_s and resumable_gangs.is_resumable(self.machine, self.trace.gang(row))
+        resumes = self.broken.resume_s and resumable_gangs.is_resumable(self.machine, self.trace.gang(job_index))
         return self.broken.restart_s + (self.broken.resume_s if resumes else 0.0)
 
-    def _slowdown_of_placement(self, row: int, placement: placements.Placement) -> float:
+    def _slowdown_of_placement(self, job_index: int, placement: placements.Placement) -> float:
         """Return a job's run time with this placement, divided by that with the best placement (its `Reference`)."""
-        number, gpus = int(self.trace.shape[row]), Counter[int]()
+        number, gpus = int(self.trace.shape[job_index]), Counter[int]()
         job_request = self.trace.shapes[number]
         for grant in placement.grants:
             if grant.mask or grant.partitions:
                 gpus[grant.node] += grant.mask.bit_count()
         return self._pace.run_time_factor(number, job_request, gpus, placement.bandwidth_mb_s, placement.nodes)
 
-    def _evict_job(self, row: int, eviction: effects.Evict, now: float) -> None:
+    def _evict_job(self, job_index: int, eviction: effects.Evict, now: float) -> None:
         """Record a job's eviction. The job keeps the progress that its checkpoints hold, and loses the rest."""
-        started = self._started_s.pop(row)
+        started = self._started_s.pop(job_index)
         self._meter.use(eviction.placement, started, now)
         self._update_gpus_in_service(eviction.placement.nodes)
         ran = now - started
-        worked, ends = max(0.0, ran - self._restart_overhead_s(row)), not eviction.reason.rule.requeues
-        kept = worked if ends else max(self.broken.kept_s(worked), self._saved_s.pop(row, 0.0))
+        worked, ends = max(0.0, ran - self._restart_overhead_s(job_index)), not eviction.reason.rule.requeues
+        kept = worked if ends else max(self.broken.kept_s(worked), self._saved_s.pop(job_index, 0.0))
         resumes = resumable_gangs.is_resumable(self.machine, eviction.gang)
         if resumes and eviction.reason.rule.for_capacity and not self.broken.checkpoint_s:
             kept = max(kept, worked - self.broken.save_s)  # Without a notice, it saves while it terminates.
         reason = eviction.reason.value
         self._evictions[reason] = self._evictions.get(reason, 0) + 1
-        self.jobs.run_s[row] += ran
-        self.jobs.lost_s[row] += ran - kept
-        restarted = min(now, started + self._restart_overhead_s(row))
-        self._record_lost_gpu_time(row, eviction.placement, started, restarted)
-        self._restarted_by[row] = gpu_meters.lost_work_state_for_eviction(eviction.reason)
-        self._record_lost_gpu_time(row, eviction.placement, restarted + kept, now)
-        self._remaining_s[row] = max(0.0, self._remaining_s[row] - kept / self._slowdowns[row])
-        self.jobs.state[row] = outcomes.State.PENDING
-        self._queued_s[row] = now
+        self.jobs.run_s[job_index] += ran
+        self.jobs.lost_s[job_index] += ran - kept
+        restarted = min(now, started + self._restart_overhead_s(job_index))
+        self._record_lost_gpu_time(job_index, eviction.placement, started, restarted)
+        self._restarted_by[job_index] = gpu_meters.lost_work_state_for_eviction(eviction.reason)
+        self._record_lost_gpu_time(job_index, eviction.placement, restarted + kept, now)
+        self._remaining_s[job_index] = max(0.0, self._remaining_s[job_index] - kept / self._slowdowns[job_index])
+        self.jobs.state[job_index] = outcomes.State.PENDING
+        self._queued_s[job_index] = now
         if ends:  # a live scheduler does not start it again either; it counts as a shorter job
-            self.jobs.reference_s[row] -= self._remaining_s[row]
-            self.jobs.state[row], self.jobs.end_s[row] = outcomes.State.FINISHED, now
+            self.jobs.reference_s[job_index] -= self._remaining_s[job_index]
+            self.jobs.state[job_index], self.jobs.end_s[job_index] = outcomes.State.FINISHED, now
             self._done += 1
-            self._drop_job_state(row)
+            self._drop_job_state(job_index)
             self.machine.handle(events.GangCancelled(eviction.gang.name), now)
 
     def _record_sample_before_time_jump(self, until: float) -> None:
@@ -768,13 +785,13 @@ class ReferencePlacements:
     tiers: bandwidths.Tiers
     _known: dict[int, Reference] = field(default_factory=dict)
 
-    def get_or_compute(self, number: int, job_request: JobShape) -> Reference:
-        """Return the `Reference` of a `JobShape`, which has the index `number` in its trace."""
-        if number not in self._known:
-            self._known[number] = _find_reference_placement(
+    def get_or_compute(self, job_shape_index: int, job_request: JobShape) -> Reference:
+        """Return the `Reference` of a `JobShape`, which has the index `job_shape_index` in its trace."""
+        if job_shape_index not in self._known:
+            self._known[job_shape_index] = _find_reference_placement(
                 self.fleet, self.tiers, replace(job_request.gang, name="reference")
             )
-        return self._known[number]
+        return self._known[job_shape_index]
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -787,18 +804,23 @@ class SlowdownModel:
     crossing_costs: crossings.Costs
 
     def run_time_factor(
-        self, number: int, job_request: JobShape, gpus: Mapping[int, int], mb_s: int, nodes: Sequence[int]
+        self,
+        job_shape_index: int,
+        job_request: JobShape,
+        gpu_count_by_node: Mapping[int, int],
+        bandwidth_mb_s: int,
+        nodes: Sequence[int],
     ) -> float:
-        """Return a job's run time on `nodes` with the bandwidth `mb_s`, divided by its recorded run time.
+        """Return a job's run time on `nodes` with the bandwidth `bandwidth_mb_s`, divided by its recorded run time.
 
-        `number` is the index of its `JobShape` in the trace. `gpus` has its number of GPUs on each node where it has
+        `job_shape_index` is the index of its `JobShape` in the trace. `gpu_count_by_node` has its number of GPUs on each node where it has
         devices.
         """
-        fleet, reference = self.references.fleet, self.references.get_or_compute(number, job_request)
-        speed = min((self.speeds.of_node(fleet.nodes[node]) for node in gpus), default=self.speeds.usual)
-        whole = {node: count for node, count in gpus.items() if count}
-        links = crossings.uncrossed(fleet, self.crossing_costs, job_request.gang, whole) if mb_s else None
-        links = links or recordings.Recording(mb_s, _count_networked_nodes(fleet, nodes))
+        fleet, reference = self.references.fleet, self.references.get_or_compute(job_shape_index, job_request)
+        speed = min((self.speeds.of_node(fleet.nodes[node]) for node in gpu_count_by_node), default=self.speeds.usual)
+        whole = {node: count for node, count in gpu_count_by_node.items() if count}
+        links = crossings.uncrossed(fleet, self.crossing_costs, job_request.gang, whole) if bandwidth_mb_s else None
+        links = links or recordings.Recording(bandwidth_mb_s, _count_networked_nodes(fleet, nodes))
         collectives = self.runtime.seconds(
             1.0,
             job_request,

@@ -189,7 +189,7 @@ def run_compiled(
         `compiled_refusal` has something to say, or the replay ends with a `compiled.NeedsEngineError`.
     """
     running = compiled.CompiledReplay(made.trace, made.scored(), made.queue, times=made.runtime, speeds=made.speeds)
-    running.set_pod_mix_learning(made.learns).set_fragmentation_workload(
+    running.set_pod_mix_learning(made.learns).measure_fragmentation_for_pods(
         target_of(made.trace)
     ).set_domain_crossing_costs(made.crossing_costs)
     empty = snapshots.empty(running.scored.topology)

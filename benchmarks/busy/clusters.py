@@ -117,7 +117,7 @@ class Cluster:
         machine = self.machine
         tick, ages = (
             machine.next_timer_at(),
-            max(self._aged_at + AGING_S, machine.next_queue_deadline_or_review_at(self._aged_at)),
+            max(self._aged_at + AGING_S, machine.next_change_due_to_waiting_at(self._aged_at)),
         )
         while self._planned[0][0] <= min(tick, ages):
             now, _, event = heapq.heappop(self._planned)

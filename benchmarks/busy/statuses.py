@@ -131,7 +131,7 @@ def message(machine: decision_machine.Machine, cache: caches.ClusterCache, name:
         overdue=lambda _: "",
     )
     return wait_summaries.summarize(
-        wait, cause_finders.run_finders(wait, cause_finders.WAITING_GANG_FINDERS), lambda _: None
+        wait, cause_finders.run_cause_finders(wait, cause_finders.WAITING_GANG_FINDERS), lambda _: None
     ).message
 
 

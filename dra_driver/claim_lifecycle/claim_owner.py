@@ -107,7 +107,7 @@ async def _skip_rediscovery() -> None:
     """Do nothing. This is the default for `Collaborators`."""
 
 
-async def _default_imex_channel(namespace: str, count: int) -> int:
+async def _default_imex_channel(namespace: str, channel_count: int) -> int:
     """Return 0, so that all namespaces use the same IMEX channel (NVIDIA's access key for NVLink between nodes)."""
     return 0
 
@@ -196,7 +196,7 @@ class ClaimOwner:
     async def fetch_claim(self, reference: allocated_claims.Reference) -> allocated_claims.ResourceClaim | None:
         """Read a ResourceClaim from the API server.
 
-        Return None if that is unreachable but the claim is already prepared.
+        Return None if the server is unreachable but the claim already has a record in the checkpoint.
 
         Raises
         ------
@@ -210,7 +210,7 @@ class ClaimOwner:
             raise
         return allocated_claims.read(obj, reference, self.parts.driver)
 
-    def claim_may_have_gpus(self, wanted: allocated_claims.ResourceClaim | None) -> bool:
+    def claim_may_have_gpus(self, resource_claim: allocated_claims.ResourceClaim | None) -> bool:
         """Return whether a claim has GPUs or parts of GPUs.
 
         Return True if the claim or the node's devices are unknown.
@@ -221,10 +221,10 @@ class ClaimOwner:
             return True
         others = {nic.device_name for nic in machine.nics}
         others |= {other.device_name for other in machine.accelerators}
-        return wanted is None or any(result.device not in others for result in wanted.results)
+        return resource_claim is None or any(result.device not in others for result in resource_claim.results)
 
     async def find_other_gpu_claims_of_pods(
-        self, wanted: allocated_claims.ResourceClaim
+        self, resource_claim: allocated_claims.ResourceClaim
     ) -> list[prepared_claims.Claim]:
         """Return the other prepared GPU claims of the pods that use this claim.
 
@@ -233,8 +233,8 @@ class ClaimOwner:
         UnreachableError
             The other claims of its pods are not known.
         """
-        reference = wanted.reference
-        if wanted.pods is None or len(wanted.pods) > MAX_PODS_PER_CLAIM:
+        reference = resource_claim.reference
+        if resource_claim.pods is None or len(resource_claim.pods) > MAX_PODS_PER_CLAIM:
             raise UnreachableError(f"{reference}: not every pod that uses it is known")
         others = [
             entry
@@ -245,7 +245,9 @@ class ClaimOwner:
         if not others:
             return []
         claims = self.parts.claims
-        used = await asyncio.gather(*(claims.claim_names_of_pod(reference.namespace, pod) for pod in wanted.pods))
+        used = await asyncio.gather(
+            *(claims.claim_names_of_pod(reference.namespace, pod) for pod in resource_claim.pods)
+        )
         names = frozenset[str]().union(*used)
         return [entry for entry in others if entry.name in names]
 
@@ -323,20 +325,22 @@ class ClaimOwner:
                 return await self._reconcile_claim(entry, machine)
 
     async def _create_claim_record(
-        self, wanted: allocated_claims.ResourceClaim, machine: nodes.NodeTopology, *, alone: bool, rebuilt: bool
+        self, resource_claim: allocated_claims.ResourceClaim, machine: nodes.NodeTopology, *, alone: bool, rebuilt: bool
     ) -> prepared_claims.Claim:
         """Check that a new claim can be prepared, assign its IMEX channel, and return its record.
 
         If the claim has a CDI file, it had a record before, perhaps from an earlier release, and the checks are
         skipped.
         """
-        entry = preparation.build_claim_record(wanted, machine, self.parts.store.read(), alone=alone)
+        entry = preparation.build_claim_record(resource_claim, machine, self.parts.store.read(), alone=alone)
         had_record = rebuilt and entry.uid in self.parts.cdi.claims()
         has_channel = self.parts.container.has_imex_channel(entry, machine)
         if not had_record:
             preparation.raise_if_multi_gpu_claim_has_mig(entry)
             await self.unusable.refuse(entry, machine)
-            spans_nodes = wanted.place is not None and wanted.place.size > 1 and not wanted.single_node
+            spans_nodes = (
+                resource_claim.place is not None and resource_claim.place.size > 1 and not resource_claim.single_node
+            )
             if spans_nodes and has_channel and (why := await self._find_imex_problem_and_warn()):
                 raise preparation.DeviceError(why)
         if had_record and (await self.parts.decision()).stands_by:
@@ -347,9 +351,10 @@ class ClaimOwner:
         return replace(entry, rebuilt=rebuilt, mig_recorded=not had_record, imex_channel=channel)
 
     async def check_for_missing_programs(self, machine: nodes.NodeTopology) -> tuple[str, ...]:
-        """Return the missing host programs that some claims need, and warn if IMEX is not ready.
+        """Return the names of the host programs that some claims need but that are missing.
 
-        Raises one of `EXPECTED_ERRORS`.
+        IMEX (NVIDIA's service for NVLink between nodes) is listed too, with a warning, if the node needs it and it
+        is not ready. Raises one of `EXPECTED_ERRORS`.
         """
         missing = await asyncio.to_thread(driver_programs.missing, self.parts.programs, mps=True)
         if (
@@ -430,11 +435,13 @@ class ClaimOwner:
         if await self.run_in_hardware_thread(self.modes.switch_off_if_idle, gpu):
             self._report_mig_mode_change(gpu, "off, because it has no partitions")
 
-    def _report_mig_mode_change(self, gpu: devices.Gpu, how: str) -> None:
-        self._note(event_reasons.MIG_MODE_CHANGED, f"{gpu.name} ({gpu.uuid}): MIG mode was switched {how}")
+    def _report_mig_mode_change(self, gpu: devices.Gpu, new_mode_and_reason: str) -> None:
+        self._note(
+            event_reasons.MIG_MODE_CHANGED, f"{gpu.name} ({gpu.uuid}): MIG mode was switched {new_mode_and_reason}"
+        )
 
     async def _verify_claim_in_standby(
-        self, entry: prepared_claims.Claim, decision: ownership.Ownership
+        self, entry: prepared_claims.Claim, gpu_ownership: ownership.Ownership
     ) -> prepared_claims.Claim:
         """Check, without changing hardware, that a claim's devices are still set up, and return its record.
 
@@ -444,7 +451,7 @@ class ClaimOwner:
         parts = self.parts
         # A reboot removes the CDI files, and the MPS daemon with them.
         if entry.phase is not prepared_claims.Phase.COMPLETED or (entry.mps and entry.uid not in parts.cdi.claims()):
-            raise StandingByError(decision.message)
+            raise StandingByError(gpu_ownership.message)
         devices = []
         for device in entry.devices:
             uuid = device.uuid
@@ -453,7 +460,7 @@ class ClaimOwner:
                     mig_instances.find, parts.hardware, device.gpu_uuid, device.partition
                 )
                 if instance is None or not instance.uuid or uuid not in ("", instance.uuid):
-                    raise StandingByError(f"the MIG instance of {device.name} is gone, and {decision.message}")
+                    raise StandingByError(f"the MIG instance of {device.name} is gone, and {gpu_ownership.message}")
                 uuid = instance.uuid
             devices.append(replace(device, uuid=uuid))
         if entry.mps is not None:
@@ -463,13 +470,13 @@ class ClaimOwner:
         return replace(entry, devices=tuple(devices))
 
     async def _set_up_devices(
-        self, entry: prepared_claims.Claim, decision: ownership.Ownership
+        self, entry: prepared_claims.Claim, gpu_ownership: ownership.Ownership
     ) -> prepared_claims.Claim:
         """Set up the devices of a claim, and return its record in phase ``COMPLETED``."""
         for gpu in sorted(self.parts.gpus_needing_cleanup.gpus() & {device.gpu_uuid for device in entry.devices}):
             await self.clean_up_gpu(gpu)
         if self.parts.dynamic_mig and entry.mig_recorded:
-            await self.mig.refuse_foreign(entry, adopt=self._may_adopt_mig_instances(decision))
+            await self.mig.refuse_foreign(entry, adopt=self._may_adopt_mig_instances(gpu_ownership))
         made = entry
         if preparation.plan_prepare_steps(entry):
             if entry.phase is prepared_claims.Phase.STARTED:
@@ -479,12 +486,12 @@ class ClaimOwner:
                 made = replace(made, metadata_generation=entry.metadata_generation + 1)
         return replace(made, phase=prepared_claims.Phase.COMPLETED)
 
-    def _may_adopt_mig_instances(self, decision: ownership.Ownership) -> bool:
+    def _may_adopt_mig_instances(self, gpu_ownership: ownership.Ownership) -> bool:
         """Return whether the driver may take over MIG instances that it did not create.
 
-        It never may while it rebuilds a lost checkpoint.
+        It may if the ownership decision allows it, except while it rebuilds a lost checkpoint.
         """
-        return decision.adopts_mig_instances and not self.parts.store.read().rebuilding
+        return gpu_ownership.adopts_mig_instances and not self.parts.store.read().rebuilding
 
     async def _save_to_checkpoint(self, entry: prepared_claims.Claim) -> None:
         """Write a claim's record, or raise `DeviceError` if another claim has taken one of its devices in the meantime.
@@ -520,15 +527,17 @@ class ClaimOwner:
         devices = tuple(replace(device, uuid=uuids.get(device, device.uuid)) for device in entry.devices)
         return replace(entry, devices=devices)
 
-    async def _ensure_mig_instance(self, device: prepared_claims.Device, place: prepared_claims.Partition) -> str:
+    async def _ensure_mig_instance(self, device: prepared_claims.Device, partition: prepared_claims.Partition) -> str:
         """Return the UUID of a device's MIG instance. With dynamic MIG, create the instance if it does not exist."""
         if self.parts.dynamic_mig:
-            return await self.mig.ensure(device, place)
-        instance = await self.run_in_hardware_thread(mig_instances.find, self.parts.hardware, device.gpu_uuid, place)
+            return await self.mig.ensure(device, partition)
+        instance = await self.run_in_hardware_thread(
+            mig_instances.find, self.parts.hardware, device.gpu_uuid, partition
+        )
         if instance is None or not instance.uuid:
             raise preparation.DeviceError(
                 f"device {device.pool}/{device.name}: its MIG instance does not exist, and dynamic MIG is off; create it with"
-                f" nvidia-smi mig -cgi {place.profile_id}:{place.start} -C"
+                f" nvidia-smi mig -cgi {partition.profile_id}:{partition.start} -C"
             )
         return instance.uuid
 
@@ -659,7 +668,7 @@ class ClaimOwner:
 
         Without dynamic MIG there are none, because claims then use the instances that the administrator has created.
         """
-        self._raise_if_stopping_or_released()
+        self._raise_if_stopping_or_gpus_released()
         return await self.mig.foreign(gpu_uuid) if self.parts.dynamic_mig else ()
 
     async def list_static_mig_instances(self, gpu_uuid: str) -> Sequence[mig_instances.Instance]:
@@ -667,7 +676,7 @@ class ClaimOwner:
 
         Those of prepared claims count even if a reboot has removed them, because the administrator may restore them.
         """
-        self._raise_if_stopping_or_released()
+        self._raise_if_stopping_or_gpus_released()
         listed = await self.run_in_hardware_thread(self.parts.hardware.instances, gpu_uuid)
         claimed_devices = (each for entry in self.parts.store.read().claims.values() for each in entry.devices)
         places = (
@@ -678,7 +687,7 @@ class ClaimOwner:
             *(mig_instances.Instance(gpu_uuid, place.profile_id, place.start, place.size, -1) for place in places),
         ]
 
-    def _raise_if_stopping_or_released(self) -> None:
+    def _raise_if_stopping_or_gpus_released(self) -> None:
         """Raise `HardwareError` if the driver is stopping, or has released the GPUs for an administrator."""
         if self._closed:
             raise mig_instances.HardwareError("the driver is stopping")

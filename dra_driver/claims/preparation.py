@@ -65,7 +65,7 @@ Step = EnsurePartition | DestroyPartition | SetTimeSlices | EnsureMps | StopMps
 
 
 def build_claim_record(
-    wanted: allocated_claims.ResourceClaim,
+    resource_claim: allocated_claims.ResourceClaim,
     machine: nodes.NodeTopology,
     checkpoint: prepared_claims.Checkpoint,
     *,
@@ -86,10 +86,10 @@ def build_claim_record(
     ClaimError
         The configuration does not fit, or a device does not exist or is held by another claim.
     """
-    decoded = [(config, device_configs.decode(config)) for config in wanted.configs]
+    decoded = [(config, device_configs.decode(config)) for config in resource_claim.configs]
     known = claims.devices_by_name(machine)
     devices, settings = [], []
-    for result in wanted.results:
+    for result in resource_claim.results:
         made = _build_device_record(result, machine, known)
         config = device_configs.effective(
             result, decoded, sharing_configs.config_kinds_for_device(known[result.device])
@@ -97,16 +97,16 @@ def build_claim_record(
         devices.append(_with_sharing_config(made, config))
         settings.append(config)
     entry = prepared_claims.Claim(
-        wanted.reference.namespace,
-        wanted.reference.name,
-        wanted.reference.uid,
-        wanted.generation,
-        wanted.pod_claim_name,
+        resource_claim.reference.namespace,
+        resource_claim.reference.name,
+        resource_claim.reference.uid,
+        resource_claim.generation,
+        resource_claim.pod_claim_name,
         prepared_claims.Phase.STARTED,
         tuple(devices),
-        _build_mps_settings(wanted, devices, settings),
+        _build_mps_settings(resource_claim, devices, settings),
         alone and _should_expose_gpus_in_claim_order(devices, settings),
-        place=wanted.place,
+        place=resource_claim.place,
     )
     raise_on_device_conflict(entry, checkpoint)
     return entry
@@ -134,10 +134,10 @@ def raise_if_multi_gpu_claim_has_mig(entry: prepared_claims.Claim) -> None:
             )
 
 
-def record_matches_allocation(entry: prepared_claims.Claim, wanted: allocated_claims.ResourceClaim) -> bool:
+def record_matches_allocation(entry: prepared_claims.Claim, resource_claim: allocated_claims.ResourceClaim) -> bool:
     """Return whether a checkpoint record lists the same devices as the claim's current allocation."""
     return [(d.request, d.pool, d.name, d.share_id) for d in entry.devices] == [
-        (r.request, r.pool, r.device, r.share_id) for r in wanted.results
+        (r.request, r.pool, r.device, r.share_id) for r in resource_claim.results
     ]
 
 
@@ -183,20 +183,20 @@ def plan_prepare_steps(entry: prepared_claims.Claim) -> tuple[Step, ...]:
 
 
 def mps_daemon_settings(mps: prepared_claims.Mps, entry: prepared_claims.Claim) -> prepared_claims.Mps:
-    """Return the settings for a claim's MPS control daemon.
+    """Return the settings for a claim's MPS control daemon: `mps`, but without its limits if a GPU is shared.
 
-    The daemon of a shared GPU gets none, because it serves others too.
+    The daemon of a shared GPU gets no limits, because it serves other claims too.
     """
     return prepared_claims.Mps(mps.daemon) if any(device.is_share for device in devices_under_mps(entry)) else mps
 
 
-def plan_unprepare_steps(entry: prepared_claims.Claim, rest: prepared_claims.Checkpoint) -> tuple[Step, ...]:
-    """Return the hardware changes that release a claim's devices, keeping what the other claims in `rest` still need.
+def plan_unprepare_steps(entry: prepared_claims.Claim, checkpoint: prepared_claims.Checkpoint) -> tuple[Step, ...]:
+    """Return the hardware changes that release a claim's devices, keeping what the other claims in `checkpoint` still need.
 
     The order is the reverse of `plan_prepare_steps`.
     """
     steps: list[Step] = []
-    others = [other for other in rest.claims.values() if other.uid != entry.uid]
+    others = [other for other in checkpoint.claims.values() if other.uid != entry.uid]
     if entry.mps is not None and not any(other.mps and other.mps.daemon == entry.mps.daemon for other in others):
         steps.append(StopMps(entry.mps.daemon, devices_under_mps(entry)))
     for device in entry.devices:
@@ -209,13 +209,13 @@ def plan_unprepare_steps(entry: prepared_claims.Claim, rest: prepared_claims.Che
     return tuple(dict.fromkeys(steps))
 
 
-def validate_pinned_memory_limits(limited: Iterable[str], uuids: Collection[str]) -> None:
+def validate_pinned_memory_limits(devices_with_limits: Iterable[str], served_uuids: Collection[str]) -> None:
     """Raise `OpaqueError` if a limit of pinned memory is for a device that the daemon does not serve."""
-    unknown = sorted(set(limited) - {*uuids, *map(str, range(len(uuids)))})
+    unknown = sorted(set(devices_with_limits) - {*served_uuids, *map(str, range(len(served_uuids)))})
     if unknown:
         raise device_configs.OpaqueError(
             f"mpsConfig.pinnedDeviceMemoryLimits: {', '.join(unknown)} is no device of the claim, which has"
-            f" {', '.join(uuids)} under MPS; use defaultPinnedDeviceMemoryLimit for all of them"
+            f" {', '.join(served_uuids)} under MPS; use defaultPinnedDeviceMemoryLimit for all of them"
         )
 
 
@@ -225,10 +225,10 @@ def devices_under_mps(entry: prepared_claims.Claim) -> tuple[prepared_claims.Dev
 
 
 def _build_device_record(
-    result: allocated_claims.Result, machine: nodes.NodeTopology, known: dict[str, claims.Device]
+    result: allocated_claims.Result, machine: nodes.NodeTopology, devices_by_name: dict[str, claims.Device]
 ) -> prepared_claims.Device:
     """Return the record of an allocated device."""
-    device = known.get(result.device)
+    device = devices_by_name.get(result.device)
     if result.pool != machine.name or device is None:
         raise DeviceError(
             f"device {result.pool}/{result.device} does not exist on node {machine.name}; it may have failed"
@@ -256,27 +256,33 @@ def _build_device_record(
             return replace(made, kind=prepared_claims.Kind.ACCELERATOR, pci_bus_id=device.pci_bus_id)
 
 
-def _build_gpu_record(made: prepared_claims.Device, gpu: devices.Gpu) -> prepared_claims.Device:
+def _build_gpu_record(base_record: prepared_claims.Device, gpu: devices.Gpu) -> prepared_claims.Device:
     """Return the record of a whole GPU; if it stays in MIG mode, that is its full-size instance."""
     if not gpu.uuid:
-        raise DeviceError(f"device {made.pool}/{made.name} has no UUID; the GPU does not answer")
-    if not gpu.stays_in_mig_mode or made.admin_access:
-        return replace(made, gpu_uuid=gpu.uuid, uuid=gpu.uuid, pci_bus_id=gpu.pci_bus_id)
+        raise DeviceError(f"device {base_record.pool}/{base_record.name} has no UUID; the GPU does not answer")
+    if not gpu.stays_in_mig_mode or base_record.admin_access:
+        return replace(base_record, gpu_uuid=gpu.uuid, uuid=gpu.uuid, pci_bus_id=gpu.pci_bus_id)
     if not gpu.model.mig:
         raise DeviceError(
-            f"device {made.pool}/{made.name} is in MIG mode but names no profile; reset it or disable MIG"
+            f"device {base_record.pool}/{base_record.name} is in MIG mode but names no profile; reset it or disable MIG"
         )
     largest = max(gpu.model.mig, key=lambda profile: (profile.memory_slices, profile.compute))
-    return _build_mig_device_record(made, claims.Partition(gpu, largest, largest.starts[0]))
+    return _build_mig_device_record(base_record, claims.Partition(gpu, largest, largest.starts[0]))
 
 
-def _build_mig_device_record(made: prepared_claims.Device, part: claims.Partition) -> prepared_claims.Device:
+def _build_mig_device_record(
+    base_record: prepared_claims.Device, partition: claims.Partition
+) -> prepared_claims.Device:
     """Return the record of a MIG device, whose own UUID is not known yet."""
     place = prepared_claims.Partition(
-        part.profile.name, part.profile.profile_id, part.start, part.profile.memory_slices
+        partition.profile.name, partition.profile.profile_id, partition.start, partition.profile.memory_slices
     )
     return replace(
-        made, kind=prepared_claims.Kind.MIG, gpu_uuid=part.gpu.uuid, pci_bus_id=part.gpu.pci_bus_id, partition=place
+        base_record,
+        kind=prepared_claims.Kind.MIG,
+        gpu_uuid=partition.gpu.uuid,
+        pci_bus_id=partition.gpu.pci_bus_id,
+        partition=place,
     )
 
 
@@ -288,35 +294,39 @@ def _consumed_capacity(result: allocated_claims.Result, capacity: str, default: 
     return default
 
 
-def _with_sharing_config(made: prepared_claims.Device, config: sharing_configs.Config | None) -> prepared_claims.Device:
+def _with_sharing_config(
+    record: prepared_claims.Device, config: sharing_configs.Config | None
+) -> prepared_claims.Device:
     """Return a device's record with MPS or time slicing set as configured. Admin access changes no settings."""
-    if made.admin_access:
-        return made
+    if record.admin_access:
+        return record
     if sharing_configs.mps_settings_of(config) is not None:
-        return replace(made, mps=True)
+        return replace(record, mps=True)
     interval = sharing_configs.time_slice_index_of_config(config)
-    if interval and made.kind is prepared_claims.Kind.MIG:
-        raise DeviceError(f"device {made.pool}/{made.name} is in MIG mode, which has no time slices; {MIG_MODE_REMEDY}")
-    return replace(made, time_slices=prepared_claims.TimeSlices(interval)) if interval else made
+    if interval and record.kind is prepared_claims.Kind.MIG:
+        raise DeviceError(
+            f"device {record.pool}/{record.name} is in MIG mode, which has no time slices; {MIG_MODE_REMEDY}"
+        )
+    return replace(record, time_slices=prepared_claims.TimeSlices(interval)) if interval else record
 
 
 def _build_mps_settings(
-    wanted: allocated_claims.ResourceClaim,
+    resource_claim: allocated_claims.ResourceClaim,
     devices: Sequence[prepared_claims.Device],
-    settings: Sequence[sharing_configs.Config | None],
+    config_per_device: Sequence[sharing_configs.Config | None],
 ) -> prepared_claims.Mps | None:
     """Return the settings of the claim's MPS control daemon, or None without MPS.
 
     A process can reach only one daemon.
     """
-    pairs = zip(devices, settings, strict=True)
+    pairs = zip(devices, config_per_device, strict=True)
     uses = [(config, device.gpu_uuid if device.is_share else "") for device, config in pairs if device.mps]
     with device_configs.checked():
         mps = sharing_configs.common_mps_settings(uses)
     if mps is None:
         return None
     _, shared_gpu = uses[0]
-    daemon = shared_gpu or wanted.reference.uid
+    daemon = shared_gpu or resource_claim.reference.uid
     limit = mps.default_pinned_device_memory_limit
     served = [device for device in devices if device.mps]
     if all(device.uuid for device in served):  # else it is checked once the MIG devices exist
@@ -330,14 +340,14 @@ def _build_mps_settings(
 
 
 def _should_expose_gpus_in_claim_order(
-    devices: Sequence[prepared_claims.Device], settings: Sequence[sharing_configs.Config | None]
+    devices: Sequence[prepared_claims.Device], config_per_device: Sequence[sharing_configs.Config | None]
 ) -> bool:
     """Return whether containers should see the GPUs in the claim's order.
 
     This requires that one request has all the GPUs, and that no configuration asks for another order.
     """
     requests = {device.base_request for device in devices if device.gpu_uuid}
-    return len(requests) == 1 and all(config is None or config.device_order == "Plan" for config in settings)
+    return len(requests) == 1 and all(config is None or config.device_order == "Plan" for config in config_per_device)
 
 
 def _fractional_gpus_of_claim(entry: prepared_claims.Claim) -> list[prepared_claims.Device]:
@@ -354,10 +364,12 @@ def _raise_if_device_taken(entry: prepared_claims.Claim, checkpoint: prepared_cl
         )
 
 
-def _raise_if_gpu_overcommitted(entry: prepared_claims.Claim, gpu: str, checkpoint: prepared_claims.Checkpoint) -> None:
+def _raise_if_gpu_overcommitted(
+    entry: prepared_claims.Claim, gpu_uuid: str, checkpoint: prepared_claims.Checkpoint
+) -> None:
     """Raise `DeviceError` if the shares of all claims on a GPU would add up to more than the whole GPU."""
-    mine = [device for device in _fractional_gpus_of_claim(entry) if device.gpu_uuid == gpu]
-    asked, taken = sum(device.milli for device in mine), checkpoint.taken_milli(gpu, entry.uid)
+    mine = [device for device in _fractional_gpus_of_claim(entry) if device.gpu_uuid == gpu_uuid]
+    asked, taken = sum(device.milli for device in mine), checkpoint.taken_milli(gpu_uuid, entry.uid)
     if asked + taken > devices.WHOLE_GPU_MILLI:
         raise DeviceError(
             f"device {mine[0].pool}/{mine[0].name}: {asked} thousandths asked, but other claims hold {taken} of"
@@ -365,8 +377,8 @@ def _raise_if_gpu_overcommitted(entry: prepared_claims.Claim, gpu: str, checkpoi
         )
 
 
-def _sets_time_slices_on_gpu(other: prepared_claims.Claim, gpu_uuid: str) -> bool:
-    return any(device.gpu_uuid == gpu_uuid and device.time_slices is not None for device in other.devices)
+def _sets_time_slices_on_gpu(claim: prepared_claims.Claim, gpu_uuid: str) -> bool:
+    return any(device.gpu_uuid == gpu_uuid and device.time_slices is not None for device in claim.devices)
 
 
 def _raise_if_sharing_modes_differ(entry: prepared_claims.Claim, other: prepared_claims.Claim) -> None:

@@ -130,7 +130,7 @@ def missing(programs: Programs, *, mps: bool) -> list[str]:
     """Return the programs that the node lacks of those that time slices need, or MPS."""
     programs = programs.now()
     paths = {nodes.SMI: programs.smi, nodes.MPS_CONTROL: programs.mps_control}
-    needed = sharing_configs.required_host_programs(mps=mps)
+    needed = sharing_configs.host_programs_for_gpu_sharing(mps=mps)
     # A link may lead to where only the host sees it.
     return [name for name in needed if not os.path.lexists(programs.root / paths[name].relative_to(TOP))]
 

@@ -213,7 +213,7 @@ class Survey:
             same = [gpu for gpu in self.gpus if gpu.model.name == name]
             model = _common([gpu.model for gpu in same])
             if not model.memory_mib:
-                known = gpu_models.model_by_nvml_product_name(self.facts[same[0].uuid].product).memory_mib
+                known = gpu_models.nvml_model_or_placeholder(self.facts[same[0].uuid].product).memory_mib
                 model = replace(model, memory_mib=known or (host_mib if same[0].uuid in self._without_memory else 0))
             larger = [gpu.name for gpu in same if gpu.model.memory_mib > model.memory_mib]
             if larger:
@@ -266,7 +266,7 @@ def _addressing(old: devices.Gpu | None) -> str:
 
 def _model(answers: calls.Answers, product: str, old: devices.GpuModel | None) -> devices.GpuModel:
     """Return the product; what the GPU has goes before what we know of it."""
-    known = gpu_models.model_by_nvml_product_name(device_attributes.truncate_attribute_text(product))
+    known = gpu_models.nvml_model_or_placeholder(device_attributes.truncate_attribute_text(product))
     memory = answers.ask("nvmlDeviceGetMemoryInfo")
     major, minor = answers.ask("nvmlDeviceGetCudaComputeCapability") or (0, 0)
     profiles = answers.call(PLACEMENTS, lambda: mig.profiles(answers.handle))

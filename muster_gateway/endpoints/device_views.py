@@ -127,7 +127,7 @@ def _milli(device: fields.PublishedDevice) -> int:
     """Return how much of a GPU a device is; a MIG partition counts by its compute slices."""
     if device.string_attribute("type") != "mig":
         return devices.WHOLE_GPU_MILLI
-    whole = gpu_models.model_by_nvml_product_name(device.string_attribute("productName")).compute_slices or MOST_SLICES
+    whole = gpu_models.nvml_model_or_placeholder(device.string_attribute("productName")).compute_slices or MOST_SLICES
     first = device.string_attribute("profile")[:1]  # of 3g.40gb
     slices = device.int_attribute("computeSlices", 0) or (int(first) if first.isdecimal() else 1)
     return min(devices.WHOLE_GPU_MILLI, devices.WHOLE_GPU_MILLI * slices // whole)

@@ -36,7 +36,7 @@ def check(log: logs.Log) -> Iterator[Violation]:
     ledger = _Ledger(log.load_initial_topology(), log.head.config.quotas, log.head.release == lines.FIRST_RELEASE)
     ledger.tenants = log.head.config.tenants
     for entry in log.entries():
-        yield from (Violation(entry.number, *broken) for broken in ledger.audit_entry(entry))
+        yield from (Violation(entry.number, *broken) for broken in ledger.apply_and_audit_entry(entry))
 
 
 _Violations = Iterator[tuple[str, str]]
@@ -97,18 +97,18 @@ class _Ledger:
     uses: defaultdict[str, dict[str, list[_DeviceUse]]] = field(default_factory=lambda: defaultdict(dict))
     used: Counter[str] = field(default_factory=Counter)
 
-    def audit_entry(self, entry: logs.Entry) -> _Violations:
+    def apply_and_audit_entry(self, entry: logs.Entry) -> _Violations:
         """Account for a log entry's allocations, and yield ``(invariant, detail)`` for each safety rule that they break."""
         for decision in entry.decisions:
             # The decision machine expires reservations before it handles the event.
             if decision.kind is effects.Expire:
                 self._release_gang_devices(decision.gang)
         placed = {decision.gang for decision in entry.decisions if decision.grants}
-        yield from self._audit_event(entry)
+        yield from self._apply_and_audit_event(entry)
         moved = {decision.gang for decision in entry.decisions if decision.eviction is effects.Eviction.MOVED}
         for decision in entry.decisions:
             if decision.kind in (effects.Start, effects.Refill):
-                yield from self._audit_placement(decision, entry.event, decision.gang in moved)
+                yield from self._record_and_audit_placement(decision, entry.event, decision.gang in moved)
             elif decision.kind is effects.Evict:
                 self._release_gang_devices(decision.gang)
             elif decision.kind in (effects.Reject, effects.Conflict):
@@ -118,7 +118,7 @@ class _Ledger:
         # Check this last. After a topology change, a gang may get a device before the log shows another gang losing it.
         yield from self._find_overcommitted_devices(placed & self.accounts.keys())
 
-    def _audit_event(self, entry: logs.Entry) -> _Violations:
+    def _apply_and_audit_event(self, entry: logs.Entry) -> _Violations:
         """Update the accounts for a log entry's event, and yield any violations by a gang that the event adopts."""
         match entry.event:
             case events.GangSubmitted(gang, instead_of=instead_of):
@@ -154,7 +154,7 @@ class _Ledger:
             case events.TenantsChanged(tenants):
                 self.tenants, self._tree = tenants, None
 
-    def _audit_placement(self, decision: logs.Decision, event: events.Event, is_moved: bool) -> _Violations:
+    def _record_and_audit_placement(self, decision: logs.Decision, event: events.Event, is_moved: bool) -> _Violations:
         """Record a decision that gives a gang devices, and yield violations for a partial gang or exceeded quota."""
         name, pods = decision.gang, len(decision.grants)
         account = self.accounts.get(name)
@@ -193,7 +193,7 @@ class _Ledger:
         return account.asked if changed and not decision.keeps else account.placed
 
     def _record_and_audit_allocation(
-        self, name: str, versions: tuple[gangs.Gang, ...], grants: Sequence[snapshots.Grant]
+        self, gang_name: str, gang_versions: tuple[gangs.Gang, ...], grants: Sequence[snapshots.Grant]
     ) -> _Violations:
         """Charge a gang's devices to its nodes and its tenant, and yield a violation for each unknown device."""
         uses_by_node: dict[str, list[_DeviceUse]] = defaultdict(list)
@@ -202,16 +202,17 @@ class _Ledger:
                 node = self.fleet.nodes[grant.node]
                 uses_by_node[node.name] += _device_uses_of_grant(node, grant)
             except IndexError:
-                yield "S1", f"gang {name} gets a node or a device that the fleet does not have"
-        account = self.accounts[name]
-        account.placed, account.nodes = versions, tuple(uses_by_node)
+                yield "S1", f"gang {gang_name} gets a node or a device that the fleet does not have"
+        account = self.accounts[gang_name]
+        account.placed, account.nodes = gang_versions, tuple(uses_by_node)
         account.milli = min(
-            quotas.requested_gpu_milli(gangs.truncate_to_first_pods(gang, max(1, len(grants)))) for gang in versions
+            quotas.requested_gpu_milli(gangs.truncate_to_first_pods(gang, max(1, len(grants))))
+            for gang in gang_versions
         )
         if uses_by_node:
-            self.used[versions[0].tenant] += account.milli
+            self.used[gang_versions[0].tenant] += account.milli
         for host, uses in uses_by_node.items():
-            self.uses[host][name] = uses
+            self.uses[host][gang_name] = uses
 
     def _release_gang_devices(self, name: str) -> None:
         account = self.accounts.get(name)
@@ -225,7 +226,7 @@ class _Ledger:
         self._release_gang_devices(name)
         self.accounts.pop(name, None)
 
-    def _find_tenant_limit_violations(self, name: str, tenant: str) -> _Violations:
+    def _find_tenant_limit_violations(self, gang_name: str, tenant: str) -> _Violations:
         """Yield a violation for the tenant and each ancestor whose GPU usage, over all models, exceeds its limit."""
         tree = self._tree = self._tree or tenant_trees.build_tenant_tree(
             self.limits, self.tenants, cluster_models.count_cluster_gpu_models(self.fleet), self.bounded_models
@@ -237,12 +238,16 @@ class _Ledger:
                 if used > most:
                     yield (
                         "S5",
-                        f"with gang {name}, tenant {node} holds {used / quotas.WHOLE:g} of {most // quotas.WHOLE} GPUs",
+                        f"with gang {gang_name}, tenant {node} holds {used / quotas.WHOLE:g} of {most // quotas.WHOLE} GPUs",
                     )
 
-    def _find_quota_violations(self, name: str, tenant: str) -> _Violations:
+    def _find_quota_violations(self, gang_name: str, tenant: str) -> _Violations:
+        """Yield a violation if, with this gang, a tenant holds more GPUs than its quota and borrowing allow.
+
+        Without a tenant hierarchy, borrowing is also a violation if all tenants together exceed their nominal quotas.
+        """
         if self.tenants:
-            yield from self._find_tenant_limit_violations(name, tenant)
+            yield from self._find_tenant_limit_violations(gang_name, tenant)
             return
         quota = next((quota for quota in self.limits if quota.tenant == tenant), queue_config.Quota(tenant, 0))
         used, total = self.used[tenant] / quotas.WHOLE, self.used.total() / quotas.WHOLE
@@ -250,13 +255,13 @@ class _Ledger:
             return
         pool = sum(quota.nominal for quota in self.limits)
         if used > quota.nominal + quota.borrow:
-            yield "S5", f"with gang {name}, tenant {tenant} holds {used:g} of {quota.nominal}+{quota.borrow} GPUs"
+            yield "S5", f"with gang {gang_name}, tenant {tenant} holds {used:g} of {quota.nominal}+{quota.borrow} GPUs"
         elif total > pool:
-            yield "S5", f"gang {name} borrows, but all tenants together then hold {total:g} of {pool} GPUs"
+            yield "S5", f"gang {gang_name} borrows, but all tenants together then hold {total:g} of {pool} GPUs"
 
-    def _find_overcommitted_devices(self, placed: set[str]) -> _Violations:
-        """Yield a violation for each device of the gangs `placed` that is allocated beyond its capacity."""
-        for node in sorted({node for name in placed for node in self.accounts[name].nodes}):
+    def _find_overcommitted_devices(self, placed_gang_names: set[str]) -> _Violations:
+        """Yield a violation for each device of the gangs `placed_gang_names` that is allocated beyond its capacity."""
+        for node in sorted({node for name in placed_gang_names for node in self.accounts[name].nodes}):
             users: dict[str, list[tuple[str, _DeviceUse]]] = defaultdict(list)
             for name, uses in self.uses[node].items():
                 for use in uses:
@@ -268,7 +273,7 @@ class _Ledger:
                     yield "S1", f"more than the {gpus} GPUs of node {node} are allocated: {', '.join(self.uses[node])}"
             for device, each in users.items():
                 names = [name for name, _ in each]
-                if not placed.isdisjoint(names) and not _can_share_one_device([use for _, use in each]):
+                if not placed_gang_names.isdisjoint(names) and not _can_share_one_device([use for _, use in each]):
                     yield "S1", f"{device} of node {node} is allocated more than once: {', '.join(names)}"
 
 

@@ -90,7 +90,7 @@ def command(
         console.note([f"all policies use the placement costs of the first one that states any: {json.dumps(stated)}"])
     tree = trees.compile_tree(read.fleet)
     unknown = [
-        level for level in run_time.crossing_percent if not slowdowns.domains_of_configured_level(tree, level).any()
+        level for level in run_time.crossing_percent if not slowdowns.mask_of_domains_at_level(tree, level).any()
     ]
     console.note(
         f"crossingPercent: the fleet has no level {each}; it has {', '.join(tree.levels[1:])}" for each in unknown

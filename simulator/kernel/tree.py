@@ -139,12 +139,12 @@ def tree_of(
         factor=tiers.oversubscription_by_level(compiled),
         crossing=slowdowns.slowdown_by_level_and_node(fleet, stated),
         crossing_weight=gang_prices.weight_of_lost_run_time(gangs),
-        joined=fabrics.fabric_indices_if_all_merged(fleet),
+        joined=fabrics.merged_nvlink_fabric_index_by_node(fleet),
         unpriced_factor=slowdowns.without_double_counted_oversubscription(
             fleet, stated, tiers
         ).oversubscription_by_level(compiled),
         weight=np.array(
-            [*(weights.get(name, 0) for name in gang_prices.TERMS), *model_prices.configured_gpu_model_weights(gangs)]
+            [*(weights.get(name, 0) for name in gang_prices.TERMS), *model_prices.configured_model_cost_weights(gangs)]
         ),
         gpus=fleet.total_gpus,
         model=model,
@@ -204,7 +204,7 @@ def use(tree, counts, node):  # type: ignore[no-untyped-def]
 
 @jit.inner
 def dearness(tree, counts, vertex):  # type: ignore[no-untyped-def]
-    """Return the tie-breaker between domains of equal capacity; twin of ``packs.emptiness_by_domain``.
+    """Return the tie-breaker between domains of equal capacity; twin of ``packs.free_gpus_or_empty_nodes_by_domain``.
 
     It is the number of free GPUs for a node, and the number of untouched nodes for a larger domain.
     """

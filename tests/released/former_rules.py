@@ -50,7 +50,7 @@ def use_former_devices(monkeypatch: pytest.MonkeyPatch) -> None:
         return bandwidths.network_bandwidth_of_gpus(fleet.shapes[shape], mask)
 
     monkeypatch.setattr(wiring, "build_wiring", without_losses)
-    monkeypatch.setattr(fragmentation.FragmentationMeasure, "with_single_gpu_pods", lambda measure: measure)
+    monkeypatch.setattr(fragmentation.FragmentationMeasure, "with_pods_reduced_to_one_gpu", lambda measure: measure)
     monkeypatch.setattr(device_choice, "_choose_whole_gpus_with_nics", gpus_first)
     monkeypatch.setattr(device_choice, "_fastest_gpus_in_attribute_group", lambda *_: localities.DeviceChoice())
     monkeypatch.setattr(rings.PodSpeedTables, "_speed_on_best_free_devices", without_nics)
@@ -61,7 +61,7 @@ def use_former_devices(monkeypatch: pytest.MonkeyPatch) -> None:
 def use_former_backfill(monkeypatch: pytest.MonkeyPatch) -> None:
     """Only resumable jobs ran on a starving gang's nodes until it evicted them, and none preempted there."""
     monkeypatch.setattr(evictable_backfill, "is_evictable_as_backfiller", resumable_gangs.is_resumable)
-    monkeypatch.setattr(evictable_backfill, "find_same_tenant_reservation_owners", lambda *_: [])
+    monkeypatch.setattr(evictable_backfill, "find_own_tenant_backfill_owners", lambda *_: [])
 
 
 def use_former_ties(monkeypatch: pytest.MonkeyPatch) -> None:

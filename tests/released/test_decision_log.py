@@ -167,7 +167,7 @@ def use_former_rules(monkeypatch: pytest.MonkeyPatch, folder: Path) -> None:
         monkeypatch.setattr(node_pools, "usable_node_mask", lambda *_: node_pools.ALL_NODES)
     else:
         # A role did not wait for one GPU model (g31 in events-bandwidth4).
-        monkeypatch.setattr(one_gpu_model, "prefers_one_model", lambda *_: False)
+        monkeypatch.setattr(one_gpu_model, "prefers_one_gpu_model", lambda *_: False)
         # Pods with several GPUs got some in MIG mode.
         monkeypatch.setattr(mig_modes, "rules_out_mig_mode_gpus", lambda _: False)
 

@@ -75,7 +75,7 @@ def use_former_prices(monkeypatch: pytest.MonkeyPatch, tray: int) -> None:
 def use_former_run_times(monkeypatch: pytest.MonkeyPatch) -> None:
     """Undo intended changes: slow GPUs and leaving an NVLink domain were free, and a mix was priced by peak TFLOPS."""
     monkeypatch.setattr(
-        speed_prices, "log_slowdown_by_node", lambda fleet, _: np.zeros(len(fleet.nodes), dtype=np.int64)
+        speed_prices, "logarithmic_slowdown_by_node", lambda fleet, _: np.zeros(len(fleet.nodes), dtype=np.int64)
     )
     monkeypatch.setattr(fabrics, "NVLINK_CROSSING", 0)
     monkeypatch.setattr(gpu_speeds, "PUBLISHED", {name: each[0] for name, each in gpu_speeds.DATA_SHEETS.items()})

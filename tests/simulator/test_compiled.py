@@ -168,7 +168,7 @@ def same_replay(
     twin = (
         compiled.CompiledReplay(trace, scored, queue, times=times, speeds=fast)
         .set_pod_mix_learning(learns)
-        .set_fragmentation_workload(measured)
+        .measure_fragmentation_for_pods(measured)
     )
     while twin.advance(steps):
         pass

@@ -85,7 +85,7 @@ def _kernel_log(root: Path) -> Finding:
 def _mig_table(model: devices.GpuModel) -> Finding:
     found, known = (
         {f"{each.name} (ID {each.profile_id}) at {','.join(map(str, each.starts))}" for each in table}
-        for table in (model.mig, gpu_models.model_by_catalog_name(model.name).mig)
+        for table in (model.mig, gpu_models.catalog_model_or_placeholder(model.name).mig)
     )
     if found == known:
         return Finding("mig profiles", Verdict.OK, f"{model.name}: {len(found)}, as in Muster's catalog")

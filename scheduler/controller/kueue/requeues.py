@@ -44,7 +44,11 @@ class Requeues:
     reservation_timers: dict[str, asyncio.TimerHandle] = field(default_factory=dict)
 
     def can_requeue_job(self, victims: Sequence[pods.Pod]) -> bool:
-        """Return whether the `victims` are all the running pods of a job that Muster's check has admitted."""
+        """Return whether Kueue can preempt the `victims` by suspending and requeuing their job.
+
+        The job must have been admitted by Muster's admission check, must allow a requeue, must not consist of plain
+        pods, and must have no other pod that runs or may start.
+        """
         workload = self._find_admitted_workload(victims[0]) if victims else None
         return workload is not None and self._suspension_stops_only_victims(workload, victims)
 
@@ -59,22 +63,24 @@ class Requeues:
         if workload is not None and pod.created >= workload.quota.since:
             self._try_requeue_workload(workload, (), pod.evicted)
 
-    def requeue_if_left_unplaced(self, uid: str) -> None:
+    def requeue_if_left_unplaced(self, workload_uid: str) -> None:
         """Requeue a Workload whose gang was preempted before its pods could start, unless the gang gets other devices."""
 
         def requeue() -> None:
-            if (workload := self.check.workloads.workloads.get(uid)) and not self._placed_gangs_of_workload(workload):
+            if (workload := self.check.workloads.workloads.get(workload_uid)) and not self._placed_gangs_of_workload(
+                workload
+            ):
                 self._try_requeue_workload(workload, (), BEFORE_START)
 
-        if uid:
+        if workload_uid:
             asyncio.get_running_loop().call_soon(requeue)  # after the other effects of this decision
 
-    def record_quota_regained(self, uid: str) -> None:
-        """Record that a Workload has quota again.
+    def cancel_reservation_expiry(self, workload_uid: str) -> None:
+        """Cancel the timer that would release a requeued Workload's reserved devices, because it has quota again.
 
         From now on, its admission check decides about its reserved devices.
         """
-        if (timer := self.reservation_timers.pop(uid, None)) is not None:
+        if (timer := self.reservation_timers.pop(workload_uid, None)) is not None:
             timer.cancel()
 
     def has_terminating_evicted_pods(self, workload: kueue.Workload) -> bool:
@@ -105,19 +111,20 @@ class Requeues:
         return True
 
     def _can_keep_devices_while_requeued(self, gang: tracked_gangs.TrackedGang, workload: kueue.Workload) -> bool:
-        """Return whether a gang that has new devices would get them back. Otherwise a move would become a preemption.
+        """Return whether a moved gang would get its new devices after a requeue. Otherwise the move would be a preemption.
 
-        Another Workload could take its quota, and MultiKueue could send its job to another cluster. The check reserves
+        The gang must have no plan yet, be its job's first stage, and be sure to regain its quota: another Workload
+        could take the quota, and MultiKueue could send the job to another cluster. The admission check reserves
         nothing for the later stages of a job.
         """
         is_first_stage = gang.key == workload_gang.key(workload, self.view)
         may_lose_quota = kueue.ORIGIN in workload.labels or self.others_lack_quota()
         return gang.plan is None and is_first_stage and not may_lose_quota
 
-    def _expire_device_reservation(self, uid: str) -> None:
+    def _expire_device_reservation(self, workload_uid: str) -> None:
         """Release the devices of a moved gang whose Workload has not got its quota back in time."""
-        del self.reservation_timers[uid]
-        self.check.planner.cancel(uid)
+        del self.reservation_timers[workload_uid]
+        self.check.planner.cancel(workload_uid)
 
     def _find_admitted_workload(self, pod: pods.Pod) -> kueue.Workload | None:
         """Return the admitted Workload of a pod's gang, or None.

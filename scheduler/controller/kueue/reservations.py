@@ -122,7 +122,7 @@ class Reservations:
         Rejected deactivates a Workload permanently, so it is only used for self-contradictory specs. Anything else
         might fit future nodes or DeviceClasses.
         """
-        self.requeuer.record_quota_regained(workload.uid)
+        self.requeuer.cancel_reservation_expiry(workload.uid)
         self._look(workload, asyncio.get_running_loop().time() + NOT_YET_S)
 
     def answer(self, uid: str, answer: reservation_answer.Answer) -> None:

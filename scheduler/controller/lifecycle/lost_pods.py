@@ -145,7 +145,7 @@ class LostPods:
         return list(filter(None, map(self.cache.pod_of, waiting)))
 
     def request_due_removals(
-        self, now: float, has_place: HasPlace, returning: returning_nodes.ReturningNodes
+        self, now: float, replacement_fits: HasPlace, returning_node_tracker: returning_nodes.ReturningNodes
     ) -> Step[None]:
         """Request the eviction of the lost pods that are due, and have the other gangs report why they are waiting."""
         if now < self.next_due:
@@ -159,10 +159,10 @@ class LostPods:
             if verdict.delay is RemovalDelay.TIMEOUT and not (node.is_off or has_begun):
                 key, is_due = self._gang_key_of_pod(pod), verdict.at <= today
                 if (key, is_due) not in places:
-                    places[key, is_due] = has_place(key, now, is_due)
+                    places[key, is_due] = replacement_fits(key, now, is_due)
                 verdict = verdict if places[key, is_due] else self._removal_time_if_no_node_fits(node)
             if verdict.at <= today and not node.is_off:
-                returning.note_removal(pod, node)
+                returning_node_tracker.note_removal(pod, node)
             self._verdicts[pod.uid] = verdict
         orphans = self._pods_on_deleted_nodes()
         self._deleted = {pod.node for pod in orphans}
@@ -246,16 +246,18 @@ class LostPods:
         return RemovalSchedule(RemovalDelay.NO_PLACE, timestamps.seconds(node.unreachable_since) + wait_s)
 
     def _compute_removal_schedule(
-        self, pod: pods.Pod, node: nodes.Node, is_outage: bool, today: float
+        self, pod: pods.Pod, node: nodes.Node, is_outage: bool, wall_time: float
     ) -> RemovalSchedule:
-        """Return when a pod on an unreachable node is to be removed, and why not sooner. `today` is the Unix time."""
+        """Return when a pod on an unreachable node is to be removed, and why not sooner. `wall_time` is the Unix time."""
         is_irreplaceable = plan_members.is_lost_for_good(pod) and not pod.deleting
         if node.is_off and self.may_remove_when_node_is_off(
             pod
         ):  # A machine that was only shut down may restart an irreplaceable pod.
             waits = is_irreplaceable and not node.out_of_service
             return (
-                RemovalSchedule(RemovalDelay.IRREPLACEABLE) if waits else RemovalSchedule(RemovalDelay.TIMEOUT, today)
+                RemovalSchedule(RemovalDelay.IRREPLACEABLE)
+                if waits
+                else RemovalSchedule(RemovalDelay.TIMEOUT, wall_time)
             )
         if exemption := self._find_removal_exemption(pod):
             return exemption
@@ -269,7 +271,7 @@ class LostPods:
             return RemovalSchedule(RemovalDelay.TOLERATED, since + max(0.0, tolerated_s - REMOVAL_LEAD_TIME_S))
         return RemovalSchedule(RemovalDelay.TIMEOUT, since + self.after_s)
 
-    def _zones_in_outage(self, today: float) -> set[tuple[str, ...]]:
+    def _zones_in_outage(self, wall_time: float) -> set[tuple[str, ...]]:
         """Return the zones in which so many nodes are unready that they are more likely cut off than dead.
 
         Kubernetes then taints no more nodes, or only slowly. It keeps the taints of the first ones, but their pods
@@ -279,7 +281,7 @@ class LostPods:
         counted = [node for node in every if EXCLUDE_DISRUPTION_LABEL not in dict(node.labels)]
         sizes = Counter(map(_zone_of_node, counted))
         unready = Counter(
-            _zone_of_node(node) for node in counted if not node.ready or _has_recently_recovered(node, today)
+            _zone_of_node(node) for node in counted if not node.ready or _has_recently_recovered(node, wall_time)
         )
         if not any(node.ready for node in counted):
             return set(map(_zone_of_node, every))
@@ -295,11 +297,11 @@ def _zone_of_node(node: nodes.Node) -> tuple[str, ...]:
     return tuple(labels.get(key, "") for key in volumes.ZONES)
 
 
-def _has_recently_recovered(node: nodes.Node, today: float) -> bool:
+def _has_recently_recovered(node: nodes.Node, wall_time: float) -> bool:
     """Return whether a node has recently become ready again.
 
     A new node that is ready for the first time does not count.
     """
-    if not node.ready_since or today >= timestamps.seconds(node.ready_since) + RECENT_RETURN_S:
+    if not node.ready_since or wall_time >= timestamps.seconds(node.ready_since) + RECENT_RETURN_S:
         return False
-    return not node.created or timestamps.seconds(node.created) + patience.NODE_S < today
+    return not node.created or timestamps.seconds(node.created) + patience.NODE_S < wall_time

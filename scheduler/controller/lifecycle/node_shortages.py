@@ -39,7 +39,7 @@ def note_refusal(ctx: Context, gang: TrackedGang, rejection: reasons.Rejection, 
     """Start or end the gang's request for nodes, depending on why the decision machine has not placed it."""
     asked = gang.workload.gang
     if ahead := ctx.registry.gangs.get(
-        rejection.get_fact_of_cause("Behind", "gang")
+        rejection.message_argument_of_cause("Behind", "gang")
     ):  # with enough nodes, both would start
         helps = ahead.lacks_nodes_since is not None and _is_within_quota(ctx, gang)
     else:
@@ -74,7 +74,7 @@ def update_conditions(ctx: Context, gang: TrackedGang, now: float) -> Step[None]
     refusal = gang.status.about.refusal
     if refusal is not None and gang.placement is None and gang.workload.complete:
         companions = (each.pod for each in gang.workload.companions if each.pod.gates)
-        gated += (pod for pod in companions if pod.unbound or refusal.get_fact_of_cause("Companions", "count"))
+        gated += (pod for pod in companions if pod.unbound or refusal.message_argument_of_cause("Companions", "count"))
     planned = gang.planned
     unplanned = [pod for pod in gated if pod.uid not in planned]
     yield from _ask_for_nodes(ctx, gang, gated, [*unplanned, *ctx.cache.gangs.surplus(gang.key)], now)

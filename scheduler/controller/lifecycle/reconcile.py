@@ -86,15 +86,17 @@ def ungate_strays_and_drop_stale_plans(ctx: Context, identity: Identity) -> Step
             yield Unplan(pod)
 
 
-def reconcile_all_stages(ctx: Context, identity: Identity, seen: list[ObservedGang], now: float) -> Step[None]:
+def reconcile_all_stages(
+    ctx: Context, identity: Identity, observed_stages: list[ObservedGang], now: float
+) -> Step[None]:
     """Reconcile all stages of a gang, that is, the parts of its workload that are scheduled separately.
 
-    A tracked stage that is missing from `seen` counts as vanished, unless some stage can't be read right now.
+    A tracked stage that is missing from `observed_stages` counts as vanished, unless some stage can't be read right now.
     """
-    if len(seen) == 1 and seen[0].gang is None and seen[0].members:
-        seen = _split_pods_by_stage(ctx, seen[0])
+    if len(observed_stages) == 1 and observed_stages[0].gang is None and observed_stages[0].members:
+        observed_stages = _split_pods_by_stage(ctx, observed_stages[0])
     tracked = ctx.registry.gangs
-    for workload in seen:
+    for workload in observed_stages:
         step = reconcile_stage(ctx, workload, now)
         if ended := replica_starts.absorbed_by(ctx, workload):
             step = replica_starts.grow(ctx, workload, ended, step, now)
@@ -105,19 +107,19 @@ def reconcile_all_stages(ctx: Context, identity: Identity, seen: list[ObservedGa
                 yield from node_shortages.update_conditions(ctx, gang, now)
             for detect in DETECTORS:
                 yield from detect(ctx, gang, now)
-    for workload in seen:  # once all stages are up to date
+    for workload in observed_stages:  # once all stages are up to date
         if (gang := tracked.get(workload.identity.key)) is not None and workload.complete and not workload.evicted:
             yield from self_affinity.restart_if_tied(ctx, gang, now)
-    if any(workload.gang is None and workload.members for workload in seen):
+    if any(workload.gang is None and workload.members for workload in observed_stages):
         return
-    for gang in ctx.registry.ended_stages(identity, (workload.identity.key for workload in seen)):
+    for gang in ctx.registry.ended_stages(identity, (workload.identity.key for workload in observed_stages)):
         ctx.refused.learn_rejected(gang, now)
         yield from gang_ends.step_vanished(ctx, gang, now)
 
 
-def update_pod_group_annotations(ctx: Context, seen: list[ObservedGang]) -> Step[None]:
+def update_pod_group_annotations(ctx: Context, observed_stages: list[ObservedGang]) -> Step[None]:
     """Refresh the annotation that copies the PodGroup's settings onto each ungated pod."""
-    members = (member.pod for stage in seen for member in stage.members)
+    members = (member.pod for stage in observed_stages for member in stage.members)
     for pod, terms in batch_pod_groups.outdated(members, ctx.objects):
         yield AnnotateTerms(pod, terms)
 
@@ -139,7 +141,7 @@ def reconcile_stage(ctx: Context, workload: ObservedGang, now: float) -> Step[No
         return  # wait until its preempted pods are deleted, or it would request new devices for them
     if before is not None:
         ctx.refused.learn_rejected(before, now)
-    workload = _with_resource_quota_and_restrictions(ctx, before, workload, now)
+    workload = _with_quota_priority_and_exclusions(ctx, before, workload, now)
     yield from _end_previous_gangs_of_pods(ctx, workload, now)
     if not ctx.writes.abandoned.isdisjoint(member.pod.uid for member in workload.members):
         return  # it is reconciled again when these pods' claims are deallocated
@@ -199,12 +201,12 @@ def _end_gang_if_superseded(ctx: Context, workload: ObservedGang, now: float) ->
     return new_owner
 
 
-def _with_resource_quota_and_restrictions(
-    ctx: Context, before: TrackedGang | None, workload: ObservedGang, now: float
+def _with_quota_priority_and_exclusions(
+    ctx: Context, tracked_gang: TrackedGang | None, workload: ObservedGang, now: float
 ) -> ObservedGang:
     """Return the gang reduced to its ResourceQuota, with its priority, and without nodes that have refused it."""
-    if before is None or (before.plan is None and not before.reserver):
-        queued = before is not None and before.workload.is_part
+    if tracked_gang is None or (tracked_gang.plan is None and not tracked_gang.reserver):
+        queued = tracked_gang is not None and tracked_gang.workload.is_part
         workload = used_quotas.allowed_part(ctx.view, workload, ctx.compiled, queued) or workload
     return self_affinity.prefer_capacity_for_peers(ctx, ctx.refused.apply(ctx.priorities.apply(workload), now))
 
@@ -223,9 +225,13 @@ def _end_previous_gangs_of_pods(ctx: Context, workload: ObservedGang, now: float
 
 
 def _update_tracked_gang(
-    ctx: Context, gang: TrackedGang, workload: ObservedGang, new_owner: bool, now: float
+    ctx: Context, gang: TrackedGang, workload: ObservedGang, owner_was_recreated: bool, now: float
 ) -> Step[None]:
-    """Check the gang's preconditions, store its observed workload, and make the updates that are common to all phases."""
+    """Store the newly observed workload in the tracked gang, and make the updates that are common to all phases.
+
+    These run the checks that may delay the gang, adopt pods that are already bound, schedule rechecks, and
+    resume an unfinished eviction.
+    """
     ctx.places.discard_if_stale(workload, now)
     if workload.gang is not None:
         if not workload.gang.preempts and (delay_s := ctx.refused.delay_s(workload)):
@@ -233,13 +239,13 @@ def _update_tracked_gang(
         yield WakeAt(gang, min(ctx.refused.opens_at(workload), ctx.refused.evicts_at(workload, now)))
     withheld_gangs.observe(ctx, gang, workload, now)
     workload = yield from holds.apply_holds(ctx, gang, workload, now)
-    new_owner = new_owner or _pods_outlive_deleted_owner(gang, workload)
+    owner_was_recreated = owner_was_recreated or _pods_outlive_deleted_owner(gang, workload)
     gang.see(ctx.charged(workload))
     yield from withheld_gangs.withdraw(ctx, [gang], now)
     yield from adoptions.adopt_returned(ctx, gang, now)
     yield from adoptions.withdraw_if_bound(ctx, gang, now)
     gang.status.avoided, gang.status.retry_at = ctx.refused.restrictions(workload, now)
-    if new_owner:
+    if owner_was_recreated:
         yield Do(Task.RESTORE_RECORD, gang)
     if workload.complete and _has_live_pods(workload):
         yield Do(Task.MARK_COMPLETE, gang)

@@ -49,7 +49,7 @@ class SpareCapacity:
                 placed, gang=stale_gangs.as_recreated(gang.workload, placed.gang, ctx.cache) or placed.gang
             )
         promised = (grant for each in self._promises.values() for grant in each.grants)
-        grants = repairs.find_grants_to_replace_lost_pods(ctx.machine, placed, ranks, promised)
+        grants = repairs.find_grants_to_repair_or_restart(ctx.machine, placed, ranks, promised)
         if grants and claims:
             self._promises[key] = _Promise(topology, grants, now + PROMISE_S)
         return bool(grants)

@@ -58,7 +58,7 @@ def _find_constraint_causes(wait: waits.Wait) -> tuple[Cause, ...]:
     An unknown tenant takes the place of the constraints.
     """
     unknown = tuple(quota_advice.explain_unknown_tenant(wait))  # without any quota nothing else helps
-    return *(unknown or run_finders(wait, CONSTRAINT_FINDERS)), *quota_advice.explain_ignored_tenant_label(wait)
+    return *(unknown or run_cause_finders(wait, CONSTRAINT_FINDERS)), *quota_advice.explain_ignored_tenant_label(wait)
 
 
 WAITING_GANG_FINDERS: tuple[waits.Finder, ...] = (
@@ -103,6 +103,6 @@ REJECTED_GANG_FINDERS: tuple[waits.Finder, ...] = (
 )
 
 
-def run_finders(wait: waits.Wait, finders: Iterable[waits.Finder]) -> tuple[Cause, ...]:
+def run_cause_finders(wait: waits.Wait, finders: Iterable[waits.Finder]) -> tuple[Cause, ...]:
     """Run the diagnostic functions `finders`, and return, in order, all causes that they find for a gang being pending."""
     return tuple(cause for finder in finders for cause in finder(wait))

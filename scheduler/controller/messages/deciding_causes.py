@@ -223,14 +223,17 @@ REMEDIES_BY_SOURCE = {
 """The remedies for exclusions that the gang's own user cannot relax."""
 
 
-def choose_deciding_cause(refusal: Rejection, found: Iterable[Cause]) -> Cause | None:
-    """Return the highest-ranking cause among those `found` that applies to the rejection, or None if none applies."""
-    able = (each for each in found if each.reason in RULES and refusal.reason in RULES[each.reason].among)
+def choose_deciding_cause(refusal: Rejection, candidate_causes: Iterable[Cause]) -> Cause | None:
+    """Return the highest-ranking cause among those `candidate_causes` that applies to the rejection, or None if none applies."""
+    able = (each for each in candidate_causes if each.reason in RULES and refusal.reason in RULES[each.reason].among)
     return min(able, key=lambda each: RANKS[each.reason], default=None)
 
 
 def is_too_large_only_as_gang(refusal: Rejection, workload: observed_gangs.ObservedGang) -> bool:
-    """Return whether a Job is too large only as a gang. Without Muster its pods would start separately."""
+    """Return whether a Job was rejected as too large only because all its identical pods must start together.
+
+    Without Muster its pods would start separately.
+    """
     gang = workload.gang if operators.of(workload.identity).has_uniform_pods else None
     return refusal.reason is Reason.TOO_LARGE and gang is not None and gang.min_pods_to_start == gang.size > 1
 
@@ -243,15 +246,15 @@ def remedy_for_rejection(refusal: Rejection, workload: observed_gangs.ObservedGa
     )
 
 
-def replace_advice_to_wait(remedy: str, instead: str) -> str:
-    """If a remedy begins with the advice to wait for running gangs, replace that with `instead`, which may be ""."""
+def replace_advice_to_wait(remedy: str, new_advice: str) -> str:
+    """If a remedy begins with the advice to wait for running gangs, replace that with `new_advice`, which may be ""."""
     first, *others = remedy.split(", or ")
-    return ", or ".join(filter(None, (instead, *others))) if first in (WAIT, WAIT_FOR_PROTECTED, "wait") else remedy
+    return ", or ".join(filter(None, (new_advice, *others))) if first in (WAIT, WAIT_FOR_PROTECTED, "wait") else remedy
 
 
 def _choose_remedy_template(refusal: Rejection, workload: observed_gangs.ObservedGang | None) -> str:
     """Return the remedy for a rejection, in which "{less}" has yet to be filled in."""
-    if refusal.get_fact_of_cause("Companions", "count"):
+    if refusal.message_argument_of_cause("Companions", "count"):
         return REMEDY_IN_CAUSE
     if workload is not None and is_too_large_only_as_gang(refusal, workload):
         return f"{REMEDIES[Reason.TOO_LARGE]}, or {SET_MIN_MEMBER}"
@@ -260,7 +263,7 @@ def _choose_remedy_template(refusal: Rejection, workload: observed_gangs.Observe
     if (
         workload
         and workload.gang
-        and refusal.get_fact_of_cause("BehindQuota", "tenant") not in (None, workload.gang.tenant)
+        and refusal.message_argument_of_cause("BehindQuota", "tenant") not in (None, workload.gang.tenant)
     ):
         return WAIT_OR_RAISE_QUOTA  # No priority takes another tenant's quota.
     if refusal.reason is Reason.CLOSED:

@@ -140,7 +140,7 @@ def _of_label(machine: decision_machine.MachineView, gang: gangs.Gang, refusal: 
     for rule in (
         rule
         for rule in gang.label_rules
-        if rule.kind == "even" and rule.label == refusal.get_fact_of_cause("LabelRule", "label")
+        if rule.kind == "even" and rule.label == refusal.message_argument_of_cause("LabelRule", "label")
     ):
         column = node_masks.topology_key_values_by_node(machine.snapshot.topology, rule.label)
         with_capacity = {column.values[code] for code in column.code[_fitting(machine, gang) > 0].tolist()}

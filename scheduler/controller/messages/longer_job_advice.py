@@ -29,7 +29,7 @@ def undisturbed_time(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
         return
     if wait.is_far_back or gang.name in machine.notices.postponed:
         return
-    if not (times := longer_jobs.preemptible_from_by_longer_job(machine, gang)):
+    if not (times := longer_jobs.longer_jobs_with_preemptible_times(machine, gang)):
         return
     if later := sorted((at, name) for name, at in times.items() if at > machine.now):
         context = machine.build_eviction_context(machine.now)

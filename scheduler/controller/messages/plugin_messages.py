@@ -45,7 +45,7 @@ def unserved(wait: waits.Wait, _: gangs.Gang) -> Iterator[Cause]:
 def bypassed(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     """Name the workloads whose pods wait in kube-scheduler's queue for the gang's nodes."""
     if workloads := tuple(
-        dict.fromkeys(each.workload for each, _ in competing_pods.find_competitors_and_nodes(wait.machine, gang))
+        dict.fromkeys(each.workload for each, _ in competing_pods.find_competing_pods_and_nodes(wait.machine, gang))
     ):
         yield Cause.from_facts("QueueBypassed", workloads=workloads)
 

@@ -191,15 +191,19 @@ def _companions(count: int, cpu_milli: int, memory_mib: int, selector: str, rule
 
 
 def _slowly(refusal: Rejection) -> str:
-    if refusal.get_fact_of_cause("OneModel", "models"):
+    if refusal.message_argument_of_cause("OneModel", "models"):
         return "only on a mix of GPU models"
-    if refusal.get_fact_of_cause("EndingPods", "wait_s"):
+    if refusal.message_argument_of_cause("EndingPods", "wait_s"):
         return "more devices are about to become free"
-    if refusal.get_fact_of_cause("CloserNic", "wait_s"):
+    if refusal.message_argument_of_cause("CloserNic", "wait_s"):
         return "only with a NIC on another CPU socket than its GPUs"
-    if refusal.get_fact_of_cause("FasterPlacement", "crosses"):
+    if refusal.message_argument_of_cause("FasterPlacement", "crosses"):
         return "only if split over several topology domains"
-    return "only on slower GPUs" if refusal.get_fact_of_cause("FasterPlacement", "percent") else "only on slow links"
+    return (
+        "only on slower GPUs"
+        if refusal.message_argument_of_cause("FasterPlacement", "percent")
+        else "only on slow links"
+    )
 
 
 def _gpus(milli: int) -> str:

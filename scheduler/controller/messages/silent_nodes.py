@@ -55,7 +55,7 @@ def without_devices(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
         yield Cause.from_facts("DevicePluginNodes", resource=min(plugged.values()), nodes=tuple(plugged))
     if wait.refusal.reason is reasons.Reason.NO_SUCH_NODE:
         yield from () if plugged else itertools.islice(_selected_in_vain(live, topology, gang), 1)
-    elif not wait.refusal.get_fact_of_cause("SelectedWithoutDevices", "names"):  # else the refusal names them
+    elif not wait.refusal.message_argument_of_cause("SelectedWithoutDevices", "names"):  # else the refusal names them
         nodes = (live.node(topology.nodes[row].name) for row in _rows(live, topology) if selected[row])
         silent = tuple(node.name for node in nodes if node and not node.away)
         if silent and not unschedulable_nodes.are_starting(wait, silent):

@@ -20,7 +20,10 @@ def behind_later_job(wait: waits.Wait) -> Iterator[Cause]:
         entry.gang,
         exclusions.find_exclusions(machine, entry.gang, entry.key).reservations_with_purpose(Purpose.STARVING),
     )
-    behind = wait.refusal.get_fact_of_cause("Behind", "gang"), wait.refusal.get_fact_of_cause("BehindQuota", "gang")
+    behind = (
+        wait.refusal.message_argument_of_cause("Behind", "gang"),
+        wait.refusal.message_argument_of_cause("BehindQuota", "gang"),
+    )
     for other in filter(None, map(machine.queue.waiting.get, (*behind, *(each.owner.name for each in reserved)))):
         gang = other.gang
         competes = gang.priority == own.priority and (gang.tenant == own.tenant or not machine.ledger.quotas)

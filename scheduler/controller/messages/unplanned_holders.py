@@ -48,7 +48,7 @@ def not_preempted(wait: waits.Wait, gang: gangs.Gang) -> Iterator[Cause]:
     free = machine.capacity.free_capacity_without_pods(gang, freed_holders, own)
     if not placing.fits_under_hard_constraints(machine, free, gang):
         return
-    able = unplanned_victims.find_victim_pod_priorities(machine, gang).keys()
+    able = unplanned_victims.preemptible_foreign_pod_priorities(machine, gang).keys()
     if placing.fits_under_hard_constraints(
         machine, machine.capacity.free_capacity_without_pods(gang, able | machine.foreign.terminating, own), gang
     ):

@@ -206,8 +206,8 @@ def _of_gpus(wait: waits.Wait, closed: Iterable[tuple[str, str]]) -> Iterator[Ca
 
 def _only(refusal: reasons.Rejection, nodes: Sequence[str]) -> str:
     """Return the gang's node selector if it matches just these nodes, else ""."""
-    selector: node_constraints.NodeConstraints | None = refusal.get_fact_of_cause("Selected", "nodes")
-    return str(selector) if refusal.get_fact_of_cause("Selected", "count") == len(nodes) else ""
+    selector: node_constraints.NodeConstraints | None = refusal.message_argument_of_cause("Selected", "nodes")
+    return str(selector) if refusal.message_argument_of_cause("Selected", "count") == len(nodes) else ""
 
 
 def _usable(wait: waits.Wait, gang: gangs.Gang, nodes: Sequence[str]) -> list[str]:

@@ -94,9 +94,11 @@ def summarize(
     else:
         cause = _joined(headline(refusal), words)
         is_long = len(_joined(cause, remedy)) > LENGTH and len(refusal_messages.detail(refusal)) > len(_counted(1))
-        is_long &= not refusal.get_fact_of_cause("FreeSooner", "needed")  # Without it, "the closest fit" is false.
+        is_long &= not refusal.message_argument_of_cause(
+            "FreeSooner", "needed"
+        )  # Without it, "the closest fit" is false.
         is_long &= not (
-            refusal_messages.is_told_by_causes(refusal) or refusal.get_fact_of_cause("FreeButNotLent", "gpus")
+            refusal_messages.is_told_by_causes(refusal) or refusal.message_argument_of_cause("FreeButNotLent", "gpus")
         )
         if is_long and refusal.nearest and refusal.reason in deciding_causes.CAPACITY_OR_QUOTA_REASONS:
             cause = _joined(headline(replace(refusal, causes=())), words)

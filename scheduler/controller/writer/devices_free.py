@@ -58,7 +58,7 @@ class PluginDevicesTaken(Exception):
         self.avoid = avoid
 
 
-async def await_and_reserve_plugin_devices(cache: caches.ClusterCache, new: plans.Plan) -> None:
+async def await_and_reserve_plugin_devices(cache: caches.ClusterCache, plan: plans.Plan) -> None:
     """Wait until a plan's pods fit their nodes' device plugin capacity, and from then on count them against it.
 
     Competing pods that Muster does not manage go first, because kube-scheduler would bind them between the gang's pods.
@@ -68,27 +68,27 @@ async def await_and_reserve_plugin_devices(cache: caches.ClusterCache, new: plan
     PluginDevicesTaken
     TimeoutError
     """
-    if plugin_capacity.has_competitor(cache, new):
+    if plugin_capacity.has_competitor(cache, plan):
         await asyncio.sleep(COMPETITOR_BIND_S)
         cache.store.catch_up()
-    await _await_kubelet_admissions(cache, new)
-    await _await_numa_alignment(cache, new)
-    while (shortage := next(plugin_capacity.shortages(cache, new), None)) is not None:
+    await _await_kubelet_admissions(cache, plan)
+    await _await_numa_alignment(cache, plan)
+    while (shortage := next(plugin_capacity.shortages(cache, plan), None)) is not None:
         if not shortage.passing:
-            raise PluginDevicesTaken(plugin_messages.taken(shortage, new.identity.namespace))
-        await wait_until_devices_are_free(cache, new)
-    for pod in new.pods:
+            raise PluginDevicesTaken(plugin_messages.taken(shortage, plan.identity.namespace))
+        await wait_until_devices_are_free(cache, plan)
+    for pod in plan.pods:
         cache.live.plugins.begin_ungating(pod.uid, pod.node)
 
 
-async def _await_numa_alignment(cache: caches.ClusterCache, new: plans.Plan) -> None:
+async def _await_numa_alignment(cache: caches.ClusterCache, plan: plans.Plan) -> None:
     """Raise `PluginDevicesTaken` if a Topology Manager would reject a pod of the plan.
 
     If that is uncertain, wait up to `ALIGNMENT_WAIT_S` for newer NUMA data, and then continue.
     """
     loop = asyncio.get_running_loop()
     end = loop.time() + ALIGNMENT_WAIT_S
-    while found := list(plugin_capacity.misalignments(cache, new)):
+    while found := list(plugin_capacity.misalignments(cache, plan)):
         is_over = loop.time() >= end
         if refusing := [each for each in found if each.is_expected and (is_over or not each.may_change)]:
             avoid = frozenset(pod.uid for each in refusing for pod in each.conflicting)
@@ -100,11 +100,11 @@ async def _await_numa_alignment(cache: caches.ClusterCache, new: plans.Plan) -> 
         await asyncio.sleep(LATE_POLL_S)
 
 
-async def _await_kubelet_admissions(cache: caches.ClusterCache, new: plans.Plan) -> None:
+async def _await_kubelet_admissions(cache: caches.ClusterCache, plan: plans.Plan) -> None:
     """Wait until each node that is receiving a burst of pods has admitted one. Raise `PluginDevicesTaken` if it rejects one."""
     loop = asyncio.get_running_loop()
     end, bound_by = loop.time() + ADMISSION_WAIT_S, loop.time() + BINDING_WAIT_S
-    for ahead in [uids for uids in plugin_capacity.unadmitted(cache, new) if len(uids) >= UNADMITTED_PODS_THRESHOLD]:
+    for ahead in [uids for uids in plugin_capacity.unadmitted(cache, plan) if len(uids) >= UNADMITTED_PODS_THRESHOLD]:
         while there := [pod for pod in map(cache.pod_of, ahead) if pod is not None]:
             if rejected := next((pod for pod in there if pod.rejected), None):
                 raise PluginDevicesTaken(f"the kubelet of node {rejected.node} has just rejected another pod")
@@ -115,15 +115,15 @@ async def _await_kubelet_admissions(cache: caches.ClusterCache, new: plans.Plan)
             await asyncio.sleep(POLL_S)
 
 
-def describe_plugin_device_shortage(cache: caches.ClusterCache, new: plans.Plan) -> str:
+def describe_plugin_device_shortage(cache: caches.ClusterCache, plan: plans.Plan) -> str:
     """Return a message if other pods took the plan's plugin devices while its GangPlacement was written, otherwise ""."""
-    shortage = next(plugin_capacity.shortages(cache, new), None)
-    return plugin_messages.taken(shortage, new.identity.namespace) if shortage else ""
+    shortage = next(plugin_capacity.shortages(cache, plan), None)
+    return plugin_messages.taken(shortage, plan.identity.namespace) if shortage else ""
 
 
 async def wait_until_devices_are_free(
     cache: caches.ClusterCache,
-    new: plans.Plan,
+    plan: plans.Plan,
     timeout_s: float | None = None,
     late: Callable[[list[pods.Pod]], Awaitable[None]] | None = None,
 ) -> None:
@@ -145,24 +145,24 @@ async def wait_until_devices_are_free(
     end = loop.time() + (TERMINATION_WAIT_S if timeout_s is None else timeout_s)
     report_at = loop.time()
     # Recompute the full list only after every holder in it has changed.
-    while blockers := occupied_devices.holders(cache, new) or _find_blocking_victims(cache, new):
-        while blockers := _remaining_blockers(cache, new, blockers):
+    while blockers := occupied_devices.holders(cache, plan) or _find_blocking_victims(cache, plan):
+        while blockers := _remaining_blockers(cache, plan, blockers):
             over = loop.time() >= end
             if over and (timeout_s is not None or not _is_any_blocker_terminating_in_time(cache, blockers)):
-                raise _build_timeout_error(cache, new, blockers, is_final=timeout_s is None)
+                raise _build_timeout_error(cache, plan, blockers, is_final=timeout_s is None)
             if late is not None and (over or loop.time() >= report_at):
                 report_at = loop.time() + LATE_POLL_S
                 await late(occupied_devices.users(cache, blockers))
             await asyncio.sleep(LATE_POLL_S if over else POLL_S)
 
 
-async def await_evicted_pods_of_job(cache: caches.ClusterCache, new: plans.Plan) -> None:
+async def await_evicted_pods_of_job(cache: caches.ClusterCache, plan: plans.Plan) -> None:
     """Wait until the evicted pods of a restarting Job have finished or used up their grace period.
 
     The wait ends after `TERMINATION_WAIT_S`. A Job immediately recreates pods that it does not count as failed. The new
     ranks would miss the last checkpoint, and could connect to the old ranks.
     """
-    key, end = identities.base(new.identity).key, time.monotonic() + TERMINATION_WAIT_S
+    key, end = identities.base(plan.identity).key, time.monotonic() + TERMINATION_WAIT_S
     kinds = {kind for kind, operator in operators.registry().workloads.items() if operator.counts_deleted_pods}
     old = [pod for pod in cache.gangs.members(key) if pod.evicted and pod.node and pod.owner.kind in kinds]
     for uid in (pod.uid for pod in old):
@@ -183,12 +183,12 @@ def _is_any_blocker_terminating_in_time(cache: caches.ClusterCache, blockers: li
 
 
 def _build_timeout_error(
-    cache: caches.ClusterCache, new: plans.Plan, blockers: list[Holder], is_final: bool
+    cache: caches.ClusterCache, plan: plans.Plan, blockers: list[Holder], is_final: bool
 ) -> TimeoutError:
     """Return an error that names the pods or claims which block a plan. `is_final` means that the wait is abandoned."""
-    audience = audiences.Audience(new.identity.namespace)
+    audience = audiences.Audience(plan.identity.namespace)
     named = sorted({name for holder in blockers for name in _display_names_of_holder(cache, holder, audience)})
-    if not occupied_devices.holders(cache, new):
+    if not occupied_devices.holders(cache, plan):
         what = "its pods can run on their nodes"
     elif is_final:
         what = "it has waited too long for its devices, which become free"
@@ -197,23 +197,23 @@ def _build_timeout_error(
     return TimeoutError(f"{what} when the following have terminated: {', '.join(named[:3])}")
 
 
-def _remaining_blockers(cache: caches.ClusterCache, new: plans.Plan, blockers: list[Holder]) -> list[Holder]:
+def _remaining_blockers(cache: caches.ClusterCache, plan: plans.Plan, blockers: list[Holder]) -> list[Holder]:
     """Return the occupants of planned devices whose claims are unchanged.
 
     A device plugin's devices are interchangeable, so their occupants are recomputed.
     """
     if any(holder.claim is None for holder in blockers):
-        return occupied_devices.holders(cache, new) or _find_blocking_victims(cache, new)
+        return occupied_devices.holders(cache, plan) or _find_blocking_victims(cache, plan)
     return [
         holder for holder in blockers if cache.claim_index.on_pool.get(holder.node, {}).get(holder.key) is holder.claim
     ]
 
 
-def _find_blocking_victims(cache: caches.ClusterCache, new: plans.Plan) -> list[Holder]:
+def _find_blocking_victims(cache: caches.ClusterCache, plan: plans.Plan) -> list[Holder]:
     """Return the gang's preemption victims that still block its pods, by node resources or anti-affinity."""
     if not cache.plans.leaving:
         return []
-    places = [(pod, each.node) for each in new.pods if (pod := cache.pod_of(each.uid)) is not None and not pod.node]
+    places = [(pod, each.node) for each in plan.pods if (pod := cache.pod_of(each.uid)) is not None and not pod.node]
     gang = next((cache.gangs.gang_of((pod.namespace, pod.name)) for pod, _ in places), None)
     leaving = (cache.pod_of(uid) for uid, successor in cache.plans.leaving.items() if successor == gang)
     victims = [pod for pod in leaving if pod and pod.node and not pod.finished]
@@ -235,25 +235,27 @@ def _find_blocking_victims(cache: caches.ClusterCache, new: plans.Plan) -> list[
     ]
 
 
-def _victim_uses_capacity_needed_by(cache: caches.ClusterCache, victim: pods.Pod, coming: list[pods.Pod]) -> bool:
-    """Return whether the `coming` pods may need the victim's pod slot, CPU, memory, host port or third-party device."""
+def _victim_uses_capacity_needed_by(
+    cache: caches.ClusterCache, victim: pods.Pod, incoming_pods: list[pods.Pod]
+) -> bool:
+    """Return whether the `incoming_pods` pods may need the victim's pod slot, CPU, memory, host port or third-party device."""
     node = cache.live.node(victim.node)
-    there = [*(pod for pod in cache.indexed.on_node(victim.node) if not pod.finished), *coming]
+    there = [*(pod for pod in cache.indexed.on_node(victim.node) if not pod.finished), *incoming_pods]
     if node is None or len(there) > node.max_pods or sum(pod.cpu_milli for pod in there) > node.cpu_milli:
         return True
     has_foreign = any((victim.namespace, ref.claim) in cache.claim_index.foreign_claims for ref in victim.claims)
-    if has_foreign and any(len(pod.claims) > 1 for pod in coming):
+    if has_foreign and any(len(pod.claims) > 1 for pod in incoming_pods):
         return True
     had = {name for name, _ in (*victim.resources, *victim.extended)}
-    wanted = (name for pod in coming for name, _ in (*pod.resources, *pod.extended))
+    wanted = (name for pod in incoming_pods for name, _ in (*pod.resources, *pod.extended))
     return sum(pod.memory_mib for pod in there) > node.memory_mib or not had.isdisjoint(wanted)
 
 
-def is_blocked_by_long_grace_period(cache: caches.ClusterCache, new: plans.Plan) -> bool:
+def is_blocked_by_long_grace_period(cache: caches.ClusterCache, plan: plans.Plan) -> bool:
     """Return whether a terminating pod on the plan's devices has more than `LONG_GRACE_PERIOD_S` of its grace period left."""
     return any(
         pod.ends and seconds_until_termination_timeout(pod) - TERMINATION_WAIT_S > LONG_GRACE_PERIOD_S
-        for pod in occupied_devices.users(cache, occupied_devices.holders(cache, new))
+        for pod in occupied_devices.users(cache, occupied_devices.holders(cache, plan))
     )
 
 

@@ -157,10 +157,10 @@ class Evictor:
             change = {"metadata": {"uid": pod.uid}, "status": {"phase": "Failed"}}
             await self._try_pod_write(pod, self.api.patch(f"{_pod_api_path(pod)}/status", change, client.STRATEGIC))
 
-    def describe_undeletable_pod(self, some: Iterable[pods.Pod], namespace: str) -> str:
-        """Return the message for the users of `namespace` about the first of the pods that can't be deleted, or ""."""
-        for pod in (pod for pod in some if pod.uid in self._deletion_refusals):
-            if pod.namespace == namespace:
+    def describe_undeletable_pod(self, candidates: Iterable[pods.Pod], reader_namespace: str) -> str:
+        """Return the message for the users of `reader_namespace` about the first of the pods that can't be deleted, or ""."""
+        for pod in (pod for pod in candidates if pod.uid in self._deletion_refusals):
+            if pod.namespace == reader_namespace:
                 return self._deletion_refusals[pod.uid]
             return "a pod of another namespace can be neither evicted nor deleted; an administrator can see why in its Events"
         return ""
@@ -168,68 +168,85 @@ class Evictor:
     async def _evict_with_retries(
         self,
         members: list[pods.Pod],
-        mark: Condition,
-        politely: bool,
-        is_spared: Callable[[], bool],
+        eviction_condition: Condition,
+        respect_disruption_budget: bool,
+        should_cancel: Callable[[], bool],
         suspend: Suspend | None,
     ) -> None:
-        """Set the condition `mark` on the pods and remove them.
+        """Set the condition `eviction_condition` on the pods and remove them.
 
         Retry until that succeeds or the eviction is cancelled.
         """
         spared = False
         for failures in itertools.count(1):
             try:
-                if spared := spared or (all(pod.uid in self._deletion_refusals for pod in members) and is_spared()):
-                    await self.api.run_concurrently(self._clear_eviction_condition(pod, mark) for pod in members)
+                if spared := spared or (all(pod.uid in self._deletion_refusals for pod in members) and should_cancel()):
+                    await self.api.run_concurrently(
+                        self._clear_eviction_condition(pod, eviction_condition) for pod in members
+                    )
                     return
                 await self.api.run_concurrently(
-                    self._set_eviction_condition(pod, mark) for pod in members if not pod.evicted
+                    self._set_eviction_condition(pod, eviction_condition) for pod in members if not pod.evicted
                 )
-                if self.delay_replacements and self._should_hide_from_job_failures(mark):
+                if self.delay_replacements and self._should_hide_from_job_failures(eviction_condition):
                     await self.delay_replacements(members)
-                if suspend and not any(self._shortened_grace_period_s(pod, mark) for pod in members):
+                if suspend and not any(self._shortened_grace_period_s(pod, eviction_condition) for pod in members):
                     # A JobSet stops its Jobs one after another.
-                    if self._should_hide_from_job_failures(mark) and len({pod.owner for pod in members}) > 1:
+                    if (
+                        self._should_hide_from_job_failures(eviction_condition)
+                        and len({pod.owner for pod in members}) > 1
+                    ):
                         await self.api.run_concurrently(
                             self._set_job_tracking_finalizer(pod, False) for pod in members if pod.tracked
                         )
                     members, suspend = await suspend(members), None
-                if politely and members:
-                    await self._remove_without_job_failures(self._call_eviction_api, members[:1], mark)
-                await self._remove_without_job_failures(self._evict_or_delete_pod, members, mark)
+                if respect_disruption_budget and members:
+                    await self._remove_without_job_failures(self._call_eviction_api, members[:1], eviction_condition)
+                await self._remove_without_job_failures(self._evict_or_delete_pod, members, eviction_condition)
                 return
             except (*errors.FAILED, fenced_client.Contended) as error:
                 problem = f"{type(error).__name__}: {error}"
                 log.error("pods not evicted yet", pods=len(members), first=members[0].key, problem=problem)
             await asyncio.sleep(RETRY_BACKOFF.pause_s(failures))
 
-    async def _set_eviction_condition(self, pod: pods.Pod, mark: Condition) -> None:
-        """Write the status condition `mark`, which says why a pod is evicted, and usually Muster's own copy of it."""
+    async def _set_eviction_condition(self, pod: pods.Pod, eviction_condition: Condition) -> None:
+        """Write the status condition `eviction_condition`, which says why a pod is evicted, and usually Muster's own copy of it."""
         keeps_record = (
-            pod.evicted and mark["message"] != WHOLE_GANG_MESSAGE
+            pod.evicted and eviction_condition["message"] != WHOLE_GANG_MESSAGE
         )  # preserve an earlier eviction of the whole gang
-        marks = [mark] if keeps_record or mark["type"] == names.EVICTED else [mark, mark | {"type": names.EVICTED}]
+        marks = (
+            [eviction_condition]
+            if keeps_record or eviction_condition["type"] == names.EVICTED
+            else [eviction_condition, eviction_condition | {"type": names.EVICTED}]
+        )
         change = {"metadata": {"uid": pod.uid}, "status": {"conditions": marks}}
         if await self._try_pod_write(pod, self.api.patch(f"{_pod_api_path(pod)}/status", change, client.STRATEGIC)):
             faultpoint.reach("pod-marked")
 
-    def _should_hide_from_job_failures(self, mark: Condition) -> bool:
-        """Return whether pods that are evicted with this condition must not count as failures of their Job."""
-        return self.may_suspend() and mark["reason"] not in NON_REQUEUING_REASONS
+    def _should_hide_from_job_failures(self, eviction_condition: Condition) -> bool:
+        """Return whether pods that are evicted with this condition must not count as failures of their Job.
+
+        That is so if Muster may suspend jobs, and the condition's reason is one after which the gang is requeued.
+        """
+        return self.may_suspend() and eviction_condition["reason"] not in NON_REQUEUING_REASONS
 
     async def _remove_without_job_failures(
-        self, remove: Callable[[pods.Pod, Condition], Awaitable[None]], some: list[pods.Pod], mark: Condition
+        self,
+        remove: Callable[[pods.Pod, Condition], Awaitable[None]],
+        victims: list[pods.Pod],
+        eviction_condition: Condition,
     ) -> None:
         """Remove pods so that their Jobs do not count them as failed, not even a rank that crashes without its peers.
 
         If a removal is refused, the Job's finalizer is restored, because the Job must see when a remaining pod
         finishes.
         """
-        tracked = [pod for pod in some if pod.tracked] if self._should_hide_from_job_failures(mark) else []
+        tracked = (
+            [pod for pod in victims if pod.tracked] if self._should_hide_from_job_failures(eviction_condition) else []
+        )
         try:
             await self.api.run_concurrently(self._set_job_tracking_finalizer(pod, False) for pod in tracked)
-            await self.api.run_concurrently(remove(pod, mark) for pod in some)
+            await self.api.run_concurrently(remove(pod, eviction_condition) for pod in victims)
         except errors.ApiError:
             await self.api.run_concurrently(self._set_job_tracking_finalizer(pod, True) for pod in tracked)
             raise
@@ -252,31 +269,31 @@ class Evictor:
                 raise
             log.warning("the finalizer of a Job's pod can't be changed", pod=pod.key, problem=error.message)
 
-    async def _evict_or_delete_pod(self, pod: pods.Pod, mark: Condition) -> None:
+    async def _evict_or_delete_pod(self, pod: pods.Pod, eviction_condition: Condition) -> None:
         """Evict a pod, or delete it where that is refused: by a budget, or by a webhook that guards drains."""
-        if mark["type"] != names.DISRUPTED:  # the Eviction API would add that condition
-            await self._delete_pod(pod, self._shortened_grace_period_s(pod, mark))
+        if eviction_condition["type"] != names.DISRUPTED:  # the Eviction API would add that condition
+            await self._delete_pod(pod, self._shortened_grace_period_s(pod, eviction_condition))
             return
         try:
-            await self._call_eviction_api(pod, mark)
+            await self._call_eviction_api(pod, eviction_condition)
         except errors.ApiError as error:
             against = "a PodDisruptionBudget" if error.budget else "a refusal of its eviction"
             log.warning(f"a pod is deleted despite {against}", pod=pod.key, problem=error.message)
-            if await self._delete_pod(pod, self._shortened_grace_period_s(pod, mark)):
+            if await self._delete_pod(pod, self._shortened_grace_period_s(pod, eviction_condition)):
                 faultpoint.reach("pod-deleted")
-                note = _forced_deletion_message(mark, against, error.message)
+                note = _forced_deletion_message(eviction_condition, against, error.message)
                 self.record(kubernetes_events.Subject.pod(pod), kubernetes_events.Reason.EVICTION_FORCED, note)
 
-    def _shortened_grace_period_s(self, pod: pods.Pod, mark: Condition) -> int | None:
+    def _shortened_grace_period_s(self, pod: pods.Pod, eviction_condition: Condition) -> int | None:
         """Return a pod's shortened grace period, or None if it keeps its own.
 
         Time spent on an eviction notice is subtracted.
         """
-        if not self.max_grace_s or mark["reason"] not in CAPPED_GRACE_REASONS:
+        if not self.max_grace_s or eviction_condition["reason"] not in CAPPED_GRACE_REASONS:
             return None
         left_s = self.max_grace_s
-        if pod.notice and mark["reason"] not in UNDELAYED_REASONS:
-            used_s = timestamps.seconds(mark["lastTransitionTime"]) - timestamps.seconds(pod.notice.since)
+        if pod.notice and eviction_condition["reason"] not in UNDELAYED_REASONS:
+            used_s = timestamps.seconds(eviction_condition["lastTransitionTime"]) - timestamps.seconds(pod.notice.since)
             left_s = max(1, left_s - max(0, round(used_s)))  # 0 would delete the pod before its containers stop
         return left_s if left_s < pod.grace_s else None
 
@@ -296,15 +313,23 @@ class Evictor:
         self._deletion_refusals.pop(pod.uid, None)
         return was_there
 
-    async def _clear_eviction_condition(self, pod: pods.Pod, mark: Condition) -> None:
-        over = mark | {"status": "False", "message": CANCELLED_MESSAGE, "lastTransitionTime": timestamps.timestamp()}
+    async def _clear_eviction_condition(self, pod: pods.Pod, eviction_condition: Condition) -> None:
+        over = eviction_condition | {
+            "status": "False",
+            "message": CANCELLED_MESSAGE,
+            "lastTransitionTime": timestamps.timestamp(),
+        }
         change = {"metadata": {"uid": pod.uid}, "status": {"conditions": [over, over | {"type": names.EVICTED}]}}
         if await self._try_pod_write(pod, self.api.patch(f"{_pod_api_path(pod)}/status", change, client.STRATEGIC)):
             self.record(kubernetes_events.Subject.pod(pod), kubernetes_events.Reason.GANG_EVICTED, CANCELLED_MESSAGE)
 
-    async def _call_eviction_api(self, pod: pods.Pod, mark: Condition) -> None:
+    async def _call_eviction_api(self, pod: pods.Pod, eviction_condition: Condition) -> None:
         """Evict a pod through the Eviction API, then restore Muster's condition, whose reason the API server overwrites."""
-        shorter = {"gracePeriodSeconds": grace_s} if (grace_s := self._shortened_grace_period_s(pod, mark)) else {}
+        shorter = (
+            {"gracePeriodSeconds": grace_s}
+            if (grace_s := self._shortened_grace_period_s(pod, eviction_condition))
+            else {}
+        )
         eviction = {
             "apiVersion": "policy/v1",
             "kind": "Eviction",
@@ -314,7 +339,7 @@ class Evictor:
         if await self._try_pod_write(pod, self.api.create(f"{_pod_api_path(pod)}/eviction", eviction)):
             self._deletion_refusals.pop(pod.uid, None)
             faultpoint.reach("pod-deleted")
-            await self._set_eviction_condition(pod, mark)
+            await self._set_eviction_condition(pod, eviction_condition)
 
     async def _try_pod_write(self, pod: pods.Pod, request: Awaitable[Any]) -> bool:
         """Await a write to a pod. Return False if the pod is gone or was recreated under the same name, otherwise True."""
@@ -343,17 +368,17 @@ def _patch_removing_job_finalizer(item: JsonDict) -> JsonDict | None:
     return {"metadata": {"finalizers": [each for each in finalizers if each != pods.JOB_TRACKING]}}
 
 
-def _forced_deletion_message(mark: Condition, against: str, refusal: str) -> str:
+def _forced_deletion_message(eviction_condition: Condition, obstacle: str, api_error_message: str) -> str:
     """Return the Event message for a pod that was deleted despite a refused eviction, with advice if it was preempted."""
-    text = f"the pod is being deleted despite {against} ({refusal})"
-    if mark["reason"] not in PREEMPTION_REASONS or mark["reason"] in CAPPED_GRACE_REASONS:
+    text = f"the pod is being deleted despite {obstacle} ({api_error_message})"
+    if eviction_condition["reason"] not in PREEMPTION_REASONS or eviction_condition["reason"] in CAPPED_GRACE_REASONS:
         return text
     return f'{text}; the annotation {names.PREEMPTIBLE}: "false" protects a gang within its quota and time limits'
 
 
-def _build_eviction_condition(reason: str, why: str, as_failure: bool) -> Condition:
-    kind, now = names.EVICTED if as_failure else names.DISRUPTED, timestamps.timestamp()
-    return {"type": kind, "status": "True", "reason": reason, "message": why, "lastTransitionTime": now}
+def _build_eviction_condition(reason: str, message: str, counts_as_job_failure: bool) -> Condition:
+    kind, now = names.EVICTED if counts_as_job_failure else names.DISRUPTED, timestamps.timestamp()
+    return {"type": kind, "status": "True", "reason": reason, "message": message, "lastTransitionTime": now}
 
 
 def _pod_api_path(pod: pods.Pod) -> str:

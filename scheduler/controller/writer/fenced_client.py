@@ -161,9 +161,9 @@ class FencedClient:
         items, _ = await self._request_with_retries(lambda: self.api.list(path, **params))
         return list(items)
 
-    async def list_and_convert(self, path: str, project: Callable[[dict[str, Any]], Any]) -> list[Any]:
-        """List the objects at `path`, and return the results of calling `project` on them."""
-        items, _ = await self._request_with_retries(lambda: self.api.projected(path, project))
+    async def list_and_convert(self, path: str, convert: Callable[[dict[str, Any]], Any]) -> list[Any]:
+        """List the objects at `path`, and return the results of calling `convert` on them."""
+        items, _ = await self._request_with_retries(lambda: self.api.projected(path, convert))
         return list(items)
 
     async def create(self, path: str, item: Mapping[str, Any]) -> Any:
@@ -186,15 +186,15 @@ class FencedClient:
         return await self._write_if_leader(lambda: self.api.patch(path, change, content))
 
     async def read_and_patch(
-        self, path: str, uid: str, change: Callable[[dict[str, Any]], dict[str, Any] | None]
+        self, path: str, uid: str, build_patch: Callable[[dict[str, Any]], dict[str, Any] | None]
     ) -> bool:
-        """Read an object, apply the merge patch that `change` returns for it, and return whether a patch was written.
+        """Read an object, apply the merge patch that `build_patch` returns for it, and return whether a patch was written.
 
         Nothing is written if the object was deleted or recreated. Raise `Contended` if every attempt hits a conflict.
         """
         for _ in range(MAX_CONFLICT_ATTEMPTS):
             item = await errors.ignore_not_found(self.get(path))
-            if item is None or item["metadata"]["uid"] != uid or (patch := change(item)) is None:
+            if item is None or item["metadata"]["uid"] != uid or (patch := build_patch(item)) is None:
                 return False
             metadata = patch.get("metadata", {}) | {"resourceVersion": item["metadata"]["resourceVersion"]}
             with contextlib.suppress(errors.Conflict, errors.NotFound):
@@ -202,10 +202,10 @@ class FencedClient:
                 return True
         raise Contended(f"{path} was modified concurrently on every attempt")
 
-    async def patch_claim(self, path: str, change: Mapping[str, Any], content: str = client.MERGE) -> Any:
+    async def patch_claim(self, path: str, change: Mapping[str, Any], content_type: str = client.MERGE) -> Any:
         """Set annotations and add finalizers on a ResourceClaim, using protobuf if its opaque config makes JSON writes fail."""
         try:
-            return await self.patch(path, change, content)
+            return await self.patch(path, change, content_type)
         except errors.ApiError as error:
             if not _is_immutable_spec_error(error):
                 raise
@@ -299,19 +299,21 @@ class FencedClient:
         if item["metadata"]["uid"] != uid or "deletionTimestamp" in item["metadata"]:
             raise DeletedOrRecreated(f"{path.rpartition('namespaces/')[2]} has been recreated, or is being deleted")
 
-    async def _write_if_leader(self, ask: Callable[[], Awaitable[Any]], gate: asyncio.Semaphore | None = None) -> Any:
+    async def _write_if_leader(
+        self, send_request: Callable[[], Awaitable[Any]], concurrency_limit: asyncio.Semaphore | None = None
+    ) -> Any:
         """Send a write with retries, but raise `Fenced` instead of any attempt after this process's term has ended."""
 
         async def once() -> Any:
             if not self.is_leader():
                 self.on_fenced()
                 raise Fenced(f"the term {self.term} of this process has ended")
-            return await ask()
+            return await send_request()
 
-        return await self._request_with_retries(once, gate)
+        return await self._request_with_retries(once, concurrency_limit)
 
     async def _request_with_retries(
-        self, ask: Callable[[], Awaitable[Any]], gate: asyncio.Semaphore | None = None
+        self, send_request: Callable[[], Awaitable[Any]], concurrency_limit: asyncio.Semaphore | None = None
     ) -> Any:
         """Send a request, retrying transient errors with back-off for up to `retry_timeout_s`."""
         loop = asyncio.get_running_loop()
@@ -320,8 +322,8 @@ class FencedClient:
             failures += 1
             pause_s = RETRY_BACKOFF.pause_s(failures)
             try:
-                async with gate or self._request_slots:
-                    return await ask()
+                async with concurrency_limit or self._request_slots:
+                    return await send_request()
             except errors.ApiError as error:
                 pause_s = max(error.retry_after_s or 0.0, pause_s)
                 if not error.passing or error.budget or loop.time() + pause_s > end:

@@ -85,13 +85,15 @@ class GangEvictions:
         if disruption_budgets.select_any(self.cache.store["budgets"], victims):
             return None
         if self.kueue and self.kueue.can_requeue_job(victims):
-            return functools.partial(job_suspender.suspend_job_through_kueue, self.kueue, self.cache, reason)
+            return functools.partial(job_suspender.requeue_job_and_get_remaining_pods, self.kueue, self.cache, reason)
         job = (
             job_suspender.find_suspendable_job(self.cache, workload, victims)
             if self.cache.admission.may_suspend
             else None
         )
-        return job and functools.partial(job_suspender.suspend_job, self.evictor.api, self.cache, job, reason)
+        return job and functools.partial(
+            job_suspender.suspend_job_and_get_remaining_pods, self.evictor.api, self.cache, job, reason
+        )
 
     def report_notice(self, gang: tracked_gangs.TrackedGang, notice: effects.Notice) -> None:
         """Record the Event that announces an eviction."""

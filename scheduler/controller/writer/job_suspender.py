@@ -82,7 +82,7 @@ def _is_suspension_managed_by_others(cache: caches.ClusterCache, item: JsonObjec
     return is_queued or pods.controller(item["metadata"]).kind not in ("", "CronJob")
 
 
-async def suspend_job(
+async def suspend_job_and_get_remaining_pods(
     api: fenced_client.FencedClient, cache: caches.ClusterCache, job: Job, reason: str, victims: Sequence[pods.Pod]
 ) -> list[pods.Pod]:
     """Suspend a job, wait for its controller, and return the `victims` that the controller has not deleted."""
@@ -95,7 +95,7 @@ async def suspend_job(
     return await _pods_left_after_deletion_wait(cache, victims)
 
 
-async def suspend_job_through_kueue(
+async def requeue_job_and_get_remaining_pods(
     kueue: KueueRequeuer, cache: caches.ClusterCache, reason: str, victims: Sequence[pods.Pod]
 ) -> list[pods.Pod]:
     """Have Kueue suspend a job, wait for its controller, and return the `victims` that the controller has not deleted."""

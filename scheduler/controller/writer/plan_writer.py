@@ -159,7 +159,7 @@ class PlanWriter:
         found = ((pod, each) for each in planned if (pod := self.seen((gang.namespace, each.name))) is not None)
         await dry_runs.check(self.fenced, gang.name, found, self.binds_labels)
 
-    async def start_standalone_pod(self, new: plans.Plan, claim: Claim | None) -> None:
+    async def start_standalone_pod(self, plan: plans.Plan, claim: Claim | None) -> None:
         """Allocate a standalone pod's claim, if it has one, and ungate the pod. No GangPlacement is written.
 
         `claim` is the informer store's copy of the claim.
@@ -168,22 +168,24 @@ class PlanWriter:
         ------
         StartFailed
         """
-        (pod,) = new.pods
-        space = new.identity.namespace
+        (pod,) = plan.pods
+        space = plan.identity.namespace
         try:
             if claim is not None:
-                with self.observer.stage(new.identity.key, "claims"):
+                with self.observer.stage(plan.identity.key, "claims"):
                     await self.claims.allocate_lone(space, pod, claim)
-            self.binder.raise_unless_pods_fit(new.pods)
+            self.binder.raise_unless_pods_fit(plan.pods)
         except fenced_client.Fenced as error:
-            raise StartFailed(fenced_client.describe_error(error), new) from error
+            raise StartFailed(fenced_client.describe_error(error), plan) from error
         except WRITE_ERRORS as error:
             why = fenced_client.describe_error(error)
-            await self._deallocate_standalone_pod_claims(new, why)
+            await self._deallocate_standalone_pod_claims(plan, why)
             raise StartFailed(why) from error
-        await self._ungate_or_bind_pods(new, new.pods, functools.partial(self._deallocate_standalone_pod_claims, new))
+        await self._ungate_or_bind_pods(
+            plan, plan.pods, functools.partial(self._deallocate_standalone_pod_claims, plan)
+        )
 
-    async def finish_partial_plan(self, whole: plans.Plan, pending: Iterable[plans.PlannedPod]) -> None:
+    async def finish_partial_plan(self, plan: plans.Plan, pending: Iterable[plans.PlannedPod]) -> None:
         """Finish a partly written plan by allocating the claims of its `pending` pods and ungating them.
 
         Raises
@@ -196,35 +198,38 @@ class PlanWriter:
         try:
             self.binder.raise_unless_pods_fit(pending)
         except pod_binder.Unbindable as error:
-            raise StartFailed(str(error), await self._finish_without_unbindable_pods(whole, pending, error)) from error
+            raise StartFailed(str(error), await self._finish_without_unbindable_pods(plan, pending, error)) from error
         try:
-            await self.claims.allocate_all(whole, pending)
+            await self.claims.allocate_all(plan, pending)
         except fenced_client.Fenced as error:
-            raise StartFailed(fenced_client.describe_error(error), whole) from error
+            raise StartFailed(fenced_client.describe_error(error), plan) from error
         except WRITE_ERRORS as error:
             why = fenced_client.describe_error(error)
-            if not await self.pods.any_ungated(whole):
-                await self.roll_back_plan(whole, whole.pods, why)
+            if not await self.pods.any_ungated(plan):
+                await self.roll_back_plan(plan, plan.pods, why)
                 raise StartFailed(why) from error
-            log.warning("a gang with running pods is incomplete", gang=whole.identity.key, problem=why)
-        await self._ungate_or_bind_pods(whole, pending, functools.partial(self.roll_back_plan, whole, whole.pods))
-        item = await self.records.read(whole.identity)
+            log.warning("a gang with running pods is incomplete", gang=plan.identity.key, problem=why)
+        await self._ungate_or_bind_pods(plan, pending, functools.partial(self.roll_back_plan, plan, plan.pods))
+        item = await self.records.read(plan.identity)
         if item is not None:
             await self.set_phase_running(item)
 
     async def _finish_without_unbindable_pods(
-        self, whole: plans.Plan, pending: list[plans.PlannedPod], unfit: pod_binder.Unbindable
+        self, plan: plans.Plan, pending: list[plans.PlannedPod], bind_error: pod_binder.Unbindable
     ) -> plans.Plan | None:
-        """Roll a plan back or, if a pod has started, finish it without the `unfit` pods. Return what is left of it."""
-        if not await self.pods.any_ungated(whole):
-            await self.roll_back_plan(whole, whole.pods, str(unfit))
-            return None
-        with _wrap_rollback_errors(whole, str(unfit)):
-            await self.claims.take_back(whole.identity.namespace, (pod for pod in pending if pod.uid in unfit.uids))
-        await self.finish_partial_plan(whole, (pod for pod in pending if pod.uid not in unfit.uids))
-        return replace(whole, pods=tuple(pod for pod in whole.pods if pod.uid not in unfit.uids))
+        """Roll a plan back or, if a pod has started, finish it without the pods that no longer fit their nodes.
 
-    async def roll_back_plan(self, whole: plans.Plan, planned: Iterable[plans.PlannedPod], why: str) -> None:
+        Return what is left of the plan, or None if it was rolled back.
+        """
+        if not await self.pods.any_ungated(plan):
+            await self.roll_back_plan(plan, plan.pods, str(bind_error))
+            return None
+        with _wrap_rollback_errors(plan, str(bind_error)):
+            await self.claims.take_back(plan.identity.namespace, (pod for pod in pending if pod.uid in bind_error.uids))
+        await self.finish_partial_plan(plan, (pod for pod in pending if pod.uid not in bind_error.uids))
+        return replace(plan, pods=tuple(pod for pod in plan.pods if pod.uid not in bind_error.uids))
+
+    async def roll_back_plan(self, plan: plans.Plan, planned: Iterable[plans.PlannedPod], why: str) -> None:
         """Deallocate the unused claims of the `planned` pods, then remove the plan from its GangPlacement.
 
         Raises
@@ -232,44 +237,44 @@ class PlanWriter:
         StartFailed
             The rollback failed, so the plan still applies.
         """
-        with _wrap_rollback_errors(whole, why):
-            await self.claims.take_back(whole.identity.namespace, planned)
-            await self.records.clear(whole.identity, why)
+        with _wrap_rollback_errors(plan, why):
+            await self.claims.take_back(plan.identity.namespace, planned)
+            await self.records.clear(plan.identity, why)
 
-    async def _deallocate_standalone_pod_claims(self, new: plans.Plan, why: str) -> None:
+    async def _deallocate_standalone_pod_claims(self, plan: plans.Plan, why: str) -> None:
         """Deallocate the claims of a standalone pod whose start has failed. Raise `StartFailed` if that fails too."""
-        with _wrap_rollback_errors(new, why), self.observer.stage(new.identity.key, "rollback"):
-            await self.claims.take_back(new.identity.namespace, new.pods)
+        with _wrap_rollback_errors(plan, why), self.observer.stage(plan.identity.key, "rollback"):
+            await self.claims.take_back(plan.identity.namespace, plan.pods)
 
     async def _revert_to_previous_plan(
         self,
         gang: observed_gangs.ObservedGang,
-        new: plans.Plan,
-        before: plans.Plan | None,
-        fresh: list[plans.PlannedPod],
+        new_plan: plans.Plan,
+        previous_plan: plans.Plan | None,
+        added_pods: list[plans.PlannedPod],
         why: str,
     ) -> None:
-        """Deallocate the `fresh` pods' claims and revert the GangPlacement to `before`, so that no later leader resumes `new`."""
-        with self.observer.stage(new.identity.key, "rollback"):
-            if before is None:
-                await self.roll_back_plan(new, fresh, why)
+        """Deallocate the `added_pods` pods' claims and revert the GangPlacement to `previous_plan`, so that no later leader resumes `new_plan`."""
+        with self.observer.stage(new_plan.identity.key, "rollback"):
+            if previous_plan is None:
+                await self.roll_back_plan(new_plan, added_pods, why)
                 return
-            with _wrap_rollback_errors(new, why):
-                await self.claims.take_back(new.identity.namespace, fresh)
-                record = await self.records.write(gang, before)
+            with _wrap_rollback_errors(new_plan, why):
+                await self.claims.take_back(new_plan.identity.namespace, added_pods)
+                record = await self.records.write(gang, previous_plan)
                 await self.records.update_status(record, gang_placement.Phase.RUNNING, "", why)
 
     async def _allocate_claims_and_set_phase(
-        self, item: JsonDict, new: plans.Plan, fresh: Iterable[plans.PlannedPod]
+        self, placement_object: JsonDict, plan: plans.Plan, added_pods: Iterable[plans.PlannedPod]
     ) -> JsonDict:
         """Allocate the claims and concurrently set the phase to Allocating. Wait for both, even if one fails."""
-        if not any(pod.claims for pod in new.pods):
-            return item  # there is nothing to allocate, and the status that follows the ungating is moments away
+        if not any(pod.claims for pod in plan.pods):
+            return placement_object  # there is nothing to allocate, and the status that follows the ungating is moments away
         if self.records.burst.starts > 1:
-            await self.claims.allocate_all(new, fresh)
-            return item
-        updating = self.records.update_status(item, gang_placement.Phase.ALLOCATING, "", "")
-        allocating = self.claims.allocate_all(new, fresh)
+            await self.claims.allocate_all(plan, added_pods)
+            return placement_object
+        updating = self.records.update_status(placement_object, gang_placement.Phase.ALLOCATING, "", "")
+        allocating = self.claims.allocate_all(plan, added_pods)
         done, updated = await asyncio.gather(allocating, updating, return_exceptions=True)
         for result in (done, updated):
             if isinstance(result, BaseException):
@@ -278,38 +283,43 @@ class PlanWriter:
 
     async def _ungate_or_bind_pods(
         self,
-        whole: plans.Plan,
+        plan: plans.Plan,
         planned: Iterable[plans.PlannedPod],
         undo: Callable[[str], Awaitable[None]],
-        before: plans.Plan | None = None,
+        previous_plan: plans.Plan | None = None,
     ) -> None:
         """Ungate or bind the `planned` pods. If all are denied, call `undo`, so that the devices do not stay blocked."""
         planned = list(planned)
         gated = [pod for pod in planned if not self.binder.is_bound_by_muster(pod)]
         binds = len(gated) < len(planned)
         try:
-            with self.observer.stage(whole.identity.key, "release"):
+            with self.observer.stage(plan.identity.key, "release"):
                 if binds:
-                    await self.binder.bind_pods(whole, planned)
-                await self.pods.ungate_all(whole, gated)
+                    await self.binder.bind_pods(plan, planned)
+                await self.pods.ungate_all(plan, gated)
         except (*WRITE_ERRORS, fenced_client.Fenced) as error:
             why = f"not all pods were {'bound' if binds else 'ungated'}: {fenced_client.describe_error(error)}"
-            if not fenced_client.is_permanent_refusal(error) or await self.pods.any_ungated(whole):
-                raise StartFailed(why, whole) from error
+            if not fenced_client.is_permanent_refusal(error) or await self.pods.any_ungated(plan):
+                raise StartFailed(why, plan) from error
             await undo(why)
-            raise StartFailed(why, before, ungate_refused=True) from error
+            raise StartFailed(why, previous_plan, ungate_refused=True) from error
 
-    async def set_phase_running(self, item: JsonDict) -> None:
+    async def set_phase_running(self, placement_object: JsonDict) -> None:
         """Set a GangPlacement's phase to Running. A failure is only noted for a later retry, since the gang runs anyway."""
-        key, running = f"{item['metadata']['namespace']}/{item['metadata']['name']}", gang_placement.Phase.RUNNING
+        key, running = (
+            f"{placement_object['metadata']['namespace']}/{placement_object['metadata']['name']}",
+            gang_placement.Phase.RUNNING,
+        )
         try:
             with self.observer.stage(key, "status"):
-                item = await self.records.update_status(item, running, "", "")
+                placement_object = await self.records.update_status(placement_object, running, "", "")
         except (*WRITE_ERRORS, fenced_client.Fenced) as error:
             log.warning(
-                "status not written", placement=item["metadata"]["name"], problem=fenced_client.describe_error(error)
+                "status not written",
+                placement=placement_object["metadata"]["name"],
+                problem=fenced_client.describe_error(error),
             )
-        if (item.get("status") or {}).get("phase") != running.value:
+        if (placement_object.get("status") or {}).get("phase") != running.value:
             self.records.mark_behind(key)
 
 

@@ -67,7 +67,7 @@ class PodBinder:
         return (pod := self.cache.pod_of(planned.uid)) is not None and pod.binds_directly
 
     async def provision_volumes_and_await_fit(
-        self, planned: Sequence[PlannedPod], report: Callable[[str], Awaitable[None]]
+        self, planned: Sequence[PlannedPod], report_long_wait: Callable[[str], Awaitable[None]]
     ) -> None:
         """Have the pods' volumes provisioned, and wait for them and for terminating pods. A long wait is reported.
 
@@ -80,13 +80,16 @@ class PodBinder:
         """
         nominated: list[BindTarget] = []
         try:
-            await self._provision_nominate_and_wait(planned, report, nominated)
+            await self._provision_nominate_and_wait(planned, report_long_wait, nominated)
         except (*errors.FAILED, fenced_client.Refused):
             await self.api.run_concurrently(self._set_nominated_node(pod, None) for pod, _ in nominated)
             raise
 
     async def _provision_nominate_and_wait(
-        self, planned: Sequence[PlannedPod], report: Callable[[str], Awaitable[None]], nominated: list[BindTarget]
+        self,
+        planned: Sequence[PlannedPod],
+        report_long_wait: Callable[[str], Awaitable[None]],
+        nominated: list[BindTarget],
     ) -> None:
         """Do the work of `provision_volumes_and_await_fit`, and list in `nominated` the pods that get a nominated node."""
         loop = asyncio.get_running_loop()
@@ -126,7 +129,7 @@ class PodBinder:
             selected.update(unbound)
             if waited_s >= patience.REPORT_S:
                 place, cause = waits[0]
-                await report(binding_messages.awaited(place.name, place.node, cause))
+                await report_long_wait(binding_messages.awaited(place.name, place.node, cause))
             await asyncio.sleep(POLL_S)
 
     async def yield_to_other_schedulers(self, planned: Sequence[PlannedPod]) -> None:
@@ -150,10 +153,15 @@ class PodBinder:
         }:
             raise Unbindable(full)
 
-    def _must_bind_before_provisioning(self, targets: Sequence[BindTarget], unbound: Iterable[str]) -> bool:
-        """Return whether a plan's pods must be bound now, to keep their nodes while their volumes are provisioned."""
+    def _must_bind_before_provisioning(self, targets: Sequence[BindTarget], unbound_claim_names: Iterable[str]) -> bool:
+        """Return whether a plan's pods must be bound now, to keep their nodes while their volumes are provisioned.
+
+        That is so if the plan is in effect, every unbound volume claim already has its node, and no spare nodes exist.
+        """
         first, claims = targets[0].pod, self.cache.store["volumeclaims"]
-        in_progress = all((claim := claims.get((first.namespace, name))) and claim.selected for name in unbound)
+        in_progress = all(
+            (claim := claims.get((first.namespace, name))) and claim.selected for name in unbound_claim_names
+        )
         return in_progress and first.uid in self.cache.plans.planned and not spare_nodes.exist(self.cache, targets)
 
     async def _set_nominated_node(self, pod: pods.Pod, node: str | None) -> None:
@@ -167,8 +175,8 @@ class PodBinder:
         if (targets := self._pods_to_bind(planned)) and (misfits := self._refresh_and_find_unfit_pods(targets)):
             raise Unbindable(misfits)
 
-    async def bind_pods(self, whole: plans.Plan | None, planned: Iterable[PlannedPod]) -> None:
-        """Reserve the pods' shared claims, and then bind them concurrently. `whole` is their plan, if they have one.
+    async def bind_pods(self, plan: plans.Plan | None, planned: Iterable[PlannedPod]) -> None:
+        """Reserve the pods' shared claims, and then bind them concurrently. `plan` is their plan, if they have one.
 
         Raises
         ------
@@ -179,7 +187,7 @@ class PodBinder:
         unbound = {pod.uid for pod, _ in targets}
 
         async def bind(pod: pods.Pod, place: PlannedPod) -> None:
-            await self._bind_pod(pod, place, whole)
+            await self._bind_pod(pod, place, plan)
             unbound.discard(pod.uid)
 
         for pod, place in targets:
@@ -227,44 +235,50 @@ class PodBinder:
                 yield volume.claim
 
     async def _request_volume_provisioning(
-        self, name: str, target: BindTarget, was_selected: bool, overdue: bool
+        self, claim_name: str, target: BindTarget, was_requested_before: bool, has_timed_out: bool
     ) -> None:
-        """Select the node of a PersistentVolumeClaim. A provisioner that gives up on the node removes the annotation."""
+        """Ask for a PersistentVolumeClaim's volume by writing its selected node, unless it has a node or a volume.
+
+        Raise `Unbindable` after the timeout, or if an earlier selection is gone: a provisioner that gives up on the
+        node removes the annotation.
+        """
         pod, place = target
-        failure = Unbindable({place: Misfit(Cause.from_facts("ProvisioningFailed", claim=name), repeats=True)})
-        if overdue:
+        failure = Unbindable({place: Misfit(Cause.from_facts("ProvisioningFailed", claim=claim_name), repeats=True)})
+        if has_timed_out:
             raise failure
-        seen = self.cache.store["volumeclaims"].get((pod.namespace, name))
+        seen = self.cache.store["volumeclaims"].get((pod.namespace, claim_name))
         if seen and (
-            seen.volume or seen.selected or binding_limits.has_reserved_volume(pod.namespace, name, self.cache)
+            seen.volume or seen.selected or binding_limits.has_reserved_volume(pod.namespace, claim_name, self.cache)
         ):
             return
-        await self.set_selected_node_of_volume_claim(pod.namespace, name, place.node, failure if was_selected else None)
+        await self.set_selected_node_of_volume_claim(
+            pod.namespace, claim_name, place.node, failure if was_requested_before else None
+        )
 
     async def set_selected_node_of_volume_claim(
-        self, namespace: str, name: str, node: str, instead: Unbindable | None = None
+        self, namespace: str, name: str, node: str, error_if_unset: Unbindable | None = None
     ) -> None:
-        """Write the node for which a claim's volume is provisioned, or raise `instead`, unless it has a node or volume."""
+        """Write the node for which a claim's volume is provisioned, or raise `error_if_unset`, unless it has a node or volume."""
         path = paths.of("v1", "persistentvolumeclaims", namespace, name)
         for _ in range(fenced_client.MAX_CONFLICT_ATTEMPTS):
             claim = volumes.read_claim(item := await self.api.get(path))
             if claim.volume or claim.selected:
                 return
-            if instead is not None:
-                raise instead
+            if error_if_unset is not None:
+                raise error_if_unset
             version, notes = item["metadata"]["resourceVersion"], {volumes.SELECTED_NODE: node}
             with contextlib.suppress(errors.Conflict):
                 await self.api.patch(path, {"metadata": {"resourceVersion": version, "annotations": notes}})
                 return
         raise _build_conflict_error(path)
 
-    async def _reserve_claim_for_pods(self, name: str, users: Sequence[pods.Pod]) -> None:
+    async def _reserve_claim_for_pods(self, claim_name: str, users: Sequence[pods.Pod]) -> None:
         """Add pods to the `reservedFor` of an allocated claim, without which the kubelet does not start them."""
-        path = paths.of(paths.RESOURCE, "resourceclaims", users[0].namespace, name)
+        path = paths.of(paths.RESOURCE, "resourceclaims", users[0].namespace, claim_name)
         for _ in range(fenced_client.MAX_CONFLICT_ATTEMPTS):
             item = await self.api.get(path)
             if "deletionTimestamp" in item["metadata"] or not (item.get("status") or {}).get("allocation"):
-                raise fenced_client.Refused(f"claim {users[0].namespace}/{name} has lost its devices")
+                raise fenced_client.Refused(f"claim {users[0].namespace}/{claim_name} has lost its devices")
             reserved = item["status"].setdefault("reservedFor", [])
             present = {each["uid"] for each in reserved}
             if not (new := [pod for pod in users if pod.uid not in present]):
@@ -275,10 +289,10 @@ class PodBinder:
                 return
         raise _build_conflict_error(path)
 
-    async def _bind_pod(self, pod: pods.Pod, place: PlannedPod, whole: plans.Plan | None) -> None:
+    async def _bind_pod(self, pod: pods.Pod, planned_pod: PlannedPod, plan: plans.Plan | None) -> None:
         """Bind a pod with one request. It is read first if it has changed, has a real gate, or has a leader's stamp."""
         path, version = paths.of("v1", "pods", pod.namespace, pod.name), pod.version
-        added = _binding_metadata(pod, place, whole) if whole else {}
+        added = _binding_metadata(pod, planned_pod, plan) if plan else {}
         for attempt in range(fenced_client.MAX_CONFLICT_ATTEMPTS):
             change: JsonDict = {"metadata": {"labels": added["labels"]}} if added and not self.binds_labels else {}
             if attempt or names.TERM in pod.annotations:
@@ -294,17 +308,17 @@ class PodBinder:
                     change.setdefault("metadata", {})["resourceVersion"] = version
                     version = (await self.api.patch(path, change))["metadata"]["resourceVersion"]
                 metadata = {"name": pod.name, "uid": pod.uid, "resourceVersion": version, **added}
-                binding = {"metadata": metadata, "target": {"kind": "Node", "name": place.node}}
+                binding = {"metadata": metadata, "target": {"kind": "Node", "name": planned_pod.node}}
                 await self.api.bind_pod(path, {"apiVersion": "v1", "kind": "Binding", **binding})
-                faultpoint.reach("pod-released" if whole else "gate-dropped")
+                faultpoint.reach("pod-released" if plan else "gate-dropped")
                 return
         raise _build_conflict_error(path)
 
 
-def _binding_metadata(pod: pods.Pod, place: PlannedPod, whole: plans.Plan) -> JsonDict:
+def _binding_metadata(pod: pods.Pod, planned_pod: PlannedPod, plan: plans.Plan) -> JsonDict:
     """Return the label and the annotations that a gated pod gets when it is ungated."""
-    notes = pod_patch.plan_annotations(whole, place, pod.annotations)
-    return {"labels": {names.GANG: whole.identity.name}, "annotations": notes}
+    notes = pod_patch.plan_annotations(plan, planned_pod, pod.annotations)
+    return {"labels": {names.GANG: plan.identity.name}, "annotations": notes}
 
 
 def _will_fit_after_terminations(misfit: Misfit) -> bool:

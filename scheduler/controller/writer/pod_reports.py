@@ -61,7 +61,7 @@ class PodReports:
 
         `problem` explains why its PodGroup can't be planned, or why its LeaderWorkerSet has a pod too many.
         """
-        text, is_fault = operators.of(identity).explain_pod_without_rank(identity, pod, problem)
+        text, is_fault = operators.of(identity).unranked_pod_message_and_is_error(identity, pod, problem)
         reason = kubernetes_events.Reason.GANG_INVALID if is_fault else kubernetes_events.Reason.GANG_INCOMPLETE
         self.recorder.record(kubernetes_events.Subject.pod(pod), reason, text)
 

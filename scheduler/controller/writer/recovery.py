@@ -284,21 +284,21 @@ def _is_running_without_message(item: JsonDict) -> bool:
 
 
 async def delete_orphaned_gang_placements(
-    api: fenced_client.FencedClient, tracked: Container[str], listed: list[JsonDict] | None = None
+    api: fenced_client.FencedClient, tracked_gang_keys: Container[str], listed_placements: list[JsonDict] | None = None
 ) -> None:
     """Delete the GangPlacements of untracked gangs, which ended while there was no leader or while writes failed.
 
     Parameters
     ----------
-    tracked : container of str
+    tracked_gang_keys : container of str
         A live view of the keys of the tracked gangs.
-    listed : list, optional
+    listed_placements : list, optional
         All GangPlacements, if the caller has just listed them.
     """
     try:
-        for item in await _list_gang_placements(api) if listed is None else listed:
+        for item in await _list_gang_placements(api) if listed_placements is None else listed_placements:
             metadata = item["metadata"]
-            if f"{metadata['namespace']}/{metadata['name']}" not in tracked:
+            if f"{metadata['namespace']}/{metadata['name']}" not in tracked_gang_keys:
                 await _delete_gang_placement(api, metadata)
     except (*errors.FAILED, fenced_client.Fenced) as error:
         log.warning("records of gangs that ended not deleted", problem=f"{type(error).__name__}: {error}")
@@ -316,12 +316,12 @@ async def _list_gang_placements(api: fenced_client.FencedClient) -> list[JsonDic
     return await errors.ignore_not_found(api.list_objects(paths.of(names.API_VERSION, names.PLURAL))) or []
 
 
-async def _fence_standalone_pod_claims(api: fenced_client.FencedClient, listed: Claims) -> int:
+async def _fence_standalone_pod_claims(api: fenced_client.FencedClient, claims_by_uid: Claims) -> int:
     """Write this leadership term's number on standalone pods' claims that a leader began to allocate, and count them.
 
     This makes the previous leader's allocation fail if it is still in flight.
     """
-    stamped = (claim for claim in listed.values() if fenced_client.TERM in (claim.annotations or {}))
+    stamped = (claim for claim in claims_by_uid.values() if fenced_client.TERM in (claim.annotations or {}))
     begun = [claim for claim in stamped if claim.rows is None and not claim.deleting]
     await api.run_concurrently(
         _annotate_with_term(api, paths.of(paths.RESOURCE, "resourceclaims", claim.namespace, claim.name), claim)
@@ -331,7 +331,10 @@ async def _fence_standalone_pod_claims(api: fenced_client.FencedClient, listed: 
 
 
 async def _finish_or_roll_back_plan(
-    writer: plan_writer.PlanWriter, known: RecordedPlan, there: ClusterObjects, published: PublishedDevices
+    writer: plan_writer.PlanWriter,
+    recorded_plan: RecordedPlan,
+    cluster_objects: ClusterObjects,
+    published: PublishedDevices,
 ) -> None:
     """Complete an unfinished plan if it is intact or a pod is already ungated, and otherwise roll it back.
 
@@ -339,40 +342,53 @@ async def _finish_or_roll_back_plan(
     start. If the writes fail, the plan stays in its GangPlacement. Its allocated claims keep their devices, but the
     other devices may be reassigned, which the next leader detects (`ClusterObjects.find_conflicting_claims`).
     """
-    key = known.plan.identity.key
-    taken, lost = there.find_conflicting_claims(known.plan), known.nodes_missing_planned_devices(published)
-    unreserved = any(pod.plugin_devices for pod in known.pods.values())
+    key = recorded_plan.plan.identity.key
+    taken, lost = (
+        cluster_objects.find_conflicting_claims(recorded_plan.plan),
+        recorded_plan.nodes_missing_planned_devices(published),
+    )
+    unreserved = any(pod.plugin_devices for pod in recorded_plan.pods.values())
     try:
-        if (known.has_ungated_pod or (known.has_all_pods_and_claims and not (lost or unreserved))) and not taken:
-            await writer.finish_partial_plan(known.plan, known.pods_left_to_start)
-            await writer.claims.take_back(known.plan.identity.namespace, known.pods_with_leftover_claims)
+        if (
+            recorded_plan.has_ungated_pod or (recorded_plan.has_all_pods_and_claims and not (lost or unreserved))
+        ) and not taken:
+            await writer.finish_partial_plan(recorded_plan.plan, recorded_plan.pods_left_to_start)
+            await writer.claims.take_back(
+                recorded_plan.plan.identity.namespace, recorded_plan.pods_with_leftover_claims
+            )
             log.info("plan of the previous leader finished", gang=key)
             return
         why = (
             "one of its pods was deleted before any was ungated"
-            if known.pods
+            if recorded_plan.pods
             else "its pods have ended, or are being deleted"
         )
         if taken:
             why = f"its devices are now allocated to claim {taken[0]}"
         elif lost:
             why = f"node {lost[0]} does not publish its devices any more"
-        elif unreserved and known.has_all_pods_and_claims:
+        elif unreserved and recorded_plan.has_all_pods_and_claims:
             why = "its device plugin devices were not reserved while there was no leader"
-        await writer.roll_back_plan(known.plan, [pod for pod in known.plan.pods if not known.is_pod_bound(pod)], why)
+        await writer.roll_back_plan(
+            recorded_plan.plan, [pod for pod in recorded_plan.plan.pods if not recorded_plan.is_pod_bound(pod)], why
+        )
         log.info("plan of the previous leader rolled back", gang=key, because=why)
     except plan_writer.WRITE_ERRORS as error:
         log.error("plan of the previous leader not resolved", gang=key, problem=str(error))
 
 
-async def _fence_plan_objects(api: fenced_client.FencedClient, known: RecordedPlan) -> None:
+async def _fence_plan_objects(api: fenced_client.FencedClient, recorded_plan: RecordedPlan) -> None:
     """Write this leadership term's number on a plan's unallocated claims and gated pods.
 
     The previous leader's writes then conflict.
     """
-    space = known.plan.identity.namespace
-    planned = [known.claims[claim.uid] for claim in known.unallocated_claims if claim.uid in known.claims]
-    gated = [pod for pod in known.pods.values() if names.GATE in pod.gates]
+    space = recorded_plan.plan.identity.namespace
+    planned = [
+        recorded_plan.claims[claim.uid]
+        for claim in recorded_plan.unallocated_claims
+        if claim.uid in recorded_plan.claims
+    ]
+    gated = [pod for pod in recorded_plan.pods.values() if names.GATE in pod.gates]
     claimed = [
         _annotate_with_term(api, paths.of(paths.RESOURCE, "resourceclaims", space, claim.name), claim)
         for claim in planned
@@ -382,18 +398,20 @@ async def _fence_plan_objects(api: fenced_client.FencedClient, known: RecordedPl
     )
 
 
-async def _annotate_with_term(api: fenced_client.FencedClient, path: str, seen: claims.Claim | pods.Pod) -> None:
+async def _annotate_with_term(
+    api: fenced_client.FencedClient, path: str, claim_or_pod: claims.Claim | pods.Pod
+) -> None:
     """Annotate a claim or pod with this leadership term, which changes its resourceVersion.
 
     A deleted object is ignored.
     """
     stamp = str(api.term)
-    if (seen.annotations or {}).get(fenced_client.TERM) == stamp:
+    if (claim_or_pod.annotations or {}).get(fenced_client.TERM) == stamp:
         # A restored object may already have this value, and an identical patch would not change its version.
         stamp = f"0{stamp}"
-    patch = api.patch_claim if isinstance(seen, claims.Claim) else api.patch
+    patch = api.patch_claim if isinstance(claim_or_pod, claims.Claim) else api.patch
     try:
-        await patch(path, {"metadata": {"uid": seen.uid, "annotations": {fenced_client.TERM: stamp}}})
+        await patch(path, {"metadata": {"uid": claim_or_pod.uid, "annotations": {fenced_client.TERM: stamp}}})
         faultpoint.reach("recovery-stamped")
     except errors.ApiError as error:
         another = error.status == 422  # the API server's response to a UID mismatch

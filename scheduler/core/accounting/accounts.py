@@ -131,11 +131,11 @@ class Account:
             period.omitted |= self._omitted
         self.until = max(self.until, now)
 
-    def set_idle_metrics_available(self, measures: bool, now: float) -> None:
+    def set_idle_metrics_available(self, available: bool, now: float) -> None:
         """Record whether any gang has GPU metrics from `now` on."""
-        if measures != self._measures_idle:
+        if available != self._measures_idle:
             self.accrue_usage_until(now)
-            self._measures_idle = measures
+            self._measures_idle = available
 
     def set_omitted_accelerator_kinds(self, kinds: frozenset[str], now: float) -> None:
         """Record which kinds of accelerator the cluster has from `now` on that this account does not count."""
@@ -173,10 +173,12 @@ class Account:
                     period.gpu_s[key._replace(state=cause)] += gpu_s
                     self._add_to_totals(key._replace(state=cause), gpu_s)
 
-    def merge_previous_leader_account(self, earlier: Account, first_rates: Rates, unsaved_s: float) -> None:
+    def merge_previous_leader_account(
+        self, earlier: Account, rates_at_takeover: Rates, max_save_delay_s: float
+    ) -> None:
         """Add the previous leader's account, and fill the gap between its end and the beginning of this one.
 
-        That leader saved each change within `unsaved_s`, so its last rates probably held for most of a long gap.
+        That leader saved each change within `max_save_delay_s`, so its last rates probably held for most of a long gap.
         """
         for span, period in earlier.periods.items():
             self.periods[span].add(period)
@@ -185,8 +187,8 @@ class Account:
             for key, milli in earlier.rates.items():
                 self._add_usage_to_periods(Key("", "", key.model, State.MISSING), milli, first, last)
         else:
-            turn = last - min((last - first) / 2, unsaved_s)
-            for rates, start, end in ((earlier.rates, first, turn), (first_rates, turn, last)):
+            turn = last - min((last - first) / 2, max_save_delay_s)
+            for rates, start, end in ((earlier.rates, first, turn), (rates_at_takeover, turn, last)):
                 for key, milli in rates.items():
                     self._add_usage_to_periods(key, milli, start, end)
             for period, seconds in self._split_interval_into_periods(first, last):
@@ -256,15 +258,15 @@ class Account:
             self._tenants.add(key.tenant)
         self.totals[key.tenant if key.tenant in self._tenants else "other", key.model, key.state] += gpu_s
 
-    def _add_usage_to_periods(self, key: Key, milli: int, first: float, last: float) -> None:
+    def _add_usage_to_periods(self, key: Key, milli: int, start_time: float, end_time: float) -> None:
         """Add the use of `milli` milli-GPUs between two times to the periods that this interval overlaps."""
-        for period, seconds in self._split_interval_into_periods(first, last):
+        for period, seconds in self._split_interval_into_periods(start_time, end_time):
             period.gpu_s[key] += milli * seconds / devices.WHOLE_GPU_MILLI
 
-    def _split_interval_into_periods(self, first: float, last: float) -> Iterator[tuple[Period, float]]:
+    def _split_interval_into_periods(self, start_time: float, end_time: float) -> Iterator[tuple[Period, float]]:
         """Yield each period that overlaps an interval, with the seconds of the overlap. Missing periods are created."""
-        while first < last:
-            hour = first // HOUR_S * HOUR_S
+        while start_time < end_time:
+            hour = start_time // HOUR_S * HOUR_S
             start, end = (hour, hour + HOUR_S) if self.hourly else (self.began, math.inf)
-            yield self.periods[start, end], min(end, last) - first
-            first = end
+            yield self.periods[start, end], min(end, end_time) - start_time
+            start_time = end

@@ -146,10 +146,10 @@ class Meter:
                 for name in self._gangs.get(node, ()):
                     self.record_work_lost_with_pod(name, State.LOST_TO_FAILURES, now)
 
-    def record_work_lost_with_pod(self, name: str, cause: State, now: float) -> None:
+    def record_work_lost_with_pod(self, gang_name: str, cause: State, now: float) -> None:
         """Book a gang's GPU time since its last checkpoint as lost because it lost a pod, unless it can run without it."""
-        if name in self.machine.placed_gangs:
-            placed = self.machine.placed_gangs[name]
+        if gang_name in self.machine.placed_gangs:
+            placed = self.machine.placed_gangs[gang_name]
             if len(placed.placement.grants) <= placed.gang.min_pods_to_keep_running:
                 self._record_work_lost_since_checkpoint(placed.gang, cause, now)
 
@@ -282,33 +282,33 @@ class Meter:
             elif pod.taken is not None:
                 yield Share(UNAVAILABLE, pod.taken)
 
-    def _compute_gpu_usage_of_node(self, row: int, shares: list[Share]) -> accounts.Rates:
+    def _compute_gpu_usage_of_node(self, node_index: int, shares: list[Share]) -> accounts.Rates:
         """Return a node's milli-GPUs by tenant, workload, model and state. They add up to all its GPUs.
 
         `shares` has the GPUs of its gangs. Those of foreign pods, and failed GPUs, are appended to it.
         """
-        snapshot, node = self._snapshot, self._snapshot.topology.nodes[row]
+        snapshot, node = self._snapshot, self._snapshot.topology.nodes[node_index]
         shares += self._gpu_shares_of_foreign_pods(node.name)
-        if failed := int(snapshot.failed_gpus[row]):
-            shares.append(Share(UNAVAILABLE, snapshots.Grant(row, failed, snapshots.FULL)))
+        if failed := int(snapshot.failed_gpus[node_index]):
+            shares.append(Share(UNAVAILABLE, snapshots.Grant(node_index, failed, snapshots.FULL)))
         rates = defaultdict[Key, int](int)
         shares.sort(key=lambda share: PRECEDENCE[share.use.state])
-        for model, mask in _cached_gpu_masks_by_model(snapshot.topology, row).items():
+        for model, mask in _cached_gpu_masks_by_model(snapshot.topology, node_index).items():
             left = mask.bit_count() * snapshots.FULL
             for (tenant, workload, state), grant in shares:
                 milli = min(left, _grant_milli_within_mask(grant, mask))
                 rates[Key(tenant, workload, model, state)] += milli
                 left -= milli
             tenant, workload, state = (
-                self._reserved_use_by_node.get(node.name, FREE) if snapshot.up[row] else UNAVAILABLE
+                self._reserved_use_by_node.get(node.name, FREE) if snapshot.up[node_index] else UNAVAILABLE
             )
             rates[Key(tenant, workload, model, state)] += left
         return rates
 
 
 @fleet_caches.cache_per_topology(8192)
-def _cached_gpu_masks_by_model(fleet: topologies.Topology, row: int) -> Mapping[str, int]:
-    return _gpu_masks_by_model(fleet.nodes[row])
+def _cached_gpu_masks_by_model(fleet: topologies.Topology, node_index: int) -> Mapping[str, int]:
+    return _gpu_masks_by_model(fleet.nodes[node_index])
 
 
 def _gpu_masks_by_model(node: nodes.NodeTopology) -> dict[str, int]:

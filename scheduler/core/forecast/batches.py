@@ -103,21 +103,21 @@ class Batches:
             known = replace(known, between=between, firsts_s=(*others, ran_s)[-COMPARED_BATCH_DISTANCE:])
         store_in_bounded_history(self._differences, asked, known)
 
-    def correlated_batch_id(self, name: str) -> str:
+    def correlated_batch_id(self, gang_name: str) -> str:
         """Return the ID of a gang's batch, or the gang's own name if the batch's run times are unrelated.
 
         A batch is a set of identical gangs that were submitted together.
         """
-        batch = self._batch_by_gang.get(name, name)
-        return name if batch in self._uncorrelated_batches else batch
+        batch = self._batch_by_gang.get(gang_name, gang_name)
+        return gang_name if batch in self._uncorrelated_batches else batch
 
 
-def _mean_log_ratio_after_sample(mean: float, one_s: float, other_s: float, sample_count: int) -> float:
+def _mean_log_ratio_after_sample(mean: float, run_time_s: float, other_run_time_s: float, sample_count: int) -> float:
     """Return the moving average `mean` after adding the absolute log ratio of two run times.
 
     `sample_count` is the number of its earlier samples.
     """
-    difference = abs(math.log(one_s / other_s))
+    difference = abs(math.log(run_time_s / other_run_time_s))
     return mean + (difference - mean) * max(MIN_SAMPLE_WEIGHT, 1 / (1 + sample_count))
 
 

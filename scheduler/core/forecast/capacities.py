@@ -79,7 +79,7 @@ def forecast_capacity_for_copies(machine: decision_machine.Machine, gang: gangs.
     name = _numbered_copy_of_gang(gang, counted.now).name
     if name not in trial.queue.waiting:
         return counted
-    offer = trial.propose_eviction_offer(name, machine.now) if machine.config.offers else None
+    offer = trial.propose_evictions_to_start_gang(name, machine.now) if machine.config.offers else None
     without = tuple(placed.gang.name for placed in offer.evicted_gangs) if offer else ()
     start = _simulate_until_gang_starts(trial, name)
     if start is None:
@@ -90,35 +90,41 @@ def forecast_capacity_for_copies(machine: decision_machine.Machine, gang: gangs.
 
 
 def max_copies_in_empty_cluster(
-    machine: decision_machine.Machine, wanted: Sequence[gangs.Gang], max_copies: int
+    machine: decision_machine.Machine, gangs_per_copy: Sequence[gangs.Gang], max_copies: int
 ) -> int:
-    """Return an upper bound on how many copies of all `wanted` gangs fit in an empty cluster and quota.
+    """Return an upper bound on how many copies of all `gangs_per_copy` gangs fit in an empty cluster and quota.
 
     It is at most `max_copies`. Constraints other than resource counts can make the real number lower.
     """
 
     def exceeds(number: int) -> bool:
         return (
-            engine.find_permanent_rejection(_merge_copies_into_relaxed_gang(wanted, number), machine.scoring)
+            engine.find_permanent_rejection(_merge_copies_into_relaxed_gang(gangs_per_copy, number), machine.scoring)
             is not None
         )
 
     idle = machine.ledger.copy_without_usage()
     allowed = min(
-        (idle.count_copies_within_quota(machine.with_current_quota_charge(gang), max_copies) for gang in wanted),
+        (
+            idle.count_copies_within_quota(machine.with_current_quota_charge(gang), max_copies)
+            for gang in gangs_per_copy
+        ),
         default=max_copies,
     )
     return bisect.bisect_left(range(1, allowed + 1), True, key=exceeds)
 
 
-def _merge_copies_into_relaxed_gang(wanted: Sequence[gangs.Gang], number: int) -> gangs.Gang:
-    """Merge `number` copies of each wanted gang into one relaxed gang, which fits whenever the copies do."""
-    [first, *others] = wanted
+def _merge_copies_into_relaxed_gang(gangs_per_copy: Sequence[gangs.Gang], copy_count: int) -> gangs.Gang:
+    """Return one gang with the pods of several copies of each gang, but with fewer placement constraints.
+
+    It therefore fits whenever the copies do.
+    """
+    [first, *others] = gangs_per_copy
     if not others and gangs.is_simple_single_role_gang(first):
-        return gang_copies.merge_copies_into_one_gang(first, number)
+        return gang_copies.merge_copies_into_one_gang(first, copy_count)
     roles = tuple(
-        gangs.Role(f"{row}-{role.name}", number * role.count, replace(role.request, caps=()))
-        for row, gang in enumerate(wanted)
+        gangs.Role(f"{row}-{role.name}", copy_count * role.count, replace(role.request, caps=()))
+        for row, gang in enumerate(gangs_per_copy)
         for role in gang.roles
     )
     return gangs.Gang(first.name, roles)
@@ -168,30 +174,30 @@ def _forecast_without_simulation(
 
 
 def _simulate_copies_as_one_gang(
-    machine: decision_machine.Machine, gang: gangs.Gang, number: int
+    machine: decision_machine.Machine, gang: gangs.Gang, copy_count: int
 ) -> tuple[Capacity, decision_machine.Machine] | None:
-    """Simulate exactly `number` copies of a gang starting, by submitting them as one gang to a copy of the scheduler.
+    """Simulate exactly `copy_count` copies of a gang starting, by submitting them as one gang to a copy of the scheduler.
 
     Returns the result and that scheduler state, or None if they do not all start or one more starts too.
     """
-    trial, joined = machine.copy(), gang_copies.merge_copies_into_one_gang(_numbered_copy_of_gang(gang, 0), number)
+    trial, joined = machine.copy(), gang_copies.merge_copies_into_one_gang(_numbered_copy_of_gang(gang, 0), copy_count)
     trial.disable_notices_and_preempt_now()
     trial.handle(events.GangSubmitted(joined), machine.now)
-    following = _numbered_copy_of_gang(gang, number)
+    following = _numbered_copy_of_gang(gang, copy_count)
     answer = trial.handle(events.GangSubmitted(following), machine.now)
     if joined.name not in trial.placed_gangs or following.name in trial.placed_gangs:
         return None
-    return Capacity(number, _extract_rejection_of_copy(answer, gang, following)), trial
+    return Capacity(copy_count, _extract_rejection_of_copy(answer, gang, following)), trial
 
 
 def _extract_rejection_of_copy(
-    answer: Sequence[effects.Effect], gang: gangs.Gang, copied: gangs.Gang
+    resulting_effects: Sequence[effects.Effect], gang: gangs.Gang, gang_copy: gangs.Gang
 ) -> reasons.Rejection:
-    """Extract the rejection of `copied` from a list of scheduling decisions, and rename it to `gang`."""
+    """Extract the rejection of `gang_copy` from a list of scheduling decisions, and rename it to `gang`."""
     [refusal] = [
         replace(effect.rejection, gang=gang.name)
-        for effect in answer
-        if isinstance(effect, effects.Wait | effects.Reject) and effect.gang.name == copied.name
+        for effect in resulting_effects
+        if isinstance(effect, effects.Wait | effects.Reject) and effect.gang.name == gang_copy.name
     ]
     return refusal
 
@@ -259,12 +265,14 @@ def count_extra_replicas_once_jobs_end(
     )
 
 
-def can_all_copies_start_now(machine: decision_machine.Machine, wanted: Sequence[gangs.Gang], number: int) -> bool:
-    """Return whether `number` copies of every wanted gang would all start now, without changing the scheduling state."""
-    leaders = [gang.name for gang in wanted if any(role.followers for role in gang.roles)]
+def can_all_copies_start_now(
+    machine: decision_machine.Machine, gangs_per_copy: Sequence[gangs.Gang], copy_count: int
+) -> bool:
+    """Return whether `copy_count` copies of every wanted gang would all start now, without changing the scheduling state."""
+    leaders = [gang.name for gang in gangs_per_copy if any(role.followers for role in gang.roles)]
     trial, copies = (
         machine.copy(),
-        [_numbered_copy_of_gang(gang, copied, leaders) for gang in wanted for copied in range(number)],
+        [_numbered_copy_of_gang(gang, copied, leaders) for gang in gangs_per_copy for copied in range(copy_count)],
     )
     trial.disable_notices_and_preempt_now()
     for copied in copies:
@@ -275,33 +283,33 @@ def can_all_copies_start_now(machine: decision_machine.Machine, wanted: Sequence
     return all(copied.name in trial.placed_gangs for copied in copies)
 
 
-def _numbered_copy_of_gang(gang: gangs.Gang, number: int, leaders: Sequence[str] = ()) -> gangs.Gang:
+def _numbered_copy_of_gang(gang: gangs.Gang, number: int, leader_gang_names: Sequence[str] = ()) -> gangs.Gang:
     """Return a uniquely named copy of a gang.
 
-    If its pods follow a leader gang named in `leaders`, the copy follows that gang's copy with the same number.
+    If its pods follow a leader gang named in `leader_gang_names`, the copy follows that gang's copy with the same number.
     """
-    parents = tuple(f"{name}{COPY_SEPARATOR}{number}" if name in leaders else name for name in gang.parents)
+    parents = tuple(f"{name}{COPY_SEPARATOR}{number}" if name in leader_gang_names else name for name in gang.parents)
     return replace(gang, name=f"{gang.name}{COPY_SEPARATOR}{number}", parents=parents)
 
 
-def _simulate_until_gang_starts(trial: decision_machine.Machine, name: str) -> Start | None:
-    """Run `trial` forward until the named waiting gang starts; return the time and its nodes, or None if it does not."""
+def _simulate_until_gang_starts(machine_copy: decision_machine.Machine, gang_name: str) -> Start | None:
+    """Run `machine_copy` forward until the named waiting gang starts; return the time and its nodes, or None if it does not."""
 
     def lasts(gang: gangs.Gang, ran_s: float) -> float | None:
         return (
             math.inf
             if COPY_SEPARATOR in gang.name or gang.serves
-            else trial.run_time_history.estimate_total_run_time_s(gang, ran_s)
+            else machine_copy.run_time_history.estimate_total_run_time_s(gang, ran_s)
         )  # The copies never finish.
 
-    placed_gangs = list(trial.placed_gangs)
+    placed_gangs = list(machine_copy.placed_gangs)
     ends = expected_ends.iterate_ends_earliest_first(
-        expected_ends.estimate_end_times(trial, placed_gangs), placed_gangs
+        expected_ends.estimate_end_times(machine_copy, placed_gangs), placed_gangs
     )
     future = queue_simulations.QueueSimulation(
-        trial, lasts, running=(end for end in ends if COPY_SEPARATOR not in end.name)
+        machine_copy, lasts, running=(end for end in ends if COPY_SEPARATOR not in end.name)
     )
     for time, started in itertools.islice(future.simulate_gang_starts(), MAX_SIMULATED_STARTS):
-        if started == name:
-            return time, trial.placed_gangs[name].placement.nodes
+        if started == gang_name:
+            return time, machine_copy.placed_gangs[gang_name].placement.nodes
     return None

@@ -49,16 +49,16 @@ class GpuCountQueue:
     def add(self, gang: QueuedGang) -> None:
         heapq.heappush(self.waiting.setdefault(gang.milli, []), gang)
 
-    def simulate_start_times(self, period_s: float, overtaking: float) -> Iterator[tuple[str, float]]:
+    def simulate_start_times(self, arrival_period_s: float, backfill_fraction: float) -> Iterator[tuple[str, float]]:
         """Simulate this queue, consuming it, and yield the name and start time of each waiting gang.
 
-        The fraction `overtaking` of freed GPUs goes to any gang that fits. The rest is reserved for the first gang.
+        The fraction `backfill_fraction` of freed GPUs goes to any gang that fits. The rest is reserved for the first gang.
         """
         heapq.heapify(self.ends)
         sizes = [each.milli for heap in self.waiting.values() for each in heap]
         # About half a gang's GPUs are idle in a queue at any time. In the cluster, other queues would use them.
         missing, free, reserved = len(sizes), sum(sizes) // max(1, 2 * len(sizes)), 0.0
-        arrivals = self._repeat_arrivals_periodically(period_s)
+        arrivals = self._repeat_arrivals_periodically(arrival_period_s)
         arrives, arriving = next(arrivals, (math.inf, None))
         for _ in range(MAX_EVENTS_PER_GANG * (missing + len(self.ends))):
             if not (missing and self.ends):
@@ -71,11 +71,11 @@ class GpuCountQueue:
                 arrives, arriving = next(arrivals, (math.inf, None))
                 continue
             now, milli = heapq.heappop(self.ends)
-            free, reserved = free + milli, reserved + milli * (1 - overtaking)
+            free, reserved = free + milli, reserved + milli * (1 - backfill_fraction)
             while heads := sorted(heap[0] for heap in self.waiting.values() if heap):
                 if heads[0].milli <= free:
                     gang, reserved = heads[0], max(0.0, reserved - heads[0].milli)
-                elif overtaking and (fitting := [each for each in heads if each.milli <= free - reserved]):
+                elif backfill_fraction and (fitting := [each for each in heads if each.milli <= free - reserved]):
                     gang = fitting[0]
                 else:
                     break
@@ -96,20 +96,24 @@ class GpuCountQueue:
 
 
 def extrapolate_start_times(
-    future: queue_simulations.QueueSimulation, overtaking: float
+    simulation: queue_simulations.QueueSimulation, backfill_fraction: float
 ) -> Iterator[tuple[str, float]]:
     """Yield the name and estimated start time of each gang that is still waiting in an unfinished simulation.
 
     Gangs whose start cannot be estimated by counting GPUs are left out.
     """
-    machine, queues_by_key, ends = future.machine, dict[Hashable, GpuCountQueue](), future.end_times_of_running_gangs()
+    machine, queues_by_key, ends = (
+        simulation.machine,
+        dict[Hashable, GpuCountQueue](),
+        simulation.end_times_of_running_gangs(),
+    )
 
     def queued(gang: gangs.Gang, key: queues.Key, name: str) -> QueuedGang:
         return QueuedGang(
             key,
             name,
             quotas.gang_cost_milli(gang),
-            deadlines.expected_remaining_s(future.estimate_run_time_s(gang, 0.0), 0.0),
+            deadlines.expected_remaining_s(simulation.estimate_run_time_s(gang, 0.0), 0.0),
         )
 
     for name, time in ends.items():
@@ -121,15 +125,15 @@ def extrapolate_start_times(
         if gpu_queue := queues_by_key.get(_key_of_competing_gangs(machine, entry.gang)):
             gpu_queue.add(queued(entry.gang, entry.key, entry.gang.name))
     period_s = past_gangs.MIN_HISTORY_S
-    for time, gang in itertools.islice(future.arrivals, past_gangs.MAX_REPLAYED_SUBMISSIONS):
-        period_s = max(period_s, time - future.now)
+    for time, gang in itertools.islice(simulation.arrivals, past_gangs.MAX_REPLAYED_SUBMISSIONS):
+        period_s = max(period_s, time - simulation.now)
         if gpu_queue := queues_by_key.get(_key_of_competing_gangs(machine, gang)):
             gpu_queue.arrivals.append(
                 (time, queued(gang, (-gang.priority, machine.starvation_deadline_and_run_time(gang, time)[0], 0), ""))
             )
     for gpu_queue in queues_by_key.values():
         yield from gpu_queue.simulate_start_times(
-            period_s, 0.0 if machine.config.mode_rules.forbids_overtaking else overtaking
+            period_s, 0.0 if machine.config.mode_rules.forbids_overtaking else backfill_fraction
         )
 
 
@@ -143,7 +147,7 @@ def _key_of_competing_gangs(machine: decision_machine.MachineView, gang: gangs.G
 def _entries_fitting_after_gangs_end(
     machine: decision_machine.MachineView, finished_gangs: Iterable[str]
 ) -> Iterator[queues.QueueEntry]:
-    """Yield, in queue order, the waiting GPU gangs that would have nodes and quota after `finished_gangs` end."""
+    """Yield, in queue order, the entries of waiting GPU gangs that would fit and have quota once `finished_gangs` end."""
     ledger, grants = machine.ledger.what_if_copy(), list[snapshots.Grant]()
     for name in finished_gangs:
         ledger.adjust_usage_by_gang(machine.placed_gangs[name].gang_with_allocated_pods_only(), -1)

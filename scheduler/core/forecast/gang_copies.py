@@ -89,13 +89,13 @@ def find_fitting_copies(machine: decision_machine.MachineView, gang: gangs.Gang)
     )
 
 
-def merge_copies_into_one_gang(gang: gangs.Gang, number: int) -> gangs.Gang:
-    """Merge `number` copies of a single-role gang into one, in which each copy's pods still share their required domain."""
+def merge_copies_into_one_gang(gang: gangs.Gang, copy_count: int) -> gangs.Gang:
+    """Merge `copy_count` copies of a single-role gang into one, in which each copy's pods still share their required domain."""
     [role] = gang.roles
     level = gang.constraint.required or role.constraint.required
     segment = gangs.Segment(level=level, size=role.count) if level and role.count > 1 else None
     own = replace(role.constraint, required="")
-    whole = replace(role, count=number * role.count, constraint=own, segment=segment)
+    whole = replace(role, count=copy_count * role.count, constraint=own, segment=segment)
     return replace(gang, roles=(whole,), constraint=replace(gang.constraint, required=""))
 
 
@@ -122,13 +122,13 @@ class FittingCopies:
     pod_capacity: domain_capacity.RoleCapacity
     pods: NDArray[np.int64]
 
-    def remaining_pod_capacity(self, later: snapshots.Snapshot) -> domain_capacity.RoleCapacity:
-        """Return how many more such pods fit in each node and domain of the snapshot `later`, on top of these copies."""
+    def remaining_pod_capacity(self, later_snapshot: snapshots.Snapshot) -> domain_capacity.RoleCapacity:
+        """Return how many more such pods fit in each node and domain of the snapshot `later_snapshot`, on top of these copies."""
         counts = node_capacity.count_fitting_pods_by_node(
-            later, self.scoring.compile_request(self.asked.roles[0].request)
+            later_snapshot, self.scoring.compile_request(self.asked.roles[0].request)
         )
         return domain_capacity.count_fitting_pods_by_domain(
-            later.topology.tree, counts - self.pods, self.pod_capacity.constraints
+            later_snapshot.topology.tree, counts - self.pods, self.pod_capacity.constraints
         )
 
     def choose_devices(self) -> tuple[snapshots.Grant, ...]:
@@ -139,11 +139,11 @@ class FittingCopies:
 
 
 def _count_fitting_copies(
-    machine: decision_machine.MachineView, asked: gangs.Gang, is_known_not_to_fit: bool
+    machine: decision_machine.MachineView, gang: gangs.Gang, is_known_not_to_fit: bool
 ) -> FittingCopies:
     """Count the copies of a gang that fit in the capacity available to it, or report zero if `is_known_not_to_fit`."""
-    [role], tree, free = asked.roles, machine.scoring.topology.tree, machine.capacity.free_capacity_for(asked)
-    pod_capacity = pod_capacity_by_domain(free, asked, machine.scoring)
+    [role], tree, free = gang.roles, machine.scoring.topology.tree, machine.capacity.free_capacity_for(gang)
+    pod_capacity = pod_capacity_by_domain(free, gang, machine.scoring)
     domain = tree.ancestor[pod_capacity.constraints.required]
     filled = pod_capacity.in_whole_segments // role.count * role.count + pod_capacity.prefix_sums[tree.first_node]
     pods = (
@@ -156,15 +156,15 @@ def _count_fitting_copies(
         if is_known_not_to_fit
         else int((pod_capacity.in_whole_segments[tree.level == pod_capacity.constraints.required] // role.count).sum())
     )
-    return FittingCopies(number, asked, machine.scoring, free, pod_capacity, pods)
+    return FittingCopies(number, gang, machine.scoring, free, pod_capacity, pods)
 
 
 def pod_capacity_by_domain(
-    free: snapshots.Snapshot, asked: gangs.Gang, scoring: scorings.Scoring
+    free: snapshots.Snapshot, gang: gangs.Gang, scoring: scorings.Scoring
 ) -> domain_capacity.RoleCapacity:
     """Return how many pods of a single-role gang each node and domain can take."""
-    [role] = asked.roles
-    limit = domain_capacity.resolve_role_constraints(free.topology.tree, asked.constraint, role)
+    [role] = gang.roles
+    limit = domain_capacity.resolve_role_constraints(free.topology.tree, gang.constraint, role)
     return role_choice.role_capacity_in_cluster(free, scoring.compile_request(role.request), limit)
 
 
@@ -185,7 +185,7 @@ def _would_next_pass_change_nothing(machine: decision_machine.MachineView) -> bo
     if any(each.owner.name in machine.placed_gangs for each in machine.reservations) or machine.next_timer_at() <= now:
         return False
     quota = machine.reservations.with_purpose(Purpose.QUOTA)
-    if not reserved_nodes.are_reservations_up_to_date(
+    if not reserved_nodes.are_node_reservations_up_to_date(
         machine, now
     ) or quota != reserved_quotas.compute_needed_reservations(machine):
         return False

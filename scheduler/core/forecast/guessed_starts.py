@@ -19,24 +19,26 @@ WAIT_FACTOR_THRESHOLD = 2.0
 """A start depends on the guesses if that multiplies its wait by more than this. They then make up a third of it."""
 
 
-def find_starts_depending_on_guesses(
-    machine: decision_machine.MachineView, past: past_gangs.GangHistory, start_timer: Callable[[], Callable[[], bool]]
+def gangs_with_unreliable_forecast(
+    machine: decision_machine.MachineView,
+    history: past_gangs.GangHistory,
+    start_time_limit: Callable[[], Callable[[], bool]],
 ) -> set[str]:
     """Return the names of the waiting gangs whose forecast start depends strongly on run times that are only guessed.
 
-    `start_timer` is called as each simulation begins, and returns a function that says whether its time is up.
+    `start_time_limit` is called as each simulation begins, and returns a function that says whether its time is up.
     """
     present = (each.gang for each in (*machine.placed_gangs, *machine.queue.waiting.values()))
     guessed = {
         gang.name
         for gang in present
-        if gang.name not in past.terminating_gangs and machine.run_time_history.is_estimate_a_guess(gang)
+        if gang.name not in history.terminating_gangs and machine.run_time_history.is_estimate_a_guess(gang)
     }
     if not guessed:
         return set()
 
     def lasts(longer: set[str], gang: gangs.Gang, ran_s: float) -> float:
-        total_s = start_times.run_time_at_quantile_s(machine, past, gang, ran_s, 0.5)
+        total_s = start_times.run_time_at_quantile_s(machine, history, gang, ran_s, 0.5)
         return (
             ran_s + max(RUN_TIME_FACTOR * (total_s - ran_s), deadlines.DEFAULT_RUN_TIME_S)
             if gang.name in longer
@@ -45,10 +47,10 @@ def find_starts_depending_on_guesses(
 
     def waits_s(longer: set[str]) -> dict[str, float]:
         future = queue_simulations.QueueSimulation(
-            machine.copy(), functools.partial(lasts, longer), terminating_holders=past.terminating_holders
+            machine.copy(), functools.partial(lasts, longer), terminating_holders=history.terminating_holders
         )
         starts = start_times.run_until_waiting_gangs_start(
-            future, start_times.MAX_SIMULATED_EVENTS, start_timer(), (1.0, 1.0)
+            future, start_times.MAX_SIMULATED_EVENTS, start_time_limit(), (1.0, 1.0)
         )
         return {name: start - machine.now + start_times.RESOLUTION_S for name, start in starts.items()}
 

@@ -78,18 +78,18 @@ def find_when_next_copy_fits(
     return None
 
 
-def could_waiting_gang_take_capacity(machine: decision_machine.MachineView, opening: NextFit) -> bool:
+def could_waiting_gang_take_capacity(machine: decision_machine.MachineView, next_fit: NextFit) -> bool:
     """Return whether a waiting gang could take the forecast capacity first, by fitting or by getting nodes reserved."""
     waiting = machine.queue.waiting.values()
-    starving = any(entry.earliest_starvation_deadline <= opening.time for entry in waiting)
+    starving = any(entry.earliest_starvation_deadline <= next_fit.time for entry in waiting)
     able = {
         id(entry.request_group): entry.gang
         for entry in waiting
-        if entry.request_group.whole_gpus <= opening.free.free_gpu_count
+        if entry.request_group.whole_gpus <= next_fit.free.free_gpu_count
     }
     if starving or not able:
         return starving
-    left = opening.free_snapshot_after_copies()
+    left = next_fit.free_snapshot_after_copies()
     return any(_could_gang_fit(machine, left, gang) for gang in able.values())
 
 
@@ -102,15 +102,15 @@ def _could_gang_fit(machine: decision_machine.MachineView, free: snapshots.Snaps
     )
 
 
-def gangs_on_nodes_of_next_copy(machine: decision_machine.MachineView, opening: NextFit) -> tuple[str, ...]:
+def gangs_on_nodes_of_next_copy(machine: decision_machine.MachineView, next_fit: NextFit) -> tuple[str, ...]:
     """Return the names of the gangs that now run on the nodes which the next copy is forecast to get.
 
     The engine is only called if its choice of nodes could change the result.
     """
-    tree, [role], pods = opening.free.topology.tree, opening.copies.asked.roles, opening.pod_capacity.pods
+    tree, [role], pods = next_fit.free.topology.tree, next_fit.copies.asked.roles, next_fit.pod_capacity.pods
     able = np.flatnonzero(
-        (opening.pod_capacity.in_whole_segments >= role.count)
-        & (tree.level == opening.pod_capacity.constraints.required)
+        (next_fit.pod_capacity.in_whole_segments >= role.count)
+        & (tree.level == next_fit.pod_capacity.constraints.required)
     )
     nodes = [
         int(tree.first_node[domain] + node)
@@ -123,10 +123,10 @@ def gangs_on_nodes_of_next_copy(machine: decision_machine.MachineView, opening: 
         for name in names[node]:
             there[name] = there.get(name, 0) + int(pods[node])
     if len(able) > 1 or any(
-        int(opening.pod_capacity.in_whole_segments[able[0]]) - own >= role.count for own in there.values()
+        int(next_fit.pod_capacity.in_whole_segments[able[0]]) - own >= role.count for own in there.values()
     ):
         answer = engine.place(
-            opening.free_snapshot_after_copies(), opening.copies.asked, machine.scoring, machine.tiers
+            next_fit.free_snapshot_after_copies(), next_fit.copies.asked, machine.scoring, machine.tiers
         )
         nodes = list(answer.nodes) if isinstance(answer, placements.Placement) else []
     return tuple(dict.fromkeys(name for node in nodes for name in names[node]))

@@ -39,10 +39,12 @@ class ForecastCalibrator:
     _reported: dict[str, start_times.StartForecast] = field(default_factory=dict)
 
     def calibrate_and_record_forecasts(
-        self, expected: Mapping[str, start_times.StartForecast], now: float
+        self, raw_forecasts: Mapping[str, start_times.StartForecast], now: float
     ) -> dict[str, start_times.StartForecast]:
         """Return the calibrated forecasts to report, and store each gang's first one. `now` is when the simulations began."""
-        calibrated = {name: start.with_scaled_interval(now, self.early, self.late) for name, start in expected.items()}
+        calibrated = {
+            name: start.with_scaled_interval(now, self.early, self.late) for name, start in raw_forecasts.items()
+        }
         for name, start in calibrated.items():
             self._reported.setdefault(name, start)
         return calibrated

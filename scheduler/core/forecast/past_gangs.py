@@ -104,9 +104,9 @@ class GangHistory:
             others = (other for other in self._kinds.pop(kind, ()) if other != batch)
             batches.store_in_bounded_history(self._kinds, kind, (*others, batch)[-MAX_BATCHES_PER_KIND:])
 
-    def batch_id(self, name: str) -> str:
+    def batch_id(self, gang_name: str) -> str:
         """Return the ID shared by gangs that were submitted together and have similar run times. Each replay has its own."""
-        first, again, number = name.partition(REPLAY_SEPARATOR)
+        first, again, number = gang_name.partition(REPLAY_SEPARATOR)
         return f"{self._batches.correlated_batch_id(first)}{again}{number}"
 
     def sample_run_times_s(self, gang: gangs.Gang, ran_s: float) -> list[float]:
@@ -127,10 +127,12 @@ class GangHistory:
                 return sorted(seconds for seconds in runs if seconds > ran_s) or [2 * ran_s]
         return []
 
-    def replay_submissions_as_arrivals(self, now: float, start_fraction: float) -> Iterator[queue_simulations.Arrival]:
+    def replay_submissions_as_arrivals(
+        self, now: float, history_offset_fraction: float
+    ) -> Iterator[queue_simulations.Arrival]:
         """Yield predicted future submissions by replaying the recent ones in an endless loop, with the same spacing.
 
-        This models the small gangs that will overtake a large one. `start_fraction`, in [0, 1), is the offset into the
+        This models the small gangs that will overtake a large one. `history_offset_fraction`, in [0, 1), is the offset into the
         history. Nothing is yielded if the history is too short.
         """
         since = max(self.since, now - MAX_SUBMISSION_AGE_S)
@@ -138,7 +140,7 @@ class GangHistory:
         past = [(time - since, gang) for time, gang in self._latest if time > since]
         if span_s < MIN_HISTORY_S or not past:
             return
-        skipped_s, turn = start_fraction * span_s, 0
+        skipped_s, turn = history_offset_fraction * span_s, 0
         while True:
             for after_s, gang in past:
                 if after_s >= skipped_s:

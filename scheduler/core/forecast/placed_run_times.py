@@ -56,20 +56,20 @@ def _default_scoring_with_costs(fleet: topologies.Topology, costs_json: str) -> 
 
 
 def _speed_factors_in_empty_cluster(
-    score: scorings.Scoring, tiers: bandwidths.Tiers, gang: gangs.Gang
+    scoring: scorings.Scoring, tiers: bandwidths.Tiers, gang: gangs.Gang
 ) -> paces.SpeedFactors | None:
     """Return the speed factors of a gang's placement in the empty cluster, or None if it does not fit there."""
-    answer = engine.place(snapshots.empty(score.topology), gang, score, tiers)
-    return _speed_factors_with_slowest_gpu(answer, score, tiers) if isinstance(answer, placements.Placement) else None
+    answer = engine.place(snapshots.empty(scoring.topology), gang, scoring, tiers)
+    return _speed_factors_with_slowest_gpu(answer, scoring, tiers) if isinstance(answer, placements.Placement) else None
 
 
 def _speed_factors_with_slowest_gpu(
-    placement: placements.Placement, score: scorings.Scoring, tiers: bandwidths.Tiers
+    placement: placements.Placement, scoring: scorings.Scoring, tiers: bandwidths.Tiers
 ) -> paces.SpeedFactors:
     """Return the factors that determine a gang's speed on a placement: links, crossed domains and the slowest GPU."""
-    speeds = gpu_speeds.relative_speed_by_node(score.topology, score.policy.spec.run_time.sorted_gpu_speeds)
+    speeds = gpu_speeds.relative_speed_by_node(scoring.topology, scoring.policy.spec.run_time.sorted_gpu_speeds)
     speed = min((int(speeds[grant.node]) for grant in placement.grants if grant.mask), default=0)
-    crossing = slowdowns.crossing_slowdown_of_gang(score, placement.gang, placement.grants)
-    return paces.speed_factors_of_placement(placement, score, tiers)._replace(
+    crossing = slowdowns.crossing_slowdown_of_gang(scoring, placement.gang, placement.grants)
+    return paces.speed_factors_of_placement(placement, scoring, tiers)._replace(
         crossing=crossing, speed=speed, nic_percent=0
     )

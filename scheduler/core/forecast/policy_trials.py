@@ -169,8 +169,11 @@ class PolicySimulation:
                 event = events.TopologyChanged(scoring.copy_with_empty_caches(), cordoned)
         self._simulate_event(event, step.now)
 
-    def simulate_until(self, now: float, order: int = 0) -> None:
-        """Process the gang completions and scheduler timers that come before `now`."""
+    def simulate_until(self, now: float, tie_break_order: int = 0) -> None:
+        """Process the gang completions and scheduler timers that come before `now`.
+
+        A completion exactly at `now` is included if its position in the recording is below `tie_break_order`.
+        """
         ticked = -math.inf
         while True:
             tick = self.machine.next_timer_at()
@@ -178,7 +181,7 @@ class PolicySimulation:
             if ticked < tick < min(now, end_time):
                 ticked = tick
                 self._simulate_event(events.Tick(), tick)
-            elif (end_time, end_order) < (now, order):
+            elif (end_time, end_order) < (now, tie_break_order):
                 self._finish_next_gang()
             else:
                 return
@@ -275,13 +278,16 @@ class PolicyTrial:
 
     @classmethod
     def from_machine_copies(
-        cls, machine: decision_machine.Machine, change: PolicyChange, pods: Counter[requests.PodRequest]
+        cls,
+        machine: decision_machine.Machine,
+        change: PolicyChange,
+        pod_counts_by_request: Counter[requests.PodRequest],
     ) -> PolicyTrial:
         """Start a comparison of scoring policies on two copies of the scheduler, one of them with `change` applied.
 
-        `pods` is the request mix for measuring stranded GPUs, the free GPUs that such pods cannot use.
+        `pod_counts_by_request` is the request mix for measuring stranded GPUs, the free GPUs that such pods cannot use.
         """
-        frequent = Counter({request: count for request, count in pods.items() if request.gpus})
+        frequent = Counter({request: count for request, count in pod_counts_by_request.items() if request.gpus})
         target = targets.build_workload_from_requests(frequent.most_common(KINDS_OF_PODS))
         made = cls(
             PolicySimulation(machine.copy()), PolicySimulation(machine.copy(), change), _StrandedGpuMeter(target)
@@ -301,10 +307,10 @@ class PolicyTrial:
         self.before.replay_step(step)
         self.after.replay_step(step)
 
-    def advance_and_sample_stranded_gpus(self, now: float, order: int = 0) -> None:
+    def advance_and_sample_stranded_gpus(self, now: float, tie_break_order: int = 0) -> None:
         """Advance both simulations to `now`, and sample the free GPUs that typical pods cannot use. The mean is reported."""
-        self.before.simulate_until(now, order)
-        self.after.simulate_until(now, order)
+        self.before.simulate_until(now, tie_break_order)
+        self.after.simulate_until(now, tie_break_order)
         before, after = self.before.machine.snapshot, self.after.machine.snapshot
         self._samples.append((self._stranded.count_stranded_gpus(before), self._stranded.count_stranded_gpus(after)))
 
@@ -349,10 +355,10 @@ def _mean_or_zero(values: Sequence[float]) -> float:
     return statistics.fmean(values) if values else 0.0
 
 
-def count_pods_by_request(asking: Iterable[gangs.Gang]) -> Counter[requests.PodRequest]:
+def count_pods_by_request(counted_gangs: Iterable[gangs.Gang]) -> Counter[requests.PodRequest]:
     """Count the pods of some gangs by request."""
     pods: Counter[requests.PodRequest] = Counter()
-    for role in (role for gang in asking for role in gang.roles):
+    for role in (role for gang in counted_gangs for role in gang.roles):
         pods[role.request] += role.count
     return pods
 

@@ -87,7 +87,7 @@ class QueueSimulation:
             # The debt counts from the moment at which a reservation begins.
             reserved = self.machine.reservations.of_starving_gangs
             may_begin = not reserved or node_pools.request_groups_unaffected_by(self.machine, reserved)
-            ages = self.machine.next_queue_deadline_or_review_at(self.now) if may_begin else math.inf
+            ages = self.machine.next_change_due_to_waiting_at(self.now) if may_begin else math.inf
             if ages < min(tick, arrives, ends):
                 yield self._simulate_event(events.QueueAged(), ages)
             elif tick < min(arrives, ends):
@@ -133,8 +133,8 @@ class QueueSimulation:
         if following is not None:
             heapq.heappush(self._ends, following)
 
-    def _schedule_gang_end(self, gang: gangs.Gang, decision: int, ran_s: float) -> None:
+    def _schedule_gang_end(self, gang: gangs.Gang, decision_number: int, ran_s: float) -> None:
         """Estimate when a running gang will finish, and add that end to the simulation unless it never finishes."""
         left_s = deadlines.expected_remaining_s(self.estimate_run_time_s(gang, ran_s), ran_s)
         if left_s < math.inf:
-            heapq.heappush(self._ends, End(self.now + left_s, decision, gang.name))
+            heapq.heappush(self._ends, End(self.now + left_s, decision_number, gang.name))

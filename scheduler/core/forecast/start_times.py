@@ -49,8 +49,8 @@ class StartForecast:
     median: float
     latest: float
 
-    def with_scaled_interval(self, now: float, early: float, late: float) -> StartForecast:
-        """Scale the bounds' distances from the median by `early` and `late`, on a logarithmic scale of the wait.
+    def with_scaled_interval(self, now: float, early_factor: float, late_factor: float) -> StartForecast:
+        """Scale the bounds' distances from the median by `early_factor` and `late_factor`, on a logarithmic scale of the wait.
 
         >>> StartForecast(40, 940, 1940).with_scaled_interval(0, 1.0, 2.0)
         StartForecast(earliest=40.0, median=940, latest=3940.0)
@@ -63,7 +63,7 @@ class StartForecast:
             farther = math.pow((max(0.0, time - now) + RESOLUTION_S) / wait_s, factor)
             return now + max(0.0, round(wait_s * farther - RESOLUTION_S, 3))
 
-        return StartForecast(end(self.earliest, early), self.median, end(self.latest, late))
+        return StartForecast(end(self.earliest, early_factor), self.median, end(self.latest, late_factor))
 
     def format_for_users(self, now: float) -> str:
         """Format the forecast for users, relative to `now`.
@@ -93,38 +93,42 @@ class StartForecast:
 
 def simulate_start_times_once(
     machine: decision_machine.MachineView,
-    past: past_gangs.GangHistory,
+    history: past_gangs.GangHistory,
     seed: int,
-    steps: int = MAX_SIMULATED_EVENTS,
+    max_events: int = MAX_SIMULATED_EVENTS,
     is_out_of_time: Callable[[], bool] = lambda: False,
 ) -> dict[str, float]:
     """Run one simulation with the given `seed`, and return each waiting gang's start time.
 
-    The time is infinite for a gang that does not start within `steps` events. Once `is_out_of_time` returns True, the
+    The time is infinite for a gang that does not start within `max_events` events. Once `is_out_of_time` returns True, the
     remaining starts are extrapolated.
     """
 
     def lasts(gang: gangs.Gang, ran_s: float) -> float:
         return run_time_at_quantile_s(
-            machine, past, gang, ran_s, hash_to_unit_interval(f"{seed}/{past.batch_id(gang.name)}")
+            machine, history, gang, ran_s, hash_to_unit_interval(f"{seed}/{history.batch_id(gang.name)}")
         )
 
-    coming = past.replay_submissions_as_arrivals(machine.now, hash_to_unit_interval(f"{seed}"))
+    coming = history.replay_submissions_as_arrivals(machine.now, hash_to_unit_interval(f"{seed}"))
     future = queue_simulations.QueueSimulation(
-        machine.copy(), lasts, coming, terminating_holders=past.terminating_holders
+        machine.copy(), lasts, coming, terminating_holders=history.terminating_holders
     )
-    return run_until_waiting_gangs_start(future, steps, is_out_of_time, EXTRAPOLATIONS[seed % len(EXTRAPOLATIONS)])
+    return run_until_waiting_gangs_start(future, max_events, is_out_of_time, EXTRAPOLATIONS[seed % len(EXTRAPOLATIONS)])
 
 
 def run_time_at_quantile_s(
-    machine: decision_machine.MachineView, past: past_gangs.GangHistory, gang: gangs.Gang, ran_s: float, quantile: float
+    machine: decision_machine.MachineView,
+    history: past_gangs.GangHistory,
+    gang: gangs.Gang,
+    ran_s: float,
+    quantile: float,
 ) -> float:
     """Estimate a quantile of the total run time, in seconds, of a gang that has already run for `ran_s`."""
-    if ran_s and gang.name in past.terminating_gangs:
-        return ran_s + past.terminating_gangs[gang.name]
+    if ran_s and gang.name in history.terminating_gangs:
+        return ran_s + history.terminating_gangs[gang.name]
     if ran_s >= gang_times.run_time_considered_endless_s(gang):
         return math.inf
-    if runs := past.sample_run_times_s(gang, ran_s):
+    if runs := history.sample_run_times_s(gang, ran_s):
         return run_times.estimate_quantile(runs, ran_s, quantile)
     drawn_s = machine.run_time_history.run_time_at_quantile_s(gang, ran_s, quantile)
     return (
@@ -135,19 +139,19 @@ def run_time_at_quantile_s(
 
 
 def run_until_waiting_gangs_start(
-    future: queue_simulations.QueueSimulation,
-    steps: int,
+    simulation: queue_simulations.QueueSimulation,
+    max_events: int,
     is_out_of_time: Callable[[], bool],
-    extrapolated: tuple[float, float],
+    extrapolation_settings: tuple[float, float],
 ) -> dict[str, float]:
     """Run a simulation until all gangs that are waiting now have started, and return their start times.
 
-    A time is infinite if the gang does not start within `steps` events. Once `is_out_of_time` returns True, the
-    remaining starts are extrapolated with `extrapolated`, a row of `EXTRAPOLATIONS`.
+    A time is infinite if the gang does not start within `max_events` events. Once `is_out_of_time` returns True, the
+    remaining starts are extrapolated with `extrapolation_settings`, a row of `EXTRAPOLATIONS`.
     """
-    starts = dict.fromkeys(future.machine.queue.waiting, math.inf)
+    starts = dict.fromkeys(simulation.machine.queue.waiting, math.inf)
     missing = len(starts)
-    for time, names in itertools.islice(future.simulate_events(), steps):
+    for time, names in itertools.islice(simulation.simulate_events(), max_events):
         for name in names:
             if starts.get(name) == math.inf:
                 starts[name] = time
@@ -155,8 +159,8 @@ def run_until_waiting_gangs_start(
         if not missing:
             break
         if is_out_of_time():
-            factor, overtaking = extrapolated
-            for name, start in extrapolation.extrapolate_start_times(future, overtaking):
+            factor, overtaking = extrapolation_settings
+            for name, start in extrapolation.extrapolate_start_times(simulation, overtaking):
                 if starts.get(name) == math.inf:
                     starts[name] = time + (start - time) * factor
             break

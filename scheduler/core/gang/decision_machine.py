@@ -60,11 +60,11 @@ class MachineView(state_views.StateView, Protocol):
 
     def next_eviction_check_at(self) -> float: ...
 
-    def next_queue_deadline_or_review_at(self, after: float) -> float: ...
+    def next_change_due_to_waiting_at(self, after: float) -> float: ...
 
     def is_waiting_for_missing_pods(self, name: str) -> bool: ...
 
-    def propose_eviction_offer(self, name: str, now: float) -> eviction_offers.EvictionOffer | None: ...
+    def propose_evictions_to_start_gang(self, name: str, now: float) -> eviction_offers.EvictionOffer | None: ...
 
 
 @dataclass(slots=True, eq=False, repr=False)
@@ -166,7 +166,7 @@ class Machine(machine_state.MachineState):
             self.notices.pass_at,
         )
 
-    def next_queue_deadline_or_review_at(self, after: float) -> float:
+    def next_change_due_to_waiting_at(self, after: float) -> float:
         """Return the first time after `after` at which waiting alone changes how a gang is scheduled, or infinity.
 
         This is when a gang may no longer be overtaken, the budget for idle GPU time allows another reservation, or a
@@ -183,7 +183,7 @@ class Machine(machine_state.MachineState):
                 times.append(idle_budget.reservation_postponed_until(self, entry))
         return min((time for time in times if time > after), default=math.inf)
 
-    def propose_eviction_offer(self, name: str, now: float) -> eviction_offers.EvictionOffer | None:
+    def propose_evictions_to_start_gang(self, name: str, now: float) -> eviction_offers.EvictionOffer | None:
         """Propose a preemption or defragmentation that would let a waiting gang start, without applying it.
 
         The methods in `config.offers` are tried in order. Returns None if none works.
@@ -224,7 +224,7 @@ class Machine(machine_state.MachineState):
 
     def _fire_due_timers(self, now: float) -> bool:
         """Fire the timers that are due, and return whether a scheduling pass is needed."""
-        needs_pass = gang_events.enforce_time_limits_and_reservations(self, now)
+        needs_pass = gang_events.evict_for_time_limits_and_bookings(self, now)
         needs_pass |= gang_events.requeue_gangs_after_back_off(self, now)
         search = self._next_victim_search_at <= now
         if search:

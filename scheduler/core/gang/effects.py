@@ -433,9 +433,9 @@ class Eviction(Enum):
         can finish.
     """
 
-    def as_preemption_if_same_tenant(self, victim: gangs.Gang, successor: gangs.Gang) -> Eviction:
+    def as_preemption_if_same_tenant(self, victim: gangs.Gang, preemptor: gangs.Gang) -> Eviction:
         """Return `PREEMPTED` if both gangs belong to one tenant, which cannot reclaim from itself, and otherwise this reason."""
-        return Eviction.PREEMPTED if victim.tenant == successor.tenant else self
+        return Eviction.PREEMPTED if victim.tenant == preemptor.tenant else self
 
 
 REASONS_WITH_CHOSEN_VICTIM = tuple(reason for reason in Eviction if reason.rule.chosen)

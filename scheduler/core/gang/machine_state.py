@@ -233,7 +233,7 @@ class MachineState:
                 self._usable_capacity_cache.clear()
             fleet, idle = self.scoring.topology, node_capacity.empty_cluster_snapshot(self.scoring.topology)
             fits = np.any(
-                [node_capacity.max_pods_over_alternatives(idle, pod, self.scoring.compile_request) for pod in pods],
+                [node_capacity.pod_count_upper_bound_by_node(idle, pod, self.scoring.compile_request) for pod in pods],
                 axis=0,
             )
             self._usable_capacity_cache[pods] = drain_debts.UsableCapacity(fits, int(fleet.gpus[fits].sum()))
@@ -271,10 +271,10 @@ class MachineState:
             paused=self.disruptions.paused,
             overran=self.disruptions.overran,
             claimed_share=self.gang_history.fair_share_preemptors,
-            find_unreachable_gangs=partial(exclusions.find_gangs_on_nodes_booked_against, self),
+            find_unreachable_gangs=partial(exclusions.gangs_on_nodes_booked_for_others, self),
             notices=self.notices.given,
             node_gpus=self.scoring.topology.gpus.item,
-            has_waited=share_claims.has_waited_for_fair_share(self, waiting_gang, now),
+            has_waited=share_claims.is_past_fair_share_delay(self, waiting_gang, now),
             was_evicted=waiting_gang is not None and self.gang_history.history_of(waiting_gang.name).evictions > 0,
             backfillers=evictable_backfill.find_evictable_backfillers(self, waiting_gang.name)
             if waiting_gang and is_starving
@@ -304,11 +304,11 @@ class MachineState:
         self.queue.clear_cached_rejections()
         self.best_pace_cache.clear()
 
-    def set_topology(self, compiled: scorings.Scoring) -> None:
+    def set_topology(self, new_scoring: scorings.Scoring) -> None:
         """Switch scoring and tenants to a new topology. The caller carries the allocations over."""
         if self.scoring.learned:
-            compiled = compiled.with_learned_pod_mix(self.scoring.target)
-        self.scoring = compiled.with_policy_assignment(self.scoring.assignment, self.scoring.ancestors)
+            new_scoring = new_scoring.with_learned_pod_mix(self.scoring.target)
+        self.scoring = new_scoring.with_policy_assignment(self.scoring.assignment, self.scoring.ancestors)
         self.queue.clear_cached_rejections()
         self.best_pace_cache.clear()
         self._usable_capacity_cache.clear()
@@ -347,7 +347,7 @@ class MachineState:
 
     # Adding gangs to the queue and removing them.
 
-    def enqueue_or_reject(self, gang: gangs.Gang, number: int, now: float) -> None:
+    def enqueue_or_reject(self, gang: gangs.Gang, submission_number: int, queued_since: float) -> None:
         """Queue a gang, or emit `Reject` at once if it can never fit in the cluster or in its quota."""
         gang = self.with_current_quota_charge(gang)  # The nodes may have changed during a back-off.
         refused = self.ledger.find_quota_rejection(gang)
@@ -355,24 +355,32 @@ class MachineState:
         if never is None or never.reason is not reasons.Reason.QUOTA:
             never = self.permanent_rejection(gang) or never
         if never is None:
-            self.enqueue(gang, number, now)
+            self.enqueue(gang, submission_number, queued_since)
         else:
             self.gang_history.set_run_time_estimate(gang.name, None)
             self.gang_history.set_deadline_delay_percent(gang.name, None)
             self.outbox.emit(effects.Reject(gang, never, self.outbox.because))
 
-    def enqueue(self, gang: gangs.Gang, number: int, now: float) -> None:
+    def enqueue(self, gang: gangs.Gang, submission_number: int, queued_since: float) -> None:
         """Add a gang to the queue. If it does not start, its wait reason is emitted at the end of the current event."""
         if self.config.earlier_charge:  # A gang that has lost its devices has lost its former charge too.
             gang = self.with_current_quota_charge(gang)
         percent = self.deadline_delay_percent(gang)
         if self.config.mode_rules.by_deadline:
             self.gang_history.set_deadline_delay_percent(gang.name, percent)
-        (due, lasts_s), is_recovering = self.starvation_deadline_and_run_time(gang, now), gang.name in self.recoveries
+        (due, lasts_s), is_recovering = (
+            self.starvation_deadline_and_run_time(gang, queued_since),
+            gang.name in self.recoveries,
+        )
         due = queues.RECOVERING if is_recovering else due
-        entry = self.queue.add(gang, number, now, due, lasts_s, self.is_large_enough_to_go_first(gang))
-        entry.declined_at = now if now < self.now else math.inf
-        submitted, own_s = self.gang_history.first_submission_time(gang.name, now), self._queueing_run_time_s(gang)
+        entry = self.queue.add(
+            gang, submission_number, queued_since, due, lasts_s, self.is_large_enough_to_go_first(gang)
+        )
+        entry.declined_at = queued_since if queued_since < self.now else math.inf
+        submitted, own_s = (
+            self.gang_history.first_submission_time(gang.name, queued_since),
+            self._queueing_run_time_s(gang),
+        )
         starves_at = deadlines.starvation_deadline_for_queue_mode(submitted, gang, own_s, self.config, percent)
         entry.deadline = submitted if is_recovering else starves_at
         if self.config.mode_rules.by_deadline or resumable_gangs.is_resumable(self, gang):
@@ -381,7 +389,9 @@ class MachineState:
             self.queue.set_deadline_against_lower_priorities(
                 entry, deadlines.deadline_against_lower_priorities(submitted, gang, self.config, own_s)
             )
-            self.queue.reposition_entry(entry, self.reservation_debts.has_active_reservation(number), entry.is_large)
+            self.queue.reposition_entry(
+                entry, self.reservation_debts.has_active_reservation(submission_number), entry.is_large
+            )
         if self.foreign.nominated or self.reservations.may_use_reserved_nodes_at_position(entry.key):
             entry.request_group.blocked = (
                 False  # Identical gangs may have been rejected only because of their queue position.
@@ -396,7 +406,7 @@ class MachineState:
         if not self.config.mode_rules.by_deadline:
             return 0.0, 0
         own_s, submitted = self._queueing_run_time_s(gang), self.gang_history.first_submission_time(gang.name, now)
-        lasts_s = gang_times.run_time_for_backfill_s(self, gang, own_s)
+        lasts_s = gang_times.rounded_backfill_run_time_s(self, gang, own_s)
         return deadlines.starvation_deadline(
             submitted, gang, own_s, self.config, self.deadline_delay_percent(gang)
         ), lasts_s
@@ -433,18 +443,18 @@ class MachineState:
             )
         )
 
-    def report_wait_reason_if_changed(self, entry: queues.QueueEntry, refused: reasons.Rejection) -> None:
+    def report_wait_reason_if_changed(self, entry: queues.QueueEntry, rejection: reasons.Rejection) -> None:
         """Emit a `Wait` effect for a gang, if the reason has changed significantly since the last one."""
         if refusal_changes.is_reason_change_worth_reporting(
-            entry.reported_reason, entry.furthest_reported_stage, refused.reason
+            entry.reported_reason, entry.furthest_reported_stage, rejection.reason
         ):
-            entry.reported_reason = refused.reason
+            entry.reported_reason = rejection.reason
             entry.furthest_reported_stage = max(
-                entry.furthest_reported_stage, refusal_changes.STAGE.get(refused.reason, -1)
+                entry.furthest_reported_stage, refusal_changes.STAGE.get(rejection.reason, -1)
             )
             self.outbox.emit(
                 effects.Wait(
-                    entry.gang, wait_reasons.add_gang_specific_causes(self, entry, refused), self.outbox.because
+                    entry.gang, wait_reasons.add_gang_specific_causes(self, entry, rejection), self.outbox.because
                 )
             )
 
@@ -544,33 +554,33 @@ class MachineState:
     def evict_and_requeue(
         self,
         placed: gang_allocations.PlacedGang,
-        why: effects.Eviction,
+        reason: effects.Eviction,
         now: float,
-        spared: str = "",
+        why_others_spared: str = "",
         detail: str = "",
         by: effects.Claimant | None = None,
     ) -> None:
         """Free a gang's devices, requeue it at its former position, and emit `Evict`."""
         lost_gpu_s = (
             self.build_eviction_context(now).unsaved_work_gpu_s(placed.gang.name)
-            if why in effects.REASONS_WITH_CHOSEN_VICTIM
+            if reason in effects.REASONS_WITH_CHOSEN_VICTIM
             else 0
         )
         self.free_devices_and_quota(placed.gang.name)
         self._record_eviction_and_enqueue(placed, now)
-        if why is effects.Eviction.MOVED:
+        if reason is effects.Eviction.MOVED:
             self.gang_history.set_start_time_before_moves(placed.gang.name, placed.start_time_for_quota_order)
-        evicted = effects.Evict(placed.gang, placed.placement, why, self.outbox.because, detail=detail, by=by)
-        self.outbox.emit(replace(evicted, lost_gpu_s=lost_gpu_s, spared=spared) if lost_gpu_s else evicted)
+        evicted = effects.Evict(placed.gang, placed.placement, reason, self.outbox.because, detail=detail, by=by)
+        self.outbox.emit(replace(evicted, lost_gpu_s=lost_gpu_s, spared=why_others_spared) if lost_gpu_s else evicted)
 
     def preempt_or_shrink(
         self,
         placed: gang_allocations.PlacedGang,
         kept_ranks: tuple[int, ...],
-        why: effects.Eviction,
+        reason: effects.Eviction,
         now: float,
-        spared: str = "",
-        by: effects.Claimant | None = None,
+        why_others_spared: str = "",
+        claimant: effects.Claimant | None = None,
     ) -> None:
         """Preempt a running gang: evict it or, if `kept_ranks` is not empty, shrink it to those ranks.
 
@@ -578,24 +588,24 @@ class MachineState:
         workload.
         """
         if placed.past_idle_limit and not placed.is_terminating:
-            why = effects.Eviction.IDLE
-            self.disruptions.pause_or_resume_workload_preempting(
-                run_limits.stable_workload_key(placed.gang), by.gang if by else ""
+            reason = effects.Eviction.IDLE
+            self.disruptions.set_or_lift_ban_on_preempting(
+                run_limits.stable_workload_key(placed.gang), claimant.gang if claimant else ""
             )
         elif placed.past_soft_or_idle_limit and not placed.is_terminating:
-            why = effects.Eviction.SOFT_LIMIT
+            reason = effects.Eviction.SOFT_LIMIT
             self.disruptions.record_soft_limit_overrun(placed.gang)
         if kept_ranks:
-            self.shrink_to_ranks(placed, kept_ranks, why, by)
+            self.shrink_to_ranks(placed, kept_ranks, reason, claimant)
             return
-        self.evict_and_requeue(placed, why, now, spared, by=by)
+        self.evict_and_requeue(placed, reason, now, why_others_spared, by=claimant)
 
     def shrink_to_ranks(
         self,
         placed: gang_allocations.PlacedGang,
         kept_ranks: tuple[int, ...],
-        why: effects.Eviction,
-        by: effects.Claimant | None = None,
+        reason: effects.Eviction,
+        claimant: effects.Claimant | None = None,
     ) -> None:
         """Shrink a running gang to `kept_ranks`, free the devices of its other pods, and emit the decision."""
         gang, before, kept = gangs.gang_after_shrinking(placed.gang, kept_ranks), placed.placement, set(kept_ranks)
@@ -606,20 +616,24 @@ class MachineState:
         self.capacity.release_grants([grant for rank, grant in enumerate(before.grants) if rank not in kept])
         self.increment_decision_count()
         self.register_placed_gang(replace(placed, gang=gang, placement=rest), confirmed=True)
-        self.outbox.emit(effects.Refill(gang, rest, (), self.decision_count, self.outbox.because, kept_ranks, why, by))
+        self.outbox.emit(
+            effects.Refill(gang, rest, (), self.decision_count, self.outbox.because, kept_ranks, reason, claimant)
+        )
 
     def requeue_and_emit_eviction(
         self,
         placed: gang_allocations.PlacedGang,
-        why: effects.Eviction,
+        reason: effects.Eviction,
         now: float,
         lost_gpu_s: int = 0,
-        spared: str = "",
+        why_others_spared: str = "",
     ) -> None:
         """Requeue a gang whose devices are already freed at its former position, and emit `Evict`."""
         self.notices.discard_notice(placed.gang.name)
         self._record_eviction_and_enqueue(placed, now)
-        self.outbox.emit(effects.Evict(placed.gang, placed.placement, why, self.outbox.because, lost_gpu_s, spared))
+        self.outbox.emit(
+            effects.Evict(placed.gang, placed.placement, reason, self.outbox.because, lost_gpu_s, why_others_spared)
+        )
 
     def _record_eviction_and_enqueue(self, placed: gang_allocations.PlacedGang, now: float) -> None:
         """Add an eviction to a gang's history, and put the gang back in the queue at its former position."""

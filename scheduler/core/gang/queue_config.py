@@ -102,7 +102,7 @@ class QueueConfig:
     defragment : bool
         Gangs of equal or lower priority may be moved to free capacity.
     offers : tuple of str
-        The methods that `Machine.propose_eviction_offer` may propose without applying them: ``preempt``, ``defragment``.
+        The methods that `Machine.propose_evictions_to_start_gang` may propose without applying them: ``preempt``, ``defragment``.
     move_after_s : float
         How long a gang must have run before it may be moved.
     reservation_s : float

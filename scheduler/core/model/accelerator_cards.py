@@ -42,31 +42,35 @@ def with_main_accelerators_as_gpus(machine: nodes.NodeTopology) -> nodes.NodeTop
     return replace(machine, gpus=gpus, accelerators=counted, links=nodes.Links.UNKNOWN)
 
 
-def is_requested_by_product_name(card: devices.Accelerator) -> bool:
+def is_requested_by_product_name(accelerator: devices.Accelerator) -> bool:
     """Return whether requests identify a non-GPU accelerator by its product name, and not by a kind like ``fpga``.
 
     It is False for a device plugin's slices, and for the cards in logs up to 0.6.0, which are counted by kind.
     """
-    return card.kind == card.model
+    return accelerator.kind == accelerator.model
 
 
-def _unambiguous_product_name(card: devices.Accelerator, machine: nodes.NodeTopology) -> str:
+def _unambiguous_product_name(accelerator: devices.Accelerator, machine: nodes.NodeTopology) -> str:
     """Return the name of a card's product, followed by its kind if an administrator's mapping has the name for two kinds.
 
     With a slash, the name would be taken for the resource of a device plugin.
     """
-    is_ambiguous = any(other.model == card.model and other.kind != card.kind for other in machine.accelerators)
-    return (f"{card.model}-{card.kind}" if is_ambiguous else card.model or card.kind).replace("/", "-")
+    is_ambiguous = any(
+        other.model == accelerator.model and other.kind != accelerator.kind for other in machine.accelerators
+    )
+    return (
+        f"{accelerator.model}-{accelerator.kind}" if is_ambiguous else accelerator.model or accelerator.kind
+    ).replace("/", "-")
 
 
-def _convert_accelerator_to_gpu(card: devices.Accelerator, index: int) -> devices.Gpu:
+def _convert_accelerator_to_gpu(accelerator: devices.Accelerator, index: int) -> devices.Gpu:
     return devices.Gpu(
         index,
-        devices.GpuModel(card.model, "Unknown", 0),
-        pci_bus_id=card.pci_bus_id,
-        pcie_switch=card.pcie_switch,
-        pcie_root=card.pcie_root,
-        numa=card.numa,
+        devices.GpuModel(accelerator.model, "Unknown", 0),
+        pci_bus_id=accelerator.pci_bus_id,
+        pcie_switch=accelerator.pcie_switch,
+        pcie_root=accelerator.pcie_root,
+        numa=accelerator.numa,
         shareable=False,
-        device_name=card.device_name,
+        device_name=accelerator.device_name,
     )

@@ -225,7 +225,7 @@ def is_borrowing_forbidden(annotations: Mapping[str, str]) -> bool:
     )
 
 
-def has_borrowing_setting(annotations: Mapping[str, str]) -> bool:
+def has_valid_may_borrow_annotation(annotations: Mapping[str, str]) -> bool:
     """Return whether `names.MAY_BORROW` has a valid value."""
     return (
         names.MAY_BORROW in annotations
@@ -446,12 +446,16 @@ class _AnnotationParser:
             self.faults.append(_build_annotation_error(self.where, key, "is not valid", remedy, text or "(empty)"))
 
 
-def _build_annotation_error(where: str, key: str, problem: str, remedy: str, text: str = "") -> bad_input.BadInput:
-    return bad_input.BadInput(problem, file=where, field=f"metadata.annotations[{key}]", value=text, remedy=remedy)
+def _build_annotation_error(
+    object_name: str, key: str, problem: str, remedy: str, invalid_value: str = ""
+) -> bad_input.BadInput:
+    return bad_input.BadInput(
+        problem, file=object_name, field=f"metadata.annotations[{key}]", value=invalid_value, remedy=remedy
+    )
 
 
 def _errors_for_exceeding_gang_size(
-    gang: GangAnnotations, annotations: Mapping[str, str], where: str
+    gang: GangAnnotations, annotations: Mapping[str, str], object_name: str
 ) -> Iterator[bad_input.BadInput]:
     """Yield an error for each minimum, segment size or rank that exceeds the gang size. Invalid values are skipped."""
     size = gang.gang_size
@@ -459,16 +463,18 @@ def _errors_for_exceeding_gang_size(
         if size and pods > size:
             remedy = f"write at most {size}, or raise {names.GANG_SIZE}"
             yield _build_annotation_error(
-                where, key, f"is more than {names.GANG_SIZE} {size}", remedy, annotations[key]
+                object_name, key, f"is more than {names.GANG_SIZE} {size}", remedy, annotations[key]
             )
     if size and gang.rank is not None and gang.rank >= size:
         remedy = f"write a rank from 0 to {size - 1}, or raise {names.GANG_SIZE}"
         yield _build_annotation_error(
-            where, names.RANK, f"is outside a gang of {size} pods", remedy, annotations[names.RANK]
+            object_name, names.RANK, f"is outside a gang of {size} pods", remedy, annotations[names.RANK]
         )
 
 
-def _errors_for_missing_paired_annotations(annotations: Mapping[str, str], where: str) -> Iterator[bad_input.BadInput]:
+def _errors_for_missing_paired_annotations(
+    annotations: Mapping[str, str], object_name: str
+) -> Iterator[bad_input.BadInput]:
     """Yield an error for each annotation whose required companion is missing, such as a gang name without a size."""
     pairs = (
         (names.GANG_NAME, names.GANG_SIZE),
@@ -481,5 +487,5 @@ def _errors_for_missing_paired_annotations(annotations: Mapping[str, str], where
     for key, other in pairs:
         if key in annotations and other not in annotations:
             yield _build_annotation_error(
-                where, other, f"is missing, but {key} is set", f"add {other}, or remove {key}"
+                object_name, other, f"is missing, but {key} is set", f"add {other}, or remove {key}"
             )

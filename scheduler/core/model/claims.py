@@ -199,7 +199,7 @@ def possible_mig_partitions(gpu: Gpu) -> Iterator[Partition]:
                 yield Partition(gpu, profile, start)
 
 
-def find_partition(machine: nodes.NodeTopology, gpu: int, profile: str, slices: int) -> Partition:
+def find_partition(machine: nodes.NodeTopology, gpu_index: int, profile: str, slice_mask: int) -> Partition:
     """Return the partition of a GPU with a profile that occupies exactly these memory slices and media engine.
 
     Raises
@@ -207,7 +207,9 @@ def find_partition(machine: nodes.NodeTopology, gpu: int, profile: str, slices: 
     ClaimError
         The GPU has no such partition.
     """
-    for part in possible_mig_partitions(machine.gpus[gpu]):
-        if part.profile.name == profile and part.slice_mask == slices:
+    for part in possible_mig_partitions(machine.gpus[gpu_index]):
+        if part.profile.name == profile and part.slice_mask == slice_mask:
             return part
-    raise ClaimError(f"GPU {gpu} of node {machine.name} has no partition {profile or '(no profile)'} at {slices:#x}")
+    raise ClaimError(
+        f"GPU {gpu_index} of node {machine.name} has no partition {profile or '(no profile)'} at {slice_mask:#x}"
+    )

@@ -75,9 +75,9 @@ class MigProfile:
     memory_mib: int
     engines: Engines = Engines()
 
-    def memory_slice_mask(self, start: int) -> int:
-        """Return the memory slices that an instance at `start` occupies, as a bit mask."""
-        return ((1 << self.memory_slices) - 1) << start
+    def memory_slice_mask(self, start_slice: int) -> int:
+        """Return the memory slices that an instance at `start_slice` occupies, as a bit mask."""
+        return ((1 << self.memory_slices) - 1) << start_slice
 
     def start_slices_best_first(self) -> tuple[int, ...]:
         """Return the memory slices at which this MIG profile may start, ordered to keep larger profiles possible longest.
@@ -128,13 +128,14 @@ class GpuModel:
         """Return the MIG profile called `name`, or None."""
         return next((p for p in self.mig if p.name == name), None)
 
-    def possible_mig_layouts(self, profiles: str) -> dict[int, tuple[int, ...]]:
-        """Return the possible layouts of the MIG `profiles`, joined by `PROFILE_SEPARATOR`, on one GPU, best first.
+    def possible_mig_layouts(self, joined_profile_names: str) -> dict[int, tuple[int, ...]]:
+        """Return the ways in which some MIG profiles fit together on one GPU, best first.
 
-        The result maps each combined slice mask to the masks of the individual partitions.
+        The profiles' names are joined by `PROFILE_SEPARATOR`. The result maps each combined slice mask to the masks of
+        the individual partitions.
         """
         layouts: dict[int, tuple[int, ...]] = {0: ()}
-        for name in profiles.split(PROFILE_SEPARATOR):
+        for name in joined_profile_names.split(PROFILE_SEPARATOR):
             profile = self.find_mig_profile(name)
             places = (
                 [self.partition_slice_mask(profile, start) for start in profile.start_slices_best_first()]
@@ -170,10 +171,10 @@ class GpuModel:
     def _memory_slice_count(self) -> int:
         return max((max(profile.starts, default=0) + profile.memory_slices for profile in self.mig), default=0)
 
-    def partition_memory_bits(self, profile: MigProfile, start: int) -> range:
+    def partition_memory_bit_positions(self, profile: MigProfile, start_slice: int) -> range:
         """Return the bits of a mask that stand for the memory slices of a partition."""
         step = self.memory_slices_per_mask_bit
-        return range(start // step, math.ceil((start + profile.memory_slices) / step))
+        return range(start_slice // step, math.ceil((start_slice + profile.memory_slices) / step))
 
     @property
     def has_media_engine_per_slice(self) -> bool:
@@ -185,13 +186,13 @@ class GpuModel:
         varied = any("+me.all" in profile.name or "-me" in profile.name for profile in self.mig)
         return varied and self._memory_slice_count() <= ENGINES_SHIFT * self.memory_slices_per_mask_bit
 
-    def partition_slice_mask(self, profile: MigProfile, start: int) -> int:
-        """Return the bitmask of the memory slices and media engines that a MIG partition at `start` occupies.
+    def partition_slice_mask(self, profile: MigProfile, start_slice: int) -> int:
+        """Return the bitmask of the memory slices and media engines that a MIG partition at `start_slice` occupies.
 
         `MEDIA_BIT` is the shared media engine. Per-slice engines use the bits from `ENGINES_SHIFT` on.
         """
         own, whole = (
-            sum(1 << bit for bit in self.partition_memory_bits(profile, start)),
+            sum(1 << bit for bit in self.partition_memory_bit_positions(profile, start_slice)),
             profile.compute == self.compute_slices,
         )
         media = MEDIA_BIT if "+me" in profile.name or whole else 0
@@ -268,7 +269,7 @@ class Gpu:
         """Whether several claims can share the GPU. A GPU in MIG mode is partitioned instead."""
         return self.shareable and not self.stays_in_mig_mode
 
-    def partition_device_name(self, profile: MigProfile, start: int) -> str:
+    def partition_device_name(self, profile: MigProfile, start_slice: int) -> str:
         """Device name of the MIG partition that starts at a memory slice.
 
         Examples
@@ -278,7 +279,7 @@ class Gpu:
         'gpu-3-mig-1g10gb-me-20-6'
         """
         slug = profile.name.replace(".", "").replace("+", "-")
-        return f"{self.name}{PARTITION_INFIX}{slug}-{profile.profile_id}-{start}"
+        return f"{self.name}{PARTITION_INFIX}{slug}-{profile.profile_id}-{start_slice}"
 
 
 @dataclass(frozen=True, slots=True)

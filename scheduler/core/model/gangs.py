@@ -43,13 +43,13 @@ class Segment:
         return f"{own}, {self.inner}" if self.inner else own
 
 
-def build_nested_segment(layers: Iterable[tuple[str, int]]) -> Segment | None:
+def build_nested_segment(levels_and_sizes: Iterable[tuple[str, int]]) -> Segment | None:
     """Build a nested `Segment` from (level, size) pairs, outermost first; return None if there are none.
 
     A segment is a group of consecutive pods of a role that must share one domain.
     """
     segment = None
-    for level, size in reversed(tuple(layers)):
+    for level, size in reversed(tuple(levels_and_sizes)):
         segment = Segment(size, level, segment)
     return segment
 
@@ -590,9 +590,9 @@ class Gang:
                 yield rank, role, index
                 rank += 1
 
-    def pods_at_ranks(self, wanted: Iterable[int]) -> Iterator[tuple[int, Role, int]]:
-        """Yield ``(rank, role, index within the role)`` for the `wanted` ranks, without visiting all pods."""
-        ordered, start = sorted(wanted), 0
+    def pods_at_ranks(self, ranks: Iterable[int]) -> Iterator[tuple[int, Role, int]]:
+        """Yield ``(rank, role, index within the role)`` for the `ranks` ranks, without visiting all pods."""
+        ordered, start = sorted(ranks), 0
         for role in self.roles:
             own = ordered[bisect.bisect_left(ordered, start) : bisect.bisect_left(ordered, start + role.count)]
             yield from ((rank, role, rank - start) for rank in own)
@@ -675,9 +675,9 @@ def with_excluded_domains(gang: Gang, domains: Iterable[str], only_role: str = "
     )
 
 
-def _role_with_excluded_domains(role: Role, names: frozenset[str]) -> Role:
+def _role_with_excluded_domains(role: Role, domains: frozenset[str]) -> Role:
     def close(nodes: node_constraints.NodeConstraints) -> node_constraints.NodeConstraints:
-        return replace(nodes, closed=tuple(sorted(names | set(nodes.closed))))
+        return replace(nodes, closed=tuple(sorted(domains | set(nodes.closed))))
 
     return replace(role, request=role.request.map_node_constraints(close))
 
@@ -691,9 +691,9 @@ def map_node_constraints(
     )
 
 
-def truncate_to_first_pods(gang: Gang, pods: int) -> Gang:
-    """Return `gang` reduced to its first `pods` pods by rank."""
-    roles, left = [], pods
+def truncate_to_first_pods(gang: Gang, pod_count: int) -> Gang:
+    """Return `gang` reduced to its first `pod_count` pods by rank."""
+    roles, left = [], pod_count
     for role in gang.roles:
         count = min(role.count, left)
         left -= count
@@ -701,7 +701,7 @@ def truncate_to_first_pods(gang: Gang, pods: int) -> Gang:
             whole = role.segment is None or count % role.segment.size == 0
             places = role.pinned_domains_of_pods(range(count))
             roles.append(replace(role, count=count, segment=role.segment if whole else None, places=places))
-    return replace(gang, roles=tuple(roles), min_member=min(gang.min_member, pods))
+    return replace(gang, roles=tuple(roles), min_member=min(gang.min_member, pod_count))
 
 
 def subset_without_topology_rules(gang: Gang, ranks: Collection[int]) -> Gang:

@@ -30,22 +30,22 @@ def render_node_as_json(machine: nodes.NodeTopology) -> str:
     return _render_graph_as_json(node_graphs.build_device_graph(machine))
 
 
-def render_fabric_as_dot(source: fabrics.Fabric) -> str:
+def render_fabric_as_dot(fabric: fabrics.Fabric) -> str:
     """Return the tree of domains in DOT, with the GPUs of every machine."""
-    return _render_graph_as_dot(_build_summary_tree(source), "fabric")
+    return _render_graph_as_dot(_build_summary_tree(fabric), "fabric")
 
 
-def render_fabric_as_json(source: fabrics.Fabric) -> str:
+def render_fabric_as_json(fabric: fabrics.Fabric) -> str:
     """Return the tree of domains as JSON; machines are named by kind and number of GPUs."""
-    return _render_graph_as_json(_build_summary_tree(source))
+    return _render_graph_as_json(_build_summary_tree(fabric))
 
 
-def _build_summary_tree(source: fabrics.Fabric) -> nx.DiGraph[str]:
+def _build_summary_tree(fabric: fabrics.Fabric) -> nx.DiGraph[str]:
     """Return a copy of the topology tree in which each node has only its machine model, GPU count and GPU models."""
     tree: nx.DiGraph[str] = nx.DiGraph()
-    for vertex, data in source.graph.nodes(data=True):
+    for vertex, data in fabric.graph.nodes(data=True):
         tree.add_node(vertex, kind=data["level"], **_node_summary_attributes(data.get("topology")))
-    tree.add_edges_from(source.graph.edges)
+    tree.add_edges_from(fabric.graph.edges)
     return tree
 
 
@@ -76,16 +76,16 @@ def _render_graph_as_dot(graph: nx.Graph[str], name: str) -> str:
     return "\n".join([*lines, "}"]) + "\n"
 
 
-def _gpu_count_label(data: dict[str, Any]) -> str:
-    return f"{data['gpus']} x {data['models']}" if data.get("gpus") else ""
+def _gpu_count_label(vertex_attributes: dict[str, Any]) -> str:
+    return f"{vertex_attributes['gpus']} x {vertex_attributes['models']}" if vertex_attributes.get("gpus") else ""
 
 
-def _dot_edge_attributes(data: dict[str, Any]) -> str:
+def _dot_edge_attributes(edge_attributes: dict[str, Any]) -> str:
     """Label NVLinks with their number and NUMA edges with their distance."""
-    if data.get("kind") == "nvlink":
-        return f' [label="NV{data["links"]}", penwidth=2]'
-    if data.get("kind") == "numa":
-        return f' [label="{data["distance"]}", style=dashed]'
+    if edge_attributes.get("kind") == "nvlink":
+        return f' [label="NV{edge_attributes["links"]}", penwidth=2]'
+    if edge_attributes.get("kind") == "numa":
+        return f' [label="{edge_attributes["distance"]}", style=dashed]'
     return ""
 
 

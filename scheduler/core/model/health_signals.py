@@ -119,7 +119,7 @@ def build_signal_action_table(overrides: str) -> SignalActions:
     return actions
 
 
-def signals_from_node_labels(actions: SignalActions, labels: Iterable[tuple[str, str]]) -> Iterator[tuple[str, str]]:
+def signals_with_label_values(actions: SignalActions, labels: Iterable[tuple[str, str]]) -> Iterator[tuple[str, str]]:
     """Yield the health signal and the label's value for each of a node's labels that is listed in `actions`."""
     for key, value in labels:
         yield from ((signal, value) for signal in (f"label:{key}={value}", f"label:{key}") if signal in actions)

@@ -82,9 +82,9 @@ def merge_topology_label_orders(orders: Iterable[Sequence[str]]) -> tuple[str, .
     return tuple(merged)
 
 
-def _insert_if_missing(merged: list[str], key: str, place: int) -> None:
+def _insert_if_missing(merged: list[str], key: str, index: int) -> None:
     if key not in merged:
-        merged.insert(place, key)
+        merged.insert(index, key)
 
 
 def _first_index_of_any(merged: Sequence[str], finer: Sequence[str], default: int) -> int:
@@ -110,14 +110,14 @@ def level_names_by_label(keys: Sequence[str]) -> dict[str, str]:
     return {key: name if taken.count(name) == 1 else whole[key] for key, name in short.items()}
 
 
-def level_names_by_spelling(named: Mapping[str, str]) -> dict[str, str]:
+def level_names_by_spelling(level_by_label: Mapping[str, str]) -> dict[str, str]:
     """Map every accepted spelling of a level to its name: the name, the label key, and the key's suffix if unambiguous."""
     short: dict[str, list[str]] = {}
-    for key, level in named.items():
+    for key, level in level_by_label.items():
         short.setdefault(key.rpartition("/")[2], []).append(level)
     single = {name: levels[0] for name, levels in short.items() if len(levels) == 1 and name not in ("cluster", "node")}
     always = {"cluster": "cluster", "node": "node", HOSTNAME: "node"}
-    return single | dict(named) | {level: level for level in named.values()} | always
+    return single | dict(level_by_label) | {level: level for level in level_by_label.values()} | always
 
 
 def node_domain_for_label(machine: nodes.NodeTopology, labels: Mapping[str, str], key: str) -> str:

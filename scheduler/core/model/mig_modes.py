@@ -32,9 +32,10 @@ def rules_out_mig_mode_gpus(pod: requests.PodRequest) -> bool:
 
 
 def forbid_mig_mode_if_multi_gpu(gang: gangs.Gang) -> gangs.Gang:
-    """Return the gang, changed so that it gets no GPU that stays in MIG mode, unless it needs only a single GPU.
+    """Return a copy of the gang that gets no whole GPU that stays in MIG mode.
 
-    The GPUs of its leaders and followers count too.
+    A gang that needs exactly one GPU and has no `parents` is returned unchanged. The GPUs of its leaders and
+    followers count too.
     """
     gpus = sum(role.count * role.request.gpus + (role.followers.count if role.followers else 0) for role in gang.roles)
     return (

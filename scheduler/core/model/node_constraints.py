@@ -260,9 +260,10 @@ class NodeConstraints:
         return keys | {CORDON} if is_aimed else keys
 
     def tolerates_unschedulable_node(self, taints: Collection[Taint]) -> bool:
-        """Return whether a pod may use an unschedulable node: it tolerates all `taints`, and lifecycle taints by key.
+        """Return whether a pod may use an unschedulable node: it has `taints`, and the pod tolerates them all.
 
-        See `explicitly_tolerated_taint_keys` for wildcard tolerations.
+        Taints that start with `LIFECYCLE_TAINT_PREFIX` must be tolerated by their key. See
+        `explicitly_tolerated_taint_keys` for wildcard tolerations.
         """
         named = self.explicitly_tolerated_taint_keys()
         ours = all(key in named for key, _, _ in taints if key.startswith(LIFECYCLE_TAINT_PREFIX))

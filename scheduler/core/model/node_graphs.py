@@ -157,25 +157,25 @@ def _describe_device_vertices(machine: nodes.NodeTopology) -> Iterator[tuple[str
         yield f"accelerator-{accelerator.index}", "accelerator", accelerator, 0
 
 
-def _add_pcie_path(wires: nx.Graph[str], vertex: str, place: distances.Position, mb_s: int) -> None:
+def _add_pcie_path(graph: nx.Graph[str], vertex: str, position: distances.Position, mb_s: int) -> None:
     """Add the edges from a device through its PCIe switches and host bridge to its NUMA node."""
     chain = [(vertex, "")]
-    parts = place.pcie_switch.split("/") if place.pcie_switch else []
+    parts = position.pcie_switch.split("/") if position.pcie_switch else []
     for depth in range(len(parts), 0, -1):
-        chain.append((f"switch {place.pcie_root} {'/'.join(parts[:depth])}", "pcie-switch"))
-    if place.pcie_root:
-        chain.append((f"root {place.pcie_root}", "pcie-root"))
-    chain.append((f"numa-{place.numa}", "numa") if place.numa >= 0 else (HOST, "host"))
+        chain.append((f"switch {position.pcie_root} {'/'.join(parts[:depth])}", "pcie-switch"))
+    if position.pcie_root:
+        chain.append((f"root {position.pcie_root}", "pcie-root"))
+    chain.append((f"numa-{position.numa}", "numa") if position.numa >= 0 else (HOST, "host"))
     costs = {"pcie-switch": distances.Distance.PIX, "pcie-root": distances.Distance.PHB}
     for (below, lower), (above, kind) in pairwise(chain):
         cost = distances.Distance.PXB if lower == kind else costs.get(kind, distances.Distance.NODE)
-        wires.add_node(above, kind=kind)
-        wires.add_edge(below, above, kind="pcie", cost=cost)
-    wires.edges[vertex, chain[1][0]]["mb_s"] = mb_s
+        graph.add_node(above, kind=kind)
+        graph.add_edge(below, above, kind="pcie", cost=cost)
+    graph.edges[vertex, chain[1][0]]["mb_s"] = mb_s
 
 
-def _add_nvlink_edge(wires: nx.Graph[str], a: str, b: str, links: int, gbps: float) -> None:
-    wires.add_edge(a, b, kind="nvlink", links=links, gbps=gbps, mb_s=round(links * gbps * 1000))
+def _add_nvlink_edge(graph: nx.Graph[str], a: str, b: str, links: int, gbps: float) -> None:
+    graph.add_edge(a, b, kind="nvlink", links=links, gbps=gbps, mb_s=round(links * gbps * 1000))
 
 
 def _nvswitch_link_counts_by_gpu(machine: nodes.NodeTopology) -> dict[int, int]:
@@ -187,22 +187,24 @@ def _nvswitch_link_counts_by_gpu(machine: nodes.NodeTopology) -> dict[int, int]:
     return ports if all(counts[a][b] == min(ports[a], ports[b]) for a, b in combinations(ports, 2)) else {}
 
 
-def _add_nvswitches(wires: nx.Graph[str], machine: nodes.NodeTopology, ports: dict[int, int]) -> None:
+def _add_nvswitches(graph: nx.Graph[str], machine: nodes.NodeTopology, link_count_by_gpu: dict[int, int]) -> None:
     """Add the NVSwitches to the graph, spreading each GPU's links evenly over its board, and connect the boards."""
     gbps = machine.nvlinks[0].gbps
-    boards = max(1, machine.nvswitches // max(ports.values()))
+    boards = max(1, machine.nvswitches // max(link_count_by_gpu.values()))
     per_board = machine.nvswitches // boards
     for switch in range(machine.nvswitches):
-        wires.add_node(f"nvswitch-{switch}", kind="nvswitch")
-    for position, (gpu, own) in enumerate(ports.items()):
-        board = position * boards // len(ports)
+        graph.add_node(f"nvswitch-{switch}", kind="nvswitch")
+    for position, (gpu, own) in enumerate(link_count_by_gpu.items()):
+        board = position * boards // len(link_count_by_gpu)
         for i in range(min(own, per_board)):
             _add_nvlink_edge(
-                wires,
+                graph,
                 _gpu_vertex_name(gpu),
                 f"nvswitch-{board * per_board + i}",
                 own // per_board + (i < own % per_board),
                 gbps,
             )
     for switch in range(per_board, boards * per_board):
-        _add_nvlink_edge(wires, f"nvswitch-{switch - per_board}", f"nvswitch-{switch}", len(ports) // boards, gbps)
+        _add_nvlink_edge(
+            graph, f"nvswitch-{switch - per_board}", f"nvswitch-{switch}", len(link_count_by_gpu) // boards, gbps
+        )

@@ -71,6 +71,6 @@ def is_other_gpu_driver(driver: str) -> bool:
     return _DRIVER.fullmatch(driver) is not None
 
 
-def label_args_to_disable_component(label: str) -> str:
+def disable_component_and_mig_label_args(label: str) -> str:
     """Return the `kubectl label` arguments that disable a GPU Operator component and the MIG manager on a node."""
     return f"{label}=false {DEPLOY_MIG_MANAGER}=false"

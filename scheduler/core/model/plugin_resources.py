@@ -79,13 +79,13 @@ RESOURCE_LIST_PATTERN = r"^(\s*[a-z0-9][a-z0-9.-]*/[A-Za-z0-9][A-Za-z0-9_.-]*\s*
 _extra_resources: list[str] = []
 
 
-def set_extra_accelerator_resources(listed: str) -> None:
+def set_extra_accelerator_resources(comma_separated_names: str) -> None:
     """Set which extended resources count whole accelerators, in addition to the built-in ones.
 
-    `listed` is comma-separated. Call this before the process parses any pod or node. Only the parsing depends on the
+    `comma_separated_names` is comma-separated. Call this before the process parses any pod or node. Only the parsing depends on the
     setting. Decisions use `is_plugin_resource_name`, so a log replays without it.
     """
-    _extra_resources[:] = filter(None, map(str.strip, listed.split(",")))
+    _extra_resources[:] = filter(None, map(str.strip, comma_separated_names.split(",")))
     is_accelerator_resource.cache_clear()
 
 
@@ -94,12 +94,12 @@ def whole_accelerator_resources() -> tuple[str, ...]:
     return *WHOLE_DEVICE_RESOURCES, *_extra_resources
 
 
-def is_plugin_resource_name(kind: str) -> bool:
+def is_plugin_resource_name(device_kind: str) -> bool:
     """Return whether a kind of device is a device plugin's resource name, such as ``amd.com/gpu``.
 
     The kinds that DRA drivers publish have no domain.
     """
-    return "/" in kind
+    return "/" in device_kind
 
 
 @functools.lru_cache(maxsize=1024)
@@ -117,13 +117,15 @@ def filter_accelerator_amounts(amounts: Iterable[tuple[str, int]]) -> Amounts:
     return tuple((resource, count) for resource, count in amounts if count > 0 and is_accelerator_resource(resource))
 
 
-def find_whole_gpu_resource(labels: Labels, counts: Mapping[str, int]) -> str:
+def find_whole_gpu_resource(labels: Labels, count_by_resource: Mapping[str, int]) -> str:
     """Return the resource that counts the whole accelerators of a node; "" if it has only slices, or nothing."""
-    whole = (name for name in whole_accelerator_resources() if 0 < counts.get(name, 0) <= nodes.MAX_GPUS)
-    return next((name for name in whole if name != NVIDIA_GPU or not _is_time_sliced_or_mig(labels, counts)), "")
+    whole = (name for name in whole_accelerator_resources() if 0 < count_by_resource.get(name, 0) <= nodes.MAX_GPUS)
+    return next(
+        (name for name in whole if name != NVIDIA_GPU or not _is_time_sliced_or_mig(labels, count_by_resource)), ""
+    )
 
 
-def count_physical_gpus(labels: Labels, counts: Mapping[str, int]) -> int:
+def count_physical_gpus(labels: Labels, count_by_resource: Mapping[str, int]) -> int:
     """Return how many whole accelerators a node has, also where it advertises them as time slices or MIG partitions.
 
     >>> count_physical_gpus({"nvidia.com/gpu.count": "8", "nvidia.com/gpu.replicas": "4"}, {"nvidia.com/gpu": 32})
@@ -131,15 +133,19 @@ def count_physical_gpus(labels: Labels, counts: Mapping[str, int]) -> int:
     >>> count_physical_gpus({"nvidia.com/gpu.count": "14", NVIDIA_PRODUCT: "A100-SXM4-40GB-MIG-1g.5gb"}, {"nvidia.com/gpu": 14})
     2
     """
-    plain, shared = counts.get(NVIDIA_GPU, 0), counts.get(NVIDIA_GPU + SHARED, 0)
-    parts = sum(count * gpu_fraction_per_unit(name) for name, count in counts.items() if name.startswith(MIG))
+    plain, shared = count_by_resource.get(NVIDIA_GPU, 0), count_by_resource.get(NVIDIA_GPU + SHARED, 0)
+    parts = sum(
+        count * gpu_fraction_per_unit(name) for name, count in count_by_resource.items() if name.startswith(MIG)
+    )
     if not (plain or shared or parts):
-        return next((counts[name] for name in whole_accelerator_resources() if counts.get(name, 0) > 0), 0)
+        return next(
+            (count_by_resource[name] for name in whole_accelerator_resources() if count_by_resource.get(name, 0) > 0), 0
+        )
     count = labels.get("nvidia.com/gpu.count", "")
     if (
         count.isdecimal() and int(count) and not _mig_profile_from_labels(labels)
     ):  # Otherwise the label counts partitions too.
-        in_slices = shared or parts or _is_time_sliced(labels, counts)
+        in_slices = shared or parts or _is_time_sliced(labels, count_by_resource)
         return int(count) if in_slices else min(plain, int(count))
     per_gpu = advertised_units_per_gpu(labels)
     return math.ceil(parts + Fraction(shared, per_gpu) + (plain if shared else Fraction(plain, per_gpu)))
@@ -166,13 +172,14 @@ def _time_slices_per_gpu(labels: Labels) -> int:
     return max(1, int(replicas)) if replicas.isdecimal() else 1
 
 
-def _is_time_sliced_or_mig(labels: Labels, counts: Mapping[str, int]) -> bool:
+def _is_time_sliced_or_mig(labels: Labels, count_by_resource: Mapping[str, int]) -> bool:
     """Return whether ``nvidia.com/gpu`` counts time slices or MIG partitions."""
-    return bool(_mig_profile_from_labels(labels)) or _is_time_sliced(labels, counts)
+    return bool(_mig_profile_from_labels(labels)) or _is_time_sliced(labels, count_by_resource)
 
 
-def _is_time_sliced(labels: Labels, counts: Mapping[str, int]) -> bool:
-    return _time_slices_per_gpu(labels) > 1 and not counts.get(NVIDIA_GPU + SHARED)
+def _is_time_sliced(labels: Labels, count_by_resource: Mapping[str, int]) -> bool:
+    """Return whether ``nvidia.com/gpu`` counts time slices: GPUs have replicas, and there is no ``.shared`` resource."""
+    return _time_slices_per_gpu(labels) > 1 and not count_by_resource.get(NVIDIA_GPU + SHARED)
 
 
 def gpu_model_from_labels(labels: Labels) -> devices.GpuModel:
@@ -232,8 +239,8 @@ def build_node_from_labels(name: str, labels: Labels, gpu_count: int) -> nodes.N
 
 
 @functools.cache
-def _sample_node_of_machine_model(kind: str) -> nodes.NodeTopology:
-    return catalog.build_node_of_model(kind, "template")
+def _sample_node_of_machine_model(machine_model: str) -> nodes.NodeTopology:
+    return catalog.build_node_of_model(machine_model, "template")
 
 
 def prefix_model_with_resource(resource: str, product_name: str) -> str:

@@ -263,9 +263,9 @@ class Rejection:
         """Return a copy with `causes` removed."""
         return replace(self, causes=tuple(own for own in self.causes if own not in causes))
 
-    def get_fact_of_cause(self, reason: str, name: str) -> Any:
-        """Return the message argument `name` of this rejection's first cause whose code is `reason`, or None."""
-        return next((cause.get_fact(name) for cause in self.causes if cause.reason == reason), None)
+    def message_argument_of_cause(self, reason: str, argument_name: str) -> Any:
+        """Return the message argument `argument_name` of this rejection's first cause whose code is `reason`, or None."""
+        return next((cause.get_fact(argument_name) for cause in self.causes if cause.reason == reason), None)
 
     def has_cause_from_source(self, source: Source) -> bool:
         """Return whether any cause, including nested ones, has the given constraint source."""

@@ -47,15 +47,17 @@ class DeviceConstraint:
     sets: int = 1
     takes: tuple[tuple[int, str, int], ...] = ()
 
-    def numa_resources_consumed(self, numas: Sequence[int], sets: int) -> tuple[tuple[str, int], ...]:
-        """Return the per-NUMA-node resources, such as CPUs, that `sets` sets of devices consume.
+    def numa_resources_consumed(
+        self, numa_node_of_each_gpu: Sequence[int], device_set_count: int
+    ) -> tuple[tuple[str, int], ...]:
+        """Return the per-NUMA-node resources, such as CPUs, that `device_set_count` sets of devices consume.
 
-        `numas` has the NUMA node of each of their GPUs.
+        `numa_node_of_each_gpu` has the NUMA node of each of their GPUs.
         """
         each = (
-            (name, amount * sets * numas.count(numa) // len(numas))
+            (name, amount * device_set_count * numa_node_of_each_gpu.count(numa) // len(numa_node_of_each_gpu))
             for numa, name, amount in self.takes
-            if numa in numas
+            if numa in numa_node_of_each_gpu
         )
         return tuple(each)
 
@@ -121,9 +123,9 @@ PARTS = "parts of "
 DEVICE_PARTS = 1_000_000
 
 
-def device_share_resource_name(what: str, per_node: int) -> str:
+def device_share_resource_name(device_or_capacity: str, per_node: int) -> str:
     """Return the name of the synthetic resource for shares of another driver's device or capacity."""
-    return f"{PARTS}{what}{PER_NODE_SEPARATOR}{per_node}"
+    return f"{PARTS}{device_or_capacity}{PER_NODE_SEPARATOR}{per_node}"
 
 
 DISK_USES = "uses of disk "
@@ -193,7 +195,10 @@ def parse_resource_name(name: str) -> Resource:
 
 
 def normalize_host_port_resource(name: str) -> str:
-    """Map a host port resource to the name of its address resource, so both compare equal. Other names are unchanged."""
+    """Return one common name for the two synthetic resources that model a host port. Other names are unchanged.
+
+    A port's one-per-node resource maps to the resource that counts the port's addresses, so both compare equal.
+    """
     what = parse_resource_name(name)
     return f"{ADDRESSES}port {what.subject}" if what.kind is ResourceKind.HOST_PORT else name
 
@@ -329,11 +334,13 @@ class PodRequest:
             return 0
         return self.gpus * self.gpu_milli
 
-    def resources_consumed_with_gpus(self, gpus: Sequence[devices.Gpu], mask: int) -> tuple[tuple[str, int], ...]:
-        """Return the node resources that the pod takes if it gets those of a node's `gpus` that are in `mask`."""
+    def resources_consumed_with_gpus(
+        self, gpus: Sequence[devices.Gpu], granted_gpu_mask: int
+    ) -> tuple[tuple[str, int], ...]:
+        """Return the node resources that the pod takes if it gets those of a node's `gpus` that are in `granted_gpu_mask`."""
         if not (self.device_constraints and (rule := self.device_constraints[0]).takes):
             return self.resources
-        numas = [gpu.numa for gpu in gpus if mask >> gpu.index & 1]
+        numas = [gpu.numa for gpu in gpus if granted_gpu_mask >> gpu.index & 1]
         return tuple(sorted((*self.resources, *rule.numa_resources_consumed(numas, rule.sets))))
 
     def map_node_constraints(

@@ -39,7 +39,7 @@ class SpreadCounter[Domain: (int, str)]:
         return min(self.pods.values(), default=0)
 
     @property
-    def fixed_pod_limit_per_domain(self) -> int:
+    def absolute_pod_limit_per_domain(self) -> int:
         """The most pods that a domain may hold, however many the other domains hold.
 
         It is `max_pods`, lowered to `max_skew` while there are fewer domains than ``minDomains``.
@@ -52,12 +52,12 @@ class SpreadCounter[Domain: (int, str)]:
         """The highest pod count that a domain may reach by receiving a pod, given the current global minimum."""
         return self.pod_limit_given_minimum(self.pods_in_emptiest_domain)
 
-    def pod_limit_given_minimum(self, minimum: int) -> int:
-        """Return the per-domain pod limit if the emptiest domain had `minimum` pods."""
+    def pod_limit_given_minimum(self, emptiest_domain_pods: int) -> int:
+        """Return the per-domain pod limit if the emptiest domain had `emptiest_domain_pods` pods."""
         return (
-            min(minimum + self.max_skew, self.fixed_pod_limit_per_domain)
+            min(emptiest_domain_pods + self.max_skew, self.absolute_pod_limit_per_domain)
             if self.max_skew
-            else self.fixed_pod_limit_per_domain
+            else self.absolute_pod_limit_per_domain
         )
 
     def full_domains(self, self_match: bool = True) -> list[Domain]:

@@ -51,13 +51,19 @@ def list_uniform_variants(gang: gangs.Gang) -> Iterator[GangVariant]:
         yield GangVariant(replace(gang, roles=roles), tuple(choices))
 
 
-def request_by_alternative_index(pod: requests.PodRequest, pick: int) -> requests.PodRequest:
-    """Return alternative number `pick` of a request. Number 0 is the primary request without its alternatives."""
-    return replace(pod, alternatives=(), mixes=False) if not pick else pod.alternatives[pick - 1]
+def request_by_alternative_index(pod: requests.PodRequest, alternative_index: int) -> requests.PodRequest:
+    """Return alternative number `alternative_index` of a request. Number 0 is the primary request without its alternatives."""
+    return (
+        replace(pod, alternatives=(), mixes=False) if not alternative_index else pod.alternatives[alternative_index - 1]
+    )
 
 
 def can_mix_alternatives(role: gangs.Role) -> bool:
-    """Return whether a role's pods may use different alternatives, because no constraint applies to them as a group."""
+    """Return whether a role's pods may use different alternative requests, as no constraint binds them as a group.
+
+    They may not if the role has a required level, a `segment`, a `spread` or `places`, or if its request or any
+    alternative has `caps`.
+    """
     together = role.constraint.required or role.segment or role.spread or role.places
     capped = any(pod.caps for pod in (role.request, *role.request.alternatives))
     return not (together or capped)

@@ -175,7 +175,7 @@ def predict_gang_bandwidths(  # noqa: PLR0913
     tiers: Tiers,
     nodes: Ints,
     masks: Ints,
-    starts: Ints,
+    gang_offsets: Ints,
     as_one_fabric: bool = False,
     nics: Sequence[int] = (),
 ) -> Ints:
@@ -187,7 +187,7 @@ def predict_gang_bandwidths(  # noqa: PLR0913
         Nodes of all gangs, one gang after the other, ascending and without duplicates inside a gang.
     masks : ndarray of int64, shape (P,)
         GPUs of the gang on each node; 0 if it uses only the CPU there.
-    starts : ndarray of int64, shape (Q,)
+    gang_offsets : ndarray of int64, shape (Q,)
         Where each gang begins; every gang has at least one node.
     as_one_fabric : bool
         Count all multi-node NVLink fabrics as one, for a caller that prices leaving them by itself.
@@ -217,40 +217,40 @@ def predict_gang_bandwidths(  # noqa: PLR0913
                 snapshot_fleet, int(snapshot_fleet.shape[nodes[row]]), int(masks[row]), nic_mask
             )
     used = gpus > 0
-    inside = np.minimum.reduceat(np.where(gpus > 1, ring, NO_LIMIT), starts)
-    count = np.add.reduceat(used.astype(np.int64), starts)
-    total = np.add.reduceat(gpus, starts)
-    outside = np.full(len(starts), NO_LIMIT, dtype=np.int64)
+    inside = np.minimum.reduceat(np.where(gpus > 1, ring, NO_LIMIT), gang_offsets)
+    count = np.add.reduceat(used.astype(np.int64), gang_offsets)
+    total = np.add.reduceat(gpus, gang_offsets)
+    outside = np.full(len(gang_offsets), NO_LIMIT, dtype=np.int64)
     if (count > 1).any():
         if as_one_fabric:
-            table = replace(table, fabric=fabrics.fabric_indices_if_all_merged(snapshot_fleet))
-        outside = _inter_node_bandwidths(snapshot_fleet, table, tiers, nodes, np.where(used, nic, -1), starts)
+            table = replace(table, fabric=fabrics.merged_nvlink_fabric_index_by_node(snapshot_fleet))
+        outside = _inter_node_bandwidths(snapshot_fleet, table, tiers, nodes, np.where(used, nic, -1), gang_offsets)
     answer = np.where(count > 1, np.minimum(inside, outside), inside)
     return np.where(total > 1, answer, 0)
 
 
 def _inter_node_bandwidths(
-    fleet: topologies.Topology, table: BandwidthTables, tiers: Tiers, nodes: Ints, nic: Ints, starts: Ints
+    fleet: topologies.Topology, table: BandwidthTables, tiers: Tiers, nodes: Ints, nic_mb_s: Ints, gang_offsets: Ints
 ) -> Ints:
-    """Return each gang's inter-node bandwidth in MB/s. `nic` is -1 on nodes where the gang has no GPUs."""
+    """Return each gang's inter-node bandwidth in MB/s. `nic_mb_s` is -1 on nodes where the gang has no GPUs."""
     gang = np.zeros(len(nodes), dtype=np.int64)
-    gang[starts[1:]] = 1
+    gang[gang_offsets[1:]] = 1
     np.cumsum(gang, out=gang)
-    rows = np.flatnonzero(nic >= 0)
-    gang, nodes, nic = gang[rows], nodes[rows], nic[rows]
+    rows = np.flatnonzero(nic_mb_s >= 0)
+    gang, nodes, nic_mb_s = gang[rows], nodes[rows], nic_mb_s[rows]
     fabric = table.fabric[nodes]
     groups = gang * (len(table.fabric) * 2) + np.where(fabric < 0, len(table.fabric) + nodes, fabric)
     keys, member = np.unique(groups, return_inverse=True)
     sums = np.zeros(len(keys), dtype=np.int64)
-    np.add.at(sums, member, nic)
+    np.add.at(sums, member, nic_mb_s)
     owner = keys // (len(table.fabric) * 2)
-    slowest = np.full(len(starts), NO_LIMIT, dtype=np.int64)
+    slowest = np.full(len(gang_offsets), NO_LIMIT, dtype=np.int64)
     np.minimum.at(slowest, owner, sums)
-    parts = np.bincount(owner, minlength=len(starts))
-    link = np.full(len(starts), NO_LIMIT, dtype=np.int64)
+    parts = np.bincount(owner, minlength=len(gang_offsets))
+    link = np.full(len(gang_offsets), NO_LIMIT, dtype=np.int64)
     np.minimum.at(link, gang, table.link[fleet.shape[nodes]])
-    first = np.searchsorted(gang, np.arange(len(starts)))
-    last = np.searchsorted(gang, np.arange(len(starts)), side="right") - 1
+    first = np.searchsorted(gang, np.arange(len(gang_offsets)))
+    last = np.searchsorted(gang, np.arange(len(gang_offsets)), side="right") - 1
     factor = tiers.oversubscription_by_level(fleet.tree)[
         fleet.tree.lowest_common_domain_levels(nodes[np.minimum(first, len(nodes) - 1)], nodes[last])
     ]
@@ -260,13 +260,13 @@ def _inter_node_bandwidths(
     return np.where(parts == 1, link, network)
 
 
-def max_bandwidth_across_fabrics[Number: (int, Ints)](link_mb_s: Number, count: Number) -> Number:
-    """Return the highest bus bandwidth, in MB/s, of a collective that spans `count` multi-node NVLink fabrics.
+def max_bandwidth_across_fabrics[Number: (int, Ints)](link_mb_s: Number, fabric_count: Number) -> Number:
+    """Return the highest bus bandwidth, in MB/s, of a collective that spans `fabric_count` multi-node NVLink fabrics.
 
-    `count` is at least two. Each fabric reduces its own data first, and then sends only the other fabrics' share,
+    `fabric_count` is at least two. Each fabric reduces its own data first, and then sends only the other fabrics' share,
     ``(count - 1) / count``.
     """
-    return link_mb_s * EXCHANGE_PERCENT * count // (100 * (count - 1))
+    return link_mb_s * EXCHANGE_PERCENT * fabric_count // (100 * (fabric_count - 1))
 
 
 def bandwidth_between_colocated_pods(fleet: topologies.Topology, grants: Sequence[snapshots.Grant]) -> int:
@@ -314,14 +314,14 @@ def _compute_untabulated_bandwidths(fleet: topologies.Topology, layout_index: in
 
 @lru_cache(maxsize=256)
 def _tabulate_network_bandwidths(
-    tables: subsets.GpuSubsetTables, gpus: int, network_mb_s: int, has_working_nic: bool
+    tables: subsets.GpuSubsetTables, gpu_count: int, network_mb_s: int, has_working_nic: bool
 ) -> Ints:
     """Tabulate, for every subset of a node's GPUs, the bandwidth at which those GPUs reach other nodes.
 
     The cache is keyed by `tables`, because a `NodeShape` is recreated whenever its first node changes.
     """
     return np.array(
-        [_compute_network_bandwidth(tables, network_mb_s, has_working_nic, mask) for mask in range(1 << gpus)],
+        [_compute_network_bandwidth(tables, network_mb_s, has_working_nic, mask) for mask in range(1 << gpu_count)],
         dtype=np.int64,
     )
 
@@ -332,13 +332,13 @@ def network_bandwidth_of_gpus(hardware_layout: shapes.NodeShape, mask: int) -> i
 
 
 @fleet_caches.cache_per_topology(1 << 14)
-def _bandwidth_through_nics(fleet: topologies.Topology, layout_index: int, mask: int, nics: int) -> int:
-    """Return the bandwidth at which the GPUs of a mask reach other nodes through the NICs of the mask `nics`."""
+def _bandwidth_through_nics(fleet: topologies.Topology, layout_index: int, gpu_mask: int, nic_mask: int) -> int:
+    """Return the bandwidth at which the GPUs of a mask reach other nodes through the NICs of the mask `nic_mask`."""
     machine, wires, total = fleet.shapes[layout_index].machine, fleet.shapes[layout_index].tables.wires, 0
-    for nic in (nic for nic in machine.nics if nics >> nic.index & 1):
+    for nic in (nic for nic in machine.nics if nic_mask >> nic.index & 1):
         rate = nic.gbps * 125 or machine.network_mb_s or HOST_NETWORK_MB_S  # Other drivers publish no speed.
-        total += rate * _nic_bandwidth_percent_reaching_gpus(fleet.shapes[layout_index], mask, nic.index) // 100
-    return min(total, sum(mb_s for gpu, mb_s in enumerate(wires.slot_mbps) if mask >> gpu & 1))
+        total += rate * _nic_bandwidth_percent_reaching_gpus(fleet.shapes[layout_index], gpu_mask, nic.index) // 100
+    return min(total, sum(mb_s for gpu, mb_s in enumerate(wires.slot_mbps) if gpu_mask >> gpu & 1))
 
 
 def usable_nic_bandwidth_percent(fleet: topologies.Topology, grant: snapshots.Grant) -> int:
@@ -395,41 +395,41 @@ def uses_assumed_gpu_links(fleet: topologies.Topology, grants: Iterable[snapshot
 def choose_gpu_masks_by_node(
     snapshot: snapshots.Snapshot,
     rule: scoring_policies.DeviceRule,
-    eligible: NDArray[np.uint32],
+    eligible_gpu_masks: NDArray[np.uint32],
     nodes: Ints,
-    gpus: Ints,
+    gpu_counts: Ints,
 ) -> Ints:
-    """Return, for each of `nodes`, the bitmask of the free GPUs that pods with `gpus` GPUs in total would get there.
+    """Return, for each of `nodes`, the bitmask of the free GPUs that pods with `gpu_counts` GPUs in total would get there.
 
     Parameters
     ----------
-    eligible : ndarray, shape (N,)
+    eligible_gpu_masks : ndarray, shape (N,)
         The demand's eligible masks.
     nodes, gpus : ndarray of int64, shape (P,)
     """
     fleet, table = snapshot.topology, build_bandwidth_tables(snapshot.topology, rule)
-    free = (snapshot.free_mask[nodes] & eligible[nodes]).astype(np.int64)
+    free = (snapshot.free_mask[nodes] & eligible_gpu_masks[nodes]).astype(np.int64)
     layout_indices = fleet.shape[nodes]
     dense = table.dense[layout_indices]
-    rows = np.where(dense, table.union_start[layout_indices] + gpus * table.masks[layout_indices] + free, 0)
+    rows = np.where(dense, table.union_start[layout_indices] + gpu_counts * table.masks[layout_indices] + free, 0)
     masks = table.union.take(rows, mode="clip")
     for row in np.flatnonzero(~dense).tolist():
         masks[row] = device_choice.choose_combined_gpu_mask(
-            fleet.shapes[int(layout_indices[row])], int(gpus[row]), int(free[row]), rule
+            fleet.shapes[int(layout_indices[row])], int(gpu_counts[row]), int(free[row]), rule
         )
     return masks
 
 
 def _tabulate_chosen_gpu_masks(
-    fleet: topologies.Topology, gpus: int, rule: scoring_policies.DeviceRule, row: int
+    fleet: topologies.Topology, gpu_count: int, rule: scoring_policies.DeviceRule, layout_index: int
 ) -> Ints:
     """Tabulate which GPUs pods would get on one node type, for every GPU count and set of free GPUs, as a flat array."""
     if rule == "best-subset":
-        return fleet.shapes[row].best_gpu_mask_table.astype(np.int64).ravel()
-    table = np.zeros((gpus + 1, 1 << gpus), dtype=np.int64)
-    for free in range(1 << gpus):
+        return fleet.shapes[layout_index].best_gpu_mask_table.astype(np.int64).ravel()
+    table = np.zeros((gpu_count + 1, 1 << gpu_count), dtype=np.int64)
+    for free in range(1 << gpu_count):
         mask = 0
-        for count, bit in enumerate((b for b in range(gpus) if free >> b & 1), start=1):
+        for count, bit in enumerate((b for b in range(gpu_count) if free >> b & 1), start=1):
             mask |= 1 << bit
             table[count, free] = mask
     return table.ravel()

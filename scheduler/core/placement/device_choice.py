@@ -21,11 +21,11 @@ def choose_devices_on_node(
     snapshot: snapshots.Snapshot,
     pod: demands.CompiledRequest,
     node: int,
-    count: int,
+    pod_count: int,
     rule: scoring_policies.DeviceRule,
     gpu: int = -1,
 ) -> list[snapshots.Grant]:
-    """Choose devices for `count` identical pods on one node, and return their grants in rank order.
+    """Choose devices for `pod_count` identical pods on one node, and return their grants in rank order.
 
     Parameters
     ----------
@@ -48,21 +48,21 @@ def choose_devices_on_node(
     chooses from the devices that the earlier pods left.
     """
     if pod.groups is not None:
-        return _choose_under_attribute_constraints(snapshot, pod, node, count, rule)
+        return _choose_under_attribute_constraints(snapshot, pod, node, pod_count, rule)
     match pod.kind:
         case requests.RequestKind.CPU:
-            parts: Iterable[tuple[int, tuple[int, ...]]] = ((0, ()),) * count
+            parts: Iterable[tuple[int, tuple[int, ...]]] = ((0, ()),) * pod_count
         case _ if pod.parts:
-            parts = _choose_gpus_for_several_selectors(snapshot, pod, node, count, rule, gpu)
+            parts = _choose_gpus_for_several_selectors(snapshot, pod, node, pod_count, rule, gpu)
         case requests.RequestKind.WHOLE if pod.nics and rule == "best-subset":
-            return list(_choose_whole_gpus_with_nics(snapshot, pod, [node], [count]))
+            return list(_choose_whole_gpus_with_nics(snapshot, pod, [node], [pod_count]))
         case requests.RequestKind.WHOLE:
             free = int(snapshot.free_mask[node]) & int(pod.eligible[node])
-            parts = divide_gpus_among_pods(_hardware_layout_of_node(snapshot, node), pod.gpus, count, free, rule)
+            parts = divide_gpus_among_pods(_hardware_layout_of_node(snapshot, node), pod.gpus, pod_count, free, rule)
         case requests.RequestKind.SHARE:
-            parts = _choose_gpus_for_fractional_pods(snapshot, pod, node, count, rule, gpu)
+            parts = _choose_gpus_for_fractional_pods(snapshot, pod, node, pod_count, rule, gpu)
         case requests.RequestKind.MIG:
-            return _choose_mig_devices(snapshot, pod, node, count, rule)
+            return _choose_mig_devices(snapshot, pod, node, pod_count, rule)
     milli, sharing = pod.gpu_milli if pod.gpus else 0, pod.request.sharing
     nics = _choose_nearest_nics(snapshot, pod, node, [mask for mask, _ in parts]) if pod.nics else None
     cpu, memory, more, rest = pod.cpu_milli, pod.memory_mib, pod.request.accelerators, pod.request.resources
@@ -127,14 +127,18 @@ def _choose_whole_gpus_with_nics(
         if len(choice.parts) < count:
             raise snapshots.InvariantError(f"node {node} has too few GPUs or NICs left for {count} pods")
         for mask, nics in choice.parts:
-            order = _gpu_ring_order(_hardware_layout_of_node(snapshot, node).tables, mask)
+            order = _ring_order_unless_ascending(_hardware_layout_of_node(snapshot, node).tables, mask)
             yield snapshots.Grant(node, mask, snapshots.FULL, cpu, memory, (), order, nics, more, 1, rest)
 
 
 def divide_gpus_among_pods(
-    hardware_layout: shapes.NodeShape, gpus: int, count: int, free: int, rule: scoring_policies.DeviceRule
+    hardware_layout: shapes.NodeShape,
+    gpus_per_pod: int,
+    pod_count: int,
+    free_gpu_mask: int,
+    rule: scoring_policies.DeviceRule,
 ) -> GpusByPod:
-    """Divide the GPUs of the mask `free` among `count` pods of `gpus` each.
+    """Divide the GPUs of the mask `free_gpu_mask` among `pod_count` pods of `gpus_per_pod` each.
 
     Notes
     -----
@@ -143,44 +147,52 @@ def divide_gpus_among_pods(
     the ring of the whole gives the order; (3) the pods in the order in which that ring meets them first, so that
     consecutive ranks are neighbours.
     """
-    return _divide_gpus_cached(hardware_layout.tables, gpus, count, free, rule)
+    return _divide_gpus_cached(hardware_layout.tables, gpus_per_pod, pod_count, free_gpu_mask, rule)
 
 
 @lru_cache(maxsize=1 << 16)  # Not keyed by the layout, which is recreated whenever its first node changes.
 def _divide_gpus_cached(
-    tables: subsets.GpuSubsetTables, gpus: int, count: int, free: int, rule: scoring_policies.DeviceRule
+    tables: subsets.GpuSubsetTables,
+    gpus_per_pod: int,
+    pod_count: int,
+    free_gpu_mask: int,
+    rule: scoring_policies.DeviceRule,
 ) -> GpusByPod:
     """Do the work of `divide_gpus_among_pods`, and cache the result."""
-    if free.bit_count() < gpus * count:
-        raise snapshots.InvariantError(f"{count} pods of {gpus} GPUs do not fit into the GPU mask {free:#b}")
+    if free_gpu_mask.bit_count() < gpus_per_pod * pod_count:
+        raise snapshots.InvariantError(
+            f"{pod_count} pods of {gpus_per_pod} GPUs do not fit into the GPU mask {free_gpu_mask:#b}"
+        )
     if rule == "first-fit":
-        return tuple((mask, ()) for mask in _first_fit_gpu_masks(free, gpus, count))
-    if gpus == 1:
-        return tuple((1 << index, ()) for index in tables.gpus_in_ring_order(tables.best_free_gpu_mask(count, free)))
+        return tuple((mask, ()) for mask in _first_fit_gpu_masks(free_gpu_mask, gpus_per_pod, pod_count))
+    if gpus_per_pod == 1:
+        return tuple(
+            (1 << index, ()) for index in tables.gpus_in_ring_order(tables.best_free_gpu_mask(pod_count, free_gpu_mask))
+        )
     return tuple(
-        (mask, _gpu_ring_order(tables, mask))
-        for mask, _ in localities.choose_fastest_devices(tables, gpus, 0, count, free, 0).parts
+        (mask, _ring_order_unless_ascending(tables, mask))
+        for mask, _ in localities.choose_fastest_devices(tables, gpus_per_pod, 0, pod_count, free_gpu_mask, 0).parts
     )
 
 
 def choose_combined_gpu_mask(
-    hardware_layout: shapes.NodeShape, gpus: int, free: int, rule: scoring_policies.DeviceRule
+    hardware_layout: shapes.NodeShape, gpu_count: int, free_gpu_mask: int, rule: scoring_policies.DeviceRule
 ) -> int:
-    """Return the bitmask of the `gpus` GPUs that a node's pods would get from `free`, all together."""
+    """Return the bitmask of the `gpu_count` GPUs that a node's pods would get from `free_gpu_mask`, all together."""
     return (
-        hardware_layout.best_free_gpu_mask(gpus, free)
+        hardware_layout.best_free_gpu_mask(gpu_count, free_gpu_mask)
         if rule == "best-subset"
-        else _first_fit_gpu_masks(free, gpus, 1)[0]
+        else _first_fit_gpu_masks(free_gpu_mask, gpu_count, 1)[0]
     )
 
 
-def _first_fit_gpu_masks(free: int, gpus: int, count: int) -> list[int]:
-    """Return a GPU bitmask for each of `count` pods. Each takes the `gpus` lowest indices that are left of `free`."""
-    indices = [i for i in range(free.bit_length()) if free >> i & 1]
-    return [sum(1 << i for i in indices[p * gpus : (p + 1) * gpus]) for p in range(count)]
+def _first_fit_gpu_masks(free_gpu_mask: int, gpus_per_pod: int, pod_count: int) -> list[int]:
+    """Return a GPU bitmask for each of `pod_count` pods. Each takes the `gpus_per_pod` lowest indices that are left of `free_gpu_mask`."""
+    indices = [i for i in range(free_gpu_mask.bit_length()) if free_gpu_mask >> i & 1]
+    return [sum(1 << i for i in indices[p * gpus_per_pod : (p + 1) * gpus_per_pod]) for p in range(pod_count)]
 
 
-def _gpu_ring_order(tables: subsets.GpuSubsetTables, mask: int) -> tuple[int, ...]:
+def _ring_order_unless_ascending(tables: subsets.GpuSubsetTables, mask: int) -> tuple[int, ...]:
     """Return the GPUs of a bitmask in the order of their fastest ring for collectives, or () if that order is ascending."""
     ring = tables.gpus_in_ring_order(mask)
     return () if list(ring) == sorted(ring) else ring
@@ -196,9 +208,9 @@ def _choose_gpus_for_fractional_pods(
     node: int,
     count: int,
     rule: scoring_policies.DeviceRule,
-    gpu: int,
+    preselected_gpu: int,
 ) -> list[tuple[int, tuple[int, ...]]]:
-    """Choose a GPU for each of `count` pods that request a fraction of one. The preselected `gpu` is only for the first."""
+    """Choose a GPU for each of `count` pods that request a fraction of one. The preselected `preselected_gpu` is only for the first."""
     free: list[int] = snapshot.free_milli_for_sharing_mode(pod.request.sharing, node).tolist()
     suits = [g for g in range(len(free)) if int(pod.eligible[node]) >> g & 1]
     parts: list[tuple[int, tuple[int, ...]]] = []
@@ -210,8 +222,8 @@ def _choose_gpus_for_fractional_pods(
         fitting = [g for g in suits if free[g] >= pod.gpu_milli]
         if not fitting:
             raise snapshots.InvariantError(f"no GPU of node {node} has {pod.gpu_milli} milli left")
-        if gpu in fitting:
-            chosen = gpu
+        if preselected_gpu in fitting:
+            chosen = preselected_gpu
         elif rule == "first-fit":
             chosen = fitting[0]
         else:
@@ -220,7 +232,7 @@ def _choose_gpus_for_fractional_pods(
         free_nics ^= hardware_layout.best_free_nic_mask(1 << chosen, pod.nics, free_nics)
         free[chosen] -= pod.gpu_milli
         parts.append((1 << chosen, ()))
-        gpu = -1
+        preselected_gpu = -1
     return parts
 
 
@@ -230,7 +242,7 @@ def _choose_gpus_for_several_selectors(
     node: int,
     count: int,
     rule: scoring_policies.DeviceRule,
-    gpu: int,
+    preselected_gpu: int,
 ) -> list[tuple[int, tuple[int, ...]]]:
     """Choose GPUs for `count` pods that each request several sets of GPUs with different selectors.
 
@@ -249,13 +261,13 @@ def _choose_gpus_for_several_selectors(
         best = localities.choose_fastest_devices(hardware_layout.tables, pod.gpus, pod.nics, count, usable, nics).gpus
         liked = list(dict.fromkeys((*hardware_layout.gpus_in_ring_order(best), *liked)))
     else:
-        liked.sort(key=lambda g: (g != gpu, 0 if rule == "first-fit" else free[g]))
+        liked.sort(key=lambda g: (g != preselected_gpu, 0 if rule == "first-fit" else free[g]))
     wishes = [[g for g in liked if int(suiting[node]) >> g & 1] for gpus, suiting in pod.parts for _ in range(gpus)]
     matched = matchings.match_requests_to_gpus(wishes, count, [milli // pod.gpu_milli for milli in free])
     if matched is None:
         raise snapshots.InvariantError(f"node {node} has no GPUs left for the parts of {count} pods")
     masks = [_union_of_masks(1 << g for g in gpus) for gpus in matched]
-    return [(mask, _gpu_ring_order(hardware_layout.tables, mask) if whole else ()) for mask in masks]
+    return [(mask, _ring_order_unless_ascending(hardware_layout.tables, mask) if whole else ()) for mask in masks]
 
 
 def _choose_mig_devices(
@@ -293,11 +305,15 @@ def _choose_mig_devices(
 
 
 def _split_into_single_mig_partitions(
-    hardware_layout: shapes.NodeShape, profiles: str, places: Sequence[tuple[int, int]]
+    hardware_layout: shapes.NodeShape, profiles: str, gpu_and_slice_masks: Sequence[tuple[int, int]]
 ) -> tuple[tuple[int, int], ...]:
     """Split slice masks that cover several MIG profiles together into one ``(GPU, slice mask)`` per partition."""
     gpus = hardware_layout.machine.gpus
-    return tuple((gpu, own) for gpu, slices in places for own in gpus[gpu].model.possible_mig_layouts(profiles)[slices])
+    return tuple(
+        (gpu, own)
+        for gpu, slices in gpu_and_slice_masks
+        for own in gpus[gpu].model.possible_mig_layouts(profiles)[slices]
+    )
 
 
 def _choose_under_attribute_constraints(
@@ -339,50 +355,55 @@ def _choose_under_attribute_constraints(
 
 
 def _allocate_from_distinct_groups(
-    work: snapshots.Snapshot, pod: demands.CompiledRequest, node: int, rule: scoring_policies.DeviceRule
+    scratch_snapshot: snapshots.Snapshot, pod: demands.CompiledRequest, node: int, rule: scoring_policies.DeviceRule
 ) -> Iterator[snapshots.Grant]:
-    """Allocate one pod's GPUs and NICs in `work`, each from a different attribute group, and yield the partial grants.
+    """Allocate one pod's GPUs and NICs in `scratch_snapshot`, each from a different attribute group, and yield the partial grants.
 
     An attribute group is the devices of a node with one value of the constrained attribute, such as one NUMA node.
     """
     assert pod.groups is not None
-    layout_index = int(work.topology.shape[node])
+    layout_index = int(scratch_snapshot.topology.shape[node])
     bare = replace(pod.request, accelerators=(), resources=())
     single = replace(pod, request=bare, cpu_milli=0, memory_mib=0, gpus=1, nics=0, groups=None)
-    of_gpus, of_nics = _choose_distinct_attribute_groups(work, pod, node)
+    of_gpus, of_nics = _choose_distinct_attribute_groups(scratch_snapshot, pod, node)
     parts = []
     for group in of_gpus:
-        there = replace(single, eligible=pod.eligible & pod.groups.gpus[work.topology.shape, group])
-        parts.append(replace(choose_devices_on_node(work, there, node, 1, rule)[0], pods=0))
-    mask, free = _union_of_masks(part.mask for part in parts), _free_eligible_nic_mask(work, pod, node)
+        there = replace(single, eligible=pod.eligible & pod.groups.gpus[scratch_snapshot.topology.shape, group])
+        parts.append(replace(choose_devices_on_node(scratch_snapshot, there, node, 1, rule)[0], pods=0))
+    mask, free = _union_of_masks(part.mask for part in parts), _free_eligible_nic_mask(scratch_snapshot, pod, node)
     nics = (
-        _hardware_layout_of_node(work, node).best_free_nic_mask(
+        _hardware_layout_of_node(scratch_snapshot, node).best_free_nic_mask(
             mask, 1, free & int(pod.groups.nics[layout_index, group])
         )
         for group in of_nics
     )
     for part in (*parts, snapshots.Grant(node, nic_mask=_union_of_masks(nics), pods=0)):
-        work.take(part)
+        scratch_snapshot.take(part)
         yield part
 
 
 def _choose_distinct_attribute_groups(
-    work: snapshots.Snapshot, pod: demands.CompiledRequest, node: int
+    scratch_snapshot: snapshots.Snapshot, pod: demands.CompiledRequest, node: int
 ) -> tuple[tuple[int, ...], tuple[int, ...]]:
     """Choose distinct attribute groups for one pod's GPUs and NICs so that the most further pods still fit.
 
     An attribute group is the devices of a node with one value of the constrained attribute, such as one NUMA node.
     Groups with more free devices are tried first.
     """
-    gpus, nics = device_capacity.count_free_devices_by_group(work, pod, np.array([node]))
+    gpus, nics = device_capacity.count_free_devices_by_group(scratch_snapshot, pod, np.array([node]))
     [pods] = device_capacity.count_pods_with_distinct_groups(gpus, nics, pod.gpus, pod.nics)
     every = np.arange(gpus.shape[1])
     order = np.argsort(-(gpus + nics)[0], kind="stable").tolist()
     assert pod.groups is not None
-    free, members = _free_eligible_nic_mask(work, pod, node), pod.groups.nics[int(work.topology.shape[node])].tolist()
+    free, members = (
+        _free_eligible_nic_mask(scratch_snapshot, pod, node),
+        pod.groups.nics[int(scratch_snapshot.topology.shape[node])].tolist(),
+    )
     by_grade = sorted(
         order,
-        key=lambda group: _hardware_layout_of_node(work, node).quality_rank_of_best_free_nic(free & members[group]),
+        key=lambda group: _hardware_layout_of_node(scratch_snapshot, node).quality_rank_of_best_free_nic(
+            free & members[group]
+        ),
     )
     for of_gpus in combinations([group for group in order if gpus[0, group]], pod.gpus) if pods else ():
         for of_nics in combinations([group for group in by_grade if nics[0, group] and group not in of_gpus], pod.nics):
@@ -393,17 +414,21 @@ def _choose_distinct_attribute_groups(
 
 
 def _allocate_constrained_device_sets(
-    work: snapshots.Snapshot, pod: demands.CompiledRequest, node: int, rule: scoring_policies.DeviceRule, pods: int
+    scratch_snapshot: snapshots.Snapshot,
+    pod: demands.CompiledRequest,
+    node: int,
+    rule: scoring_policies.DeviceRule,
+    pods_to_plan_for: int,
 ) -> Iterator[snapshots.Grant]:
-    """Allocate one pod's devices in `work` under its ``matchAttribute`` or ``distinctAttribute``, and yield each set.
+    """Allocate one pod's devices in `scratch_snapshot` under its ``matchAttribute`` or ``distinctAttribute``, and yield each set.
 
     An attribute group is the devices of a node with one value of the constrained attribute, such as one NUMA node. A
     matching set comes from the attribute group with the best NICs, then the fastest devices, then the least free
     capacity that suffices. Distinct devices come from the groups with the most free capacity. GPUs are chosen as if for
-    `pods` pods, because a multi-part request could otherwise take GPUs that the next pod needs.
+    `pods_to_plan_for` pods, because a multi-part request could otherwise take GPUs that the next pod needs.
     """
     assert pod.groups is not None
-    wanted, hardware_layout = pod.groups.rule, _hardware_layout_of_node(work, node)
+    wanted, hardware_layout = pod.groups.rule, _hardware_layout_of_node(scratch_snapshot, node)
     turns = wanted.sets
     if wanted.distinct:
         turns = pod.gpus if wanted.gpus else pod.nics
@@ -411,16 +436,18 @@ def _allocate_constrained_device_sets(
     free = replace(pod, request=bare, cpu_milli=0, memory_mib=0, nics=0, groups=None)
     used: set[int] = set()
     for _ in range(turns):
-        capacity = device_capacity.count_device_sets_by_group(work, pod, np.array([node]))[0].tolist()
+        capacity = device_capacity.count_device_sets_by_group(scratch_snapshot, pod, np.array([node]))[0].tolist()
         able = [(-sets if wanted.distinct else sets, group) for group, sets in enumerate(capacity) if sets]
         able = [(sets, group) for sets, group in able if group not in used]
         if not able:
             raise snapshots.InvariantError(
                 f"node {node} has no {device_capacity.describe_device_constraints(pod)} left"
             )
-        free_nics = _free_eligible_nic_mask(work, pod, node) if wanted.nics and pod.nics else 0
-        usable = [free_nics & members for members in pod.groups.nics[int(work.topology.shape[node])].tolist()]
-        best = {group: _fastest_gpus_in_attribute_group(work, pod, node, group, rule) for _, group in able}
+        free_nics = _free_eligible_nic_mask(scratch_snapshot, pod, node) if wanted.nics and pod.nics else 0
+        usable = [
+            free_nics & members for members in pod.groups.nics[int(scratch_snapshot.topology.shape[node])].tolist()
+        ]
+        best = {group: _fastest_gpus_in_attribute_group(scratch_snapshot, pod, node, group, rule) for _, group in able}
         *_, group = min(
             (hardware_layout.quality_rank_of_best_free_nic(usable[group]), -best[group].speed, sets, group)
             for sets, group in able
@@ -428,41 +455,55 @@ def _allocate_constrained_device_sets(
         mask, nics = 0, 0
         part = snapshots.Grant(node, pods=0)
         if wanted.gpus and pod.gpus:
-            eligible = pod.eligible & pod.groups.gpus[work.topology.shape, group]
+            eligible = pod.eligible & pod.groups.gpus[scratch_snapshot.topology.shape, group]
             eligible[node] = best[group].gpus or eligible[node]
             one_set = replace(free, gpus=pod.gpus // turns, eligible=eligible)
-            part = replace(choose_devices_on_node(work, one_set, node, min(pods, capacity[group]), rule)[0], pods=0)
+            part = replace(
+                choose_devices_on_node(scratch_snapshot, one_set, node, min(pods_to_plan_for, capacity[group]), rule)[
+                    0
+                ],
+                pods=0,
+            )
             mask = part.mask
         if wanted.nics and pod.nics:
             nics = hardware_layout.best_free_nic_mask(mask, pod.nics // turns, usable[group])
         if wanted.distinct:
             used.add(group)
-        numa = int(pod.groups.numa[int(work.topology.shape[node]), group])
+        numa = int(pod.groups.numa[int(scratch_snapshot.topology.shape[node]), group])
         part = replace(part, nic_mask=nics, resources=wanted.numa_resources_consumed([numa], 1))
-        work.take(part)
+        scratch_snapshot.take(part)
         yield part
     if not wanted.gpus and pod.gpus:
-        part = replace(choose_devices_on_node(work, free, node, pods, rule)[0], pods=0)
-        work.take(part)
+        part = replace(choose_devices_on_node(scratch_snapshot, free, node, pods_to_plan_for, rule)[0], pods=0)
+        scratch_snapshot.take(part)
         yield part
 
 
 def _fastest_gpus_in_attribute_group(
-    work: snapshots.Snapshot, pod: demands.CompiledRequest, node: int, group: int, rule: scoring_policies.DeviceRule
+    scratch_snapshot: snapshots.Snapshot,
+    pod: demands.CompiledRequest,
+    node: int,
+    group: int,
+    rule: scoring_policies.DeviceRule,
 ) -> localities.DeviceChoice:
     """Return the fastest whole GPUs for one ``matchAttribute`` set in an attribute group. Other requests get none."""
     assert pod.groups is not None
-    wanted, layout_index = pod.groups.rule, int(work.topology.shape[node])
+    wanted, layout_index = pod.groups.rule, int(scratch_snapshot.topology.shape[node])
     if rule == "first-fit" or pod.kind is not requests.RequestKind.WHOLE or pod.parts:
         return localities.DeviceChoice()
     if wanted.distinct or not wanted.gpus:
         return localities.DeviceChoice()
-    free = int(work.free_mask[node] & pod.eligible[node] & pod.groups.gpus[layout_index, group])
-    nics = _free_eligible_nic_mask(work, pod, node) & (
+    free = int(scratch_snapshot.free_mask[node] & pod.eligible[node] & pod.groups.gpus[layout_index, group])
+    nics = _free_eligible_nic_mask(scratch_snapshot, pod, node) & (
         int(pod.groups.nics[layout_index, group]) if wanted.nics else demands.ALL_GPUS
     )
     return localities.choose_fastest_devices(
-        _hardware_layout_of_node(work, node).tables, pod.gpus // wanted.sets, pod.nics // wanted.sets, 1, free, nics
+        _hardware_layout_of_node(scratch_snapshot, node).tables,
+        pod.gpus // wanted.sets,
+        pod.nics // wanted.sets,
+        1,
+        free,
+        nics,
     )
 
 
@@ -473,28 +514,39 @@ def _union_of_masks(masks: Iterable[int]) -> int:
 def _allocate_mig_slices(
     hardware_layout: shapes.NodeShape,
     count: int,
-    used: list[int],
+    used_slice_masks: list[int],
     layouts: demands.Layouts,
     rule: scoring_policies.DeviceRule,
-    nic_losses: Sequence[int],
+    nic_distance_loss_by_gpu: Sequence[int],
 ) -> tuple[tuple[int, int], ...]:
-    """Choose ``(GPU, slice mask)`` for `count` MIG partitions, and mark the slices in `used`."""
+    """Choose ``(GPU, slice mask)`` for `count` MIG partitions, and mark the slices in `used_slice_masks`."""
 
     def cost(place: tuple[int, int]) -> tuple[int, ...]:
-        *packing, gpu = partitions.mig_position_sort_key(hardware_layout, used, place)
-        return nic_losses[gpu] >= distance_losses.NIC_ON_OTHER_SOCKET, *packing, nic_losses[gpu], gpu
+        *packing, gpu = partitions.mig_position_sort_key(hardware_layout, used_slice_masks, place)
+        return (
+            nic_distance_loss_by_gpu[gpu] >= distance_losses.NIC_ON_OTHER_SOCKET,
+            *packing,
+            nic_distance_loss_by_gpu[gpu],
+            gpu,
+        )
 
     equally_far = [
-        _union_of_masks(1 << g for g, own in enumerate(nic_losses) if own == loss) for loss in set(nic_losses)
+        _union_of_masks(1 << g for g, own in enumerate(nic_distance_loss_by_gpu) if own == loss)
+        for loss in set(nic_distance_loss_by_gpu)
     ]
     taken: list[tuple[int, int]] = []
     for _ in range(count):
         if rule == "first-fit":
-            places = (partitions.choose_first_fit_position(used, among, placements) for among, placements in layouts)
+            places = (
+                partitions.choose_first_fit_position(used_slice_masks, among, placements)
+                for among, placements in layouts
+            )
             place = min(filter(None, places), default=None)
         else:
             places = (
-                partitions.choose_least_fragmenting_position(hardware_layout, used, among & gpus, placements)
+                partitions.choose_least_fragmenting_position(
+                    hardware_layout, used_slice_masks, among & gpus, placements
+                )
                 for among, placements in layouts
                 for gpus in equally_far
             )
@@ -502,7 +554,7 @@ def _allocate_mig_slices(
         if place is None:
             raise snapshots.InvariantError("a MIG partition finds no free slices")
         chosen_gpu, slices = place
-        used[chosen_gpu] |= slices
+        used_slice_masks[chosen_gpu] |= slices
         taken.append(place)
     return tuple(taken)
 
@@ -516,14 +568,14 @@ def _gpu_mask_of_partitions(instances: Sequence[tuple[int, int]]) -> int:
 
 
 def _choose_nearest_nics(
-    snapshot: snapshots.Snapshot, pod: demands.CompiledRequest, node: int, masks: Sequence[int]
+    snapshot: snapshots.Snapshot, pod: demands.CompiledRequest, node: int, gpu_masks: Sequence[int]
 ) -> list[int]:
     """Return a NIC mask for each pod's GPU mask, giving each pod in turn the nearest NICs that are still free."""
     if not pod.nics:
-        return [0] * len(masks)
+        return [0] * len(gpu_masks)
     hardware_layout, free = _hardware_layout_of_node(snapshot, node), _free_eligible_nic_mask(snapshot, pod, node)
     dealt = []
-    for mask in masks:
+    for mask in gpu_masks:
         nics = hardware_layout.best_free_nic_mask(mask, pod.nics, free)
         if not nics:
             raise snapshots.InvariantError(f"fewer than {pod.nics} NICs are left on node {node}")

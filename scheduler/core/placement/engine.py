@@ -146,12 +146,12 @@ def _generate_request_variants(
     )
 
 
-def _intersect_with_assigned_domain(fleet: topologies.Topology, gang: gangs.Gang, within: int) -> int:
-    """Return the vertex of the smaller of the domains `within` and `gang.within`, or -1 if they are disjoint."""
+def _intersect_with_assigned_domain(fleet: topologies.Topology, gang: gangs.Gang, search_domain: int) -> int:
+    """Return the vertex of the smaller of the domains `search_domain` and `gang.within`, or -1 if they are disjoint."""
     if not gang.within:
-        return within
+        return search_domain
     return assigned_domains.inner_of_nested_domains(
-        fleet.tree, assigned_domains.vertices(fleet.tree).get(gang.within, -1), within
+        fleet.tree, assigned_domains.vertices(fleet.tree).get(gang.within, -1), search_domain
     )
 
 
@@ -290,12 +290,13 @@ def minimum_size_fits(
     search = searches.PlacementSearch(snapshot, score.with_policy_of_gang(gang), tiers, within)
     if alternatives.has_alternative_requests(gang):
         return any(
-            _fits_without_alternatives(search, variant.gang) for variant in _generate_request_variants(search, gang)
+            _minimum_fits_without_alternatives(search, variant.gang)
+            for variant in _generate_request_variants(search, gang)
         )
-    return _fits_without_alternatives(search, gang)
+    return _minimum_fits_without_alternatives(search, gang)
 
 
-def _fits_without_alternatives(search: searches.PlacementSearch, gang: gangs.Gang) -> bool:
+def _minimum_fits_without_alternatives(search: searches.PlacementSearch, gang: gangs.Gang) -> bool:
     """Return whether the minimum number of pods fits, for a gang whose requests have no alternatives."""
     if any(role.places for role in gang.roles):
         return isinstance(_place_without_alternatives(search, gang), placements.Placement)

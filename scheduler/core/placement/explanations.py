@@ -50,13 +50,13 @@ def explain_placement(
     gang: gangs.Gang,
     score: scorings.Scoring,
     tiers: bandwidths.Tiers = bandwidths.DEFAULT,
-    most: int = MAX_SKIPPED_DOMAINS,
+    max_skipped_per_level: int = MAX_SKIPPED_DOMAINS,
 ) -> Explanation:
     """Run the placement of a gang again, and return the decision with the compared and the skipped domains.
 
     Parameters
     ----------
-    most : int
+    max_skipped_per_level : int
         The maximum number of skipped domains listed per level, those closest to fitting first.
 
     Notes
@@ -73,11 +73,11 @@ def explain_placement(
             else decision.winner_and_runners_up
         )
     known = set(engine.hard_constraint_levels(gang)) <= set(snapshot.topology.tree.levels)
-    passed = tuple(_list_skipped_domains(snapshot, gang, score, compared, most)) if known else ()
+    passed = tuple(_list_skipped_domains(snapshot, gang, score, compared, max_skipped_per_level)) if known else ()
     return Explanation(gang.name, score.policy.metadata.name, decision, compared, passed)
 
 
-def compare_node_with_alternatives(
+def score_own_and_best_other_nodes(
     snapshot: snapshots.Snapshot, gang: gangs.Gang, grant: snapshots.Grant, score: scorings.Scoring
 ) -> list[placements.Candidate]:
     """Score the node of a standalone pod that holds `grant`, and then the best other nodes, as if it were not placed yet.
@@ -110,9 +110,9 @@ def _list_skipped_domains(
     gang: gangs.Gang,
     score: scorings.Scoring,
     compared: Sequence[placements.Candidate],
-    most: int,
+    max_skipped_per_level: int,
 ) -> Iterator[placements.Candidate]:
-    """Yield up to `most` skipped domains per level, each with its reason, those closest to fitting first."""
+    """Yield up to `max_skipped_per_level` skipped domains per level, each with its reason, those closest to fitting first."""
     tree = snapshot.topology.tree
     wanted = [score.compile_request(role.request) for role in gang.roles]
     limits = [domain_capacity.resolve_role_constraints(tree, gang.constraint, role) for role in gang.roles]
@@ -128,7 +128,7 @@ def _list_skipped_domains(
         vertices = np.flatnonzero(tree.level == level)
         nearest = np.lexsort((vertices, -capacities[0].in_whole_segments[vertices]))
         rest = [v for v in vertices[nearest].tolist() if tree.names[v] not in shown]
-        for vertex in rest[:most]:
+        for vertex in rest[:max_skipped_per_level]:
             why = _describe_missing_capacity(snapshot, gang, wanted, capacities, vertex) or _describe_why_not_chosen(
                 gang, placed=bool(compared)
             )
@@ -138,12 +138,12 @@ def _list_skipped_domains(
 def _describe_missing_capacity(
     snapshot: snapshots.Snapshot,
     gang: gangs.Gang,
-    wanted: Sequence[demands.CompiledRequest],
+    request_by_role: Sequence[demands.CompiledRequest],
     capacities: Sequence[domain_capacity.RoleCapacity],
     vertex: int,
 ) -> str:
     """Describe the first role that does not fit in a domain, or return "" if each role fits on its own."""
-    for role, pod, capacity in zip(gang.roles, wanted, capacities, strict=True):
+    for role, pod, capacity in zip(gang.roles, request_by_role, capacities, strict=True):
         fits = int(capacity.in_whole_segments[vertex])
         if fits < role.count:
             who = f" of role {role.name}" if len(gang.roles) > 1 else ""
@@ -175,17 +175,17 @@ def _describe_limiting_resources(
     pod: demands.CompiledRequest,
     capacity: domain_capacity.RoleCapacity,
     vertex: int,
-    need: int,
+    pods_needed: int,
 ) -> str:
-    """Name each resource of which a domain has too little for `need` pods, and topology constraints that cost pods."""
+    """Name each resource of which a domain has too little for `pods_needed` pods, and topology constraints that cost pods."""
     tree = snapshot.topology.tree
     part = slice(int(tree.first_node[vertex]), int(tree.last_node[vertex]))
     if int(np.count_nonzero(pod.eligible[part] * snapshot.up[part])) == 0:
         return UNUSABLE
     limits = list(node_capacity.pod_limits_by_resource(snapshot, pod))
     fitting = node_capacity.count_fitting_pods_by_node(snapshot, pod, part.start, part.stop)
-    short = [each for each in limits if int(each.pods[part].sum(dtype=np.int64)) < need]
-    if not short and int(fitting.sum()) < need:  # Each node lacks something else.
+    short = [each for each in limits if int(each.pods[part].sum(dtype=np.int64)) < pods_needed]
+    if not short and int(fitting.sum()) < pods_needed:  # Each node lacks something else.
         best = np.max([each.pods[part] for each in limits], axis=0)
         short = [each for each in limits if ((each.pods[part] == fitting) & (fitting < best)).any()]
     own = [each for each in short if each.reason is not reasons.Reason.PODS] or short

@@ -46,23 +46,29 @@ GENERATIONS = {"7.0": "V100", "7.5": "T4", "8.0": "A100", "8.6": "A40", "8.9": "
 
 
 @fleet_caches.cache_per_topology(16)
-def relative_speed_by_node(fleet: topologies.Topology, stated: ConfiguredSpeeds = ()) -> Ints:
+def relative_speed_by_node(fleet: topologies.Topology, configured_speeds: ConfiguredSpeeds = ()) -> Ints:
     """Return the speed of each node's first GPU, in thousandths of the cluster's fastest model, or 0 if it is unknown."""
     models = [
         hardware_layout.machine.gpus[0].model if hardware_layout.gpus else None for hardware_layout in fleet.shapes
     ]
-    speed = speed_by_gpu_model([model for model in models if model], dict(stated))
+    speed = speed_by_gpu_model([model for model in models if model], dict(configured_speeds))
     each = np.array([speed[model.name] if model else 0.0 for model in models])[fleet.shape]
     return np.asarray(np.maximum(np.rint(each / (each.max(initial=0) or 1) * 1000), each > 0), dtype=np.int64)
 
 
-def speed_by_gpu_model(models: list[devices.GpuModel], stated: dict[str, float]) -> dict[str, float]:
-    """Return the speeds of GPU models by name, in the unit of `stated`."""
+def speed_by_gpu_model(models: list[devices.GpuModel], configured_speeds: dict[str, float]) -> dict[str, float]:
+    """Return each GPU model's speed by name: the one in `configured_speeds`, else its data sheet speed converted to that unit.
+
+    If `configured_speeds` says nothing that applies, the data sheet speeds are returned as they are. 0 means unknown.
+    """
     published = {model.name: _data_sheet_speed(model.name, model.compute_capability) for model in models}
-    if not stated:
+    if not configured_speeds:
         return published
-    own = {name: stated.get(gpu_products.most_specific_name_for_model(name, stated), 0.0) for name in published}
-    scale = {_data_sheet_speed(name): speed for name, speed in sorted(stated.items())}
+    own = {
+        name: configured_speeds.get(gpu_products.most_specific_name_for_model(name, configured_speeds), 0.0)
+        for name in published
+    }
+    scale = {_data_sheet_speed(name): speed for name, speed in sorted(configured_speeds.items())}
     scale |= {published[name]: speed for name, speed in sorted(own.items()) if speed}
     scale.pop(0.0, None)
     if not scale:  # Nothing relates the two units.
@@ -78,11 +84,15 @@ def _data_sheet_speed(name: str, compute_capability: str = "") -> float:
     return PUBLISHED.get(known, 0.0)
 
 
-def _convert_to_configured_unit(published: float, scale: dict[float, float]) -> float:
-    """Convert a data sheet speed to the policy's unit. `scale` maps known data sheet speeds to configured ones.
+def _convert_to_configured_unit(data_sheet_speed: float, configured_by_data_sheet_speed: dict[float, float]) -> float:
+    """Convert a data sheet speed to the policy's unit. `configured_by_data_sheet_speed` maps known data sheet speeds to configured ones.
 
-    The result is interpolated between its neighbours in `scale`, or else proportional to the nearest.
+    The result is interpolated between its neighbours in `configured_by_data_sheet_speed`, or else proportional to the nearest.
     """
-    points = sorted(scale)
-    nearest = min(max(published, points[0]), points[-1])
-    return float(np.interp(nearest, points, [scale[point] for point in points])) * published / nearest
+    points = sorted(configured_by_data_sheet_speed)
+    nearest = min(max(data_sheet_speed, points[0]), points[-1])
+    return (
+        float(np.interp(nearest, points, [configured_by_data_sheet_speed[point] for point in points]))
+        * data_sheet_speed
+        / nearest
+    )

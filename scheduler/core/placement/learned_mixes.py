@@ -147,16 +147,16 @@ class PodMixLearner:
 
 
 def precompute_mix_updates(
-    distinct_gangs: Sequence[gangs.Gang], submitted: NDArray[np.integer[Any]], fleet: topologies.Topology
+    distinct_gangs: Sequence[gangs.Gang], submitted_gang_indices: NDArray[np.integer[Any]], fleet: topologies.Topology
 ) -> Iterator[tuple[int, targets.TargetWorkload]]:
     """Yield each pod mix that a new `PodMixLearner` would publish, with the number of submissions that precede it.
 
 
-    `submitted` has the index into `distinct_gangs` of each submission, in order.
+    `submitted_gang_indices` has the index into `distinct_gangs` of each submission, in order.
     """
     learner, weights = PodMixLearner(), [pod_weights_of_gang(gang, fleet) for gang in distinct_gangs]
     learner.seed_with_whole_node_pods(fleet)
-    for gang_index in submitted.tolist():
+    for gang_index in submitted_gang_indices.tolist():
         if learner.record_and_publish_if_due(weights[gang_index]):
             yield learner.submissions, learner.last_published_mix()
 

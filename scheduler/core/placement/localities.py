@@ -48,51 +48,72 @@ class _NodeDeviceState(NamedTuple):
 
 @lru_cache(maxsize=1 << 16)
 def choose_fastest_devices(
-    tables: subsets.GpuSubsetTables, gpus: int, nics: int, pods: int, free: int, free_nics: int
+    tables: subsets.GpuSubsetTables,
+    gpus_per_pod: int,
+    nics_per_pod: int,
+    pods: int,
+    free_gpu_mask: int,
+    free_nic_mask: int,
 ) -> DeviceChoice:
-    """Return the fastest devices for `pods` pods with `gpus` GPUs and `nics` NICs each, or none if too few are free.
+    """Return the fastest devices for `pods` pods with `gpus_per_pod` GPUs and `nics_per_pod` NICs each, or none if too few are free.
 
     The choice for one pod is exact. Several pods divide the devices that are best for all of them together. Those NICs
     may all be near one pod, so the pods also try choosing in turn from all free NICs, and from all free devices.
     """
-    if not pods or free.bit_count() < gpus * pods or free_nics.bit_count() < nics * pods:
+    if not pods or free_gpu_mask.bit_count() < gpus_per_pod * pods or free_nic_mask.bit_count() < nics_per_pod * pods:
         return DeviceChoice()
-    together = _choose_for_pods_together(tables, gpus, nics, pods, free, free_nics)
+    together = _choose_for_pods_together(tables, gpus_per_pod, nics_per_pod, pods, free_gpu_mask, free_nic_mask)
     if pods == 1:
         return together
-    pools = [(together.gpus, together.nics), *[(together.gpus, free_nics), (free, free_nics)] * bool(nics)]
-    return max((_choose_pod_by_pod(tables, gpus, nics, pods, *pool) for pool in pools), key=lambda choice: choice.speed)
+    pools = [
+        (together.gpus, together.nics),
+        *[(together.gpus, free_nic_mask), (free_gpu_mask, free_nic_mask)] * bool(nics_per_pod),
+    ]
+    return max(
+        (_choose_pod_by_pod(tables, gpus_per_pod, nics_per_pod, pods, *pool) for pool in pools),
+        key=lambda choice: choice.speed,
+    )
 
 
 def _choose_pod_by_pod(
-    tables: subsets.GpuSubsetTables, gpus: int, nics: int, pods: int, free: int, free_nics: int
+    tables: subsets.GpuSubsetTables,
+    gpus_per_pod: int,
+    nics_per_pod: int,
+    pods: int,
+    free_gpu_mask: int,
+    free_nic_mask: int,
 ) -> DeviceChoice:
     """Give each pod the fastest of the devices that the earlier pods left."""
-    each, left, nics_left = [], free, free_nics
+    each, left, nics_left = [], free_gpu_mask, free_nic_mask
     for _ in range(pods):
-        each.append(choose_fastest_devices(tables, gpus, nics, 1, left, nics_left))
+        each.append(choose_fastest_devices(tables, gpus_per_pod, nics_per_pod, 1, left, nics_left))
         left, nics_left = left ^ each[-1].gpus, nics_left ^ each[-1].nics
-    mask, loss = free ^ left, sum(own.loss for own in each) // pods
+    mask, loss = free_gpu_mask ^ left, sum(own.loss for own in each) // pods
     each.sort(
         key=lambda own: next(turn for turn, gpu in enumerate(tables.gpus_in_ring_order(mask)) if own.gpus >> gpu & 1)
     )
     speed = sum(own.speed for own in each) // pods
-    return DeviceChoice(mask, free_nics ^ nics_left, loss, speed, tuple((own.gpus, own.nics) for own in each))
+    return DeviceChoice(mask, free_nic_mask ^ nics_left, loss, speed, tuple((own.gpus, own.nics) for own in each))
 
 
 def _choose_for_pods_together(
-    tables: subsets.GpuSubsetTables, gpus: int, nics: int, pods: int, free: int, free_nics: int
+    tables: subsets.GpuSubsetTables,
+    gpus_per_pod: int,
+    nics_per_pod: int,
+    pods: int,
+    free_gpu_mask: int,
+    free_nic_mask: int,
 ) -> DeviceChoice:
     """Return the fastest GPUs and NICs for all pods together, by comparing all sets of free GPUs.
 
     Ties go to GPUs whose own rails are free, and then as in `NodeShape.best_free_gpu_mask`.
     """
-    wires, all_gpus, all_nics = tables.wires, gpus * pods, nics * pods
-    masks = tables.free_subsets_of_size(all_gpus, free)
-    loss = distance_losses.mean_cross_socket_slowdown(wires.sockets, masks, gpus, pods)
+    wires, all_gpus, all_nics = tables.wires, gpus_per_pod * pods, nics_per_pod * pods
+    masks = tables.free_subsets_of_size(all_gpus, free_gpu_mask)
+    loss = distance_losses.mean_cross_socket_slowdown(wires.sockets, masks, gpus_per_pod, pods)
     on_own_rail = np.zeros_like(masks)
-    if nics:
-        usable = wires.without_unneeded_worse_nics(all_nics, free_nics)
+    if nics_per_pod:
+        usable = wires.without_unneeded_worse_nics(all_nics, free_nic_mask)
         loss = loss + distance_losses.mean_nic_distance_slowdown(wires.nic_loss, masks, all_gpus, all_nics, usable)
         served = sum(1 << gpu for gpu, own in enumerate(wires.paired_nics) if any(usable >> nic & 1 for nic in own))
         on_own_rail = np.minimum(np.bitwise_count(masks & served).astype(np.int64), all_nics)
@@ -100,14 +121,14 @@ def _choose_for_pods_together(
     best = np.lexsort(
         (
             -masks,
-            tables.future_usefulness_by_free_mask[free ^ masks],
+            tables.future_usefulness_by_free_mask[free_gpu_mask ^ masks],
             tables.interconnect_score_by_mask[masks],
             on_own_rail,
             speed,
         )
     )[-1]
     mask = int(masks[best])
-    taken = tables.best_free_nic_mask(mask, all_nics, free_nics)
+    taken = tables.best_free_nic_mask(mask, all_nics, free_nic_mask)
     return DeviceChoice(mask, taken, int(loss[best]), int(speed[best]), ((mask, taken),))
 
 
@@ -124,7 +145,10 @@ def nic_distance_loss_by_gpu(tables: subsets.GpuSubsetTables, nics: int, free_ni
 
 
 def nic_distance_losses_on_nodes(snapshot: snapshots.Snapshot, pod: demands.CompiledRequest, nodes: Ints) -> Ints:
-    """Return the `nic_distance_loss_by_gpu` of a pod on each of `nodes`, shape (n, G)."""
+    """Return the thousandths of speed that a pod loses to distant NICs on each GPU of `nodes`, shape (n, G).
+
+    See `nic_distance_loss_by_gpu`.
+    """
     losses = np.zeros((len(nodes), snapshot.topology.width), dtype=np.int64)
     for row, node in enumerate(
         _collect_node_device_states(snapshot, pod, nodes, np.ones_like(nodes)) if pod.nics else ()
@@ -169,17 +193,19 @@ def choose_rail_aligned_devices(
     return [own[node] for node in states]
 
 
-def gpu_milli_lost_to_distance(fleet: topologies.Topology, grants: Iterable[snapshots.Grant], rails: int = 0) -> int:
+def gpu_milli_lost_to_distance(
+    fleet: topologies.Topology, grants: Iterable[snapshots.Grant], preferred_nic_mask: int = 0
+) -> int:
     """Return the milli-GPUs that a gang wastes because devices within its nodes are far apart.
 
-    All pods run at the speed of the slowest. If the mask `rails` is given, NICs outside it have a loss too.
+    All pods run at the speed of the slowest. If the mask `preferred_nic_mask` is given, NICs outside it have a loss too.
     """
     worst, total = 0, 0
     for grant in grants:
         if grant.mask and grant.milli == snapshots.FULL:
             tables, gpus = fleet.shapes[fleet.shape[grant.node]].tables, grant.mask.bit_count()
             loss = choose_fastest_devices(tables, gpus, grant.nic_mask.bit_count(), 1, grant.mask, grant.nic_mask).loss
-            worst = max(worst, loss + _speed_loss_for_off_rail_nics(grant.nic_mask, rails))
+            worst = max(worst, loss + _speed_loss_for_off_rail_nics(grant.nic_mask, preferred_nic_mask))
             total += gpus
     return total * worst
 
@@ -207,17 +233,19 @@ def _fastest_devices_on_node(node: _NodeDeviceState, pod: demands.CompiledReques
     return choose_fastest_devices(node.tables, pod.gpus, pod.nics, node.pods, node.free, node.free_nics)
 
 
-def _candidate_rail_masks(repeats: Counter[_NodeDeviceState], pod: demands.CompiledRequest) -> Sequence[int]:
+def _candidate_rail_masks(
+    node_count_by_state: Counter[_NodeDeviceState], pod: demands.CompiledRequest
+) -> Sequence[int]:
     """Return the sets of NIC indexes (rails) that all nodes of a role could try to use in common, as bitmasks.
 
 
     They are chosen for the nodes with the most pods: first from the devices that are free on all nodes, then from their
     own.
     """
-    most = max(node.pods for node in repeats)
-    fullest = [node for node, _ in repeats.most_common() if node.pods == most][:RAIL_TRIES]
-    common = fullest[0]._replace(free_nics=reduce(and_, (node.free_nics for node in repeats)))
-    tries = common._replace(free=reduce(and_, (node.free for node in repeats))), common, *fullest
+    most = max(node.pods for node in node_count_by_state)
+    fullest = [node for node, _ in node_count_by_state.most_common() if node.pods == most][:RAIL_TRIES]
+    common = fullest[0]._replace(free_nics=reduce(and_, (node.free_nics for node in node_count_by_state)))
+    tries = common._replace(free=reduce(and_, (node.free for node in node_count_by_state))), common, *fullest
     return list(dict.fromkeys(filter(None, (_fastest_devices_on_node(node, pod).nics for node in tries))))
 
 

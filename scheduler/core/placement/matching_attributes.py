@@ -63,10 +63,10 @@ def exclusions_by_attribute_value(
     )
 
 
-def _exclusion_for_other_values(node: str, own: Iterable[tuple[str, str]], text: str) -> str:
-    """Return the exclusion entry for a node's devices whose value is not `text`, or for the whole node if none has it."""
-    other = [name for name, its in own if its not in (text, ANY)]
-    fits = any(its == text for _, its in own)
+def _exclusion_for_other_values(node: str, device_names_and_values: Iterable[tuple[str, str]], kept_value: str) -> str:
+    """Return the exclusion entry for a node's devices whose value is not `kept_value`, or for the whole node if none has it."""
+    other = [name for name, its in device_names_and_values if its not in (kept_value, ANY)]
+    fits = any(its == kept_value for _, its in device_names_and_values)
     return node_constraints.format_device_exclusion(node, other) if fits else node
 
 
@@ -98,10 +98,10 @@ def restrict_to_granted_attribute_values(
 
 
 def best_placement_or_rejection(
-    gang: gangs.Gang, answers: Iterable[tuple[str, placements.Placement | reasons.Rejection]]
+    gang: gangs.Gang, described_results: Iterable[tuple[str, placements.Placement | reasons.Rejection]]
 ) -> placements.Placement | reasons.Rejection:
     """Return the placement with the highest bandwidth or, if there is none, the rejection that came closest to fitting."""
-    tried = list(answers)
+    tried = list(described_results)
     placed = [answer for _, answer in tried if isinstance(answer, placements.Placement)]
     if placed:
         return replace(max(placed, key=lambda answer: answer.bandwidth_mb_s), gang=gang)

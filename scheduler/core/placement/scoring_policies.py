@@ -178,7 +178,7 @@ class _Frozen(pydantic.BaseModel):
     model_config = pydantic.ConfigDict(frozen=True, extra="forbid", populate_by_name=True)
 
 
-def _reject_unknown_weights(rule: str, known: dict[str, int], given: dict[str, int]) -> None:
+def _raise_on_unknown_weights(rule: str, known: dict[str, int], given: dict[str, int]) -> None:
     """Raise `ValueError` if `given` has a weight that the rule does not use."""
     unknown = sorted(set(given) - set(known))
     if unknown:
@@ -199,7 +199,7 @@ class PodScoring(_Frozen):
 
     @pydantic.model_validator(mode="after")
     def _validate_weight_names(self) -> PodScoring:
-        _reject_unknown_weights(self.rule, POD_WEIGHTS.get(self.rule, {}), self.weights)
+        _raise_on_unknown_weights(self.rule, POD_WEIGHTS.get(self.rule, {}), self.weights)
         return self
 
 
@@ -225,7 +225,7 @@ class GangScoring(_Frozen):
 
     @pydantic.model_validator(mode="after")
     def _validate_weight_names(self) -> GangScoring:
-        _reject_unknown_weights(self.domains, GANG_WEIGHTS.get(self.domains, {}), self.weights)
+        _raise_on_unknown_weights(self.domains, GANG_WEIGHTS.get(self.domains, {}), self.weights)
         return self
 
 
@@ -325,27 +325,27 @@ class Assignment:
     tenants: dict[str, str] = field(default_factory=dict)
 
 
-def to_json_dict(chosen: ScoringPolicy) -> dict[str, Any]:
+def to_json_dict(policy: ScoringPolicy) -> dict[str, Any]:
     """Return the policy as a JSON-compatible dictionary."""
-    return chosen.model_dump(mode="json", by_alias=True)
+    return policy.model_dump(mode="json", by_alias=True)
 
 
-def with_expected_pods(chosen: ScoringPolicy, pods: Expected) -> ScoringPolicy:
+def with_expected_pods(policy: ScoringPolicy, pods: Expected) -> ScoringPolicy:
     """Return a copy of the policy with `pods` as its expected pods."""
-    return chosen.model_copy(update={"spec": chosen.spec.model_copy(update={"expected": pods})})
+    return policy.model_copy(update={"spec": policy.spec.model_copy(update={"expected": pods})})
 
 
-def with_run_time_settings(chosen: ScoringPolicy, run_time: RunTime) -> ScoringPolicy:
+def with_run_time_settings(policy: ScoringPolicy, run_time: RunTime) -> ScoringPolicy:
     """Return a copy of the policy with `run_time`: the GPU models' speeds, and the slowdowns from spanning domains."""
-    return chosen.model_copy(update={"spec": chosen.spec.model_copy(update={"run_time": run_time})})
+    return policy.model_copy(update={"spec": policy.spec.model_copy(update={"run_time": run_time})})
 
 
-def effective_pod_weights(chosen: ScoringPolicy) -> dict[str, int]:
+def effective_pod_weights(policy: ScoringPolicy) -> dict[str, int]:
     """Return a policy's weights for scoring the nodes of a standalone pod, with defaults for the unset ones."""
-    pods = chosen.spec.pods
+    pods = policy.spec.pods
     return POD_WEIGHTS.get(pods.rule, {}) | pods.weights
 
 
-def effective_gang_weights(gangs: GangScoring) -> dict[str, int]:
+def effective_gang_weights(gang_scoring: GangScoring) -> dict[str, int]:
     """Return a policy's weights for scoring the placements of a gang, with defaults for the unset ones."""
-    return GANG_WEIGHTS.get(gangs.domains, {}) | gangs.weights
+    return GANG_WEIGHTS.get(gang_scoring.domains, {}) | gang_scoring.weights

@@ -80,7 +80,7 @@ class Scoring:
     learned : bool
         Whether `target` was learned. It then outlasts changes of the topology.
     slowdown_by_node : ndarray of int64, shape (N,)
-        The result of `speed_prices.log_slowdown_by_node`. It is all zero unless `speeds_differ`.
+        The result of `speed_prices.logarithmic_slowdown_by_node`. It is all zero unless `speeds_differ`.
     """
 
     policy: scoring_policies.ScoringPolicy
@@ -100,7 +100,7 @@ class Scoring:
     _scorings_by_policy: dict[str, Scoring] = field(default_factory=dict, init=False)
 
     def __post_init__(self) -> None:
-        self.slowdown_by_node = speed_prices.log_slowdown_by_node(
+        self.slowdown_by_node = speed_prices.logarithmic_slowdown_by_node(
             self.topology, self.policy.spec.run_time.sorted_gpu_speeds
         )
         self.speeds_differ = bool(self.slowdown_by_node.any())
@@ -154,18 +154,18 @@ class Scoring:
         )
         return other
 
-    def _with_policy(self, chosen: scoring_policies.ScoringPolicy) -> Scoring:
-        """Return a new scoring with the policy `chosen`, reusing the tables if possible.
+    def _with_policy(self, policy: scoring_policies.ScoringPolicy) -> Scoring:
+        """Return a new scoring with the policy `policy`, reusing the tables if possible.
 
         The tables depend only on the policy's expected pods and on whether it has any nonzero weight.
         """
-        if chosen is self.policy:
-            return Scoring(chosen, self.topology, self.target, self.tables, self.seed)
-        weights = tables.scale_policy_weights(scoring_policies.effective_pod_weights(chosen))
-        same_pods = chosen.spec.expected == self.policy.spec.expected
+        if policy is self.policy:
+            return Scoring(policy, self.topology, self.target, self.tables, self.seed)
+        weights = tables.scale_policy_weights(scoring_policies.effective_pod_weights(policy))
+        same_pods = policy.spec.expected == self.policy.spec.expected
         if not same_pods or any(weights.values()) != any(self.tables.weights.values()):
-            return compile_scoring(chosen, self.topology, self.target, self.seed)
-        return Scoring(chosen, self.topology, self.target, replace(self.tables, weights=weights), self.seed)
+            return compile_scoring(policy, self.topology, self.target, self.seed)
+        return Scoring(policy, self.topology, self.target, replace(self.tables, weights=weights), self.seed)
 
     def compile_request(self, pod: requests.PodRequest) -> demands.CompiledRequest:
         """Return a pod's request resolved against the cluster, with the eligible GPUs of each node. The result is cached."""
@@ -177,11 +177,18 @@ class Scoring:
         return demand
 
     def choose_best_node(
-        self, snapshot: snapshots.Snapshot, wanted: demands.CompiledRequest, low: int = 0, high: int | None = None
+        self,
+        snapshot: snapshots.Snapshot,
+        demand: demands.CompiledRequest,
+        start_node: int = 0,
+        end_node: int | None = None,
     ) -> NodeChoice | None:
-        """Return the best node in ``[low, high)`` for one pod, as in `sort_nodes_best_first`, or None if none fits."""
-        row = self.up_to_date_node_costs(snapshot, wanted)
-        able = low + (row.cost[low:high] < cost_rows.INFEASIBLE).nonzero()[0]
+        """Return the best node for one pod, as in `sort_nodes_best_first`, or None if none fits.
+
+        Only the nodes in ``[start_node, end_node)`` are considered.
+        """
+        row = self.up_to_date_node_costs(snapshot, demand)
+        able = start_node + (row.cost[start_node:end_node] < cost_rows.INFEASIBLE).nonzero()[0]
         if not len(able):
             return None
         cost = self._costs_with_cluster_terms(row)[able]
@@ -192,68 +199,74 @@ class Scoring:
         node = ties.item(self.topology.tie[ties].argmin())
         return NodeChoice(node, row.gpu.item(node), least)
 
-    def sort_nodes_best_first(self, row: cost_rows.NodeCostCache) -> NDArray[np.intp]:
+    def sort_nodes_best_first(self, cost_cache: cost_rows.NodeCostCache) -> NDArray[np.intp]:
         """Return all nodes, best first: by a pod's cost, `domain_tie_breaks.sort_keys_sparing_idle_domains`, then tie rank."""
         return np.lexsort(
             (
                 self.topology.tie,
-                self._domain_tie_break_keys(row, np.arange(len(row.cost))),
-                self._costs_with_cluster_terms(row),
+                self._domain_tie_break_keys(cost_cache, np.arange(len(cost_cache.cost))),
+                self._costs_with_cluster_terms(cost_cache),
             )
         )
 
-    def _costs_with_cluster_terms(self, row: cost_rows.NodeCostCache) -> NDArray[np.int64]:
+    def _costs_with_cluster_terms(self, cost_cache: cost_rows.NodeCostCache) -> NDArray[np.int64]:
         """Return a pod's cost on each node: the cached cost, plus the terms that depend on the rest of the cluster."""
-        cost = sum(self._empty_node_penalties_by_size(row.snapshot, row.wanted), row.cost)
-        if terms := self._speed_and_contention_costs(row.snapshot, row.wanted):
+        cost = sum(self._empty_node_penalties_by_size(cost_cache.snapshot, cost_cache.wanted), cost_cache.cost)
+        if terms := self._speed_and_contention_costs(cost_cache.snapshot, cost_cache.wanted):
             return np.where(cost < cost_rows.INFEASIBLE, sum(terms.values(), cost), cost)
         return cost
 
-    def _uses_gpu_opportunity_cost(self, wanted: demands.CompiledRequest) -> bool:
+    def _uses_gpu_opportunity_cost(self, demand: demands.CompiledRequest) -> bool:
         """Return whether the pod requests GPUs and the policy's rule for pods is opportunity-cost."""
-        return self.policy.spec.pods.rule == "opportunity-cost" and wanted.gpus > 0
+        return self.policy.spec.pods.rule == "opportunity-cost" and demand.gpus > 0
 
-    def _domain_tie_break_keys(self, row: cost_rows.NodeCostCache, nodes: NDArray[np.int64]) -> NDArray[np.int64]:
+    def _domain_tie_break_keys(
+        self, cost_cache: cost_rows.NodeCostCache, nodes: NDArray[np.int64]
+    ) -> NDArray[np.int64]:
         """Return sort keys for nodes of equal cost, which prefer racks that are in use. Other rules get zeros."""
         return (
-            domain_tie_breaks.sort_keys_sparing_idle_domains(row.snapshot, nodes)
-            if self._uses_gpu_opportunity_cost(row.wanted)
+            domain_tie_breaks.sort_keys_sparing_idle_domains(cost_cache.snapshot, nodes)
+            if self._uses_gpu_opportunity_cost(cost_cache.wanted)
             else np.zeros_like(nodes)
         )
 
     def _speed_and_contention_costs(
-        self, snapshot: snapshots.Snapshot, wanted: demands.CompiledRequest
+        self, snapshot: snapshots.Snapshot, demand: demands.CompiledRequest
     ) -> dict[str, NDArray[np.int64]]:
         """Return a pod's extra costs on each node for slow GPUs ("speed") and GPUs that others need ("pressure").
 
         They apply at the current GPU utilization. The result is empty if the pod's costs do not depend on that.
         """
-        one_gpu = wanted.gpus == 1 and wanted.kind is not requests.RequestKind.MIG
-        if not (self.costs_depend_on_utilization(one_gpu) and self._uses_gpu_opportunity_cost(wanted)):
+        one_gpu = demand.gpus == 1 and demand.kind is not requests.RequestKind.MIG
+        if not (self.costs_depend_on_utilization(one_gpu) and self._uses_gpu_opportunity_cost(demand)):
             return {}
         terms = self.hardware_costs_per_milli_gpu(speed_prices.gpu_utilization_steps_by_node(snapshot), one_gpu)
-        return {name: each * wanted.total_gpu_milli for name, each in terms.items()}
+        return {name: each * demand.total_gpu_milli for name, each in terms.items()}
 
-    def costs_depend_on_utilization(self, one_gpu: bool) -> bool:
-        """Return whether a pod's costs change with GPU utilization; see `hardware_costs_per_milli_gpu`."""
-        return self.speeds_differ or (one_gpu and self.tables.prices.machines_differ)
+    def costs_depend_on_utilization(self, for_single_gpu_pod: bool) -> bool:
+        """Return whether a pod's costs change with GPU utilization; see `hardware_costs_per_milli_gpu`.
+
+        They do if the GPU models differ in speed. For a single-GPU pod, they also do if multi-GPU pods need some
+        machines more than others.
+        """
+        return self.speeds_differ or (for_single_gpu_pod and self.tables.prices.machines_differ)
 
     def hardware_costs_per_milli_gpu(
-        self, steps: NDArray[np.int64], one_gpu: bool = False
+        self, utilization_steps: NDArray[np.int64], for_single_gpu_pod: bool = False
     ) -> dict[str, NDArray[np.int64]]:
         """Return each node's extra costs per milli-GPU for slow GPUs ("speed") and GPUs that others need ("pressure").
 
-        `steps` is each node's result of `speed_prices.gpu_utilization_steps_by_node`.
+        `utilization_steps` is each node's result of `speed_prices.gpu_utilization_steps_by_node`.
         """
         speed, pressure = (self.tables.weights.get(name, 0) for name in ("bandwidth", "pressure"))
         constant = self.tables.prices.pod_pressure
         current = speed_prices.gpu_model_contention_cost(
-            self.effective_utilization_steps(steps), constant, self.slowdown_by_node, speed, pressure
+            self.effective_utilization_steps(utilization_steps), constant, self.slowdown_by_node, speed, pressure
         )
-        if one_gpu:
+        if for_single_gpu_pod:
             blocked = machine_demand.cost_of_blocking_whole_node(self.topology, self.tables.prices.implied_demand)
             current = current + speed_prices.discount_cost_of_idle_fast_gpus(
-                self.effective_utilization_steps(steps), blocked, self.slowdown_by_node
+                self.effective_utilization_steps(utilization_steps), blocked, self.slowdown_by_node
             )
         return {"speed": speed * self.slowdown_by_node, "pressure": pressure * (current - constant)}
 
@@ -265,16 +278,24 @@ class Scoring:
         return np.full_like(steps, 2 * speed_prices.UTILIZATION_STEPS) if self.policy.spec.expected else steps
 
     def list_best_nodes(
-        self, snapshot: snapshots.Snapshot, wanted: demands.CompiledRequest, low: int, high: int, most: int
+        self,
+        snapshot: snapshots.Snapshot,
+        demand: demands.CompiledRequest,
+        start_node: int,
+        end_node: int,
+        max_nodes: int,
     ) -> list[NodeChoice]:
-        """Return the best nodes in ``[low, high)`` for one pod, at most `most`; the first is what `choose_best_node` returns."""
-        row = self.up_to_date_node_costs(snapshot, wanted)
+        """Return up to `max_nodes` of the nodes in ``[start_node, end_node)`` that fit one pod, best first.
+
+        The first is what `choose_best_node` returns.
+        """
+        row = self.up_to_date_node_costs(snapshot, demand)
         cost, order = self._costs_with_cluster_terms(row), self.sort_nodes_best_first(row)
-        able = order[(low <= order) & (order < high) & (cost[order] < cost_rows.INFEASIBLE)]
-        return [NodeChoice(n, int(row.gpu[n]), int(cost[n])) for n in able[:most].tolist()]
+        able = order[(start_node <= order) & (order < end_node) & (cost[order] < cost_rows.INFEASIBLE)]
+        return [NodeChoice(n, int(row.gpu[n]), int(cost[n])) for n in able[:max_nodes].tolist()]
 
     def break_down_cost(
-        self, snapshot: snapshots.Snapshot, wanted: demands.CompiledRequest, chosen: NodeChoice
+        self, snapshot: snapshots.Snapshot, demand: demands.CompiledRequest, chosen: NodeChoice
     ) -> placements.Terms:
         """Break the cost of a node choice down into its nonzero weighted terms, which add up to the cost.
 
@@ -285,17 +306,17 @@ class Scoring:
         if self.policy.spec.pods.rule == "opportunity-cost":
             nodes = np.array([chosen.node])
             if chosen.gpu >= 0:
-                wanted = replace(wanted, eligible=np.full_like(wanted.eligible, 1 << chosen.gpu))
+                demand = replace(demand, eligible=np.full_like(demand.eligible, 1 << chosen.gpu))
             for name, weight in self.tables.weights.items():
                 alone = replace(self.tables, weights=dict.fromkeys(self.tables.weights, 0) | {name: weight})
-                terms[name] = int(opportunity.score_by_opportunity_cost(alone, snapshot, wanted, nodes)[0][0])
-            terms["scarcity"] = int(self.empty_node_penalty_by_node(snapshot, wanted)[chosen.node])
-            for name, each in self._speed_and_contention_costs(snapshot, wanted).items():
+                terms[name] = int(opportunity.score_by_opportunity_cost(alone, snapshot, demand, nodes)[0][0])
+            terms["scarcity"] = int(self.empty_node_penalty_by_node(snapshot, demand)[chosen.node])
+            for name, each in self._speed_and_contention_costs(snapshot, demand).items():
                 terms[name] = terms.get(name, 0) + int(each[chosen.node])
         return tuple((name, term) for name, term in terms.items() if term) or (("cost", chosen.cost),)
 
     def build_first_fit_grant(
-        self, snapshot: snapshots.Snapshot, wanted: demands.CompiledRequest, chosen: NodeChoice
+        self, snapshot: snapshots.Snapshot, demand: demands.CompiledRequest, chosen: NodeChoice
     ) -> snapshots.Grant:
         """Return a standalone pod's allocation on the chosen node: the chosen GPU for a fraction, else the lowest free GPUs.
 
@@ -303,33 +324,33 @@ class Scoring:
         `device_choice`.
         """
         mask = 1 << chosen.gpu if chosen.gpu >= 0 else 0
-        free = int(snapshot.free_mask[chosen.node] & wanted.eligible[chosen.node])
-        for _ in range(wanted.gpus if chosen.gpu < 0 else 0):
+        free = int(snapshot.free_mask[chosen.node] & demand.eligible[chosen.node])
+        for _ in range(demand.gpus if chosen.gpu < 0 else 0):
             mask |= free & -free
             free &= free - 1
-        milli = wanted.gpu_milli if mask else 0
+        milli = demand.gpu_milli if mask else 0
         return snapshots.Grant(
-            chosen.node, mask, milli, wanted.cpu_milli, wanted.memory_mib, sharing=wanted.request.sharing
+            chosen.node, mask, milli, demand.cpu_milli, demand.memory_mib, sharing=demand.request.sharing
         )
 
     def pod_costs_on_nodes(
-        self, snapshot: snapshots.Snapshot, wanted: demands.CompiledRequest, nodes: NDArray[np.int64]
+        self, snapshot: snapshots.Snapshot, demand: demands.CompiledRequest, nodes: NDArray[np.int64]
     ) -> NDArray[np.int64]:
         """Return the cost of one pod on each of `nodes`; `cost_rows.INFEASIBLE` where it doesn't fit.
 
         Terms that depend on the rest of the cluster, such as the penalty for using an empty node, are not included.
         """
-        return self.up_to_date_node_costs(snapshot, wanted).cost[nodes]
+        return self.up_to_date_node_costs(snapshot, demand).cost[nodes]
 
     def up_to_date_node_costs(
-        self, snapshot: snapshots.Snapshot, wanted: demands.CompiledRequest
+        self, snapshot: snapshots.Snapshot, demand: demands.CompiledRequest
     ) -> cost_rows.NodeCostCache:
         """Return the request's cached costs on all nodes, after rescoring the nodes that changed."""
-        row = self._cost_caches.get(wanted.request)
+        row = self._cost_caches.get(demand.request)
         if row is None or row.snapshot is not snapshot:
             if row is None and len(self._cost_caches) >= MAX_COST_CACHES:
                 del self._cost_caches[next(iter(self._cost_caches))]
-            row = self._cost_caches[wanted.request] = cost_rows.create_cost_cache(snapshot, wanted)
+            row = self._cost_caches[demand.request] = cost_rows.create_cost_cache(snapshot, demand)
         if self.policy.spec.pods.rule == "random":
             row.version = -1  # The random costs of all nodes change with every snapshot version.
         if (rule := self.policy.spec.pods.rule) == "opportunity-cost":
@@ -339,24 +360,24 @@ class Scoring:
         return row
 
     def empty_node_penalty_by_node(
-        self, snapshot: snapshots.Snapshot, wanted: demands.CompiledRequest
+        self, snapshot: snapshots.Snapshot, demand: demands.CompiledRequest
     ) -> NDArray[np.int64]:
         """Return the pod's extra cost on each node for using a scarce empty node."""
         nothing = np.zeros(len(snapshot.up), dtype=np.int64)
-        return sum(self._empty_node_penalties_by_size(snapshot, wanted), nothing)
+        return sum(self._empty_node_penalties_by_size(snapshot, demand), nothing)
 
     def _empty_node_penalties_by_size(
-        self, snapshot: snapshots.Snapshot, wanted: demands.CompiledRequest
+        self, snapshot: snapshots.Snapshot, demand: demands.CompiledRequest
     ) -> Iterator[NDArray[np.int64]]:
         """Yield per-node penalties for putting the pod on a scarce empty node, one array for each node size above the pod's.
 
         An empty node is worth keeping only for pods that accept its GPU model, so the penalty is lower if few do.
         """
-        is_whole = wanted.kind is requests.RequestKind.WHOLE
-        larger = [size for size in self.tables.prices.whole_node_shares if not is_whole or wanted.gpus < size]
+        is_whole = demand.kind is requests.RequestKind.WHOLE
+        larger = [size for size in self.tables.prices.whole_node_shares if not is_whole or demand.gpus < size]
         if (
             larger
-            and self._uses_gpu_opportunity_cost(wanted)
+            and self._uses_gpu_opportunity_cost(demand)
             and (empty := opportunity.nodes_with_all_gpus_free(snapshot)).any()
         ):
             for size, price in opportunity.empty_node_penalties_by_size(self.tables, snapshot).items():

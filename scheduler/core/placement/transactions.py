@@ -39,9 +39,9 @@ class SnapshotTransaction:
         """Return a mark to which `rollback` can return."""
         return len(self._undo_log)
 
-    def rollback(self, mark: int = 0) -> None:
-        """Undo every change made after `mark`, newest first."""
-        while len(self._undo_log) > mark:
+    def rollback(self, to_checkpoint: int = 0) -> None:
+        """Undo every change made after `to_checkpoint`, newest first."""
+        while len(self._undo_log) > to_checkpoint:
             taken, grant = self._undo_log.pop()
             if taken:
                 self.snapshot.release(grant)

@@ -112,14 +112,14 @@ def copy_occupancy_to_new_topology(
     return after
 
 
-def try_take_copies_per_node(
-    snapshot: snapshots.Snapshot, grant: snapshots.Grant, nodes: Sequence[int], counts: Sequence[int]
+def try_take_cpu_pods_per_node(
+    snapshot: snapshots.Snapshot, grant: snapshots.Grant, nodes: Sequence[int], pod_counts: Sequence[int]
 ) -> list[bool]:
-    """Allocate the CPU, memory and pod slots of `grant` `counts[i]` times on each of the distinct `nodes[i]`.
+    """Allocate the CPU, memory and pod slots of `grant` `pod_counts[i]` times on each of the distinct `nodes[i]`.
 
     Return for each node whether all its copies fit. A node on which they do not fit is left unchanged.
     """
-    rows, times = np.array(nodes, dtype=np.int64), np.array(counts, dtype=np.int64)
+    rows, times = np.array(nodes, dtype=np.int64), np.array(pod_counts, dtype=np.int64)
     amounts = (
         (snapshot.cpu_free, grant.cpu_milli),
         (snapshot.memory_free, grant.memory_mib),
@@ -169,51 +169,51 @@ def _sum_grants_by_node(grants: Sequence[snapshots.Grant]) -> _NodeTotals:
     return _NodeTotals(nodes, np.bincount(row), cpu, memory, gpus, nics, once)
 
 
-def _are_totals_free(snapshot: snapshots.Snapshot, sums: _NodeTotals) -> bool:
-    """Return whether all resources in `sums` are free, on schedulable nodes."""
-    rows = sums.nodes
+def _are_totals_free(snapshot: snapshots.Snapshot, totals: _NodeTotals) -> bool:
+    """Return whether all resources in `totals` are free, on schedulable nodes."""
+    rows = totals.nodes
     return bool(
-        sums.are_devices_distinct
+        totals.are_devices_distinct
         and snapshot.up[rows].all()
-        and (snapshot.pods_free[rows] >= sums.pods).all()
-        and (np.maximum(snapshot.cpu_free[rows], 0) >= sums.cpu).all()
-        and (np.maximum(snapshot.memory_free[rows], 0) >= sums.memory).all()
-        and not (sums.gpus & ~snapshot.free_mask[rows]).any()
-        and not (sums.nics & ~snapshot.nic_mask[rows]).any()
+        and (snapshot.pods_free[rows] >= totals.pods).all()
+        and (np.maximum(snapshot.cpu_free[rows], 0) >= totals.cpu).all()
+        and (np.maximum(snapshot.memory_free[rows], 0) >= totals.memory).all()
+        and not (totals.gpus & ~snapshot.free_mask[rows]).any()
+        and not (totals.nics & ~snapshot.nic_mask[rows]).any()
     )
 
 
-def _are_totals_allocated(snapshot: snapshots.Snapshot, sums: _NodeTotals) -> bool:
-    """Return whether all resources in `sums` are allocated in the snapshot, so that they can be freed."""
-    rows, fleet = sums.nodes, snapshot.topology
+def _are_totals_allocated(snapshot: snapshots.Snapshot, totals: _NodeTotals) -> bool:
+    """Return whether all resources in `totals` are allocated in the snapshot, so that they can be freed."""
+    rows, fleet = totals.nodes, snapshot.topology
     return bool(
-        sums.are_devices_distinct
-        and (snapshot.pods_free[rows] + sums.pods <= fleet.max_pods[rows]).all()
-        and (snapshot.cpu_free[rows] + sums.cpu <= fleet.cpu_milli[rows]).all()
-        and (snapshot.memory_free[rows] + sums.memory <= fleet.memory_mib[rows]).all()
-        and not (sums.gpus & (snapshot.free_mask[rows] | snapshot.failed_gpus[rows] | ~fleet.all_gpus[rows])).any()
-        and not (sums.nics & snapshot.nic_mask[rows]).any()
-        and not (snapshot.gpu_free[rows] * _gpu_masks_as_matrix(snapshot, sums)).any()
-        and not (snapshot.slices_used[rows] * _gpu_masks_as_matrix(snapshot, sums)).any()
+        totals.are_devices_distinct
+        and (snapshot.pods_free[rows] + totals.pods <= fleet.max_pods[rows]).all()
+        and (snapshot.cpu_free[rows] + totals.cpu <= fleet.cpu_milli[rows]).all()
+        and (snapshot.memory_free[rows] + totals.memory <= fleet.memory_mib[rows]).all()
+        and not (totals.gpus & (snapshot.free_mask[rows] | snapshot.failed_gpus[rows] | ~fleet.all_gpus[rows])).any()
+        and not (totals.nics & snapshot.nic_mask[rows]).any()
+        and not (snapshot.gpu_free[rows] * _gpu_masks_as_matrix(snapshot, totals)).any()
+        and not (snapshot.slices_used[rows] * _gpu_masks_as_matrix(snapshot, totals)).any()
     )
 
 
-def _gpu_masks_as_matrix(snapshot: snapshots.Snapshot, sums: _NodeTotals) -> NDArray[np.int32]:
-    """Expand the GPU masks of `sums` into a 0/1 matrix of shape (nodes, GPUs)."""
+def _gpu_masks_as_matrix(snapshot: snapshots.Snapshot, totals: _NodeTotals) -> NDArray[np.int32]:
+    """Expand the GPU masks of `totals` into a 0/1 matrix of shape (nodes, GPUs)."""
     columns = np.arange(snapshot.topology.width, dtype=np.uint32)
-    return (sums.gpus[:, None] >> columns & np.uint32(1)).astype(np.int32)
+    return (totals.gpus[:, None] >> columns & np.uint32(1)).astype(np.int32)
 
 
-def _adjust_free_resources(snapshot: snapshots.Snapshot, sums: _NodeTotals, sign: int) -> None:
-    """Add `sums` to the free resources if `sign` is +1, or subtract them if it is -1."""
-    rows = sums.nodes
-    snapshot.pods_free[rows] += sign * sums.pods
-    snapshot.cpu_free[rows] += sign * sums.cpu
-    snapshot.memory_free[rows] += sign * sums.memory
-    snapshot.nic_mask[rows] ^= sums.nics
-    snapshot.free_mask[rows] ^= sums.gpus
-    snapshot.gpu_free[rows] += sign * snapshots.FULL * _gpu_masks_as_matrix(snapshot, sums)
-    count = sign * np.bitwise_count(sums.gpus).astype(np.int32)
+def _adjust_free_resources(snapshot: snapshots.Snapshot, totals: _NodeTotals, sign: int) -> None:
+    """Add `totals` to the free resources if `sign` is +1, or subtract them if it is -1."""
+    rows = totals.nodes
+    snapshot.pods_free[rows] += sign * totals.pods
+    snapshot.cpu_free[rows] += sign * totals.cpu
+    snapshot.memory_free[rows] += sign * totals.memory
+    snapshot.nic_mask[rows] ^= totals.nics
+    snapshot.free_mask[rows] ^= totals.gpus
+    snapshot.gpu_free[rows] += sign * snapshots.FULL * _gpu_masks_as_matrix(snapshot, totals)
+    count = sign * np.bitwise_count(totals.gpus).astype(np.int32)
     for above in snapshot.topology.tree.ancestor:
         domain = above[rows]
         np.add.at(snapshot.free_in, domain[domain >= 0], count[domain >= 0])
@@ -227,13 +227,13 @@ def _adjust_pod_counts_by_size(snapshot: snapshots.Snapshot, grants: Sequence[sn
     np.add.at(snapshot.tags, (where[:, 0], where[:, 1]), sign)
 
 
-def can_take_all(free: snapshots.Snapshot, grants: Sequence[snapshots.Grant]) -> bool:
+def can_take_all(snapshot: snapshots.Snapshot, grants: Sequence[snapshots.Grant]) -> bool:
     """Return whether all `grants` fit in the snapshot, and none joins a GPU that is shared in another mode.
 
     The snapshot is not changed.
     """
     try:
-        take_all(free.copy(), grants)
+        take_all(snapshot.copy(), grants)
     except snapshots.InvariantError:
         return False
-    return not any(map(free.would_mix_sharing_modes, grants))
+    return not any(map(snapshot.would_mix_sharing_modes, grants))

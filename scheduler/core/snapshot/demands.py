@@ -64,9 +64,13 @@ class CompiledRequest:
     parts: tuple[tuple[int, NDArray[np.uint32]], ...] = ()
     layouts: tuple[Layouts, ...] = ()
 
-    def free_matching_nic_masks(self, free: NDArray[np.uint32], nodes: slice | NDArray[np.int64]) -> NDArray[np.uint32]:
+    def free_matching_nic_masks(
+        self, free_nic_masks: NDArray[np.uint32], nodes: slice | NDArray[np.int64]
+    ) -> NDArray[np.uint32]:
         """Return, for each of `nodes`, the mask of the free NICs that match the request."""
-        return free[nodes] if self.eligible_nics is None else free[nodes] & self.eligible_nics[nodes]
+        return (
+            free_nic_masks[nodes] if self.eligible_nics is None else free_nic_masks[nodes] & self.eligible_nics[nodes]
+        )
 
     @property
     def total_gpu_milli(self) -> int:
@@ -112,38 +116,41 @@ def has_gpu_fixed_in_mig_mode(fleet: topologies.Topology) -> bool:
 
 
 def keep_multi_gpu_gang_off_mig(fleet: topologies.Topology, gang: gangs.Gang) -> gangs.Gang:
-    """Return the gang, kept off GPUs that stay in MIG mode if it needs several GPUs and the cluster has such GPUs."""
+    """Return the gang, changed to forbid GPUs that stay in MIG mode if it needs several GPUs and the cluster has any."""
     return mig_modes.forbid_mig_mode_if_multi_gpu(gang) if has_gpu_fixed_in_mig_mode(fleet) else gang
 
 
-def _gpu_masks_matching_subrequest(fleet: topologies.Topology, part: requests.GpuPart) -> NDArray[np.uint32]:
-    """Return each node's mask of the GPUs that match `part`, one of a pod's several differing requests for GPUs."""
+def _gpu_masks_matching_subrequest(fleet: topologies.Topology, subrequest: requests.GpuPart) -> NDArray[np.uint32]:
+    """Return each node's mask of the GPUs that match `subrequest`, one of a pod's several differing requests for GPUs."""
     single = requests.PodRequest(
-        gpus=1, gpu_milli=1 if part.shared else devices.WHOLE_GPU_MILLI, gpu_models=part.models
+        gpus=1, gpu_milli=1 if subrequest.shared else devices.WHOLE_GPU_MILLI, gpu_models=subrequest.models
     )
     masks = np.array(
         [_matching_gpus_and_mig_layouts(shape.machine.gpus, single)[0] for shape in fleet.shapes], dtype=np.uint32
     )[fleet.shape]
-    _exclude_gpus_and_get_nic_masks(fleet, single, part.closed, masks)
+    _exclude_gpus_and_get_nic_masks(fleet, single, subrequest.closed, masks)
     return masks
 
 
 def _exclude_gpus_and_get_nic_masks(
-    fleet: topologies.Topology, pod: requests.PodRequest, names: Iterable[str], eligible: NDArray[np.uint32]
+    fleet: topologies.Topology,
+    pod: requests.PodRequest,
+    excluded_devices: Iterable[str],
+    eligible_gpu_masks: NDArray[np.uint32],
 ) -> NDArray[np.uint32] | None:
-    """Clear the excluded GPUs in `names` from `eligible`, in place, and return per-node masks of the allowed NICs.
+    """Clear the excluded GPUs in `excluded_devices` from `eligible_gpu_masks`, in place, and return per-node masks of the allowed NICs.
 
     A name has the form ``node/device,device``. The result is None if no NIC is excluded.
     """
     nics: NDArray[np.uint32] | None = None
-    for name in names if pod.gpus or pod.nics else ():
+    for name in excluded_devices if pod.gpus or pod.nics else ():
         node, _, closed = name.rpartition("/")
         row = fleet.row.get(node)
         if row is None:
             continue
         among, machine = closed.split(","), fleet.nodes[row]
         if pod.gpus:
-            eligible[row] &= ~np.uint32(sum(1 << gpu.index for gpu in machine.gpus if gpu.name in among))
+            eligible_gpu_masks[row] &= ~np.uint32(sum(1 << gpu.index for gpu in machine.gpus if gpu.name in among))
         others = sum(1 << nic.index for nic in machine.nics if nic.device_name in among)
         if pod.nics and others:
             nics = np.full(len(fleet.nodes), ALL_GPUS, dtype=np.uint32) if nics is None else nics

@@ -44,14 +44,18 @@ def group_devices_for_constraints(fleet: topologies.Topology, pod: requests.PodR
     if not pod.device_constraints:
         return None
     attributes = tuple(rule.attribute for rule in pod.device_constraints)
-    return DeviceGroups(pod.device_constraints[0], *_build_group_mask_tables(fleet, attributes))
+    return DeviceGroups(pod.device_constraints[0], *_group_device_masks_and_numa(fleet, attributes))
 
 
 @fleet_caches.cache_per_topology(64)
-def _build_group_mask_tables(
+def _group_device_masks_and_numa(
     fleet: topologies.Topology, attributes: tuple[str, ...]
 ) -> tuple[Masks, Masks, NDArray[np.int64]]:
-    """Return the tables of `DeviceGroups` for the devices with equal `attributes`."""
+    """Return the GPU masks, NIC masks and NUMA nodes of the groups of devices that have equal `attributes`.
+
+    Each of the three tables is indexed ``[hardware layout, group]``. The NUMA node is that of the group's first
+    GPU, or -1.
+    """
     by_shape = [_group_node_devices_by_attributes(shape.machine, attributes) for shape in fleet.shapes]
     width = max((len(groups) for groups in by_shape), default=0) or 1
     tables = np.zeros((2, len(by_shape), width), dtype=np.uint32)

@@ -34,50 +34,58 @@ NIC_ON_OTHER_RAIL = 200
 """The loss for a NIC whose rail the rest of the gang does not use. Its traffic crosses the spine, if there is one."""
 
 
-def mean_cross_socket_slowdown(sockets: Sequence[int], masks: Ints, gpus: int, pods: int) -> Ints:
+def mean_cross_socket_slowdown(
+    gpu_mask_by_socket: Sequence[int], gpu_masks: Ints, gpus_per_pod: int, pods: int
+) -> Ints:
     """Return the mean slowdown, in thousandths, that pods suffer from having GPUs on more than one CPU socket.
 
-    There is one result for each of the GPU `masks`, which `pods` pods with `gpus` GPUs each divide among them.
-    `sockets` has the mask of each socket's GPUs.
+    There is one result for each of the `gpu_masks`, which `pod_count` pods divide among them.
 
-    >>> mean_cross_socket_slowdown((0x0F, 0xF0), np.array([0b0011_0011, 0b0001_0111]), gpus=2, pods=2).tolist()
+    >>> masks = np.array([0b0011_0011, 0b0001_0111])
+    >>> mean_cross_socket_slowdown((0x0F, 0xF0), masks, gpus_per_pod=2, pod_count=2).tolist()
     [0, 50]
     """
-    if not fits_one_socket_but_may_span(sockets, gpus):
-        return np.zeros_like(masks)
-    on_one_socket = (_count_gpus_per_group(masks, sockets) // gpus).sum(axis=1)
+    if not fits_one_socket_but_may_span(gpu_mask_by_socket, gpus_per_pod):
+        return np.zeros_like(gpu_masks)
+    on_one_socket = (_count_gpus_per_group(gpu_masks, gpu_mask_by_socket) // gpus_per_pod).sum(axis=1)
     return np.asarray(GPUS_ACROSS_SOCKETS * (pods - on_one_socket) // pods)
 
 
-def fits_one_socket_but_may_span(sockets: Sequence[int], gpus: int) -> bool:
+def fits_one_socket_but_may_span(gpu_mask_by_socket: Sequence[int], gpus_per_pod: int) -> bool:
     """Return whether a pod with so many GPUs fits on one socket, and could also get GPUs on several."""
-    return len(sockets) > 1 and 1 < gpus <= max(socket.bit_count() for socket in sockets)
+    return len(gpu_mask_by_socket) > 1 and 1 < gpus_per_pod <= max(socket.bit_count() for socket in gpu_mask_by_socket)
 
 
-def mean_nic_distance_slowdown(losses: Sequence[Sequence[int]], masks: Ints, gpus: int, nics: int, free: int) -> Ints:
+def mean_nic_distance_slowdown(
+    slowdown_by_gpu_and_nic: Sequence[Sequence[int]],
+    gpu_masks: Ints,
+    gpus_per_pod: int,
+    nics_per_pod: int,
+    free_nic_mask: int,
+) -> Ints:
     """Return the mean slowdown, in thousandths, that a pod suffers from the distance between its GPUs and its NICs.
 
-    There is one result for each of the `masks` of `gpus` GPUs, which gets the best `nics` NICs in the mask `free`.
+    There is one result for each of the `gpu_masks` of `gpus_per_pod` GPUs, which gets the best `nics_per_pod` NICs in the mask `free_nic_mask`.
 
-    `losses` has the loss for each GPU and NIC. A NIC serves one GPU, and no GPU has more than its share, rounded up.
+    `slowdown_by_gpu_and_nic` has the loss for each GPU and NIC. A NIC serves one GPU, and no GPU has more than its share, rounded up.
 
     Notes
     -----
     PCIe is a tree, so the nearest pairs can be matched first. It is therefore enough to count, for each level of loss,
     the NICs that cannot be matched within that level.
     """
-    levels = sorted({0, *(loss for row in losses for loss in row)})
-    total, share = np.zeros_like(masks), -(-nics // gpus)
+    levels = sorted({0, *(loss for row in slowdown_by_gpu_and_nic for loss in row)})
+    total, share = np.zeros_like(gpu_masks), -(-nics_per_pod // gpus_per_pod)
     for level, above in pairwise(levels):
         gpus_by_nics: dict[int, int] = defaultdict(int)
-        for gpu, row in enumerate(losses):
-            gpus_by_nics[sum(1 << nic for nic, loss in enumerate(row) if loss <= level) & free] |= 1 << gpu
+        for gpu, row in enumerate(slowdown_by_gpu_and_nic):
+            gpus_by_nics[sum(1 << nic for nic, loss in enumerate(row) if loss <= level) & free_nic_mask] |= 1 << gpu
         near = [group.bit_count() for group in gpus_by_nics]
-        matched = np.minimum(share * _count_gpus_per_group(masks, list(gpus_by_nics.values())), near).sum(axis=1)
-        total += (above - level) * np.maximum(0, nics - matched)
-    return np.asarray(total // nics)
+        matched = np.minimum(share * _count_gpus_per_group(gpu_masks, list(gpus_by_nics.values())), near).sum(axis=1)
+        total += (above - level) * np.maximum(0, nics_per_pod - matched)
+    return np.asarray(total // nics_per_pod)
 
 
-def _count_gpus_per_group(masks: Ints, groups: Sequence[int]) -> Ints:
+def _count_gpus_per_group(gpu_masks: Ints, group_masks: Sequence[int]) -> Ints:
     """Count the GPUs that each mask has in each group, shape (masks, groups)."""
-    return np.asarray(np.bitwise_count(masks[:, None] & np.array(groups, dtype=np.int64)), dtype=np.int64)
+    return np.asarray(np.bitwise_count(gpu_masks[:, None] & np.array(group_masks, dtype=np.int64)), dtype=np.int64)

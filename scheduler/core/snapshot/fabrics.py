@@ -15,7 +15,7 @@ def nvlink_fabric_index_by_node(fleet: topologies.Topology) -> NDArray[np.int64]
 
 
 @fleet_caches.cache_per_topology(1)
-def fabric_indices_if_all_merged(fleet: topologies.Topology) -> NDArray[np.int64]:
+def merged_nvlink_fabric_index_by_node(fleet: topologies.Topology) -> NDArray[np.int64]:
     """Return 0 for each node that shares an NVLink fabric with another node, and -1 for all other nodes.
 
     That is the fabric index of each node if all multi-node fabrics were one.

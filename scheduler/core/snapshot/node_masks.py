@@ -146,21 +146,25 @@ def is_label_but_not_level(fleet: topologies.Topology, key: str) -> bool:
     )
 
 
-def domain_or_label_value_of_node(fleet: topologies.Topology, key: str, node: int) -> str | None:
-    """Return a node's domain at the level `key`, or else its value of the label `key`; None if it has neither."""
-    if (level := fleet.tree.level_index(key)) is None:
-        column = label_values_by_node(fleet, key)
+def domain_or_label_value_of_node(fleet: topologies.Topology, level_or_label: str, node: int) -> str | None:
+    """Return a node's domain at the level `level_or_label`, or else its value of the label `level_or_label`; None if it has neither."""
+    if (level := fleet.tree.level_index(level_or_label)) is None:
+        column = label_values_by_node(fleet, level_or_label)
         return column.values[int(column.code[node])]
     vertex = int(fleet.tree.ancestor[level][node])
     return fleet.tree.names[vertex] if vertex >= 0 else None
 
 
-def domains_or_nodes_sharing_label(fleet: topologies.Topology, key: str, nodes: Iterable[int]) -> list[str]:
-    """Return the domains of `nodes` at the level `key`, or else all nodes that share a value of the label `key` with them."""
-    domains = {domain for node in nodes if (domain := domain_or_label_value_of_node(fleet, key, node)) is not None}
-    if fleet.tree.level_index(key) is not None:
+def enclosing_domains_or_label_peers(
+    fleet: topologies.Topology, level_or_label: str, nodes: Iterable[int]
+) -> list[str]:
+    """Return the domains of `nodes` at the level `level_or_label`, or else all nodes that share a value of the label `level_or_label` with them."""
+    domains = {
+        domain for node in nodes if (domain := domain_or_label_value_of_node(fleet, level_or_label, node)) is not None
+    }
+    if fleet.tree.level_index(level_or_label) is not None:
         return sorted(domains)
-    column = label_values_by_node(fleet, key)
+    column = label_values_by_node(fleet, level_or_label)
     inside = np.array([value in domains for value in column.values], dtype=np.bool_)[column.code]
     return [fleet.nodes[row].name for row in np.flatnonzero(inside)]
 

@@ -58,13 +58,13 @@ def uses_taken_device_plugin_gpus(snapshot: snapshots.Snapshot, grants: Iterable
     return any(grant.mask & ~int(snapshot.free_mask[grant.node]) for grant in with_gpus)
 
 
-def _unallocated_gpu_mask(snapshot: snapshots.Snapshot, row: int) -> int:
+def _unallocated_gpu_mask(snapshot: snapshots.Snapshot, node: int) -> int:
     """Return the mask of a node's unallocated GPUs, even if the node is unschedulable."""
-    return sum(1 << gpu for gpu, left in enumerate(snapshot.gpu_free[row].tolist()) if left == snapshots.FULL)
+    return sum(1 << gpu for gpu, left in enumerate(snapshot.gpu_free[node].tolist()) if left == snapshots.FULL)
 
 
-def _renumber_to_lowest_free_gpus(grant: snapshots.Grant, free: int) -> snapshots.Grant:
-    """Renumber a pod's GPUs to the lowest indices in the bitmask `free`. If too few are free, the result will not fit."""
+def _renumber_to_lowest_free_gpus(grant: snapshots.Grant, free_gpu_mask: int) -> snapshots.Grant:
+    """Renumber a pod's GPUs to the lowest indices in the bitmask `free_gpu_mask`. If too few are free, the result will not fit."""
     count = grant.mask.bit_count()
-    indices = sorted(range(max(count, free.bit_length())), key=lambda gpu: not free >> gpu & 1)
+    indices = sorted(range(max(count, free_gpu_mask.bit_length())), key=lambda gpu: not free_gpu_mask >> gpu & 1)
     return replace(grant, mask=sum(1 << gpu for gpu in indices[:count]), order=())

@@ -40,12 +40,12 @@ def bit_counts_of_all_masks(bits: int) -> Ints:
     return counts
 
 
-def best_path_bottlenecks(edges: Ints) -> Ints:
+def best_path_bottlenecks(link_mb_s: Ints) -> Ints:
     """Return the bandwidth of the slowest link on the best path through each subset of GPUs, by the path's last GPU.
 
     Parameters
     ----------
-    edges : ndarray of int64, shape (G, G)
+    link_mb_s : ndarray of int64, shape (G, G)
         Symmetric edge bandwidth, MB/s, not negative.
 
     Returns
@@ -58,7 +58,7 @@ def best_path_bottlenecks(edges: Ints) -> Ints:
     -----
     O(2^G G^2), vectorised over the masks of one size: 1-2 ms for 8 GPUs, 0.1-0.2 s for 16.
     """
-    gpus = len(edges)
+    gpus = len(link_mb_s)
     masks = np.arange(1 << gpus, dtype=np.int64)
     size = bit_counts_of_all_masks(gpus)
     lowest = masks & -masks
@@ -69,11 +69,11 @@ def best_path_bottlenecks(edges: Ints) -> Ints:
         reach = best[group]
         for v in range(gpus):
             grows = (lowest[group] < 1 << v) & (group >> v & 1 == 0)
-            best[group[grows] | 1 << v, v] = np.minimum(reach[grows], edges[:, v]).max(axis=1)
+            best[group[grows] | 1 << v, v] = np.minimum(reach[grows], link_mb_s[:, v]).max(axis=1)
     return best
 
 
-def best_ring_bandwidth_by_subset(edges: Ints) -> NDArray[np.int32]:
+def best_ring_bandwidth_by_subset(link_mb_s: Ints) -> NDArray[np.int32]:
     """Return, for every subset of a node's GPUs, the bandwidth of the slowest link in its best all-reduce ring.
 
     Returns
@@ -81,21 +81,21 @@ def best_ring_bandwidth_by_subset(edges: Ints) -> NDArray[np.int32]:
     ndarray of int32, shape (2**G,)
         MB/s; 0 for no or one GPU, the edge for two.
     """
-    gpus = len(edges)
+    gpus = len(link_mb_s)
     if not gpus:
         return np.zeros(1, dtype=np.int32)
-    if _are_all_edges_equal(edges):
-        edge = int(edges[0, 1]) if gpus > 1 else 0
+    if _are_all_edges_equal(link_mb_s):
+        edge = int(link_mb_s[0, 1]) if gpus > 1 else 0
         return np.where(bit_counts_of_all_masks(gpus) > 1, edge, 0).astype(np.int32)
     start = np.zeros(1 << gpus, dtype=np.int64)
     for v in range(gpus):
         start[1 << v :: 2 << v] = v  # masks whose lowest bit is v
-    closed = np.minimum(best_path_bottlenecks(edges), edges[start]).max(axis=1)
+    closed = np.minimum(best_path_bottlenecks(link_mb_s), link_mb_s[start]).max(axis=1)
     return np.where(bit_counts_of_all_masks(gpus) > 1, closed, 0).astype(np.int32)
 
 
-def best_ring_order(edges: Ints) -> tuple[int, ...]:
-    """Return the GPUs in the order of the fastest ring through all of them, given their bandwidth matrix `edges`.
+def best_ring_order(link_mb_s: Ints) -> tuple[int, ...]:
+    """Return the GPUs in the order of the fastest ring through all of them, given their bandwidth matrix `link_mb_s`.
 
     Of the cycles with the widest bottleneck, the one with the largest sum of edges; of those the first in the order
     of the search. It starts at vertex 0, and its second vertex is below its last.
@@ -104,44 +104,46 @@ def best_ring_order(edges: Ints) -> tuple[int, ...]:
     -----
     Exact for any matrix: one Held-Karp pass for the bottleneck, one for the sum above it.
     """
-    count = len(edges)
-    if count < 4 or _are_all_edges_equal(edges):
+    count = len(link_mb_s)
+    if count < 4 or _are_all_edges_equal(link_mb_s):
         return tuple(range(count))
-    bottleneck = int(best_ring_bandwidth_by_subset(edges)[-1])
+    bottleneck = int(best_ring_bandwidth_by_subset(link_mb_s)[-1])
     forbidden = np.iinfo(np.int64).min // 4
-    weight = np.where(edges >= bottleneck, edges, forbidden)
+    weight = np.where(link_mb_s >= bottleneck, link_mb_s, forbidden)
     sums = _best_path_weight_sums(weight, forbidden)
     return _reconstruct_best_cycle(weight, sums)
 
 
-def _are_all_edges_equal(edges: Ints) -> bool:
+def _are_all_edges_equal(link_mb_s: Ints) -> bool:
     """Return whether all edges are equal, as behind NVSwitches: then every order is as good."""
-    off_diagonal = edges[~np.eye(len(edges), dtype=np.bool_)]
+    off_diagonal = link_mb_s[~np.eye(len(link_mb_s), dtype=np.bool_)]
     return not len(off_diagonal) or bool((off_diagonal == off_diagonal[0]).all())
 
 
-def _best_path_weight_sums(weight: Ints, forbidden: int) -> Ints:
+def _best_path_weight_sums(edge_weights: Ints, forbidden_edge_weight: int) -> Ints:
     """Return the largest sum of a path from vertex 0 over every subset, by its last vertex, shape (2**G, G)."""
-    count = len(weight)
+    count = len(edge_weights)
     masks = np.arange(1 << count, dtype=np.int64)
     size = bit_counts_of_all_masks(count)
-    best = np.full((1 << count, count), forbidden, dtype=np.int64)
+    best = np.full((1 << count, count), forbidden_edge_weight, dtype=np.int64)
     best[1, 0] = 0
     for members in range(1, count):
         group = masks[(size == members) & (masks & 1 == 1)]
         reach = best[group]
         for v in range(1, count):
             grows = group >> v & 1 == 0
-            best[group[grows] | 1 << v, v] = np.maximum((reach[grows] + weight[:, v]).max(axis=1), forbidden)
+            best[group[grows] | 1 << v, v] = np.maximum(
+                (reach[grows] + edge_weights[:, v]).max(axis=1), forbidden_edge_weight
+            )
     return best
 
 
-def _reconstruct_best_cycle(weight: Ints, sums: Ints) -> tuple[int, ...]:
-    """Reconstruct the vertex order of the best cycle by backtracking through the table `sums`."""
-    mask = len(sums) - 1
-    order = [int(np.argmax(sums[mask] + weight[:, 0]))]
+def _reconstruct_best_cycle(edge_weights: Ints, best_path_sums: Ints) -> tuple[int, ...]:
+    """Reconstruct the vertex order of the best cycle by backtracking through the table `best_path_sums`."""
+    mask = len(best_path_sums) - 1
+    order = [int(np.argmax(best_path_sums[mask] + edge_weights[:, 0]))]
     while order[-1]:
         mask ^= 1 << order[-1]
-        order.append(int(np.argmax(sums[mask] + weight[:, order[-1]])))
+        order.append(int(np.argmax(best_path_sums[mask] + edge_weights[:, order[-1]])))
     tour = order[::-1]
     return tuple(tour if tour[1] < tour[-1] else [0, *reversed(tour[1:])])

@@ -50,21 +50,21 @@ class NodeShape:
         """
         return self.tables.best_free_gpu_mask(k, free)
 
-    def all_reduce_mb_s(self, mask: int) -> int:
-        """Return the MB/s of an all-reduce among the GPUs of `mask`; 0 for a single GPU."""
-        return int(self.tables.all_reduce_mb_s_by_mask[mask])
+    def all_reduce_mb_s(self, gpu_mask: int) -> int:
+        """Return the MB/s of an all-reduce among the GPUs of `gpu_mask`; 0 for a single GPU."""
+        return int(self.tables.all_reduce_mb_s_by_mask[gpu_mask])
 
     def gpus_in_ring_order(self, mask: int) -> tuple[int, ...]:
         """Return the GPUs of `mask` in the order of their fastest all-reduce ring, starting at the lowest index."""
         return self.tables.gpus_in_ring_order(mask)
 
-    def pcie_locality_score(self, mask: int) -> int:
-        """Return how near the GPUs of `mask` are to each other and to NICs on PCIe and NUMA, 0..1000."""
-        k = mask.bit_count()
+    def pcie_locality_score(self, gpu_mask: int) -> int:
+        """Return how near the GPUs of `gpu_mask` are to each other and to NICs on PCIe and NUMA, 0..1000."""
+        k = gpu_mask.bit_count()
         links = k * (k - 1) // 2 + (k if self.machine.nics else 0)
         if not links:
             return FULL_ALIGNMENT
-        return FULL_ALIGNMENT * int(self.tables.locality_score_by_mask[mask]) // (wiring.FULL_CLOSENESS * links)
+        return FULL_ALIGNMENT * int(self.tables.locality_score_by_mask[gpu_mask]) // (wiring.FULL_CLOSENESS * links)
 
     def best_free_nic_mask(self, mask: int, count: int, free: int) -> int:
         """Return the bitmask of the `count` NICs in `free` that are best for the GPUs of `mask`.
@@ -74,13 +74,13 @@ class NodeShape:
         """
         return self.tables.best_free_nic_mask(mask, count, free)
 
-    def quality_rank_of_best_free_nic(self, free: int) -> int:
-        """Return the quality rank of the best NIC in the bitmask `free`. Lower is better.
+    def quality_rank_of_best_free_nic(self, free_nic_mask: int) -> int:
+        """Return the quality rank of the best NIC in the bitmask `free_nic_mask`. Lower is better.
 
         It is 0 for the node's best NICs or an empty mask.
         """
         grades = self.tables.wires.nic_grade
-        return min((grade for nic, grade in enumerate(grades) if free >> nic & 1), default=0)
+        return min((grade for nic, grade in enumerate(grades) if free_nic_mask >> nic & 1), default=0)
 
     def inter_node_mb_s(self, mask: int) -> int:
         """Return the MB/s at which the GPUs of `mask` reach other nodes, through the NICs nearest to each of them.
@@ -121,31 +121,37 @@ def group_nodes_by_hardware(
 
 
 def regroup_nodes_by_hardware(
-    machines: tuple[nodes.NodeTopology, ...], before: Sequence[NodeShape], known: NDArray[np.int64]
+    machines: tuple[nodes.NodeTopology, ...],
+    previous_shapes: Sequence[NodeShape],
+    previous_shape_indices: NDArray[np.int64],
 ) -> tuple[tuple[NodeShape, ...], NDArray[np.int32]]:
     """Group nodes by hardware layout, inspecting only new nodes. Return the layouts, and each node's index into them.
 
     Parameters
     ----------
-    before : sequence of NodeShape
+    previous_shapes : sequence of NodeShape
         The shapes of the previous topology. A shape whose first machine is unchanged is reused, which preserves its
         caches.
-    known : ndarray of int64, shape (N,)
-        Each machine's index into `before`, or -1 for a new machine.
+    previous_shape_indices : ndarray of int64, shape (N,)
+        Each machine's index into `previous_shapes`, or -1 for a new machine.
     """
-    numbers = {wiring.hardware_layout_key(shape.machine): number for number, shape in enumerate(before)}
-    number = known.copy()
-    for row in np.flatnonzero(known < 0).tolist():
+    numbers = {wiring.hardware_layout_key(shape.machine): number for number, shape in enumerate(previous_shapes)}
+    number = previous_shape_indices.copy()
+    for row in np.flatnonzero(previous_shape_indices < 0).tolist():
         number[row] = numbers.setdefault(wiring.hardware_layout_key(machines[row]), len(numbers))
     firsts = np.sort(np.unique(number, return_index=True)[1])
     shapes = []
     for machine, had in ((machines[row], int(number[row])) for row in firsts.tolist()):
-        if had >= len(before):
+        if had >= len(previous_shapes):
             shapes.append(
                 NodeShape(machine, len(machine.gpus), subsets.tables_for_wiring(wiring.build_wiring(machine)))
             )
         else:
-            shapes.append(before[had] if before[had].machine is machine else replace(before[had], machine=machine))
+            shapes.append(
+                previous_shapes[had]
+                if previous_shapes[had].machine is machine
+                else replace(previous_shapes[had], machine=machine)
+            )
     index = np.zeros(len(numbers), dtype=np.int32)
     index[number[firsts]] = np.arange(len(firsts))
     return tuple(shapes), index[number]

@@ -175,24 +175,28 @@ class Snapshot:
         )
 
     def free_milli_for_sharing_mode(
-        self, sharing: str, nodes: int | slice | NDArray[np.int64] = slice(None)
+        self, sharing_mode: str, nodes: int | slice | NDArray[np.int64] = slice(None)
     ) -> NDArray[np.int32]:
         """Return the thousandths of each GPU of `nodes` that a fractional request with this sharing mode can use.
 
         It is 0 for a GPU that has shares of another mode.
         """
         free: NDArray[np.int32] = self.gpu_free[nodes]
-        return np.where(self.milli_used_by_other_modes(sharing, nodes), 0, free) if sharing or self.shared else free
+        return (
+            np.where(self.milli_used_by_other_modes(sharing_mode, nodes), 0, free)
+            if sharing_mode or self.shared
+            else free
+        )
 
-    def milli_used_by_other_modes(self, sharing: str, nodes: int | slice | NDArray[np.int64]) -> NDArray[np.int32]:
+    def milli_used_by_other_modes(self, sharing_mode: str, nodes: int | slice | NDArray[np.int64]) -> NDArray[np.int32]:
         """Return the thousandths of each GPU of `nodes` that are used by anything but shares of this sharing mode.
 
         They must be freed before a share of this mode can use the GPU.
         """
         used: NDArray[np.int32] = FULL - self.gpu_free[nodes]
-        if not sharing:
+        if not sharing_mode:
             return sum((milli[nodes] for milli in self.shared.values()), np.zeros_like(used))
-        return used - self.shared[sharing][nodes] if sharing in self.shared else used
+        return used - self.shared[sharing_mode][nodes] if sharing_mode in self.shared else used
 
     def would_mix_sharing_modes(self, grant: Grant) -> bool:
         """Return whether `grant` is a fraction of a GPU that already has shares with another sharing mode.
@@ -300,6 +304,7 @@ class Snapshot:
         return InvariantError(f"{grant} is not free on {self.topology.nodes[grant.node].name}")
 
     def _are_devices_free(self, grant: Grant) -> bool:
+        """Return whether the grant's GPUs or GPU fractions, MIG slices, NICs and other accelerators are all free."""
         n, whole = grant.node, grant.milli == FULL
         return (
             grant.nic_mask & ~int(self.nic_mask[n]) == 0
@@ -319,9 +324,9 @@ class Snapshot:
             used[gpu] = before | slices
         return True
 
-    def _free_accelerator_count(self, kind: str, n: int) -> int:
-        """Return the number of free accelerators of a kind on node `n`, or 0 if the cluster has no such kind."""
-        return int(self.accelerators_free[kind][n]) if kind in self.accelerators_free else 0
+    def _free_accelerator_count(self, kind: str, node: int) -> int:
+        """Return the number of free accelerators of a kind on node `node`, or 0 if the cluster has no such kind."""
+        return int(self.accelerators_free[kind][node]) if kind in self.accelerators_free else 0
 
     def _raise_unless_allocated(self, grant: Grant) -> None:
         n = grant.node
@@ -343,12 +348,12 @@ class Snapshot:
         if not is_allocated:
             raise InvariantError(f"{grant} is not held on {machine.name}")
 
-    def _total_accelerator_count(self, kind: str, n: int) -> int:
+    def _total_accelerator_count(self, kind: str, node: int) -> int:
         """Return how many accelerators of a kind a node has."""
-        return sum(a.kind == kind for a in self.topology.nodes[n].accelerators)
+        return sum(a.kind == kind for a in self.topology.nodes[node].accelerators)
 
-    def _used_extra_resource_on_node(self, name: str, n: int) -> int:
-        return int(self.resources_used[name][n]) if name in self.resources_used else 0
+    def _used_extra_resource_on_node(self, name: str, node: int) -> int:
+        return int(self.resources_used[name][node]) if name in self.resources_used else 0
 
     def _are_gpus_allocated(self, grant: Grant) -> bool:
         """Return whether the grant's thousandths are allocated on its GPUs, none being missing, failed or partitioned."""
@@ -386,22 +391,22 @@ class Snapshot:
             self.tags[n, tag] -= sign
         self._recompute_free_gpus_of_node(n)
 
-    def _recompute_free_gpus_of_node(self, n: int) -> None:
-        """Recompute node `n`'s bitmask of free GPUs and its domains' free GPU counts, and mark it as changed for caches."""
+    def _recompute_free_gpus_of_node(self, node: int) -> None:
+        """Recompute node `node`'s bitmask of free GPUs and its domains' free GPU counts, and mark it as changed for caches."""
         mask = 0
-        if self.up[n]:
-            for g, free in enumerate(self.gpu_free[n].tolist()):
+        if self.up[node]:
+            for g, free in enumerate(self.gpu_free[node].tolist()):
                 mask |= (free == FULL) << g
-        difference = mask.bit_count() - self.free_mask.item(n).bit_count()
-        self.free_mask[n] = mask
+        difference = mask.bit_count() - self.free_mask.item(node).bit_count()
+        self.free_mask[node] = mask
         if difference:
             parent = self.topology.tree.parent
-            vertex = self.topology.tree.vertex.item(n)
+            vertex = self.topology.tree.vertex.item(node)
             while vertex >= 0:
                 self.free_in[vertex] += difference
                 vertex = parent.item(vertex)
         self.version += 1
-        self.changed[n] = self.version
+        self.changed[node] = self.version
 
 
 TAG_COLUMNS = 18

@@ -181,10 +181,10 @@ class GpuSubsetTables:
             self._best[k, free] = self._search_best_free_gpus(k, free)
         return self._best[k, free]
 
-    def free_subsets_of_size(self, k: int, free: int) -> Ints:
-        """Return all bitmasks of `k` GPUs in the bitmask `free`, ascending."""
-        masks = np.flatnonzero(self.gpu_count_by_mask == k)
-        return np.asarray(masks[masks & ~free == 0])
+    def free_subsets_of_size(self, gpu_count: int, free_gpu_mask: int) -> Ints:
+        """Return all bitmasks of `gpu_count` GPUs in the bitmask `free_gpu_mask`, ascending."""
+        masks = np.flatnonzero(self.gpu_count_by_mask == gpu_count)
+        return np.asarray(masks[masks & ~free_gpu_mask == 0])
 
     def inter_node_mb_s(self, mask: int) -> int:
         """Return the MB/s of the NICs nearest to the GPUs of a mask, at most what their PCIe slots carry."""
@@ -215,19 +215,19 @@ class GpuSubsetTables:
             self._nics[key] = _choose_nearest_free_nics(self.wires, mask, count, free)
         return self._nics[key]
 
-    def _search_best_free_gpus(self, k: int, free: int) -> int:
-        """Return the best `k` GPUs of the mask `free` by a vectorised search of all subsets of that size."""
-        masks = self.free_subsets_of_size(k, free)
+    def _search_best_free_gpus(self, gpu_count: int, free_gpu_mask: int) -> int:
+        """Return the best `gpu_count` GPUs of the mask `free_gpu_mask` by a vectorised search of all subsets of that size."""
+        masks = self.free_subsets_of_size(gpu_count, free_gpu_mask)
         masks = masks[self.pod_speed_by_mask[masks] == self.pod_speed_by_mask[masks].max()]
         masks = masks[self.interconnect_score_by_mask[masks] == self.interconnect_score_by_mask[masks].max()]
-        return int(masks[np.argmax(self.future_usefulness_by_free_mask[free ^ masks])])
+        return int(masks[np.argmax(self.future_usefulness_by_free_mask[free_gpu_mask ^ masks])])
 
-    def _max_over_subsets_by_size(self, value: Ints) -> Ints:
-        """Return the maximum of `value` over the subsets of each size of every mask; -1 without any."""
+    def _max_over_subsets_by_size(self, value_by_mask: Ints) -> Ints:
+        """Return the maximum of `value_by_mask` over the subsets of each size of every mask; -1 without any."""
         gpus = self.gpus
         peaks = np.full((gpus + 1, 1 << gpus), -1, dtype=np.int64)
         masks = np.arange(1 << gpus)
-        peaks[self.gpu_count_by_mask, masks] = value
+        peaks[self.gpu_count_by_mask, masks] = value_by_mask
         for bit in range(gpus):  # fold in one GPU at a time: a mask inherits the maxima of the mask without it
             halves = peaks.reshape(gpus + 1, -1, 2, 1 << bit)
             np.maximum(halves[:, :, 1], halves[:, :, 0], out=halves[:, :, 1])
@@ -260,29 +260,33 @@ def _sum_pair_values_by_mask(matrix: wiring.Matrix) -> Ints:
     return sums
 
 
-def _min_cut_bandwidth_by_mask(inside: Ints, sides: Ints) -> Ints:
+def _min_cut_bandwidth_by_mask(link_sum_by_mask: Ints, split_masks: Ints) -> Ints:
     """Return, for every GPU bitmask, the lowest total link bandwidth between two parts into which it can be split.
 
-    Each mask in `sides` defines one split. `inside` has the sum of the links within each mask.
+    Each mask in `split_masks` defines one split. `link_sum_by_mask` has the sum of the links within each mask.
     """
-    masks = np.arange(len(inside))
-    near, far = masks & sides[:, None], masks & ~sides[:, None]
-    return np.asarray(np.where((near > 0) & (far > 0), inside - inside[near] - inside[far], inside).min(axis=0))
+    masks = np.arange(len(link_sum_by_mask))
+    near, far = masks & split_masks[:, None], masks & ~split_masks[:, None]
+    return np.asarray(
+        np.where(
+            (near > 0) & (far > 0), link_sum_by_mask - link_sum_by_mask[near] - link_sum_by_mask[far], link_sum_by_mask
+        ).min(axis=0)
+    )
 
 
-def _choose_nearest_free_nics(wires: wiring.Wiring, mask: int, count: int, free: int) -> int:
-    """Return the mask of `count` NICs from `free` that are nearest to the GPUs of `mask` on PCIe.
+def _choose_nearest_free_nics(wires: wiring.Wiring, gpu_mask: int, nic_count: int, free_nic_mask: int) -> int:
+    """Return the mask of `nic_count` NICs from `free_nic_mask` that are nearest to the GPUs of `gpu_mask` on PCIe.
 
     The node's best class of NICs is assigned first, nearest pairs first, and no GPU gets more than its share, rounded
     up. That gives the least `distance_losses.mean_nic_distance_slowdown`. At equal loss, GPUs with fewer NICs go first, and
     a GPU prefers the NICs paired with it (its rails). Without GPUs, the fastest NICs are chosen. Ties go to the lowest
     GPU, then the lowest NIC.
     """
-    gpus = [g for g in range(len(wires.slot_mbps)) if mask >> g & 1]
+    gpus = [g for g in range(len(wires.slot_mbps)) if gpu_mask >> g & 1]
     nic_count_by_gpu = dict.fromkeys(gpus, 0)
-    left = [n for n in range(len(wires.nic_mbps)) if free >> n & 1]
+    left = [n for n in range(len(wires.nic_mbps)) if free_nic_mask >> n & 1]
     taken = 0
-    for _ in range(count):
+    for _ in range(nic_count):
         grade = min(map(wires.nic_quality_rank, left))
         best = [n for n in left if wires.nic_quality_rank(n) == grade]
         pairs = [
@@ -296,7 +300,7 @@ def _choose_nearest_free_nics(wires: wiring.Wiring, mask: int, count: int, free:
                 n,
             )
             for g in gpus
-            if nic_count_by_gpu[g] * len(gpus) < count
+            if nic_count_by_gpu[g] * len(gpus) < nic_count
             for n in best
         ]
         pairs = pairs or [(0, 0, 0, 0, -wires.nic_mbps[n], -1, n) for n in best]

@@ -147,18 +147,18 @@ class _IncrementalColumnBuilder:
 
     def build_column(
         self,
-        previous: Callable[[Topology], NDArray[np.integer] | None],
-        read: Callable[[NodeTopology], int],
+        get_previous_column: Callable[[Topology], NDArray[np.integer] | None],
+        read_node_value: Callable[[NodeTopology], int],
         default: int = 0,
     ) -> NDArray[np.int64]:
-        """Return one value per node, from the `previous` column for unchanged nodes and from `read` for the others.
+        """Return one value per node, from the `get_previous_column` column for unchanged nodes and from `read_node_value` for the others.
 
         If there is no such column, the unchanged nodes get `default`.
         """
         values = np.full(len(self.source), default, dtype=np.int64)
-        if self.before is not None and (old := previous(self.before)) is not None:
+        if self.before is not None and (old := get_previous_column(self.before)) is not None:
             values[self.source >= 0] = old[self.source[self.source >= 0]]
-        values[self.source < 0] = [read(machine) for machine in self.new]
+        values[self.source < 0] = [read_node_value(machine) for machine in self.new]
         return values
 
 
@@ -168,7 +168,7 @@ def _build_topology(
     machines: tuple[NodeTopology, ...],
     before: Topology | None,
     generation: int,
-    tie: Sequence[int] | None,
+    tie_break_ranks: Sequence[int] | None,
 ) -> Topology:
     source = previous_rows_of_unchanged_nodes(before, machines) if before else np.full(len(machines), -1)
     splice = _IncrementalColumnBuilder(before, source, [machines[row] for row in np.flatnonzero(source < 0).tolist()])
@@ -188,7 +188,7 @@ def _build_topology(
         nics=np.array([len(each.machine.nics) for each in table], dtype=np.int64)[shape],
         max_pods=splice.build_column(lambda old: old.max_pods, lambda machine: machine.max_pods),
         accelerators=_accelerator_counts_by_kind(splice),
-        tie=_rank_by_name(names) if tie is None else np.asarray(tie, dtype=np.int32),
+        tie=_rank_by_name(names) if tie_break_ranks is None else np.asarray(tie_break_ranks, dtype=np.int32),
         row=dict(zip(names, itertools.count())),
         generation=generation,
         resources=_extra_resource_capacities(splice, machines),
@@ -202,27 +202,27 @@ def _rank_by_name(names: list[str]) -> NDArray[np.int32]:
     return rank
 
 
-def _accelerator_counts_by_kind(splice: _IncrementalColumnBuilder) -> Columns:
+def _accelerator_counts_by_kind(column_builder: _IncrementalColumnBuilder) -> Columns:
     """Return, for each kind of non-GPU accelerator, its count on every node."""
     # Identical nodes share one tuple, which can have a thousand slices.
-    lists = {id(m.accelerators): m.accelerators for m in splice.new}
+    lists = {id(m.accelerators): m.accelerators for m in column_builder.new}
     counts = {key: Counter(a.kind for a in own) for key, own in lists.items()}
 
     def column(kind: str) -> NDArray[np.int64]:
-        return splice.build_column(
+        return column_builder.build_column(
             lambda old: old.accelerators.get(kind), lambda machine: counts[id(machine.accelerators)][kind]
         )
 
-    before = splice.before.accelerators if splice.before else ()
+    before = column_builder.before.accelerators if column_builder.before else ()
     return {kind: own for kind in sorted(set(before).union(*counts.values())) if (own := column(kind)).any()}
 
 
-def _extra_resource_capacities(splice: _IncrementalColumnBuilder, machines: Sequence[NodeTopology]) -> Columns:
+def _extra_resource_capacities(column_builder: _IncrementalColumnBuilder, machines: Sequence[NodeTopology]) -> Columns:
     """Return the per-node capacities of each additional resource (not CPU, memory or devices) that any node lists."""
 
     def column(name: str) -> NDArray[np.int64]:
         unstated = requests.default_node_capacity(name)
-        return splice.build_column(
+        return column_builder.build_column(
             lambda old: old.resources.get(name), lambda machine: dict(machine.resources).get(name, unstated), unstated
         )
 
@@ -231,6 +231,6 @@ def _extra_resource_capacities(splice: _IncrementalColumnBuilder, machines: Sequ
             name in dict(m.resources) for m in machines
         )
 
-    before = splice.before.resources if splice.before else ()
-    names = {name for machine in splice.new for name, _ in machine.resources}.union(before)
+    before = column_builder.before.resources if column_builder.before else ()
+    names = {name for machine in column_builder.new for name, _ in machine.resources}.union(before)
     return {name: own for name in sorted(names) if is_stated(name, own := column(name))}

@@ -62,10 +62,12 @@ class CompiledTree:
         """Return the index of a level by name, or None."""
         return self.levels.index(name) if name in self.levels else None
 
-    def lowest_common_domain_levels(self, first: NDArray[np.int64], last: NDArray[np.int64]) -> NDArray[np.int64]:
+    def lowest_common_domain_levels(
+        self, first_nodes: NDArray[np.int64], last_nodes: NDArray[np.int64]
+    ) -> NDArray[np.int64]:
         """Return the level of the tightest domain that holds both nodes of every pair."""
-        above = self.ancestor[:, first]
-        same = (above == self.ancestor[:, last]) & (above >= 0)
+        above = self.ancestor[:, first_nodes]
+        same = (above == self.ancestor[:, last_nodes]) & (above >= 0)
         return np.asarray((same * np.arange(len(self.levels))[:, None]).max(axis=0))
 
     def sum_by_domain(self, per_node: NDArray[np.int64]) -> NDArray[np.int64]:
@@ -147,14 +149,16 @@ def _flatten_subtree(source: fabrics.Fabric, domain: str, subtree_cache: dict[st
     return subtree_cache[domain]
 
 
-def _build_ancestor_matrix(depth: int, level: Ints, parent: Ints, vertex: Ints) -> Ints:
+def _build_ancestor_matrix(
+    level_count: int, level_by_vertex: Ints, parent_by_vertex: Ints, vertex_by_node: Ints
+) -> Ints:
     """Return the matrix of each node's ancestor domain at each level, with -1 where it has none."""
-    ancestor = np.full((depth, len(vertex)), -1, dtype=np.int32)
-    current = vertex.copy()
-    columns = np.arange(len(vertex))
+    ancestor = np.full((level_count, len(vertex_by_node)), -1, dtype=np.int32)
+    current = vertex_by_node.copy()
+    columns = np.arange(len(vertex_by_node))
     while len(columns):
-        ancestor[level[current], columns] = current
-        above = parent[current]
+        ancestor[level_by_vertex[current], columns] = current
+        above = parent_by_vertex[current]
         keep = above >= 0
         current, columns = above[keep], columns[keep]
     return ancestor

@@ -80,10 +80,12 @@ class Wiring:
         """Return a NIC's quality rank among its node's NICs, 0 for the best."""
         return self.nic_grade[nic] if self.nic_grade else 0
 
-    def without_unneeded_worse_nics(self, count: int, free: int) -> int:
-        """Return the bitmask `free` without its lower-quality NICs, as far as `count` better NICs are free."""
-        grades = sorted(grade for nic, grade in enumerate(self.nic_grade) if free >> nic & 1)[:count]
-        return free & ~sum(1 << nic for nic, grade in enumerate(self.nic_grade) if grade > max(grades, default=0))
+    def without_unneeded_worse_nics(self, nic_count: int, free_nic_mask: int) -> int:
+        """Return `free_nic_mask` without the NICs of lower quality than all of its `nic_count` best NICs."""
+        grades = sorted(grade for nic, grade in enumerate(self.nic_grade) if free_nic_mask >> nic & 1)[:nic_count]
+        return free_nic_mask & ~sum(
+            1 << nic for nic, grade in enumerate(self.nic_grade) if grade > max(grades, default=0)
+        )
 
     def nic_preference_rank(self, gpu: int, nic: int) -> int:
         """Return a NIC's position among the NICs paired with a GPU, in order of preference. Any other NIC sorts last."""

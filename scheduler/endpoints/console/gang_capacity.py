@@ -39,7 +39,7 @@ def find_capacity(
         clearing = explain_whatif.clearing(found, asked, explainer, evicts=False) if found else None
         if clearing is not None:
             text = f"it would fit without: {', '.join(victim.gang for victim in clearing.gangs)}"
-        elif blockers.FitCheck(state, asked).find_placement_without_gangs(()):
+        elif blockers.FitCheck(state, asked).find_placement_if_gangs_ended(()):
             text = "no running gang has to end for it"
         else:
             text = "the end of running gangs would not help; it needs more nodes, or different ones"

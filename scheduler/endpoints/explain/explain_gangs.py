@@ -164,7 +164,7 @@ class Explain:
                 bare,
                 passed_over=passed,
                 compared_now=[
-                    candidate(each) for each in explanations.compare_node_with_alternatives(available, *alone, score)
+                    candidate(each) for each in explanations.score_own_and_best_other_nodes(available, *alone, score)
                 ]
                 if alone
                 else [],

@@ -278,7 +278,7 @@ def as_victims(
     if found is None:
         return None
     context = machine.build_eviction_context(machine.now)
-    lost_gpu_s = sum(context.work_since_start_gpu_s(name) for name in found.gang_names if name in machine.placed_gangs)
+    lost_gpu_s = sum(context.lost_work_cost_gpu_s(name) for name in found.gang_names if name in machine.placed_gangs)
     victims = tuple(victim_search.CandidateVictim(each.gang, each.grants) for each in found.running_gangs)
     return preemption.PreemptionPlan(victims, found.placement, lost_gpu_s)
 
@@ -314,7 +314,7 @@ def _victim(
         else:
             keeps.append(rank)
     part = replace(whole, grants=tuple(lost), kept_ranks=tuple(keeps))
-    return replace(part, cost=context.prorate_lost_work(part, context.work_since_start_gpu_s(name)))
+    return replace(part, cost=context.prorate_lost_work(part, context.lost_work_cost_gpu_s(name)))
 
 
 def _lost_gpus(victim: victim_search.CandidateVictim) -> int:

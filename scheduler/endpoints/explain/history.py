@@ -210,7 +210,7 @@ def _words(effect: effects.Effect) -> str | Callable[[callers.Caller], str]:
             return f"{len(ranks)} more {'pod' if len(ranks) == 1 else 'pods'}; now {gang_messages.placed(placement)}"
         case effects.Wait(gang, rejection) | effects.Reject(gang, rejection):
             own = audiences.Audience(gang.name.partition("/")[0], (gang.tenant,))
-            is_own = own.rejection(rejection) == rejection and not rejection.get_fact_of_cause("Note", "text")
+            is_own = own.rejection(rejection) == rejection and not rejection.message_argument_of_cause("Note", "text")
             return refusal_messages.text(rejection) if is_own else functools.partial(_refused, rejection)
         case effects.Evict(_, placement, reason, _, lost_gpu_s, spared):
             why = gang_messages.why_evicted(reason, lost_gpu_s, spared)

@@ -170,22 +170,24 @@ class ExtenderAnswers:
         rows_of = self._node_table.rows(names)
         return extenders.Ranks(names, self._compute_node_ranks(pod, names, rows_of), rows_of, self._node_table)
 
-    def _compute_node_ranks(self, pod: extender_messages.Pod, names: Sequence[str], nodes: Ints) -> Ints:
-        """Return the rank of each node in `names` for a pod. A higher rank is better."""
+    def _compute_node_ranks(self, pod: extender_messages.Pod, candidate_nodes: Sequence[str], node_rows: Ints) -> Ints:
+        """Return the rank of each node in `candidate_nodes` for a pod. A higher rank is better."""
         planned = self.plans.get(pod.metadata.uid)
         if planned is not None:
-            return self._mask_selecting_one_node(planned, names, nodes).astype(np.int64)
+            return self._mask_selecting_one_node(planned, candidate_nodes, node_rows).astype(np.int64)
         asked = self.wanted(pod)
         queued = self.queued(pod) if asked else None
         # The least score, 10 points times the extender's weight, would already outweigh a spread.
-        if asked is None or (queued and queued.has_preferences) or (nodes == node_names.UNKNOWN).all():
-            return np.zeros(len(names), dtype=np.int64)
-        order, known = self._refresh_node_ranking(self.score.compile_request(asked)), nodes != node_names.UNKNOWN
-        places = order.place[nodes]
+        if asked is None or (queued and queued.has_preferences) or (node_rows == node_names.UNKNOWN).all():
+            return np.zeros(len(candidate_nodes), dtype=np.int64)
+        order, known = self._refresh_node_ranking(self.score.compile_request(asked)), node_rows != node_names.UNKNOWN
+        places = order.place[node_rows]
         if queued:
             # Nodes without a cost, such as those with time slices, share rank 1. Those that are down have rank 0.
-            places = np.where(order.row.cost[nodes] < cost_rows.INFEASIBLE, places, self.snapshot.up[nodes])
-            taints = node_masks.count_avoided_taints_by_node(self.snapshot.topology, queued.tolerations)[nodes] * known
+            places = np.where(order.row.cost[node_rows] < cost_rows.INFEASIBLE, places, self.snapshot.up[node_rows])
+            taints = (
+                node_masks.count_avoided_taints_by_node(self.snapshot.topology, queued.tolerations)[node_rows] * known
+            )
             places[taints > taints.min()] = 0
         return np.where(known, places, 0)
 
@@ -210,30 +212,35 @@ class ExtenderAnswers:
             able = dict(victims)
         if asked is None:
             return able
-        checked = {name: able[name] for name in self._nodes_that_need_fit_check(self.queued(pod), asked, list(able))}
+        checked = {
+            name: able[name] for name in self._nodes_refused_unless_pod_fits(self.queued(pod), asked, list(able))
+        }
         opened = self._nodes_that_fit_after_eviction(asked, checked, units) if checked else {}
         return {name: uids for name, uids in able.items() if name in opened or name not in checked}
 
-    def _nodes_that_need_fit_check(
-        self, queued: QueuedPod | None, asked: requests.PodRequest, names: Sequence[str]
+    def _nodes_refused_unless_pod_fits(
+        self, queued_pod: QueuedPod | None, request: requests.PodRequest, candidate_nodes: Sequence[str]
     ) -> Iterable[str]:
-        """Return those of `names` that the filter refuses if the pod does not fit there."""
-        if queued and not queued.has_claims:
-            return filter(queued.yields_on, names)
-        nodes = self._node_table.rows(names)
+        """Return those of `candidate_nodes` that the filter refuses if the pod does not fit there."""
+        if queued_pod and not queued_pod.has_claims:
+            return filter(queued_pod.yields_on, candidate_nodes)
+        nodes = self._node_table.rows(candidate_nodes)
         return itertools.compress(
-            names,
+            candidate_nodes,
             ~self._mask_of_nodes_exempt_from_filter(
-                queued, nodes, self._no_fit_reason_indices(self.score.compile_request(asked), nodes)
+                queued_pod, nodes, self._no_fit_reason_indices(self.score.compile_request(request), nodes)
             ),
         )
 
-    def _victims_allowed_on_planned_node(self, node: str, uids: Sequence[str]) -> Sequence[str]:
+    def _victims_allowed_on_planned_node(self, node: str, victim_uids: Sequence[str]) -> Sequence[str]:
         """Return the proposed victims on a planned pod's node if it is overcommitted and no gang would break, else none."""
-        is_short = node in self.overcommitted_nodes or (self.is_standby and not any(uid in self.plans for uid in uids))
+        is_short = node in self.overcommitted_nodes or (
+            self.is_standby and not any(uid in self.plans for uid in victim_uids)
+        )
         return (
-            uids
-            if is_short and self._eviction_breaks_no_gang(uids, self._eviction_units_by_victim({node: uids}))
+            victim_uids
+            if is_short
+            and self._eviction_breaks_no_gang(victim_uids, self._eviction_units_by_victim({node: victim_uids}))
             else ()
         )
 
@@ -242,13 +249,13 @@ class ExtenderAnswers:
         holders = ((uid, self.eviction_units.get(uid)) for uids in victims.values() for uid in uids)
         return {uid: holder for uid, holder in holders if holder is not None}
 
-    def _eviction_breaks_no_gang(self, uids: Sequence[str], units: Mapping[str, EvictionUnit]) -> bool:
+    def _eviction_breaks_no_gang(self, victim_uids: Sequence[str], units: Mapping[str, EvictionUnit]) -> bool:
         """Return whether the victims consist only of entire evictable gangs, their spare pods, and pods outside any gang."""
-        every = set(uids)
+        every = set(victim_uids)
         return all(units[uid].allows_evicting(every) if uid in units else uid not in self.plans for uid in every)
 
     def _nodes_that_fit_after_eviction(
-        self, asked: requests.PodRequest, victims: Mapping[str, Sequence[str]], units: Mapping[str, EvictionUnit]
+        self, request: requests.PodRequest, victims: Mapping[str, Sequence[str]], units: Mapping[str, EvictionUnit]
     ) -> dict[str, Sequence[str]]:
         """Return the nodes on which the pod would fit after the eviction of their victims, each with those victims."""
         trial = transactions.SnapshotTransaction(self.snapshot.copy())
@@ -262,77 +269,85 @@ class ExtenderAnswers:
         fits = np.logical_or.reduce(
             [
                 feasible.nodes_that_fit_pod(trial.snapshot, demand, nodes)
-                for demand in self._demands_with_alternatives(asked)
+                for demand in self._compile_request_and_alternatives(request)
             ]
         )
         return {name: victims[name] for name, fit in zip(names, fits.tolist(), strict=True) if fit}
 
-    def _demands_with_alternatives(self, asked: requests.PodRequest) -> list[demands.CompiledRequest]:
-        return [self.score.compile_request(option) for option in (asked, *asked.alternatives)]
+    def _compile_request_and_alternatives(self, request: requests.PodRequest) -> list[demands.CompiledRequest]:
+        return [self.score.compile_request(option) for option in (request, *request.alternatives)]
 
-    def _mask_of_fitting_nodes(self, asked: requests.PodRequest, nodes: Ints) -> NDArray[np.bool_]:
+    def _mask_of_fitting_nodes(self, request: requests.PodRequest, nodes: Ints) -> NDArray[np.bool_]:
         """Return which nodes have free capacity for a request, or for one of its alternatives."""
         fits = np.logical_or.reduce(
             [
                 self._refresh_node_costs(demand).cost < cost_rows.INFEASIBLE
-                for demand in self._demands_with_alternatives(asked)
+                for demand in self._compile_request_and_alternatives(request)
             ]
         )
         return np.append(fits, False)[nodes]  # the extra last entry is for `UNKNOWN` (-1)
 
     def _mask_of_nodes_exempt_from_filter(
-        self, queued: QueuedPod | None, nodes: Ints, causes: Ints
+        self, queued_pod: QueuedPod | None, nodes: Ints, no_fit_reasons: Ints
     ) -> NDArray[np.bool_]:
-        """Return which nodes pass whatever is free on them.
+        """Return a mask of the nodes that pass the filter even though Muster finds that the pod does not fit there.
 
-        kube-scheduler offers a node only if the pod tolerates its state, and its allocator has found matching devices.
+        Those are the unhealthy nodes and, if `queued_pod` is given, the nodes that Muster sees as unknown,
+        unschedulable or without suitable GPUs. kube-scheduler offers a node only if the pod tolerates its state, and
+        its allocator has found matching devices.
         """
         unhealthy = {self._node_table.row(name) for name in self.unhealthy()} - {node_names.UNKNOWN}
-        return np.asarray(np.isin(nodes, list(unhealthy)) | ((causes < FIRST_RESOLVABLE_INDEX) & (queued is not None)))
+        return np.asarray(
+            np.isin(nodes, list(unhealthy)) | ((no_fit_reasons < FIRST_RESOLVABLE_INDEX) & (queued_pod is not None))
+        )
 
-    def _filter_to_planned_node(self, planned: str, names: Sequence[str]) -> extenders.FilterVerdict:
+    def _filter_to_planned_node(self, planned_node: str, candidate_nodes: Sequence[str]) -> extenders.FilterVerdict:
         """Return a filter result in which only the planned node passes."""
-        nodes = self._node_table.rows(names)
-        reason = f"muster: the pod is assigned to node {planned}, as part of its gang"
-        causes = np.where(self._mask_selecting_one_node(planned, names, nodes), extenders.FITS, 0)
-        return extenders.FilterVerdict(names, causes, (reason,), 1, self._node_table.quoted(names, nodes))
+        nodes = self._node_table.rows(candidate_nodes)
+        reason = f"muster: the pod is assigned to node {planned_node}, as part of its gang"
+        causes = np.where(self._mask_selecting_one_node(planned_node, candidate_nodes, nodes), extenders.FITS, 0)
+        return extenders.FilterVerdict(
+            candidate_nodes, causes, (reason,), 1, self._node_table.quoted(candidate_nodes, nodes)
+        )
 
-    def _mask_selecting_one_node(self, planned: str, names: Sequence[str], nodes: Ints) -> NDArray[np.bool_]:
-        """Return a mask over `names` that is true for the planned node, even if Muster no longer tracks that node."""
-        row = self._node_table.row(planned)
+    def _mask_selecting_one_node(
+        self, selected_node: str, candidate_nodes: Sequence[str], node_rows: Ints
+    ) -> NDArray[np.bool_]:
+        """Return a mask over `candidate_nodes` that is true for the planned node, even if Muster no longer tracks that node."""
+        row = self._node_table.row(selected_node)
         if row == node_names.UNKNOWN:
-            return np.array([name == planned for name in names], dtype=np.bool_)
-        return np.asarray(nodes == row)
+            return np.array([name == selected_node for name in candidate_nodes], dtype=np.bool_)
+        return np.asarray(node_rows == row)
 
-    def _no_fit_reason_indices(self, wanted: demands.CompiledRequest, nodes: Ints) -> Ints:
+    def _no_fit_reason_indices(self, request: demands.CompiledRequest, nodes: Ints) -> Ints:
         """Return for each node why the pod does not fit, as an index into the filter failure messages `FILTER_MESSAGES`."""
-        suited = np.bitwise_count(wanted.eligible[nodes] & self.snapshot.topology.all_gpus[nodes])
-        least = wanted.gpus if wanted.kind is requests.RequestKind.WHOLE else min(wanted.gpus, 1)
+        suited = np.bitwise_count(request.eligible[nodes] & self.snapshot.topology.all_gpus[nodes])
+        least = request.gpus if request.kind is requests.RequestKind.WHOLE else min(request.gpus, 1)
         bare = self.snapshot
-        with_capacity = (bare.cpu_free[nodes] >= wanted.cpu_milli) & (bare.memory_free[nodes] >= wanted.memory_mib)
+        with_capacity = (bare.cpu_free[nodes] >= request.cpu_milli) & (bare.memory_free[nodes] >= request.memory_mib)
         with_capacity &= bare.pods_free[nodes] >= 1
-        causes = [nodes == node_names.UNKNOWN, ~bare.up[nodes], suited < least, with_capacity & (wanted.gpus > 0)]
+        causes = [nodes == node_names.UNKNOWN, ~bare.up[nodes], suited < least, with_capacity & (request.gpus > 0)]
         return np.select(causes, [0, 1, 2, 3], 4)
 
-    def _get_or_create_ranking(self, wanted: demands.CompiledRequest) -> NodeRanking:
+    def _get_or_create_ranking(self, request: demands.CompiledRequest) -> NodeRanking:
         """Get or create the cached node scores and ranking for a pod's resource request, without refreshing them."""
-        order = self._rankings.get(wanted.request)
+        order = self._rankings.get(request.request)
         if order is None:
             if len(self._rankings) >= MAX_CACHED_RANKINGS:
                 del self._rankings[next(iter(self._rankings))]
-            row = cost_rows.create_cost_cache(self.snapshot, wanted)
-            order = self._rankings[wanted.request] = NodeRanking(row, np.zeros(len(self.snapshot.up), dtype=np.int64))
+            row = cost_rows.create_cost_cache(self.snapshot, request)
+            order = self._rankings[request.request] = NodeRanking(row, np.zeros(len(self.snapshot.up), dtype=np.int64))
         return order
 
-    def _refresh_node_costs(self, wanted: demands.CompiledRequest) -> cost_rows.NodeCostCache:
+    def _refresh_node_costs(self, request: demands.CompiledRequest) -> cost_rows.NodeCostCache:
         """Refresh and return each node's score (lower is better) for a pod's resource request, without ranking the nodes."""
-        row = self._get_or_create_ranking(wanted).row
+        row = self._get_or_create_ranking(request).row
         row.rescore_changed_nodes(self._rule, self.score.tables)
         return row
 
-    def _refresh_node_ranking(self, wanted: demands.CompiledRequest) -> NodeRanking:
+    def _refresh_node_ranking(self, request: demands.CompiledRequest) -> NodeRanking:
         """Return the ranking of all nodes for a pod's resource request, recomputing it if their scores changed."""
-        order, row = self._get_or_create_ranking(wanted), self._refresh_node_costs(wanted)
+        order, row = self._get_or_create_ranking(request), self._refresh_node_costs(request)
         if order.version != row.version:
             order.place[self.score.sort_nodes_best_first(row)] = np.arange(len(order.place), 0, -1)
             order.version = row.version

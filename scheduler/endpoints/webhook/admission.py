@@ -147,13 +147,16 @@ class AdmissionVerdict:
         return "gated" if self.membership or self.waits_for_gang else "left"
 
 
-def no_traceparent(decision_id: str, given: str) -> str:
+def no_traceparent(decision_id: str, pod_traceparent: str) -> str:
     """Return an empty traceparent. This is the `Trace` callback when tracing is off."""
     return ""
 
 
 def review_pod(
-    lookup: ClusterLookup, body: bytes | bytearray, trace: Trace = no_traceparent, warn: Warn = lambda _: ()
+    lookup: ClusterLookup,
+    body: bytes | bytearray,
+    make_traceparent: Trace = no_traceparent,
+    warnings_for_pod_spec: Warn = lambda _: (),
 ) -> tuple[bytes, AdmissionVerdict]:
     """Handle a pod's AdmissionReview: convert extended resources to claims, then gate and label it, or deny it.
 
@@ -175,13 +178,13 @@ def review_pod(
         except (extended_claims.Unclaimable, limit_ranges.Forbidden) as error:
             return admission_review.denied(asked.uid, str(error)), AdmissionVerdict(denied=str(error))
         whole = functools.partial(dict, changed)
-    verdict = decide_pod_admission(lookup, asked.namespace, pod, whole, trace)
+    verdict = decide_pod_admission(lookup, asked.namespace, pod, whole, make_traceparent)
     if verdict.denied:
         return admission_review.denied(asked.uid, verdict.denied), verdict
     if shares := unread_keys.on_template(pod.metadata.annotations or {}, pod.spec.scheduler_name):
         verdict = replace(verdict, warnings=(*shares, *verdict.warnings))
     if pod.spec.scheduler_name not in (None, pods.DEFAULT_SCHEDULER):
-        verdict = replace(verdict, warnings=(*warn(whole()["spec"]), *verdict.warnings))
+        verdict = replace(verdict, warnings=(*warnings_for_pod_spec(whole()["spec"]), *verdict.warnings))
     patch = (*patch, *verdict.patch, *_driver_upgrade_marker_patch(lookup, asked.namespace, pod))
     return admission_review.allowed(asked.uid, patch, verdict.warnings), verdict
 
@@ -256,10 +259,10 @@ def _requests_managed_plugin_resource(lookup: ClusterLookup, spec: admission_rev
 
 
 def _convert_resources_to_claims(
-    pod: JsonObject, resources: Mapping[str, str], limited: Collection[str]
+    pod: JsonObject, class_by_resource: Mapping[str, str], resources_in_limit_ranges: Collection[str]
 ) -> tuple[admission_review.Pod, JsonObject, tuple[PatchOperation, ...]]:
     """Convert a pod's extended resources to claims. Return the new pod as a struct and as JSON, and the patch."""
-    spec, patch = extended_claims.rewritten(pod["spec"], resources, limited)
+    spec, patch = extended_claims.rewritten(pod["spec"], class_by_resource, resources_in_limit_ranges)
     changed = {**pod, "spec": spec}
     return admission_review.from_whole(changed), changed, patch
 
@@ -300,19 +303,19 @@ def decide_pod_admission(
     lookup: ClusterLookup,
     namespace: str,
     pod: admission_review.Pod,
-    whole: Callable[[], JsonObject],
-    trace: Trace = no_traceparent,
+    decode_full_pod: Callable[[], JsonObject],
+    make_traceparent: Trace = no_traceparent,
 ) -> AdmissionVerdict:
     """Decide whether to deny a new pod, gate and label it, or admit it unchanged.
 
-    `whole` decodes the full pod, and is called only when needed. Raises `BadRequest` for a malformed pod.
+    `decode_full_pod` decodes the full pod, and is called only when needed. Raises `BadRequest` for a malformed pod.
     """
     if not (
         _may_request_muster_devices(lookup, namespace, pod.spec.resource_claims or ())
         or _requests_managed_plugin_resource(lookup, pod.spec)
     ):
-        verdict = _verdict_for_pod_without_devices(namespace, pod.metadata, whole)
-        waits = not verdict.denied and _must_wait_for_gang(lookup, pod, whole)
+        verdict = _verdict_for_pod_without_devices(namespace, pod.metadata, decode_full_pod)
+        waits = not verdict.denied and _must_wait_for_gang(lookup, pod, decode_full_pod)
         return (
             replace(verdict, patch=tuple(_scheduling_gate_patch(pod.spec)), waits_for_gang=True) if waits else verdict
         )
@@ -324,14 +327,14 @@ def decide_pod_admission(
     annotations = pod.metadata.annotations or {}
     try:
         _validate_annotations(pod.metadata, where)
-        entire = former_places.without(before := whole())
+        entire = former_places.without(before := decode_full_pod())
         if group := model_servers.gang(entire):
             metadata = entire["metadata"]
             entire = {
                 **entire,
                 "metadata": {**metadata, "annotations": {**(metadata.get("annotations") or {}), **group}},
             }
-        stamp = _determine_gang_membership(lookup, where, pod.metadata, entire, trace)
+        stamp = _determine_gang_membership(lookup, where, pod.metadata, entire, make_traceparent)
         stamps = _gang_metadata_patch(_resolve_pod_tenant(lookup, namespace, pod.metadata), pod.metadata, stamp, group)
         patch = (
             *_patch_removing_old_placement(before, entire),
@@ -351,7 +354,7 @@ def _pod_display_name(namespace: str, metadata: admission_review.Metadata) -> st
 
 
 def _verdict_for_pod_without_devices(
-    namespace: str, metadata: admission_review.Metadata, whole: Callable[[], JsonObject]
+    namespace: str, metadata: admission_review.Metadata, decode_full_pod: Callable[[], JsonObject]
 ) -> AdmissionVerdict:
     """Deny a device-less pod with misspelt or ineffective Muster annotations, or only warn if a controller owns it."""
     annotations = metadata.annotations or {}
@@ -359,19 +362,21 @@ def _verdict_for_pod_without_devices(
         return AdmissionVerdict()
     where, labels = _pod_display_name(namespace, metadata), metadata.labels or {}
     faults = find_misspelled_keys(annotations, labels, where)
-    if not ineffective_annotations.may_have_devices({**labels, **annotations}, whole()["spec"]):
+    if not ineffective_annotations.may_have_devices({**labels, **annotations}, decode_full_pod()["spec"]):
         faults += ineffective_annotations.faults(annotations, where)
     texts = tuple(map(str, faults))
     return AdmissionVerdict(warnings=texts) if _has_controller(metadata) else AdmissionVerdict(denied="; ".join(texts))
 
 
-def _must_wait_for_gang(lookup: ClusterLookup, pod: admission_review.Pod, whole: Callable[[], JsonObject]) -> bool:
+def _must_wait_for_gang(
+    lookup: ClusterLookup, pod: admission_review.Pod, decode_full_pod: Callable[[], JsonObject]
+) -> bool:
     """Return whether a pod without claims must be gated with its gang."""
     marked = {*(pod.metadata.labels or ()), *(pod.metadata.annotations or ())}
     if pod.spec.node_name or pod.spec.resource_claims or marked.isdisjoint(GROUPING_KEYS):
         return False
     try:
-        return bool(lookup.must_wait_for_gang(whole()))
+        return bool(lookup.must_wait_for_gang(decode_full_pod()))
     except ValueError:
         return False  # the API server's validation will report it
 
@@ -380,14 +385,16 @@ def _has_controller(metadata: admission_review.Metadata) -> bool:
     return any(owner.controller for owner in metadata.owner_references or ())
 
 
-def _validate_annotations(metadata: admission_review.Metadata, where: str) -> None:
+def _validate_annotations(metadata: admission_review.Metadata, pod_display_name: str) -> None:
     """Raise `InvalidAnnotationsError` for invalid annotations and, unless a controller owns the pod, for misspelt ones.
 
     A controller's template already exists, so denying its pods would break a running workload.
     """
     annotations = metadata.annotations or {}
-    parse_and_validate(annotations, where, includes_owner=False)
-    faults = () if _has_controller(metadata) else find_misspelled_keys(annotations, metadata.labels or {}, where)
+    parse_and_validate(annotations, pod_display_name, includes_owner=False)
+    faults = (
+        () if _has_controller(metadata) else find_misspelled_keys(annotations, metadata.labels or {}, pod_display_name)
+    )
     if faults:
         raise InvalidAnnotationsError(faults)
 
@@ -428,13 +435,17 @@ def _spread_ignores_affinity_patch(spec: JsonObject) -> Iterator[PatchOperation]
 
 
 def _determine_gang_membership(
-    lookup: ClusterLookup, where: str, metadata: admission_review.Metadata, whole: JsonObject, trace: Trace
+    lookup: ClusterLookup,
+    pod_display_name: str,
+    metadata: admission_review.Metadata,
+    full_pod: JsonObject,
+    make_traceparent: Trace,
 ) -> GangMembership:
     """Determine a pod's gang, log correlation ID and traceparent, reusing the ID and trace in its annotations."""
-    annotations, gang = metadata.annotations or {}, lookup.gang_name_of_pod(whole)
-    decision_id = annotations.get(names.DECISION) or lookup.decision_id(whole, gang)
+    annotations, gang = metadata.annotations or {}, lookup.gang_name_of_pod(full_pod)
+    decision_id = annotations.get(names.DECISION) or lookup.decision_id(full_pod, gang)
     given = annotations.get(names.TRACEPARENT, "")
-    return GangMembership(where, gang, decision_id, trace(decision_id, given) or given)
+    return GangMembership(pod_display_name, gang, decision_id, make_traceparent(decision_id, given) or given)
 
 
 def _resolve_pod_tenant(lookup: ClusterLookup, namespace: str, metadata: admission_review.Metadata) -> str:
@@ -446,34 +457,34 @@ def _resolve_pod_tenant(lookup: ClusterLookup, namespace: str, metadata: admissi
 def _gang_metadata_patch(
     tenant: str,
     metadata: admission_review.Metadata,
-    stamp: GangMembership,
-    group: Mapping[str, str],
+    membership: GangMembership,
+    extra_annotations: Mapping[str, str],
 ) -> Iterator[PatchOperation]:
     """Yield JSON patch operations for a pod's gang and tenant labels, and its decision and trace annotations.
 
     A user-supplied gang label is overwritten or removed, so that a pod cannot join someone else's gang.
     """
     labels = metadata.labels or {}
-    wanted = {names.GANG: stamp.gang} if stamp.gang else {}
+    wanted = {names.GANG: membership.gang} if membership.gang else {}
     wanted[names.TENANT] = tenant
-    if not stamp.gang and names.GANG in labels:
+    if not membership.gang and names.GANG in labels:
         yield {"op": "remove", "path": _json_pointer(("metadata", "labels", names.GANG))}
     yield from _metadata_merge_patch("labels", metadata.labels, wanted)
-    notes = {names.DECISION: stamp.decision_id, **group}
-    if stamp.traceparent:
-        notes[names.TRACEPARENT] = stamp.traceparent
+    notes = {names.DECISION: membership.decision_id, **extra_annotations}
+    if membership.traceparent:
+        notes[names.TRACEPARENT] = membership.traceparent
     yield from _metadata_merge_patch("annotations", metadata.annotations, notes)
 
 
 def _metadata_merge_patch(
-    field: str, there: Mapping[str, str] | None, wanted: Mapping[str, str]
+    field: str, current_entries: Mapping[str, str] | None, new_entries: Mapping[str, str]
 ) -> Iterator[PatchOperation]:
-    """Yield JSON patch operations that merge `wanted` into a metadata map, creating the map if `there` is None."""
-    if there is None and wanted:
-        yield _json_patch_add(("metadata", field), dict(wanted))
+    """Yield JSON patch operations that merge `new_entries` into a metadata map, creating the map if `current_entries` is None."""
+    if current_entries is None and new_entries:
+        yield _json_patch_add(("metadata", field), dict(new_entries))
         return
-    for key, value in wanted.items():
-        if there is None or there.get(key) != value:
+    for key, value in new_entries.items():
+        if current_entries is None or current_entries.get(key) != value:
             yield _json_patch_add(("metadata", field, key), value)
 
 

@@ -459,7 +459,7 @@ def _closing_slices(machine: node_devices.NodeDevices, live: fleet.Fleet) -> Ite
 
 
 def _memory_slices(part: Partition) -> range:
-    return part.gpu.model.partition_memory_bits(part.profile, part.start)
+    return part.gpu.model.partition_memory_bit_positions(part.profile, part.start)
 
 
 def is_plugged(pod: pods.Pod, live: fleet.Fleet) -> bool:
@@ -553,7 +553,7 @@ def unpublished(
 
 def _slices_named(gpu: Gpu, name: str) -> int:
     """Return the memory-slice mask of the named partition, or 0 if it matches no MIG profile of the GPU or its model."""
-    profiles = (*gpu.model.mig, *gpu_models.model_by_catalog_name(gpu.model.name).mig)
+    profiles = (*gpu.model.mig, *gpu_models.catalog_model_or_placeholder(gpu.model.name).mig)
     possible = (Partition(gpu, profile, start) for profile in profiles for start in range(SLICES))
     return next((part.slice_mask for part in possible if name in part.possible_device_names), 0)
 

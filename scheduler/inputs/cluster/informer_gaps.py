@@ -45,7 +45,10 @@ NEEDED_BY: dict[str, Callable[[pods.Pod], object]] = {
 def find_missing_input_for_gang(
     store: informer_store.InformerStore, gang: observed_gangs.Identity, members: Sequence[pods.Pod]
 ) -> Cause | None:
-    """Return the missing kind or object without which a gang cannot be scheduled safely, as a cause, or None."""
+    """Return why a gang cannot be scheduled safely on what the informers have, or None if nothing is missing.
+
+    Either an API kind that it needs is unavailable, or an object that it needs was left out of the store.
+    """
     for kind in sorted(store.unavailable):
         if _pods_depend_on_api_kind(kind, members):
             return Cause.from_facts("KindUnavailable", kind=kind)
@@ -106,9 +109,11 @@ def _is_pod_of_operator(operator: interfaces.Operator, pod: pods.Pod) -> bool:
     return any(key in pod.labels or key in pod.annotations for key in operator.grouping_keys)
 
 
-def _gang_needs_object(kind: str, item: JsonObject, gang: observed_gangs.Identity, members: Sequence[pods.Pod]) -> bool:
+def _gang_needs_object(
+    kind: str, left_out_object: JsonObject, gang: observed_gangs.Identity, members: Sequence[pods.Pod]
+) -> bool:
     """Return whether scheduling a gang depends on an object that the informer store has left out."""
-    name, watch = item["metadata"]["name"], operators.registry().stores.get(kind)
+    name, watch = left_out_object["metadata"]["name"], operators.registry().stores.get(kind)
     match kind:
         case "nodes":
             return any(pod.place == name and not pod.finished for pod in members)
@@ -117,16 +122,16 @@ def _gang_needs_object(kind: str, item: JsonObject, gang: observed_gangs.Identit
         case "claims":
             return any(ref.claim == name for pod in members for ref in pod.claims)
         case "pods":
-            return _may_pod_belong_to_gang(item, gang)
+            return _may_pod_belong_to_gang(left_out_object, gang)
     if watch and watch.affects is watched_kinds.Affects.OWNED:
         members = [pod for pod in members if name in (gang.owner, pod.owner.name)]
     return _pods_depend_on_api_kind(kind, members)
 
 
-def _may_pod_belong_to_gang(item: JsonObject, gang: observed_gangs.Identity) -> bool:
+def _may_pod_belong_to_gang(malformed_pod: JsonObject, gang: observed_gangs.Identity) -> bool:
     """Return whether a malformed pod may be a member of a gang, by its metadata, which may be unreadable too."""
     with contextlib.suppress(Exception):
-        metadata = item["metadata"]
+        metadata = malformed_pod["metadata"]
         own = identities.of(
             replace(
                 pods.read({"metadata": {"namespace": gang.namespace, "name": ""}}),

@@ -21,7 +21,7 @@ def requests_muster_devices(spec: claims.Spec, cache: caches.ClusterCache) -> bo
     """Return whether a claim requests devices that Muster allocates, or None if that depends on a missing DeviceClass."""
     answers = [
         _is_request_for_muster_devices(exact, cache)
-        for exact in _requests_without_costly_selectors(spec, cache)
+        for exact in _requests_stripped_of_costly_selectors(spec, cache)
         if not exact.admin
     ]
     if any(answers):
@@ -34,10 +34,10 @@ def merge_claim_specs(specs: Iterable[claims.Spec]) -> claims.Spec:
     return claims.Spec(tuple(request for spec in specs for request in spec.requests))
 
 
-def _requests_without_costly_selectors(spec: claims.Spec, cache: caches.ClusterCache) -> list[claims.Request]:
-    """Return a claim's requests and alternatives.
+def _requests_stripped_of_costly_selectors(spec: claims.Spec, cache: caches.ClusterCache) -> list[claims.Request]:
+    """Return all of a claim's requests and alternatives, stripped of selectors that are too costly to evaluate.
 
-    If its selectors are too costly to evaluate, only their DeviceClasses count.
+    Only the DeviceClass of such a request counts.
     """
     options = list(selector_costs.request_options([spec]))
     has_selectors = any(option.selectors for option in options)
@@ -56,7 +56,7 @@ def _is_request_for_muster_devices(request: claims.Request, cache: caches.Cluste
 
 def may_use_muster_driver_gpus(spec: claims.Spec, cache: caches.ClusterCache) -> bool | None:
     """Return whether a claim may take GPUs of Muster's own driver, or None if that depends on a missing DeviceClass."""
-    options = _requests_without_costly_selectors(spec, cache)
+    options = _requests_stripped_of_costly_selectors(spec, cache)
     answers = {
         _is_request_for_muster_driver(option, cache)
         for option in options
@@ -91,11 +91,15 @@ OTHER_SCHEDULERS = tuple(name for each in operators.registry().schedulers for na
 
 
 def is_left_to_other_scheduler(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
-    """Return whether Muster leaves the placement of this pod to another scheduler."""
+    """Return whether Muster leaves the placement of this pod to another scheduler.
+
+    It does if it allocates none of the pod's claims, unless the pod requests device-plugin accelerators and has
+    opted in to Muster, or has been planned or ungated by it.
+    """
     on_plugin = requests_plugin_accelerators(pod, cache) and (
         has_opted_in_to_muster(pod, cache) or pod.ungated or pod.uid in cache.plans.planned
     )
-    return not on_plugin and has_no_muster_claims(pod, cache)
+    return not on_plugin and muster_allocates_no_claim_of_pod(pod, cache)
 
 
 def requests_plugin_accelerators(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
@@ -109,7 +113,11 @@ def requests_plugin_accelerators(pod: pods.Pod, cache: caches.ClusterCache) -> b
 
 
 def is_managed_device_plugin_pod(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
-    """Return whether Muster manages a device-plugin pod. Only gated pods can be pinned, so others count once they are bound."""
+    """Return whether a pod requests device-plugin accelerators and Muster manages it.
+
+    Muster manages a pod that it has gated, ungated or planned, or that was bound without it in a managed namespace.
+    Only gated pods can be pinned to a node, so others count once they are bound.
+    """
     is_ours = names.GATE in pod.gates or pod.ungated or pod.uid in cache.plans.planned or has_bypassed_queue(pod, cache)
     return is_ours and requests_plugin_accelerators(pod, cache)
 
@@ -128,8 +136,12 @@ def has_bypassed_queue(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
     return bool(pod.node) and not (pod.ungated or pod.finished) and was_created_in_managed_namespace(pod, cache)
 
 
-def has_no_muster_claims(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
-    """Return whether Muster allocates none of the pod's claims. This is also true for a pod without claims."""
+def muster_allocates_no_claim_of_pod(pod: pods.Pod, cache: caches.ClusterCache) -> bool:
+    """Return whether Muster allocates none of the pod's claims. This is also true for a pod without claims.
+
+    Either the pod requests no devices of Muster's, or it has neither opted in to Muster nor been adopted from an
+    unmanaged namespace.
+    """
     return requests_no_muster_devices(pod, cache) or not (
         has_opted_in_to_muster(pod, cache) or _is_adopted_from_unmanaged_namespace(pod, cache)
     )
@@ -194,12 +206,12 @@ def _is_whole_gang_unschedulable(pod: pods.Pod, cache: caches.ClusterCache) -> b
 
 
 def find_nodes_with_matching_devices(
-    wanted: Iterable[claims.Request], cache: caches.ClusterCache
+    device_requests: Iterable[claims.Request], cache: caches.ClusterCache
 ) -> ownership_rules.Candidates:
     """Return the nodes with devices that match any of the requests, split by whether a taint reserves them for Muster."""
     each = [
         cache.live.candidates(device_classes.selectors_of(request, {device_class.name: device_class}))
-        for request in wanted
+        for request in device_requests
         if (device_class := cache.store["classes"].get(("", request.device_class)))
     ]
     return functools.reduce(operator.or_, each) if each else ownership_rules.Candidates()
@@ -216,7 +228,7 @@ def filter_nodes_by_pod_affinity(nodes: frozenset[str], pod: pods.Pod, cache: ca
 def requests_muster_only_devices(spec: claims.Spec, cache: caches.ClusterCache) -> bool:
     """Return whether a claim matches devices that a taint reserves for Muster, or that come from Muster's driver."""
     nodes = find_nodes_with_matching_devices(
-        (option for option in _requests_without_costly_selectors(spec, cache) if not option.admin), cache
+        (option for option in _requests_stripped_of_costly_selectors(spec, cache) if not option.admin), cache
     )
     machines = map(cache.live.machine, nodes.unowned)
     return bool(nodes.owned) or any(machine is not None and machine.driver == DRIVER for machine in machines)
@@ -319,7 +331,7 @@ def _requests_and_alternatives(pod: pods.Pod, cache: caches.ClusterCache) -> Ite
     claim_names = (name for name, spec in specs for _ in selector_costs.request_options([spec]))
     return zip(
         claim_names,
-        _requests_without_costly_selectors(merge_claim_specs(spec for _, spec in specs), cache),
+        _requests_stripped_of_costly_selectors(merge_claim_specs(spec for _, spec in specs), cache),
         strict=True,
     )
 
@@ -370,7 +382,7 @@ def describe_blocking_device_taint(pod: pods.Pod, cache: caches.ClusterCache) ->
             f"{TAINT}; {TOLERATION_REMEDY}"
         )
     whole = merge_claim_specs(spec for _, spec in _claim_specs_of_pod(pod, cache))
-    if _requests_without_costly_selectors(whole, cache) != list(selector_costs.request_options([whole])):
+    if _requests_stripped_of_costly_selectors(whole, cache) != list(selector_costs.request_options([whole])):
         return ""
     for claim, request in all_device_requests(pod, cache):
         if all(_passthrough_lacks_toleration(option, cache) for option in request.alternatives or (request,)):

@@ -116,7 +116,7 @@ class Quarantine:
         self._failures[chosen] += 1
         return chosen
 
-    def prune_and_list_due_retries(self, state_of: Callable[[Suspect], object], now: float) -> list[Suspect]:
+    def prune_and_list_due_retries(self, get_object_state: Callable[[Suspect], object], now: float) -> list[Suspect]:
         """Drop the entries of deleted gangs, and return the quarantined objects that are due for a retry.
 
         Of the unchanged objects that failed at the same source line, only one is retried first. If it fails again, the
@@ -124,7 +124,7 @@ class Quarantine:
         """
         due = []
         for suspect, entry in list(self.entries.items()):
-            state = state_of(suspect)
+            state = get_object_state(suspect)
             if entry.state is None:
                 entry.state = state
             elif suspect.kind == GANGS and entry.state and not state:

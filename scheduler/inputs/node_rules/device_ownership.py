@@ -66,7 +66,7 @@ def manages_any(members: Sequence[pods.Pod], cache: caches.ClusterCache) -> bool
             # Whether Muster adopts the pod depends on who owns each node's devices.
             cache.subscribe(pod, subscriptions.DEVICES)
     return any(
-        (pod.claims and not ownership.has_no_muster_claims(pod, cache))
+        (pod.claims and not ownership.muster_allocates_no_claim_of_pod(pod, cache))
         or ownership.is_managed_device_plugin_pod(pod, cache)
         or ownership.find_dra_only_extended_resource(pod, cache)
         for pod in members

@@ -94,14 +94,14 @@ def apply_node_rules_and_subscribe(pod: pods.Pod, context: framework.Context) ->
 
 
 def _requeue_and_raise_if_label_untracked(
-    pod: pods.Pod, required: tuple[node_constraints.Requirement, ...], cache: caches.ClusterCache
+    pod: pods.Pod, requirements: tuple[node_constraints.Requirement, ...], cache: caches.ClusterCache
 ) -> None:
     """Raise `NotYet` and requeue the gang if a requirement uses a node label that is not tracked yet.
 
     The `Fleet` stores only requested labels, and loads this one in the next iteration of the control loop.
     """
     gang = cache.gang_of(pod) if cache.pod_of(pod.uid) else None  # For a template, the caller requests the labels.
-    if gang is not None and cache.look_for(node_constraints.NodeConstraints(required)):
+    if gang is not None and cache.look_for(node_constraints.NodeConstraints(requirements)):
         cache.gangs.mark(gang.key)
         cache.pending.wake.set()
         raise gang_specs.NotYet("the labels of the nodes")
@@ -123,29 +123,29 @@ def apply_rules_to_request(
 
 
 def with_inter_pod_constraints(
-    seen: observed_gangs.ObservedGang, context: framework.Context
+    observed_gang: observed_gangs.ObservedGang, context: framework.Context
 ) -> observed_gangs.ObservedGang:
     """Let every node rule add constraints between a gang's pods, or set `problem` if the gang cannot be placed."""
     for rule in _rules_overriding_hook("constrain", RULES):
-        seen = rule.constrain(seen, context)
-    return seen
+        observed_gang = rule.constrain(observed_gang, context)
+    return observed_gang
 
 
 def with_constraints_from_templates(
-    seen: observed_gangs.ObservedGang, templates: Mapping[str, pods.Pod], context: framework.Context
+    observed_gang: observed_gangs.ObservedGang, templates: Mapping[str, pods.Pod], context: framework.Context
 ) -> observed_gangs.ObservedGang:
     """Add the node rules' inter-pod constraints to a gang without pods yet, using pods generated from its role templates."""
-    assert seen.gang is not None
+    assert observed_gang.gang is not None
     for rule in _rules_overriding_hook("prepare_templates", RULES):
         templates = rule.prepare_templates(templates)
     members = tuple(
         observed_gangs.Member(rank, role.name, index, pods.like(templates[role.name], f"{role.name}/{index}"))
-        for rank, role, index in seen.gang.pods_in_rank_order()
+        for rank, role, index in observed_gang.gang.pods_in_rank_order()
         if role.name in templates
     )
-    coming = with_inter_pod_constraints(replace(seen, members=members), replace(context, templates=templates))
+    coming = with_inter_pod_constraints(replace(observed_gang, members=members), replace(context, templates=templates))
     gang = coming.gang
     # Keep the rules from the workload's owner, which no template has.
-    if gang is not None and gang.roles_apart != seen.gang.roles_apart:
-        gang = replace(gang, roles_apart=tuple(sorted({*seen.gang.roles_apart, *gang.roles_apart})))
-    return replace(coming, gang=gang, members=seen.members)
+    if gang is not None and gang.roles_apart != observed_gang.gang.roles_apart:
+        gang = replace(gang, roles_apart=tuple(sorted({*observed_gang.gang.roles_apart, *gang.roles_apart})))
+    return replace(coming, gang=gang, members=observed_gang.members)

@@ -140,9 +140,9 @@ def includes_request(requests: Sequence[str], request: str) -> bool:
     return request in requests or request.partition("/")[0] in requests
 
 
-def is_config_for_driver(row: Mapping[str, Any], driver: str, requests: Iterable[str]) -> bool:
+def is_config_for_driver(device_config: Mapping[str, Any], driver: str, requests: Iterable[str]) -> bool:
     """Return whether Muster's driver reads a configuration: its own, or NVIDIA's for one of the `requests`."""
-    addressee, named = (row.get("opaque") or {}).get("driver"), row.get("requests")
+    addressee, named = (device_config.get("opaque") or {}).get("driver"), device_config.get("requests")
     if addressee == nvidia_reader.DRIVER:
         return not named or any(includes_request(named, request) for request in requests)
     return bool(addressee == driver)
@@ -153,13 +153,15 @@ def precedence_sort_key(source: str, parameters: Mapping[str, Any]) -> tuple[boo
     return source != "FromClass", parameters.get("apiVersion") == API_VERSION
 
 
-def decode_configs_for_request(rows: Iterable[tuple[str, Mapping[str, Any]]], request: str) -> list[ConfigEntry]:
+def decode_configs_for_request(
+    paths_and_configs: Iterable[tuple[str, Mapping[str, Any]]], request: str
+) -> list[ConfigEntry]:
     """Decode the configurations that Muster's driver applies to a request, lowest precedence first.
 
-    `rows` has each API object with its path for messages. Raises `ConfigError`.
+    `paths_and_configs` has each API object with its path for messages. Raises `ConfigError`.
     """
     found = []
-    for place, row in rows:
+    for place, row in paths_and_configs:
         if is_config_for_driver(row, claims.DRIVER, (request,)) and includes_request(
             row.get("requests") or (request,), request
         ):
@@ -169,29 +171,29 @@ def decode_configs_for_request(rows: Iterable[tuple[str, Mapping[str, Any]]], re
     return [entry for _, entry in sorted(found, key=lambda pair: pair[0])]
 
 
-def decode_config(parameters: object, place: str) -> Config:
+def decode_config(parameters: object, field_path: str) -> Config:
     """Decode the parameters of one configuration; raises `ConfigError`."""
-    place = f"{place}.opaque.parameters"
+    field_path = f"{field_path}.opaque.parameters"
     if not isinstance(parameters, Mapping):
-        raise ConfigError(f"{place} must be an object with apiVersion and kind")
+        raise ConfigError(f"{field_path} must be an object with apiVersion and kind")
     if len(orjson.dumps(parameters)) > MAX_PARAMETERS_BYTES:
-        raise ConfigError(f"{place}: more than {MAX_PARAMETERS_BYTES} bytes")
+        raise ConfigError(f"{field_path}: more than {MAX_PARAMETERS_BYTES} bytes")
     version, kind = parameters.get("apiVersion"), parameters.get("kind")
     if version not in (API_VERSION, NVIDIA_API_VERSION):
-        raise ConfigError(f"{place}.apiVersion: {version!r} is not known; use {API_VERSION!r}")
+        raise ConfigError(f"{field_path}.apiVersion: {version!r} is not known; use {API_VERSION!r}")
     if not isinstance(kind, str) or kind not in KINDS:
-        raise ConfigError(f"{place}.kind: {kind!r} is not known; use one of {', '.join(KINDS)}")
+        raise ConfigError(f"{field_path}.kind: {kind!r} is not known; use one of {', '.join(KINDS)}")
     try:
         return KINDS[kind].model_validate(
-            dict(parameters) if version == API_VERSION else _translate_nvidia_parameters(parameters, place)
+            dict(parameters) if version == API_VERSION else _translate_nvidia_parameters(parameters, field_path)
         )
     except pydantic.ValidationError as error:
         raise ConfigError(
-            "; ".join(f"{place}{_format_field_path(e['loc'])}: {e['msg']}" for e in error.errors())
+            "; ".join(f"{field_path}{_format_field_path(e['loc'])}: {e['msg']}" for e in error.errors())
         ) from error
 
 
-def _translate_nvidia_parameters(parameters: Mapping[str, Any], place: str) -> dict[str, Any]:
+def _translate_nvidia_parameters(parameters: Mapping[str, Any], field_path: str) -> dict[str, Any]:
     """Convert parameters for NVIDIA's driver to Muster's format.
 
     Unknown fields are kept, so that validation rejects them.
@@ -201,7 +203,7 @@ def _translate_nvidia_parameters(parameters: Mapping[str, Any], place: str) -> d
         case {"sharing": {"mpsConfig": {**mps}} as sharing}:
             if mps.pop("multiUser", True) is not True:
                 raise ConfigError(
-                    f"{place}.sharing.mpsConfig.multiUser: Muster's MPS daemons serve all users; remove the field"
+                    f"{field_path}.sharing.mpsConfig.multiUser: Muster's MPS daemons serve all users; remove the field"
                 )
             if "defaultPerDevicePinnedMemoryLimit" in mps:
                 mps["pinnedDeviceMemoryLimits"] = mps.pop("defaultPerDevicePinnedMemoryLimit")
@@ -210,25 +212,25 @@ def _translate_nvidia_parameters(parameters: Mapping[str, Any], place: str) -> d
 
 
 def find_effective_config(
-    request: str, device: str, given: Sequence[ConfigEntry], kinds: tuple[Kind, ...]
+    request: str, device: str, config_entries: Sequence[ConfigEntry], accepted_kinds: tuple[Kind, ...]
 ) -> Config | None:
-    """Return a device's configuration: the last one of the `kinds` that names its request, or applies to all.
+    """Return a device's configuration: the last one of the `accepted_kinds` that names its request, or applies to all.
 
     Raises
     ------
     ConfigError
         A configuration names the request but is for another kind of device.
     """
-    for place, requests, config in reversed(given):
+    for place, requests, config in reversed(config_entries):
         named = includes_request(requests, request)
-        if type(config) in kinds and (named or not requests):
+        if type(config) in accepted_kinds and (named or not requests):
             return config
-        if named and not kinds:
+        if named and not accepted_kinds:
             raise ConfigError(f"{place}: request {request!r} is for {device}, which takes none")
         if named:
             raise ConfigError(
                 f"{place}.opaque.parameters.kind: {config.kind} is for request {request!r}, whose device {device}"
-                f" takes {kinds[0].__name__}"
+                f" takes {accepted_kinds[0].__name__}"
             )
     return None
 
@@ -259,11 +261,11 @@ def time_slice_index_of_config(config: Config | None) -> int:
     )
 
 
-def sharing_mode_name(time_slices: int, *, mps: bool) -> str:
+def sharing_mode_name(time_slice_index: int, *, mps: bool) -> str:
     """Return the name of a sharing mode, which is "" for the default. All shares of one GPU must have the same mode."""
     if mps:
         return MPS
-    return f"{TIME_SLICE_INTERVALS[time_slices]} time slices" if time_slices else ""
+    return f"{TIME_SLICE_INTERVALS[time_slice_index]} time slices" if time_slice_index else ""
 
 
 def sharing_mode_of_config(config: Config | None) -> str:
@@ -271,22 +273,24 @@ def sharing_mode_of_config(config: Config | None) -> str:
     return sharing_mode_name(time_slice_index_of_config(config), mps=mps_settings_of(config) is not None)
 
 
-def required_host_programs(*, mps: bool) -> tuple[str, ...]:
+def host_programs_for_gpu_sharing(*, mps: bool) -> tuple[str, ...]:
     """Return the programs that a node needs for MPS, or else for time slices of another length than the default."""
     return (nodes.SMI, nodes.MPS_CONTROL) if mps else (nodes.SMI,)
 
 
 def host_programs_for_config(config: Config | None) -> tuple[str, ...]:
     """Return the programs that a node needs to apply a configuration."""
-    return required_host_programs(mps=mps_settings_of(config) is not None) if sharing_mode_of_config(config) else ()
+    return (
+        host_programs_for_gpu_sharing(mps=mps_settings_of(config) is not None) if sharing_mode_of_config(config) else ()
+    )
 
 
-def common_mps_settings(uses: Iterable[tuple[Config | None, str]]) -> MpsConfig | None:
+def common_mps_settings(configs_and_shared_gpus: Iterable[tuple[Config | None, str]]) -> MpsConfig | None:
     """Return the MPS settings of a claim, whose processes can reach only one control daemon.
 
     Parameters
     ----------
-    uses : iterable of (Config, str)
+    configs_and_shared_gpus : iterable of (Config, str)
         For each device of the claim its configuration, and the GPU of which it is a share, or "".
 
     Raises
@@ -294,7 +298,7 @@ def common_mps_settings(uses: Iterable[tuple[Config | None, str]]) -> MpsConfig 
     ConfigError
         The claim would need several daemons, or limits a device that it does not have.
     """
-    served = [(mps, gpu) for config, gpu in uses if (mps := mps_settings_of(config)) is not None]
+    served = [(mps, gpu) for config, gpu in configs_and_shared_gpus if (mps := mps_settings_of(config)) is not None]
     if not served:
         return None
     settings, shared = served[0]
@@ -317,6 +321,6 @@ def time_slice_interval_index(config: TimeSlicingConfig) -> int:
     return TIME_SLICE_INTERVALS.index(config.interval)
 
 
-def _format_field_path(place: tuple[int | str, ...]) -> str:
+def _format_field_path(error_location: tuple[int | str, ...]) -> str:
     """Format the location of a pydantic error as a field path, such as ``.sharing.items[0]``."""
-    return "".join(f"[{step}]" if isinstance(step, int) else f".{step}" for step in place if step != "")
+    return "".join(f"[{step}]" if isinstance(step, int) else f".{step}" for step in error_location if step != "")

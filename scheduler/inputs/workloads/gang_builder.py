@@ -201,7 +201,7 @@ def _with_borrowing(gang: gangs.Gang, owner: JsonObject, members: Sequence[pods.
     if gang.movable or gang.guaranteed:
         return gang
     notes = (gang_specs.annotations(owner), *(pod.annotations for pod in members))
-    return replace(gang, avoids_borrowing=not any(map(annotations.has_borrowing_setting, notes)))
+    return replace(gang, avoids_borrowing=not any(map(annotations.has_valid_may_borrow_annotation, notes)))
 
 
 def _may_leave(members: Sequence[pods.Pod]) -> bool:

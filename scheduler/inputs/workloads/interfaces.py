@@ -299,7 +299,7 @@ class GangOperator(Operator, ABC):
     def predict_pod_recreation(
         self, identity: observed_gangs.Identity, controllers: PodControllers, objects: gang_specs.Objects
     ) -> Replacement:
-        """Return whether a gang's pods will be recreated after all of them are gone."""
+        """Predict whether a gang's pods will be recreated after all of them are gone: soon, never, or unknown."""
         return Replacement.UNKNOWN
 
     def shows_signs_of_restart(
@@ -351,7 +351,7 @@ class GangOperator(Operator, ABC):
         """Return a message suffix ("; ...") on why the owner may not create pods that start after their leader, or ""."""
         return ""
 
-    def explain_pod_without_rank(
+    def unranked_pod_message_and_is_error(
         self, identity: observed_gangs.Identity, pod: pods.Pod, problem: str
     ) -> tuple[str, bool]:
         """Return a message explaining why a pod has no rank in its gang's plan, and whether that is an error.
@@ -425,7 +425,9 @@ class WorkloadOperator(GangOperator):
         """Return the templates for which capacity may be reserved before any of their pods exists."""
         return ()
 
-    def placeholder_label_values(self, identity: observed_gangs.Identity, part: gang_specs.RoleSpec) -> tuple[str, str]:
+    def placeholder_workload_and_job_labels(
+        self, identity: observed_gangs.Identity, part: gang_specs.RoleSpec
+    ) -> tuple[str, str]:
         """Return placeholder values for the labels that controllers will add to identify a pod's workload and its Job."""
         return identity.owner, ""
 
@@ -609,7 +611,7 @@ class BatchScheduler(Operator):
         """Return the webhook's warnings about the annotations of a pod or template."""
         return ()
 
-    def extra_keys_with_warnings(
+    def warnings_by_extra_honored_key(
         self, workload: observed_gangs.ObservedGang, objects: gang_specs.Objects
     ) -> Mapping[str, str]:
         """Return the labels and annotations outside `known_keys` that affect a gang, each with a warning or "".

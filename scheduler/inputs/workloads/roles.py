@@ -476,7 +476,7 @@ def expected(part: gang_specs.RoleSpec, identity: observed_gangs.Identity, reque
         "name": f"{identity.owner}-{part.role}",
         "namespace": identity.namespace,
     }
-    workload, job = operators.registry().workloads[identity.kind].placeholder_label_values(identity, part)
+    workload, job = operators.registry().workloads[identity.kind].placeholder_workload_and_job_labels(identity, part)
     pod = pods.read_template({"metadata": named, "spec": part.template.get("spec") or {}}, workload, job)
     count, request = together(pod, len(part.slots), request_of)
     return Role(part.role, count, part, {0: pod}, request, spare=max(0, count - part.least) if part.least else 0)

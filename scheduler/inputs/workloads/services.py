@@ -90,9 +90,9 @@ def _is_kept_running_by_controller(pod: pods.Pod) -> bool:
     return is_declared_as_service(pod) or (pod.restarts and not _has_job_annotations(pod.annotations))
 
 
-def _has_job_annotations(notes: Mapping[str, str]) -> bool:
+def _has_job_annotations(pod_annotations: Mapping[str, str]) -> bool:
     """Return whether the annotations show that the work ends: it has an expected run time, or is resumable."""
-    return any(notes.get(key, "false") != "false" for key in JOB_ANNOTATIONS)
+    return any(pod_annotations.get(key, "false") != "false" for key in JOB_ANNOTATIONS)
 
 
 def is_terminating_or_finished(pod: pods.Pod) -> bool:
@@ -111,9 +111,9 @@ class Replica:
     def is_ready(self) -> bool:
         return all(pod.node and pod.ready for pod in self.members)
 
-    def is_placed(self, planned: Container[str]) -> bool:
-        """Return whether the replica has devices. `planned` has the UIDs of the pods in Muster's plans."""
-        return any(pod.place or pod.uid in planned for pod in self.members)
+    def is_placed(self, planned_pod_uids: Container[str]) -> bool:
+        """Return whether the replica has devices. `planned_pod_uids` has the UIDs of the pods in Muster's plans."""
+        return any(pod.place or pod.uid in planned_pod_uids for pod in self.members)
 
 
 @dataclass(frozen=True)
@@ -138,25 +138,25 @@ class Service:
         )
         return max(ranked, default=("",))[-1]
 
-    def placed_replicas(self, planned: Container[str]) -> list[Replica]:
-        return [each for each in self.replicas if each.is_placed(planned)]
+    def placed_replicas(self, planned_pod_uids: Container[str]) -> list[Replica]:
+        return [each for each in self.replicas if each.is_placed(planned_pod_uids)]
 
-    def waiting_replicas(self, planned: Container[str]) -> list[Replica]:
-        return [each for each in self.replicas if not each.is_placed(planned)]
+    def waiting_replicas(self, planned_pod_uids: Container[str]) -> list[Replica]:
+        return [each for each in self.replicas if not each.is_placed(planned_pod_uids)]
 
-    def count_replicas_needing_devices(self, planned: Container[str]) -> int:
+    def count_replicas_needing_devices(self, planned_pod_uids: Container[str]) -> int:
         """Return for how many more replicas the service needs devices now, including the surge of a rollout."""
         if self.spec is None:
             return 0
-        placed = self.placed_replicas(planned)
+        placed = self.placed_replicas(planned_pod_uids)
         outdated = sum(each.revision != self.target_revision for each in placed)
         return max(0, self.spec.wanted + min(self.spec.surge, outdated) - len(placed))
 
-    def is_rollout_blocked(self, planned: Container[str]) -> bool:
+    def is_rollout_blocked(self, planned_pod_uids: Container[str]) -> bool:
         """Return whether updated replicas are waiting while older ones run, and no starting one can change that."""
-        placed = self.placed_replicas(planned)
+        placed = self.placed_replicas(planned_pod_uids)
         updated = [each for each in placed if each.revision == self.target_revision]
         exempt = self.spec.exempt if self.spec else 0
         if len(placed) - len(updated) <= exempt or not all(each.is_ready for each in updated):
             return False
-        return any(each.revision == self.target_revision for each in self.waiting_replicas(planned))
+        return any(each.revision == self.target_revision for each in self.waiting_replicas(planned_pod_uids))

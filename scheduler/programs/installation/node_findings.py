@@ -172,7 +172,7 @@ def hand_over(node: node_owners.Node) -> str:
     if "device-plugin" in kinds:
         label = (
             f"kubectl label node {node.name} "
-            f"{other_owners.label_args_to_disable_component(other_owners.DEPLOY_PLUGIN)} --overwrite"
+            f"{other_owners.disable_component_and_mig_label_args(other_owners.DEPLOY_PLUGIN)} --overwrite"
         )
         step = f"drain its GPU pods and remove the device plugin from it (with the GPU Operator: {label})"
     elif "driver" in kinds:

@@ -36,7 +36,7 @@ def examine_victims(machine):
                 side_effect=rights.PreemptionRights.find_right_to_preempt,
             ) as over,
             mock.patch.object(
-                longer_jobs, "preemptible_from_by_longer_job", wraps=longer_jobs.preemptible_from_by_longer_job
+                longer_jobs, "longer_jobs_with_preemptible_times", wraps=longer_jobs.longer_jobs_with_preemptible_times
             ) as yielding,
         ):
             assert "GPU" in statuses.message(machine, cache, name)

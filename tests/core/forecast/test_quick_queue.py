@@ -197,9 +197,9 @@ def test_lower_priorities_overtake_an_undeclared_gang_for_hours_and_only_its_equ
 def test_nodes_that_are_reserved_against_lower_priorities_close_to_equals_at_the_later_deadline():
     machine = core(mode="quick", preempt=False)
     submit(machine, 0, gang("runs", 3, expected_s=500 * HOUR), gang("large", 4, priority=1))
-    assert machine.next_queue_deadline_or_review_at(0) == 336 * HOUR
+    assert machine.next_change_due_to_waiting_at(0) == 336 * HOUR
     submit(machine, 1, gang("low", 6, expected_s=900 * HOUR))
-    assert machine.next_queue_deadline_or_review_at(1) == 4 * HOUR
+    assert machine.next_change_due_to_waiting_at(1) == 4 * HOUR
     machine.handle(events.QueueAged(), 4 * HOUR)
     assert machine.reservations.of_starving_gangs[0].owner.name == "large"
     equal = gang("equal", 3, priority=1, expected_s=900 * HOUR)

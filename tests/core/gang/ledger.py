@@ -407,9 +407,9 @@ class Ledger:
         named = [
             role
             for role in gang.roles
-            if len(gang.roles) == 1 or role.name == refused.get_fact_of_cause("Role", "role")
+            if len(gang.roles) == 1 or role.name == refused.message_argument_of_cause("Role", "role")
         ]
-        asked = named or (gang.roles if refused.get_fact_of_cause("Roles", "roles") == () else ())
+        asked = named or (gang.roles if refused.message_argument_of_cause("Roles", "roles") == () else ())
         able = {name for name, node in self.nodes.items() if not named or takes(node, named[0].request)}
         whole = sum(left == 1000 and not self.down[node] for (node, _), left in gpus.items() if node in able)
         if gang.min_pods_to_start < gang.size or any(

@@ -58,7 +58,7 @@ def check_explained(cluster: Cluster, gang: gangs.Gang) -> None:
         return
     why = core.wait_reason(gang.name)
     against = [each for each in core.reservations if reservation_model.may_exclude(book, each, gang)]
-    if owner := why.get_fact_of_cause("BehindQuota", "gang"):
+    if owner := why.message_argument_of_cause("BehindQuota", "gang"):
         assert book.has_quotas and owner in {each.owner.name for each in against}, f"S13 quota: {why}"
     elif causes.NOTICE_GIVEN in why.causes:
         assert book.notices, f"S13 notice: {why}"
@@ -77,7 +77,7 @@ def check_wait_for_better_place(cluster: Cluster, gang: gangs.Gang, why: reasons
     config, book = cluster.core.config, cluster.book
     assert config.least_bandwidth and config.mode in ("quick", "skip"), f"S13 better place: {why}"
     assert not gang.serves and gang.gpus > 1 and book.pods and fits(cluster, gang), f"S13 better place: {why}"
-    [wait_s] = filter(None, (why.get_fact_of_cause(cause, "wait_s") for cause in BETTER_PLACES))
+    [wait_s] = filter(None, (why.message_argument_of_cause(cause, "wait_s") for cause in BETTER_PLACES))
     equals = (name for name in book.waiting() if book.known[name].roles == gang.roles)  # They share their reason.
     since = max(max(book.submitted_at[name], book.queued_again_at.get(name, 0.0)) for name in equals)
     assert cluster.now <= since + wait_s + 0.001, f"S13 better place, too long: {why}"
@@ -141,7 +141,7 @@ def check_start(cluster: Cluster, reserved: Reservation, stream: Stream) -> None
         limit = next((each for each in limits if each <= limit), math.inf)
         if owner.name in book.started_at or (overtaken and limit == math.inf):
             return
-        if not costly and idle_budget.outstanding_idle_gpu_seconds(future.core, future.now):
+        if not costly and idle_budget.idle_gpu_seconds_over_budget(future.core, future.now):
             bound += LONGEST_S / 3
         if future.now > bound:
             break

@@ -299,9 +299,9 @@ def test_no_move_to_reserved_nodes_is_offered():
     days.send(events.NodeUncordoned(R1[0]))
     days.submit(gang("rack", 3, required="rack"))
     days.until(1000)
-    assert days.machine.propose_eviction_offer("rack", 1000).moves
+    assert days.machine.propose_evictions_to_start_gang("rack", 1000).moves
     days.book(replace(SERVICE, domains=("r1",)))
-    assert days.machine.propose_eviction_offer("rack", 1000) is None
+    assert days.machine.propose_evictions_to_start_gang("rack", 1000) is None
 
 
 def test_a_gang_loses_the_last_node_while_others_are_booked():

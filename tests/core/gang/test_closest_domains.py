@@ -34,7 +34,7 @@ def test_the_named_rack_is_the_first_to_become_free(in_a, nodes_of_a, in_b, rack
     site.submit(asked)
     refusal = diagnoses.diagnose_why_gang_waits(site.machine, "own")
     assert refusal.nearest == f"block/{rack}"
-    assert bool(refusal.get_fact_of_cause("FreeSooner", "needed")) == lacks_more
+    assert bool(refusal.message_argument_of_cause("FreeSooner", "needed")) == lacks_more
     assert blockers.find_blockers_for_rejection(site.machine, asked, refusal).gang_names == (rack,)
 
 

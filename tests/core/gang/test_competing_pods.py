@@ -79,7 +79,7 @@ def play(seed: int) -> str:
         assert fits(freed, pending), seed
         return "at once"
     assert min(pending) <= GPUS or not fits(every, ()), seed
-    while (now := machine.next_queue_deadline_or_review_at(machine.now)) < 400:
+    while (now := machine.next_change_due_to_waiting_at(machine.now)) < 400:
         if freed_by(events.QueueAged(), now):
             assert now > 300 and fits(every, pending), seed
             return "after a wait"

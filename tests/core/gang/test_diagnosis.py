@@ -44,5 +44,5 @@ def test_the_source_of_a_requirement_decides_the_reason(source: Source, reason: 
     assert isinstance(effect, effects.Wait) and effect.rejection.reason is Reason.GPUS
     diagnosed = diagnoses.refine_rejection_in_effect(machine, effect, event).rejection
     assert diagnosed.reason is reason and diagnosed.has_cause_from_source(source)
-    assert diagnosed.get_fact_of_cause("CapacityElsewhere", "missing") == (None if reason is Reason.GPUS else 4)
+    assert diagnosed.message_argument_of_cause("CapacityElsewhere", "missing") == (None if reason is Reason.GPUS else 4)
     assert diagnoses.diagnose_why_gang_waits(machine, "g") == diagnosed

@@ -179,7 +179,7 @@ def longer_job(site, own):
 def offer(site, own):
     site.set(preempt=False, offers=("preempt",))
     preemption(site, own)
-    return site.machine.propose_eviction_offer("own", site.now).placement
+    return site.machine.propose_evictions_to_start_gang("own", site.now).placement
 
 
 def moved_gang(site, own, resumable=True):
@@ -296,7 +296,9 @@ def test_victims(demand, rule):
     else:
         site.submit(gang("new", 1, 8, priority=HIGH))
     if demand == "offer" and not site.evicted:
-        site.evicted = {each.gang.name for each in site.machine.propose_eviction_offer("new", site.now).evicted_gangs}
+        site.evicted = {
+            each.gang.name for each in site.machine.propose_evictions_to_start_gang("new", site.now).evicted_gangs
+        }
     assert site.evicted == {name for name, *_ in VICTIMS[rule] if name.startswith("right")}
 
 
@@ -354,7 +356,7 @@ def test_an_offer_names_the_gangs_that_a_preemption_evicts(pod):
         return site
 
     executed, asked = site_with(), site_with(preempt=False, offers=("preempt",))
-    offered = asked.machine.propose_eviction_offer("own", asked.now)
+    offered = asked.machine.propose_evictions_to_start_gang("own", asked.now)
     assert "own" in executed.machine.placed_gangs
     assert {each.gang.name for each in (offered.evicted_gangs if offered else ())} == executed.evicted
 

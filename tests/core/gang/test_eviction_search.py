@@ -85,14 +85,14 @@ def test_an_offer_names_the_weaker_first_and_changes_nothing() -> None:
     core.handle(events.GangSubmitted(small_core.gang("high", 2, priority=5)), 1)
     core.handle(events.GangSubmitted(small_core.gang("equal", 2)), 1)
     version = core.snapshot.version
-    high, other = core.propose_eviction_offer("high", 2), core.propose_eviction_offer("equal", 2)
+    high, other = core.propose_evictions_to_start_gang("high", 2), core.propose_evictions_to_start_gang("equal", 2)
     assert high is not None and high.strategy == "preempt" and len(high.evicted_gangs) == 2 and not high.moves
     assert other is not None and other.strategy == "defragment" and len(other.moves) == len(other.evicted_gangs) == 2
-    assert core.snapshot.version == version and core.propose_eviction_offer("nobody", 2) is None
-    assert small_core.core().propose_eviction_offer("high", 2) is None
+    assert core.snapshot.version == version and core.propose_evictions_to_start_gang("nobody", 2) is None
+    assert small_core.core().propose_evictions_to_start_gang("high", 2) is None
     none = spread(preempt=False)
     none.handle(events.GangSubmitted(small_core.gang("high", 2, priority=5)), 1)
-    assert none.propose_eviction_offer("high", 2) is None
+    assert none.propose_evictions_to_start_gang("high", 2) is None
 
 
 @pytest.mark.parametrize(
@@ -170,7 +170,7 @@ def test_whoever_moves_runs_on_and_offers_can_be_carried_out(script: list[Any], 
             else:
                 assert contested or any(other.priority > effect.gang.priority for other in started)
         for name in list(core.queue.waiting):
-            offer = core.propose_eviction_offer(name, float(turn))
+            offer = core.propose_evictions_to_start_gang(name, float(turn))
             if offer is not None:
                 carry_out(core, offer)
                 most = core.queue.waiting[name].gang.priority - (offer.strategy == "preempt")

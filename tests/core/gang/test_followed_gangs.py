@@ -261,7 +261,7 @@ def test_a_follower_on_the_first_node_of_the_next_rack_counts_for_the_leader_the
     fleet, leaders = core().scoring.topology, led("first", 2)
     one, other, following = (snapshots.Grant(fleet.row[node], 0, 0) for node in ("r0n0", "r1n1", "r1n0"))
     whole = followed_gangs.add_all_future_followers(leaders, fleet)
-    by_rank = followed_gangs.existing_grants_by_rank(leaders, whole, [one, other], [following], fleet)
+    by_rank = followed_gangs.leader_and_follower_grants_by_rank(leaders, whole, [one, other], [following], fleet)
     assert by_rank == {0: one, 3: other, 4: following}
 
 

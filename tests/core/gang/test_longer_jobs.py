@@ -155,8 +155,8 @@ def test_a_what_if_names_the_job_that_would_yield():
 def test_without_preemption_the_yield_is_only_offered():
     core = running(long_job(), preempt=False, offers=("preempt",))
     submit(core, short_job(), 100)
-    assert core.next_timer_at() == math.inf and core.propose_eviction_offer("short", 200) is None
-    assert [each.gang.name for each in core.propose_eviction_offer("short", HOUR_S).evicted_gangs] == ["long"]
+    assert core.next_timer_at() == math.inf and core.propose_evictions_to_start_gang("short", 200) is None
+    assert [each.gang.name for each in core.propose_evictions_to_start_gang("short", HOUR_S).evicted_gangs] == ["long"]
 
 
 def test_the_short_job_waits_for_an_autoscaler_first():

@@ -544,7 +544,7 @@ class Fleet(RuleBasedStateMachine):
                 continue
             assert not self.book.over_quota(waiting_gang)
             if why.reason is reasons.Reason.QUEUED:
-                if owner := why.get_fact_of_cause("BehindQuota", "gang"):
+                if owner := why.message_argument_of_cause("BehindQuota", "gang"):
                     assert self.leaves_quota(waiting_gang, self.book.known[owner])
                 else:
                     assert blocked and self.core.config.mode in ("fifo", "easy")

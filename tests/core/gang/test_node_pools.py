@@ -127,7 +127,7 @@ def test_a_later_reservation_does_not_end_that_of_a_gang_which_can_use_both_pool
         return days
 
     days = cluster()
-    assert days.reserved_for() == "b either" and reserved_nodes.are_reservations_up_to_date(days.machine, days.now)
+    assert days.reserved_for() == "b either" and reserved_nodes.are_node_reservations_up_to_date(days.machine, days.now)
     assert cluster(idle_budget.idle_time_records_as_of(days.machine, days.now)).reserved_for() == "b either"
 
 

@@ -67,7 +67,7 @@ def test_questions_change_no_decision(settings: queue_config.QueueConfig) -> Non
             assert asked.handle(event, now) == alone.handle(event, now), f"seed {seed}, event {number}"
             for name in list(asked.queue.waiting):
                 asked.wait_reason(name)
-                asked.propose_eviction_offer(name, now)
+                asked.propose_evictions_to_start_gang(name, now)
 
 
 def test_nodes_that_were_kept_for_a_gang_are_no_reason_any_more_once_it_has_started() -> None:

@@ -234,7 +234,7 @@ def test_an_offer_names_victims_whose_end_starts_the_gang(pods):
     submit(machine, "cheap", 1, within="a", priority=-1)
     submit(machine, "b", 3, within="b")
     submit(machine, "train", pods, priority=1)
-    for each in machine.propose_eviction_offer("train", 0).evicted_gangs:
+    for each in machine.propose_evictions_to_start_gang("train", 0).evicted_gangs:
         machine.handle(events.GangCancelled(each.gang.name), 1)
     assert len(racks(machine)) == 1
 

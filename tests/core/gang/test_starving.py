@@ -164,7 +164,7 @@ def test_a_start_that_is_not_confirmed_does_not_end_the_reservation():
 
 def test_no_reservation_begins_until_the_debt_is_paid():
     days = in_debt()
-    assert idle_budget.outstanding_idle_gpu_seconds(days.machine, 2000) == pytest.approx(900 * 20 - 1900 * 1.2)
+    assert idle_budget.idle_gpu_seconds_over_budget(days.machine, 2000) == pytest.approx(900 * 20 - 1900 * 1.2)
     days.until(PAID_AT - 1)
     days.job("before", 1, DAY)
     days.until(PAID_AT + 1)
@@ -180,7 +180,7 @@ def test_debt_lets_no_lower_priority_overtake_and_does_not_grow_by_that():
     days.job("equal", 1, 2 * DAY)
     assert days.waiting == {"second", "lower"}
     days.until(PAID_AT - 1)
-    assert idle_budget.outstanding_idle_gpu_seconds(days.machine, days.now) == pytest.approx(1.2)
+    assert idle_budget.idle_gpu_seconds_over_budget(days.machine, days.now) == pytest.approx(1.2)
 
 
 def test_reserved_quota_has_the_same_budget():
@@ -254,7 +254,7 @@ def test_the_cluster_is_the_nodes_that_a_gang_can_use():
     days.job("runs", 1, 1000.0, gpus=8)
     days.job("first", 2, HOUR, gpus=8)
     days.until(1000)
-    assert idle_budget.outstanding_idle_gpu_seconds(days.machine, 1000) == pytest.approx(900 * (8 - 0.05 * 16))
+    assert idle_budget.idle_gpu_seconds_over_budget(days.machine, 1000) == pytest.approx(900 * (8 - 0.05 * 16))
     days.job("half", 1, HOUR, gpus=8)
     days.job("elsewhere", 1, DAY, cpu=32_000)
     days.job("other-pool", 4, HOUR, cpu=32_000)

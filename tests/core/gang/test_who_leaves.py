@@ -199,7 +199,7 @@ def test_nobody_leaves_or_moves_for_a_gang_that_does_not_preempt(fields: dict[st
             grant = snapshots.Grant(row, 1, small_core.FULL, 1000)
             machine.handle(events.Adopted(gang(f"s-{node}", 1, 1), (grant,)), 0)
         answer = machine.handle(events.GangSubmitted(gang("high", 1, priority=5, preempts=preempts)), 1)
-        assert bool(evicted(answer) or machine.propose_eviction_offer("high", 1)) == preempts
+        assert bool(evicted(answer) or machine.propose_evictions_to_start_gang("high", 1)) == preempts
 
 
 @pytest.mark.parametrize("allowed", [0, 1, 2])
@@ -303,7 +303,7 @@ def test_a_gang_stays_that_would_borrow_its_own_devices_at_once() -> None:
         for name, tenant, number in (("mine", "ours", 1), ("first", "theirs", 2), ("borrows", "theirs", 3)):
             machine.handle(events.GangSubmitted(gang(name, number, tenant=tenant)), 0)
         gone = evicted(machine.handle(events.GangSubmitted(gang("high", 3, priority=5, tenant="ours")), 1))
-        offer = machine.propose_eviction_offer("high", 1)
+        offer = machine.propose_evictions_to_start_gang("high", 1)
         assert {*gone, *(placed.gang.name for placed in (offer.evicted_gangs if offer else ()))} == {"borrows"}
         machine.check_invariants()
     assert {placed.gang.name for placed in machine.placed_gangs} == {"mine", "first", "high"}
@@ -318,7 +318,7 @@ def test_who_would_leave_for_quota_is_offered() -> None:
     for priority, leaves in ((0, []), (5, ["b0"])):
         name = f"high{priority}"
         machine.handle(events.GangSubmitted(gang(name, 1, tenant="ours", priority=priority)), 1)
-        offer = machine.propose_eviction_offer(name, 1)
+        offer = machine.propose_evictions_to_start_gang(name, 1)
         assert [placed.gang.name for placed in (offer.evicted_gangs if offer else ())] == leaves
 
 
@@ -369,7 +369,7 @@ def test_nobody_leaves_a_node_that_other_pods_keep_closed() -> None:
 def test_who_would_have_to_leave_is_offered() -> None:
     machine, there = crowded(ALONE, offers=("preempt",), preempt=False)
     only(machine.handle(events.GangSubmitted(kept_off(there)), 1), effects.Wait)
-    offer = machine.propose_eviction_offer("high", 1)
+    offer = machine.propose_evictions_to_start_gang("high", 1)
     assert offer is not None and [placed.gang.name for placed in offer.evicted_gangs] == ["b0"]
 
 

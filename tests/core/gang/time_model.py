@@ -90,7 +90,7 @@ class AgingDays(Days):
     def until(self, time):
         while self.now < time:
             ends = [run.start + self.lasts_s[name] for name, run in self.running.items()]
-            ages = self.machine.next_queue_deadline_or_review_at(self.now)
+            ages = self.machine.next_change_due_to_waiting_at(self.now)
             super().until(min(time, ages, *ends))
             if self.now == ages:
                 self.send(events.QueueAged())

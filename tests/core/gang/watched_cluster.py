@@ -156,7 +156,7 @@ class Cluster:
         target = self.now + seconds
         while self.now < target:
             ends = {name: self.book.started_at[name] + self.lasts_s[name] for name in self.book.pods}
-            due = min(self.core.next_timer_at(), self.core.next_queue_deadline_or_review_at(self.aged_at))
+            due = min(self.core.next_timer_at(), self.core.next_change_due_to_waiting_at(self.aged_at))
             self.now = min(target, max(due, self.now + seconds / timers), *ends.values())
             self.fire_timers()
             for name in ends:
@@ -171,7 +171,7 @@ class Cluster:
                     if back_off.until <= self.now:
                         self.book.state[name], self.book.queued_again_at[name] = "waiting", self.now
                 self.tell(events.Tick())
-            elif self.core.next_queue_deadline_or_review_at(self.aged_at) <= self.now:
+            elif self.core.next_change_due_to_waiting_at(self.aged_at) <= self.now:
                 self.aged_at = self.now
                 self.tell(events.QueueAged())
             else:

@@ -11,7 +11,7 @@ A100, H100, PCIE, H200 = "A100-SXM4-80GB", "H100-SXM5-80GB", "H100-PCIE-80GB", "
 
 
 def speeds(*models: str | devices.GpuModel, **stated: float) -> list[int]:
-    kinds = [gpu_models.model_by_catalog_name(model) if isinstance(model, str) else model for model in models]
+    kinds = [gpu_models.catalog_model_or_placeholder(model) if isinstance(model, str) else model for model in models]
     built = {f"n{i:02}": fleets.machine(f"n{i:02}", 2 * bool(kind.name), model=kind) for i, kind in enumerate(kinds)}
     fleet = fleets.fleet(dict.fromkeys(built, ()), built, ())
     return list(gpu_speeds.relative_speed_by_node(fleet, tuple(stated.items())))

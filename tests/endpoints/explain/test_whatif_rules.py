@@ -216,7 +216,7 @@ async def test_the_gangs_that_would_have_to_go_suffice_by_its_rules(
     assert home.scheduler and home.scheduler.loop
     loop = home.scheduler.loop
     await until(lambda: loop.machine.is_tracking_gang("default/gang-train"))
-    offer = loop.machine.propose_eviction_offer("default/gang-train", loop.clock())
+    offer = loop.machine.propose_evictions_to_start_gang("default/gang-train", loop.clock())
     named = wish["needsToGo"]["gangs"] if wish["needsToGo"] else ()
     assert (len(named), len(offer.evicted_gangs if offer else ())) == (victims, victims)
 

@@ -33,7 +33,7 @@ def _about_run_time(loop: interfaces.Loop, value: scoring_documents.Scoped) -> I
     """Warn of stated levels and GPU models that no node has, since a misspelt one would change nothing."""
     tree = loop.machine.scoring.topology.tree
     for level, _ in value.policy.spec.run_time.crossing_costs_by_level:
-        if not slowdowns.domains_of_configured_level(tree, level)[1:].any():
+        if not slowdowns.mask_of_domains_at_level(tree, level)[1:].any():
             yield (
                 f"spec.runTime.crossingPercent: no node has the level {level}; the levels are "
                 f"{', '.join(tree.levels[1:])}"

@@ -16,7 +16,7 @@ def detect(ctx: Context, gang: TrackedGang, now: float) -> Step[None]:
     if not len(running) < len(gang.ranked) == len(placed.placement.grants):
         return
     lost = [rank for rank, uid in enumerate(gang.ranked) if uid not in running]
-    ranks = pod_fitting.find_ranks_irreplaceable_in_place(ctx.machine, placed, lost)
+    ranks = pod_fitting.lost_ranks_not_fitting_own_node(ctx.machine, placed, lost)
     if len(ranks) == len(gang.ranked):
         gang_ends.keep_place(ctx, gang, now)
         yield from missing_pods.give_back(ctx, gang)

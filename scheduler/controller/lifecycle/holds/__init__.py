@@ -48,14 +48,14 @@ def _apply_only_before_start(hold: Hold) -> Hold:
     return guarded
 
 
-def _convert_integration_hold(hold: holds.Hold) -> Hold:
+def _integration_hold_before_start(hold: holds.Hold) -> Hold:
     """Wrap a workload integration's check that can delay a gang as a `Hold` that applies only before its start."""
     return _apply_only_before_start(lambda ctx, _, workload, now: hold(ctx, workload, now))
 
 
 HOLDS: tuple[Hold, ...] = (
     _apply_only_before_start(stopped_jobs.hold_stopped),
-    *(_convert_integration_hold(hold) for operator in operators.registry().all for hold in operator.gang_holds),
+    *(_integration_hold_before_start(hold) for operator in operators.registry().all for hold in operator.gang_holds),
     self_affinity.confine_to_peer_volumes,
     _apply_only_before_start(hold_until_devices_are_distinct),
     _apply_only_before_start(unknown_schedulers.hold_until_scheduler_answers),

@@ -314,7 +314,10 @@ def _with_most_capacity(
         return ()
     best, everyone = None, beside(wanted, Tie())
     by_node = [
-        (role.count, node_capacity.max_pods_over_alternatives(available, role.request, machine.scoring.compile_request))
+        (
+            role.count,
+            node_capacity.pod_count_upper_bound_by_node(available, role.request, machine.scoring.compile_request),
+        )
         for role in everyone.roles
     ]
 

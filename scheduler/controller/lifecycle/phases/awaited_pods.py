@@ -97,7 +97,7 @@ def _on_unusable_devices(
         if not pod or ((pod.deleting or pod.is_finished_or_abandoned) and not gang_specs.has_succeeded(pod))
     }
     placed, nodes = placed_gang.gang_with_allocated_pods_only(), ctx.compiled.topology.nodes
-    unusable = set(pod_fitting.find_ranks_irreplaceable_in_place(ctx.machine, placed_gang, lost) if lost else ())
+    unusable = set(pod_fitting.lost_ranks_not_fitting_own_node(ctx.machine, placed_gang, lost) if lost else ())
     for (rank, role, _), grant in zip(placed.pods_in_rank_order(), placed_gang.placement.grants, strict=True):
         if rank in lost and ctx.compiled.closes(nodes[grant.node].name, role.request.nodes):
             unusable.add(rank)

@@ -78,7 +78,9 @@ def _nodes(ctx: Context, gang: TrackedGang, asked: gangs.Gang) -> _Nodes | None:
         if found := gangs_with_companions.assign_nodes_to_companions(free, asked, placement):
             return _Nodes(found, free)
     free = machine.capacity.free_capacity_without_pods(asked, own, placement.grants)
-    return _Nodes(None, free) if gangs_with_companions.roles_that_fit_nowhere(free, asked.companions) else None
+    return (
+        _Nodes(None, free) if gangs_with_companions.companion_roles_that_fit_nowhere(free, asked.companions) else None
+    )
 
 
 def _place_again(ctx: Context, gang: TrackedGang, asked: gangs.Gang) -> Step[None]:
@@ -96,7 +98,7 @@ def _ungates(ctx: Context, gang: TrackedGang, asked: gangs.Gang, nodes: _Nodes) 
     members, placement = list(gang.workload.companions), ctx.machine.placed_gangs[gang.key].placement
     assert asked.companions is not None
     if nodes.found is None:
-        roles = gangs_with_companions.roles_that_fit_nowhere(nodes.free, asked.companions)
+        roles = gangs_with_companions.companion_roles_that_fit_nowhere(nodes.free, asked.companions)
         nodeless = (each.pod for each in members if each.role in roles)
         yield from (Ungate(pod, gated_members.too_full(ctx, gang.key, pod)) for pod in nodeless)
         return

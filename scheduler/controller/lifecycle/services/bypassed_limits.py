@@ -32,12 +32,12 @@ class PodsToEvict(NamedTuple):
     eviction: events.EvictionRequested
 
 
-def find_pods_to_evict(ctx: Context, adopted: Iterable[str]) -> list[PodsToEvict]:
+def find_queue_bypassing_pods_to_evict(ctx: Context, adopted_pod_uids: Iterable[str]) -> list[PodsToEvict]:
     """Return the pods that must be evicted because they have bypassed the queue: pending pods first, then running ones.
 
-    Running pods are only considered in the gangs of the pods whose UIDs are in `adopted`.
+    Running pods are only considered in the gangs of the pods whose UIDs are in `adopted_pod_uids`.
     """
-    trial, keys = ctx.machine.ledger.what_if_copy(), {ctx.cache.plans.holders.get(uid, "") for uid in adopted}
+    trial, keys = ctx.machine.ledger.what_if_copy(), {ctx.cache.plans.holders.get(uid, "") for uid in adopted_pod_uids}
     adopted_gangs = [
         ctx.registry.gangs[key] for key in sorted(keys) if key in ctx.machine.placed_gangs and key in ctx.registry.gangs
     ]
@@ -80,9 +80,11 @@ def find_pods_to_evict(ctx: Context, adopted: Iterable[str]) -> list[PodsToEvict
 
 
 def _has_started_below_minimum(ctx: Context, gang: TrackedGang) -> bool:
-    """Return whether kube-scheduler has started too few pods for a gang to work, and Muster has no devices for the others.
+    """Return whether kube-scheduler has started too few of a gang's pods, so that they should be evicted.
 
-    A gang that has lost pods, or to which Muster has added any, is repaired like one that Muster has started.
+    The other pods must still be waiting without devices from Muster, and all must have been created in a managed
+    namespace. The result is False if the gang may wait in place, or a disruption budget forbids its restart. A gang
+    that has lost pods, or to which Muster has added any, is repaired like one that Muster has started.
     """
     workload, own, ranked = gang.workload, _pods_that_bypassed_queue(ctx, gang), set(gang.ranked)
     needed = workload.gang.min_pods_to_keep_running if workload.gang else workload.needed
@@ -130,18 +132,22 @@ def _pods_that_bypassed_queue(ctx: Context, gang: TrackedGang) -> dict[int, pods
     }
 
 
-def _eviction_candidates(ctx: Context, key: str, bypassed: dict[int, pods.Pod]) -> Iterator[EvictionUnit]:
+def _eviction_candidates(
+    ctx: Context, gang_key: str, bypassing_pods_by_rank: dict[int, pods.Pod]
+) -> Iterator[EvictionUnit]:
     """Yield the groups of a gang's pods that can be evicted separately, from those that bypassed the queue.
 
     First comes each pod above the gang's minimum, highest rank first, and then all the others as one group.
     """
-    counted, gang = ctx.machine.placed_gangs[key].gang_with_allocated_pods_only(), ctx.registry.gangs[key]
-    ranks = sorted((rank for rank in bypassed if rank < counted.size), reverse=True)
+    counted, gang = ctx.machine.placed_gangs[gang_key].gang_with_allocated_pods_only(), ctx.registry.gangs[gang_key]
+    ranks = sorted((rank for rank in bypassing_pods_by_rank if rank < counted.size), reverse=True)
     spare = max(0, counted.size - len(_ranks_of_terminating_pods(ctx, gang)) - counted.min_pods_to_keep_running)
     for rank in ranks[:spare]:
-        yield EvictionUnit(gangs.subset_by_ranks(counted, [rank]), (bypassed[rank].uid,), optional=True)
+        yield EvictionUnit(gangs.subset_by_ranks(counted, [rank]), (bypassing_pods_by_rank[rank].uid,), optional=True)
     if rest := ranks[spare:]:
-        yield EvictionUnit(gangs.subset_by_ranks(counted, rest), tuple(bypassed[rank].uid for rank in rest))
+        yield EvictionUnit(
+            gangs.subset_by_ranks(counted, rest), tuple(bypassing_pods_by_rank[rank].uid for rank in rest)
+        )
 
 
 def _eviction_of_running_pods(ctx: Context, gang: TrackedGang, uids: list[str]) -> PodsToEvict:
@@ -156,10 +162,12 @@ def _eviction_of_running_pods(ctx: Context, gang: TrackedGang, uids: list[str]) 
     return PodsToEvict(ctx.machine.placed_gangs[gang.key].gang.tenant, own, eviction)
 
 
-def _find_pending_pods_over_quota(ctx: Context, trial: quotas.Ledger, over_limit: set[str]) -> Iterator[PodsToEvict]:
+def _find_pending_pods_over_quota(
+    ctx: Context, what_if_ledger: quotas.Ledger, tenants_over_limit: set[str]
+) -> Iterator[PodsToEvict]:
     """Yield the pending pods that kube-scheduler would bind to freed GPUs, only for Muster to evict them in turn.
 
-    The pods that may stay are charged to `trial`.
+    The pods that may stay are charged to `what_if_ledger`.
     """
     competitors = ctx.cache.live.plugins.competitors.values()
     missed = (
@@ -173,12 +181,12 @@ def _find_pending_pods_over_quota(ctx: Context, trial: quotas.Ledger, over_limit
         if (gang := bypassing_pods.hidden_gang(ctx, bypassing_pods.gang_name(pod), [pod])) is None:
             continue
         gang = ctx.machine.with_current_quota_charge(gang)
-        borrows = gang.tenant in blocking_tenants and not trial.can_start_without_borrowing(gang)
-        if borrows or (gang.tenant in over_limit and not trial.is_within_tenant_limits(gang)):
+        borrows = gang.tenant in blocking_tenants and not what_if_ledger.can_start_without_borrowing(gang)
+        if borrows or (gang.tenant in tenants_over_limit and not what_if_ledger.is_within_tenant_limits(gang)):
             eviction = events.EvictionRequested(pod.key, effects.Eviction.PENDING_OVER_QUOTA, pods=(pod.uid,))
             yield PodsToEvict(gang.tenant, [pod], eviction)
         else:
-            trial.adjust_usage_by_gang(gang, +1)
+            what_if_ledger.adjust_usage_by_gang(gang, +1)
 
 
 def _tenants_taking_others_nominal_quota(ctx: Context) -> set[str]:
@@ -189,6 +197,6 @@ def _tenants_taking_others_nominal_quota(ctx: Context) -> set[str]:
     return {
         each.tenant
         for gang in owners
-        for each, _ in competing_pods.find_competitors_and_nodes(machine, gang)
+        for each, _ in competing_pods.find_competing_pods_and_nodes(machine, gang)
         if each.tenant != gang.tenant
     }

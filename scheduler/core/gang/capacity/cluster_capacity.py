@@ -112,7 +112,7 @@ class ClusterCapacity:
             free.set_schedulable(free.topology.row[node], True)
         return free
 
-    def preemptible_foreign_pods(
+    def preemptible_deviceless_pods(
         self, gang: gangs.Gang, placed_gangs: gang_allocations.PlacedGangs, everywhere: bool = False
     ) -> frozenset[str]:
         """Return the pods without devices that kube-scheduler would preempt for a gang.
@@ -181,7 +181,7 @@ class ClusterCapacity:
             self.foreign.recount_usage_if_overcommitted(self.snapshot, node)
             self._mark_free_tainted_gpus_failed(node)
 
-    def take_back_freed_grants(self, grants: Sequence[snapshots.Grant]) -> None:
+    def reallocate_freed_grants(self, grants: Sequence[snapshots.Grant]) -> None:
         """Restore pod allocations that were just freed, taking them back from non-gang pods and device taints if necessary."""
         nodes = self.node_names_of(grants)
         for node, gpu in sorted(self.health.tainted_gpus & self.health.failed_gpus):
@@ -214,7 +214,7 @@ class ClusterCapacity:
         """Add or update the usage of pods, claims or device taints outside Muster's gangs; return whether it freed capacity."""
         free, places = False, [(event.holder, event.node), *event.also_there]
         if event.waits is None and not (event.device_taints or event.profile or event.member_of):
-            places = self.foreign.add_running_pods_in_bulk(self.snapshot, places, event.use, event.yields)
+            places = self.foreign.bulk_add_pods_and_get_rest(self.snapshot, places, event.use, event.yields)
         priority = event.plugin_priority
         on_plugin = None if priority is None else foreign_pods.PreemptionRank(priority, event.has_budget)
         for holder, node in places:
@@ -233,34 +233,36 @@ class ClusterCapacity:
 
     # Nodes and devices.
 
-    def take_node_out_of_service(self, node: str, why: node_health.Outage) -> None:
+    def take_node_out_of_service(self, node: str, outage: node_health.Outage) -> None:
         """Take a node out of service."""
-        self.health.set_node_outage(node, why, True)
+        self.health.set_node_outage(node, outage, True)
         self.snapshot.set_schedulable(self.snapshot.topology.row[node], False)
 
-    def end_node_outage(self, node: str, why: node_health.Outage) -> bool:
+    def end_node_outage(self, node: str, outage: node_health.Outage) -> bool:
         """End one outage of a node; return whether that has put the node back in service."""
-        if not self.health.is_down(node, why):
+        if not self.health.is_down(node, outage):
             return False
-        self.health.set_node_outage(node, why, False)
+        self.health.set_node_outage(node, outage, False)
         if node in self.health.down:
             return False
         self.snapshot.set_schedulable(self.snapshot.topology.row[node], True)
         return True
 
-    def begin_topology_change(self, fleet: topologies.Topology, source: NDArray[np.intp], changed: Set[str]) -> None:
-        """Switch to a new cluster topology, with nothing allocated on the `changed` nodes.
+    def begin_topology_change(
+        self, fleet: topologies.Topology, old_node_indexes: NDArray[np.intp], changed_nodes: Set[str]
+    ) -> None:
+        """Switch to a new cluster topology, with nothing allocated on the `changed_nodes` nodes.
 
-        `source` has each node's index in the old topology, or -1 if the node is new or has changed.
+        `old_node_indexes` has each node's index in the old topology, or -1 if the node is new or has changed.
         """
-        self.health.translate_to_new_topology(self.snapshot.topology, fleet, changed)
-        self.snapshot = bulk.copy_occupancy_to_new_topology(self.snapshot, fleet, source)
+        self.health.translate_to_new_topology(self.snapshot.topology, fleet, changed_nodes)
+        self.snapshot = bulk.copy_occupancy_to_new_topology(self.snapshot, fleet, old_node_indexes)
         self.health.apply_outages_to_snapshot(self.snapshot, nodes=False)
 
-    def finish_topology_change(self, changed: Set[str]) -> None:
-        """Apply outages and the usage of non-gang pods to the `changed` nodes, once the gangs have their devices again."""
+    def finish_topology_change(self, changed_nodes: Set[str]) -> None:
+        """Apply outages and the usage of non-gang pods to the `changed_nodes` nodes, once the gangs have their devices again."""
         self.health.apply_outages_to_snapshot(self.snapshot)
-        self.foreign.charge_usage_after_topology_change(self.snapshot, changed)
+        self.foreign.charge_usage_after_topology_change(self.snapshot, changed_nodes)
 
     def set_gpu_failed(self, node: str, gpu: int, failed: bool) -> None:
         """Mark a GPU that no gang holds as failed or repaired, and recount the usage of the node's non-gang pods."""

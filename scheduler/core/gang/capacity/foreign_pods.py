@@ -48,12 +48,14 @@ class ForeignPod:
     waits: int | None = None
     yields: int | None = None
 
-    def with_charge_and_priority(self, taken: snapshots.Grant | None, yields: int | None) -> ForeignPod:
-        """Return a copy with new charged resources (`taken`) and a new preemption priority (`yields`).
+    def with_charge_and_priority(
+        self, charged_grant: snapshots.Grant | None, preemptible_priority: int | None
+    ) -> ForeignPod:
+        """Return a copy with new charged resources (`charged_grant`) and a new preemption priority (`preemptible_priority`).
 
         `dataclasses.replace` is too slow to call for every pod in the cluster.
         """
-        return ForeignPod(self.node, self.wanted, taken, self.taints, self.waits, yields)
+        return ForeignPod(self.node, self.wanted, charged_grant, self.taints, self.waits, preemptible_priority)
 
 
 @dataclass(slots=True, eq=False)
@@ -166,11 +168,11 @@ class ForeignPods:
             self.terminating.add(holder)
         return free
 
-    def add_running_pods_in_bulk(
+    def bulk_add_pods_and_get_rest(
         self,
         snapshot: snapshots.Snapshot,
-        places: Sequence[tuple[str, str]],
-        use: snapshots.Grant,
+        pod_node_pairs: Sequence[tuple[str, str]],
+        grant_per_pod: snapshots.Grant,
         preemptible_priority: int | None,
     ) -> list[tuple[str, str]]:
         """Account for many new non-gang pods with equal requests at once; return the (pod, node) pairs left to add singly.
@@ -178,33 +180,34 @@ class ForeignPods:
         Only nodes where order does not matter are handled: all the pods fit, and no pod is nominated there.
         """
         if (
-            len(places) < bulk.MIN_GRANTS_TO_VECTORIZE
-            or not _is_cpu_and_memory_only(use)
-            or use.node
-            or min(use.cpu_milli, use.memory_mib, use.pods) < 0
+            len(pod_node_pairs) < bulk.MIN_GRANTS_TO_VECTORIZE
+            or not _is_cpu_and_memory_only(grant_per_pod)
+            or grant_per_pod.node
+            or min(grant_per_pod.cpu_milli, grant_per_pod.memory_mib, grant_per_pod.pods) < 0
         ):
-            return list(places)
-        holders = {holder for holder, _ in places}
-        if len(holders) < len(places) or not self._by_holder.keys().isdisjoint(holders):
-            return list(places)
+            return list(pod_node_pairs)
+        holders = {holder for holder, _ in pod_node_pairs}
+        if len(holders) < len(pod_node_pairs) or not self._by_holder.keys().isdisjoint(holders):
+            return list(pod_node_pairs)
         rows, busy = snapshot.topology.row, {self._by_holder[holder].node for holder in self.nominated}
         self._rows = self._rows or rows
-        counts = Counter(node for _, node in places)
+        counts = Counter(node for _, node in pod_node_pairs)
         nodes = [node for node in counts if node not in busy and self._rows.get(node, -1) == rows.get(node)]
-        fits = bulk.try_take_copies_per_node(
-            snapshot, use, [rows[node] for node in nodes], [counts[node] for node in nodes]
+        fits = bulk.try_take_cpu_pods_per_node(
+            snapshot, grant_per_pod, [rows[node] for node in nodes], [counts[node] for node in nodes]
         )
         served = {
-            node: ForeignPod(node, use, use, (), None, preemptible_priority) for node in itertools.compress(nodes, fits)
+            node: ForeignPod(node, grant_per_pod, grant_per_pod, (), None, preemptible_priority)
+            for node in itertools.compress(nodes, fits)
         }
         left = []
-        for holder, node in places:
+        for holder, node in pod_node_pairs:
             if (pod := served.get(node)) is None:
                 left.append((holder, node))
             else:
                 self._by_holder[holder] = pod
                 self._by_node.setdefault(node, {})[holder] = None
-        self._adjust_preemptible_pod_count(preemptible_priority, len(places) - len(left))
+        self._adjust_preemptible_pod_count(preemptible_priority, len(pod_node_pairs) - len(left))
         return left
 
     def set_preemptible_priority(self, holder: str, priority: int | None) -> None:
@@ -215,17 +218,17 @@ class ForeignPods:
             self._adjust_preemptible_pod_count(priority, +1)
             self._by_holder[holder] = pod.with_charge_and_priority(pod.taken, priority)
 
-    def set_device_plugin_pod_priority(self, holder: str, pod: PreemptionRank | None) -> bool:
+    def set_device_plugin_pod_priority(self, holder: str, preemption_rank: PreemptionRank | None) -> bool:
         """Record how kube-scheduler ranks a pod with a device plugin's devices as a victim. None clears that.
 
         Returns whether the pod was recorded with other values before.
         """
         if before := self.on_plugins.pop(holder, None):
             self._plugin_priorities -= Counter((before.priority,))
-        if pod and not holder.startswith(f"{STUCK}/"):
-            self.on_plugins[holder] = pod
-            self._plugin_priorities[pod.priority] += 1
-        return before not in (None, pod)
+        if preemption_rank and not holder.startswith(f"{STUCK}/"):
+            self.on_plugins[holder] = preemption_rank
+            self._plugin_priorities[preemption_rank.priority] += 1
+        return before not in (None, preemption_rank)
 
     def set_tainted_mig_profile(self, holder: str, profile: str) -> None:
         """Record that a tainted partition blocks only partitions of the given MIG profile. With "", it blocks all."""
@@ -317,17 +320,17 @@ class ForeignPods:
         return self._is_overcommitted(node, _non_device_resources, self.terminating)
 
     def _is_overcommitted(
-        self, node: str, amounts: Callable[[snapshots.Grant], Counter[str]], ignored_holders: Collection[str]
+        self, node: str, amounts_of_grant: Callable[[snapshots.Grant], Counter[str]], ignored_holders: Collection[str]
     ) -> bool:
         """Return whether a node's non-gang pods, except `ignored_holders`, need more than the node can give them.
 
-        `amounts` selects the resources of a grant that are compared.
+        `amounts_of_grant` selects the resources of a grant that are compared.
         """
         lacking = Counter[str]()
         for holder in self._by_node.get(node, ()) if node in self.overcommitted_nodes else ():
             pod = self._by_holder[holder]
-            lacking.update(() if holder in ignored_holders else amounts(pod.wanted))
-            lacking.subtract(amounts(pod.taken) if pod.taken else ())
+            lacking.update(() if holder in ignored_holders else amounts_of_grant(pod.wanted))
+            lacking.subtract(amounts_of_grant(pod.taken) if pod.taken else ())
         return bool(+lacking)
 
     def pods_crowding_out_grant(
@@ -425,7 +428,10 @@ class ForeignPods:
         return pod.taken
 
     def occupied_gpu_mask(self, node: str, in_use: bool = False) -> int:
-        """Return the bitmask of a node's GPUs that are used outside Muster's gangs or, unless `in_use`, are tainted."""
+        """Return the bitmask of a node's GPUs that are used outside Muster's gangs, or that have a device taint.
+
+        With `in_use`, device taints do not count.
+        """
         holders = (each for each in self._by_node.get(node, ()) if not (in_use and each in self._tainted))
         return functools.reduce(operator.or_, (grant.mask for grant in self._iterate_charged_grants(holders)), 0)
 
@@ -473,11 +479,11 @@ class ForeignPods:
         short, self.overcommitted_nodes, self._rows = self.overcommitted_nodes, set(), snapshot.topology.row
         for node in self._by_node if nodes is None else sorted(self._by_node.keys() & nodes):
             holders = self._holders_in_charging_order(node)
-            for holder in holders if node in short else self._charge_deviceless_pods_as_sum(snapshot, node, holders):
+            for holder in holders if node in short else self._charge_deviceless_and_get_rest(snapshot, node, holders):
                 self._by_holder[holder] = replace(self._by_holder[holder], taken=None)
                 self._charge_holder(snapshot, holder)
 
-    def _charge_deviceless_pods_as_sum(self, snapshot: snapshots.Snapshot, node: str, holders: list[str]) -> list[str]:
+    def _charge_deviceless_and_get_rest(self, snapshot: snapshots.Snapshot, node: str, holders: list[str]) -> list[str]:
         """Charge a node's non-gang pods without devices as one sum, if order does not matter; return the uncharged names.
 
         Most pods have no devices. Charging them one by one would take many seconds whenever a node is added or removed.
@@ -540,11 +546,11 @@ class ForeignPods:
             self.overcommitted_nodes.add(pod.node)
 
 
-def _with_node_index(grant: snapshots.Grant, row: int) -> snapshots.Grant:
-    """Return a copy of `grant` with node index `row`. `replace` is too slow to call for every pod in the cluster."""
+def _with_node_index(grant: snapshots.Grant, node_index: int) -> snapshots.Grant:
+    """Return a copy of `grant` with node index `node_index`. `replace` is too slow to call for every pod in the cluster."""
     if _is_cpu_and_memory_only(grant):
-        return snapshots.Grant(row, 0, 0, grant.cpu_milli, grant.memory_mib, pods=grant.pods)
-    return replace(grant, node=row)
+        return snapshots.Grant(node_index, 0, 0, grant.cpu_milli, grant.memory_mib, pods=grant.pods)
+    return replace(grant, node=node_index)
 
 
 def _non_device_resources(grant: snapshots.Grant) -> Counter[str]:
@@ -556,13 +562,13 @@ def _device_counts(grant: snapshots.Grant) -> Counter[str]:
     return Counter({"gpus": grant.mask.bit_count(), **dict(grant.accelerators)})
 
 
-def _sum_grants_without_devices(row: int, grants: Sequence[snapshots.Grant]) -> snapshots.Grant:
-    """Sum grants without devices into one grant on node `row`."""
+def _sum_grants_without_devices(node_index: int, grants: Sequence[snapshots.Grant]) -> snapshots.Grant:
+    """Sum grants without devices into one grant on node `node_index`."""
     resources = Counter[str]()
     for name, amount in (each for grant in grants for each in grant.resources):
         resources[name] += amount
     return snapshots.Grant(
-        row,
+        node_index,
         cpu_milli=sum(grant.cpu_milli for grant in grants),
         memory_mib=sum(grant.memory_mib for grant in grants),
         pods=sum(grant.pods for grant in grants),
@@ -634,8 +640,8 @@ def _chargeable_milli_per_gpu(snapshot: snapshots.Snapshot, wanted: snapshots.Gr
     return min(wanted.milli, int(snapshot.gpu_free[wanted.node, wanted.gpus[0]]))
 
 
-def _has_free_gpu_share(snapshot: snapshots.Snapshot, row: int, gpu: int, milli: int) -> bool:
-    return gpu < int(snapshot.topology.gpus[row]) and int(snapshot.gpu_free[row, gpu]) >= milli
+def _has_free_gpu_share(snapshot: snapshots.Snapshot, node_index: int, gpu: int, milli: int) -> bool:
+    return gpu < int(snapshot.topology.gpus[node_index]) and int(snapshot.gpu_free[node_index, gpu]) >= milli
 
 
 def _free_mig_partitions(snapshot: snapshots.Snapshot, wanted: snapshots.Grant) -> tuple[tuple[int, int], ...]:

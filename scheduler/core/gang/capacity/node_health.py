@@ -39,10 +39,10 @@ class NodeHealth:
     def is_down(self, node: str, why: Outage) -> bool:
         return why in self.down.get(node, ())
 
-    def set_node_outage(self, node: str, why: Outage, down: bool) -> None:
+    def set_node_outage(self, node: str, outage: Outage, down: bool) -> None:
         """Add or remove one reason for which a node is out of service."""
         before = self.down.pop(node, frozenset())
-        if outages := before | {why} if down else before - {why}:
+        if outages := before | {outage} if down else before - {outage}:
             self.down[node] = outages
 
     def set_cordon_taints(self, node: str, taints: tuple[node_constraints.Taint, ...]) -> bool:
@@ -87,7 +87,7 @@ class NodeHealth:
         return {node for node, _ in self.tainted_gpus_in_use()}
 
     def apply_outages_to_snapshot(self, snapshot: snapshots.Snapshot, nodes: bool = True) -> None:
-        """Mark the failed GPUs in `snapshot` and, if `nodes` is true, the cordoned and failed nodes."""
+        """Mark the failed GPUs in `snapshot` and, if `include_node_outages`, the cordoned and failed nodes."""
         rows = snapshot.topology.row
         for node, gpu in sorted(self.failed_gpus):
             snapshot.set_gpu_failed(rows[node], gpu, True)
@@ -95,12 +95,14 @@ class NodeHealth:
             snapshot.set_schedulable(rows[node], False)
 
     def translate_to_new_topology(
-        self, before: topologies.Topology, after: topologies.Topology, changed: Set[str]
+        self, before: topologies.Topology, after: topologies.Topology, changed_nodes: Set[str]
     ) -> None:
-        """Translate the GPU indexes of the `changed` nodes to a new topology, and forget what it no longer has."""
+        """Translate the GPU indexes of the `changed_nodes` nodes to a new topology, and forget what it no longer has."""
         rows = after.row
         for gpus in (self.failed_gpus, self.tainted_gpus):
-            for name in sorted({name for name, _ in gpus if name in changed and name in before.row and name in rows}):
+            for name in sorted(
+                {name for name, _ in gpus if name in changed_nodes and name in before.row and name in rows}
+            ):
                 place = gang_allocations.map_old_to_new_gpu_indexes(
                     before.nodes[before.row[name]], after.nodes[rows[name]]
                 )

@@ -109,32 +109,36 @@ def mask_nodes_with_label_values(
     return np.array([value in label_values for value in column.values], dtype=np.bool_)[column.code]
 
 
-def build_spread_counter(free: snapshots.Snapshot, tie: gangs.Tie, pods: Pods) -> topology_spread.SpreadCounter[str]:
+def build_spread_counter(
+    free: snapshots.Snapshot, spread_rule: gangs.Tie, pods: Pods
+) -> topology_spread.SpreadCounter[str]:
     """Return the counts of a spread constraint once `pods` are bound."""
-    rule = tie.spread
+    rule = spread_rule.spread
     assert rule is not None
     eligible = domain_counts.mask_nodes_counted_for_spread(free.topology, rule, rule.counted[0])
     counted = count_pods_by_label_value(
-        free, tie.label, ((role, node) for role, node in pods if eligible[node]), tie.others
+        free, spread_rule.label, ((role, node) for role, node in pods if eligible[node]), spread_rule.others
     )
     return topology_spread.SpreadCounter(dict(rule.there), rule.skew, rule.wanted).with_added_pods(counted)
 
 
 def mask_nodes_allowed_by_rule(
-    free: snapshots.Snapshot, tie: gangs.Tie, bound: Pods, may_begin: bool = False
+    free: snapshots.Snapshot, rule: gangs.Tie, bound_pods: Pods, may_begin: bool = False
 ) -> node_masks.Mask:
     """Return a mask of the nodes that an affinity, anti-affinity or spread rule allows for the next pod of its role.
 
-    `bound` has the pods that already have nodes. With `may_begin`, affinity allows any node while no matching pod is
+    `bound_pods` has the pods that already have nodes. With `may_begin`, affinity allows any node while no matching pod is
     bound.
     """
-    if tie.kind == "even":
+    if rule.kind == "even":
         return ~mask_nodes_with_label_values(
-            free, tie.label, set(build_spread_counter(free, tie, bound).full_domains(tie.role in tie.others))
+            free, rule.label, set(build_spread_counter(free, rule, bound_pods).full_domains(rule.role in rule.others))
         )
-    there = mask_nodes_with_label_values(free, tie.label, count_pods_by_label_value(free, tie.label, bound, tie.others))
-    is_first = (may_begin or tie.role in tie.others) and not any(role in tie.others for role, _ in bound)
-    return ~there if tie.kind == "apart" else there | is_first
+    there = mask_nodes_with_label_values(
+        free, rule.label, count_pods_by_label_value(free, rule.label, bound_pods, rule.others)
+    )
+    is_first = (may_begin or rule.role in rule.others) and not any(role in rule.others for role, _ in bound_pods)
+    return ~there if rule.kind == "apart" else there | is_first
 
 
 @dataclass(slots=True, eq=False)
@@ -154,31 +158,33 @@ class _CompanionSearch:
     def __post_init__(self) -> None:
         self._needs = {role.name: requested_resource_amounts(role.request) for role in self.companions.roles}
 
-    def iterate_complete_assignments(self, placed: Pods) -> Iterator[Assignment]:
-        """Yield each assignment of all companions that extends the pods in `placed`, until the step limit is used up."""
+    def iterate_complete_assignments(self, placed_companions: Pods) -> Iterator[Assignment]:
+        """Yield each assignment of all companions that extends the pods in `placed_companions`, until the step limit is used up."""
         early = sum(role.count for role in self.companions.roles if role.name not in self.late)
-        if len(placed) == early and not self._workers_satisfy_rules_with_companions(placed):
+        if len(placed_companions) == early and not self._workers_satisfy_rules_with_companions(placed_companions):
             return
-        if len(placed) == self.companions.size:
-            yield Assignment(placed[:early], placed[early:])
+        if len(placed_companions) == self.companions.size:
+            yield Assignment(placed_companions[:early], placed_companions[early:])
             return
-        for pod in self.candidates_for_next_pod(placed):
+        for pod in self.candidates_for_next_pod(placed_companions):
             if self.steps <= 0:
                 return
             self.steps -= 1
-            yield from self.iterate_complete_assignments((*placed, pod))
+            yield from self.iterate_complete_assignments((*placed_companions, pod))
 
-    def candidates_for_next_pod(self, placed: Pods) -> Iterator[tuple[str, int]]:
+    def candidates_for_next_pod(self, placed_companions: Pods) -> Iterator[tuple[str, int]]:
         """Yield (role, node) pairs to try next. Of the roles that can be bound now, use the one with the fewest nodes."""
-        done = Counter(role for role, _ in placed)
+        done = Counter(role for role, _ in placed_companions)
         left = [role for role in self.companions.roles if done[role.name] < role.count]
         left = [role for role in left if role.name not in self.late] or left
-        usable = [(role.name, mask) for role in left if (mask := self._mask_usable_nodes(role, placed)).any()]
+        usable = [
+            (role.name, mask) for role in left if (mask := self._mask_usable_nodes(role, placed_companions)).any()
+        ]
         if usable:
             role, mask = min(usable, key=lambda each: int(each[1].sum()))
-            yield from ((role, node) for node in self._candidate_nodes_best_first(role, mask, placed))
+            yield from ((role, node) for node in self._candidate_nodes_best_first(role, mask, placed_companions))
 
-    def _mask_usable_nodes(self, role: gangs.Role, placed: Pods) -> node_masks.Mask:
+    def _mask_usable_nodes(self, role: gangs.Role, placed_companions: Pods) -> node_masks.Mask:
         """Return a mask of the nodes that have capacity for one more pod of a role, and that its rules allow."""
         mask = (
             node_masks.find_eligible_nodes(self.free.topology, role.request.nodes).allowed_by_all_constraints
@@ -186,67 +192,73 @@ class _CompanionSearch:
         )
         for resource, amount in self._needs[role.name].items():
             left = free_amount_per_node(self.free, resource)
-            for other, node in placed:
+            for other, node in placed_companions:
                 left[node] -= self._needs[other][resource]
             mask &= left >= amount
         for tie in (tie for tie in self.companions.ties if tie.role == role.name):
             if tie.kind == "apart" or (role.name in self.late and self.workers):
-                mask &= mask_nodes_allowed_by_rule(self.free, tie, (*placed, *self.workers))
+                mask &= mask_nodes_allowed_by_rule(self.free, tie, (*placed_companions, *self.workers))
             elif role.name not in self.late:
-                mask &= mask_nodes_allowed_by_rule(self.free, tie, placed)
+                mask &= mask_nodes_allowed_by_rule(self.free, tie, placed_companions)
         return mask
 
-    def _workers_satisfy_rules_with_companions(self, early: Pods) -> bool:
+    def _workers_satisfy_rules_with_companions(self, companions_bound_first: Pods) -> bool:
         """Return whether the pods with devices (workers) satisfy their affinity and spread rules.
 
-        `early` has the companions that are bound before them.
+        `companions_bound_first` has the companions that are bound before them.
         """
         for tie in self.companions.ties:
             if not (nodes := [node for role, node in self.workers if role == tie.role]):
                 continue
             if tie.kind == "even":
                 own = count_pods_by_label_value(self.free, tie.label, self.workers, (tie.role,))
-                if build_spread_counter(self.free, tie, (*early, *self.workers)).domains_over_limit(own):
+                if build_spread_counter(self.free, tie, (*companions_bound_first, *self.workers)).domains_over_limit(
+                    own
+                ):
                     return False
             elif not mask_nodes_allowed_by_rule(
-                self.free, tie, early, may_begin=not self._needs.keys() >= {*tie.others}
+                self.free, tie, companions_bound_first, may_begin=not self._needs.keys() >= {*tie.others}
             )[nodes].all():
                 return False
         return True
 
-    def _candidate_nodes_best_first(self, role: str, mask: node_masks.Mask, placed: Pods) -> list[int]:
-        """Return the nodes in `mask` to try for a role: the best one of every domain, then the second best, and so on."""
+    def _candidate_nodes_best_first(
+        self, role: str, usable_nodes: node_masks.Mask, placed_companions: Pods
+    ) -> list[int]:
+        """Return the nodes in `usable_nodes` to try for a role: the best one of every domain, then the second best, and so on."""
         free, gpus = self.free, self.free.gpu_free.sum(axis=1)
         ties = [tie for tie in self.companions.ties if role == tie.role or role in tie.others]
-        costs = (self._node_costs_for_rule(tie, placed, gpus) for tie in ties)
+        costs = (self._node_costs_for_rule(tie, placed_companions, gpus) for tie in ties)
         rows = np.lexsort((-free.cpu_free, gpus, free.topology.gpus > 0, *costs))
         codes = [
             node_masks.topology_key_values_by_node(free.topology, label).code
             for label in sorted({tie.label for tie in ties})
         ]
         by_domain: dict[tuple[int, ...], list[int]] = {}
-        for row in rows[mask[rows]][: None if ties else NODES_TRIED_PER_DOMAIN].tolist():
+        for row in rows[usable_nodes[rows]][: None if ties else NODES_TRIED_PER_DOMAIN].tolist():
             by_domain.setdefault(tuple(code[row] for code in codes), []).append(row)
             if len(by_domain) >= MAX_SEARCH_STEPS:
                 break
         turns = itertools.zip_longest(*(some[:NODES_TRIED_PER_DOMAIN] for some in by_domain.values()))
         return [row for turn in turns for row in turn if row is not None]
 
-    def _node_costs_for_rule(self, tie: gangs.Tie, placed: Pods, gpus: NDArray[np.int64]) -> NDArray[np.float64]:
+    def _node_costs_for_rule(
+        self, rule: gangs.Tie, placed_companions: Pods, free_gpus_by_node: NDArray[np.int64]
+    ) -> NDArray[np.float64]:
         """Return a cost for each node as the place of a companion. Lower is better.
 
-        It says how unlikely the pods with devices are then to satisfy the affinity or spread rule `tie`.
+        It says how unlikely the pods with devices are then to satisfy the affinity or spread rule `rule`.
         """
-        column = node_masks.topology_key_values_by_node(self.free.topology, tie.label)
+        column = node_masks.topology_key_values_by_node(self.free.topology, rule.label)
         if not self.workers:
-            in_domain = np.bincount(column.code, gpus).astype(np.float64)[column.code]
-            return -in_domain if tie.kind == "near" else in_domain
-        if tie.kind == "even":
-            counts = build_spread_counter(self.free, tie, (*placed, *self.workers)).pods
+            in_domain = np.bincount(column.code, free_gpus_by_node).astype(np.float64)[column.code]
+            return -in_domain if rule.kind == "near" else in_domain
+        if rule.kind == "even":
+            counts = build_spread_counter(self.free, rule, (*placed_companions, *self.workers)).pods
             return np.array([counts.get(value or "", 0) for value in column.values], dtype=np.float64)[column.code]
-        wanted = count_pods_by_label_value(self.free, tie.label, self.workers, (tie.role, *tie.others)).keys()
-        wanted_still = wanted - count_pods_by_label_value(self.free, tie.label, placed, tie.others).keys()
-        return -mask_nodes_with_label_values(self.free, tie.label, wanted_still).astype(np.float64)
+        wanted = count_pods_by_label_value(self.free, rule.label, self.workers, (rule.role, *rule.others)).keys()
+        wanted_still = wanted - count_pods_by_label_value(self.free, rule.label, placed_companions, rule.others).keys()
+        return -mask_nodes_with_label_values(self.free, rule.label, wanted_still).astype(np.float64)
 
 
 def build_companion_grants(companions: gangs.Companions, pods: Sequence[tuple[str, int]]) -> list[snapshots.Grant]:

@@ -37,10 +37,10 @@ def count_matching_pods_by_domain(
 
 
 def build_empty_spread_counter(
-    tree: trees.CompiledTree, rule: gangs.Balance, eligible: node_masks.Mask
+    tree: trees.CompiledTree, rule: gangs.Balance, eligible_nodes: node_masks.Mask
 ) -> LevelCounter:
     """Return a spread counter with zero pods in each domain that has an eligible node."""
-    vertices = np.unique(tree.ancestor[tree.levels.index(rule.level)][eligible])
+    vertices = np.unique(tree.ancestor[tree.levels.index(rule.level)][eligible_nodes])
     pods = dict.fromkeys(vertices[vertices >= 0].tolist(), 0)
     return topology_spread.SpreadCounter(pods, rule.skew, rule.wanted, rule.most)
 
@@ -50,28 +50,31 @@ def required_spread_rules(gang: gangs.Gang) -> list[gangs.Balance]:
     return [rule for rule in gang.balances if (rule.skew or rule.most) and not rule.soft]
 
 
-def iterate_required_rules_with_counts(
+def iterate_hard_spread_rule_counts(
     gang: gangs.Gang, placed_gangs: Sequence[gang_allocations.PlacedGang], fleet: topologies.Topology
 ) -> Iterator[tuple[gangs.Balance, int, LevelCounter]]:
-    """Yield each hard constraint with its level index and its pod counts by domain, skipping levels the cluster lacks."""
+    """Yield (rule, level index, existing pods by domain) for each hard spread or anti-affinity rule.
+
+    Rules on a level that the cluster lacks are skipped.
+    """
     for rule in required_spread_rules(gang):
         if (level := fleet.tree.level_index(rule.level)) is not None:
             yield rule, level, count_matching_pods_by_domain(gang, rule, placed_gangs, fleet)
 
 
-def nodes_of_matching_pods(rule: gangs.Balance, gang: gangs.Gang, answer: placements.Placement) -> list[int]:
+def nodes_of_matching_pods(rule: gangs.Balance, gang: gangs.Gang, placement: placements.Placement) -> list[int]:
     """Return the node index of each pod in the placement whose role `rule` applies to."""
     if not rule.for_roles:
-        return [grant.node for grant in answer.grants]
-    placed = zip(gang.pods_in_rank_order(), answer.grants, strict=False)
+        return [grant.node for grant in placement.grants]
+    placed = zip(gang.pods_in_rank_order(), placement.grants, strict=False)
     return [grant.node for (_, role, _), grant in placed if rule.applies_to_role(role.name)]
 
 
 def mask_nodes_counted_for_spread(
-    fleet: topologies.Topology, rule: gangs.Balance, wanted: node_constraints.NodeConstraints
+    fleet: topologies.Topology, rule: gangs.Balance, pod_constraints: node_constraints.NodeConstraints
 ) -> node_masks.Mask:
     """Return a mask of the nodes that count for a spread constraint, by node selector and ``nodeTaintsPolicy``."""
-    nodes = node_masks.find_eligible_nodes(fleet, wanted)
+    nodes = node_masks.find_eligible_nodes(fleet, pod_constraints)
     return nodes.selected if rule.tainted else nodes.allowed_by_all_constraints
 
 

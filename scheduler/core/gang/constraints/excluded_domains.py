@@ -20,26 +20,31 @@ def domains_with_anti_affine_gangs(
         if other.apart is None or other.apart.group != gang.apart.group or other.name == gang.name:
             continue
         for level in {gang.apart.level, other.apart.level}:
-            yield from node_masks.domains_or_nodes_sharing_label(fleet, level, placed.placement.nodes)
+            yield from node_masks.enclosing_domains_or_label_peers(fleet, level, placed.placement.nodes)
 
 
 def domains_at_spread_limit(
     gang: gangs.Gang,
     placed_gangs: Iterable[gang_allocations.PlacedGang],
     fleet: topologies.Topology,
-    soft: bool = False,
+    use_soft_rules: bool = False,
 ) -> Iterator[str]:
-    """Yield the names of the domains that are full under the gang's hard spread constraints, or its soft ones if `soft`.
+    """Yield the names of the domains that are full under the gang's hard spread constraints, or its soft ones if `use_soft_rules`.
 
     A domain is full if it could not take even the gang's last pod, after the others have filled the emptiest domains.
     """
-    return (fleet.tree.names[vertex] for vertex, _ in spread_excess_by_domain(gang, placed_gangs, fleet, soft))
+    return (
+        fleet.tree.names[vertex] for vertex, _ in spread_excess_by_domain(gang, placed_gangs, fleet, use_soft_rules)
+    )
 
 
-def exclude_roles_from_full_domains(
+def exclude_domains_at_role_spread_limit(
     gang: gangs.Gang, placed_gangs: Iterable[gang_allocations.PlacedGang], fleet: topologies.Topology
 ) -> gangs.Gang:
-    """Apply the spread constraints that cover only some roles: return `gang` with those roles excluded from full domains."""
+    """Return `gang` with each role excluded from the domains where one more pod would break its spread limit.
+
+    Only the hard spread constraints that apply to some roles, not to the whole gang, are considered.
+    """
     for rule in (rule for rule in gang.balances if rule.for_roles and not rule.soft):
         if roles := tuple(gangs.Role(r.name, r.count, r.request) for r in gang.roles if rule.applies_to_role(r.name)):
             full = set(

@@ -32,25 +32,28 @@ More pods fill whole nodes, which the normal search does well. Pinning 500 pods 
 
 
 def propose_inputs_for_more_bandwidth(
-    search: searches.PlacementSearch, gang: gangs.Gang, kept: replacements.RunningGrants, answer: placements.Placement
+    search: searches.PlacementSearch,
+    gang: gangs.Gang,
+    running_grants: replacements.RunningGrants,
+    placement: placements.Placement,
 ) -> Iterator[tuple[snapshots.Snapshot, gangs.Gang]]:
-    """Yield inputs that place a running gang's missing pods with more predicted bandwidth than `answer`, fastest first.
+    """Yield inputs that place a running gang's missing pods with more predicted bandwidth than `placement`, fastest first.
 
     Each is a snapshot with fewer free GPUs and a gang whose pods are assigned to nodes, which together force one
-    placement. A role only uses nodes that it has in `answer`, and pods with spread constraints do not change nodes.
+    placement. A role only uses nodes that it has in `placement`, and pods with spread constraints do not change nodes.
     Nothing is yielded if a role already has assigned domains, or has followers (pods that are created later).
     """
     decided = any(role.places or role.followers for role in gang.roles)
-    if decided or not answer.bandwidth_mb_s or len(answer.grants) - len(kept) > MAX_MISSING_PODS:
+    if decided or not placement.bandwidth_mb_s or len(placement.grants) - len(running_grants) > MAX_MISSING_PODS:
         return
-    free, present, faster = search.snapshot, _link_bandwidth(search, answer), []
-    packed = {rank: grant.node for rank, grant in enumerate(answer.grants) if rank not in kept}
+    free, present, faster = search.snapshot, _link_bandwidth(search, placement), []
+    packed = {rank: grant.node for rank, grant in enumerate(placement.grants) if rank not in running_grants}
     turns = range(0 if gang.balances else MAX_DISTRIBUTIONS)
     dealt = itertools.takewhile(
-        bool, (_distribute_missing_pods_evenly(search, gang, kept, answer, turn) for turn in turns)
+        bool, (_distribute_missing_pods_evenly(search, gang, running_grants, placement, turn) for turn in turns)
     )
     for nodes in (packed, *(other for other in dealt if other != packed)):
-        masks = _choose_gpu_masks_by_node(search, gang, kept, answer, nodes)
+        masks = _choose_gpu_masks_by_node(search, gang, running_grants, placement, nodes)
         grants = [snapshots.Grant(node, mask, snapshots.FULL) for node, mask in masks.items()]
         speed = (
             role_choice.bandwidth_ignoring_pod_isolation(free.topology, grants, search.score, search.tiers)
@@ -62,7 +65,7 @@ def propose_inputs_for_more_bandwidth(
     for _, nodes, masks in sorted(faster, key=lambda each: -each[0]):
         yield (
             _restrict_snapshot_to_gpus(free, {node: masks[node] for node in nodes.values()}),
-            _pin_pods_to_nodes(free, gang, answer, nodes),
+            _pin_pods_to_nodes(free, gang, placement, nodes),
         )
 
 
@@ -81,37 +84,37 @@ def _link_bandwidth(search: searches.PlacementSearch, placement: placements.Plac
 def _distribute_missing_pods_evenly(
     search: searches.PlacementSearch,
     gang: gangs.Gang,
-    kept: replacements.RunningGrants,
-    answer: placements.Placement,
-    skip: int,
+    running_grants: replacements.RunningGrants,
+    placement: placements.Placement,
+    best_nodes_to_skip: int,
 ) -> NodeByRank:
     """Assign each missing pod to the node where the gang has the fewest GPUs; return {} if a pod does not fit.
 
-    The first pod skips the best `skip` nodes, because on some machines four GPUs are faster than two or six.
+    The first pod skips the best `best_nodes_to_skip` nodes, because on some machines four GPUs are faster than two or six.
     """
     available, rows = search.snapshot, defaultdict[str, set[int]](set)
-    for (_, role, _), grant in zip(gang.pods_in_rank_order(), answer.grants, strict=True):
+    for (_, role, _), grant in zip(gang.pods_in_rank_order(), placement.grants, strict=True):
         rows[role.name].add(grant.node)
     gpus: Counter[int] = Counter()
-    for grant in kept.values():
+    for grant in running_grants.values():
         gpus[grant.node] += grant.mask.bit_count()
     free = {row: int(available.free_mask[row]).bit_count() for own in rows.values() for row in own}
     nodes, fitting = {}, {}
     for rank, role, _ in gang.pods_in_rank_order():
-        if rank in kept:
+        if rank in running_grants:
             continue
-        nodes[rank], size = answer.grants[rank].node, answer.grants[rank].mask.bit_count()
+        nodes[rank], size = placement.grants[rank].node, placement.grants[rank].mask.bit_count()
         if not size:
             continue
         if role.name not in fitting:
-            fitting[role.name] = node_capacity.max_pods_over_alternatives(
+            fitting[role.name] = node_capacity.pod_count_upper_bound_by_node(
                 available, role.request, search.score.compile_request
             ).copy()
         able = [row for row in sorted(rows[role.name]) if fitting[role.name][row] > 0 and free[row] >= size]
-        if len(able) <= skip:
+        if len(able) <= best_nodes_to_skip:
             return {}
-        row = nodes[rank] = heapq.nsmallest(skip + 1, able, key=gpus.__getitem__)[-1]
-        skip = 0
+        row = nodes[rank] = heapq.nsmallest(best_nodes_to_skip + 1, able, key=gpus.__getitem__)[-1]
+        best_nodes_to_skip = 0
         fitting[role.name][row] -= 1
         free[row] -= size
         gpus[row] += size
@@ -121,21 +124,23 @@ def _distribute_missing_pods_evenly(
 def _choose_gpu_masks_by_node(
     search: searches.PlacementSearch,
     gang: gangs.Gang,
-    kept: replacements.RunningGrants,
-    answer: placements.Placement,
-    nodes: NodeByRank,
+    running_grants: replacements.RunningGrants,
+    placement: placements.Placement,
+    node_by_missing_rank: NodeByRank,
 ) -> dict[int, int]:
     """Return the gang's GPU bitmask on each node, after choosing the best-connected free GPUs for the missing pods."""
     masks: Counter[int] = Counter()
     more: Counter[int] = Counter()
-    for grant in kept.values():
+    for grant in running_grants.values():
         masks[grant.node] |= grant.mask
     available = search.snapshot
-    free = {node: int(available.free_mask[node]) for node in nodes.values()}
+    free = {node: int(available.free_mask[node]) for node in node_by_missing_rank.values()}
     for rank, role, _ in gang.pods_in_rank_order():
-        if rank in nodes and (size := answer.grants[rank].mask.bit_count()):
-            more[nodes[rank]] += size
-            free[nodes[rank]] &= int(search.score.compile_request(role.request).eligible[nodes[rank]])
+        if rank in node_by_missing_rank and (size := placement.grants[rank].mask.bit_count()):
+            more[node_by_missing_rank[rank]] += size
+            free[node_by_missing_rank[rank]] &= int(
+                search.score.compile_request(role.request).eligible[node_by_missing_rank[rank]]
+            )
     several = len(+masks + more) > 1
     for node, count in more.items():
         shape = available.topology.shapes[available.topology.shape[node]]
@@ -144,9 +149,9 @@ def _choose_gpu_masks_by_node(
 
 
 def _add_best_connected_gpus(
-    node_shape: shapes.NodeShape, own_mask: int, free_mask: int, count: int, spans_nodes: bool
+    node_shape: shapes.NodeShape, held_mask: int, free_mask: int, count: int, spans_nodes: bool
 ) -> int:
-    """Return the GPU bitmask `own_mask` extended by the `count` GPUs of `free_mask` that give the most bandwidth.
+    """Return the GPU bitmask `held_mask` extended by the `count` GPUs of `free_mask` that give the most bandwidth.
 
     On a node too large for lookup tables, the first free GPUs are taken.
     """
@@ -156,9 +161,11 @@ def _add_best_connected_gpus(
         return min(ring, bandwidths.network_bandwidth_of_gpus(node_shape, mask)) if spans_nodes else ring, ring
 
     bits = [1 << gpu for gpu in range(node_shape.gpus) if free_mask >> gpu & 1]
-    choices = (own_mask | sum(some) for some in itertools.combinations(bits, count))
+    choices = (held_mask | sum(some) for some in itertools.combinations(bits, count))
     return (
-        max(choices, key=speed, default=own_mask) if node_shape.gpus <= subsets.DENSE_GPUS else next(choices, own_mask)
+        max(choices, key=speed, default=held_mask)
+        if node_shape.gpus <= subsets.DENSE_GPUS
+        else next(choices, held_mask)
     )
 
 
@@ -173,10 +180,12 @@ def _restrict_snapshot_to_gpus(free: snapshots.Snapshot, masks: Mapping[int, int
 
 
 def _pin_pods_to_nodes(
-    free: snapshots.Snapshot, gang: gangs.Gang, answer: placements.Placement, nodes: NodeByRank
+    free: snapshots.Snapshot, gang: gangs.Gang, placement: placements.Placement, node_by_rank: NodeByRank
 ) -> gangs.Gang:
-    """Return `gang` with each pod restricted to one node: its entry in `nodes`, or else its node in `answer`."""
-    names = (free.topology.nodes[nodes.get(rank, grant.node)].name for rank, grant in enumerate(answer.grants))
+    """Return `gang` with each pod restricted to one node: its entry in `node_by_rank`, or else its node in `placement`."""
+    names = (
+        free.topology.nodes[node_by_rank.get(rank, grant.node)].name for rank, grant in enumerate(placement.grants)
+    )
     roles = tuple(
         replace(role, places=gangs.run_length_encode_domains(itertools.islice(names, role.count)))
         for role in gang.roles

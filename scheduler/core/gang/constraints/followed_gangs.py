@@ -43,15 +43,15 @@ def add_colocated_followers(gang: gangs.Gang, fleet: topologies.Topology) -> gan
     return gang
 
 
-def with_followers_running_state(gang: gangs.Gang, running: Iterable[gangs.Gang]) -> gangs.Gang:
-    """Return a gang of leader pods, marked with whether its followers are among the `running` gangs.
+def with_followers_running_state(gang: gangs.Gang, running_gangs: Iterable[gangs.Gang]) -> gangs.Gang:
+    """Return a gang of leader pods, marked with whether its followers are among the `running_gangs` gangs.
 
     Running followers are charged to the quota already. The workers of a service end with their leader, but those of a
     Job may outlive it.
     """
     for role in () if gang.serves else gang.roles:
         if role.followers and role.followers.level:
-            are_running = any(other.is_follower_of(gang.name) for other in running)
+            are_running = any(other.is_follower_of(gang.name) for other in running_gangs)
             return (
                 gang if are_running == role.followers.are_running else _with_followers_running_flag(gang, are_running)
             )
@@ -79,23 +79,26 @@ def find_permanent_rejection(gang: gangs.Gang, fleet: topologies.Topology) -> re
 def pin_leaders_to_fitting_domains(
     free: snapshots.Snapshot,
     gang: gangs.Gang,
-    kept: Mapping[int, snapshots.Grant],
-    before: Sequence[snapshots.Grant],
+    running_grants: Mapping[int, snapshots.Grant],
+    previous_grants: Sequence[snapshots.Grant],
     score: scorings.Scoring,
     tiers: bandwidths.Tiers,
 ) -> gangs.Gang | reasons.Rejection:
     """Assign each leader pod to a domain with capacity for its followers, or return a rejection if there is none.
 
     Followers are pods that a controller creates only after their leader pod is placed. `free` must count the devices of
-    existing followers as free. `kept` has the grants of the running leaders. `before` has the previous grants of all
+    existing followers as free. `running_grants` has the grants of the running leaders. `previous_grants` has the previous grants of all
     leaders, whose domains the replacements reuse if possible. A gang without followers is returned unchanged.
     """
     fleet = score.topology
-    new = [rank for rank in range(gang.size) if rank not in kept]
+    new = [rank for rank in range(gang.size) if rank not in running_grants]
     if not new or add_colocated_followers(gang, fleet) is gang:
         return gang
-    part, search = _build_gang_of_missing_leaders(gang, new, kept, fleet), searches.PlacementSearch(free, score, tiers)
-    grants = [before[rank] for rank in new] if len(before) == gang.size else []
+    part, search = (
+        _build_gang_of_missing_leaders(gang, new, running_grants, fleet),
+        searches.PlacementSearch(free, score, tiers),
+    )
+    grants = [previous_grants[rank] for rank in new] if len(previous_grants) == gang.size else []
     again = (
         label_values.place_under_label_rules(
             search, add_colocated_followers(_pin_leaders_to_granted_domains(part, grants, fleet), fleet)
@@ -108,25 +111,32 @@ def pin_leaders_to_fitting_domains(
         if isinstance(answer, reasons.Rejection):
             return answer
         grants = [*remove_followers_from_placement(part, answer, score, tiers).grants]
-    every = {**kept, **dict(zip(new, grants, strict=True))}
+    every = {**running_grants, **dict(zip(new, grants, strict=True))}
     return _pin_leaders_to_granted_domains(gang, [every[rank] for rank in range(gang.size)], fleet)
 
 
 def _build_gang_of_missing_leaders(
-    gang: gangs.Gang, ranks: Sequence[int], others: Mapping[int, snapshots.Grant], fleet: topologies.Topology
+    gang: gangs.Gang,
+    missing_ranks: Sequence[int],
+    running_grants: Mapping[int, snapshots.Grant],
+    fleet: topologies.Topology,
 ) -> gangs.Gang:
-    """Return a gang of only the leaders in `ranks`, excluded from the domains of the leaders in `others`."""
-    counts = Counter(role.name for rank, role, _ in gang.pods_in_rank_order() if rank in ranks)
+    """Return a gang of only the leaders in `missing_ranks`, excluded from the domains of the leaders in `running_grants`."""
+    counts = Counter(role.name for rank, role, _ in gang.pods_in_rank_order() if rank in missing_ranks)
     roles = tuple(replace(role, count=counts[role.name], places=()) for role in gang.roles if counts[role.name])
-    part = replace(gang, roles=roles, min_member=0) if others else gang
+    part = replace(gang, roles=roles, min_member=0) if running_grants else gang
     apart: list[tuple[str, Sequence[str]]] = [(rule.level, rule.roles) for rule in gang.roles_apart]
     apart += ((rule.label, rule.roles) for rule in gang.label_rules if rule.kind == "apart")
     for role in gang.roles:
-        nodes = [others[rank].node for rank, own, _ in gang.pods_in_rank_order() if own is role and rank in others]
+        nodes = [
+            running_grants[rank].node
+            for rank, own, _ in gang.pods_in_rank_order()
+            if own is role and rank in running_grants
+        ]
         avoiding = {(level, name) for level, pair in apart if role.name in pair for name in pair if name != role.name}
         for level, name in avoiding | ({(role.followers.level, role.name)} if role.followers else set()):
             part = gangs.with_excluded_domains(
-                part, node_masks.domains_or_nodes_sharing_label(fleet, level, nodes), name
+                part, node_masks.enclosing_domains_or_label_peers(fleet, level, nodes), name
             )
     return part
 
@@ -185,9 +195,10 @@ def _add_followers_with_different_request(gang: gangs.Gang, fleet: topologies.To
 
 
 def _add_later_stage_roles(gang: gangs.Gang, fleet: topologies.Topology) -> gangs.Gang:
-    """Return `gang` extended by the roles of its later stages, whose pods are created after the first stage is placed.
+    """Return `gang` extended by the roles of its later stages, whose pods are created after it is placed.
 
-    See `gangs.Followers` for a cluster that is too small for all stages together.
+    It is returned unchanged if it is confined to a domain (`within`), or if it has no required topology level
+    and the cluster could never hold all stages together (see `gangs.Followers`).
     """
     later = gang.later_stage_roles or tuple(
         gangs.Role(f"after {role.name}", role.followers.count, role.request)
@@ -206,34 +217,34 @@ def _add_later_stage_roles(gang: gangs.Gang, fleet: topologies.Topology) -> gang
     )
 
 
-def add_roles_exempt_from_spread(gang: gangs.Gang, later: tuple[gangs.Role, ...]) -> gangs.Gang:
-    """Return `gang` with the `later` roles added. The gang's spread rules do not apply to those roles."""
+def add_roles_exempt_from_spread(gang: gangs.Gang, added_roles: tuple[gangs.Role, ...]) -> gangs.Gang:
+    """Return `gang` with the `added_roles` roles added. The gang's spread rules do not apply to those roles."""
     own = tuple(role.name for role in gang.roles)
     balances = tuple(replace(rule, for_roles=rule.for_roles or own) for rule in gang.balances)
-    return replace(gang, roles=gang.roles + later, min_member=0, balances=balances)
+    return replace(gang, roles=gang.roles + added_roles, min_member=0, balances=balances)
 
 
 def remove_followers_from_placement(
-    gang: gangs.Gang, answer: placements.Placement, score: scorings.Scoring, tiers: bandwidths.Tiers
+    gang: gangs.Gang, placement: placements.Placement, score: scorings.Scoring, tiers: bandwidths.Tiers
 ) -> placements.Placement:
     """Remove the follower pods from a placement, leaving the placement of `gang` itself.
 
     Followers are pods that a controller creates only after their leader pod is placed.
     """
-    if len(answer.grants) <= gang.size:
-        return answer if answer.gang is gang else replace(answer, gang=gang)
-    ranks = [rank for rank, own in enumerate(original_rank_of_each_pod(gang, answer.gang)) if own >= 0]
-    grants = [answer.grants[rank] for rank in ranks]
+    if len(placement.grants) <= gang.size:
+        return placement if placement.gang is gang else replace(placement, gang=gang)
+    ranks = [rank for rank, own in enumerate(original_rank_of_each_pod(gang, placement.gang)) if own >= 0]
+    grants = [placement.grants[rank] for rank in ranks]
     fleet, nodes = score.topology, [grant.node for grant in grants]
     domain = domain_capacity.smallest_common_domain(fleet.tree, min(nodes), max(nodes))
     return replace(
-        answer,
+        placement,
         gang=gang,
         grants=tuple(grants),
         domain=fleet.tree.names[domain],
         level=fleet.tree.levels[int(fleet.tree.level[domain])],
         bandwidth_mb_s=role_choice.predict_bandwidth_of_grants(fleet, grants, score.with_policy_of_gang(gang), tiers),
-        choices=tuple(answer.choices[rank] for rank in ranks) if answer.choices else (),
+        choices=tuple(placement.choices[rank] for rank in ranks) if placement.choices else (),
         links_assumed=bandwidths.uses_assumed_gpu_links(fleet, grants),
         crossing=slowdowns.crossing_slowdown_of_gang(score, gang, grants),
     )
@@ -251,24 +262,24 @@ def original_rank_of_each_pod(gang: gangs.Gang, with_followers: gangs.Gang) -> t
     return (*ranks, *[-1] * (with_followers.size - len(ranks)))
 
 
-def existing_grants_by_rank(
+def leader_and_follower_grants_by_rank(
     gang: gangs.Gang,
-    whole: gangs.Gang,
-    grants: Sequence[snapshots.Grant],
+    gang_with_followers: gangs.Gang,
+    leader_grants: Sequence[snapshots.Grant],
     follower_grants: Sequence[snapshots.Grant],
     fleet: topologies.Topology,
 ) -> dict[int, snapshots.Grant]:
-    """Map the ranks of `whole`, the gang including followers, to the grants that already exist.
+    """Map the ranks of `gang_with_followers`, the gang including followers, to the grants that already exist.
 
-    Followers are pods that a controller creates only after their leader pod is placed. Leaders get their `grants`.
+    Followers are pods that a controller creates only after their leader pod is placed. Leaders get their `leader_grants`.
     Followers get those of the `follower_grants` that lie in their leader's domain.
     """
     by_rank, left, role, domain = {}, list(follower_grants), gang.roles[0], None
     roles = [role for _, role, _ in gang.pods_in_rank_order()]
-    for rank, leader in enumerate(original_rank_of_each_pod(gang, whole)):
+    for rank, leader in enumerate(original_rank_of_each_pod(gang, gang_with_followers)):
         if leader >= 0:
-            by_rank[rank], role = grants[leader], roles[leader]
-            domain = _domain_shared_with_followers(role, grants[leader], fleet)
+            by_rank[rank], role = leader_grants[leader], roles[leader]
+            domain = _domain_shared_with_followers(role, leader_grants[leader], fleet)
             continue
         beside = (grant for grant in left if _domain_shared_with_followers(role, grant, fleet) == domain)
         own = None if domain is None else next(beside, None)

@@ -20,26 +20,29 @@ Fill = Callable[
 
 
 def spread_new_pods_one_by_one(
-    fill: Fill,
+    place_remaining_pods: Fill,
     available: snapshots.Snapshot,
     gang: gangs.Gang,
-    kept: Mapping[int, snapshots.Grant],
-    chosen: Mapping[int, int],
-    answer: placements.Placement,
+    running_grants: Mapping[int, snapshots.Grant],
+    alternative_by_rank: Mapping[int, int],
+    placement: placements.Placement,
 ) -> placements.Placement:
-    """Place the new pods of `answer` again one by one, so that soft spread constraints count the earlier ones.
+    """Place the new pods of `placement` again one by one, so that soft spread constraints count the earlier ones.
 
     The number of placed pods stays the same.
     """
-    joining = [rank for rank in range(len(answer.grants)) if rank not in kept]
+    joining = [rank for rank in range(len(placement.grants)) if rank not in running_grants]
     if len(joining) < 2 or not any(rule.soft for rule in gang.balances):
-        return answer
-    available, kept, chosen = available.copy(), dict(kept), dict(chosen)
+        return placement
+    available, running_grants, alternative_by_rank = available.copy(), dict(running_grants), dict(alternative_by_rank)
     for rank in joining[:-1][:MAX_PODS_PLACED_SINGLY]:
-        kept[rank], chosen[rank] = answer.grants[rank], answer.choices[rank] if answer.choices else 0
-        bulk.take_all(available, (kept[rank],))
-        rest = fill(available, gang, kept, chosen)
-        if not isinstance(rest, placements.Placement) or len(rest.grants) != len(answer.grants):
+        running_grants[rank], alternative_by_rank[rank] = (
+            placement.grants[rank],
+            placement.choices[rank] if placement.choices else 0,
+        )
+        bulk.take_all(available, (running_grants[rank],))
+        rest = place_remaining_pods(available, gang, running_grants, alternative_by_rank)
+        if not isinstance(rest, placements.Placement) or len(rest.grants) != len(placement.grants):
             break
-        answer = rest
-    return answer
+        placement = rest
+    return placement

@@ -28,44 +28,47 @@ def label_values_of_misplaced_pods(
 
 
 def order_pods_by_label_value(
-    fleet: topologies.Topology, gang: gangs.Gang, answer: placements.Placement
+    fleet: topologies.Topology, gang: gangs.Gang, placement: placements.Placement
 ) -> placements.Placement:
     """Reorder the pods of each role whose segments must share a node label value, so that equal values are adjacent."""
     for rule in (rule for rule in gang.label_rules if rule.kind == "segments"):
-        order = list(range(len(answer.grants)))
+        order = list(range(len(placement.grants)))
         ranks = [rank for rank, role, _ in gang.pods_in_rank_order() if role.name in rule.roles and not role.places]
         ranks = [rank for rank in ranks if rank < len(order)]
-        values = _label_values_of_nodes(fleet, rule, [answer.grants[rank].node for rank in ranks])
+        values = _label_values_of_nodes(fleet, rule, [placement.grants[rank].node for rank in ranks])
         position = {value: index for index, value in enumerate(dict.fromkeys((*rule.values, *values)))}
         by_value = sorted(zip(map(position.__getitem__, values), ranks, strict=True))
         for rank, (_, former) in zip(ranks, by_value, strict=True):
             order[rank] = former
-        choices = tuple(answer.choices[rank] for rank in order) if answer.choices else ()
-        answer = replace(answer, grants=tuple(answer.grants[rank] for rank in order), choices=choices)
-    return answer
+        choices = tuple(placement.choices[rank] for rank in order) if placement.choices else ()
+        placement = replace(placement, grants=tuple(placement.grants[rank] for rank in order), choices=choices)
+    return placement
 
 
 def pod_counts_keeping_segments_whole(
     fleet: topologies.Topology,
     rule: gangs.LabelRule,
-    chosen: Sequence[int],
-    fit: NDArray[np.integer],
-    limits: Mapping[str, int],
+    chosen_nodes: Sequence[int],
+    max_pods_by_node: NDArray[np.integer],
+    max_pods_by_value: Mapping[str, int],
 ) -> Iterator[Counter[int]]:
     """Yield pod counts by node in which each segment (group of consecutive pods) gets one value of a node label.
 
-    The first result uses the values with the least capacity. The second prefers the values of the `chosen` nodes, which
-    the engine gave to the role's pods. `fit` is how many pods each node can take, and `limits` how many each value may.
+    The first result uses the values with the least capacity. The second prefers the values of the `chosen_nodes` nodes, which
+    the engine gave to the role's pods. `max_pods_by_node` is how many pods each node can take, and `max_pods_by_value` how many each value may.
     """
     column = node_masks.topology_key_values_by_node(fleet, rule.label)
-    rows = {value: np.flatnonzero((column.code == code) & (fit > 0)) for code, value in enumerate(column.values)}
-    free = {value: int(fit[own].sum()) for value, own in rows.items() if value is not None}
-    slots = Counter({value: min(pods, limits.get(value, pods)) // rule.size for value, pods in free.items()})
+    rows = {
+        value: np.flatnonzero((column.code == code) & (max_pods_by_node > 0))
+        for code, value in enumerate(column.values)
+    }
+    free = {value: int(max_pods_by_node[own].sum()) for value, own in rows.items() if value is not None}
+    slots = Counter({value: min(pods, max_pods_by_value.get(value, pods)) // rule.size for value, pods in free.items()})
     slots = slots & Counter(rule.values) if rule.values else +slots
     needed, liked, on_node = (
-        len(chosen) // rule.size,
-        Counter(_label_values_of_nodes(fleet, rule, chosen)),
-        Counter(chosen),
+        len(chosen_nodes) // rule.size,
+        Counter(_label_values_of_nodes(fleet, rule, chosen_nodes)),
+        Counter(chosen_nodes),
     )
     if slots.total() < needed:
         return
@@ -75,21 +78,28 @@ def pod_counts_keeping_segments_whole(
         for value, segments in Counter(values[:needed]).items():
             own, count = rows[value].tolist(), segments * rule.size
             places = [row for row in own for _ in range(on_node[row])]
-            places += [row for row in own for _ in range(min(count, int(fit[row]) - on_node[row]))]
+            places += [row for row in own for _ in range(min(count, int(max_pods_by_node[row]) - on_node[row]))]
             pods.update(places[:count])
         yield pods
 
 
 def narrow_rule_to_missing_pods(
-    fleet: topologies.Topology, rule: gangs.LabelRule, segment: int, missing: int, mates: Sequence[int]
+    fleet: topologies.Topology,
+    rule: gangs.LabelRule,
+    segment_index: int,
+    missing_count: int,
+    running_pod_nodes: Sequence[int],
 ) -> gangs.LabelRule:
-    """Return a copy of a label rule that applies only to the `missing` pods of one segment.
+    """Return a copy of a label rule that applies only to the `missing_count` missing pods of one segment.
 
-    A segment is a group of consecutive pods that must share one value of a node label. Its other pods run on the
-    nodes `mates`, whose value the missing pods must get too.
+    A segment is a group of consecutive pods that must share one value of a node label. Its other pods run on
+    `running_pod_nodes`, whose value the missing pods must get too.
     """
-    values = tuple(_label_values_of_nodes(fleet, rule, mates[:1])) or rule.values[segment : segment + 1]
-    return replace(rule, size=missing, values=values)
+    values = (
+        tuple(_label_values_of_nodes(fleet, rule, running_pod_nodes[:1]))
+        or rule.values[segment_index : segment_index + 1]
+    )
+    return replace(rule, size=missing_count, values=values)
 
 
 def _label_values_of_nodes(fleet: topologies.Topology, rule: gangs.LabelRule, nodes: Sequence[int]) -> list[str]:

@@ -34,14 +34,17 @@ def _place_with_engine(search: searches.PlacementSearch, gang: gangs.Gang) -> An
 
 
 def place_under_label_rules(
-    search: searches.PlacementSearch, gang: gangs.Gang, ask: PlaceFunction = _place_with_engine, running: Pods = ()
+    search: searches.PlacementSearch,
+    gang: gangs.Gang,
+    place_gang: PlaceFunction = _place_with_engine,
+    running: Pods = (),
 ) -> Answer:
     """Place as many pods of a gang as its affinity and spread rules on node labels allow, or return a rejection.
 
-    `ask` places a gang under all its other constraints. `running` has the role and node of the pods that are already
+    `place_gang` places a gang under all its other constraints. `running` has the role and node of the pods that are already
     placed, which the rules count too.
     """
-    first = ask(search, gang)
+    first = place_gang(search, gang)
     if not gang.label_rules or isinstance(first, reasons.Rejection):
         return first
     rules = _LabelRuleChecker(search.snapshot.topology, gang, running)
@@ -49,13 +52,13 @@ def place_under_label_rules(
     broken = rules.find_violated_rule(first)
     if broken is None:
         return first
-    best = _retry_with_tighter_restrictions(search, rules, ask, first, broken)
+    best = _retry_with_tighter_restrictions(search, rules, place_gang, first, broken)
     if (
         best is None
         and search.may_rearrange_roles
         and any(rule.kind == "even" and len(rule.roles) > 1 for rule in gang.label_rules)
     ):
-        best = _retry_with_tighter_restrictions(search, replace(rules, by_role=True), ask, first, broken)
+        best = _retry_with_tighter_restrictions(search, replace(rules, by_role=True), place_gang, first, broken)
     cause = Cause.from_facts("LabelRule", label=broken.label, rule=broken)
     return best or reasons.Rejection(
         gang.name, reasons.Reason.SPREAD, gang.constraint.required, missing=gang.min_pods_to_start, causes=(cause,)
@@ -65,18 +68,21 @@ def place_under_label_rules(
 def _retry_with_tighter_restrictions(
     search: searches.PlacementSearch,
     rules: _LabelRuleChecker,
-    ask: PlaceFunction,
-    first: placements.Placement,
-    broken: gangs.LabelRule,
+    place_gang: PlaceFunction,
+    first_placement: placements.Placement,
+    violated_rule: gangs.LabelRule,
 ) -> placements.Placement | None:
-    """Retry with tighter restrictions after `first` violated `broken`; return the largest valid placement found, or None."""
+    """Retry with tighter restrictions after `first_placement` violated `violated_rule`; return the largest valid placement found, or None."""
     gang = rules.gang
-    best, open_attempts = None, [rules.propose_stricter_attempts(_PlacementAttempt(gang), first, broken, search)]
+    best, open_attempts = (
+        None,
+        [rules.propose_stricter_attempts(_PlacementAttempt(gang), first_placement, violated_rule, search)],
+    )
     for _ in range(MAX_ENGINE_CALLS + gang.size):
         attempt = _pop_next_attempt(open_attempts)
         if attempt is None:
             break
-        answer = attempt.place_within_node_limits(search, ask)
+        answer = attempt.place_within_node_limits(search, place_gang)
         if isinstance(answer, reasons.Rejection) or (best is not None and len(answer.grants) <= len(best.grants)):
             continue
         answer = label_segments.order_pods_by_label_value(rules.fleet, gang, answer)
@@ -84,14 +90,14 @@ def _retry_with_tighter_restrictions(
             open_attempts.append(rules.propose_stricter_attempts(attempt, answer, rule, search))
             continue
         best = replace(answer, gang=gang)
-        if len(best.grants) == len(first.grants):
+        if len(best.grants) == len(first_placement.grants):
             break
     return best
 
 
-def violates_label_rules(fleet: topologies.Topology, gang: gangs.Gang, answer: placements.Placement) -> bool:
+def violates_label_rules(fleet: topologies.Topology, gang: gangs.Gang, placement: placements.Placement) -> bool:
     """Return whether a placement violates a pod (anti-)affinity or spread rule whose key is not a topology level."""
-    return _LabelRuleChecker(fleet, gang).find_violated_rule(answer) is not None
+    return _LabelRuleChecker(fleet, gang).find_violated_rule(placement) is not None
 
 
 def gang_variants_per_label_value(fleet: topologies.Topology, gang: gangs.Gang) -> list[gangs.Gang]:
@@ -136,10 +142,10 @@ class _PlacementAttempt:
     capacity: Mapping[tuple[str, ...], Mapping[int, int]] = field(default_factory=dict)
     settled: frozenset[str] = frozenset()
 
-    def place_within_node_limits(self, search: searches.PlacementSearch, ask: PlaceFunction) -> Answer:
+    def place_within_node_limits(self, search: searches.PlacementSearch, place_gang: PlaceFunction) -> Answer:
         """Place the restricted gang, enforcing the per-node pod limits through a temporary synthetic resource."""
         if not self.capacity:
-            return ask(search, self.gang)
+            return place_gang(search, self.gang)
         gang, free, size = self.gang, search.snapshot.copy(), self.gang.size
         names = {
             roles: f"places for {' and '.join(roles)}{requests.PER_NODE_SEPARATOR}{size}" for roles in self.capacity
@@ -152,7 +158,7 @@ class _PlacementAttempt:
                 for r in gang.roles
             )
             gang = replace(gang, roles=tuple(parts))
-        answer = ask(search.with_snapshot(free), gang)
+        answer = place_gang(search.with_snapshot(free), gang)
         if isinstance(answer, reasons.Rejection):
             return answer
         grants = (
@@ -182,9 +188,9 @@ class _LabelRuleChecker:
     running: Pods = ()
     by_role: bool = False
 
-    def find_violated_rule(self, answer: placements.Placement) -> gangs.LabelRule | None:
+    def find_violated_rule(self, placement: placements.Placement) -> gangs.LabelRule | None:
         """Return the first label rule that the placement violates, or None. kube-scheduler would not bind such pods."""
-        new = self._role_and_node_of_pods(answer)
+        new = self._role_and_node_of_pods(placement)
         # Segments fix a role's nodes, so a shared value has to be chosen before, and they settle the limits too.
         has_segments = any(rule.kind == "segments" for rule in self.gang.label_rules)
         rules = sorted(
@@ -195,25 +201,25 @@ class _LabelRuleChecker:
     def propose_stricter_attempts(
         self,
         attempt: _PlacementAttempt,
-        answer: placements.Placement,
-        rule: gangs.LabelRule,
+        placement: placements.Placement,
+        violated_rule: gangs.LabelRule,
         search: searches.PlacementSearch,
     ) -> Iterator[_PlacementAttempt]:
-        """Yield more restricted attempts after a placement has violated `rule`, the most promising first."""
-        new = self._role_and_node_of_pods(answer)
-        if domains := self._branch_on_required_domain(attempt, new, rule):
+        """Yield more restricted attempts after a placement has violated `violated_rule`, the most promising first."""
+        new = self._role_and_node_of_pods(placement)
+        if domains := self._attempts_in_and_outside_domain(attempt, new, violated_rule):
             yield from domains
-        elif rule.kind == "together":
-            for value in self._candidate_values_for_affinity(rule, new, search.snapshot):
-                yield self.confine_to_label_value(attempt, rule, value)
-        elif rule.kind == "apart" and len(rule.roles) > 1:
-            yield from self._attempts_separating_roles(attempt, new, rule)
-        elif segments := self._find_matching_segment_rule(rule):
+        elif violated_rule.kind == "together":
+            for value in self._candidate_values_for_affinity(violated_rule, new, search.snapshot):
+                yield self.confine_to_label_value(attempt, violated_rule, value)
+        elif violated_rule.kind == "apart" and len(violated_rule.roles) > 1:
+            yield from self._attempts_separating_roles(attempt, new, violated_rule)
+        elif segments := self._find_matching_segment_rule(violated_rule):
             yield from self._attempts_with_whole_segments(attempt, new, segments, search)
         elif self.by_role:
-            yield from self._attempts_limiting_each_role(attempt, new, rule)
+            yield from self._attempts_limiting_each_role(attempt, new, violated_rule)
         else:
-            yield self._attempt_capping_overfull_domains(attempt, new, rule)
+            yield self._attempt_capping_overfull_domains(attempt, new, violated_rule)
 
     def confine_to_label_value(
         self, attempt: _PlacementAttempt, rule: gangs.LabelRule, value: str
@@ -221,8 +227,8 @@ class _LabelRuleChecker:
         """Return `attempt` with the rule's roles restricted to the nodes whose label has the given `value`."""
         return self._exclude_roles_from_nodes(attempt, ~self._mask_nodes_with_label_values(rule, {value}), rule.roles)
 
-    def _role_and_node_of_pods(self, answer: placements.Placement) -> Pods:
-        ranks = zip(self.gang.pods_in_rank_order(), answer.grants, strict=False)
+    def _role_and_node_of_pods(self, placement: placements.Placement) -> Pods:
+        ranks = zip(self.gang.pods_in_rank_order(), placement.grants, strict=False)
         return [(role.name, grant.node) for (_, role, _), grant in ranks]
 
     def _count_pods_by_label_value(
@@ -233,35 +239,44 @@ class _LabelRuleChecker:
         values = (column.values[column.code[node]] for role, node in pods if role in (roles or rule.roles))
         return Counter(value for value in values if value is not None)
 
-    def _build_spread_counter(self, rule: gangs.LabelRule, used: Collection[str]) -> topology_spread.SpreadCounter[str]:
-        """Return the rule's spread counter before the new pods are added. For anti-affinity it covers only `used` values."""
+    def _build_spread_counter(
+        self, rule: gangs.LabelRule, used_label_values: Collection[str]
+    ) -> topology_spread.SpreadCounter[str]:
+        """Return the rule's spread counter before the new pods are added. For anti-affinity it covers only `used_label_values` values."""
         before = self._count_pods_by_label_value(rule, self.running)
         if rule.kind == "apart":
-            return topology_spread.SpreadCounter({value: before[value] for value in used}, max_pods=rule.size)
+            return topology_spread.SpreadCounter(
+                {value: before[value] for value in used_label_values}, max_pods=rule.size
+            )
         return topology_spread.SpreadCounter(dict(rule.there), rule.skew, rule.wanted).with_added_pods(before)
 
-    def _label_values_violating_rule(self, rule: gangs.LabelRule, new: Pods) -> list[str]:
+    def _label_values_violating_rule(self, rule: gangs.LabelRule, new_pods: Pods) -> list[str]:
         """Return the label values at which the new pods violate `rule`."""
         if rule.kind == "segments":
             return label_segments.label_values_of_misplaced_pods(
-                self.fleet, rule, [node for role, node in new if role in rule.roles]
+                self.fleet, rule, [node for role, node in new_pods if role in rule.roles]
             )
-        added, before = self._count_pods_by_label_value(rule, new), self._count_pods_by_label_value(rule, self.running)
+        added, before = (
+            self._count_pods_by_label_value(rule, new_pods),
+            self._count_pods_by_label_value(rule, self.running),
+        )
         if rule.kind == "together":
             return [value for value in added if value not in (before or list(added)[:1])]
         if rule.kind == "even" or len(rule.roles) == 1:
             return self._build_spread_counter(rule, added).with_added_pods(added).domains_over_limit(added)
-        first, second = (self._count_pods_by_label_value(rule, (*self.running, *new), (role,)) for role in rule.roles)
+        first, second = (
+            self._count_pods_by_label_value(rule, (*self.running, *new_pods), (role,)) for role in rule.roles
+        )
         return [value for value in added if first[value] and second[value]]
 
-    def _branch_on_required_domain(
-        self, attempt: _PlacementAttempt, new: Pods, rule: gangs.LabelRule
+    def _attempts_in_and_outside_domain(
+        self, attempt: _PlacementAttempt, new_pods: Pods, rule: gangs.LabelRule
     ) -> list[_PlacementAttempt]:
         """Split a placement attempt in two: one confined to the required domain that it chose, and one excluded from it.
 
         Capacity in different required domains cannot be combined. Returns [] if no such domain is left to decide.
         """
-        tree, nodes = self.fleet.tree, dict(new)
+        tree, nodes = self.fleet.tree, dict(new_pods)
         parts = [(self.gang.constraint.required, [role.name for role in self.gang.roles], "")]
         parts += [(role.constraint.required, [role.name], role.name) for role in self.gang.roles]
         for required, roles, name in parts:
@@ -275,7 +290,9 @@ class _LabelRuleChecker:
                 ]
         return []
 
-    def _candidate_values_for_affinity(self, rule: gangs.LabelRule, new: Pods, free: snapshots.Snapshot) -> list[str]:
+    def _candidate_values_for_affinity(
+        self, rule: gangs.LabelRule, new_pods: Pods, free: snapshots.Snapshot
+    ) -> list[str]:
         """Return the label values to try for pod affinity: those the engine chose, then those with the most free GPUs.
 
         If matching pods already run, only their values are returned.
@@ -284,7 +301,7 @@ class _LabelRuleChecker:
             return list(before)
         column, liked = (
             node_masks.topology_key_values_by_node(self.fleet, rule.label),
-            self._count_pods_by_label_value(rule, new),
+            self._count_pods_by_label_value(rule, new_pods),
         )
         milli = np.bincount(column.code, free.gpu_free.sum(axis=1))
         least = gangs.truncate_to_first_pods(self.gang, self.gang.min_pods_to_start).roles
@@ -304,7 +321,7 @@ class _LabelRuleChecker:
         return next((each for each in same if each.kind == "segments"), None)
 
     def _attempts_with_whole_segments(
-        self, attempt: _PlacementAttempt, new: Pods, rule: gangs.LabelRule, search: searches.PlacementSearch
+        self, attempt: _PlacementAttempt, new_pods: Pods, rule: gangs.LabelRule, search: searches.PlacementSearch
     ) -> Iterator[_PlacementAttempt]:
         """Yield placement attempts with a fixed pod count per node, so that each segment gets one node label value.
 
@@ -330,10 +347,10 @@ class _LabelRuleChecker:
         rows, tree = np.arange(len(self.fleet.nodes)), self.fleet.tree
         inside = (tree.first_node[search.within] <= rows) & (rows < tree.last_node[search.within])
         fit = (
-            node_capacity.max_pods_over_alternatives(search.snapshot, role.request, search.score.compile_request)
+            node_capacity.pod_count_upper_bound_by_node(search.snapshot, role.request, search.score.compile_request)
             * inside
         )
-        chosen = [node for name, node in new if name == role.name]
+        chosen = [node for name, node in new_pods if name == role.name]
         for pods in label_segments.pod_counts_keeping_segments_whole(self.fleet, rule, chosen, fit, limits):
             if pods == attempt.capacity.get(rule.roles):
                 return
@@ -346,60 +363,60 @@ class _LabelRuleChecker:
             yield replace(fixed, capacity={**attempt.capacity, rule.roles: pods})
 
     def _attempts_separating_roles(
-        self, attempt: _PlacementAttempt, new: Pods, rule: gangs.LabelRule
+        self, attempt: _PlacementAttempt, new_pods: Pods, rule: gangs.LabelRule
     ) -> Iterator[_PlacementAttempt]:
         """Yield attempts that separate two anti-affine roles: one keeps its label values, or is excluded from a shared one."""
         for stays, leaves in (rule.roles, rule.roles[::-1]):
             its = self._mask_nodes_with_label_values(
-                rule, self._count_pods_by_label_value(rule, (*self.running, *new), (stays,))
+                rule, self._count_pods_by_label_value(rule, (*self.running, *new_pods), (stays,))
             )
             labelled = ~self._mask_nodes_with_label_values(rule, {None})
             yield self._exclude_roles_from_nodes(
                 self._exclude_roles_from_nodes(attempt, its, (leaves,)), labelled & ~its, (stays,)
             )
-        shared = self._mask_nodes_with_label_values(rule, self._label_values_violating_rule(rule, new)[:1])
-        placed = {role for role, node in new if shared[node]}
+        shared = self._mask_nodes_with_label_values(rule, self._label_values_violating_rule(rule, new_pods)[:1])
+        placed = {role for role, node in new_pods if shared[node]}
         yield from (self._exclude_roles_from_nodes(attempt, shared, (role,)) for role in rule.roles if role in placed)
 
     def _attempt_capping_overfull_domains(
-        self, attempt: _PlacementAttempt, new: Pods, rule: gangs.LabelRule
+        self, attempt: _PlacementAttempt, new_pods: Pods, rule: gangs.LabelRule
     ) -> _PlacementAttempt:
         """Return a placement attempt in which each node label value with too many pods keeps only its first pods."""
         capacity = dict(attempt.capacity.get(rule.roles, {}))
-        for value, most in self._pod_limits_for_overfull_values(rule, new).items():
+        for value, most in self._pod_limits_for_overfull_values(rule, new_pods).items():
             having = self._mask_nodes_with_label_values(rule, {value})
-            staying = Counter([node for role, node in new if role in rule.roles and having[node]][: max(0, most)])
+            staying = Counter([node for role, node in new_pods if role in rule.roles and having[node]][: max(0, most)])
             having[list(staying)] = False
             capacity |= staying
             attempt = self._exclude_roles_from_nodes(attempt, having, rule.roles)
         return replace(attempt, capacity={**attempt.capacity, rule.roles: capacity})
 
     def _attempts_limiting_each_role(
-        self, attempt: _PlacementAttempt, new: Pods, rule: gangs.LabelRule
+        self, attempt: _PlacementAttempt, new_pods: Pods, rule: gangs.LabelRule
     ) -> Iterator[_PlacementAttempt]:
         """Yield placement attempts that each allow one role fewer pods on a node label value that has too many."""
-        value, most = next(iter(self._pod_limits_for_overfull_values(rule, new).items()))
+        value, most = next(iter(self._pod_limits_for_overfull_values(rule, new_pods).items()))
         having, above = (
             self._mask_nodes_with_label_values(rule, {value}),
-            self._count_pods_by_label_value(rule, new)[value] - most,
+            self._count_pods_by_label_value(rule, new_pods)[value] - most,
         )
         for role in rule.roles:
-            own = [node for name, node in new if name == role and having[node]]
+            own = [node for name, node in new_pods if name == role and having[node]]
             for fewer in dict.fromkeys((min(above, len(own)), 1)) if own else ():
                 staying, others = Counter(own[: len(own) - fewer]), having.copy()
                 others[list(staying)] = False
                 capacity = {**attempt.capacity, (role,): {**attempt.capacity.get((role,), {}), **staying}}
                 yield replace(self._exclude_roles_from_nodes(attempt, others, (role,)), capacity=capacity)
 
-    def _pod_limits_for_overfull_values(self, rule: gangs.LabelRule, new: Pods) -> dict[str, int]:
+    def _pod_limits_for_overfull_values(self, rule: gangs.LabelRule, new_pods: Pods) -> dict[str, int]:
         """Return, for each node label value with more pods than `rule` allows, how many new pods a retry may put there."""
-        added = self._count_pods_by_label_value(rule, new)
+        added = self._count_pods_by_label_value(rule, new_pods)
         before = self._build_spread_counter(rule, added)
         after, limit = (
             before.with_added_pods(added),
             before.with_pods_added_evenly(added.total()).current_pod_limit_per_domain,
         )
-        if len(new) < self.gang.size:  # The emptiest value has no more capacity.
+        if len(new_pods) < self.gang.size:  # The emptiest value has no more capacity.
             limit = min(limit, after.current_pod_limit_per_domain)
         wrong = after.domains_over_limit(added)
         above = {value: limit - before.pods[value] for value in wrong if after.pods[value] > limit}

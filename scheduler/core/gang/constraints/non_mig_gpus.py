@@ -12,17 +12,17 @@ from scheduler.core.snapshot import fleet_caches, topologies
 
 
 def variant_avoiding_mig_gpus(
-    fleet: topologies.Topology, gang: gangs.Gang, answer: placements.Placement, kept: Collection[int] = ()
+    fleet: topologies.Topology, gang: gangs.Gang, placement: placements.Placement, running_ranks: Collection[int] = ()
 ) -> gangs.Gang | None:
     """Return `gang` with MIG-enabled GPUs excluded for its whole-GPU roles.
 
-    Returns None if there is nothing to gain, because `answer` gives no such GPU to a pod outside the ranks in `kept`.
+    Returns None if there is nothing to gain, because `placement` gives no such GPU to a pod outside the ranks in `running_ranks`.
     """
     closed = _exclusions_for_mig_gpus(fleet)
     if not closed:
         return None
     whole = {role.name for role in gang.roles if role.request.kind is requests.RequestKind.WHOLE}
-    new = (grant for rank, role, grant in answer.members() if rank not in kept and role.name in whole)
+    new = (grant for rank, role, grant in placement.members() if rank not in running_ranks and role.name in whole)
     if not any(fleet.nodes[grant.node].gpus[gpu].mig_enabled for grant in new for gpu in grant.gpus):
         return None
     for name in sorted(whole):
@@ -30,37 +30,37 @@ def variant_avoiding_mig_gpus(
     return gang
 
 
-def is_as_fast_and_compact(
-    other: placements.Placement | reasons.Rejection, answer: placements.Placement, fleet: topologies.Topology
+def is_equivalent_or_better_placement(
+    candidate: placements.Placement | reasons.Rejection, baseline: placements.Placement, fleet: topologies.Topology
 ) -> TypeGuard[placements.Placement]:
-    """Return whether `other` places the same pods on the same GPU models as `answer`, at least as fast and as compactly."""
-    if isinstance(other, reasons.Rejection):
+    """Return whether `candidate` places the same pods on the same GPU models as `baseline`, at least as fast and as compactly."""
+    if isinstance(candidate, reasons.Rejection):
         return False
-    if len(other.grants) != len(answer.grants) or other.choices != answer.choices:
+    if len(candidate.grants) != len(baseline.grants) or candidate.choices != baseline.choices:
         return False
     own, before = (
         {fleet.nodes[grant.node].gpus[gpu].model.name for grant in each.grants for gpu in grant.gpus}
-        for each in (other, answer)
+        for each in (candidate, baseline)
     )
     near = all(
         map(
             operator.ge,
-            _smallest_enclosing_levels(fleet, answer.gang, other),
-            _smallest_enclosing_levels(fleet, answer.gang, answer),
+            _smallest_enclosing_levels(fleet, baseline.gang, candidate),
+            _smallest_enclosing_levels(fleet, baseline.gang, baseline),
             strict=False,
         )
     )
-    return own == before and near and other.has_links_as_good_as(answer)
+    return own == before and near and candidate.has_links_as_good_as(baseline)
 
 
 def _smallest_enclosing_levels(
-    fleet: topologies.Topology, gang: gangs.Gang, answer: placements.Placement
+    fleet: topologies.Topology, gang: gangs.Gang, placement: placements.Placement
 ) -> Iterator[int]:
     """Yield the level index of the smallest domain that contains the whole gang, then the same for each role."""
     nodes = defaultdict(list)
-    for (_, role, _), grant in zip(gang.pods_in_rank_order(), answer.grants, strict=False):
+    for (_, role, _), grant in zip(gang.pods_in_rank_order(), placement.grants, strict=False):
         nodes[role.name].append(grant.node)
-    for own in (answer.nodes, *nodes.values()):
+    for own in (placement.nodes, *nodes.values()):
         yield int(fleet.tree.level[domain_capacity.smallest_common_domain(fleet.tree, min(own), max(own))])
 
 

@@ -45,18 +45,18 @@ class View(Protocol):
     def ledger(self) -> quotas.Ledger: ...
 
 
-def place_preferring_one_model(state: View, gang: gangs.Gang, attempt: Callable[[gangs.Gang], Answer]) -> Answer:
-    """Place a gang by calling `attempt`. If the result mixes GPU models, retry on each single model, fastest first.
+def place_preferring_one_gpu_model(state: View, gang: gangs.Gang, place_gang: Callable[[gangs.Gang], Answer]) -> Answer:
+    """Place a gang by calling `place_gang`. If the result mixes GPU models, retry on each single model, fastest first.
 
     The mixed placement is returned if no single model has enough capacity.
     """
-    answer = attempt(gang)
+    answer = place_gang(gang)
     if isinstance(answer, reasons.Rejection) or not unwanted_model_mix(state, answer):
         return answer
     return next(
         (
             each
-            for each in map(attempt, single_model_variants(state.scoring, gang))
+            for each in map(place_gang, single_model_variants(state.scoring, gang))
             if isinstance(each, placements.Placement)
         ),
         answer,
@@ -64,12 +64,12 @@ def place_preferring_one_model(state: View, gang: gangs.Gang, attempt: Callable[
 
 
 def place_missing_pods_preferring_same_model(
-    state: View, gang: gangs.Gang, kept: RunningGrants, attempt: Callable[[gangs.Gang], Answer]
+    state: View, gang: gangs.Gang, running_grants: RunningGrants, place_gang: Callable[[gangs.Gang], Answer]
 ) -> Answer:
-    """Place the missing pods of a running gang with `attempt`, on the model of its `kept` pods if that has capacity."""
-    first, wants_one = attempt(gang), prefers_one_model(state.config, state.scoring.topology, gang)
+    """Place a running gang's missing pods with `place_gang`, on its running pods' GPU model if they fit."""
+    first, wants_one = place_gang(gang), prefers_one_gpu_model(state.config, state.scoring.topology, gang)
     if wants_one and isinstance(first, placements.Placement) and models_mixed_within_role(state.scoring, first):
-        other = attempt(_restrict_to_running_pods_model(state.scoring, gang, kept))
+        other = place_gang(_restrict_to_running_pods_model(state.scoring, gang, running_grants))
         if isinstance(other, placements.Placement) and len(other.grants) == len(first.grants):
             return replace(other, gang=first.gang)
     return first
@@ -121,8 +121,13 @@ def build_one_model_wait_rejection(
     return reasons.Rejection(entry.gang.name, reasons.Reason.SLOW, placement.level, causes=(cause,))
 
 
-def prefers_one_model(config: queue_config.QueueConfig, fleet: topologies.Topology, gang: gangs.Gang) -> bool:
-    """Return whether a gang prefers a single GPU model. A service does not: a quick start matters more than its speed."""
+def prefers_one_gpu_model(config: queue_config.QueueConfig, fleet: topologies.Topology, gang: gangs.Gang) -> bool:
+    """Return whether a gang prefers to have all its pods on a single GPU model.
+
+    It does if its pods communicate, it has not accepted a mix, the cluster has several models, and the
+    configuration allows waiting for a faster placement. A service never does: a quick start matters more than
+    its speed.
+    """
     is_exempt = gang.mixes_models or gang.serves or not gang.communicates
     return config.may_wait_for_faster_placement and not is_exempt and len(model_prices.gpu_model_names(fleet)) > 1
 
@@ -130,9 +135,12 @@ def prefers_one_model(config: queue_config.QueueConfig, fleet: topologies.Topolo
 def should_wait_for_one_model(config: queue_config.QueueConfig, fleet: topologies.Topology, gang: gangs.Gang) -> bool:
     """Return whether a gang waits for a single GPU model instead of starting on a mix.
 
-    An elastic gang, or one whose position in the queue is fixed, takes whatever is free.
+    It does if it `prefers_one_gpu_model` and has several pods. But an elastic gang, or one whose position in the
+    queue is fixed, takes whatever is free.
     """
-    return gang.min_pods_to_start == gang.size > 1 and not gang.keeps_order and prefers_one_model(config, fleet, gang)
+    return (
+        gang.min_pods_to_start == gang.size > 1 and not gang.keeps_order and prefers_one_gpu_model(config, fleet, gang)
+    )
 
 
 def models_mixed_within_role(score: scorings.Scoring, placement: placements.Placement) -> tuple[str, ...]:
@@ -174,14 +182,16 @@ def single_model_variants(score: scorings.Scoring, gang: gangs.Gang) -> Iterator
         yield variant
 
 
-def _restrict_to_running_pods_model(score: scorings.Scoring, gang: gangs.Gang, kept: RunningGrants) -> gangs.Gang:
-    """Restrict each role of a running gang to the model of its `kept` pods, if those have only one."""
+def _restrict_to_running_pods_model(
+    score: scorings.Scoring, gang: gangs.Gang, running_grants: RunningGrants
+) -> gangs.Gang:
+    """Return `gang` with each role restricted to the GPU model of its running pods, if those have only one."""
     model, restricted = _model_index_of_each_node(score.topology), gang
     for roles in _group_roles_by_usable_models(score, gang).values():
         used = {
-            int(model[kept[rank].node])
+            int(model[running_grants[rank].node])
             for rank, role, _ in gang.pods_in_rank_order()
-            if rank in kept and role.name in roles
+            if rank in running_grants and role.name in roles
         }
         for role in roles if len(used) == 1 else ():
             restricted = gangs.with_excluded_domains(restricted, _nodes_with_other_models(score.topology, *used), role)
@@ -204,7 +214,7 @@ def _group_roles_by_usable_models(score: scorings.Scoring, gang: gangs.Gang) -> 
     empty, model = node_capacity.empty_cluster_snapshot(score.topology), _model_index_of_each_node(score.topology)
     usable = {
         role: frozenset(
-            model[node_capacity.max_pods_over_alternatives(empty, role.request, score.compile_request) > 0].tolist()
+            model[node_capacity.pod_count_upper_bound_by_node(empty, role.request, score.compile_request) > 0].tolist()
         )
         for role in refusals.without_transient_constraints(gang).roles
         if role.request.kind is requests.RequestKind.WHOLE and not role.request.alternatives

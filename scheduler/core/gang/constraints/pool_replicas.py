@@ -85,7 +85,7 @@ class PastReplicas:
         replica = placed.gang.replica
         if replica is None:
             return
-        new = locations_of_stopping_replica(placed, fleet, now)
+        new = nodes_and_gpus_of_replica(placed, fleet, now)
         same = {(place.node, place.gpus) for place in new}
         before = self._places.pop((replica.pool_or_service_name, replica.stage), ())
         others = (place for place in before if (place.node, place.gpus) not in same)
@@ -126,7 +126,7 @@ def is_exempt_from_preemption(
     return replica is not None and replica.warm > 0 and placed.gang.name in preemption_exempt_replicas(placed_gangs)
 
 
-def locations_of_stopping_replica(
+def nodes_and_gpus_of_replica(
     placed: gang_allocations.PlacedGang, fleet: topologies.Topology, now: float
 ) -> tuple[PastLocation, ...]:
     """Return the nodes and GPUs of a replica that stops now."""
@@ -156,24 +156,33 @@ class ModelLocations(NamedTuple):
 def improve_replica_placement(
     search: searches.PlacementSearch,
     gang: gangs.Gang,
-    answer: placements.Placement,
-    known: ModelLocations,
+    placement: placements.Placement,
+    model_locations: ModelLocations,
     place: Placer,
 ) -> placements.Placement:
-    """Return a placement from `place` that meets more of a replica's preferences than `answer`, or else `answer`."""
-    if gang.replica is None or not (known.peers or known.past or gang.replica.image_nodes):
-        return answer
-    fleet, past, others = search.snapshot.topology, known.past, _group_related_replicas(known.peers, gang.replica)
+    """Return a placement of an inference replica that meets more of its preferences, or else `placement`.
+
+    The preferences are, in order: redundancy of its service, closeness to the replicas that it works with, an
+    even spread, and a node that has its model or image cached. A new placement comes from `place`, and must
+    have links that are as good. The result describes the preferences that it meets.
+    """
+    if gang.replica is None or not (model_locations.peers or model_locations.past or gang.replica.image_nodes):
+        return placement
+    fleet, past, others = (
+        search.snapshot.topology,
+        model_locations.past,
+        _group_related_replicas(model_locations.peers, gang.replica),
+    )
     free = (
         node_capacity.count_fitting_pods_by_node(search.snapshot, search.score.compile_request(gang.roles[0].request))
         > 0
     )
     spread = _score_nodes_by_replica_preferences(search, gang, others, free)
     whole = spread * (LOADED + 1) + _score_nodes_by_model_cache(
-        search.snapshot, gang, known, _idle_nodes_no_better_than_used(search.snapshot, free, spread)
+        search.snapshot, gang, model_locations, _idle_nodes_no_better_than_used(search.snapshot, free, spread)
     )
-    reached = min(int(whole[grant.node]) for grant in answer.grants)
-    if reached % (LOADED + 1) == LOADED and not _did_all_gpus_run_model(fleet, answer, past):
+    reached = min(int(whole[grant.node]) for grant in placement.grants)
+    if reached % (LOADED + 1) == LOADED and not _did_all_gpus_run_model(fleet, placement, past):
         reached -= 1
     for grade in np.unique(whole[free & (whole > reached)])[::-1][:MAX_NODE_SETS_TRIED]:
         closed = [*_largest_domains_outside_mask(fleet.tree, whole >= grade)]
@@ -182,24 +191,24 @@ def improve_replica_placement(
         better = place(gangs.with_excluded_domains(gang, closed))
         if (
             isinstance(better, placements.Placement)
-            and len(better.grants) == len(answer.grants)
-            and better.has_links_as_good_as(answer)
+            and len(better.grants) == len(placement.grants)
+            and better.has_links_as_good_as(placement)
         ):
-            answer = better
+            placement = better
             break
-    return replace(answer, wish=", ".join(_describe_met_preferences(fleet, gang.replica, answer, others, past)))
+    return replace(placement, wish=", ".join(_describe_met_preferences(fleet, gang.replica, placement, others, past)))
 
 
-def prefer_partly_used_node(
-    search: searches.PlacementSearch, gang: gangs.Gang, answer: placements.Placement, place: Placer
+def place_again_on_partly_used_node(
+    search: searches.PlacementSearch, gang: gangs.Gang, placement: placements.Placement, place: Placer
 ) -> placements.Placement:
-    """Move a single pod from an idle node to a partly used node of the same type, if its links are as good there.
+    """Place a single pod on a partly used node, not an idle one of the same type, if its links are as good.
 
-    Otherwise return `answer`. This keeps whole nodes free for larger requests.
+    Otherwise return `placement`. This keeps whole nodes free for larger requests.
     """
-    snapshot, fleet, row = search.snapshot, search.snapshot.topology, answer.grants[0].node
+    snapshot, fleet, row = search.snapshot, search.snapshot.topology, placement.grants[0].node
     if gang.size > 1 or not 0 < gang.gpus < fleet.gpus[row] or snapshot.free_mask[row] != fleet.all_gpus[row]:
-        return answer
+        return placement
     fits = node_capacity.count_fitting_pods_by_node(snapshot, search.score.compile_request(gang.roles[0].request)) > 0
     used = fits & ~_mask_idle_nodes(snapshot) & (fleet.shape == fleet.shape[row])
     other = (
@@ -207,25 +216,27 @@ def prefer_partly_used_node(
         if used.any()
         else None
     )
-    if not isinstance(other, placements.Placement) or other.bandwidth_mb_s < answer.bandwidth_mb_s:
-        return answer
+    if not isinstance(other, placements.Placement) or other.bandwidth_mb_s < placement.bandwidth_mb_s:
+        return placement
     # An idle node is worth more to services than one socket for the GPUs, but less than a close NIC.
-    has_nics = bool(answer.grants[0].nic_mask)
+    has_nics = bool(placement.grants[0].nic_mask)
     is_farther = has_nics and localities.gpu_milli_lost_to_distance(
         fleet, other.grants
-    ) > localities.gpu_milli_lost_to_distance(fleet, answer.grants)
-    return answer if is_farther else other
+    ) > localities.gpu_milli_lost_to_distance(fleet, placement.grants)
+    return placement if is_farther else other
 
 
 def domains_that_reduce_redundancy(
-    tree: trees.CompiledTree, nodes: Sequence[int], siblings: Sequence[Peer]
+    tree: trees.CompiledTree, current_nodes: Sequence[int], other_replicas: Sequence[Peer]
 ) -> list[str]:
-    """Return the domains to which a replica on `nodes` cannot move without making its service less redundant."""
-    levels = _score_nodes_by_redundancy(tree, _build_replica_group(siblings))
-    return [*_largest_domains_outside_mask(tree, levels >= levels[list(nodes)].min())]
+    """Return the domains to which a replica on `current_nodes` cannot move without making its service less redundant."""
+    levels = _score_nodes_by_redundancy(tree, _build_replica_group(other_replicas))
+    return [*_largest_domains_outside_mask(tree, levels >= levels[list(current_nodes)].min())]
 
 
-def redundancy_scores(tree: trees.CompiledTree, placement: placements.Placement, peers: Sequence[Peer]) -> list[int]:
+def redundancy_after_rollout_and_now(
+    tree: trees.CompiledTree, placement: placements.Placement, peers: Sequence[Peer]
+) -> list[int]:
     """Score a service's redundancy with one more replica at `placement`: after its rollout, and now. Higher is better.
 
     A score is the number of topology levels at which another replica runs outside the new replica's domain. The result
@@ -301,27 +312,32 @@ def _group_related_replicas(peers: Iterable[Peer], replica: gangs.Replica) -> _R
 
 
 def _score_nodes_by_replica_preferences(
-    search: searches.PlacementSearch, gang: gangs.Gang, others: _RelatedReplicas, free: NDArray[np.bool_]
+    search: searches.PlacementSearch,
+    gang: gangs.Gang,
+    related_replicas: _RelatedReplicas,
+    nodes_with_capacity: NDArray[np.bool_],
 ) -> Ints:
     """Score each node for a new replica by the topology preferences. Higher is better.
 
     The service's redundancy counts first, then closeness to the replicas that it works with, then an even spread.
     """
     tree, none = search.topology_tree, np.zeros(len(search.snapshot.topology.nodes), dtype=np.int64)
-    begins_pair = len(others.rivals) == len(others.partners) and bool(gang.replica and gang.replica.stage != DECODE)
+    begins_pair = len(related_replicas.rivals) == len(related_replicas.partners) and bool(
+        gang.replica and gang.replica.stage != DECODE
+    )
     near = (
-        _score_nodes_by_partner_closeness(tree, others.rivals, others.partners, begins_pair)
-        if others.partners
+        _score_nodes_by_partner_closeness(tree, related_replicas.rivals, related_replicas.partners, begins_pair)
+        if related_replicas.partners
         else none
     )
-    if not (others.own and gang.replica and gang.replica.spread):
+    if not (related_replicas.own and gang.replica and gang.replica.spread):
         return near
     levels = len(tree.levels)
-    first = _score_nodes_by_redundancy(tree, others.siblings) * (int(near.max()) + 1) + near
-    score = (first << levels) + _score_nodes_by_even_spread(search, gang, others.own)
+    first = _score_nodes_by_redundancy(tree, related_replicas.siblings) * (int(near.max()) + 1) + near
+    score = (first << levels) + _score_nodes_by_even_spread(search, gang, related_replicas.own)
     zone = next((level for level in range(levels) if _is_zone_level(tree, level)), 0)
-    spared = _idle_nodes_no_better_than_used(search.snapshot, free, score >> (levels - 1 - zone))
-    on_used = score[free & ~_mask_idle_nodes(search.snapshot)].max(initial=0)
+    spared = _idle_nodes_no_better_than_used(search.snapshot, nodes_with_capacity, score >> (levels - 1 - zone))
+    on_used = score[nodes_with_capacity & ~_mask_idle_nodes(search.snapshot)].max(initial=0)
     return np.where(spared, np.minimum(score, on_used), score)
 
 
@@ -334,27 +350,30 @@ def _score_nodes_by_redundancy(tree: trees.CompiledTree, siblings: _ReplicaGroup
 
 
 def _score_nodes_by_partner_closeness(
-    tree: trees.CompiledTree, rivals: _ReplicaGroup, partners: _ReplicaGroup, begins_pair: bool
+    tree: trees.CompiledTree,
+    same_stage_replicas: _ReplicaGroup,
+    other_stage_replicas: _ReplicaGroup,
+    starts_new_pair: bool,
 ) -> Ints:
     """Score each node for a new inference replica by its closeness to the replicas that it works with.
 
-    For a decode replica, `partners` are the prefill replicas, and `rivals` the other decode replicas that use them. The
-    finest level at which the node's domain has more `partners` than `rivals` counts first. Then comes the finest level
+    For a decode replica, `other_stage_replicas` are the prefill replicas, and `same_stage_replicas` the other decode replicas that use them. The
+    finest level at which the node's domain has more `other_stage_replicas` than `same_stage_replicas` counts first. Then comes the finest level
     above the node at which it has any partner, so that surplus replicas still spread over the nodes of a rack. For
-    a replica that `begins_pair`, a zone without partners is as good as a rack with one.
+    a replica that `starts_new_pair`, a zone without partners is as good as a rack with one.
     """
     levels = len(tree.levels)
     outnumbered, accompanied = np.zeros((2, tree.ancestor.shape[1]), dtype=np.int64)
     for level in range(1, levels):
         theirs, ours = (
-            partners.count_domain_replicas_per_node(tree, level),
-            rivals.count_domain_replicas_per_node(tree, level),
+            other_stage_replicas.count_domain_replicas_per_node(tree, level),
+            same_stage_replicas.count_domain_replicas_per_node(tree, level),
         )
         outnumbered[theirs > ours] = level
         if level < levels - 1:
             accompanied[theirs > 0] = level
-    for zone in (level for level in range(1, levels) if begins_pair and _is_zone_level(tree, level)):
-        accompanied[partners.count_domain_replicas_per_node(tree, zone) == 0] = accompanied.max()
+    for zone in (level for level in range(1, levels) if starts_new_pair and _is_zone_level(tree, level)):
+        accompanied[other_stage_replicas.count_domain_replicas_per_node(tree, zone) == 0] = accompanied.max()
     return np.asarray(outnumbered * levels + accompanied)
 
 
@@ -362,8 +381,10 @@ def _is_zone_level(tree: trees.CompiledTree, level: int) -> bool:
     return tree.levels[level].rpartition("/")[2] == ZONE
 
 
-def _score_nodes_by_even_spread(search: searches.PlacementSearch, gang: gangs.Gang, own: _ReplicaGroup) -> Ints:
-    """Score each node by whether its domains have less than an even share of the replicas in `own`.
+def _score_nodes_by_even_spread(
+    search: searches.PlacementSearch, gang: gangs.Gang, same_stage_replicas: _ReplicaGroup
+) -> Ints:
+    """Score each node by whether its domains have less than an even share of the replicas in `same_stage_replicas`.
 
     Each level at which that holds sets one bit of the score. The coarsest level has the highest bit.
     """
@@ -372,8 +393,8 @@ def _score_nodes_by_even_spread(search: searches.PlacementSearch, gang: gangs.Ga
     for level in range(1, len(tree.levels)):
         domains = int((np.bincount(tree.ancestor[level][able] + 1)[1:] > 0).sum())
         parts = min(MIN_DOMAINS_PER_STAGE, max(1, domains))
-        most = -(-(len(own) + 1) // parts)
-        apart = apart * 2 + (own.count_domain_replicas_per_node(tree, level) < most)
+        most = -(-(len(same_stage_replicas) + 1) // parts)
+        apart = apart * 2 + (same_stage_replicas.count_domain_replicas_per_node(tree, level) < most)
     return apart
 
 
@@ -382,32 +403,37 @@ def _mask_idle_nodes(snapshot: snapshots.Snapshot) -> NDArray[np.bool_]:
 
 
 def _idle_nodes_no_better_than_used(
-    snapshot: snapshots.Snapshot, free: NDArray[np.bool_], spread: Ints
+    snapshot: snapshots.Snapshot, nodes_with_capacity: NDArray[np.bool_], spread_scores: Ints
 ) -> NDArray[np.bool_]:
-    """Return a mask of the idle nodes that a replica does not need, because a used node has as good a `spread` score."""
+    """Return a mask of the idle nodes that a replica does not need, because a used node has as good a `spread_scores` score."""
     idle = _mask_idle_nodes(snapshot)
-    return np.asarray(idle & (spread <= spread[free & ~idle].max(initial=-1)))
+    return np.asarray(idle & (spread_scores <= spread_scores[nodes_with_capacity & ~idle].max(initial=-1)))
 
 
 def _score_nodes_by_model_cache(
-    snapshot: snapshots.Snapshot, gang: gangs.Gang, known: ModelLocations, spared: NDArray[np.bool_]
+    snapshot: snapshots.Snapshot,
+    gang: gangs.Gang,
+    model_locations: ModelLocations,
+    idle_nodes_to_keep_free: NDArray[np.bool_],
 ) -> Ints:
     """Score each node by how much of the replica's ML model it probably still has. Higher is better.
 
     The score is `LOADED` if the GPUs that last ran the model are free and match the request, `CACHED` if the node
-    runs or ran the model or has its image, and otherwise 0. `spared` marks idle nodes that should stay free. They
+    runs or ran the model or has its image, and otherwise 0. `idle_nodes_to_keep_free` marks idle nodes that should stay free. They
     score only for a replacement, or in a pool, whose servers may sleep on their GPUs.
     """
     fleet, asked, replica = snapshot.topology, gang.roles[0].request, gang.replica
     assert replica is not None
     loaded = np.zeros(len(fleet.nodes), dtype=np.int64)
     loaded[[fleet.row[node] for node in replica.image_nodes if node in fleet.row]] = CACHED
-    loaded[spared] = 0
+    loaded[idle_nodes_to_keep_free] = 0
     if replica.spread:  # Otherwise the pods have their own spread constraints.
-        loaded[[node for each in known.peers if each.replica.stage == replica.stage for node in each.nodes]] = CACHED
-    for place in known.past:
-        row, returns = fleet.row.get(place.node), bool(replica.pool) or known.now - place.until < RESTART_S
-        if row is not None and (returns or not spared[row]):
+        loaded[
+            [node for each in model_locations.peers if each.replica.stage == replica.stage for node in each.nodes]
+        ] = CACHED
+    for place in model_locations.past:
+        row, returns = fleet.row.get(place.node), bool(replica.pool) or model_locations.now - place.until < RESTART_S
+        if row is not None and (returns or not idle_nodes_to_keep_free[row]):
             gpus = [gpu.index for gpu in fleet.nodes[row].gpus if gpu.name in place.gpus]
             same = asked.kind is requests.RequestKind.WHOLE and len(gpus) == asked.gpus
             free = returns and same and all(snapshot.is_gpu_free(row, gpu) for gpu in gpus)
@@ -415,10 +441,12 @@ def _score_nodes_by_model_cache(
     return loaded
 
 
-def _exclusions_for_gpus_without_model(fleet: topologies.Topology, past: Iterable[PastLocation]) -> Iterator[str]:
+def _exclusions_for_gpus_without_model(
+    fleet: topologies.Topology, past_locations: Iterable[PastLocation]
+) -> Iterator[str]:
     """Yield exclusions for the GPUs that did not serve an inference replica's model, on each node that did."""
     gpus: dict[str, frozenset[str]] = {}
-    for place in past:
+    for place in past_locations:
         gpus[place.node] = gpus.get(place.node, frozenset()) | place.gpus
     for node, names in gpus.items():
         row = fleet.row.get(node)
@@ -428,11 +456,11 @@ def _exclusions_for_gpus_without_model(fleet: topologies.Topology, past: Iterabl
 
 
 def _did_all_gpus_run_model(
-    fleet: topologies.Topology, answer: placements.Placement, past: Sequence[PastLocation]
+    fleet: topologies.Topology, placement: placements.Placement, past_locations: Sequence[PastLocation]
 ) -> bool:
     """Return whether every GPU of the placement ran the replica's model before."""
-    had = {(place.node, gpu) for place in past for gpu in place.gpus}
-    own = [_location_of_grant(fleet, grant, 0.0) for grant in answer.grants]
+    had = {(place.node, gpu) for place in past_locations for gpu in place.gpus}
+    own = [_location_of_grant(fleet, grant, 0.0) for grant in placement.grants]
     return all((place.node, gpu) in had for place in own for gpu in place.gpus)
 
 
@@ -447,12 +475,12 @@ def _largest_domains_outside_mask(tree: trees.CompiledTree, open_nodes: NDArray[
 def _describe_met_preferences(
     fleet: topologies.Topology,
     replica: gangs.Replica,
-    answer: placements.Placement,
+    placement: placements.Placement,
     replicas: _RelatedReplicas,
-    past: Sequence[PastLocation],
+    past_locations: Sequence[PastLocation],
 ) -> Iterator[str]:
     """Yield phrases for users that describe which of a replica's preferences its placement meets."""
-    tree, node = fleet.tree, answer.grants[0].node
+    tree, node = fleet.tree, placement.grants[0].node
     own, partners = replicas.own, replicas.partners
     for level in range(len(tree.levels) - 1, 0, -1) if partners else ():
         domain = int(tree.ancestor[level][node])
@@ -466,8 +494,8 @@ def _describe_met_preferences(
         level = next((at for at in range(1, len(tree.levels)) if len(tree.domains_at_level(at)) > 1), 0)
         beside = int(own.count_domain_replicas_per_node(tree, level)[node])
         yield f"{_describe_domain_of_node(tree, level, node)} has {beside or 'none'} of the service's other replicas"
-    if any(answer.grants[0].mask and place.node == fleet.nodes[node].name for place in past):
-        yield f"its model ran on {'these GPUs' if _did_all_gpus_run_model(fleet, answer, past) else 'this node'} before"
+    if any(placement.grants[0].mask and place.node == fleet.nodes[node].name for place in past_locations):
+        yield f"its model ran on {'these GPUs' if _did_all_gpus_run_model(fleet, placement, past_locations) else 'this node'} before"
     elif replica.spread and node in own.nodes:
         yield "its model already runs on this node"
     elif fleet.nodes[node].name in replica.image_nodes:

@@ -107,29 +107,36 @@ def place_missing_pods(
     return replace(placement, choices=picked, policy=policy)
 
 
-def build_gang_of_missing_pods(fleet: topologies.Topology, gang: gangs.Gang, kept: RunningGrants) -> gangs.Gang:
+def build_gang_of_missing_pods(
+    fleet: topologies.Topology, gang: gangs.Gang, running_grants: RunningGrants
+) -> gangs.Gang:
     """Return a running gang's missing pods as a separate gang, restricted to the domains that required levels impose.
 
     All other constraints between them and the running pods are dropped. So the result fits wherever
     `place_missing_pods` succeeds, and maybe elsewhere too.
     """
-    tree, new = fleet.tree, gangs.subset_by_ranks(gang, set(range(gang.size)) - kept.keys())
+    tree, new = fleet.tree, gangs.subset_by_ranks(gang, set(range(gang.size)) - running_grants.keys())
     roles = tuple(replace(role, segment=None) for role in new.roles)
     new = replace(new, roles=roles, min_member=0, balances=(), roles_apart=(), label_rules=(), companions=None)
-    tied = [(role.name, role.constraint.required, _nodes_of_role(gang, role, kept)) for role in gang.roles]
-    for role, required, nodes in ("", gang.constraint.required, [grant.node for grant in kept.values()]), *tied:
+    tied = [(role.name, role.constraint.required, _nodes_of_role(gang, role, running_grants)) for role in gang.roles]
+    for role, required, nodes in (
+        ("", gang.constraint.required, [grant.node for grant in running_grants.values()]),
+        *tied,
+    ):
         if nodes and (level := tree.level_index(required)):
             others = (vertex for vertex in tree.domains_at_level(level) if vertex != tree.ancestor[level][nodes[0]])
             new = gangs.with_excluded_domains(new, (tree.names[vertex] for vertex in others), role)
     return new
 
 
-def alternatives_chosen_for_running_pods(before: placements.Placement, kept: RunningGrants) -> dict[int, int]:
-    """Return the index of the request alternative that each pod in `kept` got in `before`, by its new rank."""
-    if not before.choices:
+def alternatives_chosen_for_running_pods(
+    previous_placement: placements.Placement, running_grants: RunningGrants
+) -> dict[int, int]:
+    """Return, by each running pod's new rank, the index of the request alternative in `previous_placement`."""
+    if not previous_placement.choices:
         return {}
-    picks = {id(grant): pick for grant, pick in zip(before.grants, before.choices, strict=True)}
-    return {rank: picks[id(grant)] for rank, grant in kept.items() if id(grant) in picks}
+    picks = {id(grant): pick for grant, pick in zip(previous_placement.grants, previous_placement.choices, strict=True)}
+    return {rank: picks[id(grant)] for rank, grant in running_grants.items() if id(grant) in picks}
 
 
 def build_placement_from_grants(
@@ -163,13 +170,13 @@ def allocate_all_or_describe_conflict(snapshot: snapshots.Snapshot, grants: Sequ
     return ""
 
 
-def _group_missing_pods(gang: gangs.Gang, kept: RunningGrants) -> Iterator[_MissingPodGroup]:
+def _group_missing_pods(gang: gangs.Gang, running_grants: RunningGrants) -> Iterator[_MissingPodGroup]:
     """Split a gang's missing pods into search groups: entirely missing co-located roles first, then the rest by rank."""
     first, lost = 0, set[str]()
     for roles in gang.colocated_role_groups:
         own = {role.name for role in roles}
         missing, mates = _split_missing_and_running_ranks(
-            [rank for rank, role, _ in gang.pods_in_rank_order() if role.name in own], kept
+            [rank for rank, role, _ in gang.pods_in_rank_order() if role.name in own], running_grants
         )
         if not mates and not any(role.places for role in roles):
             lost |= own
@@ -178,7 +185,7 @@ def _group_missing_pods(gang: gangs.Gang, kept: RunningGrants) -> Iterator[_Miss
         ranks = range(first, first + (0 if role.name in lost else role.count))
         sizes = [rule.size for rule in gang.label_rules if rule.kind == "segments" and role.name in rule.roles]
         segment_of = {rank: [(rank - first) // size for size in sizes] for rank in ranks}
-        for group in _group_missing_pods_of_role(role, ranks, kept):
+        for group in _group_missing_pods_of_role(role, ranks, running_grants):
             for _, same in itertools.groupby(group.ranks, segment_of.__getitem__):
                 part = tuple(same)
                 yield replace(group, ranks=part, places=role.pinned_domains_of_pods(rank - first for rank in part))
@@ -186,13 +193,13 @@ def _group_missing_pods(gang: gangs.Gang, kept: RunningGrants) -> Iterator[_Miss
 
 
 def _group_missing_pods_of_role(
-    role: gangs.Role, ranks: Sequence[int], kept: RunningGrants
+    role: gangs.Role, ranks: Sequence[int], running_grants: RunningGrants
 ) -> Iterator[_MissingPodGroup]:
     """Split a role's missing pods into groups that are each placed in one search."""
     if role.segment:
-        yield from _group_missing_pods_by_segment(_MissingPodGroup(role, tuple(ranks)), role.segment, kept)
+        yield from _group_missing_pods_by_segment(_MissingPodGroup(role, tuple(ranks)), role.segment, running_grants)
         return
-    missing, mates = _split_missing_and_running_ranks(ranks, kept)
+    missing, mates = _split_missing_and_running_ranks(ranks, running_grants)
     if role.request.caps or (role.spread and mates):
         # These limits count running pods too, so the missing pods are placed one at a time.
         for rank in missing:
@@ -202,29 +209,31 @@ def _group_missing_pods_of_role(
 
 
 def _group_missing_pods_by_segment(
-    around: _MissingPodGroup, segment: gangs.Segment, kept: RunningGrants
+    enclosing_group: _MissingPodGroup, segment: gangs.Segment, running_grants: RunningGrants
 ) -> Iterator[_MissingPodGroup]:
-    """Yield the missing pods of each segment within `around` as a group to place together, including nested segments.
+    """Yield the missing pods of each segment within `enclosing_group` as a group to place together, including nested segments.
 
     A segment is a group of consecutive pods of a role that must share one domain.
     """
-    for start in range(0, len(around.ranks), segment.size):
-        ranks = around.ranks[start : start + segment.size]
-        missing, mates = _split_missing_and_running_ranks(ranks, kept)
-        beside = replace(around, ranks=ranks, mates=mates, beside=(*around.beside, segment.level))
+    for start in range(0, len(enclosing_group.ranks), segment.size):
+        ranks = enclosing_group.ranks[start : start + segment.size]
+        missing, mates = _split_missing_and_running_ranks(ranks, running_grants)
+        beside = replace(enclosing_group, ranks=ranks, mates=mates, beside=(*enclosing_group.beside, segment.level))
         if missing and not mates:
-            yield replace(around, ranks=ranks, together=segment.level, segment=segment.inner)
+            yield replace(enclosing_group, ranks=ranks, together=segment.level, segment=segment.inner)
         elif missing and segment.inner:
-            yield from _group_missing_pods_by_segment(beside, segment.inner, kept)
+            yield from _group_missing_pods_by_segment(beside, segment.inner, running_grants)
         elif missing:
             yield replace(beside, ranks=missing)
 
 
 def _split_missing_and_running_ranks(
-    ranks: Sequence[int], kept: RunningGrants
+    ranks: Sequence[int], running_grants: RunningGrants
 ) -> tuple[tuple[int, ...], tuple[int, ...]]:
     """Return the ranks that are missing and those that run."""
-    return tuple(rank for rank in ranks if rank not in kept), tuple(rank for rank in ranks if rank in kept)
+    return tuple(rank for rank in ranks if rank not in running_grants), tuple(
+        rank for rank in ranks if rank in running_grants
+    )
 
 
 def _place_group_near_running_pods(
@@ -269,24 +278,29 @@ def _place_group_near_running_pods(
 
 
 def _prefer_nics_of_running_pods(
-    search: searches.PlacementSearch, answer: placements.Placement, rails: int, running: Sequence[tuple[str, int]]
+    search: searches.PlacementSearch,
+    placement: placements.Placement,
+    running_nic_mask: int,
+    running_pods: Sequence[tuple[str, int]],
 ) -> placements.Placement:
     """Place new pods again on the NICs that their role's running pods use, and return the better of both placements.
 
-    `rails` is the bitmask of those NICs. The better placement is the one that loses less through poor NIC locality.
+    `running_nic_mask` is the bitmask of those NICs. The better placement is the one that loses less through poor NIC locality.
     """
-    if not rails or not any(grant.nic_mask & ~rails for grant in answer.grants):
-        return answer
+    if not running_nic_mask or not any(grant.nic_mask & ~running_nic_mask for grant in placement.grants):
+        return placement
     fleet, narrowed = search.snapshot.topology, search.snapshot.copy()
-    narrowed.nic_mask &= rails
-    other = label_values.place_under_label_rules(search.with_snapshot(narrowed), answer.gang, running=running)
+    narrowed.nic_mask &= running_nic_mask
+    other = label_values.place_under_label_rules(search.with_snapshot(narrowed), placement.gang, running=running_pods)
     if (
         isinstance(other, reasons.Rejection)
-        or other.choices != answer.choices
-        or not other.has_links_as_good_as(answer)
+        or other.choices != placement.choices
+        or not other.has_links_as_good_as(placement)
     ):
-        return answer
-    return min(answer, other, key=lambda each: localities.gpu_milli_lost_to_distance(fleet, each.grants, rails))
+        return placement
+    return min(
+        placement, other, key=lambda each: localities.gpu_milli_lost_to_distance(fleet, each.grants, running_nic_mask)
+    )
 
 
 def _label_rules_for_group(
@@ -358,7 +372,7 @@ def _colocated_nodes_and_required_level(
     group = next((roles for roles in gang.colocated_role_groups if role.name in [other.name for other in roles]), ())
     own = {other.name for other in group}
     nodes = [grants[rank].node for rank, other, _ in gang.pods_at_ranks(grants) if other.name in own]
-    return nodes, domain_capacity.constraint_of_role_group(tree, group).required if nodes else ""
+    return nodes, domain_capacity.coarsest_constraint_of_roles(tree, group).required if nodes else ""
 
 
 def _finest_level(tree: trees.CompiledTree, levels: Iterable[str]) -> str:

@@ -44,9 +44,9 @@ def place_under_all_hard_rules(
             gang,
             lambda free, variant: place_under_all_hard_rules(free, replace(variant, label_rules=()), others, quick),
         )
-    answer, exhausted = _search_with_roles_apart(search, gang, others, pins_first_role=quick)
+    answer, exhausted = _place_roles_apart_within_limit(search, gang, others, pins_first_role=quick)
     if exhausted:
-        second, _ = _search_with_roles_apart(search, gang, others, pins_first_role=not quick)
+        second, _ = _place_roles_apart_within_limit(search, gang, others, pins_first_role=not quick)
         return second if isinstance(second, placements.Placement) else answer
     return answer
 
@@ -58,16 +58,16 @@ def place_ignoring_other_gangs(search: searches.PlacementSearch, gang: gangs.Gan
     return place_under_all_hard_rules(search, replace(gang, balances=()), (), quick=True)
 
 
-def place_again_if_roles_collide(
-    search: searches.PlacementSearch, gang: gangs.Gang, answer: placements.Placement
+def place_again_if_anti_affinity_broken(
+    search: searches.PlacementSearch, gang: gangs.Gang, placement: placements.Placement
 ) -> label_values.Answer:
-    """Return `answer` if it satisfies the anti-affinity between the gang's roles, or else place the gang again.
+    """Return `placement` if it satisfies the anti-affinity between the gang's roles, or else place the gang again.
 
     The second attempt applies only the rules among the gang's own pods.
     """
     return (
-        answer
-        if _find_role_anti_affinity_violation(search.snapshot.topology, gang, answer) is None
+        placement
+        if _find_role_anti_affinity_violation(search.snapshot.topology, gang, placement) is None
         else place_ignoring_other_gangs(search, gang)
     )
 
@@ -100,7 +100,7 @@ def _find_unsatisfiable_anti_affinity(
     if counted := [rule for rule in gang.roles_apart if _too_few_domains_to_separate_roles(empty, gang, rule)]:
         return (counted[0],)
     # In a large cluster the proof would use up its attempts, as both roles move from domain to domain together.
-    quick_answer, _ = _search_with_roles_apart(empty, gang, [], pins_first_role=True)
+    quick_answer, _ = _place_roles_apart_within_limit(empty, gang, [], pins_first_role=True)
     if isinstance(quick_answer, placements.Placement):
         return ()
     variants = [gang]
@@ -133,7 +133,7 @@ def _too_few_domains_to_separate_roles(
         return False
     above, usable, needed = search.topology_tree.ancestor[level], set[int](), 0
     for role in roles:
-        fit = node_capacity.max_pods_over_alternatives(search.snapshot, role.request, search.score.compile_request)
+        fit = node_capacity.pod_count_upper_bound_by_node(search.snapshot, role.request, search.score.compile_request)
         if fit[above < 0].any():  # Nodes outside all domains may hold both roles.
             return False
         free = np.bincount(above[above >= 0], fit[above >= 0])
@@ -163,8 +163,11 @@ def _build_anti_affinity_rejection(rules: tuple[gangs.RolesApart, ...], level: s
     )
 
 
-def _search_with_roles_apart(
-    search: searches.PlacementSearch, gang: gangs.Gang, others: list[gang_allocations.PlacedGang], pins_first_role: bool
+def _place_roles_apart_within_limit(
+    search: searches.PlacementSearch,
+    gang: gangs.Gang,
+    placed_gangs: list[gang_allocations.PlacedGang],
+    pins_first_role: bool,
 ) -> tuple[placements.Placement | reasons.Rejection, bool]:
     """Search for a placement that keeps anti-affine roles in different domains.
 
@@ -175,7 +178,7 @@ def _search_with_roles_apart(
     refused: reasons.Rejection | None = None
     for _ in range(MAX_ATTEMPTS):
         variant = variants.pop()
-        answer = spread_placement.place_under_spread_rules(search, variant, others)
+        answer = spread_placement.place_under_spread_rules(search, variant, placed_gangs)
         if isinstance(answer, reasons.Rejection):
             refused = refused or answer
         else:
@@ -194,13 +197,13 @@ def _search_with_roles_apart(
 
 
 def _pin_first_role_exclude_second(
-    fleet: topologies.Topology, gang: gangs.Gang, answer: placements.Placement, rule: gangs.RolesApart
+    fleet: topologies.Topology, gang: gangs.Gang, placement: placements.Placement, rule: gangs.RolesApart
 ) -> gangs.Gang:
-    """Return `gang` with the rule's first role confined to its domains in `answer`, and the second excluded from them."""
+    """Return `gang` with the rule's first role confined to its domains in `placement`, and the second excluded from them."""
     tree, (first, second) = fleet.tree, rule.roles
     level = tree.level_index(rule.level)
     assert level is not None
-    placed = zip(answer.gang.pods_in_rank_order(), answer.grants, strict=False)
+    placed = zip(placement.gang.pods_in_rank_order(), placement.grants, strict=False)
     own = {int(tree.ancestor[level][grant.node]) for (_, role, _), grant in placed if role.name == first}
     every = [int(vertex) for vertex in tree.domains_at_level(level)]
     gang = gangs.with_excluded_domains(gang, (tree.names[vertex] for vertex in every if vertex not in own), first)
@@ -210,25 +213,25 @@ def _pin_first_role_exclude_second(
 def violates_any_hard_rule(
     fleet: topologies.Topology,
     gang: gangs.Gang,
-    answer: placements.Placement,
+    placement: placements.Placement,
     placed_gangs: Iterable[gang_allocations.PlacedGang],
 ) -> bool:
     """Return whether a placement violates a required spread, affinity or anti-affinity rule of the gang."""
-    if label_values.violates_label_rules(fleet, gang, answer):
+    if label_values.violates_label_rules(fleet, gang, placement):
         return True
     return (
-        _find_role_anti_affinity_violation(fleet, gang, answer) is not None
-        or spread_placement.find_violated_spread_rule(fleet, gang, answer, placed_gangs) is not None
+        _find_role_anti_affinity_violation(fleet, gang, placement) is not None
+        or spread_placement.find_violated_spread_rule(fleet, gang, placement, placed_gangs) is not None
     )
 
 
 def _find_role_anti_affinity_violation(
-    fleet: topologies.Topology, gang: gangs.Gang, answer: placements.Placement
+    fleet: topologies.Topology, gang: gangs.Gang, placement: placements.Placement
 ) -> tuple[gangs.RolesApart, str] | None:
     """Return the first role anti-affinity rule that a placement violates, with the shared domain's name, or None."""
     if not gang.roles_apart:
         return None
-    nodes, left = {}, [grant.node for grant in answer.grants]
+    nodes, left = {}, [grant.node for grant in placement.grants]
     for role in gang.roles:
         nodes[role.name], left = left[: role.count], left[role.count :]
     for rule in gang.roles_apart:

@@ -32,21 +32,22 @@ RequestAndPlacement = tuple[gangs.Gang, placements.Placement]
 def apply_soft_constraints(
     search: searches.PlacementSearch,
     gang: gangs.Gang,
-    preferring: gangs.Gang,
-    answer: placements.Placement,
+    gang_with_preferences: gangs.Gang,
+    placement: placements.Placement,
     placed_gangs: Iterable[gang_allocations.PlacedGang],
 ) -> RequestAndPlacement:
-    """Improve `answer` to meet as many soft constraints as possible, without placing fewer pods.
+    """Improve `placement` to meet as many soft constraints as possible, without placing fewer pods.
 
-    The preferences are read from `preferring`.
+    The preferences are read from `gang_with_preferences`. Returns the gang, restricted by the preferences that
+    could be met, and its placement.
     """
-    fleet, best, missed = search.snapshot.topology, (gang, answer), []
-    for narrower in variants_without_non_preferred_nodes(gang, preferring, placed_gangs, fleet):
-        if better := _place_if_pod_count_matches(search, narrower, answer, placed_gangs):
+    fleet, best, missed = search.snapshot.topology, (gang, placement), []
+    for narrower in variants_without_non_preferred_nodes(gang, gang_with_preferences, placed_gangs, fleet):
+        if better := _place_if_pod_count_matches(search, narrower, placement, placed_gangs):
             best = better
             break
         missed.append(narrower)
-    if len(answer.grants) < 2:
+    if len(placement.grants) < 2:
         return best
     if not any(rule.soft for rule in gang.balances):
         for narrower in dict.fromkeys(missed[-1:] + missed[:1]):
@@ -59,12 +60,12 @@ def apply_soft_constraints(
     ):
         return spread_gang, spread_out
     # There may be too few of the emptiest domains. Adding domains with matching pods then spreads the gang better.
-    plain = replace(preferring, balances=())
+    plain = replace(gang_with_preferences, balances=())
     attempts = (
-        _place_if_pod_count_matches(search, narrower, answer, placed_gangs)
+        _place_if_pod_count_matches(search, narrower, placement, placed_gangs)
         for narrower in variants_without_non_preferred_nodes(gang, plain, placed_gangs, fleet)
     )
-    wider_gang, wider = apply_soft_spread(search, *next(filter(None, attempts), (gang, answer)), placed_gangs)
+    wider_gang, wider = apply_soft_spread(search, *next(filter(None, attempts), (gang, placement)), placed_gangs)
     return (
         (wider_gang, wider)
         if _colocated_pairs_per_soft_spread(fleet, gang, wider, placed_gangs) < crowding
@@ -75,28 +76,28 @@ def apply_soft_constraints(
 def _place_if_pod_count_matches(
     search: searches.PlacementSearch,
     gang: gangs.Gang,
-    answer: placements.Placement,
+    baseline: placements.Placement,
     placed_gangs: Iterable[gang_allocations.PlacedGang],
 ) -> RequestAndPlacement | None:
-    """Place `gang` and return it with its placement, or None if that does not have as many pods as `answer`."""
+    """Place `gang` and return it with its placement, or None if that does not have as many pods as `baseline`."""
     trial = separate_roles.place_under_all_hard_rules(search, gang, placed_gangs)
     return (
-        (gang, trial) if isinstance(trial, placements.Placement) and len(trial.grants) == len(answer.grants) else None
+        (gang, trial) if isinstance(trial, placements.Placement) and len(trial.grants) == len(baseline.grants) else None
     )
 
 
 def _minimize_non_preferred_nodes(
     search: searches.PlacementSearch,
-    narrower: gangs.Gang,
-    placed: RequestAndPlacement,
+    gang_on_preferred_nodes: gangs.Gang,
+    gang_and_placement: RequestAndPlacement,
     placed_gangs: Iterable[gang_allocations.PlacedGang],
 ) -> RequestAndPlacement:
     """Minimize the number of non-preferred nodes in a placement, when the preferred nodes alone are too few.
 
-    `narrower` is the gang restricted to preferred nodes. The result is no slower and no less compact than `placed`.
+    `gang_on_preferred_nodes` is the gang restricted to preferred nodes. The result is no slower and no less compact than `gang_and_placement`.
     """
-    (gang, answer), fleet = placed, search.snapshot.topology
-    closed = {role.name: frozenset(role.request.nodes.closed) for role in narrower.roles}
+    (gang, answer), fleet = gang_and_placement, search.snapshot.topology
+    closed = {role.name: frozenset(role.request.nodes.closed) for role in gang_on_preferred_nodes.roles}
 
     def non_preferred_nodes_in(place: placements.Placement) -> list[str]:
         pods = zip(gang.pods_in_rank_order(), (fleet.nodes[grant.node].name for grant in place.grants), strict=False)
@@ -104,14 +105,17 @@ def _minimize_non_preferred_nodes(
 
     worse = non_preferred_nodes_in(answer)
     low, high = 1, len(worse)
-    if low >= high or (around := _domain_with_most_preferred_capacity(search, gang, narrower, answer)) is None:
-        return placed
+    if (
+        low >= high
+        or (around := _mask_domain_with_most_preferred_room(search, gang, gang_on_preferred_nodes, answer)) is None
+    ):
+        return gang_and_placement
     if not around[answer.grants[0].node]:
         _, moved = (
             _place_if_pod_count_matches(
                 search, gangs.with_excluded_domains(gang, _node_names_in_mask(fleet, ~around)), answer, placed_gangs
             )
-            or placed
+            or gang_and_placement
         )
         worse = non_preferred_nodes_in(moved)
     count = high - 1  # If not even one node can be dropped, the first attempt shows it.
@@ -125,30 +129,33 @@ def _minimize_non_preferred_nodes(
             and trial.has_links_as_good_as(answer)
             and _finest_common_level(search, trial) >= _finest_common_level(search, answer)
         ):
-            placed, high = (narrow, trial), count
+            gang_and_placement, high = (narrow, trial), count
         else:
             low = count + 1
         count = (low + high) // 2
-    return placed
+    return gang_and_placement
 
 
-def _finest_common_level(search: searches.PlacementSearch, answer: placements.Placement) -> int:
+def _finest_common_level(search: searches.PlacementSearch, placement: placements.Placement) -> int:
     """Return the finest level at which all pods are in one domain."""
-    above = search.topology_tree.ancestor[:, [grant.node for grant in answer.grants]]
+    above = search.topology_tree.ancestor[:, [grant.node for grant in placement.grants]]
     return int(np.flatnonzero(((above == above[:, :1]) & (above >= 0)).all(axis=1))[-1])
 
 
-def _domain_with_most_preferred_capacity(
-    search: searches.PlacementSearch, gang: gangs.Gang, narrower: gangs.Gang, answer: placements.Placement
+def _mask_domain_with_most_preferred_room(
+    search: searches.PlacementSearch,
+    gang: gangs.Gang,
+    gang_on_preferred_nodes: gangs.Gang,
+    placement: placements.Placement,
 ) -> node_masks.Mask | None:
     """Return the node mask of the domain with the most capacity on preferred nodes, or None if those are all full.
 
-    Only domains at the finest level that contains `answer` are compared.
+    Only domains at the finest level that contains `placement` are compared.
     """
-    above = search.topology_tree.ancestor[_finest_common_level(search, answer)]
+    above = search.topology_tree.ancestor[_finest_common_level(search, placement)]
     capacity = np.zeros(len(above), dtype=np.int64)
-    for role in (role for role in narrower.roles if role not in gang.roles):
-        capacity += node_capacity.max_pods_over_alternatives(
+    for role in (role for role in gang_on_preferred_nodes.roles if role not in gang.roles):
+        capacity += node_capacity.pod_count_upper_bound_by_node(
             search.snapshot, role.request, search.score.compile_request
         )
     sums = np.bincount(above[above >= 0], capacity[above >= 0])
@@ -158,7 +165,7 @@ def _domain_with_most_preferred_capacity(
 def _colocated_pairs_per_soft_spread(
     fleet: topologies.Topology,
     gang: gangs.Gang,
-    answer: placements.Placement,
+    placement: placements.Placement,
     placed_gangs: Iterable[gang_allocations.PlacedGang],
 ) -> list[float]:
     """Return, for each soft spread rule from coarsest to finest, how many pairs of matching pods the placement co-locates."""
@@ -166,7 +173,8 @@ def _colocated_pairs_per_soft_spread(
     for level, preference in sorted((tree.level_index(rule.level) or 0, rule) for rule in gang.balances if rule.soft):
         there = domain_counts.count_matching_pods_by_domain(gang, preference, placed_gangs, fleet).pods if level else {}
         new = Counter(
-            int(tree.ancestor[level][node]) for node in domain_counts.nodes_of_matching_pods(preference, gang, answer)
+            int(tree.ancestor[level][node])
+            for node in domain_counts.nodes_of_matching_pods(preference, gang, placement)
         )
         pairs = sum(pods * there.get(vertex, 0) + math.comb(pods, 2) for vertex, pods in new.items())
         crowding.append(math.inf if preference.skew and -1 in new else pairs)
@@ -175,15 +183,15 @@ def _colocated_pairs_per_soft_spread(
 
 def variants_without_non_preferred_nodes(
     gang: gangs.Gang,
-    preferring: gangs.Gang,
+    gang_with_preferences: gangs.Gang,
     placed_gangs: Iterable[gang_allocations.PlacedGang],
     fleet: topologies.Topology,
 ) -> Iterator[gangs.Gang]:
     """Yield variants of `gang` that exclude non-preferred nodes, from the strictest to the most relaxed.
 
-    The preferences are read from the roles of `preferring`.
+    The preferences are read from the roles of `gang_with_preferences`.
     """
-    for names in _avoided_nodes_by_role_strictest_first(preferring, placed_gangs, fleet):
+    for names in _avoided_nodes_by_role_strictest_first(gang_with_preferences, placed_gangs, fleet):
         closed = gang
         for role, its_names in names.items():
             closed = gangs.with_excluded_domains(closed, its_names, role)
@@ -193,10 +201,10 @@ def variants_without_non_preferred_nodes(
 def apply_soft_spread(
     search: searches.PlacementSearch,
     gang: gangs.Gang,
-    answer: placements.Placement,
+    placement: placements.Placement,
     placed_gangs: Iterable[gang_allocations.PlacedGang],
 ) -> RequestAndPlacement:
-    """Improve `answer` for soft spread and preferred anti-affinity, without placing fewer pods.
+    """Improve `placement` for soft spread and preferred anti-affinity, without placing fewer pods.
 
     Each preference, the coarsest first, becomes a hard rule with the least slack at which the pods fit. Returns the
     gang with these rules, and its placement.
@@ -205,50 +213,50 @@ def apply_soft_spread(
     whole = (gang, *gang.roles) if len(gang.roles) == 1 else (gang,)
     required = max(tree.level_index(each.constraint.required) or 0 for each in whole)
     preferences = [rule for rule in gang.balances if rule.soft and rule.level in tree.levels[required + 1 :]]
-    if not preferences or len(answer.grants) < 2:
-        return gang, answer
+    if not preferences or len(placement.grants) < 2:
+        return gang, placement
     others = list(placed_gangs)
     for preference in sorted(preferences, key=lambda rule: tree.levels.index(rule.level)):
         there = domain_counts.count_matching_pods_by_domain(gang, preference, others, fleet).pods
-        slack, low, high, best = 0, 0, len(answer.grants) + max(there.values(), default=0), gang
+        slack, low, high, best = 0, 0, len(placement.grants) + max(there.values(), default=0), gang
         while low < high:
             # Distribute pods within one domain of the required level only, since a large cluster has hundreds.
-            inside = search.restricted_to_domain(int(tree.ancestor[required][answer.grants[0].node]))
-            if bound := _place_with_preference_as_requirement(inside, gang, preference, slack, answer, others):
-                (best, answer), high = bound, slack
+            inside = search.restricted_to_domain(int(tree.ancestor[required][placement.grants[0].node]))
+            if bound := _place_with_preference_as_requirement(inside, gang, preference, slack, placement, others):
+                (best, placement), high = bound, slack
             else:
                 low = slack + 1
             slack = (low + high) // 2
         gang = best
-    return gang, answer
+    return gang, placement
 
 
 def _place_with_preference_as_requirement(
     search: searches.PlacementSearch,
     gang: gangs.Gang,
     preference: gangs.Balance,
-    slack: int,
-    answer: placements.Placement,
+    extra_pods_allowed: int,
+    placement: placements.Placement,
     placed_gangs: list[gang_allocations.PlacedGang],
 ) -> RequestAndPlacement | None:
-    """Place the gang with `preference` as a hard rule relaxed by `slack` pods, or return None if it does not fit.
+    """Place the gang with `preference` as a hard rule relaxed by `extra_pods_allowed` pods, or return None if it does not fit.
 
     A per-domain cap is tried first, because the engine then keeps the pods close together.
     """
-    bound = _make_preference_required(gang, preference, slack)
-    if spread_placement.find_violated_spread_rule(search.snapshot.topology, bound, answer, placed_gangs) is None:
-        return bound, answer
-    capped = _cap_pods_per_domain(bound, preference, (preference.most or preference.skew) + slack)
-    return _place_if_pod_count_matches(search, capped, answer, placed_gangs) or _place_if_pod_count_matches(
-        search, bound, answer, placed_gangs
+    bound = _make_preference_required(gang, preference, extra_pods_allowed)
+    if spread_placement.find_violated_spread_rule(search.snapshot.topology, bound, placement, placed_gangs) is None:
+        return bound, placement
+    capped = _cap_pods_per_domain(bound, preference, (preference.most or preference.skew) + extra_pods_allowed)
+    return _place_if_pod_count_matches(search, capped, placement, placed_gangs) or _place_if_pod_count_matches(
+        search, bound, placement, placed_gangs
     )
 
 
-def _cap_pods_per_domain(gang: gangs.Gang, preference: gangs.Balance, most: int) -> gangs.Gang:
-    """Return `gang` with a cap of `most` pods per domain for each role that `preference` covers. Existing caps win."""
+def _cap_pods_per_domain(gang: gangs.Gang, preference: gangs.Balance, max_pods: int) -> gangs.Gang:
+    """Return `gang` with a cap of `max_pods` pods per domain for each role that `preference` covers. Existing caps win."""
 
     def capped(role: gangs.Role) -> gangs.Role:
-        caps = {preference.level: most} | dict(role.request.caps)
+        caps = {preference.level: max_pods} | dict(role.request.caps)
         return replace(role, request=replace(role.request, caps=tuple(sorted(caps.items()))))
 
     return replace(
@@ -256,34 +264,39 @@ def _cap_pods_per_domain(gang: gangs.Gang, preference: gangs.Balance, most: int)
     )
 
 
-def _make_preference_required(gang: gangs.Gang, preference: gangs.Balance, slack: int) -> gangs.Gang:
-    """Return `gang` with `preference` turned into a hard rule that allows `slack` more pods per domain."""
+def _make_preference_required(gang: gangs.Gang, preference: gangs.Balance, extra_pods_allowed: int) -> gangs.Gang:
+    """Return `gang` with `preference` turned into a hard rule that allows `extra_pods_allowed` more pods per domain."""
     rule = replace(
         preference,
         soft=False,
-        most=preference.most and preference.most + slack,
-        skew=preference.skew and preference.skew + slack,
+        most=preference.most and preference.most + extra_pods_allowed,
+        skew=preference.skew and preference.skew + extra_pods_allowed,
     )
     return replace(gang, balances=tuple(sorted({*gang.balances, rule} - {preference})))
 
 
 def build_missing_pods_with_soft_spread(
-    gang: gangs.Gang, kept: Mapping[int, snapshots.Grant], fleet: topologies.Topology, only: Sequence[str] = ()
+    gang: gangs.Gang,
+    running_grants: Mapping[int, snapshots.Grant],
+    fleet: topologies.Topology,
+    only_roles: Sequence[str] = (),
 ) -> gangs.Gang:
-    """Return a gang made of the missing pods, whose soft spread rules count the running pods in `kept`.
+    """Return a gang made of the missing pods, whose soft spread rules count the running pods in `running_grants`.
 
-    `only` restricts the result to the named roles.
+    `only_roles` restricts the result to the named roles.
     """
-    if not (kept or only):
+    if not (running_grants or only_roles):
         return gang
     lacking = Counter(
-        role.name for rank, role, _ in gang.pods_in_rank_order() if rank not in kept and (not only or role.name in only)
+        role.name
+        for rank, role, _ in gang.pods_in_rank_order()
+        if rank not in running_grants and (not only_roles or role.name in only_roles)
     )
 
     def count_running_pods_in(rule: gangs.Balance) -> gangs.Balance:
         level = fleet.tree.level_index(rule.level)
         apart = {rank for rank, role, _ in gang.pods_in_rank_order() if not rule.applies_to_role(role.name)}
-        staying = (grant.node for rank, grant in kept.items() if rank not in apart)
+        staying = (grant.node for rank, grant in running_grants.items() if rank not in apart)
         above = [int(fleet.tree.ancestor[level][node]) for node in staying] if level is not None else []
         own = Counter(fleet.tree.names[vertex] for vertex in above if vertex >= 0)
         return replace(rule, there=tuple(sorted((own + Counter(dict(rule.there))).items())), for_roles=())
@@ -300,7 +313,7 @@ def _avoided_nodes_by_role_strictest_first(
 ) -> Iterator[Mapping[str, Names]]:
     """Yield mappings from role to the nodes and domains that it prefers to avoid, from strictest to most relaxed."""
     tiers = {
-        role.name: _avoided_node_tiers_for_penalties(
+        role.name: _avoided_tiers_for_taints_or_labels(
             fleet, role.request.nodes.tolerations, _soft_spread_levels_of_role(gang, role)
         )
         for role in gang.roles
@@ -318,28 +331,35 @@ def _soft_spread_levels_of_role(gang: gangs.Gang, role: gangs.Role) -> tuple[str
 
 def _affinity_and_spread_exclusion_tiers(
     gang: gangs.Gang,
-    avoided: dict[str, Names],
+    always_avoided_by_role: dict[str, Names],
     placed_gangs: Iterable[gang_allocations.PlacedGang],
     fleet: topologies.Topology,
 ) -> Iterator[Mapping[str, Names]]:
-    """Yield per-role exclusions for preferred affinity and soft spread, strictest first. Each includes `avoided`."""
+    """Yield per-role exclusions for preferred affinity and soft spread, strictest first. Each includes `always_avoided_by_role`."""
     preferences = {role.name: list(_avoided_node_tiers_for_affinity(fleet, role.request)) for role in gang.roles}
-    if not (gang.balances or any(avoided.values()) or any(preferences.values())):
+    if not (gang.balances or any(always_avoided_by_role.values()) or any(preferences.values())):
         return
     excess = list(excluded_domains.spread_excess_by_domain(gang, placed_gangs, fleet, soft=True))
     crowded = frozenset(fleet.tree.names[vertex] for vertex, _ in excess)
     steps = range(max(1, *map(len, preferences.values())))
     graded = [
-        {name: avoided[name] | _node_set_at_clamped_index(worse, step) for name, worse in preferences.items()}
+        {
+            name: always_avoided_by_role[name] | _node_set_at_clamped_index(worse, step)
+            for name, worse in preferences.items()
+        }
         for step in steps
     ]
     sets = [{name: names | crowded for name, names in each.items()} for each in graded]
     less = list(graded)
     if sum(map(bool, preferences.values())) > 1:  # One role may get its preference even if another cannot.
-        less += [avoided | {name: avoided[name] | worse[0]} for name, worse in preferences.items() if worse]
+        less += [
+            always_avoided_by_role | {name: always_avoided_by_role[name] | worse[0]}
+            for name, worse in preferences.items()
+            if worse
+        ]
     eased = (
         {name: names | fuller for name, names in each.items()}
-        for each in (*less, avoided)
+        for each in (*less, always_avoided_by_role)
         for fuller in (*_avoided_node_tiers_for_spread(fleet, excess), frozenset())
     )
     seen: list[Mapping[str, Names]] = []
@@ -349,27 +369,29 @@ def _affinity_and_spread_exclusion_tiers(
             yield each
 
 
-def _avoided_node_tiers_for_spread(fleet: topologies.Topology, excess: Sequence[tuple[int, int]]) -> Iterator[Names]:
+def _avoided_node_tiers_for_spread(
+    fleet: topologies.Topology, excess_pods_by_domain: Sequence[tuple[int, int]]
+) -> Iterator[Names]:
     """Yield shrinking sets of nodes to avoid, each tolerating a larger violation of the soft spread limits."""
-    if not excess:
+    if not excess_pods_by_domain:
         return
     pods = np.zeros(len(fleet.nodes), dtype=np.int64)
-    for vertex, above in excess:
+    for vertex, above in excess_pods_by_domain:
         pods[fleet.tree.first_node[vertex] : fleet.tree.last_node[vertex]] += above
     for most in _sample_geometrically(np.unique(pods[pods > 0])[:-1]):
         yield _node_names_in_mask(fleet, pods > most)
 
 
-def _sample_geometrically(steps: NDArray[np.int64]) -> NDArray[np.int64]:
-    """Sample at most `MAX_SCORE_TIERS` of `steps` at geometrically growing intervals, including the first and the last."""
-    if len(steps) <= MAX_SCORE_TIERS:
-        return steps
-    return steps[np.geomspace(1, len(steps), MAX_SCORE_TIERS).round().astype(np.int64) - 1]
+def _sample_geometrically(sorted_values: NDArray[np.int64]) -> NDArray[np.int64]:
+    """Sample at most `MAX_SCORE_TIERS` of `sorted_values` at geometrically growing intervals, including the first and the last."""
+    if len(sorted_values) <= MAX_SCORE_TIERS:
+        return sorted_values
+    return sorted_values[np.geomspace(1, len(sorted_values), MAX_SCORE_TIERS).round().astype(np.int64) - 1]
 
 
-def _node_set_at_clamped_index(worse: Sequence[Names], step: int) -> Names:
-    """Return the node set at index `step`, the last one if there are fewer, or an empty set if there is none."""
-    return worse[min(step, len(worse) - 1)] if worse else frozenset()
+def _node_set_at_clamped_index(node_sets: Sequence[Names], index: int) -> Names:
+    """Return the node set at `index`, the last one if there are fewer, or an empty set if there is none."""
+    return node_sets[min(index, len(node_sets) - 1)] if node_sets else frozenset()
 
 
 def _avoided_node_tiers_for_affinity(fleet: topologies.Topology, pod: requests.PodRequest) -> Iterator[Names]:
@@ -390,16 +412,18 @@ def _avoided_node_tiers_for_affinity(fleet: topologies.Topology, pod: requests.P
 
 
 @lru_cache(maxsize=16)
-def _avoided_node_tiers_for_penalties(
-    fleet: topologies.Topology, tolerations: tuple[node_constraints.Toleration, ...], spread: tuple[str, ...]
+def _avoided_tiers_for_taints_or_labels(
+    fleet: topologies.Topology,
+    tolerations: tuple[node_constraints.Toleration, ...],
+    soft_spread_levels: tuple[str, ...],
 ) -> tuple[Names, ...]:
     """Return shrinking sets of nodes to avoid: those with any penalty, then those with more, and finally none.
 
-    A node gets a penalty for each untolerated PreferNoSchedule taint, and for each level in `spread` at which it has no
+    A node gets a penalty for each untolerated PreferNoSchedule taint, and for each level in `soft_spread_levels` at which it has no
     domain.
     """
     counts = node_masks.count_avoided_taints_by_node(fleet, tolerations)
-    for level in filter(None, map(fleet.tree.level_index, spread)):
+    for level in filter(None, map(fleet.tree.level_index, soft_spread_levels)):
         counts += fleet.tree.ancestor[level] < 0
     return tuple(_node_names_in_mask(fleet, counts > most) for most in _sample_geometrically(np.union1d(counts, [0])))
 

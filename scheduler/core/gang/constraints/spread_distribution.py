@@ -32,9 +32,9 @@ class SegmentRule:
     size: int
 
 
-def _segment_size_at_level(runs: Sequence[SegmentRule], level: int) -> int:
+def _segment_size_at_level(segment_rules: Sequence[SegmentRule], level: int) -> int:
     """Return the size of the pod groups that must stay together in a domain at `level`, or 1."""
-    return max((run.size for run in runs if run.level >= level), default=1)
+    return max((run.size for run in segment_rules if run.level >= level), default=1)
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -48,15 +48,19 @@ class _PodCountRanges:
 
 
 def distribute_pods_over_domains(
-    tree: trees.CompiledTree, capacity: Ints, size: int, spreads: Sequence[Spread], runs: Sequence[SegmentRule]
+    tree: trees.CompiledTree,
+    capacity: Ints,
+    pod_count: int,
+    spreads: Sequence[Spread],
+    segment_rules: Sequence[SegmentRule],
 ) -> list[tuple[int, int]]:
-    """Distribute `size` pods over domains so that all spread constraints hold, or return [] if they do not fit.
+    """Distribute `pod_count` pods over domains so that all spread constraints hold, or return [] if they do not fit.
 
     The result has (domain, pod count) pairs at the finest level of any spread, in preorder. `capacity` is the number of
-    pods that each vertex of the tree can take. Each entry of `runs` nests within the previous one.
+    pods that each vertex of the tree can take. Each entry of `segment_rules` nests within the previous one.
     """
     arrays = [np.array(list(counter.pods.items()), dtype=np.int64).reshape(-1, 2).T for _, counter in spreads]
-    for minimums in _candidate_spread_minimums([counter for _, counter in spreads], size):
+    for minimums in _candidate_spread_minimums([counter for _, counter in spreads], pod_count):
         allowed = [
             (
                 level,
@@ -69,19 +73,21 @@ def distribute_pods_over_domains(
             )
             for (level, counter), (domains, pods), minimum in zip(spreads, arrays, minimums, strict=True)
         ]
-        spans = _feasible_pod_ranges_by_level(tree, capacity, allowed, runs)
-        if spans and spans[-1].least.sum() <= size <= spans[-1].most.sum() and not size % spans[-1].unit:
-            return _split_pods_top_down(tree, spans, size)
+        spans = _feasible_pod_ranges_by_level(tree, capacity, allowed, segment_rules)
+        if spans and spans[-1].least.sum() <= pod_count <= spans[-1].most.sum() and not pod_count % spans[-1].unit:
+            return _split_pods_top_down(tree, spans, pod_count)
     return []
 
 
-def _candidate_spread_minimums(counters: Sequence[domain_counts.LevelCounter], size: int) -> Iterator[tuple[int, ...]]:
-    """Yield guesses, one per spread rule, at the pod count of its emptiest domain after adding `size` pods.
+def _candidate_spread_minimums(
+    counters: Sequence[domain_counts.LevelCounter], new_pod_count: int
+) -> Iterator[tuple[int, ...]]:
+    """Yield guesses, one per spread rule, at the pod count of its emptiest domain after adding `new_pod_count` pods.
 
     The skew is measured from that count. Low values come first, because they use the fewest domains.
     """
     ranges = [
-        range(counter.pods_in_emptiest_domain, (sum(counter.pods.values()) + size) // len(counter.pods) + 1)
+        range(counter.pods_in_emptiest_domain, (sum(counter.pods.values()) + new_pod_count) // len(counter.pods) + 1)
         if counter.max_skew and counter.pods
         else range(1)
         for counter in counters
@@ -97,12 +103,12 @@ def _candidate_spread_minimums(counters: Sequence[domain_counts.LevelCounter], s
 def _feasible_pod_ranges_by_level(
     tree: trees.CompiledTree,
     capacity: Ints,
-    allowed: Sequence[tuple[int, _PodCountRanges]],
-    runs: Sequence[SegmentRule],
+    ranges_allowed_by_spread: Sequence[tuple[int, _PodCountRanges]],
+    segment_rules: Sequence[SegmentRule],
 ) -> list[_PodCountRanges]:
     """Compute each domain's feasible range of pod counts, level by level from the finest; [] if any range is empty."""
-    levels = {level for level, _ in allowed}
-    levels |= {run.level for run in runs if 0 < run.level < max(levels)}
+    levels = {level for level, _ in ranges_allowed_by_spread}
+    levels |= {run.level for run in segment_rules if 0 < run.level < max(levels)}
     spans: list[_PodCountRanges] = []
     for level in sorted(levels, reverse=True):
         domains = np.flatnonzero(tree.level == level)
@@ -114,11 +120,11 @@ def _feasible_pod_ranges_by_level(
             if spans
             else (np.zeros(len(domains), dtype=np.int64), capacity[domains])
         )
-        for span in (span for its_level, span in allowed if its_level == level):
+        for span in (span for its_level, span in ranges_allowed_by_spread if its_level == level):
             at, most = np.searchsorted(domains, span.domains), np.zeros(len(domains), dtype=np.int64)
             low[at], most[at] = np.maximum(low[at], span.least), np.maximum(span.most, 0)
             high = np.minimum(high, most)
-        unit = _segment_size_at_level(runs, level)
+        unit = _segment_size_at_level(segment_rules, level)
         low, high = -(-low // unit) * unit, high // unit * unit
         if (low > high).any():
             return []
@@ -126,19 +132,24 @@ def _feasible_pod_ranges_by_level(
     return spans
 
 
-def _sum_over_subdomains(tree: trees.CompiledTree, domains: Ints, below: _PodCountRanges, values: Ints) -> Ints:
-    """For each of `domains`, sum `values` over the domains of `below` that it contains."""
+def _sum_over_subdomains(
+    tree: trees.CompiledTree, domains: Ints, subdomain_ranges: _PodCountRanges, values: Ints
+) -> Ints:
+    """For each of `domains`, sum `values` over the domains of `subdomain_ranges` that it contains."""
     prefix = np.concatenate(([0], np.cumsum(values)))
-    first, last = np.searchsorted(below.domains, domains), np.searchsorted(below.domains, tree.end[domains])
+    first, last = (
+        np.searchsorted(subdomain_ranges.domains, domains),
+        np.searchsorted(subdomain_ranges.domains, tree.end[domains]),
+    )
     return np.asarray(prefix[last] - prefix[first], dtype=np.int64)
 
 
 def _split_pods_top_down(
-    tree: trees.CompiledTree, spans: Sequence[_PodCountRanges], size: int
+    tree: trees.CompiledTree, ranges_by_level: Sequence[_PodCountRanges], pod_count: int
 ) -> list[tuple[int, int]]:
-    """Split `size` pods top-down within the ranges in `spans`; return (domain, pod count) pairs for the finest level."""
-    given = [(0, size)]
-    for span in reversed(spans):
+    """Split `pod_count` pods top-down within the ranges in `ranges_by_level`; return (domain, pod count) pairs for the finest level."""
+    given = [(0, pod_count)]
+    for span in reversed(ranges_by_level):
         finer: list[tuple[int, int]] = []
         for vertex, pods in given:
             first, last = np.searchsorted(span.domains, (vertex, int(tree.end[vertex])))
@@ -149,11 +160,11 @@ def _split_pods_top_down(
     return given
 
 
-def _split_pods_within_ranges(least: Ints, most: Ints, size: int, unit: int) -> Ints:
-    """Split `size` pods over domains: each gets its minimum, and the rest go to those with the largest maximum."""
-    chosen, rest = least.copy(), size - int(least.sum())
-    for row in np.lexsort((np.arange(len(most)), -most)):
-        more = min(rest, int(most[row] - chosen[row])) // unit * unit
+def _split_pods_within_ranges(min_pods: Ints, max_pods: Ints, pod_count: int, segment_size: int) -> Ints:
+    """Split `pod_count` pods over domains: each gets its minimum, and the rest go to those with the largest maximum."""
+    chosen, rest = min_pods.copy(), pod_count - int(min_pods.sum())
+    for row in np.lexsort((np.arange(len(max_pods)), -max_pods)):
+        more = min(rest, int(max_pods[row] - chosen[row])) // segment_size * segment_size
         chosen[row] += more
         rest -= more
         if not rest:

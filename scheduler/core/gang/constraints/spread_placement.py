@@ -56,27 +56,28 @@ def _place_with_bin_packing_fallback(
     return answer
 
 
-def build_spread_rejection(gang: gangs.Gang, rule: gangs.Balance, pods: int) -> reasons.Rejection:
-    """Build the rejection for a gang with `pods` pods that fit only by violating the spread constraint `rule`."""
+def build_spread_rejection(gang: gangs.Gang, rule: gangs.Balance, pod_count: int) -> reasons.Rejection:
+    """Build the rejection for `pod_count` pods of a gang that fit only by violating the spread `rule`."""
     cause = Cause.from_facts("Skew", skew=rule.skew, most=rule.most)
     if rule.source is Source.LOCAL_DISKS:
         cause = Cause.from_facts("DisksElsewhere", rule.source, disks=rule.group)
-    return reasons.Rejection(gang.name, reasons.Reason.SPREAD, rule.level, missing=pods, causes=(cause,))
+    return reasons.Rejection(gang.name, reasons.Reason.SPREAD, rule.level, missing=pod_count, causes=(cause,))
 
 
 def find_violated_spread_rule(
     fleet: topologies.Topology,
     gang: gangs.Gang,
-    answer: placements.Placement | reasons.Rejection,
+    placement_or_rejection: placements.Placement | reasons.Rejection,
     placed_gangs: Iterable[gang_allocations.PlacedGang],
 ) -> gangs.Balance | None:
-    """Return the first hard spread constraint that `answer` violates, or None. A rejection violates them all."""
+    """Return the first hard spread constraint that `placement_or_rejection` violates, or None. A rejection violates them all."""
     rules = _hard_spread_rules_if_multi_pod(gang)
-    if not rules or isinstance(answer, reasons.Rejection):
+    if not rules or isinstance(placement_or_rejection, reasons.Rejection):
         return next(iter(rules), None)
-    for rule, level, counter in domain_counts.iterate_required_rules_with_counts(gang, list(placed_gangs), fleet):
+    for rule, level, counter in domain_counts.iterate_hard_spread_rule_counts(gang, list(placed_gangs), fleet):
         new = Counter(
-            int(fleet.tree.ancestor[level][node]) for node in domain_counts.nodes_of_matching_pods(rule, gang, answer)
+            int(fleet.tree.ancestor[level][node])
+            for node in domain_counts.nodes_of_matching_pods(rule, gang, placement_or_rejection)
         )
         # The counter has the first role's domains, and other roles may select different nodes.
         if counter.with_added_domains(new).with_added_pods(new).domains_over_limit(new):
@@ -85,10 +86,10 @@ def find_violated_spread_rule(
 
 
 def pin_pods_to_placement_nodes(
-    fleet: topologies.Topology, gang: gangs.Gang, answer: placements.Placement
+    fleet: topologies.Topology, gang: gangs.Gang, placement: placements.Placement
 ) -> gangs.Gang:
-    """Return `gang` reduced to the pods that `answer` places, each restricted to its node in `answer`."""
-    nodes, roles = [fleet.nodes[grant.node].name for grant in answer.grants], []
+    """Return `gang` reduced to the pods that `placement` places, each restricted to its node in `placement`."""
+    nodes, roles = [fleet.nodes[grant.node].name for grant in placement.grants], []
     for role in gang.roles:
         own, nodes = nodes[: role.count], nodes[role.count :]
         if own:
@@ -98,7 +99,7 @@ def pin_pods_to_placement_nodes(
 
 
 def order_elastic_pods_round_robin(
-    fleet: topologies.Topology, gang: gangs.Gang, answer: placements.Placement
+    fleet: topologies.Topology, gang: gangs.Gang, placement: placements.Placement
 ) -> placements.Placement:
     """Reorder an elastic gang's placement so that each role's pods go round-robin over its coarsest spread domains.
 
@@ -112,15 +113,15 @@ def order_elastic_pods_round_robin(
         default=0,
     )
     if not level or gang.min_pods_to_start == gang.size:
-        return answer
+        return placement
     seen, turns = Counter[tuple[str, int]](), []
-    for (rank, role, index), grant in zip(gang.pods_in_rank_order(), answer.grants, strict=False):
+    for (rank, role, index), grant in zip(gang.pods_in_rank_order(), placement.grants, strict=False):
         domain = role.name, int(fleet.tree.ancestor[level][grant.node])
         seen[domain] += 1
         turns.append((rank - index, 0 if role.nested_segments or role.places else seen[domain], rank))
     order = [rank for _, _, rank in sorted(turns)]
-    choices = tuple(answer.choices[rank] for rank in order) if answer.choices else ()
-    return replace(answer, grants=tuple(answer.grants[rank] for rank in order), choices=choices)
+    choices = tuple(placement.choices[rank] for rank in order) if placement.choices else ()
+    return replace(placement, grants=tuple(placement.grants[rank] for rank in order), choices=choices)
 
 
 def _hard_spread_rules_if_multi_pod(gang: gangs.Gang) -> list[gangs.Balance]:
@@ -136,7 +137,7 @@ def pinned_variants_satisfying_spread(
     If the whole gang cannot be spread, yield the largest part that can, down to the gang's minimum size.
     """
     counters = (
-        domain_counts.iterate_required_rules_with_counts(gang, placed_gangs, search.snapshot.topology)
+        domain_counts.iterate_hard_spread_rule_counts(gang, placed_gangs, search.snapshot.topology)
         if _hard_spread_rules_if_multi_pod(gang)
         else ()
     )
@@ -157,9 +158,9 @@ def pinned_variants_satisfying_spread(
 
 
 def _pinned_variant_per_required_domain(
-    search: searches.PlacementSearch, gang: gangs.Gang, rules: RulesWithCounts, size: int
+    search: searches.PlacementSearch, gang: gangs.Gang, rules: RulesWithCounts, pod_count: int
 ) -> Iterator[gangs.Gang]:
-    """Yield variants of `gang` whose first `size` pods are assigned to domains that satisfy its spread constraints.
+    """Yield variants of `gang` whose first `pod_count` pods are assigned to domains that satisfy its spread constraints.
 
     There is one variant for each domain of the gang's required topology level that can hold the pods.
     """
@@ -167,7 +168,7 @@ def _pinned_variant_per_required_domain(
         inside = search.restricted_to_domain(domain)
         orders = (False, True) if len(gang.roles) > 1 else (False,)
         variants = (
-            _try_pinning_pods_to_domains(inside, gang, rules, size, shared, narrowest_first)
+            _try_pinning_pods_to_domains(inside, gang, rules, pod_count, shared, narrowest_first)
             for narrowest_first in orders
             for shared in _domain_choices_for_colocated_roles(inside, gang)
         )
@@ -176,9 +177,9 @@ def _pinned_variant_per_required_domain(
             yield bound
 
 
-def _required_domains_fullest_first(search: searches.PlacementSearch, required: str) -> list[int]:
-    """Return the domains of the `required` level, fewest free GPUs first, or the search's root if none is required."""
-    level = search.topology_tree.level_index(required) if required else None
+def _required_domains_fullest_first(search: searches.PlacementSearch, required_level: str) -> list[int]:
+    """Return the domains of `required_level`, fewest free GPUs first, or the search's root if it is ""."""
+    level = search.topology_tree.level_index(required_level) if required_level else None
     if not level:
         return [search.within]
     end = int(search.topology_tree.end[search.within])
@@ -191,23 +192,23 @@ def _try_pinning_pods_to_domains(
     search: searches.PlacementSearch,
     gang: gangs.Gang,
     rules: RulesWithCounts,
-    size: int,
-    shared: Mapping[str, int],
-    narrowest_first: bool,
+    pod_count: int,
+    domain_by_role: Mapping[str, int],
+    most_constrained_first: bool,
 ) -> gangs.Gang | None:
-    """Pin the gang's first `size` pods to domains that satisfy its spread constraints, or return None.
+    """Pin the gang's first `pod_count` pods to domains that satisfy its spread constraints, or return None.
 
-    Roles are assigned in turn on the remaining capacity, each inside its domain in `shared`. Constrained roles with
-    request alternatives are not supported. With `narrowest_first`, roles with the fewest usable domains go first, and a
+    Roles are assigned in turn on the remaining capacity, each inside its domain in `domain_by_role`. Constrained roles with
+    request alternatives are not supported. With `most_constrained_first`, roles with the fewest usable domains go first, and a
     role with only one need not satisfy the skew by itself.
     """
     work = search.with_snapshot(search.snapshot.copy()) if len(gang.roles) > 1 else search
     starts = itertools.accumulate((role.count for role in gang.roles), initial=0)
-    counts = {role.name: min(role.count, size - start) for role, start in zip(gang.roles, starts, strict=False)}
+    counts = {role.name: min(role.count, pod_count - start) for role, start in zip(gang.roles, starts, strict=False)}
     needed = [role for role in gang.roles if counts[role.name] > 0]
     finest, bound = max(level for _, level, _ in rules), dict[str, gangs.Role]()
     before = rules
-    if narrowest_first:
+    if most_constrained_first:
         needed.sort(key=lambda role: _count_usable_domains(search, role, finest))
     for role in needed:
         count = counts[role.name]
@@ -217,14 +218,14 @@ def _try_pinning_pods_to_domains(
             continue
         if role.places or role.request.alternatives:
             return None
-        if narrowest_first and role is not needed[-1]:
+        if most_constrained_first and role is not needed[-1]:
             own = [
                 (level, c if _count_usable_domains(search, role, level) != 1 else _without_skew(c)) for level, c in own
             ]
         part = _without_pod_caps_at_levels(
             replace(role, count=count), {search.topology_tree.levels[level] for level, _ in own}
         )
-        around = work.restricted_to_domain(shared.get(role.name, work.within))
+        around = work.restricted_to_domain(domain_by_role.get(role.name, work.within))
         each = (
             _distribute_role_over_domains(work.restricted_to_domain(domain), part, own)
             for domain in _required_domains_fullest_first(around, role.constraint.required)
@@ -246,14 +247,14 @@ def _try_pinning_pods_to_domains(
         bound[role.name] = replace(part, places=places)
         if role is not needed[-1] and not _try_allocating_role(work, gang, bound[role.name]):
             return None
-    if narrowest_first and _do_new_pods_violate_spread(before, rules):
+    if most_constrained_first and _do_new_pods_violate_spread(before, rules):
         return None
     return replace(gang, roles=tuple(bound[role.name] for role in gang.roles if role.name in bound), min_member=0)
 
 
 def _without_skew(counter: domain_counts.LevelCounter) -> domain_counts.LevelCounter:
     """Return a copy of a spread rule's pod counter that enforces only its fixed limit per domain, not its skew."""
-    return replace(counter, max_skew=0, max_pods=counter.fixed_pod_limit_per_domain)
+    return replace(counter, max_skew=0, max_pods=counter.absolute_pod_limit_per_domain)
 
 
 def _do_new_pods_violate_spread(before: RulesWithCounts, after: RulesWithCounts) -> bool:
@@ -280,7 +281,7 @@ def _domain_choices_for_colocated_roles(search: searches.PlacementSearch, gang: 
         wanted = [search.score.compile_request(role.request) for role in group]
         sums = list(refusals.list_free_and_needed_totals(search.snapshot, wanted, [least[role] for role in group]))
         domains = _required_domains_fullest_first(
-            search, domain_capacity.constraint_of_role_group(search.topology_tree, group).required
+            search, domain_capacity.coarsest_constraint_of_roles(search.topology_tree, group).required
         )
         several.append([domain for domain in domains if all(free[domain] >= need for _, _, free, need in sums)])
     for choice in itertools.islice(itertools.product(*several), several_roles.MAX_DOMAINS):
@@ -291,13 +292,13 @@ def _domain_choices_for_colocated_roles(search: searches.PlacementSearch, gang: 
         }
 
 
-def _try_allocating_role(work: searches.PlacementSearch, gang: gangs.Gang, role: gangs.Role) -> bool:
+def _try_allocating_role(scratch_search: searches.PlacementSearch, gang: gangs.Gang, role: gangs.Role) -> bool:
     """Place a role whose pods have assigned domains, and allocate it in the scratch snapshot; return whether it fit."""
     alone = replace(gang, roles=(role,), min_member=0, constraint=gangs.TopologyConstraint())
-    answer = engine.place(work.snapshot, alone, work.score, work.tiers)
+    answer = engine.place(scratch_search.snapshot, alone, scratch_search.score, scratch_search.tiers)
     if isinstance(answer, reasons.Rejection):
         return False
-    bulk.take_all(work.snapshot, answer.grants)
+    bulk.take_all(scratch_search.snapshot, answer.grants)
     return True
 
 
@@ -325,11 +326,11 @@ def _distribute_role_over_domains(
 
 
 def _sum_pods_by_ancestor_domain(
-    tree: trees.CompiledTree, level: int, shares: Sequence[tuple[int, int]]
+    tree: trees.CompiledTree, level: int, pods_by_domain: Sequence[tuple[int, int]]
 ) -> Counter[int]:
     """Aggregate (domain, pod count) pairs by their ancestor domain at `level`."""
     pods = Counter[int]()
-    for vertex, count in shares:
+    for vertex, count in pods_by_domain:
         pods[int(tree.ancestor[level][tree.first_node[vertex]])] += count
     return pods
 

@@ -68,7 +68,7 @@ def known_end_time(state: state_views.StateView, placed: gang_allocations.Placed
 
 
 def find_gangs_that_must_end(
-    state: state_views.StateView, gang: gangs.Gang, among: Container[str] | None = None
+    state: state_views.StateView, gang: gangs.Gang, candidate_names: Container[str] | None = None
 ) -> Blockers | None:
     """Return a minimal set of running gangs that must end for `gang` to fit; None if it fits already or no set helps.
 
@@ -80,16 +80,16 @@ def find_gangs_that_must_end(
         priority = min(other.priority, gang.priority) if other.preemptible else gang.priority
         return priority, other.serves, other.resident, each.ends_at, other.gpus, other.name
 
-    running = sorted((_running_gangs_among(state, among)), key=preference_key)
+    running = sorted((_running_gangs_among(state, candidate_names)), key=preference_key)
     check = FitCheck(state, gang, on_one_model=True)
-    if check.find_placement_without_gangs(running) is None:
+    if check.find_placement_if_gangs_ended(running) is None:
         check = replace(check, on_one_model=False)
-        if check.find_placement_without_gangs(running) is None:
+        if check.find_placement_if_gangs_ended(running) is None:
             return None
     count = bisect.bisect_left(
-        range(len(running)), True, key=lambda first: bool(check.find_placement_without_gangs(running[:first]))
+        range(len(running)), True, key=lambda first: bool(check.find_placement_if_gangs_ended(running[:first]))
     )
-    found = check.find_placement_without_gangs(running[:count]) if count else None
+    found = check.find_placement_if_gangs_ended(running[:count]) if count else None
     return found and _minimize_blockers(check, found)
 
 
@@ -106,7 +106,7 @@ class FitCheck:
         entry = self.state.queue.waiting.get(self.gang.name)
         return exclusions.find_exclusions(self.state, self.gang, entry.key if entry else None).nodes
 
-    def find_placement_without_gangs(self, ended_gangs: Sequence[RunningGang]) -> Blockers | None:
+    def find_placement_if_gangs_ended(self, ended_gangs: Sequence[RunningGang]) -> Blockers | None:
         """Return `ended_gangs` and the gang's placement if it has quota and capacity without them, else None."""
         state, ledger, names = self.state, self.state.ledger.what_if_copy(), {each.gang.name for each in ended_gangs}
         for each in ended_gangs if ledger.quotas else ():
@@ -127,7 +127,7 @@ class FitCheck:
         )
         if not engine.minimum_size_fits(free, asked, state.scoring, state.tiers):
             return None
-        answer = one_gpu_model.place_preferring_one_model(
+        answer = one_gpu_model.place_preferring_one_gpu_model(
             state, asked, lambda variant: pod_fitting.place_missing_pods(state, free, variant, {}, evicted_gangs=names)
         )
         if not isinstance(answer, placements.Placement):
@@ -139,22 +139,22 @@ class FitCheck:
         )
 
 
-def _running_gangs_among(state: state_views.StateView, among: Container[str] | None) -> Iterator[RunningGang]:
-    """Yield the running gangs named in `among`, or all for None, including those whose devices cannot be tracked."""
-    for each in (each for each in state.placed_gangs if among is None or each.gang.name in among):
+def _running_gangs_among(state: state_views.StateView, gang_names: Container[str] | None) -> Iterator[RunningGang]:
+    """Yield the running gangs named in `gang_names`, or all for None, including those whose devices cannot be tracked."""
+    for each in (each for each in state.placed_gangs if gang_names is None or each.gang.name in gang_names):
         yield RunningGang(each.gang_with_allocated_pods_only(), each.placement.grants, known_end_time(state, each))
     taken = {gang.name: grants for gang, grants in node_choice.untracked_gangs_with_grants(state)}
     for name, hidden in state.gang_history.untracked_gangs.items():
-        if among is None or name in among:
+        if gang_names is None or name in gang_names:
             yield RunningGang(hidden.gang, taken.get(name, ()))
 
 
-def _minimize_blockers(check: FitCheck, found: Blockers) -> Blockers:
-    """Remove as many gangs as possible from `found` while the waiting gang still fits.
+def _minimize_blockers(check: FitCheck, blockers: Blockers) -> Blockers:
+    """Remove as many gangs as possible from `blockers` while the waiting gang still fits.
 
     All gangs on other nodes are tried first, and then ever smaller groups.
     """
-    nodes, every = set(found.placement.nodes), found.running_gangs
+    nodes, every = set(blockers.placement.nodes), blockers.running_gangs
     groups = (
         [each for each in every if nodes.isdisjoint(grant.node for grant in each.grants) is is_elsewhere]
         for is_elsewhere in (False, True)
@@ -162,7 +162,7 @@ def _minimize_blockers(check: FitCheck, found: Blockers) -> Blockers:
     return victim_search.drop_victims_by_bisection(
         every,
         groups,
-        found,
-        lambda rest, _: check.find_placement_without_gangs(rest) if rest else None,
+        blockers,
+        lambda rest, _: check.find_placement_if_gangs_ended(rest) if rest else None,
         MAX_SPARING_ATTEMPTS,
     )[1]

@@ -34,7 +34,7 @@ class _DomainOutlook(NamedTuple):
     vertex: int
 
 
-def report_domain_that_frees_sooner(probe: probes.PlacementProbe, refusal: Rejection) -> Rejection:
+def with_domain_that_frees_sooner(probe: probes.PlacementProbe, refusal: Rejection) -> Rejection:
     """Return the rejection with a better domain named as the closest to fitting, if there is one.
 
     Another domain is better if the one that the engine named never becomes free, or if known run times free it earlier.
@@ -72,8 +72,8 @@ def report_domain_that_frees_sooner(probe: probes.PlacementProbe, refusal: Rejec
     )
 
 
-def _estimate_when_domains_fit(probe: probes.PlacementProbe, named: int) -> Iterator[_DomainOutlook]:
-    """Yield when each domain will have enough GPUs for the gang: first the `named` one, then others of its level.
+def _estimate_when_domains_fit(probe: probes.PlacementProbe, reported_domain: int) -> Iterator[_DomainOutlook]:
+    """Yield when each domain will have enough GPUs for the gang: `reported_domain`, then others of its level.
 
     Every pod is counted as if it were the gang's largest.
     """
@@ -83,10 +83,12 @@ def _estimate_when_domains_fit(probe: probes.PlacementProbe, named: int) -> Iter
     need = asked.min_pods_to_start if len(asked.roles) == 1 else -(-asked.gpus // size)
     free = (probe.free_capacity.gpu_free == WHOLE_GPU_MILLI).sum(axis=1) * probe.free_capacity.up
     pods, gpus = tree.sum_by_domain(np.minimum(most, free // size)), tree.sum_by_domain(free)
-    others = np.flatnonzero((tree.level == tree.level[named]) & (tree.sum_by_domain(most) >= need) & (pods < need))
+    others = np.flatnonzero(
+        (tree.level == tree.level[reported_domain]) & (tree.sum_by_domain(most) >= need) & (pods < need)
+    )
     order = others[np.argsort(-pods[others], kind="stable")].tolist()
     read = 0
-    for vertex in itertools.chain((named,), (each for each in order if each != named)):
+    for vertex in itertools.chain((reported_domain,), (each for each in order if each != reported_domain)):
         rows = range(int(tree.first_node[vertex]), int(tree.last_node[vertex]))
         if (read := read + len(rows)) > MAX_NODES_READ:
             return
@@ -102,9 +104,9 @@ def _estimate_when_domains_fit(probe: probes.PlacementProbe, named: int) -> Iter
         yield _DomainOutlook(free_at if fitting_pods >= need else NEVER, int(pods[vertex]), int(gpus[vertex]), vertex)
 
 
-def _expected_gang_ends_on_node(probe: probes.PlacementProbe, row: int) -> Iterator[tuple[float, int, int]]:
+def _expected_gang_ends_on_node(probe: probes.PlacementProbe, node_index: int) -> Iterator[tuple[float, int, int]]:
     """Yield when each gang on a node ends, the node, and the thousandths of GPUs that this frees."""
-    for placed in probe.machine.placed_gangs.on_node(row):
+    for placed in probe.machine.placed_gangs.on_node(node_index):
         latest = UNKNOWN if gang_times.run_time_considered_endless_s(placed.gang) else NEVER
-        freed = sum(grant.gpu_milli for grant in placed.placement.grants if grant.node == row)
-        yield min(blockers.known_end_time(probe.machine, placed), latest), row, freed
+        freed = sum(grant.gpu_milli for grant in placed.placement.grants if grant.node == node_index)
+        yield min(blockers.known_end_time(probe.machine, placed), latest), node_index, freed

@@ -60,18 +60,18 @@ def _add_reserved_nodes_cause(probe: probes.PlacementProbe, refusal: Rejection) 
 CAPACITY_STEPS: tuple[Step[probes.PlacementProbe], ...] = (
     (ALL_REASONS, _add_reserved_nodes_cause),
     (ALL_REASONS, user_constraints.blame_selectors_or_taints),
-    ({Reason.SEARCH_LIMIT}, shortfalls.prove_shortage_including_followers),
+    ({Reason.SEARCH_LIMIT}, shortfalls.recount_shortage_including_followers),
     (ALL_REASONS, shortfalls.correct_unusable_closest_domain),
-    ({Reason.GPUS, Reason.SHAPE, Reason.DOMAIN}, closest_domains.report_domain_that_frees_sooner),
+    ({Reason.GPUS, Reason.SHAPE, Reason.DOMAIN}, closest_domains.with_domain_that_frees_sooner),
     ({Reason.DOMAIN}, shortfalls.add_non_device_shortages_in_domain),
     ({Reason.GPUS}, shortfalls.recount_shortage_over_all_alternatives),
-    ({Reason.SEARCH_LIMIT}, shortfalls.prove_shortage_on_usable_nodes),
+    ({Reason.SEARCH_LIMIT}, shortfalls.recount_shortage_on_usable_nodes),
     (SHORTAGES, relaxations.remove_irrelevant_spread_causes),
     (SHORTAGES, relaxations.blame_node_exclusions),
     ({Reason.CLOSED}, relaxations.blame_topology_spread),
     (SHORTAGES, relaxations.blame_taints_or_unschedulable_nodes),
     (SHORTAGES, shortfalls.add_other_lacking_resources),
-    ({*SHORTAGES, Reason.QUOTA}, shortfalls.add_cause_for_future_pods),
+    ({*SHORTAGES, Reason.QUOTA}, shortfalls.add_cause_if_future_pods_counted),
 )
 
 TOPOLOGY_STEPS: tuple[Step[probes.PlacementProbe], ...] = (
@@ -102,7 +102,9 @@ def refine_waiting_reason(machine: decision_machine.MachineView, refusal: Reject
     """Refine a waiting gang's rejection with the precise reason and causes that block it."""
     entry = machine.queue.waiting.get(refusal.gang)
     steps = TOPOLOGY_STEPS if refusal.reason in LEADER_DOMAIN_REASONS else CAPACITY_STEPS
-    if refusal.get_fact_of_cause("Companions", "count"):  # The steps look only at the pods with devices, which fit.
+    if refusal.message_argument_of_cause(
+        "Companions", "count"
+    ):  # The steps look only at the pods with devices, which fit.
         return refusal
     if _is_local_disk_shortage(refusal):
         level = entry.gang.constraint.required if entry else ""
@@ -122,14 +124,14 @@ def refine_waiting_reason(machine: decision_machine.MachineView, refusal: Reject
     )
 
 
-def diagnose_why_gang_waits(machine: decision_machine.MachineView, name: str) -> Rejection | None:
+def diagnose_why_gang_waits(machine: decision_machine.MachineView, gang_name: str) -> Rejection | None:
     """Return the diagnosed reason why the named gang is waiting now, or None if it is not waiting."""
-    refusal = machine.wait_reason(name)
+    refusal = machine.wait_reason(gang_name)
     if refusal is None:
         return None
     if refusal.reason not in (Reason.QUOTA, Reason.QUEUED, Reason.SLOW) and not refusal.is_capacity_free_soon:
         # Otherwise this is only computed during a scheduling pass.
-        refusal = scheduling_pass.add_terminating_pods_cause(machine, machine.queue.waiting[name], refusal)
+        refusal = scheduling_pass.add_terminating_pods_cause(machine, machine.queue.waiting[gang_name], refusal)
     return refine_waiting_reason(machine, refusal)
 
 
@@ -178,7 +180,7 @@ def _apply_refinement_steps[P: probes.PlacementProbe](
 
     A rejection for GPUs that other tenants do not lend is returned unchanged.
     """
-    if refusal.get_fact_of_cause("NotLentBy", "tenants"):  # The steps look at the nodes, where the gang fits.
+    if refusal.message_argument_of_cause("NotLentBy", "tenants"):  # The steps look at the nodes, where the gang fits.
         return refusal
     for among, step in steps:
         if refusal.reason in among:

@@ -11,15 +11,18 @@ from scheduler.core.snapshot import node_masks, snapshots
 
 
 def preemption_rights_after_waiting(
-    machine: decision_machine.MachineView, gang: gangs.Gang, partly: bool = True
+    machine: decision_machine.MachineView, gang: gangs.Gang, include_partly_protected: bool = True
 ) -> rights.PreemptionRights:
-    """Return the preemption rights that a gang will have once it has waited long enough to claim its fair share.
+    """Return the preemption rights that a gang will have after waiting long enough to claim its fair share.
 
-    Reservations that would put victims out of its reach are ignored.
+    Reservations that would put victims out of its reach are ignored. With `include_partly_protected`, and if
+    shrinking is enabled, the rights extend to gangs of which their users protect some pods.
     """
     context = machine.build_eviction_context(machine.now, None if gang.name in machine.placed_gangs else gang)
     return rights.PreemptionRights(
-        gang, replace(context, has_waited=True, find_unreachable_gangs=lambda _: ()), partly and machine.config.shrink
+        gang,
+        replace(context, has_waited=True, find_unreachable_gangs=lambda _: ()),
+        include_partly_protected and machine.config.shrink,
     )
 
 
@@ -65,20 +68,27 @@ def victims_if_nothing_were_protected(machine: decision_machine.MachineView, gan
 
 
 def capacity_after_all_preemptions(
-    machine: decision_machine.MachineView, gang: gangs.Gang, priority: int, holders: Set[str] = frozenset()
+    machine: decision_machine.MachineView,
+    gang: gangs.Gang,
+    kube_pod_priority: int,
+    extra_removed_pods: Set[str] = frozenset(),
 ) -> snapshots.Snapshot:
     """Return the capacity that would be free if everything that `gang` can preempt were gone.
 
-    `priority` is the pod priority by which kube-scheduler would preempt pods outside Muster's gangs. `holders` names
+    `kube_pod_priority` is the pod priority by which kube-scheduler would preempt pods outside Muster's gangs. `extra_removed_pods` names
     more such pods to treat as gone.
     """
     leaving, foreign = names_of_possible_victims(machine, gang, partly=True), machine.foreign
     grants = [grant for name in sorted(leaving) for grant in machine.placed_gangs[name].placement.grants]
     own = {holder for holder, name in foreign.members.items() if name in leaving}
     nodes = (
-        (node.name for node in machine.scoring.topology.nodes) if foreign.lowest_preemptible_priority < priority else ()
+        (node.name for node in machine.scoring.topology.nodes)
+        if foreign.lowest_preemptible_priority < kube_pod_priority
+        else ()
     )
-    removed_pods = own | foreign.terminating | foreign.preemptible_pods_on(nodes, priority) | holders
+    removed_pods = (
+        own | foreign.terminating | foreign.preemptible_pods_on(nodes, kube_pod_priority) | extra_removed_pods
+    )
     return foreign.snapshot_without_holders(machine.snapshot, removed_pods, grants)
 
 

@@ -72,13 +72,13 @@ class PlacementProbe:
             is reasons.Reason.SEARCH_LIMIT
         )
 
-    def find_shortage_on_usable_nodes(self, gang: gangs.Gang, within: int = 0) -> reasons.Rejection | None:
+    def find_shortage_on_usable_nodes(self, gang: gangs.Gang, within_domain: int = 0) -> reasons.Rejection | None:
         """Return the combined shortage of the gang's roles on their usable nodes, whichever alternatives they get, or None."""
         wanted = [
             role_pools.lower_bound_demand_of_alternatives(role.request, self.machine.scoring.compile_request)
             for role in gang.roles
         ]
-        return role_pools.find_shared_pool_shortage(self.free_capacity, gang, wanted, within)
+        return role_pools.find_shared_pool_shortage(self.free_capacity, gang, wanted, within_domain)
 
     def pod_capacity_of_empty_nodes(self, *pod_requests: requests.PodRequest) -> NDArray[np.int64]:
         """Return how many pods each node could hold if it were empty, summed over the given requests."""

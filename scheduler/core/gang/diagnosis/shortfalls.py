@@ -34,11 +34,11 @@ def correct_unusable_closest_domain(probe: probes.PlacementProbe, refusal: Rejec
     )
 
 
-def prove_shortage_including_followers(probe: probes.PlacementProbe, refusal: Rejection) -> Rejection:
-    """Try to prove a shortage by summing the requests of the gang's pods and their followers.
+def recount_shortage_including_followers(probe: probes.PlacementProbe, refusal: Rejection) -> Rejection:
+    """Replace an inconclusive rejection with the shortage of the gang and its followers together, if any.
 
-    Followers are pods that a controller creates only after their leader pod is placed. The placement engine skips such
-    roles when it sums requests.
+    Followers are pods that a controller creates only after their leader pod is placed. The placement engine
+    skips such roles when it sums requests.
     """
     if not any(role.followers for role in probe.gang.roles):
         return refusal
@@ -53,14 +53,17 @@ def prove_shortage_including_followers(probe: probes.PlacementProbe, refusal: Re
     return _replace_with_proven_shortage(refusal, summed.with_causes_prepended(LATER_STAGES))
 
 
-def add_cause_for_future_pods(probe: probes.PlacementProbe, refusal: Rejection) -> Rejection:
+def add_cause_if_future_pods_counted(probe: probes.PlacementProbe, refusal: Rejection) -> Rejection:
     """Add a cause saying that a shortage counts pods which the workload creates later, so the user cannot see them."""
     counted = probe.gang.later_stage_roles and probe.effective_request.size > probe.gang.size
     return refusal.with_causes_prepended(LATER_STAGES) if counted and LATER_STAGES not in refusal.causes else refusal
 
 
-def prove_shortage_on_usable_nodes(probe: probes.PlacementProbe, refusal: Rejection) -> Rejection:
-    """Try to prove a shortage by summing capacity over only the nodes that the roles may use. The engine sums all nodes."""
+def recount_shortage_on_usable_nodes(probe: probes.PlacementProbe, refusal: Rejection) -> Rejection:
+    """Replace an inconclusive rejection with the shortage on only the nodes that the roles may use, if any.
+
+    The placement engine sums the capacity of all nodes.
+    """
     summed = probe.find_shortage_on_usable_nodes(probe.effective_request)
     if summed is None and alternatives.has_alternative_requests(probe.effective_request):
         summed = probe.find_shortage_on_usable_nodes(

@@ -45,7 +45,7 @@ def restate_as_too_few_leader_domains(probe: probes.PlacementProbe, refusal: Rej
     Followers are pods that a controller creates only after their leader pod is placed. The placement engine reports
     this as a violation of internal constraints that the user never wrote.
     """
-    gang, named = probe.gang, refusal.get_fact_of_cause("Role", "role")
+    gang, named = probe.gang, refusal.message_argument_of_cause("Role", "role")
     role = next((role for role in gang.roles if len(gang.roles) == 1 or role.name == named), None)
     if role is None or role.followers is None or not role.followers.level:
         return refusal

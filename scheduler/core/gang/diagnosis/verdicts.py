@@ -56,13 +56,13 @@ class Verdict:
 
 
 def explain_rejection_with_remedies(
-    machine: decision_machine.MachineView, gang: gangs.Gang, refusal: Rejection, autoscaled: bool = False
+    machine: decision_machine.MachineView, gang: gangs.Gang, refusal: Rejection, cluster_autoscales: bool = False
 ) -> Verdict:
     """Return the reason and the remedies to show to users for a waiting, rejected or growing gang.
 
     `refusal` is the rejection from `diagnoses`.
     """
-    if refusal.get_fact_of_cause("NotLentBy", "tenants"):
+    if refusal.message_argument_of_cause("NotLentBy", "tenants"):
         return _VerdictBuilder(machine, gang, refusal, gang.name in machine.placed_gangs).explain_unlent_gpu_shortage(
             refusal
         )
@@ -70,15 +70,15 @@ def explain_rejection_with_remedies(
         waits = machine.ledger.tree.has_tenant_objects and gang.name in machine.queue.waiting
         return _VerdictBuilder(machine, gang, refusal).explain_gpu_shortage(refusal) if waits else Verdict(refusal)
     is_running = gang.name in machine.placed_gangs
-    new = _uncharged_pods_as_gang(machine.placed_gangs[gang.name], gang) if is_running else gang
+    new = _unallocated_pods_as_gang(machine.placed_gangs[gang.name], gang) if is_running else gang
     if new is not None and (refusal.permanent or not machine.ledger.is_within_tenant_limits(new)):
-        verdict = _VerdictBuilder(machine, new, refusal, is_running).explain_quota_rejection(autoscaled)
+        verdict = _VerdictBuilder(machine, new, refusal, is_running).explain_quota_rejection(cluster_autoscales)
         told = _recount_shortage_with_running_pods(machine, gang, verdict.refusal) if is_running else verdict.refusal
         return replace(verdict, refusal=replace(told, gang=refusal.gang))
     # The same decision went on to preempt, so the state that refused the gang is gone.
     by_parent = (
-        refusal.get_fact_of_cause("LimitReached", "tenant") not in (None, gang.tenant)
-        or refusal.get_fact_of_cause("NotLent", "model") is not None
+        refusal.message_argument_of_cause("LimitReached", "tenant") not in (None, gang.tenant)
+        or refusal.message_argument_of_cause("NotLent", "model") is not None
     )
     if by_parent and not machine.ledger.is_borrowing(gang.tenant):
         return Verdict(replace(refusal, reason=Reason.GPUS, nearest=machine.scoring.topology.tree.names[0], causes=()))
@@ -93,7 +93,11 @@ class VerdictCache:
     _shared: dict[object, Verdict] = field(default_factory=dict)
 
     def get_or_compute_verdict(
-        self, machine: decision_machine.MachineView, gang: gangs.Gang, refusal: Rejection, autoscaled: bool = False
+        self,
+        machine: decision_machine.MachineView,
+        gang: gangs.Gang,
+        refusal: Rejection,
+        cluster_autoscales: bool = False,
     ) -> Verdict:
         """Return a gang's reason and remedies for users, reusing an equivalent gang's verdict if possible."""
         entry = machine.queue.waiting.get(gang.name)
@@ -102,7 +106,7 @@ class VerdictCache:
             or not machine.ledger.quotas
             or any(each.is_reserved_for(gang) for each in machine.reservations.of_starving_gangs)
         ):
-            return explain_rejection_with_remedies(machine, gang, refusal, autoscaled)
+            return explain_rejection_with_remedies(machine, gang, refusal, cluster_autoscales)
         self.clear_if_outdated(machine)
         against = exclusions.find_exclusions(machine, entry.gang, entry.key)
         reserved = tuple((each.owner.name, each.until, each.needed_at <= machine.now) for each in against.reservations)
@@ -113,7 +117,7 @@ class VerdictCache:
         return replace(verdict, refusal=replace(verdict.refusal, gang=refusal.gang))
 
     def reword_quota_rejection_in_effect(
-        self, machine: decision_machine.MachineView, effect: effects.Effect, autoscaled: bool
+        self, machine: decision_machine.MachineView, effect: effects.Effect, cluster_autoscales: bool
     ) -> effects.Effect:
         """Return a wait or reject effect with its quota rejection replaced by the reason that users are shown.
 
@@ -122,7 +126,9 @@ class VerdictCache:
         if isinstance(effect, effects.Wait | effects.Reject) and effect.rejection.reason is Reason.QUOTA:
             return replace(
                 effect,
-                rejection=self.get_or_compute_verdict(machine, effect.gang, effect.rejection, autoscaled).refusal,
+                rejection=self.get_or_compute_verdict(
+                    machine, effect.gang, effect.rejection, cluster_autoscales
+                ).refusal,
             )
         return effect
 
@@ -150,7 +156,7 @@ class _VerdictBuilder:
     refusal: Rejection
     grows: bool = False
 
-    def explain_quota_rejection(self, autoscaled: bool) -> Verdict:
+    def explain_quota_rejection(self, cluster_autoscales: bool) -> Verdict:
         """Return the reason and the remedies for a gang that was rejected for quota."""
         machine, refusal = self.machine, self.refusal
         stated = next((each for each in refusal.causes if each.reason in ("NotLent", "LimitReached")), None)
@@ -159,7 +165,7 @@ class _VerdictBuilder:
         )
         is_own = stated is None or (at_limit and not self._can_start_without_borrowing)
         # Where nodes come on demand, the tenant's limit is what keeps them away.
-        may_grow = autoscaled or not machine.scoring.topology.gpus.any()
+        may_grow = cluster_autoscales or not machine.scoring.topology.gpus.any()
         if refusal.permanent and not (is_own and may_grow) and (never := machine.permanent_rejection(self.gang)):
             return Verdict(
                 diagnoses.refine_permanent_rejection(machine, self.gang, never), further=self._exceeded_limit_causes
@@ -195,23 +201,23 @@ class _VerdictBuilder:
 
     def explain_unlent_gpu_shortage(self, refusal: Rejection) -> Verdict:
         """Add the remedies for a gang that lacks only GPUs which other tenants do not lend."""
-        lend = Cause.from_facts("Lend", tenants=refusal.get_fact_of_cause("NotLentBy", "tenants"))
+        lend = Cause.from_facts("Lend", tenants=refusal.message_argument_of_cause("NotLentBy", "tenants"))
         if refusal.permanent:
             return Verdict(refusal, (*self._suggest_smaller_request(), lend))
         standing = self.explain_gpu_shortage(replace(refusal, reason=Reason.GPUS))
         return Verdict(refusal, (*(standing.remedies or (WAIT,)), lend), standing.further)
 
-    def _explain_exceeded_limit(self, stated: Cause | None) -> Verdict:
+    def _explain_exceeded_limit(self, stated_limit_cause: Cause | None) -> Verdict:
         """Return the verdict on a gang that exceeds the limit of its tenant, or of an ancestor."""
         refusal, further = self.refusal, self._exceeded_limit_causes
         more = Cause("RaiseQuota")
-        if stated is not None and further and not self.gang.guaranteed:
+        if stated_limit_cause is not None and further and not self.gang.guaranteed:
             refusal, more, further = (
-                refusal.with_cause_replaced(stated, further[0]),
+                refusal.with_cause_replaced(stated_limit_cause, further[0]),
                 _build_raise_limit_remedy(further[0]),
                 further[1:],
             )
-        elif stated is None:
+        elif stated_limit_cause is None:
             further = ()
         if refusal.permanent:
             return Verdict(refusal, (*self._suggest_smaller_request(), more), further)
@@ -224,16 +230,16 @@ class _VerdictBuilder:
         if (
             (wait := self._build_wait_remedy()) == WAIT
             and self._own_tenant_gang_names_if_few
-            and refusal.get_fact_of_cause("OverLimit", "child") == ""
+            and refusal.message_argument_of_cause("OverLimit", "child") == ""
         ):
             limit = self._exceeded_limit_causes[0]
             refusal = refusal.with_cause_replaced(
                 limit, limit, Cause.from_facts("HeldBy", gangs=self._own_tenant_gang_names_if_few)
             )
-        borrow = (Cause("AllowBorrowing"),) if refusal.get_fact_of_cause("CannotRestart", "tenant") else ()
+        borrow = (Cause("AllowBorrowing"),) if refusal.message_argument_of_cause("CannotRestart", "tenant") else ()
         return Verdict(refusal, (wait, *self._suggest_less_cpu_or_memory(), *borrow, more), further)
 
-    def _explain_limit_shared_by_tenants(self, stated: Cause) -> Verdict:
+    def _explain_limit_shared_by_tenants(self, stated_limit_cause: Cause) -> Verdict:
         """Return the verdict on a gang that fits on the nodes, but not under a limit that it shares with other tenants."""
         refusal, tenant, model = self.refusal, self.gang.tenant, self._exceeded_quota_limit.model
         if self._can_start_without_borrowing:
@@ -244,20 +250,22 @@ class _VerdictBuilder:
             limit, *further = self._exceeded_limit_causes
             shared = Cause.from_facts("SharedLimit", tenant=tenant, causes=(limit,))
             return Verdict(
-                refusal.with_cause_replaced(stated, shared), (*first, _build_raise_limit_remedy(limit)), tuple(further)
+                refusal.with_cause_replaced(stated_limit_cause, shared),
+                (*first, _build_raise_limit_remedy(limit)),
+                tuple(further),
             )
         if not self._tenants_withholding_quota:
             return Verdict(refusal)
-        left = max(0, self._minimum_cost_milli - self._exceeded_quota_limit.milli)
+        left = max(0, self._quota_needed_to_start_milli - self._exceeded_quota_limit.milli)
         unlent = Cause.from_facts(
             "NotLentBy",
             tenants=self._tenants_withholding_quota,
             model=model,
-            need=self._minimum_cost_milli,
+            need=self._quota_needed_to_start_milli,
             left=left,
             ever=refusal.permanent,
         )
-        return self.explain_unlent_gpu_shortage(refusal.with_cause_replaced(stated, unlent))
+        return self.explain_unlent_gpu_shortage(refusal.with_cause_replaced(stated_limit_cause, unlent))
 
     # Quota.
 
@@ -267,7 +275,7 @@ class _VerdictBuilder:
         return self.machine.ledger.copy_without_usage() if self.refusal.permanent else self.machine.ledger
 
     @cached_property
-    def _minimum_cost_milli(self) -> int:
+    def _quota_needed_to_start_milli(self) -> int:
         """The quota, in milli-GPUs, that the gang needs to start at its minimum size."""
         return self._ledger_emptied_if_rejection_permanent.minimum_cost_milli(self.gang)
 
@@ -281,7 +289,7 @@ class _VerdictBuilder:
 
     @cached_property
     def _exceeded_limit_causes(self) -> tuple[Cause, ...]:
-        """The limits of Tenant objects that the gang exceeds, the lowest first."""
+        """One `OverLimit` cause for each Tenant limit that the gang exceeds, from its own tenant upwards."""
         tree, found = self._ledger_emptied_if_rejection_permanent.tree, list[Cause]()
         for tenant in (name for name in tree[self.gang.tenant].path if tree[name].is_object):
             for model in dict.fromkeys((self._exceeded_quota_limit.model, ANY)):
@@ -289,7 +297,7 @@ class _VerdictBuilder:
                     self._ledger_emptied_if_rejection_permanent.use.used_milli(tenant, model),
                     tree[tenant].quota_limit(model).ceiling,
                 )
-                if model in tree[tenant].stated and used + self._minimum_cost_milli > most:
+                if model in tree[tenant].stated and used + self._quota_needed_to_start_milli > most:
                     child = "" if tenant == self.gang.tenant else self.gang.tenant
                     found.append(
                         Cause.from_facts(
@@ -299,7 +307,7 @@ class _VerdictBuilder:
                             model=model,
                             used=used,
                             most=most,
-                            need=self._minimum_cost_milli,
+                            need=self._quota_needed_to_start_milli,
                         )
                     )
         return tuple(found)
@@ -309,7 +317,9 @@ class _VerdictBuilder:
         """The other tenants whose unlent quota counts against an exceeded limit."""
         use, tenant = self._ledger_emptied_if_rejection_permanent.use, self.gang.tenant
         return use.tenants_withholding_idle_quota(
-            tenant, self._exceeded_quota_limit.model, use.highest_ancestor_over_limit(tenant, self._minimum_cost_milli)
+            tenant,
+            self._exceeded_quota_limit.model,
+            use.highest_ancestor_over_limit(tenant, self._quota_needed_to_start_milli),
         )
 
     @cached_property
@@ -329,13 +339,13 @@ class _VerdictBuilder:
         """Yield a cause if the gang and its tenant's current usage together exceed the nominal quota."""
         tenant, ledger = self.gang.tenant, self._ledger_emptied_if_rejection_permanent
         used, nominal = ledger.use.used_milli(tenant), ledger.tree[tenant].quota_limit().nominal
-        if used + self._minimum_cost_milli > nominal:
+        if used + self._quota_needed_to_start_milli > nominal:
             yield Cause.from_facts(
                 "MustBorrow",
                 tenant=tenant,
                 used=used,
                 nominal=nominal,
-                need=self._minimum_cost_milli,
+                need=self._quota_needed_to_start_milli,
                 gangs=self._own_tenant_gang_names_if_few,
             )
 
@@ -362,29 +372,29 @@ class _VerdictBuilder:
         ]
 
     def _find_sufficient_gangs_to_reclaim(
-        self, loans: Sequence[blockers.RunningGang]
+        self, borrowing_gangs: Sequence[blockers.RunningGang]
     ) -> Sequence[blockers.RunningGang]:
         """Return running gangs whose preemption would let the gang fit, or none.
 
-        These are the borrowing gangs in `loans` and, if necessary, jobs within their nominal quota that may be
-        preempted in exchange for them.
+        These are the `borrowing_gangs` and, if necessary, jobs within their nominal quota that may be preempted
+        in exchange for them.
         """
         machine = self.machine
-        if not loans or blockers.FitCheck(machine, self.gang).find_placement_without_gangs(loans):
-            return loans
+        if not borrowing_gangs or blockers.FitCheck(machine, self.gang).find_placement_if_gangs_ended(borrowing_gangs):
+            return borrowing_gangs
         own = preemptible_gangs.preemption_rights_after_waiting(machine, self.gang)
         covered = {
             each.gang.name
             for each, right in own.iterate_preemptible_gangs()
             if right.ground is rights.PreemptionGround.EXCHANGE
         }
-        among = covered.union(each.gang.name for each in loans)
+        among = covered.union(each.gang.name for each in borrowing_gangs)
         if not covered or (found := blockers.find_gangs_that_must_end(machine, self.gang, among)) is None:
             return ()
         victims = [own.context.build_candidate(each.gang) for each in found.running_gangs]
         return () if own.exchanges.find_tenant_losing_guarantee(victims, covered) else found.running_gangs
 
-    def _causes_if_other_tenants_block(self, loans: Iterable[blockers.RunningGang]) -> Iterator[Cause]:
+    def _causes_if_other_tenants_block(self, borrowing_gangs: Iterable[blockers.RunningGang]) -> Iterator[Cause]:
         """Yield a cause if a gang within its quota would fit without the gangs of other tenants."""
         tenant = self.gang.tenant
         others = [
@@ -395,14 +405,18 @@ class _VerdictBuilder:
         if (
             others
             and self._ledger_emptied_if_rejection_permanent.can_start_without_borrowing(self.gang)
-            and blockers.FitCheck(self.machine, self.gang).find_placement_without_gangs(others)
+            and blockers.FitCheck(self.machine, self.gang).find_placement_if_gangs_ended(others)
         ):
             yield self._cause_if_cpu_or_memory_blocks() or Cause.from_facts(
-                "CoveredInTheWay", tenant=tenant, borrowers=_tenant_names_of(loans)
+                "CoveredInTheWay", tenant=tenant, borrowers=_tenant_names_of(borrowing_gangs)
             )
 
     def _cause_if_cpu_or_memory_blocks(self) -> Cause | None:
-        """Return a cause if the gang needs GPUs that others block with CPU or memory, beyond their quotas."""
+        """Return a cause if the gang would fit but for GPUs that other tenants make unusable, or else None.
+
+        Their pods do so by using up a node's CPU or memory. Only tenants that would exceed their nominal quota
+        if they were charged for those GPUs count.
+        """
         machine, fleet = self.machine, self.machine.scoring.topology
         uncharged, holders = Counter[str](), dict[str, blockers.RunningGang]()
         resources = defaultdict[str, set[str]](set)
@@ -422,7 +436,7 @@ class _VerdictBuilder:
             if use.used_milli(name) + more > use.tree[name].quota_limit().nominal
         )
         theirs = [each for each in holders.values() if each.gang.tenant in over]
-        if not (theirs and blockers.FitCheck(machine, self.gang).find_placement_without_gangs(theirs)):
+        if not (theirs and blockers.FitCheck(machine, self.gang).find_placement_if_gangs_ended(theirs)):
             return None
         return Cause.from_facts(
             "BlockedByRequests",
@@ -471,11 +485,14 @@ class _VerdictBuilder:
 
     def _suggest_smaller_request(self) -> tuple[Cause, ...]:
         """Return the remedy of requesting less CPU or memory if that helps, or else that of requesting fewer GPUs."""
-        fewer_gpus = (Cause("RequestLess"),) if self._minimum_cost_milli > self.refusal.missing * WHOLE else ()
+        fewer_gpus = (Cause("RequestLess"),) if self._quota_needed_to_start_milli > self.refusal.missing * WHOLE else ()
         return self._suggest_less_cpu_or_memory() or fewer_gpus
 
     def _suggest_less_cpu_or_memory(self) -> tuple[Cause, ...]:
-        """Return the remedy of requesting less CPU or memory, if only the GPUs that those block exceed the quota."""
+        """Return the remedy of requesting less CPU or memory, if that alone brings the gang within quota.
+
+        A pod is also charged for the GPUs that its CPU or memory request makes unusable for others.
+        """
         fleet, plain = self.machine.scoring.topology, blocked_gpus.with_blocked_gpu_charges(self.gang, None)
         if (
             plain is not self.gang
@@ -487,38 +504,49 @@ class _VerdictBuilder:
                 return (Cause.from_facts("RequestLessOf", resources=tuple(sorted(resources))),)
         return ()
 
-    def _suggest_enabling_preemption(self, loans: Iterable[blockers.RunningGang]) -> Iterator[Cause]:
+    def _suggest_enabling_preemption(self, borrowing_gangs: Iterable[blockers.RunningGang]) -> Iterator[Cause]:
         """Yield the remedy of enabling preemption, if it is off and evicting the borrowers would let the gang fit."""
         if self.gang.preempts and not self.machine.config.preempt:
             able = preemptible_gangs.names_of_possible_victims(self.machine, self.gang)
-            if blockers.FitCheck(self.machine, self.gang).find_placement_without_gangs(
-                [each for each in loans if each.gang.name in able]
+            if blockers.FitCheck(self.machine, self.gang).find_placement_if_gangs_ended(
+                [each for each in borrowing_gangs if each.gang.name in able]
             ):
                 yield Cause("EnablePreemption")
 
 
-def _tenant_names_of(holders: Iterable[blockers.RunningGang]) -> tuple[str, ...]:
-    return tuple(sorted({each.gang.tenant for each in holders}))
+def _tenant_names_of(running_gangs: Iterable[blockers.RunningGang]) -> tuple[str, ...]:
+    return tuple(sorted({each.gang.tenant for each in running_gangs}))
 
 
-def _build_raise_limit_remedy(limit: Cause) -> Cause:
+def _build_raise_limit_remedy(over_limit_cause: Cause) -> Cause:
     """Return the remedy of raising the limit that an `OverLimit` cause names, by the number of GPUs that are missing."""
-    milli = limit.get_fact("used") + limit.get_fact("need") - limit.get_fact("most")
+    milli = over_limit_cause.get_fact("used") + over_limit_cause.get_fact("need") - over_limit_cause.get_fact("most")
     return Cause.from_facts(
-        "RaiseLimit", tenant=limit.get_fact("tenant"), model=limit.get_fact("model"), gpus=-(-milli // WHOLE)
+        "RaiseLimit",
+        tenant=over_limit_cause.get_fact("tenant"),
+        model=over_limit_cause.get_fact("model"),
+        gpus=-(-milli // WHOLE),
     )
 
 
 def _recount_shortage_with_running_pods(
-    machine: decision_machine.MachineView, gang: gangs.Gang, of_new: Rejection
+    machine: decision_machine.MachineView, gang: gangs.Gang, rejection_of_new_pods: Rejection
 ) -> Rejection:
     """Count a growing gang's running pods too, if its new ones alone are too many for the empty cluster."""
-    whole = machine.permanent_rejection(replace(gang, min_member=0)) if of_new.reason is Reason.TOO_LARGE else None
-    return replace(of_new, missing=whole.missing) if whole and whole.resource == of_new.resource else of_new
+    whole = (
+        machine.permanent_rejection(replace(gang, min_member=0))
+        if rejection_of_new_pods.reason is Reason.TOO_LARGE
+        else None
+    )
+    return (
+        replace(rejection_of_new_pods, missing=whole.missing)
+        if whole and whole.resource == rejection_of_new_pods.resource
+        else rejection_of_new_pods
+    )
 
 
-def _uncharged_pods_as_gang(placed: gang_allocations.PlacedGang, gang: gangs.Gang) -> gangs.Gang | None:
-    """Return the pods of a running gang that are not charged yet, as a gang of their own."""
+def _unallocated_pods_as_gang(placed: gang_allocations.PlacedGang, gang: gangs.Gang) -> gangs.Gang | None:
+    """Return a running gang's pods that have no allocation or quota charge yet as a gang, or None."""
     counts = Counter({role.name: role.count for role in gang.roles})
     counts -= Counter({role.name: role.count for role in placed.gang_with_allocated_pods_only().roles})
     roles = tuple(gangs.Role(role.name, counts[role.name], role.request) for role in gang.roles if counts[role.name])

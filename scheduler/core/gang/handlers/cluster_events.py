@@ -11,41 +11,41 @@ from scheduler.core.placement import scorings
 from scheduler.core.snapshot import snapshots
 
 
-def handle_node_down(state: machine_state.MachineState, node: str, why: node_health.Outage, now: float) -> bool:
+def handle_node_down(state: machine_state.MachineState, node: str, outage: node_health.Outage, now: float) -> bool:
     """Take a cordoned or failed node out of service, and return whether that is a new outage.
 
     The gangs on a failed node are evicted.
     """
     row = state.scoring.topology.row.get(node)
-    if row is None or state.capacity.health.is_down(node, why):
+    if row is None or state.capacity.health.is_down(node, outage):
         return False
-    if why == "failed":
+    if outage == "failed":
         for placed in state.placed_gangs.on_node(row):
             state.evict_and_requeue(placed, effects.Eviction.NODE_FAILED, now)
-    state.capacity.take_node_out_of_service(node, why)
+    state.capacity.take_node_out_of_service(node, outage)
     state.queue.clear_cached_predictions()
     calendars.rebook_after_node_down(state, node)
     return True
 
 
-def handle_node_up(state: machine_state.MachineState, node: str, why: node_health.Outage) -> bool:
+def handle_node_up(state: machine_state.MachineState, node: str, outage: node_health.Outage) -> bool:
     """End one outage of a node, and return whether that has put the node back in service."""
-    back = state.capacity.end_node_outage(node, why)
+    back = state.capacity.end_node_outage(node, outage)
     if back:
         state.queue.clear_cached_predictions()
         calendars.retry_failed_bookings(state)
     return back
 
 
-def handle_gpu_failure(state: machine_state.MachineState, node: str, gpu: int, evict: bool, now: float) -> bool:
-    """Mark a GPU as failed: with `evict` at once, evicting its gangs, and otherwise as soon as it is free.
+def handle_gpu_failure(state: machine_state.MachineState, node: str, gpu: int, evict_now: bool, now: float) -> bool:
+    """Mark a GPU as failed: with `evict_now` at once, evicting its gangs, and otherwise as soon as it is free.
 
     Returns whether a scheduling pass is needed.
     """
     row = state.scoring.topology.row.get(node)
     if row is None or gpu >= int(state.scoring.topology.gpus[row]):
         return False
-    if not evict:
+    if not evict_now:
         state.capacity.fail_gpu_once_free(node, gpu)
         return False
     state.capacity.health.untaint_gpu(node, gpu)
@@ -77,20 +77,23 @@ def handle_node_supply_change(state: machine_state.MachineState, supply: node_su
 
 
 def handle_topology_change(
-    state: machine_state.MachineState, compiled: scorings.Scoring, now: float, cordoned: tuple[str, ...] = ()
+    state: machine_state.MachineState, new_scoring: scorings.Scoring, now: float, cordoned_nodes: tuple[str, ...] = ()
 ) -> bool:
-    """Switch to a new cluster topology, carrying allocations over by node name.
+    """Switch to the cluster topology of `new_scoring`, carrying allocations over by node name.
 
     Gangs that lost devices are repaired or evicted, and waiting gangs that can no longer ever fit are rejected.
+    Always returns True: a scheduling pass is needed.
     """
     before = state.scoring.topology
-    displaced = fleet_changes.migrate_allocations_to_new_topology(state.capacity, state.placed_gangs, compiled.topology)
-    state.set_topology(compiled)
+    displaced = fleet_changes.migrate_allocations_to_new_topology(
+        state.capacity, state.placed_gangs, new_scoring.topology
+    )
+    state.set_topology(new_scoring)
     if quota_charges.update_all_quota_charges(state):
         state.rebuild_quota_ledger()
     broken = []
     for placed in [state.placed_gangs[each.gang.name] for each in displaced.gangs]:  # Their charges may have changed.
-        left = gang_allocations.grants_surviving_topology_change(placed, before, compiled.topology)
+        left = gang_allocations.grants_surviving_topology_change(placed, before, new_scoring.topology)
         kept = {} if state.capacity.allocate_or_describe_conflict(tuple(left.values()), ()) else left
         if kept:  # Repairs read all running gangs, so none may keep the node indexes of the former topology.
             lost = snapshots.Grant(next(iter(kept.values())).node, pods=0)
@@ -99,7 +102,7 @@ def handle_topology_change(
         if len(kept) < len(placed.placement.grants):
             broken.append((placed, kept))
     state.capacity.finish_topology_change(displaced.nodes)
-    for node in cordoned:
+    for node in cordoned_nodes:
         state.capacity.take_node_out_of_service(node, "cordoned")
     calendars.rebook_after_topology_change(state)
     # This comes after all other gangs have their devices again. Those that have lost all go first.

@@ -73,7 +73,7 @@ def _preempt_victims(state: machine_state.MachineState, proposal: Proposal) -> N
     gang, reason, context = proposal.request, proposal.reason, demands.build_eviction_context(state, proposal.demand)
     left = {each.gang.name: each.kept_ranks for each in proposal.victims}
     rivals = eviction_search.select_useful_candidates(state.snapshot.topology, gang, proposal.candidates)
-    why = {name: eviction_search.why_cheaper_were_spared(name, left, rivals, context) for name in left}
+    why = {name: eviction_search.reason_cheaper_gangs_were_spared(name, left, rivals, context) for name in left}
     reclaim = rights.PreemptionRights(gang, context) if reason is effects.Eviction.RECLAIMED else None
     displaces = reclaim is not None and reclaim.entitlement.makes_higher_priority_borrow
     exchanged = proposal.victims_within_nominal_quota(state) if reclaim else set()

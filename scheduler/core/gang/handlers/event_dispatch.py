@@ -91,7 +91,7 @@ def _apply_foreign_pod_event(state: MachineState, event: events.ForeignPodEvent)
 
 
 def _begin_or_end_submission_batch(state: MachineState, event: events.BatchEvent, now: float) -> bool:
-    """Begin or end a series of submissions that defers scheduling."""
+    """Begin or end a series of submissions that defers scheduling; return whether a scheduling pass is needed."""
     match event:
         case events.HandoverBegan(names):
             replica_handovers.begin_replica_replacement(state, names, now)
@@ -135,7 +135,7 @@ def _apply_gang_pods_event(state: MachineState, event: events.GangPodsEvent, now
 
 
 def _apply_preemptibility_event(state: MachineState, event: events.PreemptionTermsEvent, now: float) -> bool:
-    """Record whether a gang may preempt, be preempted or be moved."""
+    """Record whether a gang may preempt, be preempted or be moved; return whether a scheduling pass is needed."""
     match event:
         case events.BudgetAllows(budget, pods):
             state.disruptions.set_allowed_disruptions(budget, pods)
@@ -179,9 +179,7 @@ def _apply_preemptibility_event(state: MachineState, event: events.PreemptionTer
                 state.placed_gangs.set_preemption_exemption(name, hangs, cooldown)
             return changes and (cooldown or not hangs)
         case events.PreemptionPaused(workload, preemptor):
-            return state.disruptions.pause_or_resume_workload_preempting(workload, preemptor) or bool(
-                state.reservations
-            )
+            return state.disruptions.set_or_lift_ban_on_preempting(workload, preemptor) or bool(state.reservations)
         case _:
             assert_never(event)
 
@@ -252,7 +250,7 @@ def _apply_restored_state_event(state: MachineState, event: events.RestoredState
     """Restore the state of an earlier leader."""
     match event:
         case events.LostPodsRestored():
-            gang_repairs.restore_devices_of_lost_pods(state, event)
+            gang_repairs.reallocate_devices_of_lost_pods(state, event)
             return False
         case events.StartRestored(name, ago_s):
             gang_events.restore_start_time(state, name, now - ago_s)

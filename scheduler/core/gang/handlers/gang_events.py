@@ -96,7 +96,7 @@ def remove_gang(state: machine_state.MachineState, name: str) -> bool:
     if was_hidden:
         return True
     if name in state.placed_gangs:
-        state.terminations.record_end_and_expect_workers(state.free_devices_and_quota(name), state.placed_gangs)
+        state.terminations.record_end_and_expect_worker_exits(state.free_devices_and_quota(name), state.placed_gangs)
         return True
     # The head of a strict queue may have been the one that held the others back.
     return state.queue.remove(name) is not None
@@ -232,8 +232,11 @@ def update_gpu_activity(state: machine_state.MachineState, event: events.Activit
     return was_awaited or (placed.past_idle_limit and event.name in state.notices.given)
 
 
-def enforce_time_limits_and_reservations(state: machine_state.MachineState, now: float) -> bool:
-    """Enforce time limits and advance reservations; return whether a gang was evicted or may have become preemptible."""
+def evict_for_time_limits_and_bookings(state: machine_state.MachineState, now: float) -> bool:
+    """Evict gangs that have reached their time limit or are in the way of a booking (an advance reservation).
+
+    Returns whether a gang was evicted or may have become preemptible.
+    """
     reached = state.placed_gangs.due_for_time_limit_check(now)
     for placed in reached:
         gang, limits = placed.gang, gang_times.effective_time_limits(state, placed.gang)

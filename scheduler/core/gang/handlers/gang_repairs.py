@@ -108,7 +108,7 @@ def allocate_or_reserve_for_future_pods(
     return opened
 
 
-def restore_devices_of_lost_pods(state: machine_state.MachineState, event: events.LostPodsRestored) -> None:
+def reallocate_devices_of_lost_pods(state: machine_state.MachineState, event: events.LostPodsRestored) -> None:
     """Give an adopted gang the devices of its lost pods, if they are still free. No effect is emitted."""
     gang, rows = event.gang, state.scoring.topology.row
     if gang.name not in state.placed_gangs or exclusions.find_quota_rejection_for_growth(state, gang) is not None:
@@ -121,7 +121,7 @@ def restore_devices_of_lost_pods(state: machine_state.MachineState, event: event
     )
     if isinstance(answer, placements.Placement) and len(answer.grants) == gang.size:
         placed = state.unregister_placed_gang(gang.name)
-        state.capacity.take_back_freed_grants([grant for rank, grant in enumerate(answer.grants) if rank not in kept])
+        state.capacity.reallocate_freed_grants([grant for rank, grant in enumerate(answer.grants) if rank not in kept])
         state.register_placed_gang(replace(placed, gang=gang, placement=replace(answer, gang=gang)), confirmed=True)
 
 
@@ -140,7 +140,7 @@ def _update_pod_resource_requests(state: machine_state.MachineState, event: even
         return False
     had, has = [before[rank] for rank in changed], [grants[rank] for rank in changed]
     state.capacity.release_grants_without_reassigning(had)
-    state.capacity.take_back_freed_grants(has)  # The pods are running, so this may overcommit the node.
+    state.capacity.reallocate_freed_grants(has)  # The pods are running, so this may overcommit the node.
     state.placed_gangs.replace_placement(placed, replace(placed.placement, grants=tuple(grants)))
     state.capacity.pass_freed_capacity_to_foreign_pods(has)
     return True
@@ -184,9 +184,11 @@ def _can_work_without_missing_pods(reservation: Reservation) -> bool:
 
 
 def _may_preempt_for_new_pods(state: machine_state.MachineState, demand: Demand, event: events.GangChanged) -> bool:
-    """Return whether new pods may preempt gangs: on request, or if their gang has stalled and cannot restart elsewhere.
+    """Return whether a placed gang's new pods may preempt other gangs.
 
-    A gang that has not started is queued again instead. Its earlier victims may still be terminating.
+    They may if the event requests it. They also may if preemption is enabled and the gang has started, has too few
+    running pods, has quota to grow, and should not restart elsewhere. A gang that has not started is queued again
+    instead. Its earlier victims may still be terminating.
     """
     is_urgent = state.config.preempt and demand.has_too_few_running_pods and bool(event.stays)
     return event.evicts or (
@@ -216,52 +218,62 @@ def _requeue_gang_if_restart_helps(
 
 
 def replace_lost_devices_or_evict(
-    state: machine_state.MachineState, placed: gang_allocations.PlacedGang, kept: dict[int, snapshots.Grant], now: float
+    state: machine_state.MachineState,
+    placed: gang_allocations.PlacedGang,
+    surviving_grants: dict[int, snapshots.Grant],
+    now: float,
 ) -> None:
     """Replace the devices that a running gang lost in a topology change.
 
     If that fails, the gang is evicted when it is below its minimum size and fits elsewhere as a whole. Otherwise
     its remaining pods keep running.
     """
-    if kept and placed.expires == math.inf:
+    if surviving_grants and placed.expires == math.inf:
         gang, before = placed.gang_with_allocated_pods_only(), dict(enumerate(placed.placement.choices))
-        demand = Demand(gang, None, kept, {rank: pick for rank, pick in before.items() if rank in kept})
+        demand = Demand(
+            gang, None, surviving_grants, {rank: pick for rank, pick in before.items() if rank in surviving_grants}
+        )
         if proposal := free_capacity.propose_placement(state, Strategy.REPAIR, demand):
             commits.try_commit_proposal(state, replace(proposal, demand=replace(demand, gang=placed.gang)))
             return
         # Whether a budget allows evicting the rest is only decided when the replacement pods arrive.
         stays = (
-            len(kept) >= gang.min_pods_to_start
+            len(surviving_grants) >= gang.min_pods_to_start
             or placed.lacks_retries
             or gang.name in state.gang_history.violated_budget_counts
         )
         if stays or not repairs.does_whole_gang_fit_anew(state, demand):
-            _shrink_to_surviving_pods(state, placed, kept, now)
+            _shrink_to_surviving_pods(state, placed, surviving_grants, now)
             return
-    state.capacity.release_grants(tuple(kept.values()))
+    state.capacity.release_grants(tuple(surviving_grants.values()))
     state.unregister_placed_gang(placed.gang.name)
     state.requeue_and_emit_eviction(placed, effects.Eviction.NODE_REMOVED, now)
 
 
-def free_devices_of_lost_pods(state: machine_state.MachineState, name: str, ranks: tuple[int, ...], now: float) -> bool:
+def free_devices_of_lost_pods(
+    state: machine_state.MachineState, name: str, lost_ranks: tuple[int, ...], now: float
+) -> bool:
     """Free the devices of some lost pods, and return whether any were freed. As after a lost node, the gang may move."""
     if name not in state.placed_gangs:
         return False
     placed = state.placed_gangs[name]
-    kept = {rank: grant for rank, grant in enumerate(placed.placement.grants) if rank not in ranks}
+    kept = {rank: grant for rank, grant in enumerate(placed.placement.grants) if rank not in lost_ranks}
     if not 0 < len(kept) < len(placed.placement.grants):
         return False
-    state.capacity.release_grants([grant for rank, grant in enumerate(placed.placement.grants) if rank in ranks])
+    state.capacity.release_grants([grant for rank, grant in enumerate(placed.placement.grants) if rank in lost_ranks])
     _shrink_to_surviving_pods(state, placed, kept, now)
     return True
 
 
 def _shrink_to_surviving_pods(
-    state: machine_state.MachineState, placed: gang_allocations.PlacedGang, kept: dict[int, snapshots.Grant], now: float
+    state: machine_state.MachineState,
+    placed: gang_allocations.PlacedGang,
+    surviving_grants: dict[int, snapshots.Grant],
+    now: float,
 ) -> None:
-    """Shrink a gang to its surviving pods in `kept`, renumbering their ranks, until replacements are requested."""
-    keeps = tuple(sorted(kept))
-    grants, picks = tuple(kept[rank] for rank in keeps), placed.placement.choices
+    """Shrink a gang to the pods in `surviving_grants`, renumbering their ranks, until replacements are requested."""
+    keeps = tuple(sorted(surviving_grants))
+    grants, picks = tuple(surviving_grants[rank] for rank in keeps), placed.placement.choices
     gang = gangs.subset_without_topology_rules(placed.gang, keeps)
     rest = replacements.build_placement_from_grants(state.snapshot.topology, gang, grants, state.scoring, state.tiers)
     rest = replace(rest, choices=tuple(picks[rank] for rank in keeps) if picks else ())

@@ -29,7 +29,7 @@ def start_gang(
         placement = spread_placement.order_elastic_pods_round_robin(state.scoring.topology, gang, placement)
     placement = replace(placement, policy=state.scoring.with_policy_of_gang(gang).policy.metadata.name)
     state.gang_history.set_backfilled_reservation_owners(
-        gang.name, exclusions.find_evicting_reservation_owners(state, entry, placement)
+        gang.name, exclusions.owners_able_to_evict_backfiller(state, entry, placement)
     )
     state.queue.remove(gang.name)
     for purpose in (Purpose.ABSENT, Purpose.RECOVERY):
@@ -59,15 +59,15 @@ def apply_placement_to_running_gang(
     state: machine_state.MachineState,
     placed: gang_allocations.PlacedGang,
     placement: placements.Placement,
-    kept: RunningGrants,
+    kept_grants: RunningGrants,
     now: float,
-    keeps: tuple[int, ...] = (),
+    ranks_before_shrink: tuple[int, ...] = (),
 ) -> None:
-    """Switch a running gang to `placement`: allocate devices for the pods not in `kept`, and emit the decision.
+    """Switch a running gang to `placement`: allocate devices for pods not in `kept_grants`, and emit the decision.
 
-    If the gang shrinks, `keeps` has the previous ranks of its remaining pods.
+    If the gang shrinks, `ranks_before_shrink` has the previous ranks of its remaining pods.
     """
-    new = tuple(rank for rank in range(len(placement.grants)) if rank not in kept)
+    new = tuple(rank for rank in range(len(placement.grants)) if rank not in kept_grants)
     state.capacity.allocate_grants(placement.gang, [placement.grants[rank] for rank in new])
     followed = state.reservations.with_purpose(Purpose.FOLLOWERS).get(placed.gang.name)
     state.unregister_placed_gang(placed.gang.name)
@@ -79,7 +79,7 @@ def apply_placement_to_running_gang(
         placed.submission_number,
         state.decision_count,
         now,
-        has_unreplaced_pods=bool(keeps),
+        has_unreplaced_pods=bool(ranks_before_shrink),
         earlier_s=ran_s,
         saved_at=placed.saved_at,
         hangs=placed.hangs,
@@ -95,7 +95,9 @@ def apply_placement_to_running_gang(
     elif followed is not None and _pod_counts_and_followers(placed.gang) == _pod_counts_and_followers(placement.gang):
         key = reserved_capacity.key_at_front_of_priority(placement.gang)
         state.reservations.add(replace(followed, owner=placement.gang, key=key))
-    state.outbox.emit(effects.Refill(placement.gang, placement, new, state.decision_count, state.outbox.because, keeps))
+    state.outbox.emit(
+        effects.Refill(placement.gang, placement, new, state.decision_count, state.outbox.because, ranks_before_shrink)
+    )
 
 
 def _pod_counts_and_followers(gang: gangs.Gang) -> list[tuple[int, gangs.Followers | None]]:
@@ -164,21 +166,21 @@ def reserve_for_followers(
 
 
 def _nodes_after_preempting_unplanned_pods(
-    state: machine_state.MachineState, gang: gangs.Gang, kept: replacements.RunningGrants
+    state: machine_state.MachineState, gang: gangs.Gang, kept_grants: replacements.RunningGrants
 ) -> frozenset[str]:
     """Return the nodes on which a gang's missing pods fit once kube-scheduler has preempted unplanned pods for them."""
 
     def attempt(view: StateView) -> Answer:
         return replacements.place_missing_pods(
-            view.capacity.free_capacity_for(gang), gang, kept, state.scoring, state.tiers
+            view.capacity.free_capacity_for(gang), gang, kept_grants, state.scoring, state.tiers
         )
 
-    pods = unplanned_victims.find_fewest_victim_pods(state, gang, attempt)
+    pods = unplanned_victims.find_fewest_foreign_victims(state, gang, attempt)
     if not pods or isinstance(
         answer := attempt(TrialState(state, removed_pods=pods).simulated_state), reasons.Rejection
     ):
         return frozenset()
-    missing = [grant for rank, grant in enumerate(answer.grants) if rank not in kept]
+    missing = [grant for rank, grant in enumerate(answer.grants) if rank not in kept_grants]
     return frozenset(state.capacity.node_names_of(missing))
 
 
@@ -187,7 +189,7 @@ def reserve_for_missing_followers(
 ) -> None:
     """Reserve nodes for the missing followers of a running gang, for the rest of the reservation timeout.
 
-    If its workload is still `starting`, the timeout begins again, and the nodes are chosen again.
+    If `is_workload_starting`, the timeout begins again, and the nodes are chosen again.
     """
     reserved = state.reservations.with_purpose(Purpose.FOLLOWERS)
     if name not in state.placed_gangs:
@@ -242,17 +244,24 @@ def _follower_roles_in_leader_domain(
 
 
 def _leader_and_follower_grants_by_rank(
-    state: machine_state.MachineState, gang: gangs.Gang, whole: gangs.Gang, grants: Sequence[snapshots.Grant]
+    state: machine_state.MachineState,
+    gang: gangs.Gang,
+    gang_with_followers: gangs.Gang,
+    grants: Sequence[snapshots.Grant],
 ) -> dict[int, snapshots.Grant]:
-    """Return the grants of a gang's leaders and of its placed followers, by their rank in `whole`, which has both."""
-    return followed_gangs.existing_grants_by_rank(
-        gang, whole, grants, pod_fitting.grants_of_followers(state, gang), state.scoring.topology
+    """Return the grants of a gang's leaders and of its placed followers, by their rank in `gang_with_followers`."""
+    return followed_gangs.leader_and_follower_grants_by_rank(
+        gang, gang_with_followers, grants, pod_fitting.grants_of_followers(state, gang), state.scoring.topology
     )
 
 
-def _follower_reservations_for(state: machine_state.MachineState, gang: gangs.Gang) -> list[Reservation]:
-    """Return the node reservations that leader pods have made for `gang`, their followers."""
-    return [each for each in state.reservations.with_purpose(Purpose.FOLLOWERS).values() if each.is_reserved_for(gang)]
+def _follower_reservations_for(state: machine_state.MachineState, follower_gang: gangs.Gang) -> list[Reservation]:
+    """Return the node reservations that leader pods have made for `follower_gang`."""
+    return [
+        each
+        for each in state.reservations.with_purpose(Purpose.FOLLOWERS).values()
+        if each.is_reserved_for(follower_gang)
+    ]
 
 
 def _set_expected_follower_count(state: machine_state.MachineState, reservation: Reservation, pods: int) -> None:

@@ -48,17 +48,17 @@ KNOWN_IN_ADVANCE = effects.Eviction.TIME_LIMIT, effects.Eviction.RESERVED
 
 def postpone_eviction_if_notice_needed(
     state: machine_state.MachineState,
-    gang: gangs.Gang,
+    preemptor: gangs.Gang,
     reason: effects.Eviction,
     victims: Sequence[victim_search.CandidateVictim],
-    grants: Sequence[snapshots.Grant],
+    preemptor_grants: Sequence[snapshots.Grant],
 ) -> bool:
     """Give notice to the victims of a waiting or growing gang, and return whether their eviction has to wait.
 
     Victims without a notice period wait with the others, so that nobody loses work to a preemption that is cancelled.
     """
-    notices, now, since = state.notices, state.now, _postponed_since(state, gang)
-    waits, context = False, state.build_eviction_context(now, gang)
+    notices, now, since = state.notices, state.now, _postponed_since(state, preemptor)
+    waits, context = False, state.build_eviction_context(now, preemptor)
     for placed in (state.placed_gangs[each.gang.name] for each in victims):
         if not (period_s := _notice_period_s(state, placed)) or placed.elapsed_run_time_s(now) <= 0:
             continue
@@ -69,20 +69,20 @@ def postpone_eviction_if_notice_needed(
             reason
             if reason is effects.Eviction.MOVED
             else _eviction_reason_given_time_limits(
-                placed, context.eviction_reason_for_victim(placed.gang, gang, reason)
+                placed, context.eviction_reason_for_victim(placed.gang, preemptor, reason)
             )
         )
-        notice = notices.given[placed.gang.name] = Notice(why, began, until, effects.Claimant.from_gang(gang))
+        notice = notices.given[placed.gang.name] = Notice(why, began, until, effects.Claimant.from_gang(preemptor))
         notices.restored.pop(placed.gang.name, None)
         waits |= not notice.has_expired_or_checkpointed(placed.saved_at, now)
     if not waits and (stale := _idle_victims_with_stale_readings(state, (each.gang.name for each in victims))):
         notices.unconfirmed.update(stale)
         waits = True
-    notices.growing.pop(gang.name, None)
+    notices.growing.pop(preemptor.name, None)
     if waits:
-        by_preemptor = notices.growing if gang.name in state.placed_gangs else notices.postponed
-        by_preemptor[gang.name] = PostponedPreemption(since, now, tuple(victims), tuple(grants))
-        _reserve_free_capacity_for_preemptor(state, gang, victims, grants)
+        by_preemptor = notices.growing if preemptor.name in state.placed_gangs else notices.postponed
+        by_preemptor[preemptor.name] = PostponedPreemption(since, now, tuple(victims), tuple(preemptor_grants))
+        _reserve_free_capacity_for_preemptor(state, preemptor, victims, preemptor_grants)
     return waits
 
 
@@ -168,16 +168,16 @@ def may_need_further_notices(state: machine_state.MachineState) -> bool:
 
 
 def give_notice_for_subsequent_preemptions(
-    state: machine_state.MachineState, without_notice: Sequence[effects.Effect]
+    state: machine_state.MachineState, effects_without_notice: Sequence[effects.Effect]
 ) -> None:
     """Give notice for the preemptions that can only follow the postponed ones, so that the periods do not add up.
 
-    `without_notice` is what the machine would decide now if there were no notice periods.
+    `effects_without_notice` is what the machine would decide now if there were no notice periods.
     """
     notices, context = state.notices, state.build_eviction_context(state.now)
     chosen = defaultdict[str, dict[str, effects.Eviction]](dict)
     taken = set(notices.victims_of_postponed_preemptions())
-    for effect in without_notice:
+    for effect in effects_without_notice:
         match effect:
             case effects.Evict(gang, by=by, reason=reason) | effects.Refill(gang, by=by, shrunk=reason):
                 if by and reason and gang.name in state.placed_gangs and gang.name not in taken:
@@ -197,9 +197,9 @@ def give_notice_for_subsequent_preemptions(
                 force_wait_reason_report(state, name)
 
 
-def _postponed_since(state: machine_state.MachineState, gang: gangs.Gang) -> float:
+def _postponed_since(state: machine_state.MachineState, preemptor: gangs.Gang) -> float:
     """Return since when a gang's preemption has been waiting for notice periods, or the current time if it has not."""
-    earlier = state.notices.from_earlier_passes.get(gang.name) or state.notices.growing.get(gang.name)
+    earlier = state.notices.from_earlier_passes.get(preemptor.name) or state.notices.growing.get(preemptor.name)
     return earlier.since if earlier else state.now
 
 
@@ -231,8 +231,11 @@ def _reserve_free_capacity_for_preemptor(
         )
 
 
-def set_aside_postponed_preemptions(state: machine_state.MachineState) -> None:
-    """Set the postponed preemptions aside before a scheduling pass, which renews those that are still needed."""
+def reset_postponed_preemptions_for_pass(state: machine_state.MachineState) -> None:
+    """Before a scheduling pass, clear the preemptions that wait for notice periods, and their node reservations.
+
+    They are remembered in `from_earlier_passes`, and the pass renews those that are still needed.
+    """
     notices = state.notices
     notices.pass_at = math.inf
     if notices.postponed:
@@ -328,11 +331,11 @@ def _update_notice_of_gang(
 
 
 def _unneeded_notice_expiry(
-    state: machine_state.MachineState, placed: gang_allocations.PlacedGang, given: Notice
+    state: machine_state.MachineState, placed: gang_allocations.PlacedGang, notice: Notice
 ) -> float:
     """Return when to withdraw a notice of eviction for which no preemptor is waiting."""
-    if given.by and not state.is_tracking_gang(given.by.gang):
-        return given.since + PERIODS_FOR_RETRY * _notice_period_s(state, placed)
+    if notice.by and not state.is_tracking_gang(notice.by.gang):
+        return notice.since + PERIODS_FOR_RETRY * _notice_period_s(state, placed)
     return state.notices.restored.get(placed.gang.name, -math.inf)
 
 

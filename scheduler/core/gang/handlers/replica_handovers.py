@@ -14,22 +14,25 @@ from scheduler.core.gang.strategies.proposals import Proposal, Strategy
 from scheduler.core.model import gangs
 
 
-def begin_replica_replacement(state: machine_state.MachineState, names: Sequence[str], now: float) -> None:
+def begin_replica_replacement(state: machine_state.MachineState, old_replica_names: Sequence[str], now: float) -> None:
     """Record the nodes, quota and queue positions of replicas that are about to be removed, for their replacements."""
-    ended = tuple(gang for name in names if (gang := vacant_devices.find_gang_by_name(state, name)))
+    ended = tuple(gang for name in old_replica_names if (gang := vacant_devices.find_gang_by_name(state, name)))
     if not ended:
         return
     entries = [
-        state.placed_gangs[name] if name in state.placed_gangs else state.queue.waiting.get(name) for name in names
+        state.placed_gangs[name] if name in state.placed_gangs else state.queue.waiting.get(name)
+        for name in old_replica_names
     ]
     positions = sorted(
         (each.submission_number, state.gang_history.first_submission_time(each.gang.name, now))
         for each in entries
         if each
     )
-    grants = [grant for name in names for grant in vacant_devices.get_gang_grants(state, name)]
+    grants = [grant for name in old_replica_names for grant in vacant_devices.get_gang_grants(state, name)]
     milli, nodes = sum(map(state.ledger.full_cost_milli, ended)), frozenset(state.capacity.node_names_of(grants))
-    was_moved = all(name in state.placed_gangs and state.placed_gangs[name].expires < math.inf for name in names)
+    was_moved = all(
+        name in state.placed_gangs and state.placed_gangs[name].expires < math.inf for name in old_replica_names
+    )
     state.handover = handovers.Handover(now, ended, milli, tuple(positions), nodes, was_moved=was_moved)
 
 
@@ -132,6 +135,6 @@ def _request_ignoring_future_reservations(
     opened = blocking_gangs.drop_exclusions_caused_by(gang, [each.name for each in handover.ended])
     return state.ledger.restrict_to_models_with_quota(
         gangs.with_excluded_domains(
-            excluded_domains.exclude_roles_from_full_domains(opened, placed_gangs, fleet), closed
+            excluded_domains.exclude_domains_at_role_spread_limit(opened, placed_gangs, fleet), closed
         )
     )

@@ -52,35 +52,35 @@ def expected_remaining_s(expected_s: float | None, ran_s: float) -> float:
 
 
 def starvation_deadline(
-    submitted: float,
+    submitted_at: float,
     gang: gangs.Gang,
     expected_s: float | None,
     config: queue_config.QueueConfig = queue_config.QueueConfig(),
-    percent: int = sweeps.USUAL_PERCENT,
+    delay_percent: int = sweeps.USUAL_PERCENT,
 ) -> float:
     """Return a gang's starvation deadline: the time after which new gangs may no longer overtake it.
 
     `expected_s` comes from `RunTimes.run_time_for_queue_order_s`, and is 0 or None if the gang has no estimate.
-    `percent` comes from `Sweeps.deadline_delay_percent`.
+    `delay_percent` comes from `Sweeps.deadline_delay_percent`.
     """
     if gang.keeps_order:
-        return submitted
+        return submitted_at
     bounds = limits_on_being_overtaken(config)
     usual_s = bounds.stretch * (expected_s or default_run_time_for_size_s(gang))
-    return submitted + min(bounds.longest_s, usual_s * (percent / sweeps.USUAL_PERCENT))
+    return submitted_at + min(bounds.longest_s, usual_s * (delay_percent / sweeps.USUAL_PERCENT))
 
 
 def starvation_deadline_for_queue_mode(
-    submitted: float,
+    submitted_at: float,
     gang: gangs.Gang,
     expected_s: float | None,
     config: queue_config.QueueConfig,
-    percent: int = sweeps.USUAL_PERCENT,
+    delay_percent: int = sweeps.USUAL_PERCENT,
 ) -> float:
     """Return the time from which a gang starves in the configured queue mode, or infinity if it never does."""
     if config.mode_rules.by_deadline:
-        return starvation_deadline(submitted, gang, expected_s, config, percent)
-    return submitted + (config.patience_s or math.inf)
+        return starvation_deadline(submitted_at, gang, expected_s, config, delay_percent)
+    return submitted_at + (config.patience_s or math.inf)
 
 
 def default_run_time_for_size_s(gang: gangs.Gang) -> float:
@@ -94,7 +94,7 @@ def default_run_time_for_size_s(gang: gangs.Gang) -> float:
 
 
 def deadline_against_lower_priorities(
-    submitted: float, gang: gangs.Gang, config: queue_config.QueueConfig, expected_s: float = 0.0
+    submitted_at: float, gang: gangs.Gang, config: queue_config.QueueConfig, expected_s: float = 0.0
 ) -> float:
     """Return the time when lower-priority gangs must stop overtaking a gang, whatever draining nodes costs them.
 
@@ -102,15 +102,15 @@ def deadline_against_lower_priorities(
     days would let lower priorities overtake for that long.
     """
     return min(
-        starvation_deadline(submitted, gang, expected_s, config),
-        submitted + PRIORITY_STRETCH * (expected_s or DEFAULT_RUN_TIME_S),
+        starvation_deadline(submitted_at, gang, expected_s, config),
+        submitted_at + PRIORITY_STRETCH * (expected_s or DEFAULT_RUN_TIME_S),
     )
 
 
 def limits_on_being_overtaken(config: queue_config.QueueConfig) -> OvertakingLimits:
-    """Return the limits on how long a waiting gang may be overtaken.
+    """Return how long a waiting gang may be overtaken: a multiple of its expected run time, and a cap in seconds.
 
-    These are the defaults, except that in ``quick`` mode (short gangs first) a configured `patience_s` sets the cap.
+    These are `BOUNDS`, except that in ``quick`` mode (short gangs first) a configured `patience_s` sets the cap.
     """
     return (
         replace(BOUNDS, longest_s=config.patience_s) if config.mode_rules.by_deadline and config.patience_s else BOUNDS

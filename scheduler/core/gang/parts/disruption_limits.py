@@ -61,15 +61,18 @@ class DisruptionLimits:
         )
 
     def set_movable_replicas(
-        self, service: gangs.ServiceName, replicas: Sequence[tuple[str, NodeConstraints]], vacated: tuple[str, ...] = ()
+        self,
+        service: gangs.ServiceName,
+        replicas: Sequence[tuple[str, NodeConstraints]],
+        nodes_to_avoid: tuple[str, ...] = (),
     ) -> None:
         """Replace the replicas of a service that may be moved, and the nodes that its replicas avoid after a move."""
         self.movable.pop(service, None)
         self.vacated.pop(service, None)
         if replicas:
             self.movable[service] = dict(replicas)
-        if vacated:
-            self.vacated[service] = vacated
+        if nodes_to_avoid:
+            self.vacated[service] = nodes_to_avoid
 
     def set_competing_pods(self, competitors: tuple[Competitor, ...]) -> None:
         self.competitors = competitors
@@ -83,10 +86,10 @@ class DisruptionLimits:
         if len(self.overran) > run_limits.MAX_REMEMBERED_WORKLOADS:
             del self.overran[next(iter(self.overran))]
 
-    def pause_or_resume_workload_preempting(self, workload: str, preemptor: str) -> bool:
+    def set_or_lift_ban_on_preempting(self, workload: str, preemptor: str) -> bool:
         """Forbid a workload to preempt, because it was evicted as idle for `preemptor`. With "", allow it again.
 
-        Returns whether a pause has ended.
+        Returns whether a ban was lifted.
         """
         if not preemptor:
             return self.paused.pop(workload, None) is not None

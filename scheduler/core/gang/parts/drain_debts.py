@@ -57,20 +57,21 @@ class Drain:
         """The gang's submission number, and the tenant for a reservation of quota or "" for one of nodes."""
         return self.number, self.tenant
 
-    def with_idle_gpu_time_added(self, idle_gpus: int, percent: float, now: float) -> Drain:
-        """Return a copy with the debt as of `now`, given that `idle_gpus` have been idle since `at`.
+    def with_idle_gpu_time_added(self, idle_gpus: int, idle_budget_percent: float, now: float) -> Drain:
+        """Return a copy whose excess idle time is updated to `now`, given that `idle_gpus` have been idle since `at`.
 
-        The debt is the idle GPU-seconds that the reservation has caused beyond a budget of `percent` of its `gpus`.
+        The excess (`debt_gpu_s`) is the idle GPU-seconds that the reservation has caused beyond a budget of
+        `idle_budget_percent` of its `gpus`.
         """
-        growth = idle_gpus - percent / 100 * self.gpus
+        growth = idle_gpus - idle_budget_percent / 100 * self.gpus
         return replace(self, debt_gpu_s=max(0.0, self.debt_gpu_s + growth * max(0.0, now - self.at)), at=now)
 
-    def idle_budget_restored_at(self, percent: float, gpus: int = 0) -> float:
-        """Return when the reservation's idle GPU time is back within the budget, which is `percent` of the usable GPUs.
+    def idle_budget_restored_at(self, idle_budget_percent: float, usable_gpus: int = 0) -> float:
+        """Return when the reservation's idle GPU time is back within the budget, which is `idle_budget_percent` of the usable GPUs.
 
-        That is sooner for a gang that can use more `gpus` than the gang of this reservation.
+        That is sooner for a gang that can use more `usable_gpus` than the gang of this reservation.
         """
-        return self.at + self.debt_gpu_s / (percent / 100 * max(1, self.gpus, gpus))
+        return self.at + self.debt_gpu_s / (idle_budget_percent / 100 * max(1, self.gpus, usable_gpus))
 
     def with_times_shifted(self, by_s: float) -> Drain:
         """Return a copy with `by_s` seconds added to its times, to convert them to another clock."""
@@ -105,54 +106,68 @@ class DrainDebts:
             (turn for turn, key in enumerate(self._drains) if key == (submission_number, "")), len(self._drains)
         )
 
-    def next_quota_reservation_allowed_at(self, tenant: str, percent: float) -> float:
+    def next_quota_reservation_allowed_at(self, tenant: str, idle_budget_percent: float) -> float:
         """Return when a tenant may reserve quota again, because its earlier reservations' idle time is within budget."""
         return max(
-            (each.idle_budget_restored_at(percent) for each in self if each.debt_gpu_s and each.tenant == tenant),
+            (
+                each.idle_budget_restored_at(idle_budget_percent)
+                for each in self
+                if each.debt_gpu_s and each.tenant == tenant
+            ),
             default=-math.inf,
         )
 
     def next_node_reservation_allowed_at(
-        self, usable: UsableCapacity, node_indexes: Mapping[str, int], percent: float
+        self, usable_capacity: UsableCapacity, node_indexes: Mapping[str, int], idle_budget_percent: float
     ) -> float:
-        """Return when the `usable` nodes may be reserved again, because earlier reservations' idle time is within budget."""
+        """Return when the `usable_capacity` nodes may be reserved again, because earlier reservations' idle time is within budget."""
         owed = (
             each
             for each in self
-            if each.debt_gpu_s and any(usable.nodes[node_indexes[node]] for node in each.nodes if node in node_indexes)
+            if each.debt_gpu_s
+            and any(usable_capacity.nodes[node_indexes[node]] for node in each.nodes if node in node_indexes)
         )
-        return max((each.idle_budget_restored_at(percent, usable.gpus) for each in owed), default=-math.inf)
+        return max(
+            (each.idle_budget_restored_at(idle_budget_percent, usable_capacity.gpus) for each in owed),
+            default=-math.inf,
+        )
 
-    def reserve_and_get_backfill_deadline(self, new: Drain, percent: float) -> float:
+    def reserve_and_get_backfill_deadline(self, reservation: Drain, idle_budget_percent: float) -> float:
         """Begin a reservation, or continue it with more nodes and a new predicted start.
 
         Returns the time by which backfilling gangs must end, which is the earliest start that was ever predicted.
         """
-        before = self._drains.get(new.key, new).with_idle_gpu_time_added(0, percent, new.at)
-        until = min(time for time in (before.backfill_until, new.backfill_until) if time is not None)
-        nodes = tuple(sorted({*before.nodes, *new.nodes}))
-        if not self.has_active_reservation(*new.key):
-            self._drains.pop(new.key, None)
-        self._drains[new.key] = replace(new, nodes=nodes, backfill_until=until, debt_gpu_s=before.debt_gpu_s)
+        before = self._drains.get(reservation.key, reservation).with_idle_gpu_time_added(
+            0, idle_budget_percent, reservation.at
+        )
+        until = min(time for time in (before.backfill_until, reservation.backfill_until) if time is not None)
+        nodes = tuple(sorted({*before.nodes, *reservation.nodes}))
+        if not self.has_active_reservation(*reservation.key):
+            self._drains.pop(reservation.key, None)
+        self._drains[reservation.key] = replace(
+            reservation, nodes=nodes, backfill_until=until, debt_gpu_s=before.debt_gpu_s
+        )
         return until
 
-    def add_idle_gpu_time(self, key: Key, idle_gpus: int, percent: float, now: float) -> None:
+    def add_idle_gpu_time(self, key: Key, idle_gpus: int, idle_budget_percent: float, now: float) -> None:
         """Add to a reservation's record the time up to `now` for which `idle_gpus` have been idle, less the budget."""
-        self._drains[key] = self._drains[key].with_idle_gpu_time_added(idle_gpus, percent, now)
+        self._drains[key] = self._drains[key].with_idle_gpu_time_added(idle_gpus, idle_budget_percent, now)
 
     def end_reservations_of_gang(self, submission_number: int, tenant: str) -> None:
         """End a gang's reservations, if it has any. The idle GPU time that they caused still counts against the budget."""
         for key in self._drains.keys() & {(submission_number, ""), (submission_number, tenant)}:
             self._drains[key] = replace(self._drains[key], backfill_until=None)
 
-    def drop_records_within_idle_budget(self, waiting: Container[int], percent: float, now: float) -> None:
+    def drop_records_within_idle_budget(
+        self, waiting_submission_numbers: Container[int], idle_budget_percent: float, now: float
+    ) -> None:
         """Drop the records of reservations whose idle GPU time is back within the budget.
 
-        The active reservations of the `waiting` submission numbers stay.
+        The active reservations of the gangs in `waiting_submission_numbers` stay.
         """
         self._drains = {
             each.key: each
             for each in self
-            if (each.number in waiting and self.has_active_reservation(*each.key))
-            or each.idle_budget_restored_at(percent) > now
+            if (each.number in waiting_submission_numbers and self.has_active_reservation(*each.key))
+            or each.idle_budget_restored_at(idle_budget_percent) > now
         }

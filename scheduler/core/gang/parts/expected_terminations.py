@@ -37,7 +37,7 @@ class ExpectedTerminations:
         """Expect the end of a running gang, because some of its pods or its peers have ended without replacements."""
         self._expected[name] = max(now + EXPECTED_S, self._expected.get(name, now))
 
-    def record_end_and_expect_workers(
+    def record_end_and_expect_worker_exits(
         self, ended: gang_allocations.PlacedGang, placed_gangs: gang_allocations.PlacedGangs
     ) -> None:
         """Record that a gang has ended. If it led a service's replica, its workers are expected to end next."""
@@ -60,14 +60,17 @@ class ExpectedTerminations:
             return False
         return until < math.inf or not any(parent in placed_gangs for parent in placed_gangs[name].gang.parents)
 
-    def get_or_set_wait_deadline(self, group: queues.RequestGroup, fits: bool, now: float) -> float:
-        """Let a request group wait for the gangs that are about to end, and return when its wait ends."""
-        return self._waits.setdefault((group.key, fits), now + WAIT_S)
+    def get_or_set_wait_deadline(self, group: queues.RequestGroup, already_fits: bool, now: float) -> float:
+        """Let a request group wait for the gangs that are about to end, and return when its wait ends.
 
-    def end_wait_of_group(self, group: queues.RequestGroup, fits: bool) -> None:
+        A group that `already_fits` waits only for a better placement. That wait has a deadline of its own.
+        """
+        return self._waits.setdefault((group.key, already_fits), now + WAIT_S)
+
+    def end_wait_of_group(self, group: queues.RequestGroup, already_fits: bool) -> None:
         """End a request group's wait after it has succeeded, so that the next wait gets its full time."""
         if self._waits:
-            self._waits.pop((group.key, fits), None)
+            self._waits.pop((group.key, already_fits), None)
             self._waits.pop((group.key, False), None)
 
     def next_wait_expiry(self) -> float:

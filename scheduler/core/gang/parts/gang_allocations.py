@@ -119,7 +119,10 @@ class PlacedGang:
 
     @property
     def must_minimize_lost_pods(self) -> bool:
-        """Whether a preemption takes no more pods than it needs, even if the others then wait for their return."""
+        """Whether a preemption takes no more pods than it needs, even if the others then wait for their return.
+
+        That is so if the gang's job has too few retries left, and it is only a guess which pods the gang can lose.
+        """
         return self.lacks_retries and self.gang.division.is_guess
 
     @property
@@ -216,12 +219,12 @@ class PreemptibleSummary:
 
 
 def _summarize_preemptible_gangs(
-    placed_gangs: Collection[PlacedGang], on_models: Mapping[str, cluster_models.MilliByModel]
+    placed_gangs: Collection[PlacedGang], model_usage_by_gang: Mapping[str, cluster_models.MilliByModel]
 ) -> PreemptibleSummary:
     """Summarize one tenant's placed gangs: their lowest priorities, and the fewest GPUs that each can lose."""
     losses: dict[str, list[tuple[int, str]]] = {}
     for each in (each for each in placed_gangs if each.is_reclaimable):
-        models = on_models.get(each.gang.name, ())
+        models = model_usage_by_gang.get(each.gang.name, ())
         model, milli = (models[0][0], each.min_preempted_gpu_milli()) if len(models) == 1 else (ANY, 0)
         bisect.insort(losses.setdefault(model, []), (milli, each.gang.name))
     return PreemptibleSummary(
@@ -308,24 +311,24 @@ class PlacedGangs:
         return self._by_tenant.get(tenant, {}).values()
 
     def preemptible_summary(
-        self, tenant: str, on_models: Mapping[str, cluster_models.MilliByModel]
+        self, tenant: str, model_usage_by_gang: Mapping[str, cluster_models.MilliByModel]
     ) -> PreemptibleSummary:
         """Summarize what can be preempted of a tenant that has placed gangs. It is cached until one changes."""
         if tenant not in self._preemptible:
-            self._preemptible[tenant] = _summarize_preemptible_gangs(self.of_tenant(tenant), on_models)
+            self._preemptible[tenant] = _summarize_preemptible_gangs(self.of_tenant(tenant), model_usage_by_gang)
         return self._preemptible[tenant]
 
     def cached_gangs_within_nominal_quota(
-        self, tenant: str, inputs: object, assign: Callable[[], quota_cover.CoverAssignment]
+        self, tenant: str, cache_key: object, compute: Callable[[], quota_cover.CoverAssignment]
     ) -> quota_cover.CoverAssignment:
-        """Return which of a tenant's gangs are within its nominal quota, as computed by `assign`.
+        """Return which of a tenant's gangs are within its nominal quota, as given by `compute`.
 
-        The result is cached until a gang of the tenant or the other `inputs` change.
+        The result is cached until a gang of the tenant or `cache_key` (the other inputs) changes.
         """
         if tenant not in self._by_tenant:
-            return assign()
-        if tenant not in self._covers or self._covers[tenant].inputs != inputs:
-            self._covers[tenant] = CachedCover(inputs, assign())
+            return compute()
+        if tenant not in self._covers or self._covers[tenant].inputs != cache_key:
+            self._covers[tenant] = CachedCover(cache_key, compute())
         return self._covers[tenant].assignment
 
     def _store_and_invalidate_caches(self, placed: PlacedGang) -> None:
@@ -410,26 +413,28 @@ class PlacedGangs:
         """Record whether all pods of a gang are terminating."""
         self._store_and_invalidate_caches(replace(self._by_name[name], is_terminating=is_terminating))
 
-    def set_preemption_exemption(self, name: str, hangs: bool, cooldown: bool = False) -> None:
+    def set_preemption_exemption(self, name: str, is_exempt: bool, only_for_cooldown: bool = False) -> None:
         """Record whether a gang is temporarily exempt from preemption, for example because its pods do not terminate.
 
-        See `events.GangHangs` for `hangs` and `cooldown`.
+        `only_for_cooldown` says that the only reason is Volcano's cooldown-time annotation; see `events.GangHangs`.
         """
-        self._store_and_invalidate_caches(replace(self._by_name[name], hangs=hangs, cooldown=cooldown))
+        self._store_and_invalidate_caches(replace(self._by_name[name], hangs=is_exempt, cooldown=only_for_cooldown))
 
     def set_kueue_admission(self, name: str, admitted_by: gangs.QueueAdmission | None) -> None:
         """Record the terms on which Kueue has admitted a gang."""
         before = self._by_name[name]
         self._store_and_invalidate_caches(replace(before, gang=replace(before.gang, admitted_by=admitted_by)))
 
-    def set_lacks_retries(self, name: str, lacks: bool, lacks_pods: bool) -> None:
+    def set_lacks_retries(self, name: str, lacks_retries: bool, lacks_pods: bool) -> None:
         """Record whether a restart would endanger a gang's job; see `events.GangLacksRetries`.
 
         A gang that gets more retries while it `lacks_pods` may move, however long ago it lost them.
         """
         before = self._by_name[name]
-        has_unreplaced_pods = before.has_unreplaced_pods or (lacks_pods and before.lacks_retries and not lacks)
-        self._store_and_invalidate_caches(replace(before, lacks_retries=lacks, has_unreplaced_pods=has_unreplaced_pods))
+        has_unreplaced_pods = before.has_unreplaced_pods or (lacks_pods and before.lacks_retries and not lacks_retries)
+        self._store_and_invalidate_caches(
+            replace(before, lacks_retries=lacks_retries, has_unreplaced_pods=has_unreplaced_pods)
+        )
 
     def unconfirmed_allocations(self) -> list[PlacedGang]:
         """Return the gangs whose pods have not started on their devices yet, by name."""
@@ -456,20 +461,20 @@ class PlacedGangs:
             if any(grant.node == node and grant.mask >> gpu & 1 for grant in placed.placement.grants)
         ]
 
-    def replace_placement(self, placed: PlacedGang, moved: placements.Placement) -> None:
-        """Replace a running gang's placement with `moved`, and update the node index."""
+    def replace_placement(self, placed: PlacedGang, new_placement: placements.Placement) -> None:
+        """Replace a running gang's placement with `new_placement`, and update the node index."""
         name = placed.gang.name
         self._remove_from_node_index(name, placed.placement)
-        self._store_and_invalidate_caches(replace(placed, placement=moved))
-        self._add_to_node_index(name, moved)
+        self._store_and_invalidate_caches(replace(placed, placement=new_placement))
+        self._add_to_node_index(name, new_placement)
 
-    def translate_node_indexes(self, rows: Sequence[int], skipped_gangs: Container[str]) -> None:
-        """Translate the node indexes of all gangs except `skipped_gangs` to a new topology. `rows` maps old to new."""
+    def translate_node_indexes(self, old_to_new_index: Sequence[int], skipped_gangs: Container[str]) -> None:
+        """Translate the node indexes of all gangs except `skipped_gangs` to a new topology."""
         by_node = self._by_node = {}
         for name, placed in self._by_name.items():
             grants, own = placed.placement.grants, {name: None}
-            if name not in skipped_gangs and any(rows[grant.node] != grant.node for grant in grants):
-                grants = tuple([grant.copy_for_node(rows[grant.node]) for grant in grants])
+            if name not in skipped_gangs and any(old_to_new_index[grant.node] != grant.node for grant in grants):
+                grants = tuple([grant.copy_for_node(old_to_new_index[grant.node]) for grant in grants])
                 self._store_and_invalidate_caches(replace(placed, placement=replace(placed.placement, grants=grants)))
             for grant in grants:
                 by_node[grant.node] = by_node[grant.node] | own if grant.node in by_node else own

@@ -46,13 +46,18 @@ class NodeFaults:
         return NodeFaults(dict(self.signals), dict(self.repaired_at), firing)
 
     def set_health_signals(
-        self, node: str, signals: tuple[str, ...], repaired: Collection[str], fleet: topologies.Topology, now: float
+        self,
+        node: str,
+        signals: tuple[str, ...],
+        ended_failure_signals: Collection[str],
+        fleet: topologies.Topology,
+        now: float,
     ) -> None:
         """Replace a node's active health alerts with `signals`, and record a repair if one of its own failures ended.
 
-        `repaired` names the ended signals that were failures.
+        `ended_failure_signals` names the ended signals that were failures.
         """
-        if any(self.is_signal_specific_to_node(signal, node) for signal in repaired):
+        if any(self.fires_on_node_and_never_widespread(signal, node) for signal in ended_failure_signals):
             self.repaired_at = self.recent_repair_times(now) | {node: now}
         for signal in set(self.signals.pop(node, ())).difference(signals):
             del self._firing[signal][node]
@@ -74,8 +79,11 @@ class NodeFaults:
     def nodes_with_signal(self, signal: str) -> Collection[str]:
         return self._firing.get(signal, {}).keys()
 
-    def is_signal_specific_to_node(self, signal: str, node: str) -> bool:
-        """Return whether a signal fires on a node, and has not been widespread since it began there."""
+    def fires_on_node_and_never_widespread(self, signal: str, node: str) -> bool:
+        """Return whether a health signal fires on a node, and has not been a probable false alarm since it began there.
+
+        A signal is a probable false alarm while it fires on too many nodes; see `is_signal_widespread`.
+        """
         return not self._firing.get(signal, {}).get(node, True)
 
     def is_signal_widespread(self, signal: str, fleet: topologies.Topology) -> bool:

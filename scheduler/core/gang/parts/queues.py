@@ -278,12 +278,12 @@ class RequestGroup:
         return None
 
     def cache_rejection_and_skip_group(
-        self, refused: reasons.Rejection, version: int, excluded_reserved_nodes: frozenset[str] = frozenset()
+        self, rejection: reasons.Rejection, state_version: int, excluded_reserved_nodes: frozenset[str] = frozenset()
     ) -> None:
         """Cache a rejection for this group of gangs with identical requests, and skip the group until capacity is freed."""
         self.refusal, self.refusal_version, self.blocked, self.excluded_reserved_nodes = (
-            refused,
-            version,
+            rejection,
+            state_version,
             True,
             excluded_reserved_nodes,
         )
@@ -396,7 +396,7 @@ class Queue:
     def add(
         self, gang: gangs.Gang, number: int, now: float, due: float = 0.0, lasts_s: int = 0, is_large: bool = False
     ) -> QueueEntry:
-        """Insert a gang, ordered by priority, then starvation deadline (`due`), then submission `number`."""
+        """Insert a gang, ordered by priority, then `sort_deadline` (when it starves), then `submission_number`."""
         group = self._get_or_create_request_group(gang, lasts_s)
         self.added += 1
         entry = QueueEntry(gang, (-gang.priority, due, number), self.added, now, group, is_large=is_large)
@@ -478,25 +478,25 @@ class Queue:
             self.by_tenant = by_tenant
             self._rebuild_request_groups()
 
-    def update_quota_charges(self, updated: Callable[[gangs.Gang], gangs.Gang]) -> bool:
-        """Replace each waiting gang with `updated(gang)`, whose quota charge may differ; return whether any did."""
+    def update_quota_charges(self, with_current_charge: Callable[[gangs.Gang], gangs.Gang]) -> bool:
+        """Replace each waiting gang with `with_current_charge(gang)`; return whether any quota charge changed."""
         changed = False
         for entry in self.waiting.values():
-            before, entry.gang = entry.gang, updated(entry.gang)
+            before, entry.gang = entry.gang, with_current_charge(entry.gang)
             changed |= entry.gang is not before
         if changed:
             self._rebuild_request_groups()
         return changed
 
-    def reset_after_advance_reservation_change(self, by_run_time: bool) -> None:
+    def reset_after_advance_reservation_change(self, group_by_run_time: bool) -> None:
         """Let all waiting gangs be tried again after the advance reservations changed.
 
-        `by_run_time` is whether gangs with identical requests are grouped separately by tenant and run time. The last
+        `group_by_run_time` is whether gangs with identical requests are grouped separately by tenant and run time. The last
         rejections are preserved, so that a starving gang keeps its reserved nodes.
         """
         self.clear_cached_predictions()
-        if by_run_time != self.by_run_time:
-            self.by_run_time, refused = by_run_time, [entry.request_group.refusal for _, _, entry in self._order]
+        if group_by_run_time != self.by_run_time:
+            self.by_run_time, refused = group_by_run_time, [entry.request_group.refusal for _, _, entry in self._order]
             self._rebuild_request_groups()
             for (_, _, entry), refusal in zip(self._order, refused, strict=True):
                 entry.request_group.refusal = refusal
@@ -623,20 +623,23 @@ class Queue:
         """
         return entry.earliest_starvation_deadline if entry.gang.priority > self.lowest_priority() else entry.deadline
 
-    def find_request_group(self, gang: gangs.Gang, lasts_s: int = 0) -> RequestGroup | None:
+    def find_request_group(self, gang: gangs.Gang, expected_run_time_s: int = 0) -> RequestGroup | None:
         """Return the existing group of waiting gangs with the same requests as `gang`, or None."""
-        return self.request_groups.get(self._build_request_group_key(gang, lasts_s))
+        return self.request_groups.get(self._build_request_group_key(gang, expected_run_time_s))
 
-    def _get_or_create_request_group(self, gang: gangs.Gang, lasts_s: int) -> RequestGroup:
+    def _get_or_create_request_group(self, gang: gangs.Gang, expected_run_time_s: int) -> RequestGroup:
         """Return the group of waiting gangs with the same requests as `gang`, creating it if necessary."""
-        key = self._build_request_group_key(gang, lasts_s)
+        key = self._build_request_group_key(gang, expected_run_time_s)
         if key not in self.request_groups:
             self.request_groups[key] = RequestGroup(
-                key, _min_free_whole_gpus_needed(gang), lasts_s, least_milli=quotas.minimum_size_cost_milli(gang)
+                key,
+                _min_free_whole_gpus_needed(gang),
+                expected_run_time_s,
+                least_milli=quotas.minimum_size_cost_milli(gang),
             )
         return self.request_groups[key]
 
-    def _build_request_group_key(self, gang: gangs.Gang, lasts_s: int) -> RequestGroupKey:
+    def _build_request_group_key(self, gang: gangs.Gang, expected_run_time_s: int) -> RequestGroupKey:
         """Return the key that groups gangs with identical requests, constraints and settings for preemption."""
         request = (
             gang.roles,
@@ -659,7 +662,11 @@ class Queue:
             quota_cover.service_identity(gang),
             *_fields_that_affect_borrowing(gang),
         )
-        run_time = (lasts_s, *_fields_that_affect_advance_reservations(gang)) if self.by_run_time else lasts_s
+        run_time = (
+            (expected_run_time_s, *_fields_that_affect_advance_reservations(gang))
+            if self.by_run_time
+            else expected_run_time_s
+        )
         return RequestGroupKey(request, gang.tenant if self.by_tenant else "", terms, run_time)
 
     def _add_to_group_and_indexes(self, entry: QueueEntry) -> None:

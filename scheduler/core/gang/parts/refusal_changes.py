@@ -36,13 +36,15 @@ Quota has no stage, because it blocks a gang regardless of free capacity.
 """
 
 
-def is_reason_change_worth_reporting(reported: Reason | None, furthest_reported_stage: int, reason: Reason) -> bool:
+def is_reason_change_worth_reporting(
+    last_reported_reason: Reason | None, furthest_reported_stage: int, reason: Reason
+) -> bool:
     """Return whether a gang's wait reason should be reported: it now fails a later check, or switches to or from quota.
 
-    `reported` is the last reason reported since the gang was queued, and `furthest_reported_stage` the position of the
+    `last_reported_reason` is the last reason reported since the gang was queued, and `furthest_reported_stage` the position of the
     latest check reported, or -1. A switch between quota and capacity always counts, because a different person can fix
     it.
     """
-    if (reported is Reason.QUOTA) != (reason is Reason.QUOTA):
+    if (last_reported_reason is Reason.QUOTA) != (reason is Reason.QUOTA):
         return True
     return reason is not Reason.QUOTA and STAGE[reason] > furthest_reported_stage

@@ -66,13 +66,15 @@ def _shares_tenant(owner: gangs.Gang, gang: gangs.Gang) -> bool:
     return gang.tenant == owner.tenant
 
 
-def _sorted_owner_names(found: Iterable[Reservation]) -> tuple[str, ...]:
-    return tuple(sorted(each.owner.name for each in found))
+def _sorted_owner_names(reservations: Iterable[Reservation]) -> tuple[str, ...]:
+    return tuple(sorted(each.owner.name for each in reservations))
 
 
-def _build_reserved_for_gang_cause(found: Reservation) -> Cause:
+def _build_reserved_for_gang_cause(reservation: Reservation) -> Cause:
     """Return the cause that tells an excluded gang which nodes are reserved, and for whom."""
-    return Cause.from_facts("ReservedForGang", Source.NONE, gang=found.owner.name, nodes=tuple(sorted(found.nodes)))
+    return Cause.from_facts(
+        "ReservedForGang", Source.NONE, gang=reservation.owner.name, nodes=tuple(sorted(reservation.nodes))
+    )
 
 
 POLICIES = {
@@ -135,7 +137,7 @@ class Reservation:
     drain_s : float
         For `CALENDAR`, as in `AdvanceReservation`.
     guarantor : str
-        For `NOMINAL`, the owner's `Ledger.lowest_tenant_whose_quota_fits`.
+        For `NOMINAL`, the owner's `Ledger.lowest_tenant_with_nominal_room`.
     reclaims : bool
         For `NOMINAL`, whether the owner will preempt borrowers once that lets it start.
     load : tuple of ((tenant, model), int)
@@ -201,11 +203,15 @@ class Reservation:
         """Return whether `gang` competes for the reserved quota: it has the owner's tenant, or the owner has to borrow."""
         return self.borrows or gang.tenant == self.owner.tenant
 
-    def excludes_gang(self, gang: gangs.Gang, key: queues.Key, lasts_s: int | None, now: float) -> bool:
+    def excludes_gang(
+        self, gang: gangs.Gang, queue_position: queues.Key, expected_run_time_s: int | None, now: float
+    ) -> bool:
         """Return whether a waiting gang is denied this reservation: it is further back in the queue and cannot backfill."""
         # Round, so that the microseconds between events do not affect the decision.
-        backfills = lasts_s and lasts_s <= round(self.needed_at - now, 3) and not self.owner.keeps_order
-        return key > self.key and not backfills and not self.is_reserved_for(gang)
+        backfills = (
+            expected_run_time_s and expected_run_time_s <= round(self.needed_at - now, 3) and not self.owner.keeps_order
+        )
+        return queue_position > self.key and not backfills and not self.is_reserved_for(gang)
 
 
 class QuotaIndex(NamedTuple):
@@ -227,14 +233,14 @@ class BorrowingTerms(NamedTuple):
     ends_at: float
     serves: bool = False
 
-    def has_weaker_claim_than(self, owner: Reservation, tree: tenant_trees.TenantTree) -> bool:
-        """Return whether this borrower must yield to `owner`, a reservation for a gang within another nominal quota.
+    def has_weaker_claim_than(self, reservation: Reservation, tree: tenant_trees.TenantTree) -> bool:
+        """Return whether this borrower must yield to `reservation`, a reservation for a gang within another nominal quota.
 
         Of two gangs, at most one goes before the other.
         """
         if self.guarantor == self.tenant:  # Only the small jobs that the gang displaces would borrow.
-            return owner.guarantor == owner.owner.tenant and not owner.displaces
-        return self.guarantor == tenant_trees.ROOT or self.guarantor in tree[owner.guarantor].path
+            return reservation.guarantor == reservation.owner.tenant and not reservation.displaces
+        return self.guarantor == tenant_trees.ROOT or self.guarantor in tree[reservation.guarantor].path
 
 
 class WithheldCapacity(NamedTuple):
@@ -379,22 +385,26 @@ class Reservations:
     def node_reservations_that_exclude_gang(
         self,
         gang: gangs.Gang,
-        key: queues.Key,
-        lasts_s: int | None,
+        queue_position: queues.Key,
+        expected_run_time_s: int | None,
         now: float,
-        beside_starving: Callable[[Reservation], queues.Key] | None = None,
+        position_against_starving: Callable[[Reservation], queues.Key] | None = None,
     ) -> list[Reservation]:
         """Return the reservations of nodes that exclude a waiting gang, each with the nodes that the gang may not use.
 
         A node that owners of equal priority have reserved for the same purpose is open to the gangs of both.
-        `beside_starving` returns the gang's position towards a starving gang's reservation, which quotas can change.
+        `position_against_starving` returns the gang's position towards a starving gang's reservation, which quotas can change.
         """
 
         def excludes(each: Reservation) -> bool:
-            place = beside_starving(each) if beside_starving and each.purpose is Purpose.STARVING else key
-            return each.excludes_gang(gang, place, lasts_s, now)
+            place = (
+                position_against_starving(each)
+                if position_against_starving and each.purpose is Purpose.STARVING
+                else queue_position
+            )
+            return each.excludes_gang(gang, place, expected_run_time_s, now)
 
-        negated_priority, _, _ = key
+        negated_priority, _, _ = queue_position
         found: list[Reservation] = []
         for by_owner in (each for purpose, each in self._by_purpose.items() if each and POLICIES[purpose].by_position):
             others = [each for each in by_owner.values() if each.nodes and excludes(each)]
@@ -410,42 +420,43 @@ class Reservations:
         return found
 
     def advance_reservations_that_exclude_gang(
-        self, tenants: Collection[str], run_s: float, left_s: float, now: float
+        self, tenant_and_ancestors: Collection[str], remaining_run_s: float, until_time_limit_s: float, now: float
     ) -> list[Reservation]:
         """Return the advance reservations that exclude a gang, regardless of its queue position.
 
-        `tenants` are the gang's tenant and its ancestors. `run_s` is its expected remaining run time and `left_s` the
-        time until its time limit, each infinite if unknown.
+        `remaining_run_s` is an estimate. It and `until_time_limit_s` are infinite if unknown.
         """
 
         def excludes(each: Reservation) -> bool:
-            ends_in_time = now + min(run_s, left_s) <= each.needed_at
-            far_off = run_s == math.inf and now < each.needed_at - each.drain_s
-            return not (ends_in_time or far_off or each.owner.tenant in tenants)
+            ends_in_time = now + min(remaining_run_s, until_time_limit_s) <= each.needed_at
+            far_off = remaining_run_s == math.inf and now < each.needed_at - each.drain_s
+            return not (ends_in_time or far_off or each.owner.tenant in tenant_and_ancestors)
 
         return list(filter(excludes, self._by_purpose[Purpose.CALENDAR].values()))
 
-    def capacity_withheld_from_borrower(self, loan: BorrowingTerms, tree: tenant_trees.TenantTree) -> WithheldCapacity:
+    def capacity_withheld_from_borrower(
+        self, borrower: BorrowingTerms, tree: tenant_trees.TenantTree
+    ) -> WithheldCapacity:
         """Return the nodes and quota that a gang may not borrow, because gangs within their quota wait for them."""
         every = self._by_purpose[Purpose.NOMINAL].values()
-        if loan.ends_at < math.inf:  # Ends between the same two starts share their answer.
-            starts = (each.needed_at for each in every if each.needed_at >= loan.ends_at)
-            loan = loan._replace(ends_at=min(starts, default=math.inf))
-        if loan not in self._withheld:
-            path, load = tree[loan.tenant].path, Counter[tuple[str, str]]()
+        if borrower.ends_at < math.inf:  # Ends between the same two starts share their answer.
+            starts = (each.needed_at for each in every if each.needed_at >= borrower.ends_at)
+            borrower = borrower._replace(ends_at=min(starts, default=math.inf))
+        if borrower not in self._withheld:
+            path, load = tree[borrower.tenant].path, Counter[tuple[str, str]]()
             found = tuple(
                 each
                 for each in every
                 if each.guarantor not in path
-                and (loan.serves or not each.services_only)
-                and loan.has_weaker_claim_than(each, tree)
-                and not ((loan.reclaimable and each.reclaims) or loan.ends_at <= each.needed_at)
+                and (borrower.serves or not each.services_only)
+                and borrower.has_weaker_claim_than(each, tree)
+                and not ((borrower.reclaimable and each.reclaims) or borrower.ends_at <= each.needed_at)
             )
             for key, milli in (part for each in found for part in each.load):
                 load[key] += milli
             nodes = frozenset[str]().union(*(each.nodes for each in found))
-            self._withheld[loan] = WithheldCapacity(found, nodes, tuple(load.items()))
-        return self._withheld[loan]
+            self._withheld[borrower] = WithheldCapacity(found, nodes, tuple(load.items()))
+        return self._withheld[borrower]
 
     def find_blocking_quota_reservation(
         self,

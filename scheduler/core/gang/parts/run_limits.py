@@ -70,13 +70,18 @@ def stable_workload_key(gang: gangs.Gang) -> str:
     return str(gang.replica.service) if gang.replica and gang.replica.service else _workload_key_from_template(gang)
 
 
-def find_preemptor_of_idle_workload(gang: gangs.Gang, paused: Mapping[str, str]) -> str:
+def find_preemptor_of_idle_workload(gang: gangs.Gang, preemptor_by_idle_workload: Mapping[str, str]) -> str:
     """Return the gang for which this gang's workload was evicted as idle, or "" if the workload may preempt.
 
     Release 0.3.0 stored services by template, so that key is tried too.
     """
     return (
-        (paused.get(stable_workload_key(gang)) or paused.get(_workload_key_from_template(gang), "")) if paused else ""
+        (
+            preemptor_by_idle_workload.get(stable_workload_key(gang))
+            or preemptor_by_idle_workload.get(_workload_key_from_template(gang), "")
+        )
+        if preemptor_by_idle_workload
+        else ""
     )
 
 

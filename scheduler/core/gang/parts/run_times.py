@@ -74,9 +74,9 @@ class RunTimes:
         for kind in (*same_template_categories(gang), *fallback_categories(gang)):
             self._touch_or_create_category(kind).append(round(ran_s))
 
-    def restore_history(self, known: Iterable[KnownRuns]) -> None:
+    def restore_history(self, saved_runs: Iterable[KnownRuns]) -> None:
         """Import the history saved by an earlier leader, skipping categories that already have runs."""
-        for runs in known:
+        for runs in saved_runs:
             if runs.kind not in self._runs:
                 self._touch_or_create_category(runs.kind).extend(runs.seconds)
 
@@ -121,7 +121,7 @@ class RunTimes:
         return _may_be_interactive_or_endless(gang) or fallback_categories(gang)[0] not in self._runs
 
     def run_time_at_quantile_s(self, gang: gangs.Gang, ran_s: float, share: float) -> float | None:
-        """Return the `share` quantile (0 < share < 1) of the total run time of a gang that has run for `ran_s`, or None."""
+        """Return a `quantile` (above 0, below 1) of the total run time of a gang that has run for `ran_s`, or None."""
         if not (runs := self._run_times_for_estimate(gang)):
             return None
         return estimate_quantile(sorted(seconds for seconds in runs if seconds > ran_s) or [2 * ran_s], ran_s, share)
@@ -151,9 +151,9 @@ class RunTimes:
         runs = self._runs_of_first_known_category(history_categories(gang))
         return runs if history_overrides_declared_time(runs, gang) else (gang.expected_s,)
 
-    def _runs_of_first_known_category(self, among: Iterable[Kind]) -> Collection[int]:
+    def _runs_of_first_known_category(self, categories: Iterable[Kind]) -> Collection[int]:
         """Return the run times of the first of these categories that has any."""
-        return next(filter(None, map(self._runs.get, among)), ())
+        return next(filter(None, map(self._runs.get, categories)), ())
 
     def _touch_or_create_category(self, kind: Kind) -> deque[int]:
         """Return a category's run buffer, creating it if necessary, and mark the category as most recently used."""
@@ -181,17 +181,20 @@ def _may_be_interactive_or_endless(gang: gangs.Gang) -> bool:
     return gang.resident or gang.template.startswith(run_limits.STANDALONE_POD_PREFIX)
 
 
-def history_overrides_declared_time(runs: Collection[float], gang: gangs.Gang) -> bool:
+def history_overrides_declared_time(past_run_times_s: Collection[float], gang: gangs.Gang) -> bool:
     """Return whether earlier runs replace a gang's declaration: it has none, or their median is longer.
 
     History lengthens a declaration, because understating would pay off forever in a queue that favours short gangs. It
     never shortens one, because smoke tests and crashes have the same name as the real run.
     """
-    return not gang.expected_s or 2 * sum(seconds > gang.expected_s for seconds in runs) >= len(runs) > 0
+    return (
+        not gang.expected_s
+        or 2 * sum(seconds > gang.expected_s for seconds in past_run_times_s) >= len(past_run_times_s) > 0
+    )
 
 
-def estimate_quantile(runs: Sequence[float], ran_s: float, share: float) -> float:
-    """Estimate the `share` quantile of run times from a few sorted `runs`, all longer than `ran_s`.
+def estimate_quantile(sorted_run_times_s: Sequence[float], ran_s: float, quantile: float) -> float:
+    """Estimate a `quantile` (between 0 and 1) of run times from a few `sorted_run_times_s`, all longer than `ran_s`.
 
     A small sample underestimates the extremes, so the tail is extrapolated as a power law, which job run times roughly
     follow.
@@ -199,13 +202,16 @@ def estimate_quantile(runs: Sequence[float], ran_s: float, share: float) -> floa
     >>> estimate_quantile([100, 200, 400], 0, 0.5), estimate_quantile([100, 200, 400], 0, 0.95)
     (200.0, 2000.0)
     """
-    place = share * (len(runs) + 1)
+    place = quantile * (len(sorted_run_times_s) + 1)
     before = int(place)
     if before < 1:
-        return ran_s + (runs[0] - ran_s) * place
-    if before >= len(runs):
-        return round(runs[-1] / (len(runs) + 1 - place), 6)
-    return float(runs[before - 1] * (runs[before] / runs[before - 1]) ** (place - before))
+        return ran_s + (sorted_run_times_s[0] - ran_s) * place
+    if before >= len(sorted_run_times_s):
+        return round(sorted_run_times_s[-1] / (len(sorted_run_times_s) + 1 - place), 6)
+    return float(
+        sorted_run_times_s[before - 1]
+        * (sorted_run_times_s[before] / sorted_run_times_s[before - 1]) ** (place - before)
+    )
 
 
 def history_categories(gang: gangs.Gang) -> tuple[Kind, ...]:
@@ -237,9 +243,9 @@ def fallback_categories(gang: gangs.Gang) -> tuple[Kind, ...]:
 
 
 @lru_cache(maxsize=KINDS)
-def _build_fallback_categories(tenant: str, digits: int) -> tuple[Kind, ...]:
-    """Return the categories for a GPU count of that many binary `digits`: of the tenant, of all, and of any size."""
-    return Kind(tenant, digits), Kind("", digits), Kind("", ANY)
+def _build_fallback_categories(tenant: str, gpu_count_bit_length: int) -> tuple[Kind, ...]:
+    """Return the categories of run time history for this size in the tenant, this size anywhere, and any size."""
+    return Kind(tenant, gpu_count_bit_length), Kind("", gpu_count_bit_length), Kind("", ANY)
 
 
 def format_duration(seconds: float) -> str:

@@ -114,16 +114,16 @@ class SchedulingHistories:
             for index in self._indexes.values():
                 index.pop(name, None)
 
-    def _set_field(self, name: str, key: str, value: Any) -> None:
+    def _set_field(self, name: str, field_name: str, value: Any) -> None:
         """Change one field of a gang's scheduling history, and update the index of the gangs that have the field set."""
-        values, position = list(self._records.get(name, EMPTY)), _POSITIONS[key]
+        values, position = list(self._records.get(name, EMPTY)), _POSITIONS[field_name]
         if values[position] is value:
             return
         values[position] = value  # `_replace` is too slow for every submission
         record = self._records[name] = SchedulingHistory._make(values)
         if record == EMPTY:
             del self._records[name]
-        if (index := self._indexes.get(key)) is None:
+        if (index := self._indexes.get(field_name)) is None:
             return
         if value:
             index[name] = value
@@ -202,9 +202,9 @@ class SchedulingHistories:
         """Return the pods and claims through which the devices of all untracked running gangs are counted."""
         return {holder for each in self.untracked_gangs.values() for holder in each.holders}
 
-    def set_untracked_gang(self, name: str, hidden: HiddenGang | None) -> None:
+    def set_untracked_gang(self, name: str, untracked_gang: HiddenGang | None) -> None:
         """Record that a running gang's devices cannot be tracked yet or, with None, clear that."""
-        self._set_field(name, "hidden", hidden)
+        self._set_field(name, "hidden", untracked_gang)
 
     # Preemption.
 
@@ -218,10 +218,10 @@ class SchedulingHistories:
         """The disruption budgets that cover each gang, if any do."""
         return self._indexes["cover"]
 
-    def set_disruption_budgets(self, name: str, broken: int, cover: shared_budgets.CoveringBudgets) -> None:
+    def set_disruption_budgets(self, name: str, violated_count: int, budgets: shared_budgets.CoveringBudgets) -> None:
         """Record the PodDisruptionBudgets that select a gang's pods, and how many its eviction would violate."""
-        self._set_field(name, "broken_budgets", max(0, broken))
-        self._set_field(name, "cover", cover)
+        self._set_field(name, "broken_budgets", max(0, violated_count))
+        self._set_field(name, "cover", budgets)
 
     @property
     def fair_share_preemptors(self) -> Collection[str]:
@@ -243,9 +243,9 @@ class SchedulingHistories:
         """For each gang that has started on reserved nodes, the starving gangs for which those nodes are reserved."""
         return self._indexes["hosts"]
 
-    def set_backfilled_reservation_owners(self, name: str, hosts: tuple[str, ...]) -> None:
+    def set_backfilled_reservation_owners(self, name: str, owner_names: tuple[str, ...]) -> None:
         """Record the starving gangs on whose reserved nodes a gang has started."""
-        self._set_field(name, "hosts", hosts)
+        self._set_field(name, "hosts", owner_names)
 
     def set_start_time_before_moves(self, name: str, at: float) -> None:
         """Record when a moved gang first started. Infinity clears the time."""

@@ -19,15 +19,19 @@ class SharedBudgets:
         """Return how many pods a gang can lose within the strictest of its budgets, or 0 if none is known."""
         return min((self.allowed.get(budget, 0) for budget, _ in self.covers.get(gang, ())), default=0)
 
-    def count_pods_over_budget(self, evicted_gangs: Iterable[str], lost: Mapping[str, int] | None = None) -> int:
+    def count_pods_over_budget(
+        self, evicted_gangs: Iterable[str], lost_pods_by_shrunk_gang: Mapping[str, int] | None = None
+    ) -> int:
         """Return by how many pods the eviction of `evicted_gangs` would exceed the disruption budgets, in total.
 
-        `lost` has the numbers of pods for the gangs that lose only some.
+        `lost_pods_by_shrunk_gang` has the numbers of pods for the gangs that lose only some.
         """
         going: Counter[str] = Counter()
         for gang in evicted_gangs:
             for budget, pods in self.covers.get(gang, ()):
-                going[budget] += min(pods, lost.get(gang, pods)) if lost else pods
+                going[budget] += (
+                    min(pods, lost_pods_by_shrunk_gang.get(gang, pods)) if lost_pods_by_shrunk_gang else pods
+                )
         return sum(max(0, pods - self.allowed.get(budget, pods)) for budget, pods in going.items())
 
     def gangs_protected_after_evicting(self, evicted_gangs: Iterable[str]) -> set[str]:

@@ -72,6 +72,7 @@ class Sweeps:
 
 
 def _sweep_key(gang: gangs.Gang) -> Key:
+    """Return the key shared by the jobs of one sweep: waiting jobs with the same tenant, priority and template."""
     return gang.tenant, gang.priority, gang.template
 
 

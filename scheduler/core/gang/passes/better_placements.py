@@ -100,45 +100,53 @@ def find_wait_for_faster_placement(
     )
 
 
-def _wait_deadline_under_kueue(entry: queues.QueueEntry, gain_s: float, now: float) -> float:
+def _wait_deadline_under_kueue(entry: queues.QueueEntry, run_time_saved_s: float, now: float) -> float:
     """Return when a gang must stop waiting for a faster placement, because it holds Kueue's quota idle meanwhile.
 
-    It waits at most `gain_s`, the run time that it would save. A Workload with a timed admission does not wait at
+    It waits at most `run_time_saved_s`, the run time that it would save. A Workload with a timed admission does not wait at
     all, since Kueue's timeouts could end its job. The result is infinite for a gang outside Kueue.
     """
     if (admission := entry.gang.admitted_by) is None:
         return math.inf
-    return entry.since if admission.is_timed else min(entry.declined_at, now) + gain_s
+    return entry.since if admission.is_timed else min(entry.declined_at, now) + run_time_saved_s
 
 
 def _has_much_less_bandwidth(
-    state: machine_state.MachineState, own: paces.SpeedFactors, other: paces.SpeedFactors
+    state: machine_state.MachineState, speed: paces.SpeedFactors, reference_speed: paces.SpeedFactors
 ) -> bool:
-    """Return whether the bandwidth of `own` is known, and is below the configured percentage of that of `other`."""
-    return 0 < own.mb_s * 100 < other.mb_s * state.config.least_bandwidth
+    """Return whether the bandwidth in `speed` is known, and below the configured percentage of `reference_speed`'s."""
+    return 0 < speed.mb_s * 100 < reference_speed.mb_s * state.config.least_bandwidth
 
 
-def _has_much_slower_nic(state: machine_state.MachineState, own: paces.SpeedFactors, other: paces.SpeedFactors) -> bool:
-    """Return whether the NIC throughput of `own` is known, and is below the configured percentage of that of `other`."""
-    return 0 < own.nic_percent * 100 < other.nic_percent * state.config.least_bandwidth
+def _has_much_slower_nic(
+    state: machine_state.MachineState, speed: paces.SpeedFactors, reference_speed: paces.SpeedFactors
+) -> bool:
+    """Return whether the NIC throughput in `speed` is known, and below the configured share of `reference_speed`'s."""
+    return 0 < speed.nic_percent * 100 < reference_speed.nic_percent * state.config.least_bandwidth
 
 
 def _estimate_slowdowns(
-    state: machine_state.MachineState, gang: gangs.Gang, own: paces.SpeedFactors, other: paces.SpeedFactors
+    state: machine_state.MachineState, gang: gangs.Gang, speed: paces.SpeedFactors, reference_speed: paces.SpeedFactors
 ) -> tuple[float, float]:
-    """Return by which fractions a gang runs longer at the speed `own` than at `other`: by hardware, and by crossings.
+    """Return by which fractions a gang runs longer at `speed` than at `reference_speed`: by hardware, by crossings.
 
     Crossings are traffic between network domains. Small differences of bandwidth, and speeds from data sheets, are
     left out, since they are too uncertain to wait for.
     """
-    links = own.run_time_ratio_from_bandwidth(other) if _has_much_less_bandwidth(state, own, other) else 1.0
+    links = (
+        speed.run_time_ratio_from_bandwidth(reference_speed)
+        if _has_much_less_bandwidth(state, speed, reference_speed)
+        else 1.0
+    )
     gpus = (
-        own.run_time_ratio_from_gpu_speed(other)
+        speed.run_time_ratio_from_gpu_speed(reference_speed)
         if state.scoring.with_policy_of_gang(gang).policy.spec.run_time.sorted_gpu_speeds
         else 1.0
     )
-    nics = own.run_time_ratio_from_nics(other) if _has_much_slower_nic(state, own, other) else 1.0
-    return links * gpus * nics - 1, own.run_time_ratio_from_spanning_domains(other) - 1
+    nics = (
+        speed.run_time_ratio_from_nics(reference_speed) if _has_much_slower_nic(state, speed, reference_speed) else 1.0
+    )
+    return links * gpus * nics - 1, speed.run_time_ratio_from_spanning_domains(reference_speed) - 1
 
 
 def _predict_placement_at_time(

@@ -48,9 +48,9 @@ class PassReservations:
             gang_starts.reserve_for_missing_pods(state, state.now)
             reserved_quotas.abandon_repeatedly_overtaken_reservations(state)
         before, quota = state.reservations.of_starving_gangs, frozenset(state.reservations.with_purpose(Purpose.QUOTA))
-        if is_first_round or self._record_situation_if_new(len(state.queue.waiting), before, quota):
+        if is_first_round or self._record_reservation_combination_if_new(len(state.queue.waiting), before, quota):
             self._reserve_for_starving_gangs()
-        notice_periods.set_aside_postponed_preemptions(state)
+        notice_periods.reset_postponed_preemptions_for_pass(state)
         gangs_awaiting_pods.update_node_reservations(state)
 
     def _reserve_for_starving_gangs(self) -> None:
@@ -65,7 +65,7 @@ class PassReservations:
         if state.reservations.of_starving_gangs != before:
             reserved_quotas.refresh_quota_reservations(state)
 
-    def _record_situation_if_new(self, *situation: object) -> bool:
+    def _record_reservation_combination_if_new(self, *situation: object) -> bool:
         """Remember a combination of reservations, and return whether this pass sees it for the first time.
 
         Reservations of nodes, quota and nominal quota affect each other. Reacting to each combination once avoids a
@@ -95,7 +95,9 @@ class PassReservations:
         refused = [state.queue.waiting[name] for name in before if name in state.queue.waiting and name not in quota]
         served = self.blocking_quota_owners.difference(quota)
         self.blocking_quota_owners -= served
-        self.owners_changed |= quota.keys() != before.keys() and self._record_situation_if_new(frozenset(quota))
+        self.owners_changed |= quota.keys() != before.keys() and self._record_reservation_combination_if_new(
+            frozenset(quota)
+        )
         self._refresh_nominal_quota_reservations()
         lends_more, self._has_released_capacity = self._has_released_capacity, False
         self.needs_another_round = (
@@ -119,7 +121,10 @@ class PassReservations:
         return True
 
     def block_if_quota_is_reserved(self, entry: queues.QueueEntry) -> bool:
-        """Return whether the quota that a gang needs is reserved for a starving gang or an owner, and record for whom."""
+        """Return whether the quota that a gang needs is reserved for another gang, and record for whom.
+
+        That is a starving gang, or one that waits within its tenant's nominal quota.
+        """
         self._refresh_quota_reservations(entry)
         reserved = exclusions.find_blocking_quota_reservation(self.state, entry) if self.state.ledger.quotas else None
         if reserved is not None and reserved.purpose is Purpose.NOMINAL:

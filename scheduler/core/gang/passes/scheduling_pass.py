@@ -86,9 +86,9 @@ class SchedulingPass:
         self._decision_limit = math.inf
 
     def run(self, max_starts: float = math.inf) -> bool:
-        """Start every gang that can start, and return True.
+        """Run a scheduling pass, which starts every gang that can start, and return whether the pass is complete.
 
-        After `max_starts` starts, return False and leave the rest.
+        After `max_starts` starts it returns False and leaves the rest.
         """
         state = self.state
         self._decision_limit = state.decision_count + max_starts
@@ -131,7 +131,7 @@ class SchedulingPass:
             outcome = self._try_scheduling_gang(entry, may_evict)
             if outcome is AttemptOutcome.NO_CAPACITY and rules.head_restricts_later_gangs:
                 # A borrower at the head does not block the owners, for which it may be waiting itself.
-                for owner in lending.find_waiting_quota_owners(state, entry.gang):
+                for owner in lending.find_waiting_gangs_borrowed_from(state, entry.gang):
                     self._try_scheduling_gang(owner, may_evict)
                 if not (rules.forbids_overtaking or self._try_waiting_for_terminating_pods(entry)):
                     self._backfill_behind_head(entry, in_turn)
@@ -169,7 +169,7 @@ class SchedulingPass:
         The caller commits the first proposal, so later strategies run only if the earlier ones yield None.
         """
         search = victims.VictimSearch(self.state, demands.build_for_waiting_gang(entry))
-        may_search_moves = self.mover.may_search_for_moves(entry)
+        may_search_moves = self.mover.is_first_equivalent_or_gave_notice(entry)
         may_move = may_search_moves and not (search.has_followers or search.context.quota_blocked)
         if search.fits_after_pods_terminate:
             yield preemptions.propose_capacity_of_terminating_pods(search)
@@ -274,12 +274,14 @@ class SchedulingPass:
     def _try_evicting_for_gang(self, entry: queues.QueueEntry) -> AttemptOutcome:
         """Try to start a gang by evicting or moving others, or give its victims notice of eviction."""
         state, name = self.state, entry.gang.name
-        if entry.awaits_new_pods or self.shortcuts.has_equivalent_gang_failed(entry):
+        if entry.awaits_new_pods or self.shortcuts.has_equivalent_gang_failed_to_evict(entry):
             return AttemptOutcome.NO_CAPACITY
         may_have_victims = entry.gang.preempts and not self.shortcuts.certainly_has_no_victims(entry)
-        if may_have_victims and not (self._try_postponing_search(entry) or self._try_awaiting_others_victims(entry)):
+        if may_have_victims and not (
+            self._try_postponing_victim_search(entry) or self._try_awaiting_others_victims(entry)
+        ):
             proposal = next(filter(None, self._generate_eviction_proposals(entry)), None)
-            self._request_search_retries(entry, proposal)
+            self._request_pass_to_retry_eviction(entry, proposal)
             if proposal and self._try_committing_evictions(entry, proposal):
                 return AttemptOutcome.TOOK_CAPACITY
         if name not in state.notices.postponed:
@@ -300,8 +302,8 @@ class SchedulingPass:
             self._request_pass_soon()
         return True
 
-    def _request_search_retries(self, entry: queues.QueueEntry, proposal: Proposal | None) -> None:
-        """Request a pass for when time alone may change the result of a gang's search."""
+    def _request_pass_to_retry_eviction(self, entry: queues.QueueEntry, proposal: Proposal | None) -> None:
+        """Request a pass for when time alone may change the result of a gang's search for victims."""
         state = self.state
         self._request_pass_at(one_gpu_model.wait_deadline_for_one_model(state, entry))
         if not proposal and state.ledger.find_unlent_gpus_rejection(entry.gang):
@@ -315,8 +317,12 @@ class SchedulingPass:
         if state.config.defragment and not proposal:
             self._request_pass_at(entry.search_after)
 
-    def _try_postponing_search(self, entry: queues.QueueEntry) -> bool:
-        """Let a gang wait instead of searching for victims now, if it has a reason to, and return whether it waits."""
+    def _try_postponing_victim_search(self, entry: queues.QueueEntry) -> bool:
+        """Let a gang wait instead of searching for victims now, and return whether it waits.
+
+        It waits for gangs that are about to end, for a faster placement, or because too many gangs have preempted in
+        this pass.
+        """
         state = self.state
         # The search itself knows the pods that are terminating already.
         gangs_about_to_end = state.terminations.gangs_about_to_end(state.placed_gangs, self.now)
@@ -353,7 +359,7 @@ class SchedulingPass:
             if not (
                 may_move
                 or any(able)
-                or replica_moves.may_tenant_move_replicas(state, gang.tenant, entry.request_group.least_milli)
+                or replica_moves.might_tenant_move_replicas(state, gang.tenant, entry.request_group.least_milli)
             ):
                 return False
         return notice_periods.try_waiting_for_others_victims(state, entry)
@@ -510,7 +516,7 @@ def fits_after_pods_terminate(state: StateView, entry: queues.QueueEntry, stayin
         return False
     gang = placing.build_request_for_waiting_gang(state, entry)
     removed_pods = (
-        state.foreign.terminating | state.capacity.preemptible_foreign_pods(gang, state.placed_gangs)
+        state.foreign.terminating | state.capacity.preemptible_deviceless_pods(gang, state.placed_gangs)
     ) - staying_pods
     return placing.fits_under_hard_constraints(
         state, state.capacity.free_capacity_without_pods(gang, removed_pods, ()), gang

@@ -105,7 +105,7 @@ class PassShortcuts:
         if not (
             self._may_evict_non_resumable_gangs()
             or state.notices.from_earlier_passes
-            or self._may_any_evict_restartable_jobs(blocked)
+            or self._may_any_evict_resumable_or_backfiller(blocked)
         ):
             # Until somebody evicts, one rejection stands for all identical gangs, whatever their priorities.
             for entry in queue_order.iterate_request_group_heads(state):
@@ -191,17 +191,17 @@ class PassShortcuts:
 
     def record_failed_eviction_attempt(self, entry: queues.QueueEntry) -> None:
         """Record that a gang has found no evictions."""
-        self._failed_attempts.add(self._build_attempt_key(entry))
+        self._failed_attempts.add(self._build_eviction_attempt_key(entry))
 
-    def has_equivalent_gang_failed(self, entry: queues.QueueEntry) -> bool:
+    def has_equivalent_gang_failed_to_evict(self, entry: queues.QueueEntry) -> bool:
         """Return True if an equivalent gang has found no evictions in this walk, and nothing has helped since."""
         return (
             self.are_enabled
-            and self._build_attempt_key(entry) in self._failed_attempts
+            and self._build_eviction_attempt_key(entry) in self._failed_attempts
             and entry.gang.name not in self.state.notices.from_earlier_passes
         )
 
-    def _build_attempt_key(self, entry: queues.QueueEntry) -> _AttemptKey:
+    def _build_eviction_attempt_key(self, entry: queues.QueueEntry) -> _AttemptKey:
         """Return the key under which a gang's failure to find evictions stands for equivalent gangs too."""
         state = self.state
         return _AttemptKey(
@@ -226,7 +226,7 @@ class PassShortcuts:
             entry
         ):
             return False
-        may_move = replica_moves.may_tenant_move_replicas(state, gang.tenant, entry.request_group.least_milli)
+        may_move = replica_moves.might_tenant_move_replicas(state, gang.tenant, entry.request_group.least_milli)
         return not (may_move or self._get_victim_precheck().may_have_victims(gang))
 
     def propose_preemption_with_cache(self, entry: queues.QueueEntry, search: victims.VictimSearch) -> Proposal | None:
@@ -342,7 +342,7 @@ class PassShortcuts:
             self._cached_longer_jobs = _Cached(version, longer_jobs.LongerJobs(state))
         return self._cached_longer_jobs.value.may_have_victims_for(entry)
 
-    def _may_any_evict_restartable_jobs(self, groups: Iterable[queues.RequestGroup], tenant: str = "") -> bool:
+    def _may_any_evict_resumable_or_backfiller(self, groups: Iterable[queues.RequestGroup], tenant: str = "") -> bool:
         """Return whether `_may_evict_resumable_or_backfiller` holds for a starving gang, or the head of a request group.
 
         With a `tenant`, only that tenant's starving gangs count.
@@ -352,23 +352,23 @@ class PassShortcuts:
         entries = filter(None, itertools.chain(starving, (each.first_entry() for each in groups)))
         return self._has_resumable_or_backfill_jobs() and any(map(self._may_evict_resumable_or_backfiller, entries))
 
-    def _may_tenant_queue_evict(self, tenant_queue: queues.TenantQueue, milli: int) -> bool:
-        """Return False if no gang in a tenant's queue that needs at least `milli` of quota would search for victims."""
-        if self._may_any_evict_restartable_jobs(tenant_queue.request_groups, tenant_queue.tenant):
+    def _may_tenant_queue_evict(self, tenant_queue: queues.TenantQueue, min_quota_milli: int) -> bool:
+        """Return False if no gang in a tenant's queue that needs at least `min_quota_milli` of quota would search for victims."""
+        if self._may_any_evict_resumable_or_backfiller(tenant_queue.request_groups, tenant_queue.tenant):
             return True
-        if replica_moves.may_tenant_move_replicas(self.state, tenant_queue.tenant, milli):
+        if replica_moves.might_tenant_move_replicas(self.state, tenant_queue.tenant, min_quota_milli):
             return True
         return self._may_defragment_or_displace_pods(
             tenant_queue
-        ) or self._get_victim_precheck().may_tenant_queue_have_victims(tenant_queue, milli)
+        ) or self._get_victim_precheck().may_tenant_queue_have_victims(tenant_queue, min_quota_milli)
 
     def _may_defragment_or_displace_pods(
-        self, waiter: gangs.Gang | queues.TenantQueue, search_after: float = 0.0
+        self, waiter: gangs.Gang | queues.TenantQueue, next_move_search_at: float = 0.0
     ) -> bool:
         """Return whether capacity might come from a move, or from pods outside the gangs."""
         state = self.state
         if (
-            self.mover.may_defragment(search_after)
+            self.mover.may_defragment(next_move_search_at)
             or state.foreign.lowest_preemptible_priority < waiter.kube_scheduler_priority
             or state.now < state.notices.may_use_terminating_until
         ):

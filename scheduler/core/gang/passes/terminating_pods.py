@@ -114,18 +114,18 @@ class ClusterAfterTermination:
         return list(itertools.islice(able, LOOKAHEAD))
 
     def _simulate_next_starts(
-        self, entry: queues.QueueEntry, started: placements.Placement | None
+        self, entry: queues.QueueEntry, entry_placement: placements.Placement | None
     ) -> Mapping[queues.QueueEntry, placements.Placement]:
         """Return the placements that `_next_startable_entries` get in turn.
 
-        `entry` first takes `started`, if that is given.
+        `entry` first takes `entry_placement`, if that is given.
         """
         view, found = self._simulated_state, {}
         free, ledger = view.capacity.free_capacity_for(entry.gang).copy(), view.ledger.what_if_copy()
-        if started is not None and bulk.can_take_all(free, started.grants):
-            bulk.take_all(free, started.grants)
+        if entry_placement is not None and bulk.can_take_all(free, entry_placement.grants):
+            bulk.take_all(free, entry_placement.grants)
             ledger.adjust_usage_by_gang(entry.gang, +1)
-        for other in (each for each in self._next_startable_entries if started is None or each is not entry):
+        for other in (each for each in self._next_startable_entries if entry_placement is None or each is not entry):
             may_fit = other.request_group.whole_gpus <= free.free_gpu_count and ledger.has_quota_for(other.gang)
             if may_fit and (placement := _place_with_followers(view, other, free)):
                 bulk.take_all(free, placement.grants)
@@ -148,15 +148,15 @@ def _place_with_followers(
 
 
 def _is_worse_placement(
-    state: StateView, gang: gangs.Gang, own: placements.Placement, other: placements.Placement
+    state: StateView, gang: gangs.Gang, placement: placements.Placement, other: placements.Placement
 ) -> bool:
     """Return whether a placement has fewer pods than the `other`, spans more domains, or is slower."""
-    if len(own.grants) != len(other.grants) or not gang.communicates:
-        return len(own.grants) < len(other.grants)
-    if list(_count_domains_by_level(state, own)) > list(_count_domains_by_level(state, other)):
+    if len(placement.grants) != len(other.grants) or not gang.communicates:
+        return len(placement.grants) < len(other.grants)
+    if list(_count_domains_by_level(state, placement)) > list(_count_domains_by_level(state, other)):
         return True
     return (
-        paces.speed_factors_of_placement(own, state.scoring, state.tiers).total_run_time_ratio(
+        paces.speed_factors_of_placement(placement, state.scoring, state.tiers).total_run_time_ratio(
             paces.speed_factors_of_placement(other, state.scoring, state.tiers)
         )
         > 1

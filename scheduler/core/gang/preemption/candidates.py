@@ -39,16 +39,16 @@ def generate_candidate_sets(
     without_preemption: bool = False,
     counts: gpu_counts.GpuCountCheck | None = None,
 ) -> Iterator[tuple[Eviction, Sequence[victim_search.CandidateVictim]]]:
-    """Yield sets of the gangs that `gang` has a right to preempt, each with its eviction reason, in the order to try them.
+    """Yield sets of the gangs that `gang` has a right to preempt, each with its eviction reason, in trial order.
 
     Gangs past a time limit and backfillers come first, then placeholders. A gang that needs the quota of lower
-    priorities in its own tenant takes it from them. Borrowers follow, one priority at a time, then the small
-    covered jobs that can be exchanged for them, and then the tenant's other lower priorities. Much longer resumable
-    jobs come last. The victims from a set must pass `may_preempt_victims_together`.
+    priorities in its own tenant takes it from them. Borrowers follow, one priority at a time, then the small jobs
+    within nominal quota that can be evicted in their place, and then the tenant's other lower priorities. Much
+    longer resumable jobs come last. The victims from a set must pass `may_preempt_victims_together`.
 
-    With `shrink`, a candidate may have only some of the grants of a gang that must keep running. `without_preemption`
-    yields only the first set, which may be evicted even if preemption is off. With `counts`, the sets that certainly
-    free too few GPUs are left out.
+    With `shrink`, a candidate may have only some of the grants of a gang that must keep running.
+    `without_preemption` yields only the first set, which may be evicted even if preemption is off. With
+    `gpu_count_check`, the sets that certainly free too few GPUs are left out.
     """
     able = _CandidatesByGround(rights.PreemptionRights(gang, context, shrink))
     if able.candidate_names and (counts is None or able.may_free_enough_gpus(counts, able.candidate_names)):
@@ -58,34 +58,38 @@ def generate_candidate_sets(
 
 
 def _generate_sets_in_order(
-    able: _CandidatesByGround, gang: gangs.Gang, context: EvictionContext, without_preemption: bool
+    candidates_by_ground: _CandidatesByGround, gang: gangs.Gang, context: EvictionContext, without_preemption: bool
 ) -> Iterator[tuple[Eviction, Sequence[victim_search.CandidateVictim]]]:
     """Yield the sets of `generate_candidate_sets`, including those that free too few GPUs."""
-    if first := able.candidates_with_ground(PreemptionGround.TIME_LIMIT) + able.candidates_with_ground(
-        PreemptionGround.BACKFILL
-    ):
+    if first := candidates_by_ground.candidates_with_ground(
+        PreemptionGround.TIME_LIMIT
+    ) + candidates_by_ground.candidates_with_ground(PreemptionGround.BACKFILL):
         yield effects.Eviction.PREEMPTED, first
     if without_preemption:
         return
-    if placeholders := able.candidates_with_ground(PreemptionGround.PLACEHOLDER):
+    if placeholders := candidates_by_ground.candidates_with_ground(PreemptionGround.PLACEHOLDER):
         yield effects.Eviction.PREEMPTED, (first := first + placeholders)
-    lower = able.candidates_with_ground(PreemptionGround.PRIORITY)
-    if early := lower and able.select_own_victims_before_borrowers(lower):
-        if outside := able.borrowers_outside_department():
+    lower = candidates_by_ground.candidates_with_ground(PreemptionGround.PRIORITY)
+    if early := lower and candidates_by_ground.select_own_victims_before_borrowers(lower):
+        if outside := candidates_by_ground.borrowers_outside_department():
             yield effects.Eviction.RECLAIMED, first + outside
         yield effects.Eviction.PREEMPTED, first + early
     leaving = early or [each for each in lower if context.placed_gangs[each.gang.name].is_terminating]
-    for some in able.generate_reclaim_sets():
+    for some in candidates_by_ground.generate_reclaim_sets():
         yield effects.Eviction.RECLAIMED, first + leaving + some
-    for some in able.generate_fair_share_sets():
+    for some in candidates_by_ground.generate_fair_share_sets():
         yield (
             effects.Eviction.FAIR_SHARE,
-            [each for each in able.candidates_with_ground(PreemptionGround.BACKFILL) if each.gang.tenant != gang.tenant]
+            [
+                each
+                for each in candidates_by_ground.candidates_with_ground(PreemptionGround.BACKFILL)
+                if each.gang.tenant != gang.tenant
+            ]
             + some,
         )
     reclaimed, exchanged = (
-        able.candidates_with_ground(PreemptionGround.RECLAIM),
-        able.candidates_with_ground(PreemptionGround.EXCHANGE),
+        candidates_by_ground.candidates_with_ground(PreemptionGround.RECLAIM),
+        candidates_by_ground.candidates_with_ground(PreemptionGround.EXCHANGE),
     )
     if exchanged:
         yield effects.Eviction.RECLAIMED, first + leaving + reclaimed + exchanged
@@ -95,10 +99,10 @@ def _generate_sets_in_order(
         yield effects.Eviction.PREEMPTED, first + lower
     if exchanged and len(lower) > len(leaving):
         yield effects.Eviction.RECLAIMED, first + lower + reclaimed + exchanged
-    if covered := able.candidates_if_quotas_oversubscribed():
+    if covered := candidates_by_ground.candidates_if_quotas_oversubscribed():
         every = {each.gang.name: each for each in first + lower + reclaimed + covered}
         yield effects.Eviction.SHORTAGE, list(every.values())
-    if longer := able.much_longer_jobs():
+    if longer := candidates_by_ground.much_longer_jobs():
         yield effects.Eviction.YIELDED, list({each.gang.name: each for each in first + lower + longer}.values())
 
 
@@ -118,14 +122,14 @@ class _CandidatesByGround:
     def candidate_names(self) -> Collection[str]:
         return self._kept_pod_counts
 
-    def may_free_enough_gpus(self, counts: gpu_counts.GpuCountCheck, names: Iterable[str]) -> bool:
+    def may_free_enough_gpus(self, gpu_count_check: gpu_counts.GpuCountCheck, names: Iterable[str]) -> bool:
         """Return False only if no victims among the named gangs both free enough GPUs and pass `may_preempt_victims_together`."""
-        return counts.may_fit_after_evictions(
-            map(self._context.placed_gangs.__getitem__, names), *self._exchange_victims_and_max_losses
+        return gpu_count_check.may_fit_after_evictions(
+            map(self._context.placed_gangs.__getitem__, names), *self._in_quota_victims_and_loss_limits
         )
 
     @cached_property
-    def _exchange_victims_and_max_losses(self) -> tuple[set[str], dict[str, int]]:
+    def _in_quota_victims_and_loss_limits(self) -> tuple[set[str], dict[str, int]]:
         """The gangs within quota that may be evicted only in a borrower's place, and the milli-GPUs each tenant may lose.
 
         Both are empty for a service and under quotas by model, whose rights also depend on the nodes that a search is
@@ -158,7 +162,7 @@ class _CandidatesByGround:
             else context.ledger.is_entitled_to_nominal_quota(gang)
         ):
             return []
-        if not own.reclaimable_models and context.ledger.lowest_tenant_whose_quota_fits(gang) != tenant_trees.ROOT:
+        if not own.reclaimable_models and context.ledger.lowest_tenant_with_nominal_room(gang) != tenant_trees.ROOT:
             return []
         if (
             own.reclaimable_models and not own.will_be_within_nominal_quota
@@ -175,9 +179,9 @@ class _CandidatesByGround:
         return lower_priorities
 
     def borrowers_outside_department(self) -> Candidates:
-        """Return the borrowers outside the department in whose unused quota the gang fits, if there is one."""
+        """Return the borrowers outside the department (ancestor tenant) in whose unused quota the gang fits, if any."""
         ledger = self._context.ledger
-        department = ledger.lowest_tenant_whose_quota_fits(self._gang)
+        department = ledger.lowest_tenant_with_nominal_room(self._gang)
         able = () if department == tenant_trees.ROOT else self._by_ground[PreemptionGround.RECLAIM]
         outside = (each for each in able if department not in ledger.tree[each.gang.tenant].path)
         return self._get_candidates_by_name(each.gang.name for each in outside if not each.is_protected_by_user)
@@ -262,9 +266,9 @@ def may_preempt_victims_together(
 ) -> bool:
     """Return whether `gang` may preempt some of its candidates together.
 
-    They must free the quota that it lacks. Only a department's last victim may bring it below its quota. A tenant that
-    loses covered jobs must keep all of its quota in use. If `gang` has no claim on its own quota, the other tenants
-    have to keep their fair share.
+    They must free the quota that it lacks. Only the last victim of a department (a parent tenant) may bring it
+    below its quota. A tenant that loses jobs within its nominal quota must keep all of that quota in use. If `gang`
+    has no claim on its own quota, the other tenants have to keep their fair share.
     """
     if not context.ledger.quotas:
         return True
@@ -276,14 +280,16 @@ def may_preempt_victims_together(
     lent = [
         each
         for each in victims
-        if context.is_other_tenants_work(each, gang)
+        if context.is_other_tenants_active_work(each, gang)
         and not own.find_right_in_gpu_shortage(placed_gangs[each.gang.name])
     ]
     if not lent:
         return True
     if own.exchanges.find_tenant_losing_guarantee(victims, own.victims_evicted_instead_of_borrowers(lent)):
         return False
-    ledger = context.ledger_after_preempting(each for each in victims if not context.is_other_tenants_work(each, gang))
+    ledger = context.ledger_after_preempting(
+        each for each in victims if not context.is_other_tenants_active_work(each, gang)
+    )
     others = sorted(
         map(context.gang_before_and_after_preemption, lent),
         key=lambda other: ledger.full_cost_milli(other.before) * (other.after is None),
@@ -311,21 +317,21 @@ def may_preempt_victims_together(
 
 
 def _try_uncharging_as_borrowers(
-    trial: quotas.Ledger,
+    scratch_ledger: quotas.Ledger,
     victims: Iterable[fair_share_victims.VictimLoss],
     from_tenant: str | None,
-    claims: Sequence[str],
+    gpu_models: Sequence[str],
 ) -> bool:
     """Remove the victims from a scratch ledger in turn, and return whether each was still borrowing quota in its turn.
 
     It stops at the first for which `Ledger.runs_on_borrowed_quota` does not hold.
     """
     for before, after in victims:
-        if not trial.runs_on_borrowed_quota(before, from_tenant, claims):
+        if not scratch_ledger.runs_on_borrowed_quota(before, from_tenant, gpu_models):
             return False
-        trial.adjust_usage_by_gang(before, -1)
+        scratch_ledger.adjust_usage_by_gang(before, -1)
         if after is not None:
-            trial.adjust_usage_by_gang(after, +1)
+            scratch_ledger.adjust_usage_by_gang(after, +1)
     return True
 
 

@@ -44,8 +44,11 @@ class CoveredGangs:
         """Return how many pods of a running gang are within its tenant's nominal quota. Its other pods borrow."""
         return self._get_quota_assignment(gang.tenant).pods.get(gang.name, 0)
 
-    def count_pods_nearly_within_quota(self, gang: gangs.Gang) -> int:
-        """Return how many pods of a gang would be within nominal quota if small services and protected gangs borrowed."""
+    def count_pods_in_quota_ignoring_protection(self, gang: gangs.Gang) -> int:
+        """Return how many pods of a gang are within nominal quota, or would be if any gang could be made to borrow.
+
+        That is, even small services and protected gangs would borrow to make room for it.
+        """
         if gang.tenant not in self._nearly_covered_by_tenant:
             demands, nominal = (
                 self._get_quota_assignment(gang.tenant).demands,
@@ -66,7 +69,9 @@ class CoveredGangs:
         """
         if not self.ledger.quotas or victim.tenant == tenant:
             return True
-        return self.ledger.runs_on_borrowed_quota(victim, tenant) and not self.count_pods_nearly_within_quota(victim)
+        return self.ledger.runs_on_borrowed_quota(victim, tenant) and not self.count_pods_in_quota_ignoring_protection(
+            victim
+        )
 
     def is_quota_assignment_provisional(self, tenant: str) -> bool:
         """Return whether a gang of the tenant is within nominal quota only until a planned gang's pods have started."""
@@ -126,12 +131,12 @@ class CoveredGangs:
         return self._by_tenant[tenant]
 
     def _compute_quota_assignment(
-        self, tenant: str, hidden: Iterable[scheduling_histories.HiddenGang]
+        self, tenant: str, untracked_gangs: Iterable[scheduling_histories.HiddenGang]
     ) -> quota_cover.CoverAssignment:
         """Decide which pods of a tenant's running gangs are within its nominal quota, and so which ones borrow."""
         demands = [
             demand._replace(tier=quota_cover.FIXED, can_borrow=False)
-            for each in hidden
+            for each in untracked_gangs
             for demand in self._generate_quota_demands(each.gang, (each.started_at, 0), protected=False)
         ]
         for each in self.placed_gangs.of_tenant(tenant):
@@ -153,7 +158,7 @@ class CoveredGangs:
         return quota_cover.CoverAssignment(demands, pods, pods != final)
 
     def _generate_quota_demands(
-        self, gang: gangs.Gang, start: tuple[float, int], protected: bool, model: str = ANY
+        self, gang: gangs.Gang, start_order_key: tuple[float, int], protected: bool, model: str = ANY
     ) -> Iterator[QuotaDemand]:
         """Yield a demand for each size at which a gang can run. `model` is for a gang that has no GPUs yet."""
         rank, can_borrow = (
@@ -177,7 +182,17 @@ class CoveredGangs:
                 amounts |= {name: whole.get(name, 0) + each * pods // gang.size for name, each in cards.items()}
             tier = quota_cover.FIXED if is_fixed else tier
             yield QuotaDemand(
-                tier, rank, step > 0, start, gang.name, pods, amounts, can_borrow, pod_milli, service, gang.parents
+                tier,
+                rank,
+                step > 0,
+                start_order_key,
+                gang.name,
+                pods,
+                amounts,
+                can_borrow,
+                pod_milli,
+                service,
+                gang.parents,
             )
 
 

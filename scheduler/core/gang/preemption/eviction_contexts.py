@@ -97,10 +97,12 @@ class EvictionContext:
             self.ledger.milli_over_quota_file_total(self.quota_blocked) if self.quota_blocked else 0,
         )
 
-    def build_candidate(self, gang: gangs.Gang, as_if: gangs.Gang | None = None) -> victim_search.CandidateVictim:
+    def build_candidate(
+        self, gang: gangs.Gang, gang_with_search_priority: gangs.Gang | None = None
+    ) -> victim_search.CandidateVictim:
         """Describe a running gang as a preemption candidate, with its grants, eviction cost and the quota that it frees.
 
-        `as_if` is a copy of the gang with the priority that the search should use instead.
+        `gang_with_search_priority` is a copy of the gang with the priority that the search should use instead.
         """
         broken = 0 if self.placed_gangs[gang.name].is_terminating else self.broken.get(gang.name, 0)
         cost = self.eviction_cost_gpu_s(gang.name) + broken * BUDGET_GPU_S
@@ -108,37 +110,52 @@ class EvictionContext:
             gang, self.placed_gangs[gang.name].placement.grants, cost, broken, self._quota_freed_by_eviction(gang)
         )
         if self.placed_gangs[gang.name].past_soft_or_idle_limit:
-            as_if = replace(as_if or gang, preemptible=True)
-        return own if as_if is None else replace(own, gang=as_if, cost=own.eviction_cost)
+            gang_with_search_priority = replace(gang_with_search_priority or gang, preemptible=True)
+        return (
+            own
+            if gang_with_search_priority is None
+            else replace(own, gang=gang_with_search_priority, cost=own.eviction_cost)
+        )
 
     def eviction_reason_for_victim(
-        self, victim: gangs.Gang, gang: gangs.Gang, set_reason: effects.Eviction
+        self, victim: gangs.Gang, preemptor: gangs.Gang, candidate_set_reason: effects.Eviction
     ) -> effects.Eviction:
-        """Return why `gang` evicts one victim from a set of `candidates.generate_candidate_sets`."""
-        if set_reason is effects.Eviction.YIELDED and victim.name not in self.backfillers:
-            return set_reason if self.is_much_longer_job(self.placed_gangs[victim.name]) else effects.Eviction.PREEMPTED
+        """Return why `preemptor` evicts one victim from a set of `candidates.generate_candidate_sets`."""
+        if candidate_set_reason is effects.Eviction.YIELDED and victim.name not in self.backfillers:
+            return (
+                candidate_set_reason
+                if self.is_much_longer_job(self.placed_gangs[victim.name])
+                else effects.Eviction.PREEMPTED
+            )
         return (
             effects.Eviction.BACKFILL
             if victim.name in self.backfillers
-            else set_reason.as_preemption_if_same_tenant(victim, gang)
+            else candidate_set_reason.as_preemption_if_same_tenant(victim, preemptor)
         )
 
-    def is_own_quota_protected_work(self, name: str, gang: gangs.Gang) -> bool:
-        """Return whether preempting a running gang for `gang` would cost its own tenant work that a quota should protect."""
-        placed = self.placed_gangs[name]
-        own = bool(self.ledger.quotas) and placed.gang.tenant == gang.tenant
+    def is_own_quota_protected_work(self, victim_name: str, preemptor: gangs.Gang) -> bool:
+        """Return whether the victim is the preemptor's own tenant's work, and borrowers should be preempted before it.
+
+        That needs quotas, a victim that is neither terminating nor past its soft or idle time limit, and a preemptor
+        that already runs or fits in the quota of its tenant or of an ancestor below the root.
+        """
+        placed = self.placed_gangs[victim_name]
+        own = bool(self.ledger.quotas) and placed.gang.tenant == preemptor.tenant
         if not own or placed.is_terminating or placed.past_soft_or_idle_limit:
             return False
-        return gang.name in self.placed_gangs or self.ledger.lowest_tenant_whose_quota_fits(gang) != tenant_trees.ROOT
+        return (
+            preemptor.name in self.placed_gangs
+            or self.ledger.lowest_tenant_with_nominal_room(preemptor) != tenant_trees.ROOT
+        )
 
-    def victim_importance(self, name: str, gang: gangs.Gang) -> float:
-        """Return how reluctant `gang` is to preempt the named gang; lower values are preempted first.
+    def victim_importance(self, victim_name: str, preemptor: gangs.Gang) -> float:
+        """Return how reluctant `preemptor` is to preempt the named gang; lower values are preempted first.
 
         This is `PlacedGang.victim_sort_key`, raised above all borrowers if `is_own_quota_protected_work` holds.
         """
         return self.placed_gangs[
-            name
-        ].victim_sort_key + gang_allocations.PRIORITY_RANGE * self.is_own_quota_protected_work(name, gang)
+            victim_name
+        ].victim_sort_key + gang_allocations.PRIORITY_RANGE * self.is_own_quota_protected_work(victim_name, preemptor)
 
     def _quota_freed_by_eviction(self, gang: gangs.Gang) -> int:
         """Return how much quota the eviction of `gang` would free for the preemptor."""
@@ -151,13 +168,13 @@ class EvictionContext:
             return 0
         return self._quota_freed_by_pods(self.placed_gangs[gang.name].gang_with_allocated_pods_only())
 
-    def _quota_freed_by_pods(self, part: gangs.Gang) -> int:
+    def _quota_freed_by_pods(self, evicted_pods: gangs.Gang) -> int:
         """Return the milli-GPUs that some running pods count for under the limit that blocks the preemptor."""
-        milli = self.ledger.milli_charged_for_model(part, self.scope.model)
+        milli = self.ledger.milli_charged_for_model(evicted_pods, self.scope.model)
         lacks_devices = self._pool_deficit_milli or (
             self.scope.milli and self.ledger.use.is_cluster_capacity_limit(self.scope.node)
         )
-        return milli - quotas.cost_milli_of_blocked_gpus(part, milli) if lacks_devices else milli
+        return milli - quotas.blocked_gpu_portion_of_cost(evicted_pods, milli) if lacks_devices else milli
 
     def _tenant_that_must_free_quota(self) -> str:
         """Return the tenant whose victims count towards the lacking quota.
@@ -219,11 +236,11 @@ class EvictionContext:
         from_pool = self._pool_deficit_milli and any(each.gang.tenant != self.scope.node for each in victim_candidates)
         return self._pool_deficit_milli if from_pool else self.scope.milli
 
-    def is_other_tenants_work(self, victim: victim_search.CandidateVictim, gang: gangs.Gang) -> bool:
+    def is_other_tenants_active_work(self, victim: victim_search.CandidateVictim, preemptor: gangs.Gang) -> bool:
         """Return whether a victim is another tenant's, and is not idle, a placeholder or a backfiller."""
         placed = self.placed_gangs[victim.gang.name]
-        exempt = placed.past_idle_limit or self.ledger.is_idle_filler_preemptible_by(placed.gang, gang)
-        return victim.gang.tenant != gang.tenant and not (exempt or victim.gang.name in self.backfillers)
+        exempt = placed.past_idle_limit or self.ledger.is_idle_filler_preemptible_by(placed.gang, preemptor)
+        return victim.gang.tenant != preemptor.tenant and not (exempt or victim.gang.name in self.backfillers)
 
     def count_remaining_pods(self, victim: victim_search.CandidateVictim) -> int:
         """Return how many pods a victim keeps, or 0 if the whole gang is evicted."""
@@ -248,14 +265,14 @@ class EvictionContext:
 
     def eviction_cost_gpu_s(self, name: str) -> int:
         """Return the cost by which victims and moves are compared: the gang's work, and the restarts of its pods."""
-        return self.work_since_start_gpu_s(name) + self.restart_cost_gpu_s(
+        return self.lost_work_cost_gpu_s(name) + self.restart_cost_gpu_s(
             name, len(self.placed_gangs[name].placement.grants)
         )
 
     def partial_eviction_cost_gpu_s(self, victim: victim_search.CandidateVictim) -> int:
         """Return `eviction_cost_gpu_s` for a victim that may keep some pods."""
         name = victim.gang.name
-        return self.prorate_lost_work(victim, self.work_since_start_gpu_s(name)) + self.restart_cost_gpu_s(
+        return self.prorate_lost_work(victim, self.lost_work_cost_gpu_s(name)) + self.restart_cost_gpu_s(
             name, len(victim.grants)
         )
 
@@ -265,7 +282,7 @@ class EvictionContext:
         has_started = placed.expires == math.inf and placed.elapsed_run_time_s(self.now) > 0
         return RESTART_GPU_S * pods if has_started and name not in self.notices else 0
 
-    def work_since_start_gpu_s(self, name: str) -> int:
+    def lost_work_cost_gpu_s(self, name: str) -> int:
         """Return the GPU-seconds since the gang's start.
 
         Checkpoints do not count, or reporting them would make a gang the first victim.

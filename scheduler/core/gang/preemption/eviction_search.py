@@ -36,7 +36,7 @@ class Loss(NamedTuple):
 
     @property
     def severity(self) -> tuple[bool, float]:
-        """The fields that count before the cost."""
+        """Whether a disruption budget is violated, and the highest victim importance. Both count before the cost."""
         return self.violates_budget, self.highest_importance
 
 
@@ -137,28 +137,32 @@ def primary_cost(cost: int, restart_cost: int, highest_importance: float, import
 
 
 def _retry_until_within_budgets(
-    choose: Callable[[Collection[str]], preemption.PreemptionPlan | reasons.Rejection],
-    shared: shared_budgets.SharedBudgets,
+    plan_avoiding_gangs: Callable[[Collection[str]], preemption.PreemptionPlan | reasons.Rejection],
+    disruption_budgets: shared_budgets.SharedBudgets,
 ) -> preemption.PreemptionPlan | reasons.Rejection:
-    """Retry `choose` until its victims violate no shared disruption budget, or return the attempt that violates least."""
-    best = latest = choose(())
+    """Retry `plan_avoiding_gangs` until its victims violate no shared disruption budget, or return the attempt that violates least."""
+    best = latest = plan_avoiding_gangs(())
     protected: set[str] = set()
     for _ in range(MAX_BUDGET_RETRIES):
-        if isinstance(latest, reasons.Rejection) or not _count_pods_over_budgets(latest, shared):
+        if isinstance(latest, reasons.Rejection) or not _count_pods_over_budgets(latest, disruption_budgets):
             break
-        protected |= shared.gangs_protected_after_evicting(victim.gang.name for victim in latest.victims)
-        latest = choose(protected)
-        best = latest if _count_pods_over_budgets(latest, shared) < _count_pods_over_budgets(best, shared) else best
+        protected |= disruption_budgets.gangs_protected_after_evicting(victim.gang.name for victim in latest.victims)
+        latest = plan_avoiding_gangs(protected)
+        best = (
+            latest
+            if _count_pods_over_budgets(latest, disruption_budgets) < _count_pods_over_budgets(best, disruption_budgets)
+            else best
+        )
     return best
 
 
 def _count_pods_over_budgets(
-    plan: preemption.PreemptionPlan | reasons.Rejection, shared: shared_budgets.SharedBudgets
+    plan: preemption.PreemptionPlan | reasons.Rejection, disruption_budgets: shared_budgets.SharedBudgets
 ) -> float:
     """Return by how many pods a preemption exceeds the shared disruption budgets, or infinity for a rejection."""
     if isinstance(plan, reasons.Rejection):
         return math.inf
-    return shared.count_pods_over_budget(victim.gang.name for victim in plan.victims)
+    return disruption_budgets.count_pods_over_budget(victim.gang.name for victim in plan.victims)
 
 
 def select_useful_candidates(
@@ -169,9 +173,9 @@ def select_useful_candidates(
     return [other for other in victim_candidates if other.quota or any(usable[grant.node] for grant in other.grants)]
 
 
-def why_cheaper_were_spared(
+def reason_cheaper_gangs_were_spared(
     victim: str,
-    leaving: Collection[str],
+    evicted_names: Collection[str],
     victim_candidates: Sequence[victim_search.CandidateVictim],
     context: EvictionContext,
 ) -> str:
@@ -184,7 +188,7 @@ def why_cheaper_were_spared(
     cheaper = [
         (context.placed_gangs[other.gang.name].gang, other.violated_budgets)
         for other in victim_candidates
-        if other.gang.name not in leaving and context.eviction_cost_gpu_s(other.gang.name) < lost
+        if other.gang.name not in evicted_names and context.eviction_cost_gpu_s(other.gang.name) < lost
     ]
     if any(broken > context.broken.get(victim, 0) and other.priority <= own.priority for other, broken in cheaper):
         return "budget"

@@ -53,20 +53,20 @@ class CoveredJobExchanges:
             job.tenant, job.priority_for_nominal_quota
         )
 
-    def find_tenant_losing_guarantee(self, victims: Victims, exchanged: Collection[str]) -> str | None:
+    def find_tenant_losing_guarantee(self, victims: Victims, within_quota_victims: Collection[str]) -> str | None:
         """Return a tenant that would lose the use of some of its nominal quota if all `victims` were evicted, or None.
 
-        `exchanged` names the victims that are within quota, and are evicted in the place of their tenant's borrowers.
+        `within_quota_victims` names the victims that are within quota, and are evicted in the place of their tenant's borrowers.
         Only their tenants are examined.
         """
         by_tenant = defaultdict[str, list[gangs.Gang]](list)
-        for name in sorted(each.gang.name for each in victims if each.gang.name in exchanged):
+        for name in sorted(each.gang.name for each in victims if each.gang.name in within_quota_victims):
             job = self.context.placed_gangs[name].gang_with_allocated_pods_only()
             by_tenant[job.tenant].append(job)
         for tenant, jobs in sorted(by_tenant.items()):
             shortfall = max(
                 self._quota_left_unused_milli(tenant, victims),
-                self._unreplaced_exchanged_milli(tenant, victims, exchanged),
+                self._unreplaced_exchanged_milli(tenant, victims, within_quota_victims),
             )
             if shortfall > _max_unusable_remainder_milli(jobs):
                 return tenant
@@ -80,13 +80,13 @@ class CoveredJobExchanges:
         ledger = self.context.ledger
         return max(0, ledger.use.used_milli(tenant) - ledger.tree[tenant].quota_limit().nominal) + quotas.WHOLE - 1
 
-    def nodes_to_avoid(self, victims: Victims, exchanged: Collection[str], candidates: Victims) -> set[int]:
+    def nodes_to_avoid(self, victims: Victims, within_quota_victims: Collection[str], candidates: Victims) -> set[int]:
         """Return the rows of the nodes that the next search should leave out, because a tenant would lose its guarantee.
 
         The tenant can afford some of the chosen nodes. The next one is too much, and so is any other node on which it
         runs as much.
         """
-        if (tenant := self.find_tenant_losing_guarantee(victims, exchanged)) is None:
+        if (tenant := self.find_tenant_losing_guarantee(victims, within_quota_victims)) is None:
             return set()
         on_node = defaultdict[int, list[victim_search.CandidateVictim]](list)
         for each in (each for each in victims if each.gang.tenant == tenant):
@@ -97,7 +97,7 @@ class CoveredJobExchanges:
         affordable: list[int] = []
         for row in sorted(on_node, key=lambda row: (runs[row], row)):
             if self.find_tenant_losing_guarantee(
-                [each for node in (*affordable, row) for each in on_node[node]], exchanged
+                [each for node in (*affordable, row) for each in on_node[node]], within_quota_victims
             ):
                 return {node for node, milli in runs.items() if milli >= runs[row]}.difference(affordable)
             affordable.append(row)
@@ -143,7 +143,7 @@ class CoveredJobExchanges:
             for model in {ANY, *before.tree[name].stated}
         )
 
-    def _unreplaced_exchanged_milli(self, tenant: str, victims: Victims, exchanged: Collection[str]) -> int:
+    def _unreplaced_exchanged_milli(self, tenant: str, victims: Victims, within_quota_victims: Collection[str]) -> int:
         """Return how many milli-GPUs of the exchanged jobs no borrower of the same or a higher priority would replace.
 
         Such a job would preempt a lower priority of its tenant, and two jobs would lose their work.
@@ -151,7 +151,7 @@ class CoveredJobExchanges:
         balance = Counter[int]()
         for each in self._list_small_borrowers(tenant):
             balance[each.priority_for_nominal_quota] += quotas.gang_cost_milli(each)
-        counted = {*exchanged, *(each.name for each in self._list_small_borrowers(tenant))}
+        counted = {*within_quota_victims, *(each.name for each in self._list_small_borrowers(tenant))}
         for before, stays in map(self.context.gang_before_and_after_preemption, victims):
             if before.tenant == tenant and before.name in counted:
                 balance[before.priority_for_nominal_quota] -= quotas.gang_cost_milli(before) - (

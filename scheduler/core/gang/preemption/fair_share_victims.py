@@ -34,29 +34,29 @@ class FairShareSimulation:
         self._scratch_ledger = self.ledger.what_if_copy()
         self._scratch_ledger.adjust_usage_by_gang(self.gang, +1)
 
-    def try_uncharging_fair_victim(self, victim: gangs.Gang, stays: gangs.Gang | None = None) -> bool:
+    def try_uncharging_fair_victim(self, victim: gangs.Gang, remaining_pods: gangs.Gang | None = None) -> bool:
         """Remove a victim's usage from the simulation if fair sharing allows preempting it; return whether it does.
 
-        `stays` is the part of an elastic victim that keeps running.
+        `remaining_pods` is the part of an elastic victim that keeps running.
         """
-        fair = self.is_fair_to_preempt(victim, stays)
+        fair = self.is_fair_to_preempt(victim, remaining_pods)
         if fair:
-            self._adjust_usage_by_victim_loss(victim, stays, -1)
+            self._adjust_usage_by_victim_loss(victim, remaining_pods, -1)
             self._answers.clear()
         return fair
 
-    def is_fair_to_preempt(self, victim: gangs.Gang, stays: gangs.Gang | None = None) -> bool:
+    def is_fair_to_preempt(self, victim: gangs.Gang, remaining_pods: gangs.Gang | None = None) -> bool:
         """Return whether fair sharing allows preempting a victim, without recording the preemption."""
         model_usage, milli = self.ledger.on_models.get(victim.name, ()), quotas.gang_cost_milli(victim)
-        loss = milli - quotas.gang_cost_milli(stays) if stays else milli
+        loss = milli - quotas.gang_cost_milli(remaining_pods) if remaining_pods else milli
         if (alike := (victim.tenant, model_usage, milli, loss)) not in self._answers:
             if len(model_usage) == 1:
                 [(model, _)] = model_usage
                 ahead = self.has_fair_claim_against(victim.tenant, model, loss)
             else:
-                self._adjust_usage_by_victim_loss(victim, stays, -1)
+                self._adjust_usage_by_victim_loss(victim, remaining_pods, -1)
                 ahead = self.has_fair_claim_against(victim.tenant)
-                self._adjust_usage_by_victim_loss(victim, stays, +1)
+                self._adjust_usage_by_victim_loss(victim, remaining_pods, +1)
             self._answers[alike] = ahead and self._scratch_ledger.runs_on_borrowed_quota(victim, self.gang.tenant)
         return self._answers[alike]
 
@@ -85,27 +85,27 @@ class FairShareSimulation:
         """Return the candidate's tenant, or its ancestor, whose share is compared with the preemptor's subtree."""
         return self.ledger.tree.paths_below_common_ancestor(self.gang.tenant, tenant).other[-1]
 
-    def _adjust_usage_by_victim_loss(self, victim: gangs.Gang, stays: gangs.Gang | None, sign: int) -> None:
+    def _adjust_usage_by_victim_loss(self, victim: gangs.Gang, remaining_pods: gangs.Gang | None, sign: int) -> None:
         """Remove from the simulation the usage that a victim loses if `sign` is -1, or put it back if it is +1."""
         self._scratch_ledger.adjust_usage_by_gang(victim, sign)
-        if stays is not None:
-            self._scratch_ledger.adjust_usage_by_gang(stays, -sign)
+        if remaining_pods is not None:
+            self._scratch_ledger.adjust_usage_by_gang(remaining_pods, -sign)
 
-    def has_fair_claim_against(self, tenant: str, model: str = ANY, loss: int = 0) -> bool:
+    def has_fair_claim_against(self, tenant: str, model: str = ANY, tenant_loss_milli: int = 0) -> bool:
         """Return whether the preemptor's subtree borrows no more, relative to its weight, than the subtree of `tenant`.
 
-        That tenant is taken to have lost `loss` milli-GPUs of `model`. The imbalance must also be large and have
+        That tenant is taken to have lost `tenant_loss_milli` milli-GPUs of `model`. The imbalance must also be large and have
         lasted.
         """
         tree = self.ledger.tree
         own, other = tree.paths_below_common_ancestor(self.gang.tenant, tenant)
         if not (own and other):
             return False
-        present, with_past = self.ledger.shares.borrowing_per_weight_after_adding(
+        present, with_past = self.ledger.shares.shares_without_and_with_history(
             self._scratch_ledger.use, own[-1], self.now
         )
-        theirs, theirs_with_past = self.ledger.shares.borrowing_per_weight_after_adding(
-            self._scratch_ledger.use, other[-1], self.now, model, -loss
+        theirs, theirs_with_past = self.ledger.shares.shares_without_and_with_history(
+            self._scratch_ledger.use, other[-1], self.now, model, -tenant_loss_milli
         )
         both = tree[self.gang.tenant].is_object and tree[tenant].is_object
         if not present and own[-1] != self.gang.tenant:
@@ -118,10 +118,12 @@ class FairShareSimulation:
         )
 
 
-def may_preempt_for_fair_share(ledger: quotas.Ledger, gang: gangs.Gang, claimed_share: Collection[str]) -> bool:
+def may_preempt_for_fair_share(
+    ledger: quotas.Ledger, gang: gangs.Gang, past_fair_share_preemptors: Collection[str]
+) -> bool:
     """Return whether a gang may preempt for fair sharing: it has a Tenant object, may borrow, and has not done so before."""
     may_borrow = not (gang.guaranteed or ledger.must_stay_within_nominal_quota(gang))
-    return ledger.tree[gang.tenant].is_object and gang.name not in claimed_share and may_borrow
+    return ledger.tree[gang.tenant].is_object and gang.name not in past_fair_share_preemptors and may_borrow
 
 
 class VictimLoss(NamedTuple):
@@ -131,12 +133,14 @@ class VictimLoss(NamedTuple):
     after: gangs.Gang | None
 
 
-def generate_candidate_sets(claim: FairShareSimulation, losses: Iterable[VictimLoss]) -> Iterator[list[gangs.Gang]]:
+def generate_candidate_sets(
+    simulation: FairShareSimulation, losses: Iterable[VictimLoss]
+) -> Iterator[list[gangs.Gang]]:
     """Yield growing sets of fair-share preemption candidates, starting with the tenant that has the highest share.
 
     Each of the `losses` must be fair on its own. The caller must still check that its victims are fair together.
     """
-    ledger, gang, now, tree = claim.ledger, claim.gang, claim.now, claim.ledger.tree
+    ledger, gang, now, tree = simulation.ledger, simulation.gang, simulation.now, simulation.ledger.tree
     each = list(losses)
 
     def rank(tenant: str) -> list[float]:
@@ -147,7 +151,7 @@ def generate_candidate_sets(claim: FairShareSimulation, losses: Iterable[VictimL
 
     ranks = {tenant: rank(tenant) for tenant in {other.tenant for other, _ in each}}
     each.sort(key=lambda loss: ranks[loss.before.tenant], reverse=True)
-    together = [loss.before for loss in each if claim.try_uncharging_fair_victim(*loss)]
+    together = [loss.before for loss in each if simulation.try_uncharging_fair_victim(*loss)]
     highest = [other for other in together if other.tenant == together[0].tenant]
     yield highest
     if len(together) > len(highest):

@@ -40,17 +40,18 @@ class GpuCountCheck:
     def may_fit_after_evictions(
         self,
         candidates: Iterable[gang_allocations.PlacedGang],
-        exchanged: Collection[str],
-        most_loss: Mapping[str, int],
+        within_quota_victims: Collection[str],
+        max_loss_milli_by_tenant: Mapping[str, int],
     ) -> bool:
-        """Return False only if no victims among `candidates` let the request fit.
+        """Return False only if, by a count of GPUs, no victims among `candidates` let the request fit.
 
-        A tenant of which a gang in `exchanged` is a victim may lose at most its `most_loss`, in milli-GPUs of quota.
+        Some named gangs are within quota, and may be evicted in the place of their tenant's borrowers. If one of them
+        is a victim, its tenant may lose at most the given milli-GPUs of quota.
         """
-        free, shortages = self._free_milli_and_shortages
+        free, shortages = self._free_milli_and_role_shortages
         if not shortages:
             return True
-        freed = _max_freed_milli_by_node(candidates, exchanged, most_loss)
+        freed = _max_freed_milli_by_node(candidates, within_quota_victims, max_loss_milli_by_tenant)
         return all(
             sum((free[node] + more) // milli - free[node] // milli for node, more in freed.items() if is_usable[node])
             >= pods
@@ -58,7 +59,7 @@ class GpuCountCheck:
         )
 
     @cached_property
-    def _free_milli_and_shortages(self) -> tuple[list[int], list[_Shortage]]:
+    def _free_milli_and_role_shortages(self) -> tuple[list[int], list[_Shortage]]:
         """The free milli-GPUs of each node, and the roles that they cannot hold."""
         snapshot, found = self.free(), []
         free = snapshot.gpu_free.sum(axis=1)
@@ -74,14 +75,16 @@ class GpuCountCheck:
 
 
 def _max_freed_milli_by_node(
-    candidates: Iterable[gang_allocations.PlacedGang], exchanged: Collection[str], most_loss: Mapping[str, int]
+    candidates: Iterable[gang_allocations.PlacedGang],
+    within_quota_victims: Collection[str],
+    max_loss_milli_by_tenant: Mapping[str, int],
 ) -> Mapping[int, int]:
     """Return the most milli-GPUs that victims can free on each node. A gang that shrinks might lose any of its pods."""
     freed = defaultdict[int, int](int)
     with_exchanges, without = (defaultdict[tuple[int, str], int](int) for _ in range(2))
     for each in candidates:
         tenant, grants = each.gang.tenant, each.placement.grants
-        is_limited = tenant in most_loss and not each.can_shrink
+        is_limited = tenant in max_loss_milli_by_tenant and not each.can_shrink
         is_limited = is_limited and sum(map(_max_milli_freed_by_grant, grants)) <= quotas.gang_cost_milli(
             each.gang_with_allocated_pods_only()
         )
@@ -90,10 +93,10 @@ def _max_freed_milli_by_node(
                 freed[grant.node] += _max_milli_freed_by_grant(grant)
                 continue
             with_exchanges[grant.node, tenant] += _max_milli_freed_by_grant(grant)
-            if each.gang.name not in exchanged:
+            if each.gang.name not in within_quota_victims:
                 without[grant.node, tenant] += _max_milli_freed_by_grant(grant)
     for (node, tenant), milli in with_exchanges.items():
-        freed[node] += max(min(milli, most_loss[tenant]), without[node, tenant])
+        freed[node] += max(min(milli, max_loss_milli_by_tenant[tenant]), without[node, tenant])
     return freed
 
 

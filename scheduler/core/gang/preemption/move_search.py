@@ -25,21 +25,21 @@ def find_moves(
     search: searches.PlacementSearch,
     gang: gangs.Gang,
     context: EvictionContext,
-    among: Sequence[victim_search.CandidateVictim] | None = None,
-    restrict: defragmentation.Restriction | None = None,
+    movable_gangs: Sequence[victim_search.CandidateVictim] | None = None,
+    move_restriction: defragmentation.Restriction | None = None,
 ) -> defragmentation.DefragmentationPlan | None:
     """Find whole gangs to move to other nodes so that `gang` fits, or return None. They keep their current sizes.
 
-    The search is `among` the given gangs, or else among all that `gang` may move.
+    The search is `movable_gangs` the given gangs, or else among all that `gang` may move.
     """
     # Counts of GPUs have narrowed the given ones, but say nothing about a restriction.
-    trials = MAX_FIT_CHECKS if among is None or restrict else victim_search.NO_LIMIT
-    if among is None:
+    trials = MAX_FIT_CHECKS if movable_gangs is None or move_restriction else victim_search.NO_LIMIT
+    if movable_gangs is None:
         own = rights.PreemptionRights(gang, context)
         able = (each for each in context.placed_gangs if each.since <= context.before and own.may_move_gang(each))
-        among = [
+        movable_gangs = [
             context.build_candidate(context.ledger.restrict_to_current_models(each.gang_with_allocated_pods_only()))
             for each in able
         ]
-    plan = defragmentation.find_moves(search, gang, among, MAX_MOVED_GANGS, trials, restrict)
+    plan = defragmentation.find_moves(search, gang, movable_gangs, MAX_MOVED_GANGS, trials, move_restriction)
     return plan if isinstance(plan, defragmentation.DefragmentationPlan) and plan.moves else None

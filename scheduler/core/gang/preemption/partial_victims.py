@@ -95,7 +95,7 @@ class _PartialEvictionSearch:
     _quota_to_free: int = field(init=False)
 
     def generate_better_plans(self) -> Iterator[Plan]:
-        """Yield plans that lose no more than the first victims, best first."""
+        """Yield preemption plans that may take single pods and lose no more than the original plan, best first."""
         search, context = self.search, self.context
         self._importance = {
             each.gang.name: context.victim_importance(each.gang.name, self.gang) for each in self.victim_candidates
@@ -139,9 +139,12 @@ class _PartialEvictionSearch:
             len(victims) - len(pods),
         )
 
-    def _primary_cost(self, name: str, part: CandidateVictim, cost: int) -> int:
-        """Return the part of a `cost` that is compared first; see `eviction_search.primary_cost`."""
-        restarts = self.context.restart_cost_gpu_s(name, len(part.grants))
+    def _primary_cost(self, name: str, lost_pods: CandidateVictim, cost: int) -> int:
+        """Return the part of a victim's `cost` that is compared first: all of it for the most important victims.
+
+        For less important ones only their restarts count, or nothing; see `eviction_search.primary_cost`.
+        """
+        restarts = self.context.restart_cost_gpu_s(name, len(lost_pods.grants))
         return eviction_search.primary_cost(cost, restarts, self._highest_importance, self._importance[name])
 
     def _min_primary_cost(self, victim: CandidateVictim) -> int:
@@ -155,14 +158,17 @@ class _PartialEvictionSearch:
         grants = context.placed_gangs[name].placement.grants
         pod = CandidateVictim(victim.gang, (min(grants, key=lambda grant: grant.gpu_milli),))
         work = (
-            context.work_since_start_gpu_s(name)
+            context.lost_work_cost_gpu_s(name)
             * pod.freed_gpu_milli
             // CandidateVictim(victim.gang, grants).freed_gpu_milli
         )
         return self._primary_cost(name, pod, work + context.restart_cost_gpu_s(name, 1))
 
     def _first_victims_with_fewest_pods(self) -> list[CandidateVictim]:
-        """Return the first victims, each without the pods that need not go. The most important keep theirs first."""
+        """Return the victims of the original plan, each without the pods that need not go.
+
+        The most important victims are the first to keep their pods.
+        """
         victims, search = {each.gang.name: each for each in self.first_victims}, self.search
 
         def suffices(name: str, part: CandidateVictim) -> bool:
@@ -196,7 +202,7 @@ class _PartialEvictionSearch:
         divided = self._select_shrinkable_candidates([each for each in able if each.gang.preemptible])
         whole = [each for each in able if each.gang.name not in divided and not each.violated_budgets]
         for _ in range(MAX_ROUNDS if divided else 0):
-            victims, lost = self._choose_cheapest_gangs_and_units(
+            victims, lost = self._cheapest_gangs_and_pod_groups(
                 whole, divided, {name: list(each.units) for name, each in divided.items()}
             )
             overdrawn = [name for name, units in lost.items() if not divided[name].can_evict_only_groups(units)]
@@ -209,17 +215,23 @@ class _PartialEvictionSearch:
                 return
 
     def _choose_victims_within_minimums(
-        self, whole: Sequence[CandidateVictim], divided: Mapping[str, ShrinkableVictim]
+        self, indivisible_candidates: Sequence[CandidateVictim], shrinkable_by_name: Mapping[str, ShrinkableVictim]
     ) -> list[CandidateVictim]:
-        """Choose victims so that none of the `divided` gangs loses more than it can afford."""
-        offered = {name: _losable_units_per_node(each) for name, each in divided.items()}
+        """Choose victims so that none of the `shrinkable_by_name` gangs loses more than it can afford."""
+        offered = {name: _pod_groups_to_offer_first(each) for name, each in shrinkable_by_name.items()}
         for _ in range(MAX_ROUNDS):
-            victims, lost = self._choose_cheapest_gangs_and_units(whole, divided, offered)
-            overdrawn = [name for name, units in lost.items() if not divided[name].can_evict_only_groups(units)]
+            victims, lost = self._cheapest_gangs_and_pod_groups(indivisible_candidates, shrinkable_by_name, offered)
+            overdrawn = [
+                name for name, units in lost.items() if not shrinkable_by_name[name].can_evict_only_groups(units)
+            ]
             if not overdrawn:
-                return victims + [divided[name].victim_losing_pod_groups(units) for name, units in lost.items()]
+                return victims + [
+                    shrinkable_by_name[name].victim_losing_pod_groups(units) for name, units in lost.items()
+                ]
             for name in overdrawn:
-                offered[name] = divided[name].evictable_subset_of_groups(dict.fromkeys((*lost[name], *offered[name])))
+                offered[name] = shrinkable_by_name[name].evictable_subset_of_groups(
+                    dict.fromkeys((*lost[name], *offered[name]))
+                )
         return []
 
     def _select_shrinkable_candidates(
@@ -236,16 +248,18 @@ class _PartialEvictionSearch:
                 divided[name] = replace(each, spare=spare, may_end=False) if victim.violated_budgets else each
         return divided
 
-    def _choose_cheapest_gangs_and_units(
+    def _cheapest_gangs_and_pod_groups(
         self,
-        whole: Sequence[CandidateVictim],
-        divided: Mapping[str, ShrinkableVictim],
-        offered: Mapping[str, list[EvictionUnit]],
+        indivisible_candidates: Sequence[CandidateVictim],
+        shrinkable_by_name: Mapping[str, ShrinkableVictim],
+        evictable_groups_by_name: Mapping[str, list[EvictionUnit]],
     ) -> tuple[list[CandidateVictim], dict[str, list[EvictionUnit]]]:
-        """Return the cheapest of the `whole` candidates and of the `offered` units with which the gang fits."""
+        """Return the cheapest of the `indivisible_candidates` candidates and of the `evictable_groups_by_name` units with which the gang fits."""
         search, gang, context = self.search, self.gang, self.context
-        undivided = {each.gang.name: each for each in whole}
-        shift = max(0, max(map(context.eviction_cost_gpu_s, (*undivided, *divided))).bit_length() - COST_BITS)
+        undivided = {each.gang.name: each for each in indivisible_candidates}
+        shift = max(
+            0, max(map(context.eviction_cost_gpu_s, (*undivided, *shrinkable_by_name))).bit_length() - COST_BITS
+        )
 
         def priced(name: str, part: CandidateVictim, cost: int, tie: int) -> CandidateVictim:
             first = (self._primary_cost(name, part, cost) >> shift) * TIE_BREAK_FACTOR + tie * (
@@ -260,8 +274,10 @@ class _PartialEvictionSearch:
             for name, each in undivided.items()
         ]
         units: dict[str, tuple[str, EvictionUnit]] = {}
-        for name, each in divided.items():
-            for unit, part in _build_unit_candidates(each, offered[name], context.work_since_start_gpu_s(name)):
+        for name, each in shrinkable_by_name.items():
+            for unit, part in _candidate_per_pod_group(
+                each, evictable_groups_by_name[name], context.lost_work_cost_gpu_s(name)
+            ):
                 tie = (
                     TIE_BREAK_FACTOR
                     - 2
@@ -282,8 +298,8 @@ class _PartialEvictionSearch:
         return [each for name, each in undivided.items() if name in chosen], lost
 
 
-def _losable_units_per_node(victim: ShrinkableVictim) -> list[EvictionUnit]:
-    """Return the units to offer first: on each node, as many as the gang could lose if it lost no others."""
+def _pod_groups_to_offer_first(victim: ShrinkableVictim) -> list[EvictionUnit]:
+    """Return the pod groups to try evicting first: on each node, as many as the gang could lose if it lost no others."""
     on_node = defaultdict(list)
     for unit in victim.units:
         on_node[victim.whole.grants[unit.ranks.start].node].append(unit)
@@ -298,16 +314,16 @@ def _losable_units_per_node(victim: ShrinkableVictim) -> list[EvictionUnit]:
     return [unit for unit in victim.units if unit in able]
 
 
-def _build_unit_candidates(
-    victim: ShrinkableVictim, units: Sequence[EvictionUnit], cost: int
+def _candidate_per_pod_group(
+    victim: ShrinkableVictim, units: Sequence[EvictionUnit], whole_gang_cost: int
 ) -> Iterator[tuple[EvictionUnit, CandidateVictim]]:
-    """Yield each unit as a candidate with a name of its own, and with its share of the gang's `cost` and quota."""
+    """Yield each unit as a candidate with a name of its own, and with its share of the gang's `whole_gang_cost` and quota."""
     whole, weight = victim.whole, victim.whole.freed_gpu_milli
     for unit in units:
         gang = gangs.Gang(f"{whole.gang.name} {unit.ranks.start}", whole.gang.roles[:1], priority=whole.gang.priority)
         part = CandidateVictim(gang, whole.grants[unit.ranks.start : unit.ranks.stop])
         own_cost, quota = (
             spare_pods.proportional_share_rounded_up(amount, part.freed_gpu_milli, weight)
-            for amount in (cost, whole.quota)
+            for amount in (whole_gang_cost, whole.quota)
         )
         yield unit, replace(part, cost=own_cost, quota=quota)

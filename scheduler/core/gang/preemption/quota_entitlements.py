@@ -48,7 +48,7 @@ class QuotaEntitlement:
         ] or [ANY]
         if gang.name in placed_gangs:
             return models if self.cover.pods_within_quota_after_start(gang, ANY).get(gang.name) == gang.size else []
-        if ledger.is_entitled_to_nominal_quota(gang) or self.is_nearly_within_quota:
+        if ledger.is_entitled_to_nominal_quota(gang) or self.fits_quota_ignoring_protection:
             return models
         outranks = (
             gang.tenant in placed_gangs.tenants()
@@ -70,7 +70,7 @@ class QuotaEntitlement:
         )
 
     @cached_property
-    def is_nearly_within_quota(self) -> bool:
+    def fits_quota_ignoring_protection(self) -> bool:
         """Whether a waiting gang would be within nominal quota if small services and protected gangs borrowed instead."""
         gang, ledger = self._gang_at_required_size, self.context.ledger
         if (

@@ -112,24 +112,24 @@ class PreemptionRights:
         else:
             right = (
                 self._find_right_over_borrower(victim)
-                or self._find_right_in_borrowers_place(victim)
+                or self._find_right_over_job_within_quota(victim)
                 or self.find_right_in_gpu_shortage(victim)
             )
         right = right or (PreemptionRight(PreemptionGround.LONGER) if self.context.is_much_longer_job(victim) else None)
         return right and self._apply_restrictions_to_right(victim, right)
 
-    def may_preempt_untracked_gang(self, other: gangs.Gang) -> bool:
-        """Return whether the quotas let kube-scheduler preempt `other`, whose pods run on devices not yet tracked.
+    def may_preempt_untracked_gang(self, untracked_gang: gangs.Gang) -> bool:
+        """Return whether the quotas let kube-scheduler preempt `untracked_gang`, whose pods run on devices not yet tracked.
 
         Muster did not plan those pods, but they count against a tenant.
         """
         ledger = self.context.ledger
-        if other.tenant == self.gang.tenant or ledger.is_idle_filler_preemptible_by(other, self.gang):
+        if untracked_gang.tenant == self.gang.tenant or ledger.is_idle_filler_preemptible_by(untracked_gang, self.gang):
             return True
         return (
             self.entitlement.will_be_within_nominal_quota
-            and not self.cover.count_pods_within_quota(other)
-            and self._borrows_reclaimable_quota(other)
+            and not self.cover.count_pods_within_quota(untracked_gang)
+            and self._borrows_reclaimable_quota(untracked_gang)
         )
 
     def find_right_in_gpu_shortage(self, victim: gang_allocations.PlacedGang) -> PreemptionRight | None:
@@ -214,9 +214,9 @@ class PreemptionRights:
         without.adjust_usage_by_gang(victim.gang_with_allocated_pods_only(), -1)
         return without.has_quota_for(other)
 
-    def _is_within_quota_and_cannot_borrow(self, other: gangs.Gang) -> bool:
-        return self.context.ledger.must_stay_within_nominal_quota(other) and bool(
-            self.cover.count_pods_within_quota(other)
+    def _is_within_quota_and_cannot_borrow(self, victim: gangs.Gang) -> bool:
+        return self.context.ledger.must_stay_within_nominal_quota(victim) and bool(
+            self.cover.count_pods_within_quota(victim)
         )
 
     def _is_gang_movable(self, victim: gang_allocations.PlacedGang) -> bool:
@@ -250,7 +250,7 @@ class PreemptionRights:
 
     # The grounds.
 
-    def _may_preempt_past_time_limit(self, victim: gang_allocations.PlacedGang, is_own: bool) -> bool:
+    def _may_preempt_past_time_limit(self, victim: gang_allocations.PlacedGang, is_same_tenant: bool) -> bool:
         """Return whether the gang may preempt one that is past its soft or idle time limit.
 
         Another tenant's gang must be borrowing, and others must have no higher priority, or they would return at once.
@@ -264,7 +264,7 @@ class PreemptionRights:
             )
         if workload in self.context.overran:
             return False
-        if is_own:
+        if is_same_tenant:
             return other.priority_as_victim <= gang.priority
         has_quota = self.context.quota_blocked is None or self.context.ledger.is_within_tenant_limits(
             self.context.quota_blocked
@@ -285,7 +285,7 @@ class PreemptionRights:
     def _find_right_over_borrower(self, victim: gang_allocations.PlacedGang) -> PreemptionRight | None:
         """Return the right to preempt the borrowed pods of another tenant's gang, or None.
 
-        Its user's protection does not count here: that only made the quota cover it before other gangs.
+        Its user's protection does not count here: that only gave it nominal quota before other gangs.
         """
         other = victim.gang
         covered = 0 if self._uses_claimed_model_without_quota(other) else self._count_pods_safe_from_reclaim(other)
@@ -304,7 +304,7 @@ class PreemptionRights:
             return PreemptionRight(PreemptionGround.FAIR_SHARE, covered)
         return None
 
-    def _find_right_in_borrowers_place(self, victim: gang_allocations.PlacedGang) -> PreemptionRight | None:
+    def _find_right_over_job_within_quota(self, victim: gang_allocations.PlacedGang) -> PreemptionRight | None:
         """Return the right to evict a small job within quota whose quota a borrower takes over, or None; see `exchanges`."""
         if not (self.entitlement.will_be_within_nominal_quota and self._borrows_reclaimable_quota(victim.gang)):
             return None
@@ -312,29 +312,30 @@ class PreemptionRights:
             PreemptionRight(PreemptionGround.EXCHANGE) if self.exchanges.may_evict_instead_of_borrower(victim) else None
         )
 
-    def _borrows_reclaimable_quota(self, other: gangs.Gang) -> bool:
-        """Return whether `other` borrows quota that the gang may reclaim.
+    def _borrows_reclaimable_quota(self, victim: gangs.Gang) -> bool:
+        """Return whether `victim` borrows quota that the gang may reclaim.
 
         A tenant's gangs on equal devices share the answer.
         """
         ledger = self.context.ledger
-        alike = other.tenant, ledger.on_models.get(other.name), ledger.on_cards.get(other.name)
+        alike = victim.tenant, ledger.on_models.get(victim.name), ledger.on_cards.get(victim.name)
         if alike not in self._claimed:
             self._claimed[alike] = ledger.runs_on_borrowed_quota(
-                other, self.gang.tenant, self.entitlement.reclaimable_models
+                victim, self.gang.tenant, self.entitlement.reclaimable_models
             )
         return self._claimed[alike]
 
-    def _count_pods_safe_from_reclaim(self, other: gangs.Gang) -> int:
-        """Return how many pods of `other` its quota protects from being reclaimed.
+    def _count_pods_safe_from_reclaim(self, victim: gangs.Gang) -> int:
+        """Return how many pods of `victim` its quota protects from being reclaimed.
 
-        If quotas exceed the usable GPUs, nearly covered pods count too. The preemptor then lacks GPUs that do not
-        exist, and must not evict a large gang that borrows less than one pod.
+        If quotas exceed the usable GPUs, pods count too that would be within quota if small services and protected
+        gangs borrowed. The preemptor then lacks GPUs that do not exist, and must not evict a large gang that borrows
+        less than one pod.
         """
         return (
-            self.cover.count_pods_nearly_within_quota(other)
+            self.cover.count_pods_in_quota_ignoring_protection(victim)
             if self.entitlement.are_quotas_oversubscribed
-            else self.cover.count_pods_within_quota(other)
+            else self.cover.count_pods_within_quota(victim)
         )
 
     def _can_shrink_victim_to(self, victim: gang_allocations.PlacedGang, pods: int) -> bool:
@@ -348,39 +349,42 @@ class PreemptionRights:
     def may_reclaim_from_borrower(self, borrower: gangs.Gang) -> bool:
         """Return whether the gang may reclaim its tenant's quota from a borrower.
 
-        One that will borrow itself needs a higher priority, or must be nearly covered while the other is not. Otherwise
-        two such gangs would take turns. A gang that makes a job of a higher priority borrow spares nearly covered gangs
-        too: one would reclaim from that job, which would then preempt the gang.
+        One that will borrow itself needs a higher priority, or must be nearly within quota while the other is not.
+        Otherwise two such gangs would take turns. "Nearly" means: if small services and protected gangs borrowed.
+        A gang that makes a job of a higher priority borrow also spares gangs that are nearly within quota: one would
+        reclaim from that job, which would then preempt the gang.
         """
         standing = self.entitlement
         if not standing.reclaimable_models or (
             standing.will_be_within_nominal_quota and not standing.makes_higher_priority_borrow
         ):
             return standing.will_be_within_nominal_quota
-        if standing.will_be_within_nominal_quota or standing.is_nearly_within_quota:
-            return self.cover.count_pods_nearly_within_quota(borrower) == self.cover.count_pods_within_quota(borrower)
+        if standing.will_be_within_nominal_quota or standing.fits_quota_ignoring_protection:
+            return self.cover.count_pods_in_quota_ignoring_protection(borrower) == self.cover.count_pods_within_quota(
+                borrower
+            )
         return borrower.priority_as_victim < self.gang.priority
 
-    def _uses_claimed_model_without_quota(self, other: gangs.Gang) -> bool:
-        """Return whether `other` uses a GPU model that the preemptor's quota names, and its own tenant's quota does not."""
+    def _uses_claimed_model_without_quota(self, victim: gangs.Gang) -> bool:
+        """Return whether `victim` uses a GPU model that the preemptor's quota names, and its own tenant's quota does not."""
         ledger = self.context.ledger
         if not ledger.tree.by_model:
             return False
-        model_usage = ledger.on_models.get(other.name, ())
-        if other.name in ledger.on_cards and self._is_safe_from_counter_reclaim(other):
-            model_usage = (*model_usage, *ledger.on_cards[other.name])
+        model_usage = ledger.on_models.get(victim.name, ())
+        if victim.name in ledger.on_cards and self._victim_cannot_reclaim_back(victim):
+            model_usage = (*model_usage, *ledger.on_cards[victim.name])
         return any(
-            model in self.entitlement.reclaimable_models and model not in ledger.tree[other.tenant].stated
+            model in self.entitlement.reclaimable_models and model not in ledger.tree[victim.tenant].stated
             for model, _ in model_usage
         )
 
-    def _is_safe_from_counter_reclaim(self, other: gangs.Gang) -> bool:
-        """Return whether `other` could not reclaim from the gang in turn.
+    def _victim_cannot_reclaim_back(self, victim: gangs.Gang) -> bool:
+        """Return whether `victim` could not reclaim from the gang in turn.
 
         Pods with both GPUs and other accelerators can be under two quotas.
         """
         ledger = self.context.ledger
-        only_theirs = ledger.tree[other.tenant].stated - ledger.tree[self.gang.tenant].stated
+        only_theirs = ledger.tree[victim.tenant].stated - ledger.tree[self.gang.tenant].stated
         return self.entitlement.will_be_within_nominal_quota and only_theirs.isdisjoint(
             (*ledger.usable_gpu_models(self.gang), *ledger.charged_accelerator_milli_by_product(self.gang))
         )
@@ -405,7 +409,7 @@ class PreemptionRights:
         return right if not right.keeps or (self.shrink and right.keeps < pods) else None
 
     def smallest_possible_loss(self, victim: gang_allocations.PlacedGang) -> fair_share_victims.VictimLoss:
-        """Return a victim as it is charged, and after the smallest possible preemption."""
+        """Return a victim's gang as charged to quota now, and what remains of it after the smallest possible preemption."""
         gang, context = victim.gang_with_allocated_pods_only(), self.context
         divisible = (
             context.find_shrink_options(context.build_candidate(gang)) if self.shrink and victim.can_shrink else None
@@ -420,7 +424,10 @@ class PreemptionRights:
 
     @cached_property
     def _is_barred_from_preempting(self) -> bool:
-        """Whether the gang's workload was evicted as idle, or only its tenant's guaranteed gangs keep it waiting."""
+        """Whether the gang may preempt nothing at all.
+
+        That is so if its workload was evicted as idle, or if only its tenant's guaranteed gangs keep it waiting.
+        """
         gang, context = self.gang, self.context
         waits = context.quota_blocked is not None and gang.name not in context.placed_gangs
         return bool(

@@ -75,24 +75,24 @@ class VictimPrecheck:
     def _may_claim_fair_share(self, gang: gangs.Gang, later: bool) -> bool:
         return fair_share_victims.may_preempt_for_fair_share(
             self.ledger, gang, self.claimed_share
-        ) and self.is_below_fair_share(gang, later)
+        ) and self.would_stay_below_fair_share(gang, later)
 
-    def is_below_fair_share(self, gang: gangs.Gang, later: bool) -> bool:
+    def would_stay_below_fair_share(self, gang: gangs.Gang, later: bool) -> bool:
         """Return whether a gang's tenant would stay below its fair share with the gang.
 
         Equivalent gangs get the same answer. With `later`, past usage and the size of the imbalance are ignored,
         because time can change them.
         """
         least = quotas.smallest_startable_gang(gang)
-        return self._is_tenant_below_fair_share(
+        return self._tenant_stays_below_fair_share(
             gang.tenant, self.ledger.highest_weight_usable_model(least), quotas.gang_cost_milli(least), later
         )
 
-    def may_tenant_queue_have_victims(self, tenant_queue: queues.TenantQueue, milli: int) -> bool:
-        """Return False only if `may_have_victims` does for all gangs in a tenant's queue that need at least `milli`."""
+    def may_tenant_queue_have_victims(self, tenant_queue: queues.TenantQueue, min_gang_milli: int) -> bool:
+        """Return False only if `may_have_victims` does for all gangs in a tenant's queue that need at least `min_gang_milli`."""
         tenant, priority = tenant_queue.tenant, tenant_queue.priority
         if self._may_preempt_by_priority_or_time(tenant, priority) or self.ledger.may_fit_in_nominal_quota(
-            tenant, milli
+            tenant, min_gang_milli
         ):
             return True
         if self._outranks_own_tenants_gang(
@@ -100,7 +100,8 @@ class VictimPrecheck:
         ):
             return True
         return any(
-            self._is_tenant_below_fair_share(tenant, model, milli) for model in (ANY, *self.ledger.tree.models.gpus)
+            self._tenant_stays_below_fair_share(tenant, model, min_gang_milli)
+            for model in (ANY, *self.ledger.tree.models.gpus)
         )
 
     def _outranks_own_tenants_gang(self, tenant: str, rank: quota_cover.Rank) -> bool:
@@ -112,23 +113,25 @@ class VictimPrecheck:
         lowest = min(self.lowest_priorities.get(tenant, math.inf), self.lowest_placeholder)
         return lowest < priority or tenant in self.overrun or ROOT in self.overrun
 
-    def _is_tenant_below_fair_share(self, tenant: str, model: str, milli: int, later: bool = False) -> bool:
-        """Return whether a tenant or an ancestor could use `milli` more and still have no higher share than a sibling."""
+    def _tenant_stays_below_fair_share(
+        self, tenant: str, model: str, added_milli: int, if_imbalance_lasts: bool = False
+    ) -> bool:
+        """Return whether a tenant or an ancestor could use `added_milli` more and still have no higher share than a sibling."""
         ledger, parent = self.ledger, self.ledger.tree[tenant].parent
         question = (
             tenant,
-            ledger.use.weighted_borrowing_after_adding(tenant, model, milli),
-            later,
+            ledger.use.weighted_borrowing_after_adding(tenant, model, added_milli),
+            if_imbalance_lasts,
         )  # Many models and sizes weigh the same.
         if question not in self._answers:
-            present, with_past = ledger.shares.borrowing_per_weight_after_adding(
-                ledger.use, tenant, self.now, model, milli
+            present, with_past = ledger.shares.shares_without_and_with_history(
+                ledger.use, tenant, self.now, model, added_milli
             )
 
             def yields(theirs: float, theirs_with_past: float, sibling: str) -> bool:
                 if sibling == tenant or not present:
                     return sibling != tenant
-                if later or present > theirs:
+                if if_imbalance_lasts or present > theirs:
                     return present <= theirs
                 return with_past <= theirs_with_past and ledger.shares.has_borrowed_far_less_than(
                     ledger.use, tenant, sibling, self.now
@@ -136,7 +139,7 @@ class VictimPrecheck:
 
             self._answers[question] = any(itertools.starmap(yields, self.shares.get(parent, ())))
         return self._answers[question] or (
-            parent != ROOT and self._is_tenant_below_fair_share(parent, model, milli, later)
+            parent != ROOT and self._tenant_stays_below_fair_share(parent, model, added_milli, if_imbalance_lasts)
         )
 
 
@@ -144,11 +147,11 @@ def build_precheck(
     ledger: quotas.Ledger,
     placed_gangs: gang_allocations.PlacedGangs,
     now: float,
-    claimed_share: Collection[str],
-    exempt: Collection[str] = (),
+    past_fair_share_preemptors: Collection[str],
+    safe_from_other_tenants: Collection[str] = (),
 ) -> VictimPrecheck:
-    """Summarize the preemptible gangs of all tenants. The gangs in `exempt` may not be preempted by another tenant."""
-    found, tree, use = VictimPrecheck(ledger, now, claimed_share), ledger.tree, ledger.use
+    """Summarize the preemptible gangs of all tenants. The gangs in `safe_from_other_tenants` may not be preempted by another tenant."""
+    found, tree, use = VictimPrecheck(ledger, now, past_fair_share_preemptors), ledger.tree, ledger.use
     for each in (placed_gangs[name] for name in placed_gangs.past_soft_or_idle_limit):
         found.overrun.add(ROOT if each.past_idle_limit or ledger.is_borrowing(each.gang.tenant) else each.gang.tenant)
     if not rights.are_preemption_shortcuts_valid():
@@ -164,11 +167,13 @@ def build_precheck(
         if ledger.is_idle_filler_priority(tenant, own.lowest):
             found.lowest_placeholder = min(found.lowest_placeholder, own.lowest)
         for model, losses in own.losses.items() if node.has_children or use.is_borrowing(tenant) else ():
-            if (milli := next((milli for milli, gang in losses if gang not in exempt), None)) is not None:
+            if (
+                milli := next((milli for milli, gang in losses if gang not in safe_from_other_tenants), None)
+            ) is not None:
                 for name in node.path:
                     least[name, model] = min(milli, least.get((name, model), milli))
     for (name, model), milli in least.items():
         found.shares.setdefault(tree[name].parent, []).append(
-            _ShareAfterLoss(*ledger.shares.borrowing_per_weight_after_adding(use, name, now, model, -milli), name)
+            _ShareAfterLoss(*ledger.shares.shares_without_and_with_history(use, name, now, model, -milli), name)
         )
     return found

@@ -65,7 +65,7 @@ def find_requests_lacking_nodes(
 ) -> Iterator[requests.PodRequest]:
     """Yield the requests of which not all pods fit in `free`, even if each could take any node."""
     for pod, count in _count_device_pods_by_request(pending).items():
-        if node_capacity.max_pods_over_alternatives(free, pod, state.scoring.compile_request).sum() < count:
+        if node_capacity.pod_count_upper_bound_by_node(free, pod, state.scoring.compile_request).sum() < count:
             yield pod
 
 

@@ -33,23 +33,23 @@ class HeadReservation:
 def compute_head_reservation(
     snapshot: snapshots.Snapshot,
     head: gangs.Gang,
-    running: Iterable[tuple[float, Sequence[snapshots.Grant]]],
-    scored: scorings.Scoring,
+    end_times_and_grants: Iterable[tuple[float, Sequence[snapshots.Grant]]],
+    scoring: scorings.Scoring,
     tiers: bandwidths.Tiers,
 ) -> HeadReservation:
     """Compute the earliest time at which enough running gangs have finished for the head of the queue to fit.
 
-    `running` has the expected end time (infinite if undeclared) and the grants of each running gang. A binary search
+    `end_times_and_grants` has the expected end time (infinite if undeclared) and the grants of each running gang. A binary search
     over the end times is valid because more free capacity never prevents a fit.
     """
-    ends = sorted((end for end in running if end[0] < math.inf), key=lambda end: end[0])
+    ends = sorted((end for end in end_times_and_grants if end[0] < math.inf), key=lambda end: end[0])
     low, high = 0, len(ends)
     before_low, with_high = snapshot.copy(), None
     while low < high:
         # In a large cluster one of the first ends usually suffices, and freeing half of all gangs is slow.
         middle = min((low + high) // 2, 4 * low + NEAR_ENDS)
         trial = _copy_with_grants_released(before_low, ends[low : middle + 1])
-        if engine.minimum_size_fits(trial, head, scored, tiers):
+        if engine.minimum_size_fits(trial, head, scoring, tiers):
             high, with_high = middle, trial
         else:
             low, before_low = middle + 1, trial
@@ -84,6 +84,10 @@ def try_admitting_backfiller(
 def can_start_without_delaying_head(
     state: StateView, gang: gangs.Gang, candidate: BackfillCandidate, head_reservation: HeadReservation
 ) -> bool:
+    """Return whether a gang ends before the head of the queue is due to start, or leaves it enough room then.
+
+    The second answer is cached in `candidate`.
+    """
     if _ends_before_head_starts(state, gang, head_reservation):
         return True
     if candidate.leaves_head_on_time is None:
@@ -100,19 +104,19 @@ def _ends_before_head_starts(state: StateView, gang: gangs.Gang, head_reservatio
 def does_head_fit_beside_placement(
     head_reservation: HeadReservation,
     placement: placements.Placement,
-    scored: scorings.Scoring,
+    scoring: scorings.Scoring,
     tiers: bandwidths.Tiers,
 ) -> bool:
     """Return whether the head of the queue still fits at its expected start time if `placement` is allocated too."""
     trial = head_reservation.free_at_start.copy()
     bulk.take_all(trial, placement.grants)
-    return engine.minimum_size_fits(trial, head_reservation.head, scored, tiers)
+    return engine.minimum_size_fits(trial, head_reservation.head, scoring, tiers)
 
 
 def _copy_with_grants_released(
-    snapshot: snapshots.Snapshot, ends: Sequence[tuple[float, Sequence[snapshots.Grant]]]
+    snapshot: snapshots.Snapshot, end_times_and_grants: Sequence[tuple[float, Sequence[snapshots.Grant]]]
 ) -> snapshots.Snapshot:
-    """Return a copy of the free-capacity snapshot in which the pod allocations listed in `ends` are freed."""
+    """Return a copy of the free-capacity snapshot in which the pod allocations listed in `end_times_and_grants` are freed."""
     later = snapshot.copy()
-    bulk.release_all(later, [grant for _, grants in ends for grant in grants])
+    bulk.release_all(later, [grant for _, grants in end_times_and_grants for grant in grants])
     return later

@@ -28,7 +28,9 @@ SPARE_NODES = 32
 """On how many further nodes such a gang looks for borrowers, in case that competitors take the first ones."""
 
 
-def find_competitors_and_nodes(state: state_views.StateView, gang: gangs.Gang) -> Iterator[tuple[Competitor, set[str]]]:
+def find_competing_pods_and_nodes(
+    state: state_views.StateView, gang: gangs.Gang
+) -> Iterator[tuple[Competitor, set[str]]]:
     """Yield the pending pods that would get freed devices before a gang, each with the nodes on which both could run."""
     fleet = state.scoring.topology
     for each in _list_competitors(state, gang):
@@ -49,20 +51,23 @@ def has_wait_for_competitors_expired(state: state_views.StateView, entry: queues
 
 def find_contested_nodes(state: state_views.StateView, gang: gangs.Gang) -> set[str]:
     """Return the nodes that suit both the gang and a pending pod which would get freed devices before it."""
-    return {node for _, nodes in find_competitors_and_nodes(state, gang) for node in nodes}
+    return {node for _, nodes in find_competing_pods_and_nodes(state, gang) for node in nodes}
 
 
 def find_nodes_lost_to_competitors(
-    state: state_views.StateView, gang: gangs.Gang, freed: Grants, needed: Grants
+    state: state_views.StateView, gang: gangs.Gang, victim_grants: Grants, planned_grants: Grants
 ) -> set[str]:
-    """Return the nodes on which competitors would take what a gang has `needed`, once its victims have `freed` it.
+    """Return the nodes on which competitors would take what a gang has `planned_grants`, once its victims have `victim_grants` it.
 
     There are none if the victims free enough for both, whichever nodes kube-scheduler chooses.
     """
-    if not (freed and (ahead := _list_competitors(state, gang))):
+    if not (victim_grants and (ahead := _list_competitors(state, gang))):
         return set()
-    after, rows = state.capacity.free_capacity_after_terminations(gang, freed), {grant.node for grant in needed}
-    opened, contested, coming = rows.intersection(grant.node for grant in freed), set[int](), []
+    after, rows = (
+        state.capacity.free_capacity_after_terminations(gang, victim_grants),
+        {grant.node for grant in planned_grants},
+    )
+    opened, contested, coming = rows.intersection(grant.node for grant in victim_grants), set[int](), []
     for each in ahead:
         if own := opened.intersection(np.flatnonzero(_count_fitting_pods_per_node(state, after, each)).tolist()):
             contested |= own
@@ -70,12 +75,12 @@ def find_nodes_lost_to_competitors(
     if not coming:
         return set()
     pods = sum(each.count for each in coming)
-    if (rest := _copy_with_grants_taken(after, needed)) is not None:
+    if (rest := _copy_with_grants_taken(after, planned_grants)) is not None:
         beside = np.minimum.reduce([_count_fitting_pods_per_node(state, rest, each) for each in coming])
         contested = {row for row in contested if beside[row] < pods}
     gpus, usable = np.bitwise_count(after.free_mask), state.usable_nodes_in_empty_cluster(gang).nodes & after.up
     most = max([1, *(int(gpus[row]) for row in contested)])
-    spare = [row for row in {grant.node for grant in freed} - rows if usable[row] and gpus[row] >= most]
+    spare = [row for row in {grant.node for grant in victim_grants} - rows if usable[row] and gpus[row] >= most]
     # A pod that is too large for the gang's nodes can still take a spare one.
     pods += sum(
         each.count
@@ -101,7 +106,7 @@ def _list_competitors(state: state_views.StateView, gang: gangs.Gang) -> list[Co
 def _count_fitting_pods_per_node(
     state: state_views.StateView, free: snapshots.Snapshot, competitor: Competitor
 ) -> node_capacity.Counts:
-    return node_capacity.max_pods_over_alternatives(free, competitor.request, state.scoring.compile_request)
+    return node_capacity.pod_count_upper_bound_by_node(free, competitor.request, state.scoring.compile_request)
 
 
 def _copy_with_grants_taken(free: snapshots.Snapshot, grants: Grants) -> snapshots.Snapshot | None:

@@ -42,8 +42,9 @@ class Demand:
         return self.entry is None and len(self.kept) < self.gang.min_pods_to_keep_running
 
 
-def build_for_waiting_gang(entry: queues.QueueEntry, hosts: Collection[str] = ()) -> Demand:
-    return Demand(entry.gang, entry, hosts=hosts)
+def build_for_waiting_gang(entry: queues.QueueEntry, backfilled_owners: Collection[str] = ()) -> Demand:
+    """Return what a queued gang needs placed. It may run on the reserved nodes of the gangs named in `backfilled_owners`."""
+    return Demand(entry.gang, entry, hosts=backfilled_owners)
 
 
 def build_for_running_gang(state: StateView, gang: gangs.Gang, previous_ranks: Sequence[int]) -> Demand:
@@ -58,7 +59,7 @@ def build_for_running_gang(state: StateView, gang: gangs.Gang, previous_ranks: S
 
 
 def build_eviction_context(state: StateView, demand: Demand) -> EvictionContext:
-    """Return the running gangs as possible victims of a demand.
+    """Return the `EvictionContext` (running gangs, quota ledger) in which victims are sought for a demand.
 
     A running gang requests the quota of all its pods anew.
     """

@@ -33,19 +33,22 @@ def is_eligible_for_evictable_backfill(state: state_views.StateView, entry: queu
     return (
         not entry.awaits_new_pods
         and is_evictable_as_backfiller(state, gang)
-        and resumable_gangs.survives_restart(state, gang.name)
+        and resumable_gangs.is_known_to_survive_eviction(state, gang.name)
     )
 
 
 def find_owners_allowing_backfill(
-    state: state_views.StateView, entry: queues.QueueEntry, tenant: str = ""
+    state: state_views.StateView, entry: queues.QueueEntry, only_tenant: str = ""
 ) -> list[str]:
-    """Return the starving gangs, of one or any tenant, on whose nodes a waiting job may start now."""
+    """Return the starving gangs, of one or any tenant, on whose reserved nodes a waiting job may start now.
+
+    Each of them could evict the job again. A job with a minimum runtime gets none.
+    """
     gang, waiting = entry.gang, state.queue.waiting
     owners = [
         waiting[name].gang
         for name, each in state.reservations.with_purpose(Purpose.STARVING).items()
-        if tenant in ("", each.owner.tenant) and name != gang.name and name in waiting
+        if only_tenant in ("", each.owner.tenant) and name != gang.name and name in waiting
     ]
     if (
         not (owners and is_eligible_for_evictable_backfill(state, entry))
@@ -60,7 +63,7 @@ def find_owners_allowing_backfill(
     return [each.name for each in able if not _would_owner_lose_reservation(state, each, gang)]
 
 
-def find_same_tenant_reservation_owners(state: state_views.StateView, entry: queues.QueueEntry) -> list[str]:
+def find_own_tenant_backfill_owners(state: state_views.StateView, entry: queues.QueueEntry) -> list[str]:
     """Return the starving gangs of a job's own tenant on whose nodes it may start, if the job is within its quota.
 
     It may even preempt there. A team could otherwise not reclaim its quota from the borrowers on nodes that are
@@ -78,55 +81,64 @@ def may_start_on_reserved_nodes(state: state_views.StateView, entry: queues.Queu
     """Return False if a waiting job certainly cannot start now on nodes that are reserved for starving gangs."""
     is_small = entry.request_group.whole_gpus <= state.snapshot.free_gpu_count
     return bool(
-        find_owners_allowing_backfill(state, entry) if is_small else find_same_tenant_reservation_owners(state, entry)
+        find_owners_allowing_backfill(state, entry) if is_small else find_own_tenant_backfill_owners(state, entry)
     )
 
 
-def could_starving_gang_evict_job(state: state_views.StateView, host: gangs.Gang, gang: gangs.Gang) -> bool:
+def could_starving_gang_evict_job(
+    state: state_views.StateView, starving_gang: gangs.Gang, backfiller: gangs.Gang
+) -> bool:
     """Return whether a starving gang could evict a waiting job that starts on its nodes, if the job outlives that."""
     if not (
-        is_evictable_as_backfiller(state, gang) and resumable_gangs.may_evict_without_higher_priority(state, gang, host)
+        is_evictable_as_backfiller(state, backfiller)
+        and resumable_gangs.may_evict_without_higher_priority(state, backfiller, starving_gang)
     ):
         return False
-    if resumable_gangs.is_resumable(state, gang):
+    if resumable_gangs.is_resumable(state, backfiller):
         return True
-    return kueue_policies.allows_preemption(host, gang) and not _may_quota_protect_job(state, gang, host)
+    return kueue_policies.allows_preemption(starving_gang, backfiller) and not _may_quota_protect_job(
+        state, backfiller, starving_gang
+    )
 
 
-def _may_quota_protect_job(state: state_views.StateView, gang: gangs.Gang, host: gangs.Gang) -> bool:
-    """Return whether a quota could protect a waiting job from `host`, the starving gang on whose nodes it would start.
+def _may_quota_protect_job(state: state_views.StateView, gang: gangs.Gang, reservation_owner: gangs.Gang) -> bool:
+    """Return whether a quota could protect a waiting job from `reservation_owner`, the starving gang on whose nodes it would start.
 
     The job would then delay that gang without a right. Even a borrower gets nominal quota when other jobs of
-    its tenant end. That matters only to a host within its own quota, because jobs within quota overtake any other
-    host in the first place.
+    its tenant end. That matters only if the starving gang is within its own quota, because jobs within quota
+    overtake any other starving gang in the first place.
     """
     ledger = state.ledger
-    if not ledger.quotas or gang.tenant == host.tenant:
+    if not ledger.quotas or gang.tenant == reservation_owner.tenant:
         return False
-    if ledger.is_entitled_to_nominal_quota(host) or ledger.lowest_tenant_whose_quota_fits(gang) not in (
+    if ledger.is_entitled_to_nominal_quota(reservation_owner) or ledger.lowest_tenant_with_nominal_room(gang) not in (
         tenant_trees.ROOT,
-        *ledger.tree[host.tenant].path,
+        *ledger.tree[reservation_owner.tenant].path,
     ):
         return True
     return bool(quota_entitlements.QuotaEntitlement(gang, state.build_eviction_context(state.now)).reclaimable_models)
 
 
-def _would_owner_lose_reservation(state: state_views.StateView, host: gangs.Gang, backfiller: gangs.Gang) -> bool:
+def _would_owner_lose_reservation(
+    state: state_views.StateView, reservation_owner: gangs.Gang, backfiller: gangs.Gang
+) -> bool:
     """Return whether a backfiller would use the quota of a starving gang, whose nodes then go to another tenant's owner.
 
     The starving gang could no longer evict it, and neither could that owner.
     """
-    if backfiller.tenant != host.tenant or not state.ledger.is_entitled_to_nominal_quota(host):
+    if backfiller.tenant != reservation_owner.tenant or not state.ledger.is_entitled_to_nominal_quota(
+        reservation_owner
+    ):
         return False
     nodes, owners = (
-        state.reservations.with_purpose(Purpose.STARVING)[host.name].nodes,
+        state.reservations.with_purpose(Purpose.STARVING)[reservation_owner.name].nodes,
         state.reservations.with_purpose(Purpose.NOMINAL),
     )
-    if not any(each.owner.tenant != host.tenant and each.nodes & nodes for each in owners.values()):
+    if not any(each.owner.tenant != reservation_owner.tenant and each.nodes & nodes for each in owners.values()):
         return False
     after = state.ledger.what_if_copy()
     after.adjust_usage_by_gang(backfiller, +1)
-    return not after.can_start_without_borrowing(host)
+    return not after.can_start_without_borrowing(reservation_owner)
 
 
 @functools.lru_cache(1 << 14)
@@ -138,13 +150,13 @@ def hash_gang_name(name: str) -> str:
     return f"sha256-{hashlib.sha256(name.encode()).hexdigest()[:16]}" if "/" in name else name
 
 
-def find_backfillers_in_same_node_pool(state: state_views.StateView, name: str) -> list[str]:
+def find_backfillers_in_same_node_pool(state: state_views.StateView, waiting_gang_name: str) -> list[str]:
     """Return the running jobs that backfilled on nodes reserved for the named gang, or for one of its node pool.
 
     The gang for which the nodes were reserved must still be waiting.
     """
     hosts_by_backfiller, waiting = state.gang_history.reservation_owners_by_backfiller, state.queue.waiting
-    if not hosts_by_backfiller or (entry := waiting.get(name)) is None:
+    if not hosts_by_backfiller or (entry := waiting.get(waiting_gang_name)) is None:
         return []
     return [
         other
@@ -156,20 +168,21 @@ def find_backfillers_in_same_node_pool(state: state_views.StateView, name: str) 
     ]
 
 
-def find_evictable_backfillers(state: state_views.StateView, name: str) -> frozenset[str]:
+def find_evictable_backfillers(state: state_views.StateView, starving_gang_name: str) -> frozenset[str]:
     """Return the backfillers that a starving gang may evict now.
 
-    A reservation can pass to a gang of the same node pool that goes first, such as one of a higher priority. That gang
-    inherits the backfillers for as long as their hosts wait behind it. Otherwise nobody could evict them, and they would
-    delay both. A gang that never preempts cannot inherit them, so it reserves nothing that they use; see `endless_gangs`.
+    A reservation can pass to a gang of the same node pool that goes first, such as one of a higher priority. That
+    gang inherits the backfillers for as long as the former owners wait behind it. Otherwise nobody could evict
+    them, and they would delay both. A gang that never preempts cannot inherit them, so it reserves nothing that
+    they use; see `endless_gangs`.
     """
-    if not (backfillers := find_backfillers_in_same_node_pool(state, name)):
+    if not (backfillers := find_backfillers_in_same_node_pool(state, starving_gang_name)):
         return frozenset()
-    host = state.queue.waiting[name].gang
+    host = state.queue.waiting[starving_gang_name].gang
     able = (
         each.gang
         for each in (state.placed_gangs[other] for other in backfillers)
-        if is_evictable_as_backfiller(state, each.gang) and resumable_gangs.may_restart_now(state, each)
+        if is_evictable_as_backfiller(state, each.gang) and resumable_gangs.may_evict_and_restart_now(state, each)
     )
     willing = (gang for gang in able if resumable_gangs.may_evict_without_higher_priority(state, gang, host))
     cover = covered_gangs.CoveredGangs.from_state(state)
@@ -187,14 +200,22 @@ def _find_waiting_reservation_owners(
 
 
 def _is_backfiller_protected(
-    state: state_views.StateView, cover: covered_gangs.CoveredGangs, gang: gangs.Gang, host: gangs.Gang
+    state: state_views.StateView,
+    quota_assignments: covered_gangs.CoveredGangs,
+    gang: gangs.Gang,
+    reservation_owner: gangs.Gang,
 ) -> bool:
-    """Return whether a quota or Kueue's policy protects a backfiller from `host`, on whose reserved nodes it runs.
+    """Return whether a quota or Kueue's policy protects a backfiller from `reservation_owner`, on whose reserved nodes it runs.
 
-    A resumable job is spared only if it would take its GPUs back from a borrowing host at once.
+    A resumable job is spared only if that gang borrows, so that the job would take its GPUs back at once.
     """
     if not state.placed_gangs[gang.name].resumable:
-        return not (kueue_policies.allows_preemption(host, gang) and cover.is_own_or_borrowing_job(host.tenant, gang))
-    if not (state.config.preempt and state.ledger.quotas and gang.preempts) or gang.tenant == host.tenant:
+        return not (
+            kueue_policies.allows_preemption(reservation_owner, gang)
+            and quota_assignments.is_own_or_borrowing_job(reservation_owner.tenant, gang)
+        )
+    if not (state.config.preempt and state.ledger.quotas and gang.preempts) or gang.tenant == reservation_owner.tenant:
         return False
-    return bool(cover.count_pods_within_quota(gang)) and not state.ledger.is_entitled_to_nominal_quota(host)
+    return bool(quota_assignments.count_pods_within_quota(gang)) and not state.ledger.is_entitled_to_nominal_quota(
+        reservation_owner
+    )

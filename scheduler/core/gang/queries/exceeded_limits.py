@@ -15,21 +15,24 @@ class EvictionUnit(NamedTuple):
     optional: bool = False
 
 
-def choose_and_uncharge_victims(trial: quotas.Ledger, parts: Sequence[EvictionUnit]) -> list[EvictionUnit]:
-    """Return the first `parts` that have to go, without any that could be spared, and take them out of `trial`.
+def choose_and_uncharge_victims(
+    scratch_ledger: quotas.Ledger, ordered_candidates: Sequence[EvictionUnit]
+) -> list[EvictionUnit]:
+    """Choose the gangs or pods to evict so that no quota limit stays exceeded, and subtract them from `scratch_ledger`.
 
-    A gang's optional parts must come before its last one.
+    They are the first of `ordered_candidates` that have to go, without any that could be spared. A gang's optional pods must
+    come before its required ones.
     """
     chosen = []
-    for part in parts:
-        if contributes_to_exceeded_limit(trial, part.gang):
-            trial.adjust_usage_by_gang(part.gang, -1)
+    for part in ordered_candidates:
+        if contributes_to_exceeded_limit(scratch_ledger, part.gang):
+            scratch_ledger.adjust_usage_by_gang(part.gang, -1)
             chosen.append(part)
     needed, ended = list[EvictionUnit](), set[str]()
     for part in reversed(chosen):
-        trial.adjust_usage_by_gang(part.gang, +1)
-        if part.gang.name in ended or contributes_to_exceeded_limit(trial, part.gang):
-            trial.adjust_usage_by_gang(part.gang, -1)
+        scratch_ledger.adjust_usage_by_gang(part.gang, +1)
+        if part.gang.name in ended or contributes_to_exceeded_limit(scratch_ledger, part.gang):
+            scratch_ledger.adjust_usage_by_gang(part.gang, -1)
             needed.append(part)
             if not part.optional:
                 ended.add(part.gang.name)

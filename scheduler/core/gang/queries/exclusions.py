@@ -33,7 +33,7 @@ NO_EXCLUSIONS = Exclusions()
 def find_exclusions(
     state: state_views.StateView,
     gang: gangs.Gang,
-    key: queues.Key | None = None,
+    queue_key: queues.Key | None = None,
     lasts_s: int | None = None,
     at: float | None = None,
     hosts: Collection[str] = (),
@@ -44,7 +44,7 @@ def find_exclusions(
 
     Parameters
     ----------
-    key : tuple, optional
+    queue_key : tuple, optional
         The queue position of a waiting gang. Without one, a running gang adds pods, and any other gang is taken to be
         ahead of all that wait.
     lasts_s : int, optional
@@ -59,13 +59,13 @@ def find_exclusions(
     time = state.now if at is None else at
     withheld = (
         lending.find_withheld_capacity(state, gang)
-        if key is not None or gang.name in state.placed_gangs
+        if queue_key is not None or gang.name in state.placed_gangs
         else lending.NOTHING_WITHHELD
     )
     found = (
         _reservations_restricting_growth(state, gang)
-        if key is None
-        else _node_reservations_ahead_of_gang(state, gang, key, lasts_s, time)
+        if queue_key is None
+        else _node_reservations_ahead_of_gang(state, gang, queue_key, lasts_s, time)
     )
     found = [
         each
@@ -78,19 +78,17 @@ def find_exclusions(
 
 
 def _node_reservations_ahead_of_gang(
-    state: state_views.StateView, gang: gangs.Gang, key: queues.Key, lasts_s: int | None, at: float
+    state: state_views.StateView, gang: gangs.Gang, key: queues.Key, lasts_s: int | None, start_time: float
 ) -> list[Reservation]:
     """Return the reservations of nodes that exclude a waiting gang because of its queue position."""
     entry = state.queue.waiting.get(gang.name)
     hosts = (
-        evictable_backfill.find_same_tenant_reservation_owners(state, entry)
-        if entry is not None and lasts_s != 0
-        else ()
+        evictable_backfill.find_own_tenant_backfill_owners(state, entry) if entry is not None and lasts_s != 0 else ()
     )
     lasts_s = entry.request_group.lasts_s if lasts_s is None and entry is not None else lasts_s
     place = functools.partial(queue_order.queue_key_against_starving_gang, state, gang, key)
     found = _without_backfilled_reservations(
-        state.reservations.node_reservations_that_exclude_gang(gang, key, lasts_s, at, place), hosts
+        state.reservations.node_reservations_that_exclude_gang(gang, key, lasts_s, start_time, place), hosts
     )
     if (
         state.reservations.with_purpose(Purpose.ABSENT)
@@ -115,12 +113,18 @@ def _node_reservations_ahead_of_gang(
     )
 
 
-def _without_backfilled_reservations(reservations: list[Reservation], hosts: Collection[str]) -> list[Reservation]:
-    """Return `reservations` without those of the `hosts`, the starving gangs on whose nodes a gang may backfill."""
-    return [each for each in reservations if each.purpose is not Purpose.STARVING or each.owner.name not in hosts]
+def _without_backfilled_reservations(
+    reservations: list[Reservation], backfilled_owners: Collection[str]
+) -> list[Reservation]:
+    """Return `reservations` without those of the `backfilled_owners`, the starving gangs on whose nodes a gang may backfill."""
+    return [
+        each
+        for each in reservations
+        if each.purpose is not Purpose.STARVING or each.owner.name not in backfilled_owners
+    ]
 
 
-def find_evicting_reservation_owners(
+def owners_able_to_evict_backfiller(
     state: state_views.StateView, entry: queues.QueueEntry, placement: placements.Placement
 ) -> tuple[str, ...]:
     """Return the starving gangs whose reserved nodes `placement` uses, and that could evict the job from them.
@@ -142,10 +146,12 @@ def find_evicting_reservation_owners(
 
 
 def _is_reserved_for_other_tenants_borrower(
-    state: state_views.StateView, reserved: Reservation, owner: gangs.Gang
+    state: state_views.StateView, reserved: Reservation, gang_within_quota: gangs.Gang
 ) -> bool:
-    """Return whether a reservation's gang would have to borrow, and `owner` belongs to another tenant."""
-    return reserved.owner.tenant != owner.tenant and not state.ledger.is_entitled_to_nominal_quota(reserved.owner)
+    """Return whether a reservation's gang would have to borrow, and `gang_within_quota` belongs to another tenant."""
+    return reserved.owner.tenant != gang_within_quota.tenant and not state.ledger.is_entitled_to_nominal_quota(
+        reserved.owner
+    )
 
 
 def is_follower_of_running_gang(state: state_views.StateView, gang: gangs.Gang) -> bool:
@@ -163,9 +169,9 @@ def is_follower_of_running_gang(state: state_views.StateView, gang: gangs.Gang) 
 
 
 def _find_excluding_advance_reservations(
-    state: state_views.StateView, gang: gangs.Gang, at: float
+    state: state_views.StateView, gang: gangs.Gang, start_time: float
 ) -> list[Reservation]:
-    """Return the advance reservations whose nodes the gang may not be allocated at the time `at`.
+    """Return the advance reservations whose nodes the gang may not be allocated at the time `start_time`.
 
     A gang that already runs on those nodes may replace its pods there until the reservation starts.
     """
@@ -181,12 +187,12 @@ def _find_excluding_advance_reservations(
     # A gang that overruns its estimate could not be evicted during its minimum runtime.
     run_s = max(run_s, limits.min_runtime_s) - ran_s if run_s > ran_s else math.inf
     found = state.reservations.advance_reservations_that_exclude_gang(
-        state.tenant_and_ancestors(gang.tenant), run_s, limits.limit_s - ran_s, at
+        state.tenant_and_ancestors(gang.tenant), run_s, limits.limit_s - ran_s, start_time
     )
-    return [each for each in found if each.needed_at <= at or each.nodes.isdisjoint(own)]
+    return [each for each in found if each.needed_at <= start_time or each.nodes.isdisjoint(own)]
 
 
-def find_gangs_on_nodes_booked_against(state: state_views.StateView, gang: gangs.Gang) -> set[str]:
+def gangs_on_nodes_booked_for_others(state: state_views.StateView, gang: gangs.Gang) -> set[str]:
     """Return the gangs that run entirely on nodes from which advance reservations exclude `gang`."""
     return _gangs_entirely_on_reserved_nodes(state, _find_excluding_advance_reservations(state, gang, state.now))
 

@@ -54,10 +54,15 @@ class IdleGpuGroup:
     needed: float = 0
 
 
-def split_by_idle_reason(state: state_views.StateView, free: Counts, unqueued: Unqueued = ()) -> list[IdleGpuGroup]:
-    """Divide `free`, the number of wholly free GPUs of each node, into parts that add up to it."""
-    left, parts = free.copy(), []
-    for part in _generate_idle_groups(state, left, unqueued):
+def split_by_idle_reason(
+    state: state_views.StateView, free_gpus_by_node: Counts, blocked_unqueued_gangs: Unqueued = ()
+) -> list[IdleGpuGroup]:
+    """Group the wholly free GPUs by the reason why they are idle. The groups add up to `free_gpus_by_node`.
+
+    `blocked_unqueued_gangs` has the gangs with pending pods that are not in the queue, each with the reason why it waits.
+    """
+    left, parts = free_gpus_by_node.copy(), []
+    for part in _generate_idle_groups(state, left, blocked_unqueued_gangs):
         if part.gpus.any():
             left -= part.gpus
             parts.append(part)
@@ -67,7 +72,7 @@ def split_by_idle_reason(state: state_views.StateView, free: Counts, unqueued: U
 
 
 def _generate_idle_groups(
-    state: state_views.StateView, remaining_gpus: Counts, unqueued: Unqueued
+    state: state_views.StateView, remaining_gpus: Counts, blocked_unqueued_gangs: Unqueued
 ) -> Iterator[IdleGpuGroup]:
     """Yield the groups of idle GPUs in the order of their reasons.
 
@@ -78,7 +83,7 @@ def _generate_idle_groups(
         filter(None, (group.first_entry() for group in state.queue.request_groups.values())),
         key=lambda entry: entry.key,
     )
-    yield from _generate_reserved_groups(state, remaining_gpus, heads)
+    yield from _generate_reserved_idle_gpus(state, remaining_gpus, heads)
 
     refused = (
         each
@@ -87,10 +92,15 @@ def _generate_idle_groups(
     )
     blocked = [(entry.gang, entry.request_group.count) for entry in refused]
     # GPUs that are not lent are free because of a quota, although the gang that wants them lacks capacity.
-    unqueued = [
-        (gang, Reason.QUOTA if _is_blocked_by_lending_limits(state, gang) else reason) for gang, reason in unqueued
+    blocked_unqueued_gangs = [
+        (gang, Reason.QUOTA if _is_blocked_by_lending_limits(state, gang) else reason)
+        for gang, reason in blocked_unqueued_gangs
     ]
-    over_quota = (gang for gang, reason in unqueued if reason is Reason.QUOTA and gang.name not in state.placed_gangs)
+    over_quota = (
+        gang
+        for gang, reason in blocked_unqueued_gangs
+        if reason is Reason.QUOTA and gang.name not in state.placed_gangs
+    )
     only_quota = set()
     for gang, copies in (*blocked, *((each, 1) for each in over_quota)):
         if (usable := remaining_gpus * _nodes_that_fit_a_pod(state, gang)).sum() >= _minimum_gpus(gang):
@@ -101,7 +111,7 @@ def _generate_idle_groups(
     for entry in (entry for entry in heads if entry.gang.name not in only_quota):
         if (wanted := remaining_gpus * _nodes_with_suitable_free_gpu(state, entry.gang)).any():
             yield _explain_idle_gpus_for_waiting(state, entry, wanted)
-    for gang, reason in unqueued:
+    for gang, reason in blocked_unqueued_gangs:
         if gang.name in state.placed_gangs:
             yield _explain_idle_gpus_for_growing(state, gang, reason, remaining_gpus)
         elif reason is Reason.QUOTA and gang.name not in only_quota:
@@ -121,8 +131,8 @@ def _is_blocked_by_lending_limits(state: state_views.StateView, gang: gangs.Gang
     return state.ledger.is_within_tenant_limits(gang, had) and not state.ledger.has_quota_for(gang, had)
 
 
-def _generate_reserved_groups(
-    state: state_views.StateView, remaining_gpus: Counts, heads: Sequence[queues.QueueEntry]
+def _generate_reserved_idle_gpus(
+    state: state_views.StateView, remaining_gpus: Counts, request_group_heads: Sequence[queues.QueueEntry]
 ) -> Iterator[IdleGpuGroup]:
     """Yield the GPUs on reserved nodes. A reservation that is open to most gangs counts only if it excludes one."""
     row = state.scoring.topology.row
@@ -130,25 +140,27 @@ def _generate_reserved_groups(
         gpus, rows = np.zeros_like(remaining_gpus), [row[node] for node in each.nodes if node in row]
         gpus[rows] = remaining_gpus[rows]
         is_open = each.services_only or (each.purpose is Purpose.CALENDAR and each.needed_at > state.now)
-        wanting = (entry for entry in heads if gpus[_nodes_with_suitable_free_gpu(state, entry.gang)].any())
+        wanting = (
+            entry for entry in request_group_heads if gpus[_nodes_with_suitable_free_gpu(state, entry.gang)].any()
+        )
         excluded = (each in exclusions.find_exclusions(state, entry.gang, entry.key).reservations for entry in wanting)
         if gpus.any() and (not is_open or any(excluded)):
             yield IdleGpuGroup(IdleReason.QUOTA if each.purpose is Purpose.NOMINAL else IdleReason.RESERVED, gpus, each)
 
 
 def _explain_idle_gpus_for_waiting(
-    state: state_views.StateView, entry: queues.QueueEntry, wanted: Counts
+    state: state_views.StateView, entry: queues.QueueEntry, suitable_free_gpus: Counts
 ) -> IdleGpuGroup:
     """Return why a gang does not start on free GPUs that suit it."""
     gang = entry.gang
-    if wanted.sum() < _minimum_gpus(gang):
-        return IdleGpuGroup(IdleReason.TOO_FEW, wanted, gang=gang, needed=_minimum_gpus(gang))
+    if suitable_free_gpus.sum() < _minimum_gpus(gang):
+        return IdleGpuGroup(IdleReason.TOO_FEW, suitable_free_gpus, gang=gang, needed=_minimum_gpus(gang))
     # A gang that lacks quota gets here only if too few of its pods fit.
     if wait_reasons.find_basic_reason(state, entry, is_external_query=True).reason in {*LAYOUT_REASONS, Reason.QUOTA}:
-        return IdleGpuGroup(IdleReason.SCATTERED, wanted, gang=gang)
+        return IdleGpuGroup(IdleReason.SCATTERED, suitable_free_gpus, gang=gang)
     return IdleGpuGroup(
         IdleReason.OTHER,
-        _truncate_counts_to_total(wanted, entry.request_group.count * _requested_gpus(gang)),
+        _truncate_counts_to_total(suitable_free_gpus, entry.request_group.count * _requested_gpus(gang)),
         gang=gang,
     )
 

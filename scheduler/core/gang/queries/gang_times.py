@@ -42,16 +42,23 @@ def longest_known_run_time_s(state: state_views.StateView, gang: gangs.Gang) -> 
     return max([1.0, *(state.run_time_history.sorted_run_times_of_similar_gangs(gang) or [math.inf])])
 
 
-def run_time_for_backfill_s(state: state_views.StateView, gang: gangs.Gang, own_s: float) -> int:
-    """Return the rounded run time by which a waiting gang may backfill. `own_s` is its own estimate, or 0.
+def rounded_backfill_run_time_s(state: state_views.StateView, gang: gangs.Gang, own_estimate_s: float) -> int:
+    """Return the run time, rounded to a power of two, that is assumed when a waiting gang wants to backfill.
 
-    A standalone pod may be a notebook, of which the run times of other gangs say nothing.
+    `own_estimate_s` is its own estimate, or 0. A standalone pod may be a notebook, of which the run times of other gangs
+    say nothing.
     """
-    if gang.serves or gang.resident or (gang.template.startswith(run_limits.STANDALONE_POD_PREFIX) and not own_s):
+    if (
+        gang.serves
+        or gang.resident
+        or (gang.template.startswith(run_limits.STANDALONE_POD_PREFIX) and not own_estimate_s)
+    ):
         return deadlines.round_run_time_to_power_of_two(
             min(effective_time_limits(state, gang).limit_s, deadlines.SERVICE_RUN_TIME_S)
         )
-    return deadlines.round_run_time_to_power_of_two(own_s or state.run_time_history.estimate_total_run_time_s(gang))
+    return deadlines.round_run_time_to_power_of_two(
+        own_estimate_s or state.run_time_history.estimate_total_run_time_s(gang)
+    )
 
 
 def allows_backfill_on_its_reservation(state: state_views.StateView, gang: gangs.Gang) -> bool:

@@ -28,16 +28,16 @@ def place_again_on_healthiest_nodes(
     state: state_views.StateView,
     placed: RequestAndPlacement,
     place: Callable[[gangs.Gang], Answer],
-    kept: Collection[int] = (),
+    kept_ranks: Collection[int] = (),
 ) -> RequestAndPlacement:
-    """Return a placement like the given one on the healthiest nodes that have capacity. The ranks in `kept` stay.
+    """Return a placement like the given one on the healthiest nodes that have capacity. The ranks in `kept_ranks` stay.
 
     The gang comes back with the avoided nodes excluded, so that weaker preferences do not undo the choice.
     """
     if not state.faults:
         return placed
-    (gang, _), healthiest = placed, _find_healthiest_placement(state, placed, place, kept)
-    if kept or not (gang.replica and gang.replica.spread):
+    (gang, _), healthiest = placed, _find_healthiest_placement(state, placed, place, kept_ranks)
+    if kept_ranks or not (gang.replica and gang.replica.spread):
         return healthiest
     # A service gives up surviving the loss of a node or zone only for faults that the kubelet confirms.
     confirmed = {node for signal in KUBELET_CONFIRMED_SIGNALS for node in state.faults.nodes_with_signal(signal)}
@@ -61,7 +61,7 @@ def _find_healthiest_placement(
     state: state_views.StateView,
     placed: RequestAndPlacement,
     place: Callable[[gangs.Gang], Answer],
-    kept: Collection[int],
+    kept_ranks: Collection[int],
 ) -> RequestAndPlacement:
     """Place a gang again away from failing nodes and, where that makes it no slower, from suspect and repaired ones."""
     fleet, (request, answer) = state.scoring.topology, placed
@@ -82,7 +82,7 @@ def _find_healthiest_placement(
         return node in fleet.row and bool(state.snapshot.up[fleet.row[node]])
 
     request, answer = _place_avoiding_nodes(
-        state, placed, sorted(filter(is_up, state.faults.faulty_nodes(fleet))), place_as_many_pods, kept
+        state, placed, sorted(filter(is_up, state.faults.faulty_nodes(fleet))), place_as_many_pods, kept_ranks
     )
     for signal in sorted(state.faults.widespread_signals(fleet)):
         # All or none: excluding as many as possible would leave the weaker preferences no choice.
@@ -92,12 +92,12 @@ def _find_healthiest_placement(
             request, answer = without, other
     recent = state.faults.recent_repair_times(state.now)
     repaired = sorted(filter(is_up, recent), key=lambda node: (-recent[node], node))
-    if repaired and not kept and _should_take_repaired_node(state, (request, answer)):
+    if repaired and not kept_ranks and _should_take_repaired_node(state, (request, answer)):
         free = [node for node in repaired if state.snapshot.gpu_free[fleet.row[node]].any()]
         for some in filter(None, (free[:1], free[1:])):
             if other := place_no_slower(confined := gangs.with_excluded_domains(request, fleet.row.keys() - some)):
                 return confined, other
-    return _place_avoiding_nodes(state, (request, answer), repaired, place_no_slower, kept)
+    return _place_avoiding_nodes(state, (request, answer), repaired, place_no_slower, kept_ranks)
 
 
 def _should_take_repaired_node(state: state_views.StateView, placed: RequestAndPlacement) -> bool:
@@ -121,13 +121,13 @@ def _place_avoiding_nodes(
     placed: RequestAndPlacement,
     nodes: Sequence[str],
     search: Search,
-    kept: Collection[int],
+    kept_ranks: Collection[int],
 ) -> RequestAndPlacement:
     """Exclude all of `nodes` if the gang fits without them, or else as many as possible, the first ones first."""
 
     def used(answer: placements.Placement) -> set[str]:
         return set(
-            state.capacity.node_names_of([grant for rank, grant in enumerate(answer.grants) if rank not in kept])
+            state.capacity.node_names_of([grant for rank, grant in enumerate(answer.grants) if rank not in kept_ranks])
         )
 
     gang, answer = placed

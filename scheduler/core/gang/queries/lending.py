@@ -16,24 +16,32 @@ from scheduler.core.placement import placements
 NOTHING_WITHHELD = WithheldCapacity()
 
 
-def answer_respecting_lending_limits(
-    state: state_views.StateView, gang: gangs.Gang, answer: placements.Placement | reasons.Rejection
+def apply_lending_limits_to_placement(
+    state: state_views.StateView, gang: gangs.Gang, placement_or_rejection: placements.Placement | reasons.Rejection
 ) -> placements.Placement | reasons.Rejection:
     """Return the engine's answer for a waiting gang, or a rejection if it needs free GPUs that other tenants do not lend.
 
     If the engine has rejected the gang already, those GPUs are added to the missing ones.
     """
     if (refusal := state.ledger.find_unlent_gpus_rejection(gang)) is None:
-        return answer
-    if isinstance(answer, placements.Placement) or (refusal.permanent and not answer.permanent):
+        return placement_or_rejection
+    if isinstance(placement_or_rejection, placements.Placement) or (
+        refusal.permanent and not placement_or_rejection.permanent
+    ):
         return refusal
-    is_total = (answer.reason, answer.resource, answer.level) == (refusal.reason, refusal.resource, "")
-    if not (is_total and refusal.causes and refusal.missing > answer.missing):
-        return answer
-    cause = Cause.from_facts(
-        "FreeButNotLent", gpus=refusal.missing - answer.missing, tenants=refusal.causes[0].get_fact("tenants")
+    is_total = (placement_or_rejection.reason, placement_or_rejection.resource, placement_or_rejection.level) == (
+        refusal.reason,
+        refusal.resource,
+        "",
     )
-    return replace(answer, missing=refusal.missing).with_causes_prepended(cause)
+    if not (is_total and refusal.causes and refusal.missing > placement_or_rejection.missing):
+        return placement_or_rejection
+    cause = Cause.from_facts(
+        "FreeButNotLent",
+        gpus=refusal.missing - placement_or_rejection.missing,
+        tenants=refusal.causes[0].get_fact("tenants"),
+    )
+    return replace(placement_or_rejection, missing=refusal.missing).with_causes_prepended(cause)
 
 
 def may_need_to_borrow(state: state_views.StateView, gang: gangs.Gang) -> bool:
@@ -45,13 +53,13 @@ def may_need_to_borrow(state: state_views.StateView, gang: gangs.Gang) -> bool:
     )
 
 
-def find_waiting_quota_owners(state: state_views.StateView, head: gangs.Gang) -> Iterator[queues.QueueEntry]:
-    """Yield the waiting gangs whose nominal quota `head` would have to borrow, in queue order."""
-    if state.reservations.with_purpose(Purpose.NOMINAL) and not state.ledger.can_start_without_borrowing(head):
+def find_waiting_gangs_borrowed_from(state: state_views.StateView, borrower: gangs.Gang) -> Iterator[queues.QueueEntry]:
+    """Yield the waiting gangs whose nominal quota `borrower` would have to borrow, in queue order."""
+    if state.reservations.with_purpose(Purpose.NOMINAL) and not state.ledger.can_start_without_borrowing(borrower):
         yield from (
             each
             for each in state.queue.entries_in_order()
-            if state.ledger.needs_quota_other_would_borrow(each.gang, head)
+            if state.ledger.needs_quota_other_would_borrow(each.gang, borrower)
         )
 
 
@@ -74,22 +82,22 @@ def find_withheld_capacity(state: state_views.StateView, gang: gangs.Gang) -> Wi
         ledger.adjust_usage_by_gang(placed.gang_with_allocated_pods_only(), -1)
     if ledger.can_start_without_borrowing(gang) or not (gang.gpus or ledger.minimum_cost_milli(gang)):
         return NOTHING_WITHHELD
-    return find_capacity_withheld_if_borrowing(state, gang, ledger.lowest_tenant_whose_quota_fits(gang))
+    return find_capacity_withheld_if_borrowing(state, gang, ledger.lowest_tenant_with_nominal_room(gang))
 
 
 def find_capacity_withheld_if_borrowing(
-    state: state_views.StateView, gang: gangs.Gang, guarantor: str = ROOT
+    state: state_views.StateView, gang: gangs.Gang, tenant_whose_quota_fits: str = ROOT
 ) -> WithheldCapacity:
-    """Return what is withheld from a gang if it borrows from the tenants below `guarantor`."""
+    """Return what is withheld from a gang if it borrows from the tenants below `tenant_whose_quota_fits`."""
     if not state.reservations.with_purpose(Purpose.NOMINAL):
         return NOTHING_WITHHELD
     limits = gang_times.effective_time_limits(state, gang)
     at_once = (
-        guarantor != gang.tenant
+        tenant_whose_quota_fits != gang.tenant
         and gang.preemptible
         and not (limits.min_runtime_s or gang_times.eviction_notice_s(state, gang))
     )
-    loan = BorrowingTerms(gang.tenant, guarantor, at_once, state.now + limits.limit_s, gang.serves)
+    loan = BorrowingTerms(gang.tenant, tenant_whose_quota_fits, at_once, state.now + limits.limit_s, gang.serves)
     return state.reservations.capacity_withheld_from_borrower(loan, state.ledger.tree)
 
 
@@ -109,16 +117,20 @@ def ledger_with_withheld_quota_used(
 
 
 def find_blocking_nominal_reservation(
-    state: state_views.StateView, gang: gangs.Gang, had: gangs.Gang | None = None
+    state: state_views.StateView, gang: gangs.Gang, gang_before_growth: gangs.Gang | None = None
 ) -> Reservation | None:
     """Return the reservation of a waiting gang whose nominal quota `gang` would borrow, or None.
 
-    It would borrow by starting, or by growing from `had`.
+    It would borrow by starting, or by growing from `gang_before_growth`.
     """
     if not state.ledger.tree.limited or not (against := find_withheld_capacity(state, gang)).load:
         return None
-    found = ledger_with_withheld_quota_used(state, gang, against).find_exceeded_limit(gang, had)
-    before = 0 if state.ledger.is_within_tenant_limits(gang, had) else state.ledger.find_exceeded_limit(gang, had).milli
+    found = ledger_with_withheld_quota_used(state, gang, against).find_exceeded_limit(gang, gang_before_growth)
+    before = (
+        0
+        if state.ledger.is_within_tenant_limits(gang, gang_before_growth)
+        else state.ledger.find_exceeded_limit(gang, gang_before_growth).milli
+    )
     if found.node == ROOT or found.milli <= before:
         return None
     return max(against.reservations, key=lambda each: any(node == found.node for (node, _), _ in each.load))

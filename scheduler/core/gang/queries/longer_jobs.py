@@ -66,9 +66,9 @@ class LongerJobs:
             < MIN_RUN_TIME_RATIO * entry.request_group.lasts_s
         ):
             return False
-        return self._covered_gangs.is_own_or_borrowing_job(gang.tenant, victim.gang) and not _awaits_autoscaled_nodes(
-            state, entry
-        )
+        return self._quota_assignments.is_own_or_borrowing_job(
+            gang.tenant, victim.gang
+        ) and not _awaits_autoscaled_nodes(state, entry)
 
     def may_have_victims_for(self, entry: queues.QueueEntry) -> bool:
         """Return False only if no gang with this request and run time may preempt any of the longer jobs."""
@@ -78,7 +78,7 @@ class LongerJobs:
             open_to_it = (
                 left_s
                 for left_s, gang in self._restartable_jobs_longest_first
-                if self._covered_gangs.is_own_or_borrowing_job(tenant, gang)
+                if self._quota_assignments.is_own_or_borrowing_job(tenant, gang)
             )
             self._longest_s[tenant] = next(open_to_it, 0.0)
         return self._longest_s[tenant] >= MIN_RUN_TIME_RATIO * entry.request_group.lasts_s
@@ -95,12 +95,12 @@ class LongerJobs:
     def _remaining_s_if_restartable(self, victim: gang_allocations.PlacedGang, at: float) -> float:
         """Return a job's expected remaining run time at some time, or 0 if it may not be restarted then."""
         state = self.state
-        if at < victim.started_at + UNDISTURBED_S or not resumable_gangs.may_restart_now(state, victim):
+        if at < victim.started_at + UNDISTURBED_S or not resumable_gangs.may_evict_and_restart_now(state, victim):
             return 0.0
         return gang_times.estimate_remaining_run_time_s(state, victim.gang, victim.elapsed_run_time_s(at))
 
     @cached_property
-    def _covered_gangs(self) -> covered_gangs.CoveredGangs:
+    def _quota_assignments(self) -> covered_gangs.CoveredGangs:
         return covered_gangs.CoveredGangs.from_state(self.state)
 
 
@@ -111,7 +111,7 @@ def may_preempt_longer_jobs(state: state_views.StateView, entry: queues.QueueEnt
     return has_end and not (gang.keeps_order or state.gang_history.history_of(gang.name).evictions)
 
 
-def preemptible_from_by_longer_job(state: state_views.StateView, gang: gangs.Gang) -> dict[str, float]:
+def longer_jobs_with_preemptible_times(state: state_views.StateView, gang: gangs.Gang) -> dict[str, float]:
     """Return the longer jobs that a waiting gang may preempt now or later, each with the time from which it may."""
     entry, longer = state.queue.waiting.get(gang.name), LongerJobs(state)
     if entry is None or not may_preempt_longer_jobs(state, entry):
@@ -129,11 +129,13 @@ def preemptible_from_by_longer_job(state: state_views.StateView, gang: gangs.Gan
     }
 
 
-def _protected_until(state: state_views.StateView, job: gang_allocations.PlacedGang, gpus: int) -> float:
+def _protected_until(state: state_views.StateView, job: gang_allocations.PlacedGang, preemptor_gpus: int) -> float:
     """Return from when a gang of so many GPUs may preempt a longer job. An elastic job counts at its minimum size."""
     least = job.gang.gpus * job.gang.min_pods_to_start / job.gang.size
     doublings = min(state.gang_history.history_of(job.gang.name).evictions, scheduling_histories.MAX_DOUBLINGS)
-    return job.started_at + UNDISTURBED_S * max(float(1 << doublings), least / (MAX_SIZE_RATIO * max(1, gpus)))
+    return job.started_at + UNDISTURBED_S * max(
+        float(1 << doublings), least / (MAX_SIZE_RATIO * max(1, preemptor_gpus))
+    )
 
 
 def _awaits_autoscaled_nodes(state: state_views.StateView, entry: queues.QueueEntry) -> bool:
@@ -157,20 +159,23 @@ def next_review_time(state: state_views.StateView) -> float:
 
 
 def _next_preemptibility_change_time(
-    state: state_views.StateView, job: gang_allocations.PlacedGang, needs_s: list[float], sizes: set[int]
+    state: state_views.StateView,
+    job: gang_allocations.PlacedGang,
+    required_remaining_times_s: list[float],
+    waiting_gpu_counts: set[int],
 ) -> float:
-    """Return when a job's undisturbed time ends for one of the waiting `sizes`, or its remaining time next grows.
+    """Return when a job's undisturbed time ends for one of the waiting `waiting_gpu_counts`, or its remaining time next grows.
 
     It grows whenever the job outlasts one of the runs that predict it, and after the last of them it equals the time
     that the job has run; see `RunTimes.estimate_total_run_time_s`. A second is added against rounding errors.
     """
-    ends = [_protected_until(state, job, gpus) for gpus in sizes]
+    ends = [_protected_until(state, job, gpus) for gpus in waiting_gpu_counts]
     next_end = min((each for each in ends if each > state.now), default=math.inf)
     if all(each > state.now for each in ends):
         return next_end
     ran_s = job.elapsed_run_time_s(state.now)
     steps_s = [
         each for each in state.run_time_history.sorted_run_times_of_similar_gangs(job.gang) or () if each > ran_s
-    ] or needs_s
+    ] or required_remaining_times_s
     later_s = (each for each in (*steps_s, gang_times.run_time_considered_endless_s(job.gang)) if each > ran_s)
     return min(next_end, job.started_at + min(later_s, default=math.inf) + 1)

@@ -16,7 +16,10 @@ ALL_NODES = -1
 
 
 def usable_node_mask(state: state_views.StateView, group: queues.RequestGroup) -> int:
-    """Return the nodes that identical waiting gangs could use in an empty cluster, or `ALL_NODES` if there are none yet."""
+    """Return a bit mask of the nodes that identical waiting gangs could use in an empty cluster.
+
+    It is `ALL_NODES` if there are none yet. The result is cached in the group.
+    """
     if not group.usable and (head := group.first_entry()):
         nodes = int.from_bytes(
             np.packbits(state.usable_nodes_in_empty_cluster(head.gang).nodes, bitorder="little").tobytes(), "little"

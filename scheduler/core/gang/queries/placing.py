@@ -30,37 +30,41 @@ from scheduler.core.placement import engine, placements, searches
 from scheduler.core.snapshot import snapshots
 
 
-def place_demand(state: StateView, demand: Demand, request: gangs.Gang | None = None) -> Answer:
+def place_demand(state: StateView, demand: Demand, narrowed_request: gangs.Gang | None = None) -> Answer:
     """Place a demand on the free capacity of a state or a trial, under all constraints and preferences.
 
-    A caller that has narrowed `build_request` passes that `request`, and gets its followers in the placement too.
+    A caller that has narrowed `build_request` passes that `narrowed_request`, and gets its followers in the placement too.
     """
     choice = preferences.PlacementContext(state, demand, state.capacity.free_capacity_for(demand.gang, demand.vacated))
     if demand.kept:
-        answer = _place_beside_kept_pods(choice, request or build_request(state, demand))
-    elif request is None and demand.entry and state.ledger.tree.by_model:
+        answer = _place_beside_kept_pods(choice, narrowed_request or build_request(state, demand))
+    elif narrowed_request is None and demand.entry and state.ledger.tree.by_model:
         answer = _place_on_models_with_quota(choice, build_request(state, demand))
     else:
-        answer = _place_all_pods(choice, request or build_request(state, demand))
-    if request is None and demand.entry:
-        answer = lending.answer_respecting_lending_limits(state, demand.gang, answer)
+        answer = _place_all_pods(choice, narrowed_request or build_request(state, demand))
+    if narrowed_request is None and demand.entry:
+        answer = lending.apply_lending_limits_to_placement(state, demand.gang, answer)
     if isinstance(answer, reasons.Rejection):
         return answer
-    return followed_gangs.remove_followers_from_placement(request or demand.gang, answer, state.scoring, state.tiers)
+    return followed_gangs.remove_followers_from_placement(
+        narrowed_request or demand.gang, answer, state.scoring, state.tiers
+    )
 
 
-def _place_all_pods(choice: preferences.PlacementContext, request: gangs.Gang) -> Answer:
-    return one_gpu_model.place_preferring_one_model(choice.state, request, partial(_place_with_preferences, choice))
+def _place_all_pods(context: preferences.PlacementContext, request: gangs.Gang) -> Answer:
+    return one_gpu_model.place_preferring_one_gpu_model(
+        context.state, request, partial(_place_with_preferences, context)
+    )
 
 
-def _place_on_models_with_quota(choice: preferences.PlacementContext, request: gangs.Gang) -> Answer:
+def _place_on_models_with_quota(context: preferences.PlacementContext, request: gangs.Gang) -> Answer:
     """Place a gang on the GPU models of its own quota, and on borrowed models only if those are full."""
-    state, gang = choice.state, choice.demand.gang
-    answer = _place_all_pods(choice, own := state.ledger.restrict_to_models_with_quota(request, prefer_nominal=True))
+    state, gang = context.state, context.demand.gang
+    answer = _place_all_pods(context, own := state.ledger.restrict_to_models_with_quota(request, prefer_nominal=True))
     if isinstance(answer, reasons.Rejection) and own is not request:
         withheld = lending.find_capacity_withheld_if_borrowing(state, request)
         lent = lending.ledger_with_withheld_quota_used(state, request, withheld).restrict_to_models_with_quota(request)
-        answer = _place_all_pods(choice, gangs.with_excluded_domains(lent, withheld.nodes))
+        answer = _place_all_pods(context, gangs.with_excluded_domains(lent, withheld.nodes))
     if isinstance(answer, placements.Placement) or state.ledger.restrict_to_models_with_quota(gang) is gang:
         return answer
     models = tuple(sorted(state.ledger.gpu_models_with_quota(state.ledger.trimmed_to_quota(gang))))
@@ -70,18 +74,18 @@ def _place_on_models_with_quota(choice: preferences.PlacementContext, request: g
     )
 
 
-def _place_beside_kept_pods(choice: preferences.PlacementContext, request: gangs.Gang) -> Answer:
+def _place_beside_kept_pods(context: preferences.PlacementContext, request: gangs.Gang) -> Answer:
     """Place the new pods of a running gang together, and again one by one if they prefer to be spread."""
-    state, demand = choice.state, choice.demand
+    state, demand = context.state, context.demand
 
     def rest(free: snapshots.Snapshot, gang: gangs.Gang, kept: RunningGrants, chosen: Mapping[int, int]) -> Answer:
         return _place_with_preferences(
             preferences.PlacementContext(state, replace(demand, kept=kept, chosen=chosen), free), gang
         )
 
-    if isinstance(answer := _place_with_preferences(choice, request), reasons.Rejection):
+    if isinstance(answer := _place_with_preferences(context, request), reasons.Rejection):
         return answer
-    parted = joining_pods.spread_new_pods_one_by_one(rest, choice.free, request, demand.kept, demand.chosen, answer)
+    parted = joining_pods.spread_new_pods_one_by_one(rest, context.free, request, demand.kept, demand.chosen, answer)
     others = (placed for placed in state.placed_gangs if placed.gang.name != request.name)
     is_worse = parted is not answer and spread_placement.find_violated_spread_rule(
         state.scoring.topology, demand.gang, parted, others
@@ -89,38 +93,38 @@ def _place_beside_kept_pods(choice: preferences.PlacementContext, request: gangs
     return answer if is_worse else parted
 
 
-def _place_with_preferences(choice: preferences.PlacementContext, request: gangs.Gang) -> Answer:
+def _place_with_preferences(context: preferences.PlacementContext, request: gangs.Gang) -> Answer:
     """Place a request, on nodes that are reserved for it if possible, and then apply each soft preference in turn."""
     reserved = (
         None
-        if choice.demand.kept
-        else _place_on_nodes_leaders_reserved(choice, request) or _place_on_booked_nodes(choice, request)
+        if context.demand.kept
+        else _place_followers_on_reserved_nodes(context, request) or _place_on_booked_nodes(context, request)
     )
-    request, answer = reserved or (request, choice.place_under_hard_constraints(request))
-    if isinstance(answer, placements.Placement) and len(answer.grants) > len(choice.demand.kept):
+    request, answer = reserved or (request, context.place_under_hard_constraints(request))
+    if isinstance(answer, placements.Placement) and len(answer.grants) > len(context.demand.kept):
         for preference in preferences.PREFERENCES:
-            request, answer = preference(choice, request, answer)
+            request, answer = preference(context, request, answer)
     return answer
 
 
-def _place_on_nodes_leaders_reserved(
-    choice: preferences.PlacementContext, request: gangs.Gang
+def _place_followers_on_reserved_nodes(
+    context: preferences.PlacementContext, request: gangs.Gang
 ) -> RequestAndPlacement | None:
     """Try to place followers on the nodes that their leaders reserved, so that the stages after them still fit there."""
-    reserved, gang = choice.state.reservations.with_purpose(Purpose.FOLLOWERS), choice.demand.gang
+    reserved, gang = context.state.reservations.with_purpose(Purpose.FOLLOWERS), context.demand.gang
     own = next((reserved[name] for name in gang.parents if name in reserved), None)
-    if own is None or not (own.nodes and choice.demand.entry):
+    if own is None or not (own.nodes and context.demand.entry):
         return None
     named = {role.name for role in request.roles}
     rest = tuple(role for role in own.owner.later_stage_roles if role.name not in named)
     if rest and gang.min_pods_to_start == gang.size:
         request = followed_gangs.add_roles_exempt_from_spread(request, rest)
-    return _place_only_on_nodes(choice, request, own.nodes)
+    return _place_only_on_nodes(context, request, own.nodes)
 
 
-def _place_on_booked_nodes(choice: preferences.PlacementContext, request: gangs.Gang) -> RequestAndPlacement | None:
+def _place_on_booked_nodes(context: preferences.PlacementContext, request: gangs.Gang) -> RequestAndPlacement | None:
     """Try to place the whole gang on its tenant's active advance reservations."""
-    state = choice.state
+    state = context.state
     active = (
         each for each in state.reservations.with_purpose(Purpose.CALENDAR).values() if each.needed_at <= state.now
     )
@@ -130,24 +134,24 @@ def _place_on_booked_nodes(choice: preferences.PlacementContext, request: gangs.
         if each.owner.tenant in state.tenant_and_ancestors(request.tenant)
         for node in each.nodes
     }
-    return _place_only_on_nodes(choice, request, nodes) if nodes else None
+    return _place_only_on_nodes(context, request, nodes) if nodes else None
 
 
 def _place_only_on_nodes(
-    choice: preferences.PlacementContext, request: gangs.Gang, nodes: Set[str]
+    context: preferences.PlacementContext, request: gangs.Gang, nodes: Set[str]
 ) -> RequestAndPlacement | None:
     """Return the request confined to `nodes` with a placement for all its pods, or None if they do not fit there."""
-    confined = gangs.with_excluded_domains(request, choice.free.topology.row.keys() - nodes)
-    if gangs.is_simple_single_role_gang(request) and not has_capacity(choice.state, choice.free, confined):
+    confined = gangs.with_excluded_domains(request, context.free.topology.row.keys() - nodes)
+    if gangs.is_simple_single_role_gang(request) and not has_capacity(context.state, context.free, confined):
         return None  # A rejection would take long to explain.
-    answer = choice.place_under_hard_constraints(confined)
+    answer = context.place_under_hard_constraints(confined)
     return (
         (confined, answer) if isinstance(answer, placements.Placement) and len(answer.grants) == request.size else None
     )
 
 
 def has_capacity(state: StateView, free: snapshots.Snapshot, request: gangs.Gang) -> bool:
-    """Return whether `free` has the resources for a request's minimum size. Rules between pods may still keep it out."""
+    """Return whether `free` has the resources for a request's minimum size. Rules between pods are not checked."""
     return engine.minimum_size_fits(free, request, state.scoring, state.tiers)
 
 
@@ -173,7 +177,7 @@ def build_request(state: StateView, demand: Demand, evicted_gangs: Collection[st
 def build_restricted_request(
     state: StateView,
     gang: gangs.Gang,
-    key: queues.Key | None = None,
+    queue_key: queues.Key | None = None,
     lasts_s: int | None = None,
     evicted_gangs: Collection[str] = (),
     hosts: Collection[str] = (),
@@ -184,7 +188,7 @@ def build_restricted_request(
 
     Parameters
     ----------
-    key : tuple, optional
+    queue_key : tuple, optional
         The queue position of a waiting gang. For a running gang, nodes reserved for waiting gangs are excluded only
         when it grows beyond its minimum.
     lasts_s : int, optional
@@ -202,10 +206,10 @@ def build_restricted_request(
         *excluded_domains.domains_with_anti_affine_gangs(gang, staying, fleet),
         *excluded_domains.domains_at_spread_limit(gang, staying, fleet),
     }
-    reserved = exclusions.find_exclusions(state, gang, key, lasts_s, hosts=hosts)
+    reserved = exclusions.find_exclusions(state, gang, queue_key, lasts_s, hosts=hosts)
     gang = blocking_gangs.drop_exclusions_caused_by(gang, evicted_gangs) if evicted_gangs else gang
-    if key is None:  # For a waiting gang, the search enforces these rules itself.
-        gang = excluded_domains.exclude_roles_from_full_domains(gang, staying, fleet)
+    if queue_key is None:  # For a waiting gang, the search enforces these rules itself.
+        gang = excluded_domains.exclude_domains_at_role_spread_limit(gang, staying, fleet)
         if state.ledger.tree.by_model and gang.name in placed_gangs:
             gang = state.ledger.restrict_growth_to_models_with_quota(
                 gang, placed_gangs[gang.name].gang_with_allocated_pods_only()
@@ -219,13 +223,16 @@ def build_restricted_request(
 
 
 def build_request_for_waiting_gang(
-    state: StateView, entry: queues.QueueEntry, evicted_gangs: Collection[str] = (), hosts: Collection[str] = ()
+    state: StateView,
+    entry: queues.QueueEntry,
+    evicted_gangs: Collection[str] = (),
+    backfilled_owners: Collection[str] = (),
 ) -> gangs.Gang:
     """Prepare a waiting gang for placement: exclude the nodes that it may not use now, and trim it to its quota.
 
     Unless the gang is elastic, the pods that its controller will create later are added, so that they fit too.
     """
-    gang = build_restricted_request(state, entry.gang, entry.key, evicted_gangs=evicted_gangs, hosts=hosts)
+    gang = build_restricted_request(state, entry.gang, entry.key, evicted_gangs=evicted_gangs, hosts=backfilled_owners)
     elastic = entry.gang.min_pods_to_start < entry.gang.size
     return gang if elastic else followed_gangs.add_all_future_followers(gang, state.scoring.topology)
 

@@ -41,18 +41,18 @@ def grants_of_followers(state: state_views.StateView, gang: gangs.Gang) -> tuple
     return tuple(grant for placed in own for grant in placed.placement.grants)
 
 
-def find_ranks_irreplaceable_in_place(
-    state: state_views.StateView, placed: gang_allocations.PlacedGang, lost: Collection[int]
+def lost_ranks_not_fitting_own_node(
+    state: state_views.StateView, placed: gang_allocations.PlacedGang, lost_ranks: Collection[int]
 ) -> tuple[int, ...]:
-    """Return the ranks among `lost` whose replacements would not fit on their nodes, although other pods might.
+    """Return the ranks among `lost_ranks` whose replacements would not fit on their nodes, although other pods might.
 
     A node that is down, or has no usable device at all, is of no use to others either, and may come back whole.
     """
     grants, gang = placed.placement.grants, placed.gang
-    free = state.capacity.free_capacity_after_terminations(gang, [grants[rank] for rank in lost])
+    free = state.capacity.free_capacity_after_terminations(gang, [grants[rank] for rank in lost_ranks])
     requested = {rank: role.request for rank, role, _ in gang.pods_in_rank_order()}
     alike = defaultdict(list)
-    for rank in lost:
+    for rank in lost_ranks:
         alike[grants[rank].node, requested[rank]].append(rank)
 
     def count(row: int, options: Iterable[requests.PodRequest]) -> int:
@@ -73,53 +73,55 @@ def find_ranks_irreplaceable_in_place(
 def place_missing_pods_with_followers(
     state: state_views.StateView,
     available: snapshots.Snapshot,
-    asked: gangs.Gang,
-    kept: RunningGrants,
-    chosen: Mapping[int, int] = replacements.NO_CHOICES,
+    gang: gangs.Gang,
+    kept_grants: RunningGrants,
+    chosen_alternatives: Mapping[int, int] = replacements.NO_CHOICES,
     evicted_gangs: Collection[str] = (),
 ) -> Answer:
     """Place a gang's missing pods under its hard constraints. A new leader pod also needs capacity for its followers.
 
     Followers are pods that a controller creates only after their leader pod is placed.
     """
-    if asked.later_stage_roles and not kept:
-        return _place_with_later_stages(state, available, asked, evicted_gangs)
-    if any(role.followers for role in asked.roles):
-        free, own = available, grants_of_followers(state, asked)
+    if gang.later_stage_roles and not kept_grants:
+        return _place_with_later_stages(state, available, gang, evicted_gangs)
+    if any(role.followers for role in gang.roles):
+        free, own = available, grants_of_followers(state, gang)
         if own:
             free = available.copy()
             bulk.release_all(free, own)
-        before = state.placed_gangs[asked.name].placement.grants
-        answer = followed_gangs.pin_leaders_to_fitting_domains(free, asked, kept, before, state.scoring, state.tiers)
+        before = state.placed_gangs[gang.name].placement.grants
+        answer = followed_gangs.pin_leaders_to_fitting_domains(
+            free, gang, kept_grants, before, state.scoring, state.tiers
+        )
         if isinstance(answer, reasons.Rejection):
             return answer
-        asked = answer
-    return place_missing_pods(state, available, asked, kept, chosen, evicted_gangs)
+        gang = answer
+    return place_missing_pods(state, available, gang, kept_grants, chosen_alternatives, evicted_gangs)
 
 
 def _place_with_later_stages(
-    state: state_views.StateView, available: snapshots.Snapshot, asked: gangs.Gang, evicted_gangs: Collection[str]
+    state: state_views.StateView, available: snapshots.Snapshot, gang: gangs.Gang, evicted_gangs: Collection[str]
 ) -> Answer:
     """Place all pods of a gang again, where its later stages fit too, either on their own devices or on free ones."""
-    whole, free = followed_gangs.add_all_future_followers(asked, state.scoring.topology), available.copy()
-    if whole is asked:
-        return place_missing_pods(state, available, asked, {}, evicted_gangs=evicted_gangs)
-    theirs = grants_of_followers(state, asked)
+    whole, free = followed_gangs.add_all_future_followers(gang, state.scoring.topology), available.copy()
+    if whole is gang:
+        return place_missing_pods(state, available, gang, {}, evicted_gangs=evicted_gangs)
+    theirs = grants_of_followers(state, gang)
     bulk.release_all(free, theirs)
     answer = place_missing_pods(state, free, whole, {}, evicted_gangs=evicted_gangs)
     if theirs and isinstance(answer, placements.Placement):  # Only the domain holds: their devices are not free yet.
         answer = place_missing_pods(
-            state, available, replace(asked, within=answer.domain), {}, evicted_gangs=evicted_gangs
+            state, available, replace(gang, within=answer.domain), {}, evicted_gangs=evicted_gangs
         )
     if isinstance(answer, reasons.Rejection):
         return answer
-    return followed_gangs.remove_followers_from_placement(asked, answer, state.scoring, state.tiers)
+    return followed_gangs.remove_followers_from_placement(gang, answer, state.scoring, state.tiers)
 
 
 def place_missing_pods(
     state: state_views.StateView,
     available: snapshots.Snapshot,
-    asked: gangs.Gang,
+    gang: gangs.Gang,
     kept: replacements.RunningGrants,
     chosen: Mapping[int, int] = replacements.NO_CHOICES,
     evicted_gangs: Collection[str] = (),
@@ -135,14 +137,14 @@ def place_missing_pods(
     )
     if not kept:
         return separate_roles.place_under_all_hard_rules(
-            state.placement_search_inputs.with_snapshot(available), asked, others
+            state.placement_search_inputs.with_snapshot(available), gang, others
         )
     attempt = partial(
         replacements.place_missing_pods, available, kept=kept, score=state.scoring, tiers=state.tiers, chosen=chosen
     )
-    first = one_gpu_model.place_missing_pods_preferring_same_model(state, asked, kept, attempt)
-    if isinstance(first, reasons.Rejection) or not asked.balances:
+    first = one_gpu_model.place_missing_pods_preferring_same_model(state, gang, kept, attempt)
+    if isinstance(first, reasons.Rejection) or not gang.balances:
         return first
     return spread_replacements.enforce_spread_on_new_pods(
-        state.placement_search_inputs.with_snapshot(available), asked, kept, first, list(others)
+        state.placement_search_inputs.with_snapshot(available), gang, kept, first, list(others)
     )

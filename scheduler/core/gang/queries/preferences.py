@@ -36,7 +36,7 @@ class PlacementContext:
     evicted_gangs: Collection[str] = ()
 
     @property
-    def search_on_free_capacity(self) -> searches.PlacementSearch:
+    def search_inputs_for_free_capacity(self) -> searches.PlacementSearch:
         return self.state.placement_search_inputs.with_snapshot(self.free)
 
     def place_under_hard_constraints(self, request: gangs.Gang) -> Answer:
@@ -48,35 +48,35 @@ class PlacementContext:
         )
         return fill(self.state, self.free, request, self.demand.kept, self.demand.chosen, self.evicted_gangs)
 
-    def is_spread_as_evenly(self, other: placements.Placement, answer: placements.Placement) -> bool:
-        """Return whether `other` spreads the pods of a running gang at least as evenly as `answer`."""
+    def is_spread_as_evenly(self, new_placement: placements.Placement, old_placement: placements.Placement) -> bool:
+        """Return whether `new_placement` spreads the pods of a running gang at least as evenly as `old_placement`."""
         kept = self.demand.kept
         return not kept or spread_replacements.does_not_newly_violate_spread(
-            self.free.topology, kept, other, answer, self.state.placed_gangs
+            self.free.topology, kept, new_placement, old_placement, self.state.placed_gangs
         )
 
 
 def _prefer_healthy_nodes(
-    choice: PlacementContext, request: gangs.Gang, answer: placements.Placement
+    context: PlacementContext, request: gangs.Gang, placement: placements.Placement
 ) -> RequestAndPlacement:
     return healthy_nodes.place_again_on_healthiest_nodes(
-        choice.state, (request, answer), choice.place_under_hard_constraints, choice.demand.kept
+        context.state, (request, placement), context.place_under_hard_constraints, context.demand.kept
     )
 
 
 def _prefer_meeting_soft_constraints(
-    choice: PlacementContext, request: gangs.Gang, answer: placements.Placement
+    context: PlacementContext, request: gangs.Gang, placement: placements.Placement
 ) -> RequestAndPlacement:
     """Meet preferred affinity, soft spread and PreferNoSchedule taints. Of a running gang, only the new pods can."""
     gang, kept, placed_gangs, fleet = (
-        choice.demand.gang,
-        choice.demand.kept,
-        choice.state.placed_gangs,
-        choice.free.topology,
+        context.demand.gang,
+        context.demand.kept,
+        context.state.placed_gangs,
+        context.free.topology,
     )
     if gang.name not in placed_gangs:
         return soft_constraints.apply_soft_constraints(
-            choice.search_on_free_capacity, request, gang, answer, placed_gangs
+            context.search_inputs_for_free_capacity, request, gang, placement, placed_gangs
         )
     others = [placed for placed in placed_gangs if placed.gang.name != gang.name] if gang.balances else []
     for roles in dict.fromkeys(((), *(rule.for_roles for rule in gang.balances if rule.soft))):
@@ -84,65 +84,69 @@ def _prefer_meeting_soft_constraints(
             continue
         preferring = soft_constraints.build_missing_pods_with_soft_spread(gang, kept, fleet, roles)
         for narrower in soft_constraints.variants_without_non_preferred_nodes(request, preferring, others, fleet):
-            other = choice.place_under_hard_constraints(narrower)
-            if isinstance(other, reasons.Rejection) or len(other.grants) != len(answer.grants):
+            other = context.place_under_hard_constraints(narrower)
+            if isinstance(other, reasons.Rejection) or len(other.grants) != len(placement.grants):
                 continue
-            if choice.is_spread_as_evenly(other, answer):
-                request, answer = narrower, other
+            if context.is_spread_as_evenly(other, placement):
+                request, placement = narrower, other
                 break
-    return request, answer
+    return request, placement
 
 
 def _apply_replica_preferences(
-    choice: PlacementContext, request: gangs.Gang, answer: placements.Placement
+    context: PlacementContext, request: gangs.Gang, placement: placements.Placement
 ) -> RequestAndPlacement:
     """Spread the replicas of a service, go where its weights are cached, and spare idle nodes."""
-    if not choice.demand.kept:
-        answer = replicas.improve_replica_placement(
-            choice.state, choice.search_on_free_capacity, request, answer, choice.place_under_hard_constraints
+    if not context.demand.kept:
+        placement = replicas.improve_replica_placement(
+            context.state,
+            context.search_inputs_for_free_capacity,
+            request,
+            placement,
+            context.place_under_hard_constraints,
         )
     return spread_placement.pin_pods_to_placement_nodes(
-        choice.free.topology, request, answer
-    ) if answer.wish else request, answer
+        context.free.topology, request, placement
+    ) if placement.wish else request, placement
 
 
 def _prefer_non_mig_gpus(
-    choice: PlacementContext, request: gangs.Gang, answer: placements.Placement
+    context: PlacementContext, request: gangs.Gang, placement: placements.Placement
 ) -> RequestAndPlacement:
     """Switch to a placement without MIG-enabled GPUs, if one is at least as good and as evenly spread."""
-    if plain := non_mig_gpus.variant_avoiding_mig_gpus(choice.free.topology, request, answer, choice.demand.kept):
-        other = choice.place_under_hard_constraints(plain)
-        if non_mig_gpus.is_as_fast_and_compact(other, answer, choice.free.topology) and choice.is_spread_as_evenly(
-            other, answer
-        ):
-            return plain, replace(other, gang=answer.gang, wish=answer.wish)
-    return request, answer
+    if plain := non_mig_gpus.variant_avoiding_mig_gpus(context.free.topology, request, placement, context.demand.kept):
+        other = context.place_under_hard_constraints(plain)
+        if non_mig_gpus.is_equivalent_or_better_placement(
+            other, placement, context.free.topology
+        ) and context.is_spread_as_evenly(other, placement):
+            return plain, replace(other, gang=placement.gang, wish=placement.wish)
+    return request, placement
 
 
 def _prefer_fast_links_to_kept_pods(
-    choice: PlacementContext, request: gangs.Gang, answer: placements.Placement
+    context: PlacementContext, request: gangs.Gang, placement: placements.Placement
 ) -> RequestAndPlacement:
-    if choice.demand.kept and len(answer.grants) == request.size:
+    if context.demand.kept and len(placement.grants) == request.size:
         for fewer_gpus, bound in faster_placements.propose_inputs_for_more_bandwidth(
-            choice.search_on_free_capacity, request, choice.demand.kept, answer
+            context.search_inputs_for_free_capacity, request, context.demand.kept, placement
         ):
-            other = replace(choice, free=fewer_gpus).place_under_hard_constraints(bound)
+            other = replace(context, free=fewer_gpus).place_under_hard_constraints(bound)
             if isinstance(other, placements.Placement) and faster_placements.has_more_link_bandwidth(
-                choice.search_on_free_capacity, other, answer
+                context.search_inputs_for_free_capacity, other, placement
             ):
-                return (bound, other) if other.choices == answer.choices else (request, answer)
-    return request, answer
+                return (bound, other) if other.choices == placement.choices else (request, placement)
+    return request, placement
 
 
-def _prefer_separate_gpus_for_shares(
-    choice: PlacementContext, request: gangs.Gang, answer: placements.Placement
+def _prefer_separate_gpus_for_fractions(
+    context: PlacementContext, request: gangs.Gang, placement: placements.Placement
 ) -> RequestAndPlacement:
     """Put pods that request fractions of a GPU on different GPUs, if the gang prefers that and they fit."""
-    return request, separate_shares.retry_on_separate_gpus(choice.place_under_hard_constraints, request, answer)
+    return request, separate_shares.retry_on_separate_gpus(context.place_under_hard_constraints, request, placement)
 
 
 def prefer_one_domain_and_gpu_model(
-    choice: PlacementContext, request: gangs.Gang, answer: placements.Placement
+    context: PlacementContext, request: gangs.Gang, current_placement: placements.Placement
 ) -> RequestAndPlacement:
     """Avoid crossing network domains, and mixing GPU models.
 
@@ -150,15 +154,15 @@ def prefer_one_domain_and_gpu_model(
     """
 
     def slowness(placement: placements.Placement) -> tuple[int, float]:
-        wants_one = one_gpu_model.prefers_one_model(choice.state.config, choice.free.topology, request)
+        wants_one = one_gpu_model.prefers_one_gpu_model(context.state.config, context.free.topology, request)
         return len(
-            one_gpu_model.models_mixed_within_role(choice.state.scoring, placement)
+            one_gpu_model.models_mixed_within_role(context.state.scoring, placement)
         ) if wants_one else 0, placement.crossing
 
-    other = choice.place_under_hard_constraints(request) if any(slowness(answer)) else answer
-    if isinstance(other, placements.Placement) and slowness(other) < slowness(answer):
-        return spread_placement.pin_pods_to_placement_nodes(choice.free.topology, request, other), other
-    return request, answer
+    other = context.place_under_hard_constraints(request) if any(slowness(current_placement)) else current_placement
+    if isinstance(other, placements.Placement) and slowness(other) < slowness(current_placement):
+        return spread_placement.pin_pods_to_placement_nodes(context.free.topology, request, other), other
+    return request, current_placement
 
 
 PREFERENCES = (
@@ -167,6 +171,6 @@ PREFERENCES = (
     _apply_replica_preferences,
     _prefer_non_mig_gpus,
     _prefer_fast_links_to_kept_pods,
-    _prefer_separate_gpus_for_shares,
+    _prefer_separate_gpus_for_fractions,
 )
 """The strongest comes first."""

@@ -56,8 +56,8 @@ def in_scheduling_order(state: QuotaView, entries: Iterable[queues.QueueEntry]) 
 
 def merge_tenant_queues_in_order(
     state: state_views.StateView,
-    entries: Callable[[queues.TenantQueue], Iterator[queues.QueueEntry]],
-    position: Callable[[queues.QueueEntry], tuple[float, ...]] = lambda entry: (
+    entries_of_queue: Callable[[queues.TenantQueue], Iterator[queues.QueueEntry]],
+    sort_key: Callable[[queues.QueueEntry], tuple[float, ...]] = lambda entry: (
         *entry.attempt_order_key,
         entry.entry_id,
     ),
@@ -65,18 +65,19 @@ def merge_tenant_queues_in_order(
         [queues.TenantQueue, Iterator[queues.QueueEntry]], Iterator[queues.QueueEntry]
     ] = lambda _, borrowers: borrowers,
 ) -> Iterator[queues.QueueEntry]:
-    """Yield gangs as `in_scheduling_order` does, but read a tenant's borrowers only in its turn.
+    """Yield waiting gangs by priority: first those within nominal quota, then the borrowers by fair share.
 
-    It needs Tenant objects. `entries` yields the gangs of a tenant's queue that take part, sorted by `position`.
+    The order is that of `in_scheduling_order`, but a tenant's borrowers are read only when that tenant is next.
+    It needs Tenant objects. `entries_of_queue` yields the gangs of a tenant's queue that take part, sorted by `sort_key`.
     `select` may leave out borrowers, which does not change the order of the others.
     """
     for _, tenant_queues in sorted(state.queue.tenant_queues.items(), reverse=True):
         owners = set[queues.QueueEntry]()
-        for entry in _iterate_gangs_within_quota(state, tenant_queues.values(), entries, position):
+        for entry in _iterate_gangs_within_quota(state, tenant_queues.values(), entries_of_queue, sort_key):
             owners.add(entry)
             yield entry
         rest = (
-            (tenant_queue, itertools.filterfalse(owners.__contains__, entries(tenant_queue)))
+            (tenant_queue, itertools.filterfalse(owners.__contains__, entries_of_queue(tenant_queue)))
             for tenant_queue in tenant_queues.values()
         )
         borrowers = {
@@ -90,8 +91,8 @@ def merge_tenant_queues_in_order(
 def _iterate_gangs_within_quota(
     state: state_views.StateView,
     tenant_queues: Iterable[queues.TenantQueue],
-    entries: Callable[[queues.TenantQueue], Iterator[queues.QueueEntry]],
-    position: Callable[[queues.QueueEntry], tuple[float, ...]],
+    entries_of_queue: Callable[[queues.TenantQueue], Iterator[queues.QueueEntry]],
+    sort_key: Callable[[queues.QueueEntry], tuple[float, ...]],
 ) -> Iterator[queues.QueueEntry]:
     """Yield the gangs that fit in their tenant's nominal quota when their turn comes."""
     ledger, removals = state.ledger, -1
@@ -104,20 +105,23 @@ def _iterate_gangs_within_quota(
             if ledger.may_fit_in_nominal_quota(tenant_queue.tenant, tenant_queue.least_milli)
         )
         for entry in heapq.merge(
-            *((each for each in entries(tenant_queue) if each.request_group not in borrowing) for tenant_queue in able),
-            key=position,
+            *(
+                (each for each in entries_of_queue(tenant_queue) if each.request_group not in borrowing)
+                for tenant_queue in able
+            ),
+            key=sort_key,
         ):
             if not ledger.is_entitled_to_nominal_quota(entry.gang):
                 borrowing.add(entry.request_group)
-            elif position(entry) > reached:
-                reached = position(entry)
+            elif sort_key(entry) > reached:
+                reached = sort_key(entry)
                 yield entry
                 if removals != state.placed_gangs.removal_count:
                     break
 
 
 def iterate_request_group_heads(state: state_views.StateView) -> Iterator[queues.QueueEntry]:
-    """Yield gangs as `in_scheduling_order` does, but skip the rest of a request group once one of them has not started."""
+    """Yield waiting gangs in scheduling order, but skip the rest of a request group once one of them has not started."""
     heads = state.queue.heads_of_groups_that_may_fit(state.snapshot.free_gpu_count)
 
     def pop_entries(own: list[queues.GroupHead], priority: int) -> Iterator[queues.QueueEntry]:

@@ -41,13 +41,16 @@ class _SimulatedQuotas:
 
 
 def compute_queue_positions(state: state_views.StateView, now: float) -> Iterator[QueuePosition]:
-    """Return the positions, the first one first. The iterator works on copies, so another thread may read it."""
+    """Return the position of each waiting gang in the order of scheduling, the first one first.
+
+    The iterator works on copies, so another thread may read it.
+    """
     trial, entries = _SimulatedQuotas(state.ledger.copy(), max(now, state.now)), list(state.queue.entries_in_order())
     in_turn = _in_fifo_order if state.config.mode_rules.forbids_overtaking else queue_order.in_scheduling_order
     return _assign_positions(trial, in_turn(trial, entries))
 
 
-def _in_fifo_order(trial: _SimulatedQuotas, entries: list[queues.QueueEntry]) -> Iterator[queues.QueueEntry]:
+def _in_fifo_order(simulated_quotas: _SimulatedQuotas, entries: list[queues.QueueEntry]) -> Iterator[queues.QueueEntry]:
     """Yield entries in the order of mode ``fifo``.
 
     Quota is reserved for each tenant's first gang, so its later gangs wait for the next round.
@@ -56,37 +59,46 @@ def _in_fifo_order(trial: _SimulatedQuotas, entries: list[queues.QueueEntry]) ->
         tenant_queues: dict[str, deque[queues.QueueEntry]] = {}
         for entry in entries:
             tenant_queues.setdefault(entry.gang.tenant, deque()).append(entry)
-        for entry in queue_order.in_scheduling_order(trial, entries):
+        for entry in queue_order.in_scheduling_order(simulated_quotas, entries):
             if entry is tenant_queues[entry.gang.tenant][0]:
                 yield tenant_queues[entry.gang.tenant].popleft()
         deferred = {entry for tenant_queue in tenant_queues.values() for entry in tenant_queue}
         entries = [entry for entry in entries if entry in deferred]
-    yield from queue_order.in_scheduling_order(trial, entries)
+    yield from queue_order.in_scheduling_order(simulated_quotas, entries)
 
 
-def _assign_positions(trial: _SimulatedQuotas, ordered_entries: Iterator[queues.QueueEntry]) -> Iterator[QueuePosition]:
+def _assign_positions(
+    simulated_quotas: _SimulatedQuotas, ordered_entries: Iterator[queues.QueueEntry]
+) -> Iterator[QueuePosition]:
     ahead, owners, borrowers = Counter[int](), Counter[int](), Counter[tuple[int, str]]()
     for number, entry in enumerate(ordered_entries, 1):
         gang, key, priority = entry.gang, entry.key, entry.gang.priority
         higher = sum(count for other, count in ahead.items() if other > priority)
-        if queue_order.effective_queue_key(trial, gang, key) > key:
+        if queue_order.effective_queue_key(simulated_quotas, gang, key) > key:
             others = ahead[priority] - owners[priority] - borrowers[priority, gang.tenant]
             yield QueuePosition(
-                gang.name, number, True, higher, owners[priority], others if trial.ledger.tree.has_tenant_objects else 0
+                gang.name,
+                number,
+                True,
+                higher,
+                owners[priority],
+                others if simulated_quotas.ledger.tree.has_tenant_objects else 0,
             )
             borrowers[priority, gang.tenant] += 1
         else:
             yield QueuePosition(gang.name, number, False, higher, 0, 0)
             owners[priority] += 1
         ahead[priority] += 1
-        _charge_assumed_start(trial, entry)
+        _charge_assumed_start(simulated_quotas, entry)
 
 
-def _charge_assumed_start(trial: _SimulatedQuotas, entry: queues.QueueEntry) -> None:
+def _charge_assumed_start(simulated_quotas: _SimulatedQuotas, entry: queues.QueueEntry) -> None:
     """Charge a gang to the simulated ledger at its minimum size, if it is within its tenant's limits."""
-    ledger, gang = trial.ledger, entry.gang
+    ledger, gang = simulated_quotas.ledger, entry.gang
     if not ledger.quotas:
         return
     if ledger.is_within_tenant_limits(gang):
         model = ledger.highest_weight_usable_model(gang) if ledger.tree.has_tenant_objects else ""
-        ledger.record_start_or_end(quotas.smallest_startable_gang(gang), +1, trial.now, ((model, 1),) if model else ())
+        ledger.record_start_or_end(
+            quotas.smallest_startable_gang(gang), +1, simulated_quotas.now, ((model, 1),) if model else ()
+        )

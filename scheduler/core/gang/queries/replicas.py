@@ -10,46 +10,46 @@ def improve_replica_placement(
     state: state_views.StateView,
     search: searches.PlacementSearch,
     gang: gangs.Gang,
-    answer: placements.Placement,
+    placement: placements.Placement,
     place: pool_replicas.Placer,
 ) -> placements.Placement:
-    """Return a placement that meets more of a replica's or notebook's preferences than `answer`, or else `answer`."""
+    """Return a placement that meets more of a replica's or notebook's preferences than `placement`, or else `placement`."""
     replica, packs = gang.replica, _should_avoid_idle_nodes(state, gang)
 
     def packed(own: gangs.Gang) -> placements.Placement | reasons.Rejection:
         found = place(own)
         if packs and isinstance(found, placements.Placement):
-            return pool_replicas.prefer_partly_used_node(search, own, found, place)
+            return pool_replicas.place_again_on_partly_used_node(search, own, found, place)
         return found
 
     if replica and replica.service and (vacated := state.disruptions.vacated.get(replica.service)):
         away = gangs.with_excluded_domains(gang, vacated)
         if isinstance(elsewhere := place(away), placements.Placement):
-            gang, answer = away, elsewhere
-    answer = pool_replicas.prefer_partly_used_node(search, gang, answer, place) if packs else answer
+            gang, placement = away, elsewhere
+    placement = pool_replicas.place_again_on_partly_used_node(search, gang, placement, place) if packs else placement
     if (
         replica is None
         or not (replica.pool or replica.spread or replica.image_nodes)
         or is_follower_of_placed_leader(state, gang)
     ):
-        return answer
+        return placement
     past = state.past_replicas.recent_locations_of(replica, state.now) if replica.pool or replica.spread else ()
     if gang.name in state.placed_gangs:  # Its pods were recreated under the same names.
         past = (
-            *pool_replicas.locations_of_stopping_replica(
-                state.placed_gangs[gang.name], state.scoring.topology, state.now
-            ),
+            *pool_replicas.nodes_and_gpus_of_replica(state.placed_gangs[gang.name], state.scoring.topology, state.now),
             *past,
         )
     return pool_replicas.improve_replica_placement(
-        search, gang, answer, pool_replicas.ModelLocations(list_peer_replicas(state, gang), past, state.now), packed
+        search, gang, placement, pool_replicas.ModelLocations(list_peer_replicas(state, gang), past, state.now), packed
     )
 
 
 def _should_avoid_idle_nodes(state: state_views.StateView, gang: gangs.Gang) -> bool:
-    """Return whether a pod should avoid idle nodes, because it may outlast the pod mix on which the default rule relies.
+    """Return whether a long-lived pod should prefer a partly used node to an idle one.
 
-    A service does. Where nodes are guaranteed to tenants, so does what may be a notebook, which nobody can move.
+    Only the ``opportunity-cost`` rule needs this: it scores nodes by today's mix of pods, which such a pod may
+    outlast. A service does. Where nodes are guaranteed to tenants, so does what may be a notebook, which nobody
+    can move.
     """
     stays = gang.serves or (state.ledger.quotas and not (gang.movable and gang.preemptible))
     return bool(stays) and state.scoring.with_policy_of_gang(gang).policy.spec.pods.rule == "opportunity-cost"
@@ -58,11 +58,11 @@ def _should_avoid_idle_nodes(state: state_views.StateView, gang: gangs.Gang) -> 
 def score_redundancy(state: state_views.StateView, placement: placements.Placement) -> list[int]:
     """Score which failures a replica's service survives with it at `placement`. Other gangs score the same anywhere."""
     others = list_peer_replicas(state, placement.gang) if placement.gang.replica else []
-    return pool_replicas.redundancy_scores(state.scoring.topology.tree, placement, others)
+    return pool_replicas.redundancy_after_rollout_and_now(state.scoring.topology.tree, placement, others)
 
 
 def would_rollout_waste_idle_node(state: state_views.StateView, placement: placements.Placement) -> bool:
-    """Return whether a rollout would break up an idle node, or fill one while a larger gang waits."""
+    """Return whether a new replica of a rollout would use part of an idle node, or fill one while a larger gang waits."""
     gang, free = placement.gang, state.snapshot
     own = gang.replica
     if own is None or not any(free.free_mask[row] == free.topology.all_gpus[row] for row in placement.nodes):

@@ -27,16 +27,18 @@ def is_evictable_by_equal_priority(state: state_views.StateView, name: str) -> b
     )
 
 
-def survives_restart(state: state_views.StateView, name: str) -> bool:
+def is_known_to_survive_eviction(state: state_views.StateView, name: str) -> bool:
     """Return whether a gang's job is known to outlive an eviction; see `events.RestartChecked`."""
     return not state.config.awaits_pods or state.gang_history.history_of(name).restarts_on is not None
 
 
-def may_restart_now(state: state_views.StateView, placed: gang_allocations.PlacedGang) -> bool:
+def may_evict_and_restart_now(state: state_views.StateView, placed: gang_allocations.PlacedGang) -> bool:
     """Return whether a running job would outlive an eviction, and nothing protects it now."""
     name = placed.gang.name
     return (
-        placed.may_be_moved and name not in state.gang_history.violated_budget_counts and survives_restart(state, name)
+        placed.may_be_moved
+        and name not in state.gang_history.violated_budget_counts
+        and is_known_to_survive_eviction(state, name)
     )
 
 

@@ -48,7 +48,7 @@ class TrialState:
             changes_pods = self.taken or capacity.foreign.overcommitted_nodes or capacity.health.tainted_gpus
             capacity = capacity.copy() if changes_pods else replace(capacity, snapshot=capacity.snapshot.copy())
             capacity.release_grants(victim_search.grants_of_victims(self.victims))
-            capacity.take_back_freed_grants(self.taken)
+            capacity.reallocate_freed_grants(self.taken)
         return capacity
 
     def _build_placed_gangs_after_evictions(self) -> gang_allocations.PlacedGangs:

@@ -23,6 +23,10 @@ MAX_SINGLE_CHECKS = 32
 
 
 def may_preempt_unplanned_pods(state: StateView, gang: gangs.Gang) -> bool:
+    """Return whether a gang might preempt a pod that Muster did not place.
+
+    Preemption must be on, the gang must preempt, and some such pod with devices must have a low enough priority.
+    """
     return (
         state.config.preempt
         and gang.preempts
@@ -30,12 +34,13 @@ def may_preempt_unplanned_pods(state: StateView, gang: gangs.Gang) -> bool:
     )
 
 
-def find_victim_pod_priorities(
-    state: StateView, gang: gangs.Gang, evicted: Collection[snapshots.Grant] = ()
+def preemptible_foreign_pod_priorities(
+    state: StateView, gang: gangs.Gang, evicted_grants: Collection[snapshots.Grant] = ()
 ) -> dict[str, int]:
-    """Return the possible victims with their priorities, once the planned pods with the grants `evicted` are gone.
+    """Return the foreign pods that kube-scheduler could preempt for a gang, each with its priority.
 
-    Pods without devices on the same nodes are included, because the gang may need their CPUs too.
+    The pods with the grants `evicted_grants`, which Muster placed, are taken to be gone. Pods without devices on the same
+    nodes are included, because the gang may need their CPUs too.
     """
     if not may_preempt_unplanned_pods(state, gang):
         return {}
@@ -46,7 +51,9 @@ def find_victim_pod_priorities(
         find_quota_protected_pods(state, gang),
     )
     own = (node for node in sorted(nodes) if node in fleet.row and usable[fleet.row[node]])
-    return dict(each for node in own for each in _find_candidates_on_node(state, gang, node, covered, evicted))
+    return dict(
+        each for node in own for each in _preemptible_foreign_pods_on_node(state, gang, node, covered, evicted_grants)
+    )
 
 
 def find_victim_pods_outside_gangs(state: StateView, gang: gangs.Gang) -> set[str]:
@@ -54,7 +61,7 @@ def find_victim_pods_outside_gangs(state: StateView, gang: gangs.Gang) -> set[st
 
     A reservation can count on their devices.
     """
-    able = set(find_victim_pod_priorities(state, gang))
+    able = set(preemptible_foreign_pod_priorities(state, gang))
     return able and able - state.gang_history.all_untracked_pods_and_claims()
 
 
@@ -72,8 +79,12 @@ def find_quota_protected_pods(state: StateView, gang: gangs.Gang) -> set[str]:
     }
 
 
-def _find_candidates_on_node(
-    state: StateView, gang: gangs.Gang, node: str, covered: Set[str], evicted: Collection[snapshots.Grant]
+def _preemptible_foreign_pods_on_node(
+    state: StateView,
+    gang: gangs.Gang,
+    node: str,
+    quota_protected_pods: Set[str],
+    evicted_grants: Collection[snapshots.Grant],
 ) -> Iterator[tuple[str, int]]:
     """Yield the pods on a node that kube-scheduler would preempt for a gang and not put back, each with its priority."""
     foreign, row = state.foreign, state.scoring.topology.row[node]
@@ -81,7 +92,7 @@ def _find_candidates_on_node(
         each.gang.kube_scheduler_priority
         for each in state.placed_gangs.on_node(row)
         if each.gang.name != gang.name
-        and any(grant.node == row and grant not in evicted for grant in each.placement.grants)
+        and any(grant.node == row and grant not in evicted_grants for grant in each.placement.grants)
     ]
     able: list[tuple[str, foreign_pods.PreemptionRank, int]] = []
     for holder, pod in foreign.running_pods_on(node):
@@ -90,7 +101,7 @@ def _find_candidates_on_node(
         if own is None:
             if pod.wanted.mask or pod.wanted.accelerators:
                 return  # It is stuck, or belongs to a gang that is not adopted yet.
-        elif holder in covered or foreign.members.get(holder, "") in state.placed_gangs:
+        elif holder in quota_protected_pods or foreign.members.get(holder, "") in state.placed_gangs:
             staying.append(own.priority)
         elif own.priority < gang.kube_preemption_priority_threshold:
             able.append((holder, own, pod.wanted.mask.bit_count()))
@@ -106,23 +117,23 @@ def _min_gpus_per_pod(gang: gangs.Gang) -> int:
     return min(pod.gpus for role in gang.roles for pod in (role.request, *role.request.alternatives))
 
 
-def find_fewest_victim_pods(
-    state: StateView, gang: gangs.Gang, attempt: Callable[[StateView], object], below_priority: float = math.inf
+def find_fewest_foreign_victims(
+    state: StateView, gang: gangs.Gang, place_in_state: Callable[[StateView], object], below_priority: float = math.inf
 ) -> frozenset[str]:
-    """Return as few pods of as low a priority as possible over which a gang fits, and the terminating pods.
+    """Return the fewest foreign pods, of the lowest priorities, whose removal lets a gang fit, plus terminating pods.
 
-    `attempt` places it in a simulated state. The result is empty if victims under `below_priority` do not help, or are
-    not needed.
+    `place_in_state` places it in a simulated state. The result is empty if victims under `below_priority` do not help,
+    or are not needed.
     """
     foreign = state.foreign
     able = {
         holder: priority
-        for holder, priority in find_victim_pod_priorities(state, gang).items()
+        for holder, priority in preemptible_foreign_pod_priorities(state, gang).items()
         if priority < below_priority
     }
 
     def place_without(removed_pods: Iterable[str], pods: int) -> placements.Placement | None:
-        answer = attempt(
+        answer = place_in_state(
             TrialState(state, removed_pods=frozenset({*removed_pods, *foreign.terminating})).simulated_state
         )
         return answer if isinstance(answer, placements.Placement) and len(answer.grants) >= pods else None
@@ -188,7 +199,7 @@ def find_victims_on_overcommitted_nodes(state: StateView, gang: gangs.Gang, node
     """Return the possible victims on those nodes of a placed gang where kube-scheduler has to preempt for it."""
     full = set(filter(state.foreign.are_devices_overcommitted, nodes))
     return (
-        {holder for holder in find_victim_pod_priorities(state, gang) if state.foreign.node_of(holder) in full}
+        {holder for holder in preemptible_foreign_pod_priorities(state, gang) if state.foreign.node_of(holder) in full}
         if full
         else set()
     )

@@ -31,50 +31,52 @@ def get_gang_grants(state: state_views.StateView, name: str) -> Sequence[snapsho
     return state.foreign.grants_charged_to(state.gang_history.untracked_gang_pods_and_claims(name))
 
 
-def get_gang_gpu_milli(state: state_views.StateView, name: str) -> int:
+def gang_quota_cost_milli(state: state_views.StateView, name: str) -> int:
     gang = find_gang_by_name(state, name)
     return quotas.gang_cost_milli(gang) if gang else 0
 
 
 def match_replacements_to_ended_replicas(
-    state: state_views.StateView, new: Sequence[gangs.Gang], ended: Sequence[str]
+    state: state_views.StateView, new_replicas: Sequence[gangs.Gang], ended_names: Sequence[str]
 ) -> ReplacementMatch:
-    """Return how many `new` gangs fit without the `ended` replicas, and which of those they need, earliest first."""
-    found = _place_replacements(state, new, ended)
+    """Return how many `new_replicas` gangs fit without the `ended_names` replicas, and which of those they need, earliest first."""
+    found = _place_replacements(state, new_replicas, ended_names)
     lacking: Counter[int] = Counter()
     for grant in (grant for each in found for grant in each.grants):
         lacking[grant.node] += grant.gpu_milli
     needed = []
-    for name in ended:
+    for name in ended_names:
         if any(lacking[grant.node] > 0 for grant in get_gang_grants(state, name)):
             needed.append(name)
             for grant in get_gang_grants(state, name):
                 lacking[grant.node] -= grant.gpu_milli
-    quota = sum(map(quotas.gang_cost_milli, new[: len(found)])) - sum(
-        get_gang_gpu_milli(state, name) for name in needed
+    quota = sum(map(quotas.gang_cost_milli, new_replicas[: len(found)])) - sum(
+        gang_quota_cost_milli(state, name) for name in needed
     )
-    for name in ended:
+    for name in ended_names:
         if quota > 0 and name not in needed:
             needed.append(name)
-            quota -= get_gang_gpu_milli(state, name)
-    if len(needed) < len(ended) and len(_place_replacements(state, new, needed)) < len(found):
-        needed = list(ended)  # The others have CPUs or memory that are needed too.
+            quota -= gang_quota_cost_milli(state, name)
+    if len(needed) < len(ended_names) and len(_place_replacements(state, new_replicas, needed)) < len(found):
+        needed = list(ended_names)  # The others have CPUs or memory that are needed too.
     return ReplacementMatch(len(found), needed)
 
 
 def _place_replacements(
-    state: state_views.StateView, new: Sequence[gangs.Gang], ended: Sequence[str]
+    state: state_views.StateView, new_replicas: Sequence[gangs.Gang], ended_names: Sequence[str]
 ) -> list[placements.Placement]:
-    """Place gangs one after the other until one does not fit, on the nodes of `ended` if possible."""
-    holders = {holder for name in ended for holder in state.gang_history.untracked_gang_pods_and_claims(name)}
-    ended_grants = [grant for name in ended if name in state.placed_gangs for grant in get_gang_grants(state, name)]
-    free = state.capacity.free_capacity_without_pods(new[0], holders, ended_grants).copy()
+    """Place gangs one after the other until one does not fit, on the nodes of `ended_names` if possible."""
+    holders = {holder for name in ended_names for holder in state.gang_history.untracked_gang_pods_and_claims(name)}
+    ended_grants = [
+        grant for name in ended_names if name in state.placed_gangs for grant in get_gang_grants(state, name)
+    ]
+    free = state.capacity.free_capacity_without_pods(new_replicas[0], holders, ended_grants).copy()
     elsewhere = set(free.topology.row).difference(
         state.capacity.node_names_of([*ended_grants, *state.foreign.grants_charged_to(holders)])
     )
-    staying = [each for each in state.placed_gangs if each.gang.name not in ended]
+    staying = [each for each in state.placed_gangs if each.gang.name not in ended_names]
     found = []
-    for gang in (blocking_gangs.drop_exclusions_caused_by(each, ended) for each in new):
+    for gang in (blocking_gangs.drop_exclusions_caused_by(each, ended_names) for each in new_replicas):
         answer = separate_roles.place_under_all_hard_rules(
             state.placement_search_inputs.with_snapshot(free), gangs.with_excluded_domains(gang, elsewhere), staying
         )

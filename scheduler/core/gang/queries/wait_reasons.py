@@ -29,16 +29,16 @@ def find_basic_reason(
 
 
 def add_gang_specific_causes(
-    state: state_views.StateView, entry: queues.QueueEntry, refused: reasons.Rejection
+    state: state_views.StateView, entry: queues.QueueEntry, rejection: reasons.Rejection
 ) -> reasons.Rejection:
     """Adapt a rejection that identical gangs share to one gang, adding its name and the reservations that affect it."""
-    if refused.reason is reasons.Reason.QUOTA and entry.gang.name in state.reservations.with_purpose(Purpose.QUOTA):
-        refused = refused.with_causes_appended(causes.QUOTA_RESERVED)
+    if rejection.reason is reasons.Reason.QUOTA and entry.gang.name in state.reservations.with_purpose(Purpose.QUOTA):
+        rejection = rejection.with_causes_appended(causes.QUOTA_RESERVED)
     if entry.gang.name in state.notices.postponed:
-        refused = refused.with_causes_appended(causes.NOTICE_GIVEN)
-    refused = with_partial_search_flag(entry.gang, refused)
-    if refused.reason not in (reasons.Reason.QUOTA, reasons.Reason.QUEUED):
-        refused = refused.with_causes_appended(
+        rejection = rejection.with_causes_appended(causes.NOTICE_GIVEN)
+    rejection = with_partial_search_flag(entry.gang, rejection)
+    if rejection.reason not in (reasons.Reason.QUOTA, reasons.Reason.QUEUED):
+        rejection = rejection.with_causes_appended(
             *advance_reservation_causes(state, entry.gang), *withheld_gpu_causes(state, entry.gang, entry.key)
         )
     own = (
@@ -47,7 +47,8 @@ def add_gang_specific_causes(
         else None
     )
     return replace(
-        refused.with_causes_appended(own.nodes_reserved_cause) if own and own.nodes else refused, gang=entry.gang.name
+        rejection.with_causes_appended(own.nodes_reserved_cause) if own and own.nodes else rejection,
+        gang=entry.gang.name,
     )
 
 
@@ -123,20 +124,20 @@ def _get_or_recompute_rejection(
 
 
 def _recompute_rejection(
-    state: state_views.StateView, entry: queues.QueueEntry, before: reasons.Rejection
+    state: state_views.StateView, entry: queues.QueueEntry, previous_rejection: reasons.Rejection
 ) -> reasons.Rejection | None:
     """Try again to place a gang that was rejected before; return the current rejection, or None if it would fit."""
     answer = placing.place_demand(state, demands.build_for_waiting_gang(entry))
     if isinstance(answer, reasons.Rejection):
         return answer
     # It fits now, so it only waits for its turn or for a faster placement.
-    return before if before.reason is reasons.Reason.SLOW else None
+    return previous_rejection if previous_rejection.reason is reasons.Reason.SLOW else None
 
 
-def with_partial_search_flag(gang: gangs.Gang, refused: reasons.Rejection) -> reasons.Rejection:
+def with_partial_search_flag(gang: gangs.Gang, rejection: reasons.Rejection) -> reasons.Rejection:
     """Flag a rejection as `confined` if only the gang's assigned domains were searched, not the whole cluster."""
     assigned = gang.within or any(role.places for role in gang.roles)
-    return replace(refused, confined=True) if assigned and refused.nearest else refused
+    return replace(rejection, confined=True) if assigned and rejection.nearest else rejection
 
 
 def _build_behind_head_rejection(entry: queues.QueueEntry, head: queues.QueueEntry | None) -> reasons.Rejection:

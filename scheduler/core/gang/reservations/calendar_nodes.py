@@ -53,55 +53,57 @@ class NodeChoiceInputs:
 
 
 def choose_nodes_to_book(
-    wanted: AdvanceReservation, snapshot: snapshots.Snapshot, given: NodeChoiceInputs
+    reservation: AdvanceReservation, snapshot: snapshots.Snapshot, inputs: NodeChoiceInputs
 ) -> tuple[str, ...] | Cause:
     """Choose the nodes of an advance reservation; return their sorted names, or the cause why it cannot be booked."""
     fleet = snapshot.topology
-    found = {name: _find_domains_by_name(name, fleet) for name in wanted.domains}
+    found = {name: _find_domains_by_name(name, fleet) for name in reservation.domains}
     for name, paths in found.items():
         if len(paths) > 1:
             return Cause.from_facts("DomainAmbiguous", domain=name, paths=paths)
-        if not paths and name not in given.own:
+        if not paths and name not in inputs.own:
             return Cause.from_facts("DomainNotFound", domain=name)
-    if wanted.level and fleet.tree.level_index(wanted.level) is None:
-        return Cause.from_facts("LevelNotFound", level=wanted.level, levels=fleet.tree.levels[1:])
-    gpus = _gpu_counts_of_selected_nodes(wanted, fleet, [path for paths in found.values() for path in paths])
+    if reservation.level and fleet.tree.level_index(reservation.level) is None:
+        return Cause.from_facts("LevelNotFound", level=reservation.level, levels=fleet.tree.levels[1:])
+    gpus = _gpu_counts_of_selected_nodes(reservation, fleet, [path for paths in found.values() for path in paths])
     if not gpus:
         return Cause("NoMatchingNodes")
-    free = {row: count for row, count in gpus.items() if fleet.nodes[row].name not in given.taken}
-    others = tuple(sorted({given.taken[fleet.nodes[row].name] for row in gpus.keys() - free.keys()}))
-    if not wanted.gpus:
+    free = {row: count for row, count in gpus.items() if fleet.nodes[row].name not in inputs.taken}
+    others = tuple(sorted({inputs.taken[fleet.nodes[row].name] for row in gpus.keys() - free.keys()}))
+    if not reservation.gpus:
         return Cause.from_facts("Overlap", reservations=others) if others else _sorted_node_names(fleet, list(gpus))
 
     def is_usable(row: int) -> bool:
-        if fleet.nodes[row].name in given.own:
-            return bool(snapshot.up[row]) or not wanted.tenant  # Maintenance cordons and reboots its own nodes.
-        return bool(snapshot.up[row]) and not (given.started and row in given.busy)
+        if fleet.nodes[row].name in inputs.own:
+            return bool(snapshot.up[row]) or not reservation.tenant  # Maintenance cordons and reboots its own nodes.
+        return bool(snapshot.up[row]) and not (inputs.started and row in inputs.busy)
 
-    domains = _group_nodes_by_domain(wanted, fleet, {row: count for row, count in free.items() if is_usable(row)})
-    if given.started and (
-        used := [rows for rows in domains if not given.own.isdisjoint(_sorted_node_names(fleet, rows))]
+    domains = _group_nodes_by_domain(reservation, fleet, {row: count for row, count in free.items() if is_usable(row)})
+    if inputs.started and (
+        used := [rows for rows in domains if not inputs.own.isdisjoint(_sorted_node_names(fleet, rows))]
     ):
         domains = used
 
     def cost(row: int) -> tuple[int, ...]:
-        return (*IDLE, 0) if fleet.nodes[row].name in given.own else (*given.busy.get(row, IDLE), 1)
+        return (*IDLE, 0) if fleet.nodes[row].name in inputs.own else (*inputs.busy.get(row, IDLE), 1)
 
     def count_gpus(rows: list[int]) -> int:
         return sum(gpus[row] for row in rows)
 
     choices = []
-    for rows in (rows for rows in domains if count_gpus(rows) >= wanted.gpus):
+    for rows in (rows for rows in domains if count_gpus(rows) >= reservation.gpus):
         ranked = sorted(rows, key=cost)
-        chosen = ranked[: int(np.searchsorted(np.cumsum([gpus[row] for row in ranked]), wanted.gpus)) + 1]
+        chosen = ranked[: int(np.searchsorted(np.cumsum([gpus[row] for row in ranked]), reservation.gpus)) + 1]
         costs = [sum(each) for each in zip(*map(cost, chosen), strict=True)]
         choices.append((costs, count_gpus(rows), chosen))  # At equal cost, the smallest domain wins.
     if choices:
         return _sorted_node_names(fleet, min(choices)[-1])
     most = max(map(count_gpus, domains), default=0)
-    if given.started:
-        return Cause.from_facts("NoIdleNodes", wanted=wanted.gpus, available=most)
-    return Cause.from_facts("TooFewGPUs", wanted=wanted.gpus, available=most, level=wanted.level, reservations=others)
+    if inputs.started:
+        return Cause.from_facts("NoIdleNodes", wanted=reservation.gpus, available=most)
+    return Cause.from_facts(
+        "TooFewGPUs", wanted=reservation.gpus, available=most, level=reservation.level, reservations=others
+    )
 
 
 def _find_domains_by_name(name: str, fleet: topologies.Topology) -> tuple[str, ...]:
@@ -111,37 +113,37 @@ def _find_domains_by_name(name: str, fleet: topologies.Topology) -> tuple[str, .
 
 
 def _gpu_counts_of_selected_nodes(
-    wanted: AdvanceReservation, fleet: topologies.Topology, domains: list[str]
+    reservation: AdvanceReservation, fleet: topologies.Topology, domains: list[str]
 ) -> dict[int, int]:
     """Map the index of each node that a reservation selects to its number of GPUs of the requested model."""
-    mask = node_masks.find_eligible_nodes(fleet, node_constraints.NodeConstraints(wanted.selector)).selected
-    if wanted.domains:
+    mask = node_masks.find_eligible_nodes(fleet, node_constraints.NodeConstraints(reservation.selector)).selected
+    if reservation.domains:
         inside = np.zeros_like(mask)
         for rows in filter(None, (node_masks.node_rows_of_domain(fleet, name) for name in domains)):
             inside[rows] = True
         mask &= inside
     product = (
-        cluster_models.count_cluster_gpu_models(fleet).find_model_by_name(wanted.gpu_model)
-        if wanted.gpu_model
+        cluster_models.count_cluster_gpu_models(fleet).find_model_by_name(reservation.gpu_model)
+        if reservation.gpu_model
         else None
     )
     by_shape = [
         sum(
             cluster_models.strip_resource_prefix(gpu.model.name) == product
-            or gpu_models.name_contains_all_words(gpu.model.name, wanted.gpu_model)
+            or gpu_models.name_contains_all_words(gpu.model.name, reservation.gpu_model)
             for gpu in shape.machine.gpus
         )
         for shape in fleet.shapes
     ]
     gpus = {row: by_shape[fleet.shape[row]] for row in np.flatnonzero(mask).tolist()}
-    return {row: count for row, count in gpus.items() if count or not (wanted.gpus or wanted.gpu_model)}
+    return {row: count for row, count in gpus.items() if count or not (reservation.gpus or reservation.gpu_model)}
 
 
 def _group_nodes_by_domain(
-    wanted: AdvanceReservation, fleet: topologies.Topology, rows: Mapping[int, int]
+    reservation: AdvanceReservation, fleet: topologies.Topology, rows: Mapping[int, int]
 ) -> list[list[int]]:
     """Group some nodes by the domains of the reservation's level."""
-    above = fleet.tree.ancestor[fleet.tree.level_index(wanted.level) or 0]
+    above = fleet.tree.ancestor[fleet.tree.level_index(reservation.level) or 0]
     domains: dict[int, list[int]] = {}
     for row in rows:
         if above[row] >= 0:

@@ -23,16 +23,16 @@ EVENTS_THAT_MAY_ALLOW_EVICTIONS = events.Adopted | events.GangChanged | events.G
 
 
 def replace_advance_reservations(
-    state: machine_state.MachineState, wanted: tuple[AdvanceReservation, ...], epoch_s: float
+    state: machine_state.MachineState, new_reservations: tuple[AdvanceReservation, ...], epoch_s: float
 ) -> None:
-    """Replace the calendar's advance reservations with `wanted` and book them, starting from their existing bookings.
+    """Replace the calendar's advance reservations with `new_reservations` and book them, starting from their existing bookings.
 
     `epoch_s` is the Unix time at which the scheduler's own clock reads 0.
     """
     before = state.calendar.entries
     entries = {
         each.name: CalendarEntry(each, before[each.name].booking if each.name in before else each.recorded)
-        for each in wanted
+        for each in new_reservations
     }
     state.calendar = reserved_capacity.Calendar(entries, epoch_s)
     rebook_all_reservations(state, restored=entries.keys() - before.keys())
@@ -58,11 +58,14 @@ def rebook_all_reservations(state: machine_state.MachineState, restored: Collect
     state.queue.reset_after_advance_reservation_change(bool(state.reservations.with_purpose(Purpose.CALENDAR)))
 
 
-def dry_run_booking(state: state_views.StateView, wanted: AdvanceReservation, epoch_s: float) -> CalendarEntry:
+def dry_run_booking(state: state_views.StateView, reservation: AdvanceReservation, epoch_s: float) -> CalendarEntry:
     """Dry-run the booking of a new or edited advance reservation, and return the resulting calendar entry."""
-    before = state.calendar.entries.get(wanted.name)
-    entries = {**state.calendar.entries, wanted.name: CalendarEntry(wanted, before.booking if before else None)}
-    return _plan_booking_and_relocations(state, entries, wanted.name, epoch_s)[wanted.name]
+    before = state.calendar.entries.get(reservation.name)
+    entries = {
+        **state.calendar.entries,
+        reservation.name: CalendarEntry(reservation, before.booking if before else None),
+    }
+    return _plan_booking_and_relocations(state, entries, reservation.name, epoch_s)[reservation.name]
 
 
 def _plan_booking_and_relocations(
@@ -70,7 +73,7 @@ def _plan_booking_and_relocations(
     entries: Mapping[str, CalendarEntry],
     name: str,
     epoch_s: float,
-    restored: Collection[str] = (),
+    restored_by_new_leader: Collection[str] = (),
 ) -> dict[str, CalendarEntry]:
     """Book the advance reservation `name`, and return all calendar entries that change.
 
@@ -79,7 +82,7 @@ def _plan_booking_and_relocations(
 
     def book(own: str, beside: Mapping[str, CalendarEntry]) -> CalendarEntry:
         others = [each for other, each in beside.items() if other != own]
-        return _build_booked_entry(state, entries[own], others, epoch_s, restored=own in restored)
+        return _build_booked_entry(state, entries[own], others, epoch_s, restored=own in restored_by_new_leader)
 
     entry = book(name, entries)
     if entry.refusal is None or entry.wanted.tenant:
@@ -138,25 +141,27 @@ def _build_booked_entry(
     return CalendarEntry(wanted, Booking(wanted.start, wanted.end, wanted.tenant, nodes))
 
 
-def _do_reservations_conflict(wanted: AdvanceReservation, other: Booking, today: float) -> bool:
+def _do_reservations_conflict(reservation: AdvanceReservation, other: Booking, now_unix_s: float) -> bool:
     """Return whether two reservations overlap in the future and cannot share nodes. Two maintenance windows can."""
-    return bool(wanted.tenant or other.tenant) and max(wanted.start, other.start, today) < min(wanted.end, other.end)
+    return bool(reservation.tenant or other.tenant) and max(reservation.start, other.start, now_unix_s) < min(
+        reservation.end, other.end
+    )
 
 
 def _occupants_at_reservation_start(
-    state: state_views.StateView, wanted: AdvanceReservation, epoch_s: float, rows: Iterable[int]
+    state: state_views.StateView, reservation: AdvanceReservation, epoch_s: float, rows: Iterable[int]
 ) -> dict[int, Occupants]:
     """Return what other tenants will still run on each of the nodes `rows` when an advance reservation starts.
 
     Nodes that will be idle are left out.
     """
-    start, busy, running = wanted.start - epoch_s, {}, state.foreign.running_gpu_users()
+    start, busy, running = reservation.start - epoch_s, {}, state.foreign.running_gpu_users()
     for row in rows:
         node = state.scoring.topology.nodes[row].name
         others = (
             each
             for each in state.placed_gangs.on_node(row)
-            if wanted.tenant not in state.tenant_and_ancestors(each.gang.tenant)
+            if reservation.tenant not in state.tenant_and_ancestors(each.gang.tenant)
         )
         victims = [each for each in others if not _is_expected_to_end_by(state, each, start, state.now)]
         if victims or state.foreign.occupied_gpu_mask(node, in_use=True):
@@ -212,7 +217,7 @@ def _build_reservation_from_booking(
     return Reservation(Purpose.CALENDAR, owner, key, nodes, needed_at=start, until=end, drain_s=entry.wanted.drain_s)
 
 
-def other_tenants_gangs_on_nodes(
+def other_tenants_gangs_on_booked_nodes(
     state: state_views.StateView, reserved: Reservation
 ) -> Iterator[gang_allocations.PlacedGang]:
     """Yield the gangs that run on a reservation's nodes but do not belong to its tenant, oldest first."""
@@ -239,7 +244,7 @@ def unevictable_gangs_with_reasons(
     state: state_views.StateView, reserved: Reservation, now: float
 ) -> Iterator[tuple[str, str]]:
     """Yield each unevictable gang on a reservation's nodes, now or at its start, by name and with a code for the reason."""
-    for placed in other_tenants_gangs_on_nodes(state, reserved):
+    for placed in other_tenants_gangs_on_booked_nodes(state, reserved):
         why = reason_gang_cannot_be_evicted(state, placed)
         protected_until = placed.started_at + gang_times.effective_time_limits(state, placed.gang).min_runtime_s
         lasts = protected_until > reserved.needed_at and not _is_expected_to_end_by(
@@ -264,7 +269,7 @@ def _evict_from_active_reservations(state: machine_state.MachineState, now: floa
     """Evict unprotected gangs of other tenants from active advance reservations; return whether any were evicted."""
     booked, evicted = state.reservations.with_purpose(Purpose.CALENDAR).values(), False
     for reserved in (each for each in booked if each.needed_at <= now):
-        for placed in other_tenants_gangs_on_nodes(state, reserved):
+        for placed in other_tenants_gangs_on_booked_nodes(state, reserved):
             if not reason_gang_cannot_be_evicted(state, placed):
                 by = effects.Claimant("", reserved.owner.tenant) if reserved.owner.tenant else None
                 state.evict_and_requeue(placed, effects.Eviction.RESERVED, now, detail=reserved.owner.name, by=by)
@@ -295,8 +300,10 @@ def free_gpus_before_event(state: state_views.StateView) -> float:
     return state.snapshot.free_gpu_count if state.calendar.entries else math.inf
 
 
-def update_bookings_after_event(state: machine_state.MachineState, event: events.Event, free_gpus: float) -> None:
-    """Update the advance reservations after an event. `free_gpus` is the result of `free_gpus_before_event`.
+def update_bookings_after_event(
+    state: machine_state.MachineState, event: events.Event, free_gpus_before: float
+) -> None:
+    """Update the advance reservations after an event. `free_gpus_before` is the result of `free_gpus_before_event`.
 
     This runs before the scheduling pass, so that reservations get newly idle nodes before any gang does.
     """
@@ -305,7 +312,7 @@ def update_bookings_after_event(state: machine_state.MachineState, event: events
     if isinstance(event, EVENTS_THAT_MAY_ALLOW_EVICTIONS):
         _schedule_eviction_check(state)
     short = (each.refusal and each.refusal.reason == "NoIdleNodes" for each in state.calendar.entries.values())
-    if state.snapshot.free_gpu_count > free_gpus and any(short):
+    if state.snapshot.free_gpu_count > free_gpus_before and any(short):
         rebook_all_reservations(state)
     # A booking can begin before its tick arrives, and new quotas come with a new ledger.
     if state.calendar.check_at <= state.now or isinstance(event, events.QuotasChanged | events.TenantsChanged):

@@ -106,7 +106,7 @@ class EndlessGangs:
             return ()
         known = entry.request_group.cached_blockers
         if known is None or known.staying != staying or known.until <= self.state.now:
-            found = self._gangs_using_needed_quota(entry.gang, staying) or self._gangs_using_needed_nodes(
+            found = self._endless_gangs_blocking_quota(entry.gang, staying) or self._endless_gangs_blocking_nodes(
                 entry.gang, staying
             )
             known = queues.CachedBlockers(staying, tuple(sorted(found)), self.state.now + CACHE_TTL_S)
@@ -167,6 +167,10 @@ class EndlessGangs:
         return replace(state.build_eviction_context(state.now), placed_gangs=placed_gangs, ledger=ledger, hidden=hidden)
 
     def _is_endless(self, gang: gangs.Gang, started_at: float) -> bool:
+        """Return whether a gang has no time limit and has run so long that it is not expected to end.
+
+        If `until` is set, return instead whether the gang is expected to still run then.
+        """
         state = self.state
         if self.until < math.inf:
             return (
@@ -204,16 +208,16 @@ class EndlessGangs:
         ).iterate_preemptible_gangs()
         yield from (each.gang.name for each, right in later if right.ground in grounds and not right.keeps)
 
-    def _gangs_using_needed_quota(self, gang: gangs.Gang, staying: frozenset[str]) -> list[str]:
-        """Return those of the `staying` gangs that must end before quota allows `gang`, those of its own tenant first."""
+    def _endless_gangs_blocking_quota(self, gang: gangs.Gang, endless_names: frozenset[str]) -> list[str]:
+        """Return those of the `endless_names` gangs that must end before quota allows `gang`, those of its own tenant first."""
         ledger = self.state.ledger
         if ledger.has_quota_for(gang):
             return []
         trial, found = ledger.what_if_copy(), list[str]()
         for other in sorted(
-            self._gangs_charged_to_quota(), key=lambda each: (each.name in staying, each.tenant != gang.tenant)
+            self._gangs_charged_to_quota(), key=lambda each: (each.name in endless_names, each.tenant != gang.tenant)
         ):
-            if other.name in staying:
+            if other.name in endless_names:
                 if trial.has_quota_for(gang):
                     break
                 found.append(other.name)
@@ -224,17 +228,17 @@ class EndlessGangs:
         yield from (each.gang_with_allocated_pods_only() for each in self.state.placed_gangs)
         yield from (each.gang for each in self.state.gang_history.untracked_gangs.values())
 
-    def _gangs_using_needed_nodes(self, gang: gangs.Gang, staying: frozenset[str]) -> list[str]:
-        """Return those of the `staying` gangs that must end before `gang` fits, preferring nodes with few of them."""
+    def _endless_gangs_blocking_nodes(self, gang: gangs.Gang, endless_names: frozenset[str]) -> list[str]:
+        """Return those of the `endless_names` gangs that must end before `gang` fits, preferring nodes with few of them."""
         state = self.state
         own = {
             other.name: grants
             for other, grants in node_choice.running_gangs_with_grants(state)
-            if other.name in staying
+            if other.name in endless_names
         }
         own |= {
             name: (grant,)
-            for name in sorted(staying & self._unmanaged_gpu_pods)
+            for name in sorted(endless_names & self._unmanaged_gpu_pods)
             if (grant := state.foreign.grant_charged_to(name))
         }
         victims = unplanned_victims.find_victim_pods_outside_gangs(state, gang)
@@ -245,7 +249,7 @@ class EndlessGangs:
             gang = followed_gangs.add_all_future_followers(gang, state.scoring.topology)
         # The gangs are made to end one in each second, so the time of the start counts those that had to.
         ends = [(turn, own[name]) for turn, name in enumerate(order, 1)]
-        free = node_choice.free_capacity_after_gangs_end(state, gang, staying, victims)
+        free = node_choice.free_capacity_after_gangs_end(state, gang, endless_names, victims)
         nodes, ended_count = node_choice.find_nodes_with_earliest_start(
             state.placement_search_inputs.with_snapshot(free), gang, ends, 0
         )

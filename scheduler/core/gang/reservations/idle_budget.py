@@ -19,9 +19,10 @@ from scheduler.core.model import gangs
 
 
 def does_idle_time_count_against_budget(state: state_views.StateView, gang: gangs.Gang) -> bool:
-    """Return whether the GPU time that a gang's reservation leaves idle counts as debt, which postpones later ones.
+    """Return whether the GPU time that a gang's reservation leaves idle postpones later reservations.
 
-    It does not for a gang whose order is set by Kueue, because that order holds at any cost.
+    It does only in the queue modes that order by deadline, and not for a gang whose order is set by Kueue, because
+    that order holds at any cost.
     """
     return state.config.mode_rules.by_deadline and not gang.keeps_order
 
@@ -50,15 +51,15 @@ def reserves_against_equal_priority(state: state_views.StateView, entry: queues.
 
 
 def track_idle_and_get_backfill_deadline(
-    state: machine_state.MachineState, entry: queues.QueueEntry, nodes: frozenset[str], start: float
+    state: machine_state.MachineState, entry: queues.QueueEntry, nodes: frozenset[str], expected_start_time: float
 ) -> float:
-    """Start or continue counting the idle GPU time of the `nodes` reserved for a gang that is expected at time `start`.
+    """Start or continue counting the idle GPU time of the `nodes` reserved for a gang that is expected at time `expected_start_time`.
 
     Returns the time by which backfilled jobs on those nodes must finish.
     """
     gpus = state.usable_nodes_in_empty_cluster(entry.gang).gpus
     return _store_and_get_backfill_deadline(
-        state, drain_debts.Drain(entry.submission_number, tuple(nodes), gpus, start, 0.0, state.now)
+        state, drain_debts.Drain(entry.submission_number, tuple(nodes), gpus, expected_start_time, 0.0, state.now)
     )
 
 
@@ -80,26 +81,27 @@ def track_idle_time_of_reserved_quota(state: machine_state.MachineState, entry: 
     )
 
 
-def _store_and_get_backfill_deadline(state: machine_state.MachineState, drain: drain_debts.Drain) -> float:
+def _store_and_get_backfill_deadline(state: machine_state.MachineState, idle_time_record: drain_debts.Drain) -> float:
     """Store the idle-time record of a reservation, and return the time by which backfilled jobs must finish."""
     percent = state.config.reservation_idle_percent
-    if not state.reservation_debts.has_active_reservation(*drain.key):
+    if not state.reservation_debts.has_active_reservation(*idle_time_record.key):
         state.reservation_debts.drop_records_within_idle_budget(
             {each.submission_number for each in state.queue.waiting.values()}, percent, state.now
         )
-    return state.reservation_debts.reserve_and_get_backfill_deadline(drain, percent)
+    return state.reservation_debts.reserve_and_get_backfill_deadline(idle_time_record, percent)
 
 
 def record_overtaking_and_check_repeat(
     state: machine_state.MachineState,
     entry: queues.QueueEntry,
-    holders: Iterable[gang_allocations.PlacedGang],
+    gangs_using_reservation: Iterable[gang_allocations.PlacedGang],
     needed_at: float,
 ) -> bool:
-    """Record it if only jobs that overtook a gang use its reserved capacity; return whether that has recurred.
+    """Record it if only jobs that overtook a gang use its reserved capacity; return whether that happened before too.
 
-    Such jobs have a higher priority, or a nominal quota while the gang has to borrow. One urgent job is worth waiting
-    for. A series of them may never end, so the caller then ends the reservation, and its debt has to be paid.
+    Such jobs have a higher priority, or a nominal quota while the gang has to borrow. One urgent job is worth
+    waiting for. A series of them may never end, so the caller then ends the reservation. The GPU time that it has
+    left idle then postpones the next one.
     """
     ledger, gang, since = state.ledger, entry.gang, max(needed_at, entry.outranked_at)
     if state.now <= since:
@@ -114,7 +116,9 @@ def record_overtaking_and_check_repeat(
         )
         return other.priority > gang.priority or any(ledger.tree[name].quota_limit().nominal for name in theirs)
 
-    overtook = (each.started_at > since and outranks(each.gang) for each in holders if not each.gang.serves)
+    overtook = (
+        each.started_at > since and outranks(each.gang) for each in gangs_using_reservation if not each.gang.serves
+    )
     if not (next(overtook, False) and all(overtook)):
         return False
     before, entry.outranked_at = entry.outranked_at, state.now
@@ -149,7 +153,7 @@ def idle_time_records_as_of(state: state_views.StateView, now: float) -> tuple[d
     )
 
 
-def outstanding_idle_gpu_seconds(state: state_views.StateView, now: float) -> float:
+def idle_gpu_seconds_over_budget(state: state_views.StateView, now: float) -> float:
     """Return the GPU-seconds that reservations have left idle, and that the idle budget has not yet made up for."""
     return sum(
         each.with_idle_gpu_time_added(0, state.config.reservation_idle_percent, now).debt_gpu_s
@@ -158,7 +162,7 @@ def outstanding_idle_gpu_seconds(state: state_views.StateView, now: float) -> fl
 
 
 def idle_gpus_by_reservation(state: state_views.StateView) -> dict[drain_debts.Key, int]:
-    """Return the number of idle GPUs of each reservation whose idle time currently counts as debt."""
+    """Return the number of idle GPUs of each reservation whose idle time currently counts against the idle budget."""
     free, found = state.snapshot, {}
     for reserved in state.reservations.of_starving_gangs:
         if state.reservation_debts.has_active_reservation(number := reserved.submission_number):

@@ -20,18 +20,20 @@ LEADER_S = 600.0
 def find_nodes_for_missing_pods(
     search: searches.PlacementSearch,
     incomplete_gangs: Iterable[tuple[gangs.Gang, dict[int, snapshots.Grant]]],
-    fill: Fill | None = None,
+    place_missing: Fill | None = None,
 ) -> list[frozenset[str]]:
     """Return, for each gang in turn, the nodes on which its missing pods fit after those of the earlier gangs.
 
-    `incomplete_gangs` pairs each gang with the grants of its running pods. `fill` defaults to
+    `incomplete_gangs` pairs each gang with the grants of its running pods. `place_missing` defaults to
     `replacements.place_missing_pods`. The snapshot is left unchanged.
     """
-    fill = fill or functools.partial(replacements.place_missing_pods, score=search.score, tiers=search.tiers)
+    place_missing = place_missing or functools.partial(
+        replacements.place_missing_pods, score=search.score, tiers=search.tiers
+    )
     trial, names = transactions.SnapshotTransaction(search.snapshot), []
     try:
         for gang, kept in incomplete_gangs:
-            answer = fill(search.snapshot, gang, kept)
+            answer = place_missing(search.snapshot, gang, kept)
             new: list[snapshots.Grant] = []
             if isinstance(answer, placements.Placement):
                 new = [grant for rank, grant in enumerate(answer.grants) if rank not in kept]

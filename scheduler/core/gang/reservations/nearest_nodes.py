@@ -50,14 +50,16 @@ class PodSlots(NamedTuple):
     def filter_by_mask(self, which: Mask) -> PodSlots:
         return PodSlots(self.rows[which], self.pods[which], self.cost[which])
 
-    def cheapest_nodes_in_one_domain(self, count: int, domains: Ints, taken: Mask) -> Ints:
-        """Return the cheapest nodes for `count` pods in one domain, or none. `domains` has each node's domain, or -1."""
-        cost = self.cost + TAKEN_COST * taken[self.rows]
-        order = np.lexsort((cost, domains[self.rows]))
+    def cheapest_nodes_in_one_domain(self, pod_count: int, domain_by_node: Ints, already_claimed: Mask) -> Ints:
+        """Return the cheapest nodes for `pod_count` pods in one domain, or none. `domain_by_node` has each node's domain, or -1."""
+        cost = self.cost + TAKEN_COST * already_claimed[self.rows]
+        order = np.lexsort((cost, domain_by_node[self.rows]))
         rows, pods = self.rows[order], self.pods[order]
-        domain, before = domains[rows] + 1, np.cumsum(pods) - pods
-        used = np.minimum(pods, np.maximum(0, count - before + before[np.searchsorted(domain, domain)])) * (domain > 0)
-        able = np.flatnonzero(np.bincount(domain, used) >= count)
+        domain, before = domain_by_node[rows] + 1, np.cumsum(pods) - pods
+        used = np.minimum(pods, np.maximum(0, pod_count - before + before[np.searchsorted(domain, domain)])) * (
+            domain > 0
+        )
+        able = np.flatnonzero(np.bincount(domain, used) >= pod_count)
         if not len(able):
             return rows[:0]
         best = able[np.bincount(domain, used * cost[order])[able].argmin()]
@@ -101,30 +103,30 @@ class NearestNodes:
     def __post_init__(self) -> None:
         self._taken = np.zeros(len(self.state.scoring.topology.nodes), dtype=np.bool_)
 
-    def rank_nodes_for_gang(self, gang: gangs.Gang, staying: frozenset[str]) -> NodeRanking | None:
+    def rank_nodes_for_gang(self, gang: gangs.Gang, endless_names: frozenset[str]) -> NodeRanking | None:
         """Rank the nodes by how soon a gang could have them.
 
-        Returns None if the gang would not fit even after all running gangs except the `staying` ones have ended.
+        Returns None if the gang would not fit even after all running gangs except the `endless_names` ones have ended.
         """
-        access = self.state.capacity.usable_capacity_cache_key(gang), staying
+        access = self.state.capacity.usable_capacity_cache_key(gang), endless_names
         alike = access, gang.roles, gang.constraint, gang.within, gang.alike, gang.label_rules, gang.roles_apart
         if alike not in self._rankings:
             if access not in self._free:
-                self._free[access] = self._free_capacity_by_ease_of_reclaim(gang, staying)
+                self._free[access] = self._free_capacity_by_ease_of_reclaim(gang, endless_names)
             self._rankings[alike] = self._compute_node_ranking(gang, self._free[access])
         return self._rankings[alike]
 
-    def rank_nodes_on_one_gpu_model(
-        self, entry: queues.QueueEntry, gang: gangs.Gang, staying: frozenset[str]
+    def rank_nodes_preferring_one_model(
+        self, entry: queues.QueueEntry, gang: gangs.Gang, endless_names: frozenset[str]
     ) -> NodeRanking | None:
         """Rank the nodes for a gang. If it would decline a mix of GPU models, use the model that is free soonest."""
-        if (first := self.rank_nodes_for_gang(gang, staying)) is None:
+        if (first := self.rank_nodes_for_gang(gang, endless_names)) is None:
             return None
         variants = one_gpu_model.single_model_variants_if_mixed(
             self.state.config, self.state.scoring, gang, np.flatnonzero(first.best)
         )
-        staying = endless_gangs.gangs_outlasting_gpu_model_wait(self.state, entry) if variants else staying
-        others = filter(None, (self.rank_nodes_for_gang(variant, staying) for variant in variants))
+        endless_names = endless_gangs.gangs_outlasting_gpu_model_wait(self.state, entry) if variants else endless_names
+        others = filter(None, (self.rank_nodes_for_gang(variant, endless_names) for variant in variants))
         return min(others, key=lambda each: (not each.fits_on_free_or_reclaimable, each.start), default=first)
 
     def claim_nodes_for_gangs(self, ranking: NodeRanking, copies: int) -> frozenset[str]:
@@ -140,7 +142,7 @@ class NearestNodes:
         return self._node_names_in_mask(chosen | ranking.best)
 
     def choose_nodes_for_unlent_gpus(
-        self, owners: Sequence[gangs.Gang], model: str, staying: frozenset[str]
+        self, owners: Sequence[gangs.Gang], model: str, endless_names: frozenset[str]
     ) -> frozenset[str]:
         """Return additional nodes to reserve for the GPUs of a model that the waiting `owners` must leave free.
 
@@ -150,7 +152,7 @@ class NearestNodes:
         lacking = max(unlent_nodes.free_milli_other_tenants_withhold(state, each, model) for each in owners)
         able = unlent_nodes.mask_nodes_with_gpu_model(state, model) & state.snapshot.up & ~self._taken
         chosen = np.zeros_like(able)
-        for stage, free in self._free_capacity_by_ease_of_reclaim(owners[0], staying).items():
+        for stage, free in self._free_capacity_by_ease_of_reclaim(owners[0], endless_names).items():
             milli = free.gpu_free.sum(axis=1, dtype=np.int64) * able
             rows = np.lexsort((-milli, self._node_work_left_by_ease_of_reclaim[stage]))
             rows = rows[(milli[rows] > 0) & ~chosen[rows]]
@@ -167,24 +169,31 @@ class NearestNodes:
             trial.adjust_usage_by_gang(each.gang_with_allocated_pods_only(), -1)
         return trial.has_quota_for(gang)
 
-    def _compute_node_ranking(self, gang: gangs.Gang, free: dict[int, snapshots.Snapshot]) -> NodeRanking | None:
+    def _compute_node_ranking(
+        self, gang: gangs.Gang, free_by_ease_of_reclaim: dict[int, snapshots.Snapshot]
+    ) -> NodeRanking | None:
         state = self.state
         first = next(
-            (stage for stage in free if engine.minimum_size_fits(free[stage], gang, state.scoring, state.tiers)), None
+            (
+                stage
+                for stage in free_by_ease_of_reclaim
+                if engine.minimum_size_fits(free_by_ease_of_reclaim[stage], gang, state.scoring, state.tiers)
+            ),
+            None,
         )
         if first is None:
             return None
         roles = sorted(filter(quotas.role_cost_milli, gang.roles), key=quotas.role_cost_milli, reverse=True)
-        slots = [(role, self._build_pod_slots_for_role(role, free)) for role in roles]
+        slots = [(role, self._build_pod_slots_for_role(role, free_by_ease_of_reclaim)) for role in roles]
         best = self._choose_cheapest_nodes(gang, slots, np.zeros_like(self._taken))
         if not gangs.is_simple_single_role_gang(gang):  # Counting may have missed one of its rules.
             there = gang
             for role in roles:
                 there = gangs.with_excluded_domains(there, self._node_names_in_mask(~best), role.name)
-            tries = itertools.product((there, gang), dict.fromkeys((first, max(free))))
+            tries = itertools.product((there, gang), dict.fromkeys((first, max(free_by_ease_of_reclaim))))
             answers = (
                 separate_roles.place_ignoring_other_gangs(
-                    state.placement_search_inputs.with_snapshot(free[stage]), each
+                    state.placement_search_inputs.with_snapshot(free_by_ease_of_reclaim[stage]), each
                 )
                 for each, stage in tries
             )
@@ -194,17 +203,23 @@ class NearestNodes:
             best[[grant.node for grant in found.grants if grant.gpu_milli]] = True
         at_hand = first <= RECLAIMABLE
         return NodeRanking(
-            gang, slots, best, at_hand, -math.inf if at_hand else self._earliest_expected_start(gang, free[FREE])
+            gang,
+            slots,
+            best,
+            at_hand,
+            -math.inf if at_hand else self._earliest_expected_start(gang, free_by_ease_of_reclaim[FREE]),
         )
 
-    def _build_pod_slots_for_role(self, role: gangs.Role, free: dict[int, snapshots.Snapshot]) -> PodSlots:
+    def _build_pod_slots_for_role(
+        self, role: gangs.Role, free_by_ease_of_reclaim: dict[int, snapshots.Snapshot]
+    ) -> PodSlots:
         """Return how many more pods of a role each node can take in each stage, and at what cost.
 
         The stages are free capacity, and then that of the reclaimable, the borrowing and all other gangs.
         """
         alternatives = [self.state.scoring.compile_request(pod) for pod in (role.request, *role.request.alternatives)]
         before, parts = np.zeros(len(self._taken), dtype=np.int64), []
-        for stage, snapshot in free.items():
+        for stage, snapshot in free_by_ease_of_reclaim.items():
             pods = np.maximum(
                 before,
                 np.max(
@@ -220,13 +235,15 @@ class NearestNodes:
         return PodSlots(*map(np.concatenate, zip(*parts, strict=True)))
 
     def _choose_cheapest_nodes(
-        self, gang: gangs.Gang, slots: list[tuple[gangs.Role, PodSlots]], taken: Mask, copies: int = 1
+        self, gang: gangs.Gang, slots: list[tuple[gangs.Role, PodSlots]], already_claimed: Mask, copies: int = 1
     ) -> Mask:
         """Choose nodes role by role and segment by segment, in the required domain that suits the largest role best."""
-        chosen = np.zeros(len(taken), dtype=np.bool_)
+        chosen = np.zeros(len(already_claimed), dtype=np.bool_)
         if gang.constraint.required:
             (role, own), domains = slots[0], self._domain_of_each_node(gang.constraint.required)
-            inside = domains == domains[own.cheapest_nodes_in_one_domain(role.count, domains, taken)].max(initial=-2)
+            inside = domains == domains[own.cheapest_nodes_in_one_domain(role.count, domains, already_claimed)].max(
+                initial=-2
+            )
             slots = [(role, own.filter_by_mask(inside[own.rows])) for role, own in slots]
         for role, own in slots:
             level = role.segment.level if role.segment else role.constraint.required
@@ -234,7 +251,7 @@ class NearestNodes:
             for _ in range(role.count * copies // size):
                 chosen[
                     own.cheapest_nodes_in_one_domain(
-                        min(size, int(own.pods.sum())), self._domain_of_each_node(level), taken | chosen
+                        min(size, int(own.pods.sum())), self._domain_of_each_node(level), already_claimed | chosen
                     )
                 ] = True
         return chosen
@@ -264,15 +281,17 @@ class NearestNodes:
         return stages
 
     def _free_capacity_by_ease_of_reclaim(
-        self, gang: gangs.Gang, staying: frozenset[str]
+        self, gang: gangs.Gang, endless_names: frozenset[str]
     ) -> dict[int, snapshots.Snapshot]:
         """Return the capacity open to a gang in each stage: now, and as the reclaimable, borrowing and other gangs end.
 
-        Each stage includes the earlier ones. The `staying` gangs never end.
+        Each stage includes the earlier ones. The `endless_names` gangs never end.
         """
         free, grants = {}, list[snapshots.Grant]()
         for stage, running in enumerate(self._placed_gangs_by_ease_of_reclaim):
-            grants += (grant for each in running if each.gang.name not in staying for grant in each.placement.grants)
+            grants += (
+                grant for each in running if each.gang.name not in endless_names for grant in each.placement.grants
+            )
             if running or stage == FREE:
                 free[stage] = self.state.capacity.free_capacity_after_terminations(gang, grants)
         return free
@@ -299,15 +318,15 @@ class NearestNodes:
         state = self.state
         time = (
             backfill.compute_head_reservation(
-                free, gang, self._expected_ends_for_backfill, state.scoring, state.tiers
+                free, gang, self._expected_end_times_and_grants, state.scoring, state.tiers
             ).time
-            if self._expected_ends_for_backfill
+            if self._expected_end_times_and_grants
             else math.inf
         )
         return time if state.now < time < math.inf else -math.inf
 
     @cached_property
-    def _expected_ends_for_backfill(self) -> list[tuple[float, tuple[snapshots.Grant, ...]]]:
+    def _expected_end_times_and_grants(self) -> list[tuple[float, tuple[snapshots.Grant, ...]]]:
         """The expected end and the grants of each placed gang. Without a reliable estimate, a gang may end at any moment.
 
         The list is empty if no waiting gang's time limit is short enough to backfill before any of these ends.
@@ -328,5 +347,7 @@ class NearestNodes:
         return ends if any(end >= state.now + shortest_s for end, _ in ends) else []
 
 
-def _has_pods_outside_nominal_quota(cover: covered_gangs.CoveredGangs, placed: gang_allocations.PlacedGang) -> bool:
-    return cover.count_pods_within_quota(placed.gang) < len(placed.placement.grants)
+def _has_pods_outside_nominal_quota(
+    quota_assignments: covered_gangs.CoveredGangs, placed: gang_allocations.PlacedGang
+) -> bool:
+    return quota_assignments.count_pods_within_quota(placed.gang) < len(placed.placement.grants)

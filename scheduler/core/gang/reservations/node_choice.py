@@ -53,26 +53,37 @@ def untracked_gangs_with_grants(
 
 
 def free_capacity_after_releasing(
-    state: state_views.StateView, gang: gangs.Gang, freed: Sequence[snapshots.Grant], pods: Set[str] = frozenset()
+    state: state_views.StateView,
+    gang: gangs.Gang,
+    freed: Sequence[snapshots.Grant],
+    removed_foreign_pods: Set[str] = frozenset(),
 ) -> snapshots.Snapshot:
-    """Return the capacity open to a gang without the grants `freed`, the non-gang `pods` and all terminating pods.
+    """Return the capacity open to a gang without the grants `freed`, the non-gang `removed_foreign_pods` and all terminating pods.
 
     Use it in every search that frees the grants of `running_gangs_with_grants`. Those grants include the pods of
     hidden gangs (running gangs whose devices cannot be tracked yet), so such a pod stays here until its gang's
     grants are freed, even if it is terminating. Otherwise it would be freed twice.
     """
-    removed_pods = (state.foreign.terminating | pods) - state.gang_history.all_untracked_pods_and_claims()
+    removed_pods = (
+        state.foreign.terminating | removed_foreign_pods
+    ) - state.gang_history.all_untracked_pods_and_claims()
     return state.capacity.free_capacity_without_pods(gang, removed_pods, freed)
 
 
 def free_capacity_after_gangs_end(
-    state: state_views.StateView, gang: gangs.Gang, staying: Container[str], pods: Set[str] = frozenset()
+    state: state_views.StateView,
+    gang: gangs.Gang,
+    staying_gangs: Container[str],
+    removed_foreign_pods: Set[str] = frozenset(),
 ) -> snapshots.Snapshot:
-    """Return the capacity open to a gang once the non-gang `pods` and all running gangs but the `staying` have ended."""
+    """Return the capacity open to a gang once the non-gang `removed_foreign_pods` and all running gangs but the `staying_gangs` have ended."""
     freed = [
-        grant for other, grants in running_gangs_with_grants(state) if other.name not in staying for grant in grants
+        grant
+        for other, grants in running_gangs_with_grants(state)
+        if other.name not in staying_gangs
+        for grant in grants
     ]
-    return free_capacity_after_releasing(state, gang, freed, pods)
+    return free_capacity_after_releasing(state, gang, freed, removed_foreign_pods)
 
 
 def find_nodes_with_earliest_start(
@@ -123,7 +134,7 @@ def find_nodes_with_fewest_busy_gpus(
             search.with_snapshot(victim_search.snapshot_without_victims(search.snapshot, victims)), gang
         )
     if gang.roles_apart and isinstance(answer, placements.Placement):
-        answer = separate_roles.place_again_if_roles_collide(
+        answer = separate_roles.place_again_if_anti_affinity_broken(
             search.with_snapshot(victim_search.snapshot_without_victims(search.snapshot, victims)), gang, answer
         )
     if gang.companions and isinstance(answer, placements.Placement):

@@ -35,7 +35,10 @@ class _Owner(NamedTuple):
 
 
 def refresh_reservations(state: machine_state.MachineState) -> bool:
-    """Recompute the reservations for gangs within nominal quota; return whether a rejected gang may be tried again."""
+    """Recompute the reservations for gangs within nominal quota; return whether that unblocked a request group.
+
+    A group is unblocked when some reserved node that it was rejected without is open to it again.
+    """
     before, opened = state.reservations.with_purpose(Purpose.NOMINAL), False
     now = {each.owner.name: each for each in _compute_needed_reservations(state)}
     if now == before:
@@ -74,7 +77,7 @@ def _may_fit_in_nominal_quota(state: state_views.StateView, entry: queues.QueueE
     for each in state.reservations.with_purpose(Purpose.NOMINAL).values():
         if each.guarantor == gang.tenant and each.key < entry.key and not (ledger.tree.by_model or each.services_only):
             ledger.use.add_usage(gang.tenant, ANY, each.quota or 0)
-    return ledger.lowest_tenant_whose_quota_fits(gang) != ROOT
+    return ledger.lowest_tenant_with_nominal_room(gang) != ROOT
 
 
 def could_placement_change_reservations(state: state_views.StateView, placement: placements.Placement) -> bool:
@@ -114,18 +117,20 @@ def _compute_needed_reservations(state: state_views.StateView) -> list[Reservati
 
 def _reservations_for_gangs_in_quota(
     state: state_views.StateView,
-    owners: list[_Owner],
-    nearest: nearest_nodes.NearestNodes,
+    gangs_in_quota: list[_Owner],
+    node_chooser: nearest_nodes.NearestNodes,
     endless: endless_gangs.EndlessGangs,
 ) -> Iterator[Reservation]:
-    """Yield a reservation for each group of identical gangs that wait within a nominal quota (the `owners`).
+    """Yield a reservation for each group of identical gangs that wait within a nominal quota (the `gangs_in_quota`).
 
     Each is for as many of the group's gangs as the nominal quota holds.
     """
     ledger = state.ledger.copy()
-    blocked = {entry for _, entry in owners if endless.find_endless_blockers(entry)}
-    for guarantor, entry in sorted(owners, key=lambda each: each.entry in blocked):
-        if ledger.lowest_tenant_whose_quota_fits(entry.gang) != guarantor or not _has_quota_after_reclaim(state, entry):
+    blocked = {entry for _, entry in gangs_in_quota if endless.find_endless_blockers(entry)}
+    for guarantor, entry in sorted(gangs_in_quota, key=lambda each: each.entry in blocked):
+        if ledger.lowest_tenant_with_nominal_room(entry.gang) != guarantor or not _has_quota_after_reclaim(
+            state, entry
+        ):
             continue
         least = ledger.restrict_to_models_with_quota(quotas.smallest_startable_gang(entry.gang), prefer_nominal=True)
         # Followers need particular nodes, which their roles in the `smallest_startable_gang` do not state.
@@ -138,7 +143,7 @@ def _reservations_for_gangs_in_quota(
             placing.build_restricted_request(state, asked), state.scoring.topology
         )
         staying = frozenset() if entry in blocked else endless.non_preemptible_endless_gangs(entry.gang)
-        if (ranking := nearest.rank_nodes_on_one_gpu_model(entry, whole, staying)) is None:
+        if (ranking := node_chooser.rank_nodes_preferring_one_model(entry, whole, staying)) is None:
             continue
         shared = [
             (name, model)
@@ -149,7 +154,7 @@ def _reservations_for_gangs_in_quota(
         displaces = ledger.would_turn_small_jobs_into_borrowers(least)
         while copies < entry.request_group.count and (
             not copies
-            or (ledger.lowest_tenant_whose_quota_fits(least), ledger.would_turn_small_jobs_into_borrowers(least))
+            or (ledger.lowest_tenant_with_nominal_room(least), ledger.would_turn_small_jobs_into_borrowers(least))
             == (guarantor, displaces)
         ):
             ledger.adjust_usage_by_gang(least, +1)
@@ -162,11 +167,11 @@ def _reservations_for_gangs_in_quota(
             Purpose.NOMINAL,
             entry.gang,
             entry.key,
-            nearest.claim_nodes_for_gangs(ranking, copies).difference(*(each.nodes for each in barred)),
+            node_chooser.claim_nodes_for_gangs(ranking, copies).difference(*(each.nodes for each in barred)),
             quota=copies * ledger.full_cost_milli(least),
             needed_at=ranking.start,
             guarantor=guarantor,
-            reclaims=reclaims and not nearest.can_start_by_reclaiming(least, ranking),
+            reclaims=reclaims and not node_chooser.can_start_by_reclaiming(least, ranking),
             review_at=endless.next_time_gang_becomes_endless,
             displaces=displaces,
             services_only=entry in blocked,
@@ -195,9 +200,9 @@ def _find_gangs_within_nominal_quota(state: state_views.StateView) -> list[_Owne
     ):
         gang = entry.gang
         if (
-            (guarantor := ledger.lowest_tenant_whose_quota_fits(gang)) != ROOT
+            (guarantor := ledger.lowest_tenant_with_nominal_room(gang)) != ROOT
             and ledger.minimum_cost_milli(gang)
-            and not _has_spent_its_one_preemption(state, gang)
+            and not _already_displaced_higher_priority(state, gang)
         ):
             found.append(_Owner(guarantor, entry))
     return sorted(
@@ -210,10 +215,11 @@ def _find_gangs_within_nominal_quota(state: state_views.StateView) -> list[_Owne
     )
 
 
-def _has_spent_its_one_preemption(state: state_views.StateView, gang: gangs.Gang) -> bool:
-    """Return whether a gang has used its one chance to displace higher-priority gangs, and so now waits like a borrower.
+def _already_displaced_higher_priority(state: state_views.StateView, gang: gangs.Gang) -> bool:
+    """Return whether a gang has used its one chance to turn higher-priority gangs of its quota into borrowers.
 
-    See `QuotaEntitlement.makes_higher_priority_borrow`.
+    That is so if it has preempted for its fair share before, and starting it would make such gangs borrow. It then
+    waits like a borrower. See `QuotaEntitlement.makes_higher_priority_borrow`.
     """
     if (
         gang.name not in state.gang_history.fair_share_preemptors

@@ -63,26 +63,26 @@ def _time_earlier_jobs_free_enough_gpus(state: state_views.StateView, reserved: 
 
 
 def _end_and_gpus_of_earlier_jobs(
-    state: state_views.StateView, reserved: Reservation, rows: set[int]
+    state: state_views.StateView, reserved: Reservation, reserved_node_rows: set[int]
 ) -> Iterator[tuple[float, int]]:
     """Yield the expected end, and the whole GPUs on the reserved nodes, of each job that a starving gang must wait for.
 
     These are the jobs that started before its predicted start, or that may overtake it.
     """
     backfillers = evictable_backfill.find_evictable_backfillers(state, reserved.owner.name)
-    for job in {each for row in rows for each in state.placed_gangs.on_node(row)}:
-        is_earlier = job.started_at < reserved.predicted_at or _may_overtake_starving_gang(
+    for job in {each for row in reserved_node_rows for each in state.placed_gangs.on_node(row)}:
+        is_earlier = job.started_at < reserved.predicted_at or _has_quota_priority_over_starving(
             state, job.gang, reserved.owner
         )
         if not is_earlier or job.is_terminating or job.gang.name in backfillers:
             continue
         whole = (each for each in job.placement.grants if each.milli == quotas.WHOLE and not each.partitions)
-        gpus = sum(each.mask.bit_count() for each in whole if each.node in rows)
+        gpus = sum(each.mask.bit_count() for each in whole if each.node in reserved_node_rows)
         if gpus and (end := gang_times.estimate_end_time(state, job)) < math.inf:
             yield end, gpus
 
 
-def _may_overtake_starving_gang(state: state_views.StateView, job: gangs.Gang, starving: gangs.Gang) -> bool:
+def _has_quota_priority_over_starving(state: state_views.StateView, job: gangs.Gang, starving: gangs.Gang) -> bool:
     """Return whether a running job is within another tenant's nominal quota, while the starving gang has to borrow."""
     if not state.ledger.quotas or job.tenant == starving.tenant or state.ledger.is_entitled_to_nominal_quota(starving):
         return False

@@ -46,33 +46,36 @@ RETRY_DELAY_S = 60.0
 def refresh_starving_gang_reservations(state: machine_state.MachineState, now: float) -> None:
     """Reserve nodes for the starving gangs that are first in line, keep valid reservations, and release the rest."""
     if state.config.mode_rules.by_deadline and not state.queue.has_gangs_past_any_deadline(now):
-        _release_reservations(state, state.reservations.of_starving_gangs)
+        _release_starving_reservations(state, state.reservations.of_starving_gangs)
         return
     endless = endless_gangs.EndlessGangs(state, caches_results=True)
     for entry in state.queue.entries_at_front_of_priority():
         if endless.find_endless_blockers(entry) or _record_overtaking_and_check_repeat(state, entry, endless):
             idle_budget.abandon_started_reservations(state, entry)
     ahead = _valid_reservations_without_higher_rival(state, now, endless)
-    while reserved := _reserve_for_next_starving_gang(state, now, endless, ahead):
+    while reserved := _keep_or_make_next_reservation(state, now, endless, ahead):
         ahead.append(overdue_starts.refresh_backfill_deadline(state, reserved))
-    _release_reservations(state, [each for each in state.reservations.of_starving_gangs if each not in ahead])
+    _release_starving_reservations(state, [each for each in state.reservations.of_starving_gangs if each not in ahead])
 
 
-def _reserve_for_next_starving_gang(
-    state: machine_state.MachineState, now: float, endless: endless_gangs.EndlessGangs, ahead: Sequence[Reservation]
+def _keep_or_make_next_reservation(
+    state: machine_state.MachineState,
+    now: float,
+    endless: endless_gangs.EndlessGangs,
+    reservations_ahead: Sequence[Reservation],
 ) -> Reservation | None:
-    """Keep or make the reservation that follows those `ahead`, and return it; None if no gang is left to get one."""
-    for entry in _starving_gangs_eligible_to_reserve(state, now, endless, ahead):
-        if own := _find_still_valid_reservation(state, entry, now, endless, ahead):
+    """Keep or make the reservation that follows those `reservations_ahead`, and return it; None if no gang is left to get one."""
+    for entry in _starving_gangs_eligible_to_reserve(state, now, endless, reservations_ahead):
+        if own := _find_still_valid_reservation(state, entry, now, endless, reservations_ahead):
             if own not in state.reservations.of_starving_gangs:
-                _release_reservations(
+                _release_starving_reservations(
                     state, [each for each in state.reservations.of_starving_gangs if each.is_reserved_for(entry.gang)]
                 )
                 state.reservations.add(own)
             return own
         # Its pods without GPUs, and those that come later, may fit in other pools too.
         gang = gangs.with_excluded_domains(
-            _build_request_to_reserve_for(state, entry), {node for each in ahead for node in each.nodes}
+            _build_request_to_reserve_for(state, entry), {node for each in reservations_ahead for node in each.nodes}
         )
         nodes, start = _choose_nodes_preferring_one_model(
             state, gang, endless.non_preemptible_endless_gangs(entry.gang), now
@@ -81,7 +84,7 @@ def _reserve_for_next_starving_gang(
             nodes, start = unlent_nodes.with_extra_nodes_for_unlent_gpus(
                 state, entry.gang, nodes, start, endless.non_preemptible_endless_gangs(entry.gang)
             )
-            _release_reservations(
+            _release_starving_reservations(
                 state, [each for each in state.reservations.of_starving_gangs if each.is_reserved_for(entry.gang)]
             )
             return _add_node_reservation(state, entry, nodes, start, endless)
@@ -113,7 +116,7 @@ def release_reservations_lacking_devices(state: machine_state.MachineState) -> N
             if not _choose_nodes_to_reserve(
                 state, there, endless_gangs.EndlessGangs(state).non_preemptible_endless_gangs(entry.gang), state.now
             ).nodes:
-                _release_reservations(state, [reserved])
+                _release_starving_reservations(state, [reserved])
 
 
 def _add_node_reservation(
@@ -162,11 +165,11 @@ def release_obsolete_reservations(state: machine_state.MachineState) -> bool:
         return lacks_quota or _are_reserved_nodes_taken_indefinitely(state, reserved, endless)
 
     ended = list(filter(is_obsolete, state.reservations.of_starving_gangs))
-    _release_reservations(state, ended)
+    _release_starving_reservations(state, ended)
     return bool(ended)
 
 
-def _release_reservations(state: machine_state.MachineState, ended: Iterable[Reservation]) -> None:
+def _release_starving_reservations(state: machine_state.MachineState, ended: Iterable[Reservation]) -> None:
     for each in ended:
         state.reservations.remove(Purpose.STARVING, each.owner.name)
         state.queue.unblock_groups_that_may_fit(
@@ -174,7 +177,7 @@ def _release_reservations(state: machine_state.MachineState, ended: Iterable[Res
         )  # Gangs may have been rejected only because of it.
 
 
-def are_reservations_up_to_date(state: state_views.StateView, now: float) -> bool:
+def are_node_reservations_up_to_date(state: state_views.StateView, now: float) -> bool:
     """Return whether the right starving gangs have node reservations, and all of those are still valid."""
     endless = endless_gangs.EndlessGangs(state)
     ahead = _valid_reservations_without_higher_rival(state, now, endless)
@@ -218,7 +221,7 @@ def _find_still_valid_reservation(
     entry: queues.QueueEntry,
     now: float,
     endless: endless_gangs.EndlessGangs,
-    ahead: Sequence[Reservation] = (),
+    reservations_ahead: Sequence[Reservation] = (),
 ) -> Reservation | None:
     """Return a gang's reservation, or None if it has none or its nodes have to be chosen again.
 
@@ -226,7 +229,7 @@ def _find_still_valid_reservation(
     that ends or starts can change that, and a new choice would give up the GPUs that are free by then.
     """
     own = state.reservations.with_purpose(Purpose.STARVING).get(entry.gang.name)
-    if own is None or now >= own.review_at or any(own.nodes & each.nodes for each in ahead):
+    if own is None or now >= own.review_at or any(own.nodes & each.nodes for each in reservations_ahead):
         return None
     if is_reservation_useless(state, own) or _are_reserved_nodes_taken_indefinitely(state, own, endless):
         return None
@@ -260,11 +263,12 @@ def _are_reserved_nodes_taken_indefinitely(
 
 
 def _endless_gangs_on_nodes(
-    state: state_views.StateView, nodes: frozenset[str], staying: frozenset[str]
+    state: state_views.StateView, nodes: frozenset[str], endless_gang_names: frozenset[str]
 ) -> frozenset[str]:
+    """Return the names of those of the given never-ending gangs that run on any of the nodes."""
     row = state.scoring.topology.row
-    rows = [row[node] for node in nodes if node in row] if staying else []
-    return staying.intersection(each.gang.name for node in rows for each in state.placed_gangs.on_node(node))
+    rows = [row[node] for node in nodes if node in row] if endless_gang_names else []
+    return endless_gang_names.intersection(each.gang.name for node in rows for each in state.placed_gangs.on_node(node))
 
 
 def _nodes_forbidden_to_serving_gang(state: state_views.StateView, gang: gangs.Gang) -> set[str]:
@@ -277,14 +281,17 @@ def _nodes_forbidden_to_serving_gang(state: state_views.StateView, gang: gangs.G
 
 
 def _starving_gangs_eligible_to_reserve(
-    state: state_views.StateView, now: float, endless: endless_gangs.EndlessGangs, ahead: Sequence[Reservation]
+    state: state_views.StateView,
+    now: float,
+    endless: endless_gangs.EndlessGangs,
+    reservations_ahead: Sequence[Reservation],
 ) -> Iterator[queues.QueueEntry]:
-    """Yield the starving gangs that may reserve nodes in addition to the reservations `ahead`, in order.
+    """Yield the starving gangs that may reserve nodes in addition to the reservations `reservations_ahead`, in order.
 
     Only the first of identical gangs is yielded. A reservation that has begun gives way to higher priorities and to
     other tenants' gangs within nominal quota, but not to a change of fair shares.
     """
-    groups = node_pools.request_groups_unaffected_by(state, ahead)
+    groups = node_pools.request_groups_unaffected_by(state, reservations_ahead)
     if not groups:
         return
     lowest, seen = dict[int, float](), set[tuple[queues.RequestGroup, int]]()
@@ -335,7 +342,7 @@ def _starving_gangs_eligible_to_reserve(
         if own is entry or (
             own is None
             and visit_and_check_eligibility(entry)
-            and not _would_overtake_earlier_gang_again(state, entry, now, endless, ahead)
+            and not _would_overtake_earlier_gang_again(state, entry, now, endless, reservations_ahead)
         ):
             yield entry
 
@@ -343,7 +350,11 @@ def _starving_gangs_eligible_to_reserve(
 def _would_reservation_help(
     state: state_views.StateView, entry: queues.QueueEntry, now: float, endless: endless_gangs.EndlessGangs
 ) -> bool:
-    """Return whether reserved nodes would let a waiting gang start."""
+    """Return whether reserved nodes would let a waiting gang start.
+
+    It must have quota but lack capacity, be past its retry delay, and be blocked neither by advance reservations
+    nor by gangs that are not expected to end.
+    """
     if now < entry.request_group.reserve_after or not has_quota_but_lacks_capacity(state, entry):
         return False
     return not (_is_blocked_by_advance_reservations(state, entry.gang) or endless.find_endless_blockers(entry))
@@ -354,14 +365,14 @@ def _would_overtake_earlier_gang_again(
     entry: queues.QueueEntry,
     now: float,
     endless: endless_gangs.EndlessGangs,
-    ahead: Sequence[Reservation],
+    reservations_ahead: Sequence[Reservation],
 ) -> bool:
     """Return whether a new reservation would block an earlier starving gang that later gangs have already overtaken.
 
     Otherwise two node pools might never be unreserved at the same time, and a gang that needs both would never get a
     reservation.
     """
-    if not ahead or entry.gang.name in state.reservations.with_purpose(Purpose.STARVING):
+    if not reservations_ahead or entry.gang.name in state.reservations.with_purpose(Purpose.STARVING):
         return False
 
     def position(each: queues.QueueEntry) -> queues.Key:
@@ -370,7 +381,11 @@ def _would_overtake_earlier_gang_again(
         )
 
     def was_overtaken(other: queues.QueueEntry) -> bool:
-        found = (each for each in node_pools.starving_reservations_on_usable_nodes(state, other) if each in ahead)
+        found = (
+            each
+            for each in node_pools.starving_reservations_on_usable_nodes(state, other)
+            if each in reservations_ahead
+        )
         owners = [position(state.queue.waiting[each.owner.name]) for each in found]
         return bool(owners) and position(other) < min(position(entry), *owners)
 
@@ -482,33 +497,35 @@ def _build_request_to_reserve_for(state: state_views.StateView, entry: queues.Qu
 
 
 def _choose_nodes_preferring_one_model(
-    state: state_views.StateView, gang: gangs.Gang, staying: frozenset[str], now: float
+    state: state_views.StateView, gang: gangs.Gang, staying_gangs: frozenset[str], now: float
 ) -> node_choice.NodesAndStart:
     """Choose the nodes to reserve for a gang, and return them with its expected start.
 
     If the gang would decline the mix of GPU models on those nodes, use the one model on which it can start soonest.
     """
-    first = _choose_nodes_to_reserve(state, gang, staying, now)
+    first = _choose_nodes_to_reserve(state, gang, staying_gangs, now)
     rows = (state.scoring.topology.row[node] for node in first.nodes)
     variants = one_gpu_model.single_model_variants_if_mixed(state.config, state.scoring, gang, rows)
-    staying = (
-        endless_gangs.gangs_outlasting_gpu_model_wait(state, state.queue.waiting[gang.name]) if variants else staying
+    staying_gangs = (
+        endless_gangs.gangs_outlasting_gpu_model_wait(state, state.queue.waiting[gang.name])
+        if variants
+        else staying_gangs
     )
-    others = (_choose_nodes_to_reserve(state, variant, staying, now) for variant in variants)
+    others = (_choose_nodes_to_reserve(state, variant, staying_gangs, now) for variant in variants)
     return min((each for each in others if each.nodes), key=lambda each: each.start, default=first)
 
 
 def _choose_nodes_to_reserve(
-    state: state_views.StateView, gang: gangs.Gang, staying: frozenset[str], now: float
+    state: state_views.StateView, gang: gangs.Gang, staying_gangs: frozenset[str], now: float
 ) -> node_choice.NodesAndStart:
     """Choose the nodes to reserve for a gang, and return them with its expected start, or -inf if that is unknown.
 
-    The `staying` gangs are assumed never to end. The GPUs of the gang's backfillers, and of the unmanaged pods that it
+    The `staying_gangs` gangs are assumed never to end. The GPUs of the gang's backfillers, and of the unmanaged pods that it
     can preempt, count as free. No nodes are returned if the gang would never fit.
     """
     backfillers = evictable_backfill.find_evictable_backfillers(state, gang.name)
     lent = [grant for name in sorted(backfillers) for grant in state.placed_gangs[name].placement.grants]
-    staying |= backfillers
+    staying_gangs |= backfillers
     victims = unplanned_victims.find_victim_pods_outside_gangs(state, gang)
     if not state.config.mode_rules.by_deadline:
         # Nodes with terminating pods become free first, and would go to later gangs.
@@ -522,7 +539,7 @@ def _choose_nodes_to_reserve(
         finite_gangs = (
             (other, grants)
             for other, grants in node_choice.running_gangs_with_grants(state)
-            if other.name not in staying
+            if other.name not in staying_gangs
         )
         return node_choice.NodesAndStart(
             node_choice.find_nodes_with_fewest_busy_gpus(search, gang, finite_gangs), -math.inf
@@ -531,7 +548,7 @@ def _choose_nodes_to_reserve(
     of_gangs = [
         (next(time for time in (end, each.check_at, now + RETRY_DELAY_S) if time < math.inf), each.placement.grants)
         for end, each in zip(gang_times.estimate_all_end_times(state), state.placed_gangs, strict=True)
-        if each.gang.name not in staying
+        if each.gang.name not in staying_gangs
     ]
     lent += state.foreign.grants_charged_to(sorted(victims))
     of_gangs += [(now, tuple(lent))] if lent else []

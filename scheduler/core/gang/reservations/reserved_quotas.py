@@ -192,6 +192,7 @@ def _find_node_reservation(state: state_views.StateView, entry: queues.QueueEntr
 def _build_quota_reservation(
     state: state_views.StateView, entry: queues.QueueEntry, ends: ExpectedEndsByTenant, review_at: float
 ) -> Reservation:
+    """Build the reservation of the quota that a starving gang's minimum size needs, with its backfill deadline."""
     gang, before = entry.gang, entry.quota_backfill_until
     if not state.config.mode_rules.by_deadline:
         needed_at = -math.inf
@@ -209,10 +210,10 @@ def _build_quota_reservation(
     return Reservation(Purpose.QUOTA, gang, key, quota=quota, borrows=borrows, needed_at=needed_at, review_at=review_at)
 
 
-def _expected_gang_ends_under_tenant(state: state_views.StateView, node: str) -> list[tuple[float, gangs.Gang]]:
-    """Return the expected end of each placed gang of the tenant `node` and of its descendants, earliest first."""
+def _expected_gang_ends_under_tenant(state: state_views.StateView, tenant: str) -> list[tuple[float, gangs.Gang]]:
+    """Return the expected end of each placed gang of the tenant `tenant` and of its descendants, earliest first."""
     tenants = {
-        each for each in state.placed_gangs.tenants() if node in (*state.ledger.tree[each].path, tenant_trees.ROOT)
+        each for each in state.placed_gangs.tenants() if tenant in (*state.ledger.tree[each].path, tenant_trees.ROOT)
     }
     ends = [
         (gang_times.estimate_end_time(state, each), each) for each in state.placed_gangs if each.gang.tenant in tenants

@@ -19,12 +19,12 @@ class Prospect(enum.Enum):
     """It fits once the running jobs have ended."""
 
 
-def assess_whether_gang_will_start(state: state_views.StateView, name: str) -> Prospect:
-    """Return whether the waiting gang `name` is certain, uncertain or unable to start on the present nodes.
+def assess_whether_gang_will_start(state: state_views.StateView, gang_name: str) -> Prospect:
+    """Return whether the waiting gang `gang_name` is certain, uncertain or unable to start on the present nodes.
 
     A gang that is not in the queue gets `Prospect.NONE`.
     """
-    if (entry := state.queue.waiting.get(name)) is None:
+    if (entry := state.queue.waiting.get(gang_name)) is None:
         return Prospect.NONE
     gang = entry.gang
     staying = endless_gangs.EndlessGangs(state).non_preemptible_endless_gangs(gang, with_backfillers=False)
@@ -38,9 +38,9 @@ def assess_whether_gang_will_start(state: state_views.StateView, name: str) -> P
     return Prospect.NONE
 
 
-def is_waiting_despite_free_capacity(state: state_views.StateView, name: str) -> bool:
-    """Return whether the waiting gang `name` fits on free capacity, so that only the queue's own rules keep it waiting."""
-    if (entry := state.queue.waiting.get(name)) is None:
+def is_waiting_despite_free_capacity(state: state_views.StateView, gang_name: str) -> bool:
+    """Return whether the waiting gang `gang_name` fits on free capacity, so that only the queue's own rules keep it waiting."""
+    if (entry := state.queue.waiting.get(gang_name)) is None:
         return False
     gang = gangs.with_excluded_domains(entry.gang, exclusions.find_exclusions(state, entry.gang).nodes)
     return _fits_with_followers(state, gang, state.capacity.free_capacity_for(gang))

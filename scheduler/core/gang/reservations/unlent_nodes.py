@@ -21,7 +21,7 @@ from scheduler.core.snapshot import node_masks, snapshots
 
 
 def with_extra_nodes_for_unlent_gpus(
-    state: state_views.StateView, gang: gangs.Gang, nodes: frozenset[str], start: float, staying: frozenset[str]
+    state: state_views.StateView, gang: gangs.Gang, nodes: frozenset[str], start: float, staying_gangs: frozenset[str]
 ) -> tuple[frozenset[str], float]:
     """Extend a gang's reserved `nodes` by enough nodes for the idle GPUs that other tenants do not lend.
 
@@ -30,7 +30,7 @@ def with_extra_nodes_for_unlent_gpus(
     if not state.ledger.tree.withheld_models:
         return nodes, start
     fleet, ledger = state.scoring.topology, state.ledger
-    start = max(start, estimate_when_lent_gpus_suffice(state, gang, staying)) if start > -math.inf else start
+    start = max(start, estimate_when_lent_gpus_suffice(state, gang, staying_gangs)) if start > -math.inf else start
     taken = exclusions.find_exclusions(state, gang).nodes.union(
         *(each.nodes for each in state.reservations.of_starving_gangs if not each.is_reserved_for(gang))
     )
@@ -40,7 +40,7 @@ def with_extra_nodes_for_unlent_gpus(
     )
     requested = quotas.requested_gpu_milli(quotas.smallest_startable_gang(gang))
     at_once, soon, ever = (
-        _expected_free_milli_by_node(state, gang, staying, time) for time in (-math.inf, start, math.inf)
+        _expected_free_milli_by_node(state, gang, staying_gangs, time) for time in (-math.inf, start, math.inf)
     )
     for model in sorted(ledger.tree.withheld_models, reverse=True):  # The nodes for a model count for `ANY` too.
         suits = mask_nodes_with_gpu_model(state, model)
@@ -57,21 +57,24 @@ def with_extra_nodes_for_unlent_gpus(
 
 
 def nodes_to_reserve_for_missing_pods(
-    state: state_views.StateView, gang: gangs.Gang, kept: replacements.RunningGrants, nodes: frozenset[str]
+    state: state_views.StateView,
+    gang: gangs.Gang,
+    running_grants: replacements.RunningGrants,
+    chosen_nodes: frozenset[str],
 ) -> frozenset[str]:
-    """Extend the free `nodes` for a running gang's missing pods by nodes for GPUs that other tenants do not lend.
+    """Extend the free `chosen_nodes` for a running gang's missing pods by nodes for GPUs that other tenants do not lend.
 
     Returns no nodes if quota does not allow the missing pods.
     """
-    if not (nodes and state.ledger.tree.withheld_models):
-        return nodes
+    if not (chosen_nodes and state.ledger.tree.withheld_models):
+        return chosen_nodes
     if not state.ledger.has_quota_for(gang, state.placed_gangs[gang.name].gang_with_allocated_pods_only()):
         return frozenset()
     missing, running = (
-        replacements.build_gang_of_missing_pods(state.scoring.topology, gang, kept),
+        replacements.build_gang_of_missing_pods(state.scoring.topology, gang, running_grants),
         (each.gang.name for each in state.placed_gangs),
     )
-    extended, _ = with_extra_nodes_for_unlent_gpus(state, missing, nodes, -math.inf, frozenset(running))
+    extended, _ = with_extra_nodes_for_unlent_gpus(state, missing, chosen_nodes, -math.inf, frozenset(running))
     return extended
 
 
@@ -114,7 +117,9 @@ def choose_gpus_to_leave_unlent(state: state_views.StateView, request: gangs.Gan
     return grants
 
 
-def estimate_when_lent_gpus_suffice(state: state_views.StateView, gang: gangs.Gang, staying: frozenset[str]) -> float:
+def estimate_when_lent_gpus_suffice(
+    state: state_views.StateView, gang: gangs.Gang, staying_gangs: frozenset[str]
+) -> float:
     """Estimate when enough gangs will have ended for `gang` to start without the GPUs that other tenants do not lend.
 
     Returns the current time if that is unknown.
@@ -125,14 +130,14 @@ def estimate_when_lent_gpus_suffice(state: state_views.StateView, gang: gangs.Ga
     ):
         if end == math.inf or trial.has_quota_for(gang):
             break
-        if each.gang.name not in staying:
+        if each.gang.name not in staying_gangs:
             trial.adjust_usage_by_gang(each.gang_with_allocated_pods_only(), -1)
             time = end
     return time if trial.has_quota_for(gang) else state.now
 
 
 def _expected_free_milli_by_node(
-    state: state_views.StateView, gang: gangs.Gang, staying: frozenset[str], at: float
+    state: state_views.StateView, gang: gangs.Gang, staying_gangs: frozenset[str], at: float
 ) -> NDArray[np.int64]:
     """Return the milli-GPUs that each node is expected to have free at time `at`.
 
@@ -149,7 +154,7 @@ def _expected_free_milli_by_node(
         )
     }
     for end, each in zip(gang_times.estimate_all_end_times(state), state.placed_gangs, strict=True):
-        if end <= at and each.gang.name not in staying and each.gang.tenant not in keeping:
+        if end <= at and each.gang.name not in staying_gangs and each.gang.tenant not in keeping:
             for grant in each.placement.grants:
                 free[grant.node] += grant.gpu_milli
     return free * state.snapshot.up

@@ -66,7 +66,7 @@ def _find_starving_gang_that_would_evict(state: StateView, proposal: Proposal) -
     Returns "" if there is none.
     """
     entry = state.queue.waiting[proposal.demand.gang.name]
-    for name in exclusions.find_evicting_reservation_owners(state, entry, proposal.placement):
+    for name in exclusions.owners_able_to_evict_backfiller(state, entry, proposal.placement):
         if name in evictable_backfill.find_owners_allowing_backfill(state, entry):
             host, others = state.queue.waiting[name], evictable_backfill.find_evictable_backfillers(state, name)
             others -= {each.gang.name for each in proposal.victims}

@@ -64,7 +64,8 @@ def search_on_acceptable_gpu_models(
     # While a mix is free, a search for any models sees no need for evictions.
     refusal = entry.request_group.refusal if (entry := state.queue.waiting.get(request.name)) else None
     if not (
-        (first and first.rule == checks.ONE_MODEL) or (refusal and refusal.get_fact_of_cause("OneModel", "models"))
+        (first and first.rule == checks.ONE_MODEL)
+        or (refusal and refusal.message_argument_of_cause("OneModel", "models"))
     ):
         return []
     return [

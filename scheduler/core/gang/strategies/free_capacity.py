@@ -43,7 +43,7 @@ def propose_placement_or_reject(
     """
     trial, answer = TrialState(state), place(state, demand)
     if isinstance(answer, reasons.Rejection) and (
-        pods := state.capacity.preemptible_foreign_pods(demand.gang, state.placed_gangs)
+        pods := state.capacity.preemptible_deviceless_pods(demand.gang, state.placed_gangs)
     ):
         trial = TrialState(state, removed_pods=pods)
         answer = (
@@ -55,12 +55,12 @@ def propose_placement_or_reject(
 
 
 def _build_checked_proposal(
-    trial: TrialState, strategy: Strategy, demand: Demand, answer: Answer
+    trial: TrialState, strategy: Strategy, demand: Demand, placement_or_rejection: Answer
 ) -> Proposal | reasons.Rejection:
     """Turn a placement into a proposal that has passed `checks.find_objection`, or return the rejection."""
-    if isinstance(answer, reasons.Rejection):
-        return answer
-    proposal = Proposal(strategy, demand, answer.gang, answer, trial.removed_pods)
+    if isinstance(placement_or_rejection, reasons.Rejection):
+        return placement_or_rejection
+    proposal = Proposal(strategy, demand, placement_or_rejection.gang, placement_or_rejection, trial.removed_pods)
     if objection := checks.find_objection(trial, proposal):
         return objection.refusal or reasons.Rejection(demand.gang.name, reasons.Reason.QUEUED)
     return proposal

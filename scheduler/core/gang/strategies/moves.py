@@ -38,7 +38,7 @@ class MoveSearcher:
     retry_at: float = math.inf
     _cached_blocking_gangs: dict[object, list[gang_allocations.PlacedGang]] = field(default_factory=dict)
 
-    def may_search_for_moves(self, entry: queues.QueueEntry) -> bool:
+    def is_first_equivalent_or_gave_notice(self, entry: queues.QueueEntry) -> bool:
         """Return whether a waiting gang is the first of its equivalent gangs, or has already given victims notice.
 
         Only such a gang searches for moves, so equivalent gangs share its pauses between searches.
@@ -84,9 +84,9 @@ class MoveSearcher:
             return []
         return found
 
-    def may_defragment(self, search_after: float, has_notice: bool = False) -> bool:
+    def may_defragment(self, search_after: float, has_notified_victims: bool = False) -> bool:
         """Return whether defragmentation is enabled, the gang's pause is over, and this pass may still search for it."""
-        has_searches = has_notice or self.full_search_count < move_search.MAX_SEARCHES_PER_PASS
+        has_searches = has_notified_victims or self.full_search_count < move_search.MAX_SEARCHES_PER_PASS
         return self.state.config.defragment and self.state.now >= search_after and has_searches
 
     def propose_defragmentation(self, entry: queues.QueueEntry) -> Proposal | None:
@@ -123,11 +123,13 @@ class MoveSearcher:
             entry.search_after = state.now + move_search.SEARCH_RETRY_DELAY_S
         return None
 
-    def _build_search_key(self, entry: queues.QueueEntry, found: Sequence[gang_allocations.PlacedGang]) -> object:
+    def _build_search_key(
+        self, entry: queues.QueueEntry, movable_gangs: Sequence[gang_allocations.PlacedGang]
+    ) -> object:
         """Return the inputs of a search for moves. A failed search is not repeated while they stay the same."""
         state = self.state
         able = (
-            tuple(state.gang_history.history_of(each.gang.name) for each in found),
+            tuple(state.gang_history.history_of(each.gang.name) for each in movable_gangs),
             tuple(state.disruptions.allowed.values()),
         )
         return (
@@ -179,7 +181,9 @@ class MoveSearcher:
             and not (each.is_terminating or each.has_unreplaced_pods or each.gang.roles_apart)
         )
         able = (
-            each for each in settled if resumable_gangs.may_restart_now(state, each) and each.gang.name not in taken
+            each
+            for each in settled
+            if resumable_gangs.may_evict_and_restart_now(state, each) and each.gang.name not in taken
         )
         found = select_blocking([each for each in able if own.may_move_gang(each)])
         times = {each: resumable_gangs.earliest_move_time(state, each) for each in found}
@@ -219,7 +223,7 @@ def build_move_candidate(
 
 
 def propose_cheapest_moves(
-    state: StateView, entry: queues.QueueEntry, among: Sequence[victim_search.CandidateVictim] | None = None
+    state: StateView, entry: queues.QueueEntry, movable_gangs: Sequence[victim_search.CandidateVictim] | None = None
 ) -> Proposal | None:
     """Propose the cheapest moves for a waiting gang, by default among all gangs that it may move."""
     demand, context = demands.build_for_waiting_gang(entry), state.build_eviction_context(state.now)
@@ -228,9 +232,9 @@ def propose_cheapest_moves(
         return gangs.with_excluded_domains(moved, exclusions.excluded_nodes_for_moved_gang(state, entry, moved))
 
     def search(request: gangs.Gang) -> drafts.SearchResult:
-        restrict = unreserved if among is None else None  # `build_move_candidate` has restricted the others.
+        restrict = unreserved if movable_gangs is None else None  # `build_move_candidate` has restricted the others.
         plan = move_search.find_moves(
-            placing.build_search_on_free_capacity(state, request), request, context, among, restrict
+            placing.build_search_on_free_capacity(state, request), request, context, movable_gangs, restrict
         )
         if plan is None:
             return None
@@ -238,10 +242,11 @@ def propose_cheapest_moves(
             state, Proposal(Strategy.MOVE, demand, request, plan.placement, moves=plan.moves)
         )
 
-    return select_cheapest_proposal(
+    return select_proposal_with_cheapest_moves(
         drafts.search_on_acceptable_gpu_models(state, placing.build_request(state, demand), search)
     )
 
 
-def select_cheapest_proposal(proposals: Sequence[Proposal]) -> Proposal | None:
+def select_proposal_with_cheapest_moves(proposals: Sequence[Proposal]) -> Proposal | None:
+    """Return the proposal whose moves cost least in total, or None if there are no proposals."""
     return min(proposals, key=lambda each: sum(move.running.cost for move in each.moves), default=None)

@@ -86,7 +86,7 @@ def _proposals_also_removing_foreign_pods(search: VictimSearch) -> Iterator[Prop
 
 
 def _find_preemptible_foreign_pods(search: VictimSearch) -> frozenset[str]:
-    return search.state.capacity.preemptible_foreign_pods(search.request, search.state.placed_gangs, everywhere=True)
+    return search.state.capacity.preemptible_deviceless_pods(search.request, search.state.placed_gangs, everywhere=True)
 
 
 def propose_preempting_unplanned_pods(search: VictimSearch, below_priority: float = math.inf) -> Proposal | None:
@@ -120,7 +120,7 @@ def _find_fewest_unplanned_victims(
         )  # A rejection takes long to explain.
         return fits and placing.place_demand(view, demand, search.request if victims else None)
 
-    return unplanned_victims.find_fewest_victim_pods(
+    return unplanned_victims.find_fewest_foreign_victims(
         TrialState(search.state, victims).simulated_state, demand.gang, attempt, below_priority
     )
 
@@ -145,6 +145,7 @@ def propose_capacity_of_terminating_pods(search: VictimSearch) -> Proposal | Non
 
 
 def _select_pods_on_needed_nodes(state: StateView, draft: Proposal, pods: Iterable[str]) -> set[str]:
+    """Return those of the non-gang `pods` that hold resources on a node which the proposal needs."""
     rows = {grant.node for grant in draft.needed_grants}
     return {pod for pod in pods if (taken := state.foreign.grant_charged_to(pod)) and taken.node in rows}
 
@@ -178,6 +179,7 @@ class _SearchCountingCompanionPods(VictimSearch):
         return None
 
     def companion_pods_of_victims(self, victims: Candidates) -> set[str]:
+        """Return the companion pods of the victims that are evicted whole, not merely shrunk."""
         whole = {each.gang.name for each in victims if not each.kept_ranks}
         return {pod for pod, name in self.gang_by_pod.items() if name in whole}
 
@@ -247,12 +249,12 @@ class _SearchPreemptingUnplannedPods(VictimSearch):
     def _preemptible_unplanned_pods_after(self, victims: Candidates) -> frozenset[str]:
         """Return the pods that Muster has not placed and that could be preempted once the `victims` are gone."""
         return frozenset(
-            unplanned_victims.find_victim_pod_priorities(
+            unplanned_victims.preemptible_foreign_pod_priorities(
                 self.state, self.request, set(victim_search.grants_of_victims(victims))
             )
         )
 
-    def _with_extra_victims_on_same_nodes(self, found: Proposal, victim_candidates: Candidates) -> Candidates:
+    def _with_extra_victims_on_same_nodes(self, proposal: Proposal, victim_candidates: Candidates) -> Candidates:
         """Return the victims, with the gangs on the same nodes that kube-scheduler might preempt instead of unplanned pods.
 
         Returns none if even these free too little.
@@ -266,13 +268,15 @@ class _SearchPreemptingUnplannedPods(VictimSearch):
             may_fit = victim_search.total_freed_quota(some) >= self.context.quota_to_free_milli(
                 victim_candidates
             ) and self.has_acceptable_placement(free)
-            return may_fit and isinstance(self.place_under_hard_constraints(found.request, free), placements.Placement)
+            return may_fit and isinstance(
+                self.place_under_hard_constraints(proposal.request, free), placements.Placement
+            )
 
-        if suffice(*found.victims):
-            return found.victims
-        rows = {grant.node for grant in found.needed_grants}
+        if suffice(*proposal.victims):
+            return proposal.victims
+        rows = {grant.node for grant in proposal.needed_grants}
         near = [each for each in victim_candidates if any(grant.node in rows for grant in each.grants)]
-        victims = {each.gang.name: each for each in (*found.victims, *near)}
+        victims = {each.gang.name: each for each in (*proposal.victims, *near)}
         if not suffice(*victims.values()):
             return ()
         for each in near:

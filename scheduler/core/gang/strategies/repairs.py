@@ -23,25 +23,31 @@ def propose_on_free_capacity(
     state: StateView, demand: Demand, event: events.GangChanged
 ) -> Proposal | reasons.Rejection:
     """Propose free devices for a gang's new pods, or return why there are none."""
-    if first := exclusions.find_quota_rejection_for_growth(state, demand.gang) or _propose_while_old_pods_terminate(
-        state, demand, event
-    ):
+    if first := exclusions.find_quota_rejection_for_growth(
+        state, demand.gang
+    ) or _propose_other_devices_for_replacements(state, demand, event):
         return first
     found = free_capacity.propose_placement_or_reject(state, Strategy.REPAIR, demand)
     return found if isinstance(found, Proposal) else _propose_nodes_of_lost_pods(state, demand) or found
 
 
-def propose_preemption(state: StateView, demand: Demand, may_evict: bool = True) -> Proposal | None:
-    """Propose victims for a running gang's new pods. Without `may_evict`, only unplanned pods can be victims."""
+def propose_preemption(state: StateView, demand: Demand, may_evict_gangs: bool = True) -> Proposal | None:
+    """Propose victims for a running gang's new pods, or return None.
+
+    Without `may_evict_gangs`, or while quota reservations restrict its growth, only unplanned pods (device users
+    that Muster has not placed) can be victims.
+    """
     if not (state.config.preempt and demand.gang.preempts) or len(demand.kept) == demand.gang.size:
         return None
-    if may_evict and not exclusions.quota_reservations_restricting_growth(state, demand.gang):
+    if may_evict_gangs and not exclusions.quota_reservations_restricting_growth(state, demand.gang):
         return preemptions.propose_preemption(victims.VictimSearch(state, demand))
     is_possible = unplanned_victims.may_preempt_unplanned_pods(state, demand.gang)
     return preemptions.propose_preempting_unplanned_pods(victims.VictimSearch(state, demand)) if is_possible else None
 
 
-def _propose_while_old_pods_terminate(state: StateView, demand: Demand, event: events.GangChanged) -> Proposal | None:
+def _propose_other_devices_for_replacements(
+    state: StateView, demand: Demand, event: events.GangChanged
+) -> Proposal | None:
     """Propose other devices for replacements while the pods that they replace are still terminating.
 
     Until the event is `overdue`, the gang waits for its old devices rather than span a larger domain or lose bandwidth.
@@ -101,7 +107,11 @@ def fits_after_pods_terminate(state: StateView, demand: Demand) -> bool:
 
 
 def should_restart_elsewhere(state: StateView, demand: Demand) -> bool:
-    """Return whether a gang with missing pods fits elsewhere as a whole, and allows a restart or has no pods to lose."""
+    """Return whether a gang with missing pods should be placed again as a whole.
+
+    It must be within quota and fit as a whole. If some of its pods still run, it must also have retries left, not
+    prefer to wait in place, and its restart must not be futile.
+    """
     gang = demand.gang
     stays = gang.restart_is_futile or gang.waits_in_place or state.placed_gangs[gang.name].lacks_retries
     # A restart takes no less quota, and no fewer of the GPUs that other tenants do not lend.
@@ -134,11 +144,14 @@ def fits_after_evicting_gangs(
 
 
 def find_nodes_for_replacements(
-    state: StateView, placed: gang_allocations.PlacedGang, ranks: Collection[int], excluded_nodes: Iterable[str]
+    state: StateView,
+    placed: gang_allocations.PlacedGang,
+    replaced_ranks: Collection[int],
+    excluded_nodes: Iterable[str],
 ) -> list[str]:
     """Return the nodes whose free capacity would hold replacements for some running pods, or none if not all fit."""
     gang, grants = placed.gang_with_allocated_pods_only(), placed.placement.grants
-    kept, closed = {rank: grant for rank, grant in enumerate(grants) if rank not in ranks}, set(excluded_nodes)
+    kept, closed = {rank: grant for rank, grant in enumerate(grants) if rank not in replaced_ranks}, set(excluded_nodes)
     evicted_gangs = () if kept else (gang.name,)
     if (
         evicted_gangs
@@ -155,19 +168,22 @@ def find_nodes_for_replacements(
     return state.capacity.node_names_of([grant for rank, grant in enumerate(answer.grants) if rank not in kept])
 
 
-def find_grants_to_replace_lost_pods(
-    state: StateView, placed: gang_allocations.PlacedGang, ranks: Collection[int], promised: Iterable[snapshots.Grant]
+def find_grants_to_repair_or_restart(
+    state: StateView,
+    placed: gang_allocations.PlacedGang,
+    lost_ranks: Collection[int],
+    promised_to_others: Iterable[snapshots.Grant],
 ) -> list[snapshots.Grant]:
-    """Return the free devices on which a running gang would work again without the pods `ranks`, or none.
+    """Return the free devices on which a running gang would work again without the pods `lost_ranks`, or none.
 
-    The replacements join the other pods, or else the whole gang moves. Other gangs count on the `promised` devices.
+    The replacements join the other pods, or else the whole gang moves. Other gangs count on the `promised_to_others` devices.
     """
     gang, grants = placed.gang_with_allocated_pods_only(), placed.placement.grants
     free = state.capacity.free_capacity_for(gang).copy()
-    for grant in promised:
+    for grant in promised_to_others:
         if bulk.can_take_all(free, (grant,)):
             free.take_allowing_overcommit(grant)
-    kept = {rank: grant for rank, grant in enumerate(grants) if rank not in ranks}
+    kept = {rank: grant for rank, grant in enumerate(grants) if rank not in lost_ranks}
     closed = exclusions.find_exclusions(state, gang).nodes
     asked = gangs.with_excluded_domains(
         placing.build_restricted_request(state, gang, evicted_gangs=() if kept else (gang.name,)), closed

@@ -28,12 +28,15 @@ MAX_SEARCHES_PER_PLAN = 4
 """The maximum number of searches for one plan. Each leaves out a replica for which the last one found no node."""
 
 
-def may_tenant_move_replicas(state: StateView, tenant: str, milli: int) -> bool:
-    """Return False if no gang of a tenant that needs at least `milli` of quota can move replicas now."""
+def might_tenant_move_replicas(state: StateView, tenant: str, needed_quota_milli: int) -> bool:
+    """Return False if no gang of a tenant that needs at least `needed_quota_milli` can move replicas now.
+
+    It is a quick precheck: some service must be movable, preemption enabled, and the need may fit a nominal quota.
+    """
     return (
         bool(state.disruptions.movable)
         and state.config.preempt
-        and state.ledger.may_fit_in_nominal_quota(tenant, milli)
+        and state.ledger.may_fit_in_nominal_quota(tenant, needed_quota_milli)
     )
 
 
@@ -42,7 +45,7 @@ def propose_next_replica_moves(
 ) -> Proposal | None:
     """Propose the next moves for a gang that preemption alone cannot start."""
     state = mover.state
-    if not may_tenant_move_replicas(state, entry.gang.tenant, entry.request_group.least_milli):
+    if not might_tenant_move_replicas(state, entry.gang.tenant, entry.request_group.least_milli):
         return None
     if _are_moved_services_recovering(state, entry):
         mover.retry_at = min(mover.retry_at, entry.replicas_sought_at + pool_replicas.STARTUP_S)
@@ -112,7 +115,9 @@ def _search_for_move_plan(
     choices = itertools.product(filter(None, (planned, able)), [[], victim_candidates] if victim_candidates else [[]])
     searches = (functools.partial(_plan_moves_after_preemption, state, entry, *each) for each in choices)
     plans = (
-        moves.select_cheapest_proposal(drafts.search_on_acceptable_gpu_models(state, preemptor.request, each))
+        moves.select_proposal_with_cheapest_moves(
+            drafts.search_on_acceptable_gpu_models(state, preemptor.request, each)
+        )
         for each in searches
     )
     plan = next(filter(None, plans), None)
@@ -121,7 +126,7 @@ def _search_for_move_plan(
 
 
 def _find_movable_replicas_and_set_retry(
-    mover: moves.MoveSearcher, own: rights.PreemptionRights
+    mover: moves.MoveSearcher, preemption_rights: rights.PreemptionRights
 ) -> list[gang_allocations.PlacedGang]:
     """Return the replicas that a gang may move now, and note when further ones have run for long enough."""
     state = mover.state
@@ -132,7 +137,9 @@ def _find_movable_replicas_and_set_retry(
     )
     fits = functools.cache(functools.partial(_does_pod_fit_any_node, state))
     small = (each for each in every if fits(each.gang.roles[0].request))
-    times = {each: each.started_at + state.config.move_after_s for each in small if own.may_move_replica(each)}
+    times = {
+        each: each.started_at + state.config.move_after_s for each in small if preemption_rights.may_move_replica(each)
+    }
     mover.retry_at = min([mover.retry_at, *(time for time in times.values() if time > state.now)])
     return [each for each, time in times.items() if time <= state.now]
 
@@ -223,7 +230,7 @@ def _exclude_less_redundant_domains(state: StateView, gang: gangs.Gang, earlier_
 
 
 def _does_pod_fit_any_node(state: StateView, pod: requests.PodRequest) -> bool:
-    return bool(node_capacity.max_pods_over_alternatives(state.snapshot, pod, state.scoring.compile_request).any())
+    return bool(node_capacity.pod_count_upper_bound_by_node(state.snapshot, pod, state.scoring.compile_request).any())
 
 
 def _get_service_name(gang: gangs.Gang) -> gangs.ServiceName:

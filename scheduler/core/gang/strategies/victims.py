@@ -57,7 +57,7 @@ class VictimSearch:
             if (found := self._propose_least_costly_eviction(reason, victim_candidates)) is None:
                 continue
             if not self.is_blocked_by_unlent_gpus:
-                return self._avoid_nodes_of_larger_victims(found)
+                return self._place_away_from_larger_victims(found)
             found = self._search_avoiding_unlent_gpus(found, reason)
             if (entry := self.demand.entry) is None or not self._has_victim_off_needed_nodes(found):
                 return found
@@ -85,12 +85,16 @@ class VictimSearch:
         return min(found, key=self._compute_loss, default=None)
 
     def victim_candidate_sets(
-        self, counts: gpu_counts.GpuCountCheck | None = None
+        self, gpu_count_check: gpu_counts.GpuCountCheck | None = None
     ) -> Iterator[tuple[effects.Eviction, Candidates]]:
         """Yield the sets of gangs that the demand may preempt, each with its eviction reason, in the order to try them."""
         config = self.state.config
         sets = candidates.generate_candidate_sets(
-            self.request, self.context, shrink=config.shrink, without_preemption=not config.preempt, counts=counts
+            self.request,
+            self.context,
+            shrink=config.shrink,
+            without_preemption=not config.preempt,
+            counts=gpu_count_check,
         )
         return (
             ((reason, some) for reason, some in sets if reason is effects.Eviction.PREEMPTED)
@@ -199,7 +203,7 @@ class VictimSearch:
         may_open = request is self.request and blocking_gangs.may_be_excluded_by_other_gangs(self.demand.gang)
         whole = [each for each in victim_candidates if not each.kept_ranks] if may_open else []
         opening = (
-            self._build_victim_search_by_placing(
+            self._build_blocking_gang_search(
                 search, self.build_request_after_evicting, whole
             ).find_victims_that_lift_exclusions(whole)
             if whole
@@ -228,9 +232,9 @@ class VictimSearch:
             return whole
         # The new pods are tied to the others in a way that the engine does not know, as by a segment or a spread.
         if (
-            tied := self._build_victim_search_by_placing(
-                search, lambda _: request, victim_candidates
-            ).find_minimal_victims(victim_candidates)
+            tied := self._build_blocking_gang_search(search, lambda _: request, victim_candidates).find_minimal_victims(
+                victim_candidates
+            )
         ) is None:
             return None
         pinned = self.request_without_kept_pods(
@@ -246,7 +250,7 @@ class VictimSearch:
     def _shrink_victims_if_allowed(
         self,
         search: searches.PlacementSearch,
-        new: gangs.Gang,
+        new_pods_request: gangs.Gang,
         plan: preemption.PreemptionPlan | reasons.Rejection,
         victim_candidates: Candidates,
     ) -> preemption.PreemptionPlan | None:
@@ -255,7 +259,7 @@ class VictimSearch:
         None for a rejection.
         """
         less = (
-            partial_victims.minimize_pod_losses(search, new, plan, victim_candidates, self.context)
+            partial_victims.minimize_pod_losses(search, new_pods_request, plan, victim_candidates, self.context)
             if self.state.config.shrink
             else plan
         )
@@ -271,10 +275,10 @@ class VictimSearch:
         )
         return replace(plan, placement=answer) if isinstance(answer, placements.Placement) else None
 
-    def _build_victim_search_by_placing(
+    def _build_blocking_gang_search(
         self,
         search: searches.PlacementSearch,
-        asked: blocking_gangs.RequestAfterEvictions,
+        request_after_evictions: blocking_gangs.RequestAfterEvictions,
         victim_candidates: Candidates,
     ) -> blocking_gangs.BlockingGangSearch:
         """Prepare a victim search that tries full placements, for constraints that the engine's search does not know.
@@ -288,7 +292,7 @@ class VictimSearch:
         }
         return blocking_gangs.BlockingGangSearch(
             search,
-            asked,
+            request_after_evictions,
             self.state.placed_gangs,
             order,
             self.context.quota_to_free_milli(victim_candidates),
@@ -296,10 +300,11 @@ class VictimSearch:
         )
 
     def _victim_importance(self, victim: victim_search.CandidateVictim) -> float:
+        """Return how important a victim is to keep; the search prefers to evict victims with lower values."""
         return self.context.victim_importance(victim.gang.name, self.request)
 
-    def _compute_loss(self, found: preemption.PreemptionPlan | Proposal) -> eviction_search.Loss:
-        return eviction_search.compute_loss(found.victims, self.request, self.context)
+    def _compute_loss(self, plan: preemption.PreemptionPlan | Proposal) -> eviction_search.Loss:
+        return eviction_search.compute_loss(plan.victims, self.request, self.context)
 
     def _may_candidates_suffice(self, reason: effects.Eviction, victim_candidates: Candidates) -> bool:
         """Return False if a search is futile. Near their fair shares, tenants have many candidates and can lose few."""
@@ -332,8 +337,9 @@ class VictimSearch:
         freed = victim_search.grants_of_victims(victims.values())
         return not competing_pods.find_nodes_lost_to_competitors(self.state, self.request, freed, draft.needed_grants)
 
-    def _search_avoiding_unlent_gpus(self, found: Proposal, reason: effects.Eviction) -> Proposal:
-        """Return the result of searching again without the idle GPUs that other tenants do not lend, or else `found`.
+    def _search_avoiding_unlent_gpus(self, first_proposal: Proposal, reason: effects.Eviction) -> Proposal:
+        """Search again without the idle GPUs that other tenants do not lend; return the result, or else `first_proposal`.
+
 
         Those GPUs then stay free while the victims terminate. If the search fails, breaks a budget or takes a higher
         priority, the gang uses them, and those of its victims become the unlent ones.
@@ -341,29 +347,33 @@ class VictimSearch:
         smaller = TrialState(
             self.state, taken=unlent_nodes.choose_gpus_to_leave_unlent(self.state, self.request)
         ).simulated_state
-        other = replace(self, state=smaller)._propose_least_costly_eviction(reason, found.candidates)
-        return other if other and self._compute_loss(other).severity <= self._compute_loss(found).severity else found
+        other = replace(self, state=smaller)._propose_least_costly_eviction(reason, first_proposal.candidates)
+        return (
+            other
+            if other and self._compute_loss(other).severity <= self._compute_loss(first_proposal).severity
+            else first_proposal
+        )
 
-    def _has_victim_off_needed_nodes(self, found: Proposal) -> bool:
+    def _has_victim_off_needed_nodes(self, proposal: Proposal) -> bool:
         """Return whether a running victim is on none of the needed nodes.
 
         It is evicted only so that its GPUs become the idle ones that other tenants do not lend; see `unlent_swaps`.
         """
-        taken, placed_gangs = {grant.node for grant in found.needed_grants}, self.state.placed_gangs
-        running = (each for each in found.victims if not placed_gangs[each.gang.name].is_terminating)
+        taken, placed_gangs = {grant.node for grant in proposal.needed_grants}, self.state.placed_gangs
+        running = (each for each in proposal.victims if not placed_gangs[each.gang.name].is_terminating)
         return any(taken.isdisjoint(grant.node for grant in each.grants) for each in running)
 
-    def _avoid_nodes_of_larger_victims(self, found: Proposal) -> Proposal:
+    def _place_away_from_larger_victims(self, proposal: Proposal) -> Proposal:
         """Move a gang that only lacks quota off the nodes of larger victims if possible, so that they can return there."""
-        needs = sum(grant.gpu_milli for grant in found.needed_grants)
-        is_smaller = any(sum(grant.gpu_milli for grant in each.grants) > needs for each in found.victims)
+        needs = sum(grant.gpu_milli for grant in proposal.needed_grants)
+        is_smaller = any(sum(grant.gpu_milli for grant in each.grants) > needs for each in proposal.victims)
         if not (self.context.quota_blocked and is_smaller) or self.request.has_inter_pod_rules:
-            return found
+            return proposal
         answer = placing.place_demand(self.state, self.demand, self.request)
         if isinstance(answer, reasons.Rejection) or one_gpu_model.unwanted_model_mix(self.state, answer):
-            return found
-        other = replace(found, placement=answer)
-        return found if checks.find_objection(other.simulate_evictions(self.state), other) else other
+            return proposal
+        other = replace(proposal, placement=answer)
+        return proposal if checks.find_objection(other.simulate_evictions(self.state), other) else other
 
     # The fit test, which knows the pods that the demand keeps.
 
@@ -400,7 +410,7 @@ class VictimSearch:
         fits = placing.fits_under_hard_constraints(state, free, request)
         if not (fits and one_gpu_model.should_wait_for_one_model(state.config, free.topology, request)):
             return fits
-        answer = one_gpu_model.place_preferring_one_model(
+        answer = one_gpu_model.place_preferring_one_gpu_model(
             state, request, partial(self.place_under_hard_constraints, free=free)
         )
         return isinstance(answer, placements.Placement) and not checks.should_decline_mixed_models(state, entry, answer)

@@ -66,9 +66,9 @@ class Accounts:
         tables = Overlay({}, self.used), Overlay({}, self.load), Overlay({}, self.within)
         return Accounts(self.tree, *tables, self.booked, Overlay({}, self.blocked))
 
-    def used_milli(self, node: str, model: str = ANY) -> int:
+    def used_milli(self, tenant: str, model: str = ANY) -> int:
         """Return the milli-GPUs that a tenant and its descendants use."""
-        return self.used.get((node, model), 0)
+        return self.used.get((tenant, model), 0)
 
     def add_usage(self, tenant: str, model: str, milli: int) -> None:
         """Add `milli` milli-GPUs, which may be negative, to the usage of a tenant and its ancestors."""
@@ -90,30 +90,33 @@ class Accounts:
         for name in (*path, ROOT) if self.tree.has_tenant_objects else path:
             self.blocked[name, model] = self.blocked.get((name, model), 0) + milli
 
-    def is_cluster_capacity_limit(self, name: str) -> bool:
-        """Return whether the limit of the tree node `name` stands for the cluster's devices rather than a tenant's quota.
+    def is_cluster_capacity_limit(self, tenant: str) -> bool:
+        """Return whether the limit of the tree node `tenant` stands for the cluster's devices rather than a tenant's quota.
 
         Blocked GPUs do not count against such a limit, because smaller pods may still be able to use them.
         """
-        return name == QUOTA_FILE_PARENT or (name == ROOT and self.tree.has_tenant_objects)
+        return tenant == QUOTA_FILE_PARENT or (tenant == ROOT and self.tree.has_tenant_objects)
 
-    def milli_counted_against_limit(self, name: str, model: str) -> int:
-        """Return the milli-GPUs of a model that count against the limit of the tenant `name`."""
-        key = name, model
+    def milli_counted_against_limit(self, tenant: str, model: str) -> int:
+        """Return the milli-GPUs of a model that count against the limit of the tenant `tenant`."""
+        key = tenant, model
         return self.used_plus_unlent_milli(key) - (
-            self.blocked.get(key, 0) if self.is_cluster_capacity_limit(name) else 0
+            self.blocked.get(key, 0) if self.is_cluster_capacity_limit(tenant) else 0
         )
 
-    def charge_single_limit(self, key: tuple[str, str], milli: int) -> None:
+    def charge_single_limit(self, tenant_and_model: tuple[str, str], milli: int) -> None:
         """Count `milli` against the limit of one (tenant, model) pair only, not its ancestors or descendants."""
-        self.load[key], self.used[key] = self.used_plus_unlent_milli(key) + milli, self.used_milli(*key) + milli
-        tenant, _ = key
+        self.load[tenant_and_model], self.used[tenant_and_model] = (
+            self.used_plus_unlent_milli(tenant_and_model) + milli,
+            self.used_milli(*tenant_and_model) + milli,
+        )
+        tenant, _ = tenant_and_model
         self._borrowed.pop(tenant, None)
 
-    def used_plus_unlent_milli(self, key: tuple[str, str]) -> int:
+    def used_plus_unlent_milli(self, tenant_and_model: tuple[str, str]) -> int:
         """Return the milli-GPUs used by a (tenant, model) pair, plus the idle quota that descendants do not lend."""
-        load = self.load.get(key)
-        return self.tree.idle_load.get(key, 0) if load is None else load
+        load = self.load.get(tenant_and_model)
+        return self.tree.idle_load.get(tenant_and_model, 0) if load is None else load
 
     def find_exceeded_limit(self, tenant: str, model: str, milli: int, blocked: int = 0) -> Excess:
         """Return by how much `milli` more would exceed the limits of a tenant or its ancestors, or `NO_EXCESS`.
@@ -154,10 +157,10 @@ class Accounts:
         after.add_usage(tenant, model, milli)
         return after.used_plus_unlent_milli((ROOT, model)) - after.used_milli(ROOT, model)
 
-    def tenants_withholding_idle_quota(self, tenant: str, model: str, top: str = ROOT) -> tuple[str, ...]:
-        """Return the tenants below `top` that have idle quota which they do not lend to `tenant`."""
+    def tenants_withholding_idle_quota(self, tenant: str, model: str, subtree_root: str = ROOT) -> tuple[str, ...]:
+        """Return the tenants below `subtree_root` that have idle quota which they do not lend to `tenant`."""
         tree, own = self.tree, self.tree[tenant].path
-        below = (name for name, node in tree.nodes.items() if name not in own and top in (*node.path, ROOT))
+        below = (name for name, node in tree.nodes.items() if name not in own and subtree_root in (*node.path, ROOT))
         return tuple(
             name
             for name in below
@@ -194,27 +197,27 @@ class Accounts:
         """Return whether `milli` more milli-GPUs of a model fit in a leaf tenant's nominal quota."""
         return not self.tree[tenant].has_children and self.fits_in_nominal_quota(tenant, model, milli)
 
-    def fits_in_nominal_quota(self, name: str, model: str, milli: int) -> bool:
+    def fits_in_nominal_quota(self, tenant: str, model: str, milli: int) -> bool:
         """Return whether `milli` more milli-GPUs of a model fit in the nominal quota of a leaf or a parent."""
-        node = self.tree[name]
+        node = self.tree[tenant]
         if model == ANY:
-            return self.used_milli(name) + milli <= node.quota_limit().nominal
+            return self.used_milli(tenant) + milli <= node.quota_limit().nominal
         if self.tree.models.is_non_gpu_accelerator(model):
             is_stated = model in node.stated or (node.has_children and node.quota_limit(model).nominal > 0)
-            return not is_stated or self.used_milli(name, model) + milli <= node.quota_limit(model).nominal
+            return not is_stated or self.used_milli(tenant, model) + milli <= node.quota_limit(model).nominal
         if milli > 0 and node.quota_limit(model) is tenant_trees.NO_GPUS:
             return False
         stated = [each for each in (ANY, model) if each in node.stated] or [ANY]
-        return all(self.used_milli(name, each) + milli <= node.quota_limit(each).nominal for each in stated)
+        return all(self.used_milli(tenant, each) + milli <= node.quota_limit(each).nominal for each in stated)
 
     def has_unused_nominal_quota(self, tenant: str) -> bool:
         """Return whether a tenant or one of its ancestors uses less than one of its nominal quotas."""
         path = (name for name in self.tree[tenant].path if name != QUOTA_FILE_PARENT)
         return any(self.fits_in_nominal_quota(name, model, 1) for name in path for model in self.tree[name].stated)
 
-    def is_over_nominal_quota(self, name: str, model: str) -> bool:
+    def is_over_nominal_quota(self, tenant: str, model: str) -> bool:
         """Return whether a tenant uses more of a GPU model than its nominal quota."""
-        return self.used_milli(name, model) > self.tree[name].quota_limit(model).nominal
+        return self.used_milli(tenant, model) > self.tree[tenant].quota_limit(model).nominal
 
     def is_borrowing(self, name: str, models: Iterable[str] | None = None) -> bool:
         """Return whether a tenant exceeds its nominal quota in total or for one of `models`, by default for any model."""
@@ -224,31 +227,38 @@ class Accounts:
         among = stated if models is None else stated.intersection((ANY, *models))
         return any(self.is_over_nominal_quota(name, model) for model in among or (ANY,))
 
-    def borrowed_milli(self, name: str, weighted: bool = False) -> int:
+    def borrowed_milli(self, tenant: str, weighted: bool = False) -> int:
         """Return the milli-GPUs that a tenant uses above its nominal quota. `weighted` applies the GPU models' weights."""
         return (
-            self.weighted_borrowing_after_adding(name, ANY, 0)
+            self.weighted_borrowing_after_adding(tenant, ANY, 0)
             if weighted
-            else self._weighted_milli_above_nominal(name, {}, {})
+            else self._weighted_milli_above_nominal(tenant, {}, {})
         )
 
-    def weighted_borrowing_after_adding(self, name: str, model: str, milli: int) -> int:
+    def weighted_borrowing_after_adding(self, tenant: str, model: str, milli: int) -> int:
         """Return a tenant's weighted borrowing if it used `milli` more milli-GPUs of a model, or fewer if negative.
 
         Every pass asks this for all tenants, so the answers are cached until the tenant's usage changes.
         """
-        answers = self._borrowed.setdefault(name, {})
+        answers = self._borrowed.setdefault(tenant, {})
         if (model, milli) not in answers:
             answers[model, milli] = self._weighted_milli_above_nominal(
-                name, self.tree[name].gpu_weights, {ANY: milli, model: milli}
+                tenant, self.tree[tenant].gpu_weights, {ANY: milli, model: milli}
             )
         return answers[model, milli]
 
-    def _weighted_milli_above_nominal(self, name: str, weights: Mapping[str, float], more: Mapping[str, int]) -> int:
-        def use(model: str) -> int:
-            return self.used.get((name, model), 0) + more.get(model, 0)
+    def _weighted_milli_above_nominal(
+        self, tenant: str, weights: Mapping[str, float], extra_milli_by_model: Mapping[str, int]
+    ) -> int:
+        """Return the milli-GPUs that a tenant would use above its nominal quota with the extra usage, weighted by model.
 
-        node, used = self.tree[name], use(ANY)
+        It is the larger of the excess over its total quota and the sum of the excesses over its per-model quotas.
+        """
+
+        def use(model: str) -> int:
+            return self.used.get((tenant, model), 0) + extra_milli_by_model.get(model, 0)
+
+        node, used = self.tree[tenant], use(ANY)
         if not used:
             return 0
         beyond = {model: max(0, use(model) - node.quota_limit(model).nominal) for model in sorted(node.stated)}

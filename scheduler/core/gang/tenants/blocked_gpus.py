@@ -46,7 +46,7 @@ Rule = Callable[[requests.PodRequest], BlockedGpus | None]
 
 
 def with_blocked_gpu_charges(
-    gang: gangs.Gang, fleet: topologies.Topology | None, earlier: queue_config.EarlierCharge | None = None
+    gang: gangs.Gang, fleet: topologies.Topology | None, legacy_charge_rule: queue_config.EarlierCharge | None = None
 ) -> gangs.Gang:
     """Return `gang` with each request's `blocked_milli` set to the GPUs that its CPU and memory block on `fleet`.
 
@@ -56,7 +56,7 @@ def with_blocked_gpu_charges(
         return gang
     roles = tuple(
         _role_with_blocked_gpu_charges(
-            role, lambda pod: None if fleet is None else gpus_blocked_by_pod(pod, fleet, earlier)
+            role, lambda pod: None if fleet is None else gpus_blocked_by_pod(pod, fleet, legacy_charge_rule)
         )
         for role in gang.roles
     )
@@ -73,11 +73,11 @@ def _are_identical_objects(new: tuple[object, ...], old: tuple[object, ...]) -> 
     return all(one is other for one, other in zip(new, old, strict=True))
 
 
-def _role_with_blocked_gpu_charges(role: gangs.Role, rule: Rule) -> gangs.Role:
-    request, followers = _request_with_blocked_gpu_charge(role.request, rule), role.followers
+def _role_with_blocked_gpu_charges(role: gangs.Role, find_blocked_gpus: Rule) -> gangs.Role:
+    request, followers = _request_with_blocked_gpu_charge(role.request, find_blocked_gpus), role.followers
     if followers is not None:
-        asks = followers.asks and _request_with_blocked_gpu_charge(followers.asks, rule)
-        later = tuple(_role_with_blocked_gpu_charges(each, rule) for each in followers.roles)
+        asks = followers.asks and _request_with_blocked_gpu_charge(followers.asks, find_blocked_gpus)
+        later = tuple(_role_with_blocked_gpu_charges(each, find_blocked_gpus) for each in followers.roles)
         if not _are_identical_objects((asks, *later), (followers.asks, *followers.roles)):
             followers = replace(followers, asks=asks, roles=later)
     if request is role.request and followers is role.followers:
@@ -85,28 +85,30 @@ def _role_with_blocked_gpu_charges(role: gangs.Role, rule: Rule) -> gangs.Role:
     return replace(role, request=request, followers=followers)
 
 
-def _request_with_blocked_gpu_charge(pod: requests.PodRequest, rule: Rule) -> requests.PodRequest:
-    found = rule(pod)
+def _request_with_blocked_gpu_charge(pod: requests.PodRequest, find_blocked_gpus: Rule) -> requests.PodRequest:
+    found = find_blocked_gpus(pod)
     milli = found.milli if found else 0
-    alternatives = pod.alternatives and tuple(_request_with_blocked_gpu_charge(each, rule) for each in pod.alternatives)
+    alternatives = pod.alternatives and tuple(
+        _request_with_blocked_gpu_charge(each, find_blocked_gpus) for each in pod.alternatives
+    )
     if milli == pod.blocked_milli and (not alternatives or _are_identical_objects(alternatives, pod.alternatives)):
         return pod
     return replace(pod, blocked_milli=milli, alternatives=alternatives)
 
 
 def gpus_blocked_by_pod(
-    pod: requests.PodRequest, fleet: topologies.Topology, earlier: queue_config.EarlierCharge | None = None
+    pod: requests.PodRequest, fleet: topologies.Topology, legacy_charge_rule: queue_config.EarlierCharge | None = None
 ) -> BlockedGpus | None:
     """Return the GPUs that a pod's CPU or memory request blocks on a typical node, or None if it requests as many GPUs.
 
-    `earlier` selects the rule of an earlier release. A pod without GPUs is not charged, and neither is one that fits on
+    `legacy_charge_rule` selects the rule of an earlier release. A pod without GPUs is not charged, and neither is one that fits on
     no node.
     """
     own = quotas.requested_milli_ignoring_alternatives(1, pod)
-    if earlier == "requested" or _blocks_no_extra_gpus_anywhere(pod, own, fleet):
+    if legacy_charge_rule == "requested" or _blocks_no_extra_gpus_anywhere(pod, own, fleet):
         return None
     return _median_or_least_blocked_gpus(
-        fleet, replace(pod, nodes=_constraints_from_pod_spec_only(pod.nodes)), earlier == "most-generous"
+        fleet, replace(pod, nodes=_constraints_from_pod_spec_only(pod.nodes)), legacy_charge_rule == "most-generous"
     )
 
 
@@ -205,11 +207,11 @@ def _count_suitable_nodes_by_size(
     needs_gpus: bool,
     models: tuple[str, ...],
     accelerators: tuple[tuple[str, int], ...],
-    nodes: node_constraints.NodeConstraints,
+    constraints: node_constraints.NodeConstraints,
 ) -> tuple[tuple[NodeSize, int], ...]:
     """Count by size the nodes that suit a pod, whether or not they are free, cordoned or healthy."""
     has_model = [any(not models or gpu.model.name in models for gpu in shape.machine.gpus) for shape in fleet.shapes]
-    eligible = node_masks.find_eligible_nodes(fleet, nodes)
+    eligible = node_masks.find_eligible_nodes(fleet, constraints)
     suits = eligible.selected & (np.array(has_model, dtype=np.bool_)[fleet.shape] | (not needs_gpus))
     for kind, count in accelerators:
         suits &= fleet.accelerators.get(kind, 0) >= count

@@ -59,17 +59,23 @@ def granted_accelerator_milli_by_product(
 
 
 def accelerator_charge_shares_by_product(
-    models: cluster_models.ClusterModels, gang: gangs.Gang, cards: cluster_models.MilliByModel, prepaid: Counter[str]
+    models: cluster_models.ClusterModels,
+    gang: gangs.Gang,
+    held_accelerator_milli: cluster_models.MilliByModel,
+    already_charged_as_gpus: Counter[str],
 ) -> cluster_models.MilliByModel:
     """Return the proportions in which a running gang's `max_total_accelerator_milli` is charged to accelerator products.
 
-    `cards` has the non-GPU accelerators that it holds. `prepaid` is what its charge for GPUs already includes of
+    `held_accelerator_milli` has the non-GPU accelerators that it holds. `already_charged_as_gpus` is what its charge for GPUs already includes of
     each product, beyond the whole devices that it holds.
     """
     least = sum(
         min(sum(needs.values()) for needs in accelerator_milli_per_alternative(models, role)) for role in gang.roles
     )
-    total, due = sum(milli for _, milli in cards), Counter(dict(cards)) - prepaid
+    total, due = (
+        sum(milli for _, milli in held_accelerator_milli),
+        Counter(dict(held_accelerator_milli)) - already_charged_as_gpus,
+    )
     uncharged = max(0, max_total_accelerator_milli(models, gang) - max(total, least)) + total - due.total()
     return (*sorted(due.items()), *([(UNCHARGED, uncharged)] if uncharged else ()))
 

@@ -92,7 +92,7 @@ class ClusterModels:
 
 
 def count_cluster_gpu_models(fleet: topologies.Topology) -> ClusterModels:
-    """Count the GPUs of a topology by model."""
+    """Return a topology's GPU counts and memory-based weights by model, and its counts of non-GPU accelerators."""
     counts: Counter[str] = Counter()
     memory_mib: dict[str, int] = {}
     for shape, nodes in Counter(fleet.shape.tolist()).items():
@@ -152,11 +152,11 @@ def allocated_milli_by_model(fleet: topologies.Topology, grants: Iterable[snapsh
 
 
 def restrict_gang_to_models(
-    gang: gangs.Gang, models: Collection[str], barred_cards: Collection[str] = ()
+    gang: gangs.Gang, models: Collection[str], barred_accelerators: Collection[str] = ()
 ) -> gangs.Gang:
     """Return `gang` with its requests restricted to the GPU `models`, given by their names in the topology.
 
-    A request for one of the products in `barred_cards` fits nowhere afterwards. Request alternatives keep their indexes,
+    A request for one of the products in `barred_accelerators` fits nowhere afterwards. Request alternatives keep their indexes,
     because placements refer to them.
     """
 
@@ -166,7 +166,7 @@ def restrict_gang_to_models(
     def restrict_request(pod: requests.PodRequest) -> requests.PodRequest:
         parts = tuple(replace(part, models=accepted_models(part.models)) for part in pod.gpu_parts)
         own = accepted_models(pod.gpu_models) if pod.gpus else pod.gpu_models
-        if any(kind in barred_cards for kind, _ in pod.accelerators):
+        if any(kind in barred_accelerators for kind, _ in pod.accelerators):
             pod = replace(pod, accelerators=tuple(sorted({**dict(pod.accelerators), NO_MODEL: 1}.items())))
         return replace(
             pod, gpu_models=own, gpu_parts=parts, alternatives=tuple(map(restrict_request, pod.alternatives))

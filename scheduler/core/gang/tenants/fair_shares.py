@@ -62,87 +62,95 @@ class FairShares:
     def copy(self) -> FairShares:
         return FairShares(dict(self.past), self.recent_s)
 
-    def record_borrowing_change(self, use: accounts.Accounts, name: str, now: float) -> None:
+    def record_borrowing_change(self, usage: accounts.Accounts, tenant: str, now: float) -> None:
         """Record a change in a tenant's borrowing, folding the previous period into its moving average."""
-        borrowed = use.borrowed_milli(name, weighted=True)
-        if borrowed != self.past.get(name, BorrowingHistory()).borrowed:
-            self.past[name] = BorrowingHistory(
-                self.average_past_borrowing(use, name, now), now, borrowed, self._recent_average_borrowing(name, now)
+        borrowed = usage.borrowed_milli(tenant, weighted=True)
+        if borrowed != self.past.get(tenant, BorrowingHistory()).borrowed:
+            self.past[tenant] = BorrowingHistory(
+                self.average_past_borrowing(usage, tenant, now),
+                now,
+                borrowed,
+                self._recent_average_borrowing(tenant, now),
             )
 
-    def refresh_all_tenants(self, use: accounts.Accounts, now: float) -> None:
+    def refresh_all_tenants(self, usage: accounts.Accounts, now: float) -> None:
         """Refresh all entries after the tenant tree has changed, and drop tenants whose share has decayed to zero."""
         for name in list(self.past):
-            self.record_borrowing_change(use, name, now)
-            if not self.borrowing_per_weight(use, name, now):
+            self.record_borrowing_change(usage, name, now)
+            if not self.borrowing_per_weight(usage, name, now):
                 del self.past[name]
 
-    def average_past_borrowing(self, use: accounts.Accounts, name: str, now: float) -> float:
+    def average_past_borrowing(self, usage: accounts.Accounts, tenant: str, now: float) -> float:
         """Return the exponential moving average of a tenant's borrowing. It is always 0 with a half-life of 0."""
-        past = self.past.get(name)
-        if past is None or not (half_life_s := use.tree[name].half_life_s):
+        past = self.past.get(tenant)
+        if past is None or not (half_life_s := usage.tree[tenant].half_life_s):
             return 0.0
         return _advance_moving_average(past, past.average, half_life_s, now)
 
-    def _recent_average_borrowing(self, name: str, now: float) -> float:
-        past = self.past.get(name)
+    def _recent_average_borrowing(self, tenant: str, now: float) -> float:
+        past = self.past.get(tenant)
         if past is None or not self.recent_s:
             return 0.0
         return _advance_moving_average(past, past.recent, self.recent_s, now)
 
-    def has_borrowed_far_less_than(self, use: accounts.Accounts, name: str, other: str, now: float) -> bool:
+    def has_borrowed_far_less_than(self, usage: accounts.Accounts, tenant: str, sibling: str, now: float) -> bool:
         """Return whether a tenant has recently borrowed far less for its weight than a sibling.
 
-        Only averages count, so that starting a gang cannot tip the balance against that very gang.
+        Both the ratio and the difference must be large. Always True if recent borrowing is not tracked. Only averages
+        count, so that starting a gang cannot tip the balance against that very gang.
         """
         if not self.recent_s:
             return True
-        node, own = use.tree[name], round(self._recent_average_borrowing(name, now))
-        theirs = round(self._recent_average_borrowing(other, now)) * node.weight / use.tree[other].weight
+        node, own = usage.tree[tenant], round(self._recent_average_borrowing(tenant, now))
+        theirs = round(self._recent_average_borrowing(sibling, now)) * node.weight / usage.tree[sibling].weight
         if own >= EVICTION_SHARE_RATIO * theirs:
             return False
-        gpu_weight = use.borrowed_milli(other, weighted=True) / max(1, use.borrowed_milli(other))
+        gpu_weight = usage.borrowed_milli(sibling, weighted=True) / max(1, usage.borrowed_milli(sibling))
         return theirs - own >= MIN_EVICTION_IMBALANCE * node.quota_limit().nominal * gpu_weight
 
-    def borrowing_per_weight(self, use: accounts.Accounts, name: str, now: float) -> float:
+    def borrowing_per_weight(self, usage: accounts.Accounts, tenant: str, now: float) -> float:
         """Return a tenant's share: current plus average borrowing in weighted milli-GPUs, divided by its weight.
 
         The average is rounded, so that the microseconds between events do not affect decisions.
         """
-        past = self.past.get(name)
+        past = self.past.get(tenant)
         return (
-            (past.borrowed + round(self.average_past_borrowing(use, name, now))) / use.tree[name].weight
+            (past.borrowed + round(self.average_past_borrowing(usage, tenant, now))) / usage.tree[tenant].weight
             if past
             else 0.0
         )
 
-    def borrowing_per_weight_after_adding(
-        self, use: accounts.Accounts, name: str, now: float, model: str = ANY, milli: int = 0
+    def shares_without_and_with_history(
+        self, usage: accounts.Accounts, tenant: str, now: float, model: str = ANY, milli: int = 0
     ) -> tuple[float, float]:
-        """Return the share that a tenant would have with `milli` more milli-GPUs of `model` than it uses in `use`.
+        """Return the share that a tenant would have with `milli` more milli-GPUs of `model` than it uses in `usage`.
 
         A share is the tenant's borrowing divided by its weight. The first result leaves out past borrowing, and the
         second includes it.
         """
-        borrowed, weight = use.weighted_borrowing_after_adding(name, model, milli), use.tree[name].weight
-        return borrowed / weight, (borrowed + round(self.average_past_borrowing(use, name, now))) / weight
+        borrowed, weight = usage.weighted_borrowing_after_adding(tenant, model, milli), usage.tree[tenant].weight
+        return borrowed / weight, (borrowed + round(self.average_past_borrowing(usage, tenant, now))) / weight
 
-    def borrowing_order_key(self, use: accounts.Accounts, name: str, now: float) -> Rank:
+    def borrowing_order_key(self, usage: accounts.Accounts, tenant: str, now: float) -> Rank:
         """Return the key that orders a tenant among its siblings for borrowing, lowest first."""
-        node = use.tree[name]
-        spare = node.has_children and use.used_milli(name) < node.quota_limit().nominal and not use.is_borrowing(name)
-        return not spare, self.borrowing_per_weight(use, name, now)
+        node = usage.tree[tenant]
+        spare = (
+            node.has_children
+            and usage.used_milli(tenant) < node.quota_limit().nominal
+            and not usage.is_borrowing(tenant)
+        )
+        return not spare, self.borrowing_per_weight(usage, tenant, now)
 
-    def may_borrow_before(self, use: accounts.Accounts, one: str, other: str, now: float) -> bool:
+    def may_borrow_before(self, usage: accounts.Accounts, one: str, other: str, now: float) -> bool:
         """Return whether fair sharing lets tenant `one` borrow before tenant `other`."""
-        left, right = use.tree.paths_below_common_ancestor(one, other)
-        return bool(left and right) and self.borrowing_order_key(use, left[-1], now) < self.borrowing_order_key(
-            use, right[-1], now
+        left, right = usage.tree.paths_below_common_ancestor(one, other)
+        return bool(left and right) and self.borrowing_order_key(usage, left[-1], now) < self.borrowing_order_key(
+            usage, right[-1], now
         )
 
     def merge_in_fair_share_order[T](
         self,
-        use: accounts.Accounts,
+        usage: accounts.Accounts,
         gangs_by_tenant: Mapping[str, tuple[Position, Iterator[T]]],
         now: float,
         depth: int = 1,
@@ -154,20 +162,20 @@ class FairShares:
         below: dict[str, dict[str, tuple[Position, Iterator[T]]]] = {}
         heap: list[tuple[Rank, Position, int, str, Iterator[T]]] = []
         for tenant, (position, waiting) in gangs_by_tenant.items():
-            path = use.tree[tenant].path
+            path = usage.tree[tenant].path
             if len(path) > depth:
                 below.setdefault(path[-depth], {})[tenant] = position, waiting
             else:
-                heap.append((self.borrowing_order_key(use, tenant, now), position, len(heap), tenant, waiting))
+                heap.append((self.borrowing_order_key(usage, tenant, now), position, len(heap), tenant, waiting))
         for name, own in below.items():
             first = min(key for key, _ in own.values())
             heap.append(
                 (
-                    self.borrowing_order_key(use, name, now),
+                    self.borrowing_order_key(usage, name, now),
                     first,
                     len(heap),
                     name,
-                    self.merge_in_fair_share_order(use, own, now, depth + 1),
+                    self.merge_in_fair_share_order(usage, own, now, depth + 1),
                 )
             )
         heapq.heapify(heap)
@@ -177,15 +185,15 @@ class FairShares:
             if item is None:
                 heapq.heappop(heap)
                 continue
-            before = use.used_milli(name)
+            before = usage.used_milli(name)
             yield item
-            if use.used_milli(name) != before:
-                rank = self.borrowing_order_key(use, name, now)
+            if usage.used_milli(name) != before:
+                rank = self.borrowing_order_key(usage, name, now)
                 heapq.heapreplace(heap, (rank, key, number, name, rest))
 
-    def export_average_borrowing(self, use: accounts.Accounts, now: float) -> tuple[PastUse, ...]:
+    def export_average_borrowing(self, usage: accounts.Accounts, now: float) -> tuple[PastUse, ...]:
         """Export each tenant's non-zero average borrowing, for the next leader to `restore_average_borrowing`."""
-        averages = (PastUse(name, round(self.average_past_borrowing(use, name, now))) for name in sorted(self.past))
+        averages = (PastUse(name, round(self.average_past_borrowing(usage, name, now))) for name in sorted(self.past))
         return tuple(each for each in averages if each.milli)
 
     def restore_average_borrowing(self, saved: tuple[PastUse, ...], now: float) -> None:
@@ -211,6 +219,6 @@ def decay_factor(half_lives: float) -> float:
     return math.ldexp(total, -int(whole))
 
 
-def _advance_moving_average(past: BorrowingHistory, average: float, half_life_s: float, now: float) -> float:
+def _advance_moving_average(past: BorrowingHistory, previous_average: float, half_life_s: float, now: float) -> float:
     """Return a moving average of `past` at time `now`, as it approaches the tenant's current borrowing."""
-    return past.borrowed + (average - past.borrowed) * decay_factor(max(0.0, now - past.at) / half_life_s)
+    return past.borrowed + (previous_average - past.borrowed) * decay_factor(max(0.0, now - past.at) / half_life_s)

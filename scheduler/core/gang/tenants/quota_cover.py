@@ -46,19 +46,20 @@ def service_identity(gang: gangs.Gang) -> Hashable:
     return (gang.replica.service, gang.replica.pool, gang.replica.stage) if gang.replica else gang.template or gang.name
 
 
-def outranks_for_nominal_quota(gang: gangs.Gang, running: gangs.Gang, firsts: Container[str]) -> bool:
+def outranks_for_nominal_quota(gang: gangs.Gang, running: gangs.Gang, first_replica_names: Container[str]) -> bool:
     """Return whether a waiting gang outranks a `running` gang of its tenant, and so may count on that gang's quota.
 
     Lowering the waiting gang's priority ends this claim. Otherwise another tenant's borrower would be evicted instead.
     """
-    own, theirs = (nominal_quota_order_key(each, each.name in firsts) for each in (gang, running))
+    own, theirs = (nominal_quota_order_key(each, each.name in first_replica_names) for each in (gang, running))
     return own._replace(negated_priority=-gang.priority) < theirs
 
 
 def can_be_turned_into_borrower(gang: gangs.Gang) -> bool:
     """Return whether a gang may be turned into a borrower, so that a much larger gang gets the nominal quota.
 
-    A gang that could not restart after being reclaimed may not.
+    It must be preemptible and movable, and neither a service nor guaranteed: a gang that could not restart after
+    being reclaimed may not.
     """
     return gang.preemptible and gang.movable and not (gang.serves or gang.guaranteed)
 
@@ -92,22 +93,22 @@ class CoverAssignment(NamedTuple):
     is_provisional: bool
 
 
-def max_milli_to_turn_into_borrowers(need: int) -> int:
-    """Return how many milli-GPUs of small jobs may become borrowers, so that `need` fits in the nominal quota.
+def max_milli_to_turn_into_borrowers(needed_milli: int) -> int:
+    """Return how many milli-GPUs of small jobs may become borrowers, so that `needed_milli` fits in the nominal quota.
 
     The tenant then gains at least twice the nominal quota that those jobs lose. A closer trade does harm: jobs
     that have started within the quota become borrowers, and the borrowed GPUs are scattered over nodes, where
     their lender cannot use them.
     """
-    return need // 3
+    return needed_milli // 3
 
 
-def might_fit_in_unused_quota(need: int, unused: int) -> bool:
-    """Return whether a gang of at least `need` milli-GPUs might fit in a nominal quota with `unused` left.
+def might_fit_in_unused_quota(needed_milli: int, unused_milli: int) -> bool:
+    """Return whether a gang of at least `needed_milli` milli-GPUs might fit in a nominal quota with `unused_milli` left.
 
     This is a quick check that allows for turning small jobs into borrowers. Only False is certain.
     """
-    return need - max_milli_to_turn_into_borrowers(need) <= unused
+    return needed_milli - max_milli_to_turn_into_borrowers(needed_milli) <= unused_milli
 
 
 def choose_jobs_to_become_borrowers[T](
@@ -178,19 +179,19 @@ def count_pods_within_nominal_quota(
 
 
 def demote_gangs_started_as_borrowers(
-    demands: Sequence[QuotaDemand], unchecked: Container[str], nominal: Amounts
+    demands: Sequence[QuotaDemand], gangs_to_check: Container[str], nominal: Amounts
 ) -> list[QuotaDemand]:
-    """Return `demands` with the `unchecked` gangs that started as borrowers moved from tier `FIXED` to `ORDINARY`.
+    """Return `demands` with those of `gangs_to_check` that started as borrowers no longer first for nominal quota.
 
-    A gang started as a borrower if it does not fit in the quota together with the gangs that started earlier. It
-    must not take nominal quota from any other gang.
+    They move from tier `FIXED` to `ORDINARY`. A gang started as a borrower if it does not fit in the quota together
+    with the gangs that started earlier. It must not take nominal quota from any other gang.
     """
     in_turn = _CoverAllocator(dict(nominal), may_displace_any_gang=False)
     for demand in sorted((each for each in demands if not each.is_optional), key=lambda each: each.start):
         in_turn.give_nominal_quota_if_possible(demand._replace(can_borrow=False))
 
     def is_unearned(demand: QuotaDemand) -> bool:
-        return demand.tier == FIXED and demand.name in unchecked and demand.name not in in_turn.covered
+        return demand.tier == FIXED and demand.name in gangs_to_check and demand.name not in in_turn.covered
 
     return [each._replace(tier=ORDINARY) if is_unearned(each) else each for each in demands]
 

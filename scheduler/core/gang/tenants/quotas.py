@@ -83,7 +83,7 @@ def requested_gpu_milli(gang: gangs.Gang) -> int:
     return sum(requested_pods_milli(role.count, role.request) for role in gang.roles)
 
 
-def cost_milli_of_blocked_gpus(gang: gangs.Gang, milli: int) -> int:
+def blocked_gpu_portion_of_cost(gang: gangs.Gang, milli: int) -> int:
     """Return how much of `milli`, a gang's quota cost or a part of it, is for GPUs that its CPU or memory only blocks."""
     for role in gang.roles:
         if role.request.blocked_milli or role.request.alternatives:
@@ -218,9 +218,9 @@ class Ledger:
         """Return the milli-GPUs that a running gang, or a part of one, is charged for a GPU model, or in total for `ANY`."""
         return dict(self._charged_milli_by_model(gang)).get(model, 0) if model else self.full_cost_milli(gang)
 
-    def split_milli_by_gang_models(self, name: str, milli: int) -> dict[str, int]:
+    def split_milli_by_gang_models(self, gang_name: str, milli: int) -> dict[str, int]:
         """Divide some of a running gang's milli-GPUs among its GPU models."""
-        return dict(_split_milli_by_model(milli, self.on_models.get(name, ())))
+        return dict(_split_milli_by_model(milli, self.on_models.get(gang_name, ())))
 
     def _charged_milli_by_model(self, gang: gangs.Gang) -> list[tuple[str, int]]:
         """Return the milli-GPUs that a running gang is charged for each GPU model and non-GPU accelerator product."""
@@ -287,10 +287,10 @@ class Ledger:
         for name in self.tree[gang.tenant].path if self.tree.has_tenant_objects else ():
             self.shares.record_borrowing_change(self.use, name, now)
 
-    def set_advance_reservation_milli(self, milli: Mapping[str, int]) -> None:
+    def set_advance_reservation_milli(self, milli_by_tenant: Mapping[str, int]) -> None:
         """Record the milli-GPUs of each tenant's active advance reservations."""
         if self.quotas:
-            self.use.booked = milli
+            self.use.booked = milli_by_tenant
 
     def _update_usage_tables(self, gang: gangs.Gang, sign: int, milli_by_model: cluster_models.MilliByModel) -> None:
         """Add (+1) or subtract (-1) a gang in every usage table. The fair-share history is not updated."""
@@ -302,7 +302,7 @@ class Ledger:
             self.confined[gang.tenant] = self.confined.get(gang.tenant, 0) + sign * need
         for model, milli in _split_milli_by_model(need, milli_by_model) if milli_by_model else ():
             self.use.add_usage(gang.tenant, model, sign * milli)
-        if self.quotas and (blocked := cost_milli_of_blocked_gpus(gang, need)):
+        if self.quotas and (blocked := blocked_gpu_portion_of_cost(gang, need)):
             for model, milli in ((ANY, blocked), *_split_milli_by_model(blocked, milli_by_model)):
                 self.use.record_unrequested_blocked_milli(gang.tenant, model, sign * milli)
         for product, milli in self.charged_accelerator_milli_by_product(gang).items() if self.tree.models.cards else ():
@@ -364,7 +364,7 @@ class Ledger:
             return not (other.guaranteed or self.must_stay_within_nominal_quota(other))
         return quota_cover.can_be_turned_into_borrower(other) and other.priority_for_nominal_quota <= gang.priority
 
-    def milli_that_must_stay_nominal(self, gang: gangs.Gang, model: str = ANY) -> int:
+    def milli_not_displaceable_by(self, gang: gangs.Gang, model: str = ANY) -> int:
         """Return the milli-GPUs that its tenant uses for the gangs that `gang` cannot turn into borrowers."""
         tenant = gang.tenant
         if gang.guaranteed:
@@ -377,9 +377,9 @@ class Ledger:
         jobs = sum(milli * count for (priority, milli), count in sizes.items() if priority <= gang.priority)
         return self.use.used_milli(tenant, model) - jobs
 
-    def forbidden_borrowing_milli(self, gang: gangs.Gang, model: str, need: int) -> int:
-        """Return the part of `need` that would exceed the nominal quota, for a gang that may not borrow; else 0."""
-        if need <= 0 or not (gang.guaranteed or gang.avoids_borrowing):
+    def forbidden_borrowing_milli(self, gang: gangs.Gang, model: str, needed_milli: int) -> int:
+        """Return the part of `needed_milli` that would exceed the nominal quota, for a gang that may not borrow; else 0."""
+        if needed_milli <= 0 or not (gang.guaranteed or gang.avoids_borrowing):
             return 0
         node = self.tree[gang.tenant]
         if model and model not in node.stated:
@@ -391,18 +391,20 @@ class Ledger:
         else:
             applies = self.must_stay_within_nominal_quota(gang)
         return (
-            max(0, self.milli_that_must_stay_nominal(gang, model) + need - node.quota_limit(model).nominal)
+            max(0, self.milli_not_displaceable_by(gang, model) + needed_milli - node.quota_limit(model).nominal)
             if applies
             else 0
         )
 
-    def _quota_excess_on_model(self, gang: gangs.Gang, model: str, need: int) -> accounts.Excess:
-        """Return which limit a gang would exceed with `need` more milli-GPUs of one GPU model, and by how much."""
-        found = self.use.find_exceeded_limit(gang.tenant, model, need, cost_milli_of_blocked_gpus(gang, need))
-        beyond = self.forbidden_borrowing_milli(gang, model, need)
+    def _quota_excess_on_model(self, gang: gangs.Gang, model: str, needed_milli: int) -> accounts.Excess:
+        """Return which limit a gang would exceed with `needed_milli` more milli-GPUs of one GPU model, and by how much."""
+        found = self.use.find_exceeded_limit(
+            gang.tenant, model, needed_milli, blocked_gpu_portion_of_cost(gang, needed_milli)
+        )
+        beyond = self.forbidden_borrowing_milli(gang, model, needed_milli)
         return accounts.Excess(max(beyond, found.milli), gang.tenant, model) if beyond else found
 
-    def _quota_excess_on_best_model(self, gang: gangs.Gang, needs: dict[str, int]) -> accounts.Excess:
+    def _quota_excess_on_best_model(self, gang: gangs.Gang, needed_milli_by_model: dict[str, int]) -> accounts.Excess:
         """Return a role's quota excess on its most promising GPU model, or `NO_EXCESS` if some model has enough quota.
 
         Models whose quota could ever suffice come first, then those within nominal quota, then the smallest excess.
@@ -410,14 +412,14 @@ class Ledger:
         idle = accounts.Accounts(self.tree)
 
         def distance(each: accounts.Excess) -> tuple[bool, bool, int]:
-            need = needs[each.model]
+            need = needed_milli_by_model[each.model]
             never = (
-                idle.find_exceeded_limit(gang.tenant, each.model, need, cost_milli_of_blocked_gpus(gang, need)).milli
+                idle.find_exceeded_limit(gang.tenant, each.model, need, blocked_gpu_portion_of_cost(gang, need)).milli
                 > 0
             )
             return never, not self.use.fits_in_leaf_nominal_quota(gang.tenant, each.model, need), each.milli
 
-        found = [self._quota_excess_on_model(gang, model, need) for model, need in needs.items()]
+        found = [self._quota_excess_on_model(gang, model, need) for model, need in needed_milli_by_model.items()]
         return min(found, key=distance) if all(each.milli for each in found) else accounts.NO_EXCESS
 
     def find_exceeded_limit(self, gang: gangs.Gang, already_charged: gangs.Gang | None = None) -> accounts.Excess:
@@ -499,17 +501,17 @@ class Ledger:
             gang, self.tree.models.model_names_with_plugin_prefixes(models), barred
         )
 
-    def guaranteed_milli_over_nominal(self, gang: gangs.Gang, need: int | None = None) -> int:
+    def guaranteed_milli_over_nominal(self, gang: gangs.Gang, needed_milli: int | None = None) -> int:
         """Return by how many milli-GPUs a gang would take its tenant's guaranteed gangs over the nominal quota, or 0.
 
-        Preemption cannot help then, because guaranteed gangs are not evicted. `need` defaults to the gang's minimum
+        Preemption cannot help then, because guaranteed gangs are not evicted. `needed_milli` defaults to the gang's minimum
         size. A tenant without a Tenant object is not limited just because others have one.
         """
         if not (gang.guaranteed and self.quotas) or (self.tree.has_tenant_objects and gang.tenant not in self.quotas):
             return 0
-        need = self.minimum_cost_milli(gang) if need is None else need
-        after = self.guaranteed.get(gang.tenant, 0) + need
-        return max(0, after - self._quota_of_tenant(gang.tenant).nominal * WHOLE) if need > 0 else 0
+        needed_milli = self.minimum_cost_milli(gang) if needed_milli is None else needed_milli
+        after = self.guaranteed.get(gang.tenant, 0) + needed_milli
+        return max(0, after - self._quota_of_tenant(gang.tenant).nominal * WHOLE) if needed_milli > 0 else 0
 
     def trimmed_to_quota(self, gang: gangs.Gang, within_nominal: bool = False) -> gangs.Gang:
         """Trim a gang to the size and the GPU models that its quota allows now, but not below its minimum size.
@@ -566,12 +568,12 @@ class Ledger:
         found = self.find_exceeded_limit(gang, already_charged)
         return not is_beyond and (not found.milli or self._is_cluster_capacity_excess(found))
 
-    def _is_cluster_capacity_excess(self, found: accounts.Excess) -> bool:
+    def _is_cluster_capacity_excess(self, excess: accounts.Excess) -> bool:
         """Return whether the exceeded limit is the cluster's lendable capacity, rather than a tenant's quota.
 
         Without Tenant objects the tree has no root, and the root's name is that of the nameless tenant.
         """
-        return self.tree.has_tenant_objects and found.node == tenant_trees.ROOT
+        return self.tree.has_tenant_objects and excess.node == tenant_trees.ROOT
 
     def find_unlent_gpus_rejection(self, gang: gangs.Gang) -> reasons.Rejection | None:
         """Return the rejection of a gang that is within its limits, but needs GPUs that other tenants do not lend."""
@@ -581,18 +583,18 @@ class Ledger:
             else None
         )
 
-    def has_quota_for_more_milli(self, tenant: str, need: int) -> bool:
-        """Return whether a tenant's quota across all GPU models allows `need` more milli-GPUs."""
-        return not self.use.find_exceeded_limit(tenant, ANY, need).milli if self.quotas else need <= 0
+    def has_quota_for_more_milli(self, tenant: str, needed_milli: int) -> bool:
+        """Return whether a tenant's quota across all GPU models allows `needed_milli` more milli-GPUs."""
+        return not self.use.find_exceeded_limit(tenant, ANY, needed_milli).milli if self.quotas else needed_milli <= 0
 
-    def count_copies_within_quota(self, gang: gangs.Gang, most: int) -> int:
-        """Return how many copies of a gang the quota would allow to start, up to `most`."""
+    def count_copies_within_quota(self, gang: gangs.Gang, max_copies: int) -> int:
+        """Return how many copies of a gang the quota would allow to start, up to `max_copies`."""
         trial = self.what_if_copy()
-        for number in range(most):
+        for number in range(max_copies):
             if not trial.has_quota_for(gang):
                 return number
             trial.adjust_usage_by_gang(gang, +1)
-        return most
+        return max_copies
 
     def find_quota_rejection(
         self, gang: gangs.Gang, already_charged: gangs.Gang | None = None
@@ -643,23 +645,32 @@ class Ledger:
         causes = quota_causes.explain_exceeded_quota(self.use, gang.tenant, found, need, pods)
         return _build_quota_rejection(gang, missing, never.milli > 0, *causes)
 
-    def _build_guaranteed_gang_rejection(self, gang: gangs.Gang, need: int, permanent: bool) -> reasons.Rejection:
+    def _build_guaranteed_gang_rejection(
+        self, gang: gangs.Gang, needed_milli: int, permanent: bool
+    ) -> reasons.Rejection:
         """Build the rejection for a gang that would have to borrow quota but, being guaranteed, may not."""
         nominal, used_milli = self._quota_of_tenant(gang.tenant).nominal, self.guaranteed.get(gang.tenant, 0)
-        missing = need - nominal * WHOLE if permanent else self.guaranteed_milli_over_nominal(gang, need)
+        missing = (
+            needed_milli - nominal * WHOLE if permanent else self.guaranteed_milli_over_nominal(gang, needed_milli)
+        )
         return _build_quota_rejection(
-            gang, missing, permanent, Cause.from_facts("Guaranteed", used=used_milli, nominal=nominal, need=need)
+            gang,
+            missing,
+            permanent,
+            Cause.from_facts("Guaranteed", used=used_milli, nominal=nominal, need=needed_milli),
         )
 
-    def _explain_forbidden_borrowing(self, gang: gangs.Gang, model: str, need: int) -> Cause:
+    def _explain_forbidden_borrowing(self, gang: gangs.Gang, model: str, needed_milli: int) -> Cause:
         """Build the cause for a gang that would have to borrow, but is guaranteed or cannot restart."""
         used, nominal = (
-            self.milli_that_must_stay_nominal(gang, model),
+            self.milli_not_displaceable_by(gang, model),
             self.tree[gang.tenant].quota_limit(model).nominal // WHOLE,
         )
         if gang.guaranteed:
-            return Cause.from_facts("Guaranteed", used=used, nominal=nominal, need=need)
-        return Cause.from_facts("CannotRestart", tenant=gang.tenant, model=model, used=used, nominal=nominal, need=need)
+            return Cause.from_facts("Guaranteed", used=used, nominal=nominal, need=needed_milli)
+        return Cause.from_facts(
+            "CannotRestart", tenant=gang.tenant, model=model, used=used, nominal=nominal, need=needed_milli
+        )
 
     def _additional_milli_needed(self, gang: gangs.Gang, already_charged: gangs.Gang | None) -> int:
         """Return the milli-GPUs that a gang needs to start at its minimum size, or to grow from `already_charged`."""
@@ -678,33 +689,36 @@ class Ledger:
         """Return whether all pods of a gang are within its tenant's nominal quota."""
         return not self.tree[gang.tenant].has_children and self._fits_in_nominal_quota_of(gang, gang.tenant)
 
-    def _fits_in_nominal_quota_of(self, gang: gangs.Gang, name: str) -> bool:
-        """Return whether all pods of a gang are within the nominal quota of its tenant or ancestor `name`."""
-        in_all = self.use.fits_in_nominal_quota(name, ANY, self.full_cost_milli(gang))
+    def _fits_in_nominal_quota_of(self, gang: gangs.Gang, tenant_or_ancestor: str) -> bool:
+        """Return whether all pods of a gang are within the nominal quota of its tenant or ancestor `tenant_or_ancestor`."""
+        in_all = self.use.fits_in_nominal_quota(tenant_or_ancestor, ANY, self.full_cost_milli(gang))
         if not self.tree.by_model:
             return in_all
         by_role = self._needed_milli_by_role_and_model(gang)
-        if not in_all and (not by_role or ANY in self.tree[name].stated):
+        if not in_all and (not by_role or ANY in self.tree[tenant_or_ancestor].stated):
             return False
-        return all(any(self.use.fits_in_nominal_quota(name, *each) for each in needs.items()) for needs in by_role)
+        return all(
+            any(self.use.fits_in_nominal_quota(tenant_or_ancestor, *each) for each in needs.items())
+            for needs in by_role
+        )
 
-    def could_get_nominal_quota(self, gang: gangs.Gang, model: str, need: int) -> bool:
-        """Return whether a new gang would get `need` milli-GPUs of a model within its tenant's nominal quota.
+    def could_get_nominal_quota(self, gang: gangs.Gang, model: str, needed_milli: int) -> bool:
+        """Return whether a new gang would get `needed_milli` milli-GPUs of a model within its tenant's nominal quota.
 
         It does if enough of it is unused, or if small running jobs can count as borrowers instead.
         """
         use, tenant, node = self.use, gang.tenant, self.tree[gang.tenant]
-        if use.fits_in_leaf_nominal_quota(tenant, model, need):
+        if use.fits_in_leaf_nominal_quota(tenant, model, needed_milli):
             return True
         if self.tree.models.is_non_gpu_accelerator(model):
             return False
         limited = [each for each in (ANY, model) if each in node.stated] or [ANY]
         unused = min(node.quota_limit(each).nominal - use.used_milli(tenant, each) for each in limited)
-        if node.has_children or not quota_cover.might_fit_in_unused_quota(need, unused):
+        if node.has_children or not quota_cover.might_fit_in_unused_quota(needed_milli, unused):
             return False
         if any(
-            use.used_milli(tenant, each) + need > node.quota_limit(each).ceiling
-            or self.forbidden_borrowing_milli(gang, each, need)
+            use.used_milli(tenant, each) + needed_milli > node.quota_limit(each).ceiling
+            or self.forbidden_borrowing_milli(gang, each, needed_milli)
             for each in (ANY, model)
         ):
             return False
@@ -713,10 +727,12 @@ class Ledger:
             (None, milli, priority > gang.priority_for_nominal_quota) for priority, milli in Counter(sizes).elements()
         ]
         return bool(
-            quota_cover.choose_jobs_to_become_borrowers(jobs, need - unused, need, largest_pod_cost_milli(gang))
+            quota_cover.choose_jobs_to_become_borrowers(
+                jobs, needed_milli - unused, needed_milli, largest_pod_cost_milli(gang)
+            )
         )
 
-    def lowest_tenant_whose_quota_fits(self, gang: gangs.Gang) -> str:
+    def lowest_tenant_with_nominal_room(self, gang: gangs.Gang) -> str:
         """Return the tenant or its lowest ancestor whose unused nominal quota holds a waiting gang, else `ROOT`.
 
         The gang's own tenant also counts if small running jobs can become borrowers instead.
@@ -739,8 +755,8 @@ class Ledger:
         if self.would_turn_small_jobs_into_borrowers(other):
             return bool(own) and self.can_start_without_borrowing(owner)
         return (
-            self.lowest_tenant_whose_quota_fits(owner) in own
-            and self.lowest_tenant_whose_quota_fits(other) not in theirs
+            self.lowest_tenant_with_nominal_room(owner) in own
+            and self.lowest_tenant_with_nominal_room(other) not in theirs
         )
 
     def is_entitled_to_nominal_quota(self, gang: gangs.Gang) -> bool:
@@ -835,7 +851,8 @@ class Ledger:
     def is_idle_filler_priority(self, tenant: str, priority: float) -> bool:
         """Return whether a tenant's gangs of this priority are placeholders, which only fill idle GPUs.
 
-        They are if the priority is negative and the tenant has neither a quota nor a Tenant object.
+        They are if the priority is negative and the tenant has neither a quota nor a Tenant object, in a cluster that
+        has Tenant objects.
         """
         return (
             priority < 0 and self.tree.has_tenant_objects and not (tenant in self.quotas or self.tree[tenant].is_object)
@@ -915,12 +932,12 @@ class Ledger:
         )
 
     def runs_on_borrowed_quota(
-        self, running: gangs.Gang, from_tenant: str | None = None, claims: Sequence[str] = (ANY,)
+        self, running: gangs.Gang, from_tenant: str | None = None, models_to_check: Sequence[str] = (ANY,)
     ) -> bool:
         """Return whether a running gang's tenant is above its nominal quota for the GPUs that the gang uses.
 
         With `from_tenant`, its ancestors below the common ancestor of both tenants must be above their quotas too.
-        `claims` are the GPU models to check. A quota for a specific model takes precedence over another tenant's quota
+        `models_to_check` are the GPU models to check. A quota for a specific model takes precedence over another tenant's quota
         for any model.
         """
         use, tenant = self.use, running.tenant
@@ -942,7 +959,7 @@ class Ledger:
                 else use.is_borrowing(name, gpus)
                 for name in side
             )
-            for model in claims
+            for model in models_to_check
         )
 
 

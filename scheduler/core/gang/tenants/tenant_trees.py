@@ -177,24 +177,30 @@ def build_tenant_tree(
     quotas: Iterable[queue_config.Quota],
     tenants: Sequence[tenant_specs.Tenant] = (),
     models: cluster_models.ClusterModels | None = None,
-    bounded: Collection[str] | None = None,
+    non_autoscaled_models: Collection[str] | None = None,
 ) -> TenantTree:
     """Build the tenant tree from the quota file and the Tenant objects. An object overrides a file entry of its name.
 
-    With a node autoscaler, `bounded` has the GPU models, or `ANY`, whose present GPUs are all that the tenants share.
+    With a node autoscaler, `non_autoscaled_models` has the GPU models, or `ANY`, whose present GPUs are all that the tenants share.
     """
     by_name = {tenant.name: tenant for tenant in tenants}
-    builder = _TreeBuilder(models or cluster_models.ClusterModels(), by_name, autoscaled=bounded is not None)
+    builder = _TreeBuilder(
+        models or cluster_models.ClusterModels(), by_name, autoscaled=non_autoscaled_models is not None
+    )
     builder.add_tenant_objects()
     builder.add_quota_file_tenants(list(quotas))
     nodes = builder.nodes
     if tenants:
         counts = {ANY: sum(builder.models.gpus.values()), **builder.models.device_count_by_model}
-        fixed = (model for model in counts if bounded is None or model in bounded)
+        fixed = (model for model in counts if non_autoscaled_models is None or model in non_autoscaled_models)
         nodes[ROOT] = TenantNode((), {model: Limit(ceiling=counts[model] * WHOLE) for model in fixed})
     by_model = any(quota.model for tenant in tenants for quota in tenant.quotas)
     idle = _compute_unlent_quota_when_idle(nodes)
-    withheld = tuple(model for name, model in idle if name == ROOT and (bounded is None or model in bounded))
+    withheld = tuple(
+        model
+        for name, model in idle
+        if name == ROOT and (non_autoscaled_models is None or model in non_autoscaled_models)
+    )
     limited = any(node.bounded for node in nodes.values() if node.path)
     problems, children = builder.problems, builder.children
     return TenantTree(nodes, builder.models, bool(tenants), by_model, idle, problems, children, withheld, limited)
@@ -224,6 +230,10 @@ class _TreeBuilder:
     children: dict[str, list[str]] = field(default_factory=dict)
 
     def add_quota_file_tenants(self, quotas: Sequence[queue_config.Quota]) -> None:
+        """Add the quota file's tenants under one shared parent, whose limit is the sum of their nominal quotas.
+
+        A tenant that also has a Tenant object is skipped, and a problem is recorded for it.
+        """
         pool, weights = 0, self.models.weights
         for quota in quotas:
             if quota.tenant in self.tenants:
@@ -238,6 +248,7 @@ class _TreeBuilder:
             )
 
     def add_tenant_objects(self) -> None:
+        """Add a tree node with limits for each Tenant object. One with an invalid chain of parents gets no GPUs."""
         parents, paths = {name: tenant.parent for name, tenant in self.tenants.items()}, []
         for name in sorted(self.tenants):
             path = path_to_root(name, parents)
@@ -259,24 +270,25 @@ class _TreeBuilder:
     def _record_problem(self, name: str, problem: Cause) -> None:
         self.problems[name] = (*self.problems.get(name, ()), problem)
 
-    def _resolve_model_or_report(self, tenant: str, name: str) -> str | None:
+    def _resolve_model_or_report(self, tenant: str, model_name: str) -> str | None:
         """Return the cluster's GPU model of this name. If there is none, return None and record a problem for the tenant.
 
         With an autoscaler, a known product is no problem, because its nodes may be added later.
         """
-        model = self.models.find_model_by_name(name)
-        if model is None and not (self.autoscaled and gpu_products.find_gpu_model(name)):
+        model = self.models.find_model_by_name(model_name)
+        if model is None and not (self.autoscaled and gpu_products.find_gpu_model(model_name)):
             self._record_problem(
-                tenant, Cause.from_facts("UnknownGpuModel", model=name, known=tuple(self.models.device_count_by_model))
+                tenant,
+                Cause.from_facts("UnknownGpuModel", model=model_name, known=tuple(self.models.device_count_by_model)),
             )
         return model
 
-    def _resolve_quota_model_or_report(self, tenant: str, name: str) -> str | None:
+    def _resolve_quota_model_or_report(self, tenant: str, model_name: str) -> str | None:
         """Return the model of a quota. Where nodes can be added, a quota counts before its first node exists."""
-        if (model := self._resolve_model_or_report(tenant, name)) is not None or not self.autoscaled:
+        if (model := self._resolve_model_or_report(tenant, model_name)) is not None or not self.autoscaled:
             return model
-        known = gpu_products.find_gpu_model(name)
-        return known.name if known else name
+        known = gpu_products.find_gpu_model(model_name)
+        return known.name if known else model_name
 
     def _build_node_without_limits(self, path: tuple[str, ...]) -> TenantNode:
         tenant = self.tenants[path[0]]
@@ -301,7 +313,7 @@ class _TreeBuilder:
         """Set a tenant's limits from its spec. Its children's limits must already be set."""
         tenant = self.tenants[name]
         limits = dict(self._resolve_limits_by_model(tenant))
-        if self.autoscaled and any(map(_is_limited_by_percent, tenant.quotas)):
+        if self.autoscaled and any(map(_has_percentage_based_ceiling, tenant.quotas)):
             self._record_problem(name, Cause("PercentOfPresentNodes"))
         if tenant.quotas and ANY not in limits:  # The tenant may use only the models that it lists.
             # Counted cards are not borrowed from a quota that omits their product, although whole ones are barred.
@@ -370,18 +382,18 @@ class _TreeBuilder:
                     self._record_problem(child, problem)
 
 
-def _is_limited_by_percent(quota: tenant_specs.GpuQuota) -> bool:
+def _has_percentage_based_ceiling(quota: tenant_specs.GpuQuota) -> bool:
     """Return whether a quota has a borrowing limit, and that limit or its nominal amount is a non-zero percentage."""
     return quota.borrowing_limit is not None and any(
         amount and amount.percent and amount.value for amount in (quota.nominal, quota.borrowing_limit)
     )
 
 
-def _with_lower_nominal_quota(node: TenantNode, model: str, nominal: int, keeps_total: bool) -> TenantNode:
+def _with_lower_nominal_quota(node: TenantNode, model: str, nominal: int, keeps_all_models_total: bool) -> TenantNode:
     """Return a tenant with its nominal quota for `model` lowered, and its total too if that is derived from the models."""
     less = node.quota_limit(model).nominal - nominal
     limits = dict(node.limits)
-    for each in {model} if keeps_total or ANY in node.stated else {model, ANY}:
+    for each in {model} if keeps_all_models_total or ANY in node.stated else {model, ANY}:
         before = node.quota_limit(each)
         limits[each] = Limit(before.nominal - less, before.ceiling, min(before.withheld, before.nominal - less))
     return replace(node, limits=limits, stated=node.stated if model else node.stated | {ANY})

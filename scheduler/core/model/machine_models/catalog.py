@@ -49,13 +49,13 @@ GIB = 1024
 Links = Iterable[tuple[int, int, int]]
 
 
-def build_node_of_model(kind: str, name: str) -> nodes.NodeTopology:
-    """Build a node called `name` from the catalog's machine model `kind`.
+def build_node_of_model(machine_model: str, name: str) -> nodes.NodeTopology:
+    """Build a node called `name` from the catalog's machine model `machine_model`.
 
     Raises
     ------
     KeyError
-        `kind` is none of `KINDS`.
+        `machine_model` is none of `KINDS`.
 
     Examples
     --------
@@ -63,22 +63,22 @@ def build_node_of_model(kind: str, name: str) -> nodes.NodeTopology:
     >>> len(machine.gpus), len(machine.nics), machine.nvlink_count_matrix()[0][3]
     (8, 4, 2)
     """
-    if kind not in KINDS:
-        raise KeyError(f"no machine {kind!r}; there are {', '.join(KINDS)}")
-    return KINDS[kind](kind, name)
+    if machine_model not in KINDS:
+        raise KeyError(f"no machine {machine_model!r}; there are {', '.join(KINDS)}")
+    return KINDS[machine_model](machine_model, name)
 
 
 def build_node_without_links(
-    name: str, gpus: int, model: devices.GpuModel | str, cpu_milli: int, memory_mib: int, machine: str = ""
+    name: str, gpus: int, model: devices.GpuModel | str, cpu_milli: int, memory_mib: int, machine_model: str = ""
 ) -> nodes.NodeTopology:
     """Build a node with identical GPUs and no link or PCIe information, as public traces describe nodes.
 
     A `model` name that is not in the catalog gives a GPU model of that name without MIG.
     """
-    product = gpu_models.model_by_catalog_name(model) if isinstance(model, str) else model
+    product = gpu_models.catalog_model_or_placeholder(model) if isinstance(model, str) else model
     return nodes.NodeTopology(
         name=name,
-        machine=machine or f"plain-{gpus}x{product.name}" if gpus else machine or "plain-cpu",
+        machine=machine_model or f"plain-{gpus}x{product.name}" if gpus else machine_model or "plain-cpu",
         cpu_milli=cpu_milli,
         memory_mib=memory_mib,
         gpus=tuple(devices.Gpu(index, product, uuid=f"{name}/{index}") for index in range(gpus)),
@@ -138,18 +138,22 @@ def fill_in_assumed_nvlinks(machine: nodes.NodeTopology, labels: Mapping[str, st
 
 
 @lru_cache(maxsize=256)
-def _find_matching_machine_model(models: tuple[str, ...], kind: str) -> nodes.NodeTopology | None:
-    """Return the catalog machine `kind` if its GPU count matches, else the unambiguous one with these GPUs, or None."""
-    if kind in KINDS and len((named := build_node_of_model(kind, kind)).gpus) == len(models):
+def _find_matching_machine_model(
+    gpu_model_names: tuple[str, ...], preferred_machine_model: str
+) -> nodes.NodeTopology | None:
+    """Return the catalog machine `preferred_machine_model` if its GPU count matches, else the unambiguous one with these GPUs, or None."""
+    if preferred_machine_model in KINDS and len(
+        (named := build_node_of_model(preferred_machine_model, preferred_machine_model)).gpus
+    ) == len(gpu_model_names):
         return named
     every = (build_node_of_model(each, each) for each in KINDS)
-    twins = [twin for twin in every if tuple(gpu.model.name for gpu in twin.gpus) == models]
+    twins = [twin for twin in every if tuple(gpu.model.name for gpu in twin.gpus) == gpu_model_names]
     return twins[0] if len({twin.nvlinks for twin in twins}) == 1 else None
 
 
-def _all_to_all_nvlinks(gpus: int, links: int) -> Links:
-    """Return an all-to-all topology with `links` NVLinks between every pair of GPUs."""
-    return tuple((a, b, links) for a, b in combinations(range(gpus), 2))
+def _all_to_all_nvlinks(gpus: int, links_per_pair: int) -> Links:
+    """Return an all-to-all topology with `links_per_pair` NVLinks between every pair of GPUs."""
+    return tuple((a, b, links_per_pair) for a, b in combinations(range(gpus), 2))
 
 
 @dataclass(frozen=True, slots=True)
@@ -167,13 +171,13 @@ class _MachineDesign:
     fabric_id: str = ""
     addressing: str = "None"
 
-    def build_node(self, kind: str, name: str) -> nodes.NodeTopology:
+    def build_node(self, machine_model: str, name: str) -> nodes.NodeTopology:
         """Build a node called `name` with this hardware."""
         gpus, nics = _parse_device_layout(self.layout, self.model)
         fabric = self.fabric_id
         return nodes.NodeTopology(
             name=name,
-            machine=kind,
+            machine=machine_model,
             cpu_milli=self.cpus * 1000,
             memory_mib=self.memory_gib * GIB,
             gpus=tuple(

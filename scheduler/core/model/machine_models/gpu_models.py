@@ -208,24 +208,24 @@ PRODUCTS: dict[str, devices.GpuModel] = {
 """Products by the name that NVML reports (``nvmlDeviceGetName``)."""
 
 
-def model_by_nvml_product_name(name: str) -> devices.GpuModel:
+def nvml_model_or_placeholder(name: str) -> devices.GpuModel:
     """Look up a GPU model by its NVML product name, falling back to a placeholder model of that name."""
-    return PRODUCTS.get(name) or PRODUCTS.get(f"NVIDIA {name}") or model_by_catalog_name(name)
+    return PRODUCTS.get(name) or PRODUCTS.get(f"NVIDIA {name}") or catalog_model_or_placeholder(name)
 
 
-def model_by_catalog_name(name: str) -> devices.GpuModel:
+def catalog_model_or_placeholder(name: str) -> devices.GpuModel:
     """Look up a GPU model by its catalog name, falling back to a placeholder model of that name."""
     return MODELS.get(name) or devices.GpuModel(name, "Unknown", 0)
 
 
 @functools.cache
-def name_contains_all_words(name: str, wanted: str) -> bool:
-    """Return whether the GPU model `name` contains every word of `wanted`, ignoring case.
+def name_contains_all_words(name: str, search_words: str) -> bool:
+    """Return whether the GPU model `name` contains every word of `search_words`, ignoring case.
 
     >>> name_contains_all_words("H100-SXM5-80GB", "h100"), name_contains_all_words("GB200-186GB", "B200")
     (True, False)
     """
-    own, asked = (set(re.findall("[a-z0-9]+", each.lower())) for each in (name, wanted))
+    own, asked = (set(re.findall("[a-z0-9]+", each.lower())) for each in (name, search_words))
     return asked <= own
 
 

@@ -91,8 +91,8 @@ def matching_model_names(name: str) -> tuple[str, ...]:
     return tuple(sorted({to_catalog_name(name), *meant}))
 
 
-def most_specific_name_for_model(gpu: str, names: Iterable[str]) -> str:
-    """Return the most specific of `names` that means the GPU model `gpu`, or "" if none does.
+def most_specific_name_for_model(gpu_model_name: str, names: Iterable[str]) -> str:
+    """Return the most specific of `names` that means the GPU model `gpu_model_name`, or "" if none does.
 
     Examples
     --------
@@ -101,13 +101,13 @@ def most_specific_name_for_model(gpu: str, names: Iterable[str]) -> str:
     >>> most_specific_name_for_model("GB200-186GB", ["B200"])
     ''
     """
-    product = gpu.rpartition(":")[2]  # The models of a device plugin have a prefix.
+    product = gpu_model_name.rpartition(":")[2]  # The models of a device plugin have a prefix.
     own, known = set(_normalize_product_name(product).split()), find_gpu_model(product)
     words = {name: set(_normalize_product_name(name).split()) for name in sorted(names)}
     meant = [
         name
         for name, its in words.items()
-        if name == gpu or (its and its <= own) or (known and find_gpu_model(name) is known)
+        if name == gpu_model_name or (its and its <= own) or (known and find_gpu_model(name) is known)
     ]
     return max(meant, key=lambda name: (words[name] == own, len(words[name])), default="")
 

@@ -114,22 +114,27 @@ def build_gpu_entry(context: NodeContext, gpu: devices.Gpu) -> Entry:
     return entry
 
 
-def build_partition_entry(context: NodeContext, part: claims.Partition) -> Entry:
+def build_partition_entry(context: NodeContext, partition: claims.Partition) -> Entry:
     """Build the ResourceSlice entry of a MIG partition, which consumes its GPU's shared counters and has no NVLink."""
-    attributes = _common_gpu_attributes(context, part.gpu) | {
+    attributes = _common_gpu_attributes(context, partition.gpu) | {
         "type": _string_attribute("mig"),
-        "parentUUID": _string_attribute(part.gpu.uuid),
-        "profile": _string_attribute(part.profile.name),
-        "profileId": _int_attribute(part.profile.profile_id),
-        "start": _int_attribute(part.start),
-        "computeSlices": _int_attribute(part.profile.compute),
-        "memorySlices": _int_attribute(part.profile.memory_slices),
+        "parentUUID": _string_attribute(partition.gpu.uuid),
+        "profile": _string_attribute(partition.profile.name),
+        "profileId": _int_attribute(partition.profile.profile_id),
+        "start": _int_attribute(partition.start),
+        "computeSlices": _int_attribute(partition.profile.compute),
+        "memorySlices": _int_attribute(partition.profile.memory_slices),
     }
     entry = _build_device_entry(
-        part.device_name, attributes, _memory_and_engine_capacity(part.profile.memory_mib, part.profile.engines)
+        partition.device_name,
+        attributes,
+        _memory_and_engine_capacity(partition.profile.memory_mib, partition.profile.engines),
     )
     entry["consumesCounters"] = [
-        {"counterSet": counter_set_name(part.gpu), "counters": _slice_mask_to_counters(part.gpu.model, part.slice_mask)}
+        {
+            "counterSet": counter_set_name(partition.gpu),
+            "counters": _slice_mask_to_counters(partition.gpu.model, partition.slice_mask),
+        }
     ]
     return entry
 
@@ -198,17 +203,17 @@ def _common_gpu_attributes(context: NodeContext, gpu: devices.Gpu) -> Entry:
     }
 
 
-def _pcie_and_numa_attributes(context: NodeContext, place: devices.Gpu | devices.Nic | devices.Accelerator) -> Entry:
+def _pcie_and_numa_attributes(context: NodeContext, device: devices.Gpu | devices.Nic | devices.Accelerator) -> Entry:
     """Return a device's PCIe and NUMA attributes, or raise `SliceError` for a malformed bus ID."""
-    bus = place.pci_bus_id
+    bus = device.pci_bus_id
     long = LONG_BUS_ID.fullmatch(bus)
     if bus and not (long or PCI_BUS_ID.fullmatch(bus)):
         raise fields.SliceError(f"node {context.machine.name}: pci_bus_id {bus!r} is not of the form dddd:bb:dd.f")
     return {
         LONG_ADDRESS if long else f"{fields.STANDARD_DOMAIN}/pciBusID": _string_attribute(bus),
-        f"{fields.STANDARD_DOMAIN}/pcieRoot": _string_attribute(place.pcie_root),
-        f"{fields.STANDARD_DOMAIN}/numaNode": _numa_node_attribute(context, place.numa),
-        "pcieSwitch": _string_attribute(place.pcie_switch),
+        f"{fields.STANDARD_DOMAIN}/pcieRoot": _string_attribute(device.pcie_root),
+        f"{fields.STANDARD_DOMAIN}/numaNode": _numa_node_attribute(context, device.numa),
+        "pcieSwitch": _string_attribute(device.pcie_switch),
     }
 
 

@@ -37,7 +37,7 @@ def pair_gpus_by_nvlink(machine: nodes.NodeTopology) -> Pairs:
 
 
 @functools.lru_cache(maxsize=64)
-def _max_weight_gpu_matching(gpus: int, weights: tuple[tuple[int, int, int], ...]) -> Pairs:
+def _max_weight_gpu_matching(gpu_count: int, weights: tuple[tuple[int, int, int], ...]) -> Pairs:
     """Return a matching of GPUs with the most pairs and then the highest weight. Ties go to the lowest indexes.
 
     This is exact dynamic programming over the unmatched GPUs. The lowest is matched first, so 16 GPUs need at most
@@ -63,7 +63,7 @@ def _max_weight_gpu_matching(gpus: int, weights: tuple[tuple[int, int, int], ...
         alone = best(rest)
         return (*alone[:2], -1) if alone[:2] > nearest[:2] else nearest
 
-    left, matched = (1 << gpus) - 1, []
+    left, matched = (1 << gpu_count) - 1, []
     while left:
         low = (left & -left).bit_length() - 1
         _, _, partner = best(left)
@@ -88,10 +88,10 @@ def order_gpus_for_first_fit(machine: nodes.NodeTopology) -> tuple[int, ...]:
 
 
 @functools.lru_cache(maxsize=64)
-def _order_gpus_by_link_strength(gpus: int, weights: tuple[int, ...]) -> tuple[int, ...]:
+def _order_gpus_by_link_strength(gpu_count: int, weights: tuple[int, ...]) -> tuple[int, ...]:
     """Order GPUs so that strongly connected ones are adjacent. Cached, as 16 GPUs take 0.1 s on every publication."""
-    weight = dict(zip(combinations(range(gpus), 2), weights, strict=True))
-    return _join_blocks_by_strongest_links(weight, list(_bisect_into_linked_blocks(weight, tuple(range(gpus)))))
+    weight = dict(zip(combinations(range(gpu_count), 2), weights, strict=True))
+    return _join_blocks_by_strongest_links(weight, list(_bisect_into_linked_blocks(weight, tuple(range(gpu_count)))))
 
 
 def _bisect_into_linked_blocks(weight: Weights, gpus: tuple[int, ...]) -> Iterator[tuple[int, ...]]:

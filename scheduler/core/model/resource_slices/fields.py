@@ -77,8 +77,8 @@ class PublishedDevice:
         """Return the error that names this device and one of its fields."""
         return SliceError(f"slice {self.slice_name}: device {self.name}: {field}: {problem}")
 
-    def _typed_attribute_value(self, name: str, kinds: tuple[str, ...]) -> Any:
-        """Return an attribute's value, or None if it is absent. Raise `SliceError` if its type is not one of `kinds`."""
+    def _typed_attribute_value(self, name: str, allowed_types: tuple[str, ...]) -> Any:
+        """Return an attribute's value, or None if it is absent. Raise `SliceError` if its type is not one of `allowed_types`."""
         value = self.attributes.get(name, self.attributes.get(f"{self.driver}/{name}"))
         if value is None:
             return None
@@ -86,16 +86,16 @@ class PublishedDevice:
         if not isinstance(value, dict) or len(value) != 1:
             raise self.build_field_error(field, f"exactly one typed value expected, got {value!r}")
         ((kind, content),) = value.items()
-        if kind not in kinds or not _matches_declared_type(kind, content):
-            raise self.build_field_error(field, f"expected {' or '.join(kinds)}, got {value!r}")
+        if kind not in allowed_types or not _matches_declared_type(kind, content):
+            raise self.build_field_error(field, f"expected {' or '.join(allowed_types)}, got {value!r}")
         return content
 
 
-def _matches_declared_type(kind: str, content: object) -> bool:
+def _matches_declared_type(declared_type: str, content: object) -> bool:
     """Return whether an attribute's content matches its declared type, such as ``int`` or ``string``."""
-    if kind == "ints":
+    if declared_type == "ints":
         return isinstance(content, list) and bool(content) and all(type(element) is int for element in content)
-    return type(content) is {"int": int, "bool": bool}.get(kind, str)
+    return type(content) is {"int": int, "bool": bool}.get(declared_type, str)
 
 
 def parse_devices(slices: Iterable[Mapping[str, Any]]) -> list[PublishedDevice]:
@@ -136,13 +136,13 @@ def latest_generation_slices(slices: Iterable[Mapping[str, Any]]) -> list[Mappin
     return sorted(current, key=slice_name)
 
 
-def slice_name(item: Mapping[str, Any]) -> str:
+def slice_name(resource_slice: Mapping[str, Any]) -> str:
     """Return the object name of a slice, "(unnamed)" without one."""
-    metadata = item.get("metadata") if isinstance(item, Mapping) else None
+    metadata = resource_slice.get("metadata") if isinstance(resource_slice, Mapping) else None
     return str(metadata.get("name") or "(unnamed)") if isinstance(metadata, dict) else "(unnamed)"
 
 
-def pool_name(item: Mapping[str, Any]) -> str:
+def pool_name(resource_slice: Mapping[str, Any]) -> str:
     """Return the pool of a slice.
 
     Raises
@@ -150,33 +150,37 @@ def pool_name(item: Mapping[str, Any]) -> str:
     SliceError
         The slice has none.
     """
-    spec = item.get("spec") if isinstance(item, Mapping) else None
+    spec = resource_slice.get("spec") if isinstance(resource_slice, Mapping) else None
     pool = spec.get("pool") if isinstance(spec, dict) else None
     if not isinstance(pool, dict) or not isinstance(pool.get("name"), str) or not pool["name"]:
-        raise SliceError(f"slice {slice_name(item)}: spec.pool.name: missing")
+        raise SliceError(f"slice {slice_name(resource_slice)}: spec.pool.name: missing")
     return str(pool["name"])
 
 
-def _raw_device_entries(item: Mapping[str, Any]) -> list[Any]:
+def _raw_device_entries(resource_slice: Mapping[str, Any]) -> list[Any]:
     """Return the device list of a slice."""
-    entries = item["spec"].get("devices") or []
+    entries = resource_slice["spec"].get("devices") or []
     if not isinstance(entries, list):
-        raise SliceError(f"slice {slice_name(item)}: spec.devices: not a list")
+        raise SliceError(f"slice {slice_name(resource_slice)}: spec.devices: not a list")
     return entries
 
 
-def _parse_device_entry(item: Mapping[str, Any], entry: Any) -> PublishedDevice:
+def _parse_device_entry(resource_slice: Mapping[str, Any], entry: Any) -> PublishedDevice:
     """Parse one entry of a slice's device list, or raise `SliceError`."""
     if not isinstance(entry, dict) or not isinstance(entry.get("name"), str):
-        raise SliceError(f"slice {slice_name(item)}: spec.devices: an entry without a name")
+        raise SliceError(f"slice {slice_name(resource_slice)}: spec.devices: an entry without a name")
     body = entry.get("basic", entry)  # v1beta1 nests the fields under `basic`.
     parts = [body.get(field) or {} if isinstance(body, dict) else None for field in ("attributes", "capacity")]
     attributes, capacity = parts
     if not isinstance(attributes, dict) or not isinstance(capacity, dict):
-        raise SliceError(f"slice {slice_name(item)}: device {entry['name']}: attributes or capacity: not a mapping")
-    driver, multiple = str(item["spec"].get("driver", "")), bool(body.get("allowMultipleAllocations"))
+        raise SliceError(
+            f"slice {slice_name(resource_slice)}: device {entry['name']}: attributes or capacity: not a mapping"
+        )
+    driver, multiple = str(resource_slice["spec"].get("driver", "")), bool(body.get("allowMultipleAllocations"))
     try:
         counters = tuple(str(name) for use in body.get("consumesCounters") or () for name in use.get("counters") or ())
     except (AttributeError, TypeError) as error:
-        raise SliceError(f"slice {slice_name(item)}: device {entry['name']}: consumesCounters: malformed") from error
-    return PublishedDevice(slice_name(item), driver, entry["name"], attributes, capacity, multiple, counters)
+        raise SliceError(
+            f"slice {slice_name(resource_slice)}: device {entry['name']}: consumesCounters: malformed"
+        ) from error
+    return PublishedDevice(slice_name(resource_slice), driver, entry["name"], attributes, capacity, multiple, counters)

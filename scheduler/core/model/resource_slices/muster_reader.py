@@ -176,7 +176,7 @@ def _parse_node_annotation(name: str, annotation: str) -> NodeAnnotation:
 
 
 def _parse_gpu_model(
-    d: fields.PublishedDevice, facts: NodeAnnotation, partitions: Sequence[fields.PublishedDevice]
+    d: fields.PublishedDevice, node_annotation: NodeAnnotation, partitions: Sequence[fields.PublishedDevice]
 ) -> devices.GpuModel:
     """Build a published GPU's model, taking the MIG table from the annotation or else from its published partitions."""
     name, architecture, memory_mib = (
@@ -185,7 +185,7 @@ def _parse_gpu_model(
         d.capacity_mib("memory"),
     )
     product = d.string_attribute("brand"), d.string_attribute("cudaComputeCapability")
-    tables = facts.get("models", {})
+    tables = node_annotation.get("models", {})
     known = tables.get(d.name, tables.get(name))
     if known is None:
         table = mig_profiles_from_partitions(
@@ -214,12 +214,12 @@ def _parse_gpu_model(
 
 
 def _parse_gpu(
-    d: fields.PublishedDevice, index: int, facts: NodeAnnotation, partitions: Sequence[fields.PublishedDevice]
+    d: fields.PublishedDevice, index: int, node_annotation: NodeAnnotation, partitions: Sequence[fields.PublishedDevice]
 ) -> devices.Gpu:
     """Build a `Gpu` from its slice entry, recording the published name if it is not ``gpu-<index>``."""
     return devices.Gpu(
         index=index,
-        model=_parse_gpu_model(d, facts, partitions),
+        model=_parse_gpu_model(d, node_annotation, partitions),
         uuid=d.string_attribute("uuid"),
         **parse_pcie_and_numa_location(d),
         fabric_id=d.string_attribute("nvlinkDomain"),
@@ -255,14 +255,19 @@ def _parse_accelerator(d: fields.PublishedDevice, index: int) -> devices.Acceler
     )
 
 
-def _parse_nvlinks(gpus: Sequence[fields.PublishedDevice], position: Mapping[int, int]) -> tuple[nodes.NvLink, ...]:
+def _parse_nvlinks(
+    gpus: Sequence[fields.PublishedDevice], position_by_published_index: Mapping[int, int]
+) -> tuple[nodes.NvLink, ...]:
     """Return the NVLinks; both ends publish each, and must agree. Links to unpublished GPUs are left out."""
     ends: dict[tuple[int, int], tuple[int, float]] = {}
     for d in gpus:
         own = published_device_index(d)
         for peer, links, gbps in _parse_nvlink_peers(d, own):
-            if peer in position:
-                pair = min(position[own], position[peer]), max(position[own], position[peer])
+            if peer in position_by_published_index:
+                pair = (
+                    min(position_by_published_index[own], position_by_published_index[peer]),
+                    max(position_by_published_index[own], position_by_published_index[peer]),
+                )
                 if ends.setdefault(pair, (links, gbps)) != (links, gbps):
                     raise d.build_field_error(
                         f"attributes.{nvlink_peers.ATTRIBUTE}", f"disagrees with GPU {peer} about their links"
@@ -270,13 +275,13 @@ def _parse_nvlinks(gpus: Sequence[fields.PublishedDevice], position: Mapping[int
     return tuple(nodes.NvLink(a, b, links, gbps) for (a, b), (links, gbps) in sorted(ends.items()))
 
 
-def _parse_nvlink_peers(d: fields.PublishedDevice, own: int) -> list[tuple[int, int, float]]:
+def _parse_nvlink_peers(d: fields.PublishedDevice, gpu_index: int) -> list[tuple[int, int, float]]:
     """Parse all of a GPU's ``nvlinkPeers`` attributes into (peer, link count, GB/s per link) tuples."""
     links: list[tuple[int, int, float]] = []
     part = 0
     while text := d.string_attribute(nvlink_peers.nvlink_peers_attribute_name(part)):
         try:
-            links.extend(nvlink_peers.parse_gpu_links(own, text))
+            links.extend(nvlink_peers.parse_gpu_links(gpu_index, text))
         except ValueError as error:
             raise d.build_field_error(
                 f"attributes.{nvlink_peers.nvlink_peers_attribute_name(part)}", str(error)

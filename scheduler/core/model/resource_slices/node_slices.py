@@ -124,7 +124,7 @@ def encode_node_as_slices(
     entries += [device_attributes.build_nic_entry(known, nic) for nic in machine.nics]
     entries += [device_attributes.build_accelerator_entry(known, other) for other in machine.accelerators]
     plain: list[Part] = _split_entries_into_slices(
-        _apply_device_taints(entries, taints, own_taints or {}, features), features
+        _taint_or_omit_devices(entries, taints, own_taints or {}, features), features
     )
     first, last = (
         _mig_slices_with_separate_counters(known, cut)
@@ -133,7 +133,7 @@ def encode_node_as_slices(
     )
     for part in (*first, *last):
         if "devices" in part:
-            part["devices"] = _apply_device_taints(part["devices"], taints, own_taints or {}, features)
+            part["devices"] = _taint_or_omit_devices(part["devices"], taints, own_taints or {}, features)
     parts = [*first, *plain, *last]
     names: set[str] = set()
     for entry in (entry for part in parts for entry in part.get("devices", ())):
@@ -207,7 +207,10 @@ def _build_counter_sets(mig_gpus: Sequence[devices.Gpu]) -> list[dict[str, Any]]
 def _mig_slices_with_separate_counters(
     context: device_attributes.NodeContext, mig_gpus: Sequence[devices.Gpu]
 ) -> tuple[list[Part], list[Part]]:
-    """Lay out MIG GPUs for Kubernetes 1.35 and later: return the counter and partition slices, and the whole-GPU slices."""
+    """Return two lists of slice contents for MIG GPUs: first counters and partitions, then the whole GPUs.
+
+    This is the layout of Kubernetes 1.35 and later, where counters and devices are in separate slices.
+    """
     sets, entries = (
         _build_counter_sets(mig_gpus),
         [entry for gpu in mig_gpus for entry in _entries_of_mig_gpu(context, gpu)],
@@ -236,10 +239,10 @@ def _mig_slices_with_inline_counters(
     return parts
 
 
-def _apply_device_taints(
+def _taint_or_omit_devices(
     entries: list[dict[str, Any]],
     taints: Mapping[str, Sequence[Mapping[str, str]]],
-    own_taints: Mapping[str, Sequence[Mapping[str, str]]],
+    uninherited_taints: Mapping[str, Sequence[Mapping[str, str]]],
     features: SliceFeatures,
 ) -> list[dict[str, Any]]:
     """Add taints to device entries. If the API server has no device taints, omit the unusable devices instead."""
@@ -247,7 +250,10 @@ def _apply_device_taints(
     for entry in entries:
         parent = entry.get("consumesCounters", [{"counterSet": ""}])[0]["counterSet"].removesuffix("-counters")
         names = dict.fromkeys((entry["name"], parent))
-        given = [*(taint for name in names for taint in taints.get(name, ())), *own_taints.get(entry["name"], ())]
+        given = [
+            *(taint for name in names for taint in taints.get(name, ())),
+            *uninherited_taints.get(entry["name"], ()),
+        ]
         worst = _most_severe_taints([dict(taint) for taint in given], features.max_taints)
         if worst and features.taints:
             entry["taints"] = worst
@@ -276,10 +282,10 @@ def _split_into_batches(entries: list[dict[str, Any]], size: int) -> list[list[d
 
 
 def _build_resource_slice(
-    machine: nodes.NodeTopology, driver: str, generation: int, parts: list[Part], number: int
+    machine: nodes.NodeTopology, driver: str, generation: int, slice_contents: list[Part], slice_index: int
 ) -> dict[str, Any]:
-    """Build the ResourceSlice object for `parts[number]`. Names sort in list order, because allocators sort by name."""
-    pool = {"name": machine.name, "generation": generation, "resourceSliceCount": len(parts)}
+    """Build the ResourceSlice object for `slice_contents[number]`. Names sort in list order, because allocators sort by name."""
+    pool = {"name": machine.name, "generation": generation, "resourceSliceCount": len(slice_contents)}
     base = f"{machine.name}-{driver}"
     if len(base) > MAX_NAME - 4:
         base = base[: MAX_NAME - 21].rstrip(".-") + "-" + hashlib.sha256(base.encode()).hexdigest()[:16]
@@ -287,10 +293,10 @@ def _build_resource_slice(
         "apiVersion": API_VERSION,
         "kind": "ResourceSlice",
         "metadata": {
-            "name": f"{base}-{number:03d}",
+            "name": f"{base}-{slice_index:03d}",
             "annotations": {muster_reader.ANNOTATION: json.dumps(muster_reader.build_node_annotation(machine))},
         },
-        "spec": {"driver": driver, "nodeName": machine.name, "pool": pool, **parts[number]},
+        "spec": {"driver": driver, "nodeName": machine.name, "pool": pool, **slice_contents[slice_index]},
     }
 
 

@@ -65,48 +65,51 @@ def parse_node_topology(name: str, published: Sequence[fields.PublishedDevice]) 
 def _parse_gpu(
     index: int,
     minor: int,
-    whole: fields.PublishedDevice | None,
-    parts: list[fields.PublishedDevice],
-    memory: Mapping[str, int],
+    whole_gpu_entry: fields.PublishedDevice | None,
+    partitions: list[fields.PublishedDevice],
+    memory_mib_by_product: Mapping[str, int],
 ) -> devices.Gpu:
-    """Return a GPU from its own entry, or from those of its partitions and the `memory` of whole GPUs by product."""
-    entry = whole or parts[0]
+    """Return a GPU from its own entry, or from those of its partitions and the `memory_mib_by_product` of whole GPUs by product."""
+    entry = whole_gpu_entry or partitions[0]
     return devices.Gpu(
         index=index,
         model=_parse_gpu_model(
             entry,
-            whole.capacity_mib("memory") if whole else memory.get(entry.string_attribute("productName"), 0),
-            parts,
+            whole_gpu_entry.capacity_mib("memory")
+            if whole_gpu_entry
+            else memory_mib_by_product.get(entry.string_attribute("productName"), 0),
+            partitions,
         ),
-        uuid=entry.string_attribute("uuid") if whole else entry.string_attribute("parentUUID"),
+        uuid=entry.string_attribute("uuid") if whole_gpu_entry else entry.string_attribute("parentUUID"),
         **muster_reader.parse_pcie_and_numa_location(entry),
-        mig_enabled=bool(parts),
-        mig_on_demand=bool(parts) and whole is not None,  # it offers both only where it switches the mode
-        shareable=whole is not None and whole.multiple,
+        mig_enabled=bool(partitions),
+        mig_on_demand=bool(partitions)
+        and whole_gpu_entry is not None,  # it offers both only where it switches the mode
+        shareable=whole_gpu_entry is not None and whole_gpu_entry.multiple,
         device_name="" if minor == index else f"gpu-{minor}",
     )
 
 
 def _parse_gpu_model(
-    entry: fields.PublishedDevice, memory_mib: int, parts: list[fields.PublishedDevice]
+    entry: fields.PublishedDevice, memory_mib: int, partitions: list[fields.PublishedDevice]
 ) -> devices.GpuModel:
     """Build a GPU's model from the catalog, overridden by the published architecture, memory and MIG partitions."""
-    known = gpu_models.model_by_nvml_product_name(entry.string_attribute("productName"))
+    known = gpu_models.nvml_model_or_placeholder(entry.string_attribute("productName"))
     model = replace(
         known,
         architecture=entry.string_attribute("architecture", known.architecture),
         memory_mib=memory_mib or known.memory_mib,
     )
-    if not parts:
+    if not partitions:
         return model
     # Use the published partitions, not the catalog's table, because static MIG offers only some.
-    table = muster_reader.mig_profiles_from_partitions([_with_derived_mig_attributes(d) for d in parts])
+    table = muster_reader.mig_profiles_from_partitions([_with_derived_mig_attributes(d) for d in partitions])
     return replace(model, mig=table, compute_slices=model.compute_slices or _infer_compute_slice_count(table))
 
 
-def _infer_compute_slice_count(table: Sequence[devices.MigProfile]) -> int:
+def _infer_compute_slice_count(profiles: Sequence[devices.MigProfile]) -> int:
     """Infer the compute slices of a GPU that is not in the catalog: its largest partition if any overlap, else their sum."""
-    parts = [(profile.compute, profile.memory_slice_mask(start)) for profile in table for start in profile.starts]
+    parts = [(profile.compute, profile.memory_slice_mask(start)) for profile in profiles for start in profile.starts]
     overlap = any(first & second for (_, first), (_, second) in itertools.combinations(parts, 2))
     return max(compute for compute, _ in parts) if overlap else sum(compute for compute, _ in parts)
 
@@ -135,7 +138,7 @@ def _partition_memory_slice_count(d: fields.PublishedDevice) -> int:
     capacities = sum(key.rpartition("/")[2].startswith("memorySlice") for key in d.capacity)
     if listed := capacities or sum(name.startswith("memory-slice-") for name in d.counters):
         return listed
-    if known := gpu_models.model_by_nvml_product_name(d.string_attribute("productName")).find_mig_profile(
+    if known := gpu_models.nvml_model_or_placeholder(d.string_attribute("productName")).find_mig_profile(
         d.string_attribute("profile")
     ):
         return known.memory_slices

@@ -16,9 +16,9 @@ _ENTRY = re.compile(r"(\d{1,4})@(\d+(?:\.\d+)?(?:e[+-]?\d+)?):([\d,-]+)")
 _RANGE = re.compile(r"(\d{1,3})(?:-(\d{1,3}))?")
 
 
-def nvlink_peers_attribute_name(part: int) -> str:
+def nvlink_peers_attribute_name(chunk_index: int) -> str:
     """Return the attribute name for a chunk of the NVLink text: ``nvlinkPeers``, ``nvlinkPeers1``, and so on."""
-    return f"{ATTRIBUTE}{part or ''}"
+    return f"{ATTRIBUTE}{chunk_index or ''}"
 
 
 def encode_gpu_links(machine: nodes.NodeTopology, gpu: int) -> tuple[str, ...]:
@@ -69,15 +69,15 @@ def parse_gpu_links(gpu: int, text: str) -> Iterator[tuple[int, int, float]]:
                 yield peer, links, gbps
 
 
-def _format_index_ranges(peers: set[int], gpu: int) -> Iterator[str]:
-    """Format GPU indexes as strings of up to eight ranges, such as ``0-3,5``. `gpu` itself only appears within a range."""
+def _format_index_ranges(peers: set[int], own_gpu_index: int) -> Iterator[str]:
+    """Format GPU indexes as strings of up to eight ranges, such as ``0-3,5``. `own_gpu_index` itself only appears within a range."""
     runs: list[list[int]] = []
     for peer in sorted(peers):
         if runs and peer == runs[-1][-1] + 1:
             runs[-1].append(peer)
         else:
             runs.append([peer])
-    words = [f"{run[0]}-{run[-1]}" if len(run) > 1 else str(run[0]) for run in runs if run != [gpu]]
+    words = [f"{run[0]}-{run[-1]}" if len(run) > 1 else str(run[0]) for run in runs if run != [own_gpu_index]]
     for i in range(0, len(words), 8):
         yield ",".join(words[i : i + 8])
 

@@ -45,9 +45,9 @@ def find_moves(
     search: searches.PlacementSearch,
     gang: gangs.Gang,
     running: Sequence[victim_search.CandidateVictim],
-    most: int = victim_search.NO_LIMIT,
-    trials: int = victim_search.NO_LIMIT,
-    restrict: Restriction | None = None,
+    max_moved_gangs: int = victim_search.NO_LIMIT,
+    max_fit_checks: int = victim_search.NO_LIMIT,
+    constrain_moved_gang: Restriction | None = None,
 ) -> DefragmentationPlan | reasons.Rejection:
     """Plan moves of running gangs, regardless of priority, that let `gang` fit.
 
@@ -55,9 +55,9 @@ def find_moves(
     ----------
     running : sequence of CandidateVictim
         The gangs allocated in the snapshot. Only preemptible gangs are moved.
-    most : int
+    max_moved_gangs : int
         The maximum number of gangs to move.
-    trials : int
+    max_fit_checks : int
         Bounds the search time. After this many fit checks, the best plan so far is returned.
 
     Returns
@@ -84,8 +84,8 @@ def find_moves(
     pool = victim_search.build_victim_table(movable)
     best: DefragmentationPlan | None = None
     ceiling = sum(candidate.cost_with_pdb_tie_break for candidate in movable) + 1
-    budget = victim_search.FitCheckBudget(trials)
-    least = victim_search.VictimCostBounds(snapshot, pool, gang) if trials == victim_search.NO_LIMIT else None
+    budget = victim_search.FitCheckBudget(max_fit_checks)
+    least = victim_search.VictimCostBounds(snapshot, pool, gang) if max_fit_checks == victim_search.NO_LIMIT else None
     need = pod_counts.compute_minimum_gpu_need(snapshot, emptied, gang, score) if least else None
     for domain in victim_search.domains_where_eviction_may_help(snapshot, emptied, gang, score):
         if least and least.must_cost_at_least(domain, ceiling):
@@ -99,8 +99,10 @@ def find_moves(
             break
         plan = (
             None
-            if moved_gangs is None or len(moved_gangs) > most
-            else _plan_placement_and_relocations(search.restricted_to_domain(domain), moved_gangs, gang, restrict)
+            if moved_gangs is None or len(moved_gangs) > max_moved_gangs
+            else _plan_placement_and_relocations(
+                search.restricted_to_domain(domain), moved_gangs, gang, constrain_moved_gang
+            )
         )
         if plan is not None:
             best = plan
@@ -112,7 +114,7 @@ def _plan_placement_and_relocations(
     search: searches.PlacementSearch,
     moved_gangs: Sequence[victim_search.CandidateVictim],
     gang: gangs.Gang,
-    restrict: Restriction | None,
+    constrain_moved_gang: Restriction | None,
 ) -> DefragmentationPlan | None:
     """Return a plan that puts `gang` where `moved_gangs` made room and those elsewhere, or None if any does not fit."""
     available = victim_search.snapshot_without_victims(search.snapshot, moved_gangs)
@@ -122,7 +124,7 @@ def _plan_placement_and_relocations(
     bulk.take_all(available, placement.grants)
     moves: list[Move] = []
     for moved in sorted(moved_gangs, key=lambda moved: (-moved.gang.gpus, moved.gang.name)):
-        request = restrict(moved.gang, moves) if restrict else moved.gang
+        request = constrain_moved_gang(moved.gang, moves) if constrain_moved_gang else moved.gang
         elsewhere = engine.place(available, request, search.score, search.tiers)
         if not isinstance(elsewhere, placements.Placement) or len(elsewhere.grants) < len(moved.grants):
             return None

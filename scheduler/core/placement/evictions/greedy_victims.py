@@ -33,22 +33,22 @@ def find_victims_greedily(
     search: searches.PlacementSearch,
     gang: gangs.Gang,
     candidates: Sequence[victim_search.CandidateVictim],
-    plan: preemption.PreemptionPlan,
-    trials: int,
-    useful: Set[int] | None = None,
+    plan_to_beat: preemption.PreemptionPlan,
+    max_fit_checks: int,
+    nodes_worth_trying: Set[int] | None = None,
 ) -> tuple[victim_search.CandidateVictim, ...]:
-    """Greedily find a minimal set of victims as an alternative to those of `plan`, or return () if none is found.
+    """Greedily find a minimal set of victims as an alternative to those of `plan_to_beat`, or return () if none is found.
 
     Parameters
     ----------
-    trials : int
+    max_fit_checks : int
         The maximum number of calls to `engine.minimum_size_fits`.
-    useful : set of int, optional
-        The only nodes on which a pod can cost less than all of `plan`.
+    nodes_worth_trying : set of int, optional
+        The only nodes on which a pod can cost less than all of `plan_to_beat`.
     """
     counts = refusals.minimum_pod_counts_by_role(gang)
     roles = [role for role, count in zip(gang.roles, counts, strict=True) if count]
-    if len(roles) > 1 or roles[0].request.alternatives or len(plan.placement.nodes) > MAX_NODES:
+    if len(roles) > 1 or roles[0].request.alternatives or len(plan_to_beat.placement.nodes) > MAX_NODES:
         return ()
     snapshot, pod = search.snapshot, search.score.compile_request(roles[0].request)
     now = node_capacity.count_fitting_pods_by_node(snapshot, pod)
@@ -57,11 +57,11 @@ def find_victims_greedily(
         domain_capacity.resolve_role_constraints(search.topology_tree, gang.constraint, roles[0]).required
     ]
     rows = {
-        *plan.placement.nodes,
+        *plan_to_beat.placement.nodes,
         *_nodes_with_cheapest_evictions(snapshot, pod, candidates, np.flatnonzero(most > now)),
     }
     headrooms = node_headroom.build_node_headrooms(
-        snapshot, pod, candidates, rows if useful is None else rows & useful, most
+        snapshot, pod, candidates, rows if nodes_worth_trying is None else rows & nodes_worth_trying, most
     )
     prices = np.array([victim.eviction_cost for victim in candidates], dtype=np.int64)
     sets = []
@@ -70,7 +70,7 @@ def find_victims_greedily(
         turns = _GreedySearch(there, prices).choose_victims(sum(counts) - int(now[above == domain].sum()))
         sets += [[candidates[turn] for turn in turns]] if turns else []
     sets.sort(key=lambda victims: sum(victim.cost_with_pdb_tie_break for victim in victims))
-    budget = victim_search.FitCheckBudget(trials)
+    budget = victim_search.FitCheckBudget(max_fit_checks)
     return _first_sufficient_victim_set(
         snapshot,
         sets,
@@ -101,25 +101,29 @@ def _nodes_with_cheapest_evictions(
     snapshot: snapshots.Snapshot,
     pod: demands.CompiledRequest,
     candidates: Sequence[victim_search.CandidateVictim],
-    rows: Ints,
+    node_indices: Ints,
 ) -> list[int]:
-    """Return up to `MAX_NODES` of `rows` with the lowest estimated eviction cost for one more pod.
+    """Return up to `MAX_NODES` of `node_indices` with the lowest estimated eviction cost for one more pod.
 
     The estimate is the missing milli-GPUs times the mean eviction cost of the node's victims.
     """
-    if len(rows) <= MAX_NODES:
-        return list(rows.tolist())
+    if len(node_indices) <= MAX_NODES:
+        return list(node_indices.tolist())
     pool, size = victim_search.build_victim_table(candidates), len(snapshot.up)
     price = np.array([victim.eviction_cost / max(1, len(victim.grants)) for victim in candidates])[pool.owner]
     cheapest = np.full(size, np.inf)
     np.minimum.at(cheapest, pool.node, price)
-    mean = np.bincount(pool.node, price, size)[rows] / np.bincount(pool.node, pool.weight, size)[rows]
-    lacks = np.zeros(len(rows), dtype=np.int64)
+    mean = np.bincount(pool.node, price, size)[node_indices] / np.bincount(pool.node, pool.weight, size)[node_indices]
+    lacks = np.zeros(len(node_indices), dtype=np.int64)
     if pod.kind is requests.RequestKind.SHARE:
-        lacks += pod.gpu_milli - (snapshot.gpu_free[rows] % pod.gpu_milli).max(axis=1)
+        lacks += pod.gpu_milli - (snapshot.gpu_free[node_indices] % pod.gpu_milli).max(axis=1)
     elif pod.kind is requests.RequestKind.WHOLE:
-        lacks += pod.gpus * snapshots.FULL - snapshot.gpu_free[rows].sum(axis=1) % (pod.gpus * snapshots.FULL)
-    return list(rows[np.lexsort((rows, lacks, np.maximum(mean * lacks, cheapest[rows])))[:MAX_NODES]].tolist())
+        lacks += pod.gpus * snapshots.FULL - snapshot.gpu_free[node_indices].sum(axis=1) % (pod.gpus * snapshots.FULL)
+    return list(
+        node_indices[
+            np.lexsort((node_indices, lacks, np.maximum(mean * lacks, cheapest[node_indices])))[:MAX_NODES]
+        ].tolist()
+    )
 
 
 class _NodeEviction(NamedTuple):
@@ -147,7 +151,7 @@ class _GreedySearch:
 
     def choose_victims(self, lacking: int) -> list[int]:
         """Return the indices of victims whose eviction lets `lacking` more pods fit, or [] if that is impossible."""
-        pods = {headroom.row: self._max_pods_without_chosen_victims(headroom) for headroom in self.headrooms}
+        pods = {headroom.row: self._max_pods_after_chosen_evictions(headroom) for headroom in self.headrooms}
         while lacking > 0:
             steps = [
                 (Fraction(price, min(gain, lacking)), len(turns), turns)
@@ -163,7 +167,7 @@ class _GreedySearch:
                 headroom for headroom in self.headrooms if not leaving.isdisjoint(headroom.victim_indices.tolist())
             ):
                 del self._options[headroom.row]
-                before, pods[headroom.row] = pods[headroom.row], self._max_pods_without_chosen_victims(headroom)
+                before, pods[headroom.row] = pods[headroom.row], self._max_pods_after_chosen_evictions(headroom)
                 lacking -= pods[headroom.row] - before
         return sorted(self._chosen_victims)
 
@@ -171,20 +175,25 @@ class _GreedySearch:
         """Return a 0/1 vector that marks which of the node's gangs are already chosen as victims."""
         return np.array([turn in self._chosen_victims for turn in headroom.victim_indices.tolist()], dtype=np.int64)
 
-    def _max_pods_without_chosen_victims(self, headroom: node_headroom.NodeHeadroom) -> int:
+    def _max_pods_after_chosen_evictions(self, headroom: node_headroom.NodeHeadroom) -> int:
         """Return an upper bound on the pods that fit on a node without the victims that are chosen so far."""
         return int(headroom.max_pods_after_evictions(self._chosen_victim_flags(headroom)[None])[0])
 
-    def _cheapest_evictions_on_node(self, headroom: node_headroom.NodeHeadroom, pods: int) -> list[_NodeEviction]:
-        """Return the cheapest further victims on a node for each number of pods gained beyond `pods`."""
+    def _cheapest_evictions_on_node(
+        self, headroom: node_headroom.NodeHeadroom, pods_fitting_now: int
+    ) -> list[_NodeEviction]:
+        """Return the cheapest further victims on a node for each number of pods gained beyond `pods_fitting_now`."""
         if headroom.row not in self._options:
             left, prices = self._chosen_victim_flags(headroom), self.prices[headroom.victim_indices]
             sets = np.concatenate(list(_list_victim_sets_to_compare(headroom, left, prices))) | left
             if len(left) - left.sum() > MAX_EXHAUSTIVE_PER_NODE:
                 sets = _add_victims_for_other_resources(
-                    headroom, sets[headroom.pods_fitting_gpus_after_evictions(sets) > pods], prices, pods + 1
+                    headroom,
+                    sets[headroom.pods_fitting_gpus_after_evictions(sets) > pods_fitting_now],
+                    prices,
+                    pods_fitting_now + 1,
                 )
-            gain, price = headroom.max_pods_after_evictions(sets) - pods, (sets - left) @ prices
+            gain, price = headroom.max_pods_after_evictions(sets) - pods_fitting_now, (sets - left) @ prices
             order = np.lexsort((sets.sum(axis=1), price))
             gains, first = np.unique(gain[order], return_index=True)
             self._options[headroom.row] = [

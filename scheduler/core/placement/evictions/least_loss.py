@@ -28,11 +28,11 @@ def find_cheapest_plan(
     search: searches.PlacementSearch,
     gang: gangs.Gang,
     candidates: Sequence[victim_search.CandidateVictim],
-    plan: preemption.PreemptionPlan,
-    trials: int = MAX_FIT_CHECKS,
-    quota: int = 0,
+    plan_to_beat: preemption.PreemptionPlan,
+    max_fit_checks: int = MAX_FIT_CHECKS,
+    quota_milli_to_free: int = 0,
 ) -> preemption.PreemptionPlan:
-    """Return the cheapest preemption plan found, or `plan` if none is cheaper.
+    """Return the cheapest preemption plan found, or `plan_to_beat` if none is cheaper.
 
     It considers GPUs, shares, partitions, CPU and memory. For a single role and at most `MAX_CANDIDATES` candidates, the result
     is optimal.
@@ -40,32 +40,43 @@ def find_cheapest_plan(
     Parameters
     ----------
     candidates : sequence of CandidateVictim
-        The candidate victims, including those of `plan`. Of more than `MAX_CANDIDATES`, only the plan's victims and the gangs
+        The candidate victims, including those of `plan_to_beat`. Of more than `MAX_CANDIDATES`, only the plan's victims and the gangs
         with the lowest cost per milli-GPU are compared.
-    trials : int
+    max_fit_checks : int
         The maximum number of fit checks.
-    quota : int
+    quota_milli_to_free : int
         As in `preemption.add_victims_to_free_quota`.
     """
     bounds = victim_search.VictimCostBounds(search.snapshot, victim_search.build_victim_table(candidates), gang)
-    if bounds.must_cost_at_least(searches.ROOT, _total_victim_cost(plan)):
-        return plan
-    useful = bounds.nodes_that_may_cost_less(_total_victim_cost(plan))
+    if bounds.must_cost_at_least(searches.ROOT, _total_victim_cost(plan_to_beat)):
+        return plan_to_beat
+    useful = bounds.nodes_that_may_cost_less(_total_victim_cost(plan_to_beat))
     if len(candidates) > MAX_CANDIDATES and (
-        victims := greedy_victims.find_victims_greedily(search, gang, candidates, plan, trials, useful)
+        victims := greedy_victims.find_victims_greedily(search, gang, candidates, plan_to_beat, max_fit_checks, useful)
     ):
         other = preemption.add_victims_to_free_quota(
-            search, gang, candidates, _plan_for_first_sufficient_set(search, gang, iter([victims]), plan), quota
+            search,
+            gang,
+            candidates,
+            _plan_for_first_sufficient_set(search, gang, iter([victims]), plan_to_beat),
+            quota_milli_to_free,
         )
-        if isinstance(other, preemption.PreemptionPlan) and _total_victim_cost(other) < _total_victim_cost(plan):
-            plan = other
+        if isinstance(other, preemption.PreemptionPlan) and _total_victim_cost(other) < _total_victim_cost(
+            plan_to_beat
+        ):
+            plan_to_beat = other
     movable = [
-        each for each in _shortlist_victims(candidates, plan) if each.cost_with_pdb_tie_break < _total_victim_cost(plan)
+        each
+        for each in _shortlist_victims(candidates, plan_to_beat)
+        if each.cost_with_pdb_tie_break < _total_victim_cost(plan_to_beat)
     ]
     sets = _list_cheaper_victim_sets(
-        movable, _total_victim_cost(plan), quota, partial(_mask_of_promising_victim_sets, search, gang, movable)
+        movable,
+        _total_victim_cost(plan_to_beat),
+        quota_milli_to_free,
+        partial(_mask_of_promising_victim_sets, search, gang, movable),
     )
-    return _plan_for_first_sufficient_set(search, gang, itertools.islice(sets, trials), plan)
+    return _plan_for_first_sufficient_set(search, gang, itertools.islice(sets, max_fit_checks), plan_to_beat)
 
 
 def _total_victim_cost(plan: preemption.PreemptionPlan) -> int:
@@ -77,9 +88,9 @@ def _plan_for_first_sufficient_set(
     search: searches.PlacementSearch,
     gang: gangs.Gang,
     sets: Iterator[tuple[victim_search.CandidateVictim, ...]],
-    plan: preemption.PreemptionPlan,
+    fallback_plan: preemption.PreemptionPlan,
 ) -> preemption.PreemptionPlan:
-    """Return a plan for the first victim set whose eviction lets the gang fit, or `plan` if there is none."""
+    """Return a plan for the first victim set whose eviction lets the gang fit, or `fallback_plan` if there is none."""
     for subset in sets:
         if engine.minimum_size_fits(
             victim_search.snapshot_without_victims(search.snapshot, subset), gang, search.score, search.tiers
@@ -89,7 +100,7 @@ def _plan_for_first_sufficient_set(
             )
             if isinstance(placement, placements.Placement):
                 return preemption.PreemptionPlan(subset, placement, sum(victim.eviction_cost for victim in subset))
-    return plan
+    return fallback_plan
 
 
 def _shortlist_victims(
@@ -112,33 +123,35 @@ def _shortlist_victims(
 
 
 def _list_cheaper_victim_sets(
-    movable: Sequence[victim_search.CandidateVictim],
+    candidates: Sequence[victim_search.CandidateVictim],
     ceiling: int,
-    quota: int,
+    quota_milli_to_free: int,
     could_fit: Callable[[Ints], NDArray[np.bool_]],
 ) -> Iterator[tuple[victim_search.CandidateVictim, ...]]:
-    """Yield, cheapest first, the victim sets that cost less than `ceiling`, free `quota` and pass `could_fit`."""
-    sets = node_headroom.all_subsets_matrix(len(movable))[1:]
-    price = sets @ np.array([victim.eviction_cost for victim in movable], dtype=np.int64)
+    """Yield, cheapest first, the victim sets that cost less than `ceiling`, free `quota_milli_to_free` and pass `could_fit`."""
+    sets = node_headroom.all_subsets_matrix(len(candidates))[1:]
+    price = sets @ np.array([victim.eviction_cost for victim in candidates], dtype=np.int64)
     broken = sets @ np.array(
-        [min(victim.violated_budgets, victim_search.COST_SCALE // 1000) for victim in movable], dtype=np.int64
+        [min(victim.violated_budgets, victim_search.COST_SCALE // 1000) for victim in candidates], dtype=np.int64
     )
     most = ceiling // victim_search.COST_SCALE
     cheap = np.flatnonzero((price < most) | ((price == most) & (broken < ceiling % victim_search.COST_SCALE)))
-    if quota:
-        cheap = cheap[sets[cheap] @ np.array([victim.quota for victim in movable], dtype=np.int64) >= quota]
+    if quota_milli_to_free:
+        cheap = cheap[
+            sets[cheap] @ np.array([victim.quota for victim in candidates], dtype=np.int64) >= quota_milli_to_free
+        ]
     if len(cheap):
         cheap = cheap[could_fit(sets[cheap])]
     for row in cheap[np.lexsort((cheap, sets[cheap].sum(axis=1), broken[cheap], price[cheap]))]:
-        yield tuple(movable[turn] for turn in np.flatnonzero(sets[row]).tolist())
+        yield tuple(candidates[turn] for turn in np.flatnonzero(sets[row]).tolist())
 
 
 def _mask_of_promising_victim_sets(
-    search: searches.PlacementSearch, gang: gangs.Gang, movable: Sequence[victim_search.CandidateVictim], sets: Ints
+    search: searches.PlacementSearch, gang: gangs.Gang, candidates: Sequence[victim_search.CandidateVictim], sets: Ints
 ) -> NDArray[np.bool_]:
     """Return for each victim set whether each role, on its own, might fit. It is True unless counts rule that out."""
-    snapshot, emptied = search.snapshot, victim_search.snapshot_without_victims(search.snapshot, movable)
-    rows = {grant.node for victim in movable for grant in victim.grants}
+    snapshot, emptied = search.snapshot, victim_search.snapshot_without_victims(search.snapshot, candidates)
+    rows = {grant.node for victim in candidates for grant in victim.grants}
     able = np.ones(len(sets), dtype=np.bool_)
     for role, count in zip(gang.roles, refusals.minimum_pod_counts_by_role(gang), strict=True):
         if not count or role.request.alternatives:
@@ -156,7 +169,7 @@ def _mask_of_promising_victim_sets(
             continue
         gains: dict[int, Ints] = {}
         gaining = [row for row in rows if most[row] > now[row] and above[row] >= 0]
-        for headroom in node_headroom.build_node_headrooms(snapshot, pod, movable, gaining, most):
+        for headroom in node_headroom.build_node_headrooms(snapshot, pod, candidates, gaining, most):
             table, domain = (
                 headroom.max_pods_after_evictions(node_headroom.all_subsets_matrix(len(headroom.victim_indices)))
                 - now[headroom.row],

@@ -46,21 +46,23 @@ class NodeHeadroom:
     most: int
     other_modes: Ints | None = None
 
-    def max_pods_after_evictions(self, sets: Ints) -> Ints:
-        """Return an upper bound on the pods that fit after evicting each set. A row of `sets` has 1 for each victim."""
-        others = ((self.free + sets @ self.amounts) // self.each).min(axis=1)
-        return np.asarray(np.maximum(0, np.minimum(self.pods_fitting_gpus_after_evictions(sets), others)))
+    def max_pods_after_evictions(self, victim_sets: Ints) -> Ints:
+        """Return an upper bound on the pods that fit after evicting each set. A row of `victim_sets` has 1 for each victim."""
+        others = ((self.free + victim_sets @ self.amounts) // self.each).min(axis=1)
+        return np.asarray(np.maximum(0, np.minimum(self.pods_fitting_gpus_after_evictions(victim_sets), others)))
 
-    def pods_fitting_gpus_after_evictions(self, sets: Ints) -> Ints:
+    def pods_fitting_gpus_after_evictions(self, victim_sets: Ints) -> Ints:
         """Return how many pods fit after evicting each victim set, considering only GPUs."""
         snapshot, pod, row = self.snapshot, self.pod, self.row
         if pod.kind is requests.RequestKind.CPU:
-            return np.full(len(sets), self.most)
+            return np.full(len(victim_sets), self.most)
         cut = snapshot.slices_used[row].astype(np.int64)
-        used = cut - sets @ self.slices
-        free = np.where((cut > 0) & (used == 0), snapshots.FULL, snapshot.gpu_free[row] + sets @ self.milli)
+        used = cut - victim_sets @ self.slices
+        free = np.where((cut > 0) & (used == 0), snapshots.FULL, snapshot.gpu_free[row] + victim_sets @ self.milli)
         if pod.kind is requests.RequestKind.SHARE and self.other_modes is not None:
-            has_blocking_share = snapshot.milli_used_by_other_modes(pod.request.sharing, row) > sets @ self.other_modes
+            has_blocking_share = (
+                snapshot.milli_used_by_other_modes(pod.request.sharing, row) > victim_sets @ self.other_modes
+            )
             free = np.where(has_blocking_share & (free < snapshots.FULL), 0, free)
         if pod.parts:
             fit = device_capacity.count_fitting_multi_selector_pods(free // pod.gpu_milli, pod, slice(row, row + 1))
@@ -84,21 +86,21 @@ def all_subsets_matrix(size: int) -> Ints:
 def build_node_headrooms(
     snapshot: snapshots.Snapshot,
     pod: demands.CompiledRequest,
-    movable: Sequence[victim_search.CandidateVictim],
-    rows: Collection[int],
-    most: device_capacity.Counts,
+    candidates: Sequence[victim_search.CandidateVictim],
+    node_indices: Collection[int],
+    max_pods_by_node: device_capacity.Counts,
 ) -> list[NodeHeadroom]:
-    """Tabulate the free resources, and those of each candidate victim, for each node in `rows` that runs a candidate.
+    """Tabulate the free resources, and those of each candidate victim, for each node in `node_indices` that runs a candidate.
 
-    `most` gives the pods that fit on each node if all those gangs are evicted.
+    `max_pods_by_node` gives the pods that fit on each node if all those gangs are evicted.
     """
-    grants_by_node: dict[int, dict[int, list[snapshots.Grant]]] = {row: {} for row in sorted(rows)}
-    for turn, holder in enumerate(movable):
+    grants_by_node: dict[int, dict[int, list[snapshots.Grant]]] = {row: {} for row in sorted(node_indices)}
+    for turn, holder in enumerate(candidates):
         for grant in holder.grants:
             if grant.node in grants_by_node:
                 grants_by_node[grant.node].setdefault(turn, []).append(grant)
     return [
-        _build_headroom_of_node(snapshot, pod, row, there, int(most[row]))
+        _build_headroom_of_node(snapshot, pod, row, there, int(max_pods_by_node[row]))
         for row, there in grants_by_node.items()
         if there
     ]
@@ -107,21 +109,21 @@ def build_node_headrooms(
 def _build_headroom_of_node(
     snapshot: snapshots.Snapshot,
     pod: demands.CompiledRequest,
-    row: int,
-    there: dict[int, list[snapshots.Grant]],
-    most: int,
+    node_index: int,
+    grants_by_victim: dict[int, list[snapshots.Grant]],
+    max_pods: int,
 ) -> NodeHeadroom:
-    """Tabulate one node's free resources and those of its candidate victims. `there` has the grants of each victim."""
+    """Tabulate one node's free resources and those of its candidate victims. `grants_by_victim` has the grants of each victim."""
     names = [name for name, _ in pod.request.resources]
     each = np.array([1, pod.cpu_milli, pod.memory_mib, pod.nics, *(amount for _, amount in pod.request.resources)])
-    free = [snapshot.pods_free[row], snapshot.cpu_free[row], snapshot.memory_free[row]]
+    free = [snapshot.pods_free[node_index], snapshot.cpu_free[node_index], snapshot.memory_free[node_index]]
     free += [
-        int(snapshot.nic_mask[row]).bit_count(),
-        *(snapshot.free_extra_resource_by_node(name)[row] for name in names),
+        int(snapshot.nic_mask[node_index]).bit_count(),
+        *(snapshot.free_extra_resource_by_node(name)[node_index] for name in names),
     ]
-    milli, other_modes, slices = np.zeros((3, len(there), snapshot.topology.width), dtype=np.int64)
-    amounts = np.zeros((len(there), len(each)), dtype=np.int64)
-    for place, grants in enumerate(there.values()):
+    milli, other_modes, slices = np.zeros((3, len(grants_by_victim), snapshot.topology.width), dtype=np.int64)
+    amounts = np.zeros((len(grants_by_victim), len(each)), dtype=np.int64)
+    for place, grants in enumerate(grants_by_victim.values()):
         for grant in grants:
             milli[place, list(grant.gpus)] += grant.milli
             if grant.sharing != pod.request.sharing:
@@ -130,17 +132,17 @@ def _build_headroom_of_node(
                 slices[place, gpu] |= mask
             more = (dict(grant.resources).get(name, 0) for name in names)
             amounts[place] += (grant.pods, grant.cpu_milli, grant.memory_mib, grant.nic_mask.bit_count(), *more)
-    asked, turns = each > 0, np.array(list(there))
+    asked, turns = each > 0, np.array(list(grants_by_victim))
     return NodeHeadroom(
         snapshot,
         pod,
-        row,
+        node_index,
         turns,
         milli,
         slices,
         amounts[:, asked],
         np.array(free)[asked],
         each[asked],
-        most,
+        max_pods,
         other_modes,
     )

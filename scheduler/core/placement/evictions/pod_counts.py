@@ -22,13 +22,13 @@ class MinimumGpuNeed:
     free: Sequence[int]
     most: Sequence[int]
 
-    def max_pods_after_freeing(self, node: int, freed: int) -> int:
-        """Return an upper bound on the pods that fit on a node once evictions have `freed` so many milli-GPUs there."""
-        return min(self.most[node], (self.free[node] + freed) // self.milli)
+    def max_pods_after_freeing(self, node: int, freed_gpu_milli: int) -> int:
+        """Return an upper bound on the pods that fit on a node once evictions have `freed_gpu_milli` so many milli-GPUs there."""
+        return min(self.most[node], (self.free[node] + freed_gpu_milli) // self.milli)
 
 
 def compute_minimum_gpu_need(
-    snapshot: snapshots.Snapshot, emptied: snapshots.Snapshot, gang: gangs.Gang, score: scorings.Scoring
+    snapshot: snapshots.Snapshot, without_all_candidates: snapshots.Snapshot, gang: gangs.Gang, score: scorings.Scoring
 ) -> MinimumGpuNeed | None:
     """Return the pod count and the GPUs per pod that a gang needs at least.
 
@@ -36,10 +36,10 @@ def compute_minimum_gpu_need(
     """
     counts, pod = refusals.minimum_pod_counts_by_role(gang), gang.roles[0].request
     # The last partition of a GPU frees all of it.
-    frees_partitions = (snapshot.slices_used != emptied.slices_used).any()
+    frees_partitions = (snapshot.slices_used != without_all_candidates.slices_used).any()
     if any(counts[1:]) or pod.alternatives or pod.mig or not pod.total_gpu_milli or frees_partitions:
         return None
-    most = node_capacity.count_fitting_pods_by_node(emptied, score.compile_request(pod))
+    most = node_capacity.count_fitting_pods_by_node(without_all_candidates, score.compile_request(pod))
     return MinimumGpuNeed(counts[0], pod.total_gpu_milli, snapshot.gpu_free.sum(axis=1).tolist(), most.tolist())
 
 

@@ -36,7 +36,7 @@ def plan_preemption(
     score: scorings.Scoring,
     running: Sequence[victim_search.CandidateVictim],
     tiers: bandwidths.Tiers = bandwidths.DEFAULT,
-    trials: int = victim_search.NO_LIMIT,
+    max_fit_checks: int = victim_search.NO_LIMIT,
 ) -> PreemptionPlan | reasons.Rejection:
     """Choose the cheapest lower-priority gangs to preempt so that `gang` fits.
 
@@ -44,7 +44,7 @@ def plan_preemption(
     ----------
     running : sequence of CandidateVictim
         The gangs allocated in `snapshot`. Only preemptible gangs of lower priority become victims.
-    trials : int
+    max_fit_checks : int
         After this many fit checks, the cheapest victims so far are returned, even if some are unnecessary. If none were
         found yet, the result is a rejection.
 
@@ -87,9 +87,11 @@ def plan_preemption(
     movable = victim_search.build_victim_table(weaker)
     best: tuple[victim_search.CandidateVictim, ...] | None = None
     ceiling = sum(victim.cost_with_pdb_tie_break for victim in weaker) + 1
-    budget = victim_search.FitCheckBudget(trials)
+    budget = victim_search.FitCheckBudget(max_fit_checks)
     victims = tuple(weaker)
-    least = victim_search.VictimCostBounds(snapshot, movable, gang) if trials == victim_search.NO_LIMIT else None
+    least = (
+        victim_search.VictimCostBounds(snapshot, movable, gang) if max_fit_checks == victim_search.NO_LIMIT else None
+    )
     need = pod_counts.compute_minimum_gpu_need(snapshot, emptied, gang, score) if least else None
     try:
         for domain in victim_search.domains_where_eviction_may_help(snapshot, emptied, gang, score):
@@ -116,13 +118,13 @@ def add_victims_to_free_quota(
     gang: gangs.Gang,
     running: Sequence[victim_search.CandidateVictim],
     plan: PreemptionPlan | reasons.Rejection,
-    quota: int,
+    quota_milli_to_free: int,
 ) -> PreemptionPlan | reasons.Rejection:
-    """Extend a preemption plan until its victims also free `quota` milli-GPUs of quota, or return a rejection.
+    """Extend a preemption plan until its victims also free `quota_milli_to_free` milli-GPUs of quota, or return a rejection.
 
     The gangs with the lowest cost per unit of quota are added first, and then unnecessary victims are dropped.
     """
-    if isinstance(plan, reasons.Rejection) or victim_search.total_freed_quota(plan.victims) >= quota:
+    if isinstance(plan, reasons.Rejection) or victim_search.total_freed_quota(plan.victims) >= quota_milli_to_free:
         return plan
     names = {victim.gang.name for victim in plan.victims}
     others = [
@@ -132,14 +134,14 @@ def add_victims_to_free_quota(
     ]
     others.sort(key=lambda other: (other.cost_with_pdb_tie_break / other.quota, other.gang.name))
     victims = list(plan.victims)
-    while victim_search.total_freed_quota(victims) < quota:
+    while victim_search.total_freed_quota(victims) < quota_milli_to_free:
         if not others:
             return reasons.Rejection(gang.name, reasons.Reason.QUOTA, nearest=f"tenant {gang.tenant}")
         victims.append(others.pop(0))
     for spared in sorted(victims, key=lambda victim: (-victim.cost_with_pdb_tie_break, victim.gang.name)):
         rest = [victim for victim in victims if victim is not spared]
         available = victim_search.snapshot_without_victims(search.snapshot, rest)
-        if victim_search.total_freed_quota(rest) >= quota and engine.minimum_size_fits(
+        if victim_search.total_freed_quota(rest) >= quota_milli_to_free and engine.minimum_size_fits(
             available, gang, search.score, search.tiers
         ):
             victims = rest
@@ -165,6 +167,10 @@ def _build_plan_for_victims(
     return PreemptionPlan(tuple(victims), final, sum(victim.eviction_cost for victim in victims))
 
 
-def _too_few_victims_cause(victims: int, proven: bool) -> Cause:
+def _too_few_victims_cause(candidate_count: int, proven: bool) -> Cause:
     """Return the cause that there are no possible victims, or that evicting all of them would not be enough."""
-    return Cause.from_facts("TooFewVictims", count=victims, proven=proven) if victims else Cause("NoVictims")
+    return (
+        Cause.from_facts("TooFewVictims", count=candidate_count, proven=proven)
+        if candidate_count
+        else Cause("NoVictims")
+    )

@@ -16,11 +16,11 @@ class EvictionUnit(NamedTuple):
     ranks: range
 
 
-def list_evictable_pod_groups(gang: gangs.Gang, staying: int) -> Iterator[EvictionUnit]:
+def list_evictable_pod_groups(gang: gangs.Gang, protected_pod_count: int) -> Iterator[EvictionUnit]:
     """Yield the groups of a gang's pods that can only be evicted together, in rank order.
 
     A group (an `EvictionUnit`) is a segment or a single pod, or a whole role that does not divide into segments.
-    Groups that contain one of the gang's first `staying` pods are left out.
+    Groups that contain one of the gang's first `protected_pod_count` pods are left out.
     """
     first, sizes = 0, dict(gang.division.segments)
     for role in gang.roles:
@@ -28,7 +28,9 @@ def list_evictable_pod_groups(gang: gangs.Gang, staying: int) -> Iterator[Evicti
         if role.count % step:  # Pods are missing, so the borders of its segments are unknown.
             step = role.count
         starts = range(first, first + role.count, step)
-        yield from (EvictionUnit(role.name, range(start, start + step)) for start in starts if start >= staying)
+        yield from (
+            EvictionUnit(role.name, range(start, start + step)) for start in starts if start >= protected_pod_count
+        )
         first += role.count
 
 
@@ -63,8 +65,8 @@ class ShrinkableVictim:
     stalls: bool
     quota_of: Callable[[gangs.Gang], int]
 
-    def evictable_subset_of_groups(self, wanted: Iterable[EvictionUnit]) -> list[EvictionUnit]:
-        """Return the pod groups of `wanted` that can be evicted together while the gang keeps its minimum sizes.
+    def evictable_subset_of_groups(self, pod_groups: Iterable[EvictionUnit]) -> list[EvictionUnit]:
+        """Return the pod groups of `pod_groups` that can be evicted together while the gang keeps its minimum sizes.
 
         Earlier groups take precedence.
         """
@@ -72,7 +74,7 @@ class ShrinkableVictim:
         minimums = {role: each for each in self.minimums for role in each.roles}
         left = {each: sum(counts[role] for role in each.roles) for each in self.minimums}
         taken, spare = [], self.spare
-        for unit in wanted:
+        for unit in pod_groups:
             pods, minimum = len(unit.ranks), minimums.get(unit.role)
             if pods > spare:
                 continue
@@ -84,14 +86,17 @@ class ShrinkableVictim:
             spare -= pods
         return taken
 
-    def can_evict_only_groups(self, lost: Sequence[EvictionUnit]) -> bool:
-        """Return whether these pod groups, highest ranks first, can be evicted without ending any further pod."""
-        is_all = sum(len(unit.ranks) for unit in lost) == len(self.whole.grants)
-        return self.may_end if is_all else len(self.evictable_subset_of_groups(lost)) == len(lost)
+    def can_evict_only_groups(self, evicted_groups: Sequence[EvictionUnit]) -> bool:
+        """Return whether these pod groups, highest ranks first, can be evicted without ending any further pod.
 
-    def victim_losing_pod_groups(self, lost: Iterable[EvictionUnit]) -> victim_search.CandidateVictim:
+        They can if the gang keeps its minimum sizes without them, or if they are all its pods and it `may_end`.
+        """
+        is_all = sum(len(unit.ranks) for unit in evicted_groups) == len(self.whole.grants)
+        return self.may_end if is_all else len(self.evictable_subset_of_groups(evicted_groups)) == len(evicted_groups)
+
+    def victim_losing_pod_groups(self, evicted_groups: Iterable[EvictionUnit]) -> victim_search.CandidateVictim:
         """Return a victim for evicting only these pod groups, with their grants, eviction cost and freed quota."""
-        whole, ranks = self.whole, {rank for unit in lost for rank in unit.ranks}
+        whole, ranks = self.whole, {rank for unit in evicted_groups for rank in unit.ranks}
         keeps = tuple(rank for rank in range(len(whole.grants)) if rank not in ranks)
         if not keeps:
             return whole

@@ -123,13 +123,13 @@ def total_freed_quota(victims: Iterable[CandidateVictim]) -> int:
     return sum(victim.quota for victim in victims)
 
 
-def build_victim_table(movable: Sequence[CandidateVictim]) -> VictimTable:
+def build_victim_table(candidates: Sequence[CandidateVictim]) -> VictimTable:
     """Return arrays with one row per grant of the candidate victims: its node, milli-GPUs (at least 1) and victim."""
     rows = [
-        (grant.node, max(1, grant.gpu_milli), turn) for turn, holder in enumerate(movable) for grant in holder.grants
+        (grant.node, max(1, grant.gpu_milli), turn) for turn, holder in enumerate(candidates) for grant in holder.grants
     ]
     node, weight, owner = np.array(rows, dtype=np.int64).reshape(-1, 3).T
-    return VictimTable(tuple(movable), node, weight, owner)
+    return VictimTable(tuple(candidates), node, weight, owner)
 
 
 def snapshot_without_victims(snapshot: snapshots.Snapshot, victims: Sequence[CandidateVictim]) -> snapshots.Snapshot:
@@ -140,19 +140,19 @@ def snapshot_without_victims(snapshot: snapshots.Snapshot, victims: Sequence[Can
 
 
 def domains_where_eviction_may_help(
-    snapshot: snapshots.Snapshot, emptied: snapshots.Snapshot, gang: gangs.Gang, score: scorings.Scoring
+    snapshot: snapshots.Snapshot, without_all_candidates: snapshots.Snapshot, gang: gangs.Gang, score: scorings.Scoring
 ) -> list[int]:
     """Return the domains in which evictions could let the gang fit, finest level and smallest shortfall first.
 
     Parameters
     ----------
-    emptied : Snapshot
+    without_all_candidates : Snapshot
         `snapshot` without any of the candidate victims.
 
     Notes
     -----
     Each level up to the required one contributes the `MAX_DOMAINS_PER_LEVEL` domains that fit the most pods now, among
-    those that fit the role in `emptied`. Of several roles, only the first that has pods is considered.
+    those that fit the role in `without_all_candidates`. Of several roles, only the first that has pods is considered.
     """
     fabric_tree = snapshot.topology.tree
     counts = refusals.minimum_pod_counts_by_role(gang)
@@ -160,7 +160,7 @@ def domains_where_eviction_may_help(
     limit = domain_capacity.resolve_role_constraints(fabric_tree, gang.constraint, gang.roles[row])
     wanted = score.compile_request(gang.roles[row].request)
     able = domain_capacity.count_fitting_pods_by_domain(
-        fabric_tree, node_capacity.count_fitting_pods_by_node(emptied, wanted), limit
+        fabric_tree, node_capacity.count_fitting_pods_by_node(without_all_candidates, wanted), limit
     )
     current = domain_capacity.count_fitting_pods_by_domain(
         fabric_tree, node_capacity.count_fitting_pods_by_node(snapshot, wanted), limit
@@ -216,27 +216,27 @@ class VictimCostBounds:
         """Return the nodes on which victims that cost less than `ceiling` might let a pod of the first role fit."""
         return {node for node, burden in enumerate(self._min_cost_by_node) if burden < ceiling}
 
-    def _cost_lower_bound_for_freeing(self, lacking: int, freed: dict[int, int]) -> float:
-        """Return a lower bound on the cost of victims that free `lacking` milli-GPUs.
+    def _cost_lower_bound_for_freeing(self, missing_gpu_milli: int, gpu_milli_by_victim: dict[int, int]) -> float:
+        """Return a lower bound on the cost of victims that free `missing_gpu_milli` milli-GPUs.
 
         The most expensive victim costs at least as much as the one with which the cheapest gangs reach that amount. And
         all victims together cost no less than fractions of the gangs with the lowest cost per GPU.
         """
-        inside = sorted((self._victim_costs[turn], milli) for turn, milli in freed.items())
+        inside = sorted((self._victim_costs[turn], milli) for turn, milli in gpu_milli_by_victim.items())
         reached = zip(inside, accumulate(milli for _, milli in inside), strict=True)
-        dearest, in_parts = next((burden for (burden, _), milli in reached if milli >= lacking), math.inf), 0
+        dearest, in_parts = next((burden for (burden, _), milli in reached if milli >= missing_gpu_milli), math.inf), 0
         for burden, milli in sorted(inside, key=lambda each: each[0] * COST_SCALE // each[1]):
-            in_parts += burden * max(0, min(milli, lacking)) // milli
-            lacking -= milli
+            in_parts += burden * max(0, min(milli, missing_gpu_milli)) // milli
+            missing_gpu_milli -= milli
         return max(dearest, in_parts)
 
 
 def find_victims_in_domain(
     snapshot: snapshots.Snapshot,
-    movable: VictimTable,
+    victim_table: VictimTable,
     domain: int,
     fits: Fits,
-    ceiling: int,
+    cost_ceiling: int,
     need: pod_counts.MinimumGpuNeed | None = None,
 ) -> tuple[CandidateVictim, ...] | None:
     """Find a cheap set of victims in a domain whose removal makes `fits` true.
@@ -247,7 +247,7 @@ def find_victims_in_domain(
         Only gangs with a pod in this domain are considered.
     fits : callable
         Returns whether the preemptor fits a snapshot. Freeing more capacity must never make it false.
-    ceiling : int
+    cost_ceiling : int
         The total `cost_with_pdb_tie_break` of the set must be below this.
     need : MinimumGpuNeed, optional
         A condition without which `fits` is false. It saves most calls of `fits`, and does not change the result.
@@ -263,7 +263,7 @@ def find_victims_in_domain(
     Unnecessary victims are then dropped, most expensive first. With at most `MAX_EXHAUSTIVE_CANDIDATES` candidates, all
     cheaper sets are tried too, cheapest first. Every trial uses a copy of the snapshot, so nothing needs undoing.
     """
-    inside = _sorted_victims_in_domain(snapshot, movable, domain)
+    inside = _sorted_victims_in_domain(snapshot, victim_table, domain)
     if not inside:
         return None
     tree = snapshot.topology.tree
@@ -276,23 +276,23 @@ def find_victims_in_domain(
         chosen = drop_unneeded_victims(snapshot, _shortest_sufficient_prefix(snapshot, inside, fits), fits)
     best = sum(victim.cost_with_pdb_tie_break for victim in chosen)
     if len(inside) <= MAX_EXHAUSTIVE_CANDIDATES:
-        for subset in _list_cheaper_victim_sets(inside, min(best, ceiling)):
+        for subset in _list_cheaper_victim_sets(inside, min(best, cost_ceiling)):
             if (tally is None or tally.would_fit_after_freeing(grants_of_victims(subset))) and fits(
                 snapshot_without_victims(snapshot, subset)
             ):
                 return drop_unneeded_victims(snapshot, subset, fits)
-    return chosen if best < ceiling else None
+    return chosen if best < cost_ceiling else None
 
 
 def _choose_victims_by_gpu_counts(
-    inside: Sequence[CandidateVictim], tally: pod_counts.MissingPodCounter
+    candidates: Sequence[CandidateVictim], tally: pod_counts.MissingPodCounter
 ) -> tuple[CandidateVictim, ...]:
     """Return a minimal set of victims going by GPU counts alone, without asking the engine.
 
     The steps are those of `_shortest_sufficient_prefix` and `drop_unneeded_victims`. `tally` ends as it began.
     """
     chosen = {}
-    for victim in inside:
+    for victim in candidates:
         if tally.missing_pods <= 0:
             break
         tally.record_grants_as_freed(victim.grants)
@@ -334,25 +334,25 @@ def drop_unneeded_victims(
 def drop_victims_by_bisection[T, R](
     chosen: Sequence[T],
     groups: Iterable[Sequence[T]],
-    answer: R,
-    attempt: Callable[[Sequence[T], R], R | None],
-    trials: int = NO_LIMIT,
+    initial_result: R,
+    try_with_victims: Callable[[Sequence[T], R], R | None],
+    max_attempts: int = NO_LIMIT,
 ) -> tuple[Sequence[T], R]:
     """Remove unneeded victims from `chosen`, and return the remaining victims with the answer for them.
 
     Whole `groups` are tried first, the last one first. A group that is needed is split in half, and its halves are
-    tried. `attempt` gets the victims that would remain and the latest answer, and returns a new answer if they suffice.
+    tried. `try_with_victims` gets the victims that would remain and the latest answer, and returns a new answer if they suffice.
     """
     parts = [*filter(None, groups)]
-    while parts and trials:
-        spared, trials = {*map(id, part := parts.pop())}, trials - 1
+    while parts and max_attempts:
+        spared, max_attempts = {*map(id, part := parts.pop())}, max_attempts - 1
         rest = [each for each in chosen if id(each) not in spared]
-        if (other := attempt(rest, answer)) is not None:
-            chosen, answer = rest, other
+        if (other := try_with_victims(rest, initial_result)) is not None:
+            chosen, initial_result = rest, other
         elif len(part) > 1:
             middle = (len(part) + 1) // 2
             parts += part[:middle], part[middle:]
-    return chosen, answer
+    return chosen, initial_result
 
 
 def _restore_victim_grants(snapshot: snapshots.Snapshot, grants: Sequence[snapshots.Grant]) -> None:
@@ -365,45 +365,51 @@ def _restore_victim_grants(snapshot: snapshots.Snapshot, grants: Sequence[snapsh
 
 
 def _shortest_sufficient_prefix(
-    snapshot: snapshots.Snapshot, inside: Sequence[CandidateVictim], fits: Fits
+    snapshot: snapshots.Snapshot, candidates: Sequence[CandidateVictim], fits: Fits
 ) -> Sequence[CandidateVictim]:
-    """Return the shortest prefix of `inside` whose removal makes `fits` true. Removing the whole list must suffice."""
-    low, high = 0, len(inside)
+    """Return the shortest prefix of `candidates` whose removal makes `fits` true. Removing the whole list must suffice."""
+    low, high = 0, len(candidates)
     without_low = snapshot
     while low + 1 < high:
         middle = (low + high) // 2
-        trial = snapshot_without_victims(without_low, inside[low:middle])
+        trial = snapshot_without_victims(without_low, candidates[low:middle])
         if fits(trial):
             high = middle
         else:
             low, without_low = middle, trial
-    return inside[:high]
+    return candidates[:high]
 
 
-def _sorted_victims_in_domain(snapshot: snapshots.Snapshot, movable: VictimTable, domain: int) -> list[CandidateVictim]:
+def _sorted_victims_in_domain(
+    snapshot: snapshots.Snapshot, victim_table: VictimTable, domain: int
+) -> list[CandidateVictim]:
     """Return the candidate victims with a pod in the domain, sorted by cost per milli-GPU freed there."""
-    freed = _gpu_milli_by_victim_in_domain(snapshot, movable, domain)
-    rates = {turn: movable.gangs[turn].eviction_cost * 1_000_000 // milli for turn, milli in freed.items()}
-    return [movable.gangs[turn] for turn in sorted(rates, key=lambda turn: (rates[turn], turn))]
+    freed = _gpu_milli_by_victim_in_domain(snapshot, victim_table, domain)
+    rates = {turn: victim_table.gangs[turn].eviction_cost * 1_000_000 // milli for turn, milli in freed.items()}
+    return [victim_table.gangs[turn] for turn in sorted(rates, key=lambda turn: (rates[turn], turn))]
 
 
-def _gpu_milli_by_victim_in_domain(snapshot: snapshots.Snapshot, movable: VictimTable, domain: int) -> dict[int, int]:
+def _gpu_milli_by_victim_in_domain(
+    snapshot: snapshots.Snapshot, victim_table: VictimTable, domain: int
+) -> dict[int, int]:
     """Return the milli-GPUs that the candidates with a pod in the domain hold there, by their index."""
     low, high = snapshot.topology.tree.first_node[domain], snapshot.topology.tree.last_node[domain]
-    rows = (movable.node >= low) & (movable.node < high)
-    freed = np.zeros(len(movable.gangs), dtype=np.int64)
-    np.add.at(freed, movable.owner[rows], movable.weight[rows])
+    rows = (victim_table.node >= low) & (victim_table.node < high)
+    freed = np.zeros(len(victim_table.gangs), dtype=np.int64)
+    np.add.at(freed, victim_table.owner[rows], victim_table.weight[rows])
     return {turn: milli for turn, milli in enumerate(freed.tolist()) if milli}
 
 
-def _list_cheaper_victim_sets(inside: Sequence[CandidateVictim], ceiling: int) -> Iterator[tuple[CandidateVictim, ...]]:
+def _list_cheaper_victim_sets(
+    candidates: Sequence[CandidateVictim], ceiling: int
+) -> Iterator[tuple[CandidateVictim, ...]]:
     """Yield the victim sets with an eviction cost below `ceiling`: cheapest first, then smallest, then in order."""
-    inside = [victim for victim in inside if victim.cost_with_pdb_tie_break < ceiling]
-    burdens = [victim.cost_with_pdb_tie_break for victim in inside]
+    candidates = [victim for victim in candidates if victim.cost_with_pdb_tie_break < ceiling]
+    burdens = [victim.cost_with_pdb_tie_break for victim in candidates]
     sets = [
         (sum(costs), size, chosen)
-        for size in range(1, len(inside) + 1)
-        for chosen, costs in zip(combinations(inside, size), combinations(burdens, size), strict=True)
+        for size in range(1, len(candidates) + 1)
+        for chosen, costs in zip(combinations(candidates, size), combinations(burdens, size), strict=True)
     ]
     for cost, _, chosen in sorted(sets, key=lambda entry: entry[:2]):
         if cost >= ceiling:

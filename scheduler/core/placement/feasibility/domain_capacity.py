@@ -121,7 +121,9 @@ def resolve_role_constraints(
     )
 
 
-def constraint_of_role_group(fabric_tree: trees.CompiledTree, group: Sequence[gangs.Role]) -> gangs.TopologyConstraint:
+def coarsest_constraint_of_roles(
+    fabric_tree: trees.CompiledTree, group: Sequence[gangs.Role]
+) -> gangs.TopologyConstraint:
     """Return the topology constraint of a group of roles, which is that of the role with the coarsest required level."""
     return min((role.constraint for role in group), key=lambda own: fabric_tree.level_index(own.required) or 0)
 
@@ -152,7 +154,7 @@ class RoleCapacity:
 
 
 def count_fitting_pods_by_domain(
-    fabric_tree: trees.CompiledTree, counts: node_capacity.Counts | Ints, limit: RoleConstraints
+    fabric_tree: trees.CompiledTree, fitting_pods_by_node: node_capacity.Counts | Ints, constraints: RoleConstraints
 ) -> RoleCapacity:
     """Compute how many pods of a role fit in every domain, applying spread limits and segments to per-node counts.
 
@@ -160,7 +162,7 @@ def count_fitting_pods_by_domain(
 
     Parameters
     ----------
-    counts : ndarray of int32, shape (N,)
+    fitting_pods_by_node : ndarray of int32, shape (N,)
         The result of `node_capacity.count_fitting_pods_by_node`, with 0 for nodes that are not considered.
 
     Notes
@@ -169,19 +171,19 @@ def count_fitting_pods_by_domain(
     segment rounds those of its level down to whole segments, and higher domains sum the results. This is exact because
     both domains and segments nest. Without constraints it is one prefix sum.
     """
-    pods = _zero_nodes_without_required_levels(fabric_tree, counts.astype(np.int64), limit)
+    pods = _zero_nodes_without_required_levels(fabric_tree, fitting_pods_by_node.astype(np.int64), constraints)
     before = np.zeros(len(pods) + 1, dtype=np.int64)
     pods.cumsum(out=before[1:])
     per_domain = before[fabric_tree.last_node] - before[fabric_tree.first_node]
-    size = limit.segment_size
-    steps = [(level, 0, pods) for level, pods in limit.pod_limits_by_level]
+    size = constraints.segment_size
+    steps = [(level, 0, pods) for level, pods in constraints.pod_limits_by_level]
     if size > 1:
-        steps += [(level, 1, pods) for level, pods in limit.segment_levels_and_sizes]
+        steps += [(level, 1, pods) for level, pods in constraints.segment_levels_and_sizes]
     for level, rounds, number in sorted(steps, key=lambda step: (-step[0], step[1])):
         if not rounds:
             below = fabric_tree.level >= level
             per_domain[below] = np.minimum(
-                per_domain[below], number - number % limit.largest_segment_within_level(level)
+                per_domain[below], number - number % constraints.largest_segment_within_level(level)
             )
         else:
             at = fabric_tree.level == level
@@ -189,13 +191,15 @@ def count_fitting_pods_by_domain(
         _recompute_ancestor_capacities(fabric_tree, per_domain, level)
     whole = per_domain
     if size > 1:
-        whole = np.where(fabric_tree.level > limit.segment, per_domain - per_domain % size, per_domain)
-    return RoleCapacity(limit, pods, before, per_domain, whole)
+        whole = np.where(fabric_tree.level > constraints.segment, per_domain - per_domain % size, per_domain)
+    return RoleCapacity(constraints, pods, before, per_domain, whole)
 
 
-def _zero_nodes_without_required_levels(fabric_tree: trees.CompiledTree, pods: Ints, limit: RoleConstraints) -> Ints:
+def _zero_nodes_without_required_levels(
+    fabric_tree: trees.CompiledTree, pods: Ints, constraints: RoleConstraints
+) -> Ints:
     """Set `pods` to 0, in place, for the nodes that have no domain at a constrained level."""
-    for level in limit.hard_constraint_levels:
+    for level in constraints.hard_constraint_levels:
         above = fabric_tree.ancestor[level]
         if above.min(initial=0) < 0:
             pods[above < 0] = 0
@@ -211,22 +215,24 @@ def _recompute_ancestor_capacities(fabric_tree: trees.CompiledTree, per_domain: 
 
 
 def finest_fitting_domains(
-    fabric_tree: trees.CompiledTree, capacity: RoleCapacity, need: int, within: int = 0
+    fabric_tree: trees.CompiledTree, capacity: RoleCapacity, pods_needed: int, search_domain: int = 0
 ) -> NDArray[np.intp]:
     """Return the domains of the finest level at which a whole role fits, in preorder; empty when there is none.
 
     Parameters
     ----------
-    within : int
+    search_domain : int
         Only this domain and those below it are looked at.
     """
-    end = int(fabric_tree.end[within])
-    level = fabric_tree.level[within:end]
-    able = np.flatnonzero((capacity.in_whole_segments[within:end] >= need) & (level >= capacity.constraints.required))
+    end = int(fabric_tree.end[search_domain])
+    level = fabric_tree.level[search_domain:end]
+    able = np.flatnonzero(
+        (capacity.in_whole_segments[search_domain:end] >= pods_needed) & (level >= capacity.constraints.required)
+    )
     if len(able):
         levels = level[able]
         able = able[levels == levels.max()]
-    return able + within
+    return able + search_domain
 
 
 class LargestDomain(NamedTuple):
@@ -237,16 +243,16 @@ class LargestDomain(NamedTuple):
 
 
 def find_domain_fitting_most_pods(
-    fabric_tree: trees.CompiledTree, capacity: RoleCapacity, within: int = 0
+    fabric_tree: trees.CompiledTree, capacity: RoleCapacity, search_domain: int = 0
 ) -> LargestDomain:
     """Return the vertex and pod capacity of the domain at the required level that fits the most pods.
 
     Ties go to the first domain. The vertex is -1 if the level has no domain.
     """
-    if capacity.constraints.required <= fabric_tree.level.item(within):
-        return LargestDomain(within, capacity.in_whole_segments.item(within))
-    level = fabric_tree.level[within : fabric_tree.end[within]]
-    vertices = np.flatnonzero(level == capacity.constraints.required) + within
+    if capacity.constraints.required <= fabric_tree.level.item(search_domain):
+        return LargestDomain(search_domain, capacity.in_whole_segments.item(search_domain))
+    level = fabric_tree.level[search_domain : fabric_tree.end[search_domain]]
+    vertices = np.flatnonzero(level == capacity.constraints.required) + search_domain
     if not len(vertices):
         return LargestDomain(-1, 0)
     best = int(vertices[np.argmax(capacity.in_whole_segments[vertices])])
@@ -305,12 +311,12 @@ def build_tree_index(fabric_tree: trees.CompiledTree) -> TreeIndex:
     return TreeIndex(tuple(own), tuple(rows), tuple(above_nodes.tolist()), alphabet, node)
 
 
-def smallest_common_domain(fabric_tree: trees.CompiledTree, first: int, last: int) -> int:
-    """Return the smallest domain that contains the nodes `first` and `last`, and hence all between them.
+def smallest_common_domain(fabric_tree: trees.CompiledTree, first_node: int, last_node: int) -> int:
+    """Return the smallest domain that contains the nodes `first_node` and `last_node`, and hence all between them.
 
-    `first` must not be greater than `last`.
+    `first_node` must not be greater than `last_node`.
     """
-    vertex = int(fabric_tree.vertex[first])
-    while int(fabric_tree.last_node[vertex]) <= last:
+    vertex = int(fabric_tree.vertex[first_node])
+    while int(fabric_tree.last_node[vertex]) <= last_node:
         vertex = int(fabric_tree.parent[vertex])
     return vertex

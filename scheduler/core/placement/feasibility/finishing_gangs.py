@@ -14,18 +14,18 @@ def min_gangs_that_must_finish(
     snapshot: snapshots.Snapshot,
     pod: demands.CompiledRequest,
     role_capacity: domain_capacity.RoleCapacity,
-    need: int,
-    leaving: Iterable[Sequence[snapshots.Grant]],
+    pods_needed: int,
+    grants_in_finish_order: Iterable[Sequence[snapshots.Grant]],
 ) -> int:
-    """Return a lower bound, at least 1, on how many gangs of `leaving` must finish before `need` pods fit in a domain.
+    """Return a lower bound, at least 1, on how many gangs of `grants_in_finish_order` must finish before `pods_needed` pods fit in a domain.
 
-    Capacity that already fits `need` pods is assumed to go to identical gangs ahead of this one.
+    Capacity that already fits `pods_needed` pods is assumed to go to identical gangs ahead of this one.
 
     Parameters
     ----------
     role_capacity : RoleCapacity
         The current capacity, considering only the required level.
-    leaving : iterable of sequence of Grant
+    grants_in_finish_order : iterable of sequence of Grant
         The grants of each gang, in the order in which they are freed. If all are not enough, their number is returned.
     """
     if pod.kind is not requests.RequestKind.WHOLE:
@@ -34,17 +34,17 @@ def min_gangs_that_must_finish(
     free: dict[int, int] = {}
     pods: dict[int, int] = {}
     capacity: dict[int, int] = {}
-    for number, grants in enumerate(leaving, 1):
+    for number, grants in enumerate(grants_in_finish_order, 1):
         for grant in grants:
             node = grant.node
             domain = int(domains[node])
             if node not in free:
                 free[node], pods[node] = int(snapshot.free_mask[node]), int(role_capacity.pods[node])
-                capacity.setdefault(domain, int(role_capacity.in_whole_segments[domain]) % need)
+                capacity.setdefault(domain, int(role_capacity.in_whole_segments[domain]) % pods_needed)
             free[node] |= grant.mask
             fit = (free[node] & int(pod.eligible[node])).bit_count() // pod.gpus
             capacity[domain] += fit - pods[node]
             pods[node] = fit
-            if domain >= 0 and capacity[domain] >= need:
+            if domain >= 0 and capacity[domain] >= pods_needed:
                 return number
     return max(1, number)

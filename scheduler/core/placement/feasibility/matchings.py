@@ -36,29 +36,29 @@ def match_requests_to_gpus(
 
 
 def _try_assigning_gpu(
-    new: PodAndRequest,
+    new_request: PodAndRequest,
     acceptable_gpus: Sequence[Sequence[int]],
     gpu_capacities: Sequence[int],
-    assigned: list[dict[int, int]],
+    assignments_by_gpu: list[dict[int, int]],
 ) -> bool:
-    """Assign a GPU to the request `new` along a shortest augmenting path, and return whether that succeeded.
+    """Assign a GPU to the request `new_request` along a shortest augmenting path, and return whether that succeeded.
 
-    For each GPU, `assigned` maps the pods that use it to their request. It is updated in place.
+    For each GPU, `assignments_by_gpu` maps the pods that use it to their request. It is updated in place.
     """
     yields: dict[PodAndRequest, tuple[int, PodAndRequest]] = {}
-    queue = deque([new])
+    queue = deque([new_request])
     while queue:
         slot = queue.popleft()
         pod, request = slot
         for gpu in acceptable_gpus[request]:
-            there = assigned[gpu]
+            there = assignments_by_gpu[gpu]
             if pod not in there and len(there) < gpu_capacities[gpu]:
                 there[pod] = request
-                while slot != new:
+                while slot != new_request:
                     gpu, follower = yields[slot]
-                    del assigned[gpu][pod]
+                    del assignments_by_gpu[gpu][pod]
                     pod, request = follower
-                    assigned[gpu][pod] = request
+                    assignments_by_gpu[gpu][pod] = request
                     slot = follower
                 return True
             for other in [(pod, there[pod])] if pod in there else there.items():

@@ -45,26 +45,26 @@ class ResourceLimit:
 
 
 def count_fitting_pods_by_node(
-    snapshot: snapshots.Snapshot, pod: demands.CompiledRequest, lo: int = 0, hi: int | None = None
+    snapshot: snapshots.Snapshot, pod: demands.CompiledRequest, start_node: int = 0, end_node: int | None = None
 ) -> Counts:
     """Return how many pods of one request every node of an interval can take now.
 
     Parameters
     ----------
-    lo, hi : int
-        Nodes ``[lo, hi)``; by default all.
+    start_node, end_node : int
+        Nodes ``[start_node, end_node)``; by default all.
 
     Returns
     -------
-    ndarray of int32, shape (hi - lo,)
+    ndarray of int32, shape (end_node - start_node,)
         Exact: that many equal pods can be taken one after the other, and not one more. 0 on nodes that are down.
 
     Notes
     -----
-    GPUs, CPU, memory, NICs and accelerators of a node do not depend on each other, so the minimum of their counts is
-    the count. Pods of several requests compete, so their counts do not add up.
+    GPUs, CPU, memory, NICs and accelerators of a node do not depend on each other, so the minimum of their counts
+    is the count. Pods of several requests compete, so their counts do not add up.
     """
-    part = slice(lo, hi)
+    part = slice(start_node, end_node)
     fit = np.minimum(snapshot.pods_free[part], UNLIMITED)
     if pod.kind is not requests.RequestKind.CPU:
         np.minimum(fit, device_capacity.count_pods_fitting_free_gpus(snapshot, pod, part), out=fit)
@@ -88,13 +88,15 @@ def count_fitting_pods_by_node(
     return fit.astype(np.int32)
 
 
-def max_pods_over_alternatives(
+def pod_count_upper_bound_by_node(
     snapshot: snapshots.Snapshot,
     pod: requests.PodRequest,
-    compiled: Callable[[requests.PodRequest], demands.CompiledRequest],
+    compile_request: Callable[[requests.PodRequest], demands.CompiledRequest],
 ) -> Counts:
     """Return an upper bound on the pods that fit on each node, by summing over the request and its alternatives."""
-    first, *others = (count_fitting_pods_by_node(snapshot, compiled(variant)) for variant in (pod, *pod.alternatives))
+    first, *others = (
+        count_fitting_pods_by_node(snapshot, compile_request(variant)) for variant in (pod, *pod.alternatives)
+    )
     return sum(others, first)
 
 

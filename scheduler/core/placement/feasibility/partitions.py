@@ -17,12 +17,12 @@ SLICE_MASK_COUNT = devices.MEDIA_BIT << 1
 
 
 @lru_cache(maxsize=512)
-def fitting_instances_by_used_slices(placements: tuple[int, ...]) -> NDArray[np.int32]:
+def fitting_instances_by_used_slices(allowed_slice_masks: tuple[int, ...]) -> NDArray[np.int32]:
     """Return how many MIG instances of one profile still fit on a GPU, for every mask of used slices.
 
     Parameters
     ----------
-    placements : tuple of int
+    allowed_slice_masks : tuple of int
         Slice masks at which one instance may be put.
 
     Returns
@@ -32,40 +32,42 @@ def fitting_instances_by_used_slices(placements: tuple[int, ...]) -> NDArray[np.
     """
     most = np.zeros(SLICE_MASK_COUNT, dtype=np.int32)
     for used in range(SLICE_MASK_COUNT - 1, -1, -1):  # a superset is a larger number, so its entry is ready
-        for mask in placements:
+        for mask in allowed_slice_masks:
             if not used & mask:
                 most[used] = max(most[used], 1 + most[used | mask])
     return most
 
 
 @lru_cache(maxsize=512)
-def tabulate_fitting_instances_by_gpu(layouts: demands.Layouts, width: int) -> NDArray[np.int32]:
+def tabulate_fitting_instances_by_gpu(layouts: demands.Layouts, max_gpus_per_node: int) -> NDArray[np.int32]:
     """Tabulate how many MIG instances of a profile still fit, by GPU and by mask of used slices, shape (width, 512).
 
     GPUs without the profile have 0.
     """
-    tables = np.zeros((width, SLICE_MASK_COUNT), dtype=np.int32)
+    tables = np.zeros((max_gpus_per_node, SLICE_MASK_COUNT), dtype=np.int32)
     for among, placements in layouts:
-        tables[[gpu for gpu in range(width) if among >> gpu & 1]] = fitting_instances_by_used_slices(placements)
+        tables[[gpu for gpu in range(max_gpus_per_node) if among >> gpu & 1]] = fitting_instances_by_used_slices(
+            placements
+        )
     return tables
 
 
 def count_fitting_instances_per_gpu(
-    pod: demands.CompiledRequest, layout_indices: NDArray[np.integer], used: NDArray[np.integer]
+    pod: demands.CompiledRequest, layout_indices: NDArray[np.integer], used_slices: NDArray[np.integer]
 ) -> NDArray[np.int32]:
     """Return how many MIG instances of the pod's profile still fit on each GPU of some nodes.
 
-    `layout_indices` has the hardware layout index of each node, and `used` the mask of used slices of each GPU.
+    `layout_indices` has the hardware layout index of each node, and `used_slices` the mask of used slices of each GPU.
     """
     if all(len(layouts) < 2 for layouts in pod.layouts):  # In this common case, one table per layout is faster.
         return np.asarray(
             np.stack([fitting_instances_by_used_slices(placements) for placements in pod.partitions])[
-                layout_indices[:, None], used
+                layout_indices[:, None], used_slices
             ]
         )
-    width = used.shape[1]
+    width = used_slices.shape[1]
     tables = np.stack([tabulate_fitting_instances_by_gpu(layouts, width) for layouts in pod.layouts])
-    return np.asarray(tables[layout_indices[:, None], np.arange(width), used])
+    return np.asarray(tables[layout_indices[:, None], np.arange(width), used_slices])
 
 
 @lru_cache(maxsize=64)
@@ -89,17 +91,20 @@ def mig_capacity_score_tables_by_gpu(hardware_layout: shapes.NodeShape) -> tuple
 
 
 def choose_least_fragmenting_position(
-    hardware_layout: shapes.NodeShape, used: Sequence[int], usable: int, placements: tuple[int, ...]
+    hardware_layout: shapes.NodeShape,
+    used_slices: Sequence[int],
+    usable_gpu_mask: int,
+    allowed_slice_masks: tuple[int, ...],
 ) -> tuple[int, int] | None:
     """Return the ``(GPU, slice mask)`` for one MIG instance that fragments the node least, or None if none fits.
 
     Parameters
     ----------
-    used : sequence of int
+    used_slices : sequence of int
         The used slices of each GPU of the node.
-    usable : int
+    usable_gpu_mask : int
         The mask of the GPUs that may carry the instance.
-    placements : tuple of int
+    allowed_slice_masks : tuple of int
         The profile's possible slice masks, in order of preference.
 
     Notes
@@ -108,50 +113,52 @@ def choose_least_fragmenting_position(
     GPU, and the first placement. Positions that would block a further instance of the same profile are skipped, so
     repeated calls place as many instances as `fitting_instances_by_used_slices` counts.
     """
-    mine = fitting_instances_by_used_slices(placements)
+    mine = fitting_instances_by_used_slices(allowed_slice_masks)
     keys = [
-        (not used[gpu], table[used[gpu]] - table[used[gpu] | mask], gpu, turn)
+        (not used_slices[gpu], table[used_slices[gpu]] - table[used_slices[gpu] | mask], gpu, turn)
         for gpu, table in enumerate(mig_capacity_score_tables_by_gpu(hardware_layout))
-        if usable >> gpu & 1
-        for turn, mask in enumerate(placements)
-        if not used[gpu] & mask and mine[used[gpu] | mask] == mine[used[gpu]] - 1
+        if usable_gpu_mask >> gpu & 1
+        for turn, mask in enumerate(allowed_slice_masks)
+        if not used_slices[gpu] & mask and mine[used_slices[gpu] | mask] == mine[used_slices[gpu]] - 1
     ]
     if not keys:
         return None
     *_, gpu, turn = min(keys)
-    return gpu, placements[turn]
+    return gpu, allowed_slice_masks[turn]
 
 
 def mig_position_sort_key(
-    hardware_layout: shapes.NodeShape, used: Sequence[int], place: tuple[int, int]
+    hardware_layout: shapes.NodeShape, used_slices: Sequence[int], position: tuple[int, int]
 ) -> tuple[bool, int, int]:
     """Return the sort key of a ``(GPU, slice mask)`` position for a MIG instance. Lower is better.
 
     Already partitioned GPUs come first, then the least loss of remaining MIG capacity, then the lowest GPU.
     """
-    gpu, mask = place
+    gpu, mask = position
     table = mig_capacity_score_tables_by_gpu(hardware_layout)[gpu]
-    return not used[gpu], table[used[gpu]] - table[used[gpu] | mask], gpu
+    return not used_slices[gpu], table[used_slices[gpu]] - table[used_slices[gpu] | mask], gpu
 
 
-def choose_first_fit_position(used: Sequence[int], usable: int, placements: tuple[int, ...]) -> tuple[int, int] | None:
+def choose_first_fit_position(
+    used_slices: Sequence[int], usable_gpu_mask: int, allowed_slice_masks: tuple[int, ...]
+) -> tuple[int, int] | None:
     """Return the first-fit ``(GPU, slice mask)`` for a MIG instance: lowest GPU, then lowest free slice; or None.
 
     As in `choose_least_fragmenting_position`, a start that would spoil a second instance of the profile is passed over.
     """
-    mine = fitting_instances_by_used_slices(placements)
-    for gpu, before in enumerate(used):
-        if usable >> gpu & 1:
-            for mask in sorted(placements, key=lambda m: m & -m):
+    mine = fitting_instances_by_used_slices(allowed_slice_masks)
+    for gpu, before in enumerate(used_slices):
+        if usable_gpu_mask >> gpu & 1:
+            for mask in sorted(allowed_slice_masks, key=lambda m: m & -m):
                 if not before & mask and mine[before | mask] == mine[before] - 1:
                     return gpu, mask
     return None
 
 
-def partitionable_gpu_mask(snapshot: snapshots.Snapshot, node: int, eligible: int) -> int:
+def partitionable_gpu_mask(snapshot: snapshots.Snapshot, node: int, eligible_gpu_mask: int) -> int:
     """Return the mask of the node's GPUs on which a partition may be put: partitioned already, or wholly free."""
     mask = 0
     free = snapshot.gpu_free[node].tolist()
     for gpu, used in enumerate(snapshot.slices_used[node].tolist()):
         mask |= bool(used or free[gpu] == snapshots.FULL) << gpu
-    return mask & eligible
+    return mask & eligible_gpu_mask

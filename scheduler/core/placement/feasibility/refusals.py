@@ -17,23 +17,26 @@ ALL_ROLES = Cause.from_facts("Roles", roles=())
 
 
 def unknown_level_rejection(
-    gang: gangs.Gang, level: str, fields: Sequence[str], levels: Sequence[str]
+    gang: gangs.Gang, level: str, referring_fields: Sequence[str], known_levels: Sequence[str]
 ) -> reasons.Rejection:
-    """Return the permanent rejection of a gang whose `fields` refer to a topology level that the cluster lacks."""
-    cause = Cause.from_facts("UnknownLevel", fields=tuple(fields), levels=tuple(levels))
+    """Return the permanent rejection of a gang whose `referring_fields` refer to a topology level that the cluster lacks."""
+    cause = Cause.from_facts("UnknownLevel", fields=tuple(referring_fields), levels=tuple(known_levels))
     return reasons.Rejection(gang.name, reasons.Reason.NO_SUCH_LEVEL, level, permanent=True, causes=(cause,))
 
 
 def diagnose_rejection(
-    snapshot: snapshots.Snapshot, gang: gangs.Gang, wanted: Sequence[demands.CompiledRequest], within: int = 0
+    snapshot: snapshots.Snapshot,
+    gang: gangs.Gang,
+    role_requests: Sequence[demands.CompiledRequest],
+    within_domain: int = 0,
 ) -> reasons.Rejection:
     """Diagnose why the engine found no placement for a gang, and return the rejection.
 
     Parameters
     ----------
-    wanted : sequence of Demand
+    role_requests : sequence of Demand
         One per role.
-    within : int
+    within_domain : int
         The vertex of the domain that was searched.
 
     Notes
@@ -53,7 +56,7 @@ def diagnose_rejection(
     impossible = find_permanent_rejection(snapshot.topology, gang)
     if impossible is not None:
         return impossible
-    block = _find_rejection_by_counts(snapshot, gang, wanted, within)
+    block = _find_rejection_by_counts(snapshot, gang, role_requests, within_domain)
     if block is None:
         block = reasons.Rejection("", reasons.Reason.SEARCH_LIMIT, gang.constraint.required, causes=(causes.UNPROVEN,))
     return block.for_gang(gang)
@@ -82,19 +85,19 @@ def without_transient_constraints(gang: gangs.Gang) -> gangs.Gang:
 
 
 def list_free_and_needed_totals(
-    snapshot: snapshots.Snapshot, wanted: Sequence[demands.CompiledRequest], counts: Sequence[int]
+    snapshot: snapshots.Snapshot, role_requests: Sequence[demands.CompiledRequest], pods_per_role: Sequence[int]
 ) -> Iterator[tuple[reasons.Reason, str, Ints, int]]:
     """Yield ``(reason, unit, free amount per domain, total needed by all roles)`` for GPUs, CPU, memory and pod slots."""
-    whole = [pod.gpus if pod.kind is requests.RequestKind.WHOLE else 0 for pod in wanted]
+    whole = [pod.gpus if pod.kind is requests.RequestKind.WHOLE else 0 for pod in role_requests]
     tree, up = snapshot.topology.tree, snapshot.up
     per_pod = (
         (reasons.Reason.GPUS, "GPUs", whole, np.bitwise_count(snapshot.free_mask).astype(np.int64)),
-        (reasons.Reason.CPU, "milli-CPU", [pod.cpu_milli for pod in wanted], snapshot.cpu_free),
-        (reasons.Reason.MEMORY, "MiB of memory", [pod.memory_mib for pod in wanted], snapshot.memory_free),
-        (reasons.Reason.PODS, "pod slots", [1] * len(wanted), snapshot.pods_free),
+        (reasons.Reason.CPU, "milli-CPU", [pod.cpu_milli for pod in role_requests], snapshot.cpu_free),
+        (reasons.Reason.MEMORY, "MiB of memory", [pod.memory_mib for pod in role_requests], snapshot.memory_free),
+        (reasons.Reason.PODS, "pod slots", [1] * len(role_requests), snapshot.pods_free),
     )
     for reason, unit, each, free in per_pod:
-        need = sum(count * units for count, units in zip(counts, each, strict=True))
+        need = sum(count * units for count, units in zip(pods_per_role, each, strict=True))
         if need:
             yield reason, unit, tree.sum_by_domain(np.maximum(free, 0) * up), need
 
@@ -144,20 +147,25 @@ def _rejection_in_empty_cluster(
 
 
 def _find_rejection_by_counts(
-    snapshot: snapshots.Snapshot, gang: gangs.Gang, wanted: Sequence[demands.CompiledRequest], within: int = 0
+    snapshot: snapshots.Snapshot,
+    gang: gangs.Gang,
+    role_requests: Sequence[demands.CompiledRequest],
+    within_domain: int = 0,
 ) -> reasons.Rejection | None:
     """Return why the gang's minimum size does not fit the snapshot, or None if counts do not rule it out."""
     counts = minimum_pod_counts_by_role(gang)
-    for role, pod, count in zip(gang.roles, wanted, counts, strict=True):
+    for role, pod, count in zip(gang.roles, role_requests, counts, strict=True):
         if not count:
             continue
         limit = domain_capacity.resolve_role_constraints(snapshot.topology.tree, gang.constraint, role)
-        block = find_rejection_for_role(snapshot, pod, limit, count, within)
+        block = find_rejection_for_role(snapshot, pod, limit, count, within_domain)
         if block:
             all_roles = (
-                _rejection_for_roles_together(snapshot, gang, wanted, counts, within) if len(gang.roles) > 1 else None
+                _rejection_for_roles_together(snapshot, gang, role_requests, counts, within_domain)
+                if len(gang.roles) > 1
+                else None
             )
-            if all_roles and _has_larger_shortfall(all_roles, block):
+            if all_roles and _lacks_more_of_same_resource(all_roles, block):
                 return all_roles.with_causes_prepended(ALL_ROLES)
             block = (
                 block.with_causes_prepended(Cause.from_facts("Role", role=role.name)) if len(gang.roles) > 1 else block
@@ -174,53 +182,53 @@ def _find_rejection_by_counts(
             gang,
             roles=free,
             min_member=0,
-            constraint=domain_capacity.constraint_of_role_group(snapshot.topology.tree, group),
+            constraint=domain_capacity.coarsest_constraint_of_roles(snapshot.topology.tree, group),
         )
-        own = [wanted[row] for row in rows], [counts[row] for row in rows]
-        block = _rejection_for_roles_together(snapshot, part, *own, within)
+        own = [role_requests[row] for row in rows], [counts[row] for row in rows]
+        block = _rejection_for_roles_together(snapshot, part, *own, within_domain)
         if block:
             return block.with_causes_prepended(Cause.from_facts("Roles", roles=tuple(role.name for role in group)))
-    block = _rejection_for_roles_together(snapshot, gang, wanted, counts, within)
+    block = _rejection_for_roles_together(snapshot, gang, role_requests, counts, within_domain)
     return block and block.with_causes_prepended(ALL_ROLES)
 
 
-def _has_larger_shortfall(block: reasons.Rejection, other: reasons.Rejection) -> bool:
-    """Return whether `block` reports a larger shortfall than `other`, of the same resource in the same domain."""
-    return block.missing > other.missing and replace(block, missing=other.missing, causes=other.causes) == other
+def _lacks_more_of_same_resource(rejection: reasons.Rejection, other: reasons.Rejection) -> bool:
+    """Return whether `rejection` reports a larger shortfall than `other`, of the same resource in the same domain."""
+    return rejection.missing > other.missing and replace(rejection, missing=other.missing, causes=other.causes) == other
 
 
 def _rejection_for_roles_together(
     snapshot: snapshots.Snapshot,
     gang: gangs.Gang,
-    wanted: Sequence[demands.CompiledRequest],
-    counts: Sequence[int],
-    within: int,
+    role_requests: Sequence[demands.CompiledRequest],
+    pods_per_role: Sequence[int],
+    within_domain: int,
 ) -> reasons.Rejection | None:
     """Return why the roles do not fit in one domain together, or None if counts do not rule that out."""
     alike, summed = (
-        block(snapshot, gang, wanted, counts, within)
+        block(snapshot, gang, role_requests, pods_per_role, within_domain)
         for block in (_rejection_for_identical_roles, _rejection_for_total_resources)
     )
-    return summed if alike is None or (summed and _has_larger_shortfall(summed, alike)) else alike
+    return summed if alike is None or (summed and _lacks_more_of_same_resource(summed, alike)) else alike
 
 
 def _rejection_for_identical_roles(
     snapshot: snapshots.Snapshot,
     gang: gangs.Gang,
-    wanted: Sequence[demands.CompiledRequest],
-    counts: Sequence[int],
-    within: int,
+    role_requests: Sequence[demands.CompiledRequest],
+    pods_per_role: Sequence[int],
+    within_domain: int,
 ) -> reasons.Rejection | None:
     """Merge the unconstrained roles with identical requests, and return a rejection if their combined pods do not fit."""
     together: dict[gangs.Role, tuple[demands.CompiledRequest, int]] = {}
-    for role, pod, count in zip(gang.roles, wanted, counts, strict=True):
+    for role, pod, count in zip(gang.roles, role_requests, pods_per_role, strict=True):
         unnamed = gangs.Role("", 1, role.request)
         if replace(role, name="", count=1) == unnamed and not role.request.caps:
             _, earlier_pods = together.get(unnamed, (pod, 0))
             together[unnamed] = pod, earlier_pods + count
     for role, (pod, need) in together.items():
         limit = domain_capacity.resolve_role_constraints(snapshot.topology.tree, gang.constraint, role)
-        block = find_rejection_for_role(snapshot, pod, limit, need, within) if need else None
+        block = find_rejection_for_role(snapshot, pod, limit, need, within_domain) if need else None
         if block:
             return block
     return None
@@ -229,12 +237,12 @@ def _rejection_for_identical_roles(
 def find_rejection_for_role(
     snapshot: snapshots.Snapshot,
     pod: demands.CompiledRequest,
-    limit: domain_capacity.RoleConstraints,
-    need: int,
-    within: int = 0,
+    constraints: domain_capacity.RoleConstraints,
+    pods_needed: int,
+    within_domain: int = 0,
     before: Ints | None = None,
 ) -> reasons.Rejection | None:
-    """Return why `need` pods of one role do not fit in the domain `within`, or None if they do.
+    """Return why `pods_needed` pods of one role do not fit in the domain `within_domain`, or None if they do.
 
     Parameters
     ----------
@@ -247,30 +255,37 @@ def find_rejection_for_role(
     """
     fabric_tree = snapshot.topology.tree
     counts = node_capacity.count_fitting_pods_by_node(snapshot, pod)
-    if within:
-        counts *= short_resources.node_mask_of_domain(snapshot, within)
+    if within_domain:
+        counts *= short_resources.node_mask_of_domain(snapshot, within_domain)
     if before is not None:
         counts = (counts - before).astype(np.int32)
-    capacity = domain_capacity.count_fitting_pods_by_domain(fabric_tree, counts, limit)
-    vertex, most = domain_capacity.find_domain_fitting_most_pods(fabric_tree, capacity, within)
-    if most >= need:
+    capacity = domain_capacity.count_fitting_pods_by_domain(fabric_tree, counts, constraints)
+    vertex, most = domain_capacity.find_domain_fitting_most_pods(fabric_tree, capacity, within_domain)
+    if most >= pods_needed:
         return None
-    level = fabric_tree.levels[limit.required] if limit.required else ""
+    level = fabric_tree.levels[constraints.required] if constraints.required else ""
     if not pod.eligible.any():
-        return unsuited_nodes.no_eligible_node_rejection(snapshot.topology, pod, level, need)
+        return unsuited_nodes.no_eligible_node_rejection(snapshot.topology, pod, level, pods_needed)
     nearest = fabric_tree.names[vertex] if vertex >= 0 else ""
-    if int(counts.sum(dtype=np.int64)) < need:
-        block = short_resources.resource_shortage_rejection(snapshot, pod, need, vertex, within, before)
+    if int(counts.sum(dtype=np.int64)) < pods_needed:
+        block = short_resources.resource_shortage_rejection(snapshot, pod, pods_needed, vertex, within_domain, before)
         block = block if block.level == level else replace(block, level=level)
     else:
         block = reasons.Rejection(
-            "", _blocking_topology_reason(snapshot, counts, limit, need), level, nearest, need - most
+            "",
+            _blocking_topology_reason(snapshot, counts, constraints, pods_needed),
+            level,
+            nearest,
+            pods_needed - most,
         )
     return block.with_causes_appended(*unsuited_nodes.list_node_exclusion_causes(snapshot.topology, pod))
 
 
 def _blocking_topology_reason(
-    snapshot: snapshots.Snapshot, counts: node_capacity.Counts, limit: domain_capacity.RoleConstraints, need: int
+    snapshot: snapshots.Snapshot,
+    fitting_pods_by_node: node_capacity.Counts,
+    constraints: domain_capacity.RoleConstraints,
+    pods_needed: int,
 ) -> reasons.Reason:
     """Return which topology constraint blocks a role for which the cluster has enough total capacity.
 
@@ -282,17 +297,17 @@ def _blocking_topology_reason(
     def holds(without: domain_capacity.RoleConstraints) -> bool:
         return (
             domain_capacity.find_domain_fitting_most_pods(
-                fabric_tree, domain_capacity.count_fitting_pods_by_domain(fabric_tree, counts, without)
+                fabric_tree, domain_capacity.count_fitting_pods_by_domain(fabric_tree, fitting_pods_by_node, without)
             ).pods
-            >= need
+            >= pods_needed
         )
 
-    no_spread = limit.without_pod_limits()
+    no_spread = constraints.without_pod_limits()
     if not holds(no_spread.with_segments(())):
         return reasons.Reason.DOMAIN
-    if limit.segment == domain_capacity.NO_LEVEL:
+    if constraints.segment == domain_capacity.NO_LEVEL:
         return reasons.Reason.SPREAD
-    if not limit.pod_limits_by_level or not holds(no_spread):
+    if not constraints.pod_limits_by_level or not holds(no_spread):
         return reasons.Reason.SEGMENT
     return reasons.Reason.SPREAD
 
@@ -300,16 +315,18 @@ def _blocking_topology_reason(
 def _rejection_for_total_resources(
     snapshot: snapshots.Snapshot,
     gang: gangs.Gang,
-    wanted: Sequence[demands.CompiledRequest],
-    counts: Sequence[int],
-    within: int,
+    role_requests: Sequence[demands.CompiledRequest],
+    pods_per_role: Sequence[int],
+    within_domain: int,
 ) -> reasons.Rejection | None:
     """Return a rejection if no domain of the required level has enough of some resource for all roles together."""
     fabric_tree = snapshot.topology.tree
-    end, top = int(fabric_tree.end[within]), int(fabric_tree.level[within])
+    end, top = int(fabric_tree.end[within_domain]), int(fabric_tree.level[within_domain])
     level = fabric_tree.level_index(gang.constraint.required) if gang.constraint.required else 0
-    vertices = np.flatnonzero(fabric_tree.level[within:end] == max(level or 0, top)) + within
-    for reason, unit, free, need in list_free_and_needed_totals(snapshot, wanted, counts) if len(vertices) else ():
+    vertices = np.flatnonzero(fabric_tree.level[within_domain:end] == max(level or 0, top)) + within_domain
+    for reason, unit, free, need in (
+        list_free_and_needed_totals(snapshot, role_requests, pods_per_role) if len(vertices) else ()
+    ):
         best = int(vertices[np.argmax(free[vertices])])
         lacking = need - int(free[best])
         if lacking > 0:

@@ -37,10 +37,10 @@ def _rejection_in_empty_cluster(fleet: topologies.Topology, gang: gangs.Gang) ->
 
 
 def lower_bound_demand_of_alternatives(
-    request: requests.PodRequest, compiled: Callable[[requests.PodRequest], demands.CompiledRequest]
+    request: requests.PodRequest, compile_request: Callable[[requests.PodRequest], demands.CompiledRequest]
 ) -> demands.CompiledRequest:
     """Merge a pod's alternative requests into a lower bound: the smallest amounts, and every GPU that any accepts."""
-    each = [compiled(pod) for pod in (request, *request.alternatives)]
+    each = [compile_request(pod) for pod in (request, *request.alternatives)]
     return replace(
         each[0],
         gpus=min(pod.gpus if pod.kind is requests.RequestKind.WHOLE else 0 for pod in each),
@@ -51,16 +51,19 @@ def lower_bound_demand_of_alternatives(
 
 
 def find_shared_pool_shortage(
-    snapshot: snapshots.Snapshot, gang: gangs.Gang, wanted: Sequence[demands.CompiledRequest], within: int = 0
+    snapshot: snapshots.Snapshot,
+    gang: gangs.Gang,
+    role_requests: Sequence[demands.CompiledRequest],
+    within_domain: int = 0,
 ) -> reasons.Rejection | None:
     """Return a rejection if the roles' total needs exceed a pool of nodes that they are limited to, otherwise None.
 
     A pool consists of the GPUs eligible for one role, or for any role. All roles that can use nothing outside a pool
-    must fit into it together. If `within` is given, only that domain is considered.
+    must fit into it together. If `within_domain` is given, only that domain is considered.
     """
     tree, level = snapshot.topology.tree, gang.constraint.required
-    domains = np.array([within]) if within else tree.domains_at_level(tree.level_index(level) or 0)
-    every_role = zip(gang.roles, wanted, refusals.minimum_pod_counts_by_role(gang), strict=True)
+    domains = np.array([within_domain]) if within_domain else tree.domains_at_level(tree.level_index(level) or 0)
+    every_role = zip(gang.roles, role_requests, refusals.minimum_pod_counts_by_role(gang), strict=True)
     roles = [(role, pod, count) for role, pod, count in every_role if count]
     suiting = [pod.eligible for _, pod, _ in roles]
     pools = {pool.tobytes(): pool for pool in (np.bitwise_or.reduce(suiting), *suiting)}

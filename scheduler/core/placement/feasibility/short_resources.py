@@ -19,20 +19,20 @@ DEVICE_REASONS = (reasons.Reason.GPUS, reasons.Reason.PARTITION, reasons.Reason.
 def resource_shortage_rejection(
     snapshot: snapshots.Snapshot,
     pod: demands.CompiledRequest,
-    need: int,
-    domain: int,
-    within: int,
-    before: NDArray[np.int64] | None = None,
+    pods_needed: int,
+    closest_domain: int,
+    within_domain: int,
+    earlier_pods_by_node: NDArray[np.int64] | None = None,
 ) -> reasons.Rejection:
     """Return a rejection that names the limiting resource and its shortfall. The caller fills in the level.
 
     Parameters
     ----------
-    need : int
-        The number of pods, which exceeds the capacity of the domain `within`.
-    domain : int
+    pods_needed : int
+        The number of pods, which exceeds the capacity of the domain `within_domain`.
+    closest_domain : int
         The domain inside it that is closest to fitting, or -1.
-    before : ndarray of int64, shape (N,), optional
+    earlier_pods_by_node : ndarray of int64, shape (N,), optional
         For each node, the number of identical pods that are placed there first.
 
     Notes
@@ -42,53 +42,57 @@ def resource_shortage_rejection(
     over the domain. For other resources in use, the rejection names the node that is closest to fitting one more pod.
     """
     tree = snapshot.topology.tree
-    free_limits = _resource_limits_in_domain(snapshot, pod, within)
-    if before is not None:
+    free_limits = _resource_limits_in_domain(snapshot, pod, within_domain)
+    if earlier_pods_by_node is not None:
         free_limits = [
-            replace(each, free=each.free - before * each.each, pods=(each.pods - before).astype(np.int32))
+            replace(
+                each,
+                free=each.free - earlier_pods_by_node * each.each,
+                pods=(each.pods - earlier_pods_by_node).astype(np.int32),
+            )
             for each in free_limits
         ]
-    empty, oversized = _empty_cluster_limits_and_rejection(snapshot.topology, pod, within)
+    empty, oversized = _empty_cluster_limits_and_rejection(snapshot.topology, pod, within_domain)
     if oversized:
         return oversized
     alone = [int(limit.pods.sum(dtype=np.int64)) for limit in free_limits]
-    enough = min(alone) >= need
+    enough = min(alone) >= pods_needed
     row = _most_helpful_resource_index(free_limits, empty) if enough else alone.index(min(alone))
-    limit, nearest = free_limits[row], tree.names[domain] if domain >= 0 else ""
+    limit, nearest = free_limits[row], tree.names[closest_domain] if closest_domain >= 0 else ""
     node_rejection = (
         None
         if limit.reason in DEVICE_REASONS
-        else _rejection_for_closest_node(snapshot, free_limits, empty, row, domain)
+        else _rejection_for_closest_node(snapshot, free_limits, empty, row, closest_domain)
     )
-    rows = slice(tree.first_node[domain], tree.last_node[domain]) if domain >= 0 else slice(0)
+    rows = slice(tree.first_node[closest_domain], tree.last_node[closest_domain]) if closest_domain >= 0 else slice(0)
     together = int(np.minimum.reduce([each.pods[rows] for each in free_limits]).sum(dtype=np.int64))
     if node_rejection is not None:
         return (
-            node_rejection.with_causes_appended(Cause.from_facts("MorePods", pods=need - together))
-            if need - together > 1
+            node_rejection.with_causes_appended(Cause.from_facts("MorePods", pods=pods_needed - together))
+            if pods_needed - together > 1
             else node_rejection
         )
     if enough:
         others = [other.unit for other in free_limits if (other.pods < limit.pods).any()]
         causes = (Cause.from_facts("OnDifferentNodes", units=(limit.unit, *others)),) if others else ()
-        return reasons.Rejection("", limit.reason, nearest=nearest, missing=need - together, causes=causes)
+        return reasons.Rejection("", limit.reason, nearest=nearest, missing=pods_needed - together, causes=causes)
     free, pods = int(limit.free[rows].sum()), int(limit.pods[rows].sum(dtype=np.int64))
-    if limit.reason is reasons.Reason.GPUS and int(limit.free.sum()) >= need * limit.each:
+    if limit.reason is reasons.Reason.GPUS and int(limit.free.sum()) >= pods_needed * limit.each:
         causes = () if pods else (_fragmented_gpus_cause(pod, limit),)
-        return reasons.Rejection("", reasons.Reason.SHAPE, nearest=nearest, missing=need - pods, causes=causes)
-    if free < need * limit.each:
+        return reasons.Rejection("", reasons.Reason.SHAPE, nearest=nearest, missing=pods_needed - pods, causes=causes)
+    if free < pods_needed * limit.each:
         return reasons.Rejection(
-            "", limit.reason, nearest=nearest, missing=need * limit.each - free, resource=limit.unit
+            "", limit.reason, nearest=nearest, missing=pods_needed * limit.each - free, resource=limit.unit
         )
-    return reasons.Rejection("", limit.reason, nearest=nearest, missing=need - pods)
+    return reasons.Rejection("", limit.reason, nearest=nearest, missing=pods_needed - pods)
 
 
 def resources_whose_freeing_suffices(
-    snapshot: snapshots.Snapshot, pod: demands.CompiledRequest, need: int
+    snapshot: snapshots.Snapshot, pod: demands.CompiledRequest, pods_needed: int
 ) -> Iterator[node_capacity.ResourceLimit]:
-    """Yield each resource that, if entirely freed, would let `need` pods fit. Yield nothing if they already fit."""
+    """Yield each resource that, if entirely freed, would let `pods_needed` pods fit. Yield nothing if they already fit."""
     now = list(node_capacity.pod_limits_by_resource(snapshot, pod))
-    if np.minimum.reduce([limit.pods for limit in now]).sum(dtype=np.int64) >= need:
+    if np.minimum.reduce([limit.pods for limit in now]).sum(dtype=np.int64) >= pods_needed:
         return
     empty = list(node_capacity.pod_limits_by_resource(node_capacity.empty_cluster_snapshot(snapshot.topology), pod))
     for name, limit in {requests.normalize_host_port_resource(limit.unit): limit for limit in now}.items():
@@ -96,7 +100,7 @@ def resources_whose_freeing_suffices(
             (idle if requests.normalize_host_port_resource(each.unit) == name else each).pods
             for each, idle in zip(now, empty, strict=True)
         ]
-        if (np.minimum.reduce(freed) * snapshot.up).sum(dtype=np.int64) >= need:
+        if (np.minimum.reduce(freed) * snapshot.up).sum(dtype=np.int64) >= pods_needed:
             yield limit
 
 
@@ -112,17 +116,19 @@ def _fragmented_gpus_cause(pod: demands.CompiledRequest, limit: node_capacity.Re
 
 @fleet_caches.cache_per_topology(16)
 def _empty_cluster_limits_and_rejection(
-    fleet: topologies.Topology, pod: demands.CompiledRequest, within: int
+    fleet: topologies.Topology, pod: demands.CompiledRequest, within_domain: int
 ) -> tuple[Limits, reasons.Rejection | None]:
     """Return a pod's limits in the empty cluster, which callers must not change, and why it fits no node at all."""
     idle = node_capacity.empty_cluster_snapshot(fleet)
-    limits = _resource_limits_in_domain(idle, pod, within)
-    return limits, None if within else _rejection_for_oversized_pod(idle, limits)
+    limits = _resource_limits_in_domain(idle, pod, within_domain)
+    return limits, None if within_domain else _rejection_for_oversized_pod(idle, limits)
 
 
-def _rejection_for_oversized_pod(snapshot: snapshots.Snapshot, empty: Limits) -> reasons.Rejection | None:
+def _rejection_for_oversized_pod(
+    snapshot: snapshots.Snapshot, empty_cluster_limits: Limits
+) -> reasons.Rejection | None:
     """Return a rejection if one pod requests more of a resource than the largest node has, otherwise None."""
-    for limit in empty:
+    for limit in empty_cluster_limits:
         node = int(limit.free.argmax())
         most = int(limit.free[node])
         if limit.reason is not reasons.Reason.SHAPE and 0 < most < limit.each:
@@ -150,29 +156,31 @@ def _resource_limits_in_domain(snapshot: snapshots.Snapshot, pod: demands.Compil
     return [replace(limit, free=limit.free * mask, pods=limit.pods * mask) for limit in every]
 
 
-def _most_helpful_resource_index(now: Limits, empty: Limits) -> int:
+def _most_helpful_resource_index(current_limits: Limits, empty_cluster_limits: Limits) -> int:
     """Return the index of the resource whose freeing would let the most pods fit.
 
     Ties go to the resource that would allow the most pods if it were unlimited, then to the first.
     """
     totals = []
-    for row, limit in enumerate(empty):
-        others = np.minimum.reduce([other.pods for i, other in enumerate(now) if i != row])
-        freed = np.minimum(others, np.maximum(limit.pods, now[row].pods))
+    for row, limit in enumerate(empty_cluster_limits):
+        others = np.minimum.reduce([other.pods for i, other in enumerate(current_limits) if i != row])
+        freed = np.minimum(others, np.maximum(limit.pods, current_limits[row].pods))
         totals.append((int(freed.sum(dtype=np.int64)), int(others.sum(dtype=np.int64))))
     return totals.index(max(totals))
 
 
 def _rejection_for_closest_node(
-    snapshot: snapshots.Snapshot, now: Limits, empty: Limits, row: int, domain: int
+    snapshot: snapshots.Snapshot, current_limits: Limits, empty_cluster_limits: Limits, resource_index: int, domain: int
 ) -> reasons.Rejection | None:
-    """Return a rejection naming the node with the smallest shortfall of resource `row` for one more pod.
+    """Return a rejection naming the node with the smallest shortfall of resource `resource_index` for one more pod.
 
     Return None if freeing that resource would help on no node of the domain.
     """
-    limit = now[row]
-    others = [other.pods for i, other in enumerate(now) if i != row]
-    could = np.minimum.reduce([empty[row].pods, *others]) * node_mask_of_domain(snapshot, domain)
+    limit = current_limits[resource_index]
+    others = [other.pods for i, other in enumerate(current_limits) if i != resource_index]
+    could = np.minimum.reduce([empty_cluster_limits[resource_index].pods, *others]) * node_mask_of_domain(
+        snapshot, domain
+    )
     nodes = np.flatnonzero(could > limit.pods)
     if not len(nodes):
         return None

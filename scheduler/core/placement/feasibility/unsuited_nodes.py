@@ -15,7 +15,7 @@ MAX_LISTED_NAMES = 3
 
 
 def no_eligible_node_rejection(
-    fleet: topologies.Topology, pod: demands.CompiledRequest, level: str, need: int
+    fleet: topologies.Topology, pod: demands.CompiledRequest, level: str, pods_needed: int
 ) -> reasons.Rejection:
     """Return the rejection for a pod with no eligible node, blaming the first filter that eliminates them all.
 
@@ -24,7 +24,11 @@ def no_eligible_node_rejection(
     suits = _nodes_with_matching_devices(fleet, pod)
     if not suits.any():
         return reasons.Rejection(
-            "", reasons.Reason.NO_SUCH_DEVICE, level, missing=need * pod.gpus, resource=_describe_requested_devices(pod)
+            "",
+            reasons.Reason.NO_SUCH_DEVICE,
+            level,
+            missing=pods_needed * pod.gpus,
+            resource=_describe_requested_devices(pod),
         )
     admitted, gpus = pod.admitted or node_masks.find_eligible_nodes(fleet, pod.request.nodes), bool(pod.gpus)
     chosen, nodes = suits & admitted.selected, pod.request.nodes.user_declared_constraints
@@ -48,7 +52,7 @@ def no_eligible_node_rejection(
         cause = Cause.from_facts(
             "AllExcluded", count=tolerated, gpus=gpus, nodes=which, tainted=tainted, domains=domains, causes=rules
         )
-    return reasons.Rejection("", reason, level, missing=need, causes=(cause,))
+    return reasons.Rejection("", reason, level, missing=pods_needed, causes=(cause,))
 
 
 def list_node_exclusion_causes(fleet: topologies.Topology, pod: demands.CompiledRequest) -> Iterator[Cause]:
@@ -90,27 +94,31 @@ def list_spread_rule_causes(
 
 
 def _excluded_domains_and_causes(
-    fleet: topologies.Topology, pod: demands.CompiledRequest, able: node_masks.Mask
+    fleet: topologies.Topology, pod: demands.CompiledRequest, otherwise_eligible: node_masks.Mask
 ) -> tuple[tuple[str, ...], tuple[Cause, ...]]:
-    """Return the pod's excluded domains that contain nodes of `able`, and a cause for each transient requirement."""
+    """Return the pod's excluded domains that contain nodes of `otherwise_eligible`, and a cause for each transient requirement."""
     vertices, first, last = trees.vertex_index_by_name(fleet.tree), fleet.tree.first_node, fleet.tree.last_node
     there = ((name, vertices[name]) for name in pod.request.nodes.closed if name in vertices)
     passing = [each for each in pod.request.nodes.selector if each.passing]
     explained = {name for each in passing if each.field and each.operator == "NotIn" for name in each.values}
-    names = (name for name, vertex in there if able[first[vertex] : last[vertex]].any() and name not in explained)
-    return tuple(names), tuple(_cause_for_node_requirement(fleet, each, able) for each in passing)
+    names = (
+        name
+        for name, vertex in there
+        if otherwise_eligible[first[vertex] : last[vertex]].any() and name not in explained
+    )
+    return tuple(names), tuple(_cause_for_node_requirement(fleet, each, otherwise_eligible) for each in passing)
 
 
 def _cause_for_node_requirement(
-    fleet: topologies.Topology, rule: node_constraints.Requirement, able: node_masks.Mask
+    fleet: topologies.Topology, rule: node_constraints.Requirement, otherwise_eligible: node_masks.Mask
 ) -> Cause:
-    """Return the cause for a requirement that excludes nodes, listing the first few nodes of `able` that it names."""
+    """Return the cause for a requirement that excludes nodes, listing the first few nodes of `otherwise_eligible` that it names."""
     if rule.source is Source.TOPOLOGY_SPREAD and not rule.field:
         return Cause.from_facts(
             "SpreadFull", rule.source, words=rule.passing, names=rule.values[: MAX_LISTED_NAMES + 1], label=rule.key
         )
     named = rule.values if rule.field and rule.operator == "NotIn" else ()
-    nodes = [name for name in named if name in fleet.row and able[fleet.row[name]]]
+    nodes = [name for name in named if name in fleet.row and otherwise_eligible[fleet.row[name]]]
     return Cause.from_facts("NodeRule", rule.source, words=rule.passing, names=tuple(nodes[: MAX_LISTED_NAMES + 1]))
 
 

@@ -37,14 +37,14 @@ def device_links_and_bandwidth(fleet: topologies.Topology, grant: snapshots.Gran
     return DeviceOption(grant.node, links, mb_s)
 
 
-def list_link_improvements(own: DeviceOption, other: DeviceOption) -> tuple[Gain, ...]:
-    """Return the aspects (NVLink, sockets, NICs, bandwidth) in which `other` beats `own`; () if not better overall.
+def list_link_improvements(current: DeviceOption, candidate: DeviceOption) -> tuple[Gain, ...]:
+    """Return the aspects (NVLink, sockets, NICs, bandwidth) in which `candidate` beats `current`; () if not better overall.
 
 
-    More NVLink outweighs everything else. Otherwise `other` must be worse in nothing. It may have any GPU model that the
+    More NVLink outweighs everything else. Otherwise `candidate` must be worse in nothing. It may have any GPU model that the
     request accepts. What is unknown on either side is not compared.
     """
-    a, b = own.links, other.links
+    a, b = current.links, candidate.links
     if (a.gpus, a.partitions, len(a.nics)) != (b.gpus, b.partitions, len(b.nics)):
         return ()  # A pod that was found running may have got an alternative request.
     if a.path != b.path:
@@ -55,21 +55,21 @@ def list_link_improvements(own: DeviceOption, other: DeviceOption) -> tuple[Gain
     if "unknown" not in (*a.nics, *b.nics):
         mine, theirs = (sorted(map(pod_links.REACHES.index, each.nics), reverse=True) for each in (a, b))
         signs["nics"] = (mine > theirs) - (mine < theirs)
-    if own.mb_s and other.mb_s:
+    if current.mb_s and candidate.mb_s:
         is_faster, is_slower = (
-            100 * x >= FASTER_PERCENT * y for x, y in ((other.mb_s, own.mb_s), (own.mb_s, other.mb_s))
+            100 * x >= FASTER_PERCENT * y for x, y in ((candidate.mb_s, current.mb_s), (current.mb_s, candidate.mb_s))
         )
         signs["bandwidth"] = is_faster - is_slower
     return () if min(signs.values(), default=0) < 0 else tuple(gain for gain, sign in signs.items() if sign > 0)
 
 
 def best_devices_in_empty_cluster(
-    fleet: topologies.Topology, pod: demands.CompiledRequest, own: DeviceOption
+    fleet: topologies.Topology, pod: demands.CompiledRequest, better_than: DeviceOption
 ) -> DeviceOption | None:
-    """Return the best devices that the empty cluster has for a pod, or None if none are better than its `own`."""
+    """Return the best devices that the empty cluster has for a pod, or None if none are better than its `better_than`."""
     best = None
     for other in _options_in_empty_cluster(fleet, pod):
-        if list_link_improvements(own, other) and (best is None or list_link_improvements(best, other)):
+        if list_link_improvements(better_than, other) and (best is None or list_link_improvements(best, other)):
             best = other
     return best
 
@@ -77,12 +77,17 @@ def best_devices_in_empty_cluster(
 def find_better_free_devices(
     snapshot: snapshots.Snapshot,
     pod: demands.CompiledRequest,
-    own: DeviceOption,
-    among: NDArray[np.bool_] | None = None,
+    better_than: DeviceOption,
+    among_nodes: NDArray[np.bool_] | None = None,
 ) -> DeviceOption | None:
-    """Return free devices that are better than a pod's `own`, on one of the nodes `among`, or None."""
+    """Return free devices that are better than a pod's `better_than`, on one of the nodes `among_nodes`, or None."""
     return next(
-        (other for other in _list_free_device_options(snapshot, pod, among) if list_link_improvements(own, other)), None
+        (
+            other
+            for other in _list_free_device_options(snapshot, pod, among_nodes)
+            if list_link_improvements(better_than, other)
+        ),
+        None,
     )
 
 
@@ -93,11 +98,11 @@ def _options_in_empty_cluster(fleet: topologies.Topology, pod: demands.CompiledR
 
 
 def _list_free_device_options(
-    snapshot: snapshots.Snapshot, pod: demands.CompiledRequest, among: NDArray[np.bool_] | None = None
+    snapshot: snapshots.Snapshot, pod: demands.CompiledRequest, among_nodes: NDArray[np.bool_] | None = None
 ) -> Iterator[DeviceOption]:
     """Yield free devices for a pod on one node of each kind and state, the engine's choice first."""
     fleet, fits = snapshot.topology, node_capacity.count_fitting_pods_by_node(snapshot, pod) > 0
-    rows = np.flatnonzero(fits if among is None else fits & among)
+    rows = np.flatnonzero(fits if among_nodes is None else fits & among_nodes)
     columns = [
         fleet.shape[rows],
         pod.eligible[rows],
@@ -124,20 +129,25 @@ def _list_free_device_options(
 
 @fleet_caches.cache_per_topology(1 << 12)
 def _options_for_all_gpu_subsets(
-    fleet: topologies.Topology, row: int, gpus: tuple[int, int], nics: tuple[int, int]
+    fleet: topologies.Topology,
+    layout_index: int,
+    gpu_count_and_free_mask: tuple[int, int],
+    nic_count_and_free_mask: tuple[int, int],
 ) -> tuple[DeviceOption, ...]:
-    """Return the distinct options on the hardware layout `row` for (count, free mask) of whole GPUs and of NICs.
+    """Return the distinct options on the hardware layout `layout_index` for (count, free mask) of whole GPUs and of NICs.
 
     The engine's choice may trade a socket for a closer NIC, so it alone does not prove that nothing better is free.
     """
-    hardware_layout, node = fleet.shapes[row], int(np.argmax(fleet.shape == row))
+    hardware_layout, node = fleet.shapes[layout_index], int(np.argmax(fleet.shape == layout_index))
     masks = (
-        hardware_layout.tables.free_subsets_of_size(*gpus).tolist()
+        hardware_layout.tables.free_subsets_of_size(*gpu_count_and_free_mask).tolist()
         if hardware_layout.gpus <= subsets.DENSE_GPUS
         else []
     )
     grants = (
-        snapshots.Grant(node, mask, snapshots.FULL, nic_mask=hardware_layout.best_free_nic_mask(mask, *nics))
+        snapshots.Grant(
+            node, mask, snapshots.FULL, nic_mask=hardware_layout.best_free_nic_mask(mask, *nic_count_and_free_mask)
+        )
         for mask in masks
     )
     return tuple(dict.fromkeys(device_links_and_bandwidth(fleet, grant) for grant in grants))

@@ -194,7 +194,7 @@ class _ShortfallFinder:
         return free
 
     def _reason_for_worse_devices(
-        self, grant: snapshots.Grant, pod: demands.CompiledRequest, own: better_devices.DeviceOption
+        self, grant: snapshots.Grant, pod: demands.CompiledRequest, granted_devices: better_devices.DeviceOption
     ) -> tuple[Reason, str]:
         """Return why a pod did not get better-linked devices, and a node on which some were free, or ""."""
         if self.moment is None or self.moment.had_running_pods:
@@ -203,10 +203,10 @@ class _ShortfallFinder:
         is_reserved[[self.topology.row[node] for node in self.moment.reserved_nodes if node in self.topology.row]] = (
             True
         )
-        if other := better_devices.find_better_free_devices(free, pod, own, ~is_reserved):
+        if other := better_devices.find_better_free_devices(free, pod, granted_devices, ~is_reserved):
             return "outweighed", self.topology.nodes[other.node].name
         return "reserved" if is_reserved.any() and better_devices.find_better_free_devices(
-            free, pod, own, is_reserved
+            free, pod, granted_devices, is_reserved
         ) else "taken", ""
 
     def fits_smaller_domain_on_any_model(self) -> bool:
@@ -256,15 +256,15 @@ class _ShortfallFinder:
             roles.append(replace(role, request=replace(role.request, gpu_models=own)) if own else role)
         return replace(placed, roles=tuple(roles))
 
-    def _reason_for_spanning_domains(self, placed: gangs.Gang, level: str) -> Reason:
+    def _reason_for_spanning_domains(self, placed_gang: gangs.Gang, level: str) -> Reason:
         """Return why the gang was not placed in a single domain of `level`."""
         if self.moment is None or self.moment.had_running_pods:
             return "running" if self.moment else "unrecorded"
         free = self._snapshot_without_grants(self.placement.grants)
-        if not self._fits_in_one_domain(free, placed, level):
+        if not self._fits_in_one_domain(free, placed_gang, level):
             return "taken"
         is_open = not self.moment.reservations or self._fits_in_one_domain(
-            free, gangs.with_excluded_domains(placed, self.moment.reserved_nodes), level
+            free, gangs.with_excluded_domains(placed_gang, self.moment.reserved_nodes), level
         )
         return "outweighed" if is_open else "reserved"
 

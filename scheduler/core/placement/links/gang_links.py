@@ -48,7 +48,11 @@ def describe_gang_links(fleet: topologies.Topology, placement: placements.Placem
 
 
 def interconnect_between_pods(fleet: topologies.Topology, grants: Sequence[snapshots.Grant]) -> Between:
-    """Return how the GPUs of different pods reach each other; see `bandwidths.bandwidth_between_colocated_pods`."""
+    """Return how the GPUs of different pods reach each other: "nvlink", "network", or "none" below two GPU pods.
+
+    It is "nvlink" only if all are in one NVLink fabric and none is in MIG mode; see
+    `bandwidths.bandwidth_between_colocated_pods`.
+    """
     with_gpus = [grant for grant in grants if grant.mask]
     if len(with_gpus) < 2:
         return "none"
@@ -70,11 +74,11 @@ def describe_links_of_grant(fleet: topologies.Topology, grant: snapshots.Grant) 
 def _describe_links_cached(
     fleet: topologies.Topology,
     layout_index: int,
-    mask: int,
-    milli: int,
+    gpu_mask: int,
+    milli_per_gpu: int,
     partitions: tuple[tuple[int, int], ...],
-    nics: int,
+    nic_mask: int,
 ) -> pod_links.PodLinks:
     """Return how some devices are connected on nodes of one hardware layout."""
-    grant = snapshots.Grant(0, mask, milli, partitions=partitions, nic_mask=nics)
+    grant = snapshots.Grant(0, gpu_mask, milli_per_gpu, partitions=partitions, nic_mask=nic_mask)
     return pod_links.describe_pod_links(fleet.shapes[layout_index].machine, grant)

@@ -79,21 +79,27 @@ class NodeTree(_Value, frozen=True):
 
 
 def build_node_tree(
-    machine: nodes.NodeTopology, holders: Mapping[str, Sequence[DeviceHolder]] | None = None, failed: Iterable[str] = ()
+    machine: nodes.NodeTopology,
+    holders: Mapping[str, Sequence[DeviceHolder]] | None = None,
+    failed_devices: Iterable[str] = (),
 ) -> NodeTree:
     """Return a node's GPUs and NICs as a tree for display, grouped by CPU socket and PCIe branch.
 
-    `holders` says who uses each device, and `failed` which are broken. Both name whole GPUs and NICs as the
+    `holders` says who uses each device, and `failed_devices` which are broken. Both name whole GPUs and NICs as the
     ResourceSlices do.
     """
-    by_kubelet, holders, failed = plugin_resources.is_device_plugin_node(machine), holders or {}, set(failed)
+    by_kubelet, holders, failed_devices = (
+        plugin_resources.is_device_plugin_node(machine),
+        holders or {},
+        set(failed_devices),
+    )
     located = {} if by_kubelet else holders
     parts: dict[int, dict[tuple[str, str], list[TreeDevice]]] = {}
     every: list[devices.Gpu | devices.Nic] = [*machine.gpus, *machine.nics]
     for device in every:
         branch = device.pcie_root, device.pcie_switch.partition("/")[0]
         leaf = _to_tree_device(device)
-        has_failed = not by_kubelet and (leaf.failed or leaf.name in failed)
+        has_failed = not by_kubelet and (leaf.failed or leaf.name in failed_devices)
         leaf = msgspec.structs.replace(leaf, holders=tuple(located.get(leaf.name, ())), failed=has_failed)
         parts.setdefault(pod_links.socket_of_device(machine, device), {}).setdefault(branch, []).append(leaf)
     kind: Literal["socket", "numa"] = "socket" if pod_links.has_complete_cpu_socket_data(machine) else "numa"
@@ -131,10 +137,12 @@ def _to_tree_device(device: devices.Gpu | devices.Nic) -> TreeDevice:
     return TreeDevice(name=device.device_name, kind="nic", model=model, numa=device.numa, failed=device.link_down)
 
 
-def _build_pcie_branches(parts: Mapping[tuple[str, str], Sequence[TreeDevice]]) -> tuple[TreeBranch, ...]:
+def _build_pcie_branches(
+    devices_by_root_and_switch: Mapping[tuple[str, str], Sequence[TreeDevice]],
+) -> tuple[TreeBranch, ...]:
     return tuple(
         TreeBranch(kind="switch" if switch else "root" if root else "unknown", devices=tuple(own))
-        for (root, switch), own in parts.items()
+        for (root, switch), own in devices_by_root_and_switch.items()
     )
 
 

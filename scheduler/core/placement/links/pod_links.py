@@ -80,7 +80,7 @@ def describe_pod_links(machine: nodes.NodeTopology, grant: snapshots.Grant) -> P
 
 
 def grant_from_device_names(
-    machine: nodes.NodeTopology, names: Iterable[str], milli: int = snapshots.FULL
+    machine: nodes.NodeTopology, names: Iterable[str], milli_per_gpu: int = snapshots.FULL
 ) -> snapshots.Grant:
     """Return the GPUs, MIG partitions and NICs of `machine` that have these names in its ResourceSlices, as a grant."""
     wanted = set(names)
@@ -96,7 +96,7 @@ def grant_from_device_names(
     return snapshots.Grant(
         node=0,
         mask=sum(1 << gpu.index for gpu in gpus),
-        milli=0 if partitions or not gpus else milli,
+        milli=0 if partitions or not gpus else milli_per_gpu,
         partitions=partitions,
         nic_mask=sum(1 << nic.index for nic in machine.nics if nic.device_name in wanted),
     )

@@ -34,12 +34,14 @@ class AssignedDomains:
     nodes: Ints | None
 
 
-def resolve_assigned_domains(fabric_tree: trees.CompiledTree, role: gangs.Role, within: int) -> AssignedDomains | str:
-    """Resolve a role's preassigned domains, or return the name of the first that is missing or outside `within`."""
+def resolve_assigned_domains(
+    fabric_tree: trees.CompiledTree, role: gangs.Role, within_domain: int
+) -> AssignedDomains | str:
+    """Resolve a role's preassigned domains, or return the name of the first that is missing or outside `within_domain`."""
     numbers = vertices(fabric_tree)
     rows = []
     for place in role.places:
-        vertex = inner_of_nested_domains(fabric_tree, numbers.get(place.domain, -1), within)
+        vertex = inner_of_nested_domains(fabric_tree, numbers.get(place.domain, -1), within_domain)
         if vertex < 0:
             return place.domain
         rows.append(vertex)
@@ -61,12 +63,12 @@ vertices = trees.vertex_index_by_name
 
 
 def count_unfitting_pods_by_node(
-    snapshot: snapshots.Snapshot, pod: demands.CompiledRequest, where: AssignedDomains
+    snapshot: snapshots.Snapshot, pod: demands.CompiledRequest, assigned: AssignedDomains
 ) -> Ints:
     """Return, for each preassigned node, how many of its assigned pods do not fit."""
-    assert where.nodes is not None
-    capacity = node_capacity.count_fitting_pods_by_node(snapshot, pod)[where.nodes]
-    return np.asarray(np.maximum(np.array(where.counts, dtype=np.int64) - capacity, 0))
+    assert assigned.nodes is not None
+    capacity = node_capacity.count_fitting_pods_by_node(snapshot, pod)[assigned.nodes]
+    return np.asarray(np.maximum(np.array(assigned.counts, dtype=np.int64) - capacity, 0))
 
 
 def assigned_domain_full_rejection(
@@ -75,18 +77,18 @@ def assigned_domain_full_rejection(
     role: gangs.Role,
     pod: demands.CompiledRequest,
     vertex: int,
-    need: int,
+    pods_needed: int,
 ) -> reasons.Rejection:
-    """Return the rejection for a role whose `need` pods do not fit in its preassigned domain `vertex`."""
+    """Return the rejection for a role whose `pods_needed` pods do not fit in its preassigned domain `vertex`."""
     tree = snapshot.topology.tree
     low, high = int(tree.first_node[vertex]), int(tree.last_node[vertex])
     free = node_capacity.count_fitting_pods_by_node(snapshot, pod, low, high)
     level = int(tree.level[vertex])
     limit = domain_capacity.RoleConstraints(required=level)
-    blocked = refusals.find_rejection_for_role(snapshot, pod, limit, need, vertex)
+    blocked = refusals.find_rejection_for_role(snapshot, pod, limit, pods_needed, vertex)
     if blocked is None:  # The domain has the capacity, so another constraint of the role must be the limit.
-        blocked = reasons.Rejection("", reasons.Reason.DOMAIN, missing=max(1, need - int(free.sum())))
-    assigned = Cause.from_facts("Assigned", pods=int(need), role=role.name if len(gang.roles) > 1 else "")
+        blocked = reasons.Rejection("", reasons.Reason.DOMAIN, missing=max(1, pods_needed - int(free.sum())))
+    assigned = Cause.from_facts("Assigned", pods=int(pods_needed), role=role.name if len(gang.roles) > 1 else "")
     there = replace(blocked, level=tree.levels[level] if level else "", nearest=tree.names[vertex])
     return there.with_causes_prepended(assigned).for_gang(gang)
 
@@ -119,7 +121,7 @@ def find_constraint_violation(
             problem = problem or _find_spread_violation(fleet.tree, spread, nodes)
     for group in gang.colocated_role_groups:
         nodes = np.concatenate([own[role.name] for role in group])
-        required = domain_capacity.constraint_of_role_group(fleet.tree, group).required
+        required = domain_capacity.coarsest_constraint_of_roles(fleet.tree, group).required
         problem = problem or _find_same_domain_violation(fleet.tree, required, nodes, max(1, len(nodes)))
     if problem is None:
         return None
@@ -141,15 +143,15 @@ class _Violation(NamedTuple):
 
 
 def _find_same_domain_violation(
-    fabric_tree: trees.CompiledTree, level: str, nodes: Ints, size: int
+    fabric_tree: trees.CompiledTree, level: str, nodes: Ints, group_size: int
 ) -> _Violation | None:
-    """Return the violation if any run of `size` consecutive pods is not within one domain of `level`, otherwise None."""
+    """Return the violation if any run of `group_size` consecutive pods is not within one domain of `level`, otherwise None."""
     index = fabric_tree.level_index(level) if level else None
     if index is None:
         return None
     above = fabric_tree.ancestor[index][nodes]
-    for start in range(0, len(above), size):
-        group = above[start : start + size]
+    for start in range(0, len(above), group_size):
+        group = above[start : start + group_size]
         if (group != group[0]).any() or group[0] < 0:
             names = sorted({fabric_tree.names[vertex] for vertex in group.tolist() if vertex >= 0})
             cause = Cause.from_facts("AssignedApart", domains=tuple(names[:4]), level=level)

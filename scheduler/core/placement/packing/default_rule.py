@@ -39,9 +39,12 @@ class ScoredDistribution:
 
 
 def rank_pod_distributions(
-    search: searches.PlacementSearch, pod: demands.CompiledRequest, capacity: domain_capacity.RoleCapacity, need: int
+    search: searches.PlacementSearch,
+    pod: demands.CompiledRequest,
+    capacity: domain_capacity.RoleCapacity,
+    pods_needed: int,
 ) -> list[ScoredDistribution]:
-    """Return scored candidate distributions of `need` pods over nodes, cheapest first, or [] if the role does not fit.
+    """Return scored candidate distributions of `pods_needed` pods over nodes, cheapest first, or [] if the role does not fit.
 
     Parameters
     ----------
@@ -51,7 +54,7 @@ def rank_pod_distributions(
     Notes
     -----
     1. `domain_capacity.finest_fitting_domains` gives the domains of the finest level at which the whole role fits.
-    2. They are sorted by free GPUs, capacity for this role, `packs.emptiness_by_domain` and preorder, all ascending. The first
+    2. They are sorted by free GPUs, capacity for this role, `packs.free_gpus_or_empty_nodes_by_domain` and preorder, all ascending. The first
        `MAX_DOMAINS_TO_PRICE` are used, or `MAX_NODES_TO_PRICE` of each GPU model if they are nodes.
     3. A node gives one pack, and steps 4 and 5 are then skipped. `packs.distribute_pods_over_nodes` packs a larger
        domain in each of `FILL_STRATEGIES`.
@@ -65,10 +68,10 @@ def rank_pod_distributions(
        generated first.
     7. If the cheapest pack has several nodes and loses speed to distant devices, `_distributions_with_close_devices` adds packs.
     """
-    candidates = list(_drop_duplicate_distributions(_list_candidate_distributions(search, pod, capacity, need)))
+    candidates = list(_drop_duplicate_distributions(_list_candidate_distributions(search, pod, capacity, pods_needed)))
     scored = score_and_sort_distributions(search, pod, candidates)
     if scored and len(scored[0].pack.nodes) > 1 and gang_prices.DISTANCE in dict(scored[0].price.terms):
-        closer = _distributions_with_close_devices(search, pod, capacity, need, scored[0].pack)
+        closer = _distributions_with_close_devices(search, pod, capacity, pods_needed, scored[0].pack)
         return score_and_sort_distributions(search, pod, list(_drop_duplicate_distributions((*candidates, *closer))))
     return scored
 
@@ -80,7 +83,7 @@ def score_and_sort_distributions(
     if not candidates:
         return []
     priced = gang_prices.price_with_domain_spanning_costs(search, pod, candidates)
-    if any(model_prices.applicable_gpu_model_weights(search, pod)):
+    if any(model_prices.applicable_model_cost_weights(search, pod)):
         priced = model_prices.add_gpu_model_costs(search, pod, candidates, priced)
     order = sorted(range(len(candidates)), key=lambda turn: (priced[turn].total, turn))
     return [ScoredDistribution(candidates[turn], priced[turn]) for turn in order]
@@ -90,26 +93,26 @@ def _list_candidate_distributions(
     search: searches.PlacementSearch,
     pod: demands.CompiledRequest,
     role_capacity: domain_capacity.RoleCapacity,
-    need: int,
+    pods_needed: int,
 ) -> Iterator[packs.PodDistribution]:
-    """Yield candidate distributions of `need` pods over nodes, for scoring.
+    """Yield candidate distributions of `pods_needed` pods over nodes, for scoring.
 
     They use the smallest domains that fit, then only the nodes of each GPU model, then only the emptiest nodes.
     """
     tree = search.topology_tree
-    dear = packs.emptiness_by_domain(search.snapshot)
-    vertices = _fitting_domains_fullest_first(search, role_capacity, need, dear)
+    dear = packs.free_gpus_or_empty_nodes_by_domain(search.snapshot)
+    vertices = _fitting_domains_fullest_first(search, role_capacity, pods_needed, dear)
     if not len(vertices):
         return
     nodes = domain_capacity.build_tree_index(tree).node[vertices]
     if nodes[0] >= 0:
         model_of_node = speed_prices.number_gpu_models(search.snapshot.topology).model_of_node
-        model = model_of_node[nodes] * any(model_prices.applicable_gpu_model_weights(search, pod))
+        model = model_of_node[nodes] * any(model_prices.applicable_model_cost_weights(search, pod))
         first = np.sort(
             np.concatenate([np.flatnonzero(model == each)[:MAX_NODES_TO_PRICE] for each in np.unique(model)])
         )
         for vertex, node in zip(vertices[first].tolist(), nodes[first].tolist(), strict=True):
-            yield packs.PodDistribution(vertex, np.array([node]), np.array([need]))
+            yield packs.PodDistribution(vertex, np.array([node]), np.array([pods_needed]))
         return
 
     def packed(
@@ -117,15 +120,15 @@ def _list_candidate_distributions(
     ) -> Iterator[packs.PodDistribution]:
         for vertex in vertices[:MAX_DOMAINS_TO_PRICE].tolist():
             for manner in manners:
-                yield packs.distribute_pods_over_nodes(tree, capacity, vertex, need, manner, dear)
+                yield packs.distribute_pods_over_nodes(tree, capacity, vertex, pods_needed, manner, dear)
 
     yield from packed(role_capacity, FILL_STRATEGIES)
     level = int(tree.level[vertices[0]])
     coarsest = role_capacity.constraints.preferred if level >= role_capacity.constraints.preferred else 0
-    if any(model_prices.applicable_gpu_model_weights(search, pod)):
+    if any(model_prices.applicable_model_cost_weights(search, pod)):
         for capacity in model_prices.split_capacity_by_gpu_model(search.snapshot.topology, role_capacity.pods):
             own = domain_capacity.count_fitting_pods_by_domain(tree, capacity, role_capacity.constraints)
-            vertices = _fitting_domains_fullest_first(search, own, need, dear)
+            vertices = _fitting_domains_fullest_first(search, own, pods_needed, dear)
             if len(vertices) and tree.level[vertices[0]] >= coarsest:
                 yield from packed(own, SUBSET_FILL_STRATEGIES)
     least = int(role_capacity.pods.max()) if pod.kind is requests.RequestKind.WHOLE else 0
@@ -133,7 +136,7 @@ def _list_candidate_distributions(
         wide = domain_capacity.count_fitting_pods_by_domain(
             tree, np.where(role_capacity.pods >= least, role_capacity.pods, 0), role_capacity.constraints
         )
-        vertices = _fitting_domains_fullest_first(search, wide, need, dear)
+        vertices = _fitting_domains_fullest_first(search, wide, pods_needed, dear)
         if len(vertices) and tree.level[vertices[0]] >= coarsest:
             yield from packed(wide, SUBSET_FILL_STRATEGIES)
             if tree.level[vertices[0]] >= level:
@@ -145,7 +148,7 @@ def _distributions_with_close_devices(
     search: searches.PlacementSearch,
     pod: demands.CompiledRequest,
     role_capacity: domain_capacity.RoleCapacity,
-    need: int,
+    pods_needed: int,
     best: packs.PodDistribution,
 ) -> Iterator[packs.PodDistribution]:
     """Yield distributions of pods over the nodes whose free devices are closest together, and over the empty nodes.
@@ -162,21 +165,26 @@ def _distributions_with_close_devices(
     coarsest = (
         role_capacity.constraints.preferred if tree.level[best.domain] >= role_capacity.constraints.preferred else 0
     )
-    dear = packs.emptiness_by_domain(snapshot)
+    dear = packs.free_gpus_or_empty_nodes_by_domain(snapshot)
     for allowed in (closest, packs.nodes_with_all_gpus_free(snapshot.topology, snapshot)):
         capacity = domain_capacity.count_fitting_pods_by_domain(
             tree, np.where(allowed, role_capacity.pods, 0), role_capacity.constraints
         )
-        for vertex in _fitting_domains_fullest_first(search, capacity, need, dear)[:MAX_DOMAINS_TO_PRICE].tolist():
+        for vertex in _fitting_domains_fullest_first(search, capacity, pods_needed, dear)[
+            :MAX_DOMAINS_TO_PRICE
+        ].tolist():
             if tree.level[vertex] >= coarsest:
-                yield packs.distribute_pods_over_nodes(tree, capacity, vertex, need, "fewest", dear)
+                yield packs.distribute_pods_over_nodes(tree, capacity, vertex, pods_needed, "fewest", dear)
 
 
 def _fitting_domains_fullest_first(
-    search: searches.PlacementSearch, capacity: domain_capacity.RoleCapacity, need: int, tie_keys: NDArray[np.int64]
+    search: searches.PlacementSearch,
+    capacity: domain_capacity.RoleCapacity,
+    pods_needed: int,
+    tie_keys: NDArray[np.int64],
 ) -> NDArray[np.intp]:
-    """Return the finest-level domains that fit `need` pods, those with the fewest free GPUs first."""
-    vertices = domain_capacity.finest_fitting_domains(search.topology_tree, capacity, need, search.within)
+    """Return the finest-level domains that fit `pods_needed` pods, those with the fewest free GPUs first."""
+    vertices = domain_capacity.finest_fitting_domains(search.topology_tree, capacity, pods_needed, search.within)
     order = np.lexsort((tie_keys[vertices], capacity.in_whole_segments[vertices], search.snapshot.free_in[vertices]))
     return vertices[order]
 

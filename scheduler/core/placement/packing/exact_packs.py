@@ -64,11 +64,13 @@ def _is_unconstrained_whole_gpu_role(role: gangs.Role) -> bool:
     return role.request.kind is requests.RequestKind.WHOLE and not any(rules)
 
 
-def _assign_pods_to_nodes(gang: gangs.Gang, nodes: Sequence[str], fillings: Sequence[Counts]) -> gangs.Gang:
-    """Return a copy of the gang whose pods are preassigned to `nodes`. `fillings` has each node's pods per role."""
+def _assign_pods_to_nodes(gang: gangs.Gang, nodes: Sequence[str], role_counts_by_node: Sequence[Counts]) -> gangs.Gang:
+    """Return a copy of the gang whose pods are preassigned to `nodes`. `role_counts_by_node` has each node's pods per role."""
     roles = []
     for row, role in enumerate(gang.roles):
-        places = tuple(gangs.Place(node, pods[row]) for node, pods in zip(nodes, fillings, strict=False) if pods[row])
+        places = tuple(
+            gangs.Place(node, pods[row]) for node, pods in zip(nodes, role_counts_by_node, strict=False) if pods[row]
+        )
         if places:
             roles.append(replace(role, count=sum(place.count for place in places), places=places))
     return replace(gang, roles=tuple(roles), min_member=0)
@@ -106,28 +108,30 @@ class _BinPacker:
 
         return rest(0, pods)
 
-    def _list_maximal_node_fillings(self, most: Counts, free: Amounts, begun: Counts) -> Iterator[Counts]:
+    def _list_maximal_node_fillings(
+        self, max_pods_per_role: Counts, free: Amounts, counts_so_far: Counts
+    ) -> Iterator[Counts]:
         """Yield the pod counts per role that fit into a node's `free` resources and leave no room for another pod.
 
-        Each starts with `begun`, the counts of the first roles, and stays within `most`. Every call uses up one of
+        Each starts with `counts_so_far`, the counts of the first roles, and stays within `max_pods_per_role`. Every call uses up one of
         `steps_left`.
         """
         self.steps_left -= 1
         if self.steps_left <= 0:
             return
-        if len(begun) == len(most):
+        if len(counts_so_far) == len(max_pods_per_role):
             if not any(
                 has < may and _count_fitting_pods(size, free)
-                for has, may, size in zip(begun, most, self.sizes, strict=True)
+                for has, may, size in zip(counts_so_far, max_pods_per_role, self.sizes, strict=True)
             ):
-                yield begun
+                yield counts_so_far
             return
-        size = self.sizes[len(begun)]
-        for count in range(min(most[len(begun)], _count_fitting_pods(size, free)), -1, -1):
+        size = self.sizes[len(counts_so_far)]
+        for count in range(min(max_pods_per_role[len(counts_so_far)], _count_fitting_pods(size, free)), -1, -1):
             left = tuple(has - count * each for has, each in zip(free, size, strict=True))
-            yield from self._list_maximal_node_fillings(most, left, (*begun, count))
+            yield from self._list_maximal_node_fillings(max_pods_per_role, left, (*counts_so_far, count))
 
 
-def _count_fitting_pods(size: Amounts, free: Amounts) -> int:
-    """Return how many pods of one `size` fit into the `free` resources."""
-    return max(0, min(has // each for has, each in zip(free, size, strict=True) if each))
+def _count_fitting_pods(pod_size: Amounts, free: Amounts) -> int:
+    """Return how many pods of one `pod_size` fit into the `free` resources."""
+    return max(0, min(has // each for has, each in zip(free, pod_size, strict=True) if each))

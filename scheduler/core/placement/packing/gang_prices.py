@@ -60,25 +60,25 @@ class FreeCapacityValues:
 
 
 @lru_cache(maxsize=4096)
-def tabulate_free_capacity_usefulness(size: int, unit: int) -> Ints:
-    """Tabulate the value to later gangs of having 0..`size` free pieces (GPUs or nodes) in a domain of `size` pieces.
+def tabulate_free_capacity_usefulness(total_pieces: int, milli_per_piece: int) -> Ints:
+    """Tabulate the value to later gangs of having 0..`total_pieces` free pieces (GPUs or nodes) in a domain of `total_pieces` pieces.
 
     Parameters
     ----------
-    unit : int
+    milli_per_piece : int
         Milli-GPUs per piece.
 
     Returns
     -------
     ndarray of int64, shape (size + 1,)
         The milli-GPUs that requests of s pieces could use, ``unit * s * (free // s)``, averaged over the powers of two
-        s up to `size`. An empty domain is worth about its capacity, an odd piece is worth little, and the first piece
+        s up to `total_pieces`. An empty domain is worth about its capacity, an odd piece is worth little, and the first piece
         taken from an empty domain costs most.
     """
-    free = np.arange(size + 1, dtype=np.int64)
-    steps = 1 << np.arange(max(size, 1).bit_length(), dtype=np.int64)
+    free = np.arange(total_pieces + 1, dtype=np.int64)
+    steps = 1 << np.arange(max(total_pieces, 1).bit_length(), dtype=np.int64)
     usable = (steps[:, None] * (free // steps[:, None])).sum(axis=0)
-    worth_of = np.asarray(unit * usable // len(steps))
+    worth_of = np.asarray(milli_per_piece * usable // len(steps))
     worth_of.setflags(write=False)  # Most domains share the same cached table.
     return worth_of
 
@@ -101,8 +101,8 @@ def build_fragmentation_cost_tables(fleet: topologies.Topology) -> FreeCapacityV
 def price_pod_distributions(
     snapshot: snapshots.Snapshot,
     pod: demands.CompiledRequest,
-    packs: Sequence[packs.PodDistribution],
-    gangs: scoring_policies.GangScoring,
+    distributions: Sequence[packs.PodDistribution],
+    gang_scoring: scoring_policies.GangScoring,
     tiers: bandwidths.Tiers,
 ) -> list[PlacementCost]:
     """Score several candidate distributions ("packs") of one role's pods over nodes. A lower cost is better.
@@ -123,55 +123,62 @@ def price_pod_distributions(
     The price is the sum of weight times term, without any rounding. Shares and partitions have only ``span``.
     """
     fleet = snapshot.topology
-    nodes, pods, starts = _concatenate_distributions(packs)
+    nodes, pods, starts = _concatenate_distributions(distributions)
     whole = pod.kind is requests.RequestKind.WHOLE
     gpus = pods * (pod.gpus if whole else 0)
     eligible = pod.eligible if whole else np.zeros_like(pod.eligible)
-    masks = bandwidths.choose_gpu_masks_by_node(snapshot, gangs.devices, eligible, nodes, gpus)
-    nics, worst = [], np.zeros(len(packs), dtype=np.int64)
+    masks = bandwidths.choose_gpu_masks_by_node(snapshot, gang_scoring.devices, eligible, nodes, gpus)
+    nics, worst = [], np.zeros(len(distributions), dtype=np.int64)
     if localities.can_lose_speed_to_distance(fleet, pod):
         choices = _choose_devices_for_distributions(
-            snapshot, pod, packs, masks if gangs.devices == "first-fit" else None
+            snapshot, pod, distributions, masks if gang_scoring.devices == "first-fit" else None
         )
         masks = np.array([choice.gpus for choice in choices], dtype=np.int64)
         nics = [choice.nics for choice in choices] if pod.nics else []
         worst = np.maximum.reduceat([choice.loss for choice in choices], starts)
     speed = bandwidths.predict_gang_bandwidths(
-        fleet, gangs.devices, tiers, nodes, masks, starts, as_one_fabric=True, nics=nics
+        fleet, gang_scoring.devices, tiers, nodes, masks, starts, as_one_fabric=True, nics=nics
     )
     total = np.add.reduceat(gpus, starts)
-    terms = np.zeros((len(TERMS), len(packs)), dtype=np.int64)
+    terms = np.zeros((len(TERMS), len(distributions)), dtype=np.int64)
     unknown = np.logical_or.reduceat(bandwidths.nodes_with_unknown_links(fleet)[nodes], starts)
-    terms[0] = total * _bandwidth_shortfall_per_mille(fleet, pod, gangs.devices, int(total[0]), speed, unknown)
+    terms[0] = total * _bandwidth_shortfall_per_mille(fleet, pod, gang_scoring.devices, int(total[0]), speed, unknown)
     speed = np.where(unknown, 0, speed)
     terms[1:3] = _fragmentation_costs(snapshot, nodes, gpus, starts)
     terms[3] = 1000 * _count_nodes_and_domains_used(fleet, nodes, starts)
-    weights = scoring_policies.effective_gang_weights(gangs)
+    weights = scoring_policies.effective_gang_weights(gang_scoring)
     totals = np.array([weights[name] for name in TERMS], dtype=np.int64) @ terms
     columns = zip(totals.tolist(), terms.T.tolist(), speed.tolist(), strict=True)
     priced = [PlacementCost(cost, tuple(zip(TERMS, column, strict=True)), mb_s) for cost, column, mb_s in columns]
     return [
-        add_device_distance_cost(price, own, gangs) for price, own in zip(priced, (total * worst).tolist(), strict=True)
+        add_device_distance_cost(price, own, gang_scoring)
+        for price, own in zip(priced, (total * worst).tolist(), strict=True)
     ]
 
 
-def add_device_distance_cost(price: PlacementCost, lost: int, gangs: scoring_policies.GangScoring) -> PlacementCost:
-    """Return the cost with the term ``distance`` added, for the milli-GPUs `lost` to distant devices."""
-    return add_weighted_terms(price, ((DISTANCE, lost),), [weight_of_lost_run_time(gangs)]) if lost else price
+def add_device_distance_cost(
+    price: PlacementCost, lost_gpu_milli: int, gang_scoring: scoring_policies.GangScoring
+) -> PlacementCost:
+    """Return the cost with the term ``distance`` added, for the milli-GPUs `lost_gpu_milli` to distant devices."""
+    return (
+        add_weighted_terms(price, ((DISTANCE, lost_gpu_milli),), [weight_of_lost_run_time(gang_scoring)])
+        if lost_gpu_milli
+        else price
+    )
 
 
 def _choose_devices_for_distributions(
     snapshot: snapshots.Snapshot,
     pod: demands.CompiledRequest,
-    packs: Sequence[packs.PodDistribution],
-    fixed: Ints | None,
+    distributions: Sequence[packs.PodDistribution],
+    fixed_gpu_masks: Ints | None,
 ) -> list[localities.DeviceChoice]:
-    """Return the devices on each node of each distribution of pods. If the GPU masks are `fixed`, choose only NICs."""
+    """Return the devices on each node of each distribution of pods. If the GPU masks are `fixed_gpu_masks`, choose only NICs."""
     choices: list[localities.DeviceChoice] = []
-    for pack in packs:
-        if fixed is not None:
+    for pack in distributions:
+        if fixed_gpu_masks is not None:
             pod = replace(pod, eligible=np.zeros_like(pod.eligible))
-            pod.eligible[pack.nodes] = fixed[len(choices) : len(choices) + len(pack.nodes)]
+            pod.eligible[pack.nodes] = fixed_gpu_masks[len(choices) : len(choices) + len(pack.nodes)]
         choices += localities.choose_rail_aligned_devices(snapshot, pod, pack.nodes, pack.pods)
     return choices
 
@@ -209,26 +216,26 @@ def price_with_domain_spanning_costs(
     ]
 
 
-def weight_of_lost_run_time(gangs: scoring_policies.GangScoring) -> int:
+def weight_of_lost_run_time(gang_scoring: scoring_policies.GangScoring) -> int:
     """Return the weight of the terms that measure lost run time. It follows from the policy's weight ``bandwidth``."""
-    return round(LOST_TIME_SCALE * scoring_policies.effective_gang_weights(gangs).get("bandwidth", 0))
+    return round(LOST_TIME_SCALE * scoring_policies.effective_gang_weights(gang_scoring).get("bandwidth", 0))
 
 
-def add_weighted_terms(price: PlacementCost, more: placements.Terms, weights: Sequence[int]) -> PlacementCost:
-    """Return a placement's cost with the weighted components in `more` added. Zero components are not listed."""
-    extra = sum(weight * term for weight, (_, term) in zip(weights, more, strict=True))
-    named = tuple((name, term) for name, term in more if term)
+def add_weighted_terms(price: PlacementCost, extra_terms: placements.Terms, weights: Sequence[int]) -> PlacementCost:
+    """Return a placement's cost with the weighted components in `extra_terms` added. Zero components are not listed."""
+    extra = sum(weight * term for weight, (_, term) in zip(weights, extra_terms, strict=True))
+    named = tuple((name, term) for name, term in extra_terms if term)
     return PlacementCost(price.total + extra, price.terms + named, price.bandwidth_mb_s)
 
 
-def _concatenate_distributions(packs: Sequence[packs.PodDistribution]) -> tuple[Ints, Ints, Ints]:
+def _concatenate_distributions(distributions: Sequence[packs.PodDistribution]) -> tuple[Ints, Ints, Ints]:
     """Concatenate the packs into arrays of nodes and pod counts, and return those with each pack's start offset.
 
     A pack is a candidate distribution of the pods of one role over nodes.
     """
-    nodes = np.concatenate([p.nodes for p in packs]).astype(np.int64)
-    pods = np.concatenate([p.pods for p in packs]).astype(np.int64)
-    starts = np.cumsum([0, *(len(p.nodes) for p in packs[:-1])], dtype=np.int64)
+    nodes = np.concatenate([p.nodes for p in distributions]).astype(np.int64)
+    pods = np.concatenate([p.pods for p in distributions]).astype(np.int64)
+    starts = np.cumsum([0, *(len(p.nodes) for p in distributions[:-1])], dtype=np.int64)
     return nodes, pods, starts
 
 
@@ -237,20 +244,20 @@ def _bandwidth_shortfall_per_mille(
     pod: demands.CompiledRequest,
     rule: scoring_policies.DeviceRule,
     gpus: int,
-    speed: Ints,
-    unknown: NDArray[np.bool_],
+    bandwidths_mb_s: Ints,
+    has_unknown_links: NDArray[np.bool_],
 ) -> Ints:
-    """Return how far each bandwidth in `speed` is below the cluster's best, in thousandths.
+    """Return how far each bandwidth in `bandwidths_mb_s` is below the cluster's best, in thousandths.
 
-    Entries marked `unknown` are compared only with nodes whose links are unknown too.
+    Entries marked `has_unknown_links` are compared only with nodes whose links are unknown too.
     """
     models = pod.request.gpu_models
     best = np.where(
-        unknown,
+        has_unknown_links,
         best_possible_bandwidth(fleet, models, rule, gpus, True),
         best_possible_bandwidth(fleet, models, rule, gpus),
     )
-    return np.where(best > 0, np.clip(1000 - 1000 * speed // np.maximum(best, 1), 0, 1000), 0)
+    return np.where(best > 0, np.clip(1000 - 1000 * bandwidths_mb_s // np.maximum(best, 1), 0, 1000), 0)
 
 
 @fleet_caches.cache_per_topology(4096)
@@ -259,12 +266,12 @@ def best_possible_bandwidth(
     models: tuple[str, ...],
     rule: scoring_policies.DeviceRule,
     gpus: int,
-    unknown: bool = False,
+    among_nodes_with_unknown_links: bool = False,
 ) -> int:
     """Return an upper bound in MB/s on the bandwidth of `gpus` GPUs in the empty cluster, or 0 for fewer than two.
 
     It is the best of a single node, a multi-node NVLink fabric, and a whole node's NICs without oversubscription. If
-    `unknown` is set, only nodes with unknown links count, and otherwise only the others.
+    `among_nodes_with_unknown_links` is set, only nodes with unknown links count, and otherwise only the others.
     """
     table = bandwidths.build_bandwidth_tables(fleet, rule)
     best = 0
@@ -274,7 +281,7 @@ def best_possible_bandwidth(
         names = {gpu.model.name for gpu in hardware_layout.machine.gpus}
         if gpus < 2 or not names or (models and not names & set(models)):
             continue
-        if (hardware_layout.machine.links is Links.UNKNOWN) != unknown:
+        if (hardware_layout.machine.links is Links.UNKNOWN) != among_nodes_with_unknown_links:
             continue
         alone = int(hardware_layout.best_achievable_bandwidth_table[gpus, -1]) if gpus <= hardware_layout.gpus else 0
         linked = bool(fabrics & set(table.fabric[fleet.shape == row].tolist()))
@@ -283,7 +290,7 @@ def best_possible_bandwidth(
     return best
 
 
-def _fragmentation_costs(snapshot: snapshots.Snapshot, nodes: Ints, gpus: Ints, starts: Ints) -> Ints:
+def _fragmentation_costs(snapshot: snapshots.Snapshot, nodes: Ints, gpus: Ints, candidate_offsets: Ints) -> Ints:
     """Return each pack's fragmentation cost in milli-GPUs: row 0 for its nodes, and row 1 for the domains above them.
 
     A pack is a candidate distribution of the pods of one role over nodes.
@@ -292,29 +299,29 @@ def _fragmentation_costs(snapshot: snapshots.Snapshot, nodes: Ints, gpus: Ints, 
     value = build_fragmentation_cost_tables(fleet)
     size = fleet.gpus[nodes]
     free = np.bitwise_count(snapshot.free_mask[nodes]).astype(np.int64)
-    losses = np.zeros((2, len(starts)), dtype=np.int64)
-    losses[0] = np.add.reduceat(value.node[size, free] - value.node[size, free - gpus], starts)
+    losses = np.zeros((2, len(candidate_offsets)), dtype=np.int64)
+    losses[0] = np.add.reduceat(value.node[size, free] - value.node[size, free - gpus], candidate_offsets)
     opened = ((free == size) & (gpus > 0)).astype(np.int64)
     intact = fleet.tree.sum_by_domain(packs.nodes_with_all_gpus_free(fleet, snapshot).astype(np.int64))
     for level in value.intermediate_levels:
-        vertex, run, owner = _group_nodes_by_domain(fleet, level, nodes, starts)
+        vertex, run, owner = _group_nodes_by_domain(fleet, level, nodes, candidate_offsets)
         broken = np.add.reduceat(opened, run) * (vertex >= 0)
         before = value.start[vertex] + intact[vertex]
         np.add.at(losses[1], owner, value.domain[before] - value.domain[before - broken])
     return losses
 
 
-def _count_nodes_and_domains_used(fleet: topologies.Topology, nodes: Ints, starts: Ints) -> Ints:
+def _count_nodes_and_domains_used(fleet: topologies.Topology, nodes: Ints, candidate_offsets: Ints) -> Ints:
     """Count the nodes plus the intermediate domains, such as racks, that each candidate placement uses."""
-    span = np.diff(np.append(starts, len(nodes)))
+    span = np.diff(np.append(candidate_offsets, len(nodes)))
     for level in build_fragmentation_cost_tables(fleet).intermediate_levels:
-        vertex, _, owner = _group_nodes_by_domain(fleet, level, nodes, starts)
+        vertex, _, owner = _group_nodes_by_domain(fleet, level, nodes, candidate_offsets)
         np.add.at(span, owner, (vertex >= 0).astype(np.int64))
     return span
 
 
 def _group_nodes_by_domain(
-    fleet: topologies.Topology, level: int, nodes: Ints, starts: Ints
+    fleet: topologies.Topology, level: int, nodes: Ints, candidate_offsets: Ints
 ) -> tuple[Ints, Ints, Ints]:
     """Group the nodes of each pack by their domain at `level`; return each group's domain, first index and pack.
 
@@ -324,6 +331,6 @@ def _group_nodes_by_domain(
     above = fleet.tree.ancestor[level][nodes].astype(np.int64)
     first = np.ones(len(nodes), dtype=np.bool_)
     first[1:] = above[1:] != above[:-1]
-    first[starts] = True
+    first[candidate_offsets] = True
     run = np.flatnonzero(first)
-    return above[run], run, np.searchsorted(starts, run, side="right") - 1
+    return above[run], run, np.searchsorted(candidate_offsets, run, side="right") - 1

@@ -16,9 +16,13 @@ Ints = NDArray[np.int64]
 
 
 def distribute_pods_like_kueue(
-    fabric_tree: trees.CompiledTree, capacity: domain_capacity.RoleCapacity, need: int, least_free: bool, within: int
+    fabric_tree: trees.CompiledTree,
+    capacity: domain_capacity.RoleCapacity,
+    pods_needed: int,
+    least_free: bool,
+    within_domain: int,
 ) -> packs.PodDistribution | None:
-    """Distribute `need` pods over nodes as Kueue's topology-aware scheduling would, or return None if they do not fit.
+    """Distribute `pods_needed` pods over nodes as Kueue's topology-aware scheduling would, or return None if they do not fit.
 
     Parameters
     ----------
@@ -42,16 +46,18 @@ def distribute_pods_like_kueue(
        domain's pods are dealt to its own children: in segments of the next layer down to its level, below all layers
        one by one.
     """
-    domain_level, chosen = _find_fitting_level_and_domains(fabric_tree, capacity, need, least_free, within)
+    domain_level, chosen = _find_fitting_level_and_domains(
+        fabric_tree, capacity, pods_needed, least_free, within_domain
+    )
     if not chosen:
         return None
     nodes, size = len(fabric_tree.levels) - 1, capacity.constraints.segment_size
     segments = capacity.constraints.segment if size > 1 else nodes
     pooled = min([segments, *(level for level, _ in capacity.constraints.pod_limits_by_level if level > 0)])
-    shares = _fill_domains_in_kueue_order(fabric_tree, capacity, chosen, need, least_free, size)
+    shares = _fill_domains_in_kueue_order(fabric_tree, capacity, chosen, pods_needed, least_free, size)
     for level in range(domain_level, nodes):
         if level < pooled:
-            groups = [([vertex for vertex, _ in shares], need)]
+            groups = [([vertex for vertex, _ in shares], pods_needed)]
         else:
             groups = [([vertex], pods) for vertex, pods in shares]
         together = capacity.constraints.largest_segment_within_level(level + 1)
@@ -75,59 +81,63 @@ def kueue_node_rank_order(fabric_tree: trees.CompiledTree, nodes: Ints) -> NDArr
 
 
 def _find_fitting_level_and_domains(
-    fabric_tree: trees.CompiledTree, capacity: domain_capacity.RoleCapacity, need: int, least_free: bool, within: int
+    fabric_tree: trees.CompiledTree,
+    capacity: domain_capacity.RoleCapacity,
+    pods_needed: int,
+    least_free: bool,
+    within_domain: int,
 ) -> tuple[int, list[int]]:
     """Return the level at which the search ends and the domains chosen there; none when the pods do not fit."""
     limit = capacity.constraints
     nodes = len(fabric_tree.levels) - 1
-    floor = int(fabric_tree.level[within])
+    floor = int(fabric_tree.level[within_domain])
     constrained = limit.required > 0 or limit.preferred > 0
     capped = min((level for level, _ in limit.pod_limits_by_level if level > 0), default=nodes)
     unconstrained = min(1, nodes) if limit.segment_size > 1 else capped
     level = max(floor, limit.required or max(limit.preferred, 0) or unconstrained)
     while True:
         order = _sort_domains_like_kueue(
-            capacity, _domains_at_level(fabric_tree, level, within), least_free, limit.segment_size, fabric_tree
+            capacity, _domains_at_level(fabric_tree, level, within_domain), least_free, limit.segment_size, fabric_tree
         )
         for vertex in order if least_free else _sort_smallest_capacity_first(capacity, order):
-            if capacity.in_whole_segments[vertex] >= need:
+            if capacity.in_whole_segments[vertex] >= pods_needed:
                 return level, [vertex]
         if limit.required > 0 and level <= max(limit.required, floor):
             return level, []
         if not constrained or level <= floor:
-            return level, _take_domains_until_pods_fit(capacity, order, need, least_free)
+            return level, _take_domains_until_pods_fit(capacity, order, pods_needed, least_free)
         level -= 1
 
 
-def _domains_at_level(fabric_tree: trees.CompiledTree, level: int, within: int) -> list[int]:
+def _domains_at_level(fabric_tree: trees.CompiledTree, level: int, within_domain: int) -> list[int]:
     """Return the domains of a level inside a domain, and the tops of branches that leave the level out."""
-    end = int(fabric_tree.end[within])
-    fine = fabric_tree.level[within:end] >= level
-    top = fabric_tree.level[fabric_tree.parent[within:end]] < level
+    end = int(fabric_tree.end[within_domain])
+    fine = fabric_tree.level[within_domain:end] >= level
+    top = fabric_tree.level[fabric_tree.parent[within_domain:end]] < level
     top[0] = True
-    return [int(vertex) + within for vertex in np.flatnonzero(fine & top)]
+    return [int(vertex) + within_domain for vertex in np.flatnonzero(fine & top)]
 
 
-def _sort_smallest_capacity_first(capacity: domain_capacity.RoleCapacity, order: list[int]) -> list[int]:
+def _sort_smallest_capacity_first(capacity: domain_capacity.RoleCapacity, domains: list[int]) -> list[int]:
     """Stably sort domains by their capacity in whole segments (Kueue's pod set slices), smallest first."""
-    return sorted(order, key=lambda vertex: int(capacity.in_whole_segments[vertex]))
+    return sorted(domains, key=lambda vertex: int(capacity.in_whole_segments[vertex]))
 
 
 def _take_domains_until_pods_fit(
-    capacity: domain_capacity.RoleCapacity, order: list[int], need: int, least_free: bool
+    capacity: domain_capacity.RoleCapacity, ordered_domains: list[int], pods_needed: int, least_free: bool
 ) -> list[int]:
-    """Take domains in order until they fit `need` pods together, or return [] if they cannot.
+    """Take domains in order until they fit `pods_needed` pods together, or return [] if they cannot.
 
     With best fit, the last domain is the smallest that fits the remainder.
     """
     chosen: list[int] = []
-    left = need
-    for turn, vertex in enumerate(order):
+    left = pods_needed
+    for turn, vertex in enumerate(ordered_domains):
         last = vertex
         if not least_free and capacity.in_whole_segments[vertex] >= left:
             last = next(
                 v
-                for v in _sort_smallest_capacity_first(capacity, order[turn:])
+                for v in _sort_smallest_capacity_first(capacity, ordered_domains[turn:])
                 if capacity.in_whole_segments[v] >= left
             )
         chosen.append(last)
@@ -141,14 +151,14 @@ def _sort_domains_like_kueue(
     capacity: domain_capacity.RoleCapacity,
     vertices: list[int],
     least_free: bool,
-    size: int,
+    group_size: int,
     fabric_tree: trees.CompiledTree,
 ) -> list[int]:
-    """Sort domains by capacity as Kueue's topology-aware scheduling does, counting in groups of `size` pods."""
+    """Sort domains by capacity as Kueue's topology-aware scheduling does, counting in groups of `group_size` pods."""
     rows = np.array(vertices, dtype=np.int64)
     if not len(rows):
         return []
-    units = _count_fitting_pod_groups(capacity, rows, size)
+    units = _count_fitting_pod_groups(capacity, rows, group_size)
     if capacity.constraints.inner and fabric_tree.level[rows].min() > capacity.constraints.segment:
         # Kueue counts the outermost slices here. With one layer, recorded decision logs rely on another order.
         units[:] = 0
@@ -161,25 +171,25 @@ def _sort_domains_like_kueue(
 
 
 def _pod_capacity_of_domains(
-    fabric_tree: trees.CompiledTree, capacity: domain_capacity.RoleCapacity, rows: Ints
+    fabric_tree: trees.CompiledTree, capacity: domain_capacity.RoleCapacity, domains: Ints
 ) -> Ints:
     """Return each domain's pod capacity, rounded down to whole inner segments of the finer levels.
 
     A segment is a group of consecutive pods of a role that must share one domain.
     """
     if capacity.constraints.inner:
-        level = int(fabric_tree.level[rows].min())
+        level = int(fabric_tree.level[domains].min())
         finer = [(own, size) for own, size in capacity.constraints.inner if own > level]
         limit = capacity.constraints.without_pod_limits().with_segments(finer)
-        return domain_capacity.count_fitting_pods_by_domain(fabric_tree, capacity.pods, limit).per_domain[rows]
-    return capacity.prefix_sums[fabric_tree.last_node[rows]] - capacity.prefix_sums[fabric_tree.first_node[rows]]
+        return domain_capacity.count_fitting_pods_by_domain(fabric_tree, capacity.pods, limit).per_domain[domains]
+    return capacity.prefix_sums[fabric_tree.last_node[domains]] - capacity.prefix_sums[fabric_tree.first_node[domains]]
 
 
-def _count_fitting_pod_groups(capacity: domain_capacity.RoleCapacity, rows: Ints, size: int) -> Ints:
-    """Return how many indivisible groups of `size` pods fit in each of the domains `rows`."""
-    return (capacity.in_whole_segments if size == capacity.constraints.segment_size > 1 else capacity.per_domain)[
-        rows
-    ] // size
+def _count_fitting_pod_groups(capacity: domain_capacity.RoleCapacity, domains: Ints, group_size: int) -> Ints:
+    """Return how many indivisible groups of `group_size` pods fit in each of the domains `domains`."""
+    return (capacity.in_whole_segments if group_size == capacity.constraints.segment_size > 1 else capacity.per_domain)[
+        domains
+    ] // group_size
 
 
 def _child_domains(fabric_tree: trees.CompiledTree, vertices: list[int], level: int) -> list[int]:
@@ -195,26 +205,30 @@ def _child_domains(fabric_tree: trees.CompiledTree, vertices: list[int], level: 
 def _fill_domains_in_kueue_order(
     fabric_tree: trees.CompiledTree,
     capacity: domain_capacity.RoleCapacity,
-    pool: list[int],
-    need: int,
+    domains: list[int],
+    pods_needed: int,
     least_free: bool,
-    size: int,
+    group_size: int,
 ) -> list[tuple[int, int]]:
-    """Distribute `need` pods by filling the domains of `pool` in Kueue's order, and return ``(vertex, pods)`` pairs.
+    """Distribute `pods_needed` pods by filling the domains of `domains` in Kueue's order, and return ``(vertex, pods)`` pairs.
 
     With best fit, the last domain is the smallest that fits the remainder.
     """
-    order = _sort_domains_like_kueue(capacity, pool, least_free, size, fabric_tree)
+    order = _sort_domains_like_kueue(capacity, domains, least_free, group_size, fabric_tree)
     units = dict(
-        zip(order, _count_fitting_pod_groups(capacity, np.array(order, dtype=np.int64), size).tolist(), strict=True)
+        zip(
+            order,
+            _count_fitting_pod_groups(capacity, np.array(order, dtype=np.int64), group_size).tolist(),
+            strict=True,
+        )
     )
     shares: list[tuple[int, int]] = []
-    left = need // size
+    left = pods_needed // group_size
     for turn, vertex in enumerate(order):
         if units[vertex] >= left:
             able = [vertex] if least_free else [v for v in order[turn:] if units[v] >= left]
-            return [*shares, (min(able, key=units.__getitem__), left * size)]
+            return [*shares, (min(able, key=units.__getitem__), left * group_size)]
         if units[vertex]:
-            shares.append((vertex, units[vertex] * size))
+            shares.append((vertex, units[vertex] * group_size))
             left -= units[vertex]
     raise snapshots.InvariantError("the pool holds less than its parents promised")

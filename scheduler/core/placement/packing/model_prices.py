@@ -21,26 +21,30 @@ TERMS = ("pressure", "mixed", "speed")
 """Terms of the price, integers in milli-GPU."""
 
 
-def configured_gpu_model_weights(gangs: scoring_policies.GangScoring) -> tuple[int, ...]:
+def configured_model_cost_weights(gang_scoring: scoring_policies.GangScoring) -> tuple[int, ...]:
     """Return a policy's weights for the GPU model costs in `TERMS`: scarcity, mixing of models, and speed."""
-    known = scoring_policies.effective_gang_weights(gangs)
-    return known.get("pressure", 0), known.get("mixed", 0), gang_prices.weight_of_lost_run_time(gangs)
+    known = scoring_policies.effective_gang_weights(gang_scoring)
+    return known.get("pressure", 0), known.get("mixed", 0), gang_prices.weight_of_lost_run_time(gang_scoring)
 
 
-def applicable_gpu_model_weights(search: searches.PlacementSearch, pod: demands.CompiledRequest) -> tuple[int, ...]:
-    """Return `configured_gpu_model_weights`, or zeros if the cluster has one GPU model or the pod requests no whole GPUs."""
+def applicable_model_cost_weights(search: searches.PlacementSearch, pod: demands.CompiledRequest) -> tuple[int, ...]:
+    """Return `configured_model_cost_weights`, or zeros if the cluster has one GPU model or the pod requests no whole GPUs."""
     differs = pod.kind is requests.RequestKind.WHOLE and len(gpu_model_names(search.score.topology)) > 1
-    return configured_gpu_model_weights(search.score.policy.spec.gangs) if differs else (0,) * len(TERMS)
+    return configured_model_cost_weights(search.score.policy.spec.gangs) if differs else (0,) * len(TERMS)
 
 
-def gpu_model_scarcity_cost_by_node(score: scorings.Scoring, steps: Ints) -> Ints:
+def gpu_model_scarcity_cost_by_node(score: scorings.Scoring, utilization_steps: Ints) -> Ints:
     """Return, for each node, the scoring cost per GPU of taking a GPU model that other pods need.
 
-    `steps` is the utilization, as `speed_prices.gpu_utilization_steps_by_node` returns it.
+    `utilization_steps` is the utilization, as `speed_prices.gpu_utilization_steps_by_node` returns it.
     """
-    pressure, _, speed = configured_gpu_model_weights(score.policy.spec.gangs)
+    pressure, _, speed = configured_model_cost_weights(score.policy.spec.gangs)
     return speed_prices.gpu_model_contention_cost(
-        score.effective_utilization_steps(steps), score.tables.prices.pressure, score.slowdown_by_node, speed, pressure
+        score.effective_utilization_steps(utilization_steps),
+        score.tables.prices.pressure,
+        score.slowdown_by_node,
+        speed,
+        pressure,
     )
 
 
@@ -54,10 +58,10 @@ def add_gpu_model_costs(
 
 
     Each term is a sum over the GPUs. ``pressure`` counts the demand that requires the GPU's model, ``mixed`` how much
-    slower than it the gang's slowest model is, and ``speed`` the `speed_prices.log_slowdown_by_node` of that model. A
+    slower than it the gang's slowest model is, and ``speed`` the `speed_prices.logarithmic_slowdown_by_node` of that model. A
     gang that mostly waits for its links gains only a part of its model's lead.
     """
-    score, weight, result = search.score, applicable_gpu_model_weights(search, pod), []
+    score, weight, result = search.score, applicable_model_cost_weights(search, pod), []
     speeds = gpu_speeds.relative_speed_by_node(score.topology, score.policy.spec.run_time.sorted_gpu_speeds)
     pressure, slowest = (
         gpu_model_scarcity_cost_by_node(score, speed_prices.gpu_utilization_steps_by_node(search.snapshot)),
@@ -75,12 +79,12 @@ def add_gpu_model_costs(
     return result
 
 
-def split_capacity_by_gpu_model(fleet: topologies.Topology, pods: Ints) -> Iterator[Ints]:
-    """Yield the per-node capacities `pods` restricted to each GPU model in turn, if several models have capacity."""
+def split_capacity_by_gpu_model(fleet: topologies.Topology, fitting_pods_by_node: Ints) -> Iterator[Ints]:
+    """Yield the per-node capacities `fitting_pods_by_node` restricted to each GPU model in turn, if several models have capacity."""
     model = speed_prices.number_gpu_models(fleet).model_of_node
-    present = np.unique(model[pods > 0])
+    present = np.unique(model[fitting_pods_by_node > 0])
     if len(present) > 1:
-        yield from (np.where(model == number, pods, 0) for number in present)
+        yield from (np.where(model == number, fitting_pods_by_node, 0) for number in present)
 
 
 @lru_cache(maxsize=16)

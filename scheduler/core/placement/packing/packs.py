@@ -45,15 +45,15 @@ def distribute_pods_over_nodes(
     fabric_tree: trees.CompiledTree,
     capacity: domain_capacity.RoleCapacity,
     domain: int,
-    need: int,
+    pods_needed: int,
     strategy: FillStrategy,
     tie_keys: Ints,
 ) -> PodDistribution:
-    """Distribute `need` pods over the nodes of a domain.
+    """Distribute `pods_needed` pods over the nodes of a domain.
 
     Parameters
     ----------
-    need : int
+    pods_needed : int
         At most ``capacity.in_whole_segments[domain]``.
     strategy : {"fewest", "even", "fullest", "in-order"}
         * ``fewest`` uses as few children of each domain as possible. See `choose_fewest_domains`.
@@ -72,7 +72,7 @@ def distribute_pods_over_nodes(
     first, last = int(fabric_tree.first_node[domain]), int(fabric_tree.last_node[domain])
     counts = np.zeros(last - first, dtype=np.int64)
     unit = capacity.constraints.largest_segment_within_level(len(fabric_tree.levels) - 1)
-    pending = [(domain, need)]
+    pending = [(domain, pods_needed)]
     while pending:
         vertex, wanted = pending.pop()
         low, high = int(fabric_tree.first_node[vertex]), int(fabric_tree.last_node[vertex])
@@ -98,8 +98,10 @@ def distribute_pods_over_nodes(
     return PodDistribution(domain, nodes + first, counts[nodes])
 
 
-def divide_pods_among_domains(capacity: Ints, need: int, strategy: FillStrategy, tie_keys: Ints, unit: int = 1) -> Ints:
-    """Return how many of `need` pods each of several domains gets.
+def divide_pods_among_domains(
+    capacity: Ints, pods_needed: int, strategy: FillStrategy, tie_keys: Ints, unit: int = 1
+) -> Ints:
+    """Return how many of `pods_needed` pods each of several domains gets.
 
     Parameters
     ----------
@@ -109,20 +111,20 @@ def divide_pods_among_domains(capacity: Ints, need: int, strategy: FillStrategy,
     """
     match strategy:
         case "fewest" | "even":
-            chosen = choose_fewest_domains(capacity, need, tie_keys)
+            chosen = choose_fewest_domains(capacity, pods_needed, tie_keys)
             return (
-                _split_pods_evenly(capacity, need, chosen, unit)
+                _split_pods_evenly(capacity, pods_needed, chosen, unit)
                 if strategy == "even"
-                else _fill_all_but_first(capacity, need, chosen)
+                else _fill_all_but_first(capacity, pods_needed, chosen)
             )
         case "fullest":
-            return _fill_domains_in_order(capacity, need, np.lexsort((tie_keys,)))
+            return _fill_domains_in_order(capacity, pods_needed, np.lexsort((tie_keys,)))
         case "in-order":
-            return _fill_domains_in_order(capacity, need, np.arange(len(capacity)))
+            return _fill_domains_in_order(capacity, pods_needed, np.arange(len(capacity)))
 
 
-def choose_fewest_domains(capacity: Ints, need: int, tie_keys: Ints) -> list[int]:
-    """Return the indices of the fewest domains that fit `need` pods with little spare capacity, largest first.
+def choose_fewest_domains(capacity: Ints, pods_needed: int, tie_keys: Ints) -> list[int]:
+    """Return the indices of the fewest domains that fit `pods_needed` pods with little spare capacity, largest first.
 
     Notes
     -----
@@ -135,9 +137,9 @@ def choose_fewest_domains(capacity: Ints, need: int, tie_keys: Ints) -> list[int
     """
     order = np.lexsort((tie_keys, -capacity))
     sizes = capacity[order]
-    count = int(np.searchsorted(np.cumsum(sizes), need)) + 1
+    count = int(np.searchsorted(np.cumsum(sizes), pods_needed)) + 1
     chosen: list[int] = order[:count].tolist()
-    spare = int(sizes[:count].sum()) - need
+    spare = int(sizes[:count].sum()) - pods_needed
     if not spare:
         return chosen
     outside: list[int] = order[count:].tolist()
@@ -155,40 +157,40 @@ def choose_fewest_domains(capacity: Ints, need: int, tie_keys: Ints) -> list[int
     return sorted(chosen, key=lambda i: (-int(capacity[i]), int(tie_keys[i]), i))
 
 
-def _fill_all_but_first(capacity: Ints, need: int, chosen: Sequence[int]) -> Ints:
+def _fill_all_but_first(capacity: Ints, pods_needed: int, chosen_domains: Sequence[int]) -> Ints:
     """Return pod counts that fill all chosen domains but the first, which keeps all spare capacity in one piece."""
     shares = np.zeros_like(capacity)
-    rest = list(chosen[1:])
+    rest = list(chosen_domains[1:])
     shares[rest] = capacity[rest]
-    shares[chosen[0]] = need - int(shares.sum())
+    shares[chosen_domains[0]] = pods_needed - int(shares.sum())
     return shares
 
 
-def _split_pods_evenly(capacity: Ints, need: int, chosen: Sequence[int], unit: int) -> Ints:
-    """Split `need` pods as evenly as capacities allow, in multiples of `unit`. Larger domains get the remainder."""
+def _split_pods_evenly(capacity: Ints, pods_needed: int, chosen_domains: Sequence[int], group_size: int) -> Ints:
+    """Split `pods_needed` pods as evenly as capacities allow, in multiples of `group_size`. Larger domains get the remainder."""
     shares = np.zeros_like(capacity)
-    left = need // unit
-    for turn, vertex in enumerate(reversed(chosen)):
-        share = min(int(capacity[vertex]) // unit, left // (len(chosen) - turn))
-        shares[vertex] = share * unit
+    left = pods_needed // group_size
+    for turn, vertex in enumerate(reversed(chosen_domains)):
+        share = min(int(capacity[vertex]) // group_size, left // (len(chosen_domains) - turn))
+        shares[vertex] = share * group_size
         left -= share
     return shares
 
 
-def _fill_domains_in_order(capacity: Ints, need: int, order: NDArray[np.intp]) -> Ints:
-    """Return the pod count of each domain when they are filled in `order` until `need` pods are placed."""
+def _fill_domains_in_order(capacity: Ints, pods_needed: int, order: NDArray[np.intp]) -> Ints:
+    """Return the pod count of each domain when they are filled in `order` until `pods_needed` pods are placed."""
     shares = np.zeros_like(capacity)
     total = np.cumsum(capacity[order])
-    shares[order] = np.clip(need - (total - capacity[order]), 0, capacity[order])
+    shares[order] = np.clip(pods_needed - (total - capacity[order]), 0, capacity[order])
     return shares
 
 
-def _strategy_above_nodes(manner: FillStrategy) -> FillStrategy:
-    """Return the packing strategy that `manner` implies for dividing pods among racks or other domains above the nodes."""
-    return "in-order" if manner == "in-order" else "fewest"
+def _strategy_above_nodes(node_strategy: FillStrategy) -> FillStrategy:
+    """Return the packing strategy that `node_strategy` implies for dividing pods among racks or other domains above the nodes."""
+    return "in-order" if node_strategy == "in-order" else "fewest"
 
 
-def emptiness_by_domain(snapshot: snapshots.Snapshot) -> Ints:
+def free_gpus_or_empty_nodes_by_domain(snapshot: snapshots.Snapshot) -> Ints:
     """Return a tie-breaking key per domain, shape (V,), that sorts partly used domains before empty ones.
 
     The key is the number of entirely free GPUs for a node, and the number of entirely free nodes for a larger domain.

@@ -16,9 +16,9 @@ PlaceOtherRoles = Callable[[searches.PlacementSearch, gangs.Gang], placements.Pl
 
 
 def place_preassigned_roles_first(
-    search: searches.PlacementSearch, gang: gangs.Gang, others: PlaceOtherRoles
+    search: searches.PlacementSearch, gang: gangs.Gang, place_other_roles: PlaceOtherRoles
 ) -> placements.Placement | reasons.Rejection:
-    """Place all pods of a gang: first the roles with preassigned domains, then the remaining roles through `others`."""
+    """Place all pods of a gang: first the roles with preassigned domains, then the remaining roles through `place_other_roles`."""
     work, chosen = search.with_snapshot(search.snapshot.copy()), dict[str, role_choice.RolePlacement]()
     for role in gang.roles:
         if role.places:
@@ -28,7 +28,7 @@ def place_preassigned_roles_first(
             chosen[role.name] = filled
             bulk.take_all(work.snapshot, filled.grants)
     for roles, domain in _remaining_roles_with_domains(search, gang, chosen):
-        answer = others(work.restricted_to_domain(domain), replace(gang, roles=roles, min_member=0))
+        answer = place_other_roles(work.restricted_to_domain(domain), replace(gang, roles=roles, min_member=0))
         if isinstance(answer, reasons.Rejection):
             return answer
         chosen |= _split_placement_by_role(answer)
@@ -104,37 +104,39 @@ def _role_placement_from_grants(
 
 
 def _remaining_roles_with_domains(
-    search: searches.PlacementSearch, gang: gangs.Gang, chosen: Mapping[str, role_choice.RolePlacement]
+    search: searches.PlacementSearch, gang: gangs.Gang, placed_roles: Mapping[str, role_choice.RolePlacement]
 ) -> list[tuple[tuple[gangs.Role, ...], int]]:
     """Return the roles that are not placed yet, in batches, each with the domain that it must go to.
 
     Roles that are grouped with an already placed role come first.
     """
-    nodes = [grant.node for given in chosen.values() for grant in given.grants]
+    nodes = [grant.node for given in placed_roles.values() for grant in given.grants]
     beside = _required_domain_around_node(search.topology_tree, gang.constraint.required, min(nodes), search.within)
-    left = {role.name: role for role in gang.roles if role.name not in chosen}
+    left = {role.name: role for role in gang.roles if role.name not in placed_roles}
     parts: list[tuple[tuple[gangs.Role, ...], int]] = []
     for group in gang.colocated_role_groups:
-        near = [grant.node for role in group if role.name in chosen for grant in chosen[role.name].grants]
+        near = [grant.node for role in group if role.name in placed_roles for grant in placed_roles[role.name].grants]
         if near and any(role.name in left for role in group):
-            required = domain_capacity.constraint_of_role_group(search.topology_tree, group).required
+            required = domain_capacity.coarsest_constraint_of_roles(search.topology_tree, group).required
             roles = tuple(left.pop(role.name) for role in group if role.name in left)
             parts.append((roles, _required_domain_around_node(search.topology_tree, required, near[0], beside)))
     return [*parts, (tuple(left.values()), beside)] if left else parts
 
 
-def _required_domain_around_node(fabric_tree: trees.CompiledTree, required: str, node: int, within: int) -> int:
-    """Return the node's domain at the `required` level, or `within` if that is smaller or no level is required."""
-    index = fabric_tree.level_index(required) if required else None
-    vertex = int(fabric_tree.ancestor[index][node]) if index is not None else within
-    return max(assigned_domains.inner_of_nested_domains(fabric_tree, vertex, within), within)
+def _required_domain_around_node(
+    fabric_tree: trees.CompiledTree, required_level: str, node: int, within_domain: int
+) -> int:
+    """Return the node's domain at the `required_level` level, or `within_domain` if that is smaller or no level is required."""
+    index = fabric_tree.level_index(required_level) if required_level else None
+    vertex = int(fabric_tree.ancestor[index][node]) if index is not None else within_domain
+    return max(assigned_domains.inner_of_nested_domains(fabric_tree, vertex, within_domain), within_domain)
 
 
-def _split_placement_by_role(answer: placements.Placement) -> dict[str, role_choice.RolePlacement]:
+def _split_placement_by_role(placement: placements.Placement) -> dict[str, role_choice.RolePlacement]:
     """Split a gang's placement into the nodes and devices of each role, by role name."""
     roles, first = {}, 0
-    for role in answer.gang.roles:
-        grants = answer.grants[first : first + role.count]
+    for role in placement.gang.roles:
+        grants = placement.grants[first : first + role.count]
         first += role.count
         nodes, pods = np.unique([grant.node for grant in grants], return_counts=True)
         roles[role.name] = role_choice.RolePlacement(packs.PodDistribution(0, nodes, pods), grants)

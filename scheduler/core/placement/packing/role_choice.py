@@ -26,28 +26,31 @@ class RolePlacement:
 
 
 def role_capacity_in_cluster(
-    snapshot: snapshots.Snapshot, pod: demands.CompiledRequest, limit: domain_capacity.RoleConstraints
+    snapshot: snapshots.Snapshot, pod: demands.CompiledRequest, constraints: domain_capacity.RoleConstraints
 ) -> domain_capacity.RoleCapacity:
     """Return how many pods of a role every node and domain can take now."""
     return domain_capacity.count_fitting_pods_by_domain(
-        snapshot.topology.tree, node_capacity.count_fitting_pods_by_node(snapshot, pod), limit
+        snapshot.topology.tree, node_capacity.count_fitting_pods_by_node(snapshot, pod), constraints
     )
 
 
 def role_capacity_in_search_domain(
-    search: searches.PlacementSearch, pod: demands.CompiledRequest, limit: domain_capacity.RoleConstraints
+    search: searches.PlacementSearch, pod: demands.CompiledRequest, constraints: domain_capacity.RoleConstraints
 ) -> domain_capacity.RoleCapacity:
     """Return how many pods of a role the nodes of the search's domain, and the domains in it, can take now."""
     low, high = search.node_index_range
     counts = np.zeros(len(search.snapshot.up), dtype=np.int32)
     counts[low:high] = node_capacity.count_fitting_pods_by_node(search.snapshot, pod, low, high)
-    return domain_capacity.count_fitting_pods_by_domain(search.topology_tree, counts, limit)
+    return domain_capacity.count_fitting_pods_by_domain(search.topology_tree, counts, constraints)
 
 
 def choose_nodes_for_role(
-    search: searches.PlacementSearch, pod: demands.CompiledRequest, capacity: domain_capacity.RoleCapacity, need: int
+    search: searches.PlacementSearch,
+    pod: demands.CompiledRequest,
+    capacity: domain_capacity.RoleCapacity,
+    pods_needed: int,
 ) -> RolePlacement | None:
-    """Choose nodes for `need` pods of one role, with the packing algorithm that the ScoringPolicy selects.
+    """Choose nodes for `pods_needed` pods of one role, with the packing algorithm that the ScoringPolicy selects.
 
     The result is None exactly when no domain has the capacity for them.
     """
@@ -55,29 +58,31 @@ def choose_nodes_for_role(
     pack: packs.PodDistribution | None
     match rule:
         case "opportunity-cost":
-            ranked = default_rule.rank_pod_distributions(search, pod, capacity, need)
+            ranked = default_rule.rank_pod_distributions(search, pod, capacity, pods_needed)
             return RolePlacement(ranked[0].pack, (), ranked[0].price.terms, tuple(ranked[1:])) if ranked else None
         case "tas-best-fit" | "tas-least-free":
             pack = kueue_rules.distribute_pods_like_kueue(
-                search.topology_tree, capacity, need, rule == "tas-least-free", search.within
+                search.topology_tree, capacity, pods_needed, rule == "tas-least-free", search.within
             )
         case "first-fit":
-            pack = _choose_first_fit_nodes(search, capacity, need)
+            pack = _choose_first_fit_nodes(search, capacity, pods_needed)
     return None if pack is None else RolePlacement(pack)
 
 
 def _choose_first_fit_nodes(
-    search: searches.PlacementSearch, capacity: domain_capacity.RoleCapacity, need: int
+    search: searches.PlacementSearch, capacity: domain_capacity.RoleCapacity, pods_needed: int
 ) -> packs.PodDistribution | None:
     """Fill the nodes in their order inside the first domain of the required level that holds all pods."""
     fabric_tree, within = search.topology_tree, search.within
     end = int(fabric_tree.end[within])
     level = max(capacity.constraints.required, int(fabric_tree.level[within]))
-    able = np.flatnonzero((capacity.in_whole_segments[within:end] >= need) & (fabric_tree.level[within:end] == level))
+    able = np.flatnonzero(
+        (capacity.in_whole_segments[within:end] >= pods_needed) & (fabric_tree.level[within:end] == level)
+    )
     if not len(able):
         return None
     return packs.distribute_pods_over_nodes(
-        fabric_tree, capacity, int(able[0]) + within, need, "in-order", np.zeros_like(capacity.per_domain)
+        fabric_tree, capacity, int(able[0]) + within, pods_needed, "in-order", np.zeros_like(capacity.per_domain)
     )
 
 
@@ -154,7 +159,10 @@ def bandwidth_ignoring_pod_isolation(
     tiers: bandwidths.Tiers,
     as_one_fabric: bool = False,
 ) -> int:
-    """Predict the MB/s of a collective over some grants, if pods on one node could use the links between them."""
+    """Predict the MB/s of a collective over some grants, if pods on one node could use the links between them.
+
+    It is 0 with shares or partitions, and where the links of a node are unknown.
+    """
     if any(grant.mask and grant.milli != snapshots.FULL for grant in grants):
         return 0
     masks: dict[int, int] = {}

@@ -46,11 +46,11 @@ class RolePart:
 
 
 def compile_roles_for_placement(
-    search: searches.PlacementSearch, gang: gangs.Gang, counts: Sequence[int]
+    search: searches.PlacementSearch, gang: gangs.Gang, pods_per_role: Sequence[int]
 ) -> list[RolePart]:
-    """Return a `RolePart` (compiled request, constraints and pod count) for each role that has pods in `counts`."""
+    """Return a `RolePart` (compiled request, constraints and pod count) for each role that has pods in `pods_per_role`."""
     shared = {
-        role.name: domain_capacity.constraint_of_role_group(search.topology_tree, group)
+        role.name: domain_capacity.coarsest_constraint_of_roles(search.topology_tree, group)
         for group in gang.colocated_role_groups
         for role in group
     }
@@ -60,17 +60,17 @@ def compile_roles_for_placement(
     ]
     return [
         RolePart(row, search.score.compile_request(role.request), limits[row], count, shared.get(role.name))
-        for row, (role, count) in enumerate(zip(gang.roles, counts, strict=True))
+        for row, (role, count) in enumerate(zip(gang.roles, pods_per_role, strict=True))
         if count
     ]
 
 
 def merge_similar_roles(
-    search: searches.PlacementSearch, parts: Sequence[RolePart], pick: Callable[[Iterable[int]], int]
+    search: searches.PlacementSearch, compiled_roles: Sequence[RolePart], choose_amount: Callable[[Iterable[int]], int]
 ) -> list[RolePart]:
-    """Merge the roles that differ at most in CPU and memory. `pick`, such as `min`, chooses the merged amounts."""
+    """Merge the roles that differ at most in CPU and memory. `choose_amount`, such as `min`, chooses the merged amounts."""
     equal: dict[object, list[RolePart]] = {}
-    for part in parts:
+    for part in compiled_roles:
         request = part.pod.request
         if (
             part.pod.gpus and part.limit.segment_size == 1
@@ -79,7 +79,10 @@ def merge_similar_roles(
         equal.setdefault((request, part.limit, part.shared), []).append(part)
 
     def one(members: list[RolePart]) -> RolePart:
-        cpu, memory = pick(each.pod.cpu_milli for each in members), pick(each.pod.memory_mib for each in members)
+        cpu, memory = (
+            choose_amount(each.pod.cpu_milli for each in members),
+            choose_amount(each.pod.memory_mib for each in members),
+        )
         pod = search.score.compile_request(replace(members[0].pod.request, cpu_milli=cpu, memory_mib=memory))
         return replace(members[0], pod=pod, count=sum(each.count for each in members), members=tuple(members))
 

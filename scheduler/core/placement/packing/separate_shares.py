@@ -18,33 +18,35 @@ OVER_HALF = devices.WHOLE_GPU_MILLI // 2 + 1
 Place = Callable[[gangs.Gang], placements.Placement | reasons.Rejection]
 
 
-def do_pods_share_a_gpu(answer: placements.Placement) -> bool:
+def do_pods_share_a_gpu(placement: placements.Placement) -> bool:
     """Return whether two pods of a placement have shares of one GPU."""
-    shares = (grant for grant in answer.grants if 0 < grant.milli < devices.WHOLE_GPU_MILLI)
+    shares = (grant for grant in placement.grants if 0 < grant.milli < devices.WHOLE_GPU_MILLI)
     return any(pods > 1 for pods in Counter((grant.node, gpu) for grant in shares for gpu in grant.gpus).values())
 
 
-def retry_on_separate_gpus(place: Place, gang: gangs.Gang, answer: placements.Placement) -> placements.Placement:
-    """Place the gang again with every pod on a different GPU, if it prefers that and pods share a GPU in `answer`.
+def retry_on_separate_gpus(
+    place: Place, gang: gangs.Gang, first_placement: placements.Placement
+) -> placements.Placement:
+    """Place the gang again with every pod on a different GPU, if it prefers that and pods share a GPU in `first_placement`.
 
-    Otherwise, or if fewer pods fit that way, return `answer`.
+    Otherwise, or if fewer pods fit that way, return `first_placement`.
     """
-    if not (gang.separate_gpus and do_pods_share_a_gpu(answer)):
-        return answer
+    if not (gang.separate_gpus and do_pods_share_a_gpu(first_placement)):
+        return first_placement
     other = place(
         replace(
             gang, roles=tuple(replace(role, request=_enlarge_share_to_over_half(role.request)) for role in gang.roles)
         )
     )
-    if isinstance(other, reasons.Rejection) or len(other.grants) < len(answer.grants):
-        return answer
+    if isinstance(other, reasons.Rejection) or len(other.grants) < len(first_placement.grants):
+        return first_placement
     grants = []
     for (_, role, _), grant, pick in zip(
         gang.pods_in_rank_order(), other.grants, other.choices or (0,) * gang.size, strict=False
     ):
         asked = (role.request, *role.request.alternatives)[pick]
         grants.append(replace(grant, milli=asked.gpu_milli) if asked.kind is requests.RequestKind.SHARE else grant)
-    return replace(other, gang=answer.gang, grants=tuple(grants), wish=answer.wish)
+    return replace(other, gang=first_placement.gang, grants=tuple(grants), wish=first_placement.wish)
 
 
 def _enlarge_share_to_over_half(request: requests.PodRequest) -> requests.PodRequest:

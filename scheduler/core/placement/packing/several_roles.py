@@ -26,21 +26,26 @@ class _Candidate(NamedTuple):
 
 
 def choose_placement_for_roles(
-    search: searches.PlacementSearch, gang: gangs.Gang, counts: Sequence[int]
+    search: searches.PlacementSearch, gang: gangs.Gang, pods_per_role: Sequence[int]
 ) -> list[role_choice.RolePlacement] | None:
-    """Choose nodes and devices for `counts` pods of each role, or return None. Roles without pods are left out."""
-    limit, parts = _gang_level_constraints(search, gang), role_parts.compile_roles_for_placement(search, gang, counts)
+    """Choose nodes and devices for `pods_per_role` pods of each role, or return None. Roles without pods are left out."""
+    limit, parts = (
+        _gang_level_constraints(search, gang),
+        role_parts.compile_roles_for_placement(search, gang, pods_per_role),
+    )
     chosen = _choose_cheapest_placement(
         search, limit, parts, list(_list_placements_merged_roles_first(search, limit, parts))
     )
     return None if chosen is None else [chosen[part.row] for part in parts]
 
 
-def do_all_roles_fit(search: searches.PlacementSearch, gang: gangs.Gang, counts: Sequence[int]) -> bool:
-    """Return whether a placement is found for `counts` pods of each role."""
+def do_all_roles_fit(search: searches.PlacementSearch, gang: gangs.Gang, pods_per_role: Sequence[int]) -> bool:
+    """Return whether a placement is found for `pods_per_role` pods of each role."""
     return any(
         _list_placements_merged_roles_first(
-            search, _gang_level_constraints(search, gang), role_parts.compile_roles_for_placement(search, gang, counts)
+            search,
+            _gang_level_constraints(search, gang),
+            role_parts.compile_roles_for_placement(search, gang, pods_per_role),
         )
     )
 
@@ -53,11 +58,12 @@ def _gang_level_constraints(search: searches.PlacementSearch, gang: gangs.Gang) 
 
 
 def _uses_opportunity_cost_rule(search: searches.PlacementSearch) -> bool:
+    """Return whether the policy chooses domains by comparing their costs, and not by first fit or as Kueue does."""
     return search.score.policy.spec.gangs.domains == "opportunity-cost"
 
 
 def _list_placements_merged_roles_first(
-    search: searches.PlacementSearch, limit: domain_capacity.RoleConstraints, parts: Sequence[RolePart]
+    search: searches.PlacementSearch, constraints: domain_capacity.RoleConstraints, parts: Sequence[RolePart]
 ) -> Iterator[_Candidate]:
     """Yield placements with equal roles merged: at their smallest request, at their largest, and then not merged.
 
@@ -68,13 +74,13 @@ def _list_placements_merged_roles_first(
         group = list(members)
         if len(group) > 1 and not _domains_fitting_all_roles(search, _constraints_of_role_group(search, group), group):
             return
-    if not _domains_fitting_all_roles(search, limit, parts):
+    if not _domains_fitting_all_roles(search, constraints, parts):
         return
     if _uses_opportunity_cost_rule(search) and len(least := role_parts.merge_similar_roles(search, parts, min)) < len(
         parts
     ):
         found = None
-        for found in _list_candidate_placements(search, limit, least):
+        for found in _list_candidate_placements(search, constraints, least):
             yield found
         if (
             found
@@ -84,38 +90,50 @@ def _list_placements_merged_roles_first(
             return
         most = role_parts.merge_similar_roles(search, parts, max)
         if [part.pod.request for part in most] != [part.pod.request for part in least]:
-            yield from _list_candidate_placements(search, limit, most)
-    yield from _list_candidate_placements(search, limit, parts)
+            yield from _list_candidate_placements(search, constraints, most)
+    yield from _list_candidate_placements(search, constraints, parts)
 
 
 def _list_candidate_placements(
-    search: searches.PlacementSearch, limit: domain_capacity.RoleConstraints, parts: Sequence[RolePart]
+    search: searches.PlacementSearch, constraints: domain_capacity.RoleConstraints, parts: Sequence[RolePart]
 ) -> Iterator[_Candidate]:
-    """Yield placements: around the only role with GPUs, in the tightest domains, and in those of each GPU model."""
+    """Yield placements of all roles to compare.
+
+    They are built around the only role with GPUs, then in the smallest domains that fit, then in the smallest that
+    fit on each GPU model alone.
+    """
     if not _uses_opportunity_cost_rule(search):
-        yield from _placements_in_smallest_domains(search, limit, parts, 1)
+        yield from _placements_in_smallest_domains(search, constraints, parts, 1)
         return
     main = [part for part in parts if part.pod.gpus] or parts
     if len(main) == 1 and sum(part.domain_group_key == main[0].domain_group_key for part in parts) == 1:
-        if found := _place_around_main_role(search, limit, main[0], [part for part in parts if part is not main[0]]):
+        if found := _place_around_main_role(
+            search, constraints, main[0], [part for part in parts if part is not main[0]]
+        ):
             yield found
-        if len(parts) == 1 or (found and search.topology_tree.level[found.domain] >= limit.preferred):
+        if len(parts) == 1 or (found and search.topology_tree.level[found.domain] >= constraints.preferred):
             return
-    yield from _placements_in_smallest_domains(search, limit, parts, default_rule.MAX_DOMAINS_TO_PRICE)
-    if any(any(model_prices.applicable_gpu_model_weights(search, part.pod)) for part in main):
+    yield from _placements_in_smallest_domains(search, constraints, parts, default_rule.MAX_DOMAINS_TO_PRICE)
+    if any(any(model_prices.applicable_model_cost_weights(search, part.pod)) for part in main):
         usable = search.snapshot.topology.gpus.astype(np.int64) * np.all([part.pod.eligible for part in main], axis=0)
         for gpus in model_prices.split_capacity_by_gpu_model(search.snapshot.topology, usable):
             own = {part: replace(part, pod=replace(part.pod, eligible=part.pod.eligible * (gpus > 0))) for part in main}
             yield from _placements_in_smallest_domains(
-                search, limit, [own.get(part, part) for part in parts], default_rule.MAX_DOMAINS_TO_PRICE
+                search, constraints, [own.get(part, part) for part in parts], default_rule.MAX_DOMAINS_TO_PRICE
             )
 
 
 def _place_around_main_role(
-    search: searches.PlacementSearch, limit: domain_capacity.RoleConstraints, main: RolePart, rest: Sequence[RolePart]
+    search: searches.PlacementSearch,
+    constraints: domain_capacity.RoleConstraints,
+    main: RolePart,
+    rest: Sequence[RolePart],
 ) -> _Candidate | None:
     """Place `main` as if it were the whole gang, and the other roles in the smallest domain around it that holds them."""
-    required, preferred = max(limit.required, main.limit.required), max(limit.preferred, main.limit.preferred)
+    required, preferred = (
+        max(constraints.required, main.limit.required),
+        max(constraints.preferred, main.limit.preferred),
+    )
     chosen = role_parts.place_single_or_merged_role(
         search, replace(main, limit=replace(main.limit, required=required, preferred=preferred))
     )
@@ -126,7 +144,7 @@ def _place_around_main_role(
         return _Candidate(domain, chosen)
     beside = search.with_snapshot(search.snapshot.copy())
     bulk.take_all(beside.snapshot, [grant for role in chosen.values() for grant in role.grants])
-    while domain >= search.within and search.topology_tree.level[domain] >= limit.required:
+    while domain >= search.within and search.topology_tree.level[domain] >= constraints.required:
         if others := _place_roles_in_first_working_order(beside.restricted_to_domain(domain), rest):
             return _Candidate(domain, chosen | others)
         domain = int(search.topology_tree.parent[domain])
@@ -134,12 +152,15 @@ def _place_around_main_role(
 
 
 def _placements_in_smallest_domains(
-    search: searches.PlacementSearch, limit: domain_capacity.RoleConstraints, parts: Sequence[RolePart], most: int
+    search: searches.PlacementSearch,
+    constraints: domain_capacity.RoleConstraints,
+    parts: Sequence[RolePart],
+    max_placements: int,
 ) -> Iterator[_Candidate]:
-    """Yield placements in the first `most` domains of the finest level at which there is one."""
+    """Yield placements in the first `max_placements` domains of the finest level at which there is one."""
     levels: list[int] = []
-    for domain in _domains_fitting_all_roles(search, limit, parts)[:MAX_DOMAINS]:
-        if len(levels) == most or (levels and search.topology_tree.level[domain] < levels[0]):
+    for domain in _domains_fitting_all_roles(search, constraints, parts)[:MAX_DOMAINS]:
+        if len(levels) == max_placements or (levels and search.topology_tree.level[domain] < levels[0]):
             return
         if chosen := _place_roles_in_first_working_order(search.restricted_to_domain(domain), parts):
             levels.append(search.topology_tree.level[domain])
@@ -148,9 +169,9 @@ def _placements_in_smallest_domains(
 
 def _choose_cheapest_placement(
     search: searches.PlacementSearch,
-    limit: domain_capacity.RoleConstraints,
+    constraints: domain_capacity.RoleConstraints,
     parts: Sequence[RolePart],
-    found: Sequence[_Candidate],
+    candidates: Sequence[_Candidate],
 ) -> ByRole | None:
     """Return the first of the cheapest placements, among those that best meet the preferred levels.
 
@@ -158,16 +179,16 @@ def _choose_cheapest_placement(
     """
     missed = [
         (
-            search.topology_tree.level[each.domain] < limit.preferred,
+            search.topology_tree.level[each.domain] < constraints.preferred,
             _count_roles_missing_preferred_level(search, parts, each),
         )
-        for each in found
+        for each in candidates
     ]
-    found = [each for each, own in zip(found, missed, strict=True) if own == min(missed)]
+    candidates = [each for each, own in zip(candidates, missed, strict=True) if own == min(missed)]
     whole = [part for part in parts if part.pod.kind is requests.RequestKind.WHOLE]
-    if not found or not whole or not _uses_opportunity_cost_rule(search):
-        return found[0].roles if found else None
-    scored = [(_score_candidate_placement(search, whole, each), each.roles) for each in found]
+    if not candidates or not whole or not _uses_opportunity_cost_rule(search):
+        return candidates[0].roles if candidates else None
+    scored = [(_score_candidate_placement(search, whole, each), each.roles) for each in candidates]
     (best, roles), *others = sorted(scored, key=lambda pair: pair[0].price.total)
     lost = tuple(other for other, _ in others) or (
         roles[whole[0].row].runners_up if _were_placed_as_one(roles, whole) else ()
@@ -291,12 +312,12 @@ def _needs_one_node_per_pod(fleet: topologies.Topology, parts: Sequence[RolePart
 
 
 def _domains_fitting_all_roles(
-    search: searches.PlacementSearch, limit: domain_capacity.RoleConstraints, parts: Sequence[RolePart]
+    search: searches.PlacementSearch, constraints: domain_capacity.RoleConstraints, parts: Sequence[RolePart]
 ) -> list[int]:
     """Return the domains that fit each role separately and the roles' total resources, in the order to try them."""
     snapshot, fabric_tree, rule = search.snapshot, search.topology_tree, search.score.policy.spec.gangs.domains
     nodes = np.minimum(fabric_tree.first_node, len(snapshot.up) - 1)
-    able = (fabric_tree.level >= limit.required) & (fabric_tree.ancestor[limit.required][nodes] >= 0)
+    able = (fabric_tree.level >= constraints.required) & (fabric_tree.ancestor[constraints.required][nodes] >= 0)
     able[: search.within] = able[fabric_tree.end[search.within] :] = False
     capacities = [role_choice.role_capacity_in_cluster(snapshot, part.pod, part.limit) for part in parts]
     for part, capacity in zip(parts, capacities, strict=True):
@@ -312,9 +333,9 @@ def _domains_fitting_all_roles(
         able &= free >= need
     vertices = np.flatnonzero(able)
     if rule == "first-fit":
-        return [int(vertex) for vertex in vertices[fabric_tree.level[vertices] == limit.required]]
+        return [int(vertex) for vertex in vertices[fabric_tree.level[vertices] == constraints.required]]
     if rule != "opportunity-cost":
-        level = max(limit.required, limit.preferred, 0)
+        level = max(constraints.required, constraints.preferred, 0)
         vertices = vertices[fabric_tree.level[vertices] <= level]
     keys = (
         vertices,

@@ -32,14 +32,16 @@ class CoveringProgram:
     patterns: list[Ints] = field(default_factory=list)
     _optima: list[tuple[Floats, Floats]] = field(default_factory=list, init=False)
 
-    def solve_for_gpus_per_request(self, pods: Ints) -> Floats:
-        """Return how much of a GPU one request of each kind uses up when `pods` are packed onto the fewest GPUs.
+    def gpu_fraction_used_per_request(self, count_by_request_kind: Ints) -> Floats:
+        """Return how much of a GPU one request of each kind uses up when `count_by_request_kind` are packed onto the fewest GPUs.
 
-        `pods` counts the requests of each kind, and a kind with none gets 0. The results are the duals of the linear
+        `count_by_request_kind` counts the requests of each kind, and a kind with none gets 0. The results are the duals of the linear
         program, so those of any requests that fit together on one GPU add up to at most 1.
         """
         # A slight, uneven excess breaks all ties between pivots, so that the method cannot cycle.
-        demand = np.where(pods > 0, pods, -1) + 1e-5 * np.log(np.arange(len(pods)) + np.pi)
+        demand = np.where(count_by_request_kind > 0, count_by_request_kind, -1) + 1e-5 * np.log(
+            np.arange(len(count_by_request_kind)) + np.pi
+        )
         for inverse, duals in self._optima:
             if (inverse @ demand).min() >= 0:
                 return duals

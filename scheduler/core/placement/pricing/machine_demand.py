@@ -25,31 +25,39 @@ FABRIC_FACTOR = 2
 """How much more a multi-node NVLink fabric draws of the pods that fill its nodes, as those of gangs do."""
 
 
-def total_demand_by_node(required: Ints, unselected: Ints | int) -> Ints:
+def total_demand_by_node(restricted_pod_demand: Ints, multi_gpu_demand: Ints | int) -> Ints:
     """Return how much the expected pods need each node (its "pressure"), as the sum of two kinds of demand.
 
-    `required` comes from pods that can run only on such a node, and `unselected` is the result of
+    `restricted_pod_demand` comes from pods that can run only on such a node, and `multi_gpu_demand` is the result of
     `multi_gpu_demand_by_node`. Beyond `MAX_PRESSURE_DIFFERENCE` both are scaled down alike, which keeps the
     order of the machines.
     """
-    return (required + unselected) * MAX_PRESSURE_DIFFERENCE // int(np.max(unselected, initial=MAX_PRESSURE_DIFFERENCE))
+    return (
+        (restricted_pod_demand + multi_gpu_demand)
+        * MAX_PRESSURE_DIFFERENCE
+        // int(np.max(multi_gpu_demand, initial=MAX_PRESSURE_DIFFERENCE))
+    )
 
 
-def cost_of_blocking_whole_node(fleet: topologies.Topology, unselected: Ints | int) -> Ints:
+def cost_of_blocking_whole_node(fleet: topologies.Topology, multi_gpu_demand: Ints | int) -> Ints:
     """Return the extra cost, on each node, of a single-GPU pod that keeps larger pods from using the whole node.
 
     It is the demand for the node's other GPUs. Such a pod loses nothing on slow links. If it paid for its own GPU only,
     it would rather fill a gap on a machine with NVLink than use an empty PCIe machine, which large pods should avoid.
     """
-    return total_demand_by_node(np.zeros(len(fleet.nodes), dtype=np.int64), unselected) * np.maximum(fleet.gpus - 1, 0)
+    return total_demand_by_node(np.zeros(len(fleet.nodes), dtype=np.int64), multi_gpu_demand) * np.maximum(
+        fleet.gpus - 1, 0
+    )
 
 
-def demand_for_mig_nodes(fleet: topologies.Topology, wanted: targets.TargetWorkload) -> Ints:
+def demand_for_mig_nodes(fleet: topologies.Topology, expected_workload: targets.TargetWorkload) -> Ints:
     """Return the demand of MIG pods for the nodes that have a GPU in MIG mode, in thousandths of their capacity.
 
     A partition counts as a GPU, because it cannot start on one that another pod uses whole.
     """
-    partitions = sum(item.count * item.pod.gpus for item in wanted.items if item.pod.mig) * devices.WHOLE_GPU_MILLI
+    partitions = (
+        sum(item.count * item.pod.gpus for item in expected_workload.items if item.pod.mig) * devices.WHOLE_GPU_MILLI
+    )
     able = np.array(
         [any(gpu.mig_enabled for gpu in hardware_layout.machine.gpus) for hardware_layout in fleet.shapes],
         dtype=np.int64,
@@ -57,11 +65,11 @@ def demand_for_mig_nodes(fleet: topologies.Topology, wanted: targets.TargetWorkl
     capacity = int(able[fleet.shape] @ fleet.gpus)
     if not partitions or capacity in (0, fleet.total_gpus):
         return np.zeros(len(fleet.nodes), dtype=np.int64)
-    total = partitions + sum(item.count * item.pod.total_gpu_milli for item in wanted.items)
+    total = partitions + sum(item.count * item.pod.total_gpu_milli for item in expected_workload.items)
     return able[fleet.shape] * min(MAX_PRESSURE_DIFFERENCE, 1000 * partitions * fleet.total_gpus // (total * capacity))
 
 
-def multi_gpu_demand_by_node(fleet: topologies.Topology, wanted: targets.TargetWorkload) -> Ints:
+def multi_gpu_demand_by_node(fleet: topologies.Topology, expected_workload: targets.TargetWorkload) -> Ints:
     """Return the expected demand for each node because of its GPU count and links.
 
     The unit is thousandths of the node's capacity, above the least demand for any node. Pods of several GPUs are
@@ -71,12 +79,12 @@ def multi_gpu_demand_by_node(fleet: topologies.Topology, wanted: targets.TargetW
     shifted = np.zeros(len(fleet.nodes), dtype=np.int64)
     known = _nodes_with_known_links(fleet)
     demand: Counter[tuple[int, tuple[str, ...]]] = Counter()
-    for item in wanted.items:
+    for item in expected_workload.items:
         if item.pod.kind is requests.RequestKind.WHOLE and item.pod.gpus > 1:
             demand[item.pod.gpus, item.pod.gpu_models] += item.count * item.pod.total_gpu_milli
     if not demand or not known.any():
         return shifted
-    total = sum(item.count * item.pod.total_gpu_milli for item in wanted.items)
+    total = sum(item.count * item.pod.total_gpu_milli for item in expected_workload.items)
     on_fabric = _nodes_on_multi_node_nvlink(fleet)
     for (gpus, models), milli in demand.items():
         allowed = np.array([not models or name in models for name in topologies.first_gpu_model_by_node_shape(fleet)])[

@@ -22,7 +22,7 @@ Ints = NDArray[np.int64]
 
 
 @lru_cache(maxsize=64)
-def gpu_value_by_used_slices(model: devices.GpuModel, wanted: targets.TargetWorkload) -> Ints:
+def gpu_value_by_used_slices(model: devices.GpuModel, expected_workload: targets.TargetWorkload) -> Ints:
     """Return a MIG GPU's remaining value to the expected workload, in micro-GPUs, for all 512 masks of used slices.
 
     If the workload requests no partitions of this model, every profile counts by its slices, as in
@@ -30,7 +30,7 @@ def gpu_value_by_used_slices(model: devices.GpuModel, wanted: targets.TargetWork
     """
     total, demand = np.zeros(partitions.SLICE_MASK_COUNT), 0
     for profile in model.mig:
-        if slices := _count_expected_instances(model, profile, wanted) * profile.memory_slices:
+        if slices := _count_expected_instances(model, profile, expected_workload) * profile.memory_slices:
             fitting = partitions.fitting_instances_by_used_slices(
                 tuple(model.partition_slice_mask(profile, start) for start in profile.starts)
             )
@@ -43,14 +43,14 @@ def gpu_value_by_used_slices(model: devices.GpuModel, wanted: targets.TargetWork
 
 
 def _count_expected_instances(
-    model: devices.GpuModel, profile: devices.MigProfile, wanted: targets.TargetWorkload
+    model: devices.GpuModel, profile: devices.MigProfile, expected_workload: targets.TargetWorkload
 ) -> int:
     """Return how many instances of a profile the workload requests that may run on GPUs of `model`."""
-    suited = (item for item in wanted.items if not item.pod.gpu_models or model.name in item.pod.gpu_models)
+    suited = (item for item in expected_workload.items if not item.pod.gpu_models or model.name in item.pod.gpu_models)
     return sum(item.count * item.pod.gpus for item in suited if item.pod.mig == profile.name)
 
 
-def tabulate_mig_gpu_values(fleet: topologies.Topology, wanted: targets.TargetWorkload) -> Ints:
+def tabulate_mig_gpu_values(fleet: topologies.Topology, expected_workload: targets.TargetWorkload) -> Ints:
     """Tabulate each MIG-enabled GPU's remaining value to the expected workload, in micro-GPUs. Other GPUs have 0.
 
     The array is indexed by node type, GPU and mask of used slices, and has shape (S, G, 512).
@@ -59,13 +59,13 @@ def tabulate_mig_gpu_values(fleet: topologies.Topology, wanted: targets.TargetWo
     for row, hardware_layout in enumerate(fleet.shapes):
         for gpu in hardware_layout.machine.gpus:
             if gpu.mig_enabled:
-                table[row, gpu.index] = gpu_value_by_used_slices(gpu.model, wanted)
+                table[row, gpu.index] = gpu_value_by_used_slices(gpu.model, expected_workload)
     return table
 
 
 @lru_cache(maxsize=256)
 def next_mig_slices_and_losses(
-    hardware_layout: shapes.NodeShape, width: int, placements: tuple[int, ...]
+    hardware_layout: shapes.NodeShape, max_gpus_per_node: int, allowed_slice_masks: tuple[int, ...]
 ) -> tuple[Ints, Ints]:
     """Tabulate the slices that the next MIG instance takes on each GPU of a node type, and the MIG capacity score lost.
 
@@ -74,12 +74,12 @@ def next_mig_slices_and_losses(
     masks, losses : ndarray of int64, shape (width, 512)
         By GPU and used slices; mask 0 if no instance fits. The same choice as in `partitions.choose_least_fragmenting_position`.
     """
-    capacity = partitions.fitting_instances_by_used_slices(placements)
-    masks = np.zeros((width, partitions.SLICE_MASK_COUNT), dtype=np.int64)
-    losses = np.zeros((width, partitions.SLICE_MASK_COUNT), dtype=np.int64)
+    capacity = partitions.fitting_instances_by_used_slices(allowed_slice_masks)
+    masks = np.zeros((max_gpus_per_node, partitions.SLICE_MASK_COUNT), dtype=np.int64)
+    losses = np.zeros((max_gpus_per_node, partitions.SLICE_MASK_COUNT), dtype=np.int64)
     for gpu, worth in enumerate(partitions.mig_capacity_score_tables_by_gpu(hardware_layout)):
         for used in range(partitions.SLICE_MASK_COUNT):
-            able = [m for m in placements if not used & m and capacity[used | m] == capacity[used] - 1]
+            able = [m for m in allowed_slice_masks if not used & m and capacity[used | m] == capacity[used] - 1]
             if able:
                 chosen = min(able, key=lambda m: worth[used] - worth[used | m])
                 masks[gpu, used], losses[gpu, used] = chosen, worth[used] - worth[used | chosen]
@@ -88,13 +88,13 @@ def next_mig_slices_and_losses(
 
 @lru_cache(maxsize=256)
 def next_mig_slices_for_mixed_gpus(
-    hardware_layout: shapes.NodeShape, width: int, layouts: demands.Layouts
+    hardware_layout: shapes.NodeShape, max_gpus_per_node: int, layouts: demands.Layouts
 ) -> tuple[Ints, Ints]:
     """Tabulate the next MIG instance's slices and the capacity score lost, for GPUs that may differ in MIG layout."""
-    masks, losses = np.zeros((2, width, partitions.SLICE_MASK_COUNT), dtype=np.int64)
+    masks, losses = np.zeros((2, max_gpus_per_node, partitions.SLICE_MASK_COUNT), dtype=np.int64)
     for among, placements in layouts:
-        gpus = [gpu for gpu in range(width) if among >> gpu & 1]
+        gpus = [gpu for gpu in range(max_gpus_per_node) if among >> gpu & 1]
         masks[gpus], losses[gpus] = (
-            table[gpus] for table in next_mig_slices_and_losses(hardware_layout, width, placements)
+            table[gpus] for table in next_mig_slices_and_losses(hardware_layout, max_gpus_per_node, placements)
         )
     return masks, losses

@@ -73,16 +73,18 @@ class CapacityPrices:
         object.__setattr__(self, "machines_differ", bool(np.any(self.implied_demand)))
 
 
-def compile_capacity_prices(fleet: topologies.Topology, wanted: targets.TargetWorkload) -> CapacityPrices:
+def compile_capacity_prices(fleet: topologies.Topology, expected_workload: targets.TargetWorkload) -> CapacityPrices:
     """Compute the tables by which scoring values free GPU and CPU capacity for the expected workload.
 
     A hundred sizes of fractional GPU requests take a second or two, and that part is cached per workload.
     """
-    kappa = gpu_per_cpu_at_quantiles(wanted) * 1000 // cpu_scarcity_factor_milli(fleet, wanted)
-    pressure = gpu_model_demand_by_node(fleet, wanted) + machine_demand.demand_for_mig_nodes(fleet, wanted)
-    unselected = machine_demand.multi_gpu_demand_by_node(fleet, wanted)
-    shares, access = demand_fraction_by_pod_size(wanted), whole_node_demand_by_node(fleet, wanted)
-    return CapacityPrices(value_by_free_gpu_milli(wanted), kappa, pressure, shares, access, unselected)
+    kappa = gpu_per_cpu_at_quantiles(expected_workload) * 1000 // cpu_scarcity_factor_milli(fleet, expected_workload)
+    pressure = gpu_model_demand_by_node(fleet, expected_workload) + machine_demand.demand_for_mig_nodes(
+        fleet, expected_workload
+    )
+    unselected = machine_demand.multi_gpu_demand_by_node(fleet, expected_workload)
+    shares, access = demand_fraction_by_pod_size(expected_workload), whole_node_demand_by_node(fleet, expected_workload)
+    return CapacityPrices(value_by_free_gpu_milli(expected_workload), kappa, pressure, shares, access, unselected)
 
 
 def build_zero_prices(fleet: topologies.Topology) -> CapacityPrices:
@@ -92,7 +94,7 @@ def build_zero_prices(fleet: topologies.Topology) -> CapacityPrices:
 
 
 @lru_cache(maxsize=32)
-def value_by_free_gpu_milli(wanted: targets.TargetWorkload, seed: int = 0) -> NDArray[np.int64]:
+def value_by_free_gpu_milli(expected_workload: targets.TargetWorkload, seed: int = 0) -> NDArray[np.int64]:
     """Tabulate the value of a GPU with 0 to 1000 thousandths free, by the expected fractional requests that still fit.
 
     Returns
@@ -106,12 +108,12 @@ def value_by_free_gpu_milli(wanted: targets.TargetWorkload, seed: int = 0) -> ND
     request size is what one such request is worth; a knapsack over those duals prices every residual. Demands are
     resampled and the tables averaged, since the duals of one demand are degenerate.
     """
-    sizes, weights = _gpu_share_sizes_and_counts(wanted)
+    sizes, weights = _gpu_share_sizes_and_counts(expected_workload)
     if not len(sizes):
         return np.where(np.arange(WHOLE + 1) == WHOLE, MICRO, 0).astype(np.int64)
     program = _build_gpu_bin_packing_lp(sizes)
     mean = sum(
-        share * _best_value_by_free_capacity(sizes, program.solve_for_gpus_per_request(pods))
+        share * _best_value_by_free_capacity(sizes, program.gpu_fraction_used_per_request(pods))
         for pods, share in resample_pod_counts(weights, seed)
     )
     table: NDArray[np.int64] = np.rint(np.asarray(mean) * MICRO).astype(np.int64)
@@ -119,10 +121,12 @@ def value_by_free_gpu_milli(wanted: targets.TargetWorkload, seed: int = 0) -> ND
     return table
 
 
-def _gpu_share_sizes_and_counts(wanted: targets.TargetWorkload) -> tuple[NDArray[np.int64], NDArray[np.float64]]:
+def _gpu_share_sizes_and_counts(
+    expected_workload: targets.TargetWorkload,
+) -> tuple[NDArray[np.int64], NDArray[np.float64]]:
     """Return the distinct request sizes below a whole GPU, ascending, and their counts."""
     counts: dict[int, int] = {}
-    for item in wanted.items:
+    for item in expected_workload.items:
         if item.pod.kind is requests.RequestKind.SHARE:
             counts[item.pod.gpu_milli] = counts.get(item.pod.gpu_milli, 0) + item.count
     sizes = sorted(counts)
@@ -176,14 +180,14 @@ def _most_valuable_gpu_filling(sizes: NDArray[np.int64], values: NDArray[np.floa
     return pattern
 
 
-def gpu_per_cpu_at_quantiles(wanted: targets.TargetWorkload) -> NDArray[np.int64]:
+def gpu_per_cpu_at_quantiles(expected_workload: targets.TargetWorkload) -> NDArray[np.int64]:
     """Return the GPU capacity that one milli-CPU supports, at each of `QUANTILES` of the workload's CPU per GPU.
 
     The unit is micro-GPUs times 1024. The array is empty if no expected pod requests both CPU and GPUs.
     """
     rows = [
         (item.pod.cpu_milli / item.pod.total_gpu_milli, item.count * item.pod.total_gpu_milli)
-        for item in wanted.items
+        for item in expected_workload.items
         if item.pod.total_gpu_milli
     ]
     rows = sorted((ratio, weight) for ratio, weight in rows)
@@ -196,16 +200,16 @@ def gpu_per_cpu_at_quantiles(wanted: targets.TargetWorkload) -> NDArray[np.int64
     return np.asarray(np.rint(WHOLE * STRANDED_SCALE / kept), dtype=np.int64)
 
 
-def cpu_scarcity_factor_milli(fleet: topologies.Topology, wanted: targets.TargetWorkload) -> int:
+def cpu_scarcity_factor_milli(fleet: topologies.Topology, expected_workload: targets.TargetWorkload) -> int:
     """Return the factor, in thousandths and at least 1000, by which CPU-only pods raise the cost of CPU in scoring.
 
     While the workload requests less CPU per GPU than the cluster has, CPU-only pods use what GPU pods leave over.
     Beyond `SCARCE_CPU` they compete. Over the next 5% of the cluster's ratio, the factor rises to all pods' CPU divided
     by the GPU pods' CPU.
     """
-    cpu = sum(item.count * item.pod.cpu_milli for item in wanted.items)
-    beside_gpus = sum(item.count * item.pod.cpu_milli for item in wanted.items if item.pod.gpus)
-    gpu = sum(item.count * item.pod.total_gpu_milli for item in wanted.items)
+    cpu = sum(item.count * item.pod.cpu_milli for item in expected_workload.items)
+    beside_gpus = sum(item.count * item.pod.cpu_milli for item in expected_workload.items if item.pod.gpus)
+    gpu = sum(item.count * item.pod.total_gpu_milli for item in expected_workload.items)
     if not gpu or not beside_gpus:
         return 1000
     scarcity = 1000 * cpu * fleet.total_gpus * WHOLE // (gpu * max(1, int(fleet.cpu_milli.sum())))
@@ -213,18 +217,20 @@ def cpu_scarcity_factor_milli(fleet: topologies.Topology, wanted: targets.Target
     return 1000 + ramp * (1000 * cpu // beside_gpus - 1000) // 1000
 
 
-def gpu_model_demand_by_node(fleet: topologies.Topology, wanted: targets.TargetWorkload) -> NDArray[np.int64]:
+def gpu_model_demand_by_node(
+    fleet: topologies.Topology, expected_workload: targets.TargetWorkload
+) -> NDArray[np.int64]:
     """Return, for each node, the expected demand that requires its GPU model, in thousandths of that model's capacity.
 
     A request that allows several models is divided among them in proportion to their capacity.
     """
-    if not any(item.pod.gpu_models for item in wanted.items):
+    if not any(item.pod.gpu_models for item in expected_workload.items):
         return np.zeros(len(fleet.nodes), dtype=np.int64)
     model = topologies.first_gpu_model_by_node(fleet)
     capacity = {str(name): int(fleet.gpus[model == name].sum()) for name in np.unique(model) if name}
-    total = sum(item.count * item.pod.total_gpu_milli for item in wanted.items)
+    total = sum(item.count * item.pod.total_gpu_milli for item in expected_workload.items)
     price = dict.fromkeys(capacity, 0.0)
-    for item in wanted.items:
+    for item in expected_workload.items:
         named = [name for name in dict.fromkeys(item.pod.gpu_models) if name in capacity]
         if item.pod.total_gpu_milli and named:
             share = item.count * item.pod.total_gpu_milli / total
@@ -233,17 +239,19 @@ def gpu_model_demand_by_node(fleet: topologies.Topology, wanted: targets.TargetW
     return np.array([round(1000 * price.get(str(name), 0.0)) for name in model], dtype=np.int64)
 
 
-def demand_fraction_by_pod_size(wanted: targets.TargetWorkload) -> dict[int, int]:
+def demand_fraction_by_pod_size(expected_workload: targets.TargetWorkload) -> dict[int, int]:
     """Return, for each pod size above one whole GPU, its fraction (of 1024) of the workload's total GPU demand."""
-    total = sum(item.count * item.pod.total_gpu_milli for item in wanted.items)
+    total = sum(item.count * item.pod.total_gpu_milli for item in expected_workload.items)
     demand: dict[int, int] = {}
-    for item in wanted.items:
+    for item in expected_workload.items:
         if item.pod.kind is requests.RequestKind.WHOLE and item.pod.gpus > 1:
             demand[item.pod.gpus] = demand.get(item.pod.gpus, 0) + item.count * item.pod.total_gpu_milli
     return {gpus: milli * 1024 // total for gpus, milli in sorted(demand.items())}
 
 
-def whole_node_demand_by_node(fleet: topologies.Topology, wanted: targets.TargetWorkload) -> NDArray[np.int64]:
+def whole_node_demand_by_node(
+    fleet: topologies.Topology, expected_workload: targets.TargetWorkload
+) -> NDArray[np.int64]:
     """Return how much each node is needed whole, in thousandths of the mean for nodes of its size, and at most 1000.
 
     The expected pods that fill a node are divided evenly among the nodes whose GPU model they accept. If no such pod
@@ -251,7 +259,7 @@ def whole_node_demand_by_node(fleet: topologies.Topology, wanted: targets.Target
     """
     model = topologies.first_gpu_model_by_node(fleet)
     need, pods = np.zeros((2, len(fleet.nodes)), dtype=np.int64)
-    for item in wanted.items:
+    for item in expected_workload.items:
         if item.pod.kind is requests.RequestKind.WHOLE and (filled := fleet.gpus == item.pod.gpus).any():
             accepted = filled & np.isin(model, item.pod.gpu_models) if item.pod.gpu_models else filled
             need[accepted] += 1000 * item.count * int(filled.sum()) // max(1, int(accepted.sum()))

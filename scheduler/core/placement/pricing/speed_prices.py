@@ -24,12 +24,12 @@ LEVERAGE = 16
 
 
 @fleet_caches.cache_per_topology(16)
-def log_slowdown_by_node(fleet: topologies.Topology, stated: gpu_speeds.ConfiguredSpeeds) -> Ints:
+def logarithmic_slowdown_by_node(fleet: topologies.Topology, configured_speeds: gpu_speeds.ConfiguredSpeeds) -> Ints:
     """Return how much longer a job runs on each node than on the fastest, as 1000 times the logarithm of the ratio.
 
     With the logarithm, the choice between two models does not depend on a third. An unknown model pays nothing.
     """
-    speed = gpu_speeds.relative_speed_by_node(fleet, stated)
+    speed = gpu_speeds.relative_speed_by_node(fleet, configured_speeds)
     speed = np.where(speed > 0, speed, 1000)
     return np.asarray(np.rint(1000 * np.log(1000 / speed)), dtype=np.int64)
 
@@ -64,22 +64,26 @@ def gpu_utilization_steps_by_node(snapshot: snapshots.Snapshot) -> Ints:
     )[model]
 
 
-def gpu_model_contention_cost(steps: Ints, pressure: Ints, slow: Ints, speed_weight: int, pressure_weight: int) -> Ints:
-    """Return each node's pressure, the cost of taking a GPU model that other pods need, at the utilization `steps`.
+def gpu_model_contention_cost(
+    utilization_steps: Ints, base_cost: Ints, slowdown_by_node: Ints, speed_weight: int, pressure_weight: int
+) -> Ints:
+    """Return each node's cost of taking a GPU model that other pods need, at the given utilization.
 
-    `pressure` is the constant part, and `slow` the result of `log_slowdown_by_node`. An idle fast model has no
-    pressure. At high utilization, the pressure also offsets its lead over the slowest model, so that its last GPUs go
-    to the pods that need them.
+    Policies call this cost "pressure". It starts from a constant base cost, and the slowdowns are the result of
+    `logarithmic_slowdown_by_node`. An idle fast model costs nothing. At high utilization, the cost also offsets its lead
+    over the slowest model, so that its last GPUs go to the pods that need them.
     """
-    lead = speed_weight * (slow.max(initial=0) - slow)
-    full = pressure + np.minimum(lead // max(1, pressure_weight), LEVERAGE * pressure)
-    return discount_cost_of_idle_fast_gpus(steps, full, slow * bool(speed_weight))
+    lead = speed_weight * (slowdown_by_node.max(initial=0) - slowdown_by_node)
+    full = base_cost + np.minimum(lead // max(1, pressure_weight), LEVERAGE * base_cost)
+    return discount_cost_of_idle_fast_gpus(utilization_steps, full, slowdown_by_node * bool(speed_weight))
 
 
-def discount_cost_of_idle_fast_gpus(steps: Ints, pressure: Ints, slow: Ints) -> Ints:
-    """Return each node's `pressure`, the cost of taking a GPU that other pods need, lowered while GPUs are idle.
+def discount_cost_of_idle_fast_gpus(utilization_steps: Ints, full_cost: Ints, slowdown_by_node: Ints) -> Ints:
+    """Return each node's `full_cost`, the cost of taking a GPU that other pods need, lowered while GPUs are idle.
 
-    `steps` is the result of `gpu_utilization_steps_by_node`, and `slow` that of `log_slowdown_by_node`. Nodes of the slowest
+    `utilization_steps` is the result of `gpu_utilization_steps_by_node`, and `slowdown_by_node` that of `logarithmic_slowdown_by_node`. Nodes of the slowest
     GPU model keep their full cost.
     """
-    return np.where(slow < slow.max(initial=0), pressure * PROTECTION[steps] // 1000, pressure)
+    return np.where(
+        slowdown_by_node < slowdown_by_node.max(initial=0), full_cost * PROTECTION[utilization_steps] // 1000, full_cost
+    )

@@ -38,8 +38,8 @@ class TargetWorkload:
         """Return the number of pods."""
         return sum(item.count for item in self.items)
 
-    def with_only_frequent_requests(self, share_milli: int = 950) -> TargetWorkload:
-        """Return the expected workload reduced to its most frequent requests, which cover `share_milli` thousandths of pods.
+    def with_only_frequent_requests(self, kept_pods_per_mille: int = 950) -> TargetWorkload:
+        """Return the expected workload reduced to its most frequent requests, which cover `kept_pods_per_mille` thousandths of pods.
 
         Notes
         -----
@@ -50,7 +50,7 @@ class TargetWorkload:
         for item in ranked:
             kept.append(item)
             pods += item.count
-            if pods * 1000 >= share_milli * self.total_pod_count:
+            if pods * 1000 >= kept_pods_per_mille * self.total_pod_count:
                 break
         return TargetWorkload(tuple(kept))
 

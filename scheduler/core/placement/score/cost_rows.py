@@ -54,7 +54,7 @@ class NodeCostCache:
             self.cost[chosen], self.gpu[chosen] = rule(tables_, self.snapshot, self.wanted, chosen)
 
 
-def create_cost_cache(snapshot: snapshots.Snapshot, wanted: demands.CompiledRequest) -> NodeCostCache:
+def create_cost_cache(snapshot: snapshots.Snapshot, demand: demands.CompiledRequest) -> NodeCostCache:
     """Return an empty cost cache for a request. Its first refresh scores all nodes."""
     nodes = len(snapshot.up)
-    return NodeCostCache(wanted, snapshot, np.full(nodes, INFEASIBLE), gpu=np.full(nodes, -1, dtype=np.int8))
+    return NodeCostCache(demand, snapshot, np.full(nodes, INFEASIBLE), gpu=np.full(nodes, -1, dtype=np.int8))

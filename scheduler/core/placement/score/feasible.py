@@ -52,9 +52,11 @@ def gpus_that_fit_share(
     )
 
 
-def eligible_gpu_matrix(demand: demands.CompiledRequest, nodes: NDArray[np.int64], width: int) -> NDArray[np.bool_]:
+def eligible_gpu_matrix(
+    demand: demands.CompiledRequest, nodes: NDArray[np.int64], max_gpus_per_node: int
+) -> NDArray[np.bool_]:
     """Expand the eligible-GPU masks of `nodes` into a Boolean matrix of shape (n, width)."""
-    bits = demand.eligible[nodes, None] >> np.arange(width, dtype=np.uint32)[None, :] & np.uint32(1)
+    bits = demand.eligible[nodes, None] >> np.arange(max_gpus_per_node, dtype=np.uint32)[None, :] & np.uint32(1)
     return bits.astype(np.bool_)
 
 

@@ -45,7 +45,7 @@ class FragmentationMeasure:
     def __post_init__(self) -> None:
         object.__setattr__(self, "_sizes", np.unique(self.milli, return_inverse=True))
 
-    def with_single_gpu_pods(self) -> FragmentationMeasure:
+    def with_pods_reduced_to_one_gpu(self) -> FragmentationMeasure:
         """Return the measure for a workload in which each pod of several GPUs requests one, with its share of the CPU."""
         return replace(self, cpu=self.cpu // np.maximum(self.gpus, 1), gpus=np.minimum(self.gpus, 1))
 
@@ -104,10 +104,12 @@ class FragmentationMeasure:
         return np.asarray(self.count @ wasted)
 
 
-def compile_fragmentation_measure(fleet: topologies.Topology, wanted: targets.TargetWorkload) -> FragmentationMeasure:
+def compile_fragmentation_measure(
+    fleet: topologies.Topology, expected_workload: targets.TargetWorkload
+) -> FragmentationMeasure:
     """Compile the expected workload for a topology, merging equal requests and omitting MIG requests."""
     counts: dict[requests.PodRequest, int] = {}
-    for item in wanted.items:
+    for item in expected_workload.items:
         if item.pod.kind is not requests.RequestKind.MIG:
             counts[item.pod] = counts.get(item.pod, 0) + item.count
     pods = sorted(counts)
@@ -123,7 +125,7 @@ def compile_fragmentation_measure(fleet: topologies.Topology, wanted: targets.Ta
     )
 
 
-def free_milli_after_whole_gpus(gpu_free: Ints, milli: int, gpus: int) -> Ints:
+def free_milli_after_whole_gpus(gpu_free: Ints, milli_per_gpu: int, gpus: int) -> Ints:
     """Return the free thousandths of each node's GPUs after a pod takes `gpus` whole GPUs there, lowest index first.
 
     Parameters
@@ -137,12 +139,12 @@ def free_milli_after_whole_gpus(gpu_free: Ints, milli: int, gpus: int) -> Ints:
     """
     if not gpus:
         return gpu_free
-    free = gpu_free == milli
+    free = gpu_free == milli_per_gpu
     taken = free & (np.cumsum(free, axis=1) <= gpus)
     return np.where(taken, 0, gpu_free)
 
 
-def free_milli_after_share(gpu_free: Ints, milli: int) -> Ints:
+def free_milli_after_share(gpu_free: Ints, share_milli: int) -> Ints:
     """Return the free milli-GPUs that result from putting a share on each GPU of each node, shape (n, G, G)."""
     width = gpu_free.shape[1]
-    return gpu_free[:, None, :] - milli * np.eye(width, dtype=np.int64)[None, :, :]
+    return gpu_free[:, None, :] - share_milli * np.eye(width, dtype=np.int64)[None, :, :]

@@ -67,12 +67,12 @@ def score_by_opportunity_cost(
     return cost + share, gpu
 
 
-def gpus_stranded_without_cpu(scoring_tables: tables.ScoringTables, cpu: Ints, free: Ints) -> Ints:
+def gpus_stranded_without_cpu(scoring_tables: tables.ScoringTables, free_cpu_milli: Ints, free_gpu_milli: Ints) -> Ints:
     """Return each node's free micro-GPUs for which it has too little free CPU, averaged over the workload's quantiles."""
     kappa = scoring_tables.prices.gpu_per_cpu
     if not len(kappa):
-        return np.zeros_like(free)
-    over = 1000 * price_tables.STRANDED_SCALE * free[:, None] - cpu[:, None] * kappa[None, :]
+        return np.zeros_like(free_gpu_milli)
+    over = 1000 * price_tables.STRANDED_SCALE * free_gpu_milli[:, None] - free_cpu_milli[:, None] * kappa[None, :]
     return np.asarray(np.maximum(over, 0).sum(axis=1) // (len(kappa) * price_tables.STRANDED_SCALE))
 
 
@@ -106,28 +106,30 @@ def empty_node_penalties_by_size(scoring_tables: tables.ScoringTables, snapshot:
     }
 
 
-def empty_node_penalty(weight: int, share: int, free: int, untouched_milli: int) -> int:
+def empty_node_penalty(weight: int, whole_node_demand: int, free_milli: int, empty_node_milli: int) -> int:
     """Return the scoring penalty for using an empty node, in nano-GPUs. It rises steeply as empty nodes run short.
 
-    `share` is the part of the GPU demand, out of 1024, that needs whole nodes. `free` and `untouched_milli` are the
+    `whole_node_demand` is the part of the GPU demand, out of 1024, that needs whole nodes. `free_milli` and `empty_node_milli` are the
     free milli-GPUs of the cluster and of its empty nodes of this size.
     """
-    scarcity = min(1024, share * free // max(1, untouched_milli))
+    scarcity = min(1024, whole_node_demand * free_milli // max(1, empty_node_milli))
     return int(weight * (scarcity**4 * MICRO >> 40))
 
 
 def _fragmentation_cost(
     scoring_tables: tables.ScoringTables,
-    free: Ints,
-    cpu: Ints,
-    after: Ints,
+    gpu_free: Ints,
+    cpu_free: Ints,
+    gpu_free_after: Ints,
     demand: demands.CompiledRequest,
     nodes: Ints,
 ) -> Ints:
-    """Return the weighted growth of fragmentation in nano-GPUs, by node and state in `after`, shape (n, W)."""
+    """Return the weighted growth of fragmentation in nano-GPUs, by node and state in `gpu_free_after`, shape (n, W)."""
     if not scoring_tables.weights["fragmentation"]:
-        return np.zeros(after.shape[:2], dtype=np.int64)
-    growth = scoring_tables.whole.increase_after_allocation(free, cpu, after, cpu - demand.cpu_milli, nodes)
+        return np.zeros(gpu_free_after.shape[:2], dtype=np.int64)
+    growth = scoring_tables.whole.increase_after_allocation(
+        gpu_free, cpu_free, gpu_free_after, cpu_free - demand.cpu_milli, nodes
+    )
     return np.asarray(scoring_tables.weights["fragmentation"] * (1000 * growth // max(1, scoring_tables.whole.total)))
 
 
@@ -156,8 +158,8 @@ def _whole_gpu_pod_costs(
     scoring_tables: tables.ScoringTables,
     snapshot: snapshots.Snapshot,
     demand: demands.CompiledRequest,
-    free: Ints,
-    cpu: Ints,
+    gpu_free: Ints,
+    cpu_free: Ints,
     nodes: Ints,
 ) -> Ints:
     """Return a whole-GPU pod's weighted cost on each node for slow links, fragmentation and the GPUs that it uses up."""
@@ -173,26 +175,32 @@ def _whole_gpu_pod_costs(
         * demand.gpus
         * _speed_shortfall_per_mille(scoring_tables, snapshot, demand, nodes)
     )
-    after = fragmentation.free_milli_after_whole_gpus(free, snapshots.FULL, demand.gpus)[:, None]
-    return np.asarray(cost + _fragmentation_cost(scoring_tables, free, cpu, after, demand, nodes)[:, 0])
+    after = fragmentation.free_milli_after_whole_gpus(gpu_free, snapshots.FULL, demand.gpus)[:, None]
+    return np.asarray(cost + _fragmentation_cost(scoring_tables, gpu_free, cpu_free, after, demand, nodes)[:, 0])
 
 
 def _gpu_share_pod_costs(
     scoring_tables: tables.ScoringTables,
     snapshot: snapshots.Snapshot,
     demand: demands.CompiledRequest,
-    free: Ints,
-    cpu: Ints,
+    gpu_free: Ints,
+    cpu_free: Ints,
     nodes: Ints,
 ) -> published.Costs:
     """Return the cost and index of each node's best GPU for a fractional request. Ties go to the lowest index."""
-    left = np.maximum(free - demand.gpu_milli, 0)
+    left = np.maximum(gpu_free - demand.gpu_milli, 0)
     value = scoring_tables.prices.residual
     per_gpu = (
-        scoring_tables.weights["value"] * (value[free] - value[left]) + scoring_tables.weights["gpu_left"] * 1000 * left
+        scoring_tables.weights["value"] * (value[gpu_free] - value[left])
+        + scoring_tables.weights["gpu_left"] * 1000 * left
     )
     per_gpu += _fragmentation_cost(
-        scoring_tables, free, cpu, fragmentation.free_milli_after_share(free, demand.gpu_milli), demand, nodes
+        scoring_tables,
+        gpu_free,
+        cpu_free,
+        fragmentation.free_milli_after_share(gpu_free, demand.gpu_milli),
+        demand,
+        nodes,
     )
     if demand.nics:
         per_gpu += (
@@ -249,7 +257,12 @@ def _mig_pod_costs(
 
 
 def _estimate_mig_placement_losses(
-    worth: Ints, masks: Ints, losses: Ints, snapshot: snapshots.Snapshot, demand: demands.CompiledRequest, nodes: Ints
+    gpu_value_table: Ints,
+    next_slice_masks: Ints,
+    capacity_score_losses: Ints,
+    snapshot: snapshots.Snapshot,
+    demand: demands.CompiledRequest,
+    nodes: Ints,
 ) -> tuple[Ints, Ints, Ints]:
     """Simulate placing a pod's MIG instances on nodes of one hardware type, each where it fragments the GPUs least.
 
@@ -265,11 +278,11 @@ def _estimate_mig_placement_losses(
     to_nics = localities.nic_distance_losses_on_nodes(snapshot, demand, nodes)
     by_nics = (to_nics >= distance_losses.NIC_ON_OTHER_SOCKET) * (1 << 51) + to_nics
     for _ in range(demand.gpus):
-        key = losses[gpus, used].astype(np.int64) * 1024 + (used == 0) * (1 << 50) + by_nics
-        gpu = np.where(able & (masks[gpus, used] > 0), key, 1 << 60).argmin(axis=1)
+        key = capacity_score_losses[gpus, used].astype(np.int64) * 1024 + (used == 0) * (1 << 50) + by_nics
+        gpu = np.where(able & (next_slice_masks[gpus, used] > 0), key, 1 << 60).argmin(axis=1)
         before = used[every, gpu]
-        after = before | masks[gpu, before]
-        value = worth[gpu, before] - worth[gpu, after]
+        after = before | next_slice_masks[gpu, before]
+        value = gpu_value_table[gpu, before] - gpu_value_table[gpu, after]
         lost += value
         slowed += value * to_nics[every, gpu] // 1000
         cut += before == 0

@@ -32,24 +32,24 @@ class PodSpeedTables:
     sizes: Ints
 
     def best_speed_in_empty_cluster(
-        self, wanted: demands.CompiledRequest, fleet: topologies.Topology, unknown: bool = False
+        self, demand: demands.CompiledRequest, fleet: topologies.Topology, unknown: bool = False
     ) -> int:
         """Return the best speed for one pod in the empty cluster, or 0 for a single GPU without NICs.
 
         One node per layout is checked, because all allowed nodes of a layout have the same eligible GPUs. If `unknown`
         is set, only nodes with unknown links count, and otherwise only the others.
         """
-        if wanted.gpus < 2 and not wanted.nics:
+        if demand.gpus < 2 and not demand.nics:
             return 0
         nodes = (
             np.arange(len(fleet.nodes))
-            if wanted.admitted is None
-            else np.flatnonzero(wanted.admitted.allowed_by_all_constraints)
+            if demand.admitted is None
+            else np.flatnonzero(demand.admitted.allowed_by_all_constraints)
         )
         first = nodes[np.unique(fleet.shape[nodes], return_index=True)[1]]
         first = first[bandwidths.nodes_with_unknown_links(fleet)[first] == unknown]
         return int(
-            self._speed_on_best_free_devices(node_capacity.empty_cluster_snapshot(fleet), wanted, first).max(initial=0)
+            self._speed_on_best_free_devices(node_capacity.empty_cluster_snapshot(fleet), demand, first).max(initial=0)
         )
 
     def pod_speed_on_nodes(self, snapshot: snapshots.Snapshot, wanted: demands.CompiledRequest, nodes: Ints) -> Ints:
@@ -57,16 +57,16 @@ class PodSpeedTables:
         return self._speed_on_best_free_devices(snapshot, wanted, nodes)
 
     def _speed_on_best_free_devices(
-        self, snapshot: snapshots.Snapshot, wanted: demands.CompiledRequest, nodes: Ints
+        self, snapshot: snapshots.Snapshot, demand: demands.CompiledRequest, nodes: Ints
     ) -> Ints:
-        if wanted.nics:
-            choices = localities.choose_devices_per_node(snapshot, wanted, nodes, np.ones_like(nodes))
+        if demand.nics:
+            choices = localities.choose_devices_per_node(snapshot, demand, nodes, np.ones_like(nodes))
             return np.array([choice.speed for choice in choices], dtype=np.int64)
         fleet = snapshot.topology
         layout_indices = fleet.shape[nodes]
-        free = (snapshot.free_mask[nodes] & wanted.eligible[nodes] & fleet.all_gpus[nodes]).astype(np.int64)
-        row = self.start[layout_indices] + wanted.gpus * self.masks[layout_indices] + free
-        return self.peak[np.where(wanted.gpus <= self.sizes[layout_indices], row, 0)]
+        free = (snapshot.free_mask[nodes] & demand.eligible[nodes] & fleet.all_gpus[nodes]).astype(np.int64)
+        row = self.start[layout_indices] + demand.gpus * self.masks[layout_indices] + free
+        return self.peak[np.where(demand.gpus <= self.sizes[layout_indices], row, 0)]
 
 
 def compile_pod_speed_tables(fleet: topologies.Topology) -> PodSpeedTables:

@@ -25,7 +25,7 @@ class ScoringTables:
     popular : FragmentationMeasure
         Over the most popular 95 % of the target, as FGD publishes it.
     whole : FragmentationMeasure
-        Over the whole target, `with_single_gpu_pods`, for scoring. If sizes counted, a small pod would spare a node's last two or
+        Over the whole target, `with_pods_reduced_to_one_gpu`, for scoring. If sizes counted, a small pod would spare a node's last two or
         four free GPUs and go to an emptier node, which then does not drain for the pods that need all of it.
     reported : FragmentationMeasure
         Over the whole target as it is, for metrics and reports.
@@ -47,12 +47,12 @@ class ScoringTables:
     weights: Mapping[str, int]
     seed: int
 
-    def fragmentation_decrease_to_score(self, fall: Ints) -> Ints:
+    def fragmentation_decrease_to_score(self, decrease: Ints) -> Ints:
         """Convert a decrease in GPU fragmentation to the node score of Fragmentation Gradient Descent (FGD).
 
-        The score is ``trunc(100 / (1 + exp(-fall / 1000)))``.
+        The score is ``trunc(100 / (1 + exp(-decrease / 1000)))``.
         """
-        return np.asarray(np.searchsorted(self.thresholds, fall, side="right"), dtype=np.int64)
+        return np.asarray(np.searchsorted(self.thresholds, decrease, side="right"), dtype=np.int64)
 
 
 def scale_policy_weights(weights: Mapping[str, int]) -> dict[str, int]:
@@ -61,21 +61,21 @@ def scale_policy_weights(weights: Mapping[str, int]) -> dict[str, int]:
 
 
 def compile_scoring_tables(
-    fleet: topologies.Topology, wanted: targets.TargetWorkload, weights: Mapping[str, int], seed: int
+    fleet: topologies.Topology, expected_workload: targets.TargetWorkload, weights: Mapping[str, int], seed: int
 ) -> ScoringTables:
     """Precompute the fragmentation, capacity value, MIG and speed tables that the scoring rules read."""
-    popular = fragmentation.compile_fragmentation_measure(fleet, wanted.with_only_frequent_requests())
-    reported = fragmentation.compile_fragmentation_measure(fleet, wanted)
+    popular = fragmentation.compile_fragmentation_measure(fleet, expected_workload.with_only_frequent_requests())
+    reported = fragmentation.compile_fragmentation_measure(fleet, expected_workload)
     return ScoringTables(
         popular=popular,
-        whole=reported.with_single_gpu_pods(),
+        whole=reported.with_pods_reduced_to_one_gpu(),
         reported=reported,
         thresholds=fragmentation_score_thresholds(popular.total),
-        prices=price_tables.compile_capacity_prices(fleet, wanted)
+        prices=price_tables.compile_capacity_prices(fleet, expected_workload)
         if any(weights.values())
         else price_tables.build_zero_prices(fleet),
         partitions=partition_prices.tabulate_mig_gpu_values(
-            fleet, wanted if any(weights.values()) else targets.TargetWorkload(())
+            fleet, expected_workload if any(weights.values()) else targets.TargetWorkload(())
         ),
         rings=rings.compile_pod_speed_tables(fleet),
         weights=weights,
@@ -83,13 +83,13 @@ def compile_scoring_tables(
     )
 
 
-def fragmentation_score_thresholds(total: int) -> Ints:
-    """Return the least decrease in GPU fragmentation, times `total`, that earns each node score from 1 to 99.
+def fragmentation_score_thresholds(expected_pod_count: int) -> Ints:
+    """Return the least decrease in GPU fragmentation, times `expected_pod_count`, that earns each node score from 1 to 99.
 
     This inverts the sigmoid of Fragmentation Gradient Descent, so that scoring only compares integers.
     """
     scores = np.arange(1, 100)
-    return np.asarray(np.ceil(-1000.0 * total * np.log(100.0 / scores - 1.0)), dtype=np.int64)
+    return np.asarray(np.ceil(-1000.0 * expected_pod_count * np.log(100.0 / scores - 1.0)), dtype=np.int64)
 
 
 def hash_node_indices(seed: int, version: int, nodes: Ints) -> NDArray[np.uint64]:

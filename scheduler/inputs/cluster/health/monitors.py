@@ -110,7 +110,7 @@ class HealthMonitor:
         failed_at = {name: at - now + today for name, at in faults.recent_repair_times(now).items()}
         for name, signals in self._counts_from.items():
             if any(
-                since < math.inf and faults.is_signal_specific_to_node(signal, name)
+                since < math.inf and faults.fires_on_node_and_never_widespread(signal, name)
                 for signal, since in signals.items()
             ):
                 failed_at[name] = today

@@ -22,7 +22,7 @@ _UNIX_TIME = re.compile(r"[0-9]{10}")
 
 def of(node: nodes.Node, there: Iterable[pods.Pod], table: health_signals.SignalActions) -> Iterator[str]:
     """Yield the signals in a Node and in the status of its pods, except those that act as a Reservation."""
-    labelled = health_signals.signals_from_node_labels(table, node.labels)
+    labelled = health_signals.signals_with_label_values(table, node.labels)
     yield from (each for each, value in labelled if not (table[each] == "maintenance" and _UNIX_TIME.fullmatch(value)))
     yield from health_signals.signals_from_node_conditions(table, node.conditions)
     if not node.ready:
@@ -53,7 +53,7 @@ def announced_times(node: nodes.Node, table: health_signals.SignalActions, actio
     """Return the Unix times in a node's labels, by signal, for the signals with one of `actions`."""
     return {
         signal: int(value)
-        for signal, value in health_signals.signals_from_node_labels(table, node.labels)
+        for signal, value in health_signals.signals_with_label_values(table, node.labels)
         if table[signal] in actions and _UNIX_TIME.fullmatch(value)
         if health_signals.is_signal_enabled(table, signal, node.ignored_signals)
     }

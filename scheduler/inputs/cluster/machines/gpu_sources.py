@@ -42,14 +42,14 @@ class GpuSource:
     claimed: bool
 
 
-def choose_gpu_source(facts: node_facts.NodeFacts, name: str) -> GpuSource:
+def choose_gpu_source(facts: node_facts.NodeFacts, node_name: str) -> GpuSource:
     """Decide whether a node's GPUs come from a device plugin or from DRA, and from which drivers' slices."""
-    node, last = facts.nodes.get(name), facts.last_whole.get(name)
-    serving = last.driver if last is not None and (name, last.driver) in facts.in_use else ""
-    claimed = bool(serving or drivers_with_allocated_gpus(facts, name))
+    node, last = facts.nodes.get(node_name), facts.last_whole.get(node_name)
+    serving = last.driver if last is not None and (node_name, last.driver) in facts.in_use else ""
+    claimed = bool(serving or drivers_with_allocated_gpus(facts, node_name))
     advertised = node is not None and bool(plugin_nodes.advertised(node))
 
-    every = {driver: [part for part in facts.slices_of(name) if part.driver == driver] for driver in facts.drivers}
+    every = {driver: [part for part in facts.slices_of(node_name) if part.driver == driver] for driver in facts.drivers}
     pools = {driver: parts for driver, parts in every.items() if parts and has_dedicated_slice_reader(driver)}
     taken = has_dedicated_slice_reader(serving) if serving else claimed or advertised
     if not taken and nvidia_reader.DRIVER not in pools:
@@ -77,19 +77,21 @@ def has_dedicated_slice_reader(driver: str) -> bool:
     return driver in vendors.WITH_OWN_READER
 
 
-def drivers_with_allocated_gpus(facts: node_facts.NodeFacts, name: str) -> list[str]:
+def drivers_with_allocated_gpus(facts: node_facts.NodeFacts, node_name: str) -> list[str]:
     """Return the drivers with a dedicated slice reader that have allocated GPUs on the node."""
-    return [driver for driver in vendors.WITH_OWN_READER if (name, driver) in facts.in_use]
+    return [driver for driver in vendors.WITH_OWN_READER if (node_name, driver) in facts.in_use]
 
 
-def is_gpu_allocation(row: claims.Allocation) -> bool:
+def is_gpu_allocation(allocated_device: claims.Allocation) -> bool:
     """Return whether an allocated device of a supported driver is a GPU, a GPU partition or an accelerator card."""
-    return not has_dedicated_slice_reader(row.driver) or row.device.startswith(("gpu-", devices.CARD_PREFIX))
+    return not has_dedicated_slice_reader(allocated_device.driver) or allocated_device.device.startswith(
+        ("gpu-", devices.CARD_PREFIX)
+    )
 
 
-def decode_node_topology(driver: str, parts: Sequence[resource_slices.ResourceSlice]) -> nodes.NodeTopology:
+def decode_node_topology(driver: str, pool_slices: Sequence[resource_slices.ResourceSlice]) -> nodes.NodeTopology:
     """Decode the ResourceSlices of one pool into the node's hardware topology."""
-    items = resource_slices.pool_slices(parts)
+    items = resource_slices.pool_slices(pool_slices)
     if has_dedicated_slice_reader(driver):
         return accelerator_cards.with_main_accelerators_as_gpus(node_slices.decode_node_from_slices(items))
-    return whole_reader.parse_node_topology(parts[0].pool, fields.parse_devices(items))
+    return whole_reader.parse_node_topology(pool_slices[0].pool, fields.parse_devices(items))

@@ -171,7 +171,9 @@ def unknown(workload: observed_gangs.ObservedGang, objects: gang_specs.Objects) 
     texts = {key: f"{key} is not read; {remedy_for(key)}" for key in sorted(keys)[: annotations.MAX_REPORTED_TYPOS]}
     for scheduler in operators.registry().schedulers if texts else ():
         texts |= {
-            key: text for key, text in scheduler.extra_keys_with_warnings(workload, objects).items() if key in texts
+            key: text
+            for key, text in scheduler.warnings_by_extra_honored_key(workload, objects).items()
+            if key in texts
         }
     return list(filter(None, texts.values()))
 

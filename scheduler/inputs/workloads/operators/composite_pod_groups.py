@@ -80,7 +80,7 @@ class CompositePodGroup(interfaces.GroupOperator):
             self.object_with_gang_settings(identity, objects), identity.namespace, objects
         )
 
-    def explain_pod_without_rank(
+    def unranked_pod_message_and_is_error(
         self, identity: observed_gangs.Identity, pod: pods.Pod, problem: str
     ) -> tuple[str, bool]:
         group = f"PodGroup {pod.namespace}/{pod.group}"

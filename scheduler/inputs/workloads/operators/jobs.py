@@ -209,7 +209,9 @@ class Job(interfaces.WorkloadOperator):
         )
         return item["spec"]["jobTemplate"] or {} if is_cron else None
 
-    def placeholder_label_values(self, identity: observed_gangs.Identity, part: gang_specs.RoleSpec) -> tuple[str, str]:
+    def placeholder_workload_and_job_labels(
+        self, identity: observed_gangs.Identity, part: gang_specs.RoleSpec
+    ) -> tuple[str, str]:
         return identity.owner, identity.owner
 
     def fields_needed_to_survive_eviction(self, spec: JsonObject, may_suspend: bool) -> tuple[str, ...]:

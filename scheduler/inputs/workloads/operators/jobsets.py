@@ -149,7 +149,9 @@ class JobSet(interfaces.WorkloadOperator):
     def find_follower_gang(self, leader: observed_gangs.Identity, role: str, index: int) -> observed_gangs.Identity:
         return identities.staged(self.first_stage_identity(leader), f"{role}.{index}")
 
-    def placeholder_label_values(self, identity: observed_gangs.Identity, part: gang_specs.RoleSpec) -> tuple[str, str]:
+    def placeholder_workload_and_job_labels(
+        self, identity: observed_gangs.Identity, part: gang_specs.RoleSpec
+    ) -> tuple[str, str]:
         return identity.owner, f"{identity.owner}-{part.role}-0" if part.slice_size == part.full else ""
 
     def fields_needed_to_survive_eviction(self, spec: JsonObject, may_suspend: bool) -> tuple[str, ...]:

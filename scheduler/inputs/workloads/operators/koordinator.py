@@ -151,7 +151,7 @@ class Koordinator(interfaces.BatchScheduler):
             if others:
                 yield f"{LINKED_GROUPS} is not read, so {identity.where} does not wait for {others[0]}; {unread_keys.REMEDY}"
 
-    def extra_keys_with_warnings(
+    def warnings_by_extra_honored_key(
         self, workload: observed_gangs.ObservedGang, objects: gang_specs.Objects
     ) -> Mapping[str, str]:
         level, is_all = gathered([member.pod for member in workload.members], objects)

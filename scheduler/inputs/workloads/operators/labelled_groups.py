@@ -133,7 +133,7 @@ class BatchGroup(interfaces.GroupOperator):
         items = (objects.get(kind, identity.namespace, identity.owner) for kind in sorted(kinds))
         return any(item is not None and "deletionTimestamp" not in item["metadata"] for item in items)
 
-    def explain_pod_without_rank(
+    def unranked_pod_message_and_is_error(
         self, identity: observed_gangs.Identity, pod: pods.Pod, problem: str
     ) -> tuple[str, bool]:
         subgroups = (pod.labels.get(each.subgroup_label) for each in operators.registry().schedulers)
@@ -142,7 +142,7 @@ class BatchGroup(interfaces.GroupOperator):
                 f"subgroup {subgroup} or one above it lacks pods for its minimum; the other subgroups continue "
                 "without it"
             ), False
-        return super().explain_pod_without_rank(identity, pod, problem)
+        return super().unranked_pod_message_and_is_error(identity, pod, problem)
 
 
 def _needs(

@@ -172,7 +172,9 @@ class LeaderWorkerSet(interfaces.WorkloadOperator):
     def templates_reservable_in_advance(self, item: JsonObject) -> Iterator[JsonObject]:
         yield ((item.get("spec") or {}).get("leaderWorkerTemplate") or {}).get("workerTemplate") or {}
 
-    def placeholder_label_values(self, identity: observed_gangs.Identity, part: gang_specs.RoleSpec) -> tuple[str, str]:
+    def placeholder_workload_and_job_labels(
+        self, identity: observed_gangs.Identity, part: gang_specs.RoleSpec
+    ) -> tuple[str, str]:
         return identity.name, ""
 
     def is_pod_group_exclusive_to_gang(self, identity: observed_gangs.Identity, pod: pods.Pod, group: str) -> bool:
@@ -216,12 +218,12 @@ class LeaderWorkerSet(interfaces.WorkloadOperator):
                 return f"{has}, but its group needs {int(size) - 1}: scale it back, or change the size of the {KIND}"
         return ""
 
-    def explain_pod_without_rank(
+    def unranked_pod_message_and_is_error(
         self, identity: observed_gangs.Identity, pod: pods.Pod, problem: str
     ) -> tuple[str, bool]:
         if problem:
             return f"pod {pod.name} has no rank and keeps its gate: {problem}", True
-        return super().explain_pod_without_rank(identity, pod, problem)
+        return super().unranked_pod_message_and_is_error(identity, pod, problem)
 
 
 def replica(namespace: str, name: str, group: str) -> observed_gangs.Identity:

@@ -78,7 +78,7 @@ class OfferSearch:
         self._behind.mark_refreshed(name, now)
         self._asked[name] = _state(core), now
         began = self.clock()
-        offer = core.propose_eviction_offer(name, now)
+        offer = core.propose_evictions_to_start_gang(name, now)
         self._free_at = now + max(GAP_S, SHARE * (self.clock() - began))
         self.standing.pop(name, None)
         if offer is not None:
@@ -141,7 +141,7 @@ class ImmediateSearch:
         if not core.config.offers or self._free_at > now + AGAIN_S:
             return None
         began = self.clock()
-        offer = core.propose_eviction_offer(name, now)
+        offer = core.propose_evictions_to_start_gang(name, now)
         self._free_at = max(self._free_at, now) + SHARE * (self.clock() - began)
         return offer
 

@@ -649,7 +649,7 @@ class ControlLoop:
 
     def _ages_at(self) -> float:
         """Return when time alone requires the next scheduling pass. A quiet cluster may have no events for hours."""
-        return max(self._aged_at + AGING_S, self.machine.next_queue_deadline_or_review_at(self._aged_at))
+        return max(self._aged_at + AGING_S, self.machine.next_change_due_to_waiting_at(self._aged_at))
 
     def _search_capacity(self, now: float) -> None:
         """Refresh the status of waiting gangs with their current wait reason, and any preemption or move that would help."""

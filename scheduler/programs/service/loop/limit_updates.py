@@ -41,7 +41,7 @@ class LimitUpdates:
         if now < self.next_due < math.inf:
             return
         self.next_due, warned, self._evict_at = now + LOOK_S, self._evict_at, {}
-        for excess in bypassed_limits.find_pods_to_evict(core, adopted):
+        for excess in bypassed_limits.find_queue_bypassing_pods_to_evict(core, adopted):
             times = {pod.uid: warned.get(pod.uid, now + WARNING_S) for pod in excess.pods}
             if max(times.values()) <= now:
                 core.decide(excess.eviction, now)

@@ -129,7 +129,7 @@ class Reporter:
         found = (
             *([tracked_causes.offered(offer, audience)] if offer else []),
             *gang.status.avoided,
-            *cause_finders.run_finders(wait, cause_finders.WAITING_GANG_FINDERS),
+            *cause_finders.run_cause_finders(wait, cause_finders.WAITING_GANG_FINDERS),
             *tracked_causes.find(self.ctx, gang, wait),
         )
         return wait_summaries.summarize(wait, found, audience)
@@ -202,7 +202,7 @@ class Reporter:
             self.ctx.cache.admission.autoscaler,
         )
         advice, own = (
-            cause_finders.run_finders(wait, cause_finders.REJECTED_GANG_FINDERS),
+            cause_finders.run_cause_finders(wait, cause_finders.REJECTED_GANG_FINDERS),
             tuple(tracked_causes.find(self.ctx, gang, wait)),
         )
         audience = self.audience(gang)

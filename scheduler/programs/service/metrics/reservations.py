@@ -20,7 +20,7 @@ def families(machine: state_views.StateView, now: float) -> Iterator[metrics_cor
         "muster_reservation_debt_gpu_seconds",
         "GPU time that reservations for long-waiting gangs have left idle beyond --reservation-idle-percent. No new "
         "reservation begins on those nodes until it is 0.",
-        idle_budget.outstanding_idle_gpu_seconds(machine, now),
+        idle_budget.idle_gpu_seconds_over_budget(machine, now),
     )
     yield gauges.gauge(
         "muster_blocked_gang",

@@ -185,7 +185,7 @@ def looked(machine: decision_machine.MachineView, past: past_gangs.GangHistory) 
         return lambda: time.process_time() >= end or time.monotonic() >= timeout_at
 
     is_over = after(LONGEST_S)
-    unfounded = guessed_starts.find_starts_depending_on_guesses(machine, past, lambda: after(EXACT_S))
+    unfounded = guessed_starts.gangs_with_unreliable_forecast(machine, past, lambda: after(EXACT_S))
     looks: list[Mapping[str, float]] = []
     while len(looks) < start_times.SIMULATIONS_PER_FORECAST and (len(looks) < MIN_FUTURES or not is_over()):
         looks.append(start_times.simulate_start_times_once(machine, past, len(looks), is_out_of_time=after(EXACT_S)))

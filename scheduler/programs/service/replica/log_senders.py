@@ -87,6 +87,7 @@ class LogSender:
         self._finished = set(terms[:-2])  # The thread of the log before the newest may still be writing.
 
     async def _send_log_of_term(self, term: str) -> None:
+        """Send the unsent lines of the decision log of one leadership term. Give up on it if the observer's disk is full."""
         while (start := self._sent.get(term, log_copies.Position())) is not None:
             try:
                 batch = await asyncio.to_thread(log_copies.read_next_batch, self.folder, term, start)
@@ -110,10 +111,10 @@ SEND_ERRORS = (*errors.FAILED, ValueError, msgspec.MsgspecError)
 
 @contextlib.asynccontextmanager
 async def send_logs_in_background(
-    observer: ObserverClient, folder: Path, refused: Callable[[], None]
+    observer: ObserverClient, folder: Path, on_observer_disk_full: Callable[[], None]
 ) -> AsyncIterator[None]:
     """Send the logs regularly while the context is open, and the rest of them when it closes."""
-    sender = LogSender(folder, observer.post_log_batch, refused)
+    sender = LogSender(folder, observer.post_log_batch, on_observer_disk_full)
     regular = asyncio.create_task(_send_logs_periodically(observer, sender), name="decision log sender")
     try:
         yield
@@ -124,6 +125,7 @@ async def send_logs_in_background(
 
 
 async def _send_logs_periodically(observer: ObserverClient, sender: LogSender) -> None:
+    """Send new decision log lines to the observer every `INTERVAL_S`, forever. Warn once for each run of failures."""
     failing = False
     while True:
         try:

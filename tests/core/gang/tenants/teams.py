@@ -17,7 +17,8 @@ def cluster(l40s=3, b200=3):
     """Return so many nodes of each model, with four GPUs each."""
     models = {f"l{number}": L40S for number in range(l40s)} | {f"b{number}": B200 for number in range(b200)}
     built = {
-        name: fleets.machine(name, 4, model=gpu_models.model_by_catalog_name(model)) for name, model in models.items()
+        name: fleets.machine(name, 4, model=gpu_models.catalog_model_or_placeholder(model))
+        for name, model in models.items()
     }
     policy = scoring_policies.ScoringPolicy(
         metadata=scoring_policies.Metadata(name="test"), spec=scoring_policies.Spec()

@@ -22,7 +22,9 @@ TAINT = "large", "", "NoSchedule"
 
 def node(name, gpus=8, gib=2048, cpus=192, model=B200, **more):
     return replace(
-        fleets.machine(name, gpus, cpus, model=gpu_models.model_by_catalog_name(model)), memory_mib=gib * GIB, **more
+        fleets.machine(name, gpus, cpus, model=gpu_models.catalog_model_or_placeholder(model)),
+        memory_mib=gib * GIB,
+        **more,
     )
 
 

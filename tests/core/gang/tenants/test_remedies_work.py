@@ -98,7 +98,9 @@ class Case:
                     lambda own: replace(own, borrowing_limit=Amount(own.borrowing_limit.value + more)),
                 )
             case "RaiseQuota":
-                self.change([verdict.refusal.get_fact_of_cause("NoQuota", "tenant")], lambda _: quota(gang.gpus))
+                self.change(
+                    [verdict.refusal.message_argument_of_cause("NoQuota", "tenant")], lambda _: quota(gang.gpus)
+                )
             case "Lend":
                 self.change(facts["tenants"], lambda own: replace(own, lending_limit=None))
             case "EnablePreemption":
@@ -149,9 +151,9 @@ def check_reason(case, name):
         assert refusal.reason is not Reason.QUOTA
     if gang.gpus > GPUS:
         assert (refusal.reason, refusal.missing) == (Reason.TOO_LARGE, gang.gpus - GPUS)
-    if refusal.get_fact_of_cause("NotLentBy", "tenants") and not refusal.permanent:
+    if refusal.message_argument_of_cause("NotLentBy", "tenants") and not refusal.permanent:
         assert gang.gpus <= GPUS - sum(case.teams.usage().values()), "lending would not be enough"
-    assert refusal.get_fact_of_cause("NotLent", "model") is None, "the tenant is not named"
+    assert refusal.message_argument_of_cause("NotLent", "model") is None, "the tenant is not named"
 
 
 def check_blockers(case, name, tried):

@@ -88,7 +88,12 @@ def test_a_filled_domain_obeys_every_constraint(
     held = domain_capacity.count_fitting_pods_by_domain(fleet.tree, np.array(counts, dtype=np.int32), limit)
     for vertex in domain_capacity.finest_fitting_domains(fleet.tree, held, role.count).tolist():
         filled = packs.distribute_pods_over_nodes(
-            fleet.tree, held, vertex, role.count, manner, packs.emptiness_by_domain(snapshots.empty(fleet))
+            fleet.tree,
+            held,
+            vertex,
+            role.count,
+            manner,
+            packs.free_gpus_or_empty_nodes_by_domain(snapshots.empty(fleet)),
         )
         every = [0] * len(counts)
         for node, pods in zip(filled.nodes.tolist(), filled.pods.tolist(), strict=True):
@@ -107,7 +112,7 @@ def test_few_racks_are_used_and_the_last_one_is_the_tightest() -> None:
         fleet.tree, np.full(10, 1, dtype=np.int32), domain_capacity.RoleConstraints()
     )
     filled = packs.distribute_pods_over_nodes(
-        fleet.tree, held, 0, 6, "fewest", packs.emptiness_by_domain(snapshots.empty(fleet))
+        fleet.tree, held, 0, 6, "fewest", packs.free_gpus_or_empty_nodes_by_domain(snapshots.empty(fleet))
     )
     racks = {fleets.domain_of(fleet, node, "rack") for node in filled.nodes.tolist()}
     assert racks == {"b0/r0", "b0/r3"}

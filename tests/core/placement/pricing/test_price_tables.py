@@ -42,7 +42,7 @@ def test_the_duals_solve_the_covering_programme_over_all_patterns(
     pods = np.array(data.draw(strategies.lists(strategies.integers(0, 50), min_size=len(sizes), max_size=len(sizes))))
     if not pods.any():
         return
-    duals = price_tables._build_gpu_bin_packing_lp(np.array(sizes)).solve_for_gpus_per_request(pods)
+    duals = price_tables._build_gpu_bin_packing_lp(np.array(sizes)).gpu_fraction_used_per_request(pods)
     matrix = np.array(patterns(sizes), dtype=np.float64)
     best = optimize.linprog(np.ones(len(matrix)), A_ub=-matrix.T, b_ub=-pods, method="highs")
     assert duals @ pods == pytest.approx(best.fun, abs=1e-6)

@@ -96,7 +96,7 @@ class NodeFilters:
         schedulers = self.cache.schedulers
         is_ignored = schedulers.seems_inactive(pod.scheduler, wall_s) and schedulers.is_ignored(pod, wall_s)
         has_claims = all((pod.namespace, each.claim) in self.cache.store["volumeclaims"] for each in pod.volumes)
-        return has_claims and not is_ignored and ownership.has_no_muster_claims(pod, self.cache)
+        return has_claims and not is_ignored and ownership.muster_allocates_no_claim_of_pod(pod, self.cache)
 
     def _shortages(self, pod: pods.Pod, node: nodes.Node, more: Iterable[pods.Pod] = ()) -> Iterator[Misfit]:
         there = (*self.cache.indexed.on_node(node.name), *self._coming.get(node.name, ()), *more)

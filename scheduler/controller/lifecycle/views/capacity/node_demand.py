@@ -110,7 +110,7 @@ def suits_present_nodes(machine: decision_machine.MachineView, pending: gangs.Ga
 
     def suits(request: requests.PodRequest) -> bool:
         beside, alone = (
-            node_capacity.max_pods_over_alternatives(each, request, machine.scoring.compile_request)
+            node_capacity.pod_count_upper_bound_by_node(each, request, machine.scoring.compile_request)
             for each in (idle, empty)
         )
         return bool(np.where(is_unknown, alone, beside).any())
@@ -124,7 +124,7 @@ def capacity(
     """Return by node how many pods with this request fit now, and how many would fit if the node were empty."""
     states = machine.snapshot, node_capacity.empty_cluster_snapshot(machine.snapshot.topology)
     free, total = (
-        node_capacity.max_pods_over_alternatives(each, request, machine.scoring.compile_request) for each in states
+        node_capacity.pod_count_upper_bound_by_node(each, request, machine.scoring.compile_request) for each in states
     )
     return free.astype(np.int64), total.astype(np.int64)
 

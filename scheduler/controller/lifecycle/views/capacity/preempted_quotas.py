@@ -35,7 +35,7 @@ def count_pods(machine: decision_machine.MachineView, ledger: quotas.Ledger, gan
     if others or is_tied:
         return gang.min_pods_to_start
     fit_now, fit_after = (
-        node_capacity.max_pods_over_alternatives(free, pod, machine.scoring.compile_request).sum()
+        node_capacity.pod_count_upper_bound_by_node(free, pod, machine.scoring.compile_request).sum()
         for free in (now, after)
     )
     return gang.min_pods_to_start - int(fit_after - fit_now)
@@ -47,7 +47,7 @@ def _victims(
     """Return the cheapest gangs that a gang may preempt, and without which it would be within its limits, or none."""
     if not (machine.config.preempt and gang.preempts) or machine.ledger.is_within_tenant_limits(gang):
         return ()
-    if machine.ledger.lowest_tenant_whose_quota_fits(gang) == tenant_trees.ROOT and not any(
+    if machine.ledger.lowest_tenant_with_nominal_room(gang) == tenant_trees.ROOT and not any(
         each.gang.priority_as_victim < gang.priority for each in machine.placed_gangs
     ):
         return ()

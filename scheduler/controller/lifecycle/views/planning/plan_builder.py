@@ -23,28 +23,28 @@ def build_plan(
     view: gang_views.GangView,
     gang: tracked_gangs.TrackedGang,
     placement: placements.Placement,
-    compiled: fleet.Compiled,
+    compiled_fleet: fleet.Compiled,
     other_plans: Iterable[plans.Plan] = (),
-    victims: Container[str] = (),
+    victim_uids: Container[str] = (),
 ) -> plans.Plan:
     """Turn a placement into a plan that assigns devices to each claim. Already planned pods keep their devices.
 
-    `other_plans` has the current plans of the other gangs, and `victims` the UIDs of evicted pods.
+    `other_plans` has the current plans of the other gangs, and `victim_uids` the UIDs of evicted pods.
 
     Raises
     ------
     Unplannable
     """
-    nodes = compiled.topology.nodes
+    nodes = compiled_fleet.topology.nodes
     before = {pod.uid: pod for pod in gang.plan.pods} if gang.plan else {}
     stays = {member.pod.uid for member in gang.workload.members}
     lost = {claim.uid for uid, pod in before.items() if uid not in stays for claim in pod.claims}
     kept_plan = [replace(gang.plan, pods=tuple(pod for pod in gang.plan.pods if pod.uid in stays))] if gang.plan else []
     with_cards = {nodes[grant.node].name for grant in placement.grants if grant.accelerators}
-    leaving = {node: taken_accelerators.leaving_claims(view.cache, node, victims) for node in with_cards}
+    leaving = {node: taken_accelerators.leaving_claims(view.cache, node, victim_uids) for node in with_cards}
     freed = lost.union(*leaving.values())
     taken_by_node = taken_accelerators.accelerators(
-        view.cache, placement, compiled.topology, (*other_plans, *kept_plan), freed
+        view.cache, placement, compiled_fleet.topology, (*other_plans, *kept_plan), freed
     )
     terms = batch_pod_groups.terms([member.pod for member in gang.workload.members], view.objects)
     planned = []
@@ -94,7 +94,7 @@ def _assign_devices_to_claims(
     node: str,
     grant: snapshots.Grant,
     taken_devices: Collection[str],
-    leaving: Sequence[str],
+    devices_being_freed: Sequence[str],
 ) -> tuple[plans.PlannedClaim, ...]:
     """Distribute the devices chosen for a pod over its claims."""
     machine = view.cache.live.machine(node)
@@ -113,7 +113,7 @@ def _assign_devices_to_claims(
                 *taken_devices,
                 *taken_accelerators.untolerated(view.cache, node, pod_requests.device_tolerations(specs)),
             }
-        granted = device_assignment.Granted(grant, ids, taken_devices, leaving)
+        granted = device_assignment.Granted(grant, ids, taken_devices, devices_being_freed)
         rows = device_assignment.assign(specs, view.cache.device_classes(), view.cache.live.catalog(), machine, granted)
     except ValueError as error:
         raise Unplannable(f"pod {pod.key} on node {node}: {error}") from error
