@@ -251,7 +251,7 @@ class ClusterCapacity:
     def begin_topology_change(
         self, fleet: topologies.Topology, old_node_indexes: NDArray[np.intp], changed_nodes: Set[str]
     ) -> None:
-        """Switch to a new cluster topology, with nothing allocated on the `changed_nodes` nodes.
+        """Switch to a new cluster topology, with nothing allocated on `changed_nodes`.
 
         `old_node_indexes` has each node's index in the old topology, or -1 if the node is new or has changed.
         """
@@ -260,7 +260,7 @@ class ClusterCapacity:
         self.health.apply_outages_to_snapshot(self.snapshot, nodes=False)
 
     def finish_topology_change(self, changed_nodes: Set[str]) -> None:
-        """Apply outages and the usage of non-gang pods to the `changed_nodes` nodes, once the gangs have their devices again."""
+        """Apply outages and the usage of non-gang pods to `changed_nodes`, once the gangs have their devices again."""
         self.health.apply_outages_to_snapshot(self.snapshot)
         self.foreign.charge_usage_after_topology_change(self.snapshot, changed_nodes)
 

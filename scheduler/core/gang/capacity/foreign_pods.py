@@ -51,7 +51,7 @@ class ForeignPod:
     def with_charge_and_priority(
         self, charged_grant: snapshots.Grant | None, preemptible_priority: int | None
     ) -> ForeignPod:
-        """Return a copy with new charged resources (`charged_grant`) and a new preemption priority (`preemptible_priority`).
+        """Return a copy with a new `charged_grant` and a new `preemptible_priority`.
 
         `dataclasses.replace` is too slow to call for every pod in the cluster.
         """
@@ -547,7 +547,7 @@ class ForeignPods:
 
 
 def _with_node_index(grant: snapshots.Grant, node_index: int) -> snapshots.Grant:
-    """Return a copy of `grant` with node index `node_index`. `replace` is too slow to call for every pod in the cluster."""
+    """Return a copy of `grant` with a new `node_index`. `replace` is too slow to call for every pod in the cluster."""
     if _is_cpu_and_memory_only(grant):
         return snapshots.Grant(node_index, 0, 0, grant.cpu_milli, grant.memory_mib, pods=grant.pods)
     return replace(grant, node=node_index)
@@ -563,7 +563,7 @@ def _device_counts(grant: snapshots.Grant) -> Counter[str]:
 
 
 def _sum_grants_without_devices(node_index: int, grants: Sequence[snapshots.Grant]) -> snapshots.Grant:
-    """Sum grants without devices into one grant on node `node_index`."""
+    """Sum grants without devices into one grant on the given node."""
     resources = Counter[str]()
     for name, amount in (each for grant in grants for each in grant.resources):
         resources[name] += amount

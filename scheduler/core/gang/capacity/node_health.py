@@ -97,7 +97,7 @@ class NodeHealth:
     def translate_to_new_topology(
         self, before: topologies.Topology, after: topologies.Topology, changed_nodes: Set[str]
     ) -> None:
-        """Translate the GPU indexes of the `changed_nodes` nodes to a new topology, and forget what it no longer has."""
+        """Translate the GPU indexes of `changed_nodes` to a new topology, and forget what it no longer has."""
         rows = after.row
         for gpus in (self.failed_gpus, self.tainted_gpus):
             for name in sorted(

@@ -127,8 +127,7 @@ def mask_nodes_allowed_by_rule(
 ) -> node_masks.Mask:
     """Return a mask of the nodes that an affinity, anti-affinity or spread rule allows for the next pod of its role.
 
-    `bound_pods` has the pods that already have nodes. With `may_begin`, affinity allows any node while no matching pod is
-    bound.
+    `bound_pods` already have nodes. With `may_begin`, affinity allows any node while no matching pod is bound.
     """
     if rule.kind == "even":
         return ~mask_nodes_with_label_values(
@@ -159,7 +158,7 @@ class _CompanionSearch:
         self._needs = {role.name: requested_resource_amounts(role.request) for role in self.companions.roles}
 
     def iterate_complete_assignments(self, placed_companions: Pods) -> Iterator[Assignment]:
-        """Yield each assignment of all companions that extends the pods in `placed_companions`, until the step limit is used up."""
+        """Yield each assignment of all companions that extends `placed_companions`, until the step limit is used up."""
         early = sum(role.count for role in self.companions.roles if role.name not in self.late)
         if len(placed_companions) == early and not self._workers_satisfy_rules_with_companions(placed_companions):
             return
@@ -205,7 +204,7 @@ class _CompanionSearch:
     def _workers_satisfy_rules_with_companions(self, companions_bound_first: Pods) -> bool:
         """Return whether the pods with devices (workers) satisfy their affinity and spread rules.
 
-        `companions_bound_first` has the companions that are bound before them.
+        `companions_bound_first` are bound before the workers.
         """
         for tie in self.companions.ties:
             if not (nodes := [node for role, node in self.workers if role == tie.role]):
@@ -225,7 +224,7 @@ class _CompanionSearch:
     def _candidate_nodes_best_first(
         self, role: str, usable_nodes: node_masks.Mask, placed_companions: Pods
     ) -> list[int]:
-        """Return the nodes in `usable_nodes` to try for a role: the best one of every domain, then the second best, and so on."""
+        """Return the `usable_nodes` to try for a role: the best one of every domain, then the second best, and so on."""
         free, gpus = self.free, self.free.gpu_free.sum(axis=1)
         ties = [tie for tie in self.companions.ties if role == tie.role or role in tie.others]
         costs = (self._node_costs_for_rule(tie, placed_companions, gpus) for tie in ties)
@@ -247,7 +246,7 @@ class _CompanionSearch:
     ) -> NDArray[np.float64]:
         """Return a cost for each node as the place of a companion. Lower is better.
 
-        It says how unlikely the pods with devices are then to satisfy the affinity or spread rule `rule`.
+        It says how unlikely the pods with devices are then to satisfy the affinity or spread `rule`.
         """
         column = node_masks.topology_key_values_by_node(self.free.topology, rule.label)
         if not self.workers:

@@ -29,7 +29,9 @@ def domains_at_spread_limit(
     fleet: topologies.Topology,
     use_soft_rules: bool = False,
 ) -> Iterator[str]:
-    """Yield the names of the domains that are full under the gang's hard spread constraints, or its soft ones if `use_soft_rules`.
+    """Yield the names of the domains that are full under the gang's hard spread constraints.
+
+    With `use_soft_rules`, its soft constraints count instead.
 
     A domain is full if it could not take even the gang's last pod, after the others have filled the emptiest domains.
     """

@@ -90,7 +90,8 @@ def _distribute_missing_pods_evenly(
 ) -> NodeByRank:
     """Assign each missing pod to the node where the gang has the fewest GPUs; return {} if a pod does not fit.
 
-    The first pod skips the best `best_nodes_to_skip` nodes, because on some machines four GPUs are faster than two or six.
+    The first pod skips as many of the best nodes as `best_nodes_to_skip` says, because on some machines four GPUs are
+    faster than two or six.
     """
     available, rows = search.snapshot, defaultdict[str, set[int]](set)
     for (_, role, _), grant in zip(gang.pods_in_rank_order(), placement.grants, strict=True):

@@ -44,7 +44,7 @@ def add_colocated_followers(gang: gangs.Gang, fleet: topologies.Topology) -> gan
 
 
 def with_followers_running_state(gang: gangs.Gang, running_gangs: Iterable[gangs.Gang]) -> gangs.Gang:
-    """Return a gang of leader pods, marked with whether its followers are among the `running_gangs` gangs.
+    """Return a gang of leader pods, marked with whether its followers are among `running_gangs`.
 
     Running followers are charged to the quota already. The workers of a service end with their leader, but those of a
     Job may outlive it.
@@ -87,8 +87,8 @@ def pin_leaders_to_fitting_domains(
     """Assign each leader pod to a domain with capacity for its followers, or return a rejection if there is none.
 
     Followers are pods that a controller creates only after their leader pod is placed. `free` must count the devices of
-    existing followers as free. `running_grants` has the grants of the running leaders. `previous_grants` has the previous grants of all
-    leaders, whose domains the replacements reuse if possible. A gang without followers is returned unchanged.
+    existing followers as free. `running_grants` covers the running leaders. `previous_grants` covers all leaders, whose
+    domains the replacements reuse if possible. A gang without followers is returned unchanged.
     """
     fleet = score.topology
     new = [rank for rank in range(gang.size) if rank not in running_grants]
@@ -218,7 +218,7 @@ def _add_later_stage_roles(gang: gangs.Gang, fleet: topologies.Topology) -> gang
 
 
 def add_roles_exempt_from_spread(gang: gangs.Gang, added_roles: tuple[gangs.Role, ...]) -> gangs.Gang:
-    """Return `gang` with the `added_roles` roles added. The gang's spread rules do not apply to those roles."""
+    """Return `gang` with `added_roles`, to which its spread rules do not apply."""
     own = tuple(role.name for role in gang.roles)
     balances = tuple(replace(rule, for_roles=rule.for_roles or own) for rule in gang.balances)
     return replace(gang, roles=gang.roles + added_roles, min_member=0, balances=balances)
@@ -269,10 +269,10 @@ def leader_and_follower_grants_by_rank(
     follower_grants: Sequence[snapshots.Grant],
     fleet: topologies.Topology,
 ) -> dict[int, snapshots.Grant]:
-    """Map the ranks of `gang_with_followers`, the gang including followers, to the grants that already exist.
+    """Map the ranks of `gang_with_followers` to the grants that already exist.
 
-    Followers are pods that a controller creates only after their leader pod is placed. Leaders get their `leader_grants`.
-    Followers get those of the `follower_grants` that lie in their leader's domain.
+    Followers are pods that a controller creates only after their leader pod is placed. Leaders get their
+    `leader_grants`. Followers get those of the `follower_grants` that lie in their leader's domain.
     """
     by_rank, left, role, domain = {}, list(follower_grants), gang.roles[0], None
     roles = [role for _, role, _ in gang.pods_in_rank_order()]

@@ -51,7 +51,7 @@ def place_so_companions_fit(
 
 
 def leaves_capacity_for_companions(free: snapshots.Snapshot, gang: gangs.Gang, placement: placements.Placement) -> bool:
-    """Return whether the gang's companions (pods without devices) still fit after the placement `placement` is allocated.
+    """Return whether the gang's companions (pods without devices) still fit after `placement` is allocated.
 
     It is also true if a companion role fits nowhere in any case, and so is left to its own scheduler.
     """
@@ -113,8 +113,8 @@ def add_companions_as_pinned_roles(
 ) -> gangs.Gang:
     """Add the companions as roles, each on its node, to a gang that is confined to the nodes of `placement`.
 
-    A search for victims then frees their capacity too. `free_without_victims` is the capacity without all possible victims. The
-    gang's level is dropped, because it does not apply to companions.
+    A search for victims then frees their capacity too. `free_without_victims` is the capacity without all possible
+    victims. The gang's level is dropped, because it does not apply to companions.
     """
     if (
         pinned_gang.companions is None
@@ -136,7 +136,7 @@ def add_companions_as_pinned_roles(
 def _worker_inputs_given_companion_nodes(
     free: snapshots.Snapshot, gang: gangs.Gang, companions: gangs.Companions, companion_assignment: Assignment
 ) -> Iterator[tuple[snapshots.Snapshot, gangs.Gang]]:
-    """Yield (snapshot, gang) pairs for placing the pods with devices after the companions have got the nodes in `companion_assignment`.
+    """Yield (snapshot, gang) pairs for placing the pods with devices once the companions have their nodes.
 
     The snapshot has the capacity that remains, and the gang is restricted to the nodes that the pods' rules then allow.
     """

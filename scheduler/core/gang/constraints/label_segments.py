@@ -54,8 +54,9 @@ def pod_counts_keeping_segments_whole(
 ) -> Iterator[Counter[int]]:
     """Yield pod counts by node in which each segment (group of consecutive pods) gets one value of a node label.
 
-    The first result uses the values with the least capacity. The second prefers the values of the `chosen_nodes` nodes, which
-    the engine gave to the role's pods. `max_pods_by_node` is how many pods each node can take, and `max_pods_by_value` how many each value may.
+    The first result uses the values with the least capacity. The second prefers the values of `chosen_nodes`, which the
+    engine gave to the role's pods. `max_pods_by_node` is what each node can take, and `max_pods_by_value` what each
+    value is allowed.
     """
     column = node_masks.topology_key_values_by_node(fleet, rule.label)
     rows = {
@@ -90,7 +91,7 @@ def narrow_rule_to_missing_pods(
     missing_count: int,
     running_pod_nodes: Sequence[int],
 ) -> gangs.LabelRule:
-    """Return a copy of a label rule that applies only to the `missing_count` missing pods of one segment.
+    """Return a copy of a label rule that applies only to the missing pods of one segment.
 
     A segment is a group of consecutive pods that must share one value of a node label. Its other pods run on
     `running_pod_nodes`, whose value the missing pods must get too.

@@ -41,8 +41,8 @@ def place_under_label_rules(
 ) -> Answer:
     """Place as many pods of a gang as its affinity and spread rules on node labels allow, or return a rejection.
 
-    `place_gang` places a gang under all its other constraints. `running` has the role and node of the pods that are already
-    placed, which the rules count too.
+    `place_gang` places a gang under all its other constraints. `running` has the role and node of the pods that are
+    already placed, which the rules count too.
     """
     first = place_gang(search, gang)
     if not gang.label_rules or isinstance(first, reasons.Rejection):
@@ -72,7 +72,10 @@ def _retry_with_tighter_restrictions(
     first_placement: placements.Placement,
     violated_rule: gangs.LabelRule,
 ) -> placements.Placement | None:
-    """Retry with tighter restrictions after `first_placement` violated `violated_rule`; return the largest valid placement found, or None."""
+    """Retry with tighter restrictions after `first_placement` broke `violated_rule`.
+
+    Returns the largest valid placement found, or None.
+    """
     gang = rules.gang
     best, open_attempts = (
         None,
@@ -205,7 +208,7 @@ class _LabelRuleChecker:
         violated_rule: gangs.LabelRule,
         search: searches.PlacementSearch,
     ) -> Iterator[_PlacementAttempt]:
-        """Yield more restricted attempts after a placement has violated `violated_rule`, the most promising first."""
+        """Yield more restricted attempts after a placement has broken `violated_rule`, the most promising first."""
         new = self._role_and_node_of_pods(placement)
         if domains := self._attempts_in_and_outside_domain(attempt, new, violated_rule):
             yield from domains
@@ -242,7 +245,10 @@ class _LabelRuleChecker:
     def _build_spread_counter(
         self, rule: gangs.LabelRule, used_label_values: Collection[str]
     ) -> topology_spread.SpreadCounter[str]:
-        """Return the rule's spread counter before the new pods are added. For anti-affinity it covers only `used_label_values` values."""
+        """Return the rule's spread counter before the new pods are added.
+
+        For anti-affinity it covers only `used_label_values`.
+        """
         before = self._count_pods_by_label_value(rule, self.running)
         if rule.kind == "apart":
             return topology_spread.SpreadCounter(

@@ -16,7 +16,7 @@ def variant_avoiding_mig_gpus(
 ) -> gangs.Gang | None:
     """Return `gang` with MIG-enabled GPUs excluded for its whole-GPU roles.
 
-    Returns None if there is nothing to gain, because `placement` gives no such GPU to a pod outside the ranks in `running_ranks`.
+    Returns None if there is nothing to gain, because `placement` gives no such GPU to a pod outside `running_ranks`.
     """
     closed = _exclusions_for_mig_gpus(fleet)
     if not closed:

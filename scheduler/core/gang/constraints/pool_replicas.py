@@ -357,10 +357,11 @@ def _score_nodes_by_partner_closeness(
 ) -> Ints:
     """Score each node for a new inference replica by its closeness to the replicas that it works with.
 
-    For a decode replica, `other_stage_replicas` are the prefill replicas, and `same_stage_replicas` the other decode replicas that use them. The
-    finest level at which the node's domain has more `other_stage_replicas` than `same_stage_replicas` counts first. Then comes the finest level
-    above the node at which it has any partner, so that surplus replicas still spread over the nodes of a rack. For
-    a replica that `starts_new_pair`, a zone without partners is as good as a rack with one.
+    For a decode replica, `other_stage_replicas` are the prefill replicas, and `same_stage_replicas` the other decode
+    replicas that use them. The finest level at which the node's domain has more replicas of the other stage than of the
+    same stage counts first. Then comes the finest level above the node at which it has any partner, so that surplus
+    replicas still spread over the nodes of a rack. For a replica that `starts_new_pair`, a zone without partners is as
+    good as a rack with one.
     """
     levels = len(tree.levels)
     outnumbered, accompanied = np.zeros((2, tree.ancestor.shape[1]), dtype=np.int64)
@@ -384,7 +385,7 @@ def _is_zone_level(tree: trees.CompiledTree, level: int) -> bool:
 def _score_nodes_by_even_spread(
     search: searches.PlacementSearch, gang: gangs.Gang, same_stage_replicas: _ReplicaGroup
 ) -> Ints:
-    """Score each node by whether its domains have less than an even share of the replicas in `same_stage_replicas`.
+    """Score each node by whether its domains have less than an even share of `same_stage_replicas`.
 
     Each level at which that holds sets one bit of the score. The coarsest level has the highest bit.
     """
@@ -405,7 +406,7 @@ def _mask_idle_nodes(snapshot: snapshots.Snapshot) -> NDArray[np.bool_]:
 def _idle_nodes_no_better_than_used(
     snapshot: snapshots.Snapshot, nodes_with_capacity: NDArray[np.bool_], spread_scores: Ints
 ) -> NDArray[np.bool_]:
-    """Return a mask of the idle nodes that a replica does not need, because a used node has as good a `spread_scores` score."""
+    """Return a mask of the idle nodes that a replica does not need, because a used node scores as well on spread."""
     idle = _mask_idle_nodes(snapshot)
     return np.asarray(idle & (spread_scores <= spread_scores[nodes_with_capacity & ~idle].max(initial=-1)))
 
@@ -418,9 +419,9 @@ def _score_nodes_by_model_cache(
 ) -> Ints:
     """Score each node by how much of the replica's ML model it probably still has. Higher is better.
 
-    The score is `LOADED` if the GPUs that last ran the model are free and match the request, `CACHED` if the node
-    runs or ran the model or has its image, and otherwise 0. `idle_nodes_to_keep_free` marks idle nodes that should stay free. They
-    score only for a replacement, or in a pool, whose servers may sleep on their GPUs.
+    The score is `LOADED` if the GPUs that last ran the model are free and match the request, `CACHED` if the node runs
+    or ran the model or has its image, and otherwise 0. The nodes marked in `idle_nodes_to_keep_free` score only for a
+    replacement, or in a pool, whose servers may sleep on their GPUs.
     """
     fleet, asked, replica = snapshot.topology, gang.roles[0].request, gang.replica
     assert replica is not None
@@ -495,7 +496,10 @@ def _describe_met_preferences(
         beside = int(own.count_domain_replicas_per_node(tree, level)[node])
         yield f"{_describe_domain_of_node(tree, level, node)} has {beside or 'none'} of the service's other replicas"
     if any(placement.grants[0].mask and place.node == fleet.nodes[node].name for place in past_locations):
-        yield f"its model ran on {'these GPUs' if _did_all_gpus_run_model(fleet, placement, past_locations) else 'this node'} before"
+        yield (
+            "its model ran on "
+            f"{'these GPUs' if _did_all_gpus_run_model(fleet, placement, past_locations) else 'this node'} before"
+        )
     elif replica.spread and node in own.nodes:
         yield "its model already runs on this node"
     elif fleet.nodes[node].name in replica.image_nodes:

@@ -285,7 +285,7 @@ def _prefer_nics_of_running_pods(
 ) -> placements.Placement:
     """Place new pods again on the NICs that their role's running pods use, and return the better of both placements.
 
-    `running_nic_mask` is the bitmask of those NICs. The better placement is the one that loses less through poor NIC locality.
+    `running_nic_mask` marks those NICs. The better placement is the one that loses less through poor NIC locality.
     """
     if not running_nic_mask or not any(grant.nic_mask & ~running_nic_mask for grant in placement.grants):
         return placement

@@ -94,7 +94,7 @@ def _minimize_non_preferred_nodes(
 ) -> RequestAndPlacement:
     """Minimize the number of non-preferred nodes in a placement, when the preferred nodes alone are too few.
 
-    `gang_on_preferred_nodes` is the gang restricted to preferred nodes. The result is no slower and no less compact than `gang_and_placement`.
+    The result is no slower and no less compact than the placement in `gang_and_placement`.
     """
     (gang, answer), fleet = gang_and_placement, search.snapshot.topology
     closed = {role.name: frozenset(role.request.nodes.closed) for role in gang_on_preferred_nodes.roles}
@@ -239,7 +239,7 @@ def _place_with_preference_as_requirement(
     placement: placements.Placement,
     placed_gangs: list[gang_allocations.PlacedGang],
 ) -> RequestAndPlacement | None:
-    """Place the gang with `preference` as a hard rule relaxed by `extra_pods_allowed` pods, or return None if it does not fit.
+    """Place the gang with `preference` as a hard rule relaxed by `extra_pods_allowed`, or return None if it does not fit.
 
     A per-domain cap is tried first, because the engine then keeps the pods close together.
     """
@@ -253,7 +253,7 @@ def _place_with_preference_as_requirement(
 
 
 def _cap_pods_per_domain(gang: gangs.Gang, preference: gangs.Balance, max_pods: int) -> gangs.Gang:
-    """Return `gang` with a cap of `max_pods` pods per domain for each role that `preference` covers. Existing caps win."""
+    """Return `gang` with a cap of `max_pods` per domain for each role that `preference` covers. Existing caps win."""
 
     def capped(role: gangs.Role) -> gangs.Role:
         caps = {preference.level: max_pods} | dict(role.request.caps)
@@ -265,7 +265,7 @@ def _cap_pods_per_domain(gang: gangs.Gang, preference: gangs.Balance, max_pods: 
 
 
 def _make_preference_required(gang: gangs.Gang, preference: gangs.Balance, extra_pods_allowed: int) -> gangs.Gang:
-    """Return `gang` with `preference` turned into a hard rule that allows `extra_pods_allowed` more pods per domain."""
+    """Return `gang` with `preference` turned into a hard rule that is relaxed by `extra_pods_allowed` per domain."""
     rule = replace(
         preference,
         soft=False,
@@ -281,7 +281,7 @@ def build_missing_pods_with_soft_spread(
     fleet: topologies.Topology,
     only_roles: Sequence[str] = (),
 ) -> gangs.Gang:
-    """Return a gang made of the missing pods, whose soft spread rules count the running pods in `running_grants`.
+    """Return a gang made of the missing pods, whose soft spread rules count the pods in `running_grants`.
 
     `only_roles` restricts the result to the named roles.
     """
@@ -335,7 +335,10 @@ def _affinity_and_spread_exclusion_tiers(
     placed_gangs: Iterable[gang_allocations.PlacedGang],
     fleet: topologies.Topology,
 ) -> Iterator[Mapping[str, Names]]:
-    """Yield per-role exclusions for preferred affinity and soft spread, strictest first. Each includes `always_avoided_by_role`."""
+    """Yield per-role exclusions for preferred affinity and soft spread, strictest first.
+
+    Each includes `always_avoided_by_role`.
+    """
     preferences = {role.name: list(_avoided_node_tiers_for_affinity(fleet, role.request)) for role in gang.roles}
     if not (gang.balances or any(always_avoided_by_role.values()) or any(preferences.values())):
         return
@@ -383,7 +386,10 @@ def _avoided_node_tiers_for_spread(
 
 
 def _sample_geometrically(sorted_values: NDArray[np.int64]) -> NDArray[np.int64]:
-    """Sample at most `MAX_SCORE_TIERS` of `sorted_values` at geometrically growing intervals, including the first and the last."""
+    """Sample at most `MAX_SCORE_TIERS` of `sorted_values` at geometrically growing intervals.
+
+    The first and the last are always included.
+    """
     if len(sorted_values) <= MAX_SCORE_TIERS:
         return sorted_values
     return sorted_values[np.geomspace(1, len(sorted_values), MAX_SCORE_TIERS).round().astype(np.int64) - 1]
@@ -419,8 +425,8 @@ def _avoided_tiers_for_taints_or_labels(
 ) -> tuple[Names, ...]:
     """Return shrinking sets of nodes to avoid: those with any penalty, then those with more, and finally none.
 
-    A node gets a penalty for each untolerated PreferNoSchedule taint, and for each level in `soft_spread_levels` at which it has no
-    domain.
+    A node gets a penalty for each untolerated PreferNoSchedule taint, and for each level in `soft_spread_levels` at
+    which it has no domain.
     """
     counts = node_masks.count_avoided_taints_by_node(fleet, tolerations)
     for level in filter(None, map(fleet.tree.level_index, soft_spread_levels)):

@@ -147,7 +147,7 @@ def _sum_over_subdomains(
 def _split_pods_top_down(
     tree: trees.CompiledTree, ranges_by_level: Sequence[_PodCountRanges], pod_count: int
 ) -> list[tuple[int, int]]:
-    """Split `pod_count` pods top-down within the ranges in `ranges_by_level`; return (domain, pod count) pairs for the finest level."""
+    """Split `pod_count` pods top-down within `ranges_by_level`; return the finest level's (domain, pod count) pairs."""
     given = [(0, pod_count)]
     for span in reversed(ranges_by_level):
         finer: list[tuple[int, int]] = []

@@ -70,7 +70,7 @@ def find_violated_spread_rule(
     placement_or_rejection: placements.Placement | reasons.Rejection,
     placed_gangs: Iterable[gang_allocations.PlacedGang],
 ) -> gangs.Balance | None:
-    """Return the first hard spread constraint that `placement_or_rejection` violates, or None. A rejection violates them all."""
+    """Return the first hard spread constraint that a placement violates, or None. A rejection violates them all."""
     rules = _hard_spread_rules_if_multi_pod(gang)
     if not rules or isinstance(placement_or_rejection, reasons.Rejection):
         return next(iter(rules), None)
@@ -88,7 +88,7 @@ def find_violated_spread_rule(
 def pin_pods_to_placement_nodes(
     fleet: topologies.Topology, gang: gangs.Gang, placement: placements.Placement
 ) -> gangs.Gang:
-    """Return `gang` reduced to the pods that `placement` places, each restricted to its node in `placement`."""
+    """Return `gang` reduced to the pods that `placement` places, each restricted to its node there."""
     nodes, roles = [fleet.nodes[grant.node].name for grant in placement.grants], []
     for role in gang.roles:
         own, nodes = nodes[: role.count], nodes[role.count :]
@@ -198,9 +198,9 @@ def _try_pinning_pods_to_domains(
 ) -> gangs.Gang | None:
     """Pin the gang's first `pod_count` pods to domains that satisfy its spread constraints, or return None.
 
-    Roles are assigned in turn on the remaining capacity, each inside its domain in `domain_by_role`. Constrained roles with
-    request alternatives are not supported. With `most_constrained_first`, roles with the fewest usable domains go first, and a
-    role with only one need not satisfy the skew by itself.
+    Roles are assigned in turn on the remaining capacity, each inside its domain in `domain_by_role`. Constrained roles
+    with request alternatives are not supported. With `most_constrained_first`, roles with the fewest usable domains go
+    first, and a role with only one need not satisfy the skew by itself.
     """
     work = search.with_snapshot(search.snapshot.copy()) if len(gang.roles) > 1 else search
     starts = itertools.accumulate((role.count for role in gang.roles), initial=0)

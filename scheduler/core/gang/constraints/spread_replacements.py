@@ -25,7 +25,9 @@ def enforce_spread_on_new_pods(
     initial_placement: placements.Placement,
     placed_gangs: Sequence[gang_allocations.PlacedGang],
 ) -> placements.Placement | reasons.Rejection:
-    """Correct the replacement pods in `initial_placement` to satisfy topology spread, by moving a few or redistributing them all.
+    """Correct the replacement pods in `initial_placement` to satisfy topology spread.
+
+    Either a few are moved, or all are redistributed.
 
     Returns a rejection if the skew is still exceeded. kube-scheduler would not catch that, because by default it only
     considers the node that a pod is pinned to. Other rules cause no rejection: kube-scheduler checks them itself, and
@@ -176,7 +178,7 @@ def _rank_ranges_to_move_with_pod(
 def _grants_without_ranks(
     placement: placements.Placement, omitted_ranks: Collection[int]
 ) -> replacements.RunningGrants:
-    """Return a placement's grants by rank, without the ranks in `omitted_ranks`."""
+    """Return a placement's grants by rank, without `omitted_ranks`."""
     return {rank: grant for rank, grant in enumerate(placement.grants) if rank not in omitted_ranks}
 
 
@@ -188,7 +190,7 @@ def _place_ranks_again(
     placement: placements.Placement,
     ranks_to_move: Collection[int],
 ) -> label_values.Answer:
-    """Place the ranks in `ranks_to_move` again, while all other pods of `placement` stay fixed."""
+    """Place `ranks_to_move` again, while all other pods of `placement` stay fixed."""
     others, left = _grants_without_ranks(placement, ranks_to_move), snapshot.copy()
     bulk.take_all(left, [grant for rank, grant in others.items() if rank not in running_grants])
     return place_pods(

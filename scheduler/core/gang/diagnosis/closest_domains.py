@@ -73,7 +73,7 @@ def with_domain_that_frees_sooner(probe: probes.PlacementProbe, refusal: Rejecti
 
 
 def _estimate_when_domains_fit(probe: probes.PlacementProbe, reported_domain: int) -> Iterator[_DomainOutlook]:
-    """Yield when each domain will have enough GPUs for the gang: `reported_domain`, then others of its level.
+    """Yield when each domain will have enough GPUs for the gang: `reported_domain` first, then others of its level.
 
     Every pod is counted as if it were the gang's largest.
     """

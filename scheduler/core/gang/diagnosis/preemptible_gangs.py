@@ -75,8 +75,8 @@ def capacity_after_all_preemptions(
 ) -> snapshots.Snapshot:
     """Return the capacity that would be free if everything that `gang` can preempt were gone.
 
-    `kube_pod_priority` is the pod priority by which kube-scheduler would preempt pods outside Muster's gangs. `extra_removed_pods` names
-    more such pods to treat as gone.
+    `kube_pod_priority` is the pod priority by which kube-scheduler would preempt pods outside Muster's gangs.
+    `extra_removed_pods` names more such pods to treat as gone.
     """
     leaving, foreign = names_of_possible_victims(machine, gang, partly=True), machine.foreign
     grants = [grant for name in sorted(leaving) for grant in machine.placed_gangs[name].placement.grants]

@@ -376,8 +376,8 @@ class _VerdictBuilder:
     ) -> Sequence[blockers.RunningGang]:
         """Return running gangs whose preemption would let the gang fit, or none.
 
-        These are the `borrowing_gangs` and, if necessary, jobs within their nominal quota that may be preempted
-        in exchange for them.
+        These are `borrowing_gangs` and, if necessary, jobs within their nominal quota that may be preempted in exchange
+        for them.
         """
         machine = self.machine
         if not borrowing_gangs or blockers.FitCheck(machine, self.gang).find_placement_if_gangs_ended(borrowing_gangs):

@@ -38,7 +38,7 @@ def handle_node_up(state: machine_state.MachineState, node: str, outage: node_he
 
 
 def handle_gpu_failure(state: machine_state.MachineState, node: str, gpu: int, evict_now: bool, now: float) -> bool:
-    """Mark a GPU as failed: with `evict_now` at once, evicting its gangs, and otherwise as soon as it is free.
+    """Mark a GPU as failed: at once with `evict_now`, which evicts its gangs, and otherwise as soon as it is free.
 
     Returns whether a scheduling pass is needed.
     """

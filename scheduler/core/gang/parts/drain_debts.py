@@ -67,9 +67,10 @@ class Drain:
         return replace(self, debt_gpu_s=max(0.0, self.debt_gpu_s + growth * max(0.0, now - self.at)), at=now)
 
     def idle_budget_restored_at(self, idle_budget_percent: float, usable_gpus: int = 0) -> float:
-        """Return when the reservation's idle GPU time is back within the budget, which is `idle_budget_percent` of the usable GPUs.
+        """Return when the reservation's idle GPU time is back within the budget.
 
-        That is sooner for a gang that can use more `usable_gpus` than the gang of this reservation.
+        The budget is `idle_budget_percent` of the usable GPUs, so that time comes sooner for a gang that has more
+        `usable_gpus` than the gang of this reservation.
         """
         return self.at + self.debt_gpu_s / (idle_budget_percent / 100 * max(1, self.gpus, usable_gpus))
 
@@ -120,7 +121,10 @@ class DrainDebts:
     def next_node_reservation_allowed_at(
         self, usable_capacity: UsableCapacity, node_indexes: Mapping[str, int], idle_budget_percent: float
     ) -> float:
-        """Return when the `usable_capacity` nodes may be reserved again, because earlier reservations' idle time is within budget."""
+        """Return when the nodes of `usable_capacity` may be reserved again.
+
+        That is when the idle time of earlier reservations is within budget.
+        """
         owed = (
             each
             for each in self

@@ -462,7 +462,7 @@ class PlacedGangs:
         ]
 
     def replace_placement(self, placed: PlacedGang, new_placement: placements.Placement) -> None:
-        """Replace a running gang's placement with `new_placement`, and update the node index."""
+        """Replace a running gang's placement, and update the node index."""
         name = placed.gang.name
         self._remove_from_node_index(name, placed.placement)
         self._store_and_invalidate_caches(replace(placed, placement=new_placement))

@@ -491,8 +491,8 @@ class Queue:
     def reset_after_advance_reservation_change(self, group_by_run_time: bool) -> None:
         """Let all waiting gangs be tried again after the advance reservations changed.
 
-        `group_by_run_time` is whether gangs with identical requests are grouped separately by tenant and run time. The last
-        rejections are preserved, so that a starving gang keeps its reserved nodes.
+        `group_by_run_time` is whether gangs with identical requests are grouped separately by tenant and run time. The
+        last rejections are preserved, so that a starving gang keeps its reserved nodes.
         """
         self.clear_cached_predictions()
         if group_by_run_time != self.by_run_time:

@@ -41,9 +41,9 @@ def is_reason_change_worth_reporting(
 ) -> bool:
     """Return whether a gang's wait reason should be reported: it now fails a later check, or switches to or from quota.
 
-    `last_reported_reason` is the last reason reported since the gang was queued, and `furthest_reported_stage` the position of the
-    latest check reported, or -1. A switch between quota and capacity always counts, because a different person can fix
-    it.
+    `last_reported_reason` covers only the time since the gang was queued. `furthest_reported_stage` is the position of
+    the latest check reported, or -1. A switch between quota and capacity always counts, because a different person can
+    fix it.
     """
     if (last_reported_reason is Reason.QUOTA) != (reason is Reason.QUOTA):
         return True

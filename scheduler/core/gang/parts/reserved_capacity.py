@@ -234,7 +234,7 @@ class BorrowingTerms(NamedTuple):
     serves: bool = False
 
     def has_weaker_claim_than(self, reservation: Reservation, tree: tenant_trees.TenantTree) -> bool:
-        """Return whether this borrower must yield to `reservation`, a reservation for a gang within another nominal quota.
+        """Return whether this borrower must yield to `reservation`, which is for a gang within another nominal quota.
 
         Of two gangs, at most one goes before the other.
         """
@@ -393,7 +393,8 @@ class Reservations:
         """Return the reservations of nodes that exclude a waiting gang, each with the nodes that the gang may not use.
 
         A node that owners of equal priority have reserved for the same purpose is open to the gangs of both.
-        `position_against_starving` returns the gang's position towards a starving gang's reservation, which quotas can change.
+        `position_against_starving` returns the gang's position towards a starving gang's reservation, which quotas can
+        change.
         """
 
         def excludes(each: Reservation) -> bool:

@@ -194,7 +194,7 @@ def history_overrides_declared_time(past_run_times_s: Collection[float], gang: g
 
 
 def estimate_quantile(sorted_run_times_s: Sequence[float], ran_s: float, quantile: float) -> float:
-    """Estimate a `quantile` (between 0 and 1) of run times from a few `sorted_run_times_s`, all longer than `ran_s`.
+    """Estimate a `quantile` (between 0 and 1) from a small sample, `sorted_run_times_s`, all longer than `ran_s`.
 
     A small sample underestimates the extremes, so the tail is extrapolated as a power law, which job run times roughly
     follow.

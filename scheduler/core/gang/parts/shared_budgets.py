@@ -24,7 +24,7 @@ class SharedBudgets:
     ) -> int:
         """Return by how many pods the eviction of `evicted_gangs` would exceed the disruption budgets, in total.
 
-        `lost_pods_by_shrunk_gang` has the numbers of pods for the gangs that lose only some.
+        `lost_pods_by_shrunk_gang` covers the gangs that lose only some of their pods.
         """
         going: Counter[str] = Counter()
         for gang in evicted_gangs:

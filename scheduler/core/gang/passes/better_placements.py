@@ -103,8 +103,8 @@ def find_wait_for_faster_placement(
 def _wait_deadline_under_kueue(entry: queues.QueueEntry, run_time_saved_s: float, now: float) -> float:
     """Return when a gang must stop waiting for a faster placement, because it holds Kueue's quota idle meanwhile.
 
-    It waits at most `run_time_saved_s`, the run time that it would save. A Workload with a timed admission does not wait at
-    all, since Kueue's timeouts could end its job. The result is infinite for a gang outside Kueue.
+    It waits at most the run time that it would save. A Workload with a timed admission does not wait at all, since
+    Kueue's timeouts could end its job. The result is infinite for a gang outside Kueue.
     """
     if (admission := entry.gang.admitted_by) is None:
         return math.inf
@@ -114,14 +114,14 @@ def _wait_deadline_under_kueue(entry: queues.QueueEntry, run_time_saved_s: float
 def _has_much_less_bandwidth(
     state: machine_state.MachineState, speed: paces.SpeedFactors, reference_speed: paces.SpeedFactors
 ) -> bool:
-    """Return whether the bandwidth in `speed` is known, and below the configured percentage of `reference_speed`'s."""
+    """Return whether the bandwidth in `speed` is known, and below the configured percentage of the reference's."""
     return 0 < speed.mb_s * 100 < reference_speed.mb_s * state.config.least_bandwidth
 
 
 def _has_much_slower_nic(
     state: machine_state.MachineState, speed: paces.SpeedFactors, reference_speed: paces.SpeedFactors
 ) -> bool:
-    """Return whether the NIC throughput in `speed` is known, and below the configured share of `reference_speed`'s."""
+    """Return whether the NIC throughput in `speed` is known, and below the configured share of the reference's."""
     return 0 < speed.nic_percent * 100 < reference_speed.nic_percent * state.config.least_bandwidth
 
 

@@ -353,7 +353,7 @@ class PassShortcuts:
         return self._has_resumable_or_backfill_jobs() and any(map(self._may_evict_resumable_or_backfiller, entries))
 
     def _may_tenant_queue_evict(self, tenant_queue: queues.TenantQueue, min_quota_milli: int) -> bool:
-        """Return False if no gang in a tenant's queue that needs at least `min_quota_milli` of quota would search for victims."""
+        """Return False if no gang in a tenant's queue that needs at least `min_quota_milli` would search for victims."""
         if self._may_any_evict_resumable_or_backfiller(tenant_queue.request_groups, tenant_queue.tenant):
             return True
         if replica_moves.might_tenant_move_replicas(self.state, tenant_queue.tenant, min_quota_milli):

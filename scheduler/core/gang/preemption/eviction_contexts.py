@@ -102,7 +102,7 @@ class EvictionContext:
     ) -> victim_search.CandidateVictim:
         """Describe a running gang as a preemption candidate, with its grants, eviction cost and the quota that it frees.
 
-        `gang_with_search_priority` is a copy of the gang with the priority that the search should use instead.
+        `gang_with_search_priority` is a copy of the gang, whose priority the search uses instead.
         """
         broken = 0 if self.placed_gangs[gang.name].is_terminating else self.broken.get(gang.name, 0)
         cost = self.eviction_cost_gpu_s(gang.name) + broken * BUDGET_GPU_S

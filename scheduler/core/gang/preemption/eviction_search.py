@@ -140,7 +140,10 @@ def _retry_until_within_budgets(
     plan_avoiding_gangs: Callable[[Collection[str]], preemption.PreemptionPlan | reasons.Rejection],
     disruption_budgets: shared_budgets.SharedBudgets,
 ) -> preemption.PreemptionPlan | reasons.Rejection:
-    """Retry `plan_avoiding_gangs` until its victims violate no shared disruption budget, or return the attempt that violates least."""
+    """Retry `plan_avoiding_gangs` until its victims violate no shared disruption budget.
+
+    If no attempt achieves that, the one that violates least is returned.
+    """
     best = latest = plan_avoiding_gangs(())
     protected: set[str] = set()
     for _ in range(MAX_BUDGET_RETRIES):

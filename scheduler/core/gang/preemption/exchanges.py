@@ -56,8 +56,7 @@ class CoveredJobExchanges:
     def find_tenant_losing_guarantee(self, victims: Victims, within_quota_victims: Collection[str]) -> str | None:
         """Return a tenant that would lose the use of some of its nominal quota if all `victims` were evicted, or None.
 
-        `within_quota_victims` names the victims that are within quota, and are evicted in the place of their tenant's borrowers.
-        Only their tenants are examined.
+        `within_quota_victims` are evicted in the place of their tenant's borrowers. Only their tenants are examined.
         """
         by_tenant = defaultdict[str, list[gangs.Gang]](list)
         for name in sorted(each.gang.name for each in victims if each.gang.name in within_quota_victims):

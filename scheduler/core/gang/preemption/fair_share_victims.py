@@ -94,7 +94,7 @@ class FairShareSimulation:
     def has_fair_claim_against(self, tenant: str, model: str = ANY, tenant_loss_milli: int = 0) -> bool:
         """Return whether the preemptor's subtree borrows no more, relative to its weight, than the subtree of `tenant`.
 
-        That tenant is taken to have lost `tenant_loss_milli` milli-GPUs of `model`. The imbalance must also be large and have
+        That tenant is taken to have lost `tenant_loss_milli` of `model`. The imbalance must also be large and have
         lasted.
         """
         tree = self.ledger.tree

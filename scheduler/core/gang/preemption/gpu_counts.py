@@ -45,8 +45,8 @@ class GpuCountCheck:
     ) -> bool:
         """Return False only if, by a count of GPUs, no victims among `candidates` let the request fit.
 
-        Some named gangs are within quota, and may be evicted in the place of their tenant's borrowers. If one of them
-        is a victim, its tenant may lose at most the given milli-GPUs of quota.
+        The gangs named in `within_quota_victims` may be evicted in the place of their tenant's borrowers. If one of
+        them is a victim, its tenant may lose at most the quota in `max_loss_milli_by_tenant`.
         """
         free, shortages = self._free_milli_and_role_shortages
         if not shortages:

@@ -30,7 +30,7 @@ def find_moves(
 ) -> defragmentation.DefragmentationPlan | None:
     """Find whole gangs to move to other nodes so that `gang` fits, or return None. They keep their current sizes.
 
-    The search is `movable_gangs` the given gangs, or else among all that `gang` may move.
+    The search is among `movable_gangs` if given, or else among all gangs that `gang` may move.
     """
     # Counts of GPUs have narrowed the given ones, but say nothing about a restriction.
     trials = MAX_FIT_CHECKS if movable_gangs is None or move_restriction else victim_search.NO_LIMIT

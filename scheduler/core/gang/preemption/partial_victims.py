@@ -217,7 +217,7 @@ class _PartialEvictionSearch:
     def _choose_victims_within_minimums(
         self, indivisible_candidates: Sequence[CandidateVictim], shrinkable_by_name: Mapping[str, ShrinkableVictim]
     ) -> list[CandidateVictim]:
-        """Choose victims so that none of the `shrinkable_by_name` gangs loses more than it can afford."""
+        """Choose victims so that none of the gangs in `shrinkable_by_name` loses more than it can afford."""
         offered = {name: _pod_groups_to_offer_first(each) for name, each in shrinkable_by_name.items()}
         for _ in range(MAX_ROUNDS):
             victims, lost = self._cheapest_gangs_and_pod_groups(indivisible_candidates, shrinkable_by_name, offered)
@@ -254,7 +254,7 @@ class _PartialEvictionSearch:
         shrinkable_by_name: Mapping[str, ShrinkableVictim],
         evictable_groups_by_name: Mapping[str, list[EvictionUnit]],
     ) -> tuple[list[CandidateVictim], dict[str, list[EvictionUnit]]]:
-        """Return the cheapest of the `indivisible_candidates` candidates and of the `evictable_groups_by_name` units with which the gang fits."""
+        """Return the cheapest choice of `indivisible_candidates` and evictable pod groups with which the gang fits."""
         search, gang, context = self.search, self.gang, self.context
         undivided = {each.gang.name: each for each in indivisible_candidates}
         shift = max(
@@ -317,7 +317,7 @@ def _pod_groups_to_offer_first(victim: ShrinkableVictim) -> list[EvictionUnit]:
 def _candidate_per_pod_group(
     victim: ShrinkableVictim, units: Sequence[EvictionUnit], whole_gang_cost: int
 ) -> Iterator[tuple[EvictionUnit, CandidateVictim]]:
-    """Yield each unit as a candidate with a name of its own, and with its share of the gang's `whole_gang_cost` and quota."""
+    """Yield each unit as a candidate with a name of its own, and with its share of the whole gang's cost and quota."""
     whole, weight = victim.whole, victim.whole.freed_gpu_milli
     for unit in units:
         gang = gangs.Gang(f"{whole.gang.name} {unit.ranks.start}", whole.gang.roles[:1], priority=whole.gang.priority)

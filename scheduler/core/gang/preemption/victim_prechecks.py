@@ -150,7 +150,10 @@ def build_precheck(
     past_fair_share_preemptors: Collection[str],
     safe_from_other_tenants: Collection[str] = (),
 ) -> VictimPrecheck:
-    """Summarize the preemptible gangs of all tenants. The gangs in `safe_from_other_tenants` may not be preempted by another tenant."""
+    """Summarize the preemptible gangs of all tenants.
+
+    The gangs in `safe_from_other_tenants` may not be preempted by another tenant.
+    """
     found, tree, use = VictimPrecheck(ledger, now, past_fair_share_preemptors), ledger.tree, ledger.use
     for each in (placed_gangs[name] for name in placed_gangs.past_soft_or_idle_limit):
         found.overrun.add(ROOT if each.past_idle_limit or ledger.is_borrowing(each.gang.tenant) else each.gang.tenant)

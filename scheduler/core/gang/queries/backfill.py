@@ -39,8 +39,8 @@ def compute_head_reservation(
 ) -> HeadReservation:
     """Compute the earliest time at which enough running gangs have finished for the head of the queue to fit.
 
-    `end_times_and_grants` has the expected end time (infinite if undeclared) and the grants of each running gang. A binary search
-    over the end times is valid because more free capacity never prevents a fit.
+    `end_times_and_grants` has the expected end time (infinite if undeclared) and the grants of each running gang. A
+    binary search over the end times is valid because more free capacity never prevents a fit.
     """
     ends = sorted((end for end in end_times_and_grants if end[0] < math.inf), key=lambda end: end[0])
     low, high = 0, len(ends)
@@ -116,7 +116,7 @@ def does_head_fit_beside_placement(
 def _copy_with_grants_released(
     snapshot: snapshots.Snapshot, end_times_and_grants: Sequence[tuple[float, Sequence[snapshots.Grant]]]
 ) -> snapshots.Snapshot:
-    """Return a copy of the free-capacity snapshot in which the pod allocations listed in `end_times_and_grants` are freed."""
+    """Return a copy of the free-capacity snapshot in which the grants in `end_times_and_grants` are freed."""
     later = snapshot.copy()
     bulk.release_all(later, [grant for _, grants in end_times_and_grants for grant in grants])
     return later

@@ -57,7 +57,7 @@ def find_contested_nodes(state: state_views.StateView, gang: gangs.Gang) -> set[
 def find_nodes_lost_to_competitors(
     state: state_views.StateView, gang: gangs.Gang, victim_grants: Grants, planned_grants: Grants
 ) -> set[str]:
-    """Return the nodes on which competitors would take what a gang has `planned_grants`, once its victims have `victim_grants` it.
+    """Return the nodes on which competitors would take a gang's `planned_grants` once `victim_grants` are freed.
 
     There are none if the victims free enough for both, whichever nodes kube-scheduler chooses.
     """

@@ -102,7 +102,7 @@ def could_starving_gang_evict_job(
 
 
 def _may_quota_protect_job(state: state_views.StateView, gang: gangs.Gang, reservation_owner: gangs.Gang) -> bool:
-    """Return whether a quota could protect a waiting job from `reservation_owner`, the starving gang on whose nodes it would start.
+    """Return whether a quota could protect a waiting job from the starving gang on whose nodes it would start.
 
     The job would then delay that gang without a right. Even a borrower gets nominal quota when other jobs of
     its tenant end. That matters only if the starving gang is within its own quota, because jobs within quota

@@ -20,8 +20,8 @@ def choose_and_uncharge_victims(
 ) -> list[EvictionUnit]:
     """Choose the gangs or pods to evict so that no quota limit stays exceeded, and subtract them from `scratch_ledger`.
 
-    They are the first of `ordered_candidates` that have to go, without any that could be spared. A gang's optional pods must
-    come before its required ones.
+    They are the first of `ordered_candidates` that have to go, without any that could be spared. A gang's optional pods
+    must come before its required ones.
     """
     chosen = []
     for part in ordered_candidates:

@@ -116,7 +116,7 @@ def _node_reservations_ahead_of_gang(
 def _without_backfilled_reservations(
     reservations: list[Reservation], backfilled_owners: Collection[str]
 ) -> list[Reservation]:
-    """Return `reservations` without those of the `backfilled_owners`, the starving gangs on whose nodes a gang may backfill."""
+    """Return `reservations` without those of the starving gangs on whose nodes a gang may backfill."""
     return [
         each
         for each in reservations
@@ -171,7 +171,7 @@ def is_follower_of_running_gang(state: state_views.StateView, gang: gangs.Gang) 
 def _find_excluding_advance_reservations(
     state: state_views.StateView, gang: gangs.Gang, start_time: float
 ) -> list[Reservation]:
-    """Return the advance reservations whose nodes the gang may not be allocated at the time `start_time`.
+    """Return the advance reservations whose nodes the gang may not be allocated at `start_time`.
 
     A gang that already runs on those nodes may replace its pods there until the reservation starts.
     """

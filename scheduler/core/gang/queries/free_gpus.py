@@ -59,7 +59,7 @@ def split_by_idle_reason(
 ) -> list[IdleGpuGroup]:
     """Group the wholly free GPUs by the reason why they are idle. The groups add up to `free_gpus_by_node`.
 
-    `blocked_unqueued_gangs` has the gangs with pending pods that are not in the queue, each with the reason why it waits.
+    `blocked_unqueued_gangs` has the gangs outside the queue that have pending pods, each with the reason why it waits.
     """
     left, parts = free_gpus_by_node.copy(), []
     for part in _generate_idle_groups(state, left, blocked_unqueued_gangs):

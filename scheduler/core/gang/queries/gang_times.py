@@ -45,8 +45,8 @@ def longest_known_run_time_s(state: state_views.StateView, gang: gangs.Gang) -> 
 def rounded_backfill_run_time_s(state: state_views.StateView, gang: gangs.Gang, own_estimate_s: float) -> int:
     """Return the run time, rounded to a power of two, that is assumed when a waiting gang wants to backfill.
 
-    `own_estimate_s` is its own estimate, or 0. A standalone pod may be a notebook, of which the run times of other gangs
-    say nothing.
+    `own_estimate_s` is its own estimate, or 0. A standalone pod may be a notebook, of which the run times of other
+    gangs say nothing.
     """
     if (
         gang.serves

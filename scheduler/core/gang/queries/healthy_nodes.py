@@ -30,7 +30,7 @@ def place_again_on_healthiest_nodes(
     place: Callable[[gangs.Gang], Answer],
     kept_ranks: Collection[int] = (),
 ) -> RequestAndPlacement:
-    """Return a placement like the given one on the healthiest nodes that have capacity. The ranks in `kept_ranks` stay.
+    """Return a placement like the given one on the healthiest nodes that have capacity. `kept_ranks` stay.
 
     The gang comes back with the avoided nodes excluded, so that weaker preferences do not undo the choice.
     """

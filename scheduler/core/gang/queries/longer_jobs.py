@@ -164,7 +164,7 @@ def _next_preemptibility_change_time(
     required_remaining_times_s: list[float],
     waiting_gpu_counts: set[int],
 ) -> float:
-    """Return when a job's undisturbed time ends for one of the waiting `waiting_gpu_counts`, or its remaining time next grows.
+    """Return when a job's undisturbed time ends for one of `waiting_gpu_counts`, or its remaining time next grows.
 
     It grows whenever the job outlasts one of the runs that predict it, and after the last of them it equals the time
     that the job has run; see `RunTimes.estimate_total_run_time_s`. A second is added against rounding errors.

@@ -33,7 +33,8 @@ from scheduler.core.snapshot import snapshots
 def place_demand(state: StateView, demand: Demand, narrowed_request: gangs.Gang | None = None) -> Answer:
     """Place a demand on the free capacity of a state or a trial, under all constraints and preferences.
 
-    A caller that has narrowed `build_request` passes that `narrowed_request`, and gets its followers in the placement too.
+    A caller that has narrowed `build_request` passes the result as `narrowed_request`, and gets its followers in the
+    placement too.
     """
     choice = preferences.PlacementContext(state, demand, state.capacity.free_capacity_for(demand.gang, demand.vacated))
     if demand.kept:

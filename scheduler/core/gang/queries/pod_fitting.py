@@ -44,7 +44,7 @@ def grants_of_followers(state: state_views.StateView, gang: gangs.Gang) -> tuple
 def lost_ranks_not_fitting_own_node(
     state: state_views.StateView, placed: gang_allocations.PlacedGang, lost_ranks: Collection[int]
 ) -> tuple[int, ...]:
-    """Return the ranks among `lost_ranks` whose replacements would not fit on their nodes, although other pods might.
+    """Return the `lost_ranks` whose replacements would not fit on their nodes, although other pods might.
 
     A node that is down, or has no usable device at all, is of no use to others either, and may come back whole.
     """

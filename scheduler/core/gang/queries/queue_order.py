@@ -67,8 +67,8 @@ def merge_tenant_queues_in_order(
 ) -> Iterator[queues.QueueEntry]:
     """Yield waiting gangs by priority: first those within nominal quota, then the borrowers by fair share.
 
-    The order is that of `in_scheduling_order`, but a tenant's borrowers are read only when that tenant is next.
-    It needs Tenant objects. `entries_of_queue` yields the gangs of a tenant's queue that take part, sorted by `sort_key`.
+    The order is that of `in_scheduling_order`, but a tenant's borrowers are read only when that tenant is next. It
+    needs Tenant objects. `entries_of_queue` yields the gangs of a tenant's queue that take part, sorted by `sort_key`.
     `select` may leave out borrowers, which does not change the order of the others.
     """
     for _, tenant_queues in sorted(state.queue.tenant_queues.items(), reverse=True):

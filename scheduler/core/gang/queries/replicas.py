@@ -13,7 +13,7 @@ def improve_replica_placement(
     placement: placements.Placement,
     place: pool_replicas.Placer,
 ) -> placements.Placement:
-    """Return a placement that meets more of a replica's or notebook's preferences than `placement`, or else `placement`."""
+    """Return a placement that meets more of a replica's or notebook's preferences than `placement`, or else that one."""
     replica, packs = gang.replica, _should_avoid_idle_nodes(state, gang)
 
     def packed(own: gangs.Gang) -> placements.Placement | reasons.Rejection:

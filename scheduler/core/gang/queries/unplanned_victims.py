@@ -39,8 +39,8 @@ def preemptible_foreign_pod_priorities(
 ) -> dict[str, int]:
     """Return the foreign pods that kube-scheduler could preempt for a gang, each with its priority.
 
-    The pods with the grants `evicted_grants`, which Muster placed, are taken to be gone. Pods without devices on the same
-    nodes are included, because the gang may need their CPUs too.
+    The pods with `evicted_grants`, which Muster placed, are taken to be gone. Pods without devices on the same nodes
+    are included, because the gang may need their CPUs too.
     """
     if not may_preempt_unplanned_pods(state, gang):
         return {}

@@ -39,7 +39,7 @@ def gang_quota_cost_milli(state: state_views.StateView, name: str) -> int:
 def match_replacements_to_ended_replicas(
     state: state_views.StateView, new_replicas: Sequence[gangs.Gang], ended_names: Sequence[str]
 ) -> ReplacementMatch:
-    """Return how many `new_replicas` gangs fit without the `ended_names` replicas, and which of those they need, earliest first."""
+    """Return how many `new_replicas` fit without the ended replicas, and which of those they need, earliest first."""
     found = _place_replacements(state, new_replicas, ended_names)
     lacking: Counter[int] = Counter()
     for grant in (grant for each in found for grant in each.grants):
@@ -65,7 +65,7 @@ def match_replacements_to_ended_replicas(
 def _place_replacements(
     state: state_views.StateView, new_replicas: Sequence[gangs.Gang], ended_names: Sequence[str]
 ) -> list[placements.Placement]:
-    """Place gangs one after the other until one does not fit, on the nodes of `ended_names` if possible."""
+    """Place gangs one after the other until one does not fit, on the nodes of the ended replicas if possible."""
     holders = {holder for name in ended_names for holder in state.gang_history.untracked_gang_pods_and_claims(name)}
     ended_grants = [
         grant for name in ended_names if name in state.placed_gangs for grant in get_gang_grants(state, name)

@@ -25,7 +25,7 @@ EVENTS_THAT_MAY_ALLOW_EVICTIONS = events.Adopted | events.GangChanged | events.G
 def replace_advance_reservations(
     state: machine_state.MachineState, new_reservations: tuple[AdvanceReservation, ...], epoch_s: float
 ) -> None:
-    """Replace the calendar's advance reservations with `new_reservations` and book them, starting from their existing bookings.
+    """Replace the calendar's advance reservations and book the new ones, starting from their existing bookings.
 
     `epoch_s` is the Unix time at which the scheduler's own clock reads 0.
     """

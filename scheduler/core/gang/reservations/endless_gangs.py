@@ -209,7 +209,7 @@ class EndlessGangs:
         yield from (each.gang.name for each, right in later if right.ground in grounds and not right.keeps)
 
     def _endless_gangs_blocking_quota(self, gang: gangs.Gang, endless_names: frozenset[str]) -> list[str]:
-        """Return those of the `endless_names` gangs that must end before quota allows `gang`, those of its own tenant first."""
+        """Return the gangs in `endless_names` that must end before quota allows `gang`, those of its own tenant first."""
         ledger = self.state.ledger
         if ledger.has_quota_for(gang):
             return []
@@ -229,7 +229,7 @@ class EndlessGangs:
         yield from (each.gang for each in self.state.gang_history.untracked_gangs.values())
 
     def _endless_gangs_blocking_nodes(self, gang: gangs.Gang, endless_names: frozenset[str]) -> list[str]:
-        """Return those of the `endless_names` gangs that must end before `gang` fits, preferring nodes with few of them."""
+        """Return the gangs in `endless_names` that must end before `gang` fits, preferring nodes with few of them."""
         state = self.state
         own = {
             other.name: grants

@@ -53,7 +53,7 @@ def reserves_against_equal_priority(state: state_views.StateView, entry: queues.
 def track_idle_and_get_backfill_deadline(
     state: machine_state.MachineState, entry: queues.QueueEntry, nodes: frozenset[str], expected_start_time: float
 ) -> float:
-    """Start or continue counting the idle GPU time of the `nodes` reserved for a gang that is expected at time `expected_start_time`.
+    """Start or continue counting the idle GPU time of the `nodes` reserved for a gang.
 
     Returns the time by which backfilled jobs on those nodes must finish.
     """

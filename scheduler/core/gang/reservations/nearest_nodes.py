@@ -51,7 +51,10 @@ class PodSlots(NamedTuple):
         return PodSlots(self.rows[which], self.pods[which], self.cost[which])
 
     def cheapest_nodes_in_one_domain(self, pod_count: int, domain_by_node: Ints, already_claimed: Mask) -> Ints:
-        """Return the cheapest nodes for `pod_count` pods in one domain, or none. `domain_by_node` has each node's domain, or -1."""
+        """Return the cheapest nodes for `pod_count` pods in one domain, or none.
+
+        `domain_by_node` has each node's domain, or -1.
+        """
         cost = self.cost + TAKEN_COST * already_claimed[self.rows]
         order = np.lexsort((cost, domain_by_node[self.rows]))
         rows, pods = self.rows[order], self.pods[order]
@@ -106,7 +109,7 @@ class NearestNodes:
     def rank_nodes_for_gang(self, gang: gangs.Gang, endless_names: frozenset[str]) -> NodeRanking | None:
         """Rank the nodes by how soon a gang could have them.
 
-        Returns None if the gang would not fit even after all running gangs except the `endless_names` ones have ended.
+        Returns None if the gang would not fit even after all running gangs except those in `endless_names` have ended.
         """
         access = self.state.capacity.usable_capacity_cache_key(gang), endless_names
         alike = access, gang.roles, gang.constraint, gang.within, gang.alike, gang.label_rules, gang.roles_apart
@@ -285,7 +288,7 @@ class NearestNodes:
     ) -> dict[int, snapshots.Snapshot]:
         """Return the capacity open to a gang in each stage: now, and as the reclaimable, borrowing and other gangs end.
 
-        Each stage includes the earlier ones. The `endless_names` gangs never end.
+        Each stage includes the earlier ones. The gangs in `endless_names` never end.
         """
         free, grants = {}, list[snapshots.Grant]()
         for stage, running in enumerate(self._placed_gangs_by_ease_of_reclaim):

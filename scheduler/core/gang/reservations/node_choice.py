@@ -58,7 +58,7 @@ def free_capacity_after_releasing(
     freed: Sequence[snapshots.Grant],
     removed_foreign_pods: Set[str] = frozenset(),
 ) -> snapshots.Snapshot:
-    """Return the capacity open to a gang without the grants `freed`, the non-gang `removed_foreign_pods` and all terminating pods.
+    """Return the capacity open to a gang without the grants `freed`, `removed_foreign_pods` and terminating pods.
 
     Use it in every search that frees the grants of `running_gangs_with_grants`. Those grants include the pods of
     hidden gangs (running gangs whose devices cannot be tracked yet), so such a pod stays here until its gang's
@@ -76,7 +76,10 @@ def free_capacity_after_gangs_end(
     staying_gangs: Container[str],
     removed_foreign_pods: Set[str] = frozenset(),
 ) -> snapshots.Snapshot:
-    """Return the capacity open to a gang once the non-gang `removed_foreign_pods` and all running gangs but the `staying_gangs` have ended."""
+    """Return the capacity open to a gang once all running gangs but `staying_gangs` have ended.
+
+    `removed_foreign_pods` count as gone too.
+    """
     freed = [
         grant
         for other, grants in running_gangs_with_grants(state)

@@ -121,7 +121,7 @@ def _reservations_for_gangs_in_quota(
     node_chooser: nearest_nodes.NearestNodes,
     endless: endless_gangs.EndlessGangs,
 ) -> Iterator[Reservation]:
-    """Yield a reservation for each group of identical gangs that wait within a nominal quota (the `gangs_in_quota`).
+    """Yield a reservation for each group of identical gangs that wait within a nominal quota.
 
     Each is for as many of the group's gangs as the nominal quota holds.
     """

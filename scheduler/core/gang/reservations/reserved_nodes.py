@@ -64,7 +64,7 @@ def _keep_or_make_next_reservation(
     endless: endless_gangs.EndlessGangs,
     reservations_ahead: Sequence[Reservation],
 ) -> Reservation | None:
-    """Keep or make the reservation that follows those `reservations_ahead`, and return it; None if no gang is left to get one."""
+    """Keep or make the reservation that follows `reservations_ahead`, and return it; None if no gang is left for it."""
     for entry in _starving_gangs_eligible_to_reserve(state, now, endless, reservations_ahead):
         if own := _find_still_valid_reservation(state, entry, now, endless, reservations_ahead):
             if own not in state.reservations.of_starving_gangs:
@@ -286,7 +286,7 @@ def _starving_gangs_eligible_to_reserve(
     endless: endless_gangs.EndlessGangs,
     reservations_ahead: Sequence[Reservation],
 ) -> Iterator[queues.QueueEntry]:
-    """Yield the starving gangs that may reserve nodes in addition to the reservations `reservations_ahead`, in order.
+    """Yield the starving gangs that may reserve nodes in addition to `reservations_ahead`, in order.
 
     Only the first of identical gangs is yielded. A reservation that has begun gives way to higher priorities and to
     other tenants' gangs within nominal quota, but not to a change of fair shares.
@@ -520,8 +520,8 @@ def _choose_nodes_to_reserve(
 ) -> node_choice.NodesAndStart:
     """Choose the nodes to reserve for a gang, and return them with its expected start, or -inf if that is unknown.
 
-    The `staying_gangs` gangs are assumed never to end. The GPUs of the gang's backfillers, and of the unmanaged pods that it
-    can preempt, count as free. No nodes are returned if the gang would never fit.
+    `staying_gangs` are assumed never to end. The GPUs of the gang's backfillers, and of the unmanaged pods that it can
+    preempt, count as free. No nodes are returned if the gang would never fit.
     """
     backfillers = evictable_backfill.find_evictable_backfillers(state, gang.name)
     lent = [grant for name in sorted(backfillers) for grant in state.placed_gangs[name].placement.grants]

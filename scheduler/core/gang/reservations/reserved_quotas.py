@@ -211,7 +211,7 @@ def _build_quota_reservation(
 
 
 def _expected_gang_ends_under_tenant(state: state_views.StateView, tenant: str) -> list[tuple[float, gangs.Gang]]:
-    """Return the expected end of each placed gang of the tenant `tenant` and of its descendants, earliest first."""
+    """Return the expected end of each placed gang of `tenant` and of its descendants, earliest first."""
     tenants = {
         each for each in state.placed_gangs.tenants() if tenant in (*state.ledger.tree[each].path, tenant_trees.ROOT)
     }

@@ -20,7 +20,7 @@ class Prospect(enum.Enum):
 
 
 def assess_whether_gang_will_start(state: state_views.StateView, gang_name: str) -> Prospect:
-    """Return whether the waiting gang `gang_name` is certain, uncertain or unable to start on the present nodes.
+    """Return whether a waiting gang is certain, uncertain or unable to start on the present nodes.
 
     A gang that is not in the queue gets `Prospect.NONE`.
     """
@@ -39,7 +39,7 @@ def assess_whether_gang_will_start(state: state_views.StateView, gang_name: str)
 
 
 def is_waiting_despite_free_capacity(state: state_views.StateView, gang_name: str) -> bool:
-    """Return whether the waiting gang `gang_name` fits on free capacity, so that only the queue's own rules keep it waiting."""
+    """Return whether a waiting gang fits on free capacity, so that only the queue's own rules keep it waiting."""
     if (entry := state.queue.waiting.get(gang_name)) is None:
         return False
     gang = gangs.with_excluded_domains(entry.gang, exclusions.find_exclusions(state, entry.gang).nodes)

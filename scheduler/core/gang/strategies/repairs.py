@@ -174,9 +174,10 @@ def find_grants_to_repair_or_restart(
     lost_ranks: Collection[int],
     promised_to_others: Iterable[snapshots.Grant],
 ) -> list[snapshots.Grant]:
-    """Return the free devices on which a running gang would work again without the pods `lost_ranks`, or none.
+    """Return the free devices on which a running gang would work again without the pods in `lost_ranks`, or none.
 
-    The replacements join the other pods, or else the whole gang moves. Other gangs count on the `promised_to_others` devices.
+    The replacements join the other pods, or else the whole gang moves. Other gangs count on the devices in
+    `promised_to_others`.
     """
     gang, grants = placed.gang_with_allocated_pods_only(), placed.placement.grants
     free = state.capacity.free_capacity_for(gang).copy()

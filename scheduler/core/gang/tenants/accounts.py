@@ -91,14 +91,14 @@ class Accounts:
             self.blocked[name, model] = self.blocked.get((name, model), 0) + milli
 
     def is_cluster_capacity_limit(self, tenant: str) -> bool:
-        """Return whether the limit of the tree node `tenant` stands for the cluster's devices rather than a tenant's quota.
+        """Return whether a tree node's limit stands for the cluster's devices rather than a tenant's quota.
 
         Blocked GPUs do not count against such a limit, because smaller pods may still be able to use them.
         """
         return tenant == QUOTA_FILE_PARENT or (tenant == ROOT and self.tree.has_tenant_objects)
 
     def milli_counted_against_limit(self, tenant: str, model: str) -> int:
-        """Return the milli-GPUs of a model that count against the limit of the tenant `tenant`."""
+        """Return the milli-GPUs of a model that count against the limit of `tenant`."""
         key = tenant, model
         return self.used_plus_unlent_milli(key) - (
             self.blocked.get(key, 0) if self.is_cluster_capacity_limit(tenant) else 0

@@ -101,8 +101,8 @@ def gpus_blocked_by_pod(
 ) -> BlockedGpus | None:
     """Return the GPUs that a pod's CPU or memory request blocks on a typical node, or None if it requests as many GPUs.
 
-    `legacy_charge_rule` selects the rule of an earlier release. A pod without GPUs is not charged, and neither is one that fits on
-    no node.
+    `legacy_charge_rule` selects how an earlier release charged. A pod without GPUs is not charged, and neither is one
+    that fits on no node.
     """
     own = quotas.requested_milli_ignoring_alternatives(1, pod)
     if legacy_charge_rule == "requested" or _blocks_no_extra_gpus_anywhere(pod, own, fleet):

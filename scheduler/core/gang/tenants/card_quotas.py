@@ -66,8 +66,8 @@ def accelerator_charge_shares_by_product(
 ) -> cluster_models.MilliByModel:
     """Return the proportions in which a running gang's `max_total_accelerator_milli` is charged to accelerator products.
 
-    `held_accelerator_milli` has the non-GPU accelerators that it holds. `already_charged_as_gpus` is what its charge for GPUs already includes of
-    each product, beyond the whole devices that it holds.
+    `held_accelerator_milli` covers the non-GPU accelerators that it holds. `already_charged_as_gpus` is what its charge
+    for GPUs already includes of each product, beyond the whole devices that it holds.
     """
     least = sum(
         min(sum(needs.values()) for needs in accelerator_milli_per_alternative(models, role)) for role in gang.roles

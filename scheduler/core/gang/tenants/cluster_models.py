@@ -156,8 +156,8 @@ def restrict_gang_to_models(
 ) -> gangs.Gang:
     """Return `gang` with its requests restricted to the GPU `models`, given by their names in the topology.
 
-    A request for one of the products in `barred_accelerators` fits nowhere afterwards. Request alternatives keep their indexes,
-    because placements refer to them.
+    A request for one of the products in `barred_accelerators` fits nowhere afterwards. Request alternatives keep their
+    indexes, because placements refer to them.
     """
 
     def accepted_models(accepted: tuple[str, ...]) -> tuple[str, ...]:

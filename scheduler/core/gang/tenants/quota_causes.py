@@ -9,9 +9,9 @@ from scheduler.core.model.causes import Cause
 def explain_exceeded_quota(
     usage: accounts.Accounts, tenant: str, excess: accounts.Excess, needed_milli: int, elastic_min_pods: int
 ) -> list[Cause]:
-    """Return the causes that explain why a tenant cannot get `needed_milli` more milli-GPUs, given the exceeded limit `excess`.
+    """Return the causes that explain why a tenant cannot get `needed_milli` more, given the exceeded limit in `excess`.
 
-    `elastic_min_pods` is an elastic gang's minimum pod count, and 0 for other gangs.
+    `elastic_min_pods` is 0 for a gang that is not elastic.
     """
     tree, node = usage.tree, usage.tree[tenant]
     if node.path[-1] == QUOTA_FILE_PARENT:

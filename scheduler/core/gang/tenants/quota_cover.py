@@ -104,7 +104,7 @@ def max_milli_to_turn_into_borrowers(needed_milli: int) -> int:
 
 
 def might_fit_in_unused_quota(needed_milli: int, unused_milli: int) -> bool:
-    """Return whether a gang of at least `needed_milli` milli-GPUs might fit in a nominal quota with `unused_milli` left.
+    """Return whether a gang of at least `needed_milli` might fit in a nominal quota with `unused_milli` left.
 
     This is a quick check that allows for turning small jobs into borrowers. Only False is certain.
     """

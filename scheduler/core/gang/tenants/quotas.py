@@ -397,7 +397,7 @@ class Ledger:
         )
 
     def _quota_excess_on_model(self, gang: gangs.Gang, model: str, needed_milli: int) -> accounts.Excess:
-        """Return which limit a gang would exceed with `needed_milli` more milli-GPUs of one GPU model, and by how much."""
+        """Return which limit a gang would exceed with `needed_milli` more of one GPU model, and by how much."""
         found = self.use.find_exceeded_limit(
             gang.tenant, model, needed_milli, blocked_gpu_portion_of_cost(gang, needed_milli)
         )
@@ -504,8 +504,8 @@ class Ledger:
     def guaranteed_milli_over_nominal(self, gang: gangs.Gang, needed_milli: int | None = None) -> int:
         """Return by how many milli-GPUs a gang would take its tenant's guaranteed gangs over the nominal quota, or 0.
 
-        Preemption cannot help then, because guaranteed gangs are not evicted. `needed_milli` defaults to the gang's minimum
-        size. A tenant without a Tenant object is not limited just because others have one.
+        Preemption cannot help then, because guaranteed gangs are not evicted. `needed_milli` defaults to the gang's
+        minimum size. A tenant without a Tenant object is not limited just because others have one.
         """
         if not (gang.guaranteed and self.quotas) or (self.tree.has_tenant_objects and gang.tenant not in self.quotas):
             return 0
@@ -584,7 +584,7 @@ class Ledger:
         )
 
     def has_quota_for_more_milli(self, tenant: str, needed_milli: int) -> bool:
-        """Return whether a tenant's quota across all GPU models allows `needed_milli` more milli-GPUs."""
+        """Return whether a tenant's quota across all GPU models allows `needed_milli` more."""
         return not self.use.find_exceeded_limit(tenant, ANY, needed_milli).milli if self.quotas else needed_milli <= 0
 
     def count_copies_within_quota(self, gang: gangs.Gang, max_copies: int) -> int:
@@ -690,7 +690,7 @@ class Ledger:
         return not self.tree[gang.tenant].has_children and self._fits_in_nominal_quota_of(gang, gang.tenant)
 
     def _fits_in_nominal_quota_of(self, gang: gangs.Gang, tenant_or_ancestor: str) -> bool:
-        """Return whether all pods of a gang are within the nominal quota of its tenant or ancestor `tenant_or_ancestor`."""
+        """Return whether all pods of a gang are within the nominal quota of its `tenant_or_ancestor`."""
         in_all = self.use.fits_in_nominal_quota(tenant_or_ancestor, ANY, self.full_cost_milli(gang))
         if not self.tree.by_model:
             return in_all
@@ -703,7 +703,7 @@ class Ledger:
         )
 
     def could_get_nominal_quota(self, gang: gangs.Gang, model: str, needed_milli: int) -> bool:
-        """Return whether a new gang would get `needed_milli` milli-GPUs of a model within its tenant's nominal quota.
+        """Return whether a new gang would get `needed_milli` of a model within its tenant's nominal quota.
 
         It does if enough of it is unused, or if small running jobs can count as borrowers instead.
         """
@@ -936,9 +936,9 @@ class Ledger:
     ) -> bool:
         """Return whether a running gang's tenant is above its nominal quota for the GPUs that the gang uses.
 
-        With `from_tenant`, its ancestors below the common ancestor of both tenants must be above their quotas too.
-        `models_to_check` are the GPU models to check. A quota for a specific model takes precedence over another tenant's quota
-        for any model.
+        With `from_tenant`, its ancestors below the common ancestor of both tenants must be above their quotas too. Only
+        the GPU models in `models_to_check` count. A quota for a specific model takes precedence over another tenant's
+        quota for any model.
         """
         use, tenant = self.use, running.tenant
         if tenant == from_tenant:

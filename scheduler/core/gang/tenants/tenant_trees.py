@@ -181,7 +181,8 @@ def build_tenant_tree(
 ) -> TenantTree:
     """Build the tenant tree from the quota file and the Tenant objects. An object overrides a file entry of its name.
 
-    With a node autoscaler, `non_autoscaled_models` has the GPU models, or `ANY`, whose present GPUs are all that the tenants share.
+    With a node autoscaler, `non_autoscaled_models` has the GPU models, or `ANY`, whose present GPUs are all that the
+    tenants share.
     """
     by_name = {tenant.name: tenant for tenant in tenants}
     builder = _TreeBuilder(
