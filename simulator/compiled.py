@@ -323,7 +323,7 @@ class CompiledReplay:
                     self._store_best_speeds_of_job_class(self.quick.rules, number)
 
     def _store_best_speeds_of_job_class(self, rules: states.Rules, job_class: int) -> None:
-        """Store in `rules` the best bandwidth, crossing cost and speed that jobs of the class `job_class` can get."""
+        """Store in `rules` the best bandwidth, crossing cost and speed that jobs of `job_class` can get."""
         pace = paces.speed_factors_in_empty_cluster(self._examples[job_class], self.scored, self.tiers)
         rules.best[job_class], rules.best_crossing[job_class], rules.best_speed[job_class] = (
             pace.mb_s,

@@ -811,10 +811,10 @@ class SlowdownModel:
         bandwidth_mb_s: int,
         nodes: Sequence[int],
     ) -> float:
-        """Return a job's run time on `nodes` with the bandwidth `bandwidth_mb_s`, divided by its recorded run time.
+        """Return a job's run time on `nodes` at `bandwidth_mb_s`, divided by its recorded run time.
 
-        `job_shape_index` is the index of its `JobShape` in the trace. `gpu_count_by_node` has its number of GPUs on each node where it has
-        devices.
+        `job_shape_index` is the index of its `JobShape` in the trace. `gpu_count_by_node` covers each node where the
+        job has devices.
         """
         fleet, reference = self.references.fleet, self.references.get_or_compute(job_shape_index, job_request)
         speed = min((self.speeds.of_node(fleet.nodes[node]) for node in gpu_count_by_node), default=self.speeds.usual)

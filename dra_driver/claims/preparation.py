@@ -191,7 +191,7 @@ def mps_daemon_settings(mps: prepared_claims.Mps, entry: prepared_claims.Claim) 
 
 
 def plan_unprepare_steps(entry: prepared_claims.Claim, checkpoint: prepared_claims.Checkpoint) -> tuple[Step, ...]:
-    """Return the hardware changes that release a claim's devices, keeping what the other claims in `checkpoint` still need.
+    """Return the hardware changes that release a claim's devices, except what other claims in `checkpoint` need.
 
     The order is the reverse of `plan_prepare_steps`.
     """

@@ -260,7 +260,7 @@ class _Ledger:
             yield "S5", f"gang {gang_name} borrows, but all tenants together then hold {total:g} of {pool} GPUs"
 
     def _find_overcommitted_devices(self, placed_gang_names: set[str]) -> _Violations:
-        """Yield a violation for each device of the gangs `placed_gang_names` that is allocated beyond its capacity."""
+        """Yield a violation for each device of the named gangs that is allocated beyond its capacity."""
         for node in sorted({node for name in placed_gang_names for node in self.accounts[name].nodes}):
             users: dict[str, list[tuple[str, _DeviceUse]]] = defaultdict(list)
             for name, uses in self.uses[node].items():

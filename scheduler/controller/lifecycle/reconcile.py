@@ -91,7 +91,8 @@ def reconcile_all_stages(
 ) -> Step[None]:
     """Reconcile all stages of a gang, that is, the parts of its workload that are scheduled separately.
 
-    A tracked stage that is missing from `observed_stages` counts as vanished, unless some stage can't be read right now.
+    A tracked stage that is missing from `observed_stages` counts as vanished, unless some stage can't be read right
+    now.
     """
     if len(observed_stages) == 1 and observed_stages[0].gang is None and observed_stages[0].members:
         observed_stages = _split_pods_by_stage(ctx, observed_stages[0])

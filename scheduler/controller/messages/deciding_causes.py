@@ -224,7 +224,7 @@ REMEDIES_BY_SOURCE = {
 
 
 def choose_deciding_cause(refusal: Rejection, candidate_causes: Iterable[Cause]) -> Cause | None:
-    """Return the highest-ranking cause among those `candidate_causes` that applies to the rejection, or None if none applies."""
+    """Return the highest-ranking of the `candidate_causes` that applies to the rejection, or None if none does."""
     able = (each for each in candidate_causes if each.reason in RULES and refusal.reason in RULES[each.reason].among)
     return min(able, key=lambda each: RANKS[each.reason], default=None)
 

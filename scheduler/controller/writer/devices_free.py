@@ -238,7 +238,7 @@ def _find_blocking_victims(cache: caches.ClusterCache, plan: plans.Plan) -> list
 def _victim_uses_capacity_needed_by(
     cache: caches.ClusterCache, victim: pods.Pod, incoming_pods: list[pods.Pod]
 ) -> bool:
-    """Return whether the `incoming_pods` pods may need the victim's pod slot, CPU, memory, host port or third-party device."""
+    """Return whether `incoming_pods` may need the victim's pod slot, CPU, memory, host port or third-party device."""
     node = cache.live.node(victim.node)
     there = [*(pod for pod in cache.indexed.on_node(victim.node) if not pod.finished), *incoming_pods]
     if node is None or len(there) > node.max_pods or sum(pod.cpu_milli for pod in there) > node.cpu_milli:

@@ -173,7 +173,7 @@ class Evictor:
         should_cancel: Callable[[], bool],
         suspend: Suspend | None,
     ) -> None:
-        """Set the condition `eviction_condition` on the pods and remove them.
+        """Set `eviction_condition` on the pods and remove them.
 
         Retry until that succeeds or the eviction is cancelled.
         """
@@ -210,7 +210,7 @@ class Evictor:
             await asyncio.sleep(RETRY_BACKOFF.pause_s(failures))
 
     async def _set_eviction_condition(self, pod: pods.Pod, eviction_condition: Condition) -> None:
-        """Write the status condition `eviction_condition`, which says why a pod is evicted, and usually Muster's own copy of it."""
+        """Write the status condition that says why a pod is evicted, and usually Muster's own copy of it."""
         keeps_record = (
             pod.evicted and eviction_condition["message"] != WHOLE_GANG_MESSAGE
         )  # preserve an earlier eviction of the whole gang

@@ -254,7 +254,7 @@ class PlanWriter:
         added_pods: list[plans.PlannedPod],
         why: str,
     ) -> None:
-        """Deallocate the `added_pods` pods' claims and revert the GangPlacement to `previous_plan`, so that no later leader resumes `new_plan`."""
+        """Deallocate the claims of `added_pods` and revert the GangPlacement, so that no later leader resumes `new_plan`."""
         with self.observer.stage(new_plan.identity.key, "rollback"):
             if previous_plan is None:
                 await self.roll_back_plan(new_plan, added_pods, why)

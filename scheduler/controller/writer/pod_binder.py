@@ -258,7 +258,7 @@ class PodBinder:
     async def set_selected_node_of_volume_claim(
         self, namespace: str, name: str, node: str, error_if_unset: Unbindable | None = None
     ) -> None:
-        """Write the node for which a claim's volume is provisioned, or raise `error_if_unset`, unless it has a node or volume."""
+        """Unless a claim has a node or volume, write the node to provision it for, or raise `error_if_unset` if given."""
         path = paths.of("v1", "persistentvolumeclaims", namespace, name)
         for _ in range(fenced_client.MAX_CONFLICT_ATTEMPTS):
             claim = volumes.read_claim(item := await self.api.get(path))

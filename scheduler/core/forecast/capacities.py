@@ -92,7 +92,7 @@ def forecast_capacity_for_copies(machine: decision_machine.Machine, gang: gangs.
 def max_copies_in_empty_cluster(
     machine: decision_machine.Machine, gangs_per_copy: Sequence[gangs.Gang], max_copies: int
 ) -> int:
-    """Return an upper bound on how many copies of all `gangs_per_copy` gangs fit in an empty cluster and quota.
+    """Return an upper bound on how many copies of all the gangs in `gangs_per_copy` fit in an empty cluster and quota.
 
     It is at most `max_copies`. Constraints other than resource counts can make the real number lower.
     """
@@ -268,7 +268,7 @@ def count_extra_replicas_once_jobs_end(
 def can_all_copies_start_now(
     machine: decision_machine.Machine, gangs_per_copy: Sequence[gangs.Gang], copy_count: int
 ) -> bool:
-    """Return whether `copy_count` copies of every wanted gang would all start now, without changing the scheduling state."""
+    """Return whether `copy_count` copies of each of the gangs would all start now, without changing `machine`."""
     leaders = [gang.name for gang in gangs_per_copy if any(role.followers for role in gang.roles)]
     trial, copies = (
         machine.copy(),
@@ -286,7 +286,8 @@ def can_all_copies_start_now(
 def _numbered_copy_of_gang(gang: gangs.Gang, number: int, leader_gang_names: Sequence[str] = ()) -> gangs.Gang:
     """Return a uniquely named copy of a gang.
 
-    If its pods follow a leader gang named in `leader_gang_names`, the copy follows that gang's copy with the same number.
+    If its pods follow a leader gang named in `leader_gang_names`, the copy follows that gang's copy with the same
+    number.
     """
     parents = tuple(f"{name}{COPY_SEPARATOR}{number}" if name in leader_gang_names else name for name in gang.parents)
     return replace(gang, name=f"{gang.name}{COPY_SEPARATOR}{number}", parents=parents)

@@ -52,7 +52,7 @@ class GpuCountQueue:
     def simulate_start_times(self, arrival_period_s: float, backfill_fraction: float) -> Iterator[tuple[str, float]]:
         """Simulate this queue, consuming it, and yield the name and start time of each waiting gang.
 
-        The fraction `backfill_fraction` of freed GPUs goes to any gang that fits. The rest is reserved for the first gang.
+        The `backfill_fraction` of the freed GPUs goes to any gang that fits. The rest is reserved for the first gang.
         """
         heapq.heapify(self.ends)
         sizes = [each.milli for heap in self.waiting.values() for each in heap]

@@ -123,7 +123,7 @@ class FittingCopies:
     pods: NDArray[np.int64]
 
     def remaining_pod_capacity(self, later_snapshot: snapshots.Snapshot) -> domain_capacity.RoleCapacity:
-        """Return how many more such pods fit in each node and domain of the snapshot `later_snapshot`, on top of these copies."""
+        """Return how many more such pods fit in each node and domain of `later_snapshot`, on top of these copies."""
         counts = node_capacity.count_fitting_pods_by_node(
             later_snapshot, self.scoring.compile_request(self.asked.roles[0].request)
         )

@@ -132,8 +132,8 @@ class GangHistory:
     ) -> Iterator[queue_simulations.Arrival]:
         """Yield predicted future submissions by replaying the recent ones in an endless loop, with the same spacing.
 
-        This models the small gangs that will overtake a large one. `history_offset_fraction`, in [0, 1), is the offset into the
-        history. Nothing is yielded if the history is too short.
+        This models the small gangs that will overtake a large one. `history_offset_fraction`, in [0, 1), is where in
+        the history the replay begins. Nothing is yielded if the history is too short.
         """
         since = max(self.since, now - MAX_SUBMISSION_AGE_S)
         span_s = now - since

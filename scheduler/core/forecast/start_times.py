@@ -100,8 +100,8 @@ def simulate_start_times_once(
 ) -> dict[str, float]:
     """Run one simulation with the given `seed`, and return each waiting gang's start time.
 
-    The time is infinite for a gang that does not start within `max_events` events. Once `is_out_of_time` returns True, the
-    remaining starts are extrapolated.
+    The time is infinite for a gang that does not start within `max_events` events. Once `is_out_of_time` returns True,
+    the remaining starts are extrapolated.
     """
 
     def lasts(gang: gangs.Gang, ran_s: float) -> float:

@@ -591,7 +591,7 @@ class Gang:
                 rank += 1
 
     def pods_at_ranks(self, ranks: Iterable[int]) -> Iterator[tuple[int, Role, int]]:
-        """Yield ``(rank, role, index within the role)`` for the `ranks` ranks, without visiting all pods."""
+        """Yield ``(rank, role, index within the role)`` for each of `ranks`, without visiting all pods."""
         ordered, start = sorted(ranks), 0
         for role in self.roles:
             own = ordered[bisect.bisect_left(ordered, start) : bisect.bisect_left(ordered, start + role.count)]

@@ -82,7 +82,7 @@ _extra_resources: list[str] = []
 def set_extra_accelerator_resources(comma_separated_names: str) -> None:
     """Set which extended resources count whole accelerators, in addition to the built-in ones.
 
-    `comma_separated_names` is comma-separated. Call this before the process parses any pod or node. Only the parsing depends on the
+    Call this before the process parses any pod or node. Only the parsing depends on the
     setting. Decisions use `is_plugin_resource_name`, so a log replays without it.
     """
     _extra_resources[:] = filter(None, map(str.strip, comma_separated_names.split(",")))

@@ -52,7 +52,7 @@ class DeviceConstraint:
     ) -> tuple[tuple[str, int], ...]:
         """Return the per-NUMA-node resources, such as CPUs, that `device_set_count` sets of devices consume.
 
-        `numa_node_of_each_gpu` has the NUMA node of each of their GPUs.
+        `numa_node_of_each_gpu` covers the GPUs of all those sets.
         """
         each = (
             (name, amount * device_set_count * numa_node_of_each_gpu.count(numa) // len(numa_node_of_each_gpu))

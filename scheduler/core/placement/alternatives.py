@@ -52,7 +52,7 @@ def list_uniform_variants(gang: gangs.Gang) -> Iterator[GangVariant]:
 
 
 def request_by_alternative_index(pod: requests.PodRequest, alternative_index: int) -> requests.PodRequest:
-    """Return alternative number `alternative_index` of a request. Number 0 is the primary request without its alternatives."""
+    """Return one of a request's alternatives. Index 0 is the primary request without its alternatives."""
     return (
         replace(pod, alternatives=(), mixes=False) if not alternative_index else pod.alternatives[alternative_index - 1]
     )

@@ -203,9 +203,9 @@ def predict_gang_bandwidths(  # noqa: PLR0913
     -----
     Step by step, for one gang over its nodes with GPUs: (1) the least ring bandwidth inside a node that contributes
     two or more; (2) on one node that is the answer; (3) else nodes of one NVLink fabric form a group, every other
-    node a group of its own; with one group the answer is the lesser of (1) and the least `BandwidthTables.link`; (4) with more
-    groups it is the lesser of (1) and ``1000 * least NIC sum of a group // factor``, the factor being that of the
-    level of the tightest domain that holds all nodes; (5) if a group has several nodes, it is at most
+    node a group of its own; with one group the answer is the lesser of (1) and the least `BandwidthTables.link`; (4)
+    with more groups it is the lesser of (1) and ``1000 * least NIC sum of a group // factor``, the factor being that of
+    the level of the tightest domain that holds all nodes; (5) if a group has several nodes, it is at most
     `max_bandwidth_across_fabrics`.
     """
     table = build_bandwidth_tables(snapshot_fleet, rule)
@@ -263,8 +263,8 @@ def _inter_node_bandwidths(
 def max_bandwidth_across_fabrics[Number: (int, Ints)](link_mb_s: Number, fabric_count: Number) -> Number:
     """Return the highest bus bandwidth, in MB/s, of a collective that spans `fabric_count` multi-node NVLink fabrics.
 
-    `fabric_count` is at least two. Each fabric reduces its own data first, and then sends only the other fabrics' share,
-    ``(count - 1) / count``.
+    `fabric_count` is at least two. Each fabric reduces its own data first, and then sends only the other fabrics'
+    share, ``(fabric_count - 1) / fabric_count``.
     """
     return link_mb_s * EXCHANGE_PERCENT * fabric_count // (100 * (fabric_count - 1))
 
@@ -333,7 +333,7 @@ def network_bandwidth_of_gpus(hardware_layout: shapes.NodeShape, mask: int) -> i
 
 @fleet_caches.cache_per_topology(1 << 14)
 def _bandwidth_through_nics(fleet: topologies.Topology, layout_index: int, gpu_mask: int, nic_mask: int) -> int:
-    """Return the bandwidth at which the GPUs of a mask reach other nodes through the NICs of the mask `nic_mask`."""
+    """Return the bandwidth at which the GPUs of `gpu_mask` reach other nodes through the NICs of `nic_mask`."""
     machine, wires, total = fleet.shapes[layout_index].machine, fleet.shapes[layout_index].tables.wires, 0
     for nic in (nic for nic in machine.nics if nic_mask >> nic.index & 1):
         rate = nic.gbps * 125 or machine.network_mb_s or HOST_NETWORK_MB_S  # Other drivers publish no speed.
@@ -405,7 +405,7 @@ def choose_gpu_masks_by_node(
     ----------
     eligible_gpu_masks : ndarray, shape (N,)
         The demand's eligible masks.
-    nodes, gpus : ndarray of int64, shape (P,)
+    nodes, gpu_counts : ndarray of int64, shape (P,)
     """
     fleet, table = snapshot.topology, build_bandwidth_tables(snapshot.topology, rule)
     free = (snapshot.free_mask[nodes] & eligible_gpu_masks[nodes]).astype(np.int64)

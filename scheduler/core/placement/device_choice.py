@@ -138,7 +138,7 @@ def divide_gpus_among_pods(
     free_gpu_mask: int,
     rule: scoring_policies.DeviceRule,
 ) -> GpusByPod:
-    """Divide the GPUs of the mask `free_gpu_mask` among `pod_count` pods of `gpus_per_pod` each.
+    """Divide the GPUs of `free_gpu_mask` among `pod_count` pods of `gpus_per_pod` each.
 
     Notes
     -----
@@ -187,7 +187,7 @@ def choose_combined_gpu_mask(
 
 
 def _first_fit_gpu_masks(free_gpu_mask: int, gpus_per_pod: int, pod_count: int) -> list[int]:
-    """Return a GPU bitmask for each of `pod_count` pods. Each takes the `gpus_per_pod` lowest indices that are left of `free_gpu_mask`."""
+    """Return a GPU bitmask for each pod. Each takes the `gpus_per_pod` lowest indices that remain in `free_gpu_mask`."""
     indices = [i for i in range(free_gpu_mask.bit_length()) if free_gpu_mask >> i & 1]
     return [sum(1 << i for i in indices[p * gpus_per_pod : (p + 1) * gpus_per_pod]) for p in range(pod_count)]
 
@@ -210,7 +210,7 @@ def _choose_gpus_for_fractional_pods(
     rule: scoring_policies.DeviceRule,
     preselected_gpu: int,
 ) -> list[tuple[int, tuple[int, ...]]]:
-    """Choose a GPU for each of `count` pods that request a fraction of one. The preselected `preselected_gpu` is only for the first."""
+    """Choose a GPU for each of `count` pods that request a fraction of one. `preselected_gpu` is only for the first."""
     free: list[int] = snapshot.free_milli_for_sharing_mode(pod.request.sharing, node).tolist()
     suits = [g for g in range(len(free)) if int(pod.eligible[node]) >> g & 1]
     parts: list[tuple[int, tuple[int, ...]]] = []
@@ -357,7 +357,7 @@ def _choose_under_attribute_constraints(
 def _allocate_from_distinct_groups(
     scratch_snapshot: snapshots.Snapshot, pod: demands.CompiledRequest, node: int, rule: scoring_policies.DeviceRule
 ) -> Iterator[snapshots.Grant]:
-    """Allocate one pod's GPUs and NICs in `scratch_snapshot`, each from a different attribute group, and yield the partial grants.
+    """Allocate one pod's GPUs and NICs, each from a different attribute group, and yield the partial grants.
 
     An attribute group is the devices of a node with one value of the constrained attribute, such as one NUMA node.
     """
@@ -420,7 +420,7 @@ def _allocate_constrained_device_sets(
     rule: scoring_policies.DeviceRule,
     pods_to_plan_for: int,
 ) -> Iterator[snapshots.Grant]:
-    """Allocate one pod's devices in `scratch_snapshot` under its ``matchAttribute`` or ``distinctAttribute``, and yield each set.
+    """Allocate one pod's devices under its ``matchAttribute`` or ``distinctAttribute``, and yield each set.
 
     An attribute group is the devices of a node with one value of the constrained attribute, such as one NUMA node. A
     matching set comes from the attribute group with the best NICs, then the fastest devices, then the least free

@@ -147,7 +147,7 @@ def _generate_request_variants(
 
 
 def _intersect_with_assigned_domain(fleet: topologies.Topology, gang: gangs.Gang, search_domain: int) -> int:
-    """Return the vertex of the smaller of the domains `search_domain` and `gang.within`, or -1 if they are disjoint."""
+    """Return the vertex of the smaller of `search_domain` and `gang.within`, or -1 if they are disjoint."""
     if not gang.within:
         return search_domain
     return assigned_domains.inner_of_nested_domains(

@@ -57,7 +57,7 @@ def relative_speed_by_node(fleet: topologies.Topology, configured_speeds: Config
 
 
 def speed_by_gpu_model(models: list[devices.GpuModel], configured_speeds: dict[str, float]) -> dict[str, float]:
-    """Return each GPU model's speed by name: the one in `configured_speeds`, else its data sheet speed converted to that unit.
+    """Return each GPU model's speed by name: the configured one, else its data sheet speed converted to that unit.
 
     If `configured_speeds` says nothing that applies, the data sheet speeds are returned as they are. 0 means unknown.
     """
@@ -85,9 +85,10 @@ def _data_sheet_speed(name: str, compute_capability: str = "") -> float:
 
 
 def _convert_to_configured_unit(data_sheet_speed: float, configured_by_data_sheet_speed: dict[float, float]) -> float:
-    """Convert a data sheet speed to the policy's unit. `configured_by_data_sheet_speed` maps known data sheet speeds to configured ones.
+    """Convert a data sheet speed to the policy's unit.
 
-    The result is interpolated between its neighbours in `configured_by_data_sheet_speed`, or else proportional to the nearest.
+    The result is interpolated between its neighbours in `configured_by_data_sheet_speed`, or else proportional to the
+    nearest.
     """
     points = sorted(configured_by_data_sheet_speed)
     nearest = min(max(data_sheet_speed, points[0]), points[-1])

@@ -151,7 +151,6 @@ def precompute_mix_updates(
 ) -> Iterator[tuple[int, targets.TargetWorkload]]:
     """Yield each pod mix that a new `PodMixLearner` would publish, with the number of submissions that precede it.
 
-
     `submitted_gang_indices` has the index into `distinct_gangs` of each submission, in order.
     """
     learner, weights = PodMixLearner(), [pod_weights_of_gang(gang, fleet) for gang in distinct_gangs]

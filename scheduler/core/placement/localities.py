@@ -55,7 +55,7 @@ def choose_fastest_devices(
     free_gpu_mask: int,
     free_nic_mask: int,
 ) -> DeviceChoice:
-    """Return the fastest devices for `pods` pods with `gpus_per_pod` GPUs and `nics_per_pod` NICs each, or none if too few are free.
+    """Return the fastest devices for `pods` pods with the given numbers of GPUs and NICs, or none if too few are free.
 
     The choice for one pod is exact. Several pods divide the devices that are best for all of them together. Those NICs
     may all be near one pod, so the pods also try choosing in turn from all free NICs, and from all free devices.
@@ -198,7 +198,7 @@ def gpu_milli_lost_to_distance(
 ) -> int:
     """Return the milli-GPUs that a gang wastes because devices within its nodes are far apart.
 
-    All pods run at the speed of the slowest. If the mask `preferred_nic_mask` is given, NICs outside it have a loss too.
+    All pods run at the speed of the slowest. If `preferred_nic_mask` is given, NICs outside it have a loss too.
     """
     worst, total = 0, 0
     for grant in grants:

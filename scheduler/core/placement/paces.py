@@ -63,7 +63,7 @@ class SpeedFactors(NamedTuple):
 
 
 def _run_time_ratio_for_bandwidths(actual_mb_s: int, reference_mb_s: int) -> float:
-    """Return how many times as long a job runs with its `actual_mb_s` bandwidth as with the `reference_mb_s`, or 1 if either is unknown."""
+    """Return how many times as long a job runs at `actual_mb_s` as at `reference_mb_s`, or 1 if either is unknown."""
     return 1 + COMMUNICATION_FRACTION * (reference_mb_s / actual_mb_s - 1) if actual_mb_s and reference_mb_s else 1.0
 
 

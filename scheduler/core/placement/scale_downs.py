@@ -26,8 +26,8 @@ def replica_removal_order(
     """Return the indexes of `replicas`, beginning with the one to remove first. Of equal ones, the earlier goes first.
 
     The nodes that the service can vacate are emptied one after the other, the emptiest first. The other replicas
-    leave the least used nodes, while no domain gets more than half of them. `other_stage_nodes` has the nodes of the pool's other
-    stages, with which the last two replicas form pairs.
+    leave the least used nodes, while no domain gets more than half of them. `other_stage_nodes` has the nodes of the
+    pool's other stages, with which the last two replicas form pairs.
     """
     fleet = snapshot.topology
     nodes, gpus, alone = np.array(replicas, dtype=np.int64).reshape(-1, 3).T
@@ -64,8 +64,8 @@ def _keep_priority_near_other_stages(
 ) -> NDArray[np.int64]:
     """Return how important it is to keep each replica because it is near a replica of another serving stage.
 
-    `other_stage_nodes` has the nodes of the pool's other stages. The replica of the closest pair gets 2, that of a second
-    pair far from the first gets 1, and the others get 0. Both stages choose the same pairs, because no criterion
+    `other_stage_nodes` has the nodes of the pool's other stages. The replica of the closest pair gets 2, that of a
+    second pair far from the first gets 1, and the others get 0. Both stages choose the same pairs, because no criterion
     depends on which of them asks.
     """
     ranks = np.zeros(len(nodes), dtype=np.int64)

@@ -155,7 +155,7 @@ class Scoring:
         return other
 
     def _with_policy(self, policy: scoring_policies.ScoringPolicy) -> Scoring:
-        """Return a new scoring with the policy `policy`, reusing the tables if possible.
+        """Return a new scoring with `policy`, reusing the tables if possible.
 
         The tables depend only on the policy's expected pods and on whether it has any nonzero weight.
         """

@@ -57,7 +57,8 @@ def crossing_slowdowns_of_gangs(
 ) -> Ints:
     """Return by how many thousandths each of several gangs runs longer because it spans several domains.
 
-    `nodes` has the nodes of one gang after the other, ascending inside each. `gang_start_offsets` says where each gang begins.
+    `nodes` has the nodes of one gang after the other, ascending inside each. `gang_start_offsets` says where each gang
+    begins.
     """
     ends = np.append(gang_start_offsets[1:], len(nodes))
     common = fleet.tree.lowest_common_domain_levels(nodes[gang_start_offsets], nodes[ends - 1])

@@ -115,7 +115,7 @@ def copy_occupancy_to_new_topology(
 def try_take_cpu_pods_per_node(
     snapshot: snapshots.Snapshot, grant: snapshots.Grant, nodes: Sequence[int], pod_counts: Sequence[int]
 ) -> list[bool]:
-    """Allocate the CPU, memory and pod slots of `grant` `pod_counts[i]` times on each of the distinct `nodes[i]`.
+    """Allocate the CPU, memory and pod slots of `grant` on each of the distinct `nodes`, `pod_counts[i]` times.
 
     Return for each node whether all its copies fit. A node on which they do not fit is left unchanged.
     """

@@ -138,9 +138,9 @@ def _exclude_gpus_and_get_nic_masks(
     excluded_devices: Iterable[str],
     eligible_gpu_masks: NDArray[np.uint32],
 ) -> NDArray[np.uint32] | None:
-    """Clear the excluded GPUs in `excluded_devices` from `eligible_gpu_masks`, in place, and return per-node masks of the allowed NICs.
+    """Clear the excluded GPUs from `eligible_gpu_masks`, in place, and return per-node masks of the allowed NICs.
 
-    A name has the form ``node/device,device``. The result is None if no NIC is excluded.
+    An entry of `excluded_devices` has the form ``node/device,device``. The result is None if no NIC is excluded.
     """
     nics: NDArray[np.uint32] | None = None
     for name in excluded_devices if pod.gpus or pod.nics else ():

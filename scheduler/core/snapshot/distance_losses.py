@@ -39,7 +39,7 @@ def mean_cross_socket_slowdown(
 ) -> Ints:
     """Return the mean slowdown, in thousandths, that pods suffer from having GPUs on more than one CPU socket.
 
-    There is one result for each of the `gpu_masks`, which `pod_count` pods divide among them.
+    There is one result for each of the `gpu_masks`, which `pods` pods divide among them.
 
     >>> masks = np.array([0b0011_0011, 0b0001_0111])
     >>> mean_cross_socket_slowdown((0x0F, 0xF0), masks, gpus_per_pod=2, pod_count=2).tolist()
@@ -65,9 +65,10 @@ def mean_nic_distance_slowdown(
 ) -> Ints:
     """Return the mean slowdown, in thousandths, that a pod suffers from the distance between its GPUs and its NICs.
 
-    There is one result for each of the `gpu_masks` of `gpus_per_pod` GPUs, which gets the best `nics_per_pod` NICs in the mask `free_nic_mask`.
+    There is one result for each of the `gpu_masks`. Each has `gpus_per_pod` GPUs and gets the best `nics_per_pod` NICs
+    in `free_nic_mask`.
 
-    `slowdown_by_gpu_and_nic` has the loss for each GPU and NIC. A NIC serves one GPU, and no GPU has more than its share, rounded up.
+    A NIC serves one GPU, and no GPU has more than its share, rounded up.
 
     Notes
     -----

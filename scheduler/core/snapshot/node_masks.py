@@ -147,7 +147,7 @@ def is_label_but_not_level(fleet: topologies.Topology, key: str) -> bool:
 
 
 def domain_or_label_value_of_node(fleet: topologies.Topology, level_or_label: str, node: int) -> str | None:
-    """Return a node's domain at the level `level_or_label`, or else its value of the label `level_or_label`; None if it has neither."""
+    """Return a node's domain at the named level, or else its value of the label of that name; None if it has neither."""
     if (level := fleet.tree.level_index(level_or_label)) is None:
         column = label_values_by_node(fleet, level_or_label)
         return column.values[int(column.code[node])]
@@ -158,7 +158,7 @@ def domain_or_label_value_of_node(fleet: topologies.Topology, level_or_label: st
 def enclosing_domains_or_label_peers(
     fleet: topologies.Topology, level_or_label: str, nodes: Iterable[int]
 ) -> list[str]:
-    """Return the domains of `nodes` at the level `level_or_label`, or else all nodes that share a value of the label `level_or_label` with them."""
+    """Return the domains of `nodes` at the named level, or else all nodes that share a value of that label with them."""
     domains = {
         domain for node in nodes if (domain := domain_or_label_value_of_node(fleet, level_or_label, node)) is not None
     }

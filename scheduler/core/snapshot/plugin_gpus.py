@@ -64,7 +64,7 @@ def _unallocated_gpu_mask(snapshot: snapshots.Snapshot, node: int) -> int:
 
 
 def _renumber_to_lowest_free_gpus(grant: snapshots.Grant, free_gpu_mask: int) -> snapshots.Grant:
-    """Renumber a pod's GPUs to the lowest indices in the bitmask `free_gpu_mask`. If too few are free, the result will not fit."""
+    """Renumber a pod's GPUs to the lowest indices in `free_gpu_mask`. If too few are free, the result will not fit."""
     count = grant.mask.bit_count()
     indices = sorted(range(max(count, free_gpu_mask.bit_length())), key=lambda gpu: not free_gpu_mask >> gpu & 1)
     return replace(grant, mask=sum(1 << gpu for gpu in indices[:count]), order=())

@@ -75,7 +75,7 @@ class NodeShape:
         return self.tables.best_free_nic_mask(mask, count, free)
 
     def quality_rank_of_best_free_nic(self, free_nic_mask: int) -> int:
-        """Return the quality rank of the best NIC in the bitmask `free_nic_mask`. Lower is better.
+        """Return the quality rank of the best NIC in `free_nic_mask`. Lower is better.
 
         It is 0 for the node's best NICs or an empty mask.
         """

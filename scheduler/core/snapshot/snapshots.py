@@ -325,7 +325,7 @@ class Snapshot:
         return True
 
     def _free_accelerator_count(self, kind: str, node: int) -> int:
-        """Return the number of free accelerators of a kind on node `node`, or 0 if the cluster has no such kind."""
+        """Return the number of free accelerators of a kind on `node`, or 0 if the cluster has no such kind."""
         return int(self.accelerators_free[kind][node]) if kind in self.accelerators_free else 0
 
     def _raise_unless_allocated(self, grant: Grant) -> None:
@@ -392,7 +392,7 @@ class Snapshot:
         self._recompute_free_gpus_of_node(n)
 
     def _recompute_free_gpus_of_node(self, node: int) -> None:
-        """Recompute node `node`'s bitmask of free GPUs and its domains' free GPU counts, and mark it as changed for caches."""
+        """Recompute a node's bitmask of free GPUs and its domains' free GPU counts, and mark it as changed for caches."""
         mask = 0
         if self.up[node]:
             for g, free in enumerate(self.gpu_free[node].tolist()):

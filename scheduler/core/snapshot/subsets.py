@@ -182,7 +182,7 @@ class GpuSubsetTables:
         return self._best[k, free]
 
     def free_subsets_of_size(self, gpu_count: int, free_gpu_mask: int) -> Ints:
-        """Return all bitmasks of `gpu_count` GPUs in the bitmask `free_gpu_mask`, ascending."""
+        """Return all bitmasks of `gpu_count` GPUs in `free_gpu_mask`, ascending."""
         masks = np.flatnonzero(self.gpu_count_by_mask == gpu_count)
         return np.asarray(masks[masks & ~free_gpu_mask == 0])
 
@@ -216,7 +216,7 @@ class GpuSubsetTables:
         return self._nics[key]
 
     def _search_best_free_gpus(self, gpu_count: int, free_gpu_mask: int) -> int:
-        """Return the best `gpu_count` GPUs of the mask `free_gpu_mask` by a vectorised search of all subsets of that size."""
+        """Return the best `gpu_count` GPUs of `free_gpu_mask` by a vectorised search of all subsets of that size."""
         masks = self.free_subsets_of_size(gpu_count, free_gpu_mask)
         masks = masks[self.pod_speed_by_mask[masks] == self.pod_speed_by_mask[masks].max()]
         masks = masks[self.interconnect_score_by_mask[masks] == self.interconnect_score_by_mask[masks].max()]
@@ -278,9 +278,9 @@ def _choose_nearest_free_nics(wires: wiring.Wiring, gpu_mask: int, nic_count: in
     """Return the mask of `nic_count` NICs from `free_nic_mask` that are nearest to the GPUs of `gpu_mask` on PCIe.
 
     The node's best class of NICs is assigned first, nearest pairs first, and no GPU gets more than its share, rounded
-    up. That gives the least `distance_losses.mean_nic_distance_slowdown`. At equal loss, GPUs with fewer NICs go first, and
-    a GPU prefers the NICs paired with it (its rails). Without GPUs, the fastest NICs are chosen. Ties go to the lowest
-    GPU, then the lowest NIC.
+    up. That gives the least `distance_losses.mean_nic_distance_slowdown`. At equal loss, GPUs with fewer NICs go first,
+    and a GPU prefers the NICs paired with it (its rails). Without GPUs, the fastest NICs are chosen. Ties go to the
+    lowest GPU, then the lowest NIC.
     """
     gpus = [g for g in range(len(wires.slot_mbps)) if gpu_mask >> g & 1]
     nic_count_by_gpu = dict.fromkeys(gpus, 0)

@@ -151,9 +151,9 @@ class _IncrementalColumnBuilder:
         read_node_value: Callable[[NodeTopology], int],
         default: int = 0,
     ) -> NDArray[np.int64]:
-        """Return one value per node, from the `get_previous_column` column for unchanged nodes and from `read_node_value` for the others.
+        """Return one value per node, from the previous column if the node is unchanged, else from `read_node_value`.
 
-        If there is no such column, the unchanged nodes get `default`.
+        If there is no previous column, the unchanged nodes get `default`.
         """
         values = np.full(len(self.source), default, dtype=np.int64)
         if self.before is not None and (old := get_previous_column(self.before)) is not None:

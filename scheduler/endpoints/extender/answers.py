@@ -313,7 +313,7 @@ class ExtenderAnswers:
     def _mask_selecting_one_node(
         self, selected_node: str, candidate_nodes: Sequence[str], node_rows: Ints
     ) -> NDArray[np.bool_]:
-        """Return a mask over `candidate_nodes` that is true for the planned node, even if Muster no longer tracks that node."""
+        """Return a mask over `candidate_nodes` that is true for `selected_node`, even if Muster no longer tracks that node."""
         row = self._node_table.row(selected_node)
         if row == node_names.UNKNOWN:
             return np.array([name == selected_node for name in candidate_nodes], dtype=np.bool_)

@@ -308,7 +308,7 @@ def decide_pod_admission(
 ) -> AdmissionVerdict:
     """Decide whether to deny a new pod, gate and label it, or admit it unchanged.
 
-    `decode_full_pod` decodes the full pod, and is called only when needed. Raises `BadRequest` for a malformed pod.
+    `decode_full_pod` is called only when needed. Raises `BadRequest` for a malformed pod.
     """
     if not (
         _may_request_muster_devices(lookup, namespace, pod.spec.resource_claims or ())
@@ -479,7 +479,7 @@ def _gang_metadata_patch(
 def _metadata_merge_patch(
     field: str, current_entries: Mapping[str, str] | None, new_entries: Mapping[str, str]
 ) -> Iterator[PatchOperation]:
-    """Yield JSON patch operations that merge `new_entries` into a metadata map, creating the map if `current_entries` is None."""
+    """Yield JSON patch operations that merge `new_entries` into a metadata map, creating it if `current_entries` is None."""
     if current_entries is None and new_entries:
         yield _json_patch_add(("metadata", field), dict(new_entries))
         return

@@ -50,7 +50,7 @@ Links = Iterable[tuple[int, int, int]]
 
 
 def build_node_of_model(machine_model: str, name: str) -> nodes.NodeTopology:
-    """Build a node called `name` from the catalog's machine model `machine_model`.
+    """Build a node called `name` from a machine model of the catalog.
 
     Raises
     ------
@@ -141,7 +141,7 @@ def fill_in_assumed_nvlinks(machine: nodes.NodeTopology, labels: Mapping[str, st
 def _find_matching_machine_model(
     gpu_model_names: tuple[str, ...], preferred_machine_model: str
 ) -> nodes.NodeTopology | None:
-    """Return the catalog machine `preferred_machine_model` if its GPU count matches, else the unambiguous one with these GPUs, or None."""
+    """Return the preferred catalog machine if its GPU count matches, else the unambiguous one with these GPUs, or None."""
     if preferred_machine_model in KINDS and len(
         (named := build_node_of_model(preferred_machine_model, preferred_machine_model)).gpus
     ) == len(gpu_model_names):

@@ -92,7 +92,7 @@ def matching_model_names(name: str) -> tuple[str, ...]:
 
 
 def most_specific_name_for_model(gpu_model_name: str, names: Iterable[str]) -> str:
-    """Return the most specific of `names` that means the GPU model `gpu_model_name`, or "" if none does.
+    """Return the most specific of `names` that means the given GPU model, or "" if none does.
 
     Examples
     --------

@@ -284,7 +284,10 @@ def _split_into_batches(entries: list[dict[str, Any]], size: int) -> list[list[d
 def _build_resource_slice(
     machine: nodes.NodeTopology, driver: str, generation: int, slice_contents: list[Part], slice_index: int
 ) -> dict[str, Any]:
-    """Build the ResourceSlice object for `slice_contents[number]`. Names sort in list order, because allocators sort by name."""
+    """Build the ResourceSlice object for `slice_contents[slice_index]`.
+
+    Names sort in list order, because allocators sort by name.
+    """
     pool = {"name": machine.name, "generation": generation, "resourceSliceCount": len(slice_contents)}
     base = f"{machine.name}-{driver}"
     if len(base) > MAX_NAME - 4:

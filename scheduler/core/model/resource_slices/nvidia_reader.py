@@ -69,7 +69,7 @@ def _parse_gpu(
     partitions: list[fields.PublishedDevice],
     memory_mib_by_product: Mapping[str, int],
 ) -> devices.Gpu:
-    """Return a GPU from its own entry, or from those of its partitions and the `memory_mib_by_product` of whole GPUs by product."""
+    """Return a GPU from its own entry, or from those of its partitions and the memory of whole GPUs of its product."""
     entry = whole_gpu_entry or partitions[0]
     return devices.Gpu(
         index=index,

@@ -70,7 +70,10 @@ def parse_gpu_links(gpu: int, text: str) -> Iterator[tuple[int, int, float]]:
 
 
 def _format_index_ranges(peers: set[int], own_gpu_index: int) -> Iterator[str]:
-    """Format GPU indexes as strings of up to eight ranges, such as ``0-3,5``. `own_gpu_index` itself only appears within a range."""
+    """Format GPU indexes as strings of up to eight ranges, such as ``0-3,5``.
+
+    `own_gpu_index` only appears within a range.
+    """
     runs: list[list[int]] = []
     for peer in sorted(peers):
         if runs and peer == runs[-1][-1] + 1:

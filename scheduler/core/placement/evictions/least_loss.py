@@ -34,14 +34,14 @@ def find_cheapest_plan(
 ) -> preemption.PreemptionPlan:
     """Return the cheapest preemption plan found, or `plan_to_beat` if none is cheaper.
 
-    It considers GPUs, shares, partitions, CPU and memory. For a single role and at most `MAX_CANDIDATES` candidates, the result
-    is optimal.
+    It considers GPUs, shares, partitions, CPU and memory. For a single role and at most `MAX_CANDIDATES` candidates,
+    the result is optimal.
 
     Parameters
     ----------
     candidates : sequence of CandidateVictim
-        The candidate victims, including those of `plan_to_beat`. Of more than `MAX_CANDIDATES`, only the plan's victims and the gangs
-        with the lowest cost per milli-GPU are compared.
+        The candidate victims, including those of `plan_to_beat`. Of more than `MAX_CANDIDATES`, only the plan's victims
+        and the gangs with the lowest cost per milli-GPU are compared.
     max_fit_checks : int
         The maximum number of fit checks.
     quota_milli_to_free : int

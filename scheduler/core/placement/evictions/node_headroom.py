@@ -90,7 +90,7 @@ def build_node_headrooms(
     node_indices: Collection[int],
     max_pods_by_node: device_capacity.Counts,
 ) -> list[NodeHeadroom]:
-    """Tabulate the free resources, and those of each candidate victim, for each node in `node_indices` that runs a candidate.
+    """Tabulate the free resources, and those of each candidate victim, for each given node that runs a candidate.
 
     `max_pods_by_node` gives the pods that fit on each node if all those gangs are evicted.
     """
@@ -113,7 +113,7 @@ def _build_headroom_of_node(
     grants_by_victim: dict[int, list[snapshots.Grant]],
     max_pods: int,
 ) -> NodeHeadroom:
-    """Tabulate one node's free resources and those of its candidate victims. `grants_by_victim` has the grants of each victim."""
+    """Tabulate one node's free resources and those of its candidate victims."""
     names = [name for name, _ in pod.request.resources]
     each = np.array([1, pod.cpu_milli, pod.memory_mib, pod.nics, *(amount for _, amount in pod.request.resources)])
     free = [snapshot.pods_free[node_index], snapshot.cpu_free[node_index], snapshot.memory_free[node_index]]

@@ -23,7 +23,7 @@ class MinimumGpuNeed:
     most: Sequence[int]
 
     def max_pods_after_freeing(self, node: int, freed_gpu_milli: int) -> int:
-        """Return an upper bound on the pods that fit on a node once evictions have `freed_gpu_milli` so many milli-GPUs there."""
+        """Return an upper bound on the pods that fit on a node once evictions have freed so many milli-GPUs there."""
         return min(self.most[node], (self.free[node] + freed_gpu_milli) // self.milli)
 
 

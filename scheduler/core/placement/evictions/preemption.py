@@ -57,9 +57,8 @@ def plan_preemption(
 
     Notes
     -----
-    The cheapest victim set of any domain in `victim_search.domains_where_eviction_may_help` wins.
-    Ties go to fewer victims, then to the
-    domain tried first. The set is always minimal, and optimal if a domain has at most
+    The cheapest victim set of any domain in `victim_search.domains_where_eviction_may_help` wins. Ties go to fewer
+    victims, then to the domain tried first. The set is always minimal, and optimal if a domain has at most
     `victim_search.MAX_EXHAUSTIVE_CANDIDATES` candidates.
     """
     # Explaining a rejection is slow, and the explanation is only needed if the search fails too.
@@ -120,7 +119,7 @@ def add_victims_to_free_quota(
     plan: PreemptionPlan | reasons.Rejection,
     quota_milli_to_free: int,
 ) -> PreemptionPlan | reasons.Rejection:
-    """Extend a preemption plan until its victims also free `quota_milli_to_free` milli-GPUs of quota, or return a rejection.
+    """Extend a preemption plan until its victims also free the given milli-GPUs of quota, or return a rejection.
 
     The gangs with the lowest cost per unit of quota are added first, and then unnecessary victims are dropped.
     """

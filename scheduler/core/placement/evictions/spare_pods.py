@@ -66,7 +66,7 @@ class ShrinkableVictim:
     quota_of: Callable[[gangs.Gang], int]
 
     def evictable_subset_of_groups(self, pod_groups: Iterable[EvictionUnit]) -> list[EvictionUnit]:
-        """Return the pod groups of `pod_groups` that can be evicted together while the gang keeps its minimum sizes.
+        """Return those of `pod_groups` that can be evicted together while the gang keeps its minimum sizes.
 
         Earlier groups take precedence.
         """

@@ -338,10 +338,11 @@ def drop_victims_by_bisection[T, R](
     try_with_victims: Callable[[Sequence[T], R], R | None],
     max_attempts: int = NO_LIMIT,
 ) -> tuple[Sequence[T], R]:
-    """Remove unneeded victims from `chosen`, and return the remaining victims with the answer for them.
+    """Remove unneeded victims from `chosen`, and return the remaining victims with the result for them.
 
     Whole `groups` are tried first, the last one first. A group that is needed is split in half, and its halves are
-    tried. `try_with_victims` gets the victims that would remain and the latest answer, and returns a new answer if they suffice.
+    tried. `try_with_victims` gets the victims that would remain and the latest result, and returns a new result if they
+    suffice.
     """
     parts = [*filter(None, groups)]
     while parts and max_attempts:

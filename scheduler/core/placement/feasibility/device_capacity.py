@@ -24,7 +24,7 @@ ALL = slice(None)
 def count_pods_fitting_free_gpus(
     snapshot: snapshots.Snapshot, pod: demands.CompiledRequest, selected_nodes: NodeSelection = ALL
 ) -> Counts:
-    """Return how many pods fit on each node of `selected_nodes`, considering only GPUs. Unschedulable nodes may be counted."""
+    """Return how many pods fit on each selected node, considering only GPUs. Unschedulable nodes may be counted."""
     if pod.parts:
         return count_fitting_multi_selector_pods(
             snapshot.free_milli_for_sharing_mode(pod.request.sharing, selected_nodes) // np.int32(pod.gpu_milli),
@@ -63,11 +63,11 @@ def count_fitting_multi_selector_pods(
 
     Each requested GPU must be a distinct device that matches its selector.
 
-
     Parameters
     ----------
     pod_slots_by_gpu : ndarray, shape (n, G)
-        How many more pods each GPU can take. The rows are the nodes of `selected_nodes`, or several states of its only node.
+        How many more pods each GPU can take. The rows are the nodes of `selected_nodes`, or several states of its only
+        node.
 
     Notes
     -----
@@ -142,7 +142,7 @@ def count_pods_with_distinct_groups(
     """Return how many pods fit on each node if no pod may have two devices from the same attribute group.
 
     An attribute group is the devices of a node with one value of the constrained attribute, such as one NUMA node.
-    `free_gpus_by_group` and `free_nics_by_group` count the free devices by node and group. Each pod needs `gpus_per_pod` and `nics_per_pod`.
+    `free_gpus_by_group` and `free_nics_by_group` are indexed by node and group.
 
     Notes
     -----
@@ -181,7 +181,7 @@ def count_free_devices_by_group(
 def count_device_sets_by_group(
     snapshot: snapshots.Snapshot, pod: demands.CompiledRequest, selected_nodes: NodeSelection = ALL
 ) -> Counts:
-    """Count how many of a pod's sets of matching devices fit, by node of `selected_nodes` and by attribute group.
+    """Count how many of a pod's sets of matching devices fit, by selected node and by attribute group.
 
     An attribute group is the devices of a node with one value of the constrained attribute, such as one NUMA node.
     Under a distinct constraint, single devices are counted instead of sets.

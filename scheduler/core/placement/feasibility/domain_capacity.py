@@ -312,7 +312,7 @@ def build_tree_index(fabric_tree: trees.CompiledTree) -> TreeIndex:
 
 
 def smallest_common_domain(fabric_tree: trees.CompiledTree, first_node: int, last_node: int) -> int:
-    """Return the smallest domain that contains the nodes `first_node` and `last_node`, and hence all between them.
+    """Return the smallest domain that contains `first_node` and `last_node`, and hence all between them.
 
     `first_node` must not be greater than `last_node`.
     """

@@ -17,7 +17,7 @@ def min_gangs_that_must_finish(
     pods_needed: int,
     grants_in_finish_order: Iterable[Sequence[snapshots.Grant]],
 ) -> int:
-    """Return a lower bound, at least 1, on how many gangs of `grants_in_finish_order` must finish before `pods_needed` pods fit in a domain.
+    """Return a lower bound, at least 1, on how many gangs must finish before `pods_needed` pods fit in a domain.
 
     Capacity that already fits `pods_needed` pods is assumed to go to identical gangs ahead of this one.
 

@@ -41,7 +41,7 @@ def _try_assigning_gpu(
     gpu_capacities: Sequence[int],
     assignments_by_gpu: list[dict[int, int]],
 ) -> bool:
-    """Assign a GPU to the request `new_request` along a shortest augmenting path, and return whether that succeeded.
+    """Assign a GPU to `new_request` along a shortest augmenting path, and return whether that succeeded.
 
     For each GPU, `assignments_by_gpu` maps the pods that use it to their request. It is updated in place.
     """

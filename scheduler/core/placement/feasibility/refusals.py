@@ -19,7 +19,7 @@ ALL_ROLES = Cause.from_facts("Roles", roles=())
 def unknown_level_rejection(
     gang: gangs.Gang, level: str, referring_fields: Sequence[str], known_levels: Sequence[str]
 ) -> reasons.Rejection:
-    """Return the permanent rejection of a gang whose `referring_fields` refer to a topology level that the cluster lacks."""
+    """Return the permanent rejection of a gang whose `referring_fields` name a topology level that the cluster lacks."""
     cause = Cause.from_facts("UnknownLevel", fields=tuple(referring_fields), levels=tuple(known_levels))
     return reasons.Rejection(gang.name, reasons.Reason.NO_SUCH_LEVEL, level, permanent=True, causes=(cause,))
 
@@ -242,7 +242,7 @@ def find_rejection_for_role(
     within_domain: int = 0,
     before: Ints | None = None,
 ) -> reasons.Rejection | None:
-    """Return why `pods_needed` pods of one role do not fit in the domain `within_domain`, or None if they do.
+    """Return why `pods_needed` pods of one role do not fit in `within_domain`, or None if they do.
 
     Parameters
     ----------

@@ -29,7 +29,7 @@ def resource_shortage_rejection(
     Parameters
     ----------
     pods_needed : int
-        The number of pods, which exceeds the capacity of the domain `within_domain`.
+        The number of pods, which exceeds the capacity of `within_domain`.
     closest_domain : int
         The domain inside it that is closest to fitting, or -1.
     earlier_pods_by_node : ndarray of int64, shape (N,), optional
@@ -172,7 +172,7 @@ def _most_helpful_resource_index(current_limits: Limits, empty_cluster_limits: L
 def _rejection_for_closest_node(
     snapshot: snapshots.Snapshot, current_limits: Limits, empty_cluster_limits: Limits, resource_index: int, domain: int
 ) -> reasons.Rejection | None:
-    """Return a rejection naming the node with the smallest shortfall of resource `resource_index` for one more pod.
+    """Return a rejection naming the node with the smallest shortfall of the given resource for one more pod.
 
     Return None if freeing that resource would help on no node of the domain.
     """

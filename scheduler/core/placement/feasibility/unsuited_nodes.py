@@ -96,7 +96,7 @@ def list_spread_rule_causes(
 def _excluded_domains_and_causes(
     fleet: topologies.Topology, pod: demands.CompiledRequest, otherwise_eligible: node_masks.Mask
 ) -> tuple[tuple[str, ...], tuple[Cause, ...]]:
-    """Return the pod's excluded domains that contain nodes of `otherwise_eligible`, and a cause for each transient requirement."""
+    """Return the pod's excluded domains that contain otherwise eligible nodes, and a cause per transient requirement."""
     vertices, first, last = trees.vertex_index_by_name(fleet.tree), fleet.tree.first_node, fleet.tree.last_node
     there = ((name, vertices[name]) for name in pod.request.nodes.closed if name in vertices)
     passing = [each for each in pod.request.nodes.selector if each.passing]
@@ -112,7 +112,7 @@ def _excluded_domains_and_causes(
 def _cause_for_node_requirement(
     fleet: topologies.Topology, rule: node_constraints.Requirement, otherwise_eligible: node_masks.Mask
 ) -> Cause:
-    """Return the cause for a requirement that excludes nodes, listing the first few nodes of `otherwise_eligible` that it names."""
+    """Return the cause for a requirement that excludes nodes, with the first few otherwise eligible ones it names."""
     if rule.source is Source.TOPOLOGY_SPREAD and not rule.field:
         return Cause.from_facts(
             "SpreadFull", rule.source, words=rule.passing, names=rule.values[: MAX_LISTED_NAMES + 1], label=rule.key

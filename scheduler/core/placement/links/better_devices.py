@@ -40,9 +40,8 @@ def device_links_and_bandwidth(fleet: topologies.Topology, grant: snapshots.Gran
 def list_link_improvements(current: DeviceOption, candidate: DeviceOption) -> tuple[Gain, ...]:
     """Return the aspects (NVLink, sockets, NICs, bandwidth) in which `candidate` beats `current`; () if not better overall.
 
-
-    More NVLink outweighs everything else. Otherwise `candidate` must be worse in nothing. It may have any GPU model that the
-    request accepts. What is unknown on either side is not compared.
+    More NVLink outweighs everything else. Otherwise `candidate` must be worse in nothing. It may have any GPU model
+    that the request accepts. What is unknown on either side is not compared.
     """
     a, b = current.links, candidate.links
     if (a.gpus, a.partitions, len(a.nics)) != (b.gpus, b.partitions, len(b.nics)):
@@ -66,7 +65,7 @@ def list_link_improvements(current: DeviceOption, candidate: DeviceOption) -> tu
 def best_devices_in_empty_cluster(
     fleet: topologies.Topology, pod: demands.CompiledRequest, better_than: DeviceOption
 ) -> DeviceOption | None:
-    """Return the best devices that the empty cluster has for a pod, or None if none are better than its `better_than`."""
+    """Return the best devices that the empty cluster has for a pod, or None if none beat `better_than`."""
     best = None
     for other in _options_in_empty_cluster(fleet, pod):
         if list_link_improvements(better_than, other) and (best is None or list_link_improvements(best, other)):
@@ -80,7 +79,7 @@ def find_better_free_devices(
     better_than: DeviceOption,
     among_nodes: NDArray[np.bool_] | None = None,
 ) -> DeviceOption | None:
-    """Return free devices that are better than a pod's `better_than`, on one of the nodes `among_nodes`, or None."""
+    """Return free devices for a pod that beat `better_than`, on one of `among_nodes`, or None."""
     return next(
         (
             other
@@ -134,7 +133,7 @@ def _options_for_all_gpu_subsets(
     gpu_count_and_free_mask: tuple[int, int],
     nic_count_and_free_mask: tuple[int, int],
 ) -> tuple[DeviceOption, ...]:
-    """Return the distinct options on the hardware layout `layout_index` for (count, free mask) of whole GPUs and of NICs.
+    """Return the distinct options on one hardware layout for a (count, free mask) pair of whole GPUs and of NICs.
 
     The engine's choice may trade a socket for a closer NIC, so it alone does not prove that nothing better is free.
     """

@@ -54,19 +54,21 @@ def rank_pod_distributions(
     Notes
     -----
     1. `domain_capacity.finest_fitting_domains` gives the domains of the finest level at which the whole role fits.
-    2. They are sorted by free GPUs, capacity for this role, `packs.free_gpus_or_empty_nodes_by_domain` and preorder, all ascending. The first
-       `MAX_DOMAINS_TO_PRICE` are used, or `MAX_NODES_TO_PRICE` of each GPU model if they are nodes.
+    2. They are sorted by free GPUs, capacity for this role, `packs.free_gpus_or_empty_nodes_by_domain` and preorder,
+       all ascending. The first `MAX_DOMAINS_TO_PRICE` are used, or `MAX_NODES_TO_PRICE` of each GPU model if they are
+       nodes.
     3. A node gives one pack, and steps 4 and 5 are then skipped. `packs.distribute_pods_over_nodes` packs a larger
        domain in each of `FILL_STRATEGIES`.
     4. If the cluster has several GPU models and the policy weighs the choice of model, steps 1 to 3 are repeated with
        `SUBSET_FILL_STRATEGIES` on the nodes of each model.
     5. A gang of whole GPUs is as slow as the node that contributes fewest. So steps 1 to 3 are repeated with
-       `SUBSET_FILL_STRATEGIES` on the nodes that fit at least t pods. t starts at the largest node capacity and is halved until
-       it is below 2 or a domain at the level of step 1 is found. Steps 4 and 5 may use a coarser level, but never give
-       up a preferred level that step 1 satisfied.
+       `SUBSET_FILL_STRATEGIES` on the nodes that fit at least t pods. t starts at the largest node capacity and is
+       halved until it is below 2 or a domain at the level of step 1 is found. Steps 4 and 5 may use a coarser level,
+       but never give up a preferred level that step 1 satisfied.
     6. Duplicates are dropped, and `gang_prices.price_pod_distributions` prices the rest. Ties go to the pack that was
        generated first.
-    7. If the cheapest pack has several nodes and loses speed to distant devices, `_distributions_with_close_devices` adds packs.
+    7. If the cheapest pack has several nodes and loses speed to distant devices, `_distributions_with_close_devices`
+       adds packs.
     """
     candidates = list(_drop_duplicate_distributions(_list_candidate_distributions(search, pod, capacity, pods_needed)))
     scored = score_and_sort_distributions(search, pod, candidates)

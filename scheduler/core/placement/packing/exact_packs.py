@@ -65,7 +65,7 @@ def _is_unconstrained_whole_gpu_role(role: gangs.Role) -> bool:
 
 
 def _assign_pods_to_nodes(gang: gangs.Gang, nodes: Sequence[str], role_counts_by_node: Sequence[Counts]) -> gangs.Gang:
-    """Return a copy of the gang whose pods are preassigned to `nodes`. `role_counts_by_node` has each node's pods per role."""
+    """Return a copy of the gang whose pods are preassigned to `nodes`, in the given numbers per node and role."""
     roles = []
     for row, role in enumerate(gang.roles):
         places = tuple(
@@ -113,8 +113,8 @@ class _BinPacker:
     ) -> Iterator[Counts]:
         """Yield the pod counts per role that fit into a node's `free` resources and leave no room for another pod.
 
-        Each starts with `counts_so_far`, the counts of the first roles, and stays within `max_pods_per_role`. Every call uses up one of
-        `steps_left`.
+        Each starts with `counts_so_far`, the counts of the first roles, and stays within `max_pods_per_role`. Every
+        call uses up one of `steps_left`.
         """
         self.steps_left -= 1
         if self.steps_left <= 0:
@@ -133,5 +133,5 @@ class _BinPacker:
 
 
 def _count_fitting_pods(pod_size: Amounts, free: Amounts) -> int:
-    """Return how many pods of one `pod_size` fit into the `free` resources."""
+    """Return how many pods of `pod_size` fit into the `free` resources."""
     return max(0, min(has // each for has, each in zip(free, pod_size, strict=True) if each))

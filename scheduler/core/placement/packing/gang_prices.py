@@ -61,7 +61,7 @@ class FreeCapacityValues:
 
 @lru_cache(maxsize=4096)
 def tabulate_free_capacity_usefulness(total_pieces: int, milli_per_piece: int) -> Ints:
-    """Tabulate the value to later gangs of having 0..`total_pieces` free pieces (GPUs or nodes) in a domain of `total_pieces` pieces.
+    """Tabulate the value to later gangs of having 0 to all of a domain's `total_pieces` (GPUs or nodes) free.
 
     Parameters
     ----------
@@ -70,10 +70,10 @@ def tabulate_free_capacity_usefulness(total_pieces: int, milli_per_piece: int) -
 
     Returns
     -------
-    ndarray of int64, shape (size + 1,)
-        The milli-GPUs that requests of s pieces could use, ``unit * s * (free // s)``, averaged over the powers of two
-        s up to `total_pieces`. An empty domain is worth about its capacity, an odd piece is worth little, and the first piece
-        taken from an empty domain costs most.
+    ndarray of int64, shape (total_pieces + 1,)
+        The milli-GPUs that requests of s pieces could use, ``milli_per_piece * s * (free // s)``, averaged over the
+        powers of two s up to `total_pieces`. An empty domain is worth about its capacity, an odd piece is worth little,
+        and the first piece taken from an empty domain costs most.
     """
     free = np.arange(total_pieces + 1, dtype=np.int64)
     steps = 1 << np.arange(max(total_pieces, 1).bit_length(), dtype=np.int64)
@@ -159,7 +159,7 @@ def price_pod_distributions(
 def add_device_distance_cost(
     price: PlacementCost, lost_gpu_milli: int, gang_scoring: scoring_policies.GangScoring
 ) -> PlacementCost:
-    """Return the cost with the term ``distance`` added, for the milli-GPUs `lost_gpu_milli` to distant devices."""
+    """Return the cost with the term ``distance`` added, for the milli-GPUs lost to distant devices."""
     return (
         add_weighted_terms(price, ((DISTANCE, lost_gpu_milli),), [weight_of_lost_run_time(gang_scoring)])
         if lost_gpu_milli
@@ -173,7 +173,7 @@ def _choose_devices_for_distributions(
     distributions: Sequence[packs.PodDistribution],
     fixed_gpu_masks: Ints | None,
 ) -> list[localities.DeviceChoice]:
-    """Return the devices on each node of each distribution of pods. If the GPU masks are `fixed_gpu_masks`, choose only NICs."""
+    """Return the devices on each node of each distribution of pods. Given `fixed_gpu_masks`, choose only NICs."""
     choices: list[localities.DeviceChoice] = []
     for pack in distributions:
         if fixed_gpu_masks is not None:
@@ -249,7 +249,7 @@ def _bandwidth_shortfall_per_mille(
 ) -> Ints:
     """Return how far each bandwidth in `bandwidths_mb_s` is below the cluster's best, in thousandths.
 
-    Entries marked `has_unknown_links` are compared only with nodes whose links are unknown too.
+    Entries marked in `has_unknown_links` are compared only with nodes whose links are unknown too.
     """
     models = pod.request.gpu_models
     best = np.where(

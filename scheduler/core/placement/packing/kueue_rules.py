@@ -186,7 +186,7 @@ def _pod_capacity_of_domains(
 
 
 def _count_fitting_pod_groups(capacity: domain_capacity.RoleCapacity, domains: Ints, group_size: int) -> Ints:
-    """Return how many indivisible groups of `group_size` pods fit in each of the domains `domains`."""
+    """Return how many indivisible groups of `group_size` pods fit in each of `domains`."""
     return (capacity.in_whole_segments if group_size == capacity.constraints.segment_size > 1 else capacity.per_domain)[
         domains
     ] // group_size
@@ -210,7 +210,7 @@ def _fill_domains_in_kueue_order(
     least_free: bool,
     group_size: int,
 ) -> list[tuple[int, int]]:
-    """Distribute `pods_needed` pods by filling the domains of `domains` in Kueue's order, and return ``(vertex, pods)`` pairs.
+    """Distribute `pods_needed` pods by filling `domains` in Kueue's order, and return ``(vertex, pods)`` pairs.
 
     With best fit, the last domain is the smallest that fits the remainder.
     """

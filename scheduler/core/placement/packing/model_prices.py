@@ -36,7 +36,7 @@ def applicable_model_cost_weights(search: searches.PlacementSearch, pod: demands
 def gpu_model_scarcity_cost_by_node(score: scorings.Scoring, utilization_steps: Ints) -> Ints:
     """Return, for each node, the scoring cost per GPU of taking a GPU model that other pods need.
 
-    `utilization_steps` is the utilization, as `speed_prices.gpu_utilization_steps_by_node` returns it.
+    `utilization_steps` is the result of `speed_prices.gpu_utilization_steps_by_node`.
     """
     pressure, _, speed = configured_model_cost_weights(score.policy.spec.gangs)
     return speed_prices.gpu_model_contention_cost(
@@ -56,10 +56,9 @@ def add_gpu_model_costs(
 ) -> list[gang_prices.PlacementCost]:
     """Return `priced` with the costs of each candidate's GPU models added: scarcity, mixing of models, and slowness.
 
-
     Each term is a sum over the GPUs. ``pressure`` counts the demand that requires the GPU's model, ``mixed`` how much
-    slower than it the gang's slowest model is, and ``speed`` the `speed_prices.logarithmic_slowdown_by_node` of that model. A
-    gang that mostly waits for its links gains only a part of its model's lead.
+    slower than it the gang's slowest model is, and ``speed`` the `speed_prices.logarithmic_slowdown_by_node` of that
+    model. A gang that mostly waits for its links gains only a part of its model's lead.
     """
     score, weight, result = search.score, applicable_model_cost_weights(search, pod), []
     speeds = gpu_speeds.relative_speed_by_node(score.topology, score.policy.spec.run_time.sorted_gpu_speeds)
@@ -80,7 +79,7 @@ def add_gpu_model_costs(
 
 
 def split_capacity_by_gpu_model(fleet: topologies.Topology, fitting_pods_by_node: Ints) -> Iterator[Ints]:
-    """Yield the per-node capacities `fitting_pods_by_node` restricted to each GPU model in turn, if several models have capacity."""
+    """Yield `fitting_pods_by_node` restricted to each GPU model in turn, if several models have capacity."""
     model = speed_prices.number_gpu_models(fleet).model_of_node
     present = np.unique(model[fitting_pods_by_node > 0])
     if len(present) > 1:

@@ -186,7 +186,7 @@ def _fill_domains_in_order(capacity: Ints, pods_needed: int, order: NDArray[np.i
 
 
 def _strategy_above_nodes(node_strategy: FillStrategy) -> FillStrategy:
-    """Return the packing strategy that `node_strategy` implies for dividing pods among racks or other domains above the nodes."""
+    """Return the strategy that `node_strategy` implies for dividing pods among domains above the nodes, such as racks."""
     return "in-order" if node_strategy == "in-order" else "fewest"
 
 

@@ -18,7 +18,7 @@ PlaceOtherRoles = Callable[[searches.PlacementSearch, gangs.Gang], placements.Pl
 def place_preassigned_roles_first(
     search: searches.PlacementSearch, gang: gangs.Gang, place_other_roles: PlaceOtherRoles
 ) -> placements.Placement | reasons.Rejection:
-    """Place all pods of a gang: first the roles with preassigned domains, then the remaining roles through `place_other_roles`."""
+    """Place all pods of a gang: first the roles with preassigned domains, then the rest through `place_other_roles`."""
     work, chosen = search.with_snapshot(search.snapshot.copy()), dict[str, role_choice.RolePlacement]()
     for role in gang.roles:
         if role.places:
@@ -126,7 +126,7 @@ def _remaining_roles_with_domains(
 def _required_domain_around_node(
     fabric_tree: trees.CompiledTree, required_level: str, node: int, within_domain: int
 ) -> int:
-    """Return the node's domain at the `required_level` level, or `within_domain` if that is smaller or no level is required."""
+    """Return the node's domain at `required_level`, or `within_domain` if that is smaller or no level is required."""
     index = fabric_tree.level_index(required_level) if required_level else None
     vertex = int(fabric_tree.ancestor[index][node]) if index is not None else within_domain
     return max(assigned_domains.inner_of_nested_domains(fabric_tree, vertex, within_domain), within_domain)

@@ -33,9 +33,9 @@ class CoveringProgram:
     _optima: list[tuple[Floats, Floats]] = field(default_factory=list, init=False)
 
     def gpu_fraction_used_per_request(self, count_by_request_kind: Ints) -> Floats:
-        """Return how much of a GPU one request of each kind uses up when `count_by_request_kind` are packed onto the fewest GPUs.
+        """Return how much of a GPU one request of each kind uses up when all requests are packed onto the fewest GPUs.
 
-        `count_by_request_kind` counts the requests of each kind, and a kind with none gets 0. The results are the duals of the linear
+        A kind with no requests gets 0. The results are the duals of the linear
         program, so those of any requests that fit together on one GPU add up to at most 1.
         """
         # A slight, uneven excess breaks all ties between pivots, so that the method cannot cycle.

@@ -69,9 +69,9 @@ def gpu_model_contention_cost(
 ) -> Ints:
     """Return each node's cost of taking a GPU model that other pods need, at the given utilization.
 
-    Policies call this cost "pressure". It starts from a constant base cost, and the slowdowns are the result of
-    `logarithmic_slowdown_by_node`. An idle fast model costs nothing. At high utilization, the cost also offsets its lead
-    over the slowest model, so that its last GPUs go to the pods that need them.
+    Policies call this cost "pressure". It starts from the constant `base_cost`, and `slowdown_by_node` is the result of
+    `logarithmic_slowdown_by_node`. An idle fast model costs nothing. At high utilization, the cost also offsets its
+    lead over the slowest model, so that its last GPUs go to the pods that need them.
     """
     lead = speed_weight * (slowdown_by_node.max(initial=0) - slowdown_by_node)
     full = base_cost + np.minimum(lead // max(1, pressure_weight), LEVERAGE * base_cost)
@@ -81,8 +81,8 @@ def gpu_model_contention_cost(
 def discount_cost_of_idle_fast_gpus(utilization_steps: Ints, full_cost: Ints, slowdown_by_node: Ints) -> Ints:
     """Return each node's `full_cost`, the cost of taking a GPU that other pods need, lowered while GPUs are idle.
 
-    `utilization_steps` is the result of `gpu_utilization_steps_by_node`, and `slowdown_by_node` that of `logarithmic_slowdown_by_node`. Nodes of the slowest
-    GPU model keep their full cost.
+    `utilization_steps` is the result of `gpu_utilization_steps_by_node`, and `slowdown_by_node` that of
+    `logarithmic_slowdown_by_node`. Nodes of the slowest GPU model keep their full cost.
     """
     return np.where(
         slowdown_by_node < slowdown_by_node.max(initial=0), full_cost * PROTECTION[utilization_steps] // 1000, full_cost

@@ -39,7 +39,7 @@ class TargetWorkload:
         return sum(item.count for item in self.items)
 
     def with_only_frequent_requests(self, kept_pods_per_mille: int = 950) -> TargetWorkload:
-        """Return the expected workload reduced to its most frequent requests, which cover `kept_pods_per_mille` thousandths of pods.
+        """Return the expected workload reduced to its most frequent requests, which cover `kept_pods_per_mille` of its pods.
 
         Notes
         -----

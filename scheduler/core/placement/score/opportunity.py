@@ -109,8 +109,8 @@ def empty_node_penalties_by_size(scoring_tables: tables.ScoringTables, snapshot:
 def empty_node_penalty(weight: int, whole_node_demand: int, free_milli: int, empty_node_milli: int) -> int:
     """Return the scoring penalty for using an empty node, in nano-GPUs. It rises steeply as empty nodes run short.
 
-    `whole_node_demand` is the part of the GPU demand, out of 1024, that needs whole nodes. `free_milli` and `empty_node_milli` are the
-    free milli-GPUs of the cluster and of its empty nodes of this size.
+    `whole_node_demand` is the part of the GPU demand, out of 1024, that needs whole nodes. `free_milli` and
+    `empty_node_milli` are the free milli-GPUs of the cluster and of its empty nodes of this size.
     """
     scarcity = min(1024, whole_node_demand * free_milli // max(1, empty_node_milli))
     return int(weight * (scarcity**4 * MICRO >> 40))

@@ -25,8 +25,9 @@ class ScoringTables:
     popular : FragmentationMeasure
         Over the most popular 95 % of the target, as FGD publishes it.
     whole : FragmentationMeasure
-        Over the whole target, `with_pods_reduced_to_one_gpu`, for scoring. If sizes counted, a small pod would spare a node's last two or
-        four free GPUs and go to an emptier node, which then does not drain for the pods that need all of it.
+        Over the whole target, `with_pods_reduced_to_one_gpu`, for scoring. If sizes counted, a small pod would spare a
+        node's last two or four free GPUs and go to an emptier node, which then does not drain for the pods that need
+        all of it.
     reported : FragmentationMeasure
         Over the whole target as it is, for metrics and reports.
     partitions : ndarray of int64, shape (S, G, 512)
