@@ -42,7 +42,7 @@ def mean_cross_socket_slowdown(
     There is one result for each of the `gpu_masks`, which `pods` pods divide among them.
 
     >>> masks = np.array([0b0011_0011, 0b0001_0111])
-    >>> mean_cross_socket_slowdown((0x0F, 0xF0), masks, gpus_per_pod=2, pod_count=2).tolist()
+    >>> mean_cross_socket_slowdown((0x0F, 0xF0), masks, gpus_per_pod=2, pods=2).tolist()
     [0, 50]
     """
     if not fits_one_socket_but_may_span(gpu_mask_by_socket, gpus_per_pod):
