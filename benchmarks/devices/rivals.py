@@ -11,7 +11,7 @@ from scheduler.core.model.machine_models import gpu_models
 
 Claim = dict[str, Any]
 
-PLACES = {profile: tuple(gpu_models.H100_SXM5_80.possible_mig_layouts(profile)) for profile in streams.PROFILES}
+PLACES = {profile: tuple(gpu_models.H100_SXM5_80.mig_layouts_by_slice_mask(profile)) for profile in streams.PROFILES}
 """The slice masks at which each MIG profile can be created."""
 
 

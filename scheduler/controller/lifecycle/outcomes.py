@@ -127,7 +127,7 @@ def may_stay(ctx: Context, gang: TrackedGang, by: effects.Claimant | None = None
         other
         for other in filter(None, lacking)
         if (by is not None and by.gang == other.name)
-        or rights.may_take_unused_devices(other, asked)
+        or rights.has_priority_to_evict_stuck_holder(other, asked)
         or (
             other.tenant != asked.tenant
             and preemptible_gangs.preemption_rights_after_waiting(machine, other).may_reclaim_from_borrower(asked)

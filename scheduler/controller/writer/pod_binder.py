@@ -290,7 +290,11 @@ class PodBinder:
         raise _build_conflict_error(path)
 
     async def _bind_pod(self, pod: pods.Pod, planned_pod: PlannedPod, plan: plans.Plan | None) -> None:
-        """Bind a pod with one request. It is read first if it has changed, has a real gate, or has a leader's stamp."""
+        """Bind a pod to its planned node, with the plan's metadata, and retry after a conflict.
+
+        This usually takes one request. The pod is read first if it has changed or a leader has annotated it, and is
+        patched first if it has Muster's scheduling gate or needs labels that a binding cannot set.
+        """
         path, version = paths.of("v1", "pods", pod.namespace, pod.name), pod.version
         added = _binding_metadata(pod, planned_pod, plan) if plan else {}
         for attempt in range(fenced_client.MAX_CONFLICT_ATTEMPTS):

@@ -128,7 +128,7 @@ class GpuModel:
         """Return the MIG profile called `name`, or None."""
         return next((p for p in self.mig if p.name == name), None)
 
-    def possible_mig_layouts(self, joined_profile_names: str) -> dict[int, tuple[int, ...]]:
+    def mig_layouts_by_slice_mask(self, joined_profile_names: str) -> dict[int, tuple[int, ...]]:
         """Return the ways in which some MIG profiles fit together on one GPU, best first.
 
         The profiles' names are joined by `PROFILE_SEPARATOR`. The result maps each combined slice mask to the masks of

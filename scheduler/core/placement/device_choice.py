@@ -312,7 +312,7 @@ def _split_into_single_mig_partitions(
     return tuple(
         (gpu, own)
         for gpu, slices in gpu_and_slice_masks
-        for own in gpus[gpu].model.possible_mig_layouts(profiles)[slices]
+        for own in gpus[gpu].model.mig_layouts_by_slice_mask(profiles)[slices]
     )
 
 

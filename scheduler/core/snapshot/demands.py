@@ -172,7 +172,7 @@ def _matching_gpus_and_mig_layouts(gpus: tuple[devices.Gpu, ...], pod: requests.
     placements = [
         (gpu, masks)
         for gpu in suitable
-        if gpu.mig_enabled and (masks := tuple(gpu.model.possible_mig_layouts(pod.mig)))
+        if gpu.mig_enabled and (masks := tuple(gpu.model.mig_layouts_by_slice_mask(pod.mig)))
     ]
     # A profile name can mean two geometries (1g.10gb on A100-40 and A100-80). A node with both offers only the first.
     offered = {gpu.model.name for gpu, masks in placements if masks == placements[0][1]}

@@ -321,7 +321,9 @@ def _profiles_agree(specs: Specs, wanted: Sequence[needs.Need], models: Iterable
     parts = [need for need in wanted if need.kind == "mig"]
     if not any(need.wanted.profile for need in parts) or len({need.sort for need in parts}) == 1:
         return True
-    return constraints.on_one_gpu(specs, wanted) and any(model.possible_mig_layouts(_beside(parts)) for model in models)
+    return constraints.on_one_gpu(specs, wanted) and any(
+        model.mig_layouts_by_slice_mask(_beside(parts)) for model in models
+    )
 
 
 def _beside(parts: Sequence[needs.Need]) -> str:

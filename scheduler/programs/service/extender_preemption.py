@@ -48,7 +48,7 @@ class HoldersByPod(Mapping[str, answers.EvictionUnit]):
             key not in placed_gangs
             or placed_gangs[key].protected
             or not placed_gangs[key].gang.preemptible
-            or pool_replicas.is_exempt_from_preemption(placed_gangs[key], placed_gangs)
+            or pool_replicas.is_protected_warm_replica(placed_gangs[key], placed_gangs)
         ):
             raise KeyError(key)
         workload = self.loop.tracked[key].workload

@@ -423,7 +423,7 @@ def test_static_partitions_of_an_unknown_product_can_be_used_side_by_side(
     (gpu,) = node_slices.decode_node_from_slices(
         nvidia_pool(*(nvidia_mig(0, profile, 9, start, width) for start in starts))
     ).gpus
-    assert gpu.model.possible_mig_layouts(devices.PROFILE_SEPARATOR.join([profile] * len(starts)))
+    assert gpu.model.mig_layouts_by_slice_mask(devices.PROFILE_SEPARATOR.join([profile] * len(starts)))
 
 
 def dynamic(profile: str, number: int, start: int, width: int) -> dict[str, Any]:

@@ -75,7 +75,7 @@ def find_queue_bypassing_pods_to_evict(ctx: Context, adopted_pod_uids: Iterable[
     chosen: dict[str, list[str]] = {}
     for part in exceeded_limits.choose_and_uncharge_victims(trial, parts):
         chosen.setdefault(part.gang.name, []).extend(part.pods)
-    running = [_eviction_of_running_pods(ctx, ctx.registry.gangs[key], uids) for key, uids in chosen.items()]
+    running = [_eviction_of_pods_or_whole_gang(ctx, ctx.registry.gangs[key], uids) for key, uids in chosen.items()]
     return [*_find_pending_pods_over_quota(ctx, trial, {each.tenant for each in running}), *idle, *running]
 
 
@@ -150,7 +150,7 @@ def _eviction_candidates(
         )
 
 
-def _eviction_of_running_pods(ctx: Context, gang: TrackedGang, uids: list[str]) -> PodsToEvict:
+def _eviction_of_pods_or_whole_gang(ctx: Context, gang: TrackedGang, uids: list[str]) -> PodsToEvict:
     """Return the eviction of the pods `uids`, or of the whole gang if no pod would remain or its job would fail.
 
     Suspending the whole job does not use up any of its retries.

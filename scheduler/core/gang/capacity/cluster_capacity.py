@@ -98,7 +98,7 @@ class ClusterCapacity:
         yielding = self.foreign.ignorable_taints_and_nominated_pods(
             common_device_tolerations(gang), gang.kube_preemption_priority_threshold
         )
-        return yielding | self.foreign.tainted_partitions_of_other_profiles(gang) | self.ignored
+        return yielding | self.foreign.ignorable_tainted_mig_partitions(gang) | self.ignored
 
     def _with_tolerated_cordoned_nodes(self, gang: gangs.Gang, free: snapshots.Snapshot) -> snapshots.Snapshot:
         """Return `free` with the cordoned nodes enabled that all the gang's pods tolerate.

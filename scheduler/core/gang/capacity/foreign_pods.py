@@ -242,7 +242,7 @@ class ForeignPods:
         else:
             self.members.pop(holder, None)
 
-    def tainted_partitions_of_other_profiles(self, gang: gangs.Gang) -> set[str]:
+    def ignorable_tainted_mig_partitions(self, gang: gangs.Gang) -> set[str]:
         """Return the tainted MIG partitions that a gang can ignore because it requests only other profiles."""
         if not self.profiles:
             return set()

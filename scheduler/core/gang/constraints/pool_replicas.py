@@ -118,10 +118,10 @@ def preemption_exempt_replicas(placed_gangs: Iterable[gang_allocations.PlacedGan
     return leaders.union(name for name, placed in every.items() if not leaders.isdisjoint(placed.gang.parents))
 
 
-def is_exempt_from_preemption(
+def is_protected_warm_replica(
     placed: gang_allocations.PlacedGang, placed_gangs: Iterable[gang_allocations.PlacedGang]
 ) -> bool:
-    """Return whether a gang is one of the `preemption_exempt_replicas` of its inference pool."""
+    """Return whether a gang is among the oldest replicas that its inference pool protects from priority preemption."""
     replica = placed.gang.replica
     return replica is not None and replica.warm > 0 and placed.gang.name in preemption_exempt_replicas(placed_gangs)
 

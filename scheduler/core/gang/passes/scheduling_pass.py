@@ -97,10 +97,10 @@ class SchedulingPass:
             # 1. Update the reservations of nodes and quota.
             self.reservations.refresh_before_round(is_first_round=number == 1)
             # 2. Order the queue, and let each gang try the strategies in turn.
-            if self._schedule_queue_and_report_evicted(may_evict=True):
+            if self._try_waiting_gangs_in_order(may_evict=True):
                 # 3. Hand out what victims have freed beyond the need. They may also fit elsewhere themselves.
                 state.queue.unblock_groups_that_may_fit(state.snapshot.free_gpu_count)
-                self._schedule_queue_and_report_evicted(may_evict=False)
+                self._try_waiting_gangs_in_order(may_evict=False)
             if state.decision_count >= self._decision_limit:
                 return False
             # 4. Start jobs that can restart, and fit nowhere else, on the nodes of starving gangs.
@@ -117,7 +117,7 @@ class SchedulingPass:
         self._request_pass_at(state.terminations.next_wait_expiry())
         return True
 
-    def _schedule_queue_and_report_evicted(self, may_evict: bool) -> bool:
+    def _try_waiting_gangs_in_order(self, may_evict: bool) -> bool:
         """Try to schedule the waiting gangs in queue order, and return whether any has evicted others."""
         state, rules = self.state, self.state.config.mode_rules
         self._has_evicted = False

@@ -471,7 +471,7 @@ def copy_without_any_protection(victim: gang_allocations.PlacedGang) -> gang_all
     return replace(copy_without_timed_protection(victim), gang=replace(victim.gang, preemptible=True))
 
 
-def may_take_unused_devices(gang: gangs.Gang, holder: gangs.Gang) -> bool:
+def has_priority_to_evict_stuck_holder(gang: gangs.Gang, holder: gangs.Gang) -> bool:
     """Return whether a gang has a right to devices that `holder` cannot use, because its pods are stuck or incomplete.
 
     As after an idle time limit, no quota covers such devices. A holder of higher priority would return at once.

@@ -29,7 +29,7 @@ def is_any_selected(machine: decision_machine.MachineView, holder: str, nodes: f
     rivals = (
         gang
         for gang, _ in _lacking(machine, holder)
-        if rights.may_take_unused_devices(gang, machine.placed_gangs[holder].gang)
+        if rights.has_priority_to_evict_stuck_holder(gang, machine.placed_gangs[holder].gang)
     )
     return any(preemptible_gangs.can_use_any_of_nodes(machine, gang, nodes) for gang in rivals)
 
@@ -83,7 +83,7 @@ def needed_by(
 
 
 def _may_evict(gang: gangs.Gang, holder: gangs.Gang) -> bool:
-    return gang.preempts and rights.may_take_unused_devices(gang, holder)
+    return gang.preempts and rights.has_priority_to_evict_stuck_holder(gang, holder)
 
 
 def _lacking(
