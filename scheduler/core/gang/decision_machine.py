@@ -13,22 +13,11 @@ from typing import Protocol
 
 from scheduler.core.gang import effects, events, machine_state, state_views
 from scheduler.core.gang.constraints import followed_gangs
-from scheduler.core.gang.handlers import (
-    event_dispatch,
-    gang_events,
-    notice_periods,
-    replica_handovers,
-)
+from scheduler.core.gang.handlers import event_dispatch, gang_events, notice_periods, replica_handovers
 from scheduler.core.gang.parts import handovers, outboxes
 from scheduler.core.gang.passes import scheduling_pass
 from scheduler.core.gang.preemption import eviction_offers
-from scheduler.core.gang.queries import (
-    competing_pods,
-    demands,
-    exclusions,
-    longer_jobs,
-    share_claims,
-)
+from scheduler.core.gang.queries import competing_pods, demands, exclusions, longer_jobs, share_claims
 from scheduler.core.gang.reservations import calendars, idle_budget, nominal_quotas
 from scheduler.core.gang.strategies import moves, preemptions, victims
 from scheduler.core.model import reasons

@@ -49,15 +49,7 @@ from scheduler.core.gang.queries import (
 )
 from scheduler.core.gang.tenants import accounts, blocked_gpus, cluster_models, quotas, tenant_trees
 from scheduler.core.model import gangs, reasons
-from scheduler.core.placement import (
-    alternatives,
-    bandwidths,
-    engine,
-    paces,
-    scoring_policies,
-    scorings,
-    searches,
-)
+from scheduler.core.placement import alternatives, bandwidths, engine, paces, scoring_policies, scorings, searches
 from scheduler.core.placement.feasibility import node_capacity, role_pools
 from scheduler.core.snapshot import snapshots
 

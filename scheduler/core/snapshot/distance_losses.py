@@ -18,13 +18,7 @@ Ints = NDArray[np.int64]
 GPUS_ACROSS_SOCKETS = 100
 """The loss of a pod that would fit on one socket, but has GPUs on several. Some of them are far from its memory."""
 
-NIC_ON_SAME_SOCKET = {
-    Distance.PIX: 0,
-    Distance.PXB: 0,
-    Distance.PHB: 50,
-    Distance.NODE: 100,
-    Distance.SYS: 150,
-}
+NIC_ON_SAME_SOCKET = {Distance.PIX: 0, Distance.PXB: 0, Distance.PHB: 50, Distance.NODE: 100, Distance.SYS: 150}
 """The loss by the distance between a NIC and the GPU that it serves. Beyond a PCIe switch, traffic crosses the CPU."""
 
 NIC_ON_OTHER_SOCKET = 300

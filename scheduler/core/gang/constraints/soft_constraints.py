@@ -307,9 +307,7 @@ def build_missing_pods_with_soft_spread(
 
 
 def _avoided_nodes_by_role_strictest_first(
-    gang: gangs.Gang,
-    placed_gangs: Iterable[gang_allocations.PlacedGang],
-    fleet: topologies.Topology,
+    gang: gangs.Gang, placed_gangs: Iterable[gang_allocations.PlacedGang], fleet: topologies.Topology
 ) -> Iterator[Mapping[str, Names]]:
     """Yield mappings from role to the nodes and domains that it prefers to avoid, from strictest to most relaxed."""
     tiers = {

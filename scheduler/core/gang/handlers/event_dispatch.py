@@ -14,11 +14,7 @@ from scheduler.core.gang.handlers import (
     replica_handovers,
 )
 from scheduler.core.gang.machine_state import MachineState
-from scheduler.core.gang.queries import (
-    earlier_charges,
-    evictable_backfill,
-    resumable_gangs,
-)
+from scheduler.core.gang.queries import earlier_charges, evictable_backfill, resumable_gangs
 from scheduler.core.gang.reservations import calendars
 
 
