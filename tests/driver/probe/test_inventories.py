@@ -271,7 +271,8 @@ def test_killed_before_the_file_is_in_place_the_old_names_hold(tmp_path: Path) -
     code = (
         "import sys; from pathlib import Path; from dra_driver.devices import known_devices, naming;"
         "from scheduler.core.model.machine_models import catalog;"
-        "known_devices.File(Path(sys.argv[1])).change(lambda b: naming.merged(catalog.build(sys.argv[2], 'node-a'), b))"
+        "node = catalog.build_node_of_model(sys.argv[2], 'node-a');"
+        "known_devices.File(Path(sys.argv[1])).change(lambda before: naming.merged(node, before))"
     )
 
     def change(kind: str, point: str = "") -> int:

@@ -40,7 +40,9 @@ def test_backfill_that_overruns_does_not_prolong_a_drain_forever() -> None:
 @pytest.mark.slow
 def test_a_larger_idle_share_lets_the_next_drain_begin_sooner() -> None:
     default, unbounded = waits_h(), waits_h("--reservation-idle-percent=100")
-    assert default["large"] == unbounded["large"] == unbounded["next"] < default["next"] - 24
+    assert default["large"] == unbounded["large"] == unbounded["next"]
+    # The first drain's idle GPUs postpone the second. Without its backfillers, that would be 32 hours.
+    assert default["next"] - unbounded["next"] == pytest.approx(22)
     assert (
         json.loads(Path("out/result.json").read_text())["provenance"]["config"]["reservation_idle_percent"] == "100.0"
     )

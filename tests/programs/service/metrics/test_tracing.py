@@ -190,7 +190,10 @@ async def test_a_real_collector_gets_the_spans(home: live.Cluster, collector: Co
     await home.bound("w-0", "w-1")
     await home.until(lambda: _true("gang" in {span.name for span in collector.spans}))
     assert collector.services == {"muster-scheduler"} and set(collector.paths) == {"/v1/traces"}
-    assert value(home, "exported") >= 9 and value(home, "failed") == value(home, "dropped") == 0
+    await home.until(
+        lambda: _true(value(home, "exported") >= 9)
+    )  # A batch counts only once the collector has answered.
+    assert value(home, "failed") == value(home, "dropped") == 0
 
 
 async def test_a_collector_that_is_down_costs_spans_and_nothing_else(
