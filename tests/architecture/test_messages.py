@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 
 from scheduler.controller.messages import wording
+from scheduler.core.model import reasons
 
 ROOT = Path(__file__).resolve().parents[2]
 
@@ -146,7 +147,7 @@ PROSE = {
     ("controller/lifecycle/views/gang_views.py", "submitted"): "an error about the user's input",
     (
         "controller/lifecycle/views/planning/plan_builder.py",
-        "_terms",
+        "_format_score_terms",
     ): "the empty value of a field of the GangPlacement",
     ("programs/service/loop/control_loop.py", "check"): "invariants, for developers",
 }
@@ -222,7 +223,8 @@ def test_every_cause_has_a_wording_that_takes_its_facts_and_no_wording_is_unused
 
 
 def test_every_cause_that_is_looked_up_exists() -> None:
-    named = (call for call in calls() if isinstance(call.func, ast.Attribute) and call.func.attr == "fact")
-    asked = [call.args for call in named if ast.unparse(call.func).endswith("refusal.fact")]
+    lookup = reasons.Rejection.message_argument_of_cause.__name__
+    named = (call for call in calls() if isinstance(call.func, ast.Attribute) and call.func.attr == lookup)
+    asked = [call.args for call in named if ast.unparse(call.func).endswith(f"refusal.{lookup}")]
     made = {(reason, name) for reason, facts in causes() for name in facts or ()}
     assert asked and {tuple(map(ast.literal_eval, args)) for args in asked} <= made

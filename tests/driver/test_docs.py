@@ -34,7 +34,7 @@ def test_each_device_class_stands_in_the_table_and_each_example_exists() -> None
 
 
 def test_the_configuration_of_sharing_is_one_that_the_driver_takes() -> None:
-    (text,) = re.findall(r"```yaml\n(config:.*?)```", PAGE, re.DOTALL)
+    (text,) = re.findall(r"```yaml\n# \S+\n( +config:.*?)```", PAGE, re.DOTALL)
     (given,) = yaml.safe_load(text)["config"]
     parameters = given["opaque"]["parameters"]
     decoded = device_configs.decode(allocated_claims.Opaque("config", "FromClaim", ("half",), parameters))

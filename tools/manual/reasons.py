@@ -41,7 +41,7 @@ SECTIONS = (
         "scheduler/core/model/reasons.py",
         "Reason",
         "These reasons say why a gang does not fit. They appear in `status.reason` of its GangPlacement, in its "
-        "`GangWaiting` and `GangRejected` Events, and in the metric `muster_waiting_gangs`. In the phase `QueueEntry`, the "
+        "`GangWaiting` and `GangRejected` Events, and in the metric `muster_waiting_gangs`. In the phase `Waiting`, the "
         "gang starts by itself when the obstacle is gone. In the phase `Rejected`, waiting does not help.",
     ),
     Section(

@@ -1,6 +1,7 @@
 """A machine with a few nodes of four GPUs, and helpers to run gangs on it and to hand it to a new leader."""
 
 from scheduler.core.gang import effects, events
+from scheduler.core.model import gangs, requests
 from scheduler.core.snapshot import snapshots
 from tests.support import installed, small_core
 
@@ -49,3 +50,8 @@ def under_new_leader(core, now, failed=()):
         other.handle(events.GangSubmitted(each.gang, waited_s, each.submission_number, **stored), now)
     other.handle(events.QueueAged(), now)
     return other
+
+
+def job_on_model(name, model, pods, hours, gpus=4, **fields):
+    role = gangs.Role("worker", pods, requests.PodRequest(gpus=gpus, gpu_models=(model,) if model else ()))
+    return gangs.Gang(name, (role,), **{"expected_s": hours * 3600.0, **fields})

@@ -7,9 +7,8 @@ import pytest
 from scheduler.core.forecast import queue_simulations
 from scheduler.core.gang import decision_machine, effects, events
 from scheduler.core.model import gangs, time_limits
-from tests.core.gang.small_sites import DAY_S, evicted, machine, run_on, submit, under_new_leader
+from tests.core.gang.small_sites import DAY_S, evicted, job_on_model, machine, run_on, submit, under_new_leader
 from tests.core.gang.tenants.teams import B200, L40S, cluster, quota, tenant
-from tests.core.gang.test_node_pools import job
 from tests.support import installed, small_core
 from tests.support.small_core import gang
 
@@ -247,13 +246,13 @@ def test_a_starving_gang_does_not_evict_the_backfiller_of_another_pool(tenants, 
     """`guest` has a node in each pool. It has overtaken `host`, but was running before `later` was submitted."""
     config = installed.queue(patience_s=1000.0, tenants=tenants, reservation_idle_percent=100.0)
     core = installed.HealthyMachine(cluster(2, 1), config)
-    submit(core, job("blocker", L40S, 1, 24), 0)
-    submit(core, job("host", L40S, 2, 1), 1)
+    submit(core, job_on_model("blocker", L40S, 1, 24), 0)
+    submit(core, job_on_model("host", L40S, 2, 1), 1)
     core.handle(events.QueueAged(), 1500)
-    roles = (job("", L40S, 1, 0).roles[0], replace(job("", B200, 1, 0).roles[0], name="other"))
+    roles = (job_on_model("", L40S, 1, 0).roles[0], replace(job_on_model("", B200, 1, 0).roles[0], name="other"))
     submit(core, gangs.Gang("guest", roles, expected_s=5 * DAY_S), 2000)
     assert "guest" in core.placed_gangs
-    submit(core, job("later", B200, 1, 1), 2100)
+    submit(core, job_on_model("later", B200, 1, 1), 2100)
     assert not evicted(core.handle(events.QueueAged(), 3500))
     core = under_new_leader(core, 3600) if new_leader else core
     assert "guest" in core.placed_gangs and sorted(reservation_owners(core)) == ["host", "later"]

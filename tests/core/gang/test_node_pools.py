@@ -12,9 +12,9 @@ from scheduler.controller.messages import reservation_advice, unavailable_nodes
 from scheduler.core.forecast import queue_simulations
 from scheduler.core.gang import decision_machine, events
 from scheduler.core.gang.reservations import idle_budget, reserved_nodes
-from scheduler.core.model import gangs, requests
 from scheduler.core.model.causes import Cause
 from scheduler.programs.service.replica import debt_records
+from tests.core.gang.small_sites import job_on_model
 from tests.core.gang.tenants import teams
 from tests.core.gang.tenants.teams import B200, L40S
 from tests.core.gang.time_model import AgingDays
@@ -26,14 +26,9 @@ HOUR = 3600.0
 ANY = ""
 
 
-def job(name, model, pods, hours, gpus=4, **fields):
-    role = gangs.Role("worker", pods, requests.PodRequest(gpus=gpus, gpu_models=(model,) if model else ()))
-    return gangs.Gang(name, (role,), **{"expected_s": hours * HOUR, **fields})
-
-
 class Pools(AgingDays):
     def add(self, name, model, pods, hours, gpus=4, **fields):
-        self.submit(job(name, model, pods, hours, gpus, **fields), hours * HOUR)
+        self.submit(job_on_model(name, model, pods, hours, gpus, **fields), hours * HOUR)
 
     def causes(self, name, source):
         return list(source(SimpleNamespace(machine=self.machine, refusal=self.machine.wait_reason(name), epoch_s=0.0)))
@@ -166,7 +161,7 @@ def test_a_status_names_the_reservations_of_the_nodes_that_the_gang_can_use():
 def test_a_forecast_foresees_a_second_pools_reservation_and_its_debt():
     days = both_wait()
     coming = [
-        (hour * HOUR, job(name, L40S, pods, 5))
+        (hour * HOUR, job_on_model(name, L40S, pods, 5))
         for hour, name, pods in [(12, "runs", 1), (13, "next", 2), (15, "last", 1)]
     ]
     future = queue_simulations.QueueSimulation(days.machine.copy(), lambda each, _: each.expected_s, iter(coming))

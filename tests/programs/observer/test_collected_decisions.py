@@ -24,9 +24,9 @@ class Observer:
 
     def __init__(self, collection):
         self.collection, self.port = collection, ports.one()
-        self.url, self.has_run, self.outage = f"http://127.0.0.1:{self.port}", True, []
+        self.url, self.has_seen_observer_running, self.outage = f"http://127.0.0.1:{self.port}", True, []
 
-    async def find(self):
+    async def discover_observer_pod(self):
         pass
 
     async def post_log_batch(self, body):
@@ -93,7 +93,7 @@ async def test_a_replica_that_ends_waits_for_an_observer_that_restarts(tmp_path)
 )
 async def test_a_replica_does_not_wait_in_vain(tmp_path, error, has_run):
     observer = Observer(None)
-    observer.has_run, observer.outage = has_run, [error] * 10
+    observer.has_seen_observer_running, observer.outage = has_run, [error] * 10
     async with log_senders.send_logs_in_background(observer, tmp_path, pytest.fail):
         run(tmp_path, 0, 3)
     assert len(observer.outage) >= 8
