@@ -126,7 +126,11 @@ async def test_a_node_shows_nvlinks_partitions_shares_and_failed_gpus_and_marks_
             await page.shows("1 MIG partition", "#links")
             assert await marked(page) == {"gpu-0"} and "job/embed" in await page.text(".holder.selected")
             shared = await page.colour("[data-colour=shared]")
-            assert [each["colour"] for each in await pictures.painted(page)].count(shared) == 1, "only its own GPU"
+
+            async def is_only_its_own_gpu_marked() -> bool:
+                return [each["colour"] for each in await pictures.painted(page)].count(shared) == 1
+
+            await home.until(is_only_its_own_gpu_marked)  # A click fetches the details at once, but not the map.
             await page.click(node, "#detail")
             await page.shows("with the devices of job/embed marked", "#detail")
             assert await marked(page) == {"gpu-0"}
