@@ -93,6 +93,8 @@ def _play() -> None:
         say(READY.format(seconds=time.monotonic() - began, nodes=len(machines.MEMBERS), **places))
         if "jobset" not in home.parts.parts:
             _add_jobset(home)
+        if "jobset" in home.parts.parts:
+            say("JobSets are ready.")
         while time.monotonic() < began + LIFETIME_S:
             _pause(home)
         raise process.Failed("its credentials expire after a day; start it again")
@@ -190,7 +192,6 @@ def _add_jobset(home: clusters.Cluster) -> None:
         say(f"The playground continues without JobSets, because {error}")
     else:
         jobset.start(home)
-        say("JobSets are ready.")
 
 
 def _pause(home: clusters.Cluster) -> None:
